@@ -9,11 +9,7 @@
 //! address; the election ensures that. If one address family fails then, no node is hidden, because
 //! nodes reach each other by the other family.
 
-mod ask;
-mod exchange;
-mod families;
-mod hosts;
-mod names;
+mod name_servers;
 mod resolv_conf;
 mod service;
 
@@ -22,13 +18,12 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use ask::NameServers;
-pub use families::{has_ipv6, ipv6_check_for};
 use hive_election::{Input, MAX_ADDRESSES, NodeId};
 use hive_net::{is_local_ip, lock};
-pub use names::{DnsSearch, absolute_name};
-pub use resolv_conf::ResolvConf;
+use name_servers::NameServers;
+pub use resolv_conf::{DnsSearch, ResolvConf, absolute_name};
 use service::ServiceResolver;
+pub use service::{has_ipv6, ipv6_check_for};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;

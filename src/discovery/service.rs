@@ -1,19 +1,20 @@
 //! One `--service`: its possible names, their addresses, and the log lines about them.
 
-use std::net::IpAddr;
-use std::time::Duration;
+use std::fs::{metadata, read};
+use std::net::{IpAddr, Ipv6Addr};
+use std::path::PathBuf;
+use std::time::{Duration, SystemTime};
 
 use hickory_resolver::proto::rr::RecordType;
-use hive_net::LogLimiter;
+use hive_net::{LogLimiter, is_local_ip};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::ask::{NameServers, contains_own_ip, merge_families};
-use crate::exchange::DnsAnswer;
-use crate::families::usable_addresses;
-use crate::hosts::HostsFile;
-use crate::{DiscoverySettings, DnsFailure, LookupCounts, LookupOutcome, ServiceState, names};
+use crate::name_servers::{DnsAnswer, NameServers, contains_own_ip, merge_families};
+use crate::{
+    DiscoverySettings, DnsFailure, LookupCounts, LookupOutcome, ServiceState, resolv_conf,
+};
 
 /// Maximum duration of a lookup. An unanswered question stays open for the next lookup.
 const LOOKUP_TIMEOUT: Duration = Duration::from_millis(800);
@@ -47,7 +48,7 @@ pub(super) struct ServiceResolver {
 impl ServiceResolver {
     pub fn new(service: &str, settings: &DiscoverySettings) -> ServiceResolver {
         let now = Instant::now();
-        let candidates = names::candidate_names(service, &settings.search);
+        let candidates = resolv_conf::candidate_names(service, &settings.search);
         ServiceResolver {
             hosts: HostsFile::new(settings.hosts_path.clone(), service),
             uses_ipv6: settings.uses_ipv6,
@@ -293,5 +294,140 @@ impl FamilyQuery {
             }
             _ => answer,
         }
+    }
+}
+
+// MERGED from src/discovery/hosts.rs: The file `/etc/hosts`, which counts before DNS, as with glibc.
+
+/// What the file has for one name.
+pub(super) struct HostsFile {
+    path: PathBuf,
+    name: String,
+    /// Time and length of the file when it was last read.
+    last_metadata: Option<(Option<SystemTime>, u64)>,
+    addresses: Vec<IpAddr>,
+}
+
+impl HostsFile {
+    pub fn new(path: PathBuf, name: &str) -> HostsFile {
+        let name = name.trim_end_matches('.').to_owned();
+        HostsFile { path, name, last_metadata: None, addresses: Vec::new() }
+    }
+
+    /// The addresses of the name; `None`: DNS has to be asked. The file is read again if it has changed.
+    pub fn lookup(&mut self, own_ip: Option<IpAddr>) -> Option<Vec<IpAddr>> {
+        let current = metadata(&self.path).ok().map(|it| (it.modified().ok(), it.len()));
+        if current != self.last_metadata {
+            self.last_metadata = current;
+            let text = read(&self.path).unwrap_or_default();
+            self.addresses = parse_hosts(&String::from_utf8_lossy(&text), &self.name);
+            // Container runtimes write the host name with the address of the container there. If the Service has the same
+            // name, each node would find only itself, and begin a hive of its own.
+            if self.addresses.iter().all(|ip| is_own_address(*ip, own_ip)) {
+                self.addresses.clear();
+            }
+        }
+        (!self.addresses.is_empty()).then(|| self.addresses.clone())
+    }
+}
+
+/// Whether this address belongs to this machine. Nodes at loopback addresses share a machine.
+fn is_own_address(ip: IpAddr, own_ip: Option<IpAddr>) -> bool {
+    match own_ip {
+        Some(own_ip) if own_ip.is_loopback() => ip == own_ip,
+        _ => ip.is_loopback() || is_local_ip(ip),
+    }
+}
+
+/// All addresses of a name. Lines that begin with anything else than an address are ignored.
+fn parse_hosts(text: &str, name: &str) -> Vec<IpAddr> {
+    let lines = text.lines().filter_map(|line| {
+        let mut fields = line.split('#').next()?.split_whitespace();
+        let ip: IpAddr = fields.next()?.parse().ok()?;
+        let has_name = fields.any(|field| field.trim_end_matches('.').eq_ignore_ascii_case(name));
+        has_name.then(|| ip.to_canonical())
+    });
+    let mut found: Vec<IpAddr> = lines.collect();
+    found.sort_unstable();
+    found.dedup();
+    found
+}
+
+// MERGED from src/discovery/families.rs: Leaves out IPv6 addresses that lead nowhere, as glibc does with `AI_ADDRCONFIG`.
+//
+// Resolvers with DNS64 invent an IPv6 address for every IPv4 address. Each would count as a node that never answers.
+
+/// The IPv6 addresses of this machine, one a line.
+const IF_INET6_PATH: &str = "/proc/net/if_inet6";
+
+/// Tells whether nodes with this `--bind` reach each other by IPv6: see [`crate::DiscoverySettings::uses_ipv6`].
+pub fn ipv6_check_for(bind: IpAddr) -> fn() -> bool {
+    if bind.is_ipv4() { || false } else { has_ipv6 }
+}
+
+/// Whether this machine has an IPv6 address that others can reach.
+pub fn has_ipv6() -> bool {
+    std::fs::read_to_string(IF_INET6_PATH).is_ok_and(|text| text.lines().any(is_routable_entry))
+}
+
+/// Whether a line of [`IF_INET6_PATH`] has such an address: it begins with 32 hexadecimal digits.
+fn is_routable_entry(line: &str) -> bool {
+    let digits = line.split_whitespace().next().unwrap_or_default();
+    let ip = u128::from_str_radix(digits, 16).map(Ipv6Addr::from);
+    ip.is_ok_and(|ip| !ip.is_loopback() && !ip.is_unicast_link_local())
+}
+
+/// The addresses of a name that can lead to a node. `ipv6`: whether IPv6 works here. A name that has only IPv6 addresses
+/// keeps them.
+pub(super) fn usable_addresses(all: Vec<IpAddr>, uses_ipv6: fn() -> bool) -> Vec<IpAddr> {
+    let (v4, v6): (Vec<IpAddr>, Vec<IpAddr>) = all.iter().copied().partition(IpAddr::is_ipv4);
+    if v4.is_empty() || v6.is_empty() || uses_ipv6() { all } else { v4 }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_has_the_addresses_of_all_its_lines() {
+        let text = "# 10.0.0.9 peers\n\n10.0.0.2\tpeers.shop Peers # the second\n10.0.0.1 other peers\n\
+                    fd00::1 peers\nbroken peers\n10.0.0.3 peers2\n10.0.0.2 peers\n";
+        let found: Vec<String> = parse_hosts(text, "peers").iter().map(IpAddr::to_string).collect();
+        assert_eq!(found, ["10.0.0.1", "10.0.0.2", "fd00::1"]);
+        assert_eq!(parse_hosts(text, "PEERS.shop").len(), 1);
+        assert_eq!(parse_hosts(text, "nobody"), [] as [IpAddr; 0]);
+    }
+
+    #[test]
+    fn a_machine_that_names_only_itself_is_no_list_of_nodes() {
+        let ip = |text: &str| text.parse::<IpAddr>().expect("an IP");
+        let own_ip = Some(ip("192.0.2.1"));
+        assert!(is_own_address(ip("127.0.1.1"), own_ip) && is_own_address(ip("127.0.0.1"), None));
+        assert!(!is_own_address(ip("192.0.2.7"), own_ip));
+        let dev = Some(ip("127.0.0.1"));
+        assert!(is_own_address(ip("127.0.0.1"), dev) && !is_own_address(ip("127.0.0.2"), dev));
+    }
+
+    #[test]
+    fn only_addresses_for_others_count() {
+        for (line, expected) in [
+            ("fd000000000000000000000000000002 04 40 00 82     eth0", true),
+            ("00000000000000000000000000000001 01 80 10 80       lo", false),
+            ("fe8000000000000000fc00fffe000001 04 40 20 80     eth0", false),
+            ("", false),
+            ("what", false),
+        ] {
+            assert_eq!(is_routable_entry(line), expected, "{line}");
+        }
+    }
+
+    #[test]
+    fn a_family_that_does_not_work_is_left_out_if_there_is_another() {
+        let ips =
+            |all: &[&str]| all.iter().map(|ip| ip.parse().expect("an IP")).collect::<Vec<_>>();
+        let both = ips(&["10.0.0.1", "64:ff9b::a00:1"]);
+        assert_eq!(usable_addresses(both.clone(), || false), ips(&["10.0.0.1"]));
+        assert_eq!(usable_addresses(both.clone(), || true), both);
+        assert_eq!(usable_addresses(ips(&["fd00::1"]), || false), ips(&["fd00::1"]));
     }
 }

@@ -3,20 +3,20 @@
 //! Decoding never panics, and never allocates more than the limit of a body, whatever the data is.
 //! Bodies are written by serde and bincode, for the shapes in `wire.rs` and `form.rs`.
 
-mod hello;
+use std::fmt;
+use std::marker::PhantomData;
+use std::net::{IpAddr, Ipv6Addr};
+use std::sync::Arc;
 
 use bincode::config::{BigEndian, Configuration, Fixint, Limit};
 use bincode::enc::write::Writer;
 use bincode::error::{DecodeError, EncodeError};
 use bytes::Bytes;
-pub use hello::{Hello, decode_hello, encode_hello};
-use hive_election::frame::{Frame, Message};
-use hive_election::types::{Incarnation, NodeId};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
-
-use crate::form::Wire;
-use crate::wire::*;
+use hive_election::frame::{Frame, Message, *};
+use hive_election::types::{Epoch, HexId, Incarnation, NodeId, RedisAddr, Term, WallTime, *};
+use hive_election::{Member, Membership, NodeProblems, Place, SyncState};
+use serde::de::{self, DeserializeOwned, Deserializer, SeqAccess, Visitor};
+use serde::{Deserialize, Serialize, Serializer};
 
 /// The first two bytes of every frame: "RH".
 pub const MAGIC: u16 = 0x5248;
@@ -327,4 +327,649 @@ fn write<F: Serialize>(kind: u8, capacity: usize, wire: &F) -> Bytes {
         length_field.copy_from_slice(&len.to_be_bytes());
     }
     Bytes::from(sink.0)
+}
+
+// MERGED from src/peer/codec/hello.rs: The hello, with which both sides of a connection begin.
+
+/// Identifies the sender: the first frame in both directions.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Hello {
+    /// The sender's [`PROTOCOL_MINOR`].
+    pub minor: u16,
+    /// Abilities of the sender, one bit each. None is defined yet, and unknown bits are ignored.
+    pub capabilities: u32,
+    /// The name of its hive; at most [`MAX_NAME`] bytes.
+    pub name: String,
+    /// Its address.
+    pub node: NodeId,
+    /// Its incarnation.
+    pub incarnation: Incarnation,
+    /// From the initiator: the number of this connection, from 1. From the responder: 0.
+    pub connection_number: u64,
+}
+
+#[derive(Serialize, Deserialize)]
+struct WireHello {
+    minor: u16,
+    capabilities: u32,
+    name: String,
+    node: WireAddr,
+    incarnation: u64,
+    connection_number: u64,
+}
+
+/// Encodes a hello with its header. A name that is too long is shortened, and then matches no hive.
+pub fn encode_hello(hello: &Hello) -> Bytes {
+    let name = hello.name.get(..hello.name.len().min(MAX_NAME)).unwrap_or_default();
+    let wire = WireHello {
+        minor: hello.minor,
+        capabilities: hello.capabilities,
+        name: name.to_owned(),
+        node: hello.node.pack(),
+        incarnation: hello.incarnation.0,
+        connection_number: hello.connection_number,
+    };
+    write(kind::HELLO, 128, &wire)
+}
+
+/// Decodes the body of a hello.
+///
+/// # Errors
+/// Any [`CodecError`]; the connection must be closed.
+pub fn decode_hello(body: &[u8]) -> Result<Hello, CodecError> {
+    if body.len() > MAX_HELLO {
+        return Err(CodecError::TooLong { len: body.len(), max: MAX_HELLO });
+    }
+    let (wire, trailing) = read::<WireHello>(body)?;
+    let is_newer = wire.minor > PROTOCOL_MINOR;
+    if trailing > 0 && !is_newer {
+        return Err(CodecError::Trailing(trailing));
+    }
+    if wire.name.len() > MAX_NAME {
+        return Err(CodecError::Malformed("the name is too long"));
+    }
+    Ok(Hello {
+        minor: wire.minor,
+        capabilities: wire.capabilities,
+        name: wire.name,
+        node: NodeId::unpack(wire.node)?,
+        incarnation: Incarnation(wire.incarnation),
+        connection_number: wire.connection_number,
+    })
+}
+
+// MERGED from src/peer/wire.rs: The shapes of the bodies on the wire: every struct lists its fields in wire order, and the
+// list is all there is. `proto/peer.md` says the same for other implementations.
+
+/// The most entries of `hears` and `usable`: as many as a hive keeps links.
+pub(super) const MAX_NODES: usize = 256;
+/// The most entries of `leaders`, `sheets` and `resignations`.
+pub(super) const MAX_LEADER_ENTRIES: usize = 64;
+/// The most members.
+const MAX_MEMBERS: usize = 64;
+
+/// Declares a form and both conversions: fields in wire order, each with the form it travels in. A
+/// field behind `but` travels elsewhere in the frame.
+macro_rules! wire {
+    ($(#[$doc:meta])* $form:ident is $value:ident { $($field:ident: $type:ty),* $(,)? }
+        $(but $elsewhere:ident)?) => {
+        $(#[$doc])*
+        #[derive(Serialize, Deserialize)]
+        pub(super) struct $form {
+            $($field: $type),*
+        }
+
+        impl Wire<$form> for $value {
+            fn pack(&self) -> $form {
+                $form { $($field: Wire::<$type>::pack(&self.$field)),* }
+            }
+
+            fn unpack(form: $form) -> Result<$value, CodecError> {
+                Ok($value {
+                    $($field: Wire::<$type>::unpack(form.$field)?,)*
+                    $($elsewhere: None,)?
+                })
+            }
+        }
+    };
+}
+
+/// Declares the tags of an enum without fields. 0 is never a tag.
+macro_rules! tags {
+    ($value:ident as $name:literal { $($variant:ident = $tag:literal),* $(,)? }) => {
+        impl Wire<u8> for $value {
+            fn pack(&self) -> u8 {
+                match self { $($value::$variant => $tag),* }
+            }
+
+            fn unpack(tag: u8) -> Result<$value, CodecError> {
+                match tag {
+                    $($tag => Ok($value::$variant),)*
+                    _ => Err(CodecError::UnknownTag { field: $name, tag }),
+                }
+            }
+        }
+    };
+}
+
+/// The election's frames without their message: the sender and the number of the frame.
+#[derive(Serialize, Deserialize)]
+pub(super) struct WireHead {
+    pub(super) node: WireAddr,
+    pub(super) incarnation: u64,
+    pub(super) seq: u64,
+}
+
+wire!(
+    /// [`Heartbeat`], kind 0x10.
+    WireHeartbeat is Heartbeat {
+        epoch: u64,
+        role: u8,
+        start_age_ms: u64,
+        stopping: bool,
+        wants_reply: bool,
+        witness: bool,
+        priority: u32,
+        failed_promotion: bool,
+        redis: Option<WireAddr>,
+        copy: Option<WireDataCopy>,
+        redis_responsive: bool,
+        following: Option<WireFollowedLeadership>,
+        election_timestamp: Option<u64>,
+        voted_for: Option<WireVotedFor>,
+        surviving_master: Option<WireSurvivingMaster>,
+        step_downs: BoundedList<WireStepDown, MAX_LEADER_ENTRIES>,
+        leaders: BoundedList<WireKnownLeader, MAX_LEADER_ENTRIES>,
+        summaries: BoundedList<WireLeaderSummary, MAX_LEADER_ENTRIES>,
+        heard_peers: BoundedList<WireHeardPeer, MAX_NODES>,
+        usable_peers: BoundedList<WireAddr, MAX_NODES>,
+        pause: Option<WirePause>,
+        reach: u16,
+        wall_time: u64,
+        version: WireVersion,
+        problems: u32,
+        supports_terms: bool,
+        peers_support_terms: bool,
+        term: Option<u64>,
+        master_term: Option<u64>,
+        summary_terms: BoundedList<Option<u64>, MAX_LEADER_ENTRIES>,
+        membership: WireMembership,
+        abstains: bool,
+        sync: WireSyncState,
+        place: WirePlace,
+        pause_left_ms: Option<u32>,
+        peer_timeout_ms: u32,
+        handed_over: bool,
+    }
+);
+
+wire!(
+    /// [`VoteRequest`], kind 0x11.
+    WireVoteRequest is VoteRequest {
+        epoch: u64,
+        election_timestamp: u64,
+        copy: Option<WireDataCopy>,
+        surviving_master: Option<WireSurvivingMaster>,
+        ranks_by_term: bool,
+        term: Option<u64>,
+    }
+);
+
+wire!(
+    /// [`Vote`], kind 0x12.
+    WireVote is Vote { epoch: u64, copy: Option<WireDataCopy>, term: Option<u64> }
+);
+
+/// [`VoteRefusal`], kind 0x13. Only the field that belongs to the reason is present.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct WireVoteRefusal {
+    epoch: u64,
+    reason: u8,
+    leader: Option<WireLeadership>,
+    better_candidate: Option<WireAddr>,
+    highest_epoch: Option<u64>,
+    voted_for: Option<WireVotedFor>,
+    surviving_master: Option<WireSurvivingMaster>,
+}
+
+wire!(
+    /// [`VoteRequestWithdrawal`], kind 0x14.
+    WireVoteRequestWithdrawal is VoteRequestWithdrawal { epoch: u64, better_candidate: Option<WireAddr> }
+);
+
+wire!(
+    /// [`TransferLeadership`], kind 0x15.
+    WireTransferLeadership is TransferLeadership {
+        epoch: u64,
+        previous: WireLeadership,
+        master: WireMaster,
+        lease_ms: Option<u32>,
+    }
+);
+
+wire!(
+    /// [`ActiveHold`], kind 0x16.
+    WireHold is Hold { epoch: u64, hold: bool }
+);
+
+wire!(
+    /// [`UnconfirmedBytes`], kind 0x17.
+    WireHeld is Held { epoch: u64 }
+);
+
+wire!(
+    /// [`SwitchoverRequest`], kind 0x18.
+    WireSwitchoverRequest is SwitchoverRequest { epoch: u64, successor: Option<WireAddr> }
+);
+
+wire!(
+    /// [`Answer`], kind 0x19.
+    WireSwitchoverResponse is SwitchoverResponse { epoch: u64, result: u8, reason: String }
+);
+
+wire!(
+    /// [`MarkerAck`], kind 0x1a.
+    WireMarkerAck is MarkerAck { to: u64, epoch: u64, number: u64, required_copies: Option<u32> }
+);
+
+wire!(WireVersion is Version { major: u16, minor: u16, patch: u16 });
+
+wire!(WireReplicationInfo is ReplicationInfo {
+    run_id: WireHexId,
+    version: WireVersion,
+    role: u8,
+    loading: bool,
+    loaded_bytes: u64,
+    has_backlog: bool,
+    offset: u64,
+    keys: u64,
+    dataset_bytes: u64,
+    replid: WireHexId,
+    replid2: WireHexId,
+    second_offset: u64,
+    upstream: Option<WireAddr>,
+    link_up: bool,
+    syncing: bool,
+    replicas: u32,
+});
+
+wire!(WireDataCopy is DataCopy {
+    info: WireReplicationInfo,
+    state: u8,
+    lineage: Option<WireHexId>,
+    provisional_lineage: bool,
+    offset: u64,
+    in_sync: bool,
+} but term);
+
+wire!(WireMaster is Master {
+    addr: WireAddr,
+    run_id: WireHexId,
+    replid: WireHexId,
+    lineage: WireHexId,
+});
+
+wire!(WireLeadership is Leadership {
+    epoch: u64,
+    leader: WireAddr,
+    incarnation: u64,
+    master: WireMaster,
+});
+
+wire!(WireFollowedLeadership is FollowedLeadership {
+    leadership: WireLeadership,
+    heard_ago_ms: Option<u32>,
+    lease_ms: Option<u32>,
+});
+
+wire!(WireVotedFor is VotedFor { epoch: u64, candidate: WireAddr });
+
+wire!(WireSurvivingMaster is SurvivingMaster {
+    epoch: u64,
+    master: WireMaster,
+    offset: u64,
+    dataset_bytes: u64,
+    keys: u64,
+});
+
+wire!(WireStepDown is StepDown {
+    epoch: u64,
+    leader: WireAddr,
+    incarnation: u64,
+    successor: Option<WireAddr>,
+});
+
+wire!(WireKnownLeader is KnownLeader { leadership: WireLeadership, age_ms: u32 });
+
+wire!(WireLeaderSummary is LeaderSummary {
+    leadership: WireLeadership,
+    rival: WireAddr,
+    rival_incarnation: u64,
+    rival_epoch: u64,
+    lineage: WireHexId,
+    dataset_bytes: u64,
+    keys: u64,
+    holders: u32,
+    offset: u64,
+    election_timestamp: u64,
+} but term);
+
+wire!(WireHeardPeer is HeardPeer { node: WireAddr, incarnation: u64, seq: u64 });
+
+wire!(WireMembership is Membership {
+    name: String,
+    quorum: u32,
+    members: BoundedList<WireMember, MAX_MEMBERS>,
+});
+
+wire!(WireSyncState is SyncState {
+    replicas: u32,
+    tolerated_losses: u32,
+    required_copies: u32,
+    lost_until: Option<u64>,
+    stored_epoch: u64,
+});
+
+wire!(WirePlace is Place { pod: String, machine: String });
+
+wire!(WireMember is Member { name: String, witness: bool });
+
+wire!(WirePause is Pause { counter: u64, node: WireAddr, paused: bool });
+
+tags!(NodeRole as "role" { Starting = 1, Follower = 2, Candidate = 3, Leader = 4 });
+tags!(AdminResult as "verdict" { Done = 1, Conflict = 2, Ineligible = 3, Failed = 4 });
+tags!(RedisRole as "redis role" { Master = 1, Replica = 2 });
+tags!(CopyState as "copy state" { Empty = 1, Loading = 2, Complete = 3 });
+
+const HAS_LEADER: u8 = 1;
+const BETTER_CANDIDATE: u8 = 2;
+const STALE_EPOCH: u8 = 3;
+const ALREADY_VOTED: u8 = 4;
+const SURVIVING_MASTER: u8 = 5;
+const NOT_READY: u8 = 6;
+
+impl Wire<WireVoteRefusal> for VoteRefusal {
+    fn pack(&self) -> WireVoteRefusal {
+        let mut wire = WireVoteRefusal { epoch: self.epoch.pack(), ..WireVoteRefusal::default() };
+        match &self.reason {
+            VoteRefusalReason::HasLeader(leader) => {
+                wire.reason = HAS_LEADER;
+                wire.leader = Some(leader.pack());
+            }
+            VoteRefusalReason::BetterCandidate(node) => {
+                wire.reason = BETTER_CANDIDATE;
+                wire.better_candidate = Some(node.pack());
+            }
+            VoteRefusalReason::StaleEpoch(highest) => {
+                wire.reason = STALE_EPOCH;
+                wire.highest_epoch = Some(highest.pack());
+            }
+            VoteRefusalReason::AlreadyVoted(voted_for) => {
+                wire.reason = ALREADY_VOTED;
+                wire.voted_for = Some(voted_for.pack());
+            }
+            VoteRefusalReason::SurvivingMaster(surviving_master) => {
+                wire.reason = SURVIVING_MASTER;
+                wire.surviving_master = Some(surviving_master.pack());
+            }
+            VoteRefusalReason::NotReady => wire.reason = NOT_READY,
+        }
+        wire
+    }
+
+    fn unpack(wire: WireVoteRefusal) -> Result<VoteRefusal, CodecError> {
+        let epoch = Wire::unpack(wire.epoch)?;
+        let reason = match (
+            wire.reason,
+            wire.leader,
+            wire.better_candidate,
+            wire.highest_epoch,
+            wire.voted_for,
+            wire.surviving_master,
+        ) {
+            (HAS_LEADER, Some(leader), None, None, None, None) => {
+                VoteRefusalReason::HasLeader(Wire::unpack(leader)?)
+            }
+            (BETTER_CANDIDATE, None, Some(node), None, None, None) => {
+                VoteRefusalReason::BetterCandidate(Wire::unpack(node)?)
+            }
+            (STALE_EPOCH, None, None, Some(highest), None, None) => {
+                VoteRefusalReason::StaleEpoch(Wire::unpack(highest)?)
+            }
+            (ALREADY_VOTED, None, None, None, Some(voted_for), None) => {
+                VoteRefusalReason::AlreadyVoted(Wire::unpack(voted_for)?)
+            }
+            (SURVIVING_MASTER, None, None, None, None, Some(surviving_master)) => {
+                VoteRefusalReason::SurvivingMaster(Wire::unpack(surviving_master)?)
+            }
+            (NOT_READY, None, None, None, None, None) => VoteRefusalReason::NotReady,
+            (HAS_LEADER..=NOT_READY, ..) => {
+                return Err(CodecError::Malformed("a denial's fields do not fit its reason"));
+            }
+            (tag, ..) => return Err(CodecError::UnknownTag { field: "denial reason", tag }),
+        };
+        Ok(VoteRefusal { epoch, reason })
+    }
+}
+
+// MERGED from src/peer/form.rs: The simple types in the bodies of frames, and their conversion from and to types of the
+// election.
+//
+// The types of the election do not use serde, so that the election has no dependencies.
+
+/// A type of the election that is encoded as `F`.
+pub(super) trait Wire<F>: Sized {
+    /// Converts the value for encoding.
+    fn pack(&self) -> F;
+    /// Converts and checks a decoded value.
+    fn unpack(wire: F) -> Result<Self, CodecError>;
+}
+
+/// A list with at most `N` entries. Decoding refuses a longer one before allocating memory, and
+/// encoding omits further entries.
+pub(super) struct BoundedList<F, const N: usize>(Vec<F>);
+
+/// An IP address as 16 bytes (IPv4-mapped IPv6) and a port.
+#[derive(Serialize, Deserialize)]
+pub(super) struct WireAddr {
+    ip: u128,
+    port: u16,
+}
+
+/// 20 bytes. They are written as three big-endian numbers, which gives the same bytes and is faster
+/// with serde than twenty single ones.
+#[derive(Serialize, Deserialize)]
+pub(super) struct WireHexId(u64, u64, u32);
+
+impl Wire<u64> for Epoch {
+    fn pack(&self) -> u64 {
+        self.0
+    }
+
+    fn unpack(wire: u64) -> Result<Epoch, CodecError> {
+        if wire > Epoch::MAX.0 { Err(CodecError::EpochTooHigh(wire)) } else { Ok(Epoch(wire)) }
+    }
+}
+
+impl Wire<u64> for Term {
+    fn pack(&self) -> u64 {
+        self.to_number()
+    }
+
+    fn unpack(wire: u64) -> Result<Term, CodecError> {
+        Ok(Term::from_number(wire))
+    }
+}
+
+impl Wire<WireHexId> for HexId {
+    fn pack(&self) -> WireHexId {
+        let [a, b, c, d, e, f, g, h, i, j, k, l, m, n, o, p, q, r, s, t] = self.0;
+        WireHexId(
+            u64::from_be_bytes([a, b, c, d, e, f, g, h]),
+            u64::from_be_bytes([i, j, k, l, m, n, o, p]),
+            u32::from_be_bytes([q, r, s, t]),
+        )
+    }
+
+    fn unpack(wire: WireHexId) -> Result<HexId, CodecError> {
+        let mut id = [0; 20];
+        id[..8].copy_from_slice(&wire.0.to_be_bytes());
+        id[8..16].copy_from_slice(&wire.1.to_be_bytes());
+        id[16..].copy_from_slice(&wire.2.to_be_bytes());
+        Ok(HexId(id))
+    }
+}
+
+fn pack_addr(ip: IpAddr, port: u16) -> WireAddr {
+    let ip = match ip {
+        IpAddr::V4(ip) => ip.to_ipv6_mapped(),
+        IpAddr::V6(ip) => ip,
+    };
+    WireAddr { ip: ip.to_bits(), port }
+}
+
+fn unpack_ip(wire: &WireAddr) -> IpAddr {
+    IpAddr::V6(Ipv6Addr::from_bits(wire.ip)).to_canonical()
+}
+
+impl Wire<WireAddr> for NodeId {
+    fn pack(&self) -> WireAddr {
+        pack_addr(self.ip, self.port)
+    }
+
+    fn unpack(wire: WireAddr) -> Result<NodeId, CodecError> {
+        Ok(NodeId::new(unpack_ip(&wire), wire.port))
+    }
+}
+
+impl Wire<WireAddr> for RedisAddr {
+    fn pack(&self) -> WireAddr {
+        pack_addr(self.ip, self.port)
+    }
+
+    fn unpack(wire: WireAddr) -> Result<RedisAddr, CodecError> {
+        Ok(RedisAddr::new(unpack_ip(&wire), wire.port))
+    }
+}
+
+/// Values that are encoded unchanged, and numbers in a wrapper.
+macro_rules! plain {
+    ($($type:ty),*) => {
+        $(impl Wire<$type> for $type {
+            fn pack(&self) -> $type {
+                *self
+            }
+
+            fn unpack(form: $type) -> Result<$type, CodecError> {
+                Ok(form)
+            }
+        })*
+    };
+    ($($wrapper:ident),* of $type:ty) => {
+        $(impl Wire<$type> for $wrapper {
+            fn pack(&self) -> $type {
+                self.0
+            }
+
+            fn unpack(form: $type) -> Result<$wrapper, CodecError> {
+                Ok($wrapper(form))
+            }
+        })*
+    };
+}
+
+plain!(bool, u16, u32, u64);
+plain!(Incarnation, WallTime of u64);
+plain!(NodeProblems of u32);
+
+/// Maximum length of a text in a frame, in bytes.
+const MAX_TEXT: usize = 255;
+
+impl Wire<String> for String {
+    fn pack(&self) -> String {
+        let mut end = self.len().min(MAX_TEXT);
+        while !self.is_char_boundary(end) {
+            end -= 1;
+        }
+        self.get(..end).unwrap_or_default().to_owned()
+    }
+
+    fn unpack(wire: String) -> Result<String, CodecError> {
+        if wire.len() > MAX_TEXT {
+            return Err(CodecError::Malformed("a text is too long"));
+        }
+        Ok(wire)
+    }
+}
+
+impl<T: Wire<F>, F> Wire<Option<F>> for Option<T> {
+    fn pack(&self) -> Option<F> {
+        self.as_ref().map(T::pack)
+    }
+
+    fn unpack(wire: Option<F>) -> Result<Option<T>, CodecError> {
+        wire.map(T::unpack).transpose()
+    }
+}
+
+/// A value in a pointer is encoded like the value.
+macro_rules! pointer {
+    ($($pointer:ident),*) => {
+        $(impl<T: Wire<F>, F> Wire<F> for $pointer<T> {
+            fn pack(&self) -> F {
+                T::pack(self)
+            }
+
+            fn unpack(form: F) -> Result<$pointer<T>, CodecError> {
+                T::unpack(form).map($pointer::new)
+            }
+        })*
+    };
+}
+
+pointer!(Arc, Box);
+
+impl<T: Wire<F>, F, const N: usize> Wire<BoundedList<F, N>> for Vec<T> {
+    fn pack(&self) -> BoundedList<F, N> {
+        BoundedList(self.iter().take(N).map(T::pack).collect())
+    }
+
+    fn unpack(wire: BoundedList<F, N>) -> Result<Vec<T>, CodecError> {
+        wire.0.into_iter().map(T::unpack).collect()
+    }
+}
+
+impl<F: Serialize, const N: usize> Serialize for BoundedList<F, N> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_seq(&self.0)
+    }
+}
+
+impl<'de, F: Deserialize<'de>, const N: usize> Deserialize<'de> for BoundedList<F, N> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        struct BoundedListVisitor<F, const N: usize>(PhantomData<F>);
+
+        impl<'de, F: Deserialize<'de>, const N: usize> Visitor<'de> for BoundedListVisitor<F, N> {
+            type Value = BoundedList<F, N>;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                write!(f, "at most {N} entries")
+            }
+
+            fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<Self::Value, A::Error> {
+                // The decoder knows the complete length here, before the first entry.
+                let len = seq.size_hint().unwrap_or(usize::MAX);
+                if len > N {
+                    return Err(de::Error::invalid_length(len, &self));
+                }
+                let mut entries = Vec::with_capacity(len);
+                while let Some(entry) = seq.next_element()? {
+                    entries.push(entry);
+                }
+                Ok(BoundedList(entries))
+            }
+        }
+
+        deserializer.deserialize_seq(BoundedListVisitor(PhantomData))
+    }
 }

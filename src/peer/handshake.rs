@@ -2,19 +2,21 @@
 //! sends first.
 
 use std::io;
+use std::sync::Mutex;
 
-use bytes::BytesMut;
+use bytes::{Buf, BytesMut};
+use hive_net::lock;
 use hive_secrets::{Secret, Secrets};
+use snow::{Builder, HandshakeState, TransportState};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
+use crate::codec;
 use crate::codec::{
-    CodecError, FrameHeader, HEADER_LEN, Hello, MAX_HELLO, NOISE_MESSAGE_LEN, encode_noise_frame,
-    kind,
+    CodecError, FrameHeader, HEADER_LEN, Hello, MAX_HELLO, NOISE_MESSAGE_LEN, PROTOCOL_MAJOR,
+    encode_noise_frame, kind,
 };
-use crate::hub::PeerTransport;
-use crate::seal::{NoiseSession, RECORD_HEADER_LEN, TAG_LEN};
-use crate::{codec, seal};
+use crate::transport::PeerTransport;
 
 /// Maximum length of the record of a hello, in bytes.
 const MAX_HELLO_RECORD: usize = HEADER_LEN + MAX_HELLO + TAG_LEN;
@@ -116,7 +118,7 @@ async fn initiate_noise(
     stream: &mut TcpStream,
     secret: &Secret,
 ) -> Result<NoiseSession, HandshakeError> {
-    let (initiator, init) = seal::start_noise(&transport.settings.name, secret)
+    let (initiator, init) = start_noise(&transport.settings.name, secret)
         .map_err(|error| io::Error::other(error.to_string()))?;
     stream.write_all(&encode_noise_frame(kind::NOISE_INIT, &init)).await?;
     let header = read_header(stream).await?;
@@ -132,7 +134,7 @@ async fn respond_to_noise(
     secrets: &Secrets,
 ) -> Result<NoiseSession, HandshakeError> {
     let init = read_noise_message(stream, header, kind::NOISE_INIT).await?;
-    let accepted = seal::accept_noise(&transport.settings.name, secrets, &init);
+    let accepted = accept_noise(&transport.settings.name, secrets, &init);
     let (session, response) = accepted.ok_or(HandshakeError::WrongSecret)?;
     stream.write_all(&encode_noise_frame(kind::NOISE_RESPONSE, &response)).await?;
     Ok(session)
@@ -210,5 +212,342 @@ async fn read_encrypted_hello(
     match codec::split_frame(&frame)? {
         (FrameHeader { kind: kind::HELLO, .. }, body) => Ok(codec::decode_hello(body)?),
         (header, _) => Err(CodecError::Kind(header.kind).into()),
+    }
+}
+
+// MERGED from src/peer/seal.rs: Encryption: Noise NNpsk0 with a key that is derived from the secret of the hive. The handshake
+// proves the secret to both sides. Everything after it is sent in encrypted, authenticated,
+// numbered records.
+//
+// The handshake itself carries no data, because its first message can be replayed. The library
+// does not wipe its copies of keys. Those of a handshake exist for a second, those of a link as
+// long as the link.
+
+const NOISE_PATTERN: &str = "Noise_NNpsk0_25519_ChaChaPoly_BLAKE2s";
+const NOISE_PROLOGUE: &[u8] = b"redis-hive peer";
+/// Length of the header of a record, which contains its length.
+pub(super) const RECORD_HEADER_LEN: usize = 2;
+/// How much longer a record is than its content, in bytes.
+pub(super) const TAG_LEN: usize = 16;
+/// Maximum length of the content of a record, in bytes.
+pub(super) const MAX_PLAINTEXT: usize = u16::MAX as usize - TAG_LEN;
+/// Number of records with the same key. Then it is replaced by a new one, from which the old one
+/// cannot be computed.
+const RECORDS_PER_KEY: u64 = 1 << 16;
+
+/// Why encrypted data is discarded and its connection closed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum CipherError {
+    /// The data was not encrypted with the keys of this connection, or was changed, replayed, or
+    /// out of order.
+    #[error("a record that the other side did not make for this connection")]
+    Forged,
+    /// There is data after the end record.
+    #[error("bytes behind the end")]
+    DataAfterEnd,
+}
+
+/// An encrypted connection, and its secret.
+pub(super) struct NoiseSession {
+    pub(super) secret: Secret,
+    pub(super) cipher: NoiseCipher,
+}
+
+/// The initiator's state until the answer arrives.
+pub(super) struct NoiseInitiator {
+    noise: HandshakeState,
+    secret: Secret,
+}
+
+/// Starts the handshake. Returns the state, and the first message.
+///
+/// # Errors
+/// The system has no random numbers.
+pub(super) fn start_noise(
+    name: &str,
+    secret: &Secret,
+) -> Result<(NoiseInitiator, [u8; NOISE_MESSAGE_LEN]), snow::Error> {
+    start_noise_with(noise_builder(&noise_prologue(name), secret)?, secret)
+}
+
+/// Answers a first message that was made with one of the secrets. `None`: the other side has
+/// another secret, name or major version; it is unknown which.
+pub(super) fn accept_noise(
+    name: &str,
+    secrets: &Secrets,
+    init: &[u8; NOISE_MESSAGE_LEN],
+) -> Option<(NoiseSession, [u8; NOISE_MESSAGE_LEN])> {
+    let prologue = noise_prologue(name);
+    secrets
+        .all()
+        .iter()
+        .find_map(|secret| accept_noise_with(noise_builder(&prologue, secret).ok()?, secret, init))
+}
+
+impl NoiseInitiator {
+    /// Completes the handshake. `None`: the other side has another secret or name.
+    pub(super) fn finish(mut self, response: &[u8; NOISE_MESSAGE_LEN]) -> Option<NoiseSession> {
+        self.noise.read_message(response, &mut []).ok()?;
+        let cipher = NoiseCipher::new(self.noise.into_transport_mode().ok()?);
+        Some(NoiseSession { secret: self.secret, cipher })
+    }
+}
+
+/// The keys of an encrypted connection. Both directions share them, and neither waits for the
+/// other.
+pub(super) struct NoiseCipher(Mutex<TransportState>);
+
+impl NoiseCipher {
+    fn new(noise: TransportState) -> NoiseCipher {
+        NoiseCipher(Mutex::new(noise))
+    }
+
+    /// Appends the records for some data. Empty data creates the end record.
+    ///
+    /// # Errors
+    /// All 2^64 record numbers are used.
+    pub(super) fn encrypt(&self, plaintext: &[u8], out: &mut Vec<u8>) -> Result<(), CipherError> {
+        let mut rest = plaintext;
+        loop {
+            let (chunk, tail) = rest.split_at(rest.len().min(MAX_PLAINTEXT));
+            self.encrypt_record(chunk, out)?;
+            rest = tail;
+            if rest.is_empty() {
+                return Ok(());
+            }
+        }
+    }
+
+    fn encrypt_record(&self, plaintext: &[u8], out: &mut Vec<u8>) -> Result<(), CipherError> {
+        let len = (plaintext.len() + TAG_LEN) as u16;
+        out.extend_from_slice(&len.to_be_bytes());
+        let start = out.len();
+        out.resize(start + usize::from(len), 0);
+        let output = out.get_mut(start..).unwrap_or_default();
+        let mut noise = lock(&self.0);
+        noise.write_message(plaintext, output).map_err(|_| CipherError::Forged)?;
+        if noise.sending_nonce().is_multiple_of(RECORDS_PER_KEY) {
+            noise.rekey_outgoing();
+        }
+        Ok(())
+    }
+
+    /// Decrypts one record without its header, and appends its content. Returns the length of the
+    /// content.
+    ///
+    /// # Errors
+    /// [`CipherError::Forged`]. `out` is unchanged then.
+    pub(super) fn decrypt_record(
+        &self,
+        record: &[u8],
+        out: &mut BytesMut,
+    ) -> Result<usize, CipherError> {
+        let start = out.len();
+        let len = record.len().checked_sub(TAG_LEN).ok_or(CipherError::Forged)?;
+        out.resize(start + len, 0);
+        let mut noise = lock(&self.0);
+        let output = out.get_mut(start..).unwrap_or_default();
+        if noise.read_message(record, output).is_err() {
+            out.truncate(start);
+            return Err(CipherError::Forged);
+        }
+        if noise.receiving_nonce().is_multiple_of(RECORDS_PER_KEY) {
+            noise.rekey_incoming();
+        }
+        Ok(len)
+    }
+
+    /// Decrypts and removes all complete records of `sealed`, and appends their contents. Returns
+    /// whether the end record arrived.
+    ///
+    /// # Errors
+    /// [`CipherError`]. Contents that were decrypted before it remain valid.
+    pub(super) fn decrypt_all(
+        &self,
+        ciphertext: &mut BytesMut,
+        out: &mut BytesMut,
+    ) -> Result<bool, CipherError> {
+        while let Some((length, rest)) = ciphertext.split_first_chunk::<RECORD_HEADER_LEN>() {
+            let len = usize::from(u16::from_be_bytes(*length));
+            if len < TAG_LEN {
+                return Err(CipherError::Forged);
+            }
+            let Some(record) = rest.get(..len) else { break };
+            let plaintext_len = self.decrypt_record(record, out)?;
+            ciphertext.advance(RECORD_HEADER_LEN + len);
+            if plaintext_len == 0 {
+                return if ciphertext.is_empty() {
+                    Ok(true)
+                } else {
+                    Err(CipherError::DataAfterEnd)
+                };
+            }
+        }
+        Ok(false)
+    }
+}
+
+/// Values that must be equal on both sides, in addition to the secret.
+fn noise_prologue(name: &str) -> Vec<u8> {
+    [NOISE_PROLOGUE, &[PROTOCOL_MAJOR], name.as_bytes()].concat()
+}
+
+fn noise_builder<'a>(prologue: &'a [u8], secret: &'a Secret) -> Result<Builder<'a>, snow::Error> {
+    Builder::new(NOISE_PATTERN.parse()?).prologue(prologue)?.psk(0, secret.peer_key())
+}
+
+fn start_noise_with(
+    builder: Builder<'_>,
+    secret: &Secret,
+) -> Result<(NoiseInitiator, [u8; NOISE_MESSAGE_LEN]), snow::Error> {
+    let mut noise = builder.build_initiator()?;
+    let mut init = [0; NOISE_MESSAGE_LEN];
+    noise.write_message(&[], &mut init)?;
+    Ok((NoiseInitiator { noise, secret: secret.clone() }, init))
+}
+
+fn accept_noise_with(
+    builder: Builder<'_>,
+    secret: &Secret,
+    init: &[u8; NOISE_MESSAGE_LEN],
+) -> Option<(NoiseSession, [u8; NOISE_MESSAGE_LEN])> {
+    let mut noise = builder.build_responder().ok()?;
+    noise.read_message(init, &mut []).ok()?;
+    let mut response = [0; NOISE_MESSAGE_LEN];
+    noise.write_message(&[], &mut response).ok()?;
+    let cipher = NoiseCipher::new(noise.into_transport_mode().ok()?);
+    Some((NoiseSession { secret: secret.clone(), cipher }, response))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NAME: &str = "cache-peers.prod.svc.cluster.local.";
+    const SECRET: &str = "an-example-and-no-secret";
+
+    fn secret() -> Secret {
+        let secrets = Secrets::parse(SECRET).expect("a secret");
+        secrets.first().expect("one").clone()
+    }
+
+    /// Both ends of a connection.
+    fn cipher_pair() -> (NoiseCipher, NoiseCipher) {
+        let (initiator, init) = start_noise(NAME, &secret()).expect("random numbers");
+        let secrets = Secrets::parse(SECRET).expect("a secret");
+        let (remote, response) = accept_noise(NAME, &secrets, &init).expect("the same secret");
+        (initiator.finish(&response).expect("the same secret").cipher, remote.cipher)
+    }
+
+    /// Everything that is in these records, and whether the end was among them.
+    fn decrypted(cipher: &NoiseCipher, ciphertext: &[u8]) -> Result<(Vec<u8>, bool), CipherError> {
+        let (mut ciphertext, mut out) = (BytesMut::from(ciphertext), BytesMut::new());
+        let ended = cipher.decrypt_all(&mut ciphertext, &mut out)?;
+        assert!(ciphertext.is_empty(), "{} bytes are left", ciphertext.len());
+        Ok((out.to_vec(), ended))
+    }
+
+    fn encrypted(cipher: &NoiseCipher, plaintext: &[u8]) -> Vec<u8> {
+        let mut out = Vec::new();
+        cipher.encrypt(plaintext, &mut out).expect("packed");
+        out
+    }
+
+    /// The second column of a golden file.
+    fn golden(text: &str) -> Vec<u8> {
+        let column = text.lines().filter_map(|line| line.split_whitespace().nth(1));
+        let digits: String = column.collect();
+        let pair = |at| u8::from_str_radix(&digits[at..at + 2], 16).expect("digits");
+        (0..digits.len()).step_by(2).map(pair).collect()
+    }
+
+    #[test]
+    fn the_golden_handshake_and_records_are_these_bytes() {
+        let secret = secret();
+        let prologue = noise_prologue(NAME);
+        let with_key = |key: &'static [u8; 32]| {
+            noise_builder(&prologue, &secret).unwrap().fixed_ephemeral_key_for_testing_only(key)
+        };
+        let hello = golden(include_str!("../../proto/vectors/hello.txt"));
+        let (initiator, init) = start_noise_with(with_key(&[1; 32]), &secret).unwrap();
+        assert_eq!(init[..], golden(include_str!("../../proto/vectors/seal.txt"))[8..]);
+        let (remote, response) =
+            accept_noise_with(with_key(&[2; 32]), &secret, &init).expect("an answer");
+        assert_eq!(response[..], golden(include_str!("../../proto/vectors/sealed.txt"))[8..]);
+        let local = initiator.finish(&response).expect("the end").cipher;
+        let record = golden(include_str!("../../proto/vectors/record-hello.txt"));
+        assert_eq!(encrypted(&local, &hello), record);
+        assert_eq!(decrypted(&remote.cipher, &record), Ok((hello, false)));
+        let end = golden(include_str!("../../proto/vectors/record-end.txt"));
+        assert_eq!(encrypted(&local, &[]), end);
+        assert_eq!(decrypted(&remote.cipher, &end), Ok((vec![], true)));
+    }
+
+    #[test]
+    fn long_bytes_are_split_and_come_together_again() {
+        let (local, remote) = cipher_pair();
+        for len in [1, 2, MAX_PLAINTEXT - 1, MAX_PLAINTEXT, MAX_PLAINTEXT + 1, 3 * MAX_PLAINTEXT] {
+            let plaintext: Vec<u8> = (0..len).map(|at| at as u8).collect();
+            let ciphertext = encrypted(&local, &plaintext);
+            let records = len.div_ceil(MAX_PLAINTEXT);
+            assert_eq!(ciphertext.len(), len + records * (RECORD_HEADER_LEN + TAG_LEN));
+            assert_eq!(decrypted(&remote, &ciphertext), Ok((plaintext, false)), "{len} bytes");
+        }
+    }
+
+    #[test]
+    fn an_incomplete_record_stays_buffered() {
+        let (local, remote) = cipher_pair();
+        let ciphertext = encrypted(&local, b"frame");
+        let (mut partial, mut out) = (BytesMut::new(), BytesMut::new());
+        for byte in &ciphertext[..ciphertext.len() - 1] {
+            partial.extend_from_slice(&[*byte]);
+            assert_eq!(remote.decrypt_all(&mut partial, &mut out), Ok(false));
+            assert!(out.is_empty());
+        }
+        partial.extend_from_slice(&ciphertext[ciphertext.len() - 1..]);
+        assert_eq!(remote.decrypt_all(&mut partial, &mut out), Ok(false));
+        assert_eq!(out[..], b"frame"[..]);
+    }
+
+    /// What cannot be opened leaves nothing behind, and what is sealed for one direction is nothing
+    /// in the other.
+    #[test]
+    fn a_forged_record_gives_nothing() {
+        let (local, remote) = cipher_pair();
+        let ciphertext = encrypted(&local, b"frame");
+        assert_eq!(decrypted(&local, &ciphertext), Err(CipherError::Forged));
+        let mut bad = ciphertext.clone();
+        bad[5] ^= 1;
+        let mut out = BytesMut::from(&b"before"[..]);
+        assert_eq!(
+            remote.decrypt_record(&bad[RECORD_HEADER_LEN..], &mut out),
+            Err(CipherError::Forged)
+        );
+        assert_eq!(out[..], b"before"[..]);
+        assert_eq!(decrypted(&remote, &ciphertext).map(|it| it.0), Ok(b"frame".to_vec()));
+        assert_eq!(decrypted(&remote, &ciphertext), Err(CipherError::Forged), "the same again");
+        assert_eq!(remote.decrypt_record(b"short", &mut out), Err(CipherError::Forged));
+    }
+
+    /// Noise's own transport follows only if it changes its key at the same record.
+    #[test]
+    fn each_direction_gets_a_new_key_after_65536_records() {
+        let (local, remote) = cipher_pair();
+        let mut ciphertext = Vec::new();
+        for (from, to) in [(&local, &remote), (&remote, &local)] {
+            for number in 1..=RECORDS_PER_KEY + 1 {
+                ciphertext.clear();
+                from.encrypt(b"x", &mut ciphertext).expect("packed");
+                let record = &ciphertext[RECORD_HEADER_LEN..];
+                let mut plaintext = [0; 1];
+                let mut noise = lock(&to.0);
+                if number == RECORDS_PER_KEY + 1 {
+                    assert!(noise.read_message(record, &mut plaintext).is_err(), "the old key");
+                    noise.rekey_incoming();
+                }
+                assert_eq!(noise.read_message(record, &mut plaintext), Ok(1), "record {number}");
+            }
+        }
     }
 }

@@ -4,20 +4,13 @@
 //! as an [`Input`] on one bounded channel. No method of the handle waits for a peer: a slow or dead
 //! one fills its own queue and loses its own link.
 
-mod accept;
 pub mod codec;
 mod counters;
-mod dial;
-mod form;
 mod handshake;
-mod hub;
 mod link;
-mod pipe;
-mod refusals;
-mod seal;
+mod settings;
 mod table;
-mod timing;
-mod wire;
+mod transport;
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -27,10 +20,10 @@ use std::time::Duration;
 pub use counters::PeerCounts;
 use hive_election::{Frame, Incarnation, Input, Message, NodeId};
 use hive_secrets::Keyring;
-use hub::PeerTransport;
-use timing::SHUTDOWN_STEP_TIMEOUT;
+use settings::SHUTDOWN_STEP_TIMEOUT;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
+use transport::PeerTransport;
 
 /// Settings of the links.
 #[derive(Clone, Debug)]
@@ -97,10 +90,10 @@ pub async fn start(
     if settings.name.len() > codec::MAX_NAME {
         return Err(PeerListenError::NameTooLong(settings.name.len()));
     }
-    let listener = accept::listen_for_peers(settings.bind, settings.me.port)?;
+    let listener = transport::listen_for_peers(settings.bind, settings.me.port)?;
     let transport = PeerTransport::new(settings, inputs);
-    transport.tasks.spawn(accept::accept_peers(transport.clone(), listener));
-    transport.tasks.spawn(hub::watch_secrets(transport.clone()));
+    transport.tasks.spawn(transport::accept_peers(transport.clone(), listener));
+    transport.tasks.spawn(transport::watch_secrets(transport.clone()));
     Ok(PeerLinks { guard: Arc::new(TransportGuard(transport)) })
 }
 
@@ -108,7 +101,7 @@ impl PeerLinks {
     /// Replaces the addresses to keep links to. Links to other nodes stay until those nodes close
     /// them. At most 1,024 addresses are used, the lowest first. Must be called within the runtime.
     pub fn set_dial_targets(&self, addresses: Vec<NodeId>) {
-        dial::set_dial_targets(&self.guard.0, addresses);
+        transport::set_dial_targets(&self.guard.0, addresses);
     }
 
     /// Sends a frame to every linked node.

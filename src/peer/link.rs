@@ -11,17 +11,18 @@ use bytes::{Buf, Bytes, BytesMut};
 use hive_election::{Frame, Input};
 use hive_net::lock;
 use hive_secrets::Secret;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use crate::codec::{CodecError, FrameHeader, HEADER_LEN, Hello, decode_body};
-use crate::hub::{PeerInstance, PeerTransport};
-use crate::pipe::{LinkReader, LinkWriter, StreamEnd};
-use crate::seal::NoiseSession;
-use crate::timing::{RETIRE_GRACE, RETIRE_TIMEOUT};
-use crate::{accept, dial};
+use crate::handshake::{CipherError, NoiseCipher, NoiseSession};
+use crate::settings::{RETIRE_GRACE, RETIRE_TIMEOUT};
+use crate::transport;
+use crate::transport::{PeerInstance, PeerTransport};
 
 /// Maximum number of waiting frames, in addition to the newest state.
 const MAX_QUEUED_FRAMES: usize = 64;
@@ -178,7 +179,7 @@ pub(super) async fn serve_link(
     if transport.send_input(Input::LinkDown { node, incarnation }).await {
         let dialer_woken = transport.table().wake_dialers(link.peer);
         if !dialer_woken && link.has_verified_address() {
-            dial::dial_once(&transport, node);
+            transport::dial_once(&transport, node);
         }
     }
 }
@@ -313,11 +314,110 @@ fn record_link_end(transport: &PeerTransport, link: &PeerLink, end: &LinkEnd) {
         }
         LinkEnd::WrongSender => {
             transport.counters.malformed.add(1);
-            let from = accept::inbound_id(link.remote);
+            let from = transport::inbound_id(link.remote);
             transport
                 .problem_log
                 .warn(from, format_args!("frame in another node's name, link closed"));
         }
+    }
+}
+
+// MERGED from src/peer/pipe.rs: Transports the bytes of frames, encrypted or not.
+
+/// A buffer that is larger than this is not kept.
+const MAX_RETAINED_BUFFER: usize = 16 * 1024;
+/// Size of a read.
+const READ_CHUNK: usize = 4 * 1024;
+
+/// Why the data has ended.
+pub(super) enum StreamEnd {
+    /// The other side closed the connection. If it was encrypted, an end record came first.
+    Closed,
+    /// An encrypted connection ended without an end record: somebody else may have cut it.
+    Truncated,
+    Broken(io::Error),
+    Forged(CipherError),
+}
+
+/// The receiving side of a connection.
+pub(super) struct LinkReader<'a> {
+    half: ReadHalf<'a>,
+    cipher: Option<&'a NoiseCipher>,
+    ciphertext: BytesMut,
+    saw_end_record: bool,
+}
+
+impl<'a> LinkReader<'a> {
+    pub(super) fn new(half: ReadHalf<'a>, cipher: Option<&'a NoiseCipher>) -> LinkReader<'a> {
+        LinkReader { half, cipher, ciphertext: BytesMut::new(), saw_end_record: false }
+    }
+
+    /// Waits for data and appends its frames, possibly incomplete ones, to `frames`. Returns the
+    /// number of received bytes.
+    pub(super) async fn receive(&mut self, frames: &mut BytesMut) -> Result<usize, StreamEnd> {
+        let Some(cipher) = self.cipher else {
+            return read_into(&mut self.half, frames).await?.ok_or(StreamEnd::Closed);
+        };
+        let Some(count) = read_into(&mut self.half, &mut self.ciphertext).await? else {
+            return Err(if self.saw_end_record { StreamEnd::Closed } else { StreamEnd::Truncated });
+        };
+        if self.saw_end_record {
+            return Err(StreamEnd::Forged(CipherError::DataAfterEnd));
+        }
+        self.saw_end_record =
+            cipher.decrypt_all(&mut self.ciphertext, frames).map_err(StreamEnd::Forged)?;
+        Ok(count)
+    }
+}
+
+/// The sending side of a connection.
+pub(super) struct LinkWriter<'a> {
+    half: WriteHalf<'a>,
+    cipher: Option<&'a NoiseCipher>,
+    /// One buffer for all frames, so that they need no allocation.
+    ciphertext: Vec<u8>,
+}
+
+impl<'a> LinkWriter<'a> {
+    pub(super) fn new(half: WriteHalf<'a>, cipher: Option<&'a NoiseCipher>) -> LinkWriter<'a> {
+        LinkWriter { half, cipher, ciphertext: Vec::new() }
+    }
+
+    /// Writes a frame. Returns the number of sent bytes.
+    pub(super) async fn send(&mut self, frame: &[u8]) -> io::Result<usize> {
+        let Some(cipher) = self.cipher else {
+            self.half.write_all(frame).await?;
+            return Ok(frame.len());
+        };
+        self.ciphertext.clear();
+        self.ciphertext.shrink_to(MAX_RETAINED_BUFFER);
+        cipher.encrypt(frame, &mut self.ciphertext).map_err(io::Error::other)?;
+        self.half.write_all(&self.ciphertext).await?;
+        Ok(self.ciphertext.len())
+    }
+
+    /// Sends the end record, and shuts down this direction.
+    pub(super) async fn shutdown(&mut self) -> io::Result<()> {
+        if self.cipher.is_some() {
+            self.send(&[]).await?;
+        }
+        self.half.shutdown().await
+    }
+}
+
+/// Appends received data; `None` at the end. The buffer shrinks again after large frames.
+async fn read_into(
+    half: &mut ReadHalf<'_>,
+    buffer: &mut BytesMut,
+) -> Result<Option<usize>, StreamEnd> {
+    if buffer.is_empty() && buffer.capacity() > MAX_RETAINED_BUFFER {
+        *buffer = BytesMut::new();
+    }
+    buffer.reserve(READ_CHUNK);
+    match half.read_buf(buffer).await {
+        Ok(0) => Ok(None),
+        Ok(count) => Ok(Some(count)),
+        Err(error) => Err(StreamEnd::Broken(error)),
     }
 }
 

@@ -8,8 +8,8 @@ use hive_election::NodeId;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-use crate::hub::PeerInstance;
 use crate::link::PeerLink;
+use crate::transport::PeerInstance;
 
 /// Maximum number of links.
 pub(super) const MAX_LINKS: usize = 256;

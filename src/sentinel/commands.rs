@@ -1,10 +1,127 @@
-//! All commands except `SENTINEL`.
+//! The state of a connection.
+
+use std::fmt::Write as _;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use hive_resp::{ReplyWriter, RespVersion};
 
-use crate::session::{SentinelSession, truncate_for_error};
-use crate::subscriptions::{SentinelSubscriptions, SubscriptionKind};
-use crate::{COMPATIBLE_VERSION, asks, info};
+use crate::pubsub::{SentinelEvent, SentinelSubscriptions, SubscriptionKind};
+use crate::topology::{InstanceFields, TopologyMaster};
+use crate::{COMPATIBLE_VERSION, SentinelCounters, SentinelShared, Topology, commands, topology};
+
+/// Maximum size of text from a client in an error.
+const MAX_QUOTED_BYTES: usize = 128;
+
+/// A client.
+pub(super) struct SentinelSession {
+    pub shared: Arc<SentinelShared>,
+    /// Its number, from 1.
+    pub id: u64,
+    pub protocol: RespVersion,
+    /// `CLIENT SETNAME`
+    pub name: Vec<u8>,
+    pub subscriptions: SentinelSubscriptions,
+    /// The connection ends after the current reply.
+    pub closing: bool,
+}
+
+impl SentinelSession {
+    /// The state before the first request.
+    pub fn new(shared: Arc<SentinelShared>, id: u64) -> SentinelSession {
+        SentinelSession {
+            shared,
+            id,
+            protocol: RespVersion::default(),
+            name: Vec::new(),
+            subscriptions: SentinelSubscriptions::default(),
+            closing: false,
+        }
+    }
+
+    /// Answers a request with at least one argument.
+    pub fn handle_request(&mut self, request: &[Vec<u8>], out: &mut Vec<u8>) {
+        SentinelCounters::increment(&self.shared.counters.commands);
+        let mut reply = ReplyWriter { out, protocol: self.protocol };
+        let Some((name, args)) = request.split_first() else { return };
+        let Some(command) = find_command(commands::COMMANDS, name) else {
+            return reply_unknown_command(name, args, &mut reply);
+        };
+        if !command.accepts_arg_count(request.len()) {
+            return reply_wrong_arity(command.name, &mut reply);
+        }
+        let subscribed = self.protocol == RespVersion::Resp2 && self.subscriptions.is_subscribed();
+        if subscribed && !command.allowed_while_subscribed {
+            let name = command.name;
+            return reply.error(&format!(
+                "ERR Can't execute '{name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / \
+                 RESET are allowed in this context"
+            ));
+        }
+        (command.handler)(self, args, &mut reply);
+    }
+
+    /// Sends an event, if the client has subscribed to it.
+    pub fn write_event(&self, event: &SentinelEvent, out: &mut Vec<u8>) {
+        self.subscriptions.write_event(event, &mut ReplyWriter { out, protocol: self.protocol });
+    }
+
+    /// The current topology.
+    pub fn topology(&self) -> Arc<Topology> {
+        Arc::clone(&self.shared.topology.borrow())
+    }
+
+    /// Answers a request with a subcommand, which is the first of `args`.
+    pub fn handle_subcommand(
+        &mut self,
+        container: &str,
+        commands: &[SentinelCommand],
+        args: &[Vec<u8>],
+        reply: &mut ReplyWriter<'_>,
+    ) {
+        let Some((name, rest)) = args.split_first() else { return };
+        match find_command(commands, name) {
+            None => {
+                let help = container.to_uppercase();
+                let name = truncate_for_error(name);
+                reply.error(&format!("ERR unknown subcommand '{name}'. Try {help} HELP."));
+            }
+            Some(command) if !command.accepts_arg_count(args.len() + 1) => {
+                reply_wrong_arity(&format!("{container}|{}", command.name), reply);
+            }
+            Some(command) => (command.handler)(self, rest, reply),
+        }
+    }
+}
+
+fn find_command<'a>(commands: &'a [SentinelCommand], name: &[u8]) -> Option<&'a SentinelCommand> {
+    commands.iter().find(|command| command.name.as_bytes().eq_ignore_ascii_case(name))
+}
+
+fn reply_unknown_command(name: &[u8], args: &[Vec<u8>], reply: &mut ReplyWriter<'_>) {
+    let mut quoted_args = String::new();
+    for arg in args {
+        if quoted_args.len() >= MAX_QUOTED_BYTES {
+            break;
+        }
+        quoted_args += &format!("'{}' ", truncate_for_error(arg));
+    }
+    reply.error(&format!(
+        "ERR unknown command '{}', with args beginning with: {quoted_args}",
+        truncate_for_error(name)
+    ));
+}
+
+fn reply_wrong_arity(name: &str, reply: &mut ReplyWriter<'_>) {
+    reply.error(&format!("ERR wrong number of arguments for '{name}' command"));
+}
+
+/// The beginning of text from a client.
+pub(super) fn truncate_for_error(bytes: &[u8]) -> std::borrow::Cow<'_, str> {
+    String::from_utf8_lossy(&bytes[..bytes.len().min(MAX_QUOTED_BYTES)])
+}
+
+// MERGED from src/sentinel/commands.rs: All commands except `SENTINEL`.
 
 /// Maximum length of the name of a connection.
 const MAX_CLIENT_NAME_BYTES: usize = 256;
@@ -45,7 +162,7 @@ impl SentinelCommand {
 
 /// The most frequent ones come first.
 pub(super) const COMMANDS: &[SentinelCommand] = &[
-    SentinelCommand::new("sentinel", -2, asks::handle_sentinel),
+    SentinelCommand::new("sentinel", -2, handle_sentinel),
     SentinelCommand::new("ping", -1, handle_ping).allow_while_subscribed(),
     SentinelCommand::new("subscribe", -2, |s, args, r| {
         s.subscriptions.subscribe(SubscriptionKind::Channel, args, r)
@@ -68,7 +185,7 @@ pub(super) const COMMANDS: &[SentinelCommand] = &[
     SentinelCommand::new("client", -2, |s, args, r| {
         s.handle_subcommand("client", CLIENT_SUBCOMMANDS, args, r)
     }),
-    SentinelCommand::new("info", -1, info::handle_info),
+    SentinelCommand::new("info", -1, handle_info),
     SentinelCommand::new("role", 1, handle_role),
     SentinelCommand::new("command", -1, handle_command),
     SentinelCommand::new("quit", -1, handle_quit).allow_while_subscribed(),
@@ -290,4 +407,264 @@ fn handle_publish(_: &mut SentinelSession, _: &[Vec<u8>], reply: &mut ReplyWrite
 fn handle_shutdown(_: &mut SentinelSession, _: &[Vec<u8>], reply: &mut ReplyWriter<'_>) {
     reply
         .error("ERR nothing can be stopped from here: delete the pod, or send SIGTERM to the hive");
+}
+
+// MERGED from src/sentinel/asks.rs: `SENTINEL` and its subcommands.
+
+const NO_SUCH_MASTER: &str = "ERR No such master with that name";
+
+/// `SENTINEL ...`
+pub(super) fn handle_sentinel(
+    session: &mut SentinelSession,
+    args: &[Vec<u8>],
+    reply: &mut ReplyWriter<'_>,
+) {
+    session.handle_subcommand("sentinel", SENTINEL_SUBCOMMANDS, args, reply);
+}
+
+/// The most frequent ones come first.
+const SENTINEL_SUBCOMMANDS: &[SentinelCommand] = &[
+    SentinelCommand::new("get-master-addr-by-name", 3, handle_get_master_addr),
+    SentinelCommand::new("masters", 2, handle_masters),
+    SentinelCommand::new("master", 3, handle_master),
+    SentinelCommand::new("replicas", 3, handle_replicas),
+    SentinelCommand::new("slaves", 3, handle_replicas),
+    SentinelCommand::new("sentinels", 3, handle_sentinels),
+    SentinelCommand::new("ckquorum", 3, handle_ckquorum),
+    SentinelCommand::new("myid", 2, |s, _, r| r.bulk(&s.shared.settings.id)),
+    SentinelCommand::new("pending-scripts", 2, |_, _, r| r.array(0)),
+    SentinelCommand::new("info-cache", -3, |_, _, r| r.array(0)),
+    SentinelCommand::new("help", 2, handle_help),
+    SentinelCommand::new("failover", -2, |_, _, r| {
+        reply_unsupported(r, "use `redis-hive switchover [--to IP]`")
+    }),
+    SentinelCommand::new("set", -2, |_, _, r| reply_unsupported(r, USE_FLAGS_HINT)),
+    SentinelCommand::new("config", -2, |_, _, r| reply_unsupported(r, USE_FLAGS_HINT)),
+    SentinelCommand::new("monitor", -2, |_, _, r| reply_unsupported(r, ONE_MASTER_HINT)),
+    SentinelCommand::new("remove", -2, |_, _, r| reply_unsupported(r, ONE_MASTER_HINT)),
+    SentinelCommand::new("reset", -2, |_, _, r| {
+        reply_unsupported(
+            r,
+            "nodes that leave DNS are removed automatically; `redis-hive status` lists all nodes",
+        );
+    }),
+    SentinelCommand::new("flushconfig", -2, |_, _, r| {
+        reply_unsupported(r, "redis-hive stores no configuration on disk")
+    }),
+    SentinelCommand::new("simulate-failure", -2, |_, _, r| {
+        reply_unsupported(r, "use `redis-hive dev` to test failures");
+    }),
+    SentinelCommand::new("is-master-down-by-addr", -2, |_, _, r| {
+        reply_unsupported(r, "nodes vote in their own protocol; see SENTINEL MASTERS");
+    }),
+    SentinelCommand::new("debug", -2, |_, _, r| reply_unsupported(r, USE_FLAGS_HINT)),
+];
+
+const USE_FLAGS_HINT: &str =
+    "settings are flags of `redis-hive run`; `redis-hive check` tests them";
+const ONE_MASTER_HINT: &str =
+    "a hive has one master, which it finds itself; --sentinel-name sets its name";
+
+fn reply_unsupported(reply: &mut ReplyWriter<'_>, hint: &str) {
+    reply.error(&format!("ERR redis-hive cannot be controlled through Sentinel commands: {hint}"));
+}
+
+fn is_master_name(session: &SentinelSession, name: &[u8]) -> bool {
+    session.shared.settings.name.as_bytes() == name
+}
+
+/// `GET-MASTER-ADDR-BY-NAME`
+fn handle_get_master_addr(
+    session: &mut SentinelSession,
+    args: &[Vec<u8>],
+    reply: &mut ReplyWriter<'_>,
+) {
+    let topology = session.topology();
+    match topology.reachable_master().filter(|_| is_master_name(session, &args[0])) {
+        Some(TopologyMaster { instance: node, .. }) => {
+            reply.array(2);
+            reply.bulk(node.addr.ip().to_string());
+            reply.bulk(node.addr.port().to_string());
+        }
+        None => reply.null_array(),
+    }
+}
+
+fn handle_masters(session: &mut SentinelSession, _: &[Vec<u8>], reply: &mut ReplyWriter<'_>) {
+    let topology = session.topology();
+    reply.array(usize::from(topology.master.is_some()));
+    if let Some(master) = &topology.master {
+        write_fields(&topology::master_fields(&session.shared.settings, &topology, master), reply);
+    }
+}
+
+fn handle_master(session: &mut SentinelSession, args: &[Vec<u8>], reply: &mut ReplyWriter<'_>) {
+    let topology = session.topology();
+    match topology.master.as_ref().filter(|_| is_master_name(session, &args[0])) {
+        Some(master) => {
+            write_fields(
+                &topology::master_fields(&session.shared.settings, &topology, master),
+                reply,
+            );
+        }
+        None => reply.error(NO_SUCH_MASTER),
+    }
+}
+
+fn handle_replicas(session: &mut SentinelSession, args: &[Vec<u8>], reply: &mut ReplyWriter<'_>) {
+    if !is_master_name(session, &args[0]) {
+        return reply.error(NO_SUCH_MASTER);
+    }
+    let topology = session.topology();
+    reply.array(topology.replicas.len());
+    for replica in &topology.replicas {
+        write_fields(
+            &topology::replica_fields(&session.shared.settings, &topology, replica),
+            reply,
+        );
+    }
+}
+
+/// `SENTINELS`
+fn handle_sentinels(session: &mut SentinelSession, args: &[Vec<u8>], reply: &mut ReplyWriter<'_>) {
+    if !is_master_name(session, &args[0]) {
+        return reply.error(NO_SUCH_MASTER);
+    }
+    let topology = session.topology();
+    reply.array(topology.sentinels.len());
+    for node in &topology.sentinels {
+        write_fields(&topology::sentinel_fields(&session.shared.settings, node), reply);
+    }
+}
+
+/// `CKQUORUM`
+fn handle_ckquorum(session: &mut SentinelSession, args: &[Vec<u8>], reply: &mut ReplyWriter<'_>) {
+    if !is_master_name(session, &args[0]) {
+        return reply.error(NO_SUCH_MASTER);
+    }
+    let reachable = session.topology().reachable_sentinels();
+    if reachable >= session.shared.settings.quorum as usize {
+        reply.simple(&format!(
+            "OK {reachable} usable Sentinels. Quorum and failover authorization can be reached"
+        ));
+    } else {
+        reply.error(&format!(
+            "NOQUORUM {reachable} usable Sentinels. Not enough available Sentinels to reach the \
+             specified quorum for this master"
+        ));
+    }
+}
+
+fn handle_help(_: &mut SentinelSession, _: &[Vec<u8>], reply: &mut ReplyWriter<'_>) {
+    reply.array(SENTINEL_SUBCOMMANDS.len() + 1);
+    reply.simple(
+        "SENTINEL <subcommand> of redis-hive; subcommands that would change something are refused:",
+    );
+    SENTINEL_SUBCOMMANDS
+        .iter()
+        .for_each(|subcommand| reply.simple(&subcommand.name.to_uppercase()));
+}
+
+fn write_fields(fields: &InstanceFields, reply: &mut ReplyWriter<'_>) {
+    reply.map(fields.len());
+    for (name, value) in fields {
+        reply.bulk(name);
+        reply.bulk(value);
+    }
+}
+
+// MERGED from src/sentinel/info.rs: `INFO`
+
+/// Names and values.
+type InfoLines = Vec<(&'static str, String)>;
+
+/// `INFO [section...]`. Unknown sections are ignored, as in Redis.
+pub(super) fn handle_info(
+    session: &mut SentinelSession,
+    args: &[Vec<u8>],
+    reply: &mut ReplyWriter<'_>,
+) {
+    let is_requested = |section: &str| {
+        let all = ["all", "default", "everything", section];
+        let selects =
+            |arg: &Vec<u8>| all.iter().any(|name| arg.eq_ignore_ascii_case(name.as_bytes()));
+        args.is_empty() || args.iter().any(selects)
+    };
+    let mut text = String::new();
+    for (name, lines) in info_sections(session).iter().filter(|(name, _)| is_requested(name)) {
+        let separator = if text.is_empty() { "" } else { "\r\n" };
+        // Writing to a String cannot fail.
+        let _ = write!(text, "{separator}# {name}\r\n");
+        lines.iter().for_each(|(name, value)| {
+            let _ = write!(text, "{name}:{value}\r\n");
+        });
+    }
+    reply.verbatim(&text);
+}
+
+fn info_sections(session: &SentinelSession) -> [(&'static str, InfoLines); 4] {
+    let shared = &session.shared;
+    [
+        ("Server", server_section(shared)),
+        ("Clients", clients_section(shared)),
+        ("Stats", stats_section(shared)),
+        ("Sentinel", sentinel_section(session)),
+    ]
+}
+
+fn server_section(shared: &SentinelShared) -> InfoLines {
+    let uptime = shared.started_at.elapsed().as_secs();
+    vec![
+        ("redis_version", COMPATIBLE_VERSION.to_owned()),
+        ("redis_mode", "sentinel".to_owned()),
+        ("redis_hive_version", env!("CARGO_PKG_VERSION").to_owned()),
+        ("arch_bits", usize::BITS.to_string()),
+        ("process_id", std::process::id().to_string()),
+        ("run_id", shared.settings.run_id.clone()),
+        ("tcp_port", shared.port.to_string()),
+        ("uptime_in_seconds", uptime.to_string()),
+        ("uptime_in_days", (uptime / 86_400).to_string()),
+    ]
+}
+
+fn clients_section(shared: &SentinelShared) -> InfoLines {
+    vec![
+        ("connected_clients", shared.counters.clients.load(Ordering::Relaxed).to_string()),
+        ("maxclients", shared.settings.limits.max_connections.to_string()),
+        ("blocked_clients", "0".to_owned()),
+    ]
+}
+
+fn stats_section(shared: &SentinelShared) -> InfoLines {
+    let counters = &shared.counters;
+    vec![
+        ("total_connections_received", counters.connections.load(Ordering::Relaxed).to_string()),
+        ("total_commands_processed", counters.commands.load(Ordering::Relaxed).to_string()),
+        ("rejected_connections", counters.rejected.load(Ordering::Relaxed).to_string()),
+    ]
+}
+
+fn sentinel_section(session: &SentinelSession) -> InfoLines {
+    let topology = session.topology();
+    let mut lines = vec![
+        ("sentinel_masters", u8::from(topology.master.is_some()).to_string()),
+        ("sentinel_tilt", "0".to_owned()),
+        ("sentinel_tilt_since_seconds", "-1".to_owned()),
+        ("sentinel_running_scripts", "0".to_owned()),
+        ("sentinel_scripts_queue_length", "0".to_owned()),
+        ("sentinel_simulate_failure_flags", "0".to_owned()),
+    ];
+    if let Some(master) = &topology.master {
+        let status = if topology::master_flags(master) == "master" { "ok" } else { "odown" };
+        let name = &session.shared.settings.name;
+        let (address, slaves) = (master.instance.addr, topology.replicas.len());
+        let sentinels = topology.sentinels.len() + 1;
+        lines.push((
+            "master0",
+            format!(
+                "name={name},status={status},address={address},slaves={slaves},sentinels={sentinels}"
+            ),
+        ));
+    }
+    lines
 }

@@ -1,10 +1,128 @@
-//! Changes of the topology, as Sentinel publishes them.
+//! The subscriptions of a client.
 
 use std::fmt::Display;
 use std::net::SocketAddr;
 
+use hive_resp::ReplyWriter;
+
 use crate::SentinelSettings;
 use crate::topology::{Topology, TopologyInstance, TopologyMaster};
+
+/// Maximum number of channels and patterns together.
+const MAX_SUBSCRIPTIONS: usize = 64;
+/// Maximum length of a channel or pattern.
+const MAX_CHANNEL_BYTES: usize = 256;
+
+/// Channels or patterns.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum SubscriptionKind {
+    /// `SUBSCRIBE`
+    Channel,
+    /// `PSUBSCRIBE`
+    Pattern,
+}
+
+/// Channels and patterns without duplicates, in the order of their subscription.
+#[derive(Debug, Default)]
+pub(super) struct SentinelSubscriptions {
+    channels: Vec<Vec<u8>>,
+    patterns: Vec<Vec<u8>>,
+}
+
+impl SentinelSubscriptions {
+    /// Whether there are any.
+    pub fn is_subscribed(&self) -> bool {
+        self.count() > 0
+    }
+
+    /// Adds subscriptions, and confirms each one.
+    pub fn subscribe(
+        &mut self,
+        kind: SubscriptionKind,
+        names: &[Vec<u8>],
+        reply: &mut ReplyWriter<'_>,
+    ) {
+        for name in names {
+            if !self.list_mut(kind).contains(name) {
+                if self.count() >= MAX_SUBSCRIPTIONS || name.len() > MAX_CHANNEL_BYTES {
+                    reply.error(&format!(
+                        "ERR a client has at most {MAX_SUBSCRIPTIONS} subscriptions of {MAX_CHANNEL_BYTES} bytes"
+                    ));
+                    return;
+                }
+                self.list_mut(kind).push(name.clone());
+            }
+            let command =
+                if kind == SubscriptionKind::Channel { "subscribe" } else { "psubscribe" };
+            self.write_confirmation(command, Some(name), reply);
+        }
+    }
+
+    /// Removes these subscriptions, or all if none is named, and confirms each one.
+    pub fn unsubscribe(
+        &mut self,
+        kind: SubscriptionKind,
+        names: &[Vec<u8>],
+        reply: &mut ReplyWriter<'_>,
+    ) {
+        let command =
+            if kind == SubscriptionKind::Channel { "unsubscribe" } else { "punsubscribe" };
+        let names = if names.is_empty() { self.list_mut(kind).clone() } else { names.to_vec() };
+        if names.is_empty() {
+            self.write_confirmation(command, None, reply);
+        }
+        for name in names {
+            self.list_mut(kind).retain(|subscribed| *subscribed != name);
+            self.write_confirmation(command, Some(&name), reply);
+        }
+    }
+
+    /// Sends an event once for each matching subscription.
+    pub fn write_event(&self, event: &SentinelEvent, reply: &mut ReplyWriter<'_>) {
+        let channel = event.channel.as_bytes();
+        if self.channels.iter().any(|subscribed| subscribed == channel) {
+            reply.push(3);
+            reply.bulk("message");
+            reply.bulk(channel);
+            reply.bulk(&event.message);
+        }
+        for pattern in self.patterns.iter().filter(|pattern| glob_matches(pattern, channel)) {
+            reply.push(4);
+            reply.bulk("pmessage");
+            reply.bulk(pattern);
+            reply.bulk(channel);
+            reply.bulk(&event.message);
+        }
+    }
+
+    fn count(&self) -> usize {
+        self.channels.len() + self.patterns.len()
+    }
+
+    fn list_mut(&mut self, kind: SubscriptionKind) -> &mut Vec<Vec<u8>> {
+        match kind {
+            SubscriptionKind::Channel => &mut self.channels,
+            SubscriptionKind::Pattern => &mut self.patterns,
+        }
+    }
+
+    fn write_confirmation(
+        &self,
+        command: &str,
+        name: Option<&Vec<u8>>,
+        reply: &mut ReplyWriter<'_>,
+    ) {
+        reply.push(3);
+        reply.bulk(command);
+        match name {
+            Some(name) => reply.bulk(name),
+            None => reply.null(),
+        }
+        reply.integer(self.count() as i64);
+    }
+}
+
+// MERGED from src/sentinel/events.rs: Changes of the topology, as Sentinel publishes them.
 
 /// A message and its channel.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -121,9 +239,76 @@ fn format_addr(addr: SocketAddr) -> String {
     format!("{} {}", addr.ip(), addr.port())
 }
 
+// MERGED from src/sentinel/glob.rs: Patterns of `PSUBSCRIBE`.
+
+/// Whether the complete `text` matches a pattern with `*`, `?`, `[a-z]`, `[^a-z]` and `\`, by the
+/// rules of Redis. The number of steps is at most the product of both lengths.
+pub(super) fn glob_matches(pattern: &[u8], text: &[u8]) -> bool {
+    let (mut pattern_rest, mut text_rest) = (pattern, text);
+    // The last star: the pattern after it, and the text after its current match.
+    let mut star: Option<(&[u8], &[u8])> = None;
+    loop {
+        if let Some((b'*', after)) = pattern_rest.split_first() {
+            (pattern_rest, star) = (after, Some((after, text_rest)));
+            continue;
+        }
+        let step = text_rest
+            .split_first()
+            .and_then(|(byte, tail)| Some((match_byte(pattern_rest, *byte)?, tail)));
+        match (step, star) {
+            (Some(step), _) => (pattern_rest, text_rest) = step,
+            (None, _) if pattern_rest.is_empty() && text_rest.is_empty() => return true,
+            // Extend the match of the star by one byte.
+            (None, Some((after, [_, tail @ ..]))) => {
+                (pattern_rest, text_rest, star) = (after, tail, Some((after, tail)));
+            }
+            (None, _) => return false,
+        }
+    }
+}
+
+/// The rest of the pattern, if this byte matches its first element.
+fn match_byte(pattern: &[u8], byte: u8) -> Option<&[u8]> {
+    match pattern {
+        [] => None,
+        [b'?', rest @ ..] => Some(rest),
+        [b'[', rest @ ..] => match_class(rest, byte),
+        [b'\\', literal, rest @ ..] | [literal, rest @ ..] => (*literal == byte).then_some(rest),
+    }
+}
+
+/// The pattern after `]`, if this byte is in the class. A class without `]` ends with the pattern.
+fn match_class(mut pattern: &[u8], byte: u8) -> Option<&[u8]> {
+    let inverted = pattern.first() == Some(&b'^');
+    pattern = &pattern[usize::from(inverted)..];
+    let mut found = false;
+    loop {
+        pattern = match pattern {
+            [] => break,
+            [b']', rest @ ..] => {
+                pattern = rest;
+                break;
+            }
+            [b'\\', literal, rest @ ..] => {
+                found |= *literal == byte;
+                rest
+            }
+            [first, b'-', last, rest @ ..] => {
+                found |= (*first.min(last)..=*first.max(last)).contains(&byte);
+                rest
+            }
+            [literal, rest @ ..] => {
+                found |= *literal == byte;
+                rest
+            }
+        };
+    }
+    (found != inverted).then_some(pattern)
+}
+
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use super::{glob_matches, *};
     use crate::examples::settings;
     use crate::topology::examples::three_nodes;
 
@@ -212,5 +397,49 @@ mod tests {
                  @ mymaster 10.0.0.1 6379",
             ]
         );
+    }
+
+    #[test]
+    fn patterns_are_read_as_redis_reads_them() {
+        for (pattern, text, expected) in [
+            ("*", "", true),
+            ("", "", true),
+            ("", "a", false),
+            ("+switch-master", "+switch-master", true),
+            ("switch-master", "+switch-master", false),
+            ("[-+]sdown", "+sdown", true),
+            ("[-+]sdown", "-sdown", true),
+            ("[-+]sdown", "?sdown", false),
+            ("+*down", "+sdown", true),
+            ("*-*-*", "a-b-c", true),
+            ("*-*-*", "a-bc", false),
+            ("a*b*c", "abxbyc", true),
+            ("h?llo", "hello", true),
+            ("h?llo", "hllo", false),
+            ("h[^e]llo", "hallo", true),
+            ("h[^e]llo", "hello", false),
+            ("h[a-c]llo", "hbllo", true),
+            ("h[c-a]llo", "hbllo", true),
+            ("\\*", "*", true),
+            ("\\*", "a", false),
+            ("[\\]]", "]", true),
+            ("[a", "a", true),
+            ("[", "a", false),
+            ("\\", "\\", true),
+            ("**", "ab", true),
+        ] {
+            assert_eq!(
+                glob_matches(pattern.as_bytes(), text.as_bytes()),
+                expected,
+                "{pattern} {text}"
+            );
+        }
+    }
+
+    /// With every star tried at every place this would not end.
+    #[test]
+    fn many_stars_cost_little() {
+        let pattern = "*a".repeat(100) + "b";
+        assert!(!glob_matches(pattern.as_bytes(), "a".repeat(200).as_bytes()));
     }
 }

@@ -1,0 +1,570 @@
+//! State that all tasks of the links share.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use bytes::Bytes;
+use hive_election::{DialResult, Incarnation, Input, NodeId};
+use hive_net::{Listener, lock};
+use hive_secrets::Secrets;
+use socket2::SockRef;
+use tokio::net::{TcpSocket, TcpStream};
+use tokio::sync::{Notify, mpsc};
+use tokio::time::{Instant, timeout, timeout_at};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use crate::codec::{CodecError, Hello, PROTOCOL_MAJOR};
+use crate::counters::{Counters, PeerProblemLog, PeerRejections};
+use crate::handshake::{CompletedHandshake, HandshakeError};
+use crate::link::{EnqueueResult, EstablishedConnection, PeerLink};
+use crate::settings::{
+    HANDSHAKE_TIMEOUT, INITIAL_BACKOFF, MAX_BACKOFF, MAX_FOREIGN_BACKOFF, RENEW_RETRY_INTERVAL,
+    STABLE_LINK_AGE,
+};
+use crate::table::{DialTarget, LinkRegistration, LinkTable, MAX_DIAL_TARGETS};
+use crate::{PeerListenError, PeerSettings, codec, handshake, link};
+
+/// One run of a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) struct PeerInstance {
+    pub(super) node: NodeId,
+    pub(super) incarnation: Incarnation,
+}
+
+impl PeerInstance {
+    /// The sender of this hello.
+    pub(super) fn from_hello(hello: &Hello) -> PeerInstance {
+        PeerInstance { node: hello.node, incarnation: hello.incarnation }
+    }
+
+    /// The result of a connection attempt that found it.
+    pub(super) fn to_dial_result(self) -> DialResult {
+        DialResult::Node { node: self.node, incarnation: self.incarnation }
+    }
+}
+
+pub(super) struct PeerTransport {
+    pub(super) settings: PeerSettings,
+    pub(super) inputs: mpsc::Sender<Input>,
+    pub(super) counters: Counters,
+    pub(super) problem_log: PeerProblemLog,
+    pub(super) rejections: PeerRejections,
+    pub(super) tasks: TaskTracker,
+    /// Stops accepting and connecting.
+    pub(super) stop: CancellationToken,
+    /// Closes all links.
+    pub(super) abort: CancellationToken,
+    table: Mutex<LinkTable>,
+    started_at: Instant,
+    id_counter: AtomicU64,
+}
+
+impl PeerTransport {
+    pub(super) fn new(settings: PeerSettings, inputs: mpsc::Sender<Input>) -> Arc<PeerTransport> {
+        let stale_after = settings.peer_timeout;
+        Arc::new(PeerTransport {
+            settings,
+            inputs,
+            counters: Counters::default(),
+            problem_log: PeerProblemLog::default(),
+            rejections: PeerRejections::default(),
+            tasks: TaskTracker::new(),
+            stop: CancellationToken::new(),
+            abort: CancellationToken::new(),
+            table: Mutex::new(LinkTable::new(stale_after)),
+            started_at: Instant::now(),
+            id_counter: AtomicU64::new(1),
+        })
+    }
+
+    /// Never held across an await, and nothing blocks while it is held.
+    pub(super) fn table(&self) -> MutexGuard<'_, LinkTable> {
+        lock(&self.table)
+    }
+
+    /// This run of this node.
+    pub(super) fn me(&self) -> PeerInstance {
+        PeerInstance { node: self.settings.me, incarnation: self.settings.incarnation }
+    }
+
+    /// A unique number within this hub.
+    pub(super) fn next_id(&self) -> u64 {
+        self.id_counter.fetch_add(1, Ordering::Relaxed)
+    }
+
+    /// The time since the start.
+    pub(super) fn now(&self) -> Duration {
+        self.started_at.elapsed()
+    }
+
+    /// The hello of this node.
+    pub(super) fn hello(&self, connection_number: u64) -> Hello {
+        Hello {
+            minor: codec::PROTOCOL_MINOR,
+            capabilities: 0,
+            name: self.settings.name.clone(),
+            node: self.settings.me,
+            incarnation: self.settings.incarnation,
+            connection_number,
+        }
+    }
+
+    /// Maximum time without received data on a link, and for a write.
+    pub(super) fn idle_timeout(&self) -> Duration {
+        self.settings.peer_timeout * 10
+    }
+
+    /// Sends small frames at once, and makes the kernel abort connections to a dead peer.
+    pub(super) fn configure_socket(&self, stream: &TcpStream) {
+        let user_timeout = self.settings.peer_timeout * 2;
+        let result = stream
+            .set_nodelay(true)
+            .and_then(|()| SockRef::from(stream).set_tcp_user_timeout(Some(user_timeout)));
+        if let Err(error) = result {
+            tracing::debug!("a peer connection could not be tuned: {error}");
+        }
+    }
+
+    /// Turns a connection after its handshake into a link, or into a spare connection that only has
+    /// to end properly. `None`: there are too many.
+    ///
+    /// The caller must serve the link, without an await in between.
+    pub(super) fn register_link(&self, connection: EstablishedConnection) -> Option<Arc<PeerLink>> {
+        let link = PeerLink::new(self.next_id(), connection, self.abort.child_token(), self.now());
+        let link = Arc::new(link);
+        let peer = link.peer;
+        self.counters.greeted.add(1);
+        let registration = self.table().register(&link, self.now());
+        match registration {
+            LinkRegistration::First => {}
+            LinkRegistration::Duplicate => self.counters.duplicates.add(1),
+            LinkRegistration::Full => {
+                self.counters.turned_away.add(1);
+                self.warn_over_limit(peer.node, "links");
+                return None;
+            }
+        }
+        if self.stop.is_cancelled() {
+            link.retire();
+        }
+        // The secrets may have changed since the handshake.
+        self.close_if_secret_removed(&link, &self.settings.keyring.secrets());
+        Some(link)
+    }
+
+    /// Whether this node initiated the link to this peer with another secret than the current one.
+    /// Then it has to be replaced.
+    pub(super) fn has_outdated_secret(&self, peer: PeerInstance) -> bool {
+        let secrets = self.settings.keyring.secrets();
+        let table = self.table();
+        let link = table.links().find(|link| link.peer == peer);
+        link.is_some_and(|link| link.is_initiated_by(self.me()) && link.secret() != secrets.first())
+    }
+
+    fn close_if_secret_removed(&self, link: &PeerLink, secrets: &Secrets) {
+        let accepted = match link.secret() {
+            Some(secret) => secrets.all().contains(secret),
+            None => secrets.is_empty(),
+        };
+        if !accepted {
+            self.counters.old_secret.add(1);
+            let peer = link.peer.node;
+            tracing::info!(
+                event = "peer_secret_removed", %peer,
+                "closed the connection to a peer: its secret is no longer accepted"
+            );
+            link.abort.cancel();
+        }
+    }
+
+    /// Queues a frame on a link. A link whose queue is full is closed.
+    pub(super) fn enqueue(&self, link: &PeerLink, bytes: &Bytes, is_heartbeat: bool) {
+        if link.enqueue(bytes.clone(), is_heartbeat) == EnqueueResult::Overflow {
+            self.counters.overflowed.add(1);
+            self.problem_log.warn(
+                link.peer.node,
+                format_args!("does not read what it is sent, its link is closed"),
+            );
+            link.abort.cancel();
+        }
+    }
+
+    /// Sends an input to the election. `false`: it has ended.
+    pub(super) async fn send_input(&self, input: Input) -> bool {
+        self.inputs.send(input).await.is_ok()
+    }
+
+    /// A possible reason for a connection that was closed without an answer.
+    pub(super) fn secret_mismatch_hint(&self) -> &'static str {
+        if self.settings.keyring.secrets().is_empty() {
+            "does it have a secret (--secret-file) that this hive lacks?"
+        } else {
+            "does it have this hive's secret (--secret-file) and --name?"
+        }
+    }
+
+    pub(super) fn warn_over_limit(&self, node: NodeId, resource: &str) {
+        self.problem_log.warn(node, format_args!("closed, there are too many {resource}"));
+    }
+}
+
+/// Closes links whose secret was removed, and wakes the tasks that have to replace links with
+/// another secret than the first.
+pub(super) async fn watch_secrets(transport: Arc<PeerTransport>) {
+    let mut keyring = transport.settings.keyring.clone();
+    loop {
+        tokio::select! {
+            () = keyring.changed() => {}
+            () = transport.stop.cancelled() => return,
+        }
+        let secrets = keyring.secrets();
+        let table = transport.table();
+        table.links().for_each(|link| transport.close_if_secret_removed(link, &secrets));
+        table.wake_all_dialers();
+    }
+}
+
+// MERGED from src/peer/accept.rs: The peer port: accepts connections of other nodes.
+
+/// Length of the accept queue.
+const BACKLOG: i32 = 512;
+
+/// Opens the peer port. `::` also accepts IPv4, and becomes `0.0.0.0` on a machine without IPv6.
+pub(super) fn listen_for_peers(bind: IpAddr, port: u16) -> Result<Listener, PeerListenError> {
+    let addr = SocketAddr::new(bind, port);
+    let opened =
+        hive_net::open_listener(bind, port, BACKLOG).and_then(|it| Listener::new(it, "peer"));
+    opened.map_err(|source| match source.kind() {
+        io::ErrorKind::AddrInUse => PeerListenError::PortInUse { addr },
+        _ => PeerListenError::Listen { addr, source },
+    })
+}
+
+/// Accepts connections until the hub is stopped.
+pub(super) async fn accept_peers(transport: Arc<PeerTransport>, mut listener: Listener) {
+    while let Some((stream, remote)) = transport.stop.run_until_cancelled(listener.accept()).await {
+        transport.counters.accepted.add(1);
+        transport.tasks.spawn(serve_inbound(transport.clone(), stream, remote.ip().to_canonical()));
+    }
+}
+
+/// How log lines name the other side of an accepted connection.
+pub(super) fn inbound_id(ip: IpAddr) -> NodeId {
+    NodeId::new(ip, 0)
+}
+
+async fn serve_inbound(transport: Arc<PeerTransport>, mut stream: TcpStream, remote: IpAddr) {
+    transport.configure_socket(&stream);
+    let Some((hello, session)) = accept_handshake(&transport, &mut stream, remote).await else {
+        return;
+    };
+    let peer = PeerInstance::from_hello(&hello);
+    let initiator = (peer, hello.connection_number);
+    if let Some(link) =
+        transport.register_link(EstablishedConnection { hello, session, initiator, remote })
+    {
+        link::serve_link(transport, stream, link).await;
+    }
+}
+
+/// Returns the hello of a node that may have a link. Other connections are counted and logged.
+async fn accept_handshake(
+    transport: &PeerTransport,
+    stream: &mut TcpStream,
+    remote: IpAddr,
+) -> Option<CompletedHandshake> {
+    let id = transport.next_id();
+    let (evicted, evicted_other) = transport.table().begin_handshake(id);
+    if evicted_other {
+        transport.counters.turned_away.add(1);
+        transport.warn_over_limit(inbound_id(remote), "connections that have said nothing yet");
+    }
+    let handshake = tokio::select! {
+        handshake = timeout(HANDSHAKE_TIMEOUT, handshake::respond_to_handshake(transport, stream)) => Some(handshake),
+        () = evicted.cancelled() => None,
+        () = transport.stop.cancelled() => None,
+    };
+    transport.table().finish_handshake(id);
+    match handshake? {
+        Ok(Ok(handshake)) => return Some(handshake),
+        // Port scanners and TCP health checks connect and disconnect: no line in the log.
+        Ok(Err(HandshakeError::Disconnected(error))) => {
+            tracing::debug!("connection from {remote} without a hello: {error}");
+        }
+        Ok(Err(error)) => record_rejection(transport, inbound_id(remote), &error),
+        Err(_) => {
+            transport.counters.mute.add(1);
+            transport
+                .problem_log
+                .warn(inbound_id(remote), format_args!("no hello in time, closed"));
+        }
+    }
+    None
+}
+
+/// Counts and logs why the other side is not a peer.
+pub(super) fn record_rejection(transport: &PeerTransport, node: NodeId, error: &HandshakeError) {
+    let counters = &transport.counters;
+    let with_reason = |counter, reason: &str| (counter, reason.to_owned());
+    let (counter, reason) = match error {
+        HandshakeError::Disconnected(_) | HandshakeError::Myself => return,
+        HandshakeError::OtherName(name) => {
+            let own_name = &transport.settings.name;
+            (
+                &counters.foreign,
+                format!("belongs to the hive {name:?}, this is {own_name:?} (--name)"),
+            )
+        }
+        HandshakeError::Malformed(CodecError::Version(version)) => (
+            &counters.foreign,
+            format!("speaks peer protocol {version}, this node speaks {PROTOCOL_MAJOR}"),
+        ),
+        HandshakeError::Malformed(error) => {
+            (&counters.malformed, format!("is no redis-hive node ({error})"))
+        }
+        HandshakeError::HasSecret => {
+            with_reason(&counters.has_secret, "has a secret and this hive has none (--secret-file)")
+        }
+        HandshakeError::NoSecret => {
+            with_reason(&counters.no_secret, "has no secret, as this hive has (--secret-file)")
+        }
+        HandshakeError::WrongSecret => with_reason(
+            &counters.wrong_secret,
+            "has another secret (--secret-file) or another --name",
+        ),
+        HandshakeError::Forged => {
+            with_reason(&counters.forged, "cannot prove the secret: a replayed handshake")
+        }
+    };
+    counter.add(1);
+    transport.rejections.record(node.ip, &reason, false, tokio::time::Instant::now());
+    transport.problem_log.warn(node, format_args!("{reason}, closed"));
+}
+
+// MERGED from src/peer/dial.rs: Connects to other nodes: one task for each wanted address.
+
+/// The result of an attempt.
+enum DialAttempt {
+    /// A node was found. Its connection is being served, and the election has been informed.
+    Connected,
+    /// Another result, which the election does not know yet.
+    Failed(DialResult),
+}
+
+/// Sets the addresses to connect to.
+pub(super) fn set_dial_targets(transport: &Arc<PeerTransport>, addresses: Vec<NodeId>) {
+    let mut addresses: BTreeSet<NodeId> = addresses.into_iter().collect();
+    if addresses.len() > MAX_DIAL_TARGETS {
+        let me = transport.settings.me;
+        transport
+            .problem_log
+            .warn(me, format_args!("only {MAX_DIAL_TARGETS} addresses are dialled"));
+        addresses = addresses.into_iter().take(MAX_DIAL_TARGETS).collect();
+    }
+    let mut table = transport.table();
+    table.dial_targets.retain(|addr, target| {
+        let is_wanted = addresses.contains(addr);
+        if !is_wanted {
+            target.stop.cancel();
+        }
+        is_wanted
+    });
+    for addr in addresses {
+        table.dial_targets.entry(addr).or_insert_with(|| {
+            let wake = Arc::new(Notify::new());
+            let stop = transport.stop.child_token();
+            let dialer = run_dialer(transport.clone(), addr, wake.clone());
+            transport.tasks.spawn(stop.clone().run_until_cancelled_owned(dialer));
+            DialTarget { wake, stop, last_peer: None }
+        });
+    }
+}
+
+/// Makes one attempt at an address, wanted or not, to find out whether a node is alive after its
+/// link has closed.
+pub(super) fn dial_once(transport: &Arc<PeerTransport>, addr: NodeId) {
+    let stop = transport.stop.clone();
+    let task_transport = transport.clone();
+    let dialling = async move {
+        if let DialAttempt::Failed(result) = try_dial(&task_transport, addr).await {
+            task_transport.send_input(Input::DialResult { addr, result }).await;
+        }
+    };
+    transport.tasks.spawn(stop.run_until_cancelled_owned(dialling));
+}
+
+async fn run_dialer(transport: Arc<PeerTransport>, addr: NodeId, wake: Arc<Notify>) {
+    let mut backoff = INITIAL_BACKOFF;
+    let mut max_backoff = MAX_BACKOFF;
+    let mut reported = None;
+    loop {
+        let linked = transport.table().linked_peer(addr);
+        if let Some(peer) = linked {
+            if reported != Some(peer) {
+                reported = Some(peer);
+                transport
+                    .send_input(Input::DialResult { addr, result: peer.to_dial_result() })
+                    .await;
+            }
+            let linked_at = Instant::now();
+            while transport.table().linked_peer(addr) == Some(peer) {
+                if !transport.has_outdated_secret(peer) {
+                    wake.notified().await;
+                    continue;
+                }
+                renew_link(&transport, addr).await;
+                if transport.has_outdated_secret(peer) {
+                    let _ = timeout(RENEW_RETRY_INTERVAL, wake.notified()).await;
+                }
+            }
+            if linked_at.elapsed() >= STABLE_LINK_AGE {
+                backoff = INITIAL_BACKOFF;
+                continue;
+            }
+        } else {
+            reported = None;
+            match try_dial(&transport, addr).await {
+                DialAttempt::Connected => {
+                    reported = transport.table().dial_targets.get(&addr).and_then(|it| it.last_peer)
+                }
+                DialAttempt::Failed(result) => {
+                    transport.send_input(Input::DialResult { addr, result }).await;
+                    max_backoff = match result {
+                        DialResult::Myself => return,
+                        DialResult::Foreign => MAX_FOREIGN_BACKOFF,
+                        _ => MAX_BACKOFF,
+                    };
+                }
+            }
+            if transport.table().linked_peer(addr).is_some() {
+                continue;
+            }
+        }
+        let retry_at = Instant::now() + backoff;
+        while transport.table().linked_peer(addr).is_none()
+            && timeout_at(retry_at, wake.notified()).await.is_ok()
+        {}
+        backoff = (backoff * 2).min(max_backoff);
+    }
+}
+
+/// Replaces a link by one with the current secret. Until that succeeds the old one stays, so the
+/// election is not informed.
+async fn renew_link(transport: &Arc<PeerTransport>, addr: NodeId) {
+    if let DialAttempt::Connected = try_dial(transport, addr).await {
+        transport.counters.renewed.add(1);
+    }
+}
+
+/// Connects and sends a hello. If the connection breaks before the answer, it is tried once more at
+/// once, because a dying sidecar still accepts connections for a moment.
+async fn try_dial(transport: &Arc<PeerTransport>, addr: NodeId) -> DialAttempt {
+    for is_last_try in [false, true] {
+        transport.counters.dialled.add(1);
+        let mut stream = match connect(transport, addr).await {
+            Ok(stream) => stream,
+            Err(result) => return DialAttempt::Failed(result),
+        };
+        let connection_number = transport.next_id();
+        let limit = (transport.settings.peer_timeout / 2).min(HANDSHAKE_TIMEOUT);
+        match timeout(
+            limit,
+            handshake::initiate_handshake(transport, &mut stream, connection_number),
+        )
+        .await
+        {
+            Ok(Ok((hello, session))) => {
+                let peer = PeerInstance::from_hello(&hello);
+                transport.table().record_peer(addr, peer);
+                let (initiator, remote) = ((transport.me(), connection_number), addr.ip);
+                let link = transport.register_link(EstablishedConnection {
+                    hello,
+                    session,
+                    initiator,
+                    remote,
+                });
+                let transport = transport.clone();
+                transport.tasks.clone().spawn(async move {
+                    transport
+                        .send_input(Input::DialResult { addr, result: peer.to_dial_result() })
+                        .await;
+                    if let Some(link) = link {
+                        link::serve_link(transport, stream, link).await;
+                    }
+                });
+                return DialAttempt::Connected;
+            }
+            Ok(Err(HandshakeError::Myself)) => return DialAttempt::Failed(DialResult::Myself),
+            Ok(Err(HandshakeError::Disconnected(_))) if !is_last_try => {}
+            Ok(Err(HandshakeError::Disconnected(error))) => {
+                let reason = format!(
+                    "closes connections without a word; {}",
+                    transport.secret_mismatch_hint()
+                );
+                transport.rejections.record(addr.ip, &reason, true, Instant::now());
+                transport.problem_log.warn(
+                    addr,
+                    format_args!(
+                        "takes connections and closes them without a hello ({error}); {}",
+                        transport.secret_mismatch_hint()
+                    ),
+                );
+            }
+            Ok(Err(error)) => {
+                record_rejection(transport, addr, &error);
+                return DialAttempt::Failed(DialResult::Foreign);
+            }
+            Err(_) => {
+                // A process accepts connections but does not answer, perhaps a frozen sidecar. That
+                // differs from an address without a process (ELECTION 2.7).
+                transport.counters.mute.add(1);
+                return DialAttempt::Failed(DialResult::Foreign);
+            }
+        }
+    }
+    DialAttempt::Failed(DialResult::Foreign)
+}
+
+async fn connect(transport: &PeerTransport, addr: NodeId) -> Result<TcpStream, DialResult> {
+    let socket = match addr.ip {
+        std::net::IpAddr::V4(_) => TcpSocket::new_v4(),
+        std::net::IpAddr::V6(_) => TcpSocket::new_v6(),
+    };
+    let connecting = async {
+        let socket = socket?;
+        let bind_ip = transport.settings.bind;
+        // If a node listens on one address, it also connects from there, so that others recognise
+        // it. If that fails, any address is used.
+        if !bind_ip.is_unspecified()
+            && bind_ip.is_ipv4() == addr.ip.is_ipv4()
+            && let Err(error) = socket.bind(SocketAddr::new(bind_ip, 0))
+        {
+            tracing::debug!("peer {addr}: not dialled from {bind_ip}: {error}");
+        }
+        socket.connect(SocketAddr::new(addr.ip, addr.port)).await
+    };
+    let result = match timeout(transport.settings.peer_timeout / 2, connecting).await {
+        // A socket can connect to itself if the port belongs to the range for outgoing connections.
+        Ok(Ok(stream)) if is_self_connected(&stream) => DialResult::Refused,
+        Ok(Ok(stream)) => {
+            transport.configure_socket(&stream);
+            return Ok(stream);
+        }
+        Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => DialResult::Refused,
+        Ok(Err(error)) => {
+            tracing::debug!("peer {addr}: cannot connect: {error}");
+            DialResult::Silent
+        }
+        Err(_) => DialResult::Silent,
+    };
+    Err(result)
+}
+
+fn is_self_connected(stream: &TcpStream) -> bool {
+    matches!((stream.local_addr(), stream.peer_addr()), (Ok(local), Ok(remote)) if local == remote)
+}
