@@ -28,28 +28,28 @@ use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
-/// The file with fixed addresses of this machine.
 pub const HOSTS_PATH: &str = "/etc/hosts";
-/// Minimum time between the starts of two rounds.
+/// The minimum time between the starts of two rounds, so that many calls of
+/// [`Discovery::resolve_now`] do not flood DNS.
 const MIN_LOOKUP_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Which names to resolve, and how.
 #[derive(Clone, Debug)]
 pub struct DiscoverySettings {
-    /// The services as given. Short names are expanded with `search`.
+    /// The values of `--service`. Short names are completed with `search`.
     pub services: Vec<String>,
-    /// The port that is added to every address.
+    /// The port of the peers at the resolved addresses.
     pub peer_port: u16,
-    /// Name servers to ask, in this order. If empty, the servers of the system are asked.
+    /// The DNS servers to ask, in this order. If empty, those of `/etc/resolv.conf` are asked.
     pub nameservers: Vec<SocketAddr>,
-    /// The file that counts before DNS; [`HOSTS_PATH`] except in tests.
+    /// [`HOSTS_PATH`], except in tests.
     pub hosts_path: PathBuf,
     /// The address of this node, if it is already known.
     pub own_ip: Option<IpAddr>,
-    /// Whether nodes reach each other by IPv6: [`ipv6_check_for`] their `--bind`, except in tests. If not, IPv6 addresses are
-    /// ignored beside IPv4 addresses.
+    /// Whether nodes reach each other over IPv6: [`ipv6_check_for`] their `--bind`, except in
+    /// tests. If not, the IPv6 addresses of a name that also has IPv4 addresses are ignored.
     pub uses_ipv6: fn() -> bool,
-    /// The search list; [`DnsSearch::system`] except in tests.
+    /// [`DnsSearch::system`], except in tests.
     pub search: DnsSearch,
     /// The time between the starts of two rounds.
     pub interval: Duration,
@@ -71,7 +71,7 @@ pub enum DnsFailure {
 }
 
 impl DnsFailure {
-    /// The end of a sentence such as "DNS: ...".
+    /// The reason in words, for log lines and messages.
     pub fn describe(self) -> &'static str {
         match self {
             DnsFailure::NoSuchName => "no such name (NXDOMAIN)",
@@ -86,42 +86,38 @@ impl DnsFailure {
 /// The result of a round for one service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LookupOutcome {
-    /// At least one address, and no others exist.
+    /// The answer has at least one address, and lists all of them.
     Complete,
-    /// At least one address, but others may exist: these can only be added.
+    /// The answer has addresses, but others may exist. It can add peers but not remove any.
     Partial(DnsFailure),
-    /// No information.
+    /// The lookup gave no information.
     Failed(DnsFailure),
 }
 
-/// What is known of one service.
+/// The latest result for one `--service`.
 #[derive(Clone, Debug)]
 pub struct ServiceState {
-    /// The name as given.
+    /// The name as the user gave it.
     pub service: String,
-    /// The absolute name that answered; `None` until one did.
+    /// The absolute name that was chosen; `None` until DNS has answered for one.
     pub resolved_name: Option<String>,
     /// How the last round ended; `None` before the first.
     pub outcome: Option<LookupOutcome>,
-    /// Why one address family has no answer although the other one has addresses. It does not
-    /// affect redis-hive, but other programs may wait for it.
+    /// Why one address family has no answer although the other has addresses. This does not affect
+    /// redis-hive, but other programs may wait for the missing answer.
     pub family_failure: Option<DnsFailure>,
     /// The addresses of the last round.
     pub addresses: Vec<IpAddr>,
-    /// The number of rounds with each result.
     pub lookups: LookupCounts,
     /// When the last round ended.
     pub updated_at: Instant,
 }
 
-/// The number of rounds with each result.
+/// How many rounds ended with each [`LookupOutcome`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LookupCounts {
-    /// [`LookupOutcome::Complete`]
     pub complete: u64,
-    /// [`LookupOutcome::Partial`]
     pub partial: u64,
-    /// [`LookupOutcome::Failed`]
     pub failed: u64,
 }
 
@@ -135,7 +131,7 @@ impl LookupCounts {
     }
 }
 
-/// The running resolution, which ends when this value is dropped.
+/// The handle of the task that resolves the services. Dropping it ends the task.
 #[derive(Debug)]
 pub struct Discovery {
     wake: Arc<Notify>,
@@ -155,10 +151,11 @@ impl Discovery {
     }
 }
 
-/// Starts to resolve: at once, then at every interval, and on request.
+/// Starts to resolve: at once, then at every interval, and on request. Must be called within a
+/// tokio runtime.
 ///
-/// Every round sends [`Input::DnsResolved`], [`Input::DnsPartiallyResolved`] or [`Input::DnsFailed`] to `inputs`;
-/// without services there are no rounds. Needs a tokio runtime.
+/// Every round sends [`Input::DnsResolved`], [`Input::DnsPartiallyResolved`] or
+/// [`Input::DnsFailed`] to `inputs`. Without services there are no rounds.
 pub fn start(settings: DiscoverySettings, inputs: mpsc::Sender<Input>) -> Discovery {
     let wake = Arc::new(Notify::new());
     let services = service_resolvers(&settings);
@@ -179,7 +176,7 @@ pub fn start(settings: DiscoverySettings, inputs: mpsc::Sender<Input>) -> Discov
     Discovery { wake, states, _task: Some(task) }
 }
 
-/// Resolves every service once, without starting anything. Takes about a second at most.
+/// Resolves every service once, without starting a task. Takes about a second at most.
 pub async fn resolve_once(settings: &DiscoverySettings) -> Vec<ServiceState> {
     let services =
         resolve_all(service_resolvers(settings), &name_servers(settings, false), settings.own_ip)
@@ -188,10 +185,10 @@ pub async fn resolve_once(settings: &DiscoverySettings) -> Vec<ServiceState> {
 }
 
 /// Resolves every service until one lists an address of this machine, for at most `limit`. Returns
-/// the addresses in the last answers.
+/// the addresses of the last answers.
 ///
-/// DNS may list a machine only after this program has started: Docker Swarm adds a container when it
-/// runs, and after a boot the DNS server may come up last.
+/// DNS may list a machine only after this program has started: Docker Swarm adds a container once
+/// it runs, and after a boot the DNS server may come up last.
 pub async fn resolve_until_listed(settings: &DiscoverySettings, limit: Duration) -> Vec<IpAddr> {
     let deadline = Instant::now() + limit;
     loop {
@@ -209,7 +206,7 @@ fn service_resolvers(settings: &DiscoverySettings) -> Vec<ServiceResolver> {
     settings.services.iter().map(|name| ServiceResolver::new(name, settings)).collect()
 }
 
-/// The name servers to ask. `loud`: log the lines of the system's file that were skipped.
+/// The DNS servers to ask. With `log_warnings`, ignored lines of `resolv.conf` are logged.
 fn name_servers(settings: &DiscoverySettings, log_warnings: bool) -> NameServers {
     if !settings.nameservers.is_empty() {
         return NameServers::new(settings.nameservers.clone());
@@ -225,7 +222,7 @@ fn name_servers(settings: &DiscoverySettings, log_warnings: bool) -> NameServers
     NameServers::from_resolv_conf(conf)
 }
 
-/// Resolves all these services at the same time. The result has the same order.
+/// Resolves all services concurrently, and returns them in the same order.
 async fn resolve_all(
     services: Vec<ServiceResolver>,
     servers: &NameServers,
@@ -251,7 +248,7 @@ struct DiscoveryTask {
     inputs: mpsc::Sender<Input>,
     wake: Arc<Notify>,
     states: Arc<Mutex<Vec<ServiceState>>>,
-    /// There are more addresses than a hive can have nodes.
+    /// Whether the last answer had more addresses than a hive can have nodes.
     over_limit: bool,
 }
 
@@ -297,15 +294,15 @@ impl DiscoveryTask {
         self.services.iter_mut().for_each(ServiceResolver::log_outcome);
         let states: Vec<ServiceState> = self.services.iter().map(|it| it.state.clone()).collect();
         if states.iter().any(|state| matches!(state.outcome, Some(LookupOutcome::Failed(_)))) {
-            // Like glibc, read the file again if it has changed, for example because the machine
-            // has moved to another network.
+            // Like glibc, pick up a changed `resolv.conf`: the machine may have moved to another
+            // network.
             self.servers = name_servers(&self.settings, false);
         }
         *lock(&self.states) = states;
     }
 }
 
-/// Combines the results of all services.
+/// Combines the results of all services into one input for the election.
 fn election_input(services: &[ServiceResolver], peer_port: u16) -> Input {
     let mut nodes: Vec<NodeId> = services
         .iter()
@@ -315,8 +312,8 @@ fn election_input(services: &[ServiceResolver], peer_port: u16) -> Input {
     nodes.sort_unstable();
     nodes.dedup();
     match (nodes.is_empty(), services.iter().all(ServiceResolver::is_final)) {
-        // Even without any address: DNS knows none of the services, which counts as an answer if
-        // there are fixed peers.
+        // `nodes` may be empty: DNS then knows none of the services, which is an answer that a node
+        // with fixed peers can start on.
         (_, true) => Input::DnsResolved(nodes),
         (true, false) => Input::DnsFailed,
         (false, false) => Input::DnsPartiallyResolved(nodes),

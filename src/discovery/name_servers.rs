@@ -17,16 +17,15 @@ use tokio::time::{Instant, timeout};
 use crate::DnsFailure;
 use crate::resolv_conf::ResolvConf;
 
-/// After this time without an answer the next server is asked too.
+/// If a server has not answered after this time, the next one is asked too.
 const NEXT_SERVER_DELAY: Duration = Duration::from_millis(250);
-/// After this time without an answer, a server no longer delays a negative answer of a later one.
-/// It may be the only one that knows the zone, so negative answers wait for it. Addresses never
-/// wait.
+/// How long a silent server delays the negative answer of a later server. The silent one may be the
+/// only server that knows the zone. Answers with addresses never wait.
 const NEGATIVE_ANSWER_DELAY: Duration = Duration::from_millis(600);
-/// After this time the question is sent anew. As with glibc, a slow server has this long to answer.
+/// How long a slow server has to answer, as with glibc. After that the next lookup asks anew.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The servers, and how to ask them.
+/// The DNS servers, in the order in which they are asked.
 #[derive(Clone, Debug)]
 pub(super) struct NameServers {
     addrs: Vec<SocketAddr>,
@@ -35,17 +34,15 @@ pub(super) struct NameServers {
 }
 
 impl NameServers {
-    /// Only these servers.
     pub fn new(addrs: Vec<SocketAddr>) -> NameServers {
         NameServers { addrs, no_aaaa: false, tcp: false }
     }
 
-    /// The servers of a `resolv.conf`.
     pub fn from_resolv_conf(conf: ResolvConf) -> NameServers {
         NameServers { addrs: conf.servers, no_aaaa: conf.no_aaaa, tcp: conf.tcp }
     }
 
-    /// The addresses of one family for an absolute name. Takes at most [`QUERY_TIMEOUT`].
+    /// Asks for the addresses of one family of an absolute name. Takes at most [`QUERY_TIMEOUT`].
     pub async fn query(self, name: String, kind: RecordType) -> DnsAnswer {
         if self.no_aaaa && kind == RecordType::AAAA {
             return Err(DnsFailure::NoAddress);
@@ -85,8 +82,8 @@ impl NameServers {
     }
 }
 
-/// The negative answer of the first server that has one. The servers before it must have failed, or
-/// been silent for longer than `long`.
+/// The negative answer of the first server that has one. All servers before it must have failed,
+/// or, once `delay_passed`, be silent.
 fn negative_answer(answers: &[Option<DnsAnswer>], delay_passed: bool) -> Option<DnsFailure> {
     let decisive = answers.iter().find(|answer| match answer {
         None => !delay_passed,
@@ -95,11 +92,12 @@ fn negative_answer(answers: &[Option<DnsAnswer>], delay_passed: bool) -> Option<
     decisive?.as_ref()?.as_ref().err().copied()
 }
 
-/// Combines the two families of a name: the addresses, or why there are none.
+/// Combines the answers for A and AAAA into the addresses of a name, or the reason why there are
+/// none.
 ///
-/// A DNS server without support for AAAA answers with NXDOMAIN, SERVFAIL or nothing. So an error of
-/// one family does not matter if the other one has addresses. If A records do not exist for a name,
-/// the name does not exist.
+/// A DNS server without support for AAAA answers with NXDOMAIN, SERVFAIL or nothing. So the failure
+/// of one family does not matter if the other has addresses, and NXDOMAIN for A settles that the
+/// name does not exist.
 pub(super) fn merge_families(a: DnsAnswer, aaaa: DnsAnswer) -> DnsAnswer {
     match (a, aaaa) {
         (Ok(mut addresses), other) | (other @ Err(_), Ok(mut addresses)) => {
@@ -113,9 +111,9 @@ pub(super) fn merge_families(a: DnsAnswer, aaaa: DnsAnswer) -> DnsAnswer {
     }
 }
 
-/// Whether one of these addresses belongs to this node: `own`, or any address of this machine if
-/// that is not known yet. Loopback addresses do not count, because some DNS servers return them for
-/// every name.
+/// Whether one of `addresses` belongs to this node: it is `own_ip`, or any address of this machine
+/// while `own_ip` is unknown. Loopback addresses do not count then, because some DNS servers return
+/// them for every name.
 pub(super) fn contains_own_ip(addresses: &[IpAddr], own_ip: Option<IpAddr>) -> bool {
     addresses.iter().any(|ip| match own_ip {
         Some(own_ip) => *ip == own_ip,

@@ -5,15 +5,15 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV6};
 
 const RESOLV_CONF_PATH: &str = "/etc/resolv.conf";
 const DNS_PORT: u16 = 53;
-/// glibc uses three. More cost nothing as long as one of the first answers.
+/// glibc uses only three servers. More cost nothing as long as one of the first answers.
 const MAX_NAME_SERVERS: usize = 8;
 
-/// The relevant settings of the file.
+/// The settings of `/etc/resolv.conf` that discovery uses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ResolvConf {
     /// The DNS servers, in the order in which they are asked.
     pub servers: Vec<SocketAddr>,
-    /// No line names a server, so `servers` has the one on this machine, as with glibc.
+    /// Whether the file names no server. `servers` then holds 127.0.0.1, as with glibc.
     pub no_server: bool,
     /// The search list, without final dots.
     pub domains: Vec<String>,
@@ -28,8 +28,8 @@ pub struct ResolvConf {
 }
 
 impl ResolvConf {
-    /// The file of this machine. If it cannot be read, the DNS server on this machine is used, as
-    /// with glibc.
+    /// Reads the file of this machine. If that fails, the DNS server at 127.0.0.1 is used, as with
+    /// glibc.
     pub fn system() -> ResolvConf {
         match std::fs::read(RESOLV_CONF_PATH) {
             Ok(bytes) => ResolvConf::parse(&String::from_utf8_lossy(&bytes)),
@@ -41,7 +41,6 @@ impl ResolvConf {
         }
     }
 
-    /// Parses the text of the file.
     pub fn parse(text: &str) -> ResolvConf {
         let mut conf = ResolvConf {
             servers: Vec::new(),
@@ -117,7 +116,7 @@ impl ResolvConf {
     }
 }
 
-/// An IP address. A link-local address has its interface after a `%`.
+/// Parses the address of a `nameserver` line. A link-local address has its interface after a `%`.
 fn parse_server_addr(token: &str) -> Option<SocketAddr> {
     let (ip, interface) = match token.split_once('%') {
         Some((ip, interface)) => (ip, Some(interface)),
@@ -132,7 +131,7 @@ fn parse_server_addr(token: &str) -> Option<SocketAddr> {
     }
 }
 
-/// The number of a network interface, which may also be given as a number.
+/// The index of a network interface, which is given by name or already as a number.
 fn interface_index(interface: &str) -> Option<u32> {
     if let Ok(number) = interface.parse() {
         return Some(number);
@@ -144,7 +143,7 @@ fn interface_index(interface: &str) -> Option<u32> {
     std::fs::read_to_string(path).ok()?.trim().parse().ok()
 }
 
-/// Whether the word is a valid domain. The root (`.`) is valid and completes nothing.
+/// Whether `token` is a valid search domain. The root (`.`) is valid and completes nothing.
 fn is_domain(token: &str) -> bool {
     let labels = token.strip_suffix('.').unwrap_or(token);
     let is_label = |label: &str| {
@@ -161,12 +160,12 @@ fn truncate_for_log(token: &str) -> String {
 
 // MERGED from src/discovery/names.rs: Completes short names to absolute names.
 
-/// The rules for short names.
+/// The rules that complete a short name: `search` and `ndots` of `resolv.conf`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DnsSearch {
     /// The domains to try, in this order, without final dots.
     pub domains: Vec<String>,
-    /// A name with at least this many dots is first tried unchanged.
+    /// A name with at least this many dots is first tried as it is.
     pub ndots: usize,
 }
 
@@ -178,18 +177,19 @@ impl DnsSearch {
     }
 }
 
-/// The absolute name, with its final dot, that a service most likely means.
+/// The absolute name, with its final dot, that a service most likely means. It is the default name
+/// of the hive, and the first candidate for DNS.
 ///
-/// It only depends on the name and the search list, so that all nodes of a namespace get the same
-/// result whatever DNS answers: it is the name of the hive. This candidate is also asked first.
+/// It depends only on the name and the search list, so that all nodes of a namespace get the same
+/// result whatever DNS answers.
 pub fn absolute_name(service: &str, search: &DnsSearch) -> String {
     candidate_names(service, search).swap_remove(0)
 }
 
-/// All possible absolute names of a service, the most likely first; at least 1, at most 8.
+/// All absolute names that a service may mean, the most likely first; between 1 and 8.
 ///
-/// A name of the form `SERVICE.NAMESPACE.svc.…` is the most likely. Then comes the order of the DNS
-/// rules.
+/// A Kubernetes name of the form `SERVICE.NAMESPACE.svc.…` is the most likely. The others follow in
+/// the order of the search rules.
 pub(super) fn candidate_names(service: &str, search: &DnsSearch) -> Vec<String> {
     let service = service.to_ascii_lowercase();
     if service.ends_with('.') {
@@ -203,7 +203,8 @@ pub(super) fn candidate_names(service: &str, search: &DnsSearch) -> Vec<String> 
     } else {
         all.push(as_given);
     }
-    // A stable sort. Of two names of Services, the shorter one has no repeated suffix.
+    // The sort is stable. Of two Kubernetes names the shorter one wins, because the longer one
+    // repeats a suffix.
     all.sort_by_key(|name| if is_kubernetes_service(name) { (0, name.len()) } else { (1, 0) });
     let mut unique = Vec::new();
     all.retain(|name| {

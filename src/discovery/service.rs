@@ -16,23 +16,29 @@ use crate::{
     DiscoverySettings, DnsFailure, LookupCounts, LookupOutcome, ServiceState, resolv_conf,
 };
 
-/// Maximum duration of a lookup. An unanswered question stays open for the next lookup.
+/// The maximum duration of a lookup. A query without an answer stays open for the next lookup.
 const LOOKUP_TIMEOUT: Duration = Duration::from_millis(800);
-/// When one address family has an answer, the other one has this much time left.
+/// Once one address family has addresses, the other gets this much more time.
 const OTHER_FAMILY_TIMEOUT: Duration = Duration::from_millis(200);
-/// If one family fails while the other answers, its previous addresses stay listed for this long.
+/// If one address family fails while the other answers, its previous addresses stay listed for this
+/// long.
 const STALE_ANSWER_TTL: Duration = Duration::from_secs(60);
-/// Maximum number of addresses of a service. More are not plausible as nodes.
+/// The maximum number of addresses that are taken from one service. More are not plausible as
+/// nodes.
 const MAX_SERVICE_ADDRESSES: usize = 1024;
-/// A name that DNS does not know for this long no longer delays the other services. Nodes behind it
-/// resolve the other names too, and have connected to this node by then.
+/// A name that DNS has denied for this long no longer delays the other services. Any nodes behind
+/// it resolve the other names too, and have connected to this node by then.
 const MISSING_NAME_TIMEOUT: Duration = Duration::from_secs(3);
-/// Minimum interval between log lines about changed results. Changes in between are counted.
+/// The minimum interval between two log lines about changed results. Changes in between are
+/// counted.
 const LOG_INTERVAL: Duration = Duration::from_secs(5);
+/// A name that has never resolved causes a warning after this time, and then at every
+/// [`WARNING_INTERVAL`].
 const FIRST_WARNING_DELAY: Duration = Duration::from_secs(10);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
-/// A service: all its candidates until one has answered, then only that one.
+/// Resolves one `--service`. It asks for all candidate names until one has answered, and from then
+/// on only for that one.
 pub(super) struct ServiceResolver {
     hosts: HostsFile,
     uses_ipv6: fn() -> bool,
@@ -70,17 +76,20 @@ impl ServiceResolver {
         }
     }
 
-    /// Whether the last lookup is final, if other services have addresses.
+    /// Whether the last lookup leaves nothing to wait for: it was complete, or the name has been
+    /// missing for [`MISSING_NAME_TIMEOUT`].
     pub fn is_final(&self) -> bool {
         let missing =
             self.missing_since.is_some_and(|since| since.elapsed() >= MISSING_NAME_TIMEOUT);
         missing || self.state.outcome == Some(LookupOutcome::Complete)
     }
 
-    /// If `/etc/hosts` does not have the name, asks for all candidates at the same time. The one that lists this node is the right one.
-    /// Otherwise it is the first one with addresses, provided that all earlier ones are known not
-    /// to exist: if a DNS server fails, the node must not choose the name of another hive. The
-    /// choice is permanent.
+    /// Runs one lookup. If `/etc/hosts` does not have the name, asks for all candidates
+    /// concurrently.
+    ///
+    /// The candidate that lists this node is chosen. Otherwise it is the first one with addresses,
+    /// provided that all earlier ones are known not to exist: a failing DNS server must not make
+    /// the node choose the name of another hive. The choice is permanent.
     pub async fn resolve(&mut self, servers: &NameServers, own_ip: Option<IpAddr>) {
         if let Some(addresses) = self.hosts.lookup(own_ip) {
             return self.record_answer(Ok(addresses), None);
@@ -142,7 +151,7 @@ impl ServiceResolver {
         self.state.updated_at = now;
     }
 
-    /// Logs a changed result, and a warning while the name has never resolved.
+    /// Logs a changed result, and warns regularly while the name has never resolved.
     pub fn log_outcome(&mut self) {
         let Some(outcome) = self.state.outcome else { return };
         let service = self.state.service.as_str();
@@ -188,8 +197,7 @@ impl ServiceResolver {
                     "DNS lookup was incomplete"
                 );
             }
-            // A new Service needs some time to appear in DNS. If it takes longer, a warning
-            // follows.
+            // A new Service needs some time to appear in DNS, so this is no warning yet.
             LookupOutcome::Failed(failure) if self.state.resolved_name.is_none() => {
                 tracing::info!(
                     event = "dns_awaited",
@@ -213,7 +221,7 @@ impl ServiceResolver {
     }
 }
 
-/// An absolute name.
+/// One absolute name that a service may mean, and its queries.
 struct CandidateName {
     name: String,
     a: FamilyQuery,
@@ -226,7 +234,8 @@ impl CandidateName {
         CandidateName { name, a, aaaa }
     }
 
-    /// The result within a lookup, and why one family has no answer if the other one has addresses.
+    /// Asks for both address families. The second value says why one family has no answer although
+    /// the other has addresses.
     async fn resolve(&mut self, servers: &NameServers) -> (DnsAnswer, Option<DnsFailure>) {
         self.a.start(servers, &self.name);
         self.aaaa.start(servers, &self.name);
@@ -253,11 +262,11 @@ impl CandidateName {
     }
 }
 
-/// One address family of a name.
+/// The query for one address family of a name, and its last good answer.
 struct FamilyQuery {
     kind: RecordType,
-    /// A running question, possibly of an earlier lookup. A slow server is waited for, not asked
-    /// again.
+    /// The running query, possibly from an earlier lookup. A slow server is waited for instead of
+    /// being asked anew, or its answer would never arrive in time.
     pending: Option<AbortOnDropHandle<DnsAnswer>>,
     last_addresses: Option<(Vec<IpAddr>, Instant)>,
 }
@@ -281,7 +290,8 @@ impl FamilyQuery {
         answer
     }
 
-    /// This answer, or the previous one for a while if there is none.
+    /// Replaces a failure by the previous addresses for [`STALE_ANSWER_TTL`], so that a failing
+    /// family does not remove its nodes. A negative answer is no failure.
     fn or_stale(&mut self, answer: DnsAnswer) -> DnsAnswer {
         match &answer {
             Ok(addresses) => self.last_addresses = Some((addresses.clone(), Instant::now())),
@@ -299,11 +309,11 @@ impl FamilyQuery {
 
 // MERGED from src/discovery/hosts.rs: The file `/etc/hosts`, which counts before DNS, as with glibc.
 
-/// What the file has for one name.
+/// The addresses that `/etc/hosts` has for one name. They take precedence over DNS, as with glibc.
 pub(super) struct HostsFile {
     path: PathBuf,
     name: String,
-    /// Time and length of the file when it was last read.
+    /// The modification time and the size of the file when it was last read.
     last_metadata: Option<(Option<SystemTime>, u64)>,
     addresses: Vec<IpAddr>,
 }
@@ -314,15 +324,16 @@ impl HostsFile {
         HostsFile { path, name, last_metadata: None, addresses: Vec::new() }
     }
 
-    /// The addresses of the name; `None`: DNS has to be asked. The file is read again if it has changed.
+    /// The addresses of the name; `None` if DNS has to be asked. The file is read again if it has
+    /// changed.
     pub fn lookup(&mut self, own_ip: Option<IpAddr>) -> Option<Vec<IpAddr>> {
         let current = metadata(&self.path).ok().map(|it| (it.modified().ok(), it.len()));
         if current != self.last_metadata {
             self.last_metadata = current;
             let text = read(&self.path).unwrap_or_default();
             self.addresses = parse_hosts(&String::from_utf8_lossy(&text), &self.name);
-            // Container runtimes write the host name with the address of the container there. If the Service has the same
-            // name, each node would find only itself, and begin a hive of its own.
+            // Container runtimes add the container's host name with its own address. If the service
+            // has the same name, each node would find only itself and start a hive of its own.
             if self.addresses.iter().all(|ip| is_own_address(*ip, own_ip)) {
                 self.addresses.clear();
             }
@@ -331,7 +342,8 @@ impl HostsFile {
     }
 }
 
-/// Whether this address belongs to this machine. Nodes at loopback addresses share a machine.
+/// Whether `ip` stands for this node. Nodes on loopback addresses share a machine, so there only
+/// the exact address counts.
 fn is_own_address(ip: IpAddr, own_ip: Option<IpAddr>) -> bool {
     match own_ip {
         Some(own_ip) if own_ip.is_loopback() => ip == own_ip,
@@ -339,7 +351,7 @@ fn is_own_address(ip: IpAddr, own_ip: Option<IpAddr>) -> bool {
     }
 }
 
-/// All addresses of a name. Lines that begin with anything else than an address are ignored.
+/// All addresses of `name` in the text of a hosts file. Invalid lines are ignored.
 fn parse_hosts(text: &str, name: &str) -> Vec<IpAddr> {
     let lines = text.lines().filter_map(|line| {
         let mut fields = line.split('#').next()?.split_whitespace();
@@ -357,28 +369,30 @@ fn parse_hosts(text: &str, name: &str) -> Vec<IpAddr> {
 //
 // Resolvers with DNS64 invent an IPv6 address for every IPv4 address. Each would count as a node that never answers.
 
-/// The IPv6 addresses of this machine, one a line.
+/// Lists the IPv6 addresses of this machine, one on each line.
 const IF_INET6_PATH: &str = "/proc/net/if_inet6";
 
-/// Tells whether nodes with this `--bind` reach each other by IPv6: see [`crate::DiscoverySettings::uses_ipv6`].
+/// The value of [`crate::DiscoverySettings::uses_ipv6`] for a node with this `--bind`.
 pub fn ipv6_check_for(bind: IpAddr) -> fn() -> bool {
     if bind.is_ipv4() { || false } else { has_ipv6 }
 }
 
-/// Whether this machine has an IPv6 address that others can reach.
+/// Whether this machine has an IPv6 address that other machines can reach.
 pub fn has_ipv6() -> bool {
     std::fs::read_to_string(IF_INET6_PATH).is_ok_and(|text| text.lines().any(is_routable_entry))
 }
 
-/// Whether a line of [`IF_INET6_PATH`] has such an address: it begins with 32 hexadecimal digits.
+/// Whether a line of [`IF_INET6_PATH`] has an address that is neither loopback nor link-local. A
+/// line begins with the address as 32 hexadecimal digits.
 fn is_routable_entry(line: &str) -> bool {
     let digits = line.split_whitespace().next().unwrap_or_default();
     let ip = u128::from_str_radix(digits, 16).map(Ipv6Addr::from);
     ip.is_ok_and(|ip| !ip.is_loopback() && !ip.is_unicast_link_local())
 }
 
-/// The addresses of a name that can lead to a node. `ipv6`: whether IPv6 works here. A name that has only IPv6 addresses
-/// keeps them.
+/// Drops the IPv6 addresses of a name if IPv6 does not work here, as glibc does with
+/// `AI_ADDRCONFIG`. Resolvers with DNS64 invent an IPv6 address for every IPv4 address, and each
+/// would count as a node that never answers. A name with only IPv6 addresses keeps them.
 pub(super) fn usable_addresses(all: Vec<IpAddr>, uses_ipv6: fn() -> bool) -> Vec<IpAddr> {
     let (v4, v6): (Vec<IpAddr>, Vec<IpAddr>) = all.iter().copied().partition(IpAddr::is_ipv4);
     if v4.is_empty() || v6.is_empty() || uses_ipv6() { all } else { v4 }

@@ -24,7 +24,7 @@ use crate::response::{
 };
 use crate::server::{HttpContext, query_parameter, read_body, redirect_to_node};
 
-/// Time limit for the result.
+/// How long a client waits for the event loop to finish its request before it gets a 504.
 const RESULT_TIMEOUT: Duration = Duration::from_secs(15);
 const MAX_SWITCHOVER_BODY_BYTES: usize = 4096;
 
@@ -35,12 +35,12 @@ struct SwitchoverBody {
     to: Option<String>,
 }
 
-/// Forwards these requests to the control loop.
+/// `POST /switchover`, `/pause` and `/resume`: forwards them to the event loop.
 #[derive(Clone)]
 pub struct AdminEndpoint(pub mpsc::Sender<AdminCall>);
 
 impl AdminEndpoint {
-    /// Forwards an admitted request and waits for its result.
+    /// Forwards a request that is already authorized, and waits for its result.
     pub async fn handle(
         &self,
         context: &HttpContext,
@@ -92,7 +92,8 @@ impl AdminEndpoint {
     }
 }
 
-/// `to` in the query or in the body: the address or the name of a node.
+/// The node that a switchover should choose, if the request names one: `to` in the query or in the
+/// body, as an address or a name.
 async fn parse_successor(
     request: Request<Incoming>,
     status: &Status,
@@ -111,7 +112,7 @@ async fn parse_successor(
     status.directory().find(&to).map(Some).map_err(|reason| bad_request(format!("to: {reason}")))
 }
 
-/// `seconds` in the query: how long a pause lasts.
+/// How long a pause lasts: `seconds` in the query. `None` means until it is resumed.
 fn parse_pause_duration(query: Option<&str>) -> Result<Option<Duration>, String> {
     let Some(value) = query_parameter(query, "seconds") else { return Ok(None) };
     let seconds = value.parse().ok().filter(|seconds| (1..=MAX_PAUSE.as_secs()).contains(seconds));
@@ -128,7 +129,8 @@ fn parse_switchover_body(body: &Bytes) -> Result<SwitchoverBody, String> {
         .map_err(|error| format!("the body is not like {{\"to\":\"10.0.0.1\"}}: {error}"))
 }
 
-/// The answer at the end of a request to this path; `None`: the node is stopping.
+/// The response to a request for `path` that may belong to another node. `routed` is `None` if this
+/// node stopped before it had a result.
 pub fn routed_response(
     routed: Option<RoutedReply>,
     context: &HttpContext,
@@ -141,7 +143,7 @@ pub fn routed_response(
     }
 }
 
-/// The requester that the query of a request from this address names.
+/// The person or program behind a request: `by` and `reason` in its query, and its address.
 pub fn requester(query: Option<&str>, address: Option<IpAddr>) -> Requester {
     let text = |name| query_parameter(query, name).unwrap_or_default();
     Requester::new(&text("by"), &text("reason"), address)
@@ -152,22 +154,23 @@ pub fn requester(query: Option<&str>, address: Option<IpAddr>) -> Requester {
 // The answer names applications by their addresses and users, so the request needs the same permission as a
 // switchover.
 
-/// The path of the request.
 pub const CLIENTS_PATH: &str = "/clients";
+/// The largest `limit` of `/clients`, which bounds the size of the response.
 const MAX_CLIENT_LIMIT: usize = 10_000;
-/// Number of users in an answer: those with the most clients.
+/// `/clients` lists at most this many users: those with the most clients.
 const MAX_LISTED_USERS: usize = 100;
-/// Time limit for the proxies.
+/// How long `/clients` waits for the proxy threads to report their clients.
 const CLIENT_LIST_TIMEOUT: Duration = Duration::from_secs(2);
-/// Number of clients that are encoded before other tasks get their turn.
+/// The number of clients that are encoded before other tasks get their turn.
 const ENCODE_BATCH: usize = 100;
 
-/// Where requests are sent. Without a receiver, there is no list.
+/// `GET /clients`: asks the proxy for its clients. The list names applications by address and user,
+/// so the caller must authorize the request first.
 #[derive(Clone, Debug)]
 pub struct ClientsEndpoint(pub mpsc::Sender<ClientListRequest>);
 
 impl ClientsEndpoint {
-    /// Answers an allowed request to this node.
+    /// `node` is the address of this node, which the list repeats.
     pub async fn handle(&self, node: IpAddr, query: Option<&str>) -> HttpResponse {
         let limit =
             query_parameter(query, "limit").map_or(Ok(DEFAULT_CLIENT_LIMIT), |limit| limit.parse());
@@ -184,7 +187,8 @@ impl ClientsEndpoint {
     }
 }
 
-/// Encodes in steps, because the event loop of the node uses the same thread.
+/// Encodes the list in batches and yields in between. The event loop runs on the same thread, and
+/// must not be delayed by 10,000 clients.
 async fn client_list_response(node: IpAddr, snapshot: ClientsSnapshot) -> HttpResponse {
     let ClientsSnapshot { total, mut users, clients } = snapshot;
     users.sort_by(|one, other| (other.clients, &one.user).cmp(&(one.clients, &other.user)));
@@ -192,7 +196,7 @@ async fn client_list_response(node: IpAddr, snapshot: ClientsSnapshot) -> HttpRe
     let left_out = total.saturating_sub(clients.len() as u64);
     let envelope = ClientList { node, total, left_out, users, clients: Vec::new() };
     let Ok(mut body) = serde_json::to_vec(&envelope) else { return encoding_failed_response() };
-    // The list comes last, and is still empty.
+    // `clients` is the last field and still empty: reopen it, to append one client on each line.
     body.truncate(body.len() - "]}".len());
     for (index, client) in clients.iter().enumerate() {
         body.extend_from_slice(if index == 0 { b"\n" } else { b",\n" });

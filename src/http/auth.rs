@@ -18,16 +18,16 @@ use tokio::time::Instant;
 use crate::response::{HttpResponse, refusal_response};
 use crate::server::HttpContext;
 
-/// Minimum interval between log lines about requests without the secret.
+/// The minimum interval between two log lines about requests without the secret.
 const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Checks the secrets of requests.
+/// Checks the bearer tokens of requests against the current secrets.
 #[derive(Clone)]
 pub struct Authorizer {
-    /// The secrets of the hive.
+    /// The secrets of the hive (`--secret-file`), which allow every request.
     pub keyring: Keyring,
+    /// The secrets of `--view-secret-file`, which only allow requests that read.
     view_keyring: Keyring,
-    /// For log lines about refused requests.
     refusal_log: Arc<LogLimiter<()>>,
 }
 
@@ -40,7 +40,8 @@ impl Authorizer {
         }
     }
 
-    /// Whether a request that only looks is allowed; otherwise the answer that refuses it.
+    /// Authorizes a request that only reads, for which a view secret is enough. The error is the
+    /// response that refuses the request.
     pub fn authorize_view(
         &self,
         context: &HttpContext,
@@ -54,8 +55,8 @@ impl Authorizer {
         self.authorize(context, headers)
     }
 
-    /// Whether a request that changes something or copies the data is allowed; otherwise the answer that refuses
-    /// it.
+    /// Authorizes a request that changes something or copies the data. The error is the response
+    /// that refuses the request.
     pub fn authorize(
         &self,
         context: &HttpContext,
@@ -70,7 +71,6 @@ impl Authorizer {
         })
     }
 
-    /// Logs requests without the secret, at most once a minute.
     fn log_refusal(&self, context: &HttpContext) {
         let Some(suppressed) = self.refusal_log.try_log((), Instant::now()) else { return };
         let from = context.remote.map_or_else(String::new, |ip| ip.to_canonical().to_string());
@@ -83,7 +83,8 @@ impl Authorizer {
     }
 }
 
-/// Whether a request that looks is allowed where there are no secrets; otherwise the answer that refuses it.
+/// Authorizes a request to a process that has no secrets, so only loopback connections pass. The
+/// error is the response that refuses the request.
 pub fn authorize_without_secret(
     context: &HttpContext,
     headers: &HeaderMap,
@@ -93,7 +94,7 @@ pub fn authorize_without_secret(
     result.map_err(|(code, reason)| Box::new(refusal_response(code, &reason)))
 }
 
-/// Whether the request is allowed; otherwise the answer that refuses it.
+/// Applies the rules at the top of this file. `local` is the address to which the client connected.
 fn check_access(
     local: Option<SocketAddr>,
     headers: &HeaderMap,

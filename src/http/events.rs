@@ -32,23 +32,26 @@ use tokio::time::{Instant, timeout_at};
 use crate::response::{HttpResponse, streamed_response, text_response};
 use crate::server::HttpContext;
 
-/// Maximum number of listeners, so that connections remain for probes.
+/// The maximum number of open streams. It is half of the server's connections, so that probes still
+/// get through.
 const MAX_SUBSCRIBERS: usize = 128;
-/// After this time without an event a comment is sent, so that proxies do not close the connection.
+/// After this time without an event a comment line is sent, so that HTTP proxies do not close the
+/// idle connection.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(10);
-/// Maximum duration of a stream. It ends before its connection is closed.
+/// The maximum duration of a stream. It is shorter than the life of a connection, so that a stream
+/// ends between two events instead of being cut.
 const MAX_STREAM_DURATION: Duration = Duration::from_secs(55);
-/// Time that remains to end the stream properly.
+/// A stream ends this long before its connection is closed, to leave time for its last bytes.
 const CLOSE_MARGIN: Duration = Duration::from_secs(3);
-/// After how many milliseconds a client reconnects.
+/// How long a browser waits before it reconnects after the end of a stream.
 const RETRY_MS: u32 = 1000;
-/// Interval between status events.
+/// The interval between two status events of a `?brief` stream.
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
-/// Delay of the status event after a transition. By then the consequences of the transition are
-/// visible.
+/// After a transition the next status event is sent this soon. By then the status shows the
+/// consequences of the transition.
 const STATUS_DELAY: Duration = Duration::from_millis(250);
 
-/// The journal and its listeners.
+/// Serves `GET /events`. Clones share the limit on subscribers and the encoded events.
 #[derive(Clone)]
 pub struct EventsEndpoint {
     journal: Journal,
@@ -57,18 +60,17 @@ pub struct EventsEndpoint {
 }
 
 impl EventsEndpoint {
-    /// Creates it for this journal, with this status between the events.
     pub fn new(journal: Journal, status: watch::Receiver<Arc<Status>>) -> EventsEndpoint {
         let encoder = EventEncoder::new(journal.run_id().to_owned(), status);
         EventsEndpoint { journal, encoder, permits: Arc::new(Semaphore::new(MAX_SUBSCRIBERS)) }
     }
 
-    /// The current number of listeners.
+    /// The number of open streams.
     pub fn subscriber_count(&self) -> usize {
         MAX_SUBSCRIBERS - self.permits.available_permits()
     }
 
-    /// The stream after the event that the header or the query names.
+    /// Starts a stream after the event that `Last-Event-ID` or `?last=` names.
     pub fn handle(
         &self,
         context: &HttpContext,
@@ -94,7 +96,8 @@ impl EventsEndpoint {
             sent_retry: false,
             _permit: permit,
         };
-        // The next stream needs a new connection, which lives as long as the stream.
+        // A streamed response closes its connection, so the client's next stream gets a new
+        // connection with a whole lifetime.
         let mut response = streamed_response(
             "text/event-stream",
             unfold(subscriber, EventSubscriber::next_event).map(Ok),
@@ -104,33 +107,35 @@ impl EventsEndpoint {
         response
     }
 
-    /// The change after which this listener continues.
+    /// The number of the journal change after which a stream with this `Last-Event-ID` continues.
     fn resume_position(&self, last_event_id: Option<&str>) -> u64 {
         let last_evicted = self.journal.last_evicted();
         let parts = last_event_id.and_then(|id| id.split_once('-'));
         let same_run = parts.filter(|(run, _)| *run == self.journal.run_id());
         let change = same_run.and_then(|(_, change)| change.parse::<u64>().ok());
-        // A number that does not exist yet is not waited for.
+        // An id from the future counts as unknown: waiting for it would skip events.
         change
             .filter(|change| *change <= *self.journal.subscribe().borrow())
             .map_or(last_evicted, |change| change.max(last_evicted))
     }
 }
 
-/// When a new stream ends: before its connection is closed, which may have served earlier requests.
+/// When a stream that starts now has to end. Its connection may have served earlier requests, and
+/// then has less than the full duration left.
 fn stream_deadline(now: Instant, close_at: Option<Instant>) -> Instant {
     let end = now + MAX_STREAM_DURATION;
     close_at.and_then(|at| at.checked_sub(CLOSE_MARGIN)).map_or(end, |at| at.min(end))
 }
 
+/// One open stream, and its position in the journal.
 struct EventSubscriber {
     journal: Journal,
     encoder: EventEncoder,
     changes: watch::Receiver<u64>,
-    /// The last change that was sent.
+    /// The number of the last journal change that was sent.
     last_sent: u64,
     detail: EventDetail,
-    /// Time of the next status event; `None`: never.
+    /// When the next status event is due; `None` for a stream without status events.
     next_status_at: Option<Instant>,
     deadline: Instant,
     sent_retry: bool,
@@ -138,7 +143,8 @@ struct EventSubscriber {
 }
 
 impl EventSubscriber {
-    /// The next event, which is only requested when the previous one was written; `None`: the stream ends.
+    /// Waits for the next event; `None` ends the stream. hyper calls this only after it has written
+    /// the previous event, so a slow client needs no queue.
     async fn next_event(mut self) -> Option<(Bytes, EventSubscriber)> {
         if !self.sent_retry {
             self.sent_retry = true;
@@ -181,22 +187,22 @@ impl EventSubscriber {
 
 // MERGED from src/http/press.rs: Encodes events once for all listeners.
 
-/// Number of encoded events that are kept for current listeners. Older events are encoded again for
-/// each reader.
+/// The number of encoded transitions that are cached for subscribers that keep up. Older
+/// transitions are encoded again for each subscriber.
 const MAX_CACHED_EVENTS: usize = 8;
-/// Maximum age of an encoded status that is sent to another listener.
+/// An encoded status is reused for other subscribers for this long.
 const STATUS_CACHE_TTL: Duration = Duration::from_millis(200);
 
-/// The level of detail of a transition.
+/// How much of a transition an event contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum EventDetail {
-    /// Everything.
     Full,
     /// Without candidates and votes.
     Brief,
 }
 
-/// The event encoder. Clones share the encoded events.
+/// Encodes each event once for all subscribers, so that the cost of a transition does not grow with
+/// their number.
 #[derive(Clone, Debug)]
 pub(super) struct EventEncoder(Arc<EventEncoderShared>);
 
@@ -214,12 +220,10 @@ struct EventCache {
 }
 
 impl EventEncoder {
-    /// For this run of the sidecar.
     pub fn new(run_id: String, status: watch::Receiver<Arc<Status>>) -> EventEncoder {
         EventEncoder(Arc::new(EventEncoderShared { run_id, status, cache: Mutex::default() }))
     }
 
-    /// The event for a change of the journal.
     pub fn encode_transition(
         &self,
         change: u64,
@@ -242,7 +246,7 @@ impl EventEncoder {
         encoded
     }
 
-    /// An event with the current status, or one that is slightly older. It has no transitions,
+    /// An event with the status, at most [`STATUS_CACHE_TTL`] old. Its transitions are left out,
     /// because they are events of their own.
     pub fn encode_status(&self, now: Instant) -> Bytes {
         let mut cache = lock(&self.0.cache);
@@ -260,7 +264,8 @@ impl EventEncoder {
     }
 
     fn format_transition(&self, change: u64, transition: &Transition) -> String {
-        // Serializing numbers and strings cannot fail. JSON on one line contains no line end.
+        // Serializing numbers and strings cannot fail. Compact JSON has no line break, which would
+        // end the `data:` field.
         let data = serde_json::to_string(transition).unwrap_or_default();
         let mut text = String::with_capacity(data.len() + 64);
         let _ = write!(text, "id: {}-{change}\nevent: transition\ndata: {data}\n\n", self.0.run_id);

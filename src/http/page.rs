@@ -19,7 +19,7 @@ const PAGE_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style
                       frame-ancestors 'none'; require-trusted-types-for 'script'; \
                       trusted-types 'none'";
 
-/// Path, media type, content.
+/// A file of the web page: its path, media type and content.
 pub(super) type PageAsset = (&'static str, &'static str, &'static str);
 
 const HTML: &str = "text/html; charset=utf-8";
@@ -40,12 +40,11 @@ const PAGE_ASSETS: [PageAsset; 11] = [
     ("/page/text.js", JAVASCRIPT, include_str!("page/text.js")),
 ];
 
-/// The file at this path.
 pub fn find_asset(path: &str) -> Option<PageAsset> {
     PAGE_ASSETS.into_iter().find(|(name, ..)| *name == path)
 }
 
-/// The answer with the file and its security headers.
+/// Serves a file of the page, with the headers that keep other sites from framing or reading it.
 pub fn asset_response((_, content_type, content): PageAsset) -> HttpResponse {
     let mut response = crate::response::build_response(
         StatusCode::OK,
@@ -65,12 +64,12 @@ pub fn asset_response((_, content_type, content): PageAsset) -> HttpResponse {
 // MERGED from src/http/help.rs: `GET /help?problem=CODE`: what the documentation says about a problem, as text. It is part of the program, so it fits
 // its version, and people can read it where there is no internet.
 
-/// The path.
+/// `GET /help?problem=CODE` explains a problem as plain text.
 pub const HELP_PATH: &str = "/help";
 
 macro_rules! documents {
     ($($name:literal)+) => {
-        /// The documents that [`Entry::docs_link`] names.
+        /// The files of `docs/` to which [`ProblemInfo::docs_link`] can point.
         const DOCUMENTS: &[(&str, &str)] =
             &[$(($name, include_str!(concat!("../../docs/", $name)))),+];
     };
@@ -81,7 +80,8 @@ documents! {
     "standby.md" "upgrade.md"
 }
 
-/// The explanation of the problem with this code.
+/// The explanation of the problem with this code, and its section of the documentation. The
+/// documentation is compiled in, so it fits the version and needs no internet.
 pub fn help_response(problem: &str) -> HttpResponse {
     match Code::entries().iter().find(|entry| entry.id == problem) {
         Some(entry) => text_response(StatusCode::OK, &explain_problem(entry)),
@@ -113,7 +113,7 @@ fn docs_section(docs_link: &str) -> Option<String> {
     Some([heading].into_iter().chain(rest).map(|line| format!("{line}\n")).collect())
 }
 
-/// The anchor of a heading, as Markdown viewers make it.
+/// The anchor that GitHub and other Markdown viewers derive from a heading.
 fn heading_anchor(heading: &str) -> String {
     let title = heading.trim_start_matches('#').trim().to_lowercase();
     let allowed = title.chars().filter(|c| c.is_alphanumeric() || " -_".contains(*c));
@@ -124,7 +124,7 @@ fn heading_anchor(heading: &str) -> String {
 mod tests {
     use super::*;
 
-    /// What a page of a healthy hive may weigh, uncompressed.
+    /// The budget for all files of the page together, uncompressed.
     const MAX_BYTES: usize = 64 * 1024;
 
     #[test]
@@ -136,13 +136,13 @@ mod tests {
     #[test]
     fn no_asset_refers_to_another_host() {
         for (name, _, content) in PAGE_ASSETS {
-            // The name of the language of drawings is an address that nobody asks.
+            // The SVG namespace looks like a URL, but no browser fetches it.
             let content = content.replace("http://www.w3.org/2000/svg", "");
             for (at, _) in content.match_indices("//") {
                 let before = content[..at].chars().next_back();
                 let after = content[at + 2..].chars().next();
                 let comment = before != Some(':') && after.is_none_or(char::is_whitespace);
-                // The address of another hive's page is put together from what this one knows.
+                // A link to the page of another node is built from that node's address.
                 let peer =
                     content[..at + 2].ends_with("`http://") && content[at + 2..].starts_with("${");
                 assert!(comment || peer, "{name}: {}", &content[at.saturating_sub(30)..at + 2]);
@@ -156,7 +156,7 @@ mod tests {
         }
     }
 
-    /// The policy forbids it all; this says so before a browser does.
+    /// The content security policy forbids all of these. This test finds them without a browser.
     #[test]
     fn no_text_becomes_markup_or_script() {
         for (name, _, content) in PAGE_ASSETS {

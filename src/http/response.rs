@@ -15,10 +15,11 @@ use hyper::header::{
 };
 use hyper::{Response, StatusCode};
 
-/// An answer: a text, or pieces that come one after the other.
+/// A response whose body is either complete or streamed.
 pub type HttpResponse = Response<Either<Full<Bytes>, ChunkedBody>>;
 type ChunkedBody = StreamBody<BoxStream<'static, io::Result<Frame<Bytes>>>>;
 
+/// The response to a liveness or readiness probe: 200, or 503 with the reason.
 pub fn probe_response(result: Result<(), String>) -> HttpResponse {
     match result {
         Ok(()) => text_response(StatusCode::OK, "ok\n"),
@@ -32,7 +33,7 @@ pub fn method_not_allowed(methods: &'static str) -> HttpResponse {
     response
 }
 
-/// JSON on one line, for programs.
+/// JSON on one line, for large responses that only programs read.
 pub fn compact_json_response(value: &impl serde::Serialize) -> HttpResponse {
     match serde_json::to_vec(value) {
         Ok(body) => build_response(StatusCode::OK, "application/json", body.into()),
@@ -40,6 +41,7 @@ pub fn compact_json_response(value: &impl serde::Serialize) -> HttpResponse {
     }
 }
 
+/// Indented JSON, which is also readable with `curl`.
 pub fn json_response(code: StatusCode, value: &impl serde::Serialize) -> HttpResponse {
     match serde_json::to_vec_pretty(value) {
         Ok(mut body) => {
@@ -64,12 +66,13 @@ pub fn build_response(code: StatusCode, content_type: &'static str, body: Bytes)
     response
 }
 
-/// An answer whose pieces come as the client reads them. The connection ends with it, and early with an error.
+/// A response whose chunks are produced as the client reads them. The connection closes after it.
+/// An error in `chunks` closes the connection early, so the client sees an incomplete body.
 pub fn streamed_response(
     content_type: &'static str,
     chunks: impl Stream<Item = io::Result<Bytes>> + Send + 'static,
 ) -> HttpResponse {
-    // A stream may panic if it is polled after its end, and a fused one does not.
+    // hyper may poll the stream after its end, which only a fused stream survives without a panic.
     let chunks = chunks.map(|chunk| chunk.map(Frame::data)).fuse().boxed();
     let mut response = Response::new(Either::Right(StreamBody::new(chunks)));
     let headers = response.headers_mut();
@@ -94,6 +97,7 @@ pub(crate) fn reply_response(reply: AdminReply) -> HttpResponse {
     admin_response(code, result.as_str(), &text)
 }
 
+/// The response to a request that was refused before it reached the event loop.
 pub fn refusal_response(code: StatusCode, text: &str) -> HttpResponse {
     let mut response = admin_response(code, "refused", text);
     if code == StatusCode::UNAUTHORIZED {
@@ -112,7 +116,8 @@ const OPEN_METRICS_CONTENT_TYPE: &str =
     "application/openmetrics-text; version=1.0.0; charset=utf-8";
 const PROMETHEUS_CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// The metrics in the requested format.
+/// The response to `GET /metrics`: OpenMetrics if the client accepts it, otherwise the Prometheus
+/// text format.
 pub fn metrics_response(metrics: &impl MetricsSource, headers: &HeaderMap) -> HttpResponse {
     let open_metrics = wants_open_metrics(headers);
     let mut page = MetricsPage::new(open_metrics);

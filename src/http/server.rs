@@ -30,70 +30,75 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::response::{HttpResponse, text_response};
 
-/// Time limit for the head of a request, and for the next request.
+/// How long a client may take to send the head of a request. It also limits the wait for the next
+/// request on an idle connection.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
-/// After this time a connection accepts no further request. This also limits clients that send or
+/// After this time a connection accepts no further request. This also ends clients that send or
 /// read slowly.
 const MAX_CONNECTION_AGE: Duration = Duration::from_secs(60);
-/// Time that remains for the current request: more than any request may take.
+/// The time that an old connection gets to finish its current request. It is longer than the time
+/// limit of any request.
 const LAST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(25);
-/// Above this number of connections one of them is closed, so that silent ones cannot block probes.
+/// At this number of connections a new one evicts an old one, so that idle clients cannot lock out
+/// the probes.
 const MAX_CONNECTIONS: usize = 256;
-/// Maximum size of the head of a request, and of data that is read ahead of a body.
+/// The maximum size of the head of a request, which is also hyper's read buffer.
 const MAX_HEAD_BYTES: usize = 16 * 1024;
 const MAX_HEADERS: usize = 64;
-/// After an answer the rest of the request is read, up to this size and time. Closing with unread
-/// data would reset the connection, and the client could lose the answer.
+/// After the last response the rest of the request is read, up to this size and `LINGER_TIMEOUT`.
+/// Closing with unread data would reset the connection, and the client could lose the response.
 const MAX_LINGER_BYTES: usize = 256 * 1024;
 const LINGER_TIMEOUT: Duration = Duration::from_millis(500);
-/// hyper does not send this answer by itself.
+/// The response to an incomplete head. hyper only closes the connection in that case.
 const REQUEST_TIMEOUT_RESPONSE: &[u8] =
     b"HTTP/1.1 408 Request Timeout\r\nconnection: close\r\ncontent-length: 0\r\n\r\n";
 
-/// What answers requests.
+/// Routes the requests of a server.
 pub trait HttpHandler: Clone + Send + Sync + Unpin + 'static {
-    /// Answers a request.
     fn handle(
         &self,
         context: &HttpContext,
         request: Request<Incoming>,
     ) -> impl Future<Output = HttpResponse> + Send;
 
-    /// Takes a connection after [`HttpContext::mark_upgraded`], with the bytes that were already read from it.
+    /// Takes over a connection after [`HttpContext::mark_upgraded`], with the bytes that hyper has
+    /// already read beyond the request.
     fn take_upgraded(&self, _: TcpStream, _: Bytes) {}
 }
 
-/// The connection of a request.
+/// What a handler knows about the connection of a request.
 #[derive(Clone, Debug, Default)]
 pub struct HttpContext {
-    /// The local address.
+    /// The address to which the client connected.
     pub local: Option<SocketAddr>,
     /// The IP address of the client.
     pub remote: Option<IpAddr>,
-    /// When the connection is closed, even during a request.
+    /// When the server closes the connection, even during a request.
     pub close_at: Option<Instant>,
+    /// The client waits for the node, so other connections are evicted first.
     waiting: Arc<AtomicBool>,
     upgraded: Arc<AtomicBool>,
-    /// Part of a download was sent since this was last read.
+    /// A part of a download was sent since the server last checked.
     made_progress: Arc<AtomicBool>,
 }
 
 impl HttpContext {
-    /// While the returned value exists, the client waits for a result of the node, and its
-    /// connection is not the first to be closed. The client must not be able to prolong this state.
+    /// Protects the connection from eviction while the guard exists, because its client waits for a
+    /// result of the node. Use it only for waits that the client cannot prolong.
     pub fn mark_waiting(&self) -> WaitingGuard<'_> {
         self.waiting.store(true, Ordering::Relaxed);
         WaitingGuard(&self.waiting)
     }
 
-    /// This connection sends a part of a download. It may live for as long as that continues, and is
-    /// not the first to be closed.
+    /// Notes that a part of a download was sent. A connection outlives its age limit while it makes
+    /// progress, and other connections are evicted before it.
     pub fn mark_progress(&self) {
         self.waiting.store(true, Ordering::Relaxed);
         self.made_progress.store(true, Ordering::Relaxed);
     }
 
-    /// After this answer the connection speaks another protocol, and is not this server's any more.
+    /// After this response the connection speaks another protocol, and the server passes it to
+    /// [`HttpHandler::take_upgraded`].
     pub fn mark_upgraded(&self) {
         self.upgraded.store(true, Ordering::Relaxed);
     }
@@ -108,7 +113,6 @@ impl Drop for WaitingGuard<'_> {
     }
 }
 
-/// Accepts and serves connections, forever.
 pub(super) async fn accept_connections(mut listener: Listener, handler: impl HttpHandler) {
     let mut connections = JoinSet::new();
     let mut by_age: VecDeque<(HttpContext, AbortHandle)> = VecDeque::new();
@@ -129,7 +133,7 @@ pub(super) async fn accept_connections(mut listener: Listener, handler: impl Htt
     }
 }
 
-/// Closes the oldest connection that does not wait for the node, otherwise the oldest of all.
+/// Closes the oldest connection that does not wait for the node. If all wait, closes the oldest.
 fn evict_connection(by_age: &mut VecDeque<(HttpContext, AbortHandle)>) {
     let idle = by_age.iter().position(|(context, _)| !context.waiting.load(Ordering::Relaxed));
     if let Some((_, connection)) = by_age.remove(idle.unwrap_or_default()) {
@@ -137,7 +141,6 @@ fn evict_connection(by_age: &mut VecDeque<(HttpContext, AbortHandle)>) {
     }
 }
 
-/// Serves one connection until its end.
 async fn serve_connection(stream: TcpStream, context: HttpContext, handler: impl HttpHandler) {
     let (upgraded, made_progress) = (context.upgraded.clone(), context.made_progress.clone());
     let service_handler = handler.clone();
@@ -173,15 +176,15 @@ async fn serve_connection(stream: TcpStream, context: HttpContext, handler: impl
     if let Err(error) = result {
         tracing::debug!("HTTP: a connection ended early: {error}");
         if error.is_timeout() && !parts.read_buf.is_empty() {
-            // This fits into the buffer of the socket, unless the client reads nothing.
+            // The response fits into the socket's buffer, unless the client reads nothing.
             let _ = stream.try_write(REQUEST_TIMEOUT_RESPONSE);
         }
     }
-    // Whatever the result is, the connection closes.
+    // An error or a timeout changes nothing here: the connection closes next.
     let _ = timeout(LINGER_TIMEOUT, lingering_close(&mut stream)).await;
 }
 
-/// Shuts down the sending side, and reads the rest of the request.
+/// Shuts down the sending side and discards the rest of the request: see [`MAX_LINGER_BYTES`].
 async fn lingering_close(stream: &mut TcpStream) -> io::Result<()> {
     stream.shutdown().await?;
     let mut unread = [0; 1024];
@@ -195,14 +198,16 @@ async fn lingering_close(stream: &mut TcpStream) -> io::Result<()> {
     Ok(())
 }
 
-/// The first value of this name in a query, decoded; other parameters are ignored.
+/// The first value of the parameter `name` in a query string, percent-decoded. A parameter without
+/// `=` has no value.
 pub fn query_parameter<'a>(query: Option<&'a str>, name: &str) -> Option<Cow<'a, str>> {
     let pairs = query.unwrap_or_default().split('&').filter(|pair| pair.contains('='));
     let mut pairs = pairs.filter_map(|pair| form_urlencoded::parse(pair.as_bytes()).next());
     pairs.find(|(key, _)| key == name).map(|(_, value)| value)
 }
 
-/// Sends the client to another node. All nodes use the same port.
+/// Redirects the client to the node at `ip`. All nodes use the same HTTP port, so the port of this
+/// connection is taken.
 pub fn redirect_to_node(context: &HttpContext, ip: IpAddr, path: &str) -> HttpResponse {
     let addr = SocketAddr::new(ip, context.local.map_or(6391, |local| local.port()));
     let mut response = text_response(StatusCode::TEMPORARY_REDIRECT, &format!("ask {addr}\n"));
@@ -212,11 +217,11 @@ pub fn redirect_to_node(context: &HttpContext, ip: IpAddr, path: &str) -> HttpRe
     response
 }
 
-/// Time limit for the body.
+/// How long a client may take to send a small request body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Reads a small body within the time limit. A body with a larger announced size is refused at
-/// once.
+/// Reads a body of at most `max` bytes. A larger `Content-Length` is refused before anything is
+/// read. The error is the status and the reason for the client.
 pub async fn read_body(
     request: Request<Incoming>,
     max: usize,
@@ -240,18 +245,17 @@ pub async fn read_body(
     }
 }
 
-/// Length of the accept queue.
+/// The length of the kernel's accept queue.
 const BACKLOG: i32 = 1024;
 
 /// The running server. Dropping it closes the listener and all connections.
 #[derive(Debug)]
 pub struct HttpServer {
-    /// The address of the listener.
     pub addr: SocketAddr,
     _task: AbortOnDropHandle<()>,
 }
 
-/// Starts a server that gives every request to `site`. Requires a tokio runtime.
+/// Starts a server that passes every request to `router`. Must be called within a tokio runtime.
 ///
 /// # Errors
 ///

@@ -13,13 +13,14 @@ pub use log_limiter::LogLimiter;
 use rustix::time::{ClockId, clock_gettime};
 pub use timer::{DeadlineTimer, yield_to_readers};
 
-/// Locks a mutex, also after a panic of another thread that held it: all values behind a mutex are
-/// valid at any moment.
+/// Locks a mutex and ignores poisoning. Every value that this program keeps behind a mutex is valid
+/// at any moment.
 pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The boot-time clock, in microseconds. It also runs while the machine sleeps.
+/// The boot-time clock, in microseconds. Unlike `Instant`, it also runs while the machine is
+/// suspended.
 pub fn boot_time_us() -> u64 {
     let now = clock_gettime(ClockId::Boottime);
     now.tv_sec as u64 * 1_000_000 + now.tv_nsec as u64 / 1_000
@@ -30,7 +31,8 @@ pub fn is_local_ip(ip: IpAddr) -> bool {
     !ip.is_unspecified() && UdpSocket::bind(SocketAddr::new(ip, 0)).is_ok()
 }
 
-/// A random number.
+/// A random number for identifiers, not for secrets. It comes from the random keys of the standard
+/// hasher.
 pub fn random_u64() -> u64 {
     use std::hash::{BuildHasher, Hasher};
     std::collections::hash_map::RandomState::new().build_hasher().finish()

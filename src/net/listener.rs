@@ -7,32 +7,31 @@ use std::time::Duration;
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::TcpStream;
 
-/// Pause after an accept that failed for lack of a resource, such as file descriptors or memory.
+/// The pause after an accept that failed for lack of a resource, such as file descriptors or
+/// memory.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// A listener in the current runtime.
+/// A TCP listener whose `accept` never fails, so that a shortage of resources does not end a
+/// server.
 #[derive(Debug)]
 pub struct Listener {
     listener: tokio::net::TcpListener,
-    /// Its purpose, for the log.
+    /// Names the port in the log.
     purpose: &'static str,
-    /// The last accept failed for lack of a resource.
+    /// Whether the last accept failed for lack of a resource. Only the first failure is logged.
     out_of_resources: bool,
 }
 
 impl Listener {
-    /// Registers a nonblocking listener in the current runtime. `port` is its purpose, for the log.
-    ///
-    /// # Errors
-    ///
-    /// An error of the system.
+    /// Registers a nonblocking listener with the current runtime. `purpose` names the port in the
+    /// log.
     pub fn new(listener: TcpListener, purpose: &'static str) -> io::Result<Listener> {
         let listener = tokio::net::TcpListener::from_std(listener)?;
         Ok(Listener { listener, purpose, out_of_resources: false })
     }
 
-    /// Waits for a connection. Errors are temporary: they concern one client, or end with a shortage.
-    /// The future can be dropped at any time.
+    /// Waits for a connection, and retries after errors: they concern one client, or end with a
+    /// shortage. The future can be dropped at any time.
     pub async fn accept(&mut self) -> (TcpStream, SocketAddr) {
         loop {
             match self.listener.accept().await {
@@ -56,28 +55,24 @@ impl Listener {
         }
     }
 
-    /// Removes it from the runtime.
-    ///
-    /// # Errors
-    ///
-    /// An error of the system.
+    /// Detaches the listener from its runtime, so that another thread can use it.
     pub fn into_std(self) -> io::Result<TcpListener> {
         self.listener.into_std()
     }
 }
 
-/// Whether the error only concerns the client, which has already disconnected.
+/// Whether the error concerns only one client, which has already disconnected.
 fn is_client_error(error: &io::Error) -> bool {
     use io::ErrorKind::{ConnectionAborted, ConnectionReset, Interrupted};
     matches!(error.kind(), ConnectionAborted | ConnectionReset | Interrupted)
 }
 
-/// Opens a nonblocking listener with an accept queue of this length. `::` also accepts IPv4, and
-/// becomes `0.0.0.0` on a machine without IPv6.
+/// Opens a nonblocking listener with an accept queue of `backlog` connections. `::` also accepts
+/// IPv4, and becomes `0.0.0.0` on a machine without IPv6.
 ///
 /// # Errors
 ///
-/// The error of the system for the last address that was tried.
+/// The error of the last address that was tried.
 pub fn open_listener(ip: IpAddr, port: u16, backlog: i32) -> io::Result<TcpListener> {
     let bind = |ip| bind_socket(SocketAddr::new(ip, port), false);
     let bound = bind(ip);
@@ -89,7 +84,7 @@ pub fn open_listener(ip: IpAddr, port: u16, backlog: i32) -> io::Result<TcpListe
     Ok(socket.into())
 }
 
-/// The address to try instead of one that failed: `0.0.0.0` for `::` on a machine without IPv6.
+/// The address to try after binding `ip` failed: `0.0.0.0` for `::` on a machine without IPv6.
 pub fn fallback_ip(ip: IpAddr, error: &io::Error) -> Option<IpAddr> {
     // The kernel reports a missing address family in several ways. But if the port is in use or not
     // allowed, listening on IPv4 only would hide the problem.
@@ -98,17 +93,13 @@ pub fn fallback_ip(ip: IpAddr, error: &io::Error) -> Option<IpAddr> {
     no_ipv6.then_some(Ipv4Addr::UNSPECIFIED.into())
 }
 
-/// A nonblocking socket that can listen on this address.
-///
-/// # Errors
-///
-/// An error of the system.
+/// A nonblocking socket that is bound to `addr`, but does not listen yet.
 pub fn bind_socket(addr: SocketAddr, only_v6: bool) -> io::Result<Socket> {
     let socket = Socket::new(Domain::for_address(addr), Type::STREAM, Some(Protocol::TCP))?;
     if addr.is_ipv6() {
         socket.set_only_v6(only_v6)?;
     }
-    // Connections of a previous process may still be closing.
+    // Without this, connections of a previous process that are still closing would block the port.
     socket.set_reuse_address(true)?;
     socket.bind(&addr.into())?;
     socket.set_nonblocking(true)?;

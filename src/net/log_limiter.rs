@@ -8,17 +8,17 @@ use tokio::time::Instant;
 
 use crate::lock;
 
-/// Maximum number of subjects that are remembered, which limits memory and log lines.
+/// The maximum number of subjects that are remembered, which bounds memory and log lines.
 const MAX_LOG_SUBJECTS: usize = 256;
 
-/// Allows one log line about each subject within a time.
+/// Allows at most one log line about each subject, such as a peer's address, in each interval.
 #[derive(Debug)]
 pub struct LogLimiter<K> {
     interval: Duration,
     by_subject: Mutex<BTreeMap<K, LastLogged>>,
 }
 
-/// The last log line about a subject, and the number of suppressed ones since then.
+/// The time of the last log line about a subject, and the number of lines suppressed since then.
 #[derive(Debug)]
 struct LastLogged {
     at: Instant,
@@ -26,12 +26,12 @@ struct LastLogged {
 }
 
 impl<K: Ord> LogLimiter<K> {
-    /// `every`: the minimum time between two lines about the same subject.
     pub fn new(interval: Duration) -> LogLimiter<K> {
         LogLimiter { interval, by_subject: Mutex::default() }
     }
 
-    /// Whether to log a line about `subject` now; if so, the number of suppressed ones before it.
+    /// `Some` if a line about `subject` may be logged now, with the number of lines that were
+    /// suppressed since the previous one.
     pub fn try_log(&self, subject: K, now: Instant) -> Option<u64> {
         let mut by_subject = lock(&self.by_subject);
         let is_recent = |last: &LastLogged| now.duration_since(last.at) < self.interval;

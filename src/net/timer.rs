@@ -15,18 +15,18 @@ use rustix::time::{
 use tokio::net::unix::pipe::Receiver;
 use tokio::time::sleep_until;
 
-/// Alarms fire at whole milliseconds, like the timers of the runtime, so that nearly simultaneous
-/// ones cost one wake-up.
+/// Deadlines are rounded up to whole milliseconds, as tokio does, so that timers that are nearly
+/// simultaneous share one wake-up.
 const RESOLUTION_NANOS: u64 = 1_000_000;
 const NANOS_PER_SECOND: u64 = 1_000_000_000;
 
-/// One kernel timer, which is set again and again.
+/// A kernel timer (timerfd) that is armed again for each deadline.
 pub struct DeadlineTimer {
-    /// `None`: the system provides no timer, and the runtime's timers are used. It is not a pipe,
-    /// but `Receiver` is the type of the runtime that waits for any descriptor without unsafe code.
-    /// Nothing is read from it.
+    /// `None` if the system provides no timerfd; then tokio's timers are used. The descriptor is
+    /// not a pipe, but `Receiver` is the only type of tokio that waits for any descriptor without
+    /// unsafe code. Nothing is read from it.
     timer_fd: Option<Receiver>,
-    /// The time for which it is set.
+    /// The deadline for which the kernel timer is armed.
     armed_for: Option<Instant>,
 }
 
@@ -37,7 +37,7 @@ impl Default for DeadlineTimer {
 }
 
 impl DeadlineTimer {
-    /// Creates an alarm that is not set. Must be called within a tokio runtime.
+    /// Must be called within a tokio runtime.
     pub fn new() -> DeadlineTimer {
         let flags = TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC;
         let timer = timerfd_create(TimerfdClockId::Monotonic, flags).ok();
@@ -45,8 +45,8 @@ impl DeadlineTimer {
         DeadlineTimer { timer_fd: timer, armed_for: None }
     }
 
-    /// Waits until this time, at most about a millisecond longer. Returns at once if the time has
-    /// passed. If the future is dropped, the alarm can wait for another time.
+    /// Waits until `deadline`, and at most about a millisecond longer. Returns at once if it has
+    /// passed. The future may be dropped, and the timer used for another deadline.
     pub async fn wait_until(&mut self, deadline: Instant) {
         while Instant::now() < deadline {
             let timer = self.timer_fd.as_ref();
@@ -57,16 +57,16 @@ impl DeadlineTimer {
             if timer.readable().await.is_err() {
                 return sleep_until(deadline.into()).await;
             }
-            // The descriptor may still be ready from an earlier alarm. Clear that state without
-            // reading: setting the timer makes it ready again when it expires. This also covers a
-            // clock that is slightly behind the timer.
+            // The descriptor may still be ready from an earlier deadline. Clear tokio's readiness
+            // without reading, and arm the timer again in the next turn. This also covers a clock
+            // that is slightly behind the timer.
             let _ = timer.try_io(|| Err::<(), _>(io::ErrorKind::WouldBlock.into()));
             self.armed_for = None;
         }
     }
 }
 
-/// Whether the timer was set.
+/// Returns whether the kernel accepted the deadline.
 fn arm_timer(timer: &Receiver, deadline: Instant) -> bool {
     let remaining = deadline.saturating_duration_since(Instant::now());
     let at = rounded_deadline(to_nanos(clock_gettime(ClockId::Monotonic)), remaining);
@@ -80,7 +80,7 @@ fn to_nanos(time: Timespec) -> u64 {
     (time.tv_sec as u64).saturating_mul(NANOS_PER_SECOND).saturating_add(time.tv_nsec as u64)
 }
 
-/// The first multiple of [`RESOLUTION_NANOS`] at or after `now` plus `left`.
+/// The first multiple of [`RESOLUTION_NANOS`] at or after `now` plus `remaining`.
 fn rounded_deadline(now: u64, remaining: Duration) -> u64 {
     let remaining = u64::try_from(remaining.as_nanos()).unwrap_or(u64::MAX / 4);
     now.saturating_add(remaining).div_ceil(RESOLUTION_NANOS).saturating_mul(RESOLUTION_NANOS)
@@ -88,11 +88,13 @@ fn rounded_deadline(now: u64, remaining: Duration) -> u64 {
 
 // MERGED from src/net/waiting.rs: Reads pending data before timers are evaluated (ELECTION 3).
 
-/// Lets the tasks that read connections process the data that is waiting in the kernel.
+/// Lets the tasks that read connections process the data that waits in the kernel. The event loop
+/// calls this before it evaluates timeouts, so that a peer whose message has arrived does not count
+/// as silent (ELECTION 3).
 ///
 /// The event loop is the main future of its runtime. After the first `yield_now` the runtime has
 /// polled the kernel, but continues with the main future before the tasks that are ready. The
-/// second call lets these run.
+/// second call lets those tasks run.
 pub async fn yield_to_readers() {
     for _ in 0..2 {
         tokio::task::yield_now().await;
@@ -124,8 +126,8 @@ mod tests {
         );
     }
 
-    /// Set to a later moment and to an earlier one, with and without having gone off between, also
-    /// while nobody waited for it.
+    /// The deadline moves to a later and to an earlier time, also after the first deadline has
+    /// fired while no task waited for it.
     #[tokio::test]
     async fn the_last_deadline_counts() {
         let mut timer = DeadlineTimer::new();
@@ -147,7 +149,7 @@ mod tests {
         }
     }
 
-    /// As if the clock were behind the timer.
+    /// Simulates a clock that is behind the kernel timer.
     #[tokio::test]
     async fn a_timer_that_fires_early_is_armed_again() {
         let (mut timer, started) = (DeadlineTimer::new(), Instant::now());
@@ -158,20 +160,20 @@ mod tests {
         assert!(Instant::now() >= deadline);
     }
 
-    /// How often this thread has waited for something.
+    /// How often this thread has gone to sleep.
     fn context_switches() -> u64 {
         let status = std::fs::read_to_string("/proc/thread-self/status").expect("readable");
         let line = status.lines().find_map(|line| line.strip_prefix("voluntary_ctxt_switches:"));
         line.expect("stated").trim().parse().expect("a number")
     }
 
-    /// How long this thread has worked, nanoseconds.
+    /// The CPU time of this thread.
     fn cpu_nanos() -> u64 {
         to_nanos(clock_gettime(ClockId::ThreadCPUTime))
     }
 
-    /// The runtime's timers take two for moments that are so far away. A busy machine adds waits for
-    /// other things, but hardly to each of three rounds.
+    /// tokio's timers need two wake-ups for deadlines this far away. A busy machine adds other
+    /// waits, but hardly to all three rounds.
     #[tokio::test]
     async fn a_deadline_costs_one_wake_up() {
         const DEADLINES: u64 = 6;
@@ -206,7 +208,7 @@ mod tests {
         assert!(Instant::now() >= deadline);
     }
 
-    /// The bytes come while the main future is busy.
+    /// The bytes arrive while the main future is busy, as the event loop is after a stall.
     #[tokio::test(flavor = "current_thread")]
     async fn tasks_with_pending_data_have_read_it() {
         let (mut writer, stream) = Std::pair().expect("a pair");

@@ -24,48 +24,40 @@ pub const MAGIC: u16 = 0x5248;
 pub const PROTOCOL_MAJOR: u8 = 1;
 /// The minor version of the protocol. A newer one may append fields and add kinds.
 pub const PROTOCOL_MINOR: u16 = 8;
-/// Length of the header of a frame.
 pub const HEADER_LEN: usize = 8;
 /// Maximum length of the body of a frame, in bytes.
 pub const MAX_BODY: usize = 64 * 1024;
 /// Maximum length of the body of a hello, in bytes.
 pub const MAX_HELLO: usize = 1024;
-/// The body of a [`kind::NOISE_INIT`] and a [`kind::NOISE_RESPONSE`], in bytes: a public key and a tag.
+/// The length of the body of a [`kind::NOISE_INIT`] or [`kind::NOISE_RESPONSE`]: a public key and a
+/// tag.
 pub const NOISE_MESSAGE_LEN: usize = 48;
 /// Maximum length of the name of a hive, in bytes.
 pub const MAX_NAME: usize = 255;
 
-/// The kinds of frames, as in the header.
+/// The values of the kind byte in the header. From `HEARTBEAT` on, each is a variant of
+/// [`Message`].
 pub mod kind {
-    /// The first frame on a connection, in both directions.
+    /// The first frame in each direction, after the Noise handshake if there is one.
     pub const HELLO: u8 = 0x01;
     /// The first message of the Noise handshake, from the initiator.
     pub const NOISE_INIT: u8 = 0x02;
-    /// The second message, from the responder.
+    /// The second message of the Noise handshake, from the responder.
     pub const NOISE_RESPONSE: u8 = 0x03;
-    /// `Message::State`
     pub const HEARTBEAT: u8 = 0x10;
-    /// `Message::Claim`
     pub const VOTE_REQUEST: u8 = 0x11;
-    /// `Message::Grant`
     pub const VOTE: u8 = 0x12;
-    /// `Message::Denial`
     pub const VOTE_REFUSAL: u8 = 0x13;
-    /// `Message::Withdrawal`
     pub const VOTE_REQUEST_WITHDRAWAL: u8 = 0x14;
-    /// `Message::Order`
     pub const TRANSFER_LEADERSHIP: u8 = 0x15;
-    /// `Message::Hold`
     pub const HOLD: u8 = 0x16;
-    /// `Message::Held`
     pub const HELD: u8 = 0x17;
-    /// `Message::Request`
     pub const SWITCHOVER_REQUEST: u8 = 0x18;
-    /// `Message::Answer`, since 1.1
+    /// Since version 1.1.
     pub const SWITCHOVER_RESPONSE: u8 = 0x19;
-    /// `Message::Confirm`, since 1.6
+    /// Since version 1.6.
     pub const MARKER_ACK: u8 = 0x1a;
-    /// Lower kinds set up a connection, and are never skipped.
+    /// Lower kinds set up a connection, so an unknown one is never skipped.
     pub const FIRST_ELECTION: u8 = HEARTBEAT;
 }
 
@@ -78,29 +70,26 @@ pub enum CodecError {
     /// The frame has another major version.
     #[error("protocol version {0}, this node speaks {PROTOCOL_MAJOR}")]
     Version(u8),
-    /// The kind is unknown, or not allowed here, and may not be skipped.
+    /// The kind is unknown or not allowed at this point, and may not be skipped.
     #[error("unexpected kind of frame {0:#04x}")]
     Kind(u8),
     /// The body is longer than its kind allows.
     #[error("a body of {len} bytes, at most {max} are allowed")]
     TooLong {
-        /// The length in the header.
         len: usize,
-        /// The limit.
         max: usize,
     },
     /// The data ends before the frame does.
     #[error("the frame is cut short")]
     Truncated,
-    /// There is data after the body, and the minor version of the sender is not newer.
+    /// The body has this many bytes after its last field. Only a newer minor version may append
+    /// fields.
     #[error("{0} bytes too many after the body")]
     Trailing(usize),
-    /// A value that this version does not know.
+    /// An enum has a value that this version does not know.
     #[error("unknown {field} {tag}")]
     UnknownTag {
-        /// The field.
         field: &'static str,
-        /// The value.
         tag: u8,
     },
     /// An epoch above [`hive_election::Epoch::MAX`].
@@ -116,16 +105,12 @@ pub enum CodecError {
 pub struct FrameHeader {
     /// One of [`kind`], or a kind of a newer version.
     pub kind: u8,
-    /// Length of the body that follows.
     pub len: usize,
 }
 
 impl FrameHeader {
-    /// Parses a header.
-    ///
-    /// # Errors
-    /// [`CodecError::Magic`], [`CodecError::Version`], or [`CodecError::TooLong`] if the body is
-    /// longer than the limit of its kind. No byte of the body is needed for this.
+    /// Parses a header, and checks the length against the limit of its kind, so that an oversized
+    /// body is refused before it is read.
     pub fn parse(bytes: &[u8; HEADER_LEN]) -> Result<FrameHeader, CodecError> {
         let [m0, m1, version, kind, l0, l1, l2, l3] = *bytes;
         let magic = u16::from_be_bytes([m0, m1]);
@@ -153,7 +138,8 @@ type BincodeConfig = Configuration<BigEndian, Fixint, Limit<MAX_BODY>>;
 const BINCODE_CONFIG: BincodeConfig =
     bincode::config::standard().with_big_endian().with_fixed_int_encoding().with_limit();
 
-/// Declares the messages: the kind, the variant of [`Message`], its form, and the usual length of a frame in bytes.
+/// Declares the messages. Each line has the kind, the variant of [`Message`], its wire struct, and
+/// the usual length of a frame, which sizes the buffer.
 macro_rules! messages {
     ($($kind:ident: $message:ident as $form:ident, $room:literal;)*) => {
         fn write_message(head: WireHead, message: &Message) -> Bytes {
@@ -189,14 +175,14 @@ messages! {
     MARKER_ACK: MarkerAck as WireMarkerAck, 80;
 }
 
-/// Encodes a frame with its header. Lists that are too long are shortened.
+/// Encodes a frame with its header. Lists and texts beyond their limits are shortened.
 pub fn encode(frame: &Frame) -> Bytes {
     let head =
         WireHead { node: frame.node.pack(), incarnation: frame.incarnation.pack(), seq: frame.seq };
     write_message(head, &frame.message)
 }
 
-/// The header and the body of exactly one frame.
+/// Splits exactly one frame into its header and its body.
 pub(super) fn split_frame(frame: &[u8]) -> Result<(FrameHeader, &[u8]), CodecError> {
     let (header, body) = frame.split_first_chunk().ok_or(CodecError::Truncated)?;
     let header = FrameHeader::parse(header)?;
@@ -207,22 +193,16 @@ pub(super) fn split_frame(frame: &[u8]) -> Result<(FrameHeader, &[u8]), CodecErr
     }
 }
 
-/// Decodes a complete frame of this version, with its header.
-///
-/// # Errors
-/// Any [`CodecError`]. The data must be discarded.
+/// Decodes a complete frame of this node's own version, with its header.
 pub fn decode_frame(bytes: &[u8]) -> Result<Frame, CodecError> {
     let (header, body) = split_frame(bytes)?;
     decode_body(header.kind, body, PROTOCOL_MINOR)?.ok_or(CodecError::Kind(header.kind))
 }
 
-/// Decodes the body of an election message from a node with this minor version.
+/// Decodes the body of an election message from a peer with the minor version `minor`.
 ///
-/// `None`: it comes from a newer version, and this one does not understand it. Continue with the
-/// next frame.
-///
-/// # Errors
-/// Any [`CodecError`]; the link must be closed.
+/// `None` if the peer is newer and this version does not understand the frame; the caller continues
+/// with the next one. After an error the link must be closed.
 pub fn decode_body(kind: u8, body: &[u8], minor: u16) -> Result<Option<Frame>, CodecError> {
     let is_newer = minor > PROTOCOL_MINOR;
     let padding = missing_fields_padding(kind, minor);
@@ -236,10 +216,19 @@ pub fn decode_body(kind: u8, body: &[u8], minor: u16) -> Result<Option<Frame>, C
     }
 }
 
-/// What an older hive leaves out at the end of a body. Of a state: `reach` came with 1.1, `clock` and
-/// `version` with 1.2, `troubles` with 1.3; with 1.4 came terms, also of claims and grants, and with 1.5
-/// `membership` and `abstains`, with 1.6 `sync`, with 1.7 `place` and `pause_left_ms`, and with 1.8
-/// `peer_timeout_ms` and `handed_over`. All are 0 where they are not said.
+/// Zero bytes for the fields that an older peer leaves out at the end of a body. All of them decode
+/// from zeros as "not set".
+///
+/// | version | new fields of the heartbeat |
+/// |---|---|
+/// | 1.1 | `reach` |
+/// | 1.2 | `wall_time`, `version` |
+/// | 1.3 | `problems` |
+/// | 1.4 | the terms; also in vote requests and votes |
+/// | 1.5 | `membership`, `abstains` |
+/// | 1.6 | `sync` |
+/// | 1.7 | `place`, `pause_left_ms` |
+/// | 1.8 | `peer_timeout_ms`, `handed_over` |
 fn missing_fields_padding(kind: u8, minor: u16) -> &'static [u8] {
     const TERMS: usize = 1 + 1 + 1 + 1 + 8;
     const MEMBERS: usize = 8 + 4 + 8 + 1;
@@ -292,7 +281,7 @@ where
     })
 }
 
-/// Decodes a form from the beginning of a body. Also returns the length of the rest.
+/// Decodes a wire struct from the start of a body. Also returns the number of bytes after it.
 fn read<F: DeserializeOwned>(body: &[u8]) -> Result<(F, usize), CodecError> {
     match bincode::serde::decode_from_slice::<F, BincodeConfig>(body, BINCODE_CONFIG) {
         Ok((wire, used)) => Ok((wire, body.len().saturating_sub(used))),
@@ -319,7 +308,7 @@ fn write<F: Serialize>(kind: u8, capacity: usize, wire: &F) -> Bytes {
     let mut sink = VecWriter(Vec::with_capacity(capacity));
     sink.0.extend_from_slice(&MAGIC.to_be_bytes());
     sink.0.extend_from_slice(&[PROTOCOL_MAJOR, kind, 0, 0, 0, 0]);
-    // Writing to memory cannot fail, and the forms have no value that bincode refuses.
+    // Writing to memory cannot fail, and no wire struct has a value that bincode refuses.
     let written = bincode::serde::encode_into_writer(wire, &mut sink, BINCODE_CONFIG);
     debug_assert!(written.is_ok(), "encoding failed: {written:?}");
     let len = (sink.0.len() - HEADER_LEN) as u32;
@@ -336,15 +325,15 @@ fn write<F: Serialize>(kind: u8, capacity: usize, wire: &F) -> Bytes {
 pub struct Hello {
     /// The sender's [`PROTOCOL_MINOR`].
     pub minor: u16,
-    /// Abilities of the sender, one bit each. None is defined yet, and unknown bits are ignored.
+    /// Optional features of the sender, one bit each. None is defined yet, and unknown bits are
+    /// ignored.
     pub capabilities: u32,
-    /// The name of its hive; at most [`MAX_NAME`] bytes.
+    /// The name of the sender's hive; at most [`MAX_NAME`] bytes.
     pub name: String,
-    /// Its address.
     pub node: NodeId,
-    /// Its incarnation.
     pub incarnation: Incarnation,
-    /// From the initiator: the number of this connection, from 1. From the responder: 0.
+    /// The initiator numbers its connections from 1, so that both sides can tell which of two is
+    /// newer. The responder sends 0.
     pub connection_number: u64,
 }
 
@@ -372,10 +361,7 @@ pub fn encode_hello(hello: &Hello) -> Bytes {
     write(kind::HELLO, 128, &wire)
 }
 
-/// Decodes the body of a hello.
-///
-/// # Errors
-/// Any [`CodecError`]; the connection must be closed.
+/// Decodes the body of a hello. After an error the connection must be closed.
 pub fn decode_hello(body: &[u8]) -> Result<Hello, CodecError> {
     if body.len() > MAX_HELLO {
         return Err(CodecError::TooLong { len: body.len(), max: MAX_HELLO });
@@ -401,15 +387,16 @@ pub fn decode_hello(body: &[u8]) -> Result<Hello, CodecError> {
 // MERGED from src/peer/wire.rs: The shapes of the bodies on the wire: every struct lists its fields in wire order, and the
 // list is all there is. `proto/peer.md` says the same for other implementations.
 
-/// The most entries of `hears` and `usable`: as many as a hive keeps links.
+/// The maximum length of `heard_peers` and `usable_peers`: as many as a node can have links.
 pub(super) const MAX_NODES: usize = 256;
-/// The most entries of `leaders`, `sheets` and `resignations`.
+/// The maximum length of `leaders`, `summaries` and `step_downs`.
 pub(super) const MAX_LEADER_ENTRIES: usize = 64;
-/// The most members.
+/// The maximum number of names in `--members`.
 const MAX_MEMBERS: usize = 64;
 
-/// Declares a form and both conversions: fields in wire order, each with the form it travels in. A
-/// field behind `but` travels elsewhere in the frame.
+/// Declares a wire struct and its conversions. The fields stand in wire order, each with its wire
+/// type. A field after `but` is not encoded in this struct, because it travels elsewhere in the
+/// frame.
 macro_rules! wire {
     ($(#[$doc:meta])* $form:ident is $value:ident { $($field:ident: $type:ty),* $(,)? }
         $(but $elsewhere:ident)?) => {
@@ -434,7 +421,7 @@ macro_rules! wire {
     };
 }
 
-/// Declares the tags of an enum without fields. 0 is never a tag.
+/// Declares the wire values of an enum without fields. 0 is never used.
 macro_rules! tags {
     ($value:ident as $name:literal { $($variant:ident = $tag:literal),* $(,)? }) => {
         impl Wire<u8> for $value {
@@ -452,7 +439,7 @@ macro_rules! tags {
     };
 }
 
-/// The election's frames without their message: the sender and the number of the frame.
+/// The start of the body of every election message: the sender and the sequence number.
 #[derive(Serialize, Deserialize)]
 pub(super) struct WireHead {
     pub(super) node: WireAddr,
@@ -461,7 +448,6 @@ pub(super) struct WireHead {
 }
 
 wire!(
-    /// [`Heartbeat`], kind 0x10.
     WireHeartbeat is Heartbeat {
         epoch: u64,
         role: u8,
@@ -504,7 +490,6 @@ wire!(
 );
 
 wire!(
-    /// [`VoteRequest`], kind 0x11.
     WireVoteRequest is VoteRequest {
         epoch: u64,
         election_timestamp: u64,
@@ -516,11 +501,10 @@ wire!(
 );
 
 wire!(
-    /// [`Vote`], kind 0x12.
     WireVote is Vote { epoch: u64, copy: Option<WireDataCopy>, term: Option<u64> }
 );
 
-/// [`VoteRefusal`], kind 0x13. Only the field that belongs to the reason is present.
+/// A [`VoteRefusal`]. Only the field that belongs to `reason` is present.
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct WireVoteRefusal {
     epoch: u64,
@@ -533,12 +517,10 @@ pub(super) struct WireVoteRefusal {
 }
 
 wire!(
-    /// [`VoteRequestWithdrawal`], kind 0x14.
     WireVoteRequestWithdrawal is VoteRequestWithdrawal { epoch: u64, better_candidate: Option<WireAddr> }
 );
 
 wire!(
-    /// [`TransferLeadership`], kind 0x15.
     WireTransferLeadership is TransferLeadership {
         epoch: u64,
         previous: WireLeadership,
@@ -548,27 +530,22 @@ wire!(
 );
 
 wire!(
-    /// [`ActiveHold`], kind 0x16.
     WireHold is Hold { epoch: u64, hold: bool }
 );
 
 wire!(
-    /// [`UnconfirmedBytes`], kind 0x17.
     WireHeld is Held { epoch: u64 }
 );
 
 wire!(
-    /// [`SwitchoverRequest`], kind 0x18.
     WireSwitchoverRequest is SwitchoverRequest { epoch: u64, successor: Option<WireAddr> }
 );
 
 wire!(
-    /// [`Answer`], kind 0x19.
     WireSwitchoverResponse is SwitchoverResponse { epoch: u64, result: u8, reason: String }
 );
 
 wire!(
-    /// [`MarkerAck`], kind 0x1a.
     WireMarkerAck is MarkerAck { to: u64, epoch: u64, number: u64, required_copies: Option<u32> }
 );
 
@@ -757,11 +734,11 @@ impl Wire<WireVoteRefusal> for VoteRefusal {
 //
 // The types of the election do not use serde, so that the election has no dependencies.
 
-/// A type of the election that is encoded as `F`.
+/// Converts a type of the election to and from the wire type `F`. The election has no dependencies,
+/// so its own types cannot derive serde.
 pub(super) trait Wire<F>: Sized {
-    /// Converts the value for encoding.
     fn pack(&self) -> F;
-    /// Converts and checks a decoded value.
+    /// Converts a decoded value, and checks its range.
     fn unpack(wire: F) -> Result<Self, CodecError>;
 }
 
@@ -776,8 +753,8 @@ pub(super) struct WireAddr {
     port: u16,
 }
 
-/// 20 bytes. They are written as three big-endian numbers, which gives the same bytes and is faster
-/// with serde than twenty single ones.
+/// A replication id or run id of 20 bytes. Three big-endian numbers give the same bytes as twenty
+/// single ones, and are faster with serde.
 #[derive(Serialize, Deserialize)]
 pub(super) struct WireHexId(u64, u64, u32);
 
@@ -852,7 +829,7 @@ impl Wire<WireAddr> for RedisAddr {
     }
 }
 
-/// Values that are encoded unchanged, and numbers in a wrapper.
+/// Implements [`Wire`] for values that are encoded as they are, and for newtypes around a number.
 macro_rules! plain {
     ($($type:ty),*) => {
         $(impl Wire<$type> for $type {
@@ -882,7 +859,7 @@ plain!(bool, u16, u32, u64);
 plain!(Incarnation, WallTime of u64);
 plain!(NodeProblems of u32);
 
-/// Maximum length of a text in a frame, in bytes.
+/// The maximum length of a text in a frame, in bytes. A longer one is cut when it is encoded.
 const MAX_TEXT: usize = 255;
 
 impl Wire<String> for String {
@@ -912,7 +889,7 @@ impl<T: Wire<F>, F> Wire<Option<F>> for Option<T> {
     }
 }
 
-/// A value in a pointer is encoded like the value.
+/// Implements [`Wire`] for smart pointers, which are encoded like their value.
 macro_rules! pointer {
     ($($pointer:ident),*) => {
         $(impl<T: Wire<F>, F> Wire<F> for $pointer<T> {
@@ -957,7 +934,7 @@ impl<'de, F: Deserialize<'de>, const N: usize> Deserialize<'de> for BoundedList<
             }
 
             fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<Self::Value, A::Error> {
-                // The decoder knows the complete length here, before the first entry.
+                // bincode reads the length of a list before its entries, so the hint is exact.
                 let len = seq.size_hint().unwrap_or(usize::MAX);
                 if len > N {
                     return Err(de::Error::invalid_length(len, &self));

@@ -17,7 +17,6 @@ macro_rules! counters {
         /// Totals since the start, and the number of open links.
         #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
         pub struct PeerCounts {
-            /// Open links.
             pub links: usize,
             $($(#[$doc])* pub $name: u64),*
         }
@@ -36,41 +35,40 @@ macro_rules! counters {
 }
 
 counters!(
-    /// Connections accepted.
+    /// Connections that other nodes opened.
     accepted,
-    /// Connections tried.
+    /// Attempts to connect to other nodes.
     dialled,
-    /// Handshakes with a node of the same hive and version.
+    /// Completed handshakes.
     greeted,
-    /// Frames that were received and passed on.
+    /// Frames that were passed to the election.
     frames_in,
-    /// Frames written.
     frames_out,
-    /// Bytes received after the hello.
+    /// Bytes received after the handshake.
     bytes_in,
-    /// Bytes written after the hello.
+    /// Bytes written after the handshake.
     bytes_out,
     /// Frames that were dropped because there was no link.
     unsent,
-    /// Frames of a newer minor version that were skipped.
+    /// Frames that were skipped because only a newer minor version knows them.
     skipped,
     /// Connections closed because the other side has another name or major version.
     foreign,
-    /// Connections closed because of an invalid frame, or a frame with another sender than the
+    /// Connections closed because of an invalid frame, or a frame whose sender differs from the
     /// hello.
     malformed,
     /// Connections closed because the other side has a secret and this one has none.
     has_secret,
     /// Connections closed because this side has a secret and the other one has none.
     no_secret,
-    /// Connections closed because the other side has another secret, or name.
+    /// Connections closed because the other side has another secret or hive name.
     wrong_secret,
     /// Connections closed because an encrypted record was changed, replayed, or out of order.
     forged,
-    /// Encrypted links that ended without an end record: the peer died, or somebody cut the
+    /// Encrypted links that ended without an end record: the peer died, or a third party cut the
     /// connection.
     truncated,
-    /// Links that were replaced because another secret is used now; counted by the initiator.
+    /// Links that this node replaced because the first secret has changed.
     renewed,
     /// Links closed because their secret was removed.
     old_secret,
@@ -78,7 +76,7 @@ counters!(
     mute,
     /// Connections closed because there were too many.
     turned_away,
-    /// Second connections between two nodes.
+    /// Connections to a peer that already had a link.
     duplicates,
     /// Links closed because their queue was full.
     overflowed,
@@ -99,7 +97,7 @@ impl Counter {
     }
 }
 
-/// Logs a problem with an address once, then at most once a minute.
+/// Logs problems with peers, at most once a minute for each address.
 pub(super) struct PeerProblemLog(LogLimiter<NodeId>);
 
 impl Default for PeerProblemLog {
@@ -109,8 +107,7 @@ impl Default for PeerProblemLog {
 }
 
 impl PeerProblemLog {
-    /// Logs a problem with `who`: an address to which this node connected, or (port 0) one that
-    /// connected to this node.
+    /// `node` is an address that this node dialled, or has port 0 if the other side connected.
     pub(super) fn warn(&self, node: NodeId, message: fmt::Arguments<'_>) {
         let Some(suppressed) = self.0.try_log(node, Instant::now()) else { return };
         let message = message.to_string();
@@ -129,16 +126,17 @@ impl PeerProblemLog {
 
 // MERGED from src/peer/refusals.rs: Addresses that answer but are not peers, with the reason, for people.
 
-/// Maximum number of addresses, which limits the memory.
+/// The maximum number of rejected addresses that are remembered, which bounds the memory.
 const MAX_REJECTIONS: usize = 256;
 
+/// The addresses that recently answered but are not peers, with the reason, for `/status`.
 #[derive(Default)]
 pub(super) struct PeerRejections(Mutex<BTreeMap<IpAddr, PeerRejection>>);
 
 struct PeerRejection {
     at: Instant,
     reason: String,
-    /// The reason is only a guess, because the connection was closed without an answer.
+    /// The reason is only a guess, because the other side closed the connection without a hello.
     is_guess: bool,
 }
 
@@ -159,7 +157,7 @@ impl PeerRejections {
         }
     }
 
-    /// The addresses of the last seconds.
+    /// The addresses that were rejected within [`REJECTION_TTL`].
     pub fn recent(&self, now: Instant) -> Vec<(IpAddr, String)> {
         let by_ip = lock(&self.0);
         let recent = by_ip.iter().filter(|(_, rejection)| now - rejection.at < REJECTION_TTL);

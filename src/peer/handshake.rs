@@ -18,29 +18,31 @@ use crate::codec::{
 };
 use crate::transport::PeerTransport;
 
-/// Maximum length of the record of a hello, in bytes.
+/// The maximum length of the encrypted record that carries a hello.
 const MAX_HELLO_RECORD: usize = HEADER_LEN + MAX_HELLO + TAG_LEN;
 
-/// The hello of a node with the same name and major version, and with the same secret if this node has any.
+/// The hello of a peer of the same hive and major version, and the encrypted session if the hive
+/// has a secret.
 pub(super) type CompletedHandshake = (Hello, Option<NoiseSession>);
 
-/// Why there is no link to the other side.
+/// Why the other side of a connection does not become a peer.
 pub(super) enum HandshakeError {
     /// The connection broke or was closed before a complete hello arrived.
     Disconnected(io::Error),
-    /// This node itself.
+    /// This node has dialled its own address.
     Myself,
-    /// A node of a hive with another name.
+    /// The other side belongs to a hive with this name.
     OtherName(String),
-    /// Not a node of this major version.
+    /// The other side is not a node, or speaks another major version.
     Malformed(CodecError),
-    /// It has a secret, and this node has none.
+    /// The other side has a secret, and this node has none.
     HasSecret,
-    /// This node has a secret, and it has none.
+    /// This node has a secret, and the other side has none.
     NoSecret,
-    /// It has another secret, another name, or another major version.
+    /// The proof of the secret failed. Another hive name or major version looks the same.
     WrongSecret,
-    /// It cannot continue the handshake that it began: a replay.
+    /// The other side sent a valid first message but cannot encrypt its hello: a replayed
+    /// handshake.
     Forged,
 }
 
@@ -56,7 +58,7 @@ impl From<CodecError> for HandshakeError {
     }
 }
 
-/// The initiator: sends first, then receives.
+/// The handshake of the node that dialled, which sends first.
 pub(super) async fn initiate_handshake(
     transport: &PeerTransport,
     stream: &mut TcpStream,
@@ -77,8 +79,9 @@ pub(super) async fn initiate_handshake(
     validate_hello(transport, hello, session)
 }
 
-/// The responder: receives first, then answers every other side that uses this protocol, so that it
-/// can report the difference. A node with a secret only answers after the proof.
+/// The handshake of the node that accepted. It also answers a hello with another name or major
+/// version, so that the other side can report the difference. With a secret it sends nothing before
+/// the proof.
 pub(super) async fn respond_to_handshake(
     transport: &PeerTransport,
     stream: &mut TcpStream,
@@ -112,7 +115,7 @@ fn validate_hello(
     Ok((hello, session))
 }
 
-/// The initiator's side of the Noise handshake, with the secret in use.
+/// The initiator's side of the Noise handshake, with the first secret.
 async fn initiate_noise(
     transport: &PeerTransport,
     stream: &mut TcpStream,
@@ -126,7 +129,7 @@ async fn initiate_noise(
     initiator.finish(&response).ok_or(HandshakeError::WrongSecret)
 }
 
-/// The responder's side, with any accepted secret.
+/// The responder's side of the Noise handshake, with any accepted secret.
 async fn respond_to_noise(
     transport: &PeerTransport,
     stream: &mut TcpStream,
@@ -161,7 +164,7 @@ async fn read_header(stream: &mut TcpStream) -> io::Result<Result<FrameHeader, C
     Ok(FrameHeader::parse(&bytes))
 }
 
-/// Reads the rest of a frame of the Noise handshake.
+/// Reads the body of a frame of the Noise handshake, whose header was already read.
 async fn read_noise_message(
     stream: &mut TcpStream,
     header: Result<FrameHeader, CodecError>,
@@ -179,7 +182,7 @@ async fn read_noise_message(
     }
 }
 
-/// Reads the rest of an unencrypted hello.
+/// Reads the body of an unencrypted hello, whose header was already read.
 async fn read_plain_hello(
     stream: &mut TcpStream,
     header: Result<FrameHeader, CodecError>,
@@ -196,7 +199,7 @@ async fn read_plain_hello(
     }
 }
 
-/// Reads a record that contains exactly a hello.
+/// Reads an encrypted record, which must contain exactly one hello.
 async fn read_encrypted_hello(
     stream: &mut TcpStream,
     session: &NoiseSession,
@@ -225,21 +228,21 @@ async fn read_encrypted_hello(
 
 const NOISE_PATTERN: &str = "Noise_NNpsk0_25519_ChaChaPoly_BLAKE2s";
 const NOISE_PROLOGUE: &[u8] = b"redis-hive peer";
-/// Length of the header of a record, which contains its length.
+/// A record starts with its length, in two bytes.
 pub(super) const RECORD_HEADER_LEN: usize = 2;
-/// How much longer a record is than its content, in bytes.
+/// The length of the authentication tag at the end of each record.
 pub(super) const TAG_LEN: usize = 16;
-/// Maximum length of the content of a record, in bytes.
+/// The most plaintext that fits into one record.
 pub(super) const MAX_PLAINTEXT: usize = u16::MAX as usize - TAG_LEN;
-/// Number of records with the same key. Then it is replaced by a new one, from which the old one
-/// cannot be computed.
+/// After this many records each direction derives a new key, from which the old one cannot be
+/// computed.
 const RECORDS_PER_KEY: u64 = 1 << 16;
 
 /// Why encrypted data is discarded and its connection closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum CipherError {
-    /// The data was not encrypted with the keys of this connection, or was changed, replayed, or
-    /// out of order.
+    /// The record was not encrypted with the keys of this connection, or was changed, replayed, or
+    /// reordered.
     #[error("a record that the other side did not make for this connection")]
     Forged,
     /// There is data after the end record.
@@ -247,22 +250,20 @@ pub(super) enum CipherError {
     DataAfterEnd,
 }
 
-/// An encrypted connection, and its secret.
+/// The cipher of an encrypted connection, and the secret that its handshake proved.
 pub(super) struct NoiseSession {
     pub(super) secret: Secret,
     pub(super) cipher: NoiseCipher,
 }
 
-/// The initiator's state until the answer arrives.
+/// The initiator's state between its first message and the response.
 pub(super) struct NoiseInitiator {
     noise: HandshakeState,
     secret: Secret,
 }
 
-/// Starts the handshake. Returns the state, and the first message.
-///
-/// # Errors
-/// The system has no random numbers.
+/// Starts the Noise handshake. Returns the state and the first message. Fails only if the system
+/// has no random numbers.
 pub(super) fn start_noise(
     name: &str,
     secret: &Secret,
@@ -270,8 +271,8 @@ pub(super) fn start_noise(
     start_noise_with(noise_builder(&noise_prologue(name), secret)?, secret)
 }
 
-/// Answers a first message that was made with one of the secrets. `None`: the other side has
-/// another secret, name or major version; it is unknown which.
+/// Answers a first message that was made with one of `secrets`. `None` if the other side has
+/// another secret, hive name or major version; Noise cannot tell which.
 pub(super) fn accept_noise(
     name: &str,
     secrets: &Secrets,
@@ -285,7 +286,7 @@ pub(super) fn accept_noise(
 }
 
 impl NoiseInitiator {
-    /// Completes the handshake. `None`: the other side has another secret or name.
+    /// Completes the handshake. `None` if the other side has another secret or hive name.
     pub(super) fn finish(mut self, response: &[u8; NOISE_MESSAGE_LEN]) -> Option<NoiseSession> {
         self.noise.read_message(response, &mut []).ok()?;
         let cipher = NoiseCipher::new(self.noise.into_transport_mode().ok()?);
@@ -293,8 +294,8 @@ impl NoiseInitiator {
     }
 }
 
-/// The keys of an encrypted connection. Both directions share them, and neither waits for the
-/// other.
+/// The keys of an encrypted connection. The reader and the writer share them, and hold the lock
+/// only for one record.
 pub(super) struct NoiseCipher(Mutex<TransportState>);
 
 impl NoiseCipher {
@@ -302,10 +303,8 @@ impl NoiseCipher {
         NoiseCipher(Mutex::new(noise))
     }
 
-    /// Appends the records for some data. Empty data creates the end record.
-    ///
-    /// # Errors
-    /// All 2^64 record numbers are used.
+    /// Appends `plaintext` to `out` as one or more records. Empty plaintext makes the end record.
+    /// Fails only after 2^64 records.
     pub(super) fn encrypt(&self, plaintext: &[u8], out: &mut Vec<u8>) -> Result<(), CipherError> {
         let mut rest = plaintext;
         loop {
@@ -332,11 +331,8 @@ impl NoiseCipher {
         Ok(())
     }
 
-    /// Decrypts one record without its header, and appends its content. Returns the length of the
-    /// content.
-    ///
-    /// # Errors
-    /// [`CipherError::Forged`]. `out` is unchanged then.
+    /// Decrypts one record, given without its length header, and appends the plaintext to `out`.
+    /// Returns the length of the plaintext. On an error `out` is unchanged.
     pub(super) fn decrypt_record(
         &self,
         record: &[u8],
@@ -357,11 +353,9 @@ impl NoiseCipher {
         Ok(len)
     }
 
-    /// Decrypts and removes all complete records of `sealed`, and appends their contents. Returns
-    /// whether the end record arrived.
-    ///
-    /// # Errors
-    /// [`CipherError`]. Contents that were decrypted before it remain valid.
+    /// Decrypts and removes all complete records in `ciphertext`, and appends their plaintext to
+    /// `out`. Returns whether the end record was among them. On an error, plaintext that was
+    /// appended before stays valid.
     pub(super) fn decrypt_all(
         &self,
         ciphertext: &mut BytesMut,
@@ -387,7 +381,8 @@ impl NoiseCipher {
     }
 }
 
-/// Values that must be equal on both sides, in addition to the secret.
+/// Binds the hive name and the major version into the handshake, which fails unless both sides
+/// agree on them.
 fn noise_prologue(name: &str) -> Vec<u8> {
     [NOISE_PROLOGUE, &[PROTOCOL_MAJOR], name.as_bytes()].concat()
 }
@@ -431,7 +426,7 @@ mod tests {
         secrets.first().expect("one").clone()
     }
 
-    /// Both ends of a connection.
+    /// The ciphers of the two ends of a connection.
     fn cipher_pair() -> (NoiseCipher, NoiseCipher) {
         let (initiator, init) = start_noise(NAME, &secret()).expect("random numbers");
         let secrets = Secrets::parse(SECRET).expect("a secret");
@@ -439,7 +434,7 @@ mod tests {
         (initiator.finish(&response).expect("the same secret").cipher, remote.cipher)
     }
 
-    /// Everything that is in these records, and whether the end was among them.
+    /// The plaintext of these records, and whether the end record was among them.
     fn decrypted(cipher: &NoiseCipher, ciphertext: &[u8]) -> Result<(Vec<u8>, bool), CipherError> {
         let (mut ciphertext, mut out) = (BytesMut::from(ciphertext), BytesMut::new());
         let ended = cipher.decrypt_all(&mut ciphertext, &mut out)?;
@@ -453,7 +448,7 @@ mod tests {
         out
     }
 
-    /// The second column of a golden file.
+    /// The bytes in a file of `proto/vectors`: its second column.
     fn golden(text: &str) -> Vec<u8> {
         let column = text.lines().filter_map(|line| line.split_whitespace().nth(1));
         let digits: String = column.collect();
@@ -510,8 +505,8 @@ mod tests {
         assert_eq!(out[..], b"frame"[..]);
     }
 
-    /// What cannot be opened leaves nothing behind, and what is sealed for one direction is nothing
-    /// in the other.
+    /// A record that fails leaves no plaintext behind. A record is valid only once, and only in its
+    /// own direction.
     #[test]
     fn a_forged_record_gives_nothing() {
         let (local, remote) = cipher_pair();
@@ -530,7 +525,8 @@ mod tests {
         assert_eq!(remote.decrypt_record(b"short", &mut out), Err(CipherError::Forged));
     }
 
-    /// Noise's own transport follows only if it changes its key at the same record.
+    /// The receiver is snow's bare transport, which can only follow if it changes its key at the
+    /// same record.
     #[test]
     fn each_direction_gets_a_new_key_after_65536_records() {
         let (local, remote) = cipher_pair();

@@ -25,12 +25,10 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 use transport::PeerTransport;
 
-/// Settings of the links.
 #[derive(Clone, Debug)]
 pub struct PeerSettings {
-    /// The address of this node. Its port is used for listening.
+    /// The address of this node. The peer port is opened on its port.
     pub me: NodeId,
-    /// The incarnation of this node.
     pub incarnation: Incarnation,
     /// The name of the hive; at most [`codec::MAX_NAME`] bytes. Nodes with another name are
     /// refused.
@@ -38,9 +36,9 @@ pub struct PeerSettings {
     /// The address to listen on. `::` also accepts IPv4, and becomes `0.0.0.0` on a machine without
     /// IPv6.
     pub bind: IpAddr,
-    /// `--heartbeat`: the interval between state messages.
+    /// `--heartbeat`: the interval between heartbeats.
     pub heartbeat: Duration,
-    /// `--peer-timeout`: the basis of all time limits on a link.
+    /// `--peer-timeout`, from which the time limits of a link are derived.
     pub peer_timeout: Duration,
     /// The secrets that peers must prove. Without a secret every peer is trusted.
     pub keyring: Keyring,
@@ -49,18 +47,13 @@ pub struct PeerSettings {
 /// Why the peer port could not be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum PeerListenError {
-    /// The port is in use.
     #[error("peer port {addr} is taken; choose another one with --peer-port")]
     PortInUse {
-        /// The address.
         addr: SocketAddr,
     },
-    /// Listening on the address failed.
     #[error("cannot listen on peer port {addr} (--bind, --peer-port): {source}")]
     Listen {
-        /// The address.
         addr: SocketAddr,
-        /// The error of the system.
         source: io::Error,
     },
     /// The name of the hive is too long for a hello.
@@ -68,21 +61,18 @@ pub enum PeerListenError {
     NameTooLong(usize),
 }
 
-/// The handle of all links. Clones share them. When the last one is dropped, all links are closed.
+/// The handle through which the event loop sends frames. Clones share the links, and dropping the
+/// last clone closes them.
 #[derive(Clone)]
 pub struct PeerLinks {
     guard: Arc<TransportGuard>,
 }
 
-/// Listens on the peer port. Must be called within a tokio runtime, which runs the tasks of the
-/// links.
+/// Opens the peer port. Must be called within a tokio runtime, which runs the tasks of the links.
 ///
-/// `inputs` receives `Dialled`, `LinkDown` and `Frame`. While it is full, the links are not read.
-/// After a `LinkDown` this node connects once to the address of that node, wanted or not, unless
-/// the link came from another IP address.
-///
-/// # Errors
-/// [`PeerListenError`]. Nothing was started then.
+/// `inputs` receives [`Input::DialResult`], [`Input::LinkDown`] and [`Input::Frame`]. While it is
+/// full, the links are not read. After a `LinkDown` this node dials that peer once, even if it is
+/// not a dial target, unless the link came from another IP address than the peer's own.
 pub async fn start(
     settings: PeerSettings,
     inputs: mpsc::Sender<Input>,
@@ -98,8 +88,9 @@ pub async fn start(
 }
 
 impl PeerLinks {
-    /// Replaces the addresses to keep links to. Links to other nodes stay until those nodes close
-    /// them. At most 1,024 addresses are used, the lowest first. Must be called within the runtime.
+    /// Replaces the addresses to which this node keeps links. A link to an address that is no
+    /// longer listed stays until the peer closes it. At most 1,024 addresses are used, the lowest
+    /// first. Must be called within the runtime.
     pub fn set_dial_targets(&self, addresses: Vec<NodeId>) {
         transport::set_dial_targets(&self.guard.0, addresses);
     }
@@ -109,14 +100,15 @@ impl PeerLinks {
         self.enqueue(frame, |_| true);
     }
 
-    /// Sends a frame to one node. It is dropped and counted if there is no link.
+    /// Sends a frame to one node. Without a link the frame is dropped and counted.
     pub fn send(&self, to: NodeId, frame: &Frame) {
         if self.enqueue(frame, |node| node == to) == 0 {
             self.guard.0.counters.unsent.add(1);
         }
     }
 
-    /// Sends a frame to the linked nodes that are meant. Returns their number.
+    /// Encodes a frame once and queues it on the link of every recipient. Returns the number of
+    /// those links.
     fn enqueue(&self, frame: &Frame, is_recipient: impl Fn(NodeId) -> bool) -> usize {
         let transport = &self.guard.0;
         let (bytes, is_heartbeat) =
@@ -135,7 +127,8 @@ impl PeerLinks {
         table.links().map(|link| (link.peer.node, link.peer.incarnation)).collect()
     }
 
-    /// Addresses that answer but are not peers, with the reason, such as another secret.
+    /// The dial targets that answer but are not nodes of this hive, each with the reason, such as
+    /// another secret.
     pub fn rejected_addresses(&self) -> Vec<(IpAddr, String)> {
         let transport = &self.guard.0;
         let mut rejected = transport.rejections.recent(tokio::time::Instant::now());
@@ -147,14 +140,13 @@ impl PeerLinks {
         rejected
     }
 
-    /// The current counters.
     pub fn counters(&self) -> PeerCounts {
         let links = self.guard.0.table().links().count();
         self.guard.0.counters.snapshot(links)
     }
 
-    /// Stops accepting and connecting, writes all queues, and closes all links. Takes at most a
-    /// second, and then reports no `LinkDown`.
+    /// Stops accepting and dialling, writes the queued frames, and closes all links. Takes at most
+    /// a second, and reports no `LinkDown`.
     pub async fn shutdown(&self) {
         let transport = &self.guard.0;
         transport.stop.cancel();
@@ -162,12 +154,14 @@ impl PeerLinks {
         transport.tasks.close();
         if timeout(SHUTDOWN_STEP_TIMEOUT, transport.tasks.wait()).await.is_err() {
             transport.abort.cancel();
-            // A task that has not ended by now only waits for the closed channel of the event loop.
+            // A task that has not ended after this is only waiting for the event loop's channel.
             let _ = timeout(SHUTDOWN_STEP_TIMEOUT, transport.tasks.wait()).await;
         }
     }
 }
 
+/// Ends all tasks when the last [`PeerLinks`] is dropped. The tasks hold the transport too, so its
+/// own `Drop` would never run.
 struct TransportGuard(Arc<PeerTransport>);
 
 impl Drop for TransportGuard {

@@ -24,43 +24,43 @@ use crate::settings::{RETIRE_GRACE, RETIRE_TIMEOUT};
 use crate::transport;
 use crate::transport::{PeerInstance, PeerTransport};
 
-/// Maximum number of waiting frames, in addition to the newest state.
+/// The maximum number of queued frames besides the newest heartbeat. A peer that lets more pile up
+/// does not read, and loses its link.
 const MAX_QUEUED_FRAMES: usize = 64;
 
-/// The result of queueing a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum EnqueueResult {
-    /// It will be written.
     Queued,
-    /// The connection is being replaced.
+    /// The frame was dropped, because the connection is closing.
     Retired,
-    /// The queue is full.
     Overflow,
 }
 
-/// A connection after its handshake.
+/// A connection whose handshake has succeeded.
 pub(super) struct EstablishedConnection {
     pub(super) hello: Hello,
     pub(super) session: Option<NoiseSession>,
-    /// The initiator, and the number of its connection.
+    /// The node that dialled, and the number that it gave to the connection.
     pub(super) initiator: (PeerInstance, u64),
     /// The IP address of the other side.
     pub(super) remote: IpAddr,
 }
 
+/// The state of one connection that other tasks use: its identity and its queue of frames.
+/// [`exchange_frames`] owns the socket.
 pub(super) struct PeerLink {
     pub(super) id: u64,
     pub(super) peer: PeerInstance,
-    /// Closes the connection at once.
+    /// Cancelled to close the connection at once.
     pub(super) abort: CancellationToken,
-    /// The initiator, and the number of its connection.
+    /// The node that dialled, and the number that it gave to the connection.
     initiator: (PeerInstance, u64),
     /// The IP address of the other side.
     remote: IpAddr,
-    /// The peer's minor version.
+    /// The peer's minor version of the protocol.
     minor: u16,
     session: Option<NoiseSession>,
-    /// When the last frame arrived, in milliseconds since the start of the hub.
+    /// When the last frame arrived, in milliseconds since [`LinkContext::started_at`].
     last_received_ms: AtomicU64,
     retired: AtomicBool,
     queue: Mutex<VecDeque<QueuedFrame>>,
@@ -104,7 +104,7 @@ impl PeerLink {
         }
     }
 
-    /// The secret of the link.
+    /// The secret that the handshake proved; `None` on an unencrypted link.
     pub(super) fn secret(&self) -> Option<&Secret> {
         self.session.as_ref().map(|session| &session.secret)
     }
@@ -113,7 +113,9 @@ impl PeerLink {
         self.initiator.0 == peer
     }
 
-    /// Whether this new connection replaces `old`. Both sides must reach the same result.
+    /// Whether this new connection replaces `old`, a connection to the same peer. Both nodes must
+    /// reach the same result, or each would close the connection that the other keeps. So the lower
+    /// dialer wins, then its later connection, unless `old` has fallen silent.
     pub(super) fn supersedes(&self, old: &PeerLink, now: Duration, stale_after: Duration) -> bool {
         let last_received = Duration::from_millis(old.last_received_ms.load(Ordering::Relaxed));
         if now.saturating_sub(last_received) > stale_after {
@@ -124,13 +126,13 @@ impl PeerLink {
         dialer < old_dialer || (dialer == old_dialer && connection_number > old_number)
     }
 
-    /// Takes over the queue of the connection that this one replaces.
+    /// Takes over the queued frames of the connection that this one replaces.
     pub(super) fn take_queue_from(&self, old: &PeerLink) {
         lock(&self.queue).append(&mut lock(&old.queue));
     }
 
-    /// Queues a frame. A new state replaces one that still waits, at the end of the queue, so that
-    /// frames are sent in the order of their numbers.
+    /// Queues a frame. A heartbeat replaces an older one that still waits, but goes to the end of
+    /// the queue, so that frames are sent in the order of their sequence numbers.
     pub(super) fn enqueue(&self, bytes: Bytes, is_heartbeat: bool) -> EnqueueResult {
         if self.retired.load(Ordering::Relaxed) {
             return EnqueueResult::Retired;
@@ -147,20 +149,22 @@ impl PeerLink {
         EnqueueResult::Queued
     }
 
-    /// Writes the queue, accepts no further frames, and closes the connection properly.
+    /// Starts an orderly close: the queued frames are still written, and further frames are
+    /// dropped.
     pub(super) fn retire(&self) {
         self.retired.store(true, Ordering::Relaxed);
         self.wake.notify_one();
     }
 
-    /// Whether the address in the peer's hello belongs to the connection, so that connecting to it
-    /// shows whether the peer is alive. A hello must not make this node connect to a third machine.
+    /// Whether the connection comes from the address in the peer's hello. Only then may this node
+    /// dial that address: a hello must not make it connect to a third machine.
     fn has_verified_address(&self) -> bool {
         self.remote == self.peer.node.ip
     }
 }
 
-/// Transfers frames until the connection ends. Then informs the election, if it was the link.
+/// Serves a registered connection until it ends. If it was the peer's link, reports `LinkDown` to
+/// the election and has the peer dialled again.
 pub(super) async fn serve_link(
     transport: Arc<PeerTransport>,
     stream: TcpStream,
@@ -184,6 +188,7 @@ pub(super) async fn serve_link(
     }
 }
 
+/// Reads and writes frames until the connection ends.
 async fn exchange_frames(
     transport: &Arc<PeerTransport>,
     mut stream: TcpStream,
@@ -196,7 +201,8 @@ async fn exchange_frames(
         end = &mut reading => end,
         written = write_frames(transport, link, LinkWriter::new(writer, cipher)) => match written {
             Ok(()) => match timeout(RETIRE_TIMEOUT, reading).await {
-                // It was asked to end, and needs no end record.
+                // This side ended the connection, so a missing end record of the peer is no
+                // truncation.
                 Ok(LinkEnd::Stream(StreamEnd::Truncated)) | Err(_) => LinkEnd::Stream(StreamEnd::Closed),
                 Ok(end) => end,
             },
@@ -248,7 +254,7 @@ enum ParsedFrame {
     Incomplete,
 }
 
-/// Takes a complete frame from the buffer. An invalid header is detected before the body arrives.
+/// Takes a complete frame from the buffer. An invalid header is detected before its body arrives.
 fn take_frame(buffer: &mut BytesMut, minor: u16) -> Result<ParsedFrame, CodecError> {
     let Some(header) = buffer.first_chunk::<HEADER_LEN>() else {
         return Ok(ParsedFrame::Incomplete);
@@ -324,22 +330,22 @@ fn record_link_end(transport: &PeerTransport, link: &PeerLink, end: &LinkEnd) {
 
 // MERGED from src/peer/pipe.rs: Transports the bytes of frames, encrypted or not.
 
-/// A buffer that is larger than this is not kept.
+/// A buffer that has grown beyond this for a large frame is freed afterwards.
 const MAX_RETAINED_BUFFER: usize = 16 * 1024;
-/// Size of a read.
 const READ_CHUNK: usize = 4 * 1024;
 
-/// Why the data has ended.
+/// Why no more bytes arrive on a connection.
 pub(super) enum StreamEnd {
-    /// The other side closed the connection. If it was encrypted, an end record came first.
+    /// The other side closed the connection. On an encrypted link, its end record came first.
     Closed,
-    /// An encrypted connection ended without an end record: somebody else may have cut it.
+    /// An encrypted link ended without an end record: the peer died, or a third party cut the
+    /// connection.
     Truncated,
     Broken(io::Error),
     Forged(CipherError),
 }
 
-/// The receiving side of a connection.
+/// The receiving half of a connection, which decrypts if the link is encrypted.
 pub(super) struct LinkReader<'a> {
     half: ReadHalf<'a>,
     cipher: Option<&'a NoiseCipher>,
@@ -352,8 +358,8 @@ impl<'a> LinkReader<'a> {
         LinkReader { half, cipher, ciphertext: BytesMut::new(), saw_end_record: false }
     }
 
-    /// Waits for data and appends its frames, possibly incomplete ones, to `frames`. Returns the
-    /// number of received bytes.
+    /// Waits for data and appends it to `frames`; the last frame may be incomplete. Returns the
+    /// number of bytes read from the socket.
     pub(super) async fn receive(&mut self, frames: &mut BytesMut) -> Result<usize, StreamEnd> {
         let Some(cipher) = self.cipher else {
             return read_into(&mut self.half, frames).await?.ok_or(StreamEnd::Closed);
@@ -370,11 +376,11 @@ impl<'a> LinkReader<'a> {
     }
 }
 
-/// The sending side of a connection.
+/// The sending half of a connection, which encrypts if the link is encrypted.
 pub(super) struct LinkWriter<'a> {
     half: WriteHalf<'a>,
     cipher: Option<&'a NoiseCipher>,
-    /// One buffer for all frames, so that they need no allocation.
+    /// Reused for all frames, so that sending needs no allocation.
     ciphertext: Vec<u8>,
 }
 
@@ -383,7 +389,7 @@ impl<'a> LinkWriter<'a> {
         LinkWriter { half, cipher, ciphertext: Vec::new() }
     }
 
-    /// Writes a frame. Returns the number of sent bytes.
+    /// Writes a frame. Returns the number of bytes written to the socket.
     pub(super) async fn send(&mut self, frame: &[u8]) -> io::Result<usize> {
         let Some(cipher) = self.cipher else {
             self.half.write_all(frame).await?;
@@ -396,7 +402,7 @@ impl<'a> LinkWriter<'a> {
         Ok(self.ciphertext.len())
     }
 
-    /// Sends the end record, and shuts down this direction.
+    /// Sends the end record on an encrypted link, and shuts down the sending direction.
     pub(super) async fn shutdown(&mut self) -> io::Result<()> {
         if self.cipher.is_some() {
             self.send(&[]).await?;
@@ -405,7 +411,7 @@ impl<'a> LinkWriter<'a> {
     }
 }
 
-/// Appends received data; `None` at the end. The buffer shrinks again after large frames.
+/// Appends received data to `buffer`, and returns its length; `None` at the end of the stream.
 async fn read_into(
     half: &mut ReadHalf<'_>,
     buffer: &mut BytesMut,
@@ -479,7 +485,7 @@ mod tests {
         assert_eq!((queued(&old), queued(&new)), (vec![], vec![b'1']));
     }
 
-    /// Whichever of the two a side saw first, it keeps the same one.
+    /// The result must not depend on which of two connections a node saw first.
     #[test]
     fn both_ends_keep_the_same_connection() {
         let now = Duration::from_secs(5);

@@ -2,28 +2,28 @@
 
 use std::time::Duration;
 
-/// Time limit for a handshake.
+/// How long the other side may take to complete a handshake.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(1);
-/// First pause before an address is dialled again. It doubles,
+/// The first pause before an address is dialled again. It doubles up to [`MAX_BACKOFF`].
 pub const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
-/// up to this.
+/// The longest pause between two attempts, which bounds how late a restarted node is found.
 pub const MAX_BACKOFF: Duration = Duration::from_millis(200);
-/// Longest pause for an address that does not belong to a node of this hive.
+/// The longest pause for an address at which something other than a node of this hive answers.
 pub const MAX_FOREIGN_BACKOFF: Duration = Duration::from_secs(1);
-/// If a link lasted this long, its address is dialled again at once when it ends.
+/// If a link lasted this long, its address is dialled again at once when it ends. Shorter links
+/// count as failures, so that a peer that closes every link causes no busy loop.
 pub const STABLE_LINK_AGE: Duration = Duration::from_millis(100);
-/// How long the link with the old secret is kept before the next attempt, if a node refuses the new
-/// one.
+/// The pause between two attempts to renew a link, while the peer refuses the new secret.
 pub const RENEW_RETRY_INTERVAL: Duration = Duration::from_secs(5);
-/// How long a retired connection stays open for the other side to retire it too. Otherwise the
-/// other side could see its end before it knows the new one.
+/// How long a retired connection stays open, so that the peer retires it too. Otherwise the peer
+/// could see it end before it knows the new connection, and report the link as down.
 pub const RETIRE_GRACE: Duration = Duration::from_millis(100);
-/// Time limit for the other side to end a retired connection.
+/// How long the peer may take to close its side of a retired connection.
 pub const RETIRE_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long an address that is no peer is shown to people. A connection is attempted once a second in both
-/// directions, so this time covers several attempts.
+/// How long `/status` shows an address that was rejected. Both sides dial about once a second, so
+/// this covers several attempts and the entry does not flicker.
 pub const REJECTION_TTL: Duration = Duration::from_secs(5);
-/// Minimum interval between two log lines about one address.
+/// The minimum interval between two log lines about one address.
 pub const PROBLEM_LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// How long each of the two steps of a shutdown may take: writing all queues, then closing all links.
 pub const SHUTDOWN_STEP_TIMEOUT: Duration = Duration::from_millis(500);

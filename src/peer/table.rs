@@ -11,35 +11,36 @@ use tokio_util::sync::CancellationToken;
 use crate::link::PeerLink;
 use crate::transport::PeerInstance;
 
-/// Maximum number of links.
+/// The maximum number of peers with a link.
 pub(super) const MAX_LINKS: usize = 256;
-/// Maximum number of connections after their handshake: links, and connections that are being
-/// replaced.
+/// The maximum number of connections after their handshake: the links, and retired connections that
+/// are still closing.
 const MAX_ESTABLISHED: usize = MAX_LINKS + 64;
-/// Maximum number of accepted connections without a hello. The oldest one is closed for a new one.
-/// A node sends its hello at once, so silent connections never keep one out.
+/// The maximum number of accepted connections that have not completed their handshake. A new one
+/// evicts the oldest. A node sends its hello at once, so idle connections cannot keep a node out.
 const MAX_PENDING_HANDSHAKES: usize = 64;
-/// Maximum number of addresses to connect to.
+/// The maximum number of addresses that are dialled. Each has a task.
 pub(super) const MAX_DIAL_TARGETS: usize = 1024;
 
-/// The result for a connection after its handshake.
+/// What became of a connection that [`LinkTable::register`] received.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum LinkRegistration {
-    /// It is the link.
+    /// The connection is the only one to its peer, and has become the link.
     First,
-    /// There was a link already. One of the two was retired.
+    /// The peer had a link already. One of the two connections was retired.
     Duplicate,
-    /// There are too many, so it must be closed.
+    /// There are too many connections, so the caller must close this one.
     Full,
 }
 
-/// An address to connect to.
+/// An address to which this node keeps a link, and the handles of its dialer task.
 pub(super) struct DialTarget {
-    /// Wakes its task when a link begins or ends.
+    /// Wakes the dialer when a link begins or ends.
     pub(super) wake: Arc<Notify>,
-    /// Ends its task.
+    /// Ends the dialer.
     pub(super) stop: CancellationToken,
-    /// The last node that was found there.
+    /// The node that last answered at this address. Its own address may differ, for example if it
+    /// has both an IPv4 and an IPv6 address.
     pub(super) last_peer: Option<PeerInstance>,
 }
 
@@ -48,7 +49,7 @@ pub(super) struct LinkTable {
     established: usize,
     pending_handshakes: BTreeMap<u64, CancellationToken>,
     pub(super) dial_targets: HashMap<NodeId, DialTarget>,
-    /// After this time without data, a link loses against a new connection.
+    /// A link that has received nothing for this long loses against any new connection.
     stale_after: Duration,
 }
 
@@ -63,12 +64,11 @@ impl LinkTable {
         }
     }
 
-    /// The open links.
     pub(super) fn links(&self) -> impl Iterator<Item = &Arc<PeerLink>> {
         self.links.values()
     }
 
-    /// The node to which an open link from this address leads.
+    /// The peer behind the address `addr`, if there is a link to it.
     pub(super) fn linked_peer(&self, addr: NodeId) -> Option<PeerInstance> {
         let last_peer = self.dial_targets.get(&addr).and_then(|target| target.last_peer);
         last_peer
@@ -76,14 +76,15 @@ impl LinkTable {
             .or_else(|| self.links.keys().find(|peer| peer.node == addr).copied())
     }
 
-    /// Remembers the node at an address, without waking its task.
+    /// Remembers which node answered at a dial target, without waking the dialer.
     pub(super) fn record_peer(&mut self, addr: NodeId, peer: PeerInstance) {
         if let Some(target) = self.dial_targets.get_mut(&addr) {
             target.last_peer = Some(peer);
         }
     }
 
-    /// Takes a greeted connection in. Unless it is `Full`, `leave` must follow.
+    /// Adds a connection after its handshake. Unless the result is `Full`, the caller must call
+    /// [`LinkTable::unregister`] when the connection ends.
     pub(super) fn register(&mut self, new: &Arc<PeerLink>, now: Duration) -> LinkRegistration {
         let old = self.links.get(&new.peer).cloned();
         if self.established >= MAX_ESTABLISHED || (old.is_none() && self.links.len() >= MAX_LINKS) {
@@ -105,7 +106,8 @@ impl LinkTable {
         LinkRegistration::Duplicate
     }
 
-    /// A connection has ended. Whether it was the link, so that there is none now.
+    /// Removes a connection that has ended. Returns whether it was the peer's link, and not a
+    /// retired duplicate.
     pub(super) fn unregister(&mut self, link: &PeerLink) -> bool {
         self.established = self.established.saturating_sub(1);
         if self.links.get(&link.peer).is_some_and(|active| active.id == link.id) {
@@ -115,7 +117,8 @@ impl LinkTable {
         false
     }
 
-    /// Wakes the diallers of all addresses that lead to this hive. Whether its own address is one.
+    /// Wakes the dialers of all addresses that lead to `peer`. Returns whether the peer's own
+    /// address is a dial target.
     pub(super) fn wake_dialers(&self, peer: PeerInstance) -> bool {
         for (addr, target) in &self.dial_targets {
             if *addr == peer.node || target.last_peer == Some(peer) {
@@ -125,13 +128,12 @@ impl LinkTable {
         self.dial_targets.contains_key(&peer.node)
     }
 
-    /// Wakes all diallers.
     pub(super) fn wake_all_dialers(&self) {
         self.dial_targets.values().for_each(|target| target.wake.notify_one());
     }
 
-    /// A connection was accepted. Its token is cancelled when it must make room; the second value
-    /// says whether another one had to.
+    /// Tracks the handshake of an accepted connection. Returns a token that is cancelled if the
+    /// connection is evicted, and whether an older handshake was evicted for it.
     pub(super) fn begin_handshake(&mut self, id: u64) -> (CancellationToken, bool) {
         let is_full = self.pending_handshakes.len() >= MAX_PENDING_HANDSHAKES;
         if is_full && let Some((_, oldest)) = self.pending_handshakes.pop_first() {
@@ -142,7 +144,7 @@ impl LinkTable {
         (token, is_full)
     }
 
-    /// The hello of an accepted connection has come, or never will.
+    /// Stops tracking a handshake, whether it succeeded or not.
     pub(super) fn finish_handshake(&mut self, id: u64) {
         self.pending_handshakes.remove(&id);
     }

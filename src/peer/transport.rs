@@ -29,7 +29,7 @@ use crate::settings::{
 use crate::table::{DialTarget, LinkRegistration, LinkTable, MAX_DIAL_TARGETS};
 use crate::{PeerListenError, PeerSettings, codec, handshake, link};
 
-/// One run of a node.
+/// One run of a node: a restarted sidecar has the same address but another incarnation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct PeerInstance {
     pub(super) node: NodeId,
@@ -37,17 +37,16 @@ pub(super) struct PeerInstance {
 }
 
 impl PeerInstance {
-    /// The sender of this hello.
     pub(super) fn from_hello(hello: &Hello) -> PeerInstance {
         PeerInstance { node: hello.node, incarnation: hello.incarnation }
     }
 
-    /// The result of a connection attempt that found it.
     pub(super) fn to_dial_result(self) -> DialResult {
         DialResult::Node { node: self.node, incarnation: self.incarnation }
     }
 }
 
+/// The state that all tasks of the peer port share.
 pub(super) struct PeerTransport {
     pub(super) settings: PeerSettings,
     pub(super) inputs: mpsc::Sender<Input>,
@@ -55,9 +54,9 @@ pub(super) struct PeerTransport {
     pub(super) problem_log: PeerProblemLog,
     pub(super) rejections: PeerRejections,
     pub(super) tasks: TaskTracker,
-    /// Stops accepting and connecting.
+    /// Cancelled to stop accepting and dialling.
     pub(super) stop: CancellationToken,
-    /// Closes all links.
+    /// Cancelled to close all links at once.
     pub(super) abort: CancellationToken,
     table: Mutex<LinkTable>,
     started_at: Instant,
@@ -82,27 +81,24 @@ impl PeerTransport {
         })
     }
 
-    /// Never held across an await, and nothing blocks while it is held.
+    /// The guard is never held across an await, and nothing blocks while it is held.
     pub(super) fn table(&self) -> MutexGuard<'_, LinkTable> {
         lock(&self.table)
     }
 
-    /// This run of this node.
     pub(super) fn me(&self) -> PeerInstance {
         PeerInstance { node: self.settings.me, incarnation: self.settings.incarnation }
     }
 
-    /// A unique number within this hub.
+    /// A new number for a connection or a handshake. Numbers only increase.
     pub(super) fn next_id(&self) -> u64 {
         self.id_counter.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// The time since the start.
     pub(super) fn now(&self) -> Duration {
         self.started_at.elapsed()
     }
 
-    /// The hello of this node.
     pub(super) fn hello(&self, connection_number: u64) -> Hello {
         Hello {
             minor: codec::PROTOCOL_MINOR,
@@ -114,12 +110,14 @@ impl PeerTransport {
         }
     }
 
-    /// Maximum time without received data on a link, and for a write.
+    /// How long a link may receive nothing, and how long a write may take, before the link is
+    /// closed.
     pub(super) fn idle_timeout(&self) -> Duration {
         self.settings.peer_timeout * 10
     }
 
-    /// Sends small frames at once, and makes the kernel abort connections to a dead peer.
+    /// Turns off Nagle's algorithm, and makes the kernel abort a connection whose data is not
+    /// acknowledged, as after the loss of the peer's machine.
     pub(super) fn configure_socket(&self, stream: &TcpStream) {
         let user_timeout = self.settings.peer_timeout * 2;
         let result = stream
@@ -130,10 +128,11 @@ impl PeerTransport {
         }
     }
 
-    /// Turns a connection after its handshake into a link, or into a spare connection that only has
-    /// to end properly. `None`: there are too many.
+    /// Registers a connection after its handshake. If the peer has a link already, the worse of the
+    /// two connections is retired. `None` if there are too many connections.
     ///
-    /// The caller must serve the link, without an await in between.
+    /// The caller must pass the result to [`serve_link`], which alone unregisters it. So it must
+    /// not await in between: a cancelled task would leak the entry.
     pub(super) fn register_link(&self, connection: EstablishedConnection) -> Option<Arc<PeerLink>> {
         let link = PeerLink::new(self.next_id(), connection, self.abort.child_token(), self.now());
         let link = Arc::new(link);
@@ -157,8 +156,8 @@ impl PeerTransport {
         Some(link)
     }
 
-    /// Whether this node initiated the link to this peer with another secret than the current one.
-    /// Then it has to be replaced.
+    /// Whether this node dialled the link to `peer` with a secret that is no longer the first one.
+    /// Such a link is replaced, so that the old secret can be removed without an interruption.
     pub(super) fn has_outdated_secret(&self, peer: PeerInstance) -> bool {
         let secrets = self.settings.keyring.secrets();
         let table = self.table();
@@ -199,7 +198,7 @@ impl PeerTransport {
         self.inputs.send(input).await.is_ok()
     }
 
-    /// A possible reason for a connection that was closed without an answer.
+    /// A guess, for the log, at why a node closes connections without a hello.
     pub(super) fn secret_mismatch_hint(&self) -> &'static str {
         if self.settings.keyring.secrets().is_empty() {
             "does it have a secret (--secret-file) that this hive lacks?"
@@ -213,8 +212,8 @@ impl PeerTransport {
     }
 }
 
-/// Closes links whose secret was removed, and wakes the tasks that have to replace links with
-/// another secret than the first.
+/// After each change of the secrets, closes the links whose secret was removed, and wakes the
+/// dialers so that they renew links with an outdated secret.
 pub(super) async fn watch_secrets(transport: Arc<PeerTransport>) {
     let mut keyring = transport.settings.keyring.clone();
     loop {
@@ -231,10 +230,9 @@ pub(super) async fn watch_secrets(transport: Arc<PeerTransport>) {
 
 // MERGED from src/peer/accept.rs: The peer port: accepts connections of other nodes.
 
-/// Length of the accept queue.
+/// The length of the kernel's accept queue.
 const BACKLOG: i32 = 512;
 
-/// Opens the peer port. `::` also accepts IPv4, and becomes `0.0.0.0` on a machine without IPv6.
 pub(super) fn listen_for_peers(bind: IpAddr, port: u16) -> Result<Listener, PeerListenError> {
     let addr = SocketAddr::new(bind, port);
     let opened =
@@ -245,7 +243,6 @@ pub(super) fn listen_for_peers(bind: IpAddr, port: u16) -> Result<Listener, Peer
     })
 }
 
-/// Accepts connections until the hub is stopped.
 pub(super) async fn accept_peers(transport: Arc<PeerTransport>, mut listener: Listener) {
     while let Some((stream, remote)) = transport.stop.run_until_cancelled(listener.accept()).await {
         transport.counters.accepted.add(1);
@@ -253,7 +250,8 @@ pub(super) async fn accept_peers(transport: Arc<PeerTransport>, mut listener: Li
     }
 }
 
-/// How log lines name the other side of an accepted connection.
+/// Identifies the other side of an accepted connection in the log. Port 0 marks it as inbound,
+/// because its source port says nothing.
 pub(super) fn inbound_id(ip: IpAddr) -> NodeId {
     NodeId::new(ip, 0)
 }
@@ -272,7 +270,7 @@ async fn serve_inbound(transport: Arc<PeerTransport>, mut stream: TcpStream, rem
     }
 }
 
-/// Returns the hello of a node that may have a link. Other connections are counted and logged.
+/// Runs the responder's side of the handshake. A failure is counted and logged here.
 async fn accept_handshake(
     transport: &PeerTransport,
     stream: &mut TcpStream,
@@ -292,7 +290,7 @@ async fn accept_handshake(
     transport.table().finish_handshake(id);
     match handshake? {
         Ok(Ok(handshake)) => return Some(handshake),
-        // Port scanners and TCP health checks connect and disconnect: no line in the log.
+        // Port scanners and TCP health checks connect and disconnect, which deserves no warning.
         Ok(Err(HandshakeError::Disconnected(error))) => {
             tracing::debug!("connection from {remote} without a hello: {error}");
         }
@@ -307,7 +305,8 @@ async fn accept_handshake(
     None
 }
 
-/// Counts and logs why the other side is not a peer.
+/// Counts and logs why the other side of a handshake is not a peer, and keeps the reason for
+/// `/status`.
 pub(super) fn record_rejection(transport: &PeerTransport, node: NodeId, error: &HandshakeError) {
     let counters = &transport.counters;
     let with_reason = |counter, reason: &str| (counter, reason.to_owned());
@@ -348,15 +347,13 @@ pub(super) fn record_rejection(transport: &PeerTransport, node: NodeId, error: &
 
 // MERGED from src/peer/dial.rs: Connects to other nodes: one task for each wanted address.
 
-/// The result of an attempt.
 enum DialAttempt {
-    /// A node was found. Its connection is being served, and the election has been informed.
+    /// A node answered. A new task reports that to the election and serves the connection.
     Connected,
-    /// Another result, which the election does not know yet.
+    /// No node answered. The caller has to report the result to the election.
     Failed(DialResult),
 }
 
-/// Sets the addresses to connect to.
 pub(super) fn set_dial_targets(transport: &Arc<PeerTransport>, addresses: Vec<NodeId>) {
     let mut addresses: BTreeSet<NodeId> = addresses.into_iter().collect();
     if addresses.len() > MAX_DIAL_TARGETS {
@@ -385,8 +382,8 @@ pub(super) fn set_dial_targets(transport: &Arc<PeerTransport>, addresses: Vec<No
     }
 }
 
-/// Makes one attempt at an address, wanted or not, to find out whether a node is alive after its
-/// link has closed.
+/// Dials an address once, although it is not a dial target. The election needs to know whether a
+/// node is still alive after its link has closed.
 pub(super) fn dial_once(transport: &Arc<PeerTransport>, addr: NodeId) {
     let stop = transport.stop.clone();
     let task_transport = transport.clone();
@@ -398,6 +395,8 @@ pub(super) fn dial_once(transport: &Arc<PeerTransport>, addr: NodeId) {
     transport.tasks.spawn(stop.run_until_cancelled_owned(dialling));
 }
 
+/// Keeps a link to `addr`: dials with a growing pause while there is none, and reports every result
+/// to the election.
 async fn run_dialer(transport: Arc<PeerTransport>, addr: NodeId, wake: Arc<Notify>) {
     let mut backoff = INITIAL_BACKOFF;
     let mut max_backoff = MAX_BACKOFF;
@@ -453,16 +452,17 @@ async fn run_dialer(transport: Arc<PeerTransport>, addr: NodeId, wake: Arc<Notif
     }
 }
 
-/// Replaces a link by one with the current secret. Until that succeeds the old one stays, so the
-/// election is not informed.
+/// Replaces a link by one with the current secret. The old link stays until that succeeds, so a
+/// failure is not reported to the election.
 async fn renew_link(transport: &Arc<PeerTransport>, addr: NodeId) {
     if let DialAttempt::Connected = try_dial(transport, addr).await {
         transport.counters.renewed.add(1);
     }
 }
 
-/// Connects and sends a hello. If the connection breaks before the answer, it is tried once more at
-/// once, because a dying sidecar still accepts connections for a moment.
+/// Connects and runs the handshake. If the connection breaks before the peer's hello, it tries once
+/// more at once: a dying sidecar still accepts connections for a moment, and the second try shows
+/// that it is gone.
 async fn try_dial(transport: &Arc<PeerTransport>, addr: NodeId) -> DialAttempt {
     for is_last_try in [false, true] {
         transport.counters.dialled.add(1);
@@ -520,8 +520,9 @@ async fn try_dial(transport: &Arc<PeerTransport>, addr: NodeId) -> DialAttempt {
                 return DialAttempt::Failed(DialResult::Foreign);
             }
             Err(_) => {
-                // A process accepts connections but does not answer, perhaps a frozen sidecar. That
-                // differs from an address without a process (ELECTION 2.7).
+                // A process accepts connections but does not answer, perhaps a frozen sidecar. The
+                // election must not treat it like an address without a process, which is known to
+                // be dead (ELECTION 2.7).
                 transport.counters.mute.add(1);
                 return DialAttempt::Failed(DialResult::Foreign);
             }
@@ -538,8 +539,8 @@ async fn connect(transport: &PeerTransport, addr: NodeId) -> Result<TcpStream, D
     let connecting = async {
         let socket = socket?;
         let bind_ip = transport.settings.bind;
-        // If a node listens on one address, it also connects from there, so that others recognise
-        // it. If that fails, any address is used.
+        // A node that listens on one address also dials from there, so that its peers can verify
+        // the address in its hello. If that fails, any address is used.
         if !bind_ip.is_unspecified()
             && bind_ip.is_ipv4() == addr.ip.is_ipv4()
             && let Err(error) = socket.bind(SocketAddr::new(bind_ip, 0))
@@ -549,7 +550,8 @@ async fn connect(transport: &PeerTransport, addr: NodeId) -> Result<TcpStream, D
         socket.connect(SocketAddr::new(addr.ip, addr.port)).await
     };
     let result = match timeout(transport.settings.peer_timeout / 2, connecting).await {
-        // A socket can connect to itself if the port belongs to the range for outgoing connections.
+        // Without a listener, a socket can connect to itself if the port lies in the ephemeral
+        // range.
         Ok(Ok(stream)) if is_self_connected(&stream) => DialResult::Refused,
         Ok(Ok(stream)) => {
             transport.configure_socket(&stream);

@@ -10,18 +10,18 @@ use tokio::time::timeout;
 
 use crate::{SecretSource, Secrets, SecretsError};
 
-/// What a secret allows.
+/// What a secret allows, which also selects the flag that log lines name.
 #[derive(Clone, Copy, Debug)]
 pub enum SecretKind {
-    /// `--secret-file`: to be a node, and to change the hive.
+    /// `--secret-file`: allows a process to be a node, and to change the hive.
     Hive,
-    /// `--client-secret-file`: a proxy beside an application reads routes.
+    /// `--client-secret-file`: allows `redis-hive proxy` to read routes.
     Client,
-    /// `--view-secret-file`: people look at everything, and change nothing.
+    /// `--view-secret-file`: allows people to read the state, but not to change it.
     View,
 }
 
-/// The secrets of one kind that are in force. Clones see every change.
+/// The secrets of one kind that are currently accepted. Clones see every reload.
 #[derive(Clone, Debug)]
 pub struct Keyring(watch::Receiver<KeyringState>);
 
@@ -35,7 +35,7 @@ struct KeyringState {
 }
 
 impl Default for Keyring {
-    /// No secrets.
+    /// A keyring without secrets.
     fn default() -> Keyring {
         Keyring::fixed(Secrets::default())
     }
@@ -48,13 +48,13 @@ impl Keyring {
         Keyring(watch::channel(state).1)
     }
 
-    /// The secrets of the start, and later the ones in the file. Requires a tokio runtime. Reading
-    /// stops when the last clone is dropped.
+    /// Starts with the secrets of `source`, and reloads its file until the last clone is dropped.
+    /// Must be called within a tokio runtime.
     pub fn start(source: SecretSource, kind: SecretKind) -> Keyring {
         Keyring::start_with_interval(source, kind, RELOAD_INTERVAL)
     }
 
-    /// Like [`Keyring::start`], with this interval between two reads.
+    /// Like [`Keyring::start`], with another interval between two reloads.
     pub fn start_with_interval(
         source: SecretSource,
         kind: SecretKind,
@@ -72,12 +72,11 @@ impl Keyring {
         Keyring(receiver)
     }
 
-    /// The secrets in force.
     pub fn secrets(&self) -> Arc<Secrets> {
         self.0.borrow().secrets.clone()
     }
 
-    /// Why the current content of `--secret-file` is not in force.
+    /// The problem to report while the content of the file cannot be used.
     pub fn problem(&self) -> Option<Problem> {
         self.0.borrow().error.as_ref().map(secret_file_problem)
     }
@@ -87,7 +86,8 @@ impl Keyring {
         self.0.borrow().read_at.map(|at| at.elapsed())
     }
 
-    /// Returns after the next change, or never.
+    /// Waits for the next change of the secrets or of the problem. Never returns if there is no
+    /// file.
     pub async fn changed(&mut self) {
         if self.0.changed().await.is_err() {
             std::future::pending::<()>().await;
@@ -100,8 +100,8 @@ fn secret_file_problem(error: &SecretsError) -> Problem {
 }
 
 impl KeyringState {
-    /// Applies the result of a read. Returns whether anything changed. If the file cannot be used,
-    /// the previous secrets stay in force.
+    /// Applies the result of a reload, and returns whether anything changed. If the file cannot be
+    /// used, the previous secrets stay in force.
     fn apply_reload(
         &mut self,
         kind: SecretKind,
@@ -173,11 +173,12 @@ fn log_reload_error(kind: SecretKind, error: &SecretsError) {
 
 // MERGED from src/secrets/reading.rs: Reads files repeatedly, because mounted files can change at run time.
 
-/// Interval between two reads. Kubernetes itself takes up to a minute to update a file.
+/// The interval between two reloads of a file. Kubernetes itself takes up to a minute to update a
+/// mounted file.
 pub const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Calls `read` at this interval on a thread that may block, and passes the result to `take`, which
-/// returns whether to notify the subscribers. Ends when `sender` has no subscribers.
+/// Calls `read` at every `interval` on a thread that may block, and passes the result to `apply`,
+/// which returns whether to notify the receivers. Ends when `sender` has no receivers.
 pub async fn reload_periodically<S, T: Send + 'static>(
     interval: Duration,
     sender: watch::Sender<S>,
@@ -185,7 +186,7 @@ pub async fn reload_periodically<S, T: Send + 'static>(
     mut apply: impl FnMut(&mut S, T) -> bool,
 ) {
     while timeout(interval, sender.closed()).await.is_err() {
-        // A network volume may hang, and this thread has to send heartbeats.
+        // A network volume may hang, and the thread of this task has to send heartbeats.
         let Ok(result) = tokio::task::spawn_blocking(read.clone()).await else { return };
         sender.send_if_modified(|state| apply(state, result));
     }
@@ -203,7 +204,7 @@ mod tests {
     const NEW: &str = "new-secret-of-this-test";
 
     /// A directory as Kubernetes mounts a Secret: the file is a link through `..data`, which is
-    /// swapped in one step.
+    /// swapped atomically.
     struct Mount(PathBuf);
 
     impl Mount {
@@ -238,7 +239,7 @@ mod tests {
 
     impl Drop for Mount {
         fn drop(&mut self) {
-            // What is left in the temporary directory hurts nobody.
+            // A failure only leaves files in the temporary directory.
             let _ = std::fs::remove_dir_all(&self.0);
         }
     }

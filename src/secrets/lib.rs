@@ -26,28 +26,26 @@ use text::DecodedText;
 pub use text::NoText;
 use zeroize::Zeroizing;
 
-/// Minimum length of a secret, in bytes.
+/// Shorter secrets are too easy to guess.
 pub const MIN_SECRET_BYTES: usize = 16;
-/// Maximum length of a secret, in bytes.
+/// A secret has to fit into an HTTP header.
 pub const MAX_SECRET_BYTES: usize = 1024;
-/// Maximum number of secrets.
+/// The maximum number of secrets in one file. An incoming handshake tries each of them.
 pub const MAX_SECRETS: usize = 8;
-/// Maximum size of a secret file.
 pub const MAX_FILE_BYTES: usize = 16 * 1024;
 
-/// Hashed before the secret, so that keys for different purposes are independent.
+/// Hashed before the secret, so that the key for peers and the hash for bearer tokens are
+/// independent.
 const PEER_KEY_CONTEXT: &[u8] = b"redis-hive peer key 1\0";
 const BEARER_CONTEXT: &[u8] = b"redis-hive bearer 1\0";
 
 /// Why a text or file contains no usable secrets. The error never contains a part of a secret.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SecretsError {
-    /// The file cannot be opened or read.
     #[error("cannot read {}: {why}", path.display())]
     Unreadable {
-        /// The file.
         path: PathBuf,
-        /// The error of the system.
+        /// The error of the operating system.
         why: String,
     },
     /// The path is a directory, a device or a pipe.
@@ -56,30 +54,24 @@ pub enum SecretsError {
     /// The value of this environment variable is not UTF-8.
     #[error("{0} is no text (UTF-8)")]
     NoText(&'static str),
-    /// The bytes are not text.
+    /// The content is neither UTF-8 nor UTF-16.
     #[error(transparent)]
     NotRead(#[from] NoText),
-    /// The content of this file is invalid.
+    /// The content of the file at `path` is invalid.
     #[error("{}: {why}", path.display())]
     In {
-        /// The file.
         path: PathBuf,
-        /// The error in it.
         why: Box<SecretsError>,
     },
-    /// The file is longer than this.
     #[error("longer than {0} bytes")]
     FileTooLong(usize),
     /// There are only empty lines and comments.
     #[error("there is no secret in it")]
     Empty,
-    /// There are more than [`MAX_SECRETS`].
     #[error("more than {MAX_SECRETS} secrets")]
     TooMany,
-    /// A secret has fewer than [`MIN_SECRET_BYTES`] bytes.
     #[error("the secret in line {0} is shorter than {MIN_SECRET_BYTES} characters")]
     TooShort(usize),
-    /// A secret has more than [`MAX_SECRET_BYTES`] bytes.
     #[error("the secret in line {0} is longer than {MAX_SECRET_BYTES} characters")]
     TooLong(usize),
     /// A secret contains a space, a control character, or a character that is not ASCII.
@@ -87,10 +79,11 @@ pub enum SecretsError {
     BadCharacter(usize),
 }
 
-/// The secret in an environment variable; `None` if it is not set or empty (an unset template
-/// value).
+/// The secret in an environment variable; `None` if it is not set or empty, as a template leaves an
+/// unset value.
 ///
 /// # Errors
+///
 /// [`SecretsError::NoText`]: an unreadable value must not count as missing.
 pub fn secret_from_env(name: &'static str) -> Option<Result<SecretString, SecretsError>> {
     let value = std::env::var_os(name).filter(|value| !value.is_empty())?;
@@ -121,7 +114,7 @@ impl Secret {
         &self.0.text
     }
 
-    /// The key that two nodes prove to each other.
+    /// The pre-shared key of the Noise handshake between two nodes.
     pub fn peer_key(&self) -> &[u8; 32] {
         &self.0.peer_key
     }
@@ -144,24 +137,18 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// The accepted secrets. The first one is used. If there are none, no secret is required.
+/// The accepted secrets. The first one is sent to others. If the list is empty, no secret is
+/// required.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Secrets(Vec<Secret>);
 
 impl Secrets {
-    /// Parses the lines of a text.
-    ///
-    /// # Errors
-    /// [`SecretsError`], also for a text without a secret.
+    /// Parses one secret from each line. A text without any secret is an error.
     pub fn parse(text: &str) -> Result<Secrets, SecretsError> {
         Secrets::decode(text.as_bytes())
     }
 
-    /// Reads a file. Symbolic links are followed, because Kubernetes mounts a Secret through two of
-    /// them.
-    ///
-    /// # Errors
-    /// [`SecretsError`], which names the file.
+    /// Reads and parses a file. The error names the file.
     pub fn read(path: &Path) -> Result<Secrets, SecretsError> {
         let bytes = read_small_file(path, MAX_FILE_BYTES)?;
         Secrets::decode(&bytes)
@@ -189,23 +176,22 @@ impl Secrets {
         if secrets.is_empty() { Err(SecretsError::Empty) } else { Ok(Secrets(secrets)) }
     }
 
-    /// Whether there is no secret.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// The secret in use.
+    /// The secret that this process sends.
     pub fn first(&self) -> Option<&Secret> {
         self.0.first()
     }
 
-    /// All accepted secrets; the one in use comes first.
+    /// All accepted secrets, starting with [`Secrets::first`].
     pub fn all(&self) -> &[Secret] {
         &self.0
     }
 
-    /// Whether this is one of the secrets; always false if there are none. The duration depends
-    /// only on the length of `bearer` and the number of secrets, not on their content.
+    /// Whether `bearer` is one of the secrets; always false if there are none. The duration depends
+    /// only on the length of `bearer` and the number of secrets, so it reveals nothing about them.
     pub fn accepts(&self, bearer: &str) -> bool {
         if bearer.len() > MAX_SECRET_BYTES {
             return false;
@@ -216,12 +202,11 @@ impl Secrets {
     }
 }
 
-/// The secrets at the start, and the file from which they are reloaded.
+/// The secrets that were read at the start, and the file from which they are reloaded.
 #[derive(Clone, Debug, Default)]
 pub struct SecretSource {
-    /// The secrets.
     pub secrets: Arc<Secrets>,
-    /// `--secret-file`; `None`: the secrets never change.
+    /// `None` if the secrets came from a variable, and never change.
     pub file: Option<PathBuf>,
 }
 
@@ -243,12 +228,13 @@ fn derive_key(purpose: &[u8], text: &str) -> Zeroizing<[u8; 32]> {
     Zeroizing::new(hash.finalize().into())
 }
 
-/// The content of a regular file of at most `max` bytes. Symbolic links are followed. The buffer
-/// does not grow, and is wiped when dropped.
+/// The content of a regular file of at most `max` bytes. Symbolic links are followed, because
+/// Kubernetes mounts a Secret through two of them. The buffer never grows, which would leave copies
+/// in memory, and is wiped when dropped.
 ///
 /// # Errors
 ///
-/// [`SecretsError::Unreadable`], [`SecretsError::NoFile`], [`SecretsError::FileTooLong`].
+/// [`SecretsError::Unreadable`], [`SecretsError::NoFile`] or [`SecretsError::FileTooLong`].
 pub fn read_small_file(path: &Path, max: usize) -> Result<Zeroizing<Vec<u8>>, SecretsError> {
     let unreadable = |error: std::io::Error| SecretsError::Unreadable {
         path: path.to_owned(),
@@ -259,7 +245,8 @@ pub fn read_small_file(path: &Path, max: usize) -> Result<Zeroizing<Vec<u8>>, Se
     if !metadata.is_file() {
         return Err(SecretsError::NoFile(path.to_owned()));
     }
-    // The file may grow in the meantime, and some file systems report a size of 0 for all files.
+    // Try the reported size, then the limit: the file may grow in the meantime, and some file
+    // systems report a size of 0 for all files.
     let reported_size = usize::try_from(metadata.len()).map_or(max, |size| size.min(max));
     for size in [reported_size, max] {
         let bytes = read_at_most(path, size + 1).map_err(unreadable)?;
@@ -388,7 +375,7 @@ mod tests {
         std::fs::remove_file(&file).expect("the file");
     }
 
-    /// As in /proc, where every size is 0.
+    /// Files in `/proc` report a size of 0.
     #[test]
     fn a_file_that_reports_no_size_is_read_completely_and_within_bounds() {
         let path = Path::new("/proc/self/status");

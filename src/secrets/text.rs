@@ -9,45 +9,38 @@ use std::path::{Path, PathBuf};
 
 use zeroize::Zeroizing;
 
-/// The byte-order mark, which shows the encoding of a text.
+/// Editors on Windows put this character at the start of a file.
 pub const BYTE_ORDER_MARK: char = '\u{feff}';
 
-/// The encoding of the bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TextEncoding {
-    /// UTF-8
     Utf8,
-    /// UTF-8 with a byte-order mark.
     Utf8WithBom,
     /// UTF-16, in either byte order.
     Utf16,
 }
 
-/// The decoded text. It is wiped when dropped.
+/// A decoded text. It may hold secrets, so it is wiped when dropped.
 pub struct DecodedText {
     /// The text without a byte-order mark.
     pub content: Zeroizing<String>,
-    /// Its original encoding.
     pub encoding: TextEncoding,
 }
 
-/// The first line, counted from 1, that is not text.
+/// The bytes are neither UTF-8 nor UTF-16. Holds the first invalid line, counted from 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("line {0} is no text: save it as UTF-8")]
 pub struct NoText(pub usize);
 
 impl DecodedText {
-    /// Decodes a text.
-    ///
-    /// # Errors
-    /// [`NoText`] if it is neither UTF-8 nor UTF-16.
+    /// Detects the encoding by the byte-order mark, or by the NUL bytes of UTF-16.
     pub fn decode(bytes: &[u8]) -> Result<DecodedText, NoText> {
         let big_endian = |pair: [u8; 2]| u16::from_be_bytes(pair);
         let little_endian = |pair: [u8; 2]| u16::from_le_bytes(pair);
         match bytes {
             [0xff, 0xfe, rest @ ..] => decode_utf16(rest, little_endian),
             [0xfe, 0xff, rest @ ..] => decode_utf16(rest, big_endian),
-            // No text starts with a NUL character or has one as its second character.
+            // UTF-16 without a byte-order mark: a text in UTF-8 has no NUL in its first two bytes.
             [first, 0, ..] if *first != 0 => decode_utf16(bytes, little_endian),
             [0, second, ..] if *second != 0 => decode_utf16(bytes, big_endian),
             _ => decode_utf8(bytes),
@@ -106,17 +99,15 @@ fn decode_utf16(bytes: &[u8], to_unit: impl Fn([u8; 2]) -> u16) -> Result<Decode
     Ok(DecodedText { content, encoding: TextEncoding::Utf16 })
 }
 
-/// The source of a text, for messages.
+/// Where a text came from, for error messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TextSource {
-    /// A file.
     File(PathBuf),
     /// An environment variable.
     Variable(&'static str),
 }
 
 impl TextSource {
-    /// The file at this path.
     pub fn file(path: &Path) -> TextSource {
         TextSource::File(path.to_owned())
     }

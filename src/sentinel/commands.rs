@@ -10,24 +10,23 @@ use crate::pubsub::{SentinelEvent, SentinelSubscriptions, SubscriptionKind};
 use crate::topology::{InstanceFields, TopologyMaster};
 use crate::{COMPATIBLE_VERSION, SentinelCounters, SentinelShared, Topology, commands, topology};
 
-/// Maximum size of text from a client in an error.
+/// The maximum length of a client's argument that an error repeats.
 const MAX_QUOTED_BYTES: usize = 128;
 
-/// A client.
+/// The state of one client.
 pub(super) struct SentinelSession {
     pub shared: Arc<SentinelShared>,
-    /// Its number, from 1.
+    /// The reply to `CLIENT ID`, from 1.
     pub id: u64,
     pub protocol: RespVersion,
-    /// `CLIENT SETNAME`
+    /// The name from `CLIENT SETNAME`.
     pub name: Vec<u8>,
     pub subscriptions: SentinelSubscriptions,
-    /// The connection ends after the current reply.
+    /// Whether the connection ends after the current reply.
     pub closing: bool,
 }
 
 impl SentinelSession {
-    /// The state before the first request.
     pub fn new(shared: Arc<SentinelShared>, id: u64) -> SentinelSession {
         SentinelSession {
             shared,
@@ -39,7 +38,7 @@ impl SentinelSession {
         }
     }
 
-    /// Answers a request with at least one argument.
+    /// Appends the reply to `request`, a command name and its arguments, to `out`.
     pub fn handle_request(&mut self, request: &[Vec<u8>], out: &mut Vec<u8>) {
         SentinelCounters::increment(&self.shared.counters.commands);
         let mut reply = ReplyWriter { out, protocol: self.protocol };
@@ -61,17 +60,16 @@ impl SentinelSession {
         (command.handler)(self, args, &mut reply);
     }
 
-    /// Sends an event, if the client has subscribed to it.
+    /// Appends an event to `out`, if the client has subscribed to it.
     pub fn write_event(&self, event: &SentinelEvent, out: &mut Vec<u8>) {
         self.subscriptions.write_event(event, &mut ReplyWriter { out, protocol: self.protocol });
     }
 
-    /// The current topology.
     pub fn topology(&self) -> Arc<Topology> {
         Arc::clone(&self.shared.topology.borrow())
     }
 
-    /// Answers a request with a subcommand, which is the first of `args`.
+    /// Answers a command such as `SENTINEL` or `CLIENT`, whose subcommand is the first of `args`.
     pub fn handle_subcommand(
         &mut self,
         container: &str,
@@ -116,26 +114,25 @@ fn reply_wrong_arity(name: &str, reply: &mut ReplyWriter<'_>) {
     reply.error(&format!("ERR wrong number of arguments for '{name}' command"));
 }
 
-/// The beginning of text from a client.
 pub(super) fn truncate_for_error(bytes: &[u8]) -> std::borrow::Cow<'_, str> {
     String::from_utf8_lossy(&bytes[..bytes.len().min(MAX_QUOTED_BYTES)])
 }
 
 // MERGED from src/sentinel/commands.rs: All commands except `SENTINEL`.
 
-/// Maximum length of the name of a connection.
+/// The maximum length of a name from `CLIENT SETNAME`.
 const MAX_CLIENT_NAME_BYTES: usize = 256;
 const WRONG_PASSWORD: &str = "WRONGPASS invalid username-password pair or user is disabled.";
 
-/// A command or a subcommand.
+/// A row in a table of commands or subcommands.
 pub(super) struct SentinelCommand {
     /// In lower case.
     pub name: &'static str,
-    /// Number of arguments including the name; negative: the minimum.
+    /// The number of arguments including the name, as in Redis: a negative number is a minimum.
     pub arity: i32,
-    /// Whether a subscribed client may use it in RESP2.
+    /// Whether a RESP2 client may use the command while it has subscriptions.
     pub allowed_while_subscribed: bool,
-    /// Receives the arguments after the name.
+    /// Receives the arguments after the name. Their number was already checked against `arity`.
     pub handler: fn(&mut SentinelSession, &[Vec<u8>], &mut ReplyWriter<'_>),
 }
 
@@ -153,14 +150,14 @@ impl SentinelCommand {
         SentinelCommand { allowed_while_subscribed: true, ..self }
     }
 
-    /// Whether this number of arguments is valid.
+    /// `arg_count` includes the name of the command.
     pub fn accepts_arg_count(&self, arg_count: usize) -> bool {
         let arity = self.arity.unsigned_abs() as usize;
         if self.arity < 0 { arg_count >= arity } else { arg_count == arity }
     }
 }
 
-/// The most frequent ones come first.
+/// The table is searched in order, so the most frequent commands come first.
 pub(super) const COMMANDS: &[SentinelCommand] = &[
     SentinelCommand::new("sentinel", -2, handle_sentinel),
     SentinelCommand::new("ping", -1, handle_ping).allow_while_subscribed(),
@@ -299,7 +296,7 @@ fn authenticate(session: &SentinelSession, user: &[u8], password: &[u8]) -> bool
     user == b"default" && (no_password || is_known_password(session, password))
 }
 
-/// Whether it is a secret of the hive or the password of Redis.
+/// Whether `password` is a secret of the hive or the password of Redis.
 fn is_known_password(session: &SentinelSession, password: &[u8]) -> bool {
     let settings = &session.shared.settings;
     std::str::from_utf8(password).is_ok_and(|password| {
@@ -321,7 +318,7 @@ fn set_client_name(
     is_valid
 }
 
-/// The value is ignored, but clients expect the command to succeed.
+/// `CLIENT SETINFO`. The value is ignored, but client libraries expect the command to succeed.
 fn handle_setinfo(_: &mut SentinelSession, args: &[Vec<u8>], reply: &mut ReplyWriter<'_>) {
     let option = &args[0];
     if ["lib-name", "lib-ver"].iter().any(|known| known.as_bytes().eq_ignore_ascii_case(option)) {
@@ -376,7 +373,8 @@ fn handle_command(_: &mut SentinelSession, args: &[Vec<u8>], reply: &mut ReplyWr
     }
 }
 
-/// Name, arity, flags, three positions of keys, categories, tips, key specifications, subcommands.
+/// Writes the ten elements of `COMMAND INFO`: name, arity, flags, three key positions, categories,
+/// tips, key specifications and subcommands.
 fn write_command_info(command: &SentinelCommand, reply: &mut ReplyWriter<'_>) {
     reply.array(10);
     reply.bulk(command.name);
@@ -413,7 +411,6 @@ fn handle_shutdown(_: &mut SentinelSession, _: &[Vec<u8>], reply: &mut ReplyWrit
 
 const NO_SUCH_MASTER: &str = "ERR No such master with that name";
 
-/// `SENTINEL ...`
 pub(super) fn handle_sentinel(
     session: &mut SentinelSession,
     args: &[Vec<u8>],
@@ -422,7 +419,7 @@ pub(super) fn handle_sentinel(
     session.handle_subcommand("sentinel", SENTINEL_SUBCOMMANDS, args, reply);
 }
 
-/// The most frequent ones come first.
+/// The table is searched in order, so the most frequent subcommands come first.
 const SENTINEL_SUBCOMMANDS: &[SentinelCommand] = &[
     SentinelCommand::new("get-master-addr-by-name", 3, handle_get_master_addr),
     SentinelCommand::new("masters", 2, handle_masters),
@@ -473,7 +470,6 @@ fn is_master_name(session: &SentinelSession, name: &[u8]) -> bool {
     session.shared.settings.name.as_bytes() == name
 }
 
-/// `GET-MASTER-ADDR-BY-NAME`
 fn handle_get_master_addr(
     session: &mut SentinelSession,
     args: &[Vec<u8>],
@@ -525,7 +521,6 @@ fn handle_replicas(session: &mut SentinelSession, args: &[Vec<u8>], reply: &mut 
     }
 }
 
-/// `SENTINELS`
 fn handle_sentinels(session: &mut SentinelSession, args: &[Vec<u8>], reply: &mut ReplyWriter<'_>) {
     if !is_master_name(session, &args[0]) {
         return reply.error(NO_SUCH_MASTER);
@@ -537,7 +532,6 @@ fn handle_sentinels(session: &mut SentinelSession, args: &[Vec<u8>], reply: &mut
     }
 }
 
-/// `CKQUORUM`
 fn handle_ckquorum(session: &mut SentinelSession, args: &[Vec<u8>], reply: &mut ReplyWriter<'_>) {
     if !is_master_name(session, &args[0]) {
         return reply.error(NO_SUCH_MASTER);
@@ -575,7 +569,6 @@ fn write_fields(fields: &InstanceFields, reply: &mut ReplyWriter<'_>) {
 
 // MERGED from src/sentinel/info.rs: `INFO`
 
-/// Names and values.
 type InfoLines = Vec<(&'static str, String)>;
 
 /// `INFO [section...]`. Unknown sections are ignored, as in Redis.

@@ -30,45 +30,43 @@ use tokio::time::{sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 pub use topology::{Topology, TopologyInstance, TopologyMaster, TopologyReplica};
 
-/// The Sentinel version that the replies are compatible with. Clients that ask for a version
-/// receive it.
+/// The version of Redis Sentinel whose replies this port imitates. `HELLO` and `INFO` report it.
 pub const COMPATIBLE_VERSION: &str = "7.0.15";
 
-/// The settings, which never change.
 #[derive(Clone, Debug)]
 pub struct SentinelSettings {
-    /// The name that clients ask for.
+    /// `--sentinel-name`: the name of the master that clients ask for.
     pub name: String,
     /// Identifies this node as a Sentinel: forty hexadecimal digits.
     pub id: String,
-    /// Identifies this run: forty hexadecimal digits.
+    /// Identifies this start of the sidecar: forty hexadecimal digits.
     pub run_id: String,
-    /// `--quorum`; 1: none.
+    /// `--quorum`; 1 means that no quorum is required.
     pub quorum: u32,
-    /// How long a node may be silent before it counts as down.
+    /// Reported as `down-after-milliseconds`: how long a node may be silent before it counts as
+    /// down.
     pub down_after: Duration,
-    /// Upper limit for the duration of a failover.
+    /// Reported as `failover-timeout`.
     pub failover_timeout: Duration,
-    /// Secrets that `AUTH` accepts. Reading needs no password.
+    /// The secrets that `AUTH` accepts. No command requires a login.
     pub keyring: Keyring,
-    /// Password that `AUTH` also accepts.
+    /// `AUTH` also accepts the password of Redis.
     pub redis_password: RedisPasswordCheck,
-    /// Limits for clients.
     pub limits: SentinelLimits,
 }
 
-/// Checks whether a text is the password of Redis. Many clients, such as the ones in Bitnami's chart,
+/// Checks whether a text is the password of Redis. Many clients, such as those in Bitnami's chart,
 /// send the same password to Redis and to the Sentinels.
 #[derive(Clone)]
 pub struct RedisPasswordCheck(Arc<dyn Fn(&str) -> bool + Send + Sync>);
 
 impl RedisPasswordCheck {
-    /// Calls this function for every check, because the password may change.
+    /// `accepts` is called for every check, because the password may change.
     pub fn new(accepts: impl Fn(&str) -> bool + Send + Sync + 'static) -> RedisPasswordCheck {
         RedisPasswordCheck(Arc::new(accepts))
     }
 
-    /// Redis has no password.
+    /// The check for a Redis without a password.
     pub fn none() -> RedisPasswordCheck {
         RedisPasswordCheck::new(|_| false)
     }
@@ -80,23 +78,22 @@ impl std::fmt::Debug for RedisPasswordCheck {
     }
 }
 
-/// Limits for clients. A request always has at most 8 KiB.
+/// Limits for clients. The parser also limits a request to 8 KiB.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SentinelLimits {
-    /// Maximum number of connections. Further ones receive an error and are closed.
+    /// Further connections receive an error and are closed.
     pub max_connections: usize,
-    /// Time limit for a complete request, also for the first one.
+    /// How long a client may take to complete a request, and to send its first one.
     pub request_timeout: Duration,
-    /// A client without requests and subscriptions is closed after this time.
+    /// A client without subscriptions is closed after this time without a request.
     pub idle_timeout: Duration,
     /// A client that does not read for this long is closed.
     pub write_timeout: Duration,
-    /// Maximum number of events that wait for a subscriber. Above it the subscriber is closed.
+    /// A subscriber is closed if more events than this wait for it.
     pub max_queued_events: usize,
 }
 
 impl SentinelLimits {
-    /// Maximum number of connections.
     pub const MAX_CONNECTIONS: usize = 1024;
 }
 
@@ -105,8 +102,8 @@ impl Default for SentinelLimits {
         SentinelLimits {
             max_connections: SentinelLimits::MAX_CONNECTIONS,
             request_timeout: Duration::from_secs(10),
-            // Libraries keep their connection to a Sentinel, and interpret its end as the end of
-            // the Sentinel.
+            // Client libraries keep their connection to a Sentinel open, and take its end for a
+            // failure of the Sentinel.
             idle_timeout: Duration::from_secs(3600),
             write_timeout: Duration::from_secs(5),
             max_queued_events: 256,
@@ -117,18 +114,13 @@ impl Default for SentinelLimits {
 /// The running server. Dropping it closes its connections and ends its thread.
 #[derive(Debug)]
 pub struct SentinelServer {
-    /// The address of the listener.
     pub addr: SocketAddr,
     topology: watch::Sender<Arc<Topology>>,
     stop: CancellationToken,
     thread: Option<JoinHandle<()>>,
 }
 
-/// Starts to serve on a nonblocking listener.
-///
-/// # Errors
-///
-/// The listener cannot be used, or no thread can be started.
+/// Starts the thread of the server. `listener` must be nonblocking.
 pub fn start(listener: TcpListener, settings: SentinelSettings) -> io::Result<SentinelServer> {
     let addr = listener.local_addr()?;
     let (topology, topology_rx) = watch::channel(Arc::new(Topology::default()));
@@ -152,7 +144,6 @@ pub fn start(listener: TcpListener, settings: SentinelSettings) -> io::Result<Se
     Ok(SentinelServer { addr, topology, stop, thread: Some(thread) })
 }
 
-/// Serves until the end.
 fn run(
     listener: TcpListener,
     shared: Arc<SentinelShared>,
@@ -164,7 +155,7 @@ fn run(
 }
 
 impl SentinelServer {
-    /// Sets the current topology. While it has no master, the last one counts as down.
+    /// Sets the current topology. If it has no master, the last known master is reported as down.
     pub fn publish(&self, topology: Topology) {
         let next = topology.with_history(&self.topology.borrow());
         self.topology.send_replace(Arc::new(next));
@@ -175,7 +166,7 @@ impl Drop for SentinelServer {
     fn drop(&mut self) {
         self.stop.cancel();
         if let Some(thread) = self.thread.take() {
-            // A panic was already reported.
+            // The panic hook has already reported a panic of the thread.
             let _ = thread.join();
         }
     }
@@ -196,7 +187,7 @@ struct SentinelShared {
 #[derive(Debug, Default)]
 struct SentinelCounters {
     clients: AtomicU64,
-    /// Number of connections since the start, and the id of the newest client.
+    /// The number of connections since the start, which is also the id of the newest client.
     connections: AtomicU64,
     commands: AtomicU64,
     rejected: AtomicU64,
@@ -214,7 +205,7 @@ mod examples {
 
     use crate::*;
 
-    /// Those of a hive of three with `--quorum 2`.
+    /// The settings of a node in a hive of three with `--quorum 2`.
     pub fn settings() -> SentinelSettings {
         SentinelSettings {
             name: "mymaster".to_owned(),
@@ -232,19 +223,15 @@ mod examples {
 
 // MERGED from src/sentinel/connection.rs: Connections, with limits on their number and duration.
 
-/// Size of a read.
 const READ_CHUNK_BYTES: usize = 4 * 1024;
-/// Replies are sent when they reach about this size.
+/// Replies to a pipeline are written when they reach this size, so that the buffer stays small.
 const FLUSH_THRESHOLD_BYTES: usize = 16 * 1024;
-/// If the machine of a client vanishes, this is noticed after about four intervals, even on an idle
-/// connection.
+/// The interval of TCP keepalive. If a client's machine vanishes, an idle connection ends after
+/// about four intervals.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Accepts and serves connections, forever.
-///
-/// # Errors
-///
-/// The listener cannot be used.
+/// Accepts clients and publishes changes of the topology. Returns only if the listener cannot be
+/// registered with the runtime.
 async fn accept_clients(listener: TcpListener, shared: Arc<SentinelShared>) -> io::Result<()> {
     let mut listener = Listener::new(listener, "sentinel")?;
     let mut connections = JoinSet::new();
@@ -265,7 +252,7 @@ async fn accept_clients(listener: TcpListener, shared: Arc<SentinelShared>) -> i
     }
 }
 
-/// Publishes changes of the topology as events.
+/// Turns each change of the topology into events for the subscribers.
 struct TopologyPublisher {
     shared: Arc<SentinelShared>,
     topology: tokio::sync::watch::Receiver<Arc<Topology>>,
@@ -281,7 +268,7 @@ impl TopologyPublisher {
 
     async fn changed(&mut self) {
         if self.topology.changed().await.is_err() {
-            // The node is stopping, and this task with it.
+            // The server was dropped, which also cancels this task.
             std::future::pending::<()>().await;
         }
     }
@@ -289,20 +276,19 @@ impl TopologyPublisher {
     fn publish(&mut self) {
         let current = Arc::clone(&self.topology.borrow_and_update());
         for event in pubsub::topology_events(&self.shared.settings, &self.published, &current) {
-            // A missing subscriber is not an error.
+            // Sending fails if no client has subscribed, which is normal.
             let _ = self.shared.events.send(Arc::new(event));
         }
         self.published = current;
     }
 }
 
-/// Sends the reason of a refusal, if that does not block.
+/// Sends the error of Redis to a client above the limit, if that does not block.
 fn reject_client(stream: &TcpStream, shared: &SentinelShared) {
     SentinelCounters::increment(&shared.counters.rejected);
     let _ = stream.try_write(b"-ERR max number of clients reached\r\n");
 }
 
-/// Serves one connection until its end.
 async fn serve_client(stream: TcpStream, shared: Arc<SentinelShared>) {
     let keepalive = TcpKeepalive::new()
         .with_time(KEEPALIVE_INTERVAL)
@@ -330,7 +316,7 @@ struct SentinelConnection {
     stream: TcpStream,
     session: SentinelSession,
     requests: RequestParser,
-    /// Unsent replies.
+    /// Replies that are not written yet.
     out: Vec<u8>,
     /// Present while the client has subscriptions.
     events: Option<broadcast::Receiver<Arc<SentinelEvent>>>,
@@ -349,7 +335,7 @@ impl SentinelConnection {
         }
     }
 
-    /// Answers all complete requests. Returns whether the connection ends.
+    /// Answers all complete requests. Returns whether the connection must be closed.
     async fn handle_requests(&mut self, shared: &SentinelShared) -> io::Result<bool> {
         let limits = shared.settings.limits;
         let partial = self.requests.is_partial();
@@ -375,7 +361,8 @@ impl SentinelConnection {
                 self.flush(limits.write_timeout).await?;
             }
         }
-        // A request that arrives byte by byte does not extend the deadline.
+        // Only a finished request or the start of a new one moves the deadline, so a client that
+        // sends byte by byte cannot extend it.
         if handled_any || partial != self.requests.is_partial() {
             let partial = self.requests.is_partial();
             let limit = if partial { limits.request_timeout } else { limits.idle_timeout };
@@ -384,7 +371,7 @@ impl SentinelConnection {
         Ok(false)
     }
 
-    /// Receives events from the first subscription on, until there is none.
+    /// Keeps a receiver of events exactly while the client has subscriptions.
     fn update_event_receiver(&mut self, shared: &SentinelShared) {
         match (self.session.subscriptions.is_subscribed(), self.events.is_some()) {
             (true, false) => self.events = Some(shared.events.subscribe()),
@@ -400,7 +387,7 @@ impl SentinelConnection {
             self.requests.buffer = Default::default();
             self.out = Vec::new();
         }
-        // A subscriber may be silent, but not in the middle of a request.
+        // A subscriber may be silent forever, but not in the middle of a request.
         let may_idle = self.events.is_some() && !self.requests.is_partial();
         tokio::select! {
             ready = self.stream.readable() => {
@@ -417,7 +404,7 @@ impl SentinelConnection {
         }
     }
 
-    /// Reads available data. Returns `false` at the end of file.
+    /// Reads the available data. Returns `false` if the client has closed the connection.
     fn read(&mut self) -> io::Result<bool> {
         self.requests.buffer.reserve(READ_CHUNK_BYTES);
         match self.stream.try_read_buf(&mut self.requests.buffer) {
@@ -427,11 +414,7 @@ impl SentinelConnection {
         }
     }
 
-    /// Sends all replies.
-    ///
-    /// # Errors
-    ///
-    /// The client is gone, or does not read.
+    /// Writes all replies. Fails if the client is gone, or does not read within `limit`.
     async fn flush(&mut self, limit: Duration) -> io::Result<()> {
         if self.out.is_empty() {
             return Ok(());
@@ -442,7 +425,8 @@ impl SentinelConnection {
     }
 }
 
-/// The next event; `None`: the subscriber has missed too many.
+/// Waits for the next event, forever if there is no receiver. `None` if the subscriber has fallen
+/// too far behind, and must be closed.
 async fn next_event(
     events: &mut Option<broadcast::Receiver<Arc<SentinelEvent>>>,
 ) -> Option<Arc<SentinelEvent>> {

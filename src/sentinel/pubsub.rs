@@ -8,21 +8,18 @@ use hive_resp::ReplyWriter;
 use crate::SentinelSettings;
 use crate::topology::{Topology, TopologyInstance, TopologyMaster};
 
-/// Maximum number of channels and patterns together.
+/// The maximum number of channels and patterns of one client, which bounds its memory and the cost
+/// of an event.
 const MAX_SUBSCRIPTIONS: usize = 64;
-/// Maximum length of a channel or pattern.
 const MAX_CHANNEL_BYTES: usize = 256;
 
-/// Channels or patterns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SubscriptionKind {
-    /// `SUBSCRIBE`
     Channel,
-    /// `PSUBSCRIBE`
     Pattern,
 }
 
-/// Channels and patterns without duplicates, in the order of their subscription.
+/// The channels and patterns of one client, without duplicates and in the order of subscription.
 #[derive(Debug, Default)]
 pub(super) struct SentinelSubscriptions {
     channels: Vec<Vec<u8>>,
@@ -30,7 +27,6 @@ pub(super) struct SentinelSubscriptions {
 }
 
 impl SentinelSubscriptions {
-    /// Whether there are any.
     pub fn is_subscribed(&self) -> bool {
         self.count() > 0
     }
@@ -77,7 +73,7 @@ impl SentinelSubscriptions {
         }
     }
 
-    /// Sends an event once for each matching subscription.
+    /// Writes an event once for each matching subscription, as Redis does.
     pub fn write_event(&self, event: &SentinelEvent, reply: &mut ReplyWriter<'_>) {
         let channel = event.channel.as_bytes();
         if self.channels.iter().any(|subscribed| subscribed == channel) {
@@ -124,16 +120,15 @@ impl SentinelSubscriptions {
 
 // MERGED from src/sentinel/events.rs: Changes of the topology, as Sentinel publishes them.
 
-/// A message and its channel.
+/// A Pub/Sub message as Redis Sentinel publishes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct SentinelEvent {
-    /// Such as `+switch-master`.
+    /// For example `+switch-master`.
     pub channel: &'static str,
-    /// The message in the format of Sentinel.
     pub message: String,
 }
 
-/// All changes between two states, in the order in which Sentinel publishes them.
+/// The events for the change from `old` to `new`, in the order in which Sentinel publishes them.
 pub(super) fn topology_events(
     settings: &SentinelSettings,
     old: &Topology,
@@ -144,11 +139,13 @@ pub(super) fn topology_events(
     let switched =
         diff.diff_master(old.master.as_ref(), settings.quorum, new.reachable_sentinels());
     diff.diff_replicas(if switched { &[] } else { &old.replicas }, &new.replicas);
-    // Nodes that were known before the first master have not been published yet.
+    // Every event names the master, so nodes that were known before the first master have not been
+    // published yet.
     diff.diff_sentinels(if old.master.is_none() { &[] } else { &old.sentinels }, &new.sentinels);
     diff.events
 }
 
+/// Collects the events for one change of the topology.
 struct TopologyDiff<'a> {
     name: &'a str,
     /// The current master.
@@ -157,7 +154,7 @@ struct TopologyDiff<'a> {
 }
 
 impl TopologyDiff<'_> {
-    /// Publishes changes of the master. Returns whether it is another one.
+    /// Adds the events about the master. Returns whether it is a different server than before.
     fn diff_master(&mut self, old: Option<&TopologyMaster>, quorum: u32, reachable: usize) -> bool {
         let new = self.master;
         let addr = format_addr(new.instance.addr);
@@ -211,7 +208,7 @@ impl TopologyDiff<'_> {
         self.events.push(SentinelEvent { channel, message });
     }
 
-    /// Publishes an instance of a master on these channels, in the format of Sentinel.
+    /// Adds an event about a replica or a node on each of these channels.
     fn push_instance(
         &mut self,
         channels: impl IntoIterator<Item = Option<&'static str>>,
@@ -234,18 +231,20 @@ fn sdown_channel(old: Option<&TopologyInstance>, new: &TopologyInstance) -> Opti
     }
 }
 
-/// An address in the format of Sentinel.
+/// Sentinel separates the host and the port by a space.
 fn format_addr(addr: SocketAddr) -> String {
     format!("{} {}", addr.ip(), addr.port())
 }
 
 // MERGED from src/sentinel/glob.rs: Patterns of `PSUBSCRIBE`.
 
-/// Whether the complete `text` matches a pattern with `*`, `?`, `[a-z]`, `[^a-z]` and `\`, by the
-/// rules of Redis. The number of steps is at most the product of both lengths.
+/// Whether the whole `text` matches a `PSUBSCRIBE` pattern with `*`, `?`, `[a-z]`, `[^a-z]` and
+/// `\`, by the rules of Redis. It takes at most the product of both lengths in steps, so no pattern
+/// can stall the server.
 pub(super) fn glob_matches(pattern: &[u8], text: &[u8]) -> bool {
     let (mut pattern_rest, mut text_rest) = (pattern, text);
-    // The last star: the pattern after it, and the text after its current match.
+    // Where to backtrack to: the pattern after the last star, and the text after what that star
+    // matches so far.
     let mut star: Option<(&[u8], &[u8])> = None;
     loop {
         if let Some((b'*', after)) = pattern_rest.split_first() {
@@ -267,7 +266,7 @@ pub(super) fn glob_matches(pattern: &[u8], text: &[u8]) -> bool {
     }
 }
 
-/// The rest of the pattern, if this byte matches its first element.
+/// The rest of the pattern, if `byte` matches its first element.
 fn match_byte(pattern: &[u8], byte: u8) -> Option<&[u8]> {
     match pattern {
         [] => None,
@@ -277,7 +276,7 @@ fn match_byte(pattern: &[u8], byte: u8) -> Option<&[u8]> {
     }
 }
 
-/// The pattern after `]`, if this byte is in the class. A class without `]` ends with the pattern.
+/// The pattern after `]`, if `byte` is in the class. A class without `]` ends with the pattern.
 fn match_class(mut pattern: &[u8], byte: u8) -> Option<&[u8]> {
     let inverted = pattern.first() == Some(&b'^');
     pattern = &pattern[usize::from(inverted)..];
@@ -349,7 +348,7 @@ mod tests {
         assert_eq!(node_channels, ["+sentinel", "+sentinel", "+sdown"]);
     }
 
-    /// The lines that a real Sentinel published when its master was killed.
+    /// The expected lines are those that a real Sentinel published when its master was killed.
     #[test]
     fn a_failover_is_published_as_by_sentinel() {
         let healthy = three_nodes(1, 0).with_history(&Topology::default());
@@ -436,7 +435,7 @@ mod tests {
         }
     }
 
-    /// With every star tried at every place this would not end.
+    /// A matcher that tries every star at every position would not finish this.
     #[test]
     fn many_stars_cost_little() {
         let pattern = "*a".repeat(100) + "b";

@@ -7,67 +7,66 @@ use hive_election::RedisAddr;
 
 use crate::SentinelSettings;
 
-/// The servers and nodes at one moment.
+/// The servers and nodes of the hive at one moment.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Topology {
-    /// The master to which clients have a route.
+    /// The master to which this node routes clients.
     pub master: Option<TopologyMaster>,
-    /// All other Redis servers. The master may be listed again.
+    /// The Redis servers of all nodes. The master may be among them; publishing removes it.
     pub replicas: Vec<TopologyReplica>,
     /// All other nodes.
     pub sentinels: Vec<TopologyInstance>,
 }
 
-/// A Redis or a sidecar to which clients can connect.
+/// A Redis or a sidecar, as clients of Sentinel see it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TopologyInstance {
-    /// The address for clients.
+    /// The address that is announced to clients.
     pub addr: SocketAddr,
-    /// Forty hexadecimal digits; empty while unknown.
+    /// The run id: forty hexadecimal digits, or empty while unknown.
     pub id: String,
-    /// It answers.
+    /// Whether the instance answers.
     pub up: bool,
-    /// Time of its last message.
     pub last_heard_at: Instant,
-    /// Since when `up` has this value, counted from the first time it was seen.
+    /// When `up` last changed, or when the instance was first seen.
     pub changed_at: Instant,
 }
 
 /// The Redis that accepts writes.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TopologyMaster {
-    /// The address for clients. If it is down, it was the master, and there is no new one yet.
+    /// If the instance is down, it is the previous master, and there is no new one yet.
     pub instance: TopologyInstance,
-    /// The address of the Redis itself.
+    /// The address of the Redis itself. The announced address may be that of a proxy port.
     pub redis: RedisAddr,
-    /// The epoch of its leader.
+    /// The epoch of the master's leader.
     pub epoch: u64,
 }
 
 /// A replica of the master, or a Redis that should become one.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TopologyReplica {
-    /// The address for readers.
     pub instance: TopologyInstance,
-    /// The address of the Redis itself.
+    /// The address of the Redis itself. The announced address may be that of a proxy port.
     pub redis: RedisAddr,
-    /// Its sidecar is reachable.
+    /// Whether the sidecar of this Redis is reachable.
     pub sidecar_reachable: bool,
-    /// Its replication link is up.
+    /// Whether the replication link is up.
     pub link_up: bool,
-    /// Since when `link_up` has this value.
+    /// When `link_up` last changed.
     pub link_changed_at: Instant,
-    /// The address of its master.
+    /// The Redis from which this replica replicates.
     pub upstream: Option<RedisAddr>,
-    /// `--priority` of its node.
+    /// The `--priority` of the replica's node.
     pub priority: u32,
-    /// `master_repl_offset`, bytes.
+    /// `master_repl_offset`, in bytes.
     pub offset: u64,
 }
 
 impl Topology {
-    /// Adds the history of `before`: a lost master stays the last known one, and unchanged states
-    /// keep their time.
+    /// Completes a new topology from the previous one. A lost master stays as the last known
+    /// master, because Sentinel reports it as down instead of forgetting it. States that did not
+    /// change keep their time.
     pub(super) fn with_history(mut self, before: &Topology) -> Topology {
         if self.master.is_none() {
             self.master.clone_from(&before.master);
@@ -98,12 +97,12 @@ impl Topology {
         self
     }
 
-    /// The master to which there is a route now.
+    /// The master, unless it is only the last known one.
     pub(super) fn reachable_master(&self) -> Option<&TopologyMaster> {
         self.master.as_ref().filter(|master| master.instance.up)
     }
 
-    /// Number of reachable nodes, including this one.
+    /// The number of reachable nodes, including this one.
     pub(super) fn reachable_sentinels(&self) -> usize {
         1 + self.sentinels.iter().filter(|node| node.up).count()
     }
@@ -123,7 +122,7 @@ pub(super) mod examples {
 
     use super::*;
 
-    /// 10.0.0.`host`, heard and as it is since `age` ms.
+    /// The instance at 10.0.0.`host`, last heard and last changed `age_ms` ago.
     pub fn node(host: u8, port: u16, up: bool, age_ms: u64) -> TopologyInstance {
         let at = Instant::now().checked_sub(Duration::from_millis(age_ms)).expect("a past");
         let id = format!("{host:040x}");
@@ -158,7 +157,7 @@ pub(super) mod examples {
         }
     }
 
-    /// 10.0.0.`leader` is the master of a hive of three, of which this one is the first.
+    /// A hive of three whose master is 10.0.0.`leader`, as 10.0.0.1 sees it.
     pub fn three_nodes(leader: u8, age_ms: u64) -> Topology {
         Topology {
             master: Some(master(leader, age_ms)),
@@ -170,7 +169,7 @@ pub(super) mod examples {
 
 // MERGED from src/sentinel/fields.rs: The fields of masters, replicas and nodes, as in Sentinel 7.0.
 
-/// Names and values, in the order of Sentinel.
+/// The fields of a master, replica or node, with the names and in the order of Sentinel 7.0.
 pub(super) type InstanceFields = Vec<(&'static str, String)>;
 
 /// The reply to `SENTINEL MASTER`.
@@ -240,7 +239,6 @@ pub(super) fn sentinel_fields(
     fields
 }
 
-/// The flags of the master.
 pub(super) fn master_flags(master: &TopologyMaster) -> &'static str {
     if master.instance.up { "master" } else { "s_down,o_down,master" }
 }
@@ -253,7 +251,7 @@ fn replica_flags(replica: &TopologyReplica) -> &'static str {
     }
 }
 
-/// The master of a replica, by the address that clients know.
+/// The master of a replica, by the address that is announced to clients.
 fn upstream_host_port(topology: &Topology, replica: &TopologyReplica) -> (String, String) {
     let Some(upstream) = replica.upstream else { return ("?".to_owned(), "0".to_owned()) };
     let known = topology.master.as_ref().filter(|master| master.redis == upstream);
@@ -262,7 +260,7 @@ fn upstream_host_port(topology: &Topology, replica: &TopologyReplica) -> (String
     (addr.ip().to_string(), addr.port().to_string())
 }
 
-/// The first fields, which all kinds share.
+/// The fields with which masters, replicas and nodes all begin.
 fn common_fields(name: String, node: &TopologyInstance, flags: &str) -> InstanceFields {
     let last_heard = elapsed_ms(node.last_heard_at);
     let is_down = !node.up;
@@ -288,7 +286,6 @@ fn role_fields(role: &str, node: &TopologyInstance) -> InstanceFields {
     ]
 }
 
-/// Milliseconds since this time.
 fn elapsed_ms(since: Instant) -> String {
     format_ms(since.elapsed())
 }
@@ -360,7 +357,7 @@ mod tests {
         assert_eq!(value(&fields, "flags"), "s_down,sentinel,disconnected");
     }
 
-    /// The replicas of a master that is reached through a proxy name it as clients know it.
+    /// If clients reach the master through a proxy port, its replicas must name that port too.
     #[test]
     fn a_replica_names_its_master_by_the_announced_address() {
         let mut topology = three_nodes(1, 0).with_history(&Topology::default());

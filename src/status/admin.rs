@@ -7,24 +7,24 @@ use hive_election::{AdminRequest, AdminResult};
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
-/// Maximum length of a name, in characters. Longer ones are cut off.
+/// Longer names and reasons of a [`Requester`] are cut off, because the journal keeps them.
 const MAX_NAME_CHARS: usize = 64;
-/// Maximum length of a reason, in characters.
 const MAX_REASON_CHARS: usize = 256;
 
-/// The author of a request for a change.
+/// The person or program that requested a change, and the reason: `by` and `reason` in the query of
+/// a `POST`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Requester {
-    /// The name that was given (`--by`), or empty. Nobody checks it.
+    /// The name from `--by`, or empty. It is not verified.
     pub by: String,
     /// The address of the client.
     pub address: Option<IpAddr>,
-    /// The reason that was given (`--reason`), or empty.
+    /// The text of `--reason`, or empty.
     pub reason: String,
 }
 
 impl Requester {
-    /// Shortens the texts of a request that came from this address.
+    /// The texts come from the network, so they are shortened and cleaned.
     pub fn new(by: &str, reason: &str, address: Option<IpAddr>) -> Requester {
         Requester {
             by: sanitize(by, MAX_NAME_CHARS),
@@ -48,40 +48,39 @@ impl fmt::Display for Requester {
     }
 }
 
-/// On one line, without control characters.
+/// Puts a text on one line without control characters, so that it cannot forge log lines or control
+/// a terminal.
 fn sanitize(text: &str, max: usize) -> String {
     let words = text.split(|c: char| c.is_whitespace() || c.is_control());
     let line = words.filter(|word| !word.is_empty()).collect::<Vec<_>>().join(" ");
     line.chars().take(max).collect()
 }
 
-/// A request for the control loop.
+/// An operator's request (switchover, pause, resume) on its way to the event loop.
 #[derive(Debug)]
 pub struct AdminCall {
-    /// The request.
     pub request: AdminRequest,
-    /// The person or program behind it.
     pub requester: Requester,
-    /// The channel for the result. It is closed when the client no longer waits.
+    /// Receives the result. The channel is closed when the client no longer waits.
     pub reply: oneshot::Sender<AdminReply>,
 }
 
-/// Why a request was refused or failed: as a fixed word, and as a sentence.
+/// Why a request was refused or failed: a code for programs, and a sentence for people.
 pub type AdminError = (AdminResult, String);
 
-/// The result of a request: what was done, as a sentence.
+/// The result of an operator's request. `Ok` holds a sentence that says what was done.
 pub type AdminReply = Result<String, AdminError>;
 
-/// The result of a request that another node may have to serve.
+/// The result of a request that only one particular node can serve, such as a restore.
 #[derive(Debug)]
 pub enum RoutedReply {
-    /// The result of this node.
+    /// This node served the request.
     Local(AdminReply),
-    /// The node at this address has to serve it.
+    /// The client has to repeat the request at the node with this address.
     Redirect(IpAddr),
 }
 
-/// The body of every answer to these requests.
+/// The JSON body of every response to an operator's request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AdminResponseBody {
     /// `done`, `conflict`, `unfit`, `failed`, or `refused` if the request was not allowed.
@@ -90,81 +89,78 @@ pub struct AdminResponseBody {
     pub text: String,
 }
 
-/// Number of clients in an answer without `limit`, and the largest `limit`.
+/// The number of clients that `/clients` lists if the request has no `limit`.
 pub const DEFAULT_CLIENT_LIMIT: usize = 1_000;
 
-/// The clients of a node.
+/// The JSON of `GET /clients`: the clients that are connected to one node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClientList {
-    /// The node that answers.
+    /// The node that reports its clients.
     pub node: IpAddr,
-    /// Number of clients of both endpoints.
+    /// The number of clients on the write and the read endpoint together.
     pub total: u64,
-    /// How many of them `clients` lacks, because of the limit or because they are just being connected or closed.
+    /// How many clients are missing in `clients`, because of the limit or because they are
+    /// connecting or closing.
     pub left_out: u64,
-    /// The users with the most clients.
+    /// The Redis users with the most clients.
     pub users: Vec<UserClientCount>,
-    /// The first clients by address.
+    /// The clients with the lowest addresses.
     pub clients: Vec<ClientListEntry>,
 }
 
-/// How many clients a user has.
+/// How many clients are logged in as one Redis user.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UserClientCount {
-    /// The name of the user.
     pub user: String,
-    /// Its clients.
     pub clients: u64,
 }
 
-/// A client.
+/// One client connection in a [`ClientList`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClientListEntry {
-    /// Its address.
     pub addr: SocketAddr,
     /// `write` or `read`.
     pub endpoint: String,
-    /// The user of its login.
+    /// The Redis user that the client logged in as.
     pub user: String,
-    /// The name of the connection; empty if it has none.
+    /// From `CLIENT SETNAME`; empty if the client has set no name.
     pub name: String,
-    /// The client library; empty if unknown.
+    /// The client library, from `CLIENT SETINFO`; empty if unknown.
     pub library: String,
     /// The version of the library; empty if unknown.
     pub version: String,
-    /// The database.
     pub db: u32,
-    /// What it does, as a fixed word.
+    /// What the connection is doing, as one of the fixed words in `docs/json.md`.
     pub state: String,
-    /// Seconds since it connected.
+    /// Seconds since the client connected.
     pub age_s: u64,
-    /// Seconds since data last passed.
+    /// Seconds since the last byte in either direction.
     pub idle_s: u64,
-    /// Bytes received from it.
+    /// Bytes received from the client.
     pub bytes_up: u64,
-    /// Bytes sent to it.
+    /// Bytes sent to the client.
     pub bytes_down: u64,
-    /// `shared`, or why it has its own connection to the master, as a fixed word. Empty: the node does not report it.
+    /// `shared`, or a fixed word that says why the client has its own connection to the master.
+    /// Empty if the node's version does not report it.
     #[serde(default)]
     pub connection: String,
 }
 
-/// What the proxies know.
+/// What the proxy threads report for a [`ClientListRequest`].
 #[derive(Clone, Debug, Default)]
 pub struct ClientsSnapshot {
-    /// Number of all clients.
+    /// The number of all clients, including those that are not in `clients`.
     pub total: u64,
-    /// Users and their numbers of clients, in any order.
+    /// All users, in any order.
     pub users: Vec<UserClientCount>,
-    /// At most as many clients as asked for.
+    /// At most [`ClientListRequest::limit`] clients.
     pub clients: Vec<ClientListEntry>,
 }
 
-/// A request for the proxies.
+/// Asks the proxy threads for their clients.
 #[derive(Debug)]
 pub struct ClientListRequest {
-    /// Maximum number of clients.
+    /// The maximum number of clients to list.
     pub limit: usize,
-    /// The channel for the answer.
     pub reply: oneshot::Sender<ClientsSnapshot>,
 }

@@ -13,14 +13,16 @@ use serde::Serialize;
 
 use crate::{RedisStatus, Status};
 
-/// Minimum interval between two samples.
+/// The minimum interval between two samples.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
-/// Number of samples: five minutes.
+/// The samples cover five minutes.
 const MAX_SAMPLES: usize = 150;
-/// With more replicas only the largest lag is kept, as on the page.
+/// The number of replicas whose lag is charted separately. With more replicas only the largest lag
+/// is kept.
 const LAG_COLUMNS: usize = 5;
 
-/// The samples of this run. The event loop writes them, and requests read them.
+/// The samples since the start of the sidecar. The event loop writes them, and HTTP requests read
+/// them. Clones share the samples.
 #[derive(Clone, Debug)]
 pub struct ChartHistory(Arc<Mutex<ChartSamples>>);
 
@@ -28,45 +30,45 @@ pub struct ChartHistory(Arc<Mutex<ChartSamples>>);
 struct ChartSamples {
     /// Oldest first.
     queue: VecDeque<ChartSample>,
-    /// The replica of each column.
+    /// The replica to which each column of [`ChartSample::lags`] belongs.
     replicas: [Option<IpAddr>; LAG_COLUMNS],
     /// The master of the newest sample.
     master: Option<SocketAddr>,
 }
 
-/// One sample.
 #[derive(Clone, Copy, Debug)]
 struct ChartSample {
     at: Instant,
-    /// Changes with the master. Offsets are only comparable if this number is equal.
+    /// Increases when the master changes. Offsets are only comparable if this number is equal.
     master_generation: u32,
-    /// Offset of the master, in bytes.
+    /// The replication offset of the master, in bytes.
     offset: Option<u64>,
     /// Bytes received from clients since the start.
     bytes_up: u64,
     bytes_down: u64,
-    /// Lag of each replica, in bytes.
+    /// The lag of each replica, in bytes.
     lags: [Option<u64>; LAG_COLUMNS],
-    /// The largest lag, if there are too many replicas.
+    /// The largest lag, instead of `lags`, if there are more replicas than columns.
     max_lag: Option<u64>,
 }
 
-/// The answer of `/page/history`. Rows are arrays, because there are many.
+/// The JSON of `/page/history`. Rows are arrays instead of objects, to keep the response small.
 #[derive(Debug, PartialEq, Serialize)]
 pub struct ChartSnapshot {
-    /// The run of the sidecar.
+    /// Identifies this start of the sidecar, so that the page notices a restart.
     run: String,
-    /// The master of the newest row, and of all rows with the same `reign`.
+    /// The master of the newest row, and of all rows with the same master generation.
     master: Option<SocketAddr>,
     replicas: Vec<Option<IpAddr>>,
     rows: Vec<ChartRow>,
 }
 
-/// Age in milliseconds, reign, offset, bytes from and to clients, lags, largest lag.
+/// A [`ChartSample`]: its age in milliseconds, master generation, offset, bytes from and to
+/// clients, lags, and largest lag.
 type ChartRow = (u64, u32, Option<u64>, u64, u64, Vec<Option<u64>>, Option<u64>);
 
 impl Default for ChartHistory {
-    /// Allocates the full capacity at once, because growing would allocate more.
+    /// Allocates the full capacity at once, because a growing queue would round it up.
     fn default() -> ChartHistory {
         let queue = VecDeque::with_capacity(MAX_SAMPLES);
         ChartHistory(Arc::new(Mutex::new(ChartSamples {
@@ -137,8 +139,8 @@ impl ChartSamples {
         });
     }
 
-    /// The lags in their columns. If all columns are used, a new replica takes the column of one
-    /// that is gone.
+    /// Puts the lag of each replica into its column. If all columns are used, a new replica takes
+    /// the column of a replica that is gone, whose old lags are erased.
     fn assign_lag_columns(&mut self, status: &Status) -> [Option<u64>; LAG_COLUMNS] {
         let mut lags = [None; LAG_COLUMNS];
         for (ip, lag) in replica_lags(status) {
@@ -171,7 +173,8 @@ fn replica_lags(status: &Status) -> impl Iterator<Item = (IpAddr, u64)> {
     status.reachable_servers().filter_map(lag)
 }
 
-/// Offset and lag of the local Redis give the offset of the master even if its sidecar is silent.
+/// The master's offset. The local offset plus the local lag gives it even while the master's
+/// sidecar is silent.
 fn master_offset(status: &Status) -> Option<u64> {
     let mut redis = status.peers.iter().filter_map(|peer| peer.redis.as_ref());
     match status.redis.lag_bytes {
@@ -185,13 +188,13 @@ mod tests {
     use super::*;
     use crate::PeerStatus;
 
-    /// 10.0.0.2 follows 10.0.0.1, as 10.0.0.3 does.
+    /// The status of 10.0.0.2. It and 10.0.0.3 are replicas of 10.0.0.1.
     fn example() -> Status {
         let json = include_str!("../../tests/support/status.json");
         serde_json::from_str(json).expect("the example is a status")
     }
 
-    /// 10.0.0.1 is the master, `hosts` are replicas.
+    /// The example with further replicas at 10.0.0.`hosts`, in place of 10.0.0.3.
     fn with_replicas(hosts: std::ops::RangeInclusive<u8>) -> Status {
         let mut status = example();
         let replica = status.peers.pop().expect("10.0.0.3");
@@ -257,7 +260,7 @@ mod tests {
     #[test]
     fn a_new_replica_takes_the_column_of_one_that_is_gone() {
         let (history, start) = (ChartHistory::default(), Instant::now());
-        // 10.0.0.2 is one of them.
+        // Together with the node itself, 10.0.0.2, these fill all five columns.
         history.record(&with_replicas(3..=6), start);
         history.record(&with_replicas(4..=7), seconds_after(start, 2));
         let snapshot = history.snapshot("ab", seconds_after(start, 2));

@@ -13,26 +13,26 @@ use tokio::sync::watch;
 
 use crate::admin::Requester;
 
-/// Maximum number of entries.
+/// Older entries are evicted, which bounds the memory.
 const MAX_JOURNAL_ENTRIES: usize = 256;
 
-/// An entry.
+/// An entry of the journal: a change of leader or master, or an operator's request.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Transition {
-    /// Its number in this run of the sidecar, from 1.
+    /// The number of the entry since the start of the sidecar, from 1.
     #[serde(default)]
     pub seq: u64,
     /// The time, in the format of [`crate::format_timestamp`].
     pub at: String,
-    /// The epoch that began.
+    /// The epoch that began with the transition.
     pub epoch: u64,
-    /// The master before.
+    /// The previous master.
     pub from: Option<SocketAddr>,
-    /// The master after.
+    /// The new master.
     pub to: Option<SocketAddr>,
-    /// `failover` and `switchover`: another master. `leads` and `follows`: other changes of the
-    /// leader. Also `resigned`, `paused`, `resumed`, and `requested` for a request that this node
-    /// has answered.
+    /// `failover` or `switchover` if the master changed; `leads` or `follows` for other changes of
+    /// the leader. Also `resigned`, `paused`, `resumed`, and `requested` for an operator's request
+    /// that this node has answered.
     pub kind: String,
     /// The new state, or why a leader stepped down, as a sentence.
     pub reason: String,
@@ -44,54 +44,54 @@ pub struct Transition {
     /// Why the previous leadership ended, as a fixed word; empty if none ended.
     #[serde(default)]
     pub cause: String,
-    /// The same as a sentence.
+    /// `cause` as a sentence.
     #[serde(default)]
     pub why: String,
     /// How long clients of this node were held, in microseconds.
     #[serde(default)]
     pub held_us: Option<u64>,
-    /// Bytes that the old master had reported to this node and that the new one lacks; `None` while
-    /// unknown, or if the master is the same.
+    /// The lost bytes: writes that the old master had reported to this node and that the new master
+    /// lacks. `None` while unknown, or if the master is the same.
     #[serde(default)]
     pub bytes_given_up: Option<u64>,
-    /// What was requested, for `requested`: `switchover`, `pause`, `resume`, `import` or `import-abort`.
+    /// For the kind `requested`: `switchover`, `pause`, `resume`, `import` or `import-abort`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub request: String,
-    /// Who requested it, for `requested`, `restored` and `imported`.
+    /// Set for the kinds `requested`, `restored` and `imported`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub requester: Option<Requester>,
-    /// Its phases, as this node saw them.
+    /// The durations of the steps, as this node saw them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub phases: Vec<TransitionPhase>,
-    /// The copies between which this node chose. Not in `/status`.
+    /// The copies that this node compared in the election. Left out in `/status`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub offers: Vec<CandidateCopy>,
-    /// The votes that this node received or gave. Not in `/status`.
+    /// The votes that this node received or gave. Left out in `/status`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub votes: Vec<VoteRecord>,
 }
 
-/// A phase of a transition.
+/// One step of a transition, and its duration.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TransitionPhase {
-    /// `prepare`, `hold` or `handover` of a switchover; `ask`, `consent`, `freeze` or `promote` of an election; `open`.
+    /// `prepare`, `hold` or `handover` in a switchover; `ask`, `consent`, `freeze` or `promote` in
+    /// an election; `open` in both.
     pub name: String,
-    /// Its duration in microseconds.
+    /// The duration in microseconds.
     pub us: u64,
 }
 
-/// A candidate in an election.
+/// The copy of the data that one node offered in an election.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CandidateCopy {
-    /// Its node.
     pub node: IpAddr,
-    /// `blank`, `coming` or `complete`; `None`: it has no Redis, or one that never answered.
+    /// `blank` (empty), `coming` (syncing) or `complete`; `None` if the node has no Redis, or its
+    /// Redis never answered.
     pub state: Option<String>,
-    /// Its offset, in bytes.
+    /// The replication offset, in bytes.
     pub offset: u64,
-    /// Its number of keys.
     pub keys: u64,
-    /// `--priority`
+    /// The node's `--priority`.
     pub priority: u32,
 }
 
@@ -102,26 +102,25 @@ pub struct VoteRecord {
     pub by: IpAddr,
     /// The node that requested the vote.
     pub to: IpAddr,
-    /// The requested epoch.
     pub epoch: u64,
-    /// Whether the vote was granted.
     pub granted: bool,
-    /// The reason of a refusal; empty for a vote.
+    /// The reason for a refusal; empty if the vote was granted.
     pub why: String,
 }
 
 impl Transition {
-    /// Without the parts that only `/transitions` and complete `/events` contain.
+    /// The entry without candidates and votes, which only `/transitions` and the full `/events`
+    /// contain.
     pub fn to_brief(&self) -> Transition {
         Transition { offers: Vec::new(), votes: Vec::new(), ..self.clone() }
     }
 }
 
-/// The journal of one run of the sidecar. Clones share it.
+/// The journal since the start of the sidecar. Clones share the entries.
 #[derive(Clone, Debug)]
 pub struct Journal(Arc<JournalShared>);
 
-/// The journal no longer has some changes that the reader has not seen.
+/// The journal has evicted changes that the reader has not seen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReaderLagged;
 
@@ -134,23 +133,24 @@ struct JournalShared {
 
 #[derive(Debug, Default)]
 struct JournalState {
-    /// Entries by number, oldest first, each with the number of its last change.
+    /// The entries, oldest first, each with the number of its last change.
     entries: VecDeque<(u64, Arc<Transition>)>,
     last_seq: u64,
-    /// Every new or completed entry is a change.
+    /// The number of the latest change. Adding an entry and amending one are both changes.
     last_change: u64,
-    /// The newest change of a removed entry.
+    /// The highest change number among the evicted entries.
     last_evicted: u64,
 }
 
 impl Journal {
-    /// An empty journal for this run.
+    /// `run_id` identifies this start of the sidecar, because the numbers of entries start again at
+    /// 1.
     pub fn new(run_id: String) -> Journal {
         let (latest_change, _) = watch::channel(0);
         Journal(Arc::new(JournalShared { run_id, state: Mutex::default(), latest_change }))
     }
 
-    /// Adds an entry and returns its number, which is set here.
+    /// Adds an entry, sets its `seq`, and returns that number.
     pub fn push(&self, transition: Transition) -> u64 {
         let mut state = lock(&self.0.state);
         state.last_seq += 1;
@@ -167,7 +167,8 @@ impl Journal {
         seq
     }
 
-    /// Completes an entry, if it still exists.
+    /// Adds facts that became known later, such as the lost bytes, to the entry `seq` if it still
+    /// exists. Readers receive the entry again.
     pub fn amend(&self, seq: u64, update: impl FnOnce(&mut Transition)) {
         let mut state = lock(&self.0.state);
         let next = state.last_change + 1;
@@ -182,7 +183,7 @@ impl Journal {
         self.0.latest_change.send_replace(next);
     }
 
-    /// All entries with a higher number, newest last.
+    /// All entries with a number above `seq`, newest last.
     pub fn entries_after(&self, seq: u64) -> Vec<Arc<Transition>> {
         let state = lock(&self.0.state);
         let entries = state.entries.iter().map(|(_, entry)| entry);
@@ -196,11 +197,11 @@ impl Journal {
         state.entries.iter().skip(skipped).map(|(_, entry)| entry.to_brief()).collect()
     }
 
-    /// The oldest change after this one, if there is any, with the current content of its entry.
+    /// The first change after the change number `after`, with the current content of its entry.
     ///
     /// # Errors
     ///
-    /// [`ReaderLagged`] if some of the later changes were removed.
+    /// [`ReaderLagged`] if some of the later changes were evicted.
     pub fn next_change(&self, after: u64) -> Result<Option<(u64, Arc<Transition>)>, ReaderLagged> {
         let state = lock(&self.0.state);
         if after < state.last_evicted {
@@ -210,17 +211,17 @@ impl Journal {
         Ok(newer.min_by_key(|(change, _)| *change).cloned())
     }
 
-    /// The last change before the oldest entry.
+    /// The change number from which a new reader starts: all later changes are still in the
+    /// journal.
     pub fn last_evicted(&self) -> u64 {
         lock(&self.0.state).last_evicted
     }
 
-    /// Identifies the run of the sidecar.
     pub fn run_id(&self) -> &str {
         &self.0.run_id
     }
 
-    /// The number of the newest change. Also used to wait for the next one.
+    /// The number of the latest change, as a channel on which a reader can wait for the next.
     pub fn subscribe(&self) -> watch::Receiver<u64> {
         self.0.latest_change.subscribe()
     }
@@ -246,7 +247,7 @@ mod tests {
         assert_eq!(journal.last_entries(32).first().map(|entry| entry.seq), Some(269));
     }
 
-    /// The entries that changed after this change, by `seq`.
+    /// The `seq` of each entry that changed after the change number `after`.
     fn changed_after(journal: &Journal, mut after: u64) -> Result<Vec<u64>, ReaderLagged> {
         let mut changed = Vec::new();
         while let Some((change, entry)) = journal.next_change(after)? {

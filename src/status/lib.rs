@@ -21,7 +21,9 @@ use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 pub use time::{format_compact_utc, format_timestamp, parse_compact_utc, timestamp_now};
 
-/// What one node knows at one moment.
+/// What one node knows at one moment: the JSON of `/status`.
+///
+/// Nodes and commands of other versions read it, so a field that was added later has a default.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Status {
     /// The version of redis-hive.
@@ -29,79 +31,76 @@ pub struct Status {
     /// The node's clock at this moment, in the form of [`format_timestamp`].
     #[serde(default)]
     pub at: String,
-    /// The address at which other nodes reach it.
+    /// The address at which other nodes reach this node.
     pub node: IpAddr,
-    /// What people call it.
     #[serde(default)]
     pub names: NodeNames,
     /// The name of the hive.
     pub name: String,
-    /// Identifies this start of the node: 16 hexadecimal digits, because JavaScript would round a
-    /// number.
+    /// Identifies this start of the sidecar. It is 16 hexadecimal digits, because JavaScript would
+    /// round a 64-bit number.
     pub incarnation: String,
-    /// Its role.
     pub role: ReportedRole,
-    /// The highest epoch that it knows.
+    /// The highest epoch that this node knows.
     pub epoch: u64,
-    /// When it last lost its leader, in milliseconds since the Unix epoch: its election timestamp.
+    /// When this node last lost its leader, in milliseconds since the Unix epoch. The election uses
+    /// it to break ties between equal copies.
     pub election_timestamp: u64,
-    /// The leader that it follows, or itself.
+    /// The leader that this node follows, or its own address if it leads.
     pub leader: Option<IpAddr>,
     /// The Redis that accepts writes.
     pub master: Option<SocketAddr>,
-    /// `--priority`; 0 means standby.
+    /// `--priority`; 0 marks a low-priority node.
     #[serde(default = "usual_priority")]
     pub priority: u32,
     /// Whether failovers are paused.
     pub paused: bool,
-    /// When the pause ends by itself, by this node's clock; `None`: it does not.
+    /// When the pause ends by itself, by this node's clock; `None` if it lasts until `resume`.
     #[serde(default)]
     pub pause_ends: Option<String>,
-    /// The current switchover, or why a stopping node has not ended yet; otherwise empty.
+    /// A sentence about the running switchover, or about why a stopping node has not ended yet;
+    /// otherwise empty.
     #[serde(default)]
     pub change: String,
-    /// `--quorum`; 1 means none.
+    /// `--quorum`; 1 means that no quorum is required.
     #[serde(default = "no_quorum")]
     pub quorum: u32,
-    /// Remaining time of the lease in milliseconds; `None` without `--quorum` or without a lease.
+    /// The remaining time of the leader's lease; `None` without `--quorum` or without a lease.
     #[serde(default)]
     pub lease_ms: Option<u64>,
-    /// The members; `None` without `--members`.
+    /// `None` without `--members`.
     #[serde(default)]
     pub members: Option<MembersStatus>,
-    /// The copies of a write; `None` without `--sync-replicas`.
+    /// `None` without `--sync-replicas`.
     #[serde(default)]
     pub sync: Option<SyncReplicasStatus>,
-    /// How its proxy handles clients.
     pub route: RouteKind,
     /// The local Redis.
     pub redis: RedisStatus,
-    /// The other nodes that it knows.
+    /// The other nodes that this node knows.
     pub peers: Vec<PeerStatus>,
-    /// Its proxy.
     pub proxy: ProxyStatus,
-    /// The DNS answers; `None` without `--service`.
+    /// `None` without `--service`.
     pub dns: Option<DnsStatus>,
     /// The problems as sentences, most serious first; empty if there are none.
     pub problems: Vec<String>,
-    /// The same problems with details for programs and people.
+    /// The same problems with codes, causes and advice.
     #[serde(default)]
     pub diagnosis: Vec<Diagnosis>,
-    /// The problems that this node reports to the others, as fixed words.
+    /// The problems that this node reports to the other nodes in its heartbeat, as fixed words.
     #[serde(default)]
     pub troubles: Vec<String>,
-    /// The backups of this node; `None` without `--backup-dir`.
+    /// `None` without `--backup-dir`.
     #[serde(default)]
     pub backup: Option<BackupStatus>,
-    /// What this node has for an empty hive; `None` without `--restore-from`.
+    /// The backup with which this node could start an empty hive; `None` without `--restore-from`.
     #[serde(default)]
     pub restore_from: Option<RestoreFromStatus>,
-    /// The site that this hive copies; `None` if it is promoted, or no standby site.
+    /// `None` unless this hive is a standby site that has not been promoted.
     #[serde(default)]
     pub standby: Option<StandbyStatus>,
     /// The latest transitions, newest last. `/transitions` has more of them, with more details.
     pub transitions: Vec<Transition>,
-    /// What `/readyz` depends on.
     pub readiness: Readiness,
 }
 
@@ -113,7 +112,7 @@ impl Status {
     }
 }
 
-/// The value for nodes of versions without this field.
+/// The quorum of a node whose version does not report one.
 fn no_quorum() -> u32 {
     1
 }
@@ -122,148 +121,147 @@ fn yes() -> bool {
     true
 }
 
+/// The priority of a node whose version does not report one.
 fn usual_priority() -> u32 {
     100
 }
 
 string_enum! {
-    /// The role of a node.
+    /// The role of a node in the election.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
     #[serde(rename_all = "lowercase")]
     pub enum ReportedRole {
-        /// It does not know enough yet to take part.
+        /// The node has just started, and does not know enough to take part.
         Starting = "starting",
-        /// It has a leader.
+        /// The node follows a leader.
         Follower = "follower",
-        /// It has no leader.
+        /// The node has no leader.
         Candidate = "candidate",
-        /// It is the leader.
         Leader = "leader",
-        /// It is stopping.
+        /// The node is stopping.
         Draining = "draining",
-        /// It votes, but has no Redis.
+        /// The node votes, but has no Redis.
         Witness = "witness",
     }
 }
 
-/// The nodes that count for the quorum by their names.
+/// The state of `--members`, with which nodes count for the quorum by name instead of by address.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MembersStatus {
-    /// The name of this node.
+    /// The member name of this node.
     pub name: String,
-    /// `--members`
+    /// The names in `--members`.
     pub listed: Vec<String>,
-    /// The number of nodes in reach that count, this one included.
+    /// The number of reachable nodes that count for the quorum, including this node.
     pub counted: usize,
-    /// Every node in reach has a list. Until then addresses count.
+    /// Whether every reachable node has a member list. Until then the quorum counts addresses.
     pub in_force: bool,
 }
 
-/// The copies of a write besides the master's (`--sync-replicas`).
+/// The state of `--sync-replicas`. All numbers count copies besides the master's.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SyncReplicasStatus {
-    /// `--sync-replicas`
+    /// The value of `--sync-replicas`.
     pub replicas: u32,
-    /// The number of copies that a reply to a write waits for now.
+    /// The number of copies that must currently confirm a write before its reply is sent.
     pub needed: u32,
-    /// The number of copies that confirm writes now.
+    /// The number of copies that currently confirm writes.
     pub confirming: u32,
-    /// No election can forget a write that was acknowledged.
+    /// Whether the guarantee holds: no election can lose a write that was acknowledged.
     pub in_force: bool,
-    /// How long the newest confirmation took; `None` before the first.
+    /// How long the latest confirmation took; `None` before the first.
     pub confirm_us: Option<u64>,
-    /// `--sync-reads`
+    /// Whether `--sync-reads` is set.
     #[serde(default)]
     pub reads: bool,
-    /// The last time in which too few copies confirmed writes.
+    /// The latest period in which too few copies confirmed writes.
     #[serde(default)]
     pub last_wait: Option<SyncWait>,
 }
 
-/// A time in which clients got no replies to writes, or errors, because too few copies confirmed them.
+/// A period in which writes got no reply, or an error, because too few copies confirmed them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SyncWait {
-    /// When it began.
     pub since: String,
-    /// When it ended; `None`: it lasts.
+    /// `None` while the period lasts.
     pub until: Option<String>,
-    /// The cause, in words.
+    /// The cause, as a sentence.
     pub why: String,
 }
 
 string_enum! {
-    /// How a proxy handles clients.
+    /// What the proxy of a node does with its clients.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
     #[serde(rename_all = "lowercase")]
     pub enum RouteKind {
-        /// They wait until a master is known.
+        /// Clients wait until a master is known.
         Hold = "hold",
-        /// They are connected to the master.
+        /// Clients are connected to the master.
         Forward = "forward",
-        /// They receive an error.
+        /// Clients receive an error.
         Refuse = "refuse",
     }
 }
 
-/// Another node.
+/// What this node knows about another node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerStatus {
-    /// Its IP and peer port.
+    /// The IP address and the peer port.
     pub addr: SocketAddr,
-    /// What people call it; empty if its version does not report that.
+    /// Empty if the peer's version does not report names.
     #[serde(default)]
     pub names: NodeNames,
-    /// The role that it reported; `None` if it was never heard.
+    /// `None` if no message of the peer has arrived yet.
     pub role: Option<ReportedRole>,
-    /// The highest epoch that it knows.
+    /// The highest epoch that the peer knows.
     pub epoch: Option<u64>,
-    /// Milliseconds since its last message.
+    /// Milliseconds since the peer's last message.
     pub last_heard_ms: Option<u64>,
-    /// The offset of its copy, bytes.
+    /// The replication offset of the peer's Redis, in bytes.
     pub offset: Option<u64>,
-    /// Its version of redis-hive; `None` if it does not report one.
+    /// The peer's version of redis-hive; `None` if the peer is too old to report it.
     #[serde(default)]
     pub version: Option<String>,
-    /// How far its clock is ahead of this node's, in milliseconds; `None` if it does not report the
-    /// time.
+    /// How far the peer's clock is ahead of this node's; `None` if the peer is too old to report
+    /// its time.
     #[serde(default)]
     pub clock_ahead_ms: Option<i64>,
-    /// Both nodes hear each other.
+    /// Whether messages arrive in both directions.
     #[serde(default)]
     pub reachable: bool,
-    /// DNS or `--peer` contains its address. A node without that is not reported as missing.
+    /// Whether DNS or `--peer` lists the address. A silent peer that is not listed is not reported
+    /// as missing.
     #[serde(default = "yes")]
     pub listed: bool,
-    /// `--priority`; 0 means standby.
+    /// The peer's `--priority`.
     #[serde(default = "usual_priority")]
     pub priority: u32,
-    /// The problems that it reports, as fixed words. Empty if its version does not report any.
+    /// The problems that the peer reports, as fixed words.
     #[serde(default)]
     pub troubles: Vec<String>,
-    /// What it reports about its backups, as fixed words.
+    /// What the peer reports about its backups, as fixed words.
     #[serde(default)]
     pub backups: Vec<String>,
-    /// Its Redis, as it last reported it; `None` for a witness, and before its first report. While the node is not
-    /// reachable, the Redis counts as neither up nor in sync.
+    /// The peer's Redis as last reported; `None` for a witness, and before the first report. While
+    /// the peer is unreachable, its Redis counts as neither up nor in sync.
     #[serde(default)]
     pub redis: Option<RedisStatus>,
 }
 
 string_enum! {
-    /// Whether another node answers. The web page uses the same rules.
+    /// Whether a peer answers. The JavaScript of the web page repeats these rules.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub enum Reachability {
-        /// It answers, or was never heard.
+        /// The peer answers, or has never sent a message.
         Reachable = "reachable",
-        /// It should answer, but does not.
+        /// The peer should answer, but does not.
         Silent = "silent",
-        /// It announced that it stops, or its pod was replaced.
+        /// The peer announced that it stops, or its address is no longer listed.
         Stopped = "stopped",
     }
 }
 
 impl PeerStatus {
-    /// Whether it answers.
     pub fn reachability(&self) -> Reachability {
         match self.last_heard_ms.is_some() && !self.reachable {
             false => Reachability::Reachable,
@@ -278,46 +276,47 @@ impl PeerStatus {
 /// The backups that a node finds in its `--backup-dir`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupStatus {
-    /// It receives a copy now, for a file or for a client.
+    /// Whether this node is receiving a copy of the data, for a backup file or for a download.
     pub running: bool,
-    /// The name of the newest backup; `None`: there is none.
+    /// The file name of the newest backup; `None` if there is no backup.
     pub file: Option<String>,
-    /// Seconds since the newest backup was begun.
+    /// Seconds since the newest backup began.
     pub age_seconds: Option<u64>,
-    /// The length of the newest backup.
+    /// The size of the newest backup.
     pub bytes: Option<u64>,
 }
 
-/// What a node of a standby site has of the first site.
+/// How far a node of a standby site has copied the first site.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StandbyStatus {
     /// The address of the first site.
     pub of: String,
-    /// Whether this node copies it. One node of the hive does.
+    /// Whether this node copies from the first site. One node of a standby site does.
     pub copies: bool,
-    /// Bytes of writes that this node lacks; `None` until its copy is complete, and while the first site is away.
+    /// Bytes of writes that this node lacks; `None` until its copy is complete, and while the first
+    /// site is unreachable.
     pub lag_bytes: Option<u64>,
 }
 
 /// The newest usable backup in `--restore-from`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestoreFromStatus {
-    /// The node has read the directory.
+    /// Whether the node has read the directory yet.
     pub known: bool,
-    /// When it was begun, in seconds since the Unix epoch; `None`: there is none.
+    /// When the backup began, in seconds since the Unix epoch; `None` if there is no backup.
     pub at: Option<u64>,
-    /// The hives that have backups there, if this one has none.
+    /// The names of other hives with backups in the directory, if this hive has none there.
     #[serde(default)]
     pub others: Vec<String>,
-    /// How often the Redis of this node could not load it.
+    /// How often the local Redis failed to load the backup.
     #[serde(default)]
     pub tries: u32,
-    /// The file that could not be loaded, and why; empty if that did not happen.
+    /// The file that could not be loaded, and the reason; empty if no load has failed.
     #[serde(default)]
     pub failure: String,
 }
 
-/// The proxy of this node.
+/// The clients and the traffic of this node's proxy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProxyStatus {
     /// Connected clients of the write endpoint.
@@ -335,44 +334,41 @@ pub struct ProxyStatus {
     /// Bytes from Redis to clients of both endpoints since the start.
     #[serde(default)]
     pub bytes_down: u64,
-    /// The read endpoint; `None` without one.
+    /// `None` if the node has no read endpoint.
     #[serde(default)]
     pub read: Option<ReadEndpointStatus>,
 }
 
-/// The read endpoint of this node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReadEndpointStatus {
-    /// Its connected clients.
     pub clients: u64,
-    /// New clients are connected to the local Redis, not to the master of another node.
+    /// Whether new clients are connected to the local Redis instead of the master.
     pub local: bool,
 }
 
-/// The DNS answers.
+/// The result of the latest lookup of `--service`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DnsStatus {
     /// The result for all services together: `complete`, `partly` or `failed`; `pending` before the
     /// first answer.
     pub outcome: String,
-    /// Milliseconds since that answer.
+    /// Milliseconds since the latest lookup.
     pub age_ms: u64,
-    /// The addresses in that answer.
     pub addresses: Vec<IpAddr>,
 }
 
-/// What `/readyz` depends on.
+/// The facts from which [`check_ready`] decides `/readyz`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Readiness {
-    /// How long there has been no route to a live master, in milliseconds: 0 if there is one,
-    /// `None` if there was none since the start.
+    /// How long there has been no route to a live master: 0 while there is one, `None` if there has
+    /// been none since the start.
     pub routeless_ms: Option<u64>,
-    /// The local Redis was in sync at least once since its start. Always true for a master and a
-    /// witness.
+    /// Whether the local Redis has been in sync at least once since it started. Always true for a
+    /// master and a witness.
     pub was_current: bool,
-    /// This node is stopping.
+    /// Whether this node is stopping.
     pub draining: bool,
-    /// Other nodes can use the local Redis, or no node has a better one.
+    /// Whether other nodes can use the local Redis, or no node has a better one.
     #[serde(default = "yes")]
     pub usable: bool,
 }
@@ -380,12 +376,13 @@ pub struct Readiness {
 // MERGED from src/status/servers.rs: The Redis servers in a status.
 
 impl Status {
-    /// The Redis servers of all nodes that this one knows.
+    /// The Redis servers of this node and of all known peers.
     pub fn servers(&self) -> impl Iterator<Item = &RedisStatus> {
         self.peers.iter().filter_map(|peer| peer.redis.as_ref()).chain(self.own_server())
     }
 
-    /// The Redis servers of this node and of the nodes in reach, with the IPs of their nodes.
+    /// The Redis servers of this node and of the reachable peers, each with the address of its
+    /// node.
     pub fn reachable_servers(&self) -> impl Iterator<Item = (IpAddr, &RedisStatus)> {
         let peers = self.peers.iter().filter(|peer| peer.reachable);
         let peers = peers.filter_map(|peer| Some((peer.addr.ip(), peer.redis.as_ref()?)));
@@ -402,7 +399,8 @@ impl Status {
     }
 }
 
-/// A node of a later version may use further words.
+/// Reads an unknown value as `None`. A node of a later version may use new words, and the rest of
+/// its status must stay readable.
 fn known<'de, D: Deserializer<'de>, T: DeserializeOwned>(
     deserializer: D,
 ) -> Result<Option<T>, D::Error> {
@@ -413,70 +411,64 @@ fn known<'de, D: Deserializer<'de>, T: DeserializeOwned>(
 /// The Redis of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RedisStatus {
-    /// Its address for other nodes; `None` for a witness.
+    /// The address at which other nodes reach this Redis; `None` for a witness.
     #[serde(default)]
     pub addr: Option<SocketAddr>,
-    /// It answers.
+    /// Whether Redis answers.
     pub up: bool,
     /// `None` while unknown.
     #[serde(default, deserialize_with = "known")]
     pub role: Option<ReportedRedisRole>,
-    /// The state of its copy.
     #[serde(default, deserialize_with = "known")]
     pub state: Option<ReportedCopyState>,
-    /// Its version.
     #[serde(default)]
     pub version: Option<String>,
-    /// Its run id.
     pub run_id: Option<String>,
-    /// Its replication id.
+    /// The replication id.
     pub replid: Option<String>,
-    /// `master_repl_offset`, bytes.
+    /// `master_repl_offset`, in bytes.
     pub offset: u64,
-    /// It receives data from outside of the hive: of a file, of another server, or of the first site.
+    /// Whether Redis receives data from outside the hive: from a file, another server, or the first
+    /// site.
     #[serde(default)]
     pub imports: bool,
-    /// Number of keys in all databases.
+    /// The number of keys in all databases.
     #[serde(default)]
     pub keys: u64,
-    /// How often the data of the hive was replaced by a file or an import, up to this copy.
+    /// How many restores and imports had replaced the data of the hive when this copy was made.
     #[serde(default)]
     pub restores: u64,
-    /// Its replication link is up; always false for a master.
+    /// Whether the replication link is up; always false for a master.
     pub link_up: bool,
-    /// Bytes that it has not received yet; 0 for the master, `None` if unknown.
+    /// How far this Redis is behind the master; 0 for the master, `None` if unknown.
     pub lag_bytes: Option<u64>,
-    /// Its copy is complete.
+    /// Whether the copy is complete: Redis has all data as of some moment.
     pub complete: bool,
-    /// Its copy is in sync: complete, and as far as the leader reported after the link came up.
+    /// Whether the copy is in sync: it is complete, and has reached the offset that the leader
+    /// reported after the link came up.
     pub current: bool,
-    /// Its memory; `None` if unknown, and for other nodes.
+    /// `None` if unknown, and for the Redis of a peer.
     #[serde(default)]
     pub memory: Option<MemoryStatus>,
 }
 
 string_enum! {
-    /// The role of a Redis.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
     #[serde(rename_all = "lowercase")]
     pub enum ReportedRedisRole {
-        /// It accepts writes.
         Master = "master",
-        /// It has a master.
         Replica = "replica",
     }
 }
 
 string_enum! {
-    /// The state of a copy.
+    /// The state of a copy, in the words of the JSON: `blank` means empty, and `coming` means that
+    /// a full sync is running.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
     #[serde(rename_all = "lowercase")]
     pub enum ReportedCopyState {
-        /// Empty.
         Blank = "blank",
-        /// Syncing.
         Coming = "coming",
-        /// It has all data of one moment.
         Complete = "complete",
     }
 }
@@ -488,7 +480,7 @@ pub struct MemoryStatus {
     pub used: u64,
     /// `used_memory_rss`
     pub resident: u64,
-    /// `maxmemory`; 0: no limit.
+    /// `maxmemory`; 0 means no limit.
     pub max: u64,
     /// `total_system_memory`: the memory of the machine, even if the container has a lower limit.
     pub system: u64,
@@ -499,15 +491,12 @@ pub struct MemoryStatus {
 
 // MERGED from src/status/ready.rs: Decides whether a pod may receive traffic: pure functions over [`Status`].
 
-/// How long a pod stays ready without a route. An election is no reason to remove pods from a
-/// Service.
+/// How long a pod stays ready without a route to a master. An election is no reason to remove pods
+/// from a Service.
 const MAX_ROUTELESS_MS: u64 = 30_000;
 
-/// `/readyz`: whether a Service may send clients of the write endpoint to this pod.
-///
-/// # Errors
-///
-/// The reason why not, as a sentence.
+/// `/readyz`: whether a Service may send clients of the write endpoint to this pod. The error is
+/// the reason, as a sentence.
 pub fn check_ready(readiness: &Readiness) -> Result<(), String> {
     let Some(routeless_ms) = readiness.routeless_ms else {
         return Err("no master is known yet".to_owned());
@@ -529,11 +518,8 @@ pub fn check_ready(readiness: &Readiness) -> Result<(), String> {
     Ok(())
 }
 
-/// Whether the local Redis is in sync, and at most this many bytes behind.
-///
-/// # Errors
-///
-/// The reason why not, as a sentence.
+/// `/readyz/read`: whether the local Redis is in sync, and at most `max_lag_bytes` behind. The
+/// error is the reason, as a sentence.
 pub fn check_ready_to_read(status: &Status, max_lag_bytes: Option<u64>) -> Result<(), String> {
     let redis = &status.redis;
     if !redis.up {
@@ -557,14 +543,15 @@ pub fn check_ready_to_read(status: &Status, max_lag_bytes: Option<u64>) -> Resul
 
 // MERGED from src/status/pulse.rs: Whether the control loop of the node is alive.
 
-/// The control loop counts as hung after this time without a sign of life.
+/// The event loop counts as hung if it has not completed a turn for this long.
 const LIVENESS_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The sign of life of the control loop.
+/// Shows whether the event loop still turns, for `/livez`. The HTTP server runs in other tasks, and
+/// would keep answering beside a loop that hangs.
 #[derive(Debug)]
 pub struct Liveness {
     created_at: Instant,
-    /// Milliseconds after `origin`.
+    /// Milliseconds after `created_at`.
     last_turn_ms: AtomicU64,
 }
 
@@ -575,19 +562,19 @@ impl Default for Liveness {
 }
 
 impl Liveness {
-    /// The control loop has completed a turn.
+    /// Called by the event loop after each turn.
     pub fn record_turn(&self) {
         let now = u64::try_from(self.created_at.elapsed().as_millis()).unwrap_or(u64::MAX);
         self.last_turn_ms.store(now, Ordering::Relaxed);
     }
 
-    /// Time since the last sign of life, or since the creation.
+    /// The time since the last turn, or since the creation if there was none.
     pub fn age(&self) -> Duration {
         let last = Duration::from_millis(self.last_turn_ms.load(Ordering::Relaxed));
         self.created_at.elapsed().saturating_sub(last)
     }
 
-    /// Whether the control loop is alive; otherwise a sentence that says why not.
+    /// The error says for how long the event loop has not turned.
     pub fn check(&self) -> Result<(), String> {
         let age = self.age();
         if age < LIVENESS_TIMEOUT {

@@ -18,30 +18,29 @@ use crate::{
     RouteKind, Status,
 };
 
-/// Maximum number of peers, and of replicas, with metrics of their own.
+/// The maximum number of peers, and of replicas, with series of their own.
 pub const MAX_PEER_SERIES: usize = 64;
 
-/// Measurements of the node that are not in its status.
+/// A part of the program that writes its metrics into a page.
 pub trait MetricsSource: std::fmt::Debug + Send + Sync {
-    /// Writes their metrics.
     fn write(&self, page: &mut MetricsPage);
 }
 
-/// Nothing was measured yet.
+/// The source that a process publishes before it has measured anything.
 impl MetricsSource for () {
     fn write(&self, _: &mut MetricsPage) {}
 }
 
-/// The data for one answer.
+/// The metrics of a node: those derived from its status, followed by those of `source`.
 #[derive(Clone, Debug)]
 pub struct NodeScrape {
     pub status: Arc<Status>,
     pub source: Arc<dyn MetricsSource>,
-    /// Number of clients of `/events`.
+    /// The number of open `/events` streams.
     pub event_subscribers: usize,
 }
 
-/// The page in the older format, for tests of measurements.
+/// The page of a node in the Prometheus text format, for the tests of other metrics sources.
 pub fn render_metrics(status: Status, source: impl MetricsSource + 'static) -> String {
     let (status, source) = (Arc::new(status), Arc::new(source));
     let mut page = MetricsPage::new(false);
@@ -54,7 +53,7 @@ fn write_build_info(page: &mut MetricsPage) {
     page.gauge(MetricFamily::new("build_info", "Which version runs; always 1"), version)
 }
 
-/// The metrics of a proxy beside an application, which has no status.
+/// The metrics of `redis-hive proxy`, which has no status.
 #[derive(Debug)]
 pub struct AppProxyScrape(pub Arc<dyn MetricsSource>);
 
@@ -127,7 +126,8 @@ impl NodeScrape {
 
     fn write_peers(&self, page: &mut MetricsPage) {
         let status = &*self.status;
-        // Addresses at which no node was ever heard are not among the peers.
+        // An address from which no message ever arrived is not in `peers`. Only the diagnosis names
+        // it.
         let is_peer = |ip: &IpAddr| status.peers.iter().any(|peer| peer.addr.ip() == *ip);
         let silent = Code::NodeSilent.entry().id;
         let silent = status.diagnosis.iter().filter(|it| it.code == silent);
@@ -166,7 +166,8 @@ impl NodeScrape {
 
     fn write_redis(&self, page: &mut MetricsPage) {
         let redis = &self.status.redis;
-        // The last known values of a Redis that does not answer are not current.
+        // A Redis that does not answer keeps its last known values in the status. They must not
+        // show as current here.
         let if_up = |value: bool| u64::from(redis.up && value);
         let roles =
             ReportedRedisRole::ALL.map(|role| (role.as_str(), if_up(redis.role == Some(role))));
@@ -190,7 +191,7 @@ impl NodeScrape {
         )
     }
 
-    /// A Redis that does not answer may have lost its copy, and a witness has none.
+    /// Counts only servers that answer: a Redis that does not answer may have lost its copy.
     fn write_copies(&self, page: &mut MetricsPage) {
         let servers = self.status.reachable_servers().map(|(_, redis)| redis);
         let answering: Vec<_> = servers.filter(|redis| redis.up).collect();
@@ -222,20 +223,18 @@ impl NodeScrape {
 
 // MERGED from src/status/metrics/encode.rs: Writes samples, a family at a time: its description comes first, also where it has no sample.
 
-/// The beginning of every name.
 const METRIC_PREFIX: &str = "redis_hive";
 
-/// Keys and values.
+/// The names and values of the labels of one sample.
 pub type Labels = Vec<(&'static str, String)>;
 
-/// Several labels.
 pub fn to_labels<'a, T: AsRef<str> + ?Sized + 'a>(
     pairs: impl IntoIterator<Item = (&'static str, &'a T)>,
 ) -> Labels {
     pairs.into_iter().map(|(key, value)| (key, value.as_ref().to_owned())).collect()
 }
 
-/// A sample for each value of this label.
+/// One sample for each value of `label`.
 pub fn by_label<K: Into<String>, V>(
     label: &'static str,
     samples: impl IntoIterator<Item = (K, V)>,
@@ -243,12 +242,12 @@ pub fn by_label<K: Into<String>, V>(
     samples.into_iter().map(move |(key, value)| (vec![(label, key.into())], value))
 }
 
-/// A sample without labels, if there is a value.
+/// One sample without labels, or no sample if there is no value.
 pub fn unlabelled<V>(value: Option<V>) -> Option<(Labels, V)> {
     value.map(|value| (Labels::new(), value))
 }
 
-/// What a family is.
+/// The name, description and unit of a metric.
 pub struct MetricFamily {
     name: &'static str,
     help: &'static str,
@@ -256,23 +255,22 @@ pub struct MetricFamily {
 }
 
 impl MetricFamily {
-    /// Without a unit. `name` lacks the prefix, the unit and `_total`, which are written behind it.
+    /// A metric without a unit. `name` is given without the prefix and without `_total`; the page
+    /// adds both.
     pub fn new(name: &'static str, help: &'static str) -> MetricFamily {
         MetricFamily { name, help, unit: None }
     }
 
-    /// In seconds.
     pub fn seconds(name: &'static str, help: &'static str) -> MetricFamily {
         MetricFamily { name, help, unit: Some("seconds") }
     }
 
-    /// In bytes.
     pub fn bytes(name: &'static str, help: &'static str) -> MetricFamily {
         MetricFamily { name, help, unit: Some("bytes") }
     }
 }
 
-/// A histogram.
+/// The state of a histogram.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct HistogramBuckets {
     /// The upper bound of each bucket, and the number of values in it, not cumulative. The last bound is infinite.
@@ -281,9 +279,8 @@ pub struct HistogramBuckets {
     pub sum: f64,
 }
 
-/// A number in a sample.
+/// A number as the exposition format writes it.
 pub trait MetricValue {
-    /// The number as text.
     fn format(self) -> String;
 }
 
@@ -302,11 +299,11 @@ impl MetricValue for f64 {
     }
 }
 
-/// A page of metrics.
+/// The text of a scrape. The description of each metric is written even if it has no sample.
 #[derive(Debug, Default)]
 pub struct MetricsPage {
     text: String,
-    /// The format is OpenMetrics, not the older text format 0.0.4.
+    /// Whether the format is OpenMetrics instead of the Prometheus text format 0.0.4.
     open_metrics: bool,
 }
 
@@ -315,7 +312,6 @@ impl MetricsPage {
         MetricsPage { text: String::new(), open_metrics }
     }
 
-    /// The whole page.
     pub fn finish(self) -> String {
         self.text + if self.open_metrics { "# EOF\n" } else { "" }
     }
@@ -325,7 +321,6 @@ impl MetricsPage {
         self.gauge(MetricFamily::new(name, help), unlabelled(Some(value)));
     }
 
-    /// A gauge.
     pub fn gauge<V: MetricValue>(
         &mut self,
         family: MetricFamily,
@@ -335,7 +330,6 @@ impl MetricsPage {
         samples.into_iter().for_each(|(labels, value)| self.write_sample(&name, &labels, value));
     }
 
-    /// A counter.
     pub fn counter(
         &mut self,
         family: MetricFamily,
@@ -345,7 +339,6 @@ impl MetricsPage {
         samples.into_iter().for_each(|(labels, value)| self.write_sample(&name, &labels, value));
     }
 
-    /// A histogram.
     pub fn histogram(
         &mut self,
         family: MetricFamily,
@@ -368,7 +361,7 @@ impl MetricsPage {
         }
     }
 
-    /// Begins a family, and returns its name.
+    /// Writes the `HELP`, `TYPE` and `UNIT` lines, and returns the full name of the metric.
     fn write_header(
         &mut self,
         MetricFamily { name, help, unit }: &MetricFamily,
@@ -376,7 +369,7 @@ impl MetricsPage {
     ) -> String {
         let unit_suffix = unit.map_or(String::new(), |unit| format!("_{unit}"));
         let name = format!("{METRIC_PREFIX}_{name}{unit_suffix}");
-        // Only the older format describes a counter by its whole name.
+        // The Prometheus format describes a counter with `_total`, and OpenMetrics without it.
         let total_suffix = if kind == "counter" && !self.open_metrics { "_total" } else { "" };
         // Writing to a String does not fail.
         let _ = write!(

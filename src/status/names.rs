@@ -5,41 +5,41 @@ use std::net::{IpAddr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
 
-/// What a node is called. Each name may be empty.
+/// The names of a node. Each may be empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeNames {
     /// `--member-name`
     pub member: String,
     /// `--pod-name`
     pub pod: String,
-    /// `--machine-name`: the machine, in Kubernetes the node.
+    /// `--machine-name`: what Kubernetes calls the node.
     pub machine: String,
 }
 
-/// The names of all nodes that are known now.
+/// Translates between the addresses and the names of all known nodes.
 #[derive(Clone, Debug, Default)]
 pub struct NodeDirectory<'a> {
     nodes: BTreeMap<IpAddr, &'a NodeNames>,
 }
 
 impl<'a> NodeDirectory<'a> {
-    /// From these nodes.
     pub fn new(nodes: impl IntoIterator<Item = (IpAddr, &'a NodeNames)>) -> NodeDirectory<'a> {
         NodeDirectory { nodes: nodes.into_iter().collect() }
     }
 
-    /// The name of a node, unless another node has the same one: then only the address identifies it.
+    /// The member name of a node. `None` if it has none, or if another node has the same name,
+    /// because then only the address identifies it.
     pub fn name(&self, ip: IpAddr) -> Option<&'a str> {
         let name = &self.nodes.get(&ip)?.member;
         let is_unique = self.nodes.values().filter(|names| names.member == *name).count() == 1;
         (is_unique && !name.is_empty()).then_some(name)
     }
 
-    /// The node with this address, name or pod.
+    /// The node that `text` names by address, member name or pod name, in this order.
     ///
     /// # Errors
     ///
-    /// Why there is none, as a sentence.
+    /// A sentence for the user, if no node or several nodes have that name.
     pub fn find(&self, text: &str) -> Result<IpAddr, String> {
         if let Ok(ip) = text.trim_matches(['[', ']']).parse::<IpAddr>() {
             return Ok(ip.to_canonical());
@@ -62,7 +62,7 @@ impl<'a> NodeDirectory<'a> {
         }
     }
 
-    /// A sentence with the name of each node at the first mention of its address:
+    /// Adds the name of each node at the first mention of its address in a sentence:
     /// `redis-1 (10.0.0.2:6390) is silent`.
     pub fn insert_names(&self, text: &str) -> String {
         let mut output = String::with_capacity(text.len());
@@ -79,7 +79,7 @@ impl<'a> NodeDirectory<'a> {
                     let rest = token.get(word.len()..).unwrap_or_default();
                     output += &format!("{name} ({word}){rest}");
                 }
-                // The text has the name already.
+                // The name already precedes the address.
                 Some((ip, _)) => {
                     named.push(ip);
                     output += token;

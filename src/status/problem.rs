@@ -7,7 +7,6 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-/// The severity of a problem.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {
     /// Clients cannot write now.
@@ -29,39 +28,36 @@ impl Severity {
     }
 }
 
-/// The description of a kind of problem.
+/// The description of one kind of problem: a row of the table at the end of this file.
 #[derive(Debug)]
 pub struct ProblemInfo {
-    /// The problem.
     pub code: Code,
-    /// Its code for programs, which never changes.
+    /// The code in JSON and metrics, which stays the same across versions.
     pub id: &'static str,
-    /// Its severity.
     pub severity: Severity,
     /// The message, with `{}` for each variable part.
     pub template: &'static str,
-    /// Its meaning, especially for clients.
+    /// What the problem means, especially for clients.
     pub meaning: &'static str,
-    /// What to do.
+    /// What the operator should do.
     pub advice: &'static str,
-    /// A page in `docs/` with more about it; may be empty.
+    /// A page and anchor in `docs/` with more about the problem; may be empty.
     pub docs_link: &'static str,
     /// Problems that can cause this one, the most likely first.
     pub causes: &'static [Code],
 }
 
-/// A current problem. It can be used like its message.
+/// A problem that exists now. It dereferences to its message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
-    /// The kind of problem.
     pub code: Code,
-    /// The nodes that have it; empty if it concerns the whole hive.
+    /// The nodes that have the problem; empty if it concerns the whole hive.
     pub nodes: Vec<IpAddr>,
     text: String,
 }
 
 impl Problem {
-    /// Creates a problem. `parts` replace the `{}` in its message, in order.
+    /// `parts` replace the `{}` in the message of `code`, in order.
     pub fn new(code: Code, parts: &[&dyn Display]) -> Problem {
         let template = code.entry().template;
         debug_assert_eq!(template.matches("{}").count(), parts.len(), "parts of {template:?}");
@@ -82,7 +78,7 @@ impl Problem {
         Problem { nodes: nodes.into_iter().collect(), ..self }
     }
 
-    /// Whether both concern the same node, or one of them the whole hive.
+    /// Whether the two problems share a node, or one of them concerns the whole hive.
     fn overlaps(&self, other: &Problem) -> bool {
         let hive_wide = self.nodes.is_empty() || other.nodes.is_empty();
         hive_wide || self.nodes.iter().any(|node| other.nodes.contains(node))
@@ -118,19 +114,18 @@ impl Display for Problem {
 /// A problem with its cause.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DiagnosedProblem {
-    /// The problem.
     pub problem: Problem,
-    /// The problem that caused it; `None` if none is known.
+    /// The current problem that caused this one; `None` if none is known.
     pub cause: Option<Code>,
 }
 
-/// Sorts problems so that each cause comes before its consequences, and the most severe group
-/// first.
+/// Groups problems by their root cause, so that an operator reads the cause before its
+/// consequences. The group with the most severe problem comes first.
 pub fn sort_by_cause(problems: Vec<Problem>) -> Vec<DiagnosedProblem> {
     let causes: Vec<Option<usize>> =
         problems.iter().map(|problem| find_cause(problem, &problems)).collect();
     let root_cause = |mut index: usize| {
-        // The number of steps is limited, even if the list has a cycle.
+        // Bounded, so that a cycle among the causes in the table cannot hang the node.
         for _ in 0..problems.len() {
             let Some(cause) = causes.get(index).copied().flatten() else { break };
             index = cause;
@@ -163,7 +158,7 @@ pub fn sort_by_cause(problems: Vec<Problem>) -> Vec<DiagnosedProblem> {
     diagnosed.into_iter().map(|(_, diagnosed)| diagnosed).collect()
 }
 
-/// The first of these problems that the list names as a cause of this one.
+/// The index of the most likely cause of `problem` among the current problems.
 fn find_cause(problem: &Problem, problems: &[Problem]) -> Option<usize> {
     let causes = problem.code.entry().causes.iter();
     let mut positions = causes.filter_map(|cause| {
@@ -178,15 +173,15 @@ fn find_cause(problem: &Problem, problems: &[Problem]) -> Option<usize> {
 /// its effects.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Diagnosis {
-    /// Identifies the problem; never changes.
+    /// Identifies the kind of problem. Codes stay the same across versions.
     pub code: String,
     /// `outage`, `risk` or `care`.
     pub level: String,
-    /// The same sentence as in `problems`.
+    /// The same sentence as in [`crate::Status::problems`].
     pub text: String,
-    /// What it means.
+    /// What the problem means, especially for clients.
     pub means: String,
-    /// What to do.
+    /// What the operator should do.
     pub advice: String,
     /// The `code` of the problem that caused this one, if any.
     pub cause: Option<String>,
@@ -241,14 +236,13 @@ macro_rules! problems {
         },)+];
 
         impl Code {
-            /// The entry of this problem.
             pub fn entry(self) -> &'static ProblemInfo {
                 match self {
                     $(Code::$code => const { &ENTRIES[Code::$code as usize] },)+
                 }
             }
 
-            /// The whole list, the most severe first.
+            /// The whole table, the most severe problem first.
             pub fn entries() -> &'static [ProblemInfo] {
                 ENTRIES
             }
@@ -715,7 +709,7 @@ mod tests {
         }
     }
 
-    /// The gravest come first in the list, so that a place in it is a rank.
+    /// [`sort_by_cause`] uses the position in the table as the rank.
     #[test]
     fn the_list_is_ordered_by_severity() {
         let severities = Code::entries().iter().map(|entry| entry.severity);
@@ -750,7 +744,7 @@ mod tests {
         assert_eq!(actual, expected, "a silent node says nothing about another node's copy");
     }
 
-    /// `redis-hive resume` would not help.
+    /// If a quorum is missing too, the advice to run `redis-hive resume` would not help.
     #[test]
     fn a_pause_is_blamed_only_if_nothing_else_keeps_nodes_from_leading() {
         let paused = || Problem::new(Code::Paused, &[&"`redis-hive resume`"]);

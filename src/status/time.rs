@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// The present time, as [`format_timestamp`] formats it.
+/// The current time in the form of [`format_timestamp`].
 pub fn timestamp_now() -> String {
     let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     format_timestamp(since_epoch.as_millis() as u64)
@@ -17,14 +17,15 @@ pub fn format_timestamp(unix_ms: u64) -> String {
 
 // MERGED from src/status/dates.rs: Converts between times and dates. In the names of files they are written as `20261121T090000Z`.
 
-/// `20261121T090000Z`
+/// Formats a time as `20261121T090000Z`, the form in the names of backup files.
 pub fn format_compact_utc(time: SystemTime) -> String {
     let seconds = time.duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO).as_secs();
     let [year, month, day, hour, minute, second] = date_time_parts(seconds);
     format!("{year:04}{month:02}{day:02}T{hour:02}{minute:02}{second:02}Z")
 }
 
-/// Year, month, day, hour, minute and second at this time, in seconds since the Unix epoch.
+/// The year, month, day, hour, minute and second in UTC, for a time in seconds since the Unix
+/// epoch.
 pub(crate) fn date_time_parts(seconds: u64) -> [u64; 6] {
     let (days, time) = (seconds / 86_400, seconds % 86_400);
     // Years start in March, so that the leap day comes last; 400 years have 146,097 days.
@@ -39,7 +40,8 @@ pub(crate) fn date_time_parts(seconds: u64) -> [u64; 6] {
     [year, month, day, time / 3600, time / 60 % 60, time % 60]
 }
 
-/// Seconds since the Unix epoch; `None` for any other text.
+/// Parses the form of [`format_compact_utc`] into seconds since the Unix epoch; `None` for any
+/// other text.
 pub fn parse_compact_utc(text: &str) -> Option<u64> {
     let (day, time) = text.strip_suffix('Z')?.split_once('T')?;
     let is_digits = |text: &str| text.bytes().all(|it| it.is_ascii_digit());
@@ -54,7 +56,7 @@ pub fn parse_compact_utc(text: &str) -> Option<u64> {
     let days = year * 365 + year / 4 - year / 100 + year / 400 + (153 * month + 2) / 5 + day;
     let days = days.checked_sub(719_469)?;
     let seconds = days * 86_400 + hour * 3600 + minute * 60 + second;
-    // This also refuses days that no month has.
+    // Formatting the result again rejects dates that do not exist, such as 30 February.
     (format_compact_utc(UNIX_EPOCH + Duration::from_secs(seconds)) == text).then_some(seconds)
 }
 
