@@ -1,7 +1,9 @@
-//! Encodes and decodes frames. `proto/peer.md` is the specification, `proto/vectors/` has examples.
+//! Encodes and decodes frames. `proto/peer.md` is the specification, and `proto/vectors/` has
+//! examples.
 //!
-//! Decoding never panics, and never allocates more than the limit of a body, whatever the data is.
-//! Bodies are written by serde and bincode, for the shapes in `wire.rs` and `form.rs`.
+//! A frame is a header of eight bytes and a body. serde and bincode write the bodies from the
+//! `Wire…` structs in the second half of this file, whose order of fields is the format. Decoding
+//! never panics, and never allocates more than the limit of a body, whatever the data is.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -75,10 +77,7 @@ pub enum CodecError {
     Kind(u8),
     /// The body is longer than its kind allows.
     #[error("a body of {len} bytes, at most {max} are allowed")]
-    TooLong {
-        len: usize,
-        max: usize,
-    },
+    TooLong { len: usize, max: usize },
     /// The data ends before the frame does.
     #[error("the frame is cut short")]
     Truncated,
@@ -88,10 +87,7 @@ pub enum CodecError {
     Trailing(usize),
     /// An enum has a value that this version does not know.
     #[error("unknown {field} {tag}")]
-    UnknownTag {
-        field: &'static str,
-        tag: u8,
-    },
+    UnknownTag { field: &'static str, tag: u8 },
     /// An epoch above [`hive_election::Epoch::MAX`].
     #[error("epoch {0} is out of range")]
     EpochTooHigh(u64),
@@ -141,11 +137,11 @@ const BINCODE_CONFIG: BincodeConfig =
 /// Declares the messages. Each line has the kind, the variant of [`Message`], its wire struct, and
 /// the usual length of a frame, which sizes the buffer.
 macro_rules! messages {
-    ($($kind:ident: $message:ident as $form:ident, $room:literal;)*) => {
+    ($($kind:ident: $message:ident as $wire:ident, $capacity:literal;)*) => {
         fn write_message(head: WireHead, message: &Message) -> Bytes {
             match message {
                 $(Message::$message(it) => {
-                    write::<(WireHead, $form)>(kind::$kind, $room, &(head, it.pack()))
+                    write::<(WireHead, $wire)>(kind::$kind, $capacity, &(head, it.pack()))
                 })*
             }
         }
@@ -153,7 +149,7 @@ macro_rules! messages {
         fn read_message(kind: u8, body: &[u8], newer: bool) -> Result<Frame, CodecError> {
             match kind {
                 $(kind::$kind => {
-                    read_frame::<$form, _>(body, newer, |it| Ok(Message::$message(Wire::unpack(it)?)))
+                    read_frame::<$wire, _>(body, newer, |it| Ok(Message::$message(Wire::unpack(it)?)))
                 })*
                 _ => Err(CodecError::Kind(kind)),
             }
@@ -183,7 +179,7 @@ pub fn encode(frame: &Frame) -> Bytes {
 }
 
 /// Splits exactly one frame into its header and its body.
-pub(super) fn split_frame(frame: &[u8]) -> Result<(FrameHeader, &[u8]), CodecError> {
+pub(crate) fn split_frame(frame: &[u8]) -> Result<(FrameHeader, &[u8]), CodecError> {
     let (header, body) = frame.split_first_chunk().ok_or(CodecError::Truncated)?;
     let header = FrameHeader::parse(header)?;
     match body.len().checked_sub(header.len) {
@@ -318,8 +314,6 @@ fn write<F: Serialize>(kind: u8, capacity: usize, wire: &F) -> Bytes {
     Bytes::from(sink.0)
 }
 
-// MERGED from src/peer/codec/hello.rs: The hello, with which both sides of a connection begin.
-
 /// Identifies the sender: the first frame in both directions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hello {
@@ -384,13 +378,20 @@ pub fn decode_hello(body: &[u8]) -> Result<Hello, CodecError> {
     })
 }
 
-// MERGED from src/peer/wire.rs: The shapes of the bodies on the wire: every struct lists its fields in wire order, and the
-// list is all there is. `proto/peer.md` says the same for other implementations.
+// The bodies of the election's messages.
+
+/// Converts a type of the election to and from the wire type `F`. The election has no dependencies,
+/// so its own types cannot derive serde.
+trait Wire<F>: Sized {
+    fn pack(&self) -> F;
+    /// Converts a decoded value, and checks its range.
+    fn unpack(wire: F) -> Result<Self, CodecError>;
+}
 
 /// The maximum length of `heard_peers` and `usable_peers`: as many as a node can have links.
-pub(super) const MAX_NODES: usize = 256;
+const MAX_NODES: usize = 256;
 /// The maximum length of `leaders`, `summaries` and `step_downs`.
-pub(super) const MAX_LEADER_ENTRIES: usize = 64;
+const MAX_LEADER_ENTRIES: usize = 64;
 /// The maximum number of names in `--members`.
 const MAX_MEMBERS: usize = 64;
 
@@ -398,22 +399,22 @@ const MAX_MEMBERS: usize = 64;
 /// type. A field after `but` is not encoded in this struct, because it travels elsewhere in the
 /// frame.
 macro_rules! wire {
-    ($(#[$doc:meta])* $form:ident is $value:ident { $($field:ident: $type:ty),* $(,)? }
+    ($(#[$doc:meta])* $wire:ident is $value:ident { $($field:ident: $type:ty),* $(,)? }
         $(but $elsewhere:ident)?) => {
         $(#[$doc])*
         #[derive(Serialize, Deserialize)]
-        pub(super) struct $form {
+        struct $wire {
             $($field: $type),*
         }
 
-        impl Wire<$form> for $value {
-            fn pack(&self) -> $form {
-                $form { $($field: Wire::<$type>::pack(&self.$field)),* }
+        impl Wire<$wire> for $value {
+            fn pack(&self) -> $wire {
+                $wire { $($field: Wire::<$type>::pack(&self.$field)),* }
             }
 
-            fn unpack(form: $form) -> Result<$value, CodecError> {
+            fn unpack(wire: $wire) -> Result<$value, CodecError> {
                 Ok($value {
-                    $($field: Wire::<$type>::unpack(form.$field)?,)*
+                    $($field: Wire::<$type>::unpack(wire.$field)?,)*
                     $($elsewhere: None,)?
                 })
             }
@@ -441,10 +442,10 @@ macro_rules! tags {
 
 /// The start of the body of every election message: the sender and the sequence number.
 #[derive(Serialize, Deserialize)]
-pub(super) struct WireHead {
-    pub(super) node: WireAddr,
-    pub(super) incarnation: u64,
-    pub(super) seq: u64,
+struct WireHead {
+    node: WireAddr,
+    incarnation: u64,
+    seq: u64,
 }
 
 wire!(
@@ -506,7 +507,7 @@ wire!(
 
 /// A [`VoteRefusal`]. Only the field that belongs to `reason` is present.
 #[derive(Default, Serialize, Deserialize)]
-pub(super) struct WireVoteRefusal {
+struct WireVoteRefusal {
     epoch: u64,
     reason: u8,
     leader: Option<WireLeadership>,
@@ -517,7 +518,10 @@ pub(super) struct WireVoteRefusal {
 }
 
 wire!(
-    WireVoteRequestWithdrawal is VoteRequestWithdrawal { epoch: u64, better_candidate: Option<WireAddr> }
+    WireVoteRequestWithdrawal is VoteRequestWithdrawal {
+        epoch: u64,
+        better_candidate: Option<WireAddr>,
+    }
 );
 
 wire!(
@@ -729,26 +733,15 @@ impl Wire<WireVoteRefusal> for VoteRefusal {
     }
 }
 
-// MERGED from src/peer/form.rs: The simple types in the bodies of frames, and their conversion from and to types of the
-// election.
-//
-// The types of the election do not use serde, so that the election has no dependencies.
-
-/// Converts a type of the election to and from the wire type `F`. The election has no dependencies,
-/// so its own types cannot derive serde.
-pub(super) trait Wire<F>: Sized {
-    fn pack(&self) -> F;
-    /// Converts a decoded value, and checks its range.
-    fn unpack(wire: F) -> Result<Self, CodecError>;
-}
+// The simple types within bodies.
 
 /// A list with at most `N` entries. Decoding refuses a longer one before allocating memory, and
 /// encoding omits further entries.
-pub(super) struct BoundedList<F, const N: usize>(Vec<F>);
+struct BoundedList<F, const N: usize>(Vec<F>);
 
 /// An IP address as 16 bytes (IPv4-mapped IPv6) and a port.
 #[derive(Serialize, Deserialize)]
-pub(super) struct WireAddr {
+struct WireAddr {
     ip: u128,
     port: u16,
 }
@@ -756,7 +749,7 @@ pub(super) struct WireAddr {
 /// A replication id or run id of 20 bytes. Three big-endian numbers give the same bytes as twenty
 /// single ones, and are faster with serde.
 #[derive(Serialize, Deserialize)]
-pub(super) struct WireHexId(u64, u64, u32);
+struct WireHexId(u64, u64, u32);
 
 impl Wire<u64> for Epoch {
     fn pack(&self) -> u64 {
@@ -830,15 +823,15 @@ impl Wire<WireAddr> for RedisAddr {
 }
 
 /// Implements [`Wire`] for values that are encoded as they are, and for newtypes around a number.
-macro_rules! plain {
+macro_rules! wire_as_is {
     ($($type:ty),*) => {
         $(impl Wire<$type> for $type {
             fn pack(&self) -> $type {
                 *self
             }
 
-            fn unpack(form: $type) -> Result<$type, CodecError> {
-                Ok(form)
+            fn unpack(wire: $type) -> Result<$type, CodecError> {
+                Ok(wire)
             }
         })*
     };
@@ -848,16 +841,16 @@ macro_rules! plain {
                 self.0
             }
 
-            fn unpack(form: $type) -> Result<$wrapper, CodecError> {
-                Ok($wrapper(form))
+            fn unpack(wire: $type) -> Result<$wrapper, CodecError> {
+                Ok($wrapper(wire))
             }
         })*
     };
 }
 
-plain!(bool, u16, u32, u64);
-plain!(Incarnation, WallTime of u64);
-plain!(NodeProblems of u32);
+wire_as_is!(bool, u16, u32, u64);
+wire_as_is!(Incarnation, WallTime of u64);
+wire_as_is!(NodeProblems of u32);
 
 /// The maximum length of a text in a frame, in bytes. A longer one is cut when it is encoded.
 const MAX_TEXT: usize = 255;
@@ -890,21 +883,21 @@ impl<T: Wire<F>, F> Wire<Option<F>> for Option<T> {
 }
 
 /// Implements [`Wire`] for smart pointers, which are encoded like their value.
-macro_rules! pointer {
+macro_rules! wire_pointer {
     ($($pointer:ident),*) => {
         $(impl<T: Wire<F>, F> Wire<F> for $pointer<T> {
             fn pack(&self) -> F {
                 T::pack(self)
             }
 
-            fn unpack(form: F) -> Result<$pointer<T>, CodecError> {
-                T::unpack(form).map($pointer::new)
+            fn unpack(wire: F) -> Result<$pointer<T>, CodecError> {
+                T::unpack(wire).map($pointer::new)
             }
         })*
     };
 }
 
-pointer!(Arc, Box);
+wire_pointer!(Arc, Box);
 
 impl<T: Wire<F>, F, const N: usize> Wire<BoundedList<F, N>> for Vec<T> {
     fn pack(&self) -> BoundedList<F, N> {

@@ -1,4 +1,5 @@
-//! Counters of the links, and the limit on their log lines.
+//! What the peer port reports: counters for the metrics, warnings for the log, and rejected
+//! addresses for `/status`.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,6 +13,10 @@ use tokio::time::Instant;
 
 use crate::settings::{PROBLEM_LOG_INTERVAL, REJECTION_TTL};
 
+/// The maximum number of rejected addresses that are remembered, which bounds the memory.
+const MAX_REJECTIONS: usize = 256;
+
+/// Declares [`PeerCounts`] and its atomic twin `Counters` from one list.
 macro_rules! counters {
     ($($(#[$doc:meta])* $name:ident),* $(,)?) => {
         /// Totals since the start, and the number of open links.
@@ -22,12 +27,12 @@ macro_rules! counters {
         }
 
         #[derive(Default)]
-        pub(super) struct Counters {
-            $(pub(super) $name: Counter),*
+        pub(crate) struct Counters {
+            $(pub(crate) $name: Counter),*
         }
 
         impl Counters {
-            pub(super) fn snapshot(&self, links: usize) -> PeerCounts {
+            pub(crate) fn snapshot(&self, links: usize) -> PeerCounts {
                 PeerCounts { links, $($name: self.$name.get()),* }
             }
         }
@@ -85,10 +90,10 @@ counters!(
 );
 
 #[derive(Default)]
-pub(super) struct Counter(AtomicU64);
+pub(crate) struct Counter(AtomicU64);
 
 impl Counter {
-    pub(super) fn add(&self, count: u64) {
+    pub(crate) fn add(&self, count: u64) {
         self.0.fetch_add(count, Ordering::Relaxed);
     }
 
@@ -98,7 +103,7 @@ impl Counter {
 }
 
 /// Logs problems with peers, at most once a minute for each address.
-pub(super) struct PeerProblemLog(LogLimiter<NodeId>);
+pub(crate) struct PeerProblemLog(LogLimiter<NodeId>);
 
 impl Default for PeerProblemLog {
     fn default() -> PeerProblemLog {
@@ -108,7 +113,7 @@ impl Default for PeerProblemLog {
 
 impl PeerProblemLog {
     /// `node` is an address that this node dialled, or has port 0 if the other side connected.
-    pub(super) fn warn(&self, node: NodeId, message: fmt::Arguments<'_>) {
+    pub(crate) fn warn(&self, node: NodeId, message: fmt::Arguments<'_>) {
         let Some(suppressed) = self.0.try_log(node, Instant::now()) else { return };
         let message = message.to_string();
         if node.port == 0 {
@@ -118,31 +123,20 @@ impl PeerProblemLog {
             );
         } else {
             tracing::warn!(
-                event = "peer_problem", peer = %node, what = message, untold = suppressed, "cannot talk to a peer"
+                event = "peer_problem", peer = %node, what = message, untold = suppressed,
+                "cannot talk to a peer"
             );
         }
     }
 }
 
-// MERGED from src/peer/refusals.rs: Addresses that answer but are not peers, with the reason, for people.
-
-/// The maximum number of rejected addresses that are remembered, which bounds the memory.
-const MAX_REJECTIONS: usize = 256;
-
 /// The addresses that recently answered but are not peers, with the reason, for `/status`.
 #[derive(Default)]
-pub(super) struct PeerRejections(Mutex<BTreeMap<IpAddr, PeerRejection>>);
-
-struct PeerRejection {
-    at: Instant,
-    reason: String,
-    /// The reason is only a guess, because the other side closed the connection without a hello.
-    is_guess: bool,
-}
+pub(crate) struct PeerRejections(Mutex<BTreeMap<IpAddr, PeerRejection>>);
 
 impl PeerRejections {
     /// Records an address that is not a peer. A guess does not replace a known reason.
-    pub fn record(&self, ip: IpAddr, reason: &str, is_guess: bool, now: Instant) {
+    pub(crate) fn record(&self, ip: IpAddr, reason: &str, is_guess: bool, now: Instant) {
         let mut by_ip = lock(&self.0);
         let has_reason =
             by_ip.get(&ip).is_some_and(|it| !it.is_guess && now - it.at < REJECTION_TTL);
@@ -158,11 +152,18 @@ impl PeerRejections {
     }
 
     /// The addresses that were rejected within [`REJECTION_TTL`].
-    pub fn recent(&self, now: Instant) -> Vec<(IpAddr, String)> {
+    pub(crate) fn recent(&self, now: Instant) -> Vec<(IpAddr, String)> {
         let by_ip = lock(&self.0);
         let recent = by_ip.iter().filter(|(_, rejection)| now - rejection.at < REJECTION_TTL);
         recent.map(|(ip, rejection)| (*ip, rejection.reason.clone())).collect()
     }
+}
+
+struct PeerRejection {
+    at: Instant,
+    reason: String,
+    /// The reason is only a guess, because the other side closed the connection without a hello.
+    is_guess: bool,
 }
 
 #[cfg(test)]

@@ -1,32 +1,38 @@
-//! The handshake: with a secret its proof, then the hello, each in both directions. The initiator
-//! sends first.
+//! The handshake of a new connection. If the hive has a secret, both sides first prove it. Then
+//! each side sends a hello that identifies it. The node that dialled always sends first.
+//!
+//! The proof is the Noise handshake NNpsk0, with a pre-shared key that is derived from the secret.
+//! It also yields the keys for the records of the link. It carries no data, because its first
+//! message can be replayed. The Noise library does not wipe its copies of keys: those of a
+//! handshake exist for a second, and those of a link as long as the link.
 
 use std::io;
 use std::sync::Mutex;
 
-use bytes::{Buf, BytesMut};
-use hive_net::lock;
+use bytes::BytesMut;
 use hive_secrets::{Secret, Secrets};
-use snow::{Builder, HandshakeState, TransportState};
+use snow::{Builder, HandshakeState};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::codec;
 use crate::codec::{
-    CodecError, FrameHeader, HEADER_LEN, Hello, MAX_HELLO, NOISE_MESSAGE_LEN, PROTOCOL_MAJOR,
-    encode_noise_frame, kind,
+    self, CodecError, FrameHeader, HEADER_LEN, Hello, MAX_HELLO, NOISE_MESSAGE_LEN, PROTOCOL_MAJOR,
+    PROTOCOL_MINOR, encode_noise_frame, kind,
 };
-use crate::transport::PeerTransport;
+use crate::link::{NoiseCipher, NoiseSession, RECORD_HEADER_LEN, TAG_LEN};
+use crate::settings::PeerSettings;
 
 /// The maximum length of the encrypted record that carries a hello.
 const MAX_HELLO_RECORD: usize = HEADER_LEN + MAX_HELLO + TAG_LEN;
+const NOISE_PATTERN: &str = "Noise_NNpsk0_25519_ChaChaPoly_BLAKE2s";
+const NOISE_PROLOGUE: &[u8] = b"redis-hive peer";
 
 /// The hello of a peer of the same hive and major version, and the encrypted session if the hive
 /// has a secret.
-pub(super) type CompletedHandshake = (Hello, Option<NoiseSession>);
+pub(crate) type CompletedHandshake = (Hello, Option<NoiseSession>);
 
 /// Why the other side of a connection does not become a peer.
-pub(super) enum HandshakeError {
+pub(crate) enum HandshakeError {
     /// The connection broke or was closed before a complete hello arrived.
     Disconnected(io::Error),
     /// This node has dialled its own address.
@@ -59,16 +65,16 @@ impl From<CodecError> for HandshakeError {
 }
 
 /// The handshake of the node that dialled, which sends first.
-pub(super) async fn initiate_handshake(
-    transport: &PeerTransport,
+pub(crate) async fn initiate_handshake(
+    settings: &PeerSettings,
     stream: &mut TcpStream,
     connection_number: u64,
 ) -> Result<CompletedHandshake, HandshakeError> {
-    let session = match transport.settings.keyring.secrets().first() {
+    let session = match settings.keyring.secrets().first() {
         None => None,
-        Some(secret) => Some(initiate_noise(transport, stream, secret).await?),
+        Some(secret) => Some(initiate_noise(settings, stream, secret).await?),
     };
-    send_hello(transport, stream, session.as_ref(), connection_number).await?;
+    send_hello(settings, stream, session.as_ref(), connection_number).await?;
     let hello = match &session {
         None => {
             let header = read_header(stream).await?;
@@ -76,80 +82,59 @@ pub(super) async fn initiate_handshake(
         }
         Some(session) => read_encrypted_hello(stream, session).await?,
     };
-    validate_hello(transport, hello, session)
+    validate_hello(settings, hello, session)
 }
 
 /// The handshake of the node that accepted. It also answers a hello with another name or major
 /// version, so that the other side can report the difference. With a secret it sends nothing before
 /// the proof.
-pub(super) async fn respond_to_handshake(
-    transport: &PeerTransport,
+pub(crate) async fn respond_to_handshake(
+    settings: &PeerSettings,
     stream: &mut TcpStream,
 ) -> Result<CompletedHandshake, HandshakeError> {
     let header = read_header(stream).await?;
-    let secrets = transport.settings.keyring.secrets();
+    let secrets = settings.keyring.secrets();
     let (session, hello) = if secrets.is_empty() {
         (None, read_plain_hello(stream, header).await)
     } else {
-        let session = respond_to_noise(transport, stream, header, &secrets).await?;
+        let session = respond_to_noise(settings, stream, header, &secrets).await?;
         let hello = read_encrypted_hello(stream, &session).await;
         (Some(session), hello)
     };
     if matches!(hello, Ok(_) | Err(HandshakeError::Malformed(CodecError::Version(_)))) {
-        send_hello(transport, stream, session.as_ref(), 0).await?;
+        send_hello(settings, stream, session.as_ref(), 0).await?;
     }
-    validate_hello(transport, hello?, session)
+    validate_hello(settings, hello?, session)
 }
 
 fn validate_hello(
-    transport: &PeerTransport,
+    settings: &PeerSettings,
     hello: Hello,
     session: Option<NoiseSession>,
 ) -> Result<CompletedHandshake, HandshakeError> {
-    if hello.name != transport.settings.name {
+    if hello.name != settings.name {
         return Err(HandshakeError::OtherName(hello.name));
     }
-    if hello.incarnation == transport.settings.incarnation {
+    if hello.incarnation == settings.incarnation {
         return Err(HandshakeError::Myself);
     }
     Ok((hello, session))
 }
 
-/// The initiator's side of the Noise handshake, with the first secret.
-async fn initiate_noise(
-    transport: &PeerTransport,
-    stream: &mut TcpStream,
-    secret: &Secret,
-) -> Result<NoiseSession, HandshakeError> {
-    let (initiator, init) = start_noise(&transport.settings.name, secret)
-        .map_err(|error| io::Error::other(error.to_string()))?;
-    stream.write_all(&encode_noise_frame(kind::NOISE_INIT, &init)).await?;
-    let header = read_header(stream).await?;
-    let response = read_noise_message(stream, header, kind::NOISE_RESPONSE).await?;
-    initiator.finish(&response).ok_or(HandshakeError::WrongSecret)
-}
-
-/// The responder's side of the Noise handshake, with any accepted secret.
-async fn respond_to_noise(
-    transport: &PeerTransport,
-    stream: &mut TcpStream,
-    header: Result<FrameHeader, CodecError>,
-    secrets: &Secrets,
-) -> Result<NoiseSession, HandshakeError> {
-    let init = read_noise_message(stream, header, kind::NOISE_INIT).await?;
-    let accepted = accept_noise(&transport.settings.name, secrets, &init);
-    let (session, response) = accepted.ok_or(HandshakeError::WrongSecret)?;
-    stream.write_all(&encode_noise_frame(kind::NOISE_RESPONSE, &response)).await?;
-    Ok(session)
-}
-
 async fn send_hello(
-    transport: &PeerTransport,
+    settings: &PeerSettings,
     stream: &mut TcpStream,
     session: Option<&NoiseSession>,
     connection_number: u64,
 ) -> io::Result<()> {
-    let hello = codec::encode_hello(&transport.hello(connection_number));
+    let hello = codec::encode_hello(&Hello {
+        minor: PROTOCOL_MINOR,
+        capabilities: 0,
+        name: settings.name.clone(),
+        node: settings.me,
+        incarnation: settings.incarnation,
+        connection_number,
+    });
     let Some(session) = session else {
         return stream.write_all(&hello).await;
     };
@@ -162,24 +147,6 @@ async fn read_header(stream: &mut TcpStream) -> io::Result<Result<FrameHeader, C
     let mut bytes = [0; HEADER_LEN];
     stream.read_exact(&mut bytes).await?;
     Ok(FrameHeader::parse(&bytes))
-}
-
-/// Reads the body of a frame of the Noise handshake, whose header was already read.
-async fn read_noise_message(
-    stream: &mut TcpStream,
-    header: Result<FrameHeader, CodecError>,
-    expected_kind: u8,
-) -> Result<[u8; NOISE_MESSAGE_LEN], HandshakeError> {
-    match header? {
-        FrameHeader { kind, len: NOISE_MESSAGE_LEN } if kind == expected_kind => {
-            let mut body = [0; NOISE_MESSAGE_LEN];
-            stream.read_exact(&mut body).await?;
-            Ok(body)
-        }
-        FrameHeader { kind: kind::HELLO, .. } => Err(HandshakeError::NoSecret),
-        header if header.kind == expected_kind => Err(CodecError::Truncated.into()),
-        header => Err(CodecError::Kind(header.kind).into()),
-    }
 }
 
 /// Reads the body of an unencrypted hello, whose header was already read.
@@ -218,53 +185,70 @@ async fn read_encrypted_hello(
     }
 }
 
-// MERGED from src/peer/seal.rs: Encryption: Noise NNpsk0 with a key that is derived from the secret of the hive. The handshake
-// proves the secret to both sides. Everything after it is sent in encrypted, authenticated,
-// numbered records.
-//
-// The handshake itself carries no data, because its first message can be replayed. The library
-// does not wipe its copies of keys. Those of a handshake exist for a second, those of a link as
-// long as the link.
-
-const NOISE_PATTERN: &str = "Noise_NNpsk0_25519_ChaChaPoly_BLAKE2s";
-const NOISE_PROLOGUE: &[u8] = b"redis-hive peer";
-/// A record starts with its length, in two bytes.
-pub(super) const RECORD_HEADER_LEN: usize = 2;
-/// The length of the authentication tag at the end of each record.
-pub(super) const TAG_LEN: usize = 16;
-/// The most plaintext that fits into one record.
-pub(super) const MAX_PLAINTEXT: usize = u16::MAX as usize - TAG_LEN;
-/// After this many records each direction derives a new key, from which the old one cannot be
-/// computed.
-const RECORDS_PER_KEY: u64 = 1 << 16;
-
-/// Why encrypted data is discarded and its connection closed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum CipherError {
-    /// The record was not encrypted with the keys of this connection, or was changed, replayed, or
-    /// reordered.
-    #[error("a record that the other side did not make for this connection")]
-    Forged,
-    /// There is data after the end record.
-    #[error("bytes behind the end")]
-    DataAfterEnd,
+/// The initiator's side of the Noise handshake, with the first secret.
+async fn initiate_noise(
+    settings: &PeerSettings,
+    stream: &mut TcpStream,
+    secret: &Secret,
+) -> Result<NoiseSession, HandshakeError> {
+    let (initiator, init) =
+        start_noise(&settings.name, secret).map_err(|error| io::Error::other(error.to_string()))?;
+    stream.write_all(&encode_noise_frame(kind::NOISE_INIT, &init)).await?;
+    let header = read_header(stream).await?;
+    let response = read_noise_message(stream, header, kind::NOISE_RESPONSE).await?;
+    initiator.finish(&response).ok_or(HandshakeError::WrongSecret)
 }
 
-/// The cipher of an encrypted connection, and the secret that its handshake proved.
-pub(super) struct NoiseSession {
-    pub(super) secret: Secret,
-    pub(super) cipher: NoiseCipher,
+/// The responder's side of the Noise handshake, with any accepted secret.
+async fn respond_to_noise(
+    settings: &PeerSettings,
+    stream: &mut TcpStream,
+    header: Result<FrameHeader, CodecError>,
+    secrets: &Secrets,
+) -> Result<NoiseSession, HandshakeError> {
+    let init = read_noise_message(stream, header, kind::NOISE_INIT).await?;
+    let accepted = accept_noise(&settings.name, secrets, &init);
+    let (session, response) = accepted.ok_or(HandshakeError::WrongSecret)?;
+    stream.write_all(&encode_noise_frame(kind::NOISE_RESPONSE, &response)).await?;
+    Ok(session)
+}
+
+/// Reads the body of a frame of the Noise handshake, whose header was already read.
+async fn read_noise_message(
+    stream: &mut TcpStream,
+    header: Result<FrameHeader, CodecError>,
+    expected_kind: u8,
+) -> Result<[u8; NOISE_MESSAGE_LEN], HandshakeError> {
+    match header? {
+        FrameHeader { kind, len: NOISE_MESSAGE_LEN } if kind == expected_kind => {
+            let mut body = [0; NOISE_MESSAGE_LEN];
+            stream.read_exact(&mut body).await?;
+            Ok(body)
+        }
+        FrameHeader { kind: kind::HELLO, .. } => Err(HandshakeError::NoSecret),
+        header if header.kind == expected_kind => Err(CodecError::Truncated.into()),
+        header => Err(CodecError::Kind(header.kind).into()),
+    }
 }
 
 /// The initiator's state between its first message and the response.
-pub(super) struct NoiseInitiator {
+struct NoiseInitiator {
     noise: HandshakeState,
     secret: Secret,
 }
 
+impl NoiseInitiator {
+    /// Completes the handshake. `None` if the other side has another secret or hive name.
+    fn finish(mut self, response: &[u8; NOISE_MESSAGE_LEN]) -> Option<NoiseSession> {
+        self.noise.read_message(response, &mut []).ok()?;
+        let cipher = NoiseCipher(Mutex::new(self.noise.into_transport_mode().ok()?));
+        Some(NoiseSession { secret: self.secret, cipher })
+    }
+}
+
 /// Starts the Noise handshake. Returns the state and the first message. Fails only if the system
 /// has no random numbers.
-pub(super) fn start_noise(
+fn start_noise(
     name: &str,
     secret: &Secret,
 ) -> Result<(NoiseInitiator, [u8; NOISE_MESSAGE_LEN]), snow::Error> {
@@ -273,7 +257,7 @@ pub(super) fn start_noise(
 
 /// Answers a first message that was made with one of `secrets`. `None` if the other side has
 /// another secret, hive name or major version; Noise cannot tell which.
-pub(super) fn accept_noise(
+fn accept_noise(
     name: &str,
     secrets: &Secrets,
     init: &[u8; NOISE_MESSAGE_LEN],
@@ -283,112 +267,6 @@ pub(super) fn accept_noise(
         .all()
         .iter()
         .find_map(|secret| accept_noise_with(noise_builder(&prologue, secret).ok()?, secret, init))
-}
-
-impl NoiseInitiator {
-    /// Completes the handshake. `None` if the other side has another secret or hive name.
-    pub(super) fn finish(mut self, response: &[u8; NOISE_MESSAGE_LEN]) -> Option<NoiseSession> {
-        self.noise.read_message(response, &mut []).ok()?;
-        let cipher = NoiseCipher::new(self.noise.into_transport_mode().ok()?);
-        Some(NoiseSession { secret: self.secret, cipher })
-    }
-}
-
-/// The keys of an encrypted connection. The reader and the writer share them, and hold the lock
-/// only for one record.
-pub(super) struct NoiseCipher(Mutex<TransportState>);
-
-impl NoiseCipher {
-    fn new(noise: TransportState) -> NoiseCipher {
-        NoiseCipher(Mutex::new(noise))
-    }
-
-    /// Appends `plaintext` to `out` as one or more records. Empty plaintext makes the end record.
-    /// Fails only after 2^64 records.
-    pub(super) fn encrypt(&self, plaintext: &[u8], out: &mut Vec<u8>) -> Result<(), CipherError> {
-        let mut rest = plaintext;
-        loop {
-            let (chunk, tail) = rest.split_at(rest.len().min(MAX_PLAINTEXT));
-            self.encrypt_record(chunk, out)?;
-            rest = tail;
-            if rest.is_empty() {
-                return Ok(());
-            }
-        }
-    }
-
-    fn encrypt_record(&self, plaintext: &[u8], out: &mut Vec<u8>) -> Result<(), CipherError> {
-        let len = (plaintext.len() + TAG_LEN) as u16;
-        out.extend_from_slice(&len.to_be_bytes());
-        let start = out.len();
-        out.resize(start + usize::from(len), 0);
-        let output = out.get_mut(start..).unwrap_or_default();
-        let mut noise = lock(&self.0);
-        noise.write_message(plaintext, output).map_err(|_| CipherError::Forged)?;
-        if noise.sending_nonce().is_multiple_of(RECORDS_PER_KEY) {
-            noise.rekey_outgoing();
-        }
-        Ok(())
-    }
-
-    /// Decrypts one record, given without its length header, and appends the plaintext to `out`.
-    /// Returns the length of the plaintext. On an error `out` is unchanged.
-    pub(super) fn decrypt_record(
-        &self,
-        record: &[u8],
-        out: &mut BytesMut,
-    ) -> Result<usize, CipherError> {
-        let start = out.len();
-        let len = record.len().checked_sub(TAG_LEN).ok_or(CipherError::Forged)?;
-        out.resize(start + len, 0);
-        let mut noise = lock(&self.0);
-        let output = out.get_mut(start..).unwrap_or_default();
-        if noise.read_message(record, output).is_err() {
-            out.truncate(start);
-            return Err(CipherError::Forged);
-        }
-        if noise.receiving_nonce().is_multiple_of(RECORDS_PER_KEY) {
-            noise.rekey_incoming();
-        }
-        Ok(len)
-    }
-
-    /// Decrypts and removes all complete records in `ciphertext`, and appends their plaintext to
-    /// `out`. Returns whether the end record was among them. On an error, plaintext that was
-    /// appended before stays valid.
-    pub(super) fn decrypt_all(
-        &self,
-        ciphertext: &mut BytesMut,
-        out: &mut BytesMut,
-    ) -> Result<bool, CipherError> {
-        while let Some((length, rest)) = ciphertext.split_first_chunk::<RECORD_HEADER_LEN>() {
-            let len = usize::from(u16::from_be_bytes(*length));
-            if len < TAG_LEN {
-                return Err(CipherError::Forged);
-            }
-            let Some(record) = rest.get(..len) else { break };
-            let plaintext_len = self.decrypt_record(record, out)?;
-            ciphertext.advance(RECORD_HEADER_LEN + len);
-            if plaintext_len == 0 {
-                return if ciphertext.is_empty() {
-                    Ok(true)
-                } else {
-                    Err(CipherError::DataAfterEnd)
-                };
-            }
-        }
-        Ok(false)
-    }
-}
-
-/// Binds the hive name and the major version into the handshake, which fails unless both sides
-/// agree on them.
-fn noise_prologue(name: &str) -> Vec<u8> {
-    [NOISE_PROLOGUE, &[PROTOCOL_MAJOR], name.as_bytes()].concat()
-}
-
-fn noise_builder<'a>(prologue: &'a [u8], secret: &'a Secret) -> Result<Builder<'a>, snow::Error> {
-    Builder::new(NOISE_PATTERN.parse()?).prologue(prologue)?.psk(0, secret.peer_key())
 }
 
 fn start_noise_with(
@@ -410,20 +288,34 @@ fn accept_noise_with(
     noise.read_message(init, &mut []).ok()?;
     let mut response = [0; NOISE_MESSAGE_LEN];
     noise.write_message(&[], &mut response).ok()?;
-    let cipher = NoiseCipher::new(noise.into_transport_mode().ok()?);
+    let cipher = NoiseCipher(Mutex::new(noise.into_transport_mode().ok()?));
     Some((NoiseSession { secret: secret.clone(), cipher }, response))
 }
 
+/// Binds the hive name and the major version into the handshake, which fails unless both sides
+/// agree on them.
+fn noise_prologue(name: &str) -> Vec<u8> {
+    [NOISE_PROLOGUE, &[PROTOCOL_MAJOR], name.as_bytes()].concat()
+}
+
+fn noise_builder<'a>(prologue: &'a [u8], secret: &'a Secret) -> Result<Builder<'a>, snow::Error> {
+    Builder::new(NOISE_PATTERN.parse()?).prologue(prologue)?.psk(0, secret.peer_key())
+}
+
+/// Also tests the records of a link, whose keys only a handshake can make.
 #[cfg(test)]
 mod tests {
+    use hive_net::lock;
+
     use super::*;
+    use crate::link::{CipherError, MAX_PLAINTEXT, RECORDS_PER_KEY};
 
     const NAME: &str = "cache-peers.prod.svc.cluster.local.";
     const SECRET: &str = "an-example-and-no-secret";
 
     fn secret() -> Secret {
         let secrets = Secrets::parse(SECRET).expect("a secret");
-        secrets.first().expect("one").clone()
+        secrets.first().expect("a secret").clone()
     }
 
     /// The ciphers of the two ends of a connection.
@@ -444,7 +336,7 @@ mod tests {
 
     fn encrypted(cipher: &NoiseCipher, plaintext: &[u8]) -> Vec<u8> {
         let mut out = Vec::new();
-        cipher.encrypt(plaintext, &mut out).expect("packed");
+        cipher.encrypt(plaintext, &mut out).expect("an unused record number");
         out
     }
 
@@ -469,7 +361,7 @@ mod tests {
         let (remote, response) =
             accept_noise_with(with_key(&[2; 32]), &secret, &init).expect("an answer");
         assert_eq!(response[..], golden(include_str!("../../proto/vectors/sealed.txt"))[8..]);
-        let local = initiator.finish(&response).expect("the end").cipher;
+        let local = initiator.finish(&response).expect("a valid response").cipher;
         let record = golden(include_str!("../../proto/vectors/record-hello.txt"));
         assert_eq!(encrypted(&local, &hello), record);
         assert_eq!(decrypted(&remote.cipher, &record), Ok((hello, false)));
@@ -521,7 +413,7 @@ mod tests {
         );
         assert_eq!(out[..], b"before"[..]);
         assert_eq!(decrypted(&remote, &ciphertext).map(|it| it.0), Ok(b"frame".to_vec()));
-        assert_eq!(decrypted(&remote, &ciphertext), Err(CipherError::Forged), "the same again");
+        assert_eq!(decrypted(&remote, &ciphertext), Err(CipherError::Forged), "a replayed record");
         assert_eq!(remote.decrypt_record(b"short", &mut out), Err(CipherError::Forged));
     }
 
@@ -534,7 +426,7 @@ mod tests {
         for (from, to) in [(&local, &remote), (&remote, &local)] {
             for number in 1..=RECORDS_PER_KEY + 1 {
                 ciphertext.clear();
-                from.encrypt(b"x", &mut ciphertext).expect("packed");
+                from.encrypt(b"x", &mut ciphertext).expect("an unused record number");
                 let record = &ciphertext[RECORD_HEADER_LEN..];
                 let mut plaintext = [0; 1];
                 let mut noise = lock(&to.0);

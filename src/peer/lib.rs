@@ -1,8 +1,12 @@
-//! Communication between nodes over TCP: codec, handshake and links. `proto/peer.md` specifies it.
+//! The peer port: messages between the nodes of a hive, over TCP. `proto/peer.md` specifies it.
 //!
-//! [`start`] listens and returns a handle. Everything that is received or happens on a link arrives
-//! as an [`Input`] on one bounded channel. No method of the handle waits for a peer: a slow or dead
-//! one fills its own queue and loses its own link.
+//! [`start`] listens and returns a handle. Everything that is received or happens on a link reaches
+//! the event loop as an [`Input`] on one bounded channel. No method of the handle waits for a peer:
+//! a slow or dead peer fills its own queue and loses its own link.
+//!
+//! A message passes three files: [`PeerLinks::send`] here, its encoding in [`codec`], and the queue
+//! and the socket in `link.rs`, which also receives. `transport.rs` accepts and dials connections,
+//! `handshake.rs` authenticates them, and `table.rs` keeps one link for each peer.
 
 pub mod codec;
 mod counters;
@@ -15,58 +19,20 @@ mod transport;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
-use std::time::Duration;
 
-pub use counters::PeerCounts;
 use hive_election::{Frame, Incarnation, Input, Message, NodeId};
-use hive_secrets::Keyring;
-use settings::SHUTDOWN_STEP_TIMEOUT;
+use hive_net::Listener;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
-use transport::PeerTransport;
 
-#[derive(Clone, Debug)]
-pub struct PeerSettings {
-    /// The address of this node. The peer port is opened on its port.
-    pub me: NodeId,
-    pub incarnation: Incarnation,
-    /// The name of the hive; at most [`codec::MAX_NAME`] bytes. Nodes with another name are
-    /// refused.
-    pub name: String,
-    /// The address to listen on. `::` also accepts IPv4, and becomes `0.0.0.0` on a machine without
-    /// IPv6.
-    pub bind: IpAddr,
-    /// `--heartbeat`: the interval between heartbeats.
-    pub heartbeat: Duration,
-    /// `--peer-timeout`, from which the time limits of a link are derived.
-    pub peer_timeout: Duration,
-    /// The secrets that peers must prove. Without a secret every peer is trusted.
-    pub keyring: Keyring,
-}
+pub use crate::counters::PeerCounts;
+use crate::link::EnqueueResult;
+pub use crate::settings::PeerSettings;
+use crate::settings::SHUTDOWN_STEP_TIMEOUT;
+use crate::transport::PeerTransport;
 
-/// Why the peer port could not be opened.
-#[derive(Debug, thiserror::Error)]
-pub enum PeerListenError {
-    #[error("peer port {addr} is taken; choose another one with --peer-port")]
-    PortInUse {
-        addr: SocketAddr,
-    },
-    #[error("cannot listen on peer port {addr} (--bind, --peer-port): {source}")]
-    Listen {
-        addr: SocketAddr,
-        source: io::Error,
-    },
-    /// The name of the hive is too long for a hello.
-    #[error("--name is {0} bytes long, at most {max} are allowed", max = codec::MAX_NAME)]
-    NameTooLong(usize),
-}
-
-/// The handle through which the event loop sends frames. Clones share the links, and dropping the
-/// last clone closes them.
-#[derive(Clone)]
-pub struct PeerLinks {
-    guard: Arc<TransportGuard>,
-}
+/// The length of the kernel's accept queue.
+const BACKLOG: i32 = 512;
 
 /// Opens the peer port. Must be called within a tokio runtime, which runs the tasks of the links.
 ///
@@ -80,11 +46,40 @@ pub async fn start(
     if settings.name.len() > codec::MAX_NAME {
         return Err(PeerListenError::NameTooLong(settings.name.len()));
     }
-    let listener = transport::listen_for_peers(settings.bind, settings.me.port)?;
+    let listener = listen_for_peers(settings.bind, settings.me.port)?;
     let transport = PeerTransport::new(settings, inputs);
     transport.tasks.spawn(transport::accept_peers(transport.clone(), listener));
     transport.tasks.spawn(transport::watch_secrets(transport.clone()));
     Ok(PeerLinks { guard: Arc::new(TransportGuard(transport)) })
+}
+
+fn listen_for_peers(bind: IpAddr, port: u16) -> Result<Listener, PeerListenError> {
+    let addr = SocketAddr::new(bind, port);
+    let opened =
+        hive_net::open_listener(bind, port, BACKLOG).and_then(|it| Listener::new(it, "peer"));
+    opened.map_err(|source| match source.kind() {
+        io::ErrorKind::AddrInUse => PeerListenError::PortInUse { addr },
+        _ => PeerListenError::Listen { addr, source },
+    })
+}
+
+/// Why the peer port could not be opened.
+#[derive(Debug, thiserror::Error)]
+pub enum PeerListenError {
+    #[error("peer port {addr} is taken; choose another one with --peer-port")]
+    PortInUse { addr: SocketAddr },
+    #[error("cannot listen on peer port {addr} (--bind, --peer-port): {source}")]
+    Listen { addr: SocketAddr, source: io::Error },
+    /// The name of the hive is too long for a hello.
+    #[error("--name is {0} bytes long, at most {max} are allowed", max = codec::MAX_NAME)]
+    NameTooLong(usize),
+}
+
+/// The handle through which the event loop sends frames. Clones share the links, and dropping the
+/// last clone closes them.
+#[derive(Clone)]
+pub struct PeerLinks {
+    guard: Arc<TransportGuard>,
 }
 
 impl PeerLinks {
@@ -107,15 +102,20 @@ impl PeerLinks {
         }
     }
 
-    /// Encodes a frame once and queues it on the link of every recipient. Returns the number of
-    /// those links.
+    /// Encodes a frame once and queues it on the link of every recipient. A link whose queue is full
+    /// is closed. Returns the number of recipients.
     fn enqueue(&self, frame: &Frame, is_recipient: impl Fn(NodeId) -> bool) -> usize {
         let transport = &self.guard.0;
         let (bytes, is_heartbeat) =
             (codec::encode(frame), matches!(frame.message, Message::Heartbeat(_)));
         let mut queued = 0;
         for link in transport.table().links().filter(|link| is_recipient(link.peer.node)) {
-            transport.enqueue(link, &bytes, is_heartbeat);
+            if link.enqueue(bytes.clone(), is_heartbeat) == EnqueueResult::Overflow {
+                transport.counters.overflowed.add(1);
+                let problem = format_args!("does not read what it is sent, its link is closed");
+                transport.problem_log.warn(link.peer.node, problem);
+                link.abort.cancel();
+            }
             queued += 1;
         }
         queued

@@ -1,62 +1,86 @@
-//! A link: the TCP connection between two nodes, which both sides use.
+//! A link: the one TCP connection between two nodes, which carries frames in both directions.
+//!
+//! This file has the queue of a link, the loops that write and read its frames, and the records in
+//! which frames travel if the hive has a secret. Records are encrypted, authenticated and numbered
+//! with the keys from the handshake. An empty record marks the orderly end of a direction.
 
 use std::collections::VecDeque;
 use std::io;
 use std::net::IpAddr;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
-use hive_election::{Frame, Input};
+use hive_election::{DialResult, Frame, Incarnation, Input, NodeId};
 use hive_net::lock;
 use hive_secrets::Secret;
+use snow::TransportState;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{ReadHalf, WriteHalf};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use crate::codec::{CodecError, FrameHeader, HEADER_LEN, Hello, decode_body};
-use crate::handshake::{CipherError, NoiseCipher, NoiseSession};
+use crate::counters::Counters;
 use crate::settings::{RETIRE_GRACE, RETIRE_TIMEOUT};
-use crate::transport;
-use crate::transport::{PeerInstance, PeerTransport};
 
 /// The maximum number of queued frames besides the newest heartbeat. A peer that lets more pile up
 /// does not read, and loses its link.
 const MAX_QUEUED_FRAMES: usize = 64;
+/// A buffer that has grown beyond this for a large frame is freed afterwards.
+const MAX_RETAINED_BUFFER: usize = 16 * 1024;
+const READ_CHUNK: usize = 4 * 1024;
+/// A record starts with its length, in two bytes.
+pub(crate) const RECORD_HEADER_LEN: usize = 2;
+/// The length of the authentication tag at the end of each record.
+pub(crate) const TAG_LEN: usize = 16;
+/// The most plaintext that fits into one record.
+pub(crate) const MAX_PLAINTEXT: usize = u16::MAX as usize - TAG_LEN;
+/// After this many records each direction derives a new key, from which the old one cannot be
+/// computed.
+pub(crate) const RECORDS_PER_KEY: u64 = 1 << 16;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum EnqueueResult {
-    Queued,
-    /// The frame was dropped, because the connection is closing.
-    Retired,
-    Overflow,
+/// One run of a node: a restarted sidecar has the same address but another incarnation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) struct PeerInstance {
+    pub(crate) node: NodeId,
+    pub(crate) incarnation: Incarnation,
+}
+
+impl PeerInstance {
+    pub(crate) fn from_hello(hello: &Hello) -> PeerInstance {
+        PeerInstance { node: hello.node, incarnation: hello.incarnation }
+    }
+
+    pub(crate) fn to_dial_result(self) -> DialResult {
+        DialResult::Node { node: self.node, incarnation: self.incarnation }
+    }
 }
 
 /// A connection whose handshake has succeeded.
-pub(super) struct EstablishedConnection {
-    pub(super) hello: Hello,
-    pub(super) session: Option<NoiseSession>,
+pub(crate) struct EstablishedConnection {
+    pub(crate) hello: Hello,
+    pub(crate) session: Option<NoiseSession>,
     /// The node that dialled, and the number that it gave to the connection.
-    pub(super) initiator: (PeerInstance, u64),
+    pub(crate) initiator: (PeerInstance, u64),
     /// The IP address of the other side.
-    pub(super) remote: IpAddr,
+    pub(crate) remote: IpAddr,
 }
 
 /// The state of one connection that other tasks use: its identity and its queue of frames.
 /// [`exchange_frames`] owns the socket.
-pub(super) struct PeerLink {
-    pub(super) id: u64,
-    pub(super) peer: PeerInstance,
+pub(crate) struct PeerLink {
+    pub(crate) id: u64,
+    pub(crate) peer: PeerInstance,
     /// Cancelled to close the connection at once.
-    pub(super) abort: CancellationToken,
+    pub(crate) abort: CancellationToken,
     /// The node that dialled, and the number that it gave to the connection.
     initiator: (PeerInstance, u64),
     /// The IP address of the other side.
-    remote: IpAddr,
+    pub(crate) remote: IpAddr,
     /// The peer's minor version of the protocol.
     minor: u16,
     session: Option<NoiseSession>,
@@ -67,22 +91,8 @@ pub(super) struct PeerLink {
     wake: Notify,
 }
 
-struct QueuedFrame {
-    bytes: Bytes,
-    is_heartbeat: bool,
-}
-
-/// Why a connection ended.
-enum LinkEnd {
-    Stream(StreamEnd),
-    Malformed(CodecError),
-    WrongSender,
-    Idle,
-    Stopped,
-}
-
 impl PeerLink {
-    pub(super) fn new(
+    pub(crate) fn new(
         id: u64,
         connection: EstablishedConnection,
         abort: CancellationToken,
@@ -105,18 +115,18 @@ impl PeerLink {
     }
 
     /// The secret that the handshake proved; `None` on an unencrypted link.
-    pub(super) fn secret(&self) -> Option<&Secret> {
+    pub(crate) fn secret(&self) -> Option<&Secret> {
         self.session.as_ref().map(|session| &session.secret)
     }
 
-    pub(super) fn is_initiated_by(&self, peer: PeerInstance) -> bool {
+    pub(crate) fn is_initiated_by(&self, peer: PeerInstance) -> bool {
         self.initiator.0 == peer
     }
 
     /// Whether this new connection replaces `old`, a connection to the same peer. Both nodes must
     /// reach the same result, or each would close the connection that the other keeps. So the lower
     /// dialer wins, then its later connection, unless `old` has fallen silent.
-    pub(super) fn supersedes(&self, old: &PeerLink, now: Duration, stale_after: Duration) -> bool {
+    pub(crate) fn supersedes(&self, old: &PeerLink, now: Duration, stale_after: Duration) -> bool {
         let last_received = Duration::from_millis(old.last_received_ms.load(Ordering::Relaxed));
         if now.saturating_sub(last_received) > stale_after {
             return true;
@@ -127,13 +137,13 @@ impl PeerLink {
     }
 
     /// Takes over the queued frames of the connection that this one replaces.
-    pub(super) fn take_queue_from(&self, old: &PeerLink) {
+    pub(crate) fn take_queue_from(&self, old: &PeerLink) {
         lock(&self.queue).append(&mut lock(&old.queue));
     }
 
     /// Queues a frame. A heartbeat replaces an older one that still waits, but goes to the end of
     /// the queue, so that frames are sent in the order of their sequence numbers.
-    pub(super) fn enqueue(&self, bytes: Bytes, is_heartbeat: bool) -> EnqueueResult {
+    pub(crate) fn enqueue(&self, bytes: Bytes, is_heartbeat: bool) -> EnqueueResult {
         if self.retired.load(Ordering::Relaxed) {
             return EnqueueResult::Retired;
         }
@@ -151,73 +161,151 @@ impl PeerLink {
 
     /// Starts an orderly close: the queued frames are still written, and further frames are
     /// dropped.
-    pub(super) fn retire(&self) {
+    pub(crate) fn retire(&self) {
         self.retired.store(true, Ordering::Relaxed);
         self.wake.notify_one();
     }
 
     /// Whether the connection comes from the address in the peer's hello. Only then may this node
     /// dial that address: a hello must not make it connect to a third machine.
-    fn has_verified_address(&self) -> bool {
+    pub(crate) fn has_verified_address(&self) -> bool {
         self.remote == self.peer.node.ip
     }
 }
 
-/// Serves a registered connection until it ends. If it was the peer's link, reports `LinkDown` to
-/// the election and has the peer dialled again.
-pub(super) async fn serve_link(
-    transport: Arc<PeerTransport>,
-    stream: TcpStream,
-    link: Arc<PeerLink>,
-) {
-    let end = tokio::select! {
-        end = exchange_frames(&transport, stream, &link) => end,
-        () = link.abort.cancelled() => LinkEnd::Stopped,
-    };
-    let was_active = transport.table().unregister(&link);
-    record_link_end(&transport, &link, &end);
-    if !was_active || transport.stop.is_cancelled() {
-        return;
-    }
-    let PeerInstance { node, incarnation } = link.peer;
-    if transport.send_input(Input::LinkDown { node, incarnation }).await {
-        let dialer_woken = transport.table().wake_dialers(link.peer);
-        if !dialer_woken && link.has_verified_address() {
-            transport::dial_once(&transport, node);
-        }
-    }
+struct QueuedFrame {
+    bytes: Bytes,
+    is_heartbeat: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum EnqueueResult {
+    Queued,
+    /// The frame was dropped, because the connection is closing.
+    Retired,
+    Overflow,
+}
+
+/// What the frame loops of every link need from the transport.
+pub(crate) struct LinkContext<'a> {
+    /// Received frames go here.
+    pub(crate) inputs: &'a mpsc::Sender<Input>,
+    pub(crate) counters: &'a Counters,
+    /// Cancelled when the node shuts down.
+    pub(crate) stop: &'a CancellationToken,
+    /// How long a link may receive no frame, and how long a write may take, before it is closed.
+    pub(crate) idle_timeout: Duration,
+    pub(crate) started_at: Instant,
+}
+
+/// Why a connection ended.
+pub(crate) enum LinkEnd {
+    /// The other side closed the connection. On an encrypted link, its end record came first.
+    Closed,
+    /// An encrypted link ended without an end record: the peer died, or a third party cut the
+    /// connection.
+    Truncated,
+    Broken(io::Error),
+    Forged(CipherError),
+    Malformed(CodecError),
+    /// A frame named another sender than the hello.
+    WrongSender,
+    /// No frame arrived within [`LinkContext::idle_timeout`].
+    Idle,
+    /// This node closed the connection at once.
+    Stopped,
 }
 
 /// Reads and writes frames until the connection ends.
-async fn exchange_frames(
-    transport: &Arc<PeerTransport>,
+pub(crate) async fn exchange_frames(
+    context: &LinkContext<'_>,
     mut stream: TcpStream,
-    link: &Arc<PeerLink>,
+    link: &PeerLink,
 ) -> LinkEnd {
     let (reader, writer) = stream.split();
     let cipher = link.session.as_ref().map(|session| &session.cipher);
-    let mut reading = std::pin::pin!(read_frames(transport, link, LinkReader::new(reader, cipher)));
+    let mut reading = std::pin::pin!(read_frames(context, link, LinkReader::new(reader, cipher)));
     tokio::select! {
         end = &mut reading => end,
-        written = write_frames(transport, link, LinkWriter::new(writer, cipher)) => match written {
+        written = write_frames(context, link, LinkWriter::new(writer, cipher)) => match written {
             Ok(()) => match timeout(RETIRE_TIMEOUT, reading).await {
                 // This side ended the connection, so a missing end record of the peer is no
                 // truncation.
-                Ok(LinkEnd::Stream(StreamEnd::Truncated)) | Err(_) => LinkEnd::Stream(StreamEnd::Closed),
+                Ok(LinkEnd::Truncated) | Err(_) => LinkEnd::Closed,
                 Ok(end) => end,
             },
-            Err(error) => LinkEnd::Stream(StreamEnd::Broken(error)),
+            Err(error) => LinkEnd::Broken(error),
         },
     }
 }
 
-async fn read_frames(
-    transport: &PeerTransport,
+/// Writes queued frames. Returns when the link is retired and everything is written.
+async fn write_frames(
+    context: &LinkContext<'_>,
     link: &PeerLink,
-    mut receiver: LinkReader<'_>,
+    mut writer: LinkWriter<'_>,
+) -> io::Result<()> {
+    loop {
+        let next = lock(&link.queue).pop_front();
+        match next {
+            Some(QueuedFrame { bytes, .. }) => {
+                let count = timeout(context.idle_timeout, writer.send(&bytes)).await??;
+                context.counters.frames_out.add(1);
+                context.counters.bytes_out.add(count as u64);
+            }
+            None if link.retired.load(Ordering::Relaxed) => break,
+            None => link.wake.notified().await,
+        }
+    }
+    tokio::select! {
+        () = sleep(RETIRE_GRACE) => {}
+        () = context.stop.cancelled() => {}
+    }
+    timeout(context.idle_timeout, writer.shutdown()).await?
+}
+
+/// The sending half of a connection, which encrypts if the link is encrypted.
+struct LinkWriter<'a> {
+    half: WriteHalf<'a>,
+    cipher: Option<&'a NoiseCipher>,
+    /// Reused for all frames, so that sending needs no allocation.
+    ciphertext: Vec<u8>,
+}
+
+impl<'a> LinkWriter<'a> {
+    fn new(half: WriteHalf<'a>, cipher: Option<&'a NoiseCipher>) -> LinkWriter<'a> {
+        LinkWriter { half, cipher, ciphertext: Vec::new() }
+    }
+
+    /// Writes a frame. Returns the number of bytes written to the socket.
+    async fn send(&mut self, frame: &[u8]) -> io::Result<usize> {
+        let Some(cipher) = self.cipher else {
+            self.half.write_all(frame).await?;
+            return Ok(frame.len());
+        };
+        self.ciphertext.clear();
+        self.ciphertext.shrink_to(MAX_RETAINED_BUFFER);
+        cipher.encrypt(frame, &mut self.ciphertext).map_err(io::Error::other)?;
+        self.half.write_all(&self.ciphertext).await?;
+        Ok(self.ciphertext.len())
+    }
+
+    /// Sends the end record on an encrypted link, and shuts down the sending direction.
+    async fn shutdown(&mut self) -> io::Result<()> {
+        if self.cipher.is_some() {
+            self.send(&[]).await?;
+        }
+        self.half.shutdown().await
+    }
+}
+
+async fn read_frames(
+    context: &LinkContext<'_>,
+    link: &PeerLink,
+    mut reader: LinkReader<'_>,
 ) -> LinkEnd {
     let mut buffer = BytesMut::new();
-    let mut deadline = Instant::now() + transport.idle_timeout();
+    let mut deadline = Instant::now() + context.idle_timeout;
     loop {
         loop {
             let frame = match take_frame(&mut buffer, link.minor) {
@@ -226,23 +314,24 @@ async fn read_frames(
                 Ok(ParsedFrame::Incomplete) => break,
                 Err(error) => return LinkEnd::Malformed(error),
             };
-            link.last_received_ms.store(transport.now().as_millis() as u64, Ordering::Relaxed);
+            let now_ms = context.started_at.elapsed().as_millis() as u64;
+            link.last_received_ms.store(now_ms, Ordering::Relaxed);
             if let Some(frame) = frame {
                 if (frame.node, frame.incarnation) != (link.peer.node, link.peer.incarnation) {
                     return LinkEnd::WrongSender;
                 }
-                transport.counters.frames_in.add(1);
-                if !transport.send_input(Input::Frame(frame)).await {
+                context.counters.frames_in.add(1);
+                if context.inputs.send(Input::Frame(frame)).await.is_err() {
                     return LinkEnd::Stopped;
                 }
             } else {
-                transport.counters.skipped.add(1);
+                context.counters.skipped.add(1);
             }
-            deadline = Instant::now() + transport.idle_timeout();
+            deadline = Instant::now() + context.idle_timeout;
         }
-        match timeout_at(deadline, receiver.receive(&mut buffer)).await {
-            Ok(Ok(count)) => transport.counters.bytes_in.add(count as u64),
-            Ok(Err(ended)) => return LinkEnd::Stream(ended),
+        match timeout_at(deadline, reader.receive(&mut buffer)).await {
+            Ok(Ok(count)) => context.counters.bytes_in.add(count as u64),
+            Ok(Err(ended)) => return ended,
             Err(_) => return LinkEnd::Idle,
         }
     }
@@ -268,85 +357,8 @@ fn take_frame(buffer: &mut BytesMut, minor: u16) -> Result<ParsedFrame, CodecErr
     Ok(frame.map_or(ParsedFrame::Skipped, |frame| ParsedFrame::Frame(Box::new(frame))))
 }
 
-/// Writes queued frames. Returns when the link is retired and everything is written.
-async fn write_frames(
-    transport: &PeerTransport,
-    link: &PeerLink,
-    mut sender: LinkWriter<'_>,
-) -> io::Result<()> {
-    loop {
-        let next = lock(&link.queue).pop_front();
-        match next {
-            Some(QueuedFrame { bytes, .. }) => {
-                let count = timeout(transport.idle_timeout(), sender.send(&bytes)).await??;
-                transport.counters.frames_out.add(1);
-                transport.counters.bytes_out.add(count as u64);
-            }
-            None if link.retired.load(Ordering::Relaxed) => break,
-            None => link.wake.notified().await,
-        }
-    }
-    tokio::select! {
-        () = sleep(RETIRE_GRACE) => {}
-        () = transport.stop.cancelled() => {}
-    }
-    timeout(transport.idle_timeout(), sender.shutdown()).await?
-}
-
-/// Counts and logs the end of a connection.
-fn record_link_end(transport: &PeerTransport, link: &PeerLink, end: &LinkEnd) {
-    let peer = link.peer.node;
-    match end {
-        LinkEnd::Stream(StreamEnd::Closed) => tracing::debug!("peer {peer}: the link was closed"),
-        LinkEnd::Stream(StreamEnd::Truncated) => {
-            transport.counters.truncated.add(1);
-            tracing::debug!("peer {peer}: the link was cut off");
-        }
-        LinkEnd::Stopped => tracing::debug!("peer {peer}: the link was cut"),
-        LinkEnd::Stream(StreamEnd::Broken(error)) => {
-            tracing::debug!("peer {peer}: the link broke: {error}");
-        }
-        LinkEnd::Idle => {
-            transport.counters.idle.add(1);
-            tracing::debug!("peer {peer}: no data came on the link, closed");
-        }
-        LinkEnd::Malformed(error) => {
-            transport.counters.malformed.add(1);
-            transport.problem_log.warn(peer, format_args!("{error}, link closed"));
-        }
-        LinkEnd::Stream(StreamEnd::Forged(error)) => {
-            transport.counters.forged.add(1);
-            transport.problem_log.warn(peer, format_args!("{error}, link closed"));
-        }
-        LinkEnd::WrongSender => {
-            transport.counters.malformed.add(1);
-            let from = transport::inbound_id(link.remote);
-            transport
-                .problem_log
-                .warn(from, format_args!("frame in another node's name, link closed"));
-        }
-    }
-}
-
-// MERGED from src/peer/pipe.rs: Transports the bytes of frames, encrypted or not.
-
-/// A buffer that has grown beyond this for a large frame is freed afterwards.
-const MAX_RETAINED_BUFFER: usize = 16 * 1024;
-const READ_CHUNK: usize = 4 * 1024;
-
-/// Why no more bytes arrive on a connection.
-pub(super) enum StreamEnd {
-    /// The other side closed the connection. On an encrypted link, its end record came first.
-    Closed,
-    /// An encrypted link ended without an end record: the peer died, or a third party cut the
-    /// connection.
-    Truncated,
-    Broken(io::Error),
-    Forged(CipherError),
-}
-
 /// The receiving half of a connection, which decrypts if the link is encrypted.
-pub(super) struct LinkReader<'a> {
+struct LinkReader<'a> {
     half: ReadHalf<'a>,
     cipher: Option<&'a NoiseCipher>,
     ciphertext: BytesMut,
@@ -354,60 +366,25 @@ pub(super) struct LinkReader<'a> {
 }
 
 impl<'a> LinkReader<'a> {
-    pub(super) fn new(half: ReadHalf<'a>, cipher: Option<&'a NoiseCipher>) -> LinkReader<'a> {
+    fn new(half: ReadHalf<'a>, cipher: Option<&'a NoiseCipher>) -> LinkReader<'a> {
         LinkReader { half, cipher, ciphertext: BytesMut::new(), saw_end_record: false }
     }
 
     /// Waits for data and appends it to `frames`; the last frame may be incomplete. Returns the
     /// number of bytes read from the socket.
-    pub(super) async fn receive(&mut self, frames: &mut BytesMut) -> Result<usize, StreamEnd> {
+    async fn receive(&mut self, frames: &mut BytesMut) -> Result<usize, LinkEnd> {
         let Some(cipher) = self.cipher else {
-            return read_into(&mut self.half, frames).await?.ok_or(StreamEnd::Closed);
+            return read_into(&mut self.half, frames).await?.ok_or(LinkEnd::Closed);
         };
         let Some(count) = read_into(&mut self.half, &mut self.ciphertext).await? else {
-            return Err(if self.saw_end_record { StreamEnd::Closed } else { StreamEnd::Truncated });
+            return Err(if self.saw_end_record { LinkEnd::Closed } else { LinkEnd::Truncated });
         };
         if self.saw_end_record {
-            return Err(StreamEnd::Forged(CipherError::DataAfterEnd));
+            return Err(LinkEnd::Forged(CipherError::DataAfterEnd));
         }
         self.saw_end_record =
-            cipher.decrypt_all(&mut self.ciphertext, frames).map_err(StreamEnd::Forged)?;
+            cipher.decrypt_all(&mut self.ciphertext, frames).map_err(LinkEnd::Forged)?;
         Ok(count)
-    }
-}
-
-/// The sending half of a connection, which encrypts if the link is encrypted.
-pub(super) struct LinkWriter<'a> {
-    half: WriteHalf<'a>,
-    cipher: Option<&'a NoiseCipher>,
-    /// Reused for all frames, so that sending needs no allocation.
-    ciphertext: Vec<u8>,
-}
-
-impl<'a> LinkWriter<'a> {
-    pub(super) fn new(half: WriteHalf<'a>, cipher: Option<&'a NoiseCipher>) -> LinkWriter<'a> {
-        LinkWriter { half, cipher, ciphertext: Vec::new() }
-    }
-
-    /// Writes a frame. Returns the number of bytes written to the socket.
-    pub(super) async fn send(&mut self, frame: &[u8]) -> io::Result<usize> {
-        let Some(cipher) = self.cipher else {
-            self.half.write_all(frame).await?;
-            return Ok(frame.len());
-        };
-        self.ciphertext.clear();
-        self.ciphertext.shrink_to(MAX_RETAINED_BUFFER);
-        cipher.encrypt(frame, &mut self.ciphertext).map_err(io::Error::other)?;
-        self.half.write_all(&self.ciphertext).await?;
-        Ok(self.ciphertext.len())
-    }
-
-    /// Sends the end record on an encrypted link, and shuts down the sending direction.
-    pub(super) async fn shutdown(&mut self) -> io::Result<()> {
-        if self.cipher.is_some() {
-            self.send(&[]).await?;
-        }
-        self.half.shutdown().await
     }
 }
 
@@ -415,7 +392,7 @@ impl<'a> LinkWriter<'a> {
 async fn read_into(
     half: &mut ReadHalf<'_>,
     buffer: &mut BytesMut,
-) -> Result<Option<usize>, StreamEnd> {
+) -> Result<Option<usize>, LinkEnd> {
     if buffer.is_empty() && buffer.capacity() > MAX_RETAINED_BUFFER {
         *buffer = BytesMut::new();
     }
@@ -423,14 +400,113 @@ async fn read_into(
     match half.read_buf(buffer).await {
         Ok(0) => Ok(None),
         Ok(count) => Ok(Some(count)),
-        Err(error) => Err(StreamEnd::Broken(error)),
+        Err(error) => Err(LinkEnd::Broken(error)),
     }
+}
+
+/// The cipher of an encrypted connection, and the secret that its handshake proved.
+pub(crate) struct NoiseSession {
+    pub(crate) secret: Secret,
+    pub(crate) cipher: NoiseCipher,
+}
+
+/// The keys of an encrypted connection. The reader and the writer share them, and hold the lock
+/// only for one record.
+pub(crate) struct NoiseCipher(pub(crate) Mutex<TransportState>);
+
+impl NoiseCipher {
+    /// Appends `plaintext` to `out` as one or more records. Empty plaintext makes the end record.
+    /// Fails only after 2^64 records.
+    pub(crate) fn encrypt(&self, plaintext: &[u8], out: &mut Vec<u8>) -> Result<(), CipherError> {
+        let mut rest = plaintext;
+        loop {
+            let (chunk, tail) = rest.split_at(rest.len().min(MAX_PLAINTEXT));
+            self.encrypt_record(chunk, out)?;
+            rest = tail;
+            if rest.is_empty() {
+                return Ok(());
+            }
+        }
+    }
+
+    fn encrypt_record(&self, plaintext: &[u8], out: &mut Vec<u8>) -> Result<(), CipherError> {
+        let len = (plaintext.len() + TAG_LEN) as u16;
+        out.extend_from_slice(&len.to_be_bytes());
+        let start = out.len();
+        out.resize(start + usize::from(len), 0);
+        let output = out.get_mut(start..).unwrap_or_default();
+        let mut noise = lock(&self.0);
+        noise.write_message(plaintext, output).map_err(|_| CipherError::Forged)?;
+        if noise.sending_nonce().is_multiple_of(RECORDS_PER_KEY) {
+            noise.rekey_outgoing();
+        }
+        Ok(())
+    }
+
+    /// Decrypts one record, given without its length header, and appends the plaintext to `out`.
+    /// Returns the length of the plaintext. On an error `out` is unchanged.
+    pub(crate) fn decrypt_record(
+        &self,
+        record: &[u8],
+        out: &mut BytesMut,
+    ) -> Result<usize, CipherError> {
+        let start = out.len();
+        let len = record.len().checked_sub(TAG_LEN).ok_or(CipherError::Forged)?;
+        out.resize(start + len, 0);
+        let mut noise = lock(&self.0);
+        let output = out.get_mut(start..).unwrap_or_default();
+        if noise.read_message(record, output).is_err() {
+            out.truncate(start);
+            return Err(CipherError::Forged);
+        }
+        if noise.receiving_nonce().is_multiple_of(RECORDS_PER_KEY) {
+            noise.rekey_incoming();
+        }
+        Ok(len)
+    }
+
+    /// Decrypts and removes all complete records in `ciphertext`, and appends their plaintext to
+    /// `out`. Returns whether the end record was among them. On an error, plaintext that was
+    /// appended before stays valid.
+    pub(crate) fn decrypt_all(
+        &self,
+        ciphertext: &mut BytesMut,
+        out: &mut BytesMut,
+    ) -> Result<bool, CipherError> {
+        while let Some((length, rest)) = ciphertext.split_first_chunk::<RECORD_HEADER_LEN>() {
+            let len = usize::from(u16::from_be_bytes(*length));
+            if len < TAG_LEN {
+                return Err(CipherError::Forged);
+            }
+            let Some(record) = rest.get(..len) else { break };
+            let plaintext_len = self.decrypt_record(record, out)?;
+            ciphertext.advance(RECORD_HEADER_LEN + len);
+            if plaintext_len == 0 {
+                return if ciphertext.is_empty() {
+                    Ok(true)
+                } else {
+                    Err(CipherError::DataAfterEnd)
+                };
+            }
+        }
+        Ok(false)
+    }
+}
+
+/// Why encrypted data is discarded and its connection closed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum CipherError {
+    /// The record was not encrypted with the keys of this connection, or was changed, replayed, or
+    /// reordered.
+    #[error("a record that the other side did not make for this connection")]
+    Forged,
+    /// There is data after the end record.
+    #[error("bytes behind the end")]
+    DataAfterEnd,
 }
 
 #[cfg(test)]
 mod tests {
-    use hive_election::{Incarnation, NodeId};
-
     use super::*;
 
     fn peer(n: u8) -> PeerInstance {

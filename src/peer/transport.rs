@@ -1,14 +1,16 @@
-//! State that all tasks of the links share.
+//! The life of connections between nodes: accepting, dialling, and what happens when a link ends.
+//!
+//! One task accepts, one task for each dial target keeps a link to it, and one task serves each
+//! connection. Both nodes of a pair dial, so a pair may have two connections for a moment; the
+//! [`LinkTable`] keeps one of them.
 
 use std::collections::BTreeSet;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::time::Duration;
 
-use bytes::Bytes;
-use hive_election::{DialResult, Incarnation, Input, NodeId};
+use hive_election::{DialResult, Input, NodeId};
 use hive_net::{Listener, lock};
 use hive_secrets::Secrets;
 use socket2::SockRef;
@@ -18,53 +20,39 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::codec::{CodecError, Hello, PROTOCOL_MAJOR};
+use crate::codec::{CodecError, PROTOCOL_MAJOR};
 use crate::counters::{Counters, PeerProblemLog, PeerRejections};
-use crate::handshake::{CompletedHandshake, HandshakeError};
-use crate::link::{EnqueueResult, EstablishedConnection, PeerLink};
+use crate::handshake::{
+    CompletedHandshake, HandshakeError, initiate_handshake, respond_to_handshake,
+};
+use crate::link::{
+    EstablishedConnection, LinkContext, LinkEnd, PeerInstance, PeerLink, exchange_frames,
+};
 use crate::settings::{
-    HANDSHAKE_TIMEOUT, INITIAL_BACKOFF, MAX_BACKOFF, MAX_FOREIGN_BACKOFF, RENEW_RETRY_INTERVAL,
-    STABLE_LINK_AGE,
+    HANDSHAKE_TIMEOUT, INITIAL_BACKOFF, MAX_BACKOFF, MAX_FOREIGN_BACKOFF, PeerSettings,
+    RENEW_RETRY_INTERVAL, STABLE_LINK_AGE,
 };
 use crate::table::{DialTarget, LinkRegistration, LinkTable, MAX_DIAL_TARGETS};
-use crate::{PeerListenError, PeerSettings, codec, handshake, link};
-
-/// One run of a node: a restarted sidecar has the same address but another incarnation.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) struct PeerInstance {
-    pub(super) node: NodeId,
-    pub(super) incarnation: Incarnation,
-}
-
-impl PeerInstance {
-    pub(super) fn from_hello(hello: &Hello) -> PeerInstance {
-        PeerInstance { node: hello.node, incarnation: hello.incarnation }
-    }
-
-    pub(super) fn to_dial_result(self) -> DialResult {
-        DialResult::Node { node: self.node, incarnation: self.incarnation }
-    }
-}
 
 /// The state that all tasks of the peer port share.
-pub(super) struct PeerTransport {
-    pub(super) settings: PeerSettings,
-    pub(super) inputs: mpsc::Sender<Input>,
-    pub(super) counters: Counters,
-    pub(super) problem_log: PeerProblemLog,
-    pub(super) rejections: PeerRejections,
-    pub(super) tasks: TaskTracker,
+pub(crate) struct PeerTransport {
+    pub(crate) settings: PeerSettings,
+    inputs: mpsc::Sender<Input>,
+    pub(crate) counters: Counters,
+    pub(crate) problem_log: PeerProblemLog,
+    pub(crate) rejections: PeerRejections,
+    pub(crate) tasks: TaskTracker,
     /// Cancelled to stop accepting and dialling.
-    pub(super) stop: CancellationToken,
+    pub(crate) stop: CancellationToken,
     /// Cancelled to close all links at once.
-    pub(super) abort: CancellationToken,
+    pub(crate) abort: CancellationToken,
     table: Mutex<LinkTable>,
     started_at: Instant,
     id_counter: AtomicU64,
 }
 
 impl PeerTransport {
-    pub(super) fn new(settings: PeerSettings, inputs: mpsc::Sender<Input>) -> Arc<PeerTransport> {
+    pub(crate) fn new(settings: PeerSettings, inputs: mpsc::Sender<Input>) -> Arc<PeerTransport> {
         let stale_after = settings.peer_timeout;
         Arc::new(PeerTransport {
             settings,
@@ -82,43 +70,22 @@ impl PeerTransport {
     }
 
     /// The guard is never held across an await, and nothing blocks while it is held.
-    pub(super) fn table(&self) -> MutexGuard<'_, LinkTable> {
+    pub(crate) fn table(&self) -> MutexGuard<'_, LinkTable> {
         lock(&self.table)
     }
 
-    pub(super) fn me(&self) -> PeerInstance {
+    fn me(&self) -> PeerInstance {
         PeerInstance { node: self.settings.me, incarnation: self.settings.incarnation }
     }
 
     /// A new number for a connection or a handshake. Numbers only increase.
-    pub(super) fn next_id(&self) -> u64 {
+    fn next_id(&self) -> u64 {
         self.id_counter.fetch_add(1, Ordering::Relaxed)
-    }
-
-    pub(super) fn now(&self) -> Duration {
-        self.started_at.elapsed()
-    }
-
-    pub(super) fn hello(&self, connection_number: u64) -> Hello {
-        Hello {
-            minor: codec::PROTOCOL_MINOR,
-            capabilities: 0,
-            name: self.settings.name.clone(),
-            node: self.settings.me,
-            incarnation: self.settings.incarnation,
-            connection_number,
-        }
-    }
-
-    /// How long a link may receive nothing, and how long a write may take, before the link is
-    /// closed.
-    pub(super) fn idle_timeout(&self) -> Duration {
-        self.settings.peer_timeout * 10
     }
 
     /// Turns off Nagle's algorithm, and makes the kernel abort a connection whose data is not
     /// acknowledged, as after the loss of the peer's machine.
-    pub(super) fn configure_socket(&self, stream: &TcpStream) {
+    fn configure_socket(&self, stream: &TcpStream) {
         let user_timeout = self.settings.peer_timeout * 2;
         let result = stream
             .set_nodelay(true)
@@ -133,12 +100,13 @@ impl PeerTransport {
     ///
     /// The caller must pass the result to [`serve_link`], which alone unregisters it. So it must
     /// not await in between: a cancelled task would leak the entry.
-    pub(super) fn register_link(&self, connection: EstablishedConnection) -> Option<Arc<PeerLink>> {
-        let link = PeerLink::new(self.next_id(), connection, self.abort.child_token(), self.now());
+    fn register_link(&self, connection: EstablishedConnection) -> Option<Arc<PeerLink>> {
+        let now = self.started_at.elapsed();
+        let link = PeerLink::new(self.next_id(), connection, self.abort.child_token(), now);
         let link = Arc::new(link);
         let peer = link.peer;
         self.counters.greeted.add(1);
-        let registration = self.table().register(&link, self.now());
+        let registration = self.table().register(&link, now);
         match registration {
             LinkRegistration::First => {}
             LinkRegistration::Duplicate => self.counters.duplicates.add(1),
@@ -158,7 +126,7 @@ impl PeerTransport {
 
     /// Whether this node dialled the link to `peer` with a secret that is no longer the first one.
     /// Such a link is replaced, so that the old secret can be removed without an interruption.
-    pub(super) fn has_outdated_secret(&self, peer: PeerInstance) -> bool {
+    fn has_outdated_secret(&self, peer: PeerInstance) -> bool {
         let secrets = self.settings.keyring.secrets();
         let table = self.table();
         let link = table.links().find(|link| link.peer == peer);
@@ -181,25 +149,13 @@ impl PeerTransport {
         }
     }
 
-    /// Queues a frame on a link. A link whose queue is full is closed.
-    pub(super) fn enqueue(&self, link: &PeerLink, bytes: &Bytes, is_heartbeat: bool) {
-        if link.enqueue(bytes.clone(), is_heartbeat) == EnqueueResult::Overflow {
-            self.counters.overflowed.add(1);
-            self.problem_log.warn(
-                link.peer.node,
-                format_args!("does not read what it is sent, its link is closed"),
-            );
-            link.abort.cancel();
-        }
-    }
-
     /// Sends an input to the election. `false`: it has ended.
-    pub(super) async fn send_input(&self, input: Input) -> bool {
+    async fn send_input(&self, input: Input) -> bool {
         self.inputs.send(input).await.is_ok()
     }
 
     /// A guess, for the log, at why a node closes connections without a hello.
-    pub(super) fn secret_mismatch_hint(&self) -> &'static str {
+    fn secret_mismatch_hint(&self) -> &'static str {
         if self.settings.keyring.secrets().is_empty() {
             "does it have a secret (--secret-file) that this hive lacks?"
         } else {
@@ -207,53 +163,16 @@ impl PeerTransport {
         }
     }
 
-    pub(super) fn warn_over_limit(&self, node: NodeId, resource: &str) {
+    fn warn_over_limit(&self, node: NodeId, resource: &str) {
         self.problem_log.warn(node, format_args!("closed, there are too many {resource}"));
     }
 }
 
-/// After each change of the secrets, closes the links whose secret was removed, and wakes the
-/// dialers so that they renew links with an outdated secret.
-pub(super) async fn watch_secrets(transport: Arc<PeerTransport>) {
-    let mut keyring = transport.settings.keyring.clone();
-    loop {
-        tokio::select! {
-            () = keyring.changed() => {}
-            () = transport.stop.cancelled() => return,
-        }
-        let secrets = keyring.secrets();
-        let table = transport.table();
-        table.links().for_each(|link| transport.close_if_secret_removed(link, &secrets));
-        table.wake_all_dialers();
-    }
-}
-
-// MERGED from src/peer/accept.rs: The peer port: accepts connections of other nodes.
-
-/// The length of the kernel's accept queue.
-const BACKLOG: i32 = 512;
-
-pub(super) fn listen_for_peers(bind: IpAddr, port: u16) -> Result<Listener, PeerListenError> {
-    let addr = SocketAddr::new(bind, port);
-    let opened =
-        hive_net::open_listener(bind, port, BACKLOG).and_then(|it| Listener::new(it, "peer"));
-    opened.map_err(|source| match source.kind() {
-        io::ErrorKind::AddrInUse => PeerListenError::PortInUse { addr },
-        _ => PeerListenError::Listen { addr, source },
-    })
-}
-
-pub(super) async fn accept_peers(transport: Arc<PeerTransport>, mut listener: Listener) {
+pub(crate) async fn accept_peers(transport: Arc<PeerTransport>, mut listener: Listener) {
     while let Some((stream, remote)) = transport.stop.run_until_cancelled(listener.accept()).await {
         transport.counters.accepted.add(1);
         transport.tasks.spawn(serve_inbound(transport.clone(), stream, remote.ip().to_canonical()));
     }
-}
-
-/// Identifies the other side of an accepted connection in the log. Port 0 marks it as inbound,
-/// because its source port says nothing.
-pub(super) fn inbound_id(ip: IpAddr) -> NodeId {
-    NodeId::new(ip, 0)
 }
 
 async fn serve_inbound(transport: Arc<PeerTransport>, mut stream: TcpStream, remote: IpAddr) {
@@ -266,7 +185,7 @@ async fn serve_inbound(transport: Arc<PeerTransport>, mut stream: TcpStream, rem
     if let Some(link) =
         transport.register_link(EstablishedConnection { hello, session, initiator, remote })
     {
-        link::serve_link(transport, stream, link).await;
+        serve_link(transport, stream, link).await;
     }
 }
 
@@ -282,8 +201,9 @@ async fn accept_handshake(
         transport.counters.turned_away.add(1);
         transport.warn_over_limit(inbound_id(remote), "connections that have said nothing yet");
     }
+    let responding = timeout(HANDSHAKE_TIMEOUT, respond_to_handshake(&transport.settings, stream));
     let handshake = tokio::select! {
-        handshake = timeout(HANDSHAKE_TIMEOUT, handshake::respond_to_handshake(transport, stream)) => Some(handshake),
+        handshake = responding => Some(handshake),
         () = evicted.cancelled() => None,
         () = transport.stop.cancelled() => None,
     };
@@ -305,56 +225,7 @@ async fn accept_handshake(
     None
 }
 
-/// Counts and logs why the other side of a handshake is not a peer, and keeps the reason for
-/// `/status`.
-pub(super) fn record_rejection(transport: &PeerTransport, node: NodeId, error: &HandshakeError) {
-    let counters = &transport.counters;
-    let with_reason = |counter, reason: &str| (counter, reason.to_owned());
-    let (counter, reason) = match error {
-        HandshakeError::Disconnected(_) | HandshakeError::Myself => return,
-        HandshakeError::OtherName(name) => {
-            let own_name = &transport.settings.name;
-            (
-                &counters.foreign,
-                format!("belongs to the hive {name:?}, this is {own_name:?} (--name)"),
-            )
-        }
-        HandshakeError::Malformed(CodecError::Version(version)) => (
-            &counters.foreign,
-            format!("speaks peer protocol {version}, this node speaks {PROTOCOL_MAJOR}"),
-        ),
-        HandshakeError::Malformed(error) => {
-            (&counters.malformed, format!("is no redis-hive node ({error})"))
-        }
-        HandshakeError::HasSecret => {
-            with_reason(&counters.has_secret, "has a secret and this hive has none (--secret-file)")
-        }
-        HandshakeError::NoSecret => {
-            with_reason(&counters.no_secret, "has no secret, as this hive has (--secret-file)")
-        }
-        HandshakeError::WrongSecret => with_reason(
-            &counters.wrong_secret,
-            "has another secret (--secret-file) or another --name",
-        ),
-        HandshakeError::Forged => {
-            with_reason(&counters.forged, "cannot prove the secret: a replayed handshake")
-        }
-    };
-    counter.add(1);
-    transport.rejections.record(node.ip, &reason, false, tokio::time::Instant::now());
-    transport.problem_log.warn(node, format_args!("{reason}, closed"));
-}
-
-// MERGED from src/peer/dial.rs: Connects to other nodes: one task for each wanted address.
-
-enum DialAttempt {
-    /// A node answered. A new task reports that to the election and serves the connection.
-    Connected,
-    /// No node answered. The caller has to report the result to the election.
-    Failed(DialResult),
-}
-
-pub(super) fn set_dial_targets(transport: &Arc<PeerTransport>, addresses: Vec<NodeId>) {
+pub(crate) fn set_dial_targets(transport: &Arc<PeerTransport>, addresses: Vec<NodeId>) {
     let mut addresses: BTreeSet<NodeId> = addresses.into_iter().collect();
     if addresses.len() > MAX_DIAL_TARGETS {
         let me = transport.settings.me;
@@ -380,19 +251,6 @@ pub(super) fn set_dial_targets(transport: &Arc<PeerTransport>, addresses: Vec<No
             DialTarget { wake, stop, last_peer: None }
         });
     }
-}
-
-/// Dials an address once, although it is not a dial target. The election needs to know whether a
-/// node is still alive after its link has closed.
-pub(super) fn dial_once(transport: &Arc<PeerTransport>, addr: NodeId) {
-    let stop = transport.stop.clone();
-    let task_transport = transport.clone();
-    let dialling = async move {
-        if let DialAttempt::Failed(result) = try_dial(&task_transport, addr).await {
-            task_transport.send_input(Input::DialResult { addr, result }).await;
-        }
-    };
-    transport.tasks.spawn(stop.run_until_cancelled_owned(dialling));
 }
 
 /// Keeps a link to `addr`: dials with a growing pause while there is none, and reports every result
@@ -460,6 +318,26 @@ async fn renew_link(transport: &Arc<PeerTransport>, addr: NodeId) {
     }
 }
 
+/// Dials an address once, although it is not a dial target. The election needs to know whether a
+/// node is still alive after its link has closed.
+fn dial_once(transport: &Arc<PeerTransport>, addr: NodeId) {
+    let stop = transport.stop.clone();
+    let task_transport = transport.clone();
+    let dialling = async move {
+        if let DialAttempt::Failed(result) = try_dial(&task_transport, addr).await {
+            task_transport.send_input(Input::DialResult { addr, result }).await;
+        }
+    };
+    transport.tasks.spawn(stop.run_until_cancelled_owned(dialling));
+}
+
+enum DialAttempt {
+    /// A node answered. A new task reports that to the election and serves the connection.
+    Connected,
+    /// No node answered. The caller has to report the result to the election.
+    Failed(DialResult),
+}
+
 /// Connects and runs the handshake. If the connection breaks before the peer's hello, it tries once
 /// more at once: a dying sidecar still accepts connections for a moment, and the second try shows
 /// that it is gone.
@@ -472,12 +350,8 @@ async fn try_dial(transport: &Arc<PeerTransport>, addr: NodeId) -> DialAttempt {
         };
         let connection_number = transport.next_id();
         let limit = (transport.settings.peer_timeout / 2).min(HANDSHAKE_TIMEOUT);
-        match timeout(
-            limit,
-            handshake::initiate_handshake(transport, &mut stream, connection_number),
-        )
-        .await
-        {
+        let handshake = initiate_handshake(&transport.settings, &mut stream, connection_number);
+        match timeout(limit, handshake).await {
             Ok(Ok((hello, session))) => {
                 let peer = PeerInstance::from_hello(&hello);
                 transport.table().record_peer(addr, peer);
@@ -494,7 +368,7 @@ async fn try_dial(transport: &Arc<PeerTransport>, addr: NodeId) -> DialAttempt {
                         .send_input(Input::DialResult { addr, result: peer.to_dial_result() })
                         .await;
                     if let Some(link) = link {
-                        link::serve_link(transport, stream, link).await;
+                        serve_link(transport, stream, link).await;
                     }
                 });
                 return DialAttempt::Connected;
@@ -533,8 +407,8 @@ async fn try_dial(transport: &Arc<PeerTransport>, addr: NodeId) -> DialAttempt {
 
 async fn connect(transport: &PeerTransport, addr: NodeId) -> Result<TcpStream, DialResult> {
     let socket = match addr.ip {
-        std::net::IpAddr::V4(_) => TcpSocket::new_v4(),
-        std::net::IpAddr::V6(_) => TcpSocket::new_v6(),
+        IpAddr::V4(_) => TcpSocket::new_v4(),
+        IpAddr::V6(_) => TcpSocket::new_v6(),
     };
     let connecting = async {
         let socket = socket?;
@@ -569,4 +443,129 @@ async fn connect(transport: &PeerTransport, addr: NodeId) -> Result<TcpStream, D
 
 fn is_self_connected(stream: &TcpStream) -> bool {
     matches!((stream.local_addr(), stream.peer_addr()), (Ok(local), Ok(remote)) if local == remote)
+}
+
+/// Serves a registered connection until it ends. If it was the peer's link, reports `LinkDown` to
+/// the election and has the peer dialled again.
+async fn serve_link(transport: Arc<PeerTransport>, stream: TcpStream, link: Arc<PeerLink>) {
+    let context = LinkContext {
+        inputs: &transport.inputs,
+        counters: &transport.counters,
+        stop: &transport.stop,
+        idle_timeout: transport.settings.peer_timeout * 10,
+        started_at: transport.started_at,
+    };
+    let end = tokio::select! {
+        end = exchange_frames(&context, stream, &link) => end,
+        () = link.abort.cancelled() => LinkEnd::Stopped,
+    };
+    let was_active = transport.table().unregister(&link);
+    record_link_end(&transport, &link, &end);
+    if !was_active || transport.stop.is_cancelled() {
+        return;
+    }
+    let PeerInstance { node, incarnation } = link.peer;
+    if transport.send_input(Input::LinkDown { node, incarnation }).await {
+        let dialer_woken = transport.table().wake_dialers(link.peer);
+        if !dialer_woken && link.has_verified_address() {
+            dial_once(&transport, node);
+        }
+    }
+}
+
+/// After each change of the secrets, closes the links whose secret was removed, and wakes the
+/// dialers so that they renew links with an outdated secret.
+pub(crate) async fn watch_secrets(transport: Arc<PeerTransport>) {
+    let mut keyring = transport.settings.keyring.clone();
+    loop {
+        tokio::select! {
+            () = keyring.changed() => {}
+            () = transport.stop.cancelled() => return,
+        }
+        let secrets = keyring.secrets();
+        let table = transport.table();
+        table.links().for_each(|link| transport.close_if_secret_removed(link, &secrets));
+        table.wake_all_dialers();
+    }
+}
+
+/// Counts and logs why the other side of a handshake is not a peer, and keeps the reason for
+/// `/status`.
+fn record_rejection(transport: &PeerTransport, node: NodeId, error: &HandshakeError) {
+    let counters = &transport.counters;
+    let with_reason = |counter, reason: &str| (counter, reason.to_owned());
+    let (counter, reason) = match error {
+        HandshakeError::Disconnected(_) | HandshakeError::Myself => return,
+        HandshakeError::OtherName(name) => {
+            let own_name = &transport.settings.name;
+            (
+                &counters.foreign,
+                format!("belongs to the hive {name:?}, this is {own_name:?} (--name)"),
+            )
+        }
+        HandshakeError::Malformed(CodecError::Version(version)) => (
+            &counters.foreign,
+            format!("speaks peer protocol {version}, this node speaks {PROTOCOL_MAJOR}"),
+        ),
+        HandshakeError::Malformed(error) => {
+            (&counters.malformed, format!("is no redis-hive node ({error})"))
+        }
+        HandshakeError::HasSecret => {
+            with_reason(&counters.has_secret, "has a secret and this hive has none (--secret-file)")
+        }
+        HandshakeError::NoSecret => {
+            with_reason(&counters.no_secret, "has no secret, as this hive has (--secret-file)")
+        }
+        HandshakeError::WrongSecret => with_reason(
+            &counters.wrong_secret,
+            "has another secret (--secret-file) or another --name",
+        ),
+        HandshakeError::Forged => {
+            with_reason(&counters.forged, "cannot prove the secret: a replayed handshake")
+        }
+    };
+    counter.add(1);
+    transport.rejections.record(node.ip, &reason, false, Instant::now());
+    transport.problem_log.warn(node, format_args!("{reason}, closed"));
+}
+
+/// Counts and logs the end of a connection.
+fn record_link_end(transport: &PeerTransport, link: &PeerLink, end: &LinkEnd) {
+    let peer = link.peer.node;
+    match end {
+        LinkEnd::Closed => tracing::debug!("peer {peer}: the link was closed"),
+        LinkEnd::Truncated => {
+            transport.counters.truncated.add(1);
+            tracing::debug!("peer {peer}: the link was cut off");
+        }
+        LinkEnd::Stopped => tracing::debug!("peer {peer}: the link was cut"),
+        LinkEnd::Broken(error) => {
+            tracing::debug!("peer {peer}: the link broke: {error}");
+        }
+        LinkEnd::Idle => {
+            transport.counters.idle.add(1);
+            tracing::debug!("peer {peer}: no data came on the link, closed");
+        }
+        LinkEnd::Malformed(error) => {
+            transport.counters.malformed.add(1);
+            transport.problem_log.warn(peer, format_args!("{error}, link closed"));
+        }
+        LinkEnd::Forged(error) => {
+            transport.counters.forged.add(1);
+            transport.problem_log.warn(peer, format_args!("{error}, link closed"));
+        }
+        LinkEnd::WrongSender => {
+            transport.counters.malformed.add(1);
+            let from = inbound_id(link.remote);
+            transport
+                .problem_log
+                .warn(from, format_args!("frame in another node's name, link closed"));
+        }
+    }
+}
+
+/// Identifies the other side of an accepted connection in the log. Port 0 marks it as inbound,
+/// because its source port says nothing.
+fn inbound_id(ip: IpAddr) -> NodeId {
+    NodeId::new(ip, 0)
 }
