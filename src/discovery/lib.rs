@@ -1,12 +1,13 @@
-//! Resolves the names of `--service` to the addresses of nodes, by `/etc/hosts` and DNS.
+//! Resolves the names of `--service` to the addresses of nodes, through `/etc/hosts` and DNS.
 //!
-//! Names resolve as with glibc: the file counts before DNS, one address family is enough, IPv6 addresses are ignored on a machine without IPv6,
-//! the servers of `resolv.conf` are asked in order, and an invalid line of that file is ignored.
+//! Names resolve as with glibc: `/etc/hosts` takes precedence over DNS, one address family is
+//! enough, IPv6 addresses are ignored on a machine without IPv6, the servers of `resolv.conf` are
+//! asked in order, and an invalid line of that file is ignored.
 //!
-//! DNS only suggests addresses: an answer adds peers to connect to, and only a complete answer can
-//! remove one. Nothing is cached. NXDOMAIN, an empty answer, SERVFAIL and timeouts all mean "no
-//! information". An empty node starts a new hive only after a complete answer that contains its own
-//! address; the election ensures that. If one address family fails then, no node is hidden, because
+//! DNS only suggests addresses: an answer adds peers to dial, and only a complete answer can remove
+//! one. Nothing is cached. NXDOMAIN, an empty answer, SERVFAIL and timeouts all mean "no
+//! information". The election lets an empty node start a new hive only after a complete answer that
+//! contains its own address. If one address family fails in that answer, no node is hidden, because
 //! nodes reach each other by the other family.
 
 mod name_servers;
@@ -20,13 +21,15 @@ use std::time::Duration;
 
 use hive_election::{Input, MAX_ADDRESSES, NodeId};
 use hive_net::{is_local_ip, lock};
-use name_servers::NameServers;
-pub use resolv_conf::{DnsSearch, ResolvConf, absolute_name};
-use service::ServiceResolver;
-pub use service::{has_ipv6, ipv6_check_for};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
+
+pub use crate::name_servers::DnsFailure;
+use crate::name_servers::NameServers;
+pub use crate::resolv_conf::{DnsSearch, ResolvConf, absolute_name};
+use crate::service::ServiceResolver;
+pub use crate::service::{LookupCounts, LookupOutcome, ServiceState, has_ipv6, ipv6_check_for};
 
 pub const HOSTS_PATH: &str = "/etc/hosts";
 /// The minimum time between the starts of two rounds, so that many calls of
@@ -55,102 +58,6 @@ pub struct DiscoverySettings {
     pub interval: Duration,
 }
 
-/// Why a name has no complete answer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum DnsFailure {
-    /// NXDOMAIN.
-    NoSuchName,
-    /// The name exists and has no address.
-    NoAddress,
-    /// SERVFAIL, REFUSED and the like.
-    ServerFailure,
-    /// There was no answer in time, or no server could be reached.
-    NoResponse,
-    /// There are more addresses than a hive can have nodes.
-    TooManyAddresses,
-}
-
-impl DnsFailure {
-    /// The reason in words, for log lines and messages.
-    pub fn describe(self) -> &'static str {
-        match self {
-            DnsFailure::NoSuchName => "no such name (NXDOMAIN)",
-            DnsFailure::NoAddress => "the name has no address",
-            DnsFailure::ServerFailure => "the DNS server reports a failure",
-            DnsFailure::NoResponse => "no answer from the DNS server",
-            DnsFailure::TooManyAddresses => "more addresses than a hive can have nodes",
-        }
-    }
-}
-
-/// The result of a round for one service.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LookupOutcome {
-    /// The answer has at least one address, and lists all of them.
-    Complete,
-    /// The answer has addresses, but others may exist. It can add peers but not remove any.
-    Partial(DnsFailure),
-    /// The lookup gave no information.
-    Failed(DnsFailure),
-}
-
-/// The latest result for one `--service`.
-#[derive(Clone, Debug)]
-pub struct ServiceState {
-    /// The name as the user gave it.
-    pub service: String,
-    /// The absolute name that was chosen; `None` until DNS has answered for one.
-    pub resolved_name: Option<String>,
-    /// How the last round ended; `None` before the first.
-    pub outcome: Option<LookupOutcome>,
-    /// Why one address family has no answer although the other has addresses. This does not affect
-    /// redis-hive, but other programs may wait for the missing answer.
-    pub family_failure: Option<DnsFailure>,
-    /// The addresses of the last round.
-    pub addresses: Vec<IpAddr>,
-    pub lookups: LookupCounts,
-    /// When the last round ended.
-    pub updated_at: Instant,
-}
-
-/// How many rounds ended with each [`LookupOutcome`].
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct LookupCounts {
-    pub complete: u64,
-    pub partial: u64,
-    pub failed: u64,
-}
-
-impl LookupCounts {
-    fn record(&mut self, outcome: LookupOutcome) {
-        *match outcome {
-            LookupOutcome::Complete => &mut self.complete,
-            LookupOutcome::Partial(_) => &mut self.partial,
-            LookupOutcome::Failed(_) => &mut self.failed,
-        } += 1;
-    }
-}
-
-/// The handle of the task that resolves the services. Dropping it ends the task.
-#[derive(Debug)]
-pub struct Discovery {
-    wake: Arc<Notify>,
-    states: Arc<Mutex<Vec<ServiceState>>>,
-    _task: Option<AbortOnDropHandle<()>>,
-}
-
-impl Discovery {
-    /// Starts a round at once, or right after the current one.
-    pub fn resolve_now(&self) {
-        self.wake.notify_one();
-    }
-
-    /// The state of every service, in the order given.
-    pub fn service_states(&self) -> Vec<ServiceState> {
-        lock(&self.states).clone()
-    }
-}
-
 /// Starts to resolve: at once, then at every interval, and on request. Must be called within a
 /// tokio runtime.
 ///
@@ -174,6 +81,26 @@ pub fn start(settings: DiscoverySettings, inputs: mpsc::Sender<Input>) -> Discov
     };
     let task = AbortOnDropHandle::new(tokio::spawn(discovery_task.run()));
     Discovery { wake, states, _task: Some(task) }
+}
+
+/// The handle of the task that resolves the services. Dropping it ends the task.
+#[derive(Debug)]
+pub struct Discovery {
+    wake: Arc<Notify>,
+    states: Arc<Mutex<Vec<ServiceState>>>,
+    _task: Option<AbortOnDropHandle<()>>,
+}
+
+impl Discovery {
+    /// Starts a round at once, or right after the current one.
+    pub fn resolve_now(&self) {
+        self.wake.notify_one();
+    }
+
+    /// The state of every service, in the order given.
+    pub fn service_states(&self) -> Vec<ServiceState> {
+        lock(&self.states).clone()
+    }
 }
 
 /// Resolves every service once, without starting a task. Takes about a second at most.
@@ -202,45 +129,6 @@ pub async fn resolve_until_listed(settings: &DiscoverySettings, limit: Duration)
     }
 }
 
-fn service_resolvers(settings: &DiscoverySettings) -> Vec<ServiceResolver> {
-    settings.services.iter().map(|name| ServiceResolver::new(name, settings)).collect()
-}
-
-/// The DNS servers to ask. With `log_warnings`, ignored lines of `resolv.conf` are logged.
-fn name_servers(settings: &DiscoverySettings, log_warnings: bool) -> NameServers {
-    if !settings.nameservers.is_empty() {
-        return NameServers::new(settings.nameservers.clone());
-    }
-    let conf = ResolvConf::system();
-    for warning in conf.warnings.iter().filter(|_| log_warnings) {
-        tracing::warn!(
-            event = "resolv_conf_skipped",
-            what = warning,
-            "ignoring a part of resolv.conf"
-        );
-    }
-    NameServers::from_resolv_conf(conf)
-}
-
-/// Resolves all services concurrently, and returns them in the same order.
-async fn resolve_all(
-    services: Vec<ServiceResolver>,
-    servers: &NameServers,
-    own_ip: Option<IpAddr>,
-) -> Vec<ServiceResolver> {
-    let mut lookups = tokio::task::JoinSet::new();
-    for (index, mut service) in services.into_iter().enumerate() {
-        let servers = servers.clone();
-        lookups.spawn(async move {
-            service.resolve(&servers, own_ip).await;
-            (index, service)
-        });
-    }
-    let mut done = lookups.join_all().await;
-    done.sort_by_key(|(index, _)| *index);
-    done.into_iter().map(|(_, service)| service).collect()
-}
-
 struct DiscoveryTask {
     servers: NameServers,
     services: Vec<ServiceResolver>,
@@ -260,7 +148,7 @@ impl DiscoveryTask {
             let input = election_input(&self.services, self.settings.peer_port);
             self.warn_if_over_limit(&input);
             if self.inputs.send(input).await.is_err() {
-                return; // The hive is gone.
+                return; // The event loop has ended.
             }
             tokio::select! {
                 () = tokio::time::sleep_until(started + self.settings.interval) => {}
@@ -318,4 +206,44 @@ fn election_input(services: &[ServiceResolver], peer_port: u16) -> Input {
         (true, false) => Input::DnsFailed,
         (false, false) => Input::DnsPartiallyResolved(nodes),
     }
+}
+
+fn service_resolvers(settings: &DiscoverySettings) -> Vec<ServiceResolver> {
+    let DiscoverySettings { services, search, hosts_path, uses_ipv6, .. } = settings;
+    services.iter().map(|name| ServiceResolver::new(name, search, hosts_path, *uses_ipv6)).collect()
+}
+
+/// The DNS servers to ask. With `log_warnings`, ignored lines of `resolv.conf` are logged.
+fn name_servers(settings: &DiscoverySettings, log_warnings: bool) -> NameServers {
+    if !settings.nameservers.is_empty() {
+        return NameServers::new(settings.nameservers.clone());
+    }
+    let conf = ResolvConf::system();
+    for warning in conf.warnings.iter().filter(|_| log_warnings) {
+        tracing::warn!(
+            event = "resolv_conf_skipped",
+            what = warning,
+            "ignoring a part of resolv.conf"
+        );
+    }
+    NameServers::from_resolv_conf(conf)
+}
+
+/// Resolves all services concurrently, and returns them in the same order.
+async fn resolve_all(
+    services: Vec<ServiceResolver>,
+    servers: &NameServers,
+    own_ip: Option<IpAddr>,
+) -> Vec<ServiceResolver> {
+    let mut lookups = tokio::task::JoinSet::new();
+    for (index, mut service) in services.into_iter().enumerate() {
+        let servers = servers.clone();
+        lookups.spawn(async move {
+            service.resolve(&servers, own_ip).await;
+            (index, service)
+        });
+    }
+    let mut done = lookups.join_all().await;
+    done.sort_by_key(|(index, _)| *index);
+    done.into_iter().map(|(_, service)| service).collect()
 }

@@ -14,7 +14,6 @@ use tokio::net::{TcpStream, UdpSocket};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
-use crate::DnsFailure;
 use crate::resolv_conf::ResolvConf;
 
 /// If a server has not answered after this time, the next one is asked too.
@@ -27,7 +26,7 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The DNS servers, in the order in which they are asked.
 #[derive(Clone, Debug)]
-pub(super) struct NameServers {
+pub(crate) struct NameServers {
     addrs: Vec<SocketAddr>,
     no_aaaa: bool,
     tcp: bool,
@@ -67,7 +66,7 @@ impl NameServers {
                     }
                 }
                 Ok(Some(Err(_))) | Err(_) => {}
-                Ok(None) => break, // All have answered, and none knows.
+                Ok(None) => break, // Every server has failed.
             }
             if let Some(failure) =
                 negative_answer(&answers, started.elapsed() >= NEGATIVE_ANSWER_DELAY)
@@ -92,50 +91,16 @@ fn negative_answer(answers: &[Option<DnsAnswer>], delay_passed: bool) -> Option<
     decisive?.as_ref()?.as_ref().err().copied()
 }
 
-/// Combines the answers for A and AAAA into the addresses of a name, or the reason why there are
-/// none.
-///
-/// A DNS server without support for AAAA answers with NXDOMAIN, SERVFAIL or nothing. So the failure
-/// of one family does not matter if the other has addresses, and NXDOMAIN for A settles that the
-/// name does not exist.
-pub(super) fn merge_families(a: DnsAnswer, aaaa: DnsAnswer) -> DnsAnswer {
-    match (a, aaaa) {
-        (Ok(mut addresses), other) | (other @ Err(_), Ok(mut addresses)) => {
-            addresses.extend(other.into_iter().flatten());
-            addresses.sort_unstable();
-            addresses.dedup();
-            Ok(addresses)
-        }
-        (Err(DnsFailure::NoSuchName), Err(_)) => Err(DnsFailure::NoSuchName),
-        (Err(DnsFailure::NoAddress), Err(reason)) | (Err(reason), Err(_)) => Err(reason),
-    }
-}
-
-/// Whether one of `addresses` belongs to this node: it is `own_ip`, or any address of this machine
-/// while `own_ip` is unknown. Loopback addresses do not count then, because some DNS servers return
-/// them for every name.
-pub(super) fn contains_own_ip(addresses: &[IpAddr], own_ip: Option<IpAddr>) -> bool {
-    addresses.iter().any(|ip| match own_ip {
-        Some(own_ip) => *ip == own_ip,
-        None => !ip.is_loopback() && hive_net::is_local_ip(*ip),
-    })
-}
-
-// MERGED from src/discovery/exchange.rs: Sends a question to one DNS server.
-//
-// It is sent as glibc does: without EDNS, which some servers and firewalls drop. If the answer
-// does not fit, the question is repeated with EDNS and over TCP at the same time.
-
 /// A datagram may be lost, so the question is sent again after this time.
 const RESEND_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum size of an answer that passes all networks without fragmentation.
 const MAX_UDP_PAYLOAD: u16 = 1232;
 
 /// The addresses of one family, or why there are none.
-pub(super) type DnsAnswer = Result<Vec<IpAddr>, DnsFailure>;
+pub(crate) type DnsAnswer = Result<Vec<IpAddr>, DnsFailure>;
 
 /// Asks until there is an answer. The caller sets the time limit. Ends early if nothing listens.
-pub(super) async fn query_server(server: SocketAddr, query: Query, tcp: bool) -> DnsAnswer {
+pub(crate) async fn query_server(server: SocketAddr, query: Query, tcp: bool) -> DnsAnswer {
     let reply = if tcp {
         query_tcp(server, &query).await
     } else {
@@ -251,6 +216,34 @@ fn extract_addresses(reply: &Message) -> DnsAnswer {
     if addresses.is_empty() { Err(DnsFailure::NoAddress) } else { Ok(addresses) }
 }
 
+/// Why a name has no complete answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DnsFailure {
+    /// NXDOMAIN.
+    NoSuchName,
+    /// The name exists and has no address.
+    NoAddress,
+    /// SERVFAIL, REFUSED and the like.
+    ServerFailure,
+    /// There was no answer in time, or no server could be reached.
+    NoResponse,
+    /// There are more addresses than a hive can have nodes.
+    TooManyAddresses,
+}
+
+impl DnsFailure {
+    /// The reason in words, for log lines and messages.
+    pub fn describe(self) -> &'static str {
+        match self {
+            DnsFailure::NoSuchName => "no such name (NXDOMAIN)",
+            DnsFailure::NoAddress => "the name has no address",
+            DnsFailure::ServerFailure => "the DNS server reports a failure",
+            DnsFailure::NoResponse => "no answer from the DNS server",
+            DnsFailure::TooManyAddresses => "more addresses than a hive can have nodes",
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -265,18 +258,5 @@ mod tests {
         assert_eq!(negative_answer(&[servfail.clone(), nxdomain.clone()], false), Some(NoSuchName));
         assert_eq!(negative_answer(&[Some(Err(NoResponse)), None, nxdomain], false), None);
         assert_eq!(negative_answer(&[servfail, None], true), None);
-    }
-
-    #[test]
-    fn one_family_is_enough() {
-        use DnsFailure::{NoAddress, NoResponse, NoSuchName, ServerFailure};
-        let found = || Ok(vec![IpAddr::from([10, 0, 0, 1])]);
-        for failure in [NoAddress, NoSuchName, ServerFailure, NoResponse] {
-            assert_eq!(merge_families(found(), Err(failure)), found());
-            assert_eq!(merge_families(Err(failure), found()), found());
-            assert_eq!(merge_families(Err(NoSuchName), Err(failure)), Err(NoSuchName));
-            assert_eq!(merge_families(Err(NoAddress), Err(failure)), Err(failure));
-            assert_eq!(merge_families(Err(ServerFailure), Err(failure)), Err(ServerFailure));
-        }
     }
 }

@@ -1,5 +1,7 @@
-//! Parses `/etc/resolv.conf` like glibc: an invalid line is ignored, and the rest of the file
-//! counts.
+//! Parses `/etc/resolv.conf`, and completes short names with its search list.
+//!
+//! As with glibc, an invalid line is ignored and the rest of the file counts. So the parser is our
+//! own: a typo in one line must not leave a node without DNS.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV6};
 
@@ -158,8 +160,6 @@ fn truncate_for_log(token: &str) -> String {
     token.chars().take(80).collect()
 }
 
-// MERGED from src/discovery/names.rs: Completes short names to absolute names.
-
 /// The rules that complete a short name: `search` and `ndots` of `resolv.conf`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DnsSearch {
@@ -190,7 +190,7 @@ pub fn absolute_name(service: &str, search: &DnsSearch) -> String {
 ///
 /// A Kubernetes name of the form `SERVICE.NAMESPACE.svc.…` is the most likely. The others follow in
 /// the order of the search rules.
-pub(super) fn candidate_names(service: &str, search: &DnsSearch) -> Vec<String> {
+pub(crate) fn candidate_names(service: &str, search: &DnsSearch) -> Vec<String> {
     let service = service.to_ascii_lowercase();
     if service.ends_with('.') {
         return vec![service];

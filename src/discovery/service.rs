@@ -1,8 +1,9 @@
-//! One `--service`: its possible names, their addresses, and the log lines about them.
+//! Resolves one `--service`: looks into `/etc/hosts`, chooses among the absolute names that the
+//! service may mean, combines the two address families, and logs the result.
 
 use std::fs::{metadata, read};
 use std::net::{IpAddr, Ipv6Addr};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use hickory_resolver::proto::rr::RecordType;
@@ -11,10 +12,8 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::name_servers::{DnsAnswer, NameServers, contains_own_ip, merge_families};
-use crate::{
-    DiscoverySettings, DnsFailure, LookupCounts, LookupOutcome, ServiceState, resolv_conf,
-};
+use crate::name_servers::{DnsAnswer, DnsFailure, NameServers};
+use crate::resolv_conf::{DnsSearch, candidate_names};
 
 /// The maximum duration of a lookup. A query without an answer stays open for the next lookup.
 const LOOKUP_TIMEOUT: Duration = Duration::from_millis(800);
@@ -36,14 +35,64 @@ const LOG_INTERVAL: Duration = Duration::from_secs(5);
 /// [`WARNING_INTERVAL`].
 const FIRST_WARNING_DELAY: Duration = Duration::from_secs(10);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+/// Lists the IPv6 addresses of this machine, one on each line.
+const IF_INET6_PATH: &str = "/proc/net/if_inet6";
+
+/// The latest result for one `--service`.
+#[derive(Clone, Debug)]
+pub struct ServiceState {
+    /// The name as the user gave it.
+    pub service: String,
+    /// The absolute name that was chosen; `None` until DNS has answered for one.
+    pub resolved_name: Option<String>,
+    /// How the last round ended; `None` before the first.
+    pub outcome: Option<LookupOutcome>,
+    /// Why one address family has no answer although the other has addresses. This does not affect
+    /// redis-hive, but other programs may wait for the missing answer.
+    pub family_failure: Option<DnsFailure>,
+    /// The addresses of the last round.
+    pub addresses: Vec<IpAddr>,
+    pub lookups: LookupCounts,
+    /// When the last round ended.
+    pub updated_at: Instant,
+}
+
+/// The result of a round for one service.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LookupOutcome {
+    /// The answer has at least one address, and lists all of them.
+    Complete,
+    /// The answer has addresses, but others may exist. It can add peers but not remove any.
+    Partial(DnsFailure),
+    /// The lookup gave no information.
+    Failed(DnsFailure),
+}
+
+/// How many rounds ended with each [`LookupOutcome`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LookupCounts {
+    pub complete: u64,
+    pub partial: u64,
+    pub failed: u64,
+}
+
+impl LookupCounts {
+    fn record(&mut self, outcome: LookupOutcome) {
+        *match outcome {
+            LookupOutcome::Complete => &mut self.complete,
+            LookupOutcome::Partial(_) => &mut self.partial,
+            LookupOutcome::Failed(_) => &mut self.failed,
+        } += 1;
+    }
+}
 
 /// Resolves one `--service`. It asks for all candidate names until one has answered, and from then
 /// on only for that one.
-pub(super) struct ServiceResolver {
+pub(crate) struct ServiceResolver {
     hosts: HostsFile,
     uses_ipv6: fn() -> bool,
     candidates: Vec<CandidateName>,
-    pub state: ServiceState,
+    pub(crate) state: ServiceState,
     missing_since: Option<Instant>,
     started_at: Instant,
     next_warning_at: Instant,
@@ -52,12 +101,17 @@ pub(super) struct ServiceResolver {
 }
 
 impl ServiceResolver {
-    pub fn new(service: &str, settings: &DiscoverySettings) -> ServiceResolver {
+    pub(crate) fn new(
+        service: &str,
+        search: &DnsSearch,
+        hosts_path: &Path,
+        uses_ipv6: fn() -> bool,
+    ) -> ServiceResolver {
         let now = Instant::now();
-        let candidates = resolv_conf::candidate_names(service, &settings.search);
+        let candidates = candidate_names(service, search);
         ServiceResolver {
-            hosts: HostsFile::new(settings.hosts_path.clone(), service),
-            uses_ipv6: settings.uses_ipv6,
+            hosts: HostsFile::new(hosts_path.to_owned(), service),
+            uses_ipv6,
             candidates: candidates.into_iter().map(CandidateName::new).collect(),
             state: ServiceState {
                 service: service.to_owned(),
@@ -78,7 +132,7 @@ impl ServiceResolver {
 
     /// Whether the last lookup leaves nothing to wait for: it was complete, or the name has been
     /// missing for [`MISSING_NAME_TIMEOUT`].
-    pub fn is_final(&self) -> bool {
+    pub(crate) fn is_final(&self) -> bool {
         let missing =
             self.missing_since.is_some_and(|since| since.elapsed() >= MISSING_NAME_TIMEOUT);
         missing || self.state.outcome == Some(LookupOutcome::Complete)
@@ -90,7 +144,7 @@ impl ServiceResolver {
     /// The candidate that lists this node is chosen. Otherwise it is the first one with addresses,
     /// provided that all earlier ones are known not to exist: a failing DNS server must not make
     /// the node choose the name of another hive. The choice is permanent.
-    pub async fn resolve(&mut self, servers: &NameServers, own_ip: Option<IpAddr>) {
+    pub(crate) async fn resolve(&mut self, servers: &NameServers, own_ip: Option<IpAddr>) {
         if let Some(addresses) = self.hosts.lookup(own_ip) {
             return self.record_answer(Ok(addresses), None);
         }
@@ -152,7 +206,7 @@ impl ServiceResolver {
     }
 
     /// Logs a changed result, and warns regularly while the name has never resolved.
-    pub fn log_outcome(&mut self) {
+    pub(crate) fn log_outcome(&mut self) {
         let Some(outcome) = self.state.outcome else { return };
         let service = self.state.service.as_str();
         let now = self.state.updated_at;
@@ -168,9 +222,9 @@ impl ServiceResolver {
                 seconds = now.duration_since(self.started_at).as_secs(),
                 reason = failure.describe(),
                 asked_for = names.join(", "),
-                "cannot resolve --service: check the name, that DNS or /etc/hosts has it, and that the headless \
-                 Service exists in this namespace with publishNotReadyAddresses: true and a \
-                 matching selector",
+                "cannot resolve --service: check the name, that DNS or /etc/hosts has it, and \
+                 that the headless Service exists in this namespace with \
+                 publishNotReadyAddresses: true and a matching selector",
             );
         }
         if self.logged_outcome == Some(outcome) {
@@ -221,6 +275,16 @@ impl ServiceResolver {
     }
 }
 
+/// Whether one of `addresses` belongs to this node: it is `own_ip`, or any address of this machine
+/// while `own_ip` is unknown. Loopback addresses do not count then, because some DNS servers return
+/// them for every name.
+fn contains_own_ip(addresses: &[IpAddr], own_ip: Option<IpAddr>) -> bool {
+    addresses.iter().any(|ip| match own_ip {
+        Some(own_ip) => *ip == own_ip,
+        None => !ip.is_loopback() && is_local_ip(*ip),
+    })
+}
+
 /// One absolute name that a service may mean, and its queries.
 struct CandidateName {
     name: String,
@@ -259,6 +323,25 @@ impl CandidateName {
         let family_failure = a.as_ref().err().or(aaaa.as_ref().err()).copied();
         let both = merge_families(self.a.or_stale(a), self.aaaa.or_stale(aaaa));
         (both, family_failure.filter(|failure| *failure != DnsFailure::NoAddress))
+    }
+}
+
+/// Combines the answers for A and AAAA into the addresses of a name, or the reason why there are
+/// none.
+///
+/// A DNS server without support for AAAA answers with NXDOMAIN, SERVFAIL or nothing. So the failure
+/// of one family does not matter if the other has addresses, and NXDOMAIN for A settles that the
+/// name does not exist.
+fn merge_families(a: DnsAnswer, aaaa: DnsAnswer) -> DnsAnswer {
+    match (a, aaaa) {
+        (Ok(mut addresses), other) | (other @ Err(_), Ok(mut addresses)) => {
+            addresses.extend(other.into_iter().flatten());
+            addresses.sort_unstable();
+            addresses.dedup();
+            Ok(addresses)
+        }
+        (Err(DnsFailure::NoSuchName), Err(_)) => Err(DnsFailure::NoSuchName),
+        (Err(DnsFailure::NoAddress), Err(reason)) | (Err(reason), Err(_)) => Err(reason),
     }
 }
 
@@ -307,10 +390,8 @@ impl FamilyQuery {
     }
 }
 
-// MERGED from src/discovery/hosts.rs: The file `/etc/hosts`, which counts before DNS, as with glibc.
-
 /// The addresses that `/etc/hosts` has for one name. They take precedence over DNS, as with glibc.
-pub(super) struct HostsFile {
+struct HostsFile {
     path: PathBuf,
     name: String,
     /// The modification time and the size of the file when it was last read.
@@ -319,14 +400,14 @@ pub(super) struct HostsFile {
 }
 
 impl HostsFile {
-    pub fn new(path: PathBuf, name: &str) -> HostsFile {
+    fn new(path: PathBuf, name: &str) -> HostsFile {
         let name = name.trim_end_matches('.').to_owned();
         HostsFile { path, name, last_metadata: None, addresses: Vec::new() }
     }
 
     /// The addresses of the name; `None` if DNS has to be asked. The file is read again if it has
     /// changed.
-    pub fn lookup(&mut self, own_ip: Option<IpAddr>) -> Option<Vec<IpAddr>> {
+    fn lookup(&mut self, own_ip: Option<IpAddr>) -> Option<Vec<IpAddr>> {
         let current = metadata(&self.path).ok().map(|it| (it.modified().ok(), it.len()));
         if current != self.last_metadata {
             self.last_metadata = current;
@@ -365,12 +446,13 @@ fn parse_hosts(text: &str, name: &str) -> Vec<IpAddr> {
     found
 }
 
-// MERGED from src/discovery/families.rs: Leaves out IPv6 addresses that lead nowhere, as glibc does with `AI_ADDRCONFIG`.
-//
-// Resolvers with DNS64 invent an IPv6 address for every IPv4 address. Each would count as a node that never answers.
-
-/// Lists the IPv6 addresses of this machine, one on each line.
-const IF_INET6_PATH: &str = "/proc/net/if_inet6";
+/// Drops the IPv6 addresses of a name if IPv6 does not work here, as glibc does with
+/// `AI_ADDRCONFIG`. Resolvers with DNS64 invent an IPv6 address for every IPv4 address, and each
+/// would count as a node that never answers. A name with only IPv6 addresses keeps them.
+fn usable_addresses(all: Vec<IpAddr>, uses_ipv6: fn() -> bool) -> Vec<IpAddr> {
+    let (v4, v6): (Vec<IpAddr>, Vec<IpAddr>) = all.iter().copied().partition(IpAddr::is_ipv4);
+    if v4.is_empty() || v6.is_empty() || uses_ipv6() { all } else { v4 }
+}
 
 /// The value of [`crate::DiscoverySettings::uses_ipv6`] for a node with this `--bind`.
 pub fn ipv6_check_for(bind: IpAddr) -> fn() -> bool {
@@ -388,14 +470,6 @@ fn is_routable_entry(line: &str) -> bool {
     let digits = line.split_whitespace().next().unwrap_or_default();
     let ip = u128::from_str_radix(digits, 16).map(Ipv6Addr::from);
     ip.is_ok_and(|ip| !ip.is_loopback() && !ip.is_unicast_link_local())
-}
-
-/// Drops the IPv6 addresses of a name if IPv6 does not work here, as glibc does with
-/// `AI_ADDRCONFIG`. Resolvers with DNS64 invent an IPv6 address for every IPv4 address, and each
-/// would count as a node that never answers. A name with only IPv6 addresses keeps them.
-pub(super) fn usable_addresses(all: Vec<IpAddr>, uses_ipv6: fn() -> bool) -> Vec<IpAddr> {
-    let (v4, v6): (Vec<IpAddr>, Vec<IpAddr>) = all.iter().copied().partition(IpAddr::is_ipv4);
-    if v4.is_empty() || v6.is_empty() || uses_ipv6() { all } else { v4 }
 }
 
 #[cfg(test)]
@@ -443,5 +517,18 @@ mod tests {
         assert_eq!(usable_addresses(both.clone(), || false), ips(&["10.0.0.1"]));
         assert_eq!(usable_addresses(both.clone(), || true), both);
         assert_eq!(usable_addresses(ips(&["fd00::1"]), || false), ips(&["fd00::1"]));
+    }
+
+    #[test]
+    fn one_family_is_enough() {
+        use DnsFailure::{NoAddress, NoResponse, NoSuchName, ServerFailure};
+        let found = || Ok(vec![IpAddr::from([10, 0, 0, 1])]);
+        for failure in [NoAddress, NoSuchName, ServerFailure, NoResponse] {
+            assert_eq!(merge_families(found(), Err(failure)), found());
+            assert_eq!(merge_families(Err(failure), found()), found());
+            assert_eq!(merge_families(Err(NoSuchName), Err(failure)), Err(NoSuchName));
+            assert_eq!(merge_families(Err(NoAddress), Err(failure)), Err(failure));
+            assert_eq!(merge_families(Err(ServerFailure), Err(failure)), Err(ServerFailure));
+        }
     }
 }

@@ -1,33 +1,76 @@
-//! The state of a connection.
+//! The commands of the Sentinel port: the state of a client, the tables of commands, and their
+//! replies. Errors have the wording of Redis where it has one, because client libraries match on
+//! it.
 
 use std::fmt::Write as _;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Instant;
 
 use hive_resp::{ReplyWriter, RespVersion};
+use tokio::sync::{broadcast, watch};
 
 use crate::pubsub::{SentinelEvent, SentinelSubscriptions, SubscriptionKind};
-use crate::topology::{InstanceFields, TopologyMaster};
-use crate::{COMPATIBLE_VERSION, SentinelCounters, SentinelShared, Topology, commands, topology};
+use crate::settings::SentinelSettings;
+use crate::topology::{
+    InstanceFields, Topology, TopologyMaster, master_fields, replica_fields, sentinel_fields,
+};
 
 /// The maximum length of a client's argument that an error repeats.
 const MAX_QUOTED_BYTES: usize = 128;
+/// The maximum length of a name from `CLIENT SETNAME`.
+const MAX_CLIENT_NAME_BYTES: usize = 256;
+const WRONG_PASSWORD: &str = "WRONGPASS invalid username-password pair or user is disabled.";
+const NO_SUCH_MASTER: &str = "ERR No such master with that name";
+const USE_FLAGS_HINT: &str =
+    "settings are flags of `redis-hive run`; `redis-hive check` tests them";
+const ONE_MASTER_HINT: &str =
+    "a hive has one master, which it finds itself; --sentinel-name sets its name";
+/// The version of Redis Sentinel whose replies this port imitates. `HELLO` and `INFO` report it.
+const COMPATIBLE_VERSION: &str = "7.0.15";
+
+/// State that all connections share.
+pub(crate) struct SentinelShared {
+    pub(crate) settings: SentinelSettings,
+    /// The port of the listener.
+    pub(crate) port: u16,
+    pub(crate) topology: watch::Receiver<Arc<Topology>>,
+    pub(crate) events: broadcast::Sender<Arc<SentinelEvent>>,
+    pub(crate) started_at: Instant,
+    pub(crate) counters: SentinelCounters,
+}
+
+/// Counters for `INFO`.
+#[derive(Debug, Default)]
+pub(crate) struct SentinelCounters {
+    pub(crate) clients: AtomicU64,
+    /// The number of connections since the start, which is also the id of the newest client.
+    pub(crate) connections: AtomicU64,
+    pub(crate) commands: AtomicU64,
+    pub(crate) rejected: AtomicU64,
+}
+
+impl SentinelCounters {
+    pub(crate) fn increment(counter: &AtomicU64) -> u64 {
+        counter.fetch_add(1, Ordering::Relaxed) + 1
+    }
+}
 
 /// The state of one client.
-pub(super) struct SentinelSession {
-    pub shared: Arc<SentinelShared>,
+pub(crate) struct SentinelSession {
+    shared: Arc<SentinelShared>,
     /// The reply to `CLIENT ID`, from 1.
-    pub id: u64,
-    pub protocol: RespVersion,
+    id: u64,
+    protocol: RespVersion,
     /// The name from `CLIENT SETNAME`.
-    pub name: Vec<u8>,
-    pub subscriptions: SentinelSubscriptions,
+    name: Vec<u8>,
+    pub(crate) subscriptions: SentinelSubscriptions,
     /// Whether the connection ends after the current reply.
-    pub closing: bool,
+    pub(crate) closing: bool,
 }
 
 impl SentinelSession {
-    pub fn new(shared: Arc<SentinelShared>, id: u64) -> SentinelSession {
+    pub(crate) fn new(shared: Arc<SentinelShared>, id: u64) -> SentinelSession {
         SentinelSession {
             shared,
             id,
@@ -39,11 +82,11 @@ impl SentinelSession {
     }
 
     /// Appends the reply to `request`, a command name and its arguments, to `out`.
-    pub fn handle_request(&mut self, request: &[Vec<u8>], out: &mut Vec<u8>) {
+    pub(crate) fn handle_request(&mut self, request: &[Vec<u8>], out: &mut Vec<u8>) {
         SentinelCounters::increment(&self.shared.counters.commands);
         let mut reply = ReplyWriter { out, protocol: self.protocol };
         let Some((name, args)) = request.split_first() else { return };
-        let Some(command) = find_command(commands::COMMANDS, name) else {
+        let Some(command) = find_command(COMMANDS, name) else {
             return reply_unknown_command(name, args, &mut reply);
         };
         if !command.accepts_arg_count(request.len()) {
@@ -61,16 +104,16 @@ impl SentinelSession {
     }
 
     /// Appends an event to `out`, if the client has subscribed to it.
-    pub fn write_event(&self, event: &SentinelEvent, out: &mut Vec<u8>) {
+    pub(crate) fn write_event(&self, event: &SentinelEvent, out: &mut Vec<u8>) {
         self.subscriptions.write_event(event, &mut ReplyWriter { out, protocol: self.protocol });
     }
 
-    pub fn topology(&self) -> Arc<Topology> {
+    fn topology(&self) -> Arc<Topology> {
         Arc::clone(&self.shared.topology.borrow())
     }
 
     /// Answers a command such as `SENTINEL` or `CLIENT`, whose subcommand is the first of `args`.
-    pub fn handle_subcommand(
+    fn handle_subcommand(
         &mut self,
         container: &str,
         commands: &[SentinelCommand],
@@ -92,53 +135,21 @@ impl SentinelSession {
     }
 }
 
-fn find_command<'a>(commands: &'a [SentinelCommand], name: &[u8]) -> Option<&'a SentinelCommand> {
-    commands.iter().find(|command| command.name.as_bytes().eq_ignore_ascii_case(name))
-}
-
-fn reply_unknown_command(name: &[u8], args: &[Vec<u8>], reply: &mut ReplyWriter<'_>) {
-    let mut quoted_args = String::new();
-    for arg in args {
-        if quoted_args.len() >= MAX_QUOTED_BYTES {
-            break;
-        }
-        quoted_args += &format!("'{}' ", truncate_for_error(arg));
-    }
-    reply.error(&format!(
-        "ERR unknown command '{}', with args beginning with: {quoted_args}",
-        truncate_for_error(name)
-    ));
-}
-
-fn reply_wrong_arity(name: &str, reply: &mut ReplyWriter<'_>) {
-    reply.error(&format!("ERR wrong number of arguments for '{name}' command"));
-}
-
-pub(super) fn truncate_for_error(bytes: &[u8]) -> std::borrow::Cow<'_, str> {
-    String::from_utf8_lossy(&bytes[..bytes.len().min(MAX_QUOTED_BYTES)])
-}
-
-// MERGED from src/sentinel/commands.rs: All commands except `SENTINEL`.
-
-/// The maximum length of a name from `CLIENT SETNAME`.
-const MAX_CLIENT_NAME_BYTES: usize = 256;
-const WRONG_PASSWORD: &str = "WRONGPASS invalid username-password pair or user is disabled.";
-
 /// A row in a table of commands or subcommands.
-pub(super) struct SentinelCommand {
+struct SentinelCommand {
     /// In lower case.
-    pub name: &'static str,
+    name: &'static str,
     /// The number of arguments including the name, as in Redis: a negative number is a minimum.
-    pub arity: i32,
+    arity: i32,
     /// Whether a RESP2 client may use the command while it has subscriptions.
-    pub allowed_while_subscribed: bool,
+    allowed_while_subscribed: bool,
     /// Receives the arguments after the name. Their number was already checked against `arity`.
-    pub handler: fn(&mut SentinelSession, &[Vec<u8>], &mut ReplyWriter<'_>),
+    handler: fn(&mut SentinelSession, &[Vec<u8>], &mut ReplyWriter<'_>),
 }
 
 impl SentinelCommand {
     /// A command that a subscribed client may not use.
-    pub const fn new(
+    const fn new(
         name: &'static str,
         arity: i32,
         handler: fn(&mut SentinelSession, &[Vec<u8>], &mut ReplyWriter<'_>),
@@ -151,15 +162,17 @@ impl SentinelCommand {
     }
 
     /// `arg_count` includes the name of the command.
-    pub fn accepts_arg_count(&self, arg_count: usize) -> bool {
+    fn accepts_arg_count(&self, arg_count: usize) -> bool {
         let arity = self.arity.unsigned_abs() as usize;
         if self.arity < 0 { arg_count >= arity } else { arg_count == arity }
     }
 }
 
 /// The table is searched in order, so the most frequent commands come first.
-pub(super) const COMMANDS: &[SentinelCommand] = &[
-    SentinelCommand::new("sentinel", -2, handle_sentinel),
+const COMMANDS: &[SentinelCommand] = &[
+    SentinelCommand::new("sentinel", -2, |s, args, r| {
+        s.handle_subcommand("sentinel", SENTINEL_SUBCOMMANDS, args, r)
+    }),
     SentinelCommand::new("ping", -1, handle_ping).allow_while_subscribed(),
     SentinelCommand::new("subscribe", -2, |s, args, r| {
         s.subscriptions.subscribe(SubscriptionKind::Channel, args, r)
@@ -204,6 +217,139 @@ const CLIENT_SUBCOMMANDS: &[SentinelCommand] =
         }),
         SentinelCommand::new("setinfo", 4, handle_setinfo),
     ];
+
+/// The table is searched in order, so the most frequent subcommands come first.
+const SENTINEL_SUBCOMMANDS: &[SentinelCommand] = &[
+    SentinelCommand::new("get-master-addr-by-name", 3, handle_get_master_addr),
+    SentinelCommand::new("masters", 2, handle_masters),
+    SentinelCommand::new("master", 3, handle_master),
+    SentinelCommand::new("replicas", 3, handle_replicas),
+    SentinelCommand::new("slaves", 3, handle_replicas),
+    SentinelCommand::new("sentinels", 3, handle_sentinels),
+    SentinelCommand::new("ckquorum", 3, handle_ckquorum),
+    SentinelCommand::new("myid", 2, |s, _, r| r.bulk(&s.shared.settings.id)),
+    SentinelCommand::new("pending-scripts", 2, |_, _, r| r.array(0)),
+    SentinelCommand::new("info-cache", -3, |_, _, r| r.array(0)),
+    SentinelCommand::new("help", 2, handle_help),
+    SentinelCommand::new("failover", -2, |_, _, r| {
+        reply_unsupported(r, "use `redis-hive switchover [--to IP]`")
+    }),
+    SentinelCommand::new("set", -2, |_, _, r| reply_unsupported(r, USE_FLAGS_HINT)),
+    SentinelCommand::new("config", -2, |_, _, r| reply_unsupported(r, USE_FLAGS_HINT)),
+    SentinelCommand::new("monitor", -2, |_, _, r| reply_unsupported(r, ONE_MASTER_HINT)),
+    SentinelCommand::new("remove", -2, |_, _, r| reply_unsupported(r, ONE_MASTER_HINT)),
+    SentinelCommand::new("reset", -2, |_, _, r| {
+        reply_unsupported(
+            r,
+            "nodes that leave DNS are removed automatically; `redis-hive status` lists all nodes",
+        );
+    }),
+    SentinelCommand::new("flushconfig", -2, |_, _, r| {
+        reply_unsupported(r, "redis-hive stores no configuration on disk")
+    }),
+    SentinelCommand::new("simulate-failure", -2, |_, _, r| {
+        reply_unsupported(r, "use `redis-hive dev` to test failures");
+    }),
+    SentinelCommand::new("is-master-down-by-addr", -2, |_, _, r| {
+        reply_unsupported(r, "nodes vote in their own protocol; see SENTINEL MASTERS");
+    }),
+    SentinelCommand::new("debug", -2, |_, _, r| reply_unsupported(r, USE_FLAGS_HINT)),
+];
+
+fn handle_get_master_addr(
+    session: &mut SentinelSession,
+    args: &[Vec<u8>],
+    reply: &mut ReplyWriter<'_>,
+) {
+    let topology = session.topology();
+    match topology.reachable_master().filter(|_| is_master_name(session, &args[0])) {
+        Some(TopologyMaster { instance: node, .. }) => {
+            reply.array(2);
+            reply.bulk(node.addr.ip().to_string());
+            reply.bulk(node.addr.port().to_string());
+        }
+        None => reply.null_array(),
+    }
+}
+
+fn handle_masters(session: &mut SentinelSession, _: &[Vec<u8>], reply: &mut ReplyWriter<'_>) {
+    let topology = session.topology();
+    reply.array(usize::from(topology.master.is_some()));
+    if let Some(master) = &topology.master {
+        write_fields(&master_fields(&session.shared.settings, &topology, master), reply);
+    }
+}
+
+fn handle_master(session: &mut SentinelSession, args: &[Vec<u8>], reply: &mut ReplyWriter<'_>) {
+    let topology = session.topology();
+    match topology.master.as_ref().filter(|_| is_master_name(session, &args[0])) {
+        Some(master) => {
+            write_fields(&master_fields(&session.shared.settings, &topology, master), reply);
+        }
+        None => reply.error(NO_SUCH_MASTER),
+    }
+}
+
+fn handle_replicas(session: &mut SentinelSession, args: &[Vec<u8>], reply: &mut ReplyWriter<'_>) {
+    if !is_master_name(session, &args[0]) {
+        return reply.error(NO_SUCH_MASTER);
+    }
+    let topology = session.topology();
+    reply.array(topology.replicas.len());
+    for replica in &topology.replicas {
+        write_fields(&replica_fields(&session.shared.settings, &topology, replica), reply);
+    }
+}
+
+fn handle_sentinels(session: &mut SentinelSession, args: &[Vec<u8>], reply: &mut ReplyWriter<'_>) {
+    if !is_master_name(session, &args[0]) {
+        return reply.error(NO_SUCH_MASTER);
+    }
+    let topology = session.topology();
+    reply.array(topology.sentinels.len());
+    for node in &topology.sentinels {
+        write_fields(&sentinel_fields(&session.shared.settings, node), reply);
+    }
+}
+
+fn handle_ckquorum(session: &mut SentinelSession, args: &[Vec<u8>], reply: &mut ReplyWriter<'_>) {
+    if !is_master_name(session, &args[0]) {
+        return reply.error(NO_SUCH_MASTER);
+    }
+    let reachable = session.topology().reachable_sentinels();
+    if reachable >= session.shared.settings.quorum as usize {
+        reply.simple(&format!(
+            "OK {reachable} usable Sentinels. Quorum and failover authorization can be reached"
+        ));
+    } else {
+        reply.error(&format!(
+            "NOQUORUM {reachable} usable Sentinels. Not enough available Sentinels to reach the \
+             specified quorum for this master"
+        ));
+    }
+}
+
+fn handle_help(_: &mut SentinelSession, _: &[Vec<u8>], reply: &mut ReplyWriter<'_>) {
+    reply.array(SENTINEL_SUBCOMMANDS.len() + 1);
+    reply.simple(
+        "SENTINEL <subcommand> of redis-hive; subcommands that would change something are refused:",
+    );
+    SENTINEL_SUBCOMMANDS
+        .iter()
+        .for_each(|subcommand| reply.simple(&subcommand.name.to_uppercase()));
+}
+
+fn is_master_name(session: &SentinelSession, name: &[u8]) -> bool {
+    session.shared.settings.name.as_bytes() == name
+}
+
+fn write_fields(fields: &InstanceFields, reply: &mut ReplyWriter<'_>) {
+    reply.map(fields.len());
+    for (name, value) in fields {
+        reply.bulk(name);
+        reply.bulk(value);
+    }
+}
 
 fn handle_ping(session: &mut SentinelSession, args: &[Vec<u8>], reply: &mut ReplyWriter<'_>) {
     if args.len() > 1 {
@@ -300,7 +446,7 @@ fn authenticate(session: &SentinelSession, user: &[u8], password: &[u8]) -> bool
 fn is_known_password(session: &SentinelSession, password: &[u8]) -> bool {
     let settings = &session.shared.settings;
     std::str::from_utf8(password).is_ok_and(|password| {
-        settings.keyring.secrets().accepts(password) || (settings.redis_password.0)(password)
+        settings.keyring.secrets().accepts(password) || settings.redis_password.accepts(password)
     })
 }
 
@@ -407,176 +553,8 @@ fn handle_shutdown(_: &mut SentinelSession, _: &[Vec<u8>], reply: &mut ReplyWrit
         .error("ERR nothing can be stopped from here: delete the pod, or send SIGTERM to the hive");
 }
 
-// MERGED from src/sentinel/asks.rs: `SENTINEL` and its subcommands.
-
-const NO_SUCH_MASTER: &str = "ERR No such master with that name";
-
-pub(super) fn handle_sentinel(
-    session: &mut SentinelSession,
-    args: &[Vec<u8>],
-    reply: &mut ReplyWriter<'_>,
-) {
-    session.handle_subcommand("sentinel", SENTINEL_SUBCOMMANDS, args, reply);
-}
-
-/// The table is searched in order, so the most frequent subcommands come first.
-const SENTINEL_SUBCOMMANDS: &[SentinelCommand] = &[
-    SentinelCommand::new("get-master-addr-by-name", 3, handle_get_master_addr),
-    SentinelCommand::new("masters", 2, handle_masters),
-    SentinelCommand::new("master", 3, handle_master),
-    SentinelCommand::new("replicas", 3, handle_replicas),
-    SentinelCommand::new("slaves", 3, handle_replicas),
-    SentinelCommand::new("sentinels", 3, handle_sentinels),
-    SentinelCommand::new("ckquorum", 3, handle_ckquorum),
-    SentinelCommand::new("myid", 2, |s, _, r| r.bulk(&s.shared.settings.id)),
-    SentinelCommand::new("pending-scripts", 2, |_, _, r| r.array(0)),
-    SentinelCommand::new("info-cache", -3, |_, _, r| r.array(0)),
-    SentinelCommand::new("help", 2, handle_help),
-    SentinelCommand::new("failover", -2, |_, _, r| {
-        reply_unsupported(r, "use `redis-hive switchover [--to IP]`")
-    }),
-    SentinelCommand::new("set", -2, |_, _, r| reply_unsupported(r, USE_FLAGS_HINT)),
-    SentinelCommand::new("config", -2, |_, _, r| reply_unsupported(r, USE_FLAGS_HINT)),
-    SentinelCommand::new("monitor", -2, |_, _, r| reply_unsupported(r, ONE_MASTER_HINT)),
-    SentinelCommand::new("remove", -2, |_, _, r| reply_unsupported(r, ONE_MASTER_HINT)),
-    SentinelCommand::new("reset", -2, |_, _, r| {
-        reply_unsupported(
-            r,
-            "nodes that leave DNS are removed automatically; `redis-hive status` lists all nodes",
-        );
-    }),
-    SentinelCommand::new("flushconfig", -2, |_, _, r| {
-        reply_unsupported(r, "redis-hive stores no configuration on disk")
-    }),
-    SentinelCommand::new("simulate-failure", -2, |_, _, r| {
-        reply_unsupported(r, "use `redis-hive dev` to test failures");
-    }),
-    SentinelCommand::new("is-master-down-by-addr", -2, |_, _, r| {
-        reply_unsupported(r, "nodes vote in their own protocol; see SENTINEL MASTERS");
-    }),
-    SentinelCommand::new("debug", -2, |_, _, r| reply_unsupported(r, USE_FLAGS_HINT)),
-];
-
-const USE_FLAGS_HINT: &str =
-    "settings are flags of `redis-hive run`; `redis-hive check` tests them";
-const ONE_MASTER_HINT: &str =
-    "a hive has one master, which it finds itself; --sentinel-name sets its name";
-
-fn reply_unsupported(reply: &mut ReplyWriter<'_>, hint: &str) {
-    reply.error(&format!("ERR redis-hive cannot be controlled through Sentinel commands: {hint}"));
-}
-
-fn is_master_name(session: &SentinelSession, name: &[u8]) -> bool {
-    session.shared.settings.name.as_bytes() == name
-}
-
-fn handle_get_master_addr(
-    session: &mut SentinelSession,
-    args: &[Vec<u8>],
-    reply: &mut ReplyWriter<'_>,
-) {
-    let topology = session.topology();
-    match topology.reachable_master().filter(|_| is_master_name(session, &args[0])) {
-        Some(TopologyMaster { instance: node, .. }) => {
-            reply.array(2);
-            reply.bulk(node.addr.ip().to_string());
-            reply.bulk(node.addr.port().to_string());
-        }
-        None => reply.null_array(),
-    }
-}
-
-fn handle_masters(session: &mut SentinelSession, _: &[Vec<u8>], reply: &mut ReplyWriter<'_>) {
-    let topology = session.topology();
-    reply.array(usize::from(topology.master.is_some()));
-    if let Some(master) = &topology.master {
-        write_fields(&topology::master_fields(&session.shared.settings, &topology, master), reply);
-    }
-}
-
-fn handle_master(session: &mut SentinelSession, args: &[Vec<u8>], reply: &mut ReplyWriter<'_>) {
-    let topology = session.topology();
-    match topology.master.as_ref().filter(|_| is_master_name(session, &args[0])) {
-        Some(master) => {
-            write_fields(
-                &topology::master_fields(&session.shared.settings, &topology, master),
-                reply,
-            );
-        }
-        None => reply.error(NO_SUCH_MASTER),
-    }
-}
-
-fn handle_replicas(session: &mut SentinelSession, args: &[Vec<u8>], reply: &mut ReplyWriter<'_>) {
-    if !is_master_name(session, &args[0]) {
-        return reply.error(NO_SUCH_MASTER);
-    }
-    let topology = session.topology();
-    reply.array(topology.replicas.len());
-    for replica in &topology.replicas {
-        write_fields(
-            &topology::replica_fields(&session.shared.settings, &topology, replica),
-            reply,
-        );
-    }
-}
-
-fn handle_sentinels(session: &mut SentinelSession, args: &[Vec<u8>], reply: &mut ReplyWriter<'_>) {
-    if !is_master_name(session, &args[0]) {
-        return reply.error(NO_SUCH_MASTER);
-    }
-    let topology = session.topology();
-    reply.array(topology.sentinels.len());
-    for node in &topology.sentinels {
-        write_fields(&topology::sentinel_fields(&session.shared.settings, node), reply);
-    }
-}
-
-fn handle_ckquorum(session: &mut SentinelSession, args: &[Vec<u8>], reply: &mut ReplyWriter<'_>) {
-    if !is_master_name(session, &args[0]) {
-        return reply.error(NO_SUCH_MASTER);
-    }
-    let reachable = session.topology().reachable_sentinels();
-    if reachable >= session.shared.settings.quorum as usize {
-        reply.simple(&format!(
-            "OK {reachable} usable Sentinels. Quorum and failover authorization can be reached"
-        ));
-    } else {
-        reply.error(&format!(
-            "NOQUORUM {reachable} usable Sentinels. Not enough available Sentinels to reach the \
-             specified quorum for this master"
-        ));
-    }
-}
-
-fn handle_help(_: &mut SentinelSession, _: &[Vec<u8>], reply: &mut ReplyWriter<'_>) {
-    reply.array(SENTINEL_SUBCOMMANDS.len() + 1);
-    reply.simple(
-        "SENTINEL <subcommand> of redis-hive; subcommands that would change something are refused:",
-    );
-    SENTINEL_SUBCOMMANDS
-        .iter()
-        .for_each(|subcommand| reply.simple(&subcommand.name.to_uppercase()));
-}
-
-fn write_fields(fields: &InstanceFields, reply: &mut ReplyWriter<'_>) {
-    reply.map(fields.len());
-    for (name, value) in fields {
-        reply.bulk(name);
-        reply.bulk(value);
-    }
-}
-
-// MERGED from src/sentinel/info.rs: `INFO`
-
-type InfoLines = Vec<(&'static str, String)>;
-
 /// `INFO [section...]`. Unknown sections are ignored, as in Redis.
-pub(super) fn handle_info(
-    session: &mut SentinelSession,
-    args: &[Vec<u8>],
-    reply: &mut ReplyWriter<'_>,
-) {
+fn handle_info(session: &mut SentinelSession, args: &[Vec<u8>], reply: &mut ReplyWriter<'_>) {
     let is_requested = |section: &str| {
         let all = ["all", "default", "everything", section];
         let selects =
@@ -594,6 +572,8 @@ pub(super) fn handle_info(
     }
     reply.verbatim(&text);
 }
+
+type InfoLines = Vec<(&'static str, String)>;
 
 fn info_sections(session: &SentinelSession) -> [(&'static str, InfoLines); 4] {
     let shared = &session.shared;
@@ -648,7 +628,7 @@ fn sentinel_section(session: &SentinelSession) -> InfoLines {
         ("sentinel_simulate_failure_flags", "0".to_owned()),
     ];
     if let Some(master) = &topology.master {
-        let status = if topology::master_flags(master) == "master" { "ok" } else { "odown" };
+        let status = if master.instance.up { "ok" } else { "odown" };
         let name = &session.shared.settings.name;
         let (address, slaves) = (master.instance.addr, topology.replicas.len());
         let sentinels = topology.sentinels.len() + 1;
@@ -660,4 +640,34 @@ fn sentinel_section(session: &SentinelSession) -> InfoLines {
         ));
     }
     lines
+}
+
+fn find_command<'a>(commands: &'a [SentinelCommand], name: &[u8]) -> Option<&'a SentinelCommand> {
+    commands.iter().find(|command| command.name.as_bytes().eq_ignore_ascii_case(name))
+}
+
+fn reply_unknown_command(name: &[u8], args: &[Vec<u8>], reply: &mut ReplyWriter<'_>) {
+    let mut quoted_args = String::new();
+    for arg in args {
+        if quoted_args.len() >= MAX_QUOTED_BYTES {
+            break;
+        }
+        quoted_args += &format!("'{}' ", truncate_for_error(arg));
+    }
+    reply.error(&format!(
+        "ERR unknown command '{}', with args beginning with: {quoted_args}",
+        truncate_for_error(name)
+    ));
+}
+
+fn reply_wrong_arity(name: &str, reply: &mut ReplyWriter<'_>) {
+    reply.error(&format!("ERR wrong number of arguments for '{name}' command"));
+}
+
+fn reply_unsupported(reply: &mut ReplyWriter<'_>, hint: &str) {
+    reply.error(&format!("ERR redis-hive cannot be controlled through Sentinel commands: {hint}"));
+}
+
+fn truncate_for_error(bytes: &[u8]) -> std::borrow::Cow<'_, str> {
+    String::from_utf8_lossy(&bytes[..bytes.len().min(MAX_QUOTED_BYTES)])
 }

@@ -1,26 +1,24 @@
 //! A port for clients of Redis Sentinel: it reports the master, the replicas and the other nodes,
-//! and publishes changes.
+//! and publishes changes. Clients cannot change anything. `docs/sentinel.md` describes the replies.
 //!
-//! The event loop in `node` publishes a [`Topology`]. Everything else runs on a thread of its own,
-//! so that clients never delay a heartbeat. Clients cannot change anything. `docs/sentinel.md`
-//! describes the answers.
+//! The event loop of the node publishes a [`Topology`]. Everything else runs on a thread of its
+//! own, so that clients never delay a heartbeat. This file has that thread and its connections,
+//! with limits on their number and duration.
 
 mod commands;
 mod pubsub;
+mod settings;
 mod topology;
 
 use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use commands::SentinelSession;
 use hive_net::Listener;
 use hive_resp::{ReplyWriter, RequestParser, RespVersion};
-use hive_secrets::Keyring;
-use pubsub::SentinelEvent;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
@@ -28,97 +26,18 @@ use tokio::sync::{broadcast, watch};
 use tokio::task::JoinSet;
 use tokio::time::{sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
-pub use topology::{Topology, TopologyInstance, TopologyMaster, TopologyReplica};
 
-/// The version of Redis Sentinel whose replies this port imitates. `HELLO` and `INFO` report it.
-pub const COMPATIBLE_VERSION: &str = "7.0.15";
+use crate::commands::{SentinelCounters, SentinelSession, SentinelShared};
+use crate::pubsub::{SentinelEvent, topology_events};
+pub use crate::settings::{RedisPasswordCheck, SentinelLimits, SentinelSettings};
+pub use crate::topology::{Topology, TopologyInstance, TopologyMaster, TopologyReplica};
 
-#[derive(Clone, Debug)]
-pub struct SentinelSettings {
-    /// `--sentinel-name`: the name of the master that clients ask for.
-    pub name: String,
-    /// Identifies this node as a Sentinel: forty hexadecimal digits.
-    pub id: String,
-    /// Identifies this start of the sidecar: forty hexadecimal digits.
-    pub run_id: String,
-    /// `--quorum`; 1 means that no quorum is required.
-    pub quorum: u32,
-    /// Reported as `down-after-milliseconds`: how long a node may be silent before it counts as
-    /// down.
-    pub down_after: Duration,
-    /// Reported as `failover-timeout`.
-    pub failover_timeout: Duration,
-    /// The secrets that `AUTH` accepts. No command requires a login.
-    pub keyring: Keyring,
-    /// `AUTH` also accepts the password of Redis.
-    pub redis_password: RedisPasswordCheck,
-    pub limits: SentinelLimits,
-}
-
-/// Checks whether a text is the password of Redis. Many clients, such as those in Bitnami's chart,
-/// send the same password to Redis and to the Sentinels.
-#[derive(Clone)]
-pub struct RedisPasswordCheck(Arc<dyn Fn(&str) -> bool + Send + Sync>);
-
-impl RedisPasswordCheck {
-    /// `accepts` is called for every check, because the password may change.
-    pub fn new(accepts: impl Fn(&str) -> bool + Send + Sync + 'static) -> RedisPasswordCheck {
-        RedisPasswordCheck(Arc::new(accepts))
-    }
-
-    /// The check for a Redis without a password.
-    pub fn none() -> RedisPasswordCheck {
-        RedisPasswordCheck::new(|_| false)
-    }
-}
-
-impl std::fmt::Debug for RedisPasswordCheck {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("RedisPassword")
-    }
-}
-
-/// Limits for clients. The parser also limits a request to 8 KiB.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SentinelLimits {
-    /// Further connections receive an error and are closed.
-    pub max_connections: usize,
-    /// How long a client may take to complete a request, and to send its first one.
-    pub request_timeout: Duration,
-    /// A client without subscriptions is closed after this time without a request.
-    pub idle_timeout: Duration,
-    /// A client that does not read for this long is closed.
-    pub write_timeout: Duration,
-    /// A subscriber is closed if more events than this wait for it.
-    pub max_queued_events: usize,
-}
-
-impl SentinelLimits {
-    pub const MAX_CONNECTIONS: usize = 1024;
-}
-
-impl Default for SentinelLimits {
-    fn default() -> SentinelLimits {
-        SentinelLimits {
-            max_connections: SentinelLimits::MAX_CONNECTIONS,
-            request_timeout: Duration::from_secs(10),
-            // Client libraries keep their connection to a Sentinel open, and take its end for a
-            // failure of the Sentinel.
-            idle_timeout: Duration::from_secs(3600),
-            write_timeout: Duration::from_secs(5),
-            max_queued_events: 256,
-        }
-    }
-}
-
-/// The running server. Dropping it closes its connections and ends its thread.
-#[derive(Debug)]
-pub struct SentinelServer {
-    pub addr: SocketAddr,
-    topology: watch::Sender<Arc<Topology>>,
-    stop: CancellationToken,
-    thread: Option<JoinHandle<()>>,
-}
+const READ_CHUNK_BYTES: usize = 4 * 1024;
+/// Replies to a pipeline are written when they reach this size, so that the buffer stays small.
+const FLUSH_THRESHOLD_BYTES: usize = 16 * 1024;
+/// The interval of TCP keepalive. If a client's machine vanishes, an idle connection ends after
+/// about four intervals.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Starts the thread of the server. `listener` must be nonblocking.
 pub fn start(listener: TcpListener, settings: SentinelSettings) -> io::Result<SentinelServer> {
@@ -144,14 +63,13 @@ pub fn start(listener: TcpListener, settings: SentinelSettings) -> io::Result<Se
     Ok(SentinelServer { addr, topology, stop, thread: Some(thread) })
 }
 
-fn run(
-    listener: TcpListener,
-    shared: Arc<SentinelShared>,
-    stop: &CancellationToken,
-) -> io::Result<()> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let serve = accept_clients(listener, shared);
-    runtime.block_on(stop.run_until_cancelled(serve)).unwrap_or(Ok(()))
+/// The running server. Dropping it closes its connections and ends its thread.
+#[derive(Debug)]
+pub struct SentinelServer {
+    pub addr: SocketAddr,
+    topology: watch::Sender<Arc<Topology>>,
+    stop: CancellationToken,
+    thread: Option<JoinHandle<()>>,
 }
 
 impl SentinelServer {
@@ -172,63 +90,15 @@ impl Drop for SentinelServer {
     }
 }
 
-/// State that all connections share.
-struct SentinelShared {
-    settings: SentinelSettings,
-    /// The port of the listener.
-    port: u16,
-    topology: watch::Receiver<Arc<Topology>>,
-    events: broadcast::Sender<Arc<pubsub::SentinelEvent>>,
-    started_at: Instant,
-    counters: SentinelCounters,
+fn run(
+    listener: TcpListener,
+    shared: Arc<SentinelShared>,
+    stop: &CancellationToken,
+) -> io::Result<()> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let serve = accept_clients(listener, shared);
+    runtime.block_on(stop.run_until_cancelled(serve)).unwrap_or(Ok(()))
 }
-
-/// Counters for `INFO`.
-#[derive(Debug, Default)]
-struct SentinelCounters {
-    clients: AtomicU64,
-    /// The number of connections since the start, which is also the id of the newest client.
-    connections: AtomicU64,
-    commands: AtomicU64,
-    rejected: AtomicU64,
-}
-
-impl SentinelCounters {
-    fn increment(counter: &AtomicU64) -> u64 {
-        counter.fetch_add(1, Ordering::Relaxed) + 1
-    }
-}
-
-#[cfg(test)]
-mod examples {
-    use hive_secrets::Secrets;
-
-    use crate::*;
-
-    /// The settings of a node in a hive of three with `--quorum 2`.
-    pub fn settings() -> SentinelSettings {
-        SentinelSettings {
-            name: "mymaster".to_owned(),
-            id: "1".repeat(40),
-            run_id: "2".repeat(40),
-            quorum: 2,
-            down_after: Duration::from_secs(1),
-            failover_timeout: Duration::from_secs(10),
-            keyring: Keyring::fixed(Secrets::default()),
-            redis_password: RedisPasswordCheck::none(),
-            limits: SentinelLimits::default(),
-        }
-    }
-}
-
-// MERGED from src/sentinel/connection.rs: Connections, with limits on their number and duration.
-
-const READ_CHUNK_BYTES: usize = 4 * 1024;
-/// Replies to a pipeline are written when they reach this size, so that the buffer stays small.
-const FLUSH_THRESHOLD_BYTES: usize = 16 * 1024;
-/// The interval of TCP keepalive. If a client's machine vanishes, an idle connection ends after
-/// about four intervals.
-const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Accepts clients and publishes changes of the topology. Returns only if the listener cannot be
 /// registered with the runtime.
@@ -255,7 +125,7 @@ async fn accept_clients(listener: TcpListener, shared: Arc<SentinelShared>) -> i
 /// Turns each change of the topology into events for the subscribers.
 struct TopologyPublisher {
     shared: Arc<SentinelShared>,
-    topology: tokio::sync::watch::Receiver<Arc<Topology>>,
+    topology: watch::Receiver<Arc<Topology>>,
     published: Arc<Topology>,
 }
 
@@ -275,7 +145,7 @@ impl TopologyPublisher {
 
     fn publish(&mut self) {
         let current = Arc::clone(&self.topology.borrow_and_update());
-        for event in pubsub::topology_events(&self.shared.settings, &self.published, &current) {
+        for event in topology_events(&self.shared.settings, &self.published, &current) {
             // Sending fails if no client has subscribed, which is normal.
             let _ = self.shared.events.send(Arc::new(event));
         }

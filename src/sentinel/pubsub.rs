@@ -1,135 +1,29 @@
-//! The subscriptions of a client.
+//! Pub/Sub on the Sentinel port: the events that a change of the topology causes, such as
+//! `+switch-master`, and the subscriptions of a client.
 
 use std::fmt::Display;
 use std::net::SocketAddr;
 
 use hive_resp::ReplyWriter;
 
-use crate::SentinelSettings;
-use crate::topology::{Topology, TopologyInstance, TopologyMaster};
+use crate::settings::SentinelSettings;
+use crate::topology::{Topology, TopologyInstance, TopologyMaster, TopologyReplica};
 
 /// The maximum number of channels and patterns of one client, which bounds its memory and the cost
 /// of an event.
 const MAX_SUBSCRIPTIONS: usize = 64;
 const MAX_CHANNEL_BYTES: usize = 256;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum SubscriptionKind {
-    Channel,
-    Pattern,
-}
-
-/// The channels and patterns of one client, without duplicates and in the order of subscription.
-#[derive(Debug, Default)]
-pub(super) struct SentinelSubscriptions {
-    channels: Vec<Vec<u8>>,
-    patterns: Vec<Vec<u8>>,
-}
-
-impl SentinelSubscriptions {
-    pub fn is_subscribed(&self) -> bool {
-        self.count() > 0
-    }
-
-    /// Adds subscriptions, and confirms each one.
-    pub fn subscribe(
-        &mut self,
-        kind: SubscriptionKind,
-        names: &[Vec<u8>],
-        reply: &mut ReplyWriter<'_>,
-    ) {
-        for name in names {
-            if !self.list_mut(kind).contains(name) {
-                if self.count() >= MAX_SUBSCRIPTIONS || name.len() > MAX_CHANNEL_BYTES {
-                    reply.error(&format!(
-                        "ERR a client has at most {MAX_SUBSCRIPTIONS} subscriptions of {MAX_CHANNEL_BYTES} bytes"
-                    ));
-                    return;
-                }
-                self.list_mut(kind).push(name.clone());
-            }
-            let command =
-                if kind == SubscriptionKind::Channel { "subscribe" } else { "psubscribe" };
-            self.write_confirmation(command, Some(name), reply);
-        }
-    }
-
-    /// Removes these subscriptions, or all if none is named, and confirms each one.
-    pub fn unsubscribe(
-        &mut self,
-        kind: SubscriptionKind,
-        names: &[Vec<u8>],
-        reply: &mut ReplyWriter<'_>,
-    ) {
-        let command =
-            if kind == SubscriptionKind::Channel { "unsubscribe" } else { "punsubscribe" };
-        let names = if names.is_empty() { self.list_mut(kind).clone() } else { names.to_vec() };
-        if names.is_empty() {
-            self.write_confirmation(command, None, reply);
-        }
-        for name in names {
-            self.list_mut(kind).retain(|subscribed| *subscribed != name);
-            self.write_confirmation(command, Some(&name), reply);
-        }
-    }
-
-    /// Writes an event once for each matching subscription, as Redis does.
-    pub fn write_event(&self, event: &SentinelEvent, reply: &mut ReplyWriter<'_>) {
-        let channel = event.channel.as_bytes();
-        if self.channels.iter().any(|subscribed| subscribed == channel) {
-            reply.push(3);
-            reply.bulk("message");
-            reply.bulk(channel);
-            reply.bulk(&event.message);
-        }
-        for pattern in self.patterns.iter().filter(|pattern| glob_matches(pattern, channel)) {
-            reply.push(4);
-            reply.bulk("pmessage");
-            reply.bulk(pattern);
-            reply.bulk(channel);
-            reply.bulk(&event.message);
-        }
-    }
-
-    fn count(&self) -> usize {
-        self.channels.len() + self.patterns.len()
-    }
-
-    fn list_mut(&mut self, kind: SubscriptionKind) -> &mut Vec<Vec<u8>> {
-        match kind {
-            SubscriptionKind::Channel => &mut self.channels,
-            SubscriptionKind::Pattern => &mut self.patterns,
-        }
-    }
-
-    fn write_confirmation(
-        &self,
-        command: &str,
-        name: Option<&Vec<u8>>,
-        reply: &mut ReplyWriter<'_>,
-    ) {
-        reply.push(3);
-        reply.bulk(command);
-        match name {
-            Some(name) => reply.bulk(name),
-            None => reply.null(),
-        }
-        reply.integer(self.count() as i64);
-    }
-}
-
-// MERGED from src/sentinel/events.rs: Changes of the topology, as Sentinel publishes them.
-
 /// A Pub/Sub message as Redis Sentinel publishes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct SentinelEvent {
+pub(crate) struct SentinelEvent {
     /// For example `+switch-master`.
-    pub channel: &'static str,
-    pub message: String,
+    pub(crate) channel: &'static str,
+    pub(crate) message: String,
 }
 
 /// The events for the change from `old` to `new`, in the order in which Sentinel publishes them.
-pub(super) fn topology_events(
+pub(crate) fn topology_events(
     settings: &SentinelSettings,
     old: &Topology,
     new: &Topology,
@@ -180,7 +74,7 @@ impl TopologyDiff<'_> {
         false
     }
 
-    fn diff_replicas(&mut self, old: &[crate::TopologyReplica], new: &[crate::TopologyReplica]) {
+    fn diff_replicas(&mut self, old: &[TopologyReplica], new: &[TopologyReplica]) {
         for replica in new {
             let previous =
                 old.iter().find(|previous| previous.instance.addr == replica.instance.addr);
@@ -236,12 +130,115 @@ fn format_addr(addr: SocketAddr) -> String {
     format!("{} {}", addr.ip(), addr.port())
 }
 
-// MERGED from src/sentinel/glob.rs: Patterns of `PSUBSCRIBE`.
+/// The channels and patterns of one client, without duplicates and in the order of subscription.
+#[derive(Debug, Default)]
+pub(crate) struct SentinelSubscriptions {
+    channels: Vec<Vec<u8>>,
+    patterns: Vec<Vec<u8>>,
+}
+
+impl SentinelSubscriptions {
+    pub(crate) fn is_subscribed(&self) -> bool {
+        self.count() > 0
+    }
+
+    /// Adds subscriptions, and confirms each one.
+    pub(crate) fn subscribe(
+        &mut self,
+        kind: SubscriptionKind,
+        names: &[Vec<u8>],
+        reply: &mut ReplyWriter<'_>,
+    ) {
+        for name in names {
+            if !self.list_mut(kind).contains(name) {
+                if self.count() >= MAX_SUBSCRIPTIONS || name.len() > MAX_CHANNEL_BYTES {
+                    reply.error(&format!(
+                        "ERR a client has at most {MAX_SUBSCRIPTIONS} subscriptions of {MAX_CHANNEL_BYTES} bytes"
+                    ));
+                    return;
+                }
+                self.list_mut(kind).push(name.clone());
+            }
+            let command =
+                if kind == SubscriptionKind::Channel { "subscribe" } else { "psubscribe" };
+            self.write_confirmation(command, Some(name), reply);
+        }
+    }
+
+    /// Removes these subscriptions, or all if none is named, and confirms each one.
+    pub(crate) fn unsubscribe(
+        &mut self,
+        kind: SubscriptionKind,
+        names: &[Vec<u8>],
+        reply: &mut ReplyWriter<'_>,
+    ) {
+        let command =
+            if kind == SubscriptionKind::Channel { "unsubscribe" } else { "punsubscribe" };
+        let names = if names.is_empty() { self.list_mut(kind).clone() } else { names.to_vec() };
+        if names.is_empty() {
+            self.write_confirmation(command, None, reply);
+        }
+        for name in names {
+            self.list_mut(kind).retain(|subscribed| *subscribed != name);
+            self.write_confirmation(command, Some(&name), reply);
+        }
+    }
+
+    /// Writes an event once for each matching subscription, as Redis does.
+    pub(crate) fn write_event(&self, event: &SentinelEvent, reply: &mut ReplyWriter<'_>) {
+        let channel = event.channel.as_bytes();
+        if self.channels.iter().any(|subscribed| subscribed == channel) {
+            reply.push(3);
+            reply.bulk("message");
+            reply.bulk(channel);
+            reply.bulk(&event.message);
+        }
+        for pattern in self.patterns.iter().filter(|pattern| glob_matches(pattern, channel)) {
+            reply.push(4);
+            reply.bulk("pmessage");
+            reply.bulk(pattern);
+            reply.bulk(channel);
+            reply.bulk(&event.message);
+        }
+    }
+
+    fn count(&self) -> usize {
+        self.channels.len() + self.patterns.len()
+    }
+
+    fn list_mut(&mut self, kind: SubscriptionKind) -> &mut Vec<Vec<u8>> {
+        match kind {
+            SubscriptionKind::Channel => &mut self.channels,
+            SubscriptionKind::Pattern => &mut self.patterns,
+        }
+    }
+
+    fn write_confirmation(
+        &self,
+        command: &str,
+        name: Option<&Vec<u8>>,
+        reply: &mut ReplyWriter<'_>,
+    ) {
+        reply.push(3);
+        reply.bulk(command);
+        match name {
+            Some(name) => reply.bulk(name),
+            None => reply.null(),
+        }
+        reply.integer(self.count() as i64);
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum SubscriptionKind {
+    Channel,
+    Pattern,
+}
 
 /// Whether the whole `text` matches a `PSUBSCRIBE` pattern with `*`, `?`, `[a-z]`, `[^a-z]` and
 /// `\`, by the rules of Redis. It takes at most the product of both lengths in steps, so no pattern
 /// can stall the server.
-pub(super) fn glob_matches(pattern: &[u8], text: &[u8]) -> bool {
+fn glob_matches(pattern: &[u8], text: &[u8]) -> bool {
     let (mut pattern_rest, mut text_rest) = (pattern, text);
     // Where to backtrack to: the pattern after the last star, and the text after what that star
     // matches so far.
@@ -307,12 +304,12 @@ fn match_class(mut pattern: &[u8], byte: u8) -> Option<&[u8]> {
 
 #[cfg(test)]
 mod tests {
-    use super::{glob_matches, *};
-    use crate::examples::settings;
+    use super::*;
+    use crate::settings::example_settings;
     use crate::topology::examples::three_nodes;
 
     fn published(old: &Topology, new: &Topology) -> Vec<String> {
-        let events = topology_events(&settings(), old, new);
+        let events = topology_events(&example_settings(), old, new);
         events.into_iter().map(|event| format!("{} {}", event.channel, event.message)).collect()
     }
 
