@@ -1,5 +1,7 @@
-//! Requests that change something: `POST /switchover`, `/pause`, `/resume`. Also what they have in common with a restore and
-//! an import: small bodies, and results.
+//! The endpoints for operators: `POST /switchover`, `/pause` and `/resume`, and `GET /clients`.
+//!
+//! Each parses its request, passes it to the event loop or the proxy through a channel, and turns
+//! the reply into a response. The endpoints for restore and import use the same helpers.
 
 use std::borrow::Cow;
 use std::net::IpAddr;
@@ -9,8 +11,8 @@ use bytes::Bytes;
 use hive_election::{AdminRequest, AdminResult, MAX_PAUSE};
 use hive_status::Status;
 use hive_status::admin::{
-    AdminCall, ClientList, ClientListRequest, ClientsSnapshot, DEFAULT_CLIENT_LIMIT, Requester,
-    RoutedReply,
+    AdminCall, AdminReply, ClientList, ClientListRequest, ClientsSnapshot, DEFAULT_CLIENT_LIMIT,
+    Requester, RoutedReply,
 };
 use hyper::body::Incoming;
 use hyper::{Request, StatusCode};
@@ -20,20 +22,22 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::yield_now;
 
 use crate::response::{
-    HttpResponse, admin_response, build_response, refusal_response, reply_response, text_response,
+    HttpResponse, admin_response, build_response, refusal_response, text_response,
 };
 use crate::server::{HttpContext, query_parameter, read_body, redirect_to_node};
 
 /// How long a client waits for the event loop to finish its request before it gets a 504.
 const RESULT_TIMEOUT: Duration = Duration::from_secs(15);
 const MAX_SWITCHOVER_BODY_BYTES: usize = 4096;
-
-/// The body of `POST /switchover`.
-#[derive(Default, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct SwitchoverBody {
-    to: Option<String>,
-}
+pub const CLIENTS_PATH: &str = "/clients";
+/// The largest `limit` of `/clients`, which bounds the size of the response.
+const MAX_CLIENT_LIMIT: usize = 10_000;
+/// `/clients` lists at most this many users: those with the most clients.
+const MAX_LISTED_USERS: usize = 100;
+/// How long `/clients` waits for the proxy threads to report their clients.
+const CLIENT_LIST_TIMEOUT: Duration = Duration::from_secs(2);
+/// The number of clients that are encoded before other tasks get their turn.
+const ENCODE_BATCH: usize = 100;
 
 /// `POST /switchover`, `/pause` and `/resume`: forwards them to the event loop.
 #[derive(Clone)]
@@ -92,6 +96,22 @@ impl AdminEndpoint {
     }
 }
 
+/// How long a pause lasts: `seconds` in the query. `None` means until it is resumed.
+fn parse_pause_duration(query: Option<&str>) -> Result<Option<Duration>, String> {
+    let Some(value) = query_parameter(query, "seconds") else { return Ok(None) };
+    let seconds = value.parse().ok().filter(|seconds| (1..=MAX_PAUSE.as_secs()).contains(seconds));
+    let invalid =
+        || format!("seconds: '{value}' is not a number from 1 to {}", MAX_PAUSE.as_secs());
+    seconds.map(|seconds| Some(Duration::from_secs(seconds))).ok_or_else(invalid)
+}
+
+/// The body of `POST /switchover`.
+#[derive(Default, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct SwitchoverBody {
+    to: Option<String>,
+}
+
 /// The node that a switchover should choose, if the request names one: `to` in the query or in the
 /// body, as an address or a name.
 async fn parse_successor(
@@ -112,21 +132,18 @@ async fn parse_successor(
     status.directory().find(&to).map(Some).map_err(|reason| bad_request(format!("to: {reason}")))
 }
 
-/// How long a pause lasts: `seconds` in the query. `None` means until it is resumed.
-fn parse_pause_duration(query: Option<&str>) -> Result<Option<Duration>, String> {
-    let Some(value) = query_parameter(query, "seconds") else { return Ok(None) };
-    let seconds = value.parse().ok().filter(|seconds| (1..=MAX_PAUSE.as_secs()).contains(seconds));
-    let invalid =
-        || format!("seconds: '{value}' is not a number from 1 to {}", MAX_PAUSE.as_secs());
-    seconds.map(|seconds| Some(Duration::from_secs(seconds))).ok_or_else(invalid)
-}
-
 fn parse_switchover_body(body: &Bytes) -> Result<SwitchoverBody, String> {
     if body.iter().all(u8::is_ascii_whitespace) {
         return Ok(SwitchoverBody::default());
     }
     serde_json::from_slice(body)
         .map_err(|error| format!("the body is not like {{\"to\":\"10.0.0.1\"}}: {error}"))
+}
+
+/// The person or program behind a request: `by` and `reason` in its query, and its address.
+pub fn requester(query: Option<&str>, address: Option<IpAddr>) -> Requester {
+    let text = |name| query_parameter(query, name).unwrap_or_default();
+    Requester::new(&text("by"), &text("reason"), address)
 }
 
 /// The response to a request for `path` that may belong to another node. `routed` is `None` if this
@@ -143,26 +160,16 @@ pub fn routed_response(
     }
 }
 
-/// The person or program behind a request: `by` and `reason` in its query, and its address.
-pub fn requester(query: Option<&str>, address: Option<IpAddr>) -> Requester {
-    let text = |name| query_parameter(query, name).unwrap_or_default();
-    Requester::new(&text("by"), &text("reason"), address)
+fn reply_response(reply: AdminReply) -> HttpResponse {
+    let (result, text) = reply.map_or_else(|error| error, |text| (AdminResult::Done, text));
+    let code = match result {
+        AdminResult::Done => StatusCode::OK,
+        AdminResult::Conflict => StatusCode::CONFLICT,
+        AdminResult::Ineligible => StatusCode::UNPROCESSABLE_ENTITY,
+        AdminResult::Failed => StatusCode::INTERNAL_SERVER_ERROR,
+    };
+    admin_response(code, result.as_str(), &text)
 }
-
-// MERGED from src/http/clients.rs: `GET /clients`: the clients of this node's endpoints.
-//
-// The answer names applications by their addresses and users, so the request needs the same permission as a
-// switchover.
-
-pub const CLIENTS_PATH: &str = "/clients";
-/// The largest `limit` of `/clients`, which bounds the size of the response.
-const MAX_CLIENT_LIMIT: usize = 10_000;
-/// `/clients` lists at most this many users: those with the most clients.
-const MAX_LISTED_USERS: usize = 100;
-/// How long `/clients` waits for the proxy threads to report their clients.
-const CLIENT_LIST_TIMEOUT: Duration = Duration::from_secs(2);
-/// The number of clients that are encoded before other tasks get their turn.
-const ENCODE_BATCH: usize = 100;
 
 /// `GET /clients`: asks the proxy for its clients. The list names applications by address and user,
 /// so the caller must authorize the request first.

@@ -1,9 +1,12 @@
-//! Who may send which request.
+//! Decides who may send a request that is not public.
 //!
-//! Requests that change something or copy the data must have the secret of the hive as a bearer token. If there is no
-//! secret, only requests from within the pod are allowed: the connection must use a loopback address, and the
-//! request must not have an `Origin` header, because a web page in a local browser could also reach
-//! that address. For `GET /clients` and `GET /import` a view secret is enough.
+//! A request that changes something or copies the data must carry the secret of the hive as a
+//! bearer token. For `GET /clients` and `GET /import` a view secret is enough. If the hive has no
+//! secret, only requests from within the pod pass: the client must have connected to a loopback
+//! address.
+//!
+//! A request with an `Origin` header is always refused, because any web page in a local browser can
+//! reach a loopback address.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -108,12 +111,12 @@ fn check_access(
             return Ok(());
         }
         if bearer_token(headers).is_some_and(|token| view_secrets.accepts(token)) {
-            let reason = "this is a view secret, which changes nothing and copies no data: the request needs the \
-                       secret of the hive (--secret-file)";
+            let reason = "this is a view secret, which changes nothing and copies no data: the \
+                          request needs the secret of the hive (--secret-file)";
             return Err((StatusCode::FORBIDDEN, reason.to_owned()));
         }
-        let reason = "the request needs the secret of the hive (Authorization: Bearer): run redis-hive with \
-                   the same --secret-file or HIVE_SECRET as this node";
+        let reason = "the request needs the secret of the hive (Authorization: Bearer): run \
+                      redis-hive with the same --secret-file or HIVE_SECRET as this node";
         return Err((StatusCode::UNAUTHORIZED, reason.to_owned()));
     } else if local.is_some_and(|local| local.ip().to_canonical().is_loopback()) {
         return Ok(());

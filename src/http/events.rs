@@ -1,21 +1,20 @@
-//! `GET /events`: sends transitions as server-sent events.
+//! `GET /events`: the journal as server-sent events.
 //!
-//! An event has `id: RUN-CHANGE`, `event: transition`, and in `data:` the transition as JSON. If an
-//! entry is completed later, it is sent again with the same `seq`. With `Last-Event-ID` (or
-//! `?last=`) the stream continues after that event. If the event belongs to another run of the
-//! sidecar, or is too old, the stream starts with the oldest entry.
+//! An event has `id: RUN-CHANGE`, `event: transition`, and the transition as JSON in `data:`. An
+//! entry that is amended later is sent again with the same `seq`. With `Last-Event-ID` (or
+//! `?last=`) the stream continues after that event. If that event is too old, or from before a
+//! restart of the sidecar, the stream starts with the oldest entry.
 //!
-//! `?brief` omits candidates and votes, and adds the status: `event: status` at the start, every
-//! second, and soon after a transition. The web page uses it.
+//! `?brief` leaves out candidates and votes, and adds `event: status`: at the start, every second,
+//! and soon after a transition. The web page uses it.
 //!
-//! Listeners have no queues. Each one has a position in the journal, and receives newer events when
-//! its connection accepts data. Events are encoded once for all. A listener that falls behind the
+//! Subscribers have no queues, so a slow one costs no memory. Each has a position in the journal,
+//! and gets the next event when its connection accepts data. A subscriber that falls behind the
 //! journal is disconnected. Every stream also ends after some time, between two events; the client
 //! reconnects and misses nothing.
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
-use std::fmt::Write;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -30,7 +29,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{Instant, timeout_at};
 
 use crate::response::{HttpResponse, streamed_response, text_response};
-use crate::server::HttpContext;
+use crate::server::{HttpContext, query_parameter};
 
 /// The maximum number of open streams. It is half of the server's connections, so that probes still
 /// get through.
@@ -50,18 +49,23 @@ const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 /// After a transition the next status event is sent this soon. By then the status shows the
 /// consequences of the transition.
 const STATUS_DELAY: Duration = Duration::from_millis(250);
+/// The number of encoded transitions that are cached for subscribers that keep up. Older
+/// transitions are encoded again for each subscriber.
+const MAX_CACHED_EVENTS: usize = 8;
+/// An encoded status is reused for other subscribers for this long.
+const STATUS_CACHE_TTL: Duration = Duration::from_millis(200);
 
 /// Serves `GET /events`. Clones share the limit on subscribers and the encoded events.
 #[derive(Clone)]
 pub struct EventsEndpoint {
     journal: Journal,
-    encoder: EventEncoder,
+    encoder: Arc<EventEncoder>,
     permits: Arc<Semaphore>,
 }
 
 impl EventsEndpoint {
     pub fn new(journal: Journal, status: watch::Receiver<Arc<Status>>) -> EventsEndpoint {
-        let encoder = EventEncoder::new(journal.run_id().to_owned(), status);
+        let encoder = Arc::new(EventEncoder::new(journal.run_id().to_owned(), status));
         EventsEndpoint { journal, encoder, permits: Arc::new(Semaphore::new(MAX_SUBSCRIBERS)) }
     }
 
@@ -81,8 +85,7 @@ impl EventsEndpoint {
             return text_response(StatusCode::SERVICE_UNAVAILABLE, "too many listen already\n");
         };
         let header = headers.get("last-event-id").and_then(|id| id.to_str().ok());
-        let last_event_id =
-            header.map(Cow::from).or_else(|| crate::server::query_parameter(query, "last"));
+        let last_event_id = header.map(Cow::from).or_else(|| query_parameter(query, "last"));
         let mut parameters = query.unwrap_or_default().split('&');
         let brief = parameters.any(|parameter| parameter.split('=').next() == Some("brief"));
         let subscriber = EventSubscriber {
@@ -130,7 +133,7 @@ fn stream_deadline(now: Instant, close_at: Option<Instant>) -> Instant {
 /// One open stream, and its position in the journal.
 struct EventSubscriber {
     journal: Journal,
-    encoder: EventEncoder,
+    encoder: Arc<EventEncoder>,
     changes: watch::Receiver<u64>,
     /// The number of the last journal change that was sent.
     last_sent: u64,
@@ -185,17 +188,9 @@ impl EventSubscriber {
     }
 }
 
-// MERGED from src/http/press.rs: Encodes events once for all listeners.
-
-/// The number of encoded transitions that are cached for subscribers that keep up. Older
-/// transitions are encoded again for each subscriber.
-const MAX_CACHED_EVENTS: usize = 8;
-/// An encoded status is reused for other subscribers for this long.
-const STATUS_CACHE_TTL: Duration = Duration::from_millis(200);
-
 /// How much of a transition an event contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum EventDetail {
+enum EventDetail {
     Full,
     /// Without candidates and votes.
     Brief,
@@ -203,34 +198,24 @@ pub(super) enum EventDetail {
 
 /// Encodes each event once for all subscribers, so that the cost of a transition does not grow with
 /// their number.
-#[derive(Clone, Debug)]
-pub(super) struct EventEncoder(Arc<EventEncoderShared>);
-
-#[derive(Debug)]
-struct EventEncoderShared {
+struct EventEncoder {
     run_id: String,
     status: watch::Receiver<Arc<Status>>,
     cache: Mutex<EventCache>,
 }
 
-#[derive(Debug, Default)]
-struct EventCache {
-    events: VecDeque<((u64, EventDetail), Bytes)>,
-    status: Option<(Instant, Bytes)>,
-}
-
 impl EventEncoder {
-    pub fn new(run_id: String, status: watch::Receiver<Arc<Status>>) -> EventEncoder {
-        EventEncoder(Arc::new(EventEncoderShared { run_id, status, cache: Mutex::default() }))
+    fn new(run_id: String, status: watch::Receiver<Arc<Status>>) -> EventEncoder {
+        EventEncoder { run_id, status, cache: Mutex::default() }
     }
 
-    pub fn encode_transition(
+    fn encode_transition(
         &self,
         change: u64,
         transition: &Transition,
         detail: EventDetail,
     ) -> Bytes {
-        let mut cache = lock(&self.0.cache);
+        let mut cache = lock(&self.cache);
         let cached = cache.events.iter().find(|(key, _)| *key == (change, detail));
         if let Some((_, encoded)) = cached {
             return encoded.clone();
@@ -248,14 +233,14 @@ impl EventEncoder {
 
     /// An event with the status, at most [`STATUS_CACHE_TTL`] old. Its transitions are left out,
     /// because they are events of their own.
-    pub fn encode_status(&self, now: Instant) -> Bytes {
-        let mut cache = lock(&self.0.cache);
+    fn encode_status(&self, now: Instant) -> Bytes {
+        let mut cache = lock(&self.cache);
         if let Some((at, encoded)) = &cache.status
             && now.saturating_duration_since(*at) < STATUS_CACHE_TTL
         {
             return encoded.clone();
         }
-        let status = Arc::clone(&self.0.status.borrow());
+        let status = Arc::clone(&self.status.borrow());
         let status = Status { transitions: Vec::new(), ..(*status).clone() };
         let data = serde_json::to_string(&status).unwrap_or_default();
         let encoded = Bytes::from(format!("event: status\ndata: {data}\n\n"));
@@ -267,10 +252,14 @@ impl EventEncoder {
         // Serializing numbers and strings cannot fail. Compact JSON has no line break, which would
         // end the `data:` field.
         let data = serde_json::to_string(transition).unwrap_or_default();
-        let mut text = String::with_capacity(data.len() + 64);
-        let _ = write!(text, "id: {}-{change}\nevent: transition\ndata: {data}\n\n", self.0.run_id);
-        text
+        format!("id: {}-{change}\nevent: transition\ndata: {data}\n\n", self.run_id)
     }
+}
+
+#[derive(Debug, Default)]
+struct EventCache {
+    events: VecDeque<((u64, EventDetail), Bytes)>,
+    status: Option<(Instant, Bytes)>,
 }
 
 #[cfg(test)]
@@ -286,7 +275,7 @@ mod tests {
         assert_eq!(
             stream_deadline(now, Some(after(26))),
             after(23),
-            "one that polled for a minute"
+            "a connection that is a minute old"
         );
     }
 
@@ -327,6 +316,6 @@ mod tests {
         for change in 0..1000 {
             encoder.encode_transition(change, &Transition::default(), EventDetail::Full);
         }
-        assert_eq!(lock(&encoder.0.cache).events.len(), MAX_CACHED_EVENTS);
+        assert_eq!(lock(&encoder.cache).events.len(), MAX_CACHED_EVENTS);
     }
 }

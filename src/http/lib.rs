@@ -1,7 +1,9 @@
-//! The HTTP server: probes, status, metrics, events, the web page, and requests such as a switchover.
+//! HTTP for nodes, proxies and commands: a server with limits, a client, and the parts of endpoints
+//! that are about HTTP.
 //!
-//! The event loop in `node` publishes a [`Status`] and [`MetricsSource`] values, writes a [`JournalRecorder`], updates a [`Liveness`] and
-//! answers requests ([`AdminCall`]). This module calls no other part of the program.
+//! This crate has no table of paths. A node and `redis-hive proxy` each implement
+//! [`server::HttpHandler`], and build their responses from these modules. The data behind the
+//! endpoints is defined in [`hive_status`].
 
 pub mod admin;
 pub mod auth;

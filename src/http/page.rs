@@ -1,9 +1,8 @@
-//! The files of the web page at `/`, which are part of the program.
+//! The web page at `/`, and the help texts to which it links. Both are compiled into the program.
 //!
-//! They only send requests to this node (`/events`, `/status`, `/transitions`), by relative paths,
-//! so that the page also works behind a proxy. Their content security policy forbids loading
-//! anything from other hosts and running any other script. Text from the network never becomes
-//! markup.
+//! The page sends requests only to this node, by relative paths, so that it also works behind a
+//! reverse proxy. Its content security policy forbids loading anything from other hosts and running
+//! any other script. Text from the network never becomes markup.
 
 use bytes::Bytes;
 use hive_status::problem::{Code, ProblemInfo};
@@ -12,15 +11,14 @@ use hyper::header::{
     CONTENT_SECURITY_POLICY, HeaderName, HeaderValue, REFERRER_POLICY, X_FRAME_OPTIONS,
 };
 
-use crate::response::{HttpResponse, text_response};
+use crate::response::{HttpResponse, build_response, text_response};
 
-const PAGE_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
-                      connect-src 'self'; base-uri 'none'; form-action 'none'; \
-                      frame-ancestors 'none'; require-trusted-types-for 'script'; \
-                      trusted-types 'none'";
+const PAGE_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; \
+    img-src 'self'; connect-src 'self'; base-uri 'none'; form-action 'none'; \
+    frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'";
 
 /// A file of the web page: its path, media type and content.
-pub(super) type PageAsset = (&'static str, &'static str, &'static str);
+pub type PageAsset = (&'static str, &'static str, &'static str);
 
 const HTML: &str = "text/html; charset=utf-8";
 const CSS: &str = "text/css; charset=utf-8";
@@ -46,11 +44,8 @@ pub fn find_asset(path: &str) -> Option<PageAsset> {
 
 /// Serves a file of the page, with the headers that keep other sites from framing or reading it.
 pub fn asset_response((_, content_type, content): PageAsset) -> HttpResponse {
-    let mut response = crate::response::build_response(
-        StatusCode::OK,
-        content_type,
-        Bytes::from_static(content.as_bytes()),
-    );
+    let mut response =
+        build_response(StatusCode::OK, content_type, Bytes::from_static(content.as_bytes()));
     let headers = response.headers_mut();
     headers.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static(PAGE_SECURITY_POLICY));
     headers.insert(REFERRER_POLICY, HeaderValue::from_static("no-referrer"));
@@ -60,9 +55,6 @@ pub fn asset_response((_, content_type, content): PageAsset) -> HttpResponse {
     }
     response
 }
-
-// MERGED from src/http/help.rs: `GET /help?problem=CODE`: what the documentation says about a problem, as text. It is part of the program, so it fits
-// its version, and people can read it where there is no internet.
 
 /// `GET /help?problem=CODE` explains a problem as plain text.
 pub const HELP_PATH: &str = "/help";
@@ -76,8 +68,8 @@ macro_rules! documents {
 }
 
 documents! {
-    "backup.md" "data-safety.md" "endpoints.md" "kubernetes.md" "limits.md" "migrate.md" "operations.md" "security.md"
-    "standby.md" "upgrade.md"
+    "backup.md" "data-safety.md" "endpoints.md" "kubernetes.md" "limits.md" "migrate.md"
+    "operations.md" "security.md" "standby.md" "upgrade.md"
 }
 
 /// The explanation of the problem with this code, and its section of the documentation. The

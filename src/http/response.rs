@@ -1,11 +1,10 @@
-//! Builds answers.
+//! Builds responses: text, JSON, metrics and streams. None of them may be cached.
 
 use std::io;
 
 use bytes::Bytes;
 use futures_util::stream::{BoxStream, Stream, StreamExt};
-use hive_election::AdminResult;
-use hive_status::admin::{AdminReply, AdminResponseBody};
+use hive_status::admin::AdminResponseBody;
 use hive_status::metrics::{MetricsPage, MetricsSource};
 use http_body_util::{Either, Full, StreamBody};
 use hyper::body::Frame;
@@ -15,30 +14,27 @@ use hyper::header::{
 };
 use hyper::{Response, StatusCode};
 
+const OPEN_METRICS_CONTENT_TYPE: &str =
+    "application/openmetrics-text; version=1.0.0; charset=utf-8";
+const PROMETHEUS_CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
+
 /// A response whose body is either complete or streamed.
 pub type HttpResponse = Response<Either<Full<Bytes>, ChunkedBody>>;
+
 type ChunkedBody = StreamBody<BoxStream<'static, io::Result<Frame<Bytes>>>>;
 
-/// The response to a liveness or readiness probe: 200, or 503 with the reason.
-pub fn probe_response(result: Result<(), String>) -> HttpResponse {
-    match result {
-        Ok(()) => text_response(StatusCode::OK, "ok\n"),
-        Err(reason) => text_response(StatusCode::SERVICE_UNAVAILABLE, &format!("{reason}\n")),
-    }
-}
-
-pub fn method_not_allowed(methods: &'static str) -> HttpResponse {
-    let mut response = text_response(StatusCode::METHOD_NOT_ALLOWED, &format!("only {methods}\n"));
-    response.headers_mut().insert(ALLOW, HeaderValue::from_static(methods));
+pub fn build_response(code: StatusCode, content_type: &'static str, body: Bytes) -> HttpResponse {
+    let mut response = Response::new(Either::Left(Full::new(body)));
+    *response.status_mut() = code;
+    let headers = response.headers_mut();
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
+    headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     response
 }
 
-/// JSON on one line, for large responses that only programs read.
-pub fn compact_json_response(value: &impl serde::Serialize) -> HttpResponse {
-    match serde_json::to_vec(value) {
-        Ok(body) => build_response(StatusCode::OK, "application/json", body.into()),
-        Err(error) => text_response(StatusCode::INTERNAL_SERVER_ERROR, &format!("{error}\n")),
-    }
+pub fn text_response(code: StatusCode, body: &str) -> HttpResponse {
+    build_response(code, "text/plain; charset=utf-8", Bytes::copy_from_slice(body.as_bytes()))
 }
 
 /// Indented JSON, which is also readable with `curl`.
@@ -52,18 +48,12 @@ pub fn json_response(code: StatusCode, value: &impl serde::Serialize) -> HttpRes
     }
 }
 
-pub fn text_response(code: StatusCode, body: &str) -> HttpResponse {
-    build_response(code, "text/plain; charset=utf-8", Bytes::copy_from_slice(body.as_bytes()))
-}
-
-pub fn build_response(code: StatusCode, content_type: &'static str, body: Bytes) -> HttpResponse {
-    let mut response = Response::new(Either::Left(Full::new(body)));
-    *response.status_mut() = code;
-    let headers = response.headers_mut();
-    headers.insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
-    headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
-    response
+/// JSON on one line, for large responses that only programs read.
+pub fn compact_json_response(value: &impl serde::Serialize) -> HttpResponse {
+    match serde_json::to_vec(value) {
+        Ok(body) => build_response(StatusCode::OK, "application/json", body.into()),
+        Err(error) => text_response(StatusCode::INTERNAL_SERVER_ERROR, &format!("{error}\n")),
+    }
 }
 
 /// A response whose chunks are produced as the client reads them. The connection closes after it.
@@ -86,15 +76,22 @@ pub fn not_found() -> HttpResponse {
     text_response(StatusCode::NOT_FOUND, "there is no such page\n")
 }
 
-pub(crate) fn reply_response(reply: AdminReply) -> HttpResponse {
-    let (result, text) = reply.map_or_else(|error| error, |text| (AdminResult::Done, text));
-    let code = match result {
-        AdminResult::Done => StatusCode::OK,
-        AdminResult::Conflict => StatusCode::CONFLICT,
-        AdminResult::Ineligible => StatusCode::UNPROCESSABLE_ENTITY,
-        AdminResult::Failed => StatusCode::INTERNAL_SERVER_ERROR,
-    };
-    admin_response(code, result.as_str(), &text)
+pub fn method_not_allowed(methods: &'static str) -> HttpResponse {
+    let mut response = text_response(StatusCode::METHOD_NOT_ALLOWED, &format!("only {methods}\n"));
+    response.headers_mut().insert(ALLOW, HeaderValue::from_static(methods));
+    response
+}
+
+/// The response to a liveness or readiness probe: 200, or 503 with the reason.
+pub fn probe_response(result: Result<(), String>) -> HttpResponse {
+    match result {
+        Ok(()) => text_response(StatusCode::OK, "ok\n"),
+        Err(reason) => text_response(StatusCode::SERVICE_UNAVAILABLE, &format!("{reason}\n")),
+    }
+}
+
+pub fn admin_response(code: StatusCode, result: &str, text: &str) -> HttpResponse {
+    json_response(code, &AdminResponseBody { verdict: result.to_owned(), text: text.to_owned() })
 }
 
 /// The response to a request that was refused before it reached the event loop.
@@ -105,16 +102,6 @@ pub fn refusal_response(code: StatusCode, text: &str) -> HttpResponse {
     }
     response
 }
-
-pub fn admin_response(code: StatusCode, result: &str, text: &str) -> HttpResponse {
-    json_response(code, &AdminResponseBody { verdict: result.to_owned(), text: text.to_owned() })
-}
-
-// MERGED from src/http/metrics.rs: `GET /metrics`: OpenMetrics if the client accepts it, otherwise the older text format.
-
-const OPEN_METRICS_CONTENT_TYPE: &str =
-    "application/openmetrics-text; version=1.0.0; charset=utf-8";
-const PROMETHEUS_CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// The response to `GET /metrics`: OpenMetrics if the client accepts it, otherwise the Prometheus
 /// text format.

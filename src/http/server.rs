@@ -1,7 +1,7 @@
-//! Connections: limits on their number, duration and size.
+//! The HTTP/1 server, with limits on the number, age and size of connections and requests.
 //!
 //! Clients that send slowly, send nothing or never read are disconnected. However many there are,
-//! probes still get through, and memory stays bounded.
+//! probes still get through and memory stays bounded.
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
@@ -52,6 +52,29 @@ const LINGER_TIMEOUT: Duration = Duration::from_millis(500);
 /// The response to an incomplete head. hyper only closes the connection in that case.
 const REQUEST_TIMEOUT_RESPONSE: &[u8] =
     b"HTTP/1.1 408 Request Timeout\r\nconnection: close\r\ncontent-length: 0\r\n\r\n";
+/// How long a client may take to send a small request body.
+const BODY_TIMEOUT: Duration = Duration::from_secs(5);
+/// The length of the kernel's accept queue.
+const BACKLOG: i32 = 1024;
+
+/// The running server. Dropping it closes the listener and all connections.
+#[derive(Debug)]
+pub struct HttpServer {
+    pub addr: SocketAddr,
+    _task: AbortOnDropHandle<()>,
+}
+
+/// Starts a server that passes every request to `handler`. Must be called within a tokio runtime.
+///
+/// # Errors
+///
+/// The port is in use, or the address does not belong to this machine.
+pub fn listen(bind: IpAddr, port: u16, handler: impl HttpHandler) -> std::io::Result<HttpServer> {
+    let listener = hive_net::open_listener(bind, port, BACKLOG)?;
+    let addr = listener.local_addr()?;
+    let task = tokio::spawn(accept_connections(Listener::new(listener, "http")?, handler));
+    Ok(HttpServer { addr, _task: AbortOnDropHandle::new(task) })
+}
 
 /// Routes the requests of a server.
 pub trait HttpHandler: Clone + Send + Sync + Unpin + 'static {
@@ -113,7 +136,51 @@ impl Drop for WaitingGuard<'_> {
     }
 }
 
-pub(super) async fn accept_connections(mut listener: Listener, handler: impl HttpHandler) {
+/// The first value of the parameter `name` in a query string, percent-decoded. A parameter without
+/// `=` has no value.
+pub fn query_parameter<'a>(query: Option<&'a str>, name: &str) -> Option<Cow<'a, str>> {
+    let pairs = query.unwrap_or_default().split('&').filter(|pair| pair.contains('='));
+    let mut pairs = pairs.filter_map(|pair| form_urlencoded::parse(pair.as_bytes()).next());
+    pairs.find(|(key, _)| key == name).map(|(_, value)| value)
+}
+
+/// Reads a body of at most `max` bytes. A larger `Content-Length` is refused before anything is
+/// read. The error is the status and the reason for the client.
+pub async fn read_body(
+    request: Request<Incoming>,
+    max: usize,
+) -> Result<Bytes, (StatusCode, String)> {
+    let too_long = || {
+        let reason = format!("the body is longer than {max} bytes");
+        Err((StatusCode::PAYLOAD_TOO_LARGE, reason))
+    };
+    let body = request.into_body();
+    if body.size_hint().lower() > max as u64 {
+        return too_long();
+    }
+    let reading = Limited::new(body, max).collect();
+    match tokio::time::timeout(BODY_TIMEOUT, reading).await {
+        Ok(Ok(body)) => Ok(body.to_bytes()),
+        Ok(Err(error)) if error.is::<LengthLimitError>() => too_long(),
+        Ok(Err(error)) => {
+            Err((StatusCode::BAD_REQUEST, format!("the body cannot be read: {error}")))
+        }
+        Err(_) => Err((StatusCode::REQUEST_TIMEOUT, "the body did not come in time".to_owned())),
+    }
+}
+
+/// Redirects the client to the node at `ip`. All nodes use the same HTTP port, so the port of this
+/// connection is taken.
+pub fn redirect_to_node(context: &HttpContext, ip: IpAddr, path: &str) -> HttpResponse {
+    let addr = SocketAddr::new(ip, context.local.map_or(6391, |local| local.port()));
+    let mut response = text_response(StatusCode::TEMPORARY_REDIRECT, &format!("ask {addr}\n"));
+    if let Ok(location) = HeaderValue::from_str(&format!("http://{addr}{path}")) {
+        response.headers_mut().insert(LOCATION, location);
+    }
+    response
+}
+
+async fn accept_connections(mut listener: Listener, handler: impl HttpHandler) {
     let mut connections = JoinSet::new();
     let mut by_age: VecDeque<(HttpContext, AbortHandle)> = VecDeque::new();
     loop {
@@ -198,75 +265,6 @@ async fn lingering_close(stream: &mut TcpStream) -> io::Result<()> {
     Ok(())
 }
 
-/// The first value of the parameter `name` in a query string, percent-decoded. A parameter without
-/// `=` has no value.
-pub fn query_parameter<'a>(query: Option<&'a str>, name: &str) -> Option<Cow<'a, str>> {
-    let pairs = query.unwrap_or_default().split('&').filter(|pair| pair.contains('='));
-    let mut pairs = pairs.filter_map(|pair| form_urlencoded::parse(pair.as_bytes()).next());
-    pairs.find(|(key, _)| key == name).map(|(_, value)| value)
-}
-
-/// Redirects the client to the node at `ip`. All nodes use the same HTTP port, so the port of this
-/// connection is taken.
-pub fn redirect_to_node(context: &HttpContext, ip: IpAddr, path: &str) -> HttpResponse {
-    let addr = SocketAddr::new(ip, context.local.map_or(6391, |local| local.port()));
-    let mut response = text_response(StatusCode::TEMPORARY_REDIRECT, &format!("ask {addr}\n"));
-    if let Ok(location) = HeaderValue::from_str(&format!("http://{addr}{path}")) {
-        response.headers_mut().insert(LOCATION, location);
-    }
-    response
-}
-
-/// How long a client may take to send a small request body.
-const BODY_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Reads a body of at most `max` bytes. A larger `Content-Length` is refused before anything is
-/// read. The error is the status and the reason for the client.
-pub async fn read_body(
-    request: Request<Incoming>,
-    max: usize,
-) -> Result<Bytes, (StatusCode, String)> {
-    let too_long = || {
-        let reason = format!("the body is longer than {max} bytes");
-        Err((StatusCode::PAYLOAD_TOO_LARGE, reason))
-    };
-    let body = request.into_body();
-    if body.size_hint().lower() > max as u64 {
-        return too_long();
-    }
-    let reading = Limited::new(body, max).collect();
-    match tokio::time::timeout(BODY_TIMEOUT, reading).await {
-        Ok(Ok(body)) => Ok(body.to_bytes()),
-        Ok(Err(error)) if error.is::<LengthLimitError>() => too_long(),
-        Ok(Err(error)) => {
-            Err((StatusCode::BAD_REQUEST, format!("the body cannot be read: {error}")))
-        }
-        Err(_) => Err((StatusCode::REQUEST_TIMEOUT, "the body did not come in time".to_owned())),
-    }
-}
-
-/// The length of the kernel's accept queue.
-const BACKLOG: i32 = 1024;
-
-/// The running server. Dropping it closes the listener and all connections.
-#[derive(Debug)]
-pub struct HttpServer {
-    pub addr: SocketAddr,
-    _task: AbortOnDropHandle<()>,
-}
-
-/// Starts a server that passes every request to `router`. Must be called within a tokio runtime.
-///
-/// # Errors
-///
-/// The port is in use, or the address does not belong to this machine.
-pub fn listen(bind: IpAddr, port: u16, router: impl HttpHandler) -> std::io::Result<HttpServer> {
-    let listener = hive_net::open_listener(bind, port, BACKLOG)?;
-    let addr = listener.local_addr()?;
-    let task = tokio::spawn(accept_connections(Listener::new(listener, "http")?, router));
-    Ok(HttpServer { addr, _task: AbortOnDropHandle::new(task) })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -281,7 +279,7 @@ mod tests {
         let waiting = oldest.mark_waiting();
         evict_connection(&mut by_age);
         assert_eq!(by_age.len(), 2);
-        assert!(Arc::ptr_eq(&by_age[0].0.waiting, &oldest.waiting), "the second one has gone");
+        assert!(Arc::ptr_eq(&by_age[0].0.waiting, &oldest.waiting), "the second was evicted");
         drop(waiting);
         evict_connection(&mut by_age);
         assert!(!Arc::ptr_eq(&by_age[0].0.waiting, &oldest.waiting));
@@ -289,6 +287,6 @@ mod tests {
         let _all_wait: Vec<WaitingGuard<'_>> =
             others.iter().map(HttpContext::mark_waiting).collect();
         evict_connection(&mut by_age);
-        assert!(by_age.is_empty(), "there is always room for one more");
+        assert!(by_age.is_empty(), "a waiting connection is evicted if all wait");
     }
 }

@@ -1,5 +1,5 @@
-//! What all ports and connections of a process need: listeners that accept, a timer that wakes its
-//! thread once, and a limit on repeated log lines.
+//! Small tools that all ports and tasks of the process share: listeners, a timer, a limit on
+//! repeated log lines, and a few system calls.
 
 mod listener;
 mod log_limiter;

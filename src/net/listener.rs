@@ -1,4 +1,4 @@
-//! Listeners for IPv4 and IPv6 together, and accepting.
+//! Opens listeners for IPv4 and IPv6 together, and accepts connections without ever giving up.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
@@ -115,8 +115,9 @@ mod tests {
         let unspecified = IpAddr::from(Ipv6Addr::UNSPECIFIED);
         let listener = open_listener(unspecified, 0, 8).expect("a free port");
         let port = listener.local_addr().expect("bound").port();
-        std::net::TcpStream::connect((Ipv4Addr::LOCALHOST, port)).expect("IPv4 is taken too");
-        let in_use = open_listener(unspecified, port, 8).expect_err("it is taken");
+        std::net::TcpStream::connect((Ipv4Addr::LOCALHOST, port))
+            .expect("the listener accepts IPv4");
+        let in_use = open_listener(unspecified, port, 8).expect_err("the port is in use");
         assert_eq!(in_use.kind(), io::ErrorKind::AddrInUse);
     }
 

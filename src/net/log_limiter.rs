@@ -1,4 +1,5 @@
-//! Limits how often a problem is logged.
+//! Limits how often a problem is logged, so that a peer or client that fails again and again cannot
+//! flood the log.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -71,6 +72,6 @@ mod tests {
         let (limiter, start) = (LogLimiter::new(INTERVAL), Instant::now());
         let lines = (0..10_000).filter(|n| limiter.try_log(*n, start).is_some()).count();
         assert_eq!(lines, MAX_LOG_SUBJECTS);
-        assert_eq!(limiter.try_log(10_001, start + INTERVAL), Some(0), "room after a minute");
+        assert_eq!(limiter.try_log(10_001, start + INTERVAL), Some(0), "old subjects expire");
     }
 }

@@ -1,9 +1,9 @@
-//! A timer that wakes its thread only once.
+//! Waiting for deadlines in an event loop: a timer that wakes its thread only once, and a way to
+//! read pending data before a timeout counts.
 //!
-//! The runtime keeps its timers in a wheel. A timer more than 64 ms ahead wakes the thread twice,
-//! because it moves from a coarse slot to a fine one. A new timer that is the next one to fire
-//! wakes the thread at once, through a descriptor. This caused a third of all wake-ups of an idle
-//! sidecar.
+//! tokio keeps its timers in a wheel. A timer more than 64 ms ahead wakes the thread twice, because
+//! it moves from a coarse slot to a fine one, and a new earliest timer wakes the thread at once.
+//! With tokio's timers that is a third of all wake-ups of an idle sidecar.
 
 use std::io;
 use std::time::{Duration, Instant};
@@ -66,6 +66,19 @@ impl DeadlineTimer {
     }
 }
 
+/// Lets the tasks that read connections process the data that waits in the kernel. The event loop
+/// calls this before it evaluates timeouts, so that a peer whose message has arrived does not count
+/// as silent (ELECTION 3).
+///
+/// The event loop is the main future of its runtime. After the first `yield_now` the runtime has
+/// polled the kernel, but continues with the main future before the tasks that are ready. The
+/// second call lets those tasks run.
+pub async fn yield_to_readers() {
+    for _ in 0..2 {
+        tokio::task::yield_now().await;
+    }
+}
+
 /// Returns whether the kernel accepted the deadline.
 fn arm_timer(timer: &Receiver, deadline: Instant) -> bool {
     let remaining = deadline.saturating_duration_since(Instant::now());
@@ -86,25 +99,9 @@ fn rounded_deadline(now: u64, remaining: Duration) -> u64 {
     now.saturating_add(remaining).div_ceil(RESOLUTION_NANOS).saturating_mul(RESOLUTION_NANOS)
 }
 
-// MERGED from src/net/waiting.rs: Reads pending data before timers are evaluated (ELECTION 3).
-
-/// Lets the tasks that read connections process the data that waits in the kernel. The event loop
-/// calls this before it evaluates timeouts, so that a peer whose message has arrived does not count
-/// as silent (ELECTION 3).
-///
-/// The event loop is the main future of its runtime. After the first `yield_now` the runtime has
-/// polled the kernel, but continues with the main future before the tasks that are ready. The
-/// second call lets those tasks run.
-pub async fn yield_to_readers() {
-    for _ in 0..2 {
-        tokio::task::yield_now().await;
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::io::Write as _;
-    use std::os::unix::net::UnixStream as Std;
 
     use tokio::io::AsyncReadExt as _;
     use tokio::net::UnixStream;
@@ -144,7 +141,7 @@ mod tests {
                 sleep_until((started + first + 10 * MS).into()).await;
             }
             let waiting = timer.wait_until(started + second);
-            timeout(LONG / 2, waiting).await.expect("it goes off");
+            timeout(LONG / 2, waiting).await.expect("the timer fires");
             assert!(started.elapsed() >= second, "{first:?}, {second:?}, {fires_unobserved}");
         }
     }
@@ -156,7 +153,7 @@ mod tests {
         let deadline = started + 60 * MS;
         assert!(timer.timer_fd.as_ref().is_some_and(|it| arm_timer(it, started + 5 * MS)));
         timer.armed_for = Some(deadline);
-        timeout(LONG / 20, timer.wait_until(deadline)).await.expect("it goes off");
+        timeout(LONG / 20, timer.wait_until(deadline)).await.expect("the timer fires");
         assert!(Instant::now() >= deadline);
     }
 
@@ -164,7 +161,7 @@ mod tests {
     fn context_switches() -> u64 {
         let status = std::fs::read_to_string("/proc/thread-self/status").expect("readable");
         let line = status.lines().find_map(|line| line.strip_prefix("voluntary_ctxt_switches:"));
-        line.expect("stated").trim().parse().expect("a number")
+        line.expect("a line with the count").trim().parse().expect("a number")
     }
 
     /// The CPU time of this thread.
@@ -184,7 +181,10 @@ mod tests {
                 timer.wait_until(Instant::now() + 100 * MS).await;
             }
             let (switches, cpu) = (context_switches() - switches, cpu_nanos() - cpu);
-            assert!(cpu < DEADLINES * 5 * RESOLUTION_NANOS, "it does not wait but spins: {cpu} ns");
+            assert!(
+                cpu < DEADLINES * 5 * RESOLUTION_NANOS,
+                "the timer spins instead of waiting: {cpu} ns"
+            );
             wake_ups.push(switches);
         }
         assert!(
@@ -211,24 +211,24 @@ mod tests {
     /// The bytes arrive while the main future is busy, as the event loop is after a stall.
     #[tokio::test(flavor = "current_thread")]
     async fn tasks_with_pending_data_have_read_it() {
-        let (mut writer, stream) = Std::pair().expect("a pair");
-        stream.set_nonblocking(true).expect("set");
-        let mut stream = UnixStream::from_std(stream).expect("taken");
+        let (mut writer, stream) = std::os::unix::net::UnixStream::pair().expect("a pair");
+        stream.set_nonblocking(true).expect("a nonblocking socket");
+        let mut stream = UnixStream::from_std(stream).expect("a socket in the runtime");
         let (sender, mut inputs) = mpsc::channel(8);
         let reader = tokio::spawn(async move {
             let mut byte = [0];
             while stream.read_exact(&mut byte).await.is_ok() {
-                sender.send(byte[0]).await.expect("somebody listens");
+                sender.send(byte[0]).await.expect("the receiver exists");
             }
         });
         yield_to_readers().await;
-        assert!(inputs.try_recv().is_err(), "it waits");
+        assert!(inputs.try_recv().is_err(), "nothing was written yet");
         for byte in 0..3 {
             writer.write_all(&[byte]).expect("written");
             yield_to_readers().await;
             assert_eq!(inputs.try_recv(), Ok(byte));
         }
         drop(writer);
-        reader.await.expect("it ends");
+        reader.await.expect("the reader ends");
     }
 }

@@ -1,4 +1,5 @@
-//! The secrets in force, which are reloaded at run time.
+//! The secrets that are currently accepted, and the reloading of their file, so that a secret can
+//! be rotated without a restart.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -10,29 +11,13 @@ use tokio::time::timeout;
 
 use crate::{SecretSource, Secrets, SecretsError};
 
-/// What a secret allows, which also selects the flag that log lines name.
-#[derive(Clone, Copy, Debug)]
-pub enum SecretKind {
-    /// `--secret-file`: allows a process to be a node, and to change the hive.
-    Hive,
-    /// `--client-secret-file`: allows `redis-hive proxy` to read routes.
-    Client,
-    /// `--view-secret-file`: allows people to read the state, but not to change it.
-    View,
-}
+/// The interval between two reloads of a file. Kubernetes itself takes up to a minute to update a
+/// mounted file.
+pub const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The secrets of one kind that are currently accepted. Clones see every reload.
 #[derive(Clone, Debug)]
 pub struct Keyring(watch::Receiver<KeyringState>);
-
-#[derive(Clone, Debug, Default)]
-struct KeyringState {
-    secrets: Arc<Secrets>,
-    /// Why the current content of the file is not used.
-    error: Option<SecretsError>,
-    /// When the file was last read successfully; `None` without a file.
-    read_at: Option<Instant>,
-}
 
 impl Default for Keyring {
     /// A keyring without secrets.
@@ -95,8 +80,39 @@ impl Keyring {
     }
 }
 
-fn secret_file_problem(error: &SecretsError) -> Problem {
-    Problem::new(Code::SecretFile, &[error])
+/// What a secret allows, which also selects the flag that log lines name.
+#[derive(Clone, Copy, Debug)]
+pub enum SecretKind {
+    /// `--secret-file`: allows a process to be a node, and to change the hive.
+    Hive,
+    /// `--client-secret-file`: allows `redis-hive proxy` to read routes.
+    Client,
+    /// `--view-secret-file`: allows people to read the state, but not to change it.
+    View,
+}
+
+/// Calls `read` at every `interval` on a thread that may block, and passes the result to `apply`,
+/// which returns whether to notify the receivers. Ends when `sender` has no receivers.
+pub async fn reload_periodically<S, T: Send + 'static>(
+    interval: Duration,
+    sender: watch::Sender<S>,
+    read: impl Fn() -> T + Clone + Send + 'static,
+    mut apply: impl FnMut(&mut S, T) -> bool,
+) {
+    while timeout(interval, sender.closed()).await.is_err() {
+        // A network volume may hang, and the thread of this task has to send heartbeats.
+        let Ok(result) = tokio::task::spawn_blocking(read.clone()).await else { return };
+        sender.send_if_modified(|state| apply(state, result));
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+struct KeyringState {
+    secrets: Arc<Secrets>,
+    /// Why the current content of the file is not used.
+    error: Option<SecretsError>,
+    /// When the file was last read successfully; `None` without a file.
+    read_at: Option<Instant>,
 }
 
 impl KeyringState {
@@ -129,6 +145,10 @@ impl KeyringState {
             }
         }
     }
+}
+
+fn secret_file_problem(error: &SecretsError) -> Problem {
+    Problem::new(Code::SecretFile, &[error])
 }
 
 fn log_secrets_changed(kind: SecretKind, file: &Path, count: usize) {
@@ -168,27 +188,6 @@ fn log_reload_error(kind: SecretKind, error: &SecretsError) {
             what = message,
             "cannot use the new content of --view-secret-file"
         ),
-    }
-}
-
-// MERGED from src/secrets/reading.rs: Reads files repeatedly, because mounted files can change at run time.
-
-/// The interval between two reloads of a file. Kubernetes itself takes up to a minute to update a
-/// mounted file.
-pub const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
-
-/// Calls `read` at every `interval` on a thread that may block, and passes the result to `apply`,
-/// which returns whether to notify the receivers. Ends when `sender` has no receivers.
-pub async fn reload_periodically<S, T: Send + 'static>(
-    interval: Duration,
-    sender: watch::Sender<S>,
-    read: impl Fn() -> T + Clone + Send + 'static,
-    mut apply: impl FnMut(&mut S, T) -> bool,
-) {
-    while timeout(interval, sender.closed()).await.is_err() {
-        // A network volume may hang, and the thread of this task has to send heartbeats.
-        let Ok(result) = tokio::task::spawn_blocking(read.clone()).await else { return };
-        sender.send_if_modified(|state| apply(state, result));
     }
 }
 
@@ -284,7 +283,7 @@ mod tests {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         };
-        timeout(Duration::from_secs(10), reloaded).await.expect("it is read again");
+        timeout(Duration::from_secs(10), reloaded).await.expect("the file is read again");
     }
 
     #[tokio::test]

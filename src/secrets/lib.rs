@@ -1,13 +1,13 @@
-//! The shared secret of the hive: where it comes from, who may use it, and how it is rotated.
+//! The shared secret of a hive: how it is read, compared and rotated.
 //!
-//! A secret is a line of `--secret-file` or of `HIVE_SECRET`. The first one is used, and all are
+//! A secret is a line of `--secret-file` or of `HIVE_SECRET`. The first one is sent, and all are
 //! accepted. So a new secret can be introduced without an interruption: add it as the last line
 //! everywhere, then move it to the first line everywhere, then remove the old one.
 //!
 //! [`text`] describes the accepted encodings. Spaces around a line are removed; empty lines and
-//! lines that start with `#` are ignored. A secret has 16 to 1,024 visible ASCII characters, so
-//! that it fits into an HTTP header. At most eight are accepted. It must be random, because everyone
-//! who records network traffic can test guesses offline: create it with `openssl rand -base64 32`.
+//! lines that start with `#` are ignored. A secret has 16 to 1,024 visible ASCII characters, and at
+//! most eight are accepted. It must be random, because anyone who records network traffic can test
+//! guesses offline: create it with `openssl rand -base64 32`.
 
 mod keyring;
 pub mod text;
@@ -27,114 +27,23 @@ pub use text::NoText;
 use zeroize::Zeroizing;
 
 /// Shorter secrets are too easy to guess.
-pub const MIN_SECRET_BYTES: usize = 16;
+const MIN_SECRET_BYTES: usize = 16;
 /// A secret has to fit into an HTTP header.
-pub const MAX_SECRET_BYTES: usize = 1024;
+const MAX_SECRET_BYTES: usize = 1024;
 /// The maximum number of secrets in one file. An incoming handshake tries each of them.
-pub const MAX_SECRETS: usize = 8;
-pub const MAX_FILE_BYTES: usize = 16 * 1024;
-
+const MAX_SECRETS: usize = 8;
+const MAX_FILE_BYTES: usize = 16 * 1024;
 /// Hashed before the secret, so that the key for peers and the hash for bearer tokens are
 /// independent.
 const PEER_KEY_CONTEXT: &[u8] = b"redis-hive peer key 1\0";
 const BEARER_CONTEXT: &[u8] = b"redis-hive bearer 1\0";
 
-/// Why a text or file contains no usable secrets. The error never contains a part of a secret.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum SecretsError {
-    #[error("cannot read {}: {why}", path.display())]
-    Unreadable {
-        path: PathBuf,
-        /// The error of the operating system.
-        why: String,
-    },
-    /// The path is a directory, a device or a pipe.
-    #[error("{} is no regular file", .0.display())]
-    NoFile(PathBuf),
-    /// The value of this environment variable is not UTF-8.
-    #[error("{0} is no text (UTF-8)")]
-    NoText(&'static str),
-    /// The content is neither UTF-8 nor UTF-16.
-    #[error(transparent)]
-    NotRead(#[from] NoText),
-    /// The content of the file at `path` is invalid.
-    #[error("{}: {why}", path.display())]
-    In {
-        path: PathBuf,
-        why: Box<SecretsError>,
-    },
-    #[error("longer than {0} bytes")]
-    FileTooLong(usize),
-    /// There are only empty lines and comments.
-    #[error("there is no secret in it")]
-    Empty,
-    #[error("more than {MAX_SECRETS} secrets")]
-    TooMany,
-    #[error("the secret in line {0} is shorter than {MIN_SECRET_BYTES} characters")]
-    TooShort(usize),
-    #[error("the secret in line {0} is longer than {MAX_SECRET_BYTES} characters")]
-    TooLong(usize),
-    /// A secret contains a space, a control character, or a character that is not ASCII.
-    #[error("the secret in line {0} has a character that is not visible ASCII")]
-    BadCharacter(usize),
-}
-
-/// The secret in an environment variable; `None` if it is not set or empty, as a template leaves an
-/// unset value.
-///
-/// # Errors
-///
-/// [`SecretsError::NoText`]: an unreadable value must not count as missing.
-pub fn secret_from_env(name: &'static str) -> Option<Result<SecretString, SecretsError>> {
-    let value = std::env::var_os(name).filter(|value| !value.is_empty())?;
-    Some(value.into_string().map(SecretString::from).map_err(|_| SecretsError::NoText(name)))
-}
-
-/// One secret. It is wiped when its last clone is dropped, and never printed.
-#[derive(Clone)]
-pub struct Secret(Arc<SecretKeys>);
-
-struct SecretKeys {
-    text: SecretString,
-    peer_key: Zeroizing<[u8; 32]>,
-    bearer_hash: Zeroizing<[u8; 32]>,
-}
-
-impl Secret {
-    fn new(text: &str) -> Secret {
-        Secret(Arc::new(SecretKeys {
-            text: SecretString::from(text),
-            peer_key: derive_key(PEER_KEY_CONTEXT, text),
-            bearer_hash: derive_key(BEARER_CONTEXT, text),
-        }))
-    }
-
-    /// The secret itself, for a client that has to send it.
-    pub fn text(&self) -> &SecretString {
-        &self.0.text
-    }
-
-    /// The pre-shared key of the Noise handshake between two nodes.
-    pub fn peer_key(&self) -> &[u8; 32] {
-        &self.0.peer_key
-    }
-
-    fn matches_hash(&self, hash: &[u8; 32]) -> subtle::Choice {
-        self.0.bearer_hash.ct_eq(hash)
-    }
-}
-
-/// Compares in constant time.
-impl PartialEq for Secret {
-    fn eq(&self, other: &Secret) -> bool {
-        self.matches_hash(&other.0.bearer_hash).into()
-    }
-}
-
-impl fmt::Debug for Secret {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Secret([REDACTED])")
-    }
+/// The secrets that were read at the start, and the file from which they are reloaded.
+#[derive(Clone, Debug, Default)]
+pub struct SecretSource {
+    pub secrets: Arc<Secrets>,
+    /// `None` if the secrets came from a variable, and never change.
+    pub file: Option<PathBuf>,
 }
 
 /// The accepted secrets. The first one is sent to others. If the list is empty, no secret is
@@ -202,30 +111,99 @@ impl Secrets {
     }
 }
 
-/// The secrets that were read at the start, and the file from which they are reloaded.
-#[derive(Clone, Debug, Default)]
-pub struct SecretSource {
-    pub secrets: Arc<Secrets>,
-    /// `None` if the secrets came from a variable, and never change.
-    pub file: Option<PathBuf>,
+/// One secret. It is wiped when its last clone is dropped, and never printed.
+#[derive(Clone)]
+pub struct Secret(Arc<SecretKeys>);
+
+impl Secret {
+    fn new(text: &str) -> Secret {
+        Secret(Arc::new(SecretKeys {
+            text: SecretString::from(text),
+            peer_key: derive_key(PEER_KEY_CONTEXT, text),
+            bearer_hash: derive_key(BEARER_CONTEXT, text),
+        }))
+    }
+
+    /// The secret itself, for a client that has to send it.
+    pub fn text(&self) -> &SecretString {
+        &self.0.text
+    }
+
+    /// The pre-shared key of the Noise handshake between two nodes.
+    pub fn peer_key(&self) -> &[u8; 32] {
+        &self.0.peer_key
+    }
+
+    fn matches_hash(&self, hash: &[u8; 32]) -> subtle::Choice {
+        self.0.bearer_hash.ct_eq(hash)
+    }
 }
 
-fn validate_secret(line_number: usize, line: &str) -> Result<(), SecretsError> {
-    if !line.bytes().all(|byte| byte.is_ascii_graphic()) {
-        return Err(SecretsError::BadCharacter(line_number));
-    }
-    match line.len() {
-        ..MIN_SECRET_BYTES => Err(SecretsError::TooShort(line_number)),
-        MIN_SECRET_BYTES..=MAX_SECRET_BYTES => Ok(()),
-        _ => Err(SecretsError::TooLong(line_number)),
+/// Compares in constant time.
+impl PartialEq for Secret {
+    fn eq(&self, other: &Secret) -> bool {
+        self.matches_hash(&other.0.bearer_hash).into()
     }
 }
 
-fn derive_key(purpose: &[u8], text: &str) -> Zeroizing<[u8; 32]> {
-    let mut hash = Blake2s256::new();
-    hash.update(purpose);
-    hash.update(text.as_bytes());
-    Zeroizing::new(hash.finalize().into())
+impl fmt::Debug for Secret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Secret([REDACTED])")
+    }
+}
+
+struct SecretKeys {
+    text: SecretString,
+    peer_key: Zeroizing<[u8; 32]>,
+    bearer_hash: Zeroizing<[u8; 32]>,
+}
+
+/// Why a text or file contains no usable secrets. The error never contains a part of a secret.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum SecretsError {
+    #[error("cannot read {}: {why}", path.display())]
+    Unreadable {
+        path: PathBuf,
+        /// The error of the operating system.
+        why: String,
+    },
+    /// The path is a directory, a device or a pipe.
+    #[error("{} is no regular file", .0.display())]
+    NoFile(PathBuf),
+    /// The value of this environment variable is not UTF-8.
+    #[error("{0} is no text (UTF-8)")]
+    NoText(&'static str),
+    /// The content is neither UTF-8 nor UTF-16.
+    #[error(transparent)]
+    NotRead(#[from] NoText),
+    /// The content of the file at `path` is invalid.
+    #[error("{}: {why}", path.display())]
+    In { path: PathBuf, why: Box<SecretsError> },
+    #[error("longer than {0} bytes")]
+    FileTooLong(usize),
+    /// There are only empty lines and comments.
+    #[error("there is no secret in it")]
+    Empty,
+    #[error("more than {MAX_SECRETS} secrets")]
+    TooMany,
+    #[error("the secret in line {0} is shorter than {MIN_SECRET_BYTES} characters")]
+    TooShort(usize),
+    #[error("the secret in line {0} is longer than {MAX_SECRET_BYTES} characters")]
+    TooLong(usize),
+    /// A secret contains a space, a control character, or a character that is not ASCII.
+    #[error("the secret in line {0} has a character that is not visible ASCII")]
+    BadCharacter(usize),
+}
+
+/// The secret in an environment variable; `None` if it is not set or empty, as a template leaves an
+/// unset value.
+///
+/// # Errors
+///
+/// [`SecretsError::NoText`]: an unreadable value must not count as missing.
+pub fn secret_from_env(name: &'static str) -> Option<Result<SecretString, SecretsError>> {
+    let value = std::env::var_os(name).filter(|value| !value.is_empty())?;
+    Some(value.into_string().map(SecretString::from).map_err(|_| SecretsError::NoText(name)))
 }
 
 /// The content of a regular file of at most `max` bytes. Symbolic links are followed, because
@@ -270,6 +248,24 @@ fn read_at_most(path: &Path, max: usize) -> std::io::Result<Zeroizing<Vec<u8>>> 
     }
     bytes.truncate(len);
     Ok(bytes)
+}
+
+fn validate_secret(line_number: usize, line: &str) -> Result<(), SecretsError> {
+    if !line.bytes().all(|byte| byte.is_ascii_graphic()) {
+        return Err(SecretsError::BadCharacter(line_number));
+    }
+    match line.len() {
+        ..MIN_SECRET_BYTES => Err(SecretsError::TooShort(line_number)),
+        MIN_SECRET_BYTES..=MAX_SECRET_BYTES => Ok(()),
+        _ => Err(SecretsError::TooLong(line_number)),
+    }
+}
+
+fn derive_key(purpose: &[u8], text: &str) -> Zeroizing<[u8; 32]> {
+    let mut hash = Blake2s256::new();
+    hash.update(purpose);
+    hash.update(text.as_bytes());
+    Zeroizing::new(hash.finalize().into())
 }
 
 #[cfg(test)]
@@ -335,7 +331,7 @@ mod tests {
             assert!(!secrets.accepts(wrong), "{wrong}");
         }
         assert!(!secrets.accepts(&"x".repeat(1 << 20)));
-        assert!(!Secrets::default().accepts(""), "no secret accepts nothing");
+        assert!(!Secrets::default().accepts(""), "an empty list accepts nothing");
     }
 
     #[test]
@@ -379,7 +375,7 @@ mod tests {
     #[test]
     fn a_file_that_reports_no_size_is_read_completely_and_within_bounds() {
         let path = Path::new("/proc/self/status");
-        let bytes = read_small_file(path, 64 << 10).expect("it can be read");
+        let bytes = read_small_file(path, 64 << 10).expect("a readable file");
         assert!(bytes.starts_with(b"Name:") && bytes.len() > 100);
         assert_eq!(read_small_file(path, 100), Err(SecretsError::FileTooLong(100)));
     }

@@ -1,8 +1,8 @@
-//! Decodes secrets, passwords, certificates and variables: bytes in the encodings that editors use,
-//! as lines of text.
+//! Decodes files with secrets, passwords and certificates from the encodings that editors save,
+//! into lines of text.
 //!
-//! UTF-8 with or without a byte-order mark, and UTF-16 as Windows saves it, with any line ends. The
-//! caller interprets the lines. Errors never contain any of the content.
+//! Accepted are UTF-8 with or without a byte-order mark, and UTF-16 as Windows saves it, with any
+//! line ends. Errors never contain any of the content.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -12,25 +12,12 @@ use zeroize::Zeroizing;
 /// Editors on Windows put this character at the start of a file.
 pub const BYTE_ORDER_MARK: char = '\u{feff}';
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TextEncoding {
-    Utf8,
-    Utf8WithBom,
-    /// UTF-16, in either byte order.
-    Utf16,
-}
-
 /// A decoded text. It may hold secrets, so it is wiped when dropped.
 pub struct DecodedText {
     /// The text without a byte-order mark.
     pub content: Zeroizing<String>,
     pub encoding: TextEncoding,
 }
-
-/// The bytes are neither UTF-8 nor UTF-16. Holds the first invalid line, counted from 1.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("line {0} is no text: save it as UTF-8")]
-pub struct NoText(pub usize);
 
 impl DecodedText {
     /// Detects the encoding by the byte-order mark, or by the NUL bytes of UTF-16.
@@ -50,6 +37,42 @@ impl DecodedText {
     /// The lines with their numbers, without line ends.
     pub fn numbered_lines(&self) -> impl Iterator<Item = (usize, &str)> {
         numbered_lines(&self.content)
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TextEncoding {
+    Utf8,
+    Utf8WithBom,
+    /// UTF-16, in either byte order.
+    Utf16,
+}
+
+/// The bytes are neither UTF-8 nor UTF-16. Holds the first invalid line, counted from 1.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("line {0} is no text: save it as UTF-8")]
+pub struct NoText(pub usize);
+
+/// Where a text came from, for error messages.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum TextSource {
+    File(PathBuf),
+    /// An environment variable.
+    Variable(&'static str),
+}
+
+impl TextSource {
+    pub fn file(path: &Path) -> TextSource {
+        TextSource::File(path.to_owned())
+    }
+}
+
+impl fmt::Display for TextSource {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            TextSource::File(path) => path.display().fmt(f),
+            TextSource::Variable(name) => f.write_str(name),
+        }
     }
 }
 
@@ -75,11 +98,6 @@ fn decode_utf8(bytes: &[u8]) -> Result<DecodedText, NoText> {
     Ok(DecodedText { content: Zeroizing::new(content.to_owned()), encoding })
 }
 
-/// The number of the line in which this text ends.
-fn last_line_number(text: &str) -> usize {
-    numbered_lines(text).count() + usize::from(text.is_empty() || text.ends_with(['\n', '\r']))
-}
-
 fn decode_utf16(bytes: &[u8], to_unit: impl Fn([u8; 2]) -> u16) -> Result<DecodedText, NoText> {
     // Two bytes of UTF-16 become at most four bytes of UTF-8. So the buffer does not grow and
     // leaves no copies in memory.
@@ -99,27 +117,9 @@ fn decode_utf16(bytes: &[u8], to_unit: impl Fn([u8; 2]) -> u16) -> Result<Decode
     Ok(DecodedText { content, encoding: TextEncoding::Utf16 })
 }
 
-/// Where a text came from, for error messages.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum TextSource {
-    File(PathBuf),
-    /// An environment variable.
-    Variable(&'static str),
-}
-
-impl TextSource {
-    pub fn file(path: &Path) -> TextSource {
-        TextSource::File(path.to_owned())
-    }
-}
-
-impl fmt::Display for TextSource {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            TextSource::File(path) => path.display().fmt(f),
-            TextSource::Variable(name) => f.write_str(name),
-        }
-    }
+/// The number of the line in which this text ends.
+fn last_line_number(text: &str) -> usize {
+    numbered_lines(text).count() + usize::from(text.is_empty() || text.ends_with(['\n', '\r']))
 }
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! Who requests a change, and why: `by` and `reason` in the query of a `POST`.
+//! What operators ask of a node, and its replies: changes such as a switchover, and the list of
+//! clients. The HTTP endpoints, the event loop and the commands share these types.
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -10,6 +11,41 @@ use tokio::sync::oneshot;
 /// Longer names and reasons of a [`Requester`] are cut off, because the journal keeps them.
 const MAX_NAME_CHARS: usize = 64;
 const MAX_REASON_CHARS: usize = 256;
+/// The number of clients that `/clients` lists if the request has no `limit`.
+pub const DEFAULT_CLIENT_LIMIT: usize = 1_000;
+
+/// An operator's request (switchover, pause, resume) on its way to the event loop.
+#[derive(Debug)]
+pub struct AdminCall {
+    pub request: AdminRequest,
+    pub requester: Requester,
+    /// Receives the result. The channel is closed when the client no longer waits.
+    pub reply: oneshot::Sender<AdminReply>,
+}
+
+/// The result of an operator's request. `Ok` holds a sentence that says what was done.
+pub type AdminReply = Result<String, AdminError>;
+
+/// Why a request was refused or failed: a code for programs, and a sentence for people.
+pub type AdminError = (AdminResult, String);
+
+/// The result of a request that only one particular node can serve, such as a restore.
+#[derive(Debug)]
+pub enum RoutedReply {
+    /// This node served the request.
+    Local(AdminReply),
+    /// The client has to repeat the request at the node with this address.
+    Redirect(IpAddr),
+}
+
+/// The JSON body of every response to an operator's request.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AdminResponseBody {
+    /// `done`, `conflict`, `unfit`, `failed`, or `refused` if the request was not allowed.
+    pub verdict: String,
+    /// The result as a sentence.
+    pub text: String,
+}
 
 /// The person or program that requested a change, and the reason: `by` and `reason` in the query of
 /// a `POST`.
@@ -56,41 +92,24 @@ fn sanitize(text: &str, max: usize) -> String {
     line.chars().take(max).collect()
 }
 
-/// An operator's request (switchover, pause, resume) on its way to the event loop.
+/// Asks the proxy threads for their clients.
 #[derive(Debug)]
-pub struct AdminCall {
-    pub request: AdminRequest,
-    pub requester: Requester,
-    /// Receives the result. The channel is closed when the client no longer waits.
-    pub reply: oneshot::Sender<AdminReply>,
+pub struct ClientListRequest {
+    /// The maximum number of clients to list.
+    pub limit: usize,
+    pub reply: oneshot::Sender<ClientsSnapshot>,
 }
 
-/// Why a request was refused or failed: a code for programs, and a sentence for people.
-pub type AdminError = (AdminResult, String);
-
-/// The result of an operator's request. `Ok` holds a sentence that says what was done.
-pub type AdminReply = Result<String, AdminError>;
-
-/// The result of a request that only one particular node can serve, such as a restore.
-#[derive(Debug)]
-pub enum RoutedReply {
-    /// This node served the request.
-    Local(AdminReply),
-    /// The client has to repeat the request at the node with this address.
-    Redirect(IpAddr),
+/// What the proxy threads report for a [`ClientListRequest`].
+#[derive(Clone, Debug, Default)]
+pub struct ClientsSnapshot {
+    /// The number of all clients, including those that are not in `clients`.
+    pub total: u64,
+    /// All users, in any order.
+    pub users: Vec<UserClientCount>,
+    /// At most [`ClientListRequest::limit`] clients.
+    pub clients: Vec<ClientListEntry>,
 }
-
-/// The JSON body of every response to an operator's request.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AdminResponseBody {
-    /// `done`, `conflict`, `unfit`, `failed`, or `refused` if the request was not allowed.
-    pub verdict: String,
-    /// The result as a sentence.
-    pub text: String,
-}
-
-/// The number of clients that `/clients` lists if the request has no `limit`.
-pub const DEFAULT_CLIENT_LIMIT: usize = 1_000;
 
 /// The JSON of `GET /clients`: the clients that are connected to one node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -144,23 +163,4 @@ pub struct ClientListEntry {
     /// Empty if the node's version does not report it.
     #[serde(default)]
     pub connection: String,
-}
-
-/// What the proxy threads report for a [`ClientListRequest`].
-#[derive(Clone, Debug, Default)]
-pub struct ClientsSnapshot {
-    /// The number of all clients, including those that are not in `clients`.
-    pub total: u64,
-    /// All users, in any order.
-    pub users: Vec<UserClientCount>,
-    /// At most [`ClientListRequest::limit`] clients.
-    pub clients: Vec<ClientListEntry>,
-}
-
-/// Asks the proxy threads for their clients.
-#[derive(Debug)]
-pub struct ClientListRequest {
-    /// The maximum number of clients to list.
-    pub limit: usize,
-    pub reply: oneshot::Sender<ClientsSnapshot>,
 }

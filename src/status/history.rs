@@ -1,7 +1,7 @@
-//! A short history of a few numbers, so that the charts of the web page start with data from before
-//! it was opened.
+//! The last five minutes of a few numbers, so that the charts of the web page start with data from
+//! before it was opened.
 //!
-//! Samples are taken from the regular status, every two seconds. They use at most about 23 KiB.
+//! A sample is taken from the status every two seconds. All samples together use about 23 KiB.
 
 use std::collections::VecDeque;
 use std::net::{IpAddr, SocketAddr};
@@ -25,47 +25,6 @@ const LAG_COLUMNS: usize = 5;
 /// them. Clones share the samples.
 #[derive(Clone, Debug)]
 pub struct ChartHistory(Arc<Mutex<ChartSamples>>);
-
-#[derive(Debug)]
-struct ChartSamples {
-    /// Oldest first.
-    queue: VecDeque<ChartSample>,
-    /// The replica to which each column of [`ChartSample::lags`] belongs.
-    replicas: [Option<IpAddr>; LAG_COLUMNS],
-    /// The master of the newest sample.
-    master: Option<SocketAddr>,
-}
-
-#[derive(Clone, Copy, Debug)]
-struct ChartSample {
-    at: Instant,
-    /// Increases when the master changes. Offsets are only comparable if this number is equal.
-    master_generation: u32,
-    /// The replication offset of the master, in bytes.
-    offset: Option<u64>,
-    /// Bytes received from clients since the start.
-    bytes_up: u64,
-    bytes_down: u64,
-    /// The lag of each replica, in bytes.
-    lags: [Option<u64>; LAG_COLUMNS],
-    /// The largest lag, instead of `lags`, if there are more replicas than columns.
-    max_lag: Option<u64>,
-}
-
-/// The JSON of `/page/history`. Rows are arrays instead of objects, to keep the response small.
-#[derive(Debug, PartialEq, Serialize)]
-pub struct ChartSnapshot {
-    /// Identifies this start of the sidecar, so that the page notices a restart.
-    run: String,
-    /// The master of the newest row, and of all rows with the same master generation.
-    master: Option<SocketAddr>,
-    replicas: Vec<Option<IpAddr>>,
-    rows: Vec<ChartRow>,
-}
-
-/// A [`ChartSample`]: its age in milliseconds, master generation, offset, bytes from and to
-/// clients, lags, and largest lag.
-type ChartRow = (u64, u32, Option<u64>, u64, u64, Vec<Option<u64>>, Option<u64>);
 
 impl Default for ChartHistory {
     /// Allocates the full capacity at once, because a growing queue would round it up.
@@ -111,6 +70,31 @@ impl ChartHistory {
             rows: samples.queue.iter().map(row).collect(),
         }
     }
+}
+
+/// The JSON of `/page/history`. Rows are arrays instead of objects, to keep the response small.
+#[derive(Debug, PartialEq, Serialize)]
+pub struct ChartSnapshot {
+    /// Identifies this start of the sidecar, so that the page notices a restart.
+    run: String,
+    /// The master of the newest row, and of all rows with the same master generation.
+    master: Option<SocketAddr>,
+    replicas: Vec<Option<IpAddr>>,
+    rows: Vec<ChartRow>,
+}
+
+/// A [`ChartSample`]: its age in milliseconds, master generation, offset, bytes from and to
+/// clients, lags, and largest lag.
+type ChartRow = (u64, u32, Option<u64>, u64, u64, Vec<Option<u64>>, Option<u64>);
+
+#[derive(Debug)]
+struct ChartSamples {
+    /// Oldest first.
+    queue: VecDeque<ChartSample>,
+    /// The replica to which each column of [`ChartSample::lags`] belongs.
+    replicas: [Option<IpAddr>; LAG_COLUMNS],
+    /// The master of the newest sample.
+    master: Option<SocketAddr>,
 }
 
 impl ChartSamples {
@@ -163,6 +147,22 @@ impl ChartSamples {
         }
         lags
     }
+}
+
+#[derive(Clone, Copy, Debug)]
+struct ChartSample {
+    at: Instant,
+    /// Increases when the master changes. Offsets are only comparable if this number is equal.
+    master_generation: u32,
+    /// The replication offset of the master, in bytes.
+    offset: Option<u64>,
+    /// Bytes received from clients since the start.
+    bytes_up: u64,
+    bytes_down: u64,
+    /// The lag of each replica, in bytes.
+    lags: [Option<u64>; LAG_COLUMNS],
+    /// The largest lag, instead of `lags`, if there are more replicas than columns.
+    max_lag: Option<u64>,
 }
 
 /// The reachable replicas with their lags.
@@ -254,7 +254,7 @@ mod tests {
         history.record(&status, seconds_after(start, 4));
         let snapshot = history.snapshot("ab", seconds_after(start, 4));
         assert_eq!(snapshot.rows.iter().map(|row| row.1).collect::<Vec<_>>(), [1, 2, 3]);
-        assert_eq!(snapshot.rows[2].2, Some(122_532), "what the new master says of itself");
+        assert_eq!(snapshot.rows[2].2, Some(122_532), "the offset that the new master reports");
     }
 
     #[test]
@@ -273,11 +273,15 @@ mod tests {
                 .and_then(|at| snapshot.rows[row].5[at])
         };
         assert_eq!((lag_at(0, 4), lag_at(1, 4), lag_at(0, 3)), (Some(4), Some(4), None));
-        assert_eq!((lag_at(0, 7), lag_at(1, 7)), (None, Some(7)), "nothing is said of before");
+        assert_eq!(
+            (lag_at(0, 7), lag_at(1, 7)),
+            (None, Some(7)),
+            "the column's old lags are erased"
+        );
     }
 
     #[test]
-    fn of_many_replicas_the_last_one_is_kept() {
+    fn of_many_replicas_only_the_largest_lag_is_kept() {
         let (history, start) = (ChartHistory::default(), Instant::now());
         history.record(&with_replicas(3..=50), start);
         let snapshot = history.snapshot("ab", start);

@@ -1,7 +1,7 @@
-//! The journal: the last transitions with their causes, votes, durations and losses.
+//! The journal: the latest transitions with their causes, votes, durations and lost bytes.
 //!
-//! The event loop writes, and requests read. Writers never wait for readers: a reader asks for
-//! entries that are newer than the last one it has seen.
+//! The event loop writes, and HTTP requests read. The writer never waits for a reader: each reader
+//! keeps its own position, and asks for the changes after it.
 
 use std::collections::VecDeque;
 use std::net::{IpAddr, SocketAddr};
@@ -71,6 +71,14 @@ pub struct Transition {
     pub votes: Vec<VoteRecord>,
 }
 
+impl Transition {
+    /// The entry without candidates and votes, which only `/transitions` and the full `/events`
+    /// contain.
+    pub fn to_brief(&self) -> Transition {
+        Transition { offers: Vec::new(), votes: Vec::new(), ..self.clone() }
+    }
+}
+
 /// One step of a transition, and its duration.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TransitionPhase {
@@ -108,39 +116,9 @@ pub struct VoteRecord {
     pub why: String,
 }
 
-impl Transition {
-    /// The entry without candidates and votes, which only `/transitions` and the full `/events`
-    /// contain.
-    pub fn to_brief(&self) -> Transition {
-        Transition { offers: Vec::new(), votes: Vec::new(), ..self.clone() }
-    }
-}
-
 /// The journal since the start of the sidecar. Clones share the entries.
 #[derive(Clone, Debug)]
 pub struct Journal(Arc<JournalShared>);
-
-/// The journal has evicted changes that the reader has not seen.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ReaderLagged;
-
-#[derive(Debug)]
-struct JournalShared {
-    run_id: String,
-    state: Mutex<JournalState>,
-    latest_change: watch::Sender<u64>,
-}
-
-#[derive(Debug, Default)]
-struct JournalState {
-    /// The entries, oldest first, each with the number of its last change.
-    entries: VecDeque<(u64, Arc<Transition>)>,
-    last_seq: u64,
-    /// The number of the latest change. Adding an entry and amending one are both changes.
-    last_change: u64,
-    /// The highest change number among the evicted entries.
-    last_evicted: u64,
-}
 
 impl Journal {
     /// `run_id` identifies this start of the sidecar, because the numbers of entries start again at
@@ -225,6 +203,28 @@ impl Journal {
     pub fn subscribe(&self) -> watch::Receiver<u64> {
         self.0.latest_change.subscribe()
     }
+}
+
+/// The journal has evicted changes that the reader has not seen.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReaderLagged;
+
+#[derive(Debug)]
+struct JournalShared {
+    run_id: String,
+    state: Mutex<JournalState>,
+    latest_change: watch::Sender<u64>,
+}
+
+#[derive(Debug, Default)]
+struct JournalState {
+    /// The entries, oldest first, each with the number of its last change.
+    entries: VecDeque<(u64, Arc<Transition>)>,
+    last_seq: u64,
+    /// The number of the latest change. Adding an entry and amending one are both changes.
+    last_change: u64,
+    /// The highest change number among the evicted entries.
+    last_evicted: u64,
 }
 
 #[cfg(test)]

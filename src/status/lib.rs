@@ -1,4 +1,8 @@
-//! The state of a node, as `/status` returns it and `redis-hive status` reads it.
+//! What a node reports about itself, and what operators ask of it. Nothing here does I/O.
+//!
+//! This file holds [`Status`], the JSON of `/status`, and the decisions of the probes. The modules
+//! hold the problems, the journal, the metrics, the history of the charts, and operators' requests.
+//! Field names and values are released: `docs/json.md` describes them.
 
 pub mod admin;
 pub mod history;
@@ -20,6 +24,12 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 pub use time::{format_compact_utc, format_timestamp, parse_compact_utc, timestamp_now};
+
+/// How long a pod stays ready without a route to a master. An election is no reason to remove pods
+/// from a Service.
+const MAX_ROUTELESS_MS: u64 = 30_000;
+/// The event loop counts as hung if it has not completed a turn for this long.
+const LIVENESS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What one node knows at one moment: the JSON of `/status`.
 ///
@@ -51,7 +61,7 @@ pub struct Status {
     /// The Redis that accepts writes.
     pub master: Option<SocketAddr>,
     /// `--priority`; 0 marks a low-priority node.
-    #[serde(default = "usual_priority")]
+    #[serde(default = "default_priority")]
     pub priority: u32,
     /// Whether failovers are paused.
     pub paused: bool,
@@ -63,7 +73,7 @@ pub struct Status {
     #[serde(default)]
     pub change: String,
     /// `--quorum`; 1 means that no quorum is required.
-    #[serde(default = "no_quorum")]
+    #[serde(default = "default_quorum")]
     pub quorum: u32,
     /// The remaining time of the leader's lease; `None` without `--quorum` or without a lease.
     #[serde(default)]
@@ -110,20 +120,28 @@ impl Status {
         let peers = self.peers.iter().map(|peer| (peer.addr.ip(), &peer.names));
         NodeDirectory::new(peers.chain([(self.node, &self.names)]))
     }
-}
 
-/// The quorum of a node whose version does not report one.
-fn no_quorum() -> u32 {
-    1
-}
+    /// The Redis servers of this node and of all known peers.
+    pub fn servers(&self) -> impl Iterator<Item = &RedisStatus> {
+        self.peers.iter().filter_map(|peer| peer.redis.as_ref()).chain(self.own_server())
+    }
 
-fn yes() -> bool {
-    true
-}
+    /// The Redis servers of this node and of the reachable peers, each with the address of its
+    /// node.
+    pub fn reachable_servers(&self) -> impl Iterator<Item = (IpAddr, &RedisStatus)> {
+        let peers = self.peers.iter().filter(|peer| peer.reachable);
+        let peers = peers.filter_map(|peer| Some((peer.addr.ip(), peer.redis.as_ref()?)));
+        peers.chain(self.own_server().map(|redis| (self.node, redis)))
+    }
 
-/// The priority of a node whose version does not report one.
-fn usual_priority() -> u32 {
-    100
+    fn own_server(&self) -> Option<&RedisStatus> {
+        (self.role != ReportedRole::Witness).then_some(&self.redis)
+    }
+
+    /// The Redis that accepts writes, if its node is known.
+    pub fn master_server(&self) -> Option<&RedisStatus> {
+        self.servers().find(|redis| redis.addr.is_some() && redis.addr == self.master)
+    }
 }
 
 string_enum! {
@@ -142,6 +160,20 @@ string_enum! {
         Draining = "draining",
         /// The node votes, but has no Redis.
         Witness = "witness",
+    }
+}
+
+string_enum! {
+    /// What the proxy of a node does with its clients.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+    #[serde(rename_all = "lowercase")]
+    pub enum RouteKind {
+        /// Clients wait until a master is known.
+        Hold = "hold",
+        /// Clients are connected to the master.
+        Forward = "forward",
+        /// Clients receive an error.
+        Refuse = "refuse",
     }
 }
 
@@ -189,225 +221,6 @@ pub struct SyncWait {
     pub why: String,
 }
 
-string_enum! {
-    /// What the proxy of a node does with its clients.
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-    #[serde(rename_all = "lowercase")]
-    pub enum RouteKind {
-        /// Clients wait until a master is known.
-        Hold = "hold",
-        /// Clients are connected to the master.
-        Forward = "forward",
-        /// Clients receive an error.
-        Refuse = "refuse",
-    }
-}
-
-/// What this node knows about another node.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PeerStatus {
-    /// The IP address and the peer port.
-    pub addr: SocketAddr,
-    /// Empty if the peer's version does not report names.
-    #[serde(default)]
-    pub names: NodeNames,
-    /// `None` if no message of the peer has arrived yet.
-    pub role: Option<ReportedRole>,
-    /// The highest epoch that the peer knows.
-    pub epoch: Option<u64>,
-    /// Milliseconds since the peer's last message.
-    pub last_heard_ms: Option<u64>,
-    /// The replication offset of the peer's Redis, in bytes.
-    pub offset: Option<u64>,
-    /// The peer's version of redis-hive; `None` if the peer is too old to report it.
-    #[serde(default)]
-    pub version: Option<String>,
-    /// How far the peer's clock is ahead of this node's; `None` if the peer is too old to report
-    /// its time.
-    #[serde(default)]
-    pub clock_ahead_ms: Option<i64>,
-    /// Whether messages arrive in both directions.
-    #[serde(default)]
-    pub reachable: bool,
-    /// Whether DNS or `--peer` lists the address. A silent peer that is not listed is not reported
-    /// as missing.
-    #[serde(default = "yes")]
-    pub listed: bool,
-    /// The peer's `--priority`.
-    #[serde(default = "usual_priority")]
-    pub priority: u32,
-    /// The problems that the peer reports, as fixed words.
-    #[serde(default)]
-    pub troubles: Vec<String>,
-    /// What the peer reports about its backups, as fixed words.
-    #[serde(default)]
-    pub backups: Vec<String>,
-    /// The peer's Redis as last reported; `None` for a witness, and before the first report. While
-    /// the peer is unreachable, its Redis counts as neither up nor in sync.
-    #[serde(default)]
-    pub redis: Option<RedisStatus>,
-}
-
-string_enum! {
-    /// Whether a peer answers. The JavaScript of the web page repeats these rules.
-    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-    pub enum Reachability {
-        /// The peer answers, or has never sent a message.
-        Reachable = "reachable",
-        /// The peer should answer, but does not.
-        Silent = "silent",
-        /// The peer announced that it stops, or its address is no longer listed.
-        Stopped = "stopped",
-    }
-}
-
-impl PeerStatus {
-    pub fn reachability(&self) -> Reachability {
-        match self.last_heard_ms.is_some() && !self.reachable {
-            false => Reachability::Reachable,
-            true if self.role == Some(ReportedRole::Draining) || !self.listed => {
-                Reachability::Stopped
-            }
-            true => Reachability::Silent,
-        }
-    }
-}
-
-/// The backups that a node finds in its `--backup-dir`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct BackupStatus {
-    /// Whether this node is receiving a copy of the data, for a backup file or for a download.
-    pub running: bool,
-    /// The file name of the newest backup; `None` if there is no backup.
-    pub file: Option<String>,
-    /// Seconds since the newest backup began.
-    pub age_seconds: Option<u64>,
-    /// The size of the newest backup.
-    pub bytes: Option<u64>,
-}
-
-/// How far a node of a standby site has copied the first site.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct StandbyStatus {
-    /// The address of the first site.
-    pub of: String,
-    /// Whether this node copies from the first site. One node of a standby site does.
-    pub copies: bool,
-    /// Bytes of writes that this node lacks; `None` until its copy is complete, and while the first
-    /// site is unreachable.
-    pub lag_bytes: Option<u64>,
-}
-
-/// The newest usable backup in `--restore-from`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RestoreFromStatus {
-    /// Whether the node has read the directory yet.
-    pub known: bool,
-    /// When the backup began, in seconds since the Unix epoch; `None` if there is no backup.
-    pub at: Option<u64>,
-    /// The names of other hives with backups in the directory, if this hive has none there.
-    #[serde(default)]
-    pub others: Vec<String>,
-    /// How often the local Redis failed to load the backup.
-    #[serde(default)]
-    pub tries: u32,
-    /// The file that could not be loaded, and the reason; empty if no load has failed.
-    #[serde(default)]
-    pub failure: String,
-}
-
-/// The clients and the traffic of this node's proxy.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ProxyStatus {
-    /// Connected clients of the write endpoint.
-    pub clients: u64,
-    /// Clients of both endpoints that wait for a master.
-    pub held: u64,
-    /// Client connections that were moved to a new master since the start.
-    pub migrated: u64,
-    /// Answered requests of both endpoints since the start.
-    #[serde(default)]
-    pub requests: u64,
-    /// Bytes from clients of both endpoints to Redis since the start.
-    #[serde(default)]
-    pub bytes_up: u64,
-    /// Bytes from Redis to clients of both endpoints since the start.
-    #[serde(default)]
-    pub bytes_down: u64,
-    /// `None` if the node has no read endpoint.
-    #[serde(default)]
-    pub read: Option<ReadEndpointStatus>,
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ReadEndpointStatus {
-    pub clients: u64,
-    /// Whether new clients are connected to the local Redis instead of the master.
-    pub local: bool,
-}
-
-/// The result of the latest lookup of `--service`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DnsStatus {
-    /// The result for all services together: `complete`, `partly` or `failed`; `pending` before the
-    /// first answer.
-    pub outcome: String,
-    /// Milliseconds since the latest lookup.
-    pub age_ms: u64,
-    pub addresses: Vec<IpAddr>,
-}
-
-/// The facts from which [`check_ready`] decides `/readyz`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Readiness {
-    /// How long there has been no route to a live master: 0 while there is one, `None` if there has
-    /// been none since the start.
-    pub routeless_ms: Option<u64>,
-    /// Whether the local Redis has been in sync at least once since it started. Always true for a
-    /// master and a witness.
-    pub was_current: bool,
-    /// Whether this node is stopping.
-    pub draining: bool,
-    /// Whether other nodes can use the local Redis, or no node has a better one.
-    #[serde(default = "yes")]
-    pub usable: bool,
-}
-
-// MERGED from src/status/servers.rs: The Redis servers in a status.
-
-impl Status {
-    /// The Redis servers of this node and of all known peers.
-    pub fn servers(&self) -> impl Iterator<Item = &RedisStatus> {
-        self.peers.iter().filter_map(|peer| peer.redis.as_ref()).chain(self.own_server())
-    }
-
-    /// The Redis servers of this node and of the reachable peers, each with the address of its
-    /// node.
-    pub fn reachable_servers(&self) -> impl Iterator<Item = (IpAddr, &RedisStatus)> {
-        let peers = self.peers.iter().filter(|peer| peer.reachable);
-        let peers = peers.filter_map(|peer| Some((peer.addr.ip(), peer.redis.as_ref()?)));
-        peers.chain(self.own_server().map(|redis| (self.node, redis)))
-    }
-
-    fn own_server(&self) -> Option<&RedisStatus> {
-        (self.role != ReportedRole::Witness).then_some(&self.redis)
-    }
-
-    /// The Redis that accepts writes, if its node is known.
-    pub fn master_server(&self) -> Option<&RedisStatus> {
-        self.servers().find(|redis| redis.addr.is_some() && redis.addr == self.master)
-    }
-}
-
-/// Reads an unknown value as `None`. A node of a later version may use new words, and the rest of
-/// its status must stay readable.
-fn known<'de, D: Deserializer<'de>, T: DeserializeOwned>(
-    deserializer: D,
-) -> Result<Option<T>, D::Error> {
-    let value = Option::<Value>::deserialize(deserializer)?;
-    Ok(value.and_then(|value| serde_json::from_value(value).ok()))
-}
-
 /// The Redis of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RedisStatus {
@@ -417,9 +230,9 @@ pub struct RedisStatus {
     /// Whether Redis answers.
     pub up: bool,
     /// `None` while unknown.
-    #[serde(default, deserialize_with = "known")]
+    #[serde(default, deserialize_with = "unknown_as_none")]
     pub role: Option<ReportedRedisRole>,
-    #[serde(default, deserialize_with = "known")]
+    #[serde(default, deserialize_with = "unknown_as_none")]
     pub state: Option<ReportedCopyState>,
     #[serde(default)]
     pub version: Option<String>,
@@ -489,11 +302,175 @@ pub struct MemoryStatus {
     pub limit: u64,
 }
 
-// MERGED from src/status/ready.rs: Decides whether a pod may receive traffic: pure functions over [`Status`].
+/// What this node knows about another node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PeerStatus {
+    /// The IP address and the peer port.
+    pub addr: SocketAddr,
+    /// Empty if the peer's version does not report names.
+    #[serde(default)]
+    pub names: NodeNames,
+    /// `None` if no message of the peer has arrived yet.
+    pub role: Option<ReportedRole>,
+    /// The highest epoch that the peer knows.
+    pub epoch: Option<u64>,
+    /// Milliseconds since the peer's last message.
+    pub last_heard_ms: Option<u64>,
+    /// The replication offset of the peer's Redis, in bytes.
+    pub offset: Option<u64>,
+    /// The peer's version of redis-hive; `None` if the peer is too old to report it.
+    #[serde(default)]
+    pub version: Option<String>,
+    /// How far the peer's clock is ahead of this node's; `None` if the peer is too old to report
+    /// its time.
+    #[serde(default)]
+    pub clock_ahead_ms: Option<i64>,
+    /// Whether messages arrive in both directions.
+    #[serde(default)]
+    pub reachable: bool,
+    /// Whether DNS or `--peer` lists the address. A silent peer that is not listed is not reported
+    /// as missing.
+    #[serde(default = "default_true")]
+    pub listed: bool,
+    /// The peer's `--priority`.
+    #[serde(default = "default_priority")]
+    pub priority: u32,
+    /// The problems that the peer reports, as fixed words.
+    #[serde(default)]
+    pub troubles: Vec<String>,
+    /// What the peer reports about its backups, as fixed words.
+    #[serde(default)]
+    pub backups: Vec<String>,
+    /// The peer's Redis as last reported; `None` for a witness, and before the first report. While
+    /// the peer is unreachable, its Redis counts as neither up nor in sync.
+    #[serde(default)]
+    pub redis: Option<RedisStatus>,
+}
 
-/// How long a pod stays ready without a route to a master. An election is no reason to remove pods
-/// from a Service.
-const MAX_ROUTELESS_MS: u64 = 30_000;
+impl PeerStatus {
+    pub fn reachability(&self) -> Reachability {
+        match self.last_heard_ms.is_some() && !self.reachable {
+            false => Reachability::Reachable,
+            true if self.role == Some(ReportedRole::Draining) || !self.listed => {
+                Reachability::Stopped
+            }
+            true => Reachability::Silent,
+        }
+    }
+}
+
+string_enum! {
+    /// Whether a peer answers. The JavaScript of the web page repeats these rules.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+    pub enum Reachability {
+        /// The peer answers, or has never sent a message.
+        Reachable = "reachable",
+        /// The peer should answer, but does not.
+        Silent = "silent",
+        /// The peer announced that it stops, or its address is no longer listed.
+        Stopped = "stopped",
+    }
+}
+
+/// The clients and the traffic of this node's proxy.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProxyStatus {
+    /// Connected clients of the write endpoint.
+    pub clients: u64,
+    /// Clients of both endpoints that wait for a master.
+    pub held: u64,
+    /// Client connections that were moved to a new master since the start.
+    pub migrated: u64,
+    /// Answered requests of both endpoints since the start.
+    #[serde(default)]
+    pub requests: u64,
+    /// Bytes from clients of both endpoints to Redis since the start.
+    #[serde(default)]
+    pub bytes_up: u64,
+    /// Bytes from Redis to clients of both endpoints since the start.
+    #[serde(default)]
+    pub bytes_down: u64,
+    /// `None` if the node has no read endpoint.
+    #[serde(default)]
+    pub read: Option<ReadEndpointStatus>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReadEndpointStatus {
+    pub clients: u64,
+    /// Whether new clients are connected to the local Redis instead of the master.
+    pub local: bool,
+}
+
+/// The result of the latest lookup of `--service`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DnsStatus {
+    /// The result for all services together: `complete`, `partly` or `failed`; `pending` before the
+    /// first answer.
+    pub outcome: String,
+    /// Milliseconds since the latest lookup.
+    pub age_ms: u64,
+    pub addresses: Vec<IpAddr>,
+}
+
+/// The backups that a node finds in its `--backup-dir`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupStatus {
+    /// Whether this node is receiving a copy of the data, for a backup file or for a download.
+    pub running: bool,
+    /// The file name of the newest backup; `None` if there is no backup.
+    pub file: Option<String>,
+    /// Seconds since the newest backup began.
+    pub age_seconds: Option<u64>,
+    /// The size of the newest backup.
+    pub bytes: Option<u64>,
+}
+
+/// The newest usable backup in `--restore-from`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RestoreFromStatus {
+    /// Whether the node has read the directory yet.
+    pub known: bool,
+    /// When the backup began, in seconds since the Unix epoch; `None` if there is no backup.
+    pub at: Option<u64>,
+    /// The names of other hives with backups in the directory, if this hive has none there.
+    #[serde(default)]
+    pub others: Vec<String>,
+    /// How often the local Redis failed to load the backup.
+    #[serde(default)]
+    pub tries: u32,
+    /// The file that could not be loaded, and the reason; empty if no load has failed.
+    #[serde(default)]
+    pub failure: String,
+}
+
+/// How far a node of a standby site has copied the first site.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StandbyStatus {
+    /// The address of the first site.
+    pub of: String,
+    /// Whether this node copies from the first site. One node of a standby site does.
+    pub copies: bool,
+    /// Bytes of writes that this node lacks; `None` until its copy is complete, and while the first
+    /// site is unreachable.
+    pub lag_bytes: Option<u64>,
+}
+
+/// The facts from which [`check_ready`] decides `/readyz`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Readiness {
+    /// How long there has been no route to a live master: 0 while there is one, `None` if there has
+    /// been none since the start.
+    pub routeless_ms: Option<u64>,
+    /// Whether the local Redis has been in sync at least once since it started. Always true for a
+    /// master and a witness.
+    pub was_current: bool,
+    /// Whether this node is stopping.
+    pub draining: bool,
+    /// Whether other nodes can use the local Redis, or no node has a better one.
+    #[serde(default = "default_true")]
+    pub usable: bool,
+}
 
 /// `/readyz`: whether a Service may send clients of the write endpoint to this pod. The error is
 /// the reason, as a sentence.
@@ -541,11 +518,6 @@ pub fn check_ready_to_read(status: &Status, max_lag_bytes: Option<u64>) -> Resul
     }
 }
 
-// MERGED from src/status/pulse.rs: Whether the control loop of the node is alive.
-
-/// The event loop counts as hung if it has not completed a turn for this long.
-const LIVENESS_TIMEOUT: Duration = Duration::from_secs(5);
-
 /// Shows whether the event loop still turns, for `/livez`. The HTTP server runs in other tasks, and
 /// would keep answering beside a loop that hangs.
 #[derive(Debug)]
@@ -584,6 +556,29 @@ impl Liveness {
     }
 }
 
+/// The quorum of a node whose version does not report one.
+fn default_quorum() -> u32 {
+    1
+}
+
+/// The priority of a node whose version does not report one.
+fn default_priority() -> u32 {
+    100
+}
+
+fn default_true() -> bool {
+    true
+}
+
+/// Reads an unknown value as `None`. A node of a later version may use new words, and the rest of
+/// its status must stay readable.
+fn unknown_as_none<'de, D: Deserializer<'de>, T: DeserializeOwned>(
+    deserializer: D,
+) -> Result<Option<T>, D::Error> {
+    let value = Option::<Value>::deserialize(deserializer)?;
+    Ok(value.and_then(|value| serde_json::from_value(value).ok()))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -606,7 +601,7 @@ mod tests {
     }
 
     #[test]
-    fn a_redis_for_its_own_pod_alone_is_not_ready() {
+    fn a_pod_whose_redis_no_other_node_can_use_is_not_ready() {
         let readiness =
             Readiness { routeless_ms: Some(0), was_current: true, draining: false, usable: false };
         assert!(
@@ -617,7 +612,7 @@ mod tests {
     #[test]
     fn ready_needs_a_route_and_a_copy_that_was_in_sync() {
         assert!(is_ready(Some(0), true, false));
-        assert!(!is_ready(Some(0), false, false), "never current");
+        assert!(!is_ready(Some(0), false, false), "never in sync");
         assert!(!is_ready(None, true, false), "never a route");
     }
 
@@ -628,7 +623,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stopping_hive_is_ready_as_long_as_it_has_a_route() {
+    fn a_stopping_node_is_ready_as_long_as_it_has_a_route() {
         assert!(is_ready(Some(0), true, true));
         assert!(!is_ready(Some(1), true, true));
     }

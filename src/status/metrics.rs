@@ -1,10 +1,9 @@
-//! `GET /metrics`: counters and measurements of a node, for Prometheus. The node writes what is not in its status
-//! ([`MetricsSource`]).
+//! Metrics for Prometheus: the text format ([`MetricsPage`]), and the metrics that are derived from
+//! a node's status ([`NodeScrape`]). Other parts add theirs through [`MetricsSource`].
 //!
-//! The format is OpenMetrics if the client accepts it, otherwise the older text format.
-//! `docs/metrics.md` describes every metric. Labels have fixed values, except for the names of
-//! peers and replicas, of which only the first [`MAX_PEER_SERIES`] are included. So the size of the
-//! answer does not grow with the load.
+//! `docs/metrics.md` describes every metric. Labels have fixed values, except for the addresses of
+//! peers and replicas, of which only the first [`MAX_PEER_SERIES`] are included. So the size of a
+//! scrape does not grow with the load.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -20,6 +19,7 @@ use crate::{
 
 /// The maximum number of peers, and of replicas, with series of their own.
 pub const MAX_PEER_SERIES: usize = 64;
+const METRIC_PREFIX: &str = "redis_hive";
 
 /// A part of the program that writes its metrics into a page.
 pub trait MetricsSource: std::fmt::Debug + Send + Sync {
@@ -31,6 +31,174 @@ impl MetricsSource for () {
     fn write(&self, _: &mut MetricsPage) {}
 }
 
+/// The text of a scrape. The description of each metric is written even if it has no sample.
+#[derive(Debug, Default)]
+pub struct MetricsPage {
+    text: String,
+    /// Whether the format is OpenMetrics instead of the Prometheus text format 0.0.4.
+    open_metrics: bool,
+}
+
+impl MetricsPage {
+    pub fn new(open_metrics: bool) -> MetricsPage {
+        MetricsPage { text: String::new(), open_metrics }
+    }
+
+    pub fn finish(self) -> String {
+        self.text + if self.open_metrics { "# EOF\n" } else { "" }
+    }
+
+    /// A gauge without labels or a unit.
+    pub fn simple_gauge(&mut self, name: &'static str, help: &'static str, value: u64) {
+        self.gauge(MetricFamily::new(name, help), unlabelled(Some(value)));
+    }
+
+    pub fn gauge<V: MetricValue>(
+        &mut self,
+        family: MetricFamily,
+        samples: impl IntoIterator<Item = (Labels, V)>,
+    ) {
+        let name = self.write_header(&family, "gauge");
+        samples.into_iter().for_each(|(labels, value)| self.write_sample(&name, &labels, value));
+    }
+
+    pub fn counter(
+        &mut self,
+        family: MetricFamily,
+        samples: impl IntoIterator<Item = (Labels, u64)>,
+    ) {
+        let name = self.write_header(&family, "counter") + "_total";
+        samples.into_iter().for_each(|(labels, value)| self.write_sample(&name, &labels, value));
+    }
+
+    pub fn histogram(
+        &mut self,
+        family: MetricFamily,
+        samples: impl IntoIterator<Item = (Labels, HistogramBuckets)>,
+    ) {
+        let name = self.write_header(&family, "histogram");
+        for (labels, HistogramBuckets { counts, sum }) in samples {
+            self.write_sample(&format!("{name}_sum"), &labels, sum);
+            let total: u64 = counts.iter().map(|(_, count)| count).sum();
+            self.write_sample(&format!("{name}_count"), &labels, total);
+            let (name, mut cumulative) = (format!("{name}_bucket"), 0);
+            for (bound, count) in counts {
+                cumulative += count;
+                self.write_sample(
+                    &name,
+                    &[&[("le", bound.format())], &*labels].concat(),
+                    cumulative,
+                );
+            }
+        }
+    }
+
+    /// Writes the `HELP`, `TYPE` and `UNIT` lines, and returns the full name of the metric.
+    fn write_header(
+        &mut self,
+        MetricFamily { name, help, unit }: &MetricFamily,
+        kind: &str,
+    ) -> String {
+        let unit_suffix = unit.map_or(String::new(), |unit| format!("_{unit}"));
+        let name = format!("{METRIC_PREFIX}_{name}{unit_suffix}");
+        // The Prometheus format describes a counter with `_total`, and OpenMetrics without it.
+        let total_suffix = if kind == "counter" && !self.open_metrics { "_total" } else { "" };
+        // Writing to a String does not fail.
+        let _ = write!(
+            self.text,
+            "# HELP {name}{total_suffix} {help}\n# TYPE {name}{total_suffix} {kind}\n"
+        );
+        if let Some(unit) = unit.filter(|_| self.open_metrics) {
+            let _ = writeln!(self.text, "# UNIT {name} {unit}");
+        }
+        name
+    }
+
+    fn write_sample(&mut self, name: &str, labels: &[(&str, String)], value: impl MetricValue) {
+        self.text.push_str(name);
+        for (index, (key, value)) in labels.iter().enumerate() {
+            let value = value.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n");
+            let _ = write!(self.text, "{}{key}=\"{value}\"", if index == 0 { '{' } else { ',' });
+        }
+        let end = if labels.is_empty() { "" } else { "}" };
+        let _ = writeln!(self.text, "{end} {}", value.format());
+    }
+}
+
+/// The name, description and unit of a metric.
+pub struct MetricFamily {
+    name: &'static str,
+    help: &'static str,
+    unit: Option<&'static str>,
+}
+
+impl MetricFamily {
+    /// A metric without a unit. `name` is given without the prefix and without `_total`; the page
+    /// adds both.
+    pub fn new(name: &'static str, help: &'static str) -> MetricFamily {
+        MetricFamily { name, help, unit: None }
+    }
+
+    pub fn seconds(name: &'static str, help: &'static str) -> MetricFamily {
+        MetricFamily { name, help, unit: Some("seconds") }
+    }
+
+    pub fn bytes(name: &'static str, help: &'static str) -> MetricFamily {
+        MetricFamily { name, help, unit: Some("bytes") }
+    }
+}
+
+/// A number as the exposition format writes it.
+pub trait MetricValue {
+    fn format(self) -> String;
+}
+
+impl MetricValue for u64 {
+    fn format(self) -> String {
+        self.to_string()
+    }
+}
+
+impl MetricValue for f64 {
+    fn format(self) -> String {
+        if self == f64::INFINITY {
+            return "+Inf".to_owned();
+        }
+        dtoa::Buffer::new().format(self).to_owned()
+    }
+}
+
+/// The state of a histogram.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct HistogramBuckets {
+    /// The upper bound of each bucket, and the number of values in it, not cumulative. The last bound is infinite.
+    pub counts: Vec<(f64, u64)>,
+    /// The sum of all values.
+    pub sum: f64,
+}
+
+/// The names and values of the labels of one sample.
+pub type Labels = Vec<(&'static str, String)>;
+
+pub fn to_labels<'a, T: AsRef<str> + ?Sized + 'a>(
+    pairs: impl IntoIterator<Item = (&'static str, &'a T)>,
+) -> Labels {
+    pairs.into_iter().map(|(key, value)| (key, value.as_ref().to_owned())).collect()
+}
+
+/// One sample for each value of `label`.
+pub fn by_label<K: Into<String>, V>(
+    label: &'static str,
+    samples: impl IntoIterator<Item = (K, V)>,
+) -> impl Iterator<Item = (Labels, V)> {
+    samples.into_iter().map(move |(key, value)| (vec![(label, key.into())], value))
+}
+
+/// One sample without labels, or no sample if there is no value.
+pub fn unlabelled<V>(value: Option<V>) -> Option<(Labels, V)> {
+    value.map(|value| (Labels::new(), value))
+}
+
 /// The metrics of a node: those derived from its status, followed by those of `source`.
 #[derive(Clone, Debug)]
 pub struct NodeScrape {
@@ -38,30 +206,6 @@ pub struct NodeScrape {
     pub source: Arc<dyn MetricsSource>,
     /// The number of open `/events` streams.
     pub event_subscribers: usize,
-}
-
-/// The page of a node in the Prometheus text format, for the tests of other metrics sources.
-pub fn render_metrics(status: Status, source: impl MetricsSource + 'static) -> String {
-    let (status, source) = (Arc::new(status), Arc::new(source));
-    let mut page = MetricsPage::new(false);
-    NodeScrape { status, source, event_subscribers: 0 }.write(&mut page);
-    page.finish()
-}
-
-fn write_build_info(page: &mut MetricsPage) {
-    let version = by_label("version", [(env!("CARGO_PKG_VERSION"), 1)]);
-    page.gauge(MetricFamily::new("build_info", "Which version runs; always 1"), version)
-}
-
-/// The metrics of `redis-hive proxy`, which has no status.
-#[derive(Debug)]
-pub struct AppProxyScrape(pub Arc<dyn MetricsSource>);
-
-impl MetricsSource for AppProxyScrape {
-    fn write(&self, page: &mut MetricsPage) {
-        write_build_info(page);
-        self.0.write(page);
-    }
 }
 
 impl MetricsSource for NodeScrape {
@@ -221,174 +365,26 @@ impl NodeScrape {
     }
 }
 
-// MERGED from src/status/metrics/encode.rs: Writes samples, a family at a time: its description comes first, also where it has no sample.
+/// The metrics of `redis-hive proxy`, which has no status.
+#[derive(Debug)]
+pub struct AppProxyScrape(pub Arc<dyn MetricsSource>);
 
-const METRIC_PREFIX: &str = "redis_hive";
-
-/// The names and values of the labels of one sample.
-pub type Labels = Vec<(&'static str, String)>;
-
-pub fn to_labels<'a, T: AsRef<str> + ?Sized + 'a>(
-    pairs: impl IntoIterator<Item = (&'static str, &'a T)>,
-) -> Labels {
-    pairs.into_iter().map(|(key, value)| (key, value.as_ref().to_owned())).collect()
-}
-
-/// One sample for each value of `label`.
-pub fn by_label<K: Into<String>, V>(
-    label: &'static str,
-    samples: impl IntoIterator<Item = (K, V)>,
-) -> impl Iterator<Item = (Labels, V)> {
-    samples.into_iter().map(move |(key, value)| (vec![(label, key.into())], value))
-}
-
-/// One sample without labels, or no sample if there is no value.
-pub fn unlabelled<V>(value: Option<V>) -> Option<(Labels, V)> {
-    value.map(|value| (Labels::new(), value))
-}
-
-/// The name, description and unit of a metric.
-pub struct MetricFamily {
-    name: &'static str,
-    help: &'static str,
-    unit: Option<&'static str>,
-}
-
-impl MetricFamily {
-    /// A metric without a unit. `name` is given without the prefix and without `_total`; the page
-    /// adds both.
-    pub fn new(name: &'static str, help: &'static str) -> MetricFamily {
-        MetricFamily { name, help, unit: None }
-    }
-
-    pub fn seconds(name: &'static str, help: &'static str) -> MetricFamily {
-        MetricFamily { name, help, unit: Some("seconds") }
-    }
-
-    pub fn bytes(name: &'static str, help: &'static str) -> MetricFamily {
-        MetricFamily { name, help, unit: Some("bytes") }
+impl MetricsSource for AppProxyScrape {
+    fn write(&self, page: &mut MetricsPage) {
+        write_build_info(page);
+        self.0.write(page);
     }
 }
 
-/// The state of a histogram.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct HistogramBuckets {
-    /// The upper bound of each bucket, and the number of values in it, not cumulative. The last bound is infinite.
-    pub counts: Vec<(f64, u64)>,
-    /// The sum of all values.
-    pub sum: f64,
+fn write_build_info(page: &mut MetricsPage) {
+    let version = by_label("version", [(env!("CARGO_PKG_VERSION"), 1)]);
+    page.gauge(MetricFamily::new("build_info", "Which version runs; always 1"), version)
 }
 
-/// A number as the exposition format writes it.
-pub trait MetricValue {
-    fn format(self) -> String;
-}
-
-impl MetricValue for u64 {
-    fn format(self) -> String {
-        self.to_string()
-    }
-}
-
-impl MetricValue for f64 {
-    fn format(self) -> String {
-        if self == f64::INFINITY {
-            return "+Inf".to_owned();
-        }
-        dtoa::Buffer::new().format(self).to_owned()
-    }
-}
-
-/// The text of a scrape. The description of each metric is written even if it has no sample.
-#[derive(Debug, Default)]
-pub struct MetricsPage {
-    text: String,
-    /// Whether the format is OpenMetrics instead of the Prometheus text format 0.0.4.
-    open_metrics: bool,
-}
-
-impl MetricsPage {
-    pub fn new(open_metrics: bool) -> MetricsPage {
-        MetricsPage { text: String::new(), open_metrics }
-    }
-
-    pub fn finish(self) -> String {
-        self.text + if self.open_metrics { "# EOF\n" } else { "" }
-    }
-
-    /// A gauge without labels or a unit.
-    pub fn simple_gauge(&mut self, name: &'static str, help: &'static str, value: u64) {
-        self.gauge(MetricFamily::new(name, help), unlabelled(Some(value)));
-    }
-
-    pub fn gauge<V: MetricValue>(
-        &mut self,
-        family: MetricFamily,
-        samples: impl IntoIterator<Item = (Labels, V)>,
-    ) {
-        let name = self.write_header(&family, "gauge");
-        samples.into_iter().for_each(|(labels, value)| self.write_sample(&name, &labels, value));
-    }
-
-    pub fn counter(
-        &mut self,
-        family: MetricFamily,
-        samples: impl IntoIterator<Item = (Labels, u64)>,
-    ) {
-        let name = self.write_header(&family, "counter") + "_total";
-        samples.into_iter().for_each(|(labels, value)| self.write_sample(&name, &labels, value));
-    }
-
-    pub fn histogram(
-        &mut self,
-        family: MetricFamily,
-        samples: impl IntoIterator<Item = (Labels, HistogramBuckets)>,
-    ) {
-        let name = self.write_header(&family, "histogram");
-        for (labels, HistogramBuckets { counts, sum }) in samples {
-            self.write_sample(&format!("{name}_sum"), &labels, sum);
-            let total: u64 = counts.iter().map(|(_, count)| count).sum();
-            self.write_sample(&format!("{name}_count"), &labels, total);
-            let (name, mut cumulative) = (format!("{name}_bucket"), 0);
-            for (bound, count) in counts {
-                cumulative += count;
-                self.write_sample(
-                    &name,
-                    &[&[("le", bound.format())], &*labels].concat(),
-                    cumulative,
-                );
-            }
-        }
-    }
-
-    /// Writes the `HELP`, `TYPE` and `UNIT` lines, and returns the full name of the metric.
-    fn write_header(
-        &mut self,
-        MetricFamily { name, help, unit }: &MetricFamily,
-        kind: &str,
-    ) -> String {
-        let unit_suffix = unit.map_or(String::new(), |unit| format!("_{unit}"));
-        let name = format!("{METRIC_PREFIX}_{name}{unit_suffix}");
-        // The Prometheus format describes a counter with `_total`, and OpenMetrics without it.
-        let total_suffix = if kind == "counter" && !self.open_metrics { "_total" } else { "" };
-        // Writing to a String does not fail.
-        let _ = write!(
-            self.text,
-            "# HELP {name}{total_suffix} {help}\n# TYPE {name}{total_suffix} {kind}\n"
-        );
-        if let Some(unit) = unit.filter(|_| self.open_metrics) {
-            let _ = writeln!(self.text, "# UNIT {name} {unit}");
-        }
-        name
-    }
-
-    fn write_sample(&mut self, name: &str, labels: &[(&str, String)], value: impl MetricValue) {
-        self.text.push_str(name);
-        for (index, (key, value)) in labels.iter().enumerate() {
-            let value = value.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n");
-            let _ = write!(self.text, "{}{key}=\"{value}\"", if index == 0 { '{' } else { ',' });
-        }
-        let end = if labels.is_empty() { "" } else { "}" };
-        let _ = writeln!(self.text, "{end} {}", value.format());
-    }
+/// The page of a node in the Prometheus text format, for the tests of other metrics sources.
+pub fn render_metrics(status: Status, source: impl MetricsSource + 'static) -> String {
+    let (status, source) = (Arc::new(status), Arc::new(source));
+    let mut page = MetricsPage::new(false);
+    NodeScrape { status, source, event_subscribers: 0 }.write(&mut page);
+    page.finish()
 }

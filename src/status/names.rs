@@ -1,4 +1,5 @@
-//! The names of nodes, which people know better than addresses.
+//! The names of nodes. People know a node by its pod or member name, so messages show names and
+//! commands accept them.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};

@@ -1,51 +1,13 @@
-//! The list of all problems of a hive. `status`, the web page, `/status`, the metrics and tables in
-//! `docs/` are made from it. To add a problem, add it to [`list`], and report it with
+//! Every problem that a node can report, with its message, meaning, advice and possible causes.
+//!
+//! `redis-hive status`, the web page, `/status`, the metrics and the tables in `docs/` are all made
+//! from the table at the end of this file. To add a problem, add a row there, and report it with
 //! [`Problem::new`] where it is detected.
 
 use std::fmt::{self, Display};
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Severity {
-    /// Clients cannot write now.
-    Outage,
-    /// Clients can write; one more failure may cost data or service.
-    Risk,
-    /// Nothing is at risk yet.
-    Notice,
-}
-
-impl Severity {
-    /// The word used in JSON and metrics.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Severity::Outage => "outage",
-            Severity::Risk => "risk",
-            Severity::Notice => "care",
-        }
-    }
-}
-
-/// The description of one kind of problem: a row of the table at the end of this file.
-#[derive(Debug)]
-pub struct ProblemInfo {
-    pub code: Code,
-    /// The code in JSON and metrics, which stays the same across versions.
-    pub id: &'static str,
-    pub severity: Severity,
-    /// The message, with `{}` for each variable part.
-    pub template: &'static str,
-    /// What the problem means, especially for clients.
-    pub meaning: &'static str,
-    /// What the operator should do.
-    pub advice: &'static str,
-    /// A page and anchor in `docs/` with more about the problem; may be empty.
-    pub docs_link: &'static str,
-    /// Problems that can cause this one, the most likely first.
-    pub causes: &'static [Code],
-}
 
 /// A problem that exists now. It dereferences to its message.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -99,16 +61,56 @@ impl PartialEq<&str> for Problem {
     }
 }
 
+impl Display for Problem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.text)
+    }
+}
+
 impl From<Problem> for String {
     fn from(problem: Problem) -> String {
         problem.text
     }
 }
 
-impl Display for Problem {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.text)
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Severity {
+    /// Clients cannot write now.
+    Outage,
+    /// Clients can write; one more failure may cost data or service.
+    Risk,
+    /// Nothing is at risk yet.
+    Notice,
+}
+
+impl Severity {
+    /// The word used in JSON and metrics.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Severity::Outage => "outage",
+            Severity::Risk => "risk",
+            Severity::Notice => "care",
+        }
     }
+}
+
+/// The description of one kind of problem: a row of the table at the end of this file.
+#[derive(Debug)]
+pub struct ProblemInfo {
+    pub code: Code,
+    /// The code in JSON and metrics, which stays the same across versions.
+    pub id: &'static str,
+    pub severity: Severity,
+    /// The message, with `{}` for each variable part.
+    pub template: &'static str,
+    /// What the problem means, especially for clients.
+    pub meaning: &'static str,
+    /// What the operator should do.
+    pub advice: &'static str,
+    /// A page and anchor in `docs/` with more about the problem; may be empty.
+    pub docs_link: &'static str,
+    /// Problems that can cause this one, the most likely first.
+    pub causes: &'static [Code],
 }
 
 /// A problem with its cause.
@@ -167,10 +169,7 @@ fn find_cause(problem: &Problem, problems: &[Problem]) -> Option<usize> {
     positions.next()
 }
 
-// MERGED from src/status/diagnosis.rs: A problem as programs and the web page get it.
-
-/// A problem, with the explanation from the list in [`self`]. Each cause is followed by
-/// its effects.
+/// A problem in `/status`, with the explanation from its [`ProblemInfo`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Diagnosis {
     /// Identifies the kind of problem. Codes stay the same across versions.
@@ -204,14 +203,10 @@ impl From<&DiagnosedProblem> for Diagnosis {
     }
 }
 
-// MERGED from src/status/problem/list.rs: The list of problems: name, message, meaning, advice and possible causes of each.
-//
-// The most severe problem comes first, because the position in the list is the rank. Sentences have no full
-// stop at their end.
-
+/// Declares [`Code`] and a [`ProblemInfo`] for each of its variants.
 macro_rules! problems {
     ($(
-        $code:ident $word:literal $level:ident
+        $code:ident $id:literal $severity:ident
         says $says:literal
         means $means:literal
         advice $advice:literal
@@ -226,8 +221,8 @@ macro_rules! problems {
 
         const ENTRIES: &[ProblemInfo] = &[$(ProblemInfo {
             code: Code::$code,
-            id: $word,
-            severity: Severity::$level,
+            id: $id,
+            severity: Severity::$severity,
             template: $says,
             meaning: $means,
             advice: $advice,
@@ -250,6 +245,8 @@ macro_rules! problems {
     };
 }
 
+// The most severe problem comes first, because the position in this table is its rank. Texts have
+// no full stop at their end.
 problems! {
     // Outages: clients cannot write here.
 

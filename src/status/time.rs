@@ -1,4 +1,4 @@
-//! Times in JSON.
+//! Formats and parses times in UTC: timestamps in JSON, and the compact form in file names.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -15,29 +15,11 @@ pub fn format_timestamp(unix_ms: u64) -> String {
     format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{ms:03}Z")
 }
 
-// MERGED from src/status/dates.rs: Converts between times and dates. In the names of files they are written as `20261121T090000Z`.
-
 /// Formats a time as `20261121T090000Z`, the form in the names of backup files.
 pub fn format_compact_utc(time: SystemTime) -> String {
     let seconds = time.duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO).as_secs();
     let [year, month, day, hour, minute, second] = date_time_parts(seconds);
     format!("{year:04}{month:02}{day:02}T{hour:02}{minute:02}{second:02}Z")
-}
-
-/// The year, month, day, hour, minute and second in UTC, for a time in seconds since the Unix
-/// epoch.
-pub(crate) fn date_time_parts(seconds: u64) -> [u64; 6] {
-    let (days, time) = (seconds / 86_400, seconds % 86_400);
-    // Years start in March, so that the leap day comes last; 400 years have 146,097 days.
-    let days = days + 719_468;
-    let (era, day) = (days / 146_097, days % 146_097);
-    let year = (day - day / 1_460 + day / 36_524 - day / 146_096) / 365;
-    let day = day - (365 * year + year / 4 - year / 100);
-    let month = (5 * day + 2) / 153;
-    let (day, month) =
-        (day - (153 * month + 2) / 5 + 1, if month < 10 { month + 3 } else { month - 9 });
-    let year = era * 400 + year + u64::from(month <= 2);
-    [year, month, day, time / 3600, time / 60 % 60, time % 60]
 }
 
 /// Parses the form of [`format_compact_utc`] into seconds since the Unix epoch; `None` for any
@@ -58,6 +40,22 @@ pub fn parse_compact_utc(text: &str) -> Option<u64> {
     let seconds = days * 86_400 + hour * 3600 + minute * 60 + second;
     // Formatting the result again rejects dates that do not exist, such as 30 February.
     (format_compact_utc(UNIX_EPOCH + Duration::from_secs(seconds)) == text).then_some(seconds)
+}
+
+/// The year, month, day, hour, minute and second in UTC, for a time in seconds since the Unix
+/// epoch.
+fn date_time_parts(seconds: u64) -> [u64; 6] {
+    let (days, time) = (seconds / 86_400, seconds % 86_400);
+    // Years start in March, so that the leap day comes last; 400 years have 146,097 days.
+    let days = days + 719_468;
+    let (era, day) = (days / 146_097, days % 146_097);
+    let year = (day - day / 1_460 + day / 36_524 - day / 146_096) / 365;
+    let day = day - (365 * year + year / 4 - year / 100);
+    let month = (5 * day + 2) / 153;
+    let (day, month) =
+        (day - (153 * month + 2) / 5 + 1, if month < 10 { month + 3 } else { month - 9 });
+    let year = era * 400 + year + u64::from(month <= 2);
+    [year, month, day, time / 3600, time / 60 % 60, time % 60]
 }
 
 #[cfg(test)]
