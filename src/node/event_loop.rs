@@ -146,8 +146,8 @@ impl Node {
 
     /// Handles all waiting inputs, and then the election's timers if they are due.
     async fn process_pending(&mut self) {
-        // Read the clock first. If this process is suspended below, its knowledge is no newer than
-        // this.
+        // Read the clock before the inputs. If this process is suspended below, old inputs must
+        // not count as fresh, or the proxies would keep forwarding to an outdated master.
         let read_at = Time(boot_time_us());
         yield_to_readers().await;
         while let Ok((endpoint, id)) = self.applied_routes.try_recv() {

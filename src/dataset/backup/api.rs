@@ -70,9 +70,9 @@ fn download_response(
     download: BackupDownload,
     permit: OwnedSemaphorePermit,
 ) -> HttpResponse {
-    let BackupDownload { name, bytes, parts } = download;
-    let chunks = unfold((parts, context.clone(), permit), |(mut parts, context, permit)| async {
-        let chunk = match parts.recv().await {
+    let BackupDownload { name, bytes, chunks } = download;
+    let chunks = unfold((chunks, context.clone(), permit), |(mut chunks, context, permit)| async {
+        let chunk = match chunks.recv().await {
             Some(RdbChunk::Bytes(bytes)) => Ok(bytes.into()),
             Some(RdbChunk::End) => return None,
             // An error aborts the connection, so the client cannot mistake the part for a whole
@@ -80,7 +80,7 @@ fn download_response(
             None => Err(io::Error::other("the copy was not complete")),
         };
         context.mark_progress();
-        Some((chunk, (parts, context, permit)))
+        Some((chunk, (chunks, context, permit)))
     });
     let mut response = streamed_response("application/octet-stream", chunks);
     let headers = response.headers_mut();

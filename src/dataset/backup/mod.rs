@@ -70,7 +70,7 @@ pub struct BackupDownload {
     pub name: String,
     /// The length of the file; `None` for a fresh copy, whose length is not known in advance.
     pub bytes: Option<u64>,
-    pub parts: mpsc::Receiver<RdbChunk>,
+    pub chunks: mpsc::Receiver<RdbChunk>,
 }
 
 /// What a node reports about its backups.
@@ -374,11 +374,11 @@ impl BackupTask {
 
 /// Starts a thread that reads the file for a client.
 fn start_download(store: BackupStore, backup: BackupFile) -> BackupLookup {
-    let (sender, parts) = mpsc::channel(DOWNLOAD_QUEUE_SIZE);
+    let (sender, chunks) = mpsc::channel(DOWNLOAD_QUEUE_SIZE);
     let (name, bytes) = (backup.name.clone(), Some(backup.bytes));
     // After a read error the end marker is missing, which aborts the download.
     spawn_blocking(move || store.send(&backup, &sender));
-    BackupLookup::Local(BackupDownload { name, bytes, parts })
+    BackupLookup::Local(BackupDownload { name, bytes, chunks })
 }
 
 /// Reads a full sync from a Redis, for a file or for a client.
@@ -453,7 +453,7 @@ impl BackupRunner {
             Ok(acquired) => acquired,
             Err(reason) => return BackupOutcome::Postponed(reason),
         };
-        let write = move |header: FullSyncHeader, parts| store.write(header.offset, parts);
+        let write = move |header: FullSyncHeader, chunks| store.write(header.offset, chunks);
         tokio::select! {
             written = self.fetch(source.addr, write) => match written {
                 Ok(backup) => BackupOutcome::Written(backup),
@@ -475,13 +475,13 @@ impl BackupRunner {
         };
         let response_tx = Arc::new(Mutex::new(Some(response_tx)));
         let (client, hive_name) = (response_tx.clone(), self.hive_name.clone());
-        let write = move |header: FullSyncHeader, parts| {
+        let write = move |header: FullSyncHeader, chunks| {
             let (sender, receiver) = mpsc::channel(DOWNLOAD_QUEUE_SIZE);
             let name = BackupStore::file_name(&hive_name, SystemTime::now(), header.offset);
-            let download = BackupDownload { name, bytes: None, parts: receiver };
+            let download = BackupDownload { name, bytes: None, chunks: receiver };
             let client = lock(&client).take().ok_or("the client has left")?;
             client.send(BackupLookup::Local(download)).map_err(|_| "the client has left")?;
-            forward_validated(parts, &sender).map_err(|error| error.to_string())
+            forward_validated(chunks, &sender).map_err(|error| error.to_string())
         };
         let result = tokio::select! {
             sent = self.fetch(source.addr, write) => sent,

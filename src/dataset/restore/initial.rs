@@ -289,10 +289,10 @@ impl InitialRestore {
         let conflict = |reason: String| (AdminResult::Conflict, reason);
         let replacer = &self.replacer;
         let fake_master = FakeMaster::listen(&replacer.redis.access).await.map_err(conflict)?;
-        let (parts_tx, mut parts) = upload_channel();
+        let (chunks_tx, mut chunks) = upload_channel();
         let (store, name) = (self.store.clone(), backup.name.clone());
-        let sent = spawn_blocking(move || store.send(&backup, &parts_tx));
-        let Some(head) = read_file_head(&mut parts).await else {
+        let sent = spawn_blocking(move || store.send(&backup, &chunks_tx));
+        let Some(head) = read_file_head(&mut chunks).await else {
             let error = sent.await.ok().and_then(Result::err);
             let reason = error.map_or_else(|| "no data".to_owned(), |error| error.to_string());
             return Err((AdminResult::Failed, format!("it cannot be read: {reason}")));
@@ -304,7 +304,7 @@ impl InitialRestore {
             .map_err(|reason| (AdminResult::Failed, reason))?;
         let make_request =
             |from, replid| AdminRequest::Bootstrap(InitialData::Backup { from, replid });
-        load_file(replacer, fake_master, head, parts, make_request).await?;
+        load_file(replacer, fake_master, head, chunks, make_request).await?;
         let description =
             format!("{} loaded {name} into the empty hive (--restore-from)", status.node);
         let change = DataChange { kind: "restored", description, requester: Requester::default() };

@@ -78,13 +78,8 @@ async fn handle_request(replacer: &DataReplacer, request: RestoreRequest) {
                 "restoring a file"
             );
             let description = format!("{requester_name} restored {file}");
-            restore(
-                replacer,
-                start_upload,
-                discard,
-                DataChange { kind: "restored", description, requester },
-            )
-            .await
+            let change = DataChange { kind: "restored", description, requester };
+            restore(replacer, start_upload, discard, change).await
         }
     };
     match &result {
@@ -116,18 +111,15 @@ async fn restore(
     let status_before = replacer.status.borrow().clone();
     replacer.check_may_replace(discard)?;
     let fake_master = FakeMaster::listen(&replacer.redis.access).await.map_err(unusable)?;
-    let (parts_tx, mut parts) = upload_channel();
+    let (chunks_tx, mut chunks) = upload_channel();
     let client_left = || failed("the client has left".to_owned());
-    start_upload.send(parts_tx).map_err(|_| client_left())?;
-    let head = read_file_head(&mut parts).await.ok_or_else(client_left)?;
+    start_upload.send(chunks_tx).map_err(|_| client_left())?;
+    let head = read_file_head(&mut chunks).await.ok_or_else(client_left)?;
     let metadata = RdbMetadata::parse(&head.bytes).map_err(|error| unusable(error.to_string()))?;
     check_loadable(&replacer.redis_status.borrow(), &metadata, false).map_err(unusable)?;
     let saved_file = replacer.save_existing_data(discard).await?;
-    load_file(replacer, fake_master, head, parts, |from, replid| AdminRequest::Restore {
-        from,
-        replid,
-    })
-    .await?;
+    let make_request = |from, replid| AdminRequest::Restore { from, replid };
+    load_file(replacer, fake_master, head, chunks, make_request).await?;
     let takeover = replacer.wait_for_takeover(&status_before, change, saved_file.as_deref()).await;
     if takeover.is_err() {
         // Clients continue to write to the old data, so the file must not win a later election.
@@ -143,31 +135,31 @@ async fn load_file(
     replacer: &DataReplacer,
     fake_master: FakeMaster,
     head: FileHead,
-    mut parts: mpsc::Receiver<RdbChunk>,
+    mut chunks: mpsc::Receiver<RdbChunk>,
     make_request: impl FnOnce(RedisAddr, ReplId) -> AdminRequest,
 ) -> AdminReply {
     let failed = |reason: String| (AdminResult::Failed, reason);
     let from = fake_master.addr().map_err(failed)?;
     let replid = random_id();
-    let (parts_tx, unchecked) = upload_channel();
+    let (chunks_tx, unchecked) = upload_channel();
     let (checked_tx, checked) = upload_channel();
     let check = spawn_blocking(move || forward_validated(unchecked, &checked_tx));
-    let feed = async move {
-        let mut sent = parts_tx.send(RdbChunk::Bytes(head.bytes)).await.is_ok();
+    let forward = async move {
+        let mut sent = chunks_tx.send(RdbChunk::Bytes(head.bytes)).await.is_ok();
         if head.is_whole_file {
-            sent = sent && parts_tx.send(RdbChunk::End).await.is_ok();
+            sent = sent && chunks_tx.send(RdbChunk::End).await.is_ok();
         }
-        while sent && let Some(part) = parts.recv().await {
-            sent = parts_tx.send(part).await.is_ok();
+        while sent && let Some(chunk) = chunks.recv().await {
+            sent = chunks_tx.send(chunk).await.is_ok();
         }
     };
-    let feed = AbortOnDropHandle::new(tokio::spawn(feed));
+    let forward = AbortOnDropHandle::new(tokio::spawn(forward));
     let mut loaded = replacer.start_loading(make_request(from, replid)).await?;
     let send_result = tokio::select! { biased;
         reply = &mut loaded => return flatten_reply(reply),
         sent = fake_master.send_rdb(replid, random_id(), checked) => sent,
     };
-    drop(feed);
+    drop(forward);
     if send_result.is_ok()
         && let Ok(reply) = timeout(RESTORE_GRACE, &mut loaded).await
     {
@@ -241,10 +233,10 @@ struct FileHead {
 }
 
 /// Reads enough of the file to parse its metadata; `None` if the file breaks off before that.
-async fn read_file_head(parts: &mut mpsc::Receiver<RdbChunk>) -> Option<FileHead> {
+async fn read_file_head(chunks: &mut mpsc::Receiver<RdbChunk>) -> Option<FileHead> {
     let mut head = FileHead { bytes: Vec::new(), is_whole_file: false };
     while head.bytes.len() < MAX_METADATA_BYTES && !head.is_whole_file {
-        match parts.recv().await? {
+        match chunks.recv().await? {
             RdbChunk::Bytes(bytes) => head.bytes.extend(bytes),
             RdbChunk::End => head.is_whole_file = true,
         }

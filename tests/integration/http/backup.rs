@@ -19,7 +19,7 @@ async fn request_backup(server: &mut TestServer, path: &str, found: BackupLookup
 fn backup_download(bytes: Option<u64>, parts: Vec<RdbChunk>) -> BackupLookup {
     let (sender, receiver) = mpsc::channel(8);
     parts.into_iter().for_each(|part| sender.try_send(part).expect("room"));
-    BackupLookup::Local(BackupDownload { name: "backup_x.rdb".to_owned(), bytes, parts: receiver })
+    BackupLookup::Local(BackupDownload { name: "backup_x.rdb".to_owned(), bytes, chunks: receiver })
 }
 
 #[tokio::test]
