@@ -44,6 +44,7 @@ macro_rules! read_and_set {
 }
 
 #[test]
+#[allow(clippy::almost_swapped, reason = "assigning each value back is the test")]
 fn every_field_of_the_config_keeps_its_name_and_type() {
     let mut config = valid_config();
     read_and_set!(config, {
