@@ -11,6 +11,9 @@ use clap::Args;
 use hive_secrets::{Secrets, SecretsError};
 use secrecy::SecretString;
 
+#[cfg(doc)]
+use crate::AppProxyConfig;
+
 /// The settings of the sidecar. Each flag is also an environment variable: `HIVE_` and the flag in
 /// upper case, `_` for `-`.
 #[derive(Args, Clone, Debug)]

@@ -492,8 +492,7 @@ fn parse_place(reader: &mut FlagReader<'_>, flags: &Flags) -> Place {
     }
 }
 
-/// Parses `--members` and sorts them, so that their order on the command line does not matter when
-/// nodes compare their lists.
+/// Parses `--members`, and sorts the list by name, as the election expects it.
 fn parse_members(reader: &mut FlagReader<'_>, flags: &Flags) -> Vec<Member> {
     let mut members: Vec<Member> = Vec::new();
     for entry in flags.members.iter().map(|entry| entry.trim()).filter(|entry| !entry.is_empty()) {
