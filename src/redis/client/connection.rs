@@ -692,7 +692,7 @@ pub fn protocol_error() -> StreamingError {
 
 #[cfg(test)]
 mod tests {
-    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio::io::DuplexStream;
     use tokio::net::TcpListener;
 
     use super::*;
@@ -782,5 +782,41 @@ mod tests {
             connect_to_mock("new\nold", &script).await,
             Ok(RedisReply::Text("facts".to_owned()))
         );
+    }
+
+    /// A connection without a login, and the server's end of it.
+    fn connection_pair() -> (Arc<RedisConnection>, DuplexStream) {
+        let (client, server) = tokio::io::duplex(1 << 10);
+        (RedisConnection::new(Box::new(client), RedisAccess::none().newest()), server)
+    }
+
+    /// A superseded order stops waiting for its reply. It counts as sent, so it must be.
+    #[tokio::test]
+    async fn a_command_is_sent_even_if_its_future_is_dropped() {
+        let (connection, mut server) = connection_pair();
+        tokio::select! { biased;
+            reply = connection.query(&["A"]) => panic!("the server has not sent {reply:?}"),
+            () = async {} => {}
+        }
+        let serve = async {
+            let mut received = Vec::new();
+            while !received.ends_with(b"B\r\n") {
+                server.read_buf(&mut received).await.expect("commands");
+            }
+            assert_eq!(received, b"*1\r\n$1\r\nA\r\n*1\r\n$1\r\nB\r\n");
+            server.write_all(b"+a\r\n+b\r\n").await.expect("written replies");
+        };
+        let (reply, ()) = tokio::join!(connection.query(&["B"]), serve);
+        assert_eq!(reply, RedisReply::Text("b".to_owned()));
+    }
+
+    /// Without this error, a Redis that has reached `maxclients` would look like a dying one.
+    #[tokio::test]
+    async fn an_error_before_the_first_command_is_the_reply() {
+        let (connection, mut server) = connection_pair();
+        server.write_all(b"-ERR max number of clients reached\r\n").await.expect("an error");
+        drop(server);
+        connection.wait_closed().await;
+        assert_eq!(connection.query(&["INFO"]).await, RedisReply::Busy(BusyReason::MaxClients));
     }
 }
