@@ -301,7 +301,7 @@ async fn diagnose_own_address(
 }
 
 /// Whether clients can read data without a login, although the nodes have a password. Returns
-/// `None` if the reply shows neither.
+/// `None` if Redis is busy or does not reply.
 async fn allows_anonymous_access(external: &Connector, max_wait: Duration) -> Option<bool> {
     if !external.access.has_password() {
         return Some(false);

@@ -41,7 +41,7 @@ const BACKLOG_RESIZE_SINCE: Version = Version { major: 7, minor: 0, patch: 0 };
 
 /// The maximum number of replicas whose full syncs are tracked.
 const MAX_TRACKED_REPLICAS: usize = 64;
-/// The number of failures from which they are reported as a problem.
+/// Failed full syncs are reported as a problem once there are this many.
 const FAILURES_TO_REPORT: u32 = 2;
 
 /// The part of the connection task of the local Redis that deals with failing full syncs.
@@ -54,8 +54,8 @@ pub(crate) struct ResyncSupervisor {
 }
 
 impl ResyncSupervisor {
-    /// Processes an `INFO` of the local Redis. If it shows a repeated failure, finds the reason and
-    /// takes measures.
+    /// Processes an `INFO` of the local Redis. If it shows a repeated failure, finds the reason,
+    /// and raises settings or detaches the replica.
     pub async fn check(&mut self, context: &mut TaskContext, info: &RedisInfo) {
         if !context.is_local() {
             return;

@@ -4,6 +4,10 @@
 //! Fencing relies on these rules: a connection never reconnects, so all its commands reach the same
 //! Redis process. Its end is noticed at once, also while it is idle. And it is always closed by a
 //! reset (`SO_LINGER 0`), which discards the commands that have not arrived yet.
+//!
+//! The `redis` crate only parses the replies. Its `MultiplexedConnection` skips a command whose
+//! caller has stopped waiting, has no limit for the size of a reply, and drops the error that Redis
+//! sends before the first command. Making up for that takes more code than the loop below.
 
 use std::collections::VecDeque;
 use std::net::{IpAddr, SocketAddr};
