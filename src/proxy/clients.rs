@@ -1,8 +1,8 @@
-//! The list of clients, for people.
+//! The list of connected clients, which `redis-hive clients` shows.
 //!
-//! Sessions belong to the tasks of the workers. To make a list, a worker wakes them a few at a time, and each
-//! describes itself ([`crate::worker`], listing). Data is forwarded in between, and nothing is stored without a
-//! request.
+//! Each session is owned by its task, so there is no table of clients to read. For a list, a worker
+//! wakes its tasks a few at a time, and each session adds its client to the [`ClientCollector`].
+//! That costs nothing while no list is requested.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,106 +11,102 @@ use std::net::SocketAddr;
 use hive_election::string_enum;
 use tokio::sync::oneshot;
 
-/// Maximum length of a text that the client has chosen, in bytes.
+/// Limit on the names that a client chooses, so that long ones cannot inflate a list.
 const MAX_CLIENT_TEXT_BYTES: usize = 64;
 
-/// A client of the proxy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientInfo {
-    /// Its address.
     pub addr: SocketAddr,
-    /// It came through the read endpoint.
+    /// The client connected to the read endpoint.
     pub via_read_port: bool,
-    /// The user of its login.
+    /// The user of the last successful login, or `default`.
     pub user: String,
-    /// The name of the connection; empty if it has none.
+    /// Set by `CLIENT SETNAME`; empty if the client has set none.
     pub name: String,
-    /// The client library; empty if it did not name one.
+    /// Set by `CLIENT SETINFO`, like `version`; empty if the client has set none.
     pub library: String,
-    /// The version of the library.
     pub version: String,
-    /// The database.
     pub db: u32,
-    /// What it does.
     pub state: ClientState,
-    /// Seconds since it connected.
+    /// Seconds since the client connected.
     pub age: u32,
-    /// Seconds since data last passed.
+    /// Seconds since data was last forwarded in either direction.
     pub idle: u32,
-    /// Bytes received from it.
+    /// Bytes from the client to the master.
     pub bytes_up: u64,
-    /// Bytes sent to it.
+    /// Bytes from the master to the client.
     pub bytes_down: u64,
-    /// Why it has its own connection to the master; `None`: it shares connections, or has none yet.
+    /// Why the client has a dedicated connection. `None` if it uses the pool, or has no connection
+    /// yet.
     pub dedicated: Option<DedicatedReason>,
-    /// The address from which its own connection comes.
+    /// The local address of the dedicated connection, which `CLIENT LIST` on the master shows.
     pub upstream: Option<SocketAddr>,
 }
 
 string_enum! {
-    /// What a client does.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub enum ClientState {
-        /// Its requests are forwarded.
         Forwarded = "forwarded",
-        /// It waits for a master.
+        /// The client waits for a master.
         Held = "held",
-        /// It gets a connection to the master.
+        /// The connection to the master is being opened.
         Connecting = "connecting",
-        /// It was idle when the master changed, and gets a connection with its next request.
+        /// The client was idle when the master changed, and gets a connection with its next
+        /// request.
         Waiting = "waiting",
-        /// It waits for the reply to a blocking command.
+        /// The client waits for the reply to a blocking command.
         Blocked = "blocked",
-        /// It has begun a transaction.
+        /// The client has sent `MULTI` or `WATCH`.
         Transaction = "transaction",
-        /// It receives messages.
+        /// The client has a subscription, or has sent `MONITOR`.
         Subscribed = "subscribed",
-        /// The proxy cannot read its protocol, such as TLS.
+        /// The proxy cannot parse the client's protocol, such as TLS.
         Unknown = "unknown",
     }
 }
 
 string_enum! {
-    /// Why a session has its own connection.
+    /// Why a session has a connection to the master that no other session uses.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub enum DedicatedReason {
-        /// `--pool-mode session`, or the read endpoint.
+        /// The proxy runs with `--pool-mode session`, or the client came through the read endpoint.
         Mode = "own",
-        /// A request that cannot share a connection.
+        /// The client sent a request that cannot use a pooled connection, such as `MULTI`.
         Command = "command",
-        /// A request whose effect or reply belongs to this connection.
+        /// The client sent a request whose effect or reply is tied to one connection, such as
+        /// `CLIENT ID`.
         Bound = "bound",
-        /// Large values or long pipelines.
+        /// Large values or long pipelines would delay the other clients of the pool.
         Large = "large",
-        /// The client reads its replies slowly.
+        /// The client reads its replies slowly, so they would pile up in the proxy.
         Slow = "slow",
-        /// Redis does not serve its user on a shared connection, or there are too many users and databases.
+        /// Redis refuses this user on a pooled connection, or the pool has too many different users
+        /// and databases.
         Login = "login",
-        /// A switchover interrupted a request.
+        /// The old master refused a request in a switchover, and the request is sent again.
         Moved = "moved",
     }
 }
 
 impl DedicatedReason {
-    /// Whether the session uses only its own connection from now on. Otherwise its ordinary requests can share again.
+    /// Whether the session stays on its dedicated connection. Otherwise it returns to the pool
+    /// after some ordinary requests.
     pub(crate) fn is_permanent(self) -> bool {
         !matches!(self, DedicatedReason::Command | DedicatedReason::Moved)
     }
 }
 
-/// Clients, by their addresses.
+/// The first clients in the order of their addresses, and counts that include all clients.
 #[derive(Clone, Debug, Default)]
 pub struct ClientListing {
-    /// The first clients.
     pub clients: Vec<ClientInfo>,
-    /// The number of clients of each user.
     pub users: BTreeMap<String, u64>,
-    /// Number of all clients.
     pub total: u64,
 }
 
 impl ClientListing {
-    /// Adds a client, and keeps not many more than `limit`.
+    /// Adds a client. The list is truncated now and then, so that its memory stays near `limit`
+    /// clients.
     fn push(&mut self, client: ClientInfo, limit: usize) {
         *self.users.entry(client.user.clone()).or_default() += 1;
         if limit > 0 {
@@ -121,7 +117,6 @@ impl ClientListing {
         }
     }
 
-    /// Adds another list.
     pub fn merge(&mut self, other: ClientListing) {
         self.clients.extend(other.clients);
         for (user, count) in other.users {
@@ -130,21 +125,19 @@ impl ClientListing {
         self.total += other.total;
     }
 
-    /// Sorts the clients by address and keeps the first `limit`.
     pub fn sort_and_truncate(&mut self, limit: usize) {
         self.clients.sort_unstable_by_key(|client| client.addr);
         self.clients.truncate(limit);
     }
 }
 
-/// What a worker is asked for.
+/// Asks a worker for the first `limit` of its clients.
 pub(crate) struct ListRequest {
-    /// Maximum number of clients.
     pub(crate) limit: usize,
     pub(crate) reply_to: oneshot::Sender<ClientListing>,
 }
 
-/// The beginning of a text that may have any bytes.
+/// Shortens a name that a client has chosen, which need not be valid UTF-8.
 pub(crate) fn truncate_lossy(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes.get(..MAX_CLIENT_TEXT_BYTES).unwrap_or(bytes)).into_owned()
 }
@@ -213,7 +206,8 @@ mod tests {
         }
     }
 
-    /// However many there are, few are kept, and they are the first ones by address.
+    /// The list stays short however many clients are added, and keeps those with the lowest
+    /// addresses.
     #[test]
     fn the_first_clients_are_listed_and_all_are_counted() {
         let mut list = ClientListing::default();

@@ -1,14 +1,16 @@
-//! What commands do: to the session that sends them here, to data in [`data`].
+//! What the proxy knows about each Redis command: its effect on the session, whether it writes, and
+//! whether it may use a pooled connection.
 //!
-//! It was written from `COMMAND DOCS` and the sources of Redis 6.2 to 8.8 and Valkey 9.1.
-//! `tests/commands.rs` reports every command of a server that is not covered yet.
+//! The tables were written from `COMMAND DOCS` and the sources of Redis 6.2 to 8.8 and Valkey 9.1.
+//! `tests/proxy/commands.rs` reports every command of a server that they do not cover yet.
 
 use std::borrow::Cow;
 use std::sync::LazyLock;
 
 use CommandEffect::*;
 
-/// The effect of a request with these first two words. `second` is only called if it matters.
+/// The effect of a request on its session. `subcommand` is only called for commands that have
+/// subcommands.
 pub fn command_effect<'a>(
     command: &[u8],
     subcommand: impl FnOnce() -> Option<Cow<'a, [u8]>>,
@@ -33,8 +35,8 @@ pub fn command_effect<'a>(
     *entry.map_or(effect, |(_, effect)| effect)
 }
 
-/// Fast check for first words whose requests have no effect on their session. If it returns false,
-/// [`command_effect`] decides.
+/// Fast check that a command has no effect on its session. `false` may be wrong, so
+/// [`command_effect`] decides then.
 #[inline]
 pub(crate) fn is_plain_command(command: &[u8]) -> bool {
     let key = hash_key(command);
@@ -42,8 +44,7 @@ pub(crate) fn is_plain_command(command: &[u8]) -> bool {
     COMMAND_HASH.keys.get(usize::from(index)).is_none_or(|other| *other != key)
 }
 
-/// The kind of a request with these first two words. `None`: it needs the session's own connection. `second` is only
-/// called if it matters.
+/// How a request may use the pool. `None` if it needs a dedicated connection.
 pub(crate) fn poolable_kind<'a>(
     name: &[u8],
     subcommand: impl FnOnce() -> Option<Cow<'a, [u8]>>,
@@ -66,9 +67,13 @@ pub(crate) fn poolable_kind<'a>(
     }
 }
 
-/// Whether later requests may depend on the connection that executed this one, in a way that the session state does not know.
-/// `CLIENT` and `HELLO` report the id of the connection, and an unknown command can be a renamed `SELECT` or the login of a module.
-pub(crate) fn pins_connection<'a>(name: &[u8], subcommand: impl FnOnce() -> Option<Cow<'a, [u8]>>) -> bool {
+/// Whether later requests may depend on the connection that executed this request, in a way that
+/// the session state does not track. `CLIENT` and `HELLO` report the id of the connection, and an
+/// unknown command can be a renamed `SELECT` or the login of a module.
+pub(crate) fn pins_connection<'a>(
+    name: &[u8],
+    subcommand: impl FnOnce() -> Option<Cow<'a, [u8]>>,
+) -> bool {
     match command_effect(name, subcommand) {
         CommandEffect::NoEffect => {
             let CommandFlags { read_only, poolable_write, other, .. } = command_flags(name);
@@ -83,12 +88,12 @@ pub(crate) fn pins_connection<'a>(name: &[u8], subcommand: impl FnOnce() -> Opti
     }
 }
 
-/// Whether this command changes no data. One that is not known may.
+/// Whether this command is known to change no data. An unknown command counts as a write.
 pub fn is_read_only(name: &[u8]) -> bool {
     command_flags(name).read_only
 }
 
-/// Whether the reply to this command may show data.
+/// Whether the reply to this command may show data, so that `--sync-reads` makes it wait.
 pub(crate) fn may_return_data(name: &[u8]) -> bool {
     !command_flags(name).dataless
 }
@@ -96,42 +101,40 @@ pub(crate) fn may_return_data(name: &[u8]) -> bool {
 /// The effect of a request on its session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CommandEffect {
-    /// No effect after its reply.
+    /// The request gets one reply and leaves nothing behind in the connection.
     NoEffect,
-    /// Changes a setting. Its value follows the words of [`SessionSetting::prefix`].
+    /// Changes a setting. The value follows the arguments of [`SessionSetting::prefix`].
     Set(SessionSetting),
-    /// CLIENT CAPA: names what the client understands, such as redirections to another server. Behind a proxy there are none.
+    /// CLIENT CAPA announces that the client can follow redirections to another server. The proxy
+    /// does not forward it, because the client must stay at the proxy.
     ClientCapa,
-    /// CLIENT MAINT_NOTIFICATIONS: asks for notifications while requests take longer. The proxy sends them, as Redis and
-    /// Valkey have none.
+    /// CLIENT MAINT_NOTIFICATIONS asks for a notification when requests will take longer. The proxy
+    /// sends those itself, because Redis and Valkey have none.
     MaintNotifications,
     /// CLIENT SETINFO: changes [`SessionSetting::LibName`] or [`SessionSetting::LibVer`].
     SetInfo,
     /// HELLO: changes [`SessionSetting::Protocol`], and other settings by its options.
     Hello,
-    /// MULTI: begins a transaction.
     Multi,
-    /// EXEC: ends a transaction.
     Exec,
-    /// DISCARD: ends a transaction.
     Discard,
-    /// WATCH: begins optimistic locking.
     Watch,
-    /// UNWATCH: ends it, unless a transaction has begun.
+    /// UNWATCH ends WATCH, unless a transaction has begun.
     Unwatch,
-    /// RESET: undoes nearly all settings.
+    /// RESET restores all settings except the name and version of the client library.
     Reset,
-    /// One reply for each channel, and messages from then on.
+    /// Gets one reply for each channel, and messages from then on.
     Subscribe(ChannelKind),
-    /// One reply for each named channel, or for each subscription if none is named.
+    /// Gets one reply for each named channel, or for each subscription if no channel is named.
     Unsubscribe(ChannelKind),
-    /// MONITOR: sends lines from then on.
+    /// After MONITOR the server sends lines that answer no request.
     Monitor,
     /// CLIENT TRACKING. Its option REDIRECT names another client.
     Tracking,
-    /// CLIENT REPLY: can switch replies off.
+    /// CLIENT REPLY can switch replies off.
     ClientReply,
-    /// Unless it is refused, it changes the connection in a way that cannot be repeated.
+    /// If it succeeds, the command changes the connection in a way that the proxy cannot repeat on
+    /// another connection.
     Pin,
     /// Turns the connection into a replication link, without requests and replies.
     Replicate,
@@ -141,41 +144,37 @@ pub enum CommandEffect {
     Quit,
     /// Blocks until there is data, or until its timeout.
     Block(TimeoutArg),
-    /// Its second argument is the text of a script.
+    /// The argument after the command name is the text of a script.
     Eval,
-    /// Its second argument is the SHA-1 of a script.
+    /// The argument after the command name is the SHA-1 of a script.
     EvalSha,
-    /// Its third argument is the text of a script, and the reply is the SHA-1.
+    /// The argument after SCRIPT LOAD is the text of a script, and the reply is its SHA-1.
     ScriptLoad,
     /// Refers to something that only exists on this server, such as a client id.
     ServerLocal(ServerLocalRef),
-    /// Number of arguments before its cursor. A cursor other than 0 is only valid on this server.
+    /// The SCAN family, with the position of the cursor among the arguments (0 is the command
+    /// name). A cursor other than 0 is only valid on the server that returned it.
     Scan(usize),
 }
 
-/// Settings that can be repeated on a new connection, in the order in which that has to happen.
+/// The settings that the proxy can repeat on a new connection, in the order in which it sends them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum SessionSetting {
     /// The user and its password.
     Auth,
-    /// RESP3.
+    /// The RESP version, set by HELLO.
     Protocol,
-    /// The database.
     Db,
-    /// The connection's name.
     Name,
-    /// The client library's name.
     LibName,
-    /// The client library's version.
     LibVer,
-    /// Exempt from the eviction of clients.
+    /// CLIENT NO-EVICT: Redis does not disconnect this client when memory is short.
     NoEvict,
-    /// Reads do not count as use.
+    /// CLIENT NO-TOUCH: reads do not update the LRU or LFU state of keys.
     NoTouch,
 }
 
 impl SessionSetting {
-    /// All, in their order.
     pub const ALL: [SessionSetting; 8] = [
         SessionSetting::Auth,
         SessionSetting::Protocol,
@@ -187,7 +186,7 @@ impl SessionSetting {
         SessionSetting::NoTouch,
     ];
 
-    /// The words of the request that changes it, without the value.
+    /// The request that changes this setting, without the value.
     pub fn prefix(self) -> &'static [&'static [u8]] {
         match self {
             SessionSetting::Auth => &[b"AUTH"],
@@ -201,7 +200,7 @@ impl SessionSetting {
         }
     }
 
-    /// Whether a new connection has this value anyway.
+    /// Whether a new connection has this value anyway, so that it need not be repeated.
     pub(crate) fn is_default(self, value: &[u8]) -> bool {
         match self {
             SessionSetting::Auth => false,
@@ -215,14 +214,11 @@ impl SessionSetting {
     }
 }
 
-/// Kinds of channels, which are counted separately.
+/// The targets of SUBSCRIBE, PSUBSCRIBE and SSUBSCRIBE, whose subscriptions are counted separately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChannelKind {
-    /// By name.
     Plain,
-    /// By a pattern.
     Pattern,
-    /// Of a shard.
     Shard,
 }
 
@@ -237,30 +233,29 @@ pub enum TimeoutArg {
     BlockOption,
 }
 
-/// When a request refers to something of this server only.
+/// When a request refers to something that only one server has, such as a client id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ServerLocalRef {
-    /// Always.
     Always,
-    /// If it contains one of these words.
+    /// If the request has one of these options.
     WithOption(&'static [&'static str]),
-    /// The same, or if its only argument is an address.
+    /// If the request has one of these options, or only an address (`CLIENT KILL ip:port`).
     WithOptionOrAddress(&'static [&'static str]),
 }
 
-/// Requests that do not need a connection of their own.
+/// The kinds of requests that need no dedicated connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PoolableKind {
-    /// Changes nothing, so it can be asked again on another connection.
+pub(crate) enum PoolableKind {
+    /// Changes nothing, so it can be sent again on another connection if its reply is too large.
     Read,
-    /// Changes data. Its reply is small.
+    /// Changes data, and has a small reply.
     Write,
-    /// Changes settings of the session, such as the user, and leaves the connection as another one with these
-    /// settings.
+    /// Changes a setting of the session, such as the user or the database.
     Setup,
 }
 
-/// By name. The entry of a command with subcommands applies to all subcommands without an entry.
+/// Sorted by name. The entry of a command also applies to its subcommands that have no entry.
+/// Commands that are missing here have no effect on the session.
 #[rustfmt::skip]
 pub const COMMAND_EFFECTS: &[(&str, CommandEffect)] = &[
     ("AUTH", Set(SessionSetting::Auth)),
@@ -306,10 +301,10 @@ pub const COMMAND_EFFECTS: &[(&str, CommandEffect)] = &[
     ("EVALSHA_RO", EvalSha),
     ("EVAL_RO", Eval),
     ("EXEC", Exec),
-    ("FT.CURSOR", ServerLocal(ServerLocalRef::Always)), // Of the search module.
+    ("FT.CURSOR", ServerLocal(ServerLocalRef::Always)), // From the search module.
     ("HELLO", Hello),
     ("HIMPORT", NoEffect),
-    ("HIMPORT PREPARE", Pin), // Since 8.10: field names that later ones of this connection use.
+    ("HIMPORT PREPARE", Pin), // Since 8.10. Stores field names in the connection.
     ("HSCAN", Scan(2)),
     ("MONITOR", Monitor),
     ("MULTI", Multi),
@@ -358,20 +353,22 @@ const READ_COMMANDS: &[&str] = &[
     "ZREVRANK", "ZSCAN", "ZSCORE", "ZUNION",
 ];
 
-/// Of these, the commands whose replies show no data, sorted. Clients send them to set up and check a connection.
+/// The read commands whose replies show no data, sorted. Clients send them to set up and check a
+/// connection.
 const DATALESS_COMMANDS: &[&str] = &[
     "AUTH", "CLIENT", "COMMAND", "DISCARD", "ECHO", "HELLO", "MULTI", "PING", "QUIT", "RESET",
     "SELECT", "UNWATCH", "WATCH",
 ];
-/// Of the commands that change no data, those that need the session's own connection, sorted. Their replies depend on
-/// the connection, they run code, or they may take long or be large, and would have to be repeated then.
+/// The read commands that need a dedicated connection, sorted. Their replies depend on the
+/// connection, or they run code, or they are too expensive to repeat when a reply turns out too
+/// large for the pool.
 const DEDICATED_READ_COMMANDS: &[&str] = &[
     "ARGREP", "AROP", "CLIENT", "COMMAND", "FCALL_RO", "KEYS", "LCS", "MEMORY", "SLOWLOG",
     "SORT_RO", "VSIM",
 ];
 
-/// Commands that change data and have small replies, sorted. Those that return a value are missing: a large one
-/// would have to wait in memory for its client.
+/// Commands that change data and have small replies, sorted. Writes that return a value are left
+/// out: they cannot be repeated, so a large value would have to wait in memory for its client.
 #[rustfmt::skip]
 const POOLABLE_WRITE_COMMANDS: &[&str] = &[
     "APPEND", "BITOP", "COPY", "DECR", "DECRBY", "DEL", "DELEX", "DELIFEQ", "EXPIRE", "EXPIREAT", "GEOADD",
@@ -384,7 +381,8 @@ const POOLABLE_WRITE_COMMANDS: &[&str] = &[
     "ZREMRANGEBYLEX", "ZREMRANGEBYRANK", "ZREMRANGEBYSCORE", "ZUNIONSTORE",
 ];
 
-/// Further commands that applications use, sorted. They need the session's own connection, and leave nothing behind in it.
+/// Further commands that applications use, sorted. They need a dedicated connection, but leave no
+/// state behind in it.
 #[rustfmt::skip]
 const OTHER_KNOWN_COMMANDS: &[&str] = &[
     "ACL", "BITFIELD", "CONFIG", "FCALL", "FLUSHALL", "FLUSHDB", "FUNCTION", "GEORADIUS", "GEORADIUSBYMEMBER",
@@ -393,17 +391,16 @@ const OTHER_KNOWN_COMMANDS: &[&str] = &[
     "XGROUP", "XSETID", "ZMPOP", "ZPOPMAX", "ZPOPMIN",
 ];
 
-/// Size of the hash table, a power of two. It is much larger than the number of commands, so that
-/// other commands nearly always find an empty slot.
+/// Number of slots in both hash tables, a power of two. It is much larger than the number of
+/// commands, so that a command without an entry nearly always finds an empty slot.
 const HASH_TABLE_SIZE: usize = 1024;
-/// An empty slot.
 const EMPTY_SLOT: u8 = u8::MAX;
 
-/// The position of each command in the table. No two commands share a slot.
+/// Finds a command in [`COMMAND_EFFECTS`] with one lookup, because no two commands share a slot.
 struct PerfectHash {
     multiplier: u64,
     indices: [u8; HASH_TABLE_SIZE],
-    /// One key for each entry.
+    /// The [`hash_key`] of each entry, which is faster to compare than its name.
     keys: [u64; COMMAND_EFFECTS.len()],
 }
 
@@ -447,7 +444,8 @@ const fn has_space(name: &[u8]) -> bool {
     false
 }
 
-/// A key from a name, ignoring case. Different names may have the same key.
+/// Packs the first and last bytes of a name and its length into a number, ignoring case. Different
+/// names may have the same key.
 const fn hash_key(name: &[u8]) -> u64 {
     let key = match name {
         [a, b, c, d, .., w, x, y, z] => u64::from_le_bytes([*a, *b, *c, *d, *w, *x, *y, *z]),
@@ -462,7 +460,7 @@ const fn hash_slot(key: u64, multiplier: u64) -> usize {
     (key.wrapping_mul(multiplier) >> (u64::BITS - HASH_TABLE_SIZE.ilog2())) as usize
 }
 
-/// The lists that have a command.
+/// In which of the lists above a command is.
 #[derive(Clone, Copy, Default)]
 struct CommandFlags {
     read_only: bool,
@@ -472,7 +470,8 @@ struct CommandFlags {
     other: bool,
 }
 
-/// A hash table of all lists, because each shared request is looked up. A name whose slot is taken is in the next free one.
+/// A hash table over all lists, because every pooled request is looked up. If the slot of a name is
+/// taken, the name goes into the next free slot.
 static COMMAND_FLAGS: LazyLock<Vec<Option<(&str, CommandFlags)>>> = LazyLock::new(|| {
     let mut index = vec![None; HASH_TABLE_SIZE];
     for name in READ_COMMANDS.iter().chain(POOLABLE_WRITE_COMMANDS).chain(OTHER_KNOWN_COMMANDS) {
@@ -491,7 +490,7 @@ static COMMAND_FLAGS: LazyLock<Vec<Option<(&str, CommandFlags)>>> = LazyLock::ne
     index
 });
 
-/// The places of [`COMMAND_FLAGS`] at which a name may be, in order.
+/// The slots of [`COMMAND_FLAGS`] in which a name may be, in the order in which they are tried.
 fn probe_sequence(name: &[u8]) -> impl Iterator<Item = usize> {
     let first = hash_slot(hash_key(name), COMMAND_HASH.multiplier);
     (first..first + HASH_TABLE_SIZE).map(|slot| slot % HASH_TABLE_SIZE)
@@ -509,7 +508,7 @@ mod tests {
 
     fn kind_of(args: &str) -> Option<PoolableKind> {
         let mut args = args.split(' ').map(|arg| Cow::from(arg.as_bytes()));
-        let first = args.next().expect("a word");
+        let first = args.next().expect("the request has a command");
         poolable_kind(&first, || args.next())
     }
 
@@ -541,7 +540,7 @@ mod tests {
     fn unknown_commands_and_those_that_report_the_connection_pin_it() {
         let pins = |args: &str| {
             let mut args = args.split(' ').map(|arg| Cow::from(arg.as_bytes()));
-            pins_connection(&args.next().expect("a word"), || args.next())
+            pins_connection(&args.next().expect("the request has a command"), || args.next())
         };
         for args in ["CLIENT ID", "client info", "HELLO", "CLIENT REPLY", "JSON.GET", "READONLY"] {
             assert!(pins(args), "{args}");

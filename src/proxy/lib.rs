@@ -1,21 +1,42 @@
-//! The data plane: accepts clients and forwards their data to the current master.
+//! The data plane: accepts clients and forwards their requests to the current master.
 //!
-//! It has its own threads: a few workers, each with a single-threaded runtime. The first one also
-//! accepts clients. The control plane controls them through [`Proxy`] and never handles the data of
-//! clients.
+//! It runs on threads of its own, the workers, each with a single-threaded runtime. The control
+//! plane steers them through [`Proxy`] and never sees the data of clients. The read endpoint is a
+//! second [`Proxy`] ([`start_read_proxy`]), whose only route is the local Redis.
 //!
-//! ```text
-//! control plane --Proxy::route, ::touch, ::lease--> route.rs, gate.rs (what every thread may do now)
-//! front/: clients and their sessions --requests--> back/: connections to the master
-//! worker.rs: a thread, and what its sessions share. ledger/: what is known of a session
-//! ```
+//! # The path of a GET
 //!
-//! The read endpoint is a second [`Proxy`] ([`start_read_proxy`]), whose only route is the local Redis.
+//! 1. `server.rs` accepts the client and picks the least loaded worker.
+//! 2. `worker.rs` counts the client. It has the buffers and timers that the sessions of a thread
+//!    share.
+//! 3. `session/mod.rs` (`serve_client`) holds the client until there is a master.
+//! 4. `route.rs` says which master that is, and whether data may be forwarded now.
+//! 5. The session gets its connection, and reads the request:
+//!    - `--pool-mode session`: `upstream/mod.rs` connects, and `session/dedicated.rs` reads.
+//!    - `--pool-mode shared`: `session/pooled.rs` reads, and `upstream/pool.rs` puts the request
+//!      into a batch with those of other clients.
+//! 6. `session/filter.rs` checks the route again, and shows the bytes to the session state.
+//! 7. `protocol/mod.rs` (`inspect_requests`) counts the request as outstanding. It finds its end
+//!    with `resp/scanner.rs`, and learns from `commands.rs` that a GET leaves no state behind.
+//! 8. `socket.rs` sends the request, and `metrics.rs` counts its bytes.
+//! 9. The reply returns through steps 5 to 8, with `inspect_replies` in step 7.
 //!
-//! Two checks come before every write, both on memory that all threads share. First, the connection
-//! must belong to the current generation of routes, and clients must not be held if the data is a
-//! request. Second, the control plane must have responded recently, and its lease must not have
-//! ended.
+//! A SET takes the same path. With `--sync-replicas` its reply waits in step 6 (`poll_confirmed`)
+//! until `sync.rs` reports that enough replicas have the write.
+//!
+//! When the master changes, `session/master_change.rs` decides in both pool modes whether a session
+//! continues on the next master.
+//!
+//! # Fencing
+//!
+//! Two checks come before every write to a socket, both on memory that all threads share. The
+//! connection must lead to the current master, and a request is not sent while clients are held.
+//! And the control plane must have responded recently, and its lease must not have ended.
+//!
+//! # Layers
+//!
+//! Each of these uses only the later ones: `server`, `session`, `upstream`, `worker`, and then the
+//! modules without tasks. Only `upstream` opens connections to a Redis.
 
 mod clients;
 pub mod commands;
@@ -59,15 +80,10 @@ use worker::{ProxyShared, SharedCounters, WorkerHandle, WorkerJob};
 /// Why the data plane did not start. No thread or socket remains.
 #[derive(Debug, thiserror::Error)]
 pub enum ProxyError {
-    /// Cannot listen on an address: it is in use, does not belong to this machine, or the machine
-    /// does not support its family (then try the other one).
+    /// The address is in use, does not belong to this machine, or is of a family that the machine
+    /// does not support (then the caller tries the other family).
     #[error("cannot listen for clients on {addr}: {source} (--proxy-port, --read-port, --bind)")]
-    Listen {
-        /// The address.
-        addr: SocketAddr,
-        /// The error of the system.
-        source: io::Error,
-    },
+    Listen { addr: SocketAddr, source: io::Error },
     /// A thread or its runtime could not be started.
     #[error("cannot start a proxy thread: {0}")]
     Thread(io::Error),
@@ -75,19 +91,19 @@ pub enum ProxyError {
 
 /// Starts the data plane. It holds all clients until the first [`Proxy::set_route`].
 ///
-/// `routed` is called with the id of a route as soon as no thread can forward anything by an older
-/// route. The order is the one in which they were passed to [`Proxy::set_route`].
+/// `on_applied` is called with the id of each route, in their order, as soon as no thread can
+/// forward anything by an older route.
 ///
 /// # Errors
 ///
-/// [`ProxyError::Listen`] names the address.
+/// [`ProxyError::Listen`] names the address that cannot be used.
 pub fn start(settings: ProxySettings, on_applied: RouteCallback) -> Result<Proxy, ProxyError> {
     start_with_fallback(settings, on_applied, None)
 }
 
 /// Starts the data plane of the read endpoint, like [`start`]. It never holds or refuses clients
-/// for lack of a master. If its route is not [`hive_election::Route::Forward`], or the Redis there
-/// accepts no connections, it hands clients to the proxy `write`.
+/// for lack of a master. If its route is not `Route::Forward`, or the Redis there accepts no
+/// connections, it hands its clients to `write_proxy`, where they are called redirected readers.
 ///
 /// # Errors
 ///
@@ -143,11 +159,7 @@ fn start_with_fallback(
     Ok(proxy)
 }
 
-/// Opens all listeners, or none.
-///
-/// # Errors
-///
-/// [`ProxyError::Listen`] with the first address that failed.
+/// Opens a listener for every address, or fails with the first address that cannot be used.
 fn bind_listeners(addresses: &[SocketAddr]) -> Result<Vec<std::net::TcpListener>, ProxyError> {
     // IPv6 sockets also accept IPv4, unless IPv4 has its own listener.
     let only_v6 = addresses.iter().any(SocketAddr::is_ipv4);
@@ -156,7 +168,7 @@ fn bind_listeners(addresses: &[SocketAddr]) -> Result<Vec<std::net::TcpListener>
     addresses.iter().map(bind).collect()
 }
 
-/// The running data plane. Dropping it is [`Proxy::shutdown`].
+/// The running data plane. Dropping it calls [`Proxy::shutdown`].
 pub struct Proxy {
     shared: Arc<ProxyShared>,
     addresses: Vec<SocketAddr>,
@@ -171,16 +183,17 @@ impl Proxy {
     }
 
     /// Sets the route of all threads. When this call returns, no thread starts to forward data by
-    /// an older route. `routed(id)` follows within milliseconds, when all threads have finished
-    /// their current writes.
+    /// an older route. `on_applied(id)` follows within milliseconds, when all threads have finished
+    /// their current writes. A route with a lower epoch than an earlier one is ignored, but its id
+    /// is still reported.
     ///
-    /// Sessions stay if the new route leads to the same run of the same master, whether it forwards
-    /// or holds. While clients are held, replies pass and requests stay unread. `routed(id)` then
-    /// means that no more requests are forwarded, and that all replies have arrived or 50 ms have
-    /// passed. A route with a lower epoch than an earlier one is ignored, and confirmed.
+    /// If the route leads to the same run of the same master, all sessions stay. While clients are
+    /// held, replies are forwarded and requests stay unread. `on_applied(id)` then also means that
+    /// all replies have arrived, or that 50 ms have passed.
     ///
-    /// With any other route they lose their master. `keep` says which of them may continue on the
-    /// next one (docs/endpoints.md, sessions); its times count from [`ProxySettings::origin`]. The others are closed.
+    /// With any other route the sessions lose their master. `policy` says which of them may
+    /// continue on the next master (docs/endpoints.md, "Sessions"), and the others are closed. Its
+    /// times count from [`ProxySettings::origin`].
     pub fn set_route(
         &self,
         id: u64,
@@ -194,22 +207,23 @@ impl Proxy {
         }
     }
 
-    /// The control plane is alive: data is forwarded, in both directions, only before this time of the boot-time clock
-    /// (microseconds). Each call replaces the previous one, even if that allowed more time.
+    /// Shows that the control plane is alive. Data is forwarded only before `until`, in
+    /// microseconds of the boot-time clock. Each call replaces the previous one, even if that one
+    /// allowed more time.
     pub fn refresh_gate(&self, until: hive_election::Time) {
         self.shared.gate.refresh(until);
         self.shared.workers.iter().for_each(WorkerHandle::notify_gate_changed);
     }
 
-    /// No data is forwarded in either direction after this time of the boot-time clock
-    /// (microseconds), and new clients are held; `None`: no lease. Each call replaces the previous
-    /// one. If it allows more time, all sessions continue.
+    /// Stops all forwarding at `until`, in microseconds of the boot-time clock, and holds new
+    /// clients from then on. `None` means no lease. Each call replaces the previous one, and a
+    /// later time lets the stopped sessions continue.
     pub fn set_lease(&self, until: Option<hive_election::Time>) {
         self.shared.gate.set_lease(until);
         self.shared.workers.iter().for_each(WorkerHandle::notify_gate_changed);
     }
 
-    /// Whether replies to writes wait until [`Proxy::confirm_marker`] says that enough copies have these.
+    /// Sets whether replies to writes wait for [`Proxy::confirm_marker`] (`--sync-replicas`).
     pub fn set_sync_replicas(&self, enabled: bool) {
         self.shared.routes.set_sync_replicas(enabled);
         if !enabled {
@@ -217,27 +231,28 @@ impl Proxy {
         }
     }
 
-    /// Enough copies have all that came before the marker with this number.
+    /// Releases the replies that wait for this marker or an earlier one, because enough replicas
+    /// have received it.
     pub fn confirm_marker(&self, marker: u64) {
         self.shared.markers.confirm(marker);
         self.shared.workers.iter().for_each(WorkerHandle::notify_confirmed);
     }
 
-    /// The numbers of markers, for who sends them.
+    /// The marker numbers, for the task that sends markers to the master.
     pub fn markers(&self) -> Arc<MarkerTracker> {
         self.shared.markers.clone()
     }
 
-    /// Closes every session as soon as it has no open requests. Subscribers and blocked clients
-    /// stay. For a node that stops and refuses new clients.
+    /// Closes every session as soon as it has no outstanding requests, because this node stops.
+    /// Subscribers and blocked clients stay.
     pub fn drain(&self) {
         if !self.shared.draining.swap(true, Ordering::SeqCst) {
             self.shared.wake_workers();
         }
     }
 
-    /// Sets the possible next masters, with their run ids. If a session runs scripts by their
-    /// SHA-1, they are loaded into these servers with the login of that session.
+    /// Sets the replicas that may become the next master. The scripts that sessions run by their
+    /// SHA-1 are loaded into these replicas in advance.
     pub fn set_successors(
         &self,
         successors: Vec<(hive_election::RedisAddr, hive_election::RunId)>,
@@ -245,7 +260,8 @@ impl Proxy {
         self.shared.set_successors(successors);
     }
 
-    /// Whether a node of the first release takes part, so that new clients must get the same answers here as there.
+    /// Sets whether the hive has a node of the first release. Such a node refuses `CLIENT
+    /// MAINT_NOTIFICATIONS`, so this proxy must refuse it too.
     pub fn set_has_legacy_node(&self, has_legacy_node: bool) {
         self.shared.has_legacy_node.store(has_legacy_node, Ordering::Relaxed);
     }
@@ -257,7 +273,7 @@ impl Proxy {
     }
 
     /// Closes each redirected reader with a chance of 1 in `one_in`, after its last reply. The
-    /// client reconnects to the read endpoint.
+    /// client then reconnects to the read endpoint, and reads from the local Redis again.
     pub fn evict_redirected_readers(&self, one_in: u32) {
         for handle in &self.shared.workers {
             handle.evict_one_in.store(one_in.max(1), Ordering::SeqCst);
@@ -265,12 +281,11 @@ impl Proxy {
         }
     }
 
-    /// The current counters.
     pub fn counters(&self) -> ProxyCounters {
         self.shared.sum_counters()
     }
 
-    /// Lists the clients, also while the proxy is used elsewhere.
+    /// A handle with which other tasks can list the clients.
     pub fn lister(&self) -> ClientLister {
         ClientLister(self.shared.clone())
     }
@@ -283,12 +298,12 @@ impl Proxy {
         }
     }
 
-    /// Takes back [`Proxy::drain`] and [`Proxy::stop_accepting`]: sessions stay, and the same addresses accept clients
-    /// again.
+    /// Undoes [`Proxy::drain`] and [`Proxy::stop_accepting`]: sessions stay, and the same addresses
+    /// accept clients again.
     ///
     /// # Errors
     ///
-    /// [`ProxyError::Listen`] if another program listens there by now.
+    /// [`ProxyError::Listen`] if another program has taken an address in the meantime.
     pub fn reopen(&self) -> Result<(), ProxyError> {
         if self.shared.draining.swap(false, Ordering::SeqCst) {
             self.shared.wake_workers();
@@ -305,7 +320,8 @@ impl Proxy {
         Ok(())
     }
 
-    /// Closes all clients and ends all threads. Unconfirmed routes are confirmed.
+    /// Closes all clients and ends all threads. Routes that are still pending are reported as
+    /// applied.
     pub fn shutdown(&self) {
         self.stop_accepting();
         self.shared.stop.cancel();
@@ -325,18 +341,18 @@ impl Drop for Proxy {
     }
 }
 
-/// Lists the clients of a proxy.
+/// Reads the clients and counters of a proxy from any thread.
 #[derive(Clone)]
 pub struct ClientLister(Arc<ProxyShared>);
 
 impl ClientLister {
-    /// The current counters.
     pub fn counters(&self) -> ProxyCounters {
         self.0.sum_counters()
     }
 
-    /// The first `limit` clients by address, and the numbers of all. Sessions that are being opened or closed
-    /// may be missing in the list. This takes as long as the workers need to give every session a turn.
+    /// The first `limit` clients by address, with counts of all clients. Sessions that are being
+    /// opened or closed may be missing. This takes as long as the workers need to poll every
+    /// session once.
     pub async fn list(&self, limit: usize) -> ClientListing {
         let request_list = |handle: &WorkerHandle| {
             let (reply_to, receiver) = oneshot::channel();

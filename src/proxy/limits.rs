@@ -1,4 +1,4 @@
-//! `--max-clients-per-user`: one user's clients cannot take all connections.
+//! Limits on the number of clients: by the limit on open files, and for each user.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -7,13 +7,13 @@ use std::sync::{Arc, Mutex};
 use hive_net::lock;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// Above this number of names, those without clients are removed.
+/// When this many user names are stored, the names without clients are removed.
 const USER_CLEANUP_THRESHOLD: usize = 1024;
-/// A client and its connection to a Redis.
+/// One socket for the client, and one for its connection to Redis.
 const FDS_PER_CLIENT: u64 = 2;
 
-/// Raises the limit on open files as far as possible. Returns `max_clients`, or the number that fits beside
-/// `own` files for other purposes.
+/// Raises the limit on open files as far as possible. Returns `max_clients`, or a lower number if
+/// the clients would not leave `reserved` descriptors for the rest of the process.
 pub fn fit_max_clients(max_clients: usize, reserved: u64) -> usize {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     let raised = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).is_ok();
@@ -32,13 +32,14 @@ pub fn fit_max_clients(max_clients: usize, reserved: u64) -> usize {
     fitting.min(max_clients)
 }
 
-/// Number of clients that fit. If the limit is low, half of it stays reserved.
+/// If the limit is low, at most half of it is reserved, so that some clients still fit.
 fn clients_within_fd_limit(limit: u64, reserved: u64) -> usize {
     let available = limit - reserved.min(limit / 2);
     usize::try_from(available / FDS_PER_CLIENT).unwrap_or(usize::MAX).max(1)
 }
 
-/// The number of clients of each user, at both endpoints of a node together.
+/// Enforces `--max-clients-per-user`, so that one user cannot take all connections. Both endpoints
+/// of a node share one limiter.
 #[derive(Debug)]
 pub(crate) struct UserLimiter {
     /// Maximum number of clients of a user; 0: no limit, and nothing is counted.
@@ -53,18 +54,16 @@ struct UserEntry {
 }
 
 impl UserLimiter {
-    /// At most `limit` clients for each user; 0: no limit.
     pub(crate) fn new(limit: usize) -> UserLimiter {
         UserLimiter { limit, entries: Mutex::default() }
     }
 
-    /// Whether there is a limit.
     #[inline]
     pub(crate) fn is_enabled(&self) -> bool {
         self.limit > 0
     }
 
-    /// Counts a client of this user. `None`: the user has too many.
+    /// Counts a client of this user. `None` if the user has too many clients.
     pub(crate) fn try_acquire(&self, name: &[u8]) -> Option<UserPermit> {
         let mut entries = lock(&self.entries);
         if entries.len() >= USER_CLEANUP_THRESHOLD {
@@ -84,12 +83,11 @@ impl UserLimiter {
     }
 }
 
-/// A client that is counted for its user while this value exists.
+/// Counts one client for its user until it is dropped.
 #[derive(Debug)]
 pub(crate) struct UserPermit(Arc<UserEntry>);
 
 impl UserPermit {
-    /// Whether the client is counted for this user.
     pub(crate) fn is_for_user(&self, name: &[u8]) -> bool {
         *self.0.name == *name
     }
@@ -123,13 +121,15 @@ mod tests {
         for number in 0..3 * USER_CLEANUP_THRESHOLD {
             drop(users.try_acquire(number.to_string().as_bytes()));
         }
-        assert!(users.entries.lock().expect("no panic").len() <= USER_CLEANUP_THRESHOLD);
-        assert!(users.try_acquire(b"kept").is_none(), "it still has its client");
+        assert!(
+            users.entries.lock().expect("the lock is not poisoned").len() <= USER_CLEANUP_THRESHOLD
+        );
+        assert!(users.try_acquire(b"kept").is_none(), "a user with a client is not forgotten");
         drop(permit);
     }
 
     #[test]
-    fn clients_leave_enough_for_the_hive() {
+    fn clients_leave_the_reserved_descriptors() {
         assert!(clients_within_fd_limit(u64::MAX, 1024) > 1_000_000);
         assert_eq!(clients_within_fd_limit(1_048_576, 1024), 523_776);
         assert_eq!(clients_within_fd_limit(1024, 1024), 256);

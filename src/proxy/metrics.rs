@@ -1,5 +1,7 @@
-//! What is measured of requests: their number, errors by their first word, and the time until the reply, for one
-//! request of many.
+//! The counters of the proxy: for each client, for each worker, and their sums.
+//!
+//! They are updated for every request, so each worker writes only its own counters, and only a
+//! sample of the requests is timed.
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -9,15 +11,16 @@ use hive_resp::{Replies, Reply};
 
 use crate::protocol::CloseReason;
 
-/// One in this many pieces of requests is timed. It is a prime, so that clients that take turns are all timed.
+/// One in this many reads of requests is timed. The number is a prime, so that the sample does not
+/// always hit the same one of several clients that take turns.
 const LATENCY_SAMPLE_PERIOD: u32 = 61;
-/// Upper bounds of the times that are counted separately, in seconds.
+/// Upper bounds of the buckets of the latency histogram, in seconds.
 pub const LATENCY_BUCKETS: [f64; 15] = [
     0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5,
     10.0,
 ];
 
-/// First words of errors that are counted separately. The last one stands for all others.
+/// The first words of errors that have a counter of their own. The last entry counts all others.
 pub const ERROR_CODES: [&str; 20] = [
     "ERR",
     "WRONGTYPE",
@@ -41,38 +44,40 @@ pub const ERROR_CODES: [&str; 20] = [
     "other",
 ];
 
-/// Ages are measured in units of 2^20 microseconds, about a second: a shift is cheaper than a division.
+/// Ages are measured in units of 2^20 microseconds, about a second: a shift is cheaper than a
+/// division.
 const AGE_UNIT_SHIFT: u32 = 20;
 
-/// Counters of all threads together, since the start.
+/// The counters of all workers together. Totals count from the start of the proxy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ProxyCounters {
     /// Clients connected now.
     pub clients: u64,
-    /// Of these, clients that wait for a master: new ones, and ones with a request to send.
+    /// Clients that wait for a master: new clients, and clients with a request to send.
     pub held: u64,
-    /// Of these, clients that have a connection to a master.
+    /// Clients that have a connection to a master, dedicated or pooled.
     pub attached: u64,
-    /// Of these, clients that do not share connections.
+    /// Clients that need a dedicated connection.
     pub dedicated: u64,
-    /// Of these, clients that will need another connection: when they send a request, or as soon as there is a master.
+    /// Clients that will open a connection to the master later: with their next request, or as soon
+    /// as there is a master.
     pub unattached: u64,
-    /// Of these, clients of the read endpoint, which are served here because there is no local copy
-    /// to read from.
+    /// Clients of the read endpoint that are served here, because there is no local copy to read
+    /// from.
     pub redirected_readers: u64,
-    /// Accepted connections, including those above the limit.
+    /// Accepted connections, including those that were then refused.
     pub accepted_total: u64,
-    /// Clients that received an error and were closed.
+    /// Clients that were closed with an error, because there was no master or too many clients.
     pub refused_total: u64,
-    /// Of these, clients above the limit.
+    /// The part of `refused_total` that was above the limit on clients.
     pub over_limit_total: u64,
-    /// Clients that received an error because their user had too many. They are not in `refused_total`.
+    /// Clients refused by `--max-clients-per-user`. They are not in `refused_total`.
     pub over_user_limit_total: u64,
     /// Sessions that continued on another master, counted each time.
     pub moved_total: u64,
     /// Sessions that were closed because the master changed and they could not continue.
     pub cut_total: u64,
-    /// The same by reason, in the order of [`CloseReason::ALL`].
+    /// `cut_total` by reason, in the order of [`CloseReason::ALL`].
     pub cut_by_reason: [u64; CloseReason::ALL.len()],
     /// Bytes forwarded from clients to masters.
     pub bytes_up: u64,
@@ -80,30 +85,30 @@ pub struct ProxyCounters {
     pub bytes_down: u64,
     /// Bytes in both directions that moved through pipes, by `splice(2)`.
     pub bytes_spliced: u64,
-    /// Answered requests.
     pub answered_total: u64,
-    /// Errors among the replies, by the first word, in the order of [`ERROR_CODES`].
+    /// Error replies by their first word, in the order of [`ERROR_CODES`].
     pub errors: [u64; ERROR_CODES.len()],
-    /// Timed requests: one count for each of [`LATENCY_BUCKETS`], not cumulative, and one for longer ones.
+    /// The timed requests in each of [`LATENCY_BUCKETS`], not cumulative. The last entry counts
+    /// slower requests.
     pub latency_buckets: [u64; LATENCY_BUCKETS.len() + 1],
-    /// Sum of the times of these requests, in microseconds.
+    /// Sum of the latencies of the timed requests.
     pub latency_sum_micros: u64,
 }
 
-/// Counters that one worker updates and any thread reads. They have cache lines of their own.
+/// Counters that one worker updates and any thread reads. The alignment keeps the counters of
+/// different workers out of the same cache line.
 #[derive(Default)]
 #[repr(align(128))]
 pub(crate) struct WorkerCounters {
     pub(crate) held: SingleWriterCounter,
     pub(crate) attached: SingleWriterCounter,
-    /// Clients that need their own connections.
+    /// Clients that need a dedicated connection.
     pub(crate) dedicated: SingleWriterCounter,
-    /// Of these, clients that have them now.
+    /// Clients whose dedicated connection is open now.
     pub(crate) dedicated_attached: SingleWriterCounter,
     pub(crate) refused: SingleWriterCounter,
-    /// Clients whose user had too many.
+    /// Clients refused by `--max-clients-per-user`.
     pub(crate) over_user_limit: SingleWriterCounter,
-    /// Sessions that continued on another master.
     pub(crate) moved: SingleWriterCounter,
     /// Closed sessions by reason, in the order of [`CloseReason::ALL`].
     pub(crate) cut: [SingleWriterCounter; CloseReason::ALL.len()],
@@ -133,21 +138,19 @@ impl WorkerCounters {
     }
 }
 
-/// Requests of a worker.
 #[derive(Default)]
 pub(crate) struct RequestCounters {
     /// Replies, without push messages.
     pub(crate) answered: SingleWriterCounter,
-    /// Errors among them, in the order of [`ERROR_CODES`].
+    /// Error replies, in the order of [`ERROR_CODES`].
     errors: [SingleWriterCounter; ERROR_CODES.len()],
-    /// Timed requests, one count for each of [`LATENCY_BUCKETS`] and one for longer ones.
+    /// The timed requests in each of [`LATENCY_BUCKETS`]. The last entry counts slower requests.
     latency_buckets: [SingleWriterCounter; LATENCY_BUCKETS.len() + 1],
-    /// Sum of their times in microseconds.
+    /// Sum of the latencies of the timed requests.
     latency_sum_micros: SingleWriterCounter,
 }
 
 impl RequestCounters {
-    /// Counts a timed request.
     pub(crate) fn record_latency(&self, micros: u64) {
         let seconds = micros as f64 / 1e6;
         let bucket = LATENCY_BUCKETS
@@ -158,7 +161,8 @@ impl RequestCounters {
         self.latency_sum_micros.add(micros);
     }
 
-    /// Counts the errors among these replies. `scanner` has parsed what came before them.
+    /// Counts the errors among these replies. `scanner` must be in the state that it had before
+    /// them, because the first reply may have begun in an earlier read.
     #[cold]
     pub(crate) fn record_errors(&self, mut scanner: Replies, mut replies: &[u8]) {
         while let Reply::Complete { end, frame } = scanner.next(replies) {
@@ -171,14 +175,13 @@ impl RequestCounters {
     }
 }
 
-/// The position of an error in [`ERROR_CODES`].
 fn error_code_index(error: &[u8]) -> usize {
     let text = error.get(1..).unwrap_or_default();
     let code = text.split(|byte| matches!(byte, b' ' | b'\r')).next().unwrap_or_default();
     ERROR_CODES.iter().position(|known| known.as_bytes() == code).unwrap_or(ERROR_CODES.len() - 1)
 }
 
-/// A counter with a single writer, which needs no locked instructions.
+/// A counter that only one thread updates, so that an update needs no locked instruction.
 #[derive(Default)]
 pub(crate) struct SingleWriterCounter(AtomicU64);
 
@@ -195,7 +198,6 @@ impl SingleWriterCounter {
         self.0.load(Ordering::Relaxed)
     }
 
-    /// Adds the counters of one worker to those of others.
     fn add_all(counts: &[SingleWriterCounter], sums: &mut [u64]) {
         sums.iter_mut().zip(counts).for_each(|(sum, count)| *sum += count.get());
     }
@@ -206,7 +208,7 @@ impl SingleWriterCounter {
 pub(crate) struct LatencySampler(Cell<u32>);
 
 impl LatencySampler {
-    /// Counts a piece of requests. Returns whether it is to be timed.
+    /// Counts a read of requests, and returns whether to time it.
     #[inline]
     pub(crate) fn should_sample(&self) -> bool {
         let next = self.0.get() + 1;
@@ -216,17 +218,17 @@ impl LatencySampler {
     }
 }
 
-/// When the timed request of a session was sent; zero if none is. It wraps after an hour.
+/// When the timed request of a session was sent, in microseconds; 0 if no request is timed. The
+/// value wraps after 71 minutes.
 #[derive(Debug, Default)]
 pub(crate) struct RequestTimer(Cell<u32>);
 
 impl RequestTimer {
-    /// A timed request is sent now.
     pub(crate) fn start(&self, now: Time) {
         self.0.set((now.0 as u32).max(1));
     }
 
-    /// The time since then in microseconds, once.
+    /// Stops the timer and returns its microseconds. `None` if it was not running.
     #[inline]
     pub(crate) fn take_elapsed(&self, now: Time) -> Option<u64> {
         match self.0.get() {
@@ -251,19 +253,17 @@ pub(crate) struct ClientStats {
 }
 
 impl ClientStats {
-    /// A client that was accepted at this time.
     pub(crate) fn new(now: Time) -> ClientStats {
         let now = to_age_units(now);
         ClientStats { accepted_at: now, last_active_at: Cell::new(now), ..ClientStats::default() }
     }
 
-    /// Data passes at this time.
     #[inline]
     pub(crate) fn record_activity(&self, now: Time) {
         self.last_active_at.set(to_age_units(now));
     }
 
-    /// Seconds since it was accepted, and since data last passed.
+    /// Seconds since the client was accepted, and since its data was last forwarded.
     pub(crate) fn age_and_idle(&self, now: Time) -> [u32; 2] {
         let seconds = |age: u32| (u64::from(age) << AGE_UNIT_SHIFT) / 1_000_000;
         let ages = [self.accepted_at, self.last_active_at.get()]
@@ -288,8 +288,9 @@ mod tests {
         let replies = b"ING x\r\n-ERR no\r\n+OK\r\n$4\r\n-ERR\r\n-LOADING Redis is loading\r\n-ERR\r\n-MINE x\r\n";
         counters.record_errors(scanner, replies);
         let counts: Vec<u64> = counters.errors.iter().map(SingleWriterCounter::get).collect();
-        let count_of =
-            |code: &str| counts[ERROR_CODES.iter().position(|it| *it == code).expect("a word")];
+        let count_of = |code: &str| {
+            counts[ERROR_CODES.iter().position(|it| *it == code).expect("the code is listed")]
+        };
         assert_eq!([count_of("ERR"), count_of("LOADING"), count_of("other")], [2, 2, 1]);
         assert_eq!(counts.iter().sum::<u64>(), 5);
     }

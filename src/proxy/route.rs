@@ -1,4 +1,7 @@
-//! The route of all threads.
+//! Where all threads forward to ([`RouteTable`]), and whether they may forward at all ([`Gate`]).
+//!
+//! The control plane sets both, and the workers read both before every write. So a change applies
+//! to all sessions at once, even before their threads are woken.
 
 use std::collections::VecDeque;
 use std::mem::discriminant;
@@ -11,28 +14,29 @@ use hive_net::{boot_time_us, lock};
 
 use crate::protocol::{CloseReason, MasterChangeKind};
 
-/// Number of changes that are remembered. A session that missed more of them is closed.
+/// Number of changes of master that are remembered. A session that missed more changes is closed.
 const MAX_ROUTE_HISTORY: usize = 64;
-/// Value of a lease that never ends.
 const NO_LEASE: u64 = u64::MAX;
 
-/// Called once for every id given to [`Proxy::set_route`], from a proxy thread. It must not block.
+/// Called once for every id given to [`crate::Proxy::set_route`], from a proxy thread. It must not
+/// block.
 pub type RouteCallback = Arc<dyn Fn(u64) + Send + Sync>;
 
 /// A route as the worker threads use it.
 #[derive(Debug)]
 pub(crate) struct ActiveRoute {
-    /// Every session belongs to one generation. A new generation begins when the route changes to
-    /// another master, or to another run of the same master, whether clients are forwarded to it or
-    /// held for it.
+    /// Counts the changes of master. A new generation begins when the route leads to another
+    /// master, to a restarted one, or to none. Holding clients for a switchover begins no
+    /// generation.
     pub(crate) generation: u64,
-    /// What to do with clients.
     pub(crate) route: Route,
-    /// When this kind of route began.
+    /// Since when clients have been forwarded, held or refused in this way. Error messages show the
+    /// duration.
     pub(crate) since: Instant,
 }
 
-/// The current generation, whether clients are held, and whether replies wait for copies, in one number.
+/// The generation, whether replies wait for markers, and whether clients are held, packed into one
+/// number, so that one atomic load reads all three.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RouteStamp(u64);
 
@@ -42,7 +46,7 @@ impl RouteStamp {
         RouteStamp(generation << 2 | u64::from(sync_replicas) << 1 | u64::from(held))
     }
 
-    /// The only generation that may forward bytes.
+    /// Only sessions of this generation may forward data.
     pub(crate) fn generation(self) -> u64 {
         self.0 >> 2
     }
@@ -52,25 +56,26 @@ impl RouteStamp {
         self.0 & 1 == 1
     }
 
-    /// Replies to writes wait until enough copies have these (`--sync-replicas`).
+    /// Whether replies to writes wait until enough replicas have the writes (`--sync-replicas`).
     pub(crate) fn syncs_replicas(self) -> bool {
         self.0 & 2 == 2
     }
 }
 
-/// How a session continues after a change of the master.
+/// The permission for a session to continue after one or more changes of master.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct MoveDecision {
     /// The newest generation at the time of the decision.
     pub(crate) generation: u64,
-    /// What happened since the generation of the session. A crash outweighs a switchover.
+    /// `Failover` if any change since the session's generation was a failover.
     pub(crate) change: MasterChangeKind,
 }
 
-/// The route. The control plane sets it, and the workers confirm it.
+/// The current route, and the recent changes of master. The control plane sets the route, and the
+/// workers acknowledge it.
 pub(crate) struct RouteTable {
-    /// The [`RouteStamp`] of the newest route. It is read before every write, so that a change applies
-    /// to all threads at once, before they are woken.
+    /// The [`RouteStamp`] of the newest route, which sessions read before every write without a
+    /// lock.
     stamp: AtomicU64,
     state: Mutex<RouteTableState>,
     pub(crate) acks: WorkerRouteAcks,
@@ -78,19 +83,22 @@ pub(crate) struct RouteTable {
 
 struct RouteTableState {
     current: Arc<ActiveRoute>,
-    /// The highest epoch that clients were ever forwarded in.
+    /// The highest epoch of any route so far. Routes of lower epochs are ignored.
     max_epoch: Epoch,
     /// Number of routes that were set, including ignored ones.
     sequence: u64,
-    /// Replies wait for copies.
     sync_replicas: bool,
     /// For each of the last generations, which sessions may enter it. The current one comes last.
     history: VecDeque<MovePolicy>,
 }
 
 impl RouteTable {
-    /// Starts with all clients held, for this many workers. `awaits`: replies wait for copies.
-    pub(crate) fn new(workers: usize, sync_replicas: bool, on_applied: RouteCallback) -> RouteTable {
+    /// Starts with all clients held.
+    pub(crate) fn new(
+        workers: usize,
+        sync_replicas: bool,
+        on_applied: RouteCallback,
+    ) -> RouteTable {
         let current = ActiveRoute { generation: 0, route: Route::Hold, since: Instant::now() };
         RouteTable {
             stamp: AtomicU64::new(RouteStamp::new(0, &Route::Hold, sync_replicas).0),
@@ -105,10 +113,9 @@ impl RouteTable {
         }
     }
 
-    /// Sets the newest route, unless it belongs to an older epoch. The caller has to wake the
-    /// workers.
+    /// Sets the route, unless it belongs to an older epoch. The caller has to wake the workers.
     ///
-    /// If the route begins a new generation, `keep` says which sessions may enter it.
+    /// If the route begins a new generation, `policy` says which sessions may continue in it.
     pub(crate) fn set(&self, id: u64, route: Route, policy: MovePolicy) {
         let mut state = lock(&self.state);
         state.sequence += 1;
@@ -131,14 +138,13 @@ impl RouteTable {
             let since = if same_kind { old.since } else { Instant::now() };
             let stamp = RouteStamp::new(generation, &route, state.sync_replicas);
             state.current = Arc::new(ActiveRoute { generation, route, since });
-            // SeqCst here and in `stamp`: a worker uses the new stamp for every write after this
-            // moment, and has finished all earlier writes when it confirms the route.
+            // SeqCst here and in `stamp()`: a worker sees the new stamp before every later write,
+            // and has finished all earlier writes when it acknowledges the route.
             self.stamp.store(stamp.0, Ordering::SeqCst);
         }
         self.acks.register(state.sequence, id);
     }
 
-    /// From now on replies wait for copies, or do not.
     pub(crate) fn set_sync_replicas(&self, sync_replicas: bool) {
         let mut state = lock(&self.state);
         state.sync_replicas = sync_replicas;
@@ -146,24 +152,24 @@ impl RouteTable {
         self.stamp.store(stamp.0, Ordering::SeqCst);
     }
 
-    /// The current stamp. Read before every write.
     pub(crate) fn stamp(&self) -> RouteStamp {
         RouteStamp(self.stamp.load(Ordering::SeqCst))
     }
 
-    /// The newest route, and the count with which a worker confirms it.
+    /// The newest route, and the sequence number with which a worker acknowledges it.
     pub(crate) fn latest(&self) -> (u64, Arc<ActiveRoute>) {
         let state = lock(&self.state);
         (state.sequence, state.current.clone())
     }
 
-    /// Decides whether a session of generation `from` may continue. `last_reply` is the time of its
-    /// last reply since the origin. Every change since then must allow it.
-    ///
-    /// # Errors
-    ///
-    /// The reason why the session is closed.
-    pub(crate) fn check_move(&self, from: u64, last_reply: Time) -> Result<MoveDecision, CloseReason> {
+    /// Decides whether a session of generation `from`, which got its last reply at `last_reply`,
+    /// may continue. It may not if that reply could have shown data that the newest master lacks.
+    /// Every change since `from` must allow it.
+    pub(crate) fn check_move(
+        &self,
+        from: u64,
+        last_reply: Time,
+    ) -> Result<MoveDecision, CloseReason> {
         let state = lock(&self.state);
         let mut change = MasterChangeKind::Switchover;
         for policy in state.policies_since(from).ok_or(CloseReason::Stale)? {
@@ -183,8 +189,8 @@ impl RouteTable {
         Ok(MoveDecision { generation: state.current.generation, change })
     }
 
-    /// Whether the newest master has all that the master of generation `from` had sent before this time. `None`:
-    /// there is no master yet.
+    /// Whether the newest master has all data that the master of generation `from` showed in
+    /// replies before `time`. `None` if that is still open, because there is no master yet.
     pub(crate) fn has_data_before(&self, from: u64, time: Time) -> Option<bool> {
         let state = lock(&self.state);
         let keeps_data = |policy: &MovePolicy| match policy {
@@ -202,8 +208,8 @@ impl RouteTable {
         (has_master || !has_data).then_some(has_data)
     }
 
-    /// Whether the master of generation `from` was demoted before each change since then, and the next one has all that
-    /// it had. So its last replies may still go out.
+    /// Whether every change since generation `from` demoted the old master first and lost no data.
+    /// Then the last replies of the old master may still be delivered.
     pub(crate) fn is_lossless_since(&self, from: u64) -> bool {
         let state = lock(&self.state);
         state
@@ -220,7 +226,8 @@ impl RouteTableState {
     }
 }
 
-/// Whether sessions continue when the route changes. That depends on the master, not on the epoch.
+/// Whether both routes lead to the same run of the same master, or both to none. The epoch does not
+/// matter: sessions stay when only the leader changes.
 fn is_same_generation(old: &Route, new: &Route) -> bool {
     match (old, new) {
         (
@@ -234,19 +241,19 @@ fn is_same_generation(old: &Route, new: &Route) -> bool {
     }
 }
 
-/// Reports each route when all workers have confirmed it.
+/// Calls `on_applied` for each route when all workers have acknowledged it.
 pub(crate) struct WorkerRouteAcks {
     state: Mutex<RouteAckState>,
     on_applied: RouteCallback,
 }
 
 struct RouteAckState {
-    /// Routes that some workers have not confirmed yet, oldest first: their count and the id for
-    /// the control plane.
+    /// The sequence number and the id of each route that some worker has not acknowledged, oldest
+    /// first.
     pending: VecDeque<(u64, u64)>,
-    /// The count that each worker has confirmed.
+    /// For each worker, the highest sequence number that it has acknowledged.
     applied: Vec<u64>,
-    /// A thread is calling `routed`. This keeps the calls in order without holding the lock.
+    /// A thread is calling `on_applied`. This keeps the calls in order without holding the lock.
     in_callback: bool,
 }
 
@@ -259,12 +266,12 @@ impl WorkerRouteAcks {
         }
     }
 
-    /// All workers have to confirm the route with this count, which has this id for the control plane.
+    /// Remembers to report `id` when all workers have acknowledged `sequence`.
     fn register(&self, sequence: u64, id: u64) {
         lock(&self.state).pending.push_back((sequence, id));
     }
 
-    /// Worker `index` uses the route with this count, or a newer one.
+    /// Records that worker `index` uses the route with this sequence number, or a newer one.
     pub(crate) fn ack(&self, index: usize, sequence: u64) {
         let mut state = lock(&self.state);
         if let Some(applied) = state.applied.get_mut(index) {
@@ -273,7 +280,7 @@ impl WorkerRouteAcks {
         self.run_callbacks(state);
     }
 
-    /// Confirms all routes, because all workers have ended.
+    /// Reports all pending routes, because the workers have ended and forward nothing.
     pub(crate) fn ack_all(&self) {
         let mut state = lock(&self.state);
         state.applied.fill(u64::MAX);
@@ -303,18 +310,24 @@ impl RouteAckState {
     }
 }
 
-/// Shared by all threads. Its limits are microseconds of the boot-time clock.
+/// Stops all forwarding when the control plane has been silent for too long, or its lease has
+/// ended.
+///
+/// While a process is stopped (SIGSTOP, a frozen machine), another node may become the master. When
+/// the process continues, its workers find the gate closed until the control plane has checked the
+/// route and refreshes the gate. The deadlines are microseconds of the boot-time clock, which also
+/// runs while the machine sleeps.
 pub(crate) struct Gate {
     always_fresh: bool,
     origin: Instant,
     fresh_until: AtomicU64,
-    /// A time, or [`NO_LEASE`].
+    /// When the lease ends, or [`NO_LEASE`].
     lease_deadline: AtomicU64,
 }
 
 impl Gate {
-    /// A gate that is closed until it is touched. Without `freshness` only a lease closes it. `origin`:
-    /// the zero of [`Gate::now_if_open`].
+    /// With `needs_refresh` the gate is closed until its first refresh. Otherwise only a lease
+    /// closes it. `origin` is the zero of the times that [`Gate::now_if_open`] returns.
     pub(crate) fn new(needs_refresh: bool, origin: Instant) -> Gate {
         Gate {
             always_fresh: !needs_refresh,
@@ -324,24 +337,24 @@ impl Gate {
         }
     }
 
-    /// Keeps the gate open before `until`.
     pub(crate) fn refresh(&self, until: Time) {
-        // SeqCst: ordered relative to the flag of waiting relays, see `Desk::touched`.
+        // SeqCst orders this store before the read of the workers' flag in
+        // `WorkerHandle::notify_gate_changed`, so that no wake-up is lost.
         self.fresh_until.store(until.0, Ordering::SeqCst);
     }
 
-    /// Closes the gate at this time. The last call wins.
+    /// Closes the gate at this time. Each call replaces the previous one.
     pub(crate) fn set_lease(&self, until: Option<Time>) {
         self.lease_deadline.store(until.map_or(NO_LEASE, |until| until.0), Ordering::SeqCst);
     }
 
-    /// The time since the origin if data may be forwarded now. Reads two clocks without a system call.
+    /// The time since the origin if data may be forwarded now. Reads two clocks without a system
+    /// call.
     pub(crate) fn now_if_open(&self) -> Option<Time> {
         let now = Time(self.origin.elapsed().as_micros() as u64);
         self.is_open().then_some(now)
     }
 
-    /// Whether data may be forwarded now.
     pub(crate) fn is_open(&self) -> bool {
         let now = boot_time_us();
         let is_fresh = self.always_fresh || now < self.fresh_until.load(Ordering::SeqCst);
@@ -378,7 +391,7 @@ mod tests {
         (RouteTable::new(workers, false, Arc::new(move |id| lock(&list).push(id))), applied)
     }
 
-    /// The generation moves exactly when the master or its run does, or there is none any more.
+    /// The generation changes exactly when the master changes, restarts, or is lost.
     #[test]
     fn a_generation_is_one_run_of_one_master() {
         let (routes, _) = routes(1);
@@ -413,7 +426,7 @@ mod tests {
     }
 
     #[test]
-    fn replies_wait_under_every_route_until_they_need_not() {
+    fn sync_replicas_is_independent_of_the_route() {
         let routes = RouteTable::new(1, true, Arc::new(|_| {}));
         routes.set(0, forward(3, 1, 1), MovePolicy::None);
         assert!(routes.stamp().syncs_replicas() && !routes.stamp().is_held());
@@ -423,7 +436,7 @@ mod tests {
         assert_eq!(routes.stamp().generation(), 1);
     }
 
-    /// Every id is called once, in order, when the slowest worker has confirmed it.
+    /// Every id is reported once, in order, when the slowest worker has acknowledged its route.
     #[test]
     fn a_route_is_reported_when_all_workers_have_acknowledged_it() {
         let (routes, applied) = routes(2);
@@ -446,7 +459,8 @@ mod tests {
     const SWITCHOVER: fn(u64) -> MovePolicy =
         |before| MovePolicy::Switchover { replied_before: Time(before) };
 
-    /// Every change on the way has its say, and one crash makes it a crash.
+    /// Any one of several changes can forbid the move, and one failover among them makes it a
+    /// failover.
     #[test]
     fn a_session_moves_only_if_every_change_allows_it() {
         let (routes, _) = routes(1);
@@ -471,9 +485,10 @@ mod tests {
         assert_eq!(moved(4, 0), Err(CloseReason::Stale));
     }
 
-    /// Replies of the old master may go out when the next one has what they tell of.
+    /// Replies of the old master may be delivered only if the next master has the data that they
+    /// show.
     #[test]
-    fn a_master_inherits_what_came_before_it() {
+    fn the_next_master_has_only_the_data_from_before_the_change() {
         let (routes, _) = routes(1);
         routes.set(0, forward(1, 1, 1), MovePolicy::None);
         routes.set(0, Route::Hold, SWITCHOVER(60));
@@ -505,18 +520,18 @@ mod tests {
     }
 
     #[test]
-    fn is_closed_until_refreshed_and_after_its_deadline() {
+    fn the_gate_is_closed_until_refreshed_and_after_its_deadline() {
         let gate = Gate::new(true, Instant::now());
         assert!(!gate.is_open());
         gate.refresh(Time(boot_time_us() + 60_000_000));
         assert!(gate.is_open());
         gate.refresh(Time(boot_time_us()));
-        assert!(!gate.is_open(), "the last touch counts, also when it says less");
+        assert!(!gate.is_open(), "the last refresh counts, even with an earlier time");
         assert!(Gate::new(false, Instant::now()).is_open());
     }
 
     #[test]
-    fn a_lease_closes_it_and_the_newest_counts() {
+    fn the_newest_lease_decides_whether_the_gate_is_open() {
         let gate = Gate::new(false, Instant::now());
         for (lease, open) in [
             (Some(Time(boot_time_us())), false),
@@ -529,6 +544,6 @@ mod tests {
         }
         let gate = Gate::new(true, Instant::now());
         gate.set_lease(Some(Time(boot_time_us() + 60_000_000)));
-        assert!(!gate.is_open(), "a lease is no sign of life");
+        assert!(!gate.is_open(), "a lease does not replace a refresh");
     }
 }

@@ -1,5 +1,5 @@
-//! The texts of Lua scripts that clients sent. A session that runs a script by its SHA-1 can
-//! continue on a master that has never seen it.
+//! A cache of the Lua scripts that clients have sent. With it, a session that runs a script by its
+//! SHA-1 can continue on a master that has never seen the script.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::{BuildHasher, RandomState};
@@ -11,29 +11,30 @@ use sha1_smol::Sha1;
 
 /// Memory limit for texts and their index.
 const MAX_SCRIPT_CACHE_BYTES: usize = 1024 * 1024;
-/// Longest text that is kept, so that one text cannot replace all others.
+/// Longest text that is cached, so that one script cannot evict all others.
 const MAX_SCRIPT_BYTES: usize = MAX_SCRIPT_CACHE_BYTES / 4;
-/// Approximate memory of a script besides its text.
+/// Approximate memory that a cached script needs besides its text.
 const SCRIPT_OVERHEAD_BYTES: usize = 250;
-/// Maximum number of missing texts to look for.
+/// Limit on the SHA-1s that are remembered as missing, because clients can invent any number.
 const MAX_MISSING_SCRIPTS: usize = 1024;
 
 /// A script's SHA-1 as Redis writes it: 40 lower-case hex digits.
 pub(crate) type ScriptSha = [u8; 40];
 
-/// Shared by all threads. The least recently used scripts are removed first.
+/// The cache that all workers share. When it is full, the least recently used scripts are evicted.
 #[derive(Default)]
 pub(crate) struct ScriptCache {
-    /// Most texts are already known. They are recognised by this hash, which costs a fifth of
-    /// SHA-1. It has random keys, so that nobody can construct two texts with the same hash.
+    /// Most texts that clients send are cached already. This hash finds them at a fifth of the cost
+    /// of SHA-1. Its keys are random, so that a client cannot construct two texts with the same
+    /// hash.
     hasher: RandomState,
     lru: Mutex<ScriptLru>,
-    /// Number of missing texts that have arrived.
+    /// Counts the scripts that were missing and have arrived since.
     resolved_misses: AtomicU32,
 }
 
 impl ScriptCache {
-    /// Keeps a text, in the form in which it was sent to a master. Returns its SHA-1, unless it is too long.
+    /// Caches the text of a script and returns its SHA-1. `None` if the text is too long.
     pub(crate) fn insert(&self, text: &[u8]) -> Option<ScriptSha> {
         if text.len() > MAX_SCRIPT_BYTES {
             return None;
@@ -42,7 +43,7 @@ impl ScriptCache {
         if let Some(script) = lock(&self.lru).touch(key) {
             return Some(script.sha);
         }
-        // Computed without the lock, which every thread may need.
+        // SHA-1 is slow, so it is computed without the lock, which every worker may need.
         let sha = script_sha(text);
         let mut lru = lock(&self.lru);
         lru.insert(key, sha, text.into());
@@ -52,14 +53,12 @@ impl ScriptCache {
         Some(sha)
     }
 
-    /// The text with this SHA-1.
     pub(crate) fn get(&self, sha: &ScriptSha) -> Option<Arc<[u8]>> {
         let mut lru = lock(&self.lru);
         let key = lru.by_sha.get(sha).copied()?;
         lru.touch(key).map(|script| script.text.clone())
     }
 
-    /// Whether all of these scripts are known.
     pub(crate) fn contains_all(&self, shas: &[ScriptSha]) -> bool {
         if shas.is_empty() {
             return true;
@@ -68,8 +67,11 @@ impl ScriptCache {
         shas.iter().all(|sha| lru.by_sha.contains_key(sha))
     }
 
-    /// The known ones of these scripts. The missing ones are looked for.
-    pub(crate) fn filter_cached<'a>(&self, shas: impl IntoIterator<Item = &'a ScriptSha>) -> Vec<ScriptSha> {
+    /// Returns the scripts that are cached, and remembers the others as missing.
+    pub(crate) fn filter_cached<'a>(
+        &self,
+        shas: impl IntoIterator<Item = &'a ScriptSha>,
+    ) -> Vec<ScriptSha> {
         let mut lru = lock(&self.lru);
         let (cached, missing): (Vec<ScriptSha>, Vec<ScriptSha>) =
             shas.into_iter().copied().partition(|sha| lru.by_sha.contains_key(sha));
@@ -82,7 +84,7 @@ impl ScriptCache {
         cached
     }
 
-    /// Changes when a text arrives that was missing in [`ScriptCache::filter_cached`].
+    /// Changes when a script arrives that [`ScriptCache::filter_cached`] found missing.
     pub(crate) fn resolved_misses(&self) -> u32 {
         self.resolved_misses.load(Ordering::Relaxed)
     }
@@ -94,7 +96,7 @@ struct ScriptLru {
     by_sha: HashMap<ScriptSha, u64>,
     /// Scripts that were requested and are missing.
     missing: BTreeSet<ScriptSha>,
-    /// Scripts by the time of their last use, oldest first.
+    /// The key of each script by its `last_use`, so that the first entry is evicted next.
     by_last_use: BTreeMap<u64, u64>,
     use_counter: u64,
     bytes: usize,
@@ -107,7 +109,7 @@ struct CachedScript {
 }
 
 impl ScriptLru {
-    /// Records the use of a script, if it is known.
+    /// Marks a script as the most recently used one, if it is cached.
     fn touch(&mut self, key: u64) -> Option<&CachedScript> {
         self.use_counter += 1;
         let script = self.scripts.get_mut(&key)?;
@@ -122,7 +124,7 @@ impl ScriptLru {
         self.bytes += text.len() + SCRIPT_OVERHEAD_BYTES;
         self.by_last_use.insert(last_use, key);
         self.by_sha.insert(sha, key);
-        // Another thread may have added it in the meantime.
+        // Another worker may have added the script while its SHA-1 was computed.
         if let Some(old) = self.scripts.insert(key, CachedScript { text, sha, last_use }) {
             self.by_last_use.remove(&old.last_use);
             self.bytes -= old.text.len() + SCRIPT_OVERHEAD_BYTES;
@@ -155,7 +157,7 @@ fn script_sha(text: &[u8]) -> ScriptSha {
 mod tests {
     use super::*;
 
-    /// As `SCRIPT LOAD "return 1"` answers.
+    /// The reply of Redis to `SCRIPT LOAD "return 1"`.
     const RETURN_1_SHA: &ScriptSha = b"e0e1f9fabfc9d4800c877a703b823ac0578ff8db";
 
     #[test]
@@ -176,12 +178,19 @@ mod tests {
         let scripts = ScriptCache::default();
         for n in 0..1_000 {
             scripts.insert(&text(n));
-            assert!(scripts.get(&script_sha(&text(0))).is_some(), "in use all the time, after {n}");
+            assert!(
+                scripts.get(&script_sha(&text(0))).is_some(),
+                "the used script stays after {n}"
+            );
             assert!(lock(&scripts.lru).bytes <= MAX_SCRIPT_CACHE_BYTES);
         }
         let cached: Vec<_> =
             (1..1_000).filter(|n| scripts.get(&script_sha(&text(*n))).is_some()).collect();
-        assert_eq!(cached, (1_000 - cached.len()..1_000).collect::<Vec<_>>(), "the newest");
+        assert_eq!(
+            cached,
+            (1_000 - cached.len()..1_000).collect::<Vec<_>>(),
+            "the newest scripts stay"
+        );
         assert!((95..105).contains(&cached.len()), "{}", cached.len());
         let lru = lock(&scripts.lru);
         assert_eq!(lru.by_last_use.len(), lru.scripts.len());
@@ -193,7 +202,7 @@ mod tests {
     fn the_arrival_of_a_missing_script_is_counted() {
         let scripts = ScriptCache::default();
         scripts.insert(b"return 2");
-        assert_eq!(scripts.resolved_misses(), 0, "nobody has asked");
+        assert_eq!(scripts.resolved_misses(), 0, "no script was missing");
         assert!(scripts.filter_cached([RETURN_1_SHA]).is_empty());
         scripts.insert(b"return 1");
         assert_eq!(scripts.resolved_misses(), 1);

@@ -1,8 +1,9 @@
-//! Accepts clients and hands each to the least loaded worker.
+//! The threads of the proxy: starts each worker, accepts clients, and hands each client to the
+//! least loaded worker.
 //!
-//! One worker accepts for all, in addition to its sessions: a client that stays with it wakes no
-//! other thread. With a listener for each worker (`SO_REUSEPORT`), long-lived connections would
-//! spread by chance, and closing a listener would drop the connections in its queue.
+//! The first worker accepts for all, besides running its own sessions: a client that stays there
+//! wakes no other thread. With a listener for each worker (`SO_REUSEPORT`), long-lived connections
+//! would spread unevenly, and closing a listener would drop the connections in its queue.
 //! benches/README.md has the measurements.
 
 use std::io;
@@ -24,15 +25,12 @@ use crate::socket::ListenerSet;
 use crate::upstream::{ConnectionPool, UpstreamState};
 use crate::worker::{ProxyShared, Worker, WorkerJob};
 
-/// Maximum number of connections that are still accepted from the queue of a listener that is being
-/// closed.
+/// Limit on the connections that are accepted from the queue of a listener that is being closed, so
+/// that a stream of new clients cannot keep it open.
 const MAX_ACCEPTS_ON_CLOSE: usize = 4096;
 
-/// Starts the thread of worker `index`. With an `entry` it also accepts clients.
-///
-/// # Errors
-///
-/// An error of the system about the thread, the runtime or the listeners.
+/// Starts the thread of worker `index`, and waits until it runs. With a `listener_set` the worker
+/// also accepts clients.
 pub(crate) fn spawn_worker(
     shared: Arc<ProxyShared>,
     index: usize,
@@ -42,8 +40,8 @@ pub(crate) fn spawn_worker(
     let (started_tx, started_rx) = std::sync::mpsc::sync_channel(1);
     let thread =
         std::thread::Builder::new().name(format!("hive-proxy-{index}")).spawn(move || {
-            // Tasks that other threads wake run first, so that a new route waits for one task at
-            // most.
+            // `global_queue_interval(1)` runs tasks that other threads wake first, so that a new
+            // route waits for one task at most.
             let runtime = runtime::Builder::new_current_thread()
                 .enable_all()
                 .global_queue_interval(1)

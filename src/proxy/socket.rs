@@ -1,7 +1,7 @@
-//! Socket options, and single system calls on sockets.
+//! Listeners, socket options, and single system calls on sockets.
 //!
-//! Data is sent and received without the C library, which adds two locked instructions to each call so that threads can be
-//! cancelled.
+//! Data is sent and received without the C library, which adds two locked instructions to each call
+//! so that threads can be cancelled.
 
 use std::io;
 use std::mem::MaybeUninit;
@@ -16,22 +16,23 @@ use tokio::io::Interest;
 use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
 
-/// Silence before the first keepalive probe.
+/// How long a connection may be silent before the first keepalive probe.
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
-/// Interval between keepalive probes.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
-/// How long sent data (or a keepalive probe) may stay unacknowledged, or the window of the other
-/// side closed.
+/// The kernel closes a connection if sent data or a keepalive probe stays unacknowledged for this
+/// long, or if the peer's receive window stays closed.
 #[cfg(target_os = "linux")]
 const USER_TIMEOUT: Duration = Duration::from_secs(90);
 /// Length of the accept queue; `somaxconn` limits it.
 const BACKLOG: i32 = 4096;
 
-/// The listeners: those of the system, and later those in the runtime of the accepting worker.
+/// The listeners of a proxy. They are bound as standard sockets, and then registered in the runtime
+/// of the worker that accepts clients.
 pub(crate) struct ListenerSet<L = TcpListener> {
     pub(crate) listeners: Vec<L>,
     pub(crate) stop: CancellationToken,
-    /// Nothing is sent on this channel: it closes when the last listener is dropped.
+    /// Nothing is sent on this channel. It closes when the last listener is dropped, which
+    /// [`AcceptorHandle::stop`] waits for.
     pub(crate) closed: mpsc::Sender<()>,
 }
 
@@ -43,11 +44,7 @@ impl ListenerSet {
         (ListenerSet { listeners, stop, closed }, acceptor)
     }
 
-    /// Registers the listeners in the current runtime.
-    ///
-    /// # Errors
-    ///
-    /// An error of the system.
+    /// Registers the listeners in the runtime of the current thread.
     pub(crate) fn register(self) -> io::Result<ListenerSet<Listener>> {
         let listeners = self.listeners.into_iter().map(|it| Listener::new(it, "proxy"));
         let listeners = listeners.collect::<io::Result<_>>()?;
@@ -55,7 +52,7 @@ impl ListenerSet {
     }
 }
 
-/// Stops the accepting.
+/// Lets another thread close a [`ListenerSet`].
 pub(crate) struct AcceptorHandle {
     stop: CancellationToken,
     closed: mpsc::Receiver<()>,
@@ -65,12 +62,11 @@ impl AcceptorHandle {
     /// Closes the listeners, and waits until they are closed.
     pub(crate) fn stop(self) {
         self.stop.cancel();
-        // An error means that all senders are dropped.
         while self.closed.recv().is_ok() {}
     }
 }
 
-/// A nonblocking listener. Accepted sockets inherit all its options, which saves system calls.
+/// Opens a nonblocking listener. Accepted sockets inherit its options, which saves system calls.
 pub(crate) fn listen(addr: SocketAddr, only_v6: bool) -> io::Result<TcpListener> {
     let socket = hive_net::bind_socket(addr, only_v6)?;
     set_options(&socket)?;
@@ -87,13 +83,13 @@ pub(crate) fn set_options(socket: &Socket) -> io::Result<()> {
     Ok(())
 }
 
-/// Makes the close of this socket a reset, which discards unsent data.
+/// Makes closing this socket send a TCP reset, which discards unsent data.
 pub(crate) fn reset_on_close(stream: &TcpStream) {
     // This only fails on a socket that is already reset.
     let _ = SockRef::from(stream).set_linger(Some(Duration::ZERO));
 }
 
-/// Forwards an end of file. An error means that the other side is gone, which the next read
+/// Sends an end of file. An error is ignored: it means that the peer is gone, which the next read
 /// reports.
 pub(crate) fn shutdown_write(stream: &TcpStream) {
     let _ = SockRef::from(stream).shutdown(std::net::Shutdown::Write);
@@ -104,19 +100,21 @@ pub(crate) fn recv_now(stream: &TcpStream, buffer: &mut [u8]) -> io::Result<usiz
     Ok(rustix::net::recv(stream, buffer, RecvFlags::empty())?.0)
 }
 
-/// Whether there is a byte (1) or the end of file (0), even if tokio considers the socket not
-/// ready. Reads nothing.
+/// Returns 1 if a byte is waiting and 0 at the end of file, without consuming anything, even if
+/// tokio considers the socket not ready.
 pub(crate) fn peek_now(stream: &TcpStream) -> io::Result<usize> {
     SockRef::from(stream).peek(&mut [MaybeUninit::uninit()])
 }
 
-/// Whether the other side has neither closed the connection nor sent anything.
+/// Whether the peer has neither closed the connection nor sent anything.
 pub(crate) fn is_open_and_idle(stream: &TcpStream) -> bool {
     peek_now(stream).is_err_and(|error| is_retryable(&error))
 }
 
-/// Receives once if the socket is ready. If less arrives than fits, the socket is empty: its
-/// readiness is cleared at once, which saves another receive. 0 is the end of file.
+/// Receives once if the socket is ready. Returns 0 at the end of file.
+///
+/// A read that does not fill the buffer has emptied the socket. Its readiness is then cleared at
+/// once, which saves the system call that would only return `WouldBlock`.
 pub(crate) fn recv(stream: &TcpStream, buffer: &mut [u8]) -> io::Result<usize> {
     let capacity = buffer.len();
     let mut received = 0;
@@ -130,8 +128,8 @@ pub(crate) fn recv(stream: &TcpStream, buffer: &mut [u8]) -> io::Result<usize> {
     if received > 0 { Ok(received) } else { result }
 }
 
-/// The same. `unread`: there may be data for which the runtime will not report readiness again. This ends when less arrives
-/// than fits.
+/// Like [`recv`], but ignores readiness while `force_read` is set. That is needed when data may be
+/// waiting whose readiness was already consumed. The flag is cleared once the socket is empty.
 pub(crate) fn recv_or_force(
     stream: &TcpStream,
     buffer: &mut [u8],
@@ -145,8 +143,8 @@ pub(crate) fn recv_or_force(
     received
 }
 
-/// Sends once if the socket is ready; 0 if it is not. If less is sent than requested, its buffer is
-/// full, as with [`recv`].
+/// Sends once if the socket is ready, and returns 0 if it is not. A short write means that the
+/// socket's buffer is full, so its readiness is cleared at once, as in [`recv`].
 pub(crate) fn send(stream: &TcpStream, bytes: &[u8]) -> io::Result<usize> {
     let mut sent = 0;
     let result = stream.try_io(Interest::WRITABLE, || {
@@ -171,7 +169,8 @@ pub(crate) fn is_retryable(error: &io::Error) -> bool {
 pub(crate) mod tests {
     use super::*;
 
-    /// A side that vanishes is noticed, whether it has something to acknowledge or not.
+    /// With these options a vanished peer is noticed, both on an idle connection and with data in
+    /// transit.
     #[cfg(target_os = "linux")]
     pub(crate) fn assert_options_set(socket: SockRef<'_>) {
         assert!(socket.tcp_nodelay().unwrap());
@@ -181,8 +180,8 @@ pub(crate) mod tests {
         assert_eq!(socket.tcp_user_timeout().unwrap(), Some(USER_TIMEOUT));
     }
 
-    /// The options are set on the listener only: a system that does not hand them on would leave
-    /// clients without them.
+    /// The options are only set on the listener. If accepted sockets did not inherit them, clients
+    /// would have none.
     #[cfg(target_os = "linux")]
     #[test]
     fn accepted_sockets_inherit_the_options() {
@@ -193,7 +192,8 @@ pub(crate) mod tests {
         assert_options_set(SockRef::from(&accepted));
     }
 
-    /// Keepalive alone finds a vanished idle peer before the user timeout could.
+    /// Several probes fit into the user timeout, so that one lost probe does not close a
+    /// connection.
     #[cfg(target_os = "linux")]
     #[test]
     fn an_idle_peer_gets_several_keepalive_probes() {

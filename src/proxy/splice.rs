@@ -17,12 +17,12 @@ use crate::socket;
 
 /// Maximum number of pipes of one worker, including idle ones.
 const MAX_PIPES: usize = 32;
-/// Requested capacity of a pipe. It may hold more or less, because its slots are for pages.
+/// Requested capacity of a pipe. The real capacity in bytes varies, because the kernel counts
+/// pages, which may be partly filled.
 const PIPE_SIZE: usize = 256 * 1024;
-// Without MORE, which would delay the last bytes of a reply.
+// `SPLICE_F_MORE` is left out, because it would delay the last bytes of a reply.
 const SPLICE_FLAGS: SpliceFlags = SpliceFlags::MOVE.union(SpliceFlags::NONBLOCK);
 
-/// The pipes of one worker.
 pub(crate) struct PipePool {
     idle: Vec<SplicePipe>,
     open_count: Rc<Cell<usize>>,
@@ -31,7 +31,6 @@ pub(crate) struct PipePool {
 }
 
 impl PipePool {
-    /// Creates an empty pool.
     pub(crate) fn new() -> PipePool {
         PipePool { idle: Vec::new(), open_count: Rc::default(), disabled: false, create_pipe }
     }
@@ -59,7 +58,8 @@ impl PipePool {
         }
     }
 
-    /// Returns a pipe. If it still has data, it is closed.
+    /// Puts a pipe back for reuse. A pipe that still has data is closed, so that no other session
+    /// gets that data.
     pub(crate) fn release(&mut self, pipe: SplicePipe) {
         if pipe.buffered == 0 && !self.disabled {
             self.idle.push(pipe);
@@ -73,13 +73,12 @@ impl PipePool {
         self.idle.clear();
     }
 
-    /// Allows pipes again.
     pub(crate) fn enable(&mut self) {
         self.disabled = false;
     }
 }
 
-/// A pipe with a single user.
+/// A pipe that one session uses for one value.
 pub(crate) struct SplicePipe {
     read: OwnedFd,
     write: OwnedFd,
@@ -88,16 +87,12 @@ pub(crate) struct SplicePipe {
 }
 
 impl SplicePipe {
-    /// Number of bytes in the pipe.
     pub(crate) fn buffered(&self) -> usize {
         self.buffered
     }
 
-    /// Moves data from the socket into this empty pipe, at most `most` bytes; 0 is the end of file.
-    ///
-    /// # Errors
-    ///
-    /// `WouldBlock` if the socket has no data, otherwise an error of the system.
+    /// Moves at most `max_len` bytes from the socket into this empty pipe. Returns 0 at the end of
+    /// file, and `WouldBlock` if the socket has no data.
     pub(crate) fn fill(&mut self, from: &TcpStream, max_len: u64) -> io::Result<usize> {
         let max_len = usize::try_from(max_len).unwrap_or(PIPE_SIZE).min(PIPE_SIZE);
         let moved = from.try_io(Interest::READABLE, || {
@@ -107,18 +102,14 @@ impl SplicePipe {
         Ok(moved)
     }
 
-    /// Moves as much into the socket as it accepts; 0 if it accepts nothing.
-    ///
-    /// # Errors
-    ///
-    /// An error of the system.
+    /// Moves as many bytes into the socket as it accepts now, which may be 0.
     pub(crate) fn drain(&mut self, to: &TcpStream) -> io::Result<usize> {
         let buffered = self.buffered;
         let moved = to.try_io(Interest::WRITABLE, || {
             Ok(splice(&self.read, None, to, None, buffered, SPLICE_FLAGS)?)
         });
         match moved {
-            // The pipe had data, and none was moved.
+            // The pipe has data, so trying again would loop forever.
             Ok(0) => Err(io::ErrorKind::WriteZero.into()),
             Ok(moved) => {
                 self.buffered -= moved;
@@ -129,7 +120,7 @@ impl SplicePipe {
         }
     }
 
-    /// Copies what is in the pipe.
+    /// Reads the contents of the pipe into memory.
     pub(crate) fn into_bytes(self) -> Vec<u8> {
         let (mut bytes, mut at) = (vec![0; self.buffered], 0);
         while let Some(rest @ [_, ..]) = bytes.get_mut(at..)
@@ -137,7 +128,7 @@ impl SplicePipe {
         {
             at += read;
         }
-        debug_assert!(at == self.buffered, "a pipe has what was moved into it");
+        debug_assert!(at == self.buffered, "the pipe has all bytes that were moved into it");
         bytes
     }
 }
@@ -172,11 +163,11 @@ mod tests {
         assert_eq!(acquired.len(), MAX_PIPES);
         let one = acquired.pop().unwrap();
         pipes.release(one);
-        assert!(pipes.acquire().is_some(), "it was given back, and closed now");
-        let mut full = pipes.acquire().expect("there is room for another");
+        assert!(pipes.acquire().is_some(), "the released pipe is reused");
+        let mut full = pipes.acquire().expect("the dropped pipe no longer counts");
         full.buffered = 1;
         pipes.release(full);
-        assert!(pipes.idle.is_empty(), "what holds bytes is nobody else's");
+        assert!(pipes.idle.is_empty(), "a pipe with data is not reused");
         drop(acquired);
         assert_eq!(pipes.open_count.get(), 0);
     }

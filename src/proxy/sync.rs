@@ -1,8 +1,10 @@
-//! `--sync-replicas`: replies of a master wait until enough copies have what it wrote.
+//! `--sync-replicas`: a reply waits until enough replicas have what the master wrote before it.
 //!
-//! The control plane sends markers to the master, each behind all replies that had come before it. A reply
-//! has the number of the next marker, and goes out when that is confirmed. One marker serves all replies
-//! that came since the one before.
+//! The control plane sends numbered markers through the master's replication stream. A reply that
+//! arrives at the proxy gets the number of the next marker, which the master executes later than
+//! the reply's request. So a replica that has the marker also has the write, and the reply is
+//! delivered when enough replicas have confirmed the marker. One marker serves all replies that
+//! arrived since the previous one.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -11,21 +13,22 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use hive_election::Time;
 use tokio::sync::Notify;
 
-/// Replies that wait, in bytes: beyond it a worker leaves further ones to its masters' sockets.
+/// Limit on the replies that wait for markers at one worker. Above it the worker stops reading
+/// replies, so they stay in the sockets.
 const MAX_UNCONFIRMED_BYTES: usize = 32 * 1024 * 1024;
 
-/// The numbers of markers, shared by all threads.
+/// The marker numbers, shared by the workers and the control plane.
 #[derive(Debug)]
 pub struct MarkerTracker {
-    /// Of the marker that comes next.
+    /// The number of the next marker to be sent.
     next: AtomicU64,
-    /// Of the newest one that enough copies have.
+    /// The newest marker that enough replicas have.
     confirmed: AtomicU64,
-    /// Of the newest one that a reply waits for.
+    /// The newest marker for which a reply waits.
     requested: AtomicU64,
-    /// Rings when another reply waits,
+    /// Notified when `requested` grows.
     request_notify: Notify,
-    /// and when a marker was confirmed.
+    /// Notified when a marker is confirmed.
     confirm_notify: Notify,
 }
 
@@ -42,17 +45,17 @@ impl Default for MarkerTracker {
 }
 
 impl MarkerTracker {
-    /// The number for what was received before this call.
+    /// The marker for which a reply has to wait that has already arrived.
     pub(crate) fn next_marker(&self) -> u64 {
         self.next.load(Ordering::SeqCst)
     }
 
-    /// Whether enough copies have what came before this marker.
+    /// Whether enough replicas have all writes that came before this marker.
     pub fn is_confirmed(&self, marker: u64) -> bool {
         marker <= self.confirmed.load(Ordering::SeqCst)
     }
 
-    /// A reply waits for this marker.
+    /// Asks the control plane to send this marker, because a reply waits for it.
     pub(crate) fn request(&self, marker: u64) {
         if self.requested.fetch_max(marker, Ordering::SeqCst) < marker {
             self.request_notify.notify_one();
@@ -64,12 +67,12 @@ impl MarkerTracker {
         self.confirm_notify.notify_one();
     }
 
-    /// Whether a reply waits.
+    /// Whether a reply waits for a marker that is not confirmed yet.
     pub fn has_request(&self) -> bool {
         self.requested.load(Ordering::SeqCst) > self.confirmed.load(Ordering::SeqCst)
     }
 
-    /// Returns when a reply waits that did not before.
+    /// Returns when a reply begins to wait for a newer marker than all earlier replies.
     pub async fn wait_for_request(&self) {
         self.request_notify.notified().await;
     }
@@ -79,25 +82,30 @@ impl MarkerTracker {
         self.confirm_notify.notified().await;
     }
 
-    /// The number of a marker that is sent after this call: replies that come from now on have a later one.
+    /// Takes the number for a marker that the caller sends next. Replies that arrive from now on
+    /// wait for a later marker.
     pub fn allocate_marker(&self) -> u64 {
         self.next.fetch_add(1, Ordering::SeqCst)
     }
 }
 
-/// Replies that wait.
+/// The wait of some replies for a marker. Their size counts in [`UnconfirmedBytes`] until this
+/// value is dropped.
 #[derive(Debug)]
 pub(crate) struct MarkerWait {
     pub(crate) marker: u64,
     pub(crate) since: Time,
-    /// They are counted there with this size.
     total_bytes: Rc<Cell<usize>>,
     bytes: usize,
 }
 
 impl MarkerWait {
-    /// Replies of this size, which wait for this marker.
-    pub(crate) fn new(marker: u64, since: Time, total_bytes: &UnconfirmedBytes, bytes: usize) -> MarkerWait {
+    pub(crate) fn new(
+        marker: u64,
+        since: Time,
+        total_bytes: &UnconfirmedBytes,
+        bytes: usize,
+    ) -> MarkerWait {
         total_bytes.0.set(total_bytes.0.get() + bytes);
         MarkerWait { marker, since, total_bytes: total_bytes.0.clone(), bytes }
     }
@@ -109,7 +117,7 @@ impl Drop for MarkerWait {
     }
 }
 
-/// Bytes of replies that wait at a worker.
+/// The total size of the replies that wait for markers at one worker.
 #[derive(Debug, Default)]
 pub(crate) struct UnconfirmedBytes(Rc<Cell<usize>>);
 

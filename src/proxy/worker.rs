@@ -1,4 +1,9 @@
-//! A worker: one thread with one runtime, and the state that its sessions share.
+//! The state of a worker thread ([`Worker`]), and the state that all workers share
+//! ([`ProxyShared`]).
+//!
+//! A worker owns the buffers that its sessions borrow, so that an idle session needs almost no
+//! memory. It also wakes its sessions when something happens that their sockets do not report: a
+//! new route, the end of a hold, an open gate, or a confirmed marker.
 
 use std::cell::{Cell, RefCell};
 use std::hash::{BuildHasher, RandomState};
@@ -27,33 +32,36 @@ use crate::socket::ListenerSet;
 use crate::splice::PipePool;
 use crate::sync::{MarkerTracker, MarkerWait, UnconfirmedBytes};
 
-/// Buffer size: the most that one receive and one send move.
+/// The most that one receive and one send move.
 const IO_BUFFER_BYTES: usize = 64 * 1024;
-/// Limit on the bytes of incomplete requests that the sessions of a worker hold back. Above it they
-/// forward what they have, so that clients that never finish a request cannot exhaust the memory.
+/// Limit on the incomplete requests that the sessions of a worker buffer. Above it they forward
+/// what they have, so that clients that never finish a request cannot exhaust the memory.
 const MAX_PARTIAL_BYTES_PER_WORKER: usize = 4 * 1024 * 1024;
-/// How long an old master has for outstanding replies after a switchover. And any master after the client has closed,
-/// and to close by itself, as it does at the end of TLS. Then it learns that the client has closed.
+/// How long the old master has for outstanding replies after a switchover.
+///
+/// Also how long the proxy waits after a client has closed before it forwards the end of file. In
+/// that time the master can send the last replies, or close by itself as it does at the end of TLS.
 pub(crate) const LATE_REPLY_TIMEOUT: Duration = Duration::from_millis(500);
 /// How often half-closed sessions are checked for progress.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
-/// Number of relays woken at a time, for example when a generation ends. If ten thousand woke at once, relays
-/// with data to send would wait until all others had disconnected from their old master.
+/// Number of tasks that are woken at a time, for example after a change of master. If ten thousand
+/// idle sessions woke at once, a session with a request would wait until all of them had left the
+/// old master.
 const WAKE_BATCH_SIZE: usize = 32;
-/// A hold is confirmed after this time even if replies are outstanding. Clients wait in the
-/// meantime, and a session with a slower request is closed (ELECTION 6.2).
+/// A hold is acknowledged after this time even if replies are outstanding, because all clients wait
+/// in the meantime (ELECTION 6.2).
 const HOLD_ACK_TIMEOUT: Duration = Duration::from_millis(50);
-/// Clients that asked for notifications get one if their requests are held for longer than this. Most switchovers are faster,
-/// and no client has a timeout as short as this.
+/// Clients that asked for notifications get one if their requests are held for longer than this.
+/// Most switchovers are faster, and no client has so short a timeout.
 const LONG_HOLD_THRESHOLD: Duration = Duration::from_millis(50);
-/// How often waiting sessions check their time limit.
+/// How often sessions that wait for a marker are woken to check `--hold-timeout`.
 const MARKER_RECHECK_INTERVAL: Duration = Duration::from_millis(250);
-/// Size of the ring. Memory is only used as far as it was ever needed.
+/// Size of the ring in [`RetryBuffer`]. Its pages use memory only after they were first written.
 const RETRY_BUFFER_BYTES: usize = 256 * 1024;
-/// Requests that arrive in a longer piece are not remembered.
+/// Requests that arrive in a longer read are not stored, so they cannot be sent again.
 const MAX_RETRY_CHUNK_BYTES: usize = 4 * 1024;
-/// Maximum number of clients above the limit that receive an error at the same time. Further ones
-/// are closed without one.
+/// Limit on the clients above `--max-clients` that are being sent an error at the same time.
+/// Further clients are closed without an error.
 const MAX_CONCURRENT_REJECTS: usize = 256;
 
 const _: () = assert!(
@@ -62,26 +70,26 @@ const _: () = assert!(
         && MAX_RETRY_CHUNK_BYTES <= RetrySpan::MAX_LEN
 );
 
-/// State that all threads share.
+/// The state that all workers of a proxy share with each other and with the control plane.
 pub(crate) struct ProxyShared {
     pub(crate) routes: RouteTable,
     pub(crate) gate: Gate,
     pub(crate) settings: ProxySettings,
-    /// Number of clients of this proxy and of the one to which it hands clients.
+    /// Number of clients at the write endpoint and the read endpoint together.
     pub(crate) total_clients: Arc<AtomicUsize>,
-    /// Clients by user, of the same proxies.
+    /// Clients by user, also for both endpoints together.
     pub(crate) users: Arc<UserLimiter>,
-    /// The proxy that takes clients for which there is no route here.
+    /// Only for the read endpoint: the proxy of the write endpoint, which takes the clients while
+    /// there is no local copy to read from.
     pub(crate) fallback: Option<Arc<ProxyShared>>,
     pub(crate) workers: Vec<WorkerHandle>,
     pub(crate) counters: SharedCounters,
     pub(crate) scripts: ScriptCache,
     pub(crate) successors: Mutex<Arc<Vec<SuccessorRedis>>>,
-    /// A node of the first release takes part.
+    /// The hive has a node of the first release.
     pub(crate) has_legacy_node: Arc<AtomicBool>,
-    /// This node is stopping: sessions end as soon as they have no open requests.
+    /// This node is stopping, so sessions end as soon as they have no outstanding requests.
     pub(crate) draining: AtomicBool,
-    /// What replies wait for.
     pub(crate) markers: Arc<MarkerTracker>,
     pub(crate) stop: CancellationToken,
 }
@@ -93,7 +101,7 @@ pub(crate) type SuccessorRedis = (RedisAddr, RunId);
 #[derive(Default)]
 pub(crate) struct SharedCounters {
     pub(crate) clients: AtomicUsize,
-    /// How many of them the proxy of the read endpoint has handed over.
+    /// The part of `clients` that the read endpoint has handed over.
     pub(crate) redirected_readers: AtomicUsize,
     /// Current limit on clients, in addition to `--max-clients`.
     pub(crate) client_limit: AtomicUsize,
@@ -152,13 +160,13 @@ impl ProxyShared {
         }
     }
 
-    /// The possible next masters. The same `Arc` is returned until they change.
+    /// The replicas that may become the next master. The same `Arc` is returned until they change.
     pub(crate) fn successors(&self) -> Arc<Vec<SuccessorRedis>> {
         lock(&self.successors).clone()
     }
 
-    /// Sets the possible next masters, and wakes all workers if they have changed. Not needed if
-    /// sessions are never moved.
+    /// Sets the replicas that may become the next master, and wakes all workers if they have
+    /// changed. Does nothing if sessions are never moved.
     pub(crate) fn set_successors(&self, successors: Vec<SuccessorRedis>) {
         if !self.settings.move_sessions {
             return;
@@ -194,34 +202,38 @@ impl ProxyShared {
 pub(crate) struct WorkerHandle {
     pub(crate) wake: Notify,
     pub(crate) inbox: mpsc::UnboundedSender<WorkerJob>,
-    /// Rings when copies were confirmed that a session waits for.
+    /// Notified when a marker is confirmed for which a session of this worker may wait.
     confirm_notify: Notify,
-    /// Set before a session waits for copies: the next confirmation has to ring.
+    /// Set before a session waits for a marker, so that the next confirmation wakes this worker.
     awaits_marker: AtomicBool,
-    /// Number of clients of this worker.
     pub(crate) clients: AtomicUsize,
-    /// Disconnect 1 in N redirected readers; 0: none.
+    /// Asks the worker to disconnect one in this many redirected readers; 0 means none.
     pub(crate) evict_one_in: AtomicU32,
-    /// Set before a session waits for the gate: the next touch has to wake this worker.
+    /// Set before a session waits for the gate, so that the next refresh or lease wakes this
+    /// worker.
     awaits_gate: AtomicBool,
     counters: WorkerCounters,
 }
 
-/// Messages to a worker, mostly from the acceptor. The limit on clients also limits the queue.
+/// A message to a worker. The queue is unbounded, but the limit on clients limits its length.
 pub(crate) enum WorkerJob {
-    /// A client, included in `clients` and `load`; a redirected reader also in `visitors`.
-    Serve { client: std::net::TcpStream, redirected: bool },
-    /// A client above the limit, counted in `turned_away`.
+    /// Serve a client for which a slot is already reserved.
+    Serve {
+        client: std::net::TcpStream,
+        redirected: bool,
+    },
+    /// Send an error to a client above the limit, which is counted in `SharedCounters::rejecting`.
     Reject(std::net::TcpStream),
-    /// A request for the list of clients.
     ListClients(ListRequest),
-    /// The listeners of a proxy that accepts clients again.
+    /// Accept clients on these listeners, because the proxy was reopened.
     Accept(ListenerSet),
 }
 
 impl WorkerHandle {
-    /// Creates the shared state of this many workers, and the receivers of their queues.
-    pub(crate) fn create_all(workers: usize) -> (Vec<WorkerHandle>, Vec<mpsc::UnboundedReceiver<WorkerJob>>) {
+    /// Creates the handles of this many workers, and the receivers of their inboxes.
+    pub(crate) fn create_all(
+        workers: usize,
+    ) -> (Vec<WorkerHandle>, Vec<mpsc::UnboundedReceiver<WorkerJob>>) {
         let create = |_| {
             let (inbox, jobs) = mpsc::unbounded_channel();
             let handle = WorkerHandle {
@@ -239,26 +251,29 @@ impl WorkerHandle {
         (0..workers).map(create).unzip()
     }
 
-    /// A session is about to wait for the gate, and will check it once more before that.
+    /// Asks for a wake-up when the gate changes. The caller must check the gate once more
+    /// afterwards.
     fn mark_awaiting_gate(&self) {
         self.awaits_gate.store(true, Ordering::SeqCst);
     }
 
-    /// The gate was touched: wakes the worker if a session may wait for it. No wake-up is lost:
-    /// either this call sees the flag of the session, or the session, which sets the flag before
-    /// its last check, sees the touch.
+    /// Wakes the worker if a session may be waiting for the gate. No wake-up is lost: either this
+    /// call sees the flag, or the session, which sets the flag before its last check, sees the open
+    /// gate.
     pub(crate) fn notify_gate_changed(&self) {
         if self.awaits_gate.swap(false, Ordering::SeqCst) {
             self.wake.notify_one();
         }
     }
 
-    /// A session is about to wait for copies and will look at them once more.
+    /// Asks for a wake-up when a marker is confirmed. The caller must check its marker once more
+    /// afterwards.
     fn mark_awaiting_marker(&self) {
         self.awaits_marker.store(true, Ordering::SeqCst);
     }
 
-    /// Copies were confirmed: rings if a session may wait for them, as in [`WorkerHandle::notify_gate_changed`].
+    /// Wakes the worker if a session may be waiting for a marker, in the same way as
+    /// [`WorkerHandle::notify_gate_changed`].
     pub(crate) fn notify_confirmed(&self) {
         if self.awaits_marker.swap(false, Ordering::SeqCst) {
             self.confirm_notify.notify_one();
@@ -266,73 +281,70 @@ impl WorkerHandle {
     }
 }
 
-/// The state of a worker's thread.
+/// The state that the sessions of one thread share.
 pub(crate) struct Worker {
     pub(crate) shared: Arc<ProxyShared>,
     index: usize,
     pub(crate) route_tx: watch::Sender<RouteSnapshot>,
-    /// All small pieces of data go through this buffer, so that an idle session needs none.
+    /// Every session reads into this buffer, so that an idle session needs none of its own.
     pub(crate) buffer: RefCell<Box<[u8]>>,
-    /// Pipes for large values.
     pub(crate) pipes: RefCell<PipePool>,
-    /// Recent requests, which can be sent again.
+    /// The last forwarded requests, in case the master refuses them in a switchover.
     pub(crate) retry_buffer: RefCell<RetryBuffer>,
-    /// Selects the requests that are timed.
     pub(crate) latency_sampler: LatencySampler,
-    /// The sessions that run, and what they wait for.
+    /// The tasks of the sessions, and what they wait for.
     pub(crate) tasks: RefCell<TaskTable>,
-    /// A client without a master waits for the gate.
+    /// A client without an upstream connection waits for the gate.
     gate_awaited: Cell<bool>,
     sweep_count: Cell<u8>,
     hold: WorkerHold,
     pub(crate) listing: ClientCollector,
-    /// Sessions whose replies wait for copies.
     marker_waiters: MarkerWaiters,
-    /// The bytes of these.
     pub(crate) unconfirmed_bytes: UnconfirmedBytes,
-    /// Bytes that sessions hold back.
+    /// The total size of the incomplete requests that sessions buffer.
     partial_bytes: Cell<usize>,
-    /// Sessions end as soon as they have no open requests.
     draining: Cell<bool>,
 }
 
-/// The state that sessions without a master watch.
+/// What sessions without an upstream connection watch while they wait.
 #[derive(Clone)]
 pub(crate) struct RouteSnapshot {
-    /// The route this worker has confirmed.
+    /// The newest route that this worker has read.
     pub(crate) active: Arc<ActiveRoute>,
-    /// The number of the running probe while the master refuses connections, otherwise 0.
+    /// While the master refuses connections, the number of the probe that waits for it; otherwise
+    /// 0.
     pub(crate) probe_id: u32,
 }
 
-/// What a worker knows of outstanding replies.
+/// The state of a hold, in which a switchover stops new requests. A worker acknowledges a hold only
+/// when the outstanding replies have arrived, so that its sessions can move.
 #[derive(Default)]
 struct WorkerHold {
-    /// Relays with outstanding replies.
+    /// Number of sessions with outstanding replies.
     busy_sessions: Cell<usize>,
-    /// A hold that is confirmed when no relay is busy.
+    /// A hold that will be acknowledged when no session is busy.
     pending_ack: Cell<Option<PendingHoldAck>>,
-    /// The newest route is a hold, and is confirmed.
+    /// The newest route is a hold, and this worker has acknowledged it.
     is_acked: Cell<bool>,
-    /// When a hold becomes a long one.
+    /// When the hold will have lasted for [`LONG_HOLD_THRESHOLD`].
     long_at: Cell<Option<Instant>>,
-    /// It is one.
+    /// The hold has lasted for [`LONG_HOLD_THRESHOLD`].
     is_long: Cell<bool>,
 }
 
 #[derive(Clone, Copy)]
 struct PendingHoldAck {
-    /// The count to confirm it with.
+    /// The sequence number of the route.
     sequence: u64,
-    /// When it is confirmed at the latest.
+    /// When the hold is acknowledged even if sessions are still busy.
     deadline: Instant,
 }
 
-/// Who waits, and for which marker.
+/// The sessions whose replies wait for markers, as pairs of marker and task id.
 #[derive(Default)]
 struct MarkerWaiters {
     waiters: RefCell<Vec<(u64, u32)>>,
-    /// When all look again, while there are any.
+    /// When all of these sessions are woken to check their timeouts.
     recheck_at: Cell<Option<Instant>>,
 }
 
@@ -346,7 +358,6 @@ impl Worker {
             buffer: RefCell::new(vec![0; IO_BUFFER_BYTES].into_boxed_slice()),
             pipes: RefCell::new(PipePool::new()),
             retry_buffer: RefCell::new(RetryBuffer::new()),
-
             latency_sampler: LatencySampler::default(),
             tasks: RefCell::default(),
             gate_awaited: Cell::new(false),
@@ -361,7 +372,7 @@ impl Worker {
     }
 
     pub(crate) fn handle(&self) -> &WorkerHandle {
-        // The index was assigned when these values were created, so it is always valid.
+        // A worker is created for each handle, so the index is valid.
         &self.shared.workers[self.index]
     }
 
@@ -374,12 +385,13 @@ impl Worker {
         Time(self.shared.settings.origin.elapsed().as_micros() as u64)
     }
 
-    /// Subscribes to the route and the state of its master.
+    /// Subscribes to changes of the route, and of whether its master accepts connections.
     pub(crate) fn watch_route(&self) -> watch::Receiver<RouteSnapshot> {
         self.route_tx.subscribe()
     }
 
-    /// Whether this node stops: sessions are closed as soon as they have no open requests.
+    /// Whether this node stops, so that sessions are closed as soon as they have no outstanding
+    /// requests.
     pub(crate) fn is_draining(&self) -> bool {
         self.draining.get()
     }
@@ -412,15 +424,16 @@ impl Worker {
         }
     }
 
-    /// Handles a wake-up from another thread: a new route, a touch of the gate, other possible next
-    /// masters, the start of a shutdown, or several of them.
+    /// Handles a wake-up from another thread. Its cause is not recorded, so this checks all of
+    /// them: a new route, readers to evict, other successors, an open gate, and the start or end of
+    /// draining.
     fn handle_wakeup(&self, on_wakeup: impl Fn(bool)) {
         let (sequence, active) = self.shared.routes.latest();
         let old = self.route_tx.borrow().active.clone();
         let master_changed = old.generation != active.generation;
         let held = matches!(active.route, Route::Held { .. });
-        // From now on every relay of an older generation notices before its next write that it is
-        // outdated. If clients are held, no relay forwards a new request.
+        // No session of this thread is in the middle of a write now, and each reads the route
+        // before its next write. So nothing is forwarded by an older route from here on.
         self.ack_route(sequence, held && !master_changed);
         if !Arc::ptr_eq(&old, &active) {
             if master_changed || !held {
@@ -444,8 +457,8 @@ impl Worker {
         }
     }
 
-    /// This worker uses the route with this count. `settles`: it is a hold, which is confirmed only
-    /// when the replies have arrived.
+    /// Acknowledges the route with this sequence number. A hold is only acknowledged when the
+    /// outstanding replies have arrived.
     fn ack_route(&self, sequence: u64, is_hold: bool) {
         self.hold.is_acked.set(false);
         self.hold.is_long.set(is_hold && self.hold.is_long.get());
@@ -460,9 +473,10 @@ impl Worker {
         self.shared.routes.acks.ack(self.index, sequence);
     }
 
-    /// Confirms the hold with this count when its replies have arrived.
+    /// Postpones the acknowledgement of a hold until no session is busy, or until
+    /// [`HOLD_ACK_TIMEOUT`].
     fn defer_hold_ack(&self, sequence: u64) {
-        // All earlier routes are already replaced.
+        // The routes before the hold need not wait for the replies.
         self.shared.routes.acks.ack(self.index, sequence - 1);
         let deadline = match self.hold.pending_ack.get() {
             Some(pending) => pending.deadline,
@@ -471,7 +485,6 @@ impl Worker {
         self.hold.pending_ack.set(Some(PendingHoldAck { sequence, deadline }));
     }
 
-    /// Confirms the waiting hold.
     fn ack_pending_hold(&self) {
         if let Some(pending) = self.hold.pending_ack.take() {
             self.hold.is_acked.set(true);
@@ -479,7 +492,7 @@ impl Worker {
         }
     }
 
-    /// One relay more, or one less, has outstanding replies.
+    /// Counts a session that has begun or stopped to wait for replies.
     pub(crate) fn update_busy_sessions(&self, became_busy: bool) {
         let busy = self.hold.busy_sessions.get();
         self.hold.busy_sessions.set(if became_busy { busy + 1 } else { busy.saturating_sub(1) });
@@ -488,25 +501,26 @@ impl Worker {
         }
     }
 
-    /// Whether a hold is confirmed and still the newest route of this worker.
+    /// Whether this worker has acknowledged a hold that still lasts. The master may be demoted at
+    /// any moment then.
     pub(crate) fn has_acked_hold(&self) -> bool {
         self.hold.is_acked.get()
     }
 
-    /// Lets the sessions whose requests wait notify their clients.
+    /// Wakes the held sessions, so that they notify their clients of the delay.
     fn handle_long_hold(&self) {
         self.hold.long_at.set(None);
         self.hold.is_long.set(true);
         self.tasks.borrow_mut().wake_blocked(BlockedOn::Hold);
     }
 
-    /// Whether clients are held for so long that those who asked are notified.
+    /// Whether the hold has lasted so long that clients get a notification, if they asked for one.
     pub(crate) fn is_long_hold(&self) -> bool {
         self.hold.is_long.get()
     }
 
-    /// Whether the gate is open. If it is closed, the view changes when it opens, for clients
-    /// without a master.
+    /// Whether the gate is open, for a client without an upstream connection. If the gate is
+    /// closed, [`Worker::watch_route`] reports a change when it opens.
     pub(crate) fn check_gate(&self) -> bool {
         if self.shared.gate.is_open() {
             return true;
@@ -519,8 +533,8 @@ impl Worker {
         open
     }
 
-    /// Makes the relay in `slot` wait for the gate. If the gate has opened in the meantime, returns
-    /// the time instead.
+    /// Arranges that this task is woken when the gate opens. If the gate has opened in the
+    /// meantime, returns the current time instead.
     pub(crate) fn block_on_gate(&self, task_id: u32) -> Option<Time> {
         let mut tasks = self.tasks.borrow_mut();
         if !tasks.has_gate_waiters() {
@@ -547,7 +561,8 @@ impl Worker {
         }
         tasks.wake_blocked(BlockedOn::Gate);
         if self.gate_awaited.take() {
-            // The value is unchanged, but subscribers check again.
+            // The route is unchanged, but this wakes the clients for which `check_gate` returned
+            // `false`.
             self.route_tx.send_modify(|_| {});
         }
     }
@@ -557,8 +572,8 @@ impl Worker {
         MarkerWait::new(self.shared.markers.next_marker(), now, &self.unconfirmed_bytes, bytes)
     }
 
-    /// Whether enough copies have what came before this marker; if not, wakes the relay in `slot` when they
-    /// have.
+    /// Whether this marker is confirmed. If it is not, requests the marker, and arranges that this
+    /// task is woken when it is confirmed.
     pub(crate) fn check_marker(&self, task_id: u32, marker: u64) -> bool {
         let markers = &self.shared.markers;
         if markers.is_confirmed(marker) {
@@ -570,7 +585,7 @@ impl Worker {
         markers.is_confirmed(marker)
     }
 
-    /// Wakes the relay in `slot` a little later.
+    /// Wakes this task within [`MARKER_RECHECK_INTERVAL`].
     pub(crate) fn schedule_recheck(&self, task_id: u32) {
         self.add_marker_waiter(task_id, u64::MAX);
     }
@@ -581,12 +596,13 @@ impl Worker {
         }
         if self.marker_waiters.recheck_at.get().is_none() {
             self.marker_waiters.recheck_at.set(Some(Instant::now() + MARKER_RECHECK_INTERVAL));
-            // The worker's loop has to wait for that moment too.
+            // Wakes `run_events`, so that it starts a timer for the new deadline.
             self.handle().confirm_notify.notify_one();
         }
     }
 
-    /// Copies were confirmed.
+    /// Wakes the sessions whose markers are confirmed, or all of them if `--sync-replicas` was
+    /// switched off.
     fn wake_confirmed(&self) {
         if self.marker_waiters.waiters.borrow().is_empty() {
             return;
@@ -598,7 +614,7 @@ impl Worker {
         });
     }
 
-    /// All look again.
+    /// Wakes all sessions that wait for markers, so that they check their timeouts.
     fn wake_marker_waiters(&self) {
         self.marker_waiters.recheck_at.set(None);
         self.wake_marker_waiters_if(|_| true);
@@ -621,29 +637,30 @@ impl Worker {
         self.tasks.borrow().wake_half_closed();
     }
 
-    /// Number of past checks of half-closed relays.
+    /// Counts the periodic checks of half-closed sessions, and wraps around.
     pub(crate) fn sweep_count(&self) -> u8 {
         self.sweep_count.get()
     }
 
-    /// Updates the number of bytes that a session holds back.
+    /// Records that a session buffers `after` bytes of an incomplete request instead of `before`.
     pub(crate) fn update_partial_bytes(&self, before: u32, after: u32) {
         let others = self.partial_bytes.get().saturating_sub(before as usize);
         self.partial_bytes.set(others + after as usize);
     }
 
-    /// Whether sessions hold back more bytes than allowed.
+    /// Whether the sessions buffer so many incomplete requests that they must forward them in
+    /// parts.
     pub(crate) fn is_low_on_memory(&self) -> bool {
         self.partial_bytes.get() > MAX_PARTIAL_BYTES_PER_WORKER
     }
 
-    /// Gives every session a turn, a few at a time.
+    /// Wakes every session, a few at a time.
     pub(crate) fn wake_all(&self) {
         self.tasks.borrow_mut().start_waking_all();
         self.handle().wake.notify_one();
     }
 
-    /// Remembers the texts of the scripts in these requests, because other masters may lack them.
+    /// Caches the texts of the scripts in these requests, because the next master may lack them.
     pub(crate) fn cache_scripts(&self, sent: &[u8], state: &mut SessionState) {
         for text in protocol::script_texts(sent) {
             if let Some(sha) = self.shared.scripts.insert(&text) {
@@ -652,8 +669,7 @@ impl Worker {
         }
     }
 
-    /// The client of the relay in `slot` has closed: wakes the relay when the time for the last
-    /// replies is over.
+    /// Sets [`TaskFlag::LateReplyTimeout`] and wakes the task after [`LATE_REPLY_TIMEOUT`].
     pub(crate) fn start_late_reply_timer(self: &Rc<Worker>, task_id: u32) {
         let worker = self.clone();
         spawn_local(async move {
@@ -677,7 +693,6 @@ impl Worker {
     }
 }
 
-/// Returns at this time; never if there is none.
 async fn sleep_until_or_forever(deadline: Option<Instant>) {
     match deadline {
         Some(deadline) => tokio::time::sleep_until(deadline).await,
@@ -685,16 +700,17 @@ async fn sleep_until_or_forever(deadline: Option<Instant>) {
     }
 }
 
-/// The running relays of a worker, by slot.
+/// The wakers of a worker's sessions, and what each session waits for. A task id is an index into
+/// `entries`, and is reused after its session has left.
 #[derive(Default)]
 pub(crate) struct TaskTable {
     entries: Vec<Option<TaskEntry>>,
     free_ids: Vec<u32>,
-    /// Slots that wait, by [`BlockedOn`].
+    /// The ids of the blocked tasks, with one list for each [`BlockedOn`].
     blocked: [Vec<u32>; 2],
-    /// The next slot to wake, while some still have to be woken.
+    /// While all tasks are being woken in batches, the id at which the next batch starts.
     wake_cursor: Option<usize>,
-    /// The same for relays whose sessions run scripts.
+    /// Like `wake_cursor`, but only for sessions that run scripts by their SHA-1.
     script_wake_cursor: Option<usize>,
 }
 
@@ -703,39 +719,35 @@ struct TaskEntry {
     redirected: bool,
     /// The last round in which the session reported its scripts, if it runs any by their SHA-1.
     script_round: Option<u32>,
-    /// By [`BlockedOn`].
     blocked: [bool; 2],
-    /// By [`TaskFlag`].
     flags: [bool; 5],
 }
 
-/// What the requests of a session wait for.
+/// Why a session may not forward data now.
 #[derive(Clone, Copy)]
 pub(crate) enum BlockedOn {
-    /// The end of a hold.
     Hold,
-    /// The gate.
     Gate,
 }
 
-/// What else a relay waits for, and what has happened to it.
+/// What else a session waits for, and what has happened to it.
 #[derive(Clone, Copy)]
 pub(crate) enum TaskFlag {
-    /// It moves bytes in one direction only, and is checked regularly for progress.
+    /// Only one direction is still open, so the session is checked regularly for progress.
     HalfClosed,
-    /// It waits for the last replies of an old master.
+    /// The session waits for the last replies of an old master.
     AwaitsLateReplies,
-    /// The master has had its time for the last replies. (If another relay has this slot by now and its client has closed
-    /// too, that relay waits for a shorter time.)
+    /// [`LATE_REPLY_TIMEOUT`] has passed. The timer is never cancelled, so a later session with the
+    /// same task id may see this flag early.
     LateReplyTimeout,
-    /// It waits for copies.
+    /// The session is in the list of [`MarkerWaiters`].
     AwaitsMarker,
-    /// A redirected reader whose session ends with its next complete reply.
+    /// The session is a redirected reader, and ends as soon as it has no outstanding requests.
     Evicted,
 }
 
 impl TaskTable {
-    /// Reserves a slot for a relay, which is woken when the route changes.
+    /// Adds a task, which is then woken when the master changes. Returns its id.
     pub(crate) fn register(&mut self, waker: Waker, redirected: bool) -> u32 {
         let (blocked, flags) = Default::default();
         let entry = Some(TaskEntry { waker, redirected, script_round: None, blocked, flags });
@@ -747,7 +759,7 @@ impl TaskTable {
         (self.entries.len() - 1) as u32
     }
 
-    /// Frees the slot. Returns false if it was not in use.
+    /// Removes a task. Returns `false` if the id was not in use.
     pub(crate) fn unregister(&mut self, task_id: u32) -> bool {
         let old = self.entries.get_mut(task_id as usize).and_then(Option::take);
         let Some(old) = old else { return false };
@@ -760,13 +772,15 @@ impl TaskTable {
         true
     }
 
-    /// Records that the session of this slot reports its scripts in this round. Returns whether it has not done so yet.
+    /// Records that this session reports its scripts in this round. Returns whether that is its
+    /// first report in the round.
     pub(crate) fn record_script_round(&mut self, task_id: u32, round: u32) -> bool {
         self.get_mut(task_id).is_none_or(|task| task.script_round.replace(round) != Some(round))
     }
 
-    /// Makes the requests of this slot wait. If they wait for the end of a hold, no wake-up is lost: the route that
-    /// ends the hold wakes this thread after it has seen the hold. See [`DiscoveryTask::block_on_gate`] for the gate.
+    /// Arranges that this task is woken when the hold ends or the gate opens. The end of a hold
+    /// cannot be missed, because this thread handles the next route only after this call. For the
+    /// gate, use [`Worker::block_on_gate`].
     pub(crate) fn block_on(&mut self, task_id: u32, blocked_on: BlockedOn) {
         let was_blocked =
             |it: &mut TaskEntry| std::mem::replace(&mut it.blocked[blocked_on as usize], true);
@@ -775,7 +789,7 @@ impl TaskTable {
         }
     }
 
-    /// Wakes all slots whose requests waited for this.
+    /// Wakes all tasks that are blocked for this reason.
     fn wake_blocked(&mut self, blocked_on: BlockedOn) {
         for task_id in std::mem::take(&mut self.blocked[blocked_on as usize]) {
             if let Some(task) = self.get_mut(task_id) {
@@ -785,18 +799,18 @@ impl TaskTable {
         }
     }
 
-    /// Whether any slot waits for the gate. Then other relays need not read data that they could not forward.
+    /// Whether any task waits for the gate. Then the others need not read data that they could not
+    /// forward.
     pub(crate) fn has_gate_waiters(&self) -> bool {
         !self.blocked[BlockedOn::Gate as usize].is_empty()
     }
 
-    /// Sets or clears a flag of this slot. Returns whether it has changed.
+    /// Sets or clears a flag of this task. Returns whether the flag has changed.
     pub(crate) fn set_flag(&mut self, task_id: u32, flag: TaskFlag, value: bool) -> bool {
         self.get_mut(task_id)
             .is_some_and(|it| std::mem::replace(&mut it.flags[flag as usize], value) != value)
     }
 
-    /// The same, and wakes the relay.
     fn set_flag_and_wake(&mut self, task_id: u32, flag: TaskFlag, value: bool) {
         self.set_flag(task_id, flag, value);
         self.get(task_id).inspect(|task| task.waker.wake_by_ref());
@@ -806,7 +820,6 @@ impl TaskTable {
         self.get(task_id).is_some_and(|task| task.flags[flag as usize])
     }
 
-    /// Wakes the relays that move bytes in one direction only.
     fn wake_half_closed(&self) {
         let half_closed = self
             .entries
@@ -816,22 +829,20 @@ impl TaskTable {
         half_closed.for_each(|entry| entry.waker.wake_by_ref());
     }
 
-    /// Starts to wake all relays, a few at a time.
+    /// Makes [`Worker::run_events`] wake all tasks, a batch at a time.
     fn start_waking_all(&mut self) {
         self.wake_cursor = Some(0);
     }
 
-    /// The same for relays whose sessions run scripts.
+    /// Makes [`Worker::run_events`] wake the sessions that run scripts by their SHA-1.
     pub(crate) fn start_waking_script_users(&mut self) {
         self.script_wake_cursor = Some(0);
     }
 
-    /// Whether some relays still have to be woken.
     fn is_waking(&self) -> bool {
         self.wake_cursor.is_some() || self.script_wake_cursor.is_some()
     }
 
-    /// Wakes the next few relays.
     fn wake_next_batch(&mut self) {
         self.wake_cursor = self.wake_cursor.and_then(|from| self.wake_batch_from(from, |_| true));
         self.script_wake_cursor = self
@@ -839,12 +850,13 @@ impl TaskTable {
             .and_then(|from| self.wake_batch_from(from, |it| it.script_round.is_some()));
     }
 
-    /// Whether the requests of this slot wait for the end of a hold, or for the gate.
+    /// Whether this task waits for the end of a hold, or for the gate.
     pub(crate) fn is_held(&self, task_id: u32) -> bool {
         self.get(task_id).is_some_and(|task| task.blocked.contains(&true))
     }
 
-    /// Wakes some relays, starting at this slot. Returns the slot at which to continue.
+    /// Wakes one batch of tasks, starting at the id `from`. Returns where the next batch starts, or
+    /// `None` after the last batch.
     fn wake_batch_from(
         &self,
         from: usize,
@@ -856,7 +868,8 @@ impl TaskTable {
         (rest.len() > WAKE_BATCH_SIZE).then_some(from + WAKE_BATCH_SIZE)
     }
 
-    /// Ends the sessions of 1 in `one_in` redirected readers as soon as they have no open requests.
+    /// Ends the sessions of 1 in `one_in` redirected readers as soon as they have no outstanding
+    /// requests.
     fn evict_redirected_readers(&mut self, one_in: u32) {
         let random = RandomState::new();
         for task_id in 0..self.entries.len() as u32 {
@@ -877,16 +890,19 @@ impl TaskTable {
     }
 }
 
-/// Whether this reader is selected, with a chance of 1 in `one_in`. If it is called with values
-/// that count down to 1, each reader is selected at a different time.
+/// Selects a reader with a chance of 1 in `one_in`. The control plane counts `one_in` down to 1,
+/// which spreads the reconnects of all readers evenly over that time.
 fn is_selected_for_eviction(random: &RandomState, task_id: u32, one_in: u32) -> bool {
     random.hash_one(task_id).is_multiple_of(u64::from(one_in.max(1)))
 }
 
-/// One for each worker.
+/// The last requests that a worker has forwarded, in one ring for all of its sessions. If the old
+/// master refuses a request in a switchover, the request is taken from here and sent to the next
+/// master, unless newer requests have overwritten it.
 pub(crate) struct RetryBuffer {
     ring: Box<[u8]>,
-    /// Position of the next piece. It only grows, starting from the size of the ring.
+    /// Where the next chunk goes. The position only grows, and starts above 0 because a
+    /// [`RetrySpan`] cannot be zero.
     write_position: u64,
 }
 
@@ -898,7 +914,7 @@ impl RetryBuffer {
         }
     }
 
-    /// Remembers a piece, unless it is too long.
+    /// Stores a chunk of requests, unless it is too long.
     #[inline]
     pub(crate) fn push(&mut self, chunk: &[u8]) -> Option<RetrySpan> {
         if chunk.len() > MAX_RETRY_CHUNK_BYTES {
@@ -906,7 +922,7 @@ impl RetryBuffer {
         }
         let until_end = RETRY_BUFFER_BYTES - ring_offset(self.write_position);
         if chunk.len() > until_end {
-            // A piece is never split at the end of the ring.
+            // A chunk is never split at the end of the ring, so that `get` can return one slice.
             self.write_position += until_end as u64;
         }
         let offset = ring_offset(self.write_position);
@@ -916,7 +932,7 @@ impl RetryBuffer {
         span
     }
 
-    /// The piece with this mark, if it was not overwritten.
+    /// The stored chunk; `None` if newer chunks have overwritten it.
     pub(crate) fn get(&self, span: RetrySpan) -> Option<&[u8]> {
         if self.write_position - span.start() > RETRY_BUFFER_BYTES as u64 {
             return None;
@@ -978,14 +994,15 @@ mod tests {
             let random = RandomState::new();
             let before = remaining.len();
             remaining.retain(|task_id| !is_selected_for_eviction(&random, *task_id, one_in));
-            // Twenty on average; a hundred would be eighteen times the usual deviation.
+            // Each round evicts 20 readers on average, and 100 would be 18 standard deviations
+            // away.
             assert!(before - remaining.len() < 100, "{} at once", before - remaining.len());
         }
         assert!(remaining.is_empty());
         assert!(is_selected_for_eviction(&RandomState::new(), 7, 0));
     }
 
-    /// Whoever connected first must not always be the first to go.
+    /// The reader that connected first must not always be evicted first.
     #[test]
     fn the_selection_is_random() {
         let selected =

@@ -1,9 +1,8 @@
 //! The protocol of Redis (RESP).
 //!
-//! [`Requests`] and [`Replies`] find the ends of requests and replies in a stream, without interpreting
-//! them. They process one direction piece by piece, in any split, copy no payload, and allocate
-//! nothing for announced lengths. [`RequestParser`] reads requests to this process. [`encode_request`] and
-//! [`ReplyWriter`] write.
+//! [`Requests`] and [`Replies`] find the ends of requests and replies that are only forwarded.
+//! [`RequestParser`] reads requests that this process answers itself. [`encode_request`] and
+//! [`ReplyWriter`] write requests and replies.
 
 mod parser;
 mod scanner;

@@ -1,47 +1,49 @@
-//! Reads whole requests, for ports that answer them themselves. Their size is limited, and each byte
-//! is read once, however it arrives.
+//! Parses requests for the ports that this process answers itself, such as the Sentinel port. The
+//! size of a request is limited, and each byte is read only once, however the data is split.
 
 use bytes::{Buf, BytesMut};
 
 /// The arguments of a request. The first one is the name of the command.
 type RequestArgs = Vec<Vec<u8>>;
 
-/// Maximum size of a request. The longest one that clients of Sentinel need is an `AUTH` with 1
-/// KiB. An incomplete request uses at most 20 KiB of memory.
+/// Limit on the size of a request, which keeps an incomplete one below 20 KiB of memory. The
+/// longest request that clients of Sentinel need is an `AUTH` with 1 KiB.
 const MAX_SMALL_REQUEST_BYTES: usize = 8 * 1024;
-/// Maximum number of arguments. Short ones need more memory than their size.
+/// Limit on the number of arguments, because each one costs memory besides its bytes.
 const MAX_SMALL_REQUEST_ARGS: usize = 128;
-/// Longer than `*128\r\n` and `$8192\r\n`.
+/// Limit on a line with a count or a length. The longest valid ones are `*128` and `$8192`.
 const MAX_HEADER_BYTES: usize = 32;
 
-/// An invalid request, with the error of Redis. The rest of the connection cannot be parsed.
+/// An invalid request, with the message that Redis would send. The rest of the connection cannot be
+/// parsed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("Protocol error: {0}")]
 pub struct MalformedRequest(&'static str);
 
-/// Received bytes, and the request that is being read. [`crate::PendingSwitchovers`] has no limits, and copies
-/// nothing.
+/// Collects received bytes and splits them into requests. Unlike [`crate::Requests`], it copies the
+/// arguments and limits their size.
 #[derive(Debug, Default)]
 pub struct RequestParser {
-    /// Bytes that were not parsed yet.
+    /// The caller appends received data here.
     pub buffer: BytesMut,
-    /// Bytes of the buffer that are known to have no line end.
+    /// How much of the buffer is known to have no line end, so that it is not searched again.
     scanned: usize,
     args: RequestArgs,
     /// Number of missing arguments.
     remaining_args: usize,
-    /// The length of the current argument.
+    /// The length of the current argument, once its header is parsed.
     arg_len: Option<usize>,
-    /// Number of parsed bytes of this request.
+    /// How many bytes of the current request are parsed, for the limit on its size.
     consumed: usize,
 }
 
 impl RequestParser {
-    /// The next complete request; `None`: more data is needed. Empty requests are skipped.
+    /// Returns the next complete request, or `None` if more data is needed. Empty requests are
+    /// skipped.
     ///
     /// # Errors
     ///
-    /// The input is not a request, or too large.
+    /// The input is not a request, or is too large.
     pub fn next_request(&mut self) -> Result<Option<RequestArgs>, MalformedRequest> {
         loop {
             if self.remaining_args > 0 {
@@ -56,7 +58,7 @@ impl RequestParser {
                 let Some(count) = self.parse_header("too big mbulk count string")? else {
                     return Ok(None);
                 };
-                // An array without elements, which Redis ignores.
+                // A negative count is an empty request, which Redis ignores.
                 let count = usize::try_from(count).unwrap_or(0);
                 if count > MAX_SMALL_REQUEST_ARGS {
                     return Err(MalformedRequest("invalid multibulk length"));
@@ -83,12 +85,12 @@ impl RequestParser {
         }
     }
 
-    /// Whether a request is incomplete.
+    /// Whether a request has begun and is not complete.
     pub fn is_partial(&self) -> bool {
         self.remaining_args > 0 || !self.buffer.is_empty()
     }
 
-    /// Parses an argument, if it is complete.
+    /// Parses the next argument. Returns `false` if it is incomplete.
     fn parse_arg(&mut self) -> Result<bool, MalformedRequest> {
         let length = match self.arg_len {
             Some(length) => length,
@@ -117,7 +119,7 @@ impl RequestParser {
         Ok(true)
     }
 
-    /// Parses a line such as `*3` or `$11`, without its first byte.
+    /// Parses the number in a line such as `*3` or `$11`.
     fn parse_header(
         &mut self,
         too_long_message: &'static str,
@@ -131,7 +133,7 @@ impl RequestParser {
         number.map(Some).ok_or(MalformedRequest(message))
     }
 
-    /// Parses a line, without its end.
+    /// Takes the next line from the buffer, without its line end. `None` if it is incomplete.
     fn parse_line(
         &mut self,
         max: usize,
@@ -164,7 +166,7 @@ impl RequestParser {
 mod tests {
     use super::*;
 
-    /// All requests in these bytes, given in pieces of `piece` bytes.
+    /// Parses all requests in `bytes`, which the parser receives `chunk_size` bytes at a time.
     fn parse_in_chunks(
         bytes: &[u8],
         chunk_size: usize,
@@ -188,9 +190,9 @@ mod tests {
         let expected: Vec<Vec<&str>> = vec![vec!["PING", "a\r\n"], vec!["ping", "you"], vec![""]];
         for chunk_size in 1..=bytes.len() {
             assert_eq!(
-                parse_in_chunks(bytes, chunk_size).expect("fine"),
+                parse_in_chunks(bytes, chunk_size).expect("the requests are valid"),
                 expected,
-                "pieces of {chunk_size}"
+                "chunks of {chunk_size}"
             );
         }
     }
@@ -219,7 +221,10 @@ mod tests {
     fn a_request_is_never_larger_than_its_limit() {
         let arg = |length: usize| format!("${length}\r\n{}\r\n", "x".repeat(length));
         let fits = format!("*2\r\n{}{}", arg(4_000), arg(4_000));
-        assert_eq!(parse_in_chunks(fits.as_bytes(), 1000).expect("fine").len(), 1);
+        assert_eq!(
+            parse_in_chunks(fits.as_bytes(), 1000).expect("the requests are valid").len(),
+            1
+        );
         let large = format!("*2\r\n{}{}", arg(5_000), arg(5_000));
         assert_eq!(
             parse_in_chunks(large.as_bytes(), 1000),

@@ -1,46 +1,49 @@
-//! Finds the ends of requests.
+//! Finds the ends of requests and replies in a stream, and the arguments of a request.
+//!
+//! The scanners accept their input in any split, copy no payload, and allocate nothing for
+//! announced lengths. They have two ways to read each part: in one step if it is complete and of a
+//! common form, and otherwise byte by byte. The fast functions are part of the proxy's innermost
+//! loops, hence `inline(always)`; `cargo bench --bench framing` shows the difference.
 
 use std::borrow::Cow;
 
 /// Maximum length of an inline request without its line feed: Redis's `PROTO_INLINE_MAX_SIZE`.
 const MAX_INLINE_BYTES: u32 = 64 * 1024;
-/// Maximum number of arguments of a request.
+/// The most arguments that Redis accepts in a request.
 const MAX_REQUEST_ARGS: u64 = i32::MAX as u64;
-/// Maximum length of a line without its line end. Lines of Redis itself are far shorter, but
+/// Limit on a line of a reply, without its line end. The lines of Redis itself are far shorter, but
 /// scripts and modules may answer anything.
 const MAX_REPLY_LINE_BYTES: u32 = 64 * 1024;
-/// Maximum length.
+/// How many bytes of a frame [`Replies::prefix`] returns. That is enough for a script's SHA-1 with
+/// its header.
 const MAX_PREFIX_BYTES: usize = 48;
-/// Maximum number of digits for [`parse_header_fast`]. Integers of this length always fit.
+/// Maximum number of digits for [`parse_header_fast`]. Integers of this length cannot overflow.
 const MAX_FAST_DIGITS: usize = 18;
 
 /// Finds the ends of requests: arrays of bulk strings, and inline requests.
 ///
 /// Input that Redis skips without a reply also counts as a request: an empty or blank line, and an
-/// array without elements (`*0`, `*-1`). [`self`] finds no argument in it.
+/// array without elements (`*0`, `*-1`). [`args`] finds no argument in it.
 ///
-/// It follows Redis's own `processMultibulkBuffer` and `processInlineBuffer` (networking.c), but is
-/// stricter where they do not check: every carriage return must be followed by a line feed, every
-/// bulk string by both, and an inline request must not contain a zero byte.
+/// The scanner follows `processMultibulkBuffer` and `processInlineBuffer` of Redis (networking.c),
+/// but is stricter where they do not check: every carriage return must be followed by a line feed,
+/// every bulk string by both, and an inline request must not contain a zero byte.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Requests {
     state: RequestScanState,
-    /// Number of array elements that are not complete; 0 until their count was read.
+    /// Number of array elements that are not complete; 0 until the array's header was read.
     remaining_args: u32,
 }
 
-/// The first thing in a piece of input.
+/// What [`Requests::next`] has found at the start of its input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Request {
-    /// The current or next request ends after this many bytes of the input (at least 1).
-    Complete {
-        /// Position of its end.
-        end: usize,
-    },
+    /// A request ends after `end` bytes of the input, which is at least 1.
+    Complete { end: usize },
     /// The input ends within a request, or is empty.
     Partial {
-        /// Missing bytes of the bulk string in which the input ends, including its line end; 0 if
-        /// it does not end in one.
+        /// The missing bytes of the bulk string in which the input ends, including its line end; 0
+        /// if the input does not end in a bulk string.
         body_remaining: u64,
     },
     /// This is not RESP, or exceeds the limits of Redis. The rest cannot be parsed.
@@ -54,26 +57,25 @@ enum RequestScanState {
     Start,
     /// The type byte of an array element.
     ArgStart,
-    /// The number of elements, or the length of an element.
+    /// The line with the number of elements, or with the length of an element.
     Length(IntegerParser),
-    /// An element of which this many bytes are missing.
+    /// A bulk string of which this many bytes are missing, including its line end.
     Body(u64),
     Inline(QuoteState, u32),
     Invalid,
 }
 
-/// The result of a step.
 enum RequestScanStep {
-    /// It consumed this many bytes, at least 1, and the request continues.
+    /// This many bytes were consumed, at least 1, and the request continues.
     Consumed(usize),
-    /// It consumed this many bytes, at least 1, and the request is complete.
+    /// This many bytes were consumed, at least 1, and they complete the request.
     Complete(usize),
     Invalid,
 }
 
 impl Requests {
-    /// Processes the bytes that follow the previous ones. After `Whole`, the next call starts at
-    /// `end`. After `Lost`, the result is always `Lost`.
+    /// Scans the next bytes of the stream. After `Complete`, the input of the next call starts at
+    /// `end`. After `Invalid`, the result is always `Invalid`.
     #[inline(always)]
     pub fn next(&mut self, input: &[u8]) -> Request {
         if let RequestScanState::Start = self.state
@@ -91,8 +93,8 @@ impl Requests {
         self.scan(0, input)
     }
 
-    /// Skips complete requests whose command is `plain`. Returns their number, and the end of the
-    /// last one; 0 within a request.
+    /// Fast path: skips complete requests as long as `is_plain` accepts their command. Returns
+    /// their number and their total length, both 0 in the middle of a request.
     #[inline(always)]
     pub fn skip_plain(&self, input: &[u8], is_plain: impl Fn(&[u8]) -> bool) -> (u64, usize) {
         let (mut count, mut at) = (0, 0);
@@ -141,9 +143,10 @@ impl Requests {
         }
     }
 
-    /// `bytes` more of the current body were skipped (spliced). They must not exceed its length.
+    /// Records that `bytes` of the current bulk string were forwarded without being scanned. They
+    /// must not exceed its missing bytes.
     ///
-    /// Returns whether they completed the request, because `next` does not report it then.
+    /// Returns whether they complete the request, which `next` will then not report.
     #[must_use]
     pub fn skip_body(&mut self, bytes: u64) -> bool {
         let RequestScanState::Body(remaining) = self.state else { return false };
@@ -161,7 +164,6 @@ impl Requests {
         matches!(self.state, RequestScanState::Start)
     }
 
-    /// At the start of an element.
     fn scan_arg(&mut self, first: u8, rest: &[u8]) -> RequestScanStep {
         if first != b'$' {
             return RequestScanStep::Invalid;
@@ -178,7 +180,6 @@ impl Requests {
         RequestScanStep::Consumed(1)
     }
 
-    /// Within the line of an integer.
     fn scan_length(&mut self, mut length: IntegerParser, rest: &[u8]) -> RequestScanStep {
         for (at, &byte) in rest.iter().enumerate() {
             match length.push(byte) {
@@ -204,7 +205,6 @@ impl Requests {
         RequestScanStep::Consumed(consumed)
     }
 
-    /// Within an element.
     fn scan_body(&mut self, remaining: u64, rest: &[u8]) -> RequestScanStep {
         let Some(consumed) = body_len(remaining, rest) else {
             return RequestScanStep::Invalid;
@@ -220,7 +220,7 @@ impl Requests {
         }
     }
 
-    /// Returns whether the request is complete too.
+    /// Ends an argument, and returns whether it was the last one of the request.
     fn finish_arg(&mut self) -> bool {
         self.remaining_args -= 1;
         self.state = if self.remaining_args == 0 {
@@ -231,7 +231,6 @@ impl Requests {
         self.remaining_args == 0
     }
 
-    /// Within an inline request of which `length` bytes were read.
     fn scan_inline(&mut self, mut quotes: QuoteState, length: u32, rest: &[u8]) -> RequestScanStep {
         let max_len = (MAX_INLINE_BYTES - length) as usize;
         for (at, &byte) in rest.iter().enumerate() {
@@ -247,9 +246,8 @@ impl Requests {
     }
 }
 
-/// The length of the request with which `input` starts, if its command is `plain`. Only for common
-/// requests that are complete: arrays of up to nine elements, of which the first has up to nine
-/// bytes.
+/// The length of the request at the start of `input`, if `is_plain` accepts its command. Only
+/// handles complete arrays of up to nine elements whose command has up to nine bytes.
 #[inline(always)]
 fn plain_request_len(
     input: &[u8],
@@ -269,10 +267,10 @@ fn plain_request_len(
     Some(8 + name.len() + 2 + headers.bulks_len(usize::from(count - b'1'), rest)?)
 }
 
-/// The position relative to quotes.
+/// Tracks the quotes of an inline request, as Redis and Valkey do (`sdssplitargs` in sds.c). Input
+/// on which they differ is refused: Valkey 9 lets an argument continue after a closing quote.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum QuoteState {
-    /// Outside of quotes.
     #[default]
     Outside,
     /// After a `"`.
@@ -288,7 +286,7 @@ enum QuoteState {
 }
 
 impl QuoteState {
-    /// Processes the next byte of the line. Returns false if it is not allowed.
+    /// Consumes the next byte of the line. Returns `false` if the byte is not allowed here.
     fn push(&mut self, byte: u8) -> bool {
         *self = match (*self, byte) {
             (QuoteState::Outside, b'"') => QuoteState::Double,
@@ -305,16 +303,14 @@ impl QuoteState {
         true
     }
 
-    /// Whether the line may end here.
     fn may_end(self) -> bool {
         matches!(self, QuoteState::Outside | QuoteState::Closed)
     }
 }
 
-/// The arguments of a complete request, in either form (`*2\r\n$3\r\nGET\r\n$1\r\nk\r\n` or
-/// `GET k\r\n`).
+/// The arguments of a request, in either form (`*2\r\n$3\r\nGET\r\n$1\r\nk\r\n` or `GET k\r\n`).
 ///
-/// The request must have been found complete by [`crate::PendingSwitchovers`]. An empty request (`\r\n`,
+/// The request is not validated, so [`Requests`] must have scanned it. An empty request (`\r\n`,
 /// `*0\r\n`) has no arguments.
 #[inline]
 pub fn args(request: &[u8]) -> ArgIter<'_> {
@@ -328,8 +324,8 @@ pub fn args(request: &[u8]) -> ArgIter<'_> {
     }
 }
 
-/// Iterates over the arguments. Quotes of the inline form are removed, so an argument is not always
-/// a part of the input.
+/// Iterates over the arguments of a request. A quoted inline argument is unescaped into a new
+/// allocation, and all others are borrowed.
 #[derive(Clone, Debug)]
 pub struct ArgIter<'a> {
     rest: &'a [u8],
@@ -375,12 +371,12 @@ impl<'a> ArgIter<'a> {
     }
 }
 
-/// C's `isspace`.
+/// C's `isspace`, which unlike `u8::is_ascii_whitespace` includes the vertical tab.
 fn is_space(byte: u8) -> bool {
     matches!(byte, b' ' | b'\t'..=b'\r')
 }
 
-/// Appends the text before the closing `quote` to `word`, and returns the text after it.
+/// Appends the unescaped text before the closing `quote` to `arg`, and returns the text after it.
 fn unquote<'a>(quote: u8, mut rest: &'a [u8], arg: &mut Vec<u8>) -> &'a [u8] {
     loop {
         let (byte, after) = match (quote, rest) {
@@ -426,45 +422,40 @@ fn unescape(byte: u8) -> u8 {
 /// first push message that answers a SUBSCRIBE there.
 #[derive(Clone, Debug, Default)]
 pub struct Replies {
-    /// Number of frames that must end before the current one is complete, including itself; 0
-    /// between frames. Frames of an attribute before it count too.
+    /// How many elements are still missing in the current frame, over all levels of nesting and
+    /// including attributes; 0 between frames.
     open_frames: u64,
     state: ReplyScanState,
-    /// Type of the current or last frame; 0 while there are only attributes.
+    /// The type byte of the current or last frame; 0 while only attributes were read.
     kind: u8,
-    /// Type of the current line.
+    /// The type byte of the element that is being read, which may be nested.
     line_kind: u8,
     prefix: FramePrefix,
 }
 
-/// The first thing in a piece of input.
+/// What [`Replies::next`] has found at the start of its input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reply {
-    /// The current or next frame ends after this many bytes of the input (at least 1).
-    Complete {
-        /// Position of its end.
-        end: usize,
-        /// The frame.
-        frame: ReplyFrame,
-    },
+    /// A frame ends after `end` bytes of the input, which is at least 1.
+    Complete { end: usize, frame: ReplyFrame },
     /// The input ends within a frame, or is empty.
     Partial {
-        /// Missing bytes of the bulk string in which the input ends, including its line end; 0 if
-        /// it does not end in one.
+        /// The missing bytes of the bulk string in which the input ends, including its line end; 0
+        /// if the input does not end in a bulk string.
         body_remaining: u64,
     },
     /// This is not RESP. The rest cannot be parsed.
     Invalid,
 }
 
-/// A complete frame.
+/// What the scanner reports about a complete frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplyFrame {
-    /// Its type byte: `+`, `-`, `:`, `$`, `*`, `_`, `,`, `#`, `(`, `!`, `=`, `%`, `~` or `>`. An
-    /// attribute (`|`) belongs to the frame after it.
+    /// The type byte: `+`, `-`, `:`, `$`, `*`, `_`, `,`, `#`, `(`, `!`, `=`, `%`, `~` or `>`. An
+    /// attribute (`|`) counts as a part of the frame after it.
     pub kind: u8,
-    /// The last element (at any depth), or the frame itself, if it is an integer. In replies to
-    /// SUBSCRIBE and UNSUBSCRIBE this is the number of subscriptions.
+    /// The frame's last element, at any depth, if that is an integer. In replies to SUBSCRIBE and
+    /// UNSUBSCRIBE this is the number of subscriptions.
     pub last_integer: Option<i64>,
 }
 
@@ -476,26 +467,25 @@ enum ReplyScanState {
     Type,
     /// A line with an integer.
     Integer(IntegerParser),
-    /// Any other line: its length up to here, and whether its last byte was a carriage return.
+    /// Any other line, with its length so far, and whether its last byte was a carriage return.
     Line(u32, bool),
-    /// A body of which this many bytes are missing.
+    /// A bulk string of which this many bytes are missing, including its line end.
     Body(u64),
     Invalid,
 }
 
-/// The result of a step.
 enum ReplyScanStep {
-    /// It consumed this many bytes, at least 1, and no element is complete.
+    /// This many bytes were consumed, at least 1, and no element is complete.
     Consumed(usize),
-    /// It consumed this many bytes, at least 1, and completed an element: this integer, or
-    /// something else.
+    /// This many bytes were consumed, at least 1, and they complete an element. If that is an
+    /// integer, its value is included.
     Element(usize, Option<i64>),
     Invalid,
 }
 
 impl Replies {
-    /// Processes the bytes that follow the previous ones. After `Whole`, the next call starts at
-    /// `end`. After `Lost`, the result is always `Lost`.
+    /// Scans the next bytes of the stream. After `Complete`, the input of the next call starts at
+    /// `end`. After `Invalid`, the result is always `Invalid`.
     #[inline(always)]
     pub fn next(&mut self, input: &[u8]) -> Reply {
         if self.open_frames == 0
@@ -507,8 +497,8 @@ impl Replies {
         self.scan(input)
     }
 
-    /// Skips up to `most` complete frames of the simplest kinds. Returns their number, and the end
-    /// of the last one; 0 within a frame.
+    /// Fast path: skips up to `max` complete frames that are neither aggregates nor errors. Returns
+    /// their number and their total length, both 0 in the middle of a frame.
     #[inline(always)]
     pub fn skip_simple(&self, input: &[u8], max: u64) -> (u64, usize) {
         let (mut count, mut at) = (0, 0);
@@ -528,7 +518,8 @@ impl Replies {
 
     fn scan(&mut self, input: &[u8]) -> Reply {
         let mut at = 0;
-        // Where the frame starts or continues in this input.
+        // Where the frame starts in this input, after its attributes; 0 if it began in an earlier
+        // input.
         let mut from = 0;
         while let Some(rest @ [first, ..]) = input.get(at..) {
             let step = match self.state {
@@ -564,10 +555,11 @@ impl Replies {
         self.finish_partial(input.get(from..).unwrap_or_default())
     }
 
-    /// `bytes` more of the current body were skipped (spliced). They must not exceed its length.
+    /// Records that `bytes` of the current bulk string were forwarded without being scanned. They
+    /// must not exceed its missing bytes.
     ///
-    /// Returns the frame if they completed it, because `next` does not report it then.
-    /// [`Self::prefix`] of any input returns its first bytes, as far as they were seen.
+    /// Returns the frame if they complete it, which `next` will then not report. [`Self::prefix`]
+    /// returns the bytes of that frame that were scanned, whatever its argument is.
     #[must_use]
     pub fn skip_body(&mut self, bytes: u64) -> Option<ReplyFrame> {
         let ReplyScanState::Body(remaining) = self.state else { return None };
@@ -586,14 +578,15 @@ impl Replies {
         self.open_frames == 0
     }
 
-    /// The first bytes (up to 48) of the last complete frame, without attributes, even if it
-    /// arrived in pieces. `whole` is the input of the last call of `next`, up to the returned end.
+    /// The first bytes (up to 48) of the last complete frame, without attributes, even if the frame
+    /// arrived in pieces. `input` is the input of the last call of `next`, up to the returned end.
     #[inline]
     pub fn prefix<'a>(&'a self, input: &'a [u8]) -> &'a [u8] {
         self.prefix.get(input)
     }
 
-    /// Whether a top-level frame can start with this type byte.
+    /// Consumes a type byte, and returns whether it is that of a top-level frame, as opposed to a
+    /// nested element or an attribute.
     fn starts_frame(&mut self, kind: u8) -> bool {
         if self.open_frames == 0 {
             self.open_frames = 1;
@@ -618,7 +611,6 @@ impl Replies {
         }
     }
 
-    /// At a type byte.
     fn scan_type(&mut self, kind: u8, is_top_level: bool, rest: &[u8]) -> ReplyScanStep {
         if let Some((consumed, frame)) = parse_simple_frame(rest) {
             return ReplyScanStep::Element(consumed, frame.last_integer);
@@ -638,7 +630,6 @@ impl Replies {
         ReplyScanStep::Consumed(1)
     }
 
-    /// Within the line of an integer.
     fn scan_integer(&mut self, mut integer: IntegerParser, rest: &[u8]) -> ReplyScanStep {
         for (at, &byte) in rest.iter().enumerate() {
             match integer.push(byte) {
@@ -675,8 +666,8 @@ impl Replies {
         }
     }
 
-    /// Within a line of which `length` bytes were read. `returned`: the last one was a carriage
-    /// return.
+    /// Continues a line of which `length` bytes were read. `after_cr` is whether the last of them
+    /// was a carriage return.
     fn scan_line(&mut self, length: u32, mut after_cr: bool, rest: &[u8]) -> ReplyScanStep {
         let max_len = (MAX_REPLY_LINE_BYTES + 2 - length) as usize;
         for (at, &byte) in rest.iter().enumerate().take(max_len) {
@@ -696,7 +687,6 @@ impl Replies {
         ReplyScanStep::Consumed(rest.len())
     }
 
-    /// Within a body.
     fn scan_body(&mut self, remaining: u64, rest: &[u8]) -> ReplyScanStep {
         let Some(consumed) = body_len(remaining, rest) else {
             return ReplyScanStep::Invalid;
@@ -708,7 +698,7 @@ impl Replies {
         ReplyScanStep::Element(consumed, None)
     }
 
-    /// Returns the frame if it is complete too.
+    /// Ends an element, and returns the frame if that was its last element.
     fn finish_element(&mut self, last_integer: Option<i64>) -> Option<ReplyFrame> {
         self.state = ReplyScanState::Type;
         self.open_frames -= 1;
@@ -716,8 +706,8 @@ impl Replies {
     }
 }
 
-/// The length of the frame with which `input` starts, if it is a simple one. Errors are left to [`Replies::next`],
-/// because they are counted.
+/// The length of the simple frame at the start of `input`, whose header is cached for the next
+/// frame. Errors are left to [`Replies::next`], because the proxy counts them.
 #[inline]
 fn cache_simple_frame(input: &[u8], cached: &mut CachedHeader) -> Option<usize> {
     if input.first() == Some(&b'-') {
@@ -728,8 +718,8 @@ fn cache_simple_frame(input: &[u8], cached: &mut CachedHeader) -> Option<usize> 
     Some(length)
 }
 
-/// The frame with which `input` starts, if it is complete and of one of the simplest kinds, as most
-/// frames are.
+/// Fast path for a complete frame without elements at the start of `input`: a line, a null, a bulk
+/// string or an integer.
 #[inline(always)]
 fn parse_simple_frame(input: &[u8]) -> Option<(usize, ReplyFrame)> {
     let kind = *input.first()?;
@@ -746,8 +736,8 @@ fn parse_simple_frame(input: &[u8]) -> Option<(usize, ReplyFrame)> {
     Some((end, ReplyFrame { kind, last_integer }))
 }
 
-/// The first bytes of a frame that arrives in pieces. Empty if the frame arrived in one piece,
-/// because the input has them then. This saves memory in idle sessions.
+/// The first bytes of a frame that arrives in pieces. Nothing is allocated for a frame that arrives
+/// in one piece, because the caller still has its bytes.
 #[derive(Clone, Debug, Default)]
 struct FramePrefix(Option<Box<PrefixBuffer>>);
 
@@ -755,18 +745,18 @@ struct FramePrefix(Option<Box<PrefixBuffer>>);
 struct PrefixBuffer {
     bytes: [u8; MAX_PREFIX_BYTES],
     length: usize,
-    /// The length at which it is complete. It is less than [`MAX_PREFIX_BYTES`] once bytes were skipped.
+    /// How long the prefix may grow: [`MAX_PREFIX_BYTES`], or its current length once bytes were
+    /// skipped.
     limit: usize,
 }
 
 impl FramePrefix {
-    /// A frame starts.
     #[inline]
     fn reset(&mut self) {
         self.0 = None;
     }
 
-    /// The frame continues. These bytes of it will not be available later.
+    /// Stores the next bytes of the frame, as far as they fit.
     fn append(&mut self, bytes: &[u8]) {
         let buffer = self.buffer_mut();
         let free = buffer.bytes.get_mut(buffer.length..buffer.limit).unwrap_or_default();
@@ -777,13 +767,14 @@ impl FramePrefix {
         buffer.length += count;
     }
 
-    /// The frame continues with skipped bytes. What follows them does not belong to its beginning.
+    /// Stops the prefix from growing, because the next bytes of the frame were skipped.
     fn seal(&mut self) {
         let buffer = self.buffer_mut();
         buffer.limit = buffer.length;
     }
 
-    /// The frame ends. Its rest is `input[from..end]`.
+    /// Stores the last bytes of the frame, `input[from..end]`, unless `input` starts with the whole
+    /// frame.
     #[inline]
     fn finish(&mut self, input: &[u8], from: usize, end: usize) {
         if self.0.is_some() || from > 0 {
@@ -791,7 +782,7 @@ impl FramePrefix {
         }
     }
 
-    /// The first bytes of a frame that ended with `whole`.
+    /// The stored prefix, or the first bytes of `frame` if nothing had to be stored.
     #[inline]
     fn get<'a>(&'a self, frame: &'a [u8]) -> &'a [u8] {
         let bytes = match &self.0 {
@@ -813,12 +804,12 @@ impl FramePrefix {
     }
 }
 
-/// The last headers of up to eight consecutive bulk strings.
+/// The headers of the last request's or message's bulk strings, up to eight, by their position.
 #[derive(Debug, Default)]
 pub struct HeaderCache([CachedHeader; 8]);
 
 impl HeaderCache {
-    /// The length of the `count` bulk strings with which `input` starts, if they are complete.
+    /// The total length of the `count` bulk strings at the start of `input`, if they are complete.
     #[inline(always)]
     pub fn bulks_len(&mut self, count: usize, input: &[u8]) -> Option<usize> {
         let mut end = 0;
@@ -829,18 +820,19 @@ impl HeaderCache {
     }
 }
 
-/// The previous header. In a pipeline the next one is often the same, and comparing is faster than
-/// parsing.
+/// The header of the previous frame. In a pipeline the next header is often the same, and comparing
+/// is faster than parsing.
 #[derive(Clone, Copy, Debug, Default)]
 struct CachedHeader {
-    /// Its first eight bytes, as far as they belong to its line.
+    /// The first eight bytes of the frame, of which `mask` keeps those of the header.
     header: u64,
     mask: u64,
     length: usize,
 }
 
 impl CachedHeader {
-    /// The length of the frame with which `input` starts, if its header is the same.
+    /// The length of the frame at the start of `input`, if it has the cached header and is
+    /// complete.
     #[inline(always)]
     fn matching_len(&self, input: &[u8]) -> Option<usize> {
         let head = u64::from_le_bytes(*input.first_chunk()?);
@@ -848,8 +840,8 @@ impl CachedHeader {
         (head & self.mask == self.header && body.ends_with(b"\r\n")).then_some(self.length)
     }
 
-    /// Remembers the header of the frame with which `input` starts, a bulk string or a line, if it
-    /// is short enough.
+    /// Caches the header of the bulk string or line at the start of `input`, if it fits into 8
+    /// bytes.
     #[inline(always)]
     fn store(&mut self, input: &[u8], length: usize) {
         let header_len = match input {
@@ -866,7 +858,7 @@ impl CachedHeader {
         }
     }
 
-    /// Like [`bulk_len`].
+    /// Like [`bulk_len`], but tries the cached header first.
     #[inline(always)]
     fn bulk_len(&mut self, input: &[u8]) -> Option<usize> {
         if let Some(length) = self.matching_len(input) {
@@ -883,15 +875,15 @@ impl CachedHeader {
     }
 }
 
-/// An integer and its line end, as Redis reads them: without a plus sign or leading zeros, and
-/// within an `i64`.
+/// Reads an integer and its line end byte by byte, by the rules of Redis: no plus sign, no leading
+/// zeros, and within an `i64`.
 #[derive(Clone, Copy, Debug)]
 struct IntegerParser {
     value: i64,
     state: IntegerState,
 }
 
-/// The part of the line that was read.
+/// What an [`IntegerParser`] has read last.
 #[derive(Clone, Copy, Debug)]
 enum IntegerState {
     Start,
@@ -902,13 +894,9 @@ enum IntegerState {
     CarriageReturn,
 }
 
-/// The state of an integer after another byte.
 enum IntegerProgress {
-    /// The line continues.
     Incomplete,
-    /// The line is complete.
     Complete(i64),
-    /// The line is not an integer.
     Invalid,
 }
 
@@ -916,7 +904,6 @@ impl IntegerParser {
     /// The state after the type byte.
     const NEW: IntegerParser = IntegerParser { value: 0, state: IntegerState::Start };
 
-    /// Processes the next byte of the line.
     fn push(&mut self, byte: u8) -> IntegerProgress {
         self.state = match (self.state, byte) {
             (IntegerState::Start, b'-') => IntegerState::Minus,
@@ -949,9 +936,8 @@ impl IntegerParser {
     }
 }
 
-/// The integer between a type byte, with which `input` starts, and its line end, and their length
-/// together. Only for common integers that are complete: without a sign, with 1 to 18 digits.
-/// [`IntegerParser`] handles the others.
+/// Fast path for a complete line such as `$12\r\n`: returns its integer and the length of the line.
+/// Only handles 1 to 18 digits without a sign, and leaves the rest to [`IntegerParser`].
 #[inline(always)]
 fn parse_header_fast(input: &[u8]) -> Option<(u64, usize)> {
     let (mut value, mut digits, mut rest) = match input {
@@ -980,7 +966,7 @@ fn digit_value(byte: u8) -> u64 {
     u64::from(byte - b'0')
 }
 
-/// The length of the bulk string with which `input` starts, from its type byte to its line end.
+/// The length of the bulk string at the start of `input`, from its type byte to its line end.
 /// `None` if it is incomplete or not a bulk string.
 #[inline(always)]
 fn bulk_len(input: &[u8]) -> Option<usize> {
@@ -999,7 +985,7 @@ fn bulk_len(input: &[u8]) -> Option<usize> {
     (input.get(end..end + 2)? == b"\r\n").then_some(end + 2)
 }
 
-/// The same for a common integer as its length.
+/// The general case of [`bulk_len`]: a length of three digits or more, or an input below 8 bytes.
 #[inline]
 fn long_bulk_len(input: &[u8]) -> Option<usize> {
     let (length, header_len) = parse_header_fast(input).filter(|_| input.first() == Some(&b'$'))?;
@@ -1021,8 +1007,8 @@ const fn matches_pattern(bytes: &[u8; 8], pattern: &[u8; 8]) -> bool {
     u64::from_le_bytes(*bytes) & u64::from_le_bytes(mask) == u64::from_le_bytes(expected)
 }
 
-/// Skips complete bulk strings from `at` on. Returns how many of `words` are left, and where they
-/// start.
+/// Skips up to `remaining` complete bulk strings, starting at `at`. Returns how many are left, and
+/// where the next one starts.
 #[inline(always)]
 fn skip_bulks(mut remaining: u64, mut at: usize, input: &[u8]) -> (u64, usize) {
     while remaining > 0
@@ -1034,7 +1020,7 @@ fn skip_bulks(mut remaining: u64, mut at: usize, input: &[u8]) -> (u64, usize) {
     (remaining, at)
 }
 
-/// The length of the line with which `input` starts, including its line end; `None` if it is
+/// The length of the line at the start of `input`, including its line end; `None` if it is
 /// incomplete.
 #[inline(always)]
 fn line_len(input: &[u8]) -> Option<usize> {
@@ -1047,8 +1033,8 @@ fn line_len(input: &[u8]) -> Option<usize> {
     }
 }
 
-/// How many bytes of `input` belong to a body of which `left` bytes are missing, including its line
-/// end. `None`: the line end is wrong.
+/// How many bytes of `input` belong to a bulk string that lacks `remaining` bytes, including its
+/// line end. `None` if the line end is wrong.
 fn body_len(remaining: u64, input: &[u8]) -> Option<usize> {
     let has_byte = |from_end: u64, expected: u8| {
         let at = remaining.checked_sub(from_end).and_then(|at| usize::try_from(at).ok());

@@ -4,10 +4,11 @@ use std::io::Write;
 
 use zeroize::Zeroizing;
 
-/// Maximum length of a line with a length: the type byte, 20 digits and the line end.
+/// The longest line with a count or a length: the type byte, 20 digits and the line end.
 const MAX_LENGTH_LINE_BYTES: usize = 23;
 
-/// A request. It may contain a password: a buffer that grows would leave parts of it in memory.
+/// Encodes a request. It may contain a password, so the buffer is allocated once and wiped when it
+/// is dropped: growing would leave copies in freed memory.
 pub fn encode_request<W: AsRef<[u8]>>(args: &[W]) -> Zeroizing<Vec<u8>> {
     let args = || args.iter().map(AsRef::as_ref);
     let mut out = Zeroizing::new(Vec::with_capacity(max_request_len(args())));
@@ -36,7 +37,7 @@ fn append_length(out: &mut Vec<u8>, kind: u8, length: usize) {
     out.extend_from_slice(b"\r\n");
 }
 
-/// The protocol of a client.
+/// The version of the protocol that a client uses.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum RespVersion {
     /// The default of a new connection.
@@ -46,31 +47,27 @@ pub enum RespVersion {
     Resp3,
 }
 
-/// Appends replies to `out`.
+/// Appends replies to `out`, in the form that the client's protocol version has for each type.
 pub struct ReplyWriter<'a> {
-    /// The encoded replies.
     pub out: &'a mut Vec<u8>,
-    /// The protocol.
     pub protocol: RespVersion,
 }
 
 impl ReplyWriter<'_> {
-    /// A simple string such as `+OK`.
+    /// Writes a simple string such as `+OK`.
     pub fn simple(&mut self, text: &str) {
         self.write_line('+', text);
     }
 
-    /// An error; the first word of `text` is its code.
+    /// Writes an error. The first word of `text` is its code, such as `ERR`.
     pub fn error(&mut self, text: &str) {
         self.write_line('-', text);
     }
 
-    /// A number.
     pub fn integer(&mut self, number: i64) {
         self.write_line(':', number);
     }
 
-    /// A string of any bytes.
     pub fn bulk(&mut self, bytes: impl AsRef<[u8]>) {
         let bytes = bytes.as_ref();
         self.write_line('$', bytes.len());
@@ -78,37 +75,37 @@ impl ReplyWriter<'_> {
         self.out.extend_from_slice(b"\r\n");
     }
 
-    /// A null string.
     pub fn null(&mut self) {
         self.out.extend_from_slice(if self.is_resp3() { b"_\r\n" } else { b"$-1\r\n" });
     }
 
-    /// A null array.
     pub fn null_array(&mut self) {
         self.out.extend_from_slice(if self.is_resp3() { b"_\r\n" } else { b"*-1\r\n" });
     }
 
-    /// An array with this many elements, which follow.
+    /// Starts an array. The caller writes its `len` elements next.
     pub fn array(&mut self, len: usize) {
         self.write_line('*', len);
     }
 
-    /// A map with this many keys, which follow, each with its value.
+    /// Starts a map, which is a flat array in RESP2. The caller writes `len` keys next, each
+    /// followed by its value.
     pub fn map(&mut self, len: usize) {
         if self.is_resp3() { self.write_line('%', len) } else { self.write_line('*', 2 * len) }
     }
 
-    /// A set with this many elements, which follow.
+    /// Starts a set, which is an array in RESP2. The caller writes its `len` elements next.
     pub fn set(&mut self, len: usize) {
         self.write_line(if self.is_resp3() { '~' } else { '*' }, len);
     }
 
-    /// A push message with this many elements, which follow.
+    /// Starts a push message, which is an array in RESP2. The caller writes its `len` elements
+    /// next.
     pub fn push(&mut self, len: usize) {
         self.write_line(if self.is_resp3() { '>' } else { '*' }, len);
     }
 
-    /// A text of several lines.
+    /// Writes a text of several lines, such as the reply to INFO.
     pub fn verbatim(&mut self, text: &str) {
         if self.is_resp3() {
             self.write_line('=', text.len() + 4);
@@ -120,7 +117,6 @@ impl ReplyWriter<'_> {
         }
     }
 
-    /// Whether the client uses RESP3.
     pub fn is_resp3(&self) -> bool {
         self.protocol == RespVersion::Resp3
     }
@@ -144,7 +140,7 @@ mod tests {
     fn encode_replies(protocol: RespVersion, write: impl Fn(&mut ReplyWriter<'_>)) -> String {
         let mut out = Vec::new();
         write(&mut ReplyWriter { out: &mut out, protocol });
-        String::from_utf8(out).expect("text")
+        String::from_utf8(out).expect("the replies are UTF-8")
     }
 
     #[test]

@@ -1,4 +1,9 @@
-//! The effects of requests on the session state.
+//! Tracks the requests that leave something behind in a connection: settings, transactions,
+//! subscriptions, scripts and cursors.
+//!
+//! Such a request may fail, so its effect is queued as a [`PendingEffect`] when it is sent, and
+//! applied when its reply confirms it. If the replies can no longer be matched to the requests, the
+//! session becomes a tunnel.
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
@@ -15,41 +20,43 @@ use crate::commands;
 use crate::commands::{ChannelKind, CommandEffect, ServerLocalRef, SessionSetting, TimeoutArg};
 use crate::scripts::ScriptSha;
 
-/// An incomplete request is held back up to this size,
+/// An incomplete request is held back up to this size, so that a change of master rarely finds half
+/// a request at the old master.
 const MAX_PARTIAL_REQUEST_BYTES: usize = 32 * 1024;
-/// and only while less than this is missing.
+/// If at least this much of a value is missing, the request is forwarded in parts instead.
 const MIN_STREAMED_BODY_BYTES: u64 = 16 * 1024;
-/// A request that has to be understood is held back up to this size.
+/// A request that has an effect is held back up to this size, because its arguments are needed.
 const MAX_INSPECTED_REQUEST_BYTES: u64 = 1024 * 1024;
-/// The limit while memory is short, which is enough for any command name.
+/// Replaces the limits above while the worker is low on memory. It is enough for any command name.
 const LOW_MEMORY_PARTIAL_BYTES: usize = 512;
 
-/// The beginnings of subscription messages after the type byte, their lengths with the line end,
-/// and the number of following elements.
+/// For each kind of subscription message: its first 15 bytes after the type byte, the length of
+/// that header including its line end, and the number of elements that follow.
 const PUBSUB_MESSAGE_HEADERS: [(&[u8; 15], usize, usize); 3] = [
     (b"3\r\n$7\r\nmessage\r", 16, 2),
     (b"4\r\n$8\r\npmessage", 17, 3),
     (b"3\r\n$8\r\nsmessage", 17, 2),
 ];
 
-/// Maximum number of remembered cursors. The oldest are forgotten first.
+/// Limit on the SCAN cursors that a session remembers. The oldest are forgotten first.
 const MAX_SCAN_CURSORS: usize = 64;
-/// Maximum number of scripts remembered for a session: this many from `EVALSHA`, and as many from `EVAL`.
+/// Maximum number of scripts remembered for a session: this many from `EVALSHA`, and as many from
+/// `EVAL`.
 const MAX_SESSION_SCRIPTS: usize = 64;
-/// Maximum number of outstanding requests whose replies have an effect.
+/// Limit on the outstanding requests with an effect. A session with more becomes a tunnel.
 const MAX_TRACKED_REQUESTS: usize = 2048;
-/// Capacity that is kept for them.
+/// An empty queue of tracked requests is freed if it has grown beyond this capacity.
 const IDLE_TRACKED_CAPACITY: usize = 8;
 
 /// The texts of the scripts in released requests: EVAL, EVAL_RO and SCRIPT LOAD. Some of them may
 /// not be valid scripts.
 pub fn script_texts(sent: &[u8]) -> impl Iterator<Item = Cow<'_, [u8]>> {
-    // The beginning of a large request is released when its text is complete.
+    // A partial request counts too: a large EVAL is released as soon as its text is complete.
     let requests = split_requests(sent).filter(|(scanned, _)| *scanned != Request::Invalid);
     requests.filter_map(|(_, request)| script_text(request))
 }
 
-/// The text of the script in a request. Its beginning is enough.
+/// The text of the script in an EVAL or SCRIPT LOAD request, which need not be complete.
 fn script_text(request: &[u8]) -> Option<Cow<'_, [u8]>> {
     match request_effect(request)? {
         CommandEffect::Eval => args(request).nth(1),
@@ -58,7 +65,7 @@ fn script_text(request: &[u8]) -> Option<Cow<'_, [u8]>> {
     }
 }
 
-/// The effect of a request, whose beginning is enough. `None`: it is empty.
+/// The effect of a request, which need not be complete. `None` if the request is empty.
 pub(super) fn request_effect(request: &[u8]) -> Option<CommandEffect> {
     let subcommand = || args(request).nth(1);
     match command_name_fast(request) {
@@ -67,8 +74,7 @@ pub(super) fn request_effect(request: &[u8]) -> Option<CommandEffect> {
     }
 }
 
-/// The name of the command, if the request has at most nine arguments and the name at most nine
-/// bytes.
+/// Fast path for the name of the command: at most nine arguments, and a name of at most nine bytes.
 fn command_name_fast(request: &[u8]) -> Option<&[u8]> {
     match request {
         [b'*', _, b'\r', b'\n', b'$', length @ b'1'..=b'9', b'\r', b'\n', rest @ ..] => {
@@ -78,7 +84,7 @@ fn command_name_fast(request: &[u8]) -> Option<&[u8]> {
     }
 }
 
-/// Whether a complete request, which has this effect, may change the user.
+/// Whether a request may change the user: AUTH, or HELLO with the option AUTH.
 pub(super) fn is_login_request(effect: CommandEffect, request: &[u8]) -> bool {
     match effect {
         CommandEffect::Set(SessionSetting::Auth) => true,
@@ -87,19 +93,19 @@ pub(super) fn is_login_request(effect: CommandEffect, request: &[u8]) -> bool {
     }
 }
 
-/// A request whose reply has an effect.
+/// An outstanding request with an effect, and its number among all requests of the session.
 #[derive(Debug)]
 pub(super) struct TrackedRequest {
     number: u64,
     pub(super) effect: PendingEffect,
 }
 
-/// The effect of such a request, if its reply confirms it.
+/// The effect that a request will have if its reply is no error.
 #[derive(Debug)]
 pub(super) enum PendingEffect {
     Set(SessionSettings),
-    /// `doubtful`: even with an error as its reply, it may have taken effect in part. `unknown`: if it succeeds, it does
-    /// more than is known.
+    /// With `may_apply_partly`, some options may take effect even if the reply is an error. With
+    /// `has_unknown_option`, a success changes more than `values`.
     Hello {
         values: SessionSettings,
         may_apply_partly: bool,
@@ -111,9 +117,10 @@ pub(super) enum PendingEffect {
     Watch,
     Unwatch,
     Reset,
-    /// This many replies follow.
+    /// With the number of replies still to come, one for each channel.
     Subscribe(ChannelKind, u32),
-    /// This many replies follow; 0: one for each current subscription, but at least one.
+    /// With the number of replies still to come. 0 means that no channel was named, so there is one
+    /// reply for each current subscription, and at least one.
     Unsubscribe(ChannelKind, u32),
     Monitor,
     Tracking {
@@ -122,7 +129,7 @@ pub(super) enum PendingEffect {
     ReplyOn,
     Pin,
     ScriptLoad,
-    /// With the request, if it can be sent to another master.
+    /// A blocking command, with a copy of the request if it can be sent to another master.
     Block(Option<Box<RetryRequest>>),
     /// WAIT or WAITAOF.
     Wait,
@@ -130,7 +137,7 @@ pub(super) enum PendingEffect {
 }
 
 impl PendingEffect {
-    /// Whether its reply may change the user.
+    /// Whether the reply to this request may change the user.
     pub(super) fn is_login(&self) -> bool {
         match self {
             PendingEffect::Set(values) | PendingEffect::Hello { values, .. } => {
@@ -140,7 +147,7 @@ impl PendingEffect {
         }
     }
 
-    /// Size of its values.
+    /// The size of the stored settings, which counts towards [`MAX_SETTINGS_BYTES`].
     fn value_bytes(&self) -> usize {
         match self {
             PendingEffect::Set(values) | PendingEffect::Hello { values, .. } => values.len(),
@@ -150,14 +157,13 @@ impl PendingEffect {
 }
 
 impl ExtendedState {
-    /// The outstanding requests whose replies have an effect.
     pub(super) fn tracked(&self) -> impl Iterator<Item = &PendingEffect> {
         self.tracked.iter().map(|request| &request.effect)
     }
 }
 
 impl SessionState {
-    /// The client has sent the text of the script with this SHA-1.
+    /// Remembers that the client has sent the text of the script with this SHA-1.
     pub fn record_eval_script(&mut self, sha: ScriptSha) {
         let ExtendedState { scripts, eval_scripts, .. } = self.protocol.extended_mut();
         if scripts.contains(&sha) || eval_scripts.contains(&sha) {
@@ -171,11 +177,8 @@ impl SessionState {
 }
 
 impl ProtocolState {
-    /// Processes a complete request that is sent now. Returns whether it has the text of a script.
-    ///
-    /// # Errors
-    ///
-    /// The request must not be sent.
+    /// Records a complete request that is sent now, and returns whether it has the text of a
+    /// script. An error means that the request must not be sent to this master.
     pub(super) fn handle_request(
         &mut self,
         effect: CommandEffect,
@@ -201,13 +204,10 @@ impl ProtocolState {
         Ok(matches!(effect, CommandEffect::Eval | CommandEffect::ScriptLoad))
     }
 
-    /// Processes the beginning of a request, of which `body` more bytes are expected. `None`: hold
-    /// it back. Otherwise it counts as sent, and the result says whether it has the text of a
-    /// script.
+    /// Decides about the beginning of a request, whose current value lacks `body_remaining` bytes.
     ///
-    /// # Errors
-    ///
-    /// The request must not be sent.
+    /// `None` holds the request back. Otherwise it counts as sent, and the value says whether it
+    /// has the text of a script. An error means that the request must not be sent to this master.
     pub(super) fn handle_partial_request(
         &mut self,
         partial: &[u8],
@@ -223,7 +223,7 @@ impl ProtocolState {
             return Ok(None);
         }
         if partial.first() != Some(&b'*') {
-            // A line, whose maximum length is known.
+            // An inline request is at most 64 KiB long, so it is held back unless memory is short.
             if low_memory {
                 self.enter_tunnel(CloseReason::Bound);
             }
@@ -261,7 +261,7 @@ impl ProtocolState {
     }
 
     fn track_request(&mut self, effect: CommandEffect, request: &[u8], now: u64) {
-        // A setting without a visible reply may have failed.
+        // Without its reply, it is unknown whether the request took effect.
         let is_reply_visible = match self.reply_mode {
             ReplyMode::On => true,
             ReplyMode::Skip => effect == CommandEffect::ClientReply,
@@ -369,7 +369,7 @@ impl ProtocolState {
             settings.push((setting, if is_default { &[] } else { argv }));
             options = rest;
         }
-        // Any option but the first may be refused after others took effect.
+        // Redis may refuse a later option after an earlier one has taken effect.
         let has_unknown_option = !options.is_empty();
         let may_apply_partly = valid + usize::from(has_unknown_option) > 1;
         match SessionSettings::new(&settings) {
@@ -395,7 +395,7 @@ impl ProtocolState {
         self.push_tracked(effect);
     }
 
-    /// `plain`: without arguments. With arguments it would be refused.
+    /// Redis refuses a RESET that has arguments, so that one has no effect.
     fn track_reset(&mut self, has_no_args: bool) {
         if has_no_args {
             self.sent_transaction = Default::default();
@@ -416,7 +416,8 @@ impl ProtocolState {
             () if equals("SKIP") => ReplyMode::Skip,
             () => return self.count_request(),
         };
-        // In a transaction it is queued or refused, and gets a reply in any case.
+        // In a transaction, CLIENT REPLY is queued or refused, so it is unknown which replies will
+        // follow.
         if self.sent_transaction.multi {
             return self.enter_tunnel(CloseReason::Bound);
         }
@@ -425,7 +426,7 @@ impl ProtocolState {
             return self.push_tracked(PendingEffect::ReplyOn);
         }
         self.replies_suppressed = true;
-        // The kept request is no longer the only outstanding one, even if this request has no
+        // A blocking command can only be repeated if no request follows it, even one without a
         // reply.
         self.clear_retry();
         if self.reply_mode != ReplyMode::Off {
@@ -437,13 +438,14 @@ impl ProtocolState {
         if !self.may_block(request, timeout) {
             return self.count_request();
         }
-        // Only one at a time: if several were outstanding, only the last one could be sent again.
+        // A blocking command behind another one is not copied, because it could not be repeated
+        // alone.
         let is_first = !self.has_blocking_request();
         let retry = is_first.then(|| RetryRequest::blocking(request, timeout, now)).flatten();
         self.push_tracked(PendingEffect::Block(retry.map(Box::new)));
     }
 
-    /// Whether this request may block. Its beginning is enough.
+    /// Whether this request, which need not be complete, may block.
     fn may_block(&self, request: &[u8], timeout: TimeoutArg) -> bool {
         // Nothing blocks in a transaction.
         !self.sent_transaction.multi && is_blocking_request(request, timeout)
@@ -467,11 +469,11 @@ impl ProtocolState {
         }
     }
 
-    /// Counts a sent request whose reply has an effect. It must have a reply.
+    /// Counts a sent request, and queues its effect until the reply. Replies must be switched on.
     pub(super) fn push_tracked(&mut self, effect: PendingEffect) {
         let number = self.sent;
         self.count_request();
-        debug_assert!(self.sent > number, "it gets a reply");
+        debug_assert!(self.sent > number, "a tracked request gets a reply");
         let bytes = effect.value_bytes();
         let extended = self.extended_mut();
         extended.tracked.push_back(TrackedRequest { number, effect });
@@ -485,7 +487,7 @@ impl ProtocolState {
         self.next_tracked.0 = self.next_tracked.0.min(number);
     }
 
-    /// The next request to be answered, if its reply has an effect and is not complete.
+    /// The effect of the request that is answered next, if that request has one.
     pub(super) fn front_tracked(&mut self) -> Option<&mut PendingEffect> {
         if self.next_tracked.0 != self.answered {
             return None;
@@ -493,7 +495,7 @@ impl ProtocolState {
         self.extended.as_mut()?.tracked.front_mut().map(|request| &mut request.effect)
     }
 
-    /// The reply to [`Self::front_tracked`] is complete.
+    /// Counts the request of [`Self::front_tracked`] as answered, and returns its effect.
     pub(super) fn pop_tracked(&mut self) -> Option<PendingEffect> {
         let tracked = &mut self.extended.as_mut()?.tracked;
         let effect = tracked.pop_front()?.effect;
@@ -522,7 +524,8 @@ impl ProtocolState {
             && front.is_some_and(|request| matches!(request.effect, PendingEffect::Block(_)))
     }
 
-    /// Processes a complete frame, which starts with `lead`.
+    /// Records a complete frame from the master: a reply, a message, or a change of subscriptions.
+    /// `prefix` is its first bytes.
     pub(super) fn handle_frame(&mut self, frame: ReplyFrame, prefix: &[u8]) {
         let ack = parse_subscription_ack(frame, prefix);
         let is_push = frame.kind == b'>';
@@ -557,7 +560,8 @@ impl ProtocolState {
         } else {
             self.apply_effect(effect, frame, prefix);
         }
-        // This reply shows the exact position in the stream.
+        // With everything answered, the replies show whether a transaction is really open. A
+        // refused MULTI is corrected here.
         if self.sent == self.answered && !self.mid_request {
             self.sent_transaction = self.open_transaction;
         }
@@ -579,7 +583,8 @@ impl ProtocolState {
         }
     }
 
-    /// EXEC will execute it, and its reply is part of the reply to EXEC.
+    /// Handles a request with an effect inside MULTI. Its result is hidden in the reply to EXEC, so
+    /// the effect cannot be tracked.
     fn handle_queued_reply(&mut self, effect: &PendingEffect) {
         match effect {
             PendingEffect::Set(_) | PendingEffect::Tracking { .. } | PendingEffect::Pin => {
@@ -638,7 +643,8 @@ impl ProtocolState {
         }
     }
 
-    /// Whether this is a subscription message in RESP2, which only its first element shows.
+    /// Whether this is a subscription message in RESP2, which looks like a reply except for its
+    /// first element.
     fn is_resp2_message(&self, frame: ReplyFrame, prefix: &[u8]) -> bool {
         let names = [&b"message"[..], b"pmessage", b"smessage"];
         self.subscribed
@@ -647,7 +653,7 @@ impl ProtocolState {
             && first_element(prefix).is_some_and(|first| names.contains(&first))
     }
 
-    /// Processes one of the replies to the next request.
+    /// Handles one of the replies to SUBSCRIBE or UNSUBSCRIBE, which get one for each channel.
     fn handle_subscription_ack(&mut self, ack: SubscriptionAck, count: Option<i64>) {
         let before = self.subscription_count(ack.kind);
         self.update_subscriptions(ack, count);
@@ -673,8 +679,8 @@ impl ProtocolState {
         }
     }
 
-    /// `count`: the number of current subscriptions, either to shard channels or to channels and
-    /// patterns together.
+    /// Updates the numbers of subscriptions from the `count` in a reply. Redis counts shard
+    /// channels alone, but channels and patterns together.
     fn update_subscriptions(&mut self, ack: SubscriptionAck, count: Option<i64>) {
         let Some(count) = count.and_then(|count| u32::try_from(count).ok()) else {
             return self.enter_tunnel(CloseReason::Tunnel);
@@ -687,7 +693,8 @@ impl ProtocolState {
             ChannelKind::Shard => 0,
         };
         let before = counts[kind as usize];
-        // One subscription more or fewer, or the same number if there was no change.
+        // The number changes by one, or stays if the channel was already in that state. Any other
+        // number means that the replies were misread.
         let expected = if is_subscribe {
             [before, before.saturating_add(1)]
         } else {
@@ -705,8 +712,8 @@ impl ProtocolState {
         self.extended().map_or(0, |extended| extended.subscriptions[kind as usize])
     }
 
-    /// Length of the subscription messages at the start of the input, up to the first frame of
-    /// another kind or the first incomplete one. They have no effect on the session.
+    /// Length of the complete subscription messages at the start of the input. They have no effect
+    /// on the session, so they are skipped quickly.
     #[inline(always)]
     pub(super) fn pubsub_messages_len(&self, input: &[u8]) -> usize {
         let message_kind = if self.resp3 { b'>' } else { b'*' };
@@ -721,7 +728,7 @@ impl ProtocolState {
     }
 }
 
-/// Length of the message that starts, after its type byte, with these bytes.
+/// Length of a subscription message. `bytes` starts after its type byte.
 #[inline(always)]
 fn pubsub_message_len(bytes: &[u8], headers: &mut HeaderCache) -> Option<usize> {
     let head = bytes.first_chunk()?;
@@ -754,13 +761,14 @@ fn parse_subscription_ack(frame: ReplyFrame, prefix: &[u8]) -> Option<Subscripti
     Some(SubscriptionAck { kind, is_subscribe })
 }
 
-/// The SCAN cursors that the current master has given to this session.
+/// The SCAN cursors that the current master has given to a moved session. Any other cursor is from
+/// the old master, and would skip or repeat keys here.
 #[derive(Debug, Default)]
 pub(super) struct ScanCursors(Vec<u64>);
 
 impl ScanCursors {
-    /// Remembers the cursor in the reply to a command of the SCAN family. `lead` is the beginning
-    /// of that reply.
+    /// Remembers the cursor in a reply of the SCAN family. `prefix` is the first bytes of that
+    /// reply.
     fn record(&mut self, prefix: &[u8]) {
         let text = first_element(prefix).and_then(|line| std::str::from_utf8(line).ok());
         let Some(cursor) = text.and_then(|text| text.parse().ok()) else { return };
@@ -772,7 +780,7 @@ impl ScanCursors {
         }
     }
 
-    /// Whether this request refers to something that only exists on another server.
+    /// Whether this request of a moved session refers to a cursor or a client id of the old master.
     fn is_foreign_request(&self, effect: CommandEffect, request: &[u8]) -> bool {
         let has_option = |names: &[&str]| {
             let mut options = args(request).skip(2);

@@ -1,7 +1,15 @@
-//! The state of a client session: outstanding replies, and what the client has set. It decides whether the session can
-//! continue on another master (docs/endpoints.md, sessions).
+//! The state of a session, as far as the bytes that pass reveal it: which replies are outstanding,
+//! and what the client has set. This module does no I/O.
 //!
-//! This module does no I/O: it only inspects the bytes that pass.
+//! [`SessionState`] inspects all data before it is forwarded, and *releases* the bytes that may be
+//! sent now. It also decides whether the session can continue on another master (docs/endpoints.md,
+//! "Sessions"). A session whose protocol cannot be followed, such as TLS, becomes a *tunnel*: its
+//! bytes are forwarded without parsing, and it cannot move.
+//!
+//! A *plain* request, such as GET or SET, gets one reply and leaves nothing behind in the
+//! connection. It is only counted, in this file. `effects.rs` tracks all other requests,
+//! `settings.rs` stores what they set, `retry.rs` repeats refused requests, and `rewrite.rs` has
+//! the requests that the proxy adds.
 
 mod effects;
 mod retry;
@@ -29,11 +37,11 @@ use crate::scripts::ScriptSha;
 
 /// The first byte of TLS: the type of a handshake record.
 const TLS_HANDSHAKE_BYTE: u8 = 0x16;
-/// What a client gets instead of a reply that was not confirmed.
+/// What a client gets instead of a reply that the replicas have not confirmed in time.
 const UNCONFIRMED_ERROR: &[u8] =
     b"-UNCONFIRMED executed by the master, but not confirmed by enough replicas: what it \
     wrote or read may be lost (redis-hive)\r\n";
-/// Settings that belong to one connection, and mean something only there.
+/// Settings that pooled connections do not have, so a session with one of them cannot use the pool.
 const PINNING_SETTINGS: [SessionSetting; 2] = [SessionSetting::NoEvict, SessionSetting::NoTouch];
 
 /// The state of one session. It is small, because every idle session has one.
@@ -41,25 +49,25 @@ const PINNING_SETTINGS: [SessionSetting; 2] = [SessionSetting::NoEvict, SessionS
 pub struct SessionState {
     request_scanner: Requests,
     reply_scanner: Replies,
-    /// The input of the next call starts with this many bytes that `up` has already parsed.
+    /// How many bytes of an incomplete request are held back. They are already parsed, and start
+    /// the next input again.
     buffered: u32,
-    /// Memory is short: hold back little.
+    /// The worker is low on memory, so incomplete requests are forwarded early.
     low_memory: bool,
-    /// What the last replies contained.
     last_replies: LastReplies,
-    /// Number of scripts already reported to the worker.
+    /// How many of the session's scripts were already reported for preloading.
     reported_scripts: u8,
     /// The next request waits until all earlier ones are answered.
     request_deferred: bool,
     protocol: ProtocolState,
 }
 
-/// What replies contained, as far as it matters later.
+/// What the last call of [`SessionState::inspect_replies`] has found.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum LastReplies {
     #[default]
     Other,
-    /// Nothing but that the timeout of a blocking command has passed, while clients were held.
+    /// Only the timeout of a blocking command, while clients were held.
     BlockTimeout,
     Error,
 }
@@ -67,52 +75,54 @@ enum LastReplies {
 /// What to do with bytes from the client.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RequestDecision {
-    /// Number of bytes of the input that may be sent now: complete requests, and the beginning of a
-    /// large one. The caller passes the rest again, in front of the next data. The rest is at most
-    /// 1 MiB if it is the beginning of a request that has to be understood, otherwise less than 64
-    /// KiB.
+    /// How many bytes of the input may be sent now: complete requests, and the beginning of a large
+    /// one. The caller passes the rest again, in front of the next data. That rest is at most 1 MiB
+    /// for a request with an effect, and otherwise less than 64 KiB.
     pub released: usize,
-    /// Number of bytes after them that belong to one bulk string and need no parsing. When the
-    /// input is sent, they may be spliced. Report them with [`SessionState::skip_request_body`].
+    /// Bytes of the current value that are still to come. They need no parsing, so the caller may
+    /// splice them, and report them with [`SessionState::skip_request_body`].
     pub body_remaining: u64,
-    /// After the bytes to be sent comes a request that must not be sent to this master: the session
-    /// ends here.
+    /// The request after the released bytes must not be sent to this master, so the session ends.
     pub cut: Option<CloseReason>,
-    /// Position of the first request with the text of a script: call [`texts`] with the bytes from
-    /// there to `send`.
+    /// Where the first request with the text of a script starts. [`script_texts`] finds the texts
+    /// in the released bytes from there on.
     pub first_script_at: Option<usize>,
-    /// The bytes to be sent are complete requests whose replies have no effect. If the master
-    /// refuses them, they can be sent again ([`SessionState::set_retry_span`]).
+    /// The released bytes are complete plain requests. If the caller stores them
+    /// ([`SessionState::set_retry_span`]), they can be sent again after a refusal.
     pub retryable: bool,
-    /// A request of the proxy follows the bytes to be sent. Pass the input behind it again.
+    /// A request of the proxy follows the released bytes. The caller applies this change, and
+    /// passes the remaining input again.
     pub rewrite: Option<Rewrite>,
 }
 
 /// What to do with bytes from the master.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ReplyDecision {
-    /// Number of bytes of the input that may be sent to the client now. The caller passes the rest
-    /// again, in front of the next data. The rest is the beginning of an error that the client may
-    /// not have to see, or one error for each remembered request.
+    /// How many bytes of the input may be sent to the client now. The caller passes the rest again,
+    /// in front of the next data. That rest is errors that may turn out to be a refusal, which the
+    /// client must not see.
     pub released: usize,
-    /// As in [`RequestDecision`].
+    /// Bytes of the current value that are still to come. The caller may splice them, and report
+    /// them with [`SessionState::skip_reply_body`].
     pub body_remaining: u64,
-    /// After these bytes the master stated, in a switchover, that it did not execute the request.
-    /// The client is not informed. [`SessionState::take_retry`] returns the request, if necessary after
-    /// [`SessionState::prepare_retry`]. Nothing more is read from this master.
+    /// After the released bytes, the master has refused the outstanding requests in a switchover.
+    /// The client does not see that, and nothing more is read from this master.
+    /// [`SessionState::take_retry`] returns the requests, if necessary after
+    /// [`SessionState::prepare_retry`].
     pub not_executed: bool,
-    /// After these bytes the master stated that it dropped the request because it is no longer the
-    /// master, and the request cannot be sent again: the session ends here.
+    /// After the released bytes, the master has dropped a blocking command because it is no longer
+    /// the master. The command cannot be repeated, so the session ends.
     pub cut: Option<CloseReason>,
-    /// The only content is that the timeout of a blocking command has passed. In a switchover this
-    /// is safe to send, because it contains no data.
+    /// The input is only the timeout of a blocking command, during a switchover. It shows no data,
+    /// so it does not stop the session from moving.
     pub block_timed_out: bool,
-    /// After these bytes comes the reply to a request of the proxy. Pass the input behind it again.
+    /// The reply to a request of the proxy follows the released bytes. The caller removes it, and
+    /// passes the remaining input again.
     pub rewrite: Option<Rewrite>,
 }
 
 string_enum! {
-    /// Why a session is closed instead of moved; for counters and metrics.
+    /// Why a session is closed instead of moved. The words are labels of a metric.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
     pub enum CloseReason {
         /// The next master may lack data that this session has seen.
@@ -123,17 +133,19 @@ string_enum! {
         HalfRequest = "half_request",
         /// A blocking command was waiting and cannot be sent again.
         Blocked = "blocked",
-        /// MULTI or WATCH.
+        /// The session was in MULTI, or had used WATCH.
         Transaction = "transaction",
-        /// A subscription or MONITOR.
+        /// The session had a subscription, or had sent MONITOR.
         Subscribed = "subscribed",
-        /// Client-side caching.
+        /// The session used client-side caching, whose invalidations the next master would not
+        /// send.
         Tracking = "tracking",
-        /// WAIT or WAITAOF was used, and the change was not a switchover, or Redis does not know for which writes to wait.
+        /// The session had used WAIT or WAITAOF before a failover, or its WAIT could not have
+        /// included its earlier writes.
         Waited = "waited",
         /// The session uses a script that no node knows.
         Script = "script",
-        /// The session referred to something of the old server: a client, or a SCAN cursor.
+        /// The session referred to something of the old master: a client id, or a SCAN cursor.
         Foreign = "foreign",
         /// A command changed the connection in a way that cannot be repeated.
         Bound = "bound",
@@ -141,7 +153,7 @@ string_enum! {
         Tunnel = "tunnel",
         /// The new master refused the settings of the session, or was too slow.
         Refused = "refused",
-        /// `--move-sessions off`.
+        /// Sessions are never moved (`--move-sessions off`).
         Off = "off",
     }
 }
@@ -149,26 +161,26 @@ string_enum! {
 /// How the master changed: the columns of the table in docs/endpoints.md, sessions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MasterChangeKind {
-    /// A switchover: the new master has everything that the old one acknowledged.
+    /// The new master has every write that the old one acknowledged.
     Switchover,
-    /// The master failed.
+    /// The master failed, so its last writes may be lost.
     Failover,
 }
 
 impl SessionState {
-    /// Inspects data from the client before it is sent. Bytes that may be sent count as sent.
-    /// `now`: milliseconds of any steady clock.
+    /// Inspects data from the client before it is sent. The released bytes count as sent from now
+    /// on. `now` is in milliseconds of any steady clock.
     pub fn inspect_requests(&mut self, input: &[u8], now: u64) -> RequestDecision {
         self.release_requests(input, now, |_| false)
     }
 
-    /// The same while clients are held: only allows the rest of a started request or transaction,
-    /// if there is one ([`SessionState::is_mid_request_or_transaction`]).
+    /// Like [`SessionState::inspect_requests`], while clients are held: releases only the rest of a
+    /// request or transaction that has begun.
     pub fn inspect_held_requests(&mut self, input: &[u8], now: u64) -> RequestDecision {
         self.release_requests(input, now, |state| !state.is_mid_request_or_transaction())
     }
 
-    /// Releases complete requests, and parts that need not be held back, until `ends`.
+    /// Releases complete requests, and the beginning of a large one, until `should_stop` is true.
     fn release_requests(
         &mut self,
         input: &[u8],
@@ -179,7 +191,7 @@ impl SessionState {
         let was_mid_request = self.protocol.mid_request;
         self.request_deferred = false;
         let mut parsed = self.buffered as usize;
-        debug_assert!(parsed <= input.len(), "what was not sent is given again");
+        debug_assert!(parsed <= input.len(), "the input starts with the held-back bytes");
         parsed = parsed.min(input.len());
         while parsed < input.len() && self.protocol.tunnel.is_none() && !should_stop(self) {
             let plain_len = self.release_plain(&input[parsed..]);
@@ -197,7 +209,8 @@ impl SessionState {
                     parsed += end;
                     let request = &input[decision.released..parsed];
                     let is_continuation = std::mem::take(&mut self.protocol.mid_request);
-                    // An empty request has no effect. If this is the rest of a request, its effect was found at its beginning.
+                    // The rest of a request has no effect, because that was recorded with its
+                    // beginning. Neither has an empty request.
                     let effect = if is_continuation { None } else { request_effect(request) };
                     if let Some(effect) = effect {
                         let is_login = is_login_request(effect, request);
@@ -244,13 +257,13 @@ impl SessionState {
             && decision.cut.is_none()
             && decision.rewrite.is_none()
             && self.protocol.is_plain();
-        // Much less than this is held back.
+        // At most about 1 MiB is held back, so the number always fits.
         self.buffered = u32::try_from(parsed - decision.released).unwrap_or(u32::MAX);
         decision
     }
 
-    /// Releases complete requests without an effect on the session, up to the first other one.
-    /// Returns their length.
+    /// Fast path: releases the complete plain requests at the start of the input, and returns their
+    /// length.
     #[inline(always)]
     fn release_plain(&mut self, input: &[u8]) -> usize {
         if self.protocol.reply_mode != ReplyMode::On {
@@ -275,9 +288,9 @@ impl SessionState {
         Ok(outcome)
     }
 
-    /// Whether this request has to wait until all earlier ones are answered, those of the proxy included. Redis 8 does not
-    /// answer a refused login if it has another reply to send at the same time. Then nobody knows which replies belong to
-    /// which requests.
+    /// Whether this request has to wait until all earlier ones are answered, including those of the
+    /// proxy. A login waits because Redis 8 does not answer a refused login if it has another reply
+    /// to send, and then replies could no longer be matched to requests.
     fn must_defer(&self, effect: CommandEffect, is_login: bool) -> bool {
         matches!(self.protocol.wait_barrier, WaitBarrier::Sent { .. })
             || (self.outstanding() > 0
@@ -291,21 +304,21 @@ impl SessionState {
         }
     }
 
-    /// While `thrifty`, only requests of up to a few hundred bytes are held back. A larger one that
-    /// has to be understood is forwarded without parsing, and the session is not followed from then
-    /// on.
+    /// While memory is low, only a few hundred bytes of an incomplete request are held back. A
+    /// larger request with an effect then turns the session into a tunnel.
     pub fn set_low_memory(&mut self, low_memory: bool) {
         self.low_memory = low_memory;
     }
 
-    /// Sets where the last bytes are stored that [`SessionState::inspect_requests`] released, if they were plain.
+    /// Records where the caller has stored the bytes that were released last, or `None` if they
+    /// cannot be sent again.
     #[inline]
     pub fn set_retry_span(&mut self, span: Option<RetrySpan>) {
         self.protocol.retry_span = span;
     }
 
-    /// Inspects data from the master before it is forwarded. `held`: a switchover is in progress,
-    /// so that the new master can execute what the old one refuses.
+    /// Inspects data from the master before it is forwarded. `held` is set during a switchover,
+    /// when requests that the old master refuses can be sent to the next one.
     pub fn inspect_replies(&mut self, input: &[u8], held: bool) -> ReplyDecision {
         let block_timed_out = held && self.is_block_timeout(input);
         self.last_replies =
@@ -313,7 +326,7 @@ impl SessionState {
         let protocol = &mut self.protocol;
         let (mut at, mut plain_until) = (0, protocol.plain_until());
         while protocol.tunnel.is_none() {
-            // Each reply has to be inspected if one of them may be a refusal.
+            // During a switchover any reply may be a refusal, so none is skipped.
             if !held {
                 at += protocol.skip_plain_replies(&self.reply_scanner, &input[at..], plain_until);
             }
@@ -387,11 +400,11 @@ impl SessionState {
         }
     }
 
-    /// Whether this session can continue on another master.
+    /// Whether this session can continue on another master after this kind of change.
     ///
     /// # Errors
     ///
-    /// The reason why not.
+    /// The first reason why it cannot.
     pub fn check_move(&self, change: MasterChangeKind) -> Result<(), CloseReason> {
         let protocol = &self.protocol;
         let has_retry = || protocol.extended().is_some_and(|extended| extended.retry.is_some());
@@ -406,7 +419,8 @@ impl SessionState {
             (protocol.tracking, CloseReason::Tracking),
             (protocol.pinned || protocol.replies_suppressed, CloseReason::Bound),
             (protocol.is_blocked(), CloseReason::Blocked),
-            // After QUIT the client waits for the end of the connection.
+            // After QUIT the client waits for the end of the connection, as if a reply were
+            // outstanding.
             (
                 protocol.sent != protocol.answered || protocol.reply_mode == ReplyMode::Quit,
                 CloseReason::Outstanding,
@@ -420,17 +434,17 @@ impl SessionState {
         {
             return Err(reason);
         }
-        // The reply to a blocking command that timed out did not count for the time of the last
-        // reply, which is only safe in a switchover.
+        // The timeout of a blocking command did not count as the session's last reply, which is
+        // only safe in a switchover.
         if self.last_replies == LastReplies::BlockTimeout && is_failover {
             return Err(CloseReason::Stale);
         }
-        // Half a push message was forwarded.
+        // With no request outstanding, an incomplete frame is half of a push message.
         if self.reply_scanner.is_at_boundary() { Ok(()) } else { Err(CloseReason::Outstanding) }
     }
 
-    /// The session has moved: resets the state of the old connection, but keeps the settings and
-    /// the request for [`SessionState::take_retry`].
+    /// Forgets what belonged to the old master. The settings stay, and so does the request for
+    /// [`SessionState::take_retry`].
     pub fn mark_moved(&mut self) {
         self.protocol.moved = true;
         self.protocol.retry_span = None;
@@ -441,8 +455,10 @@ impl SessionState {
         self.reported_scripts = 0;
     }
 
-    /// These bytes were let go when so many requests had been sent before. `begun`: they begin with the rest
-    /// of a request. `reads_too`: replies to reads wait as well.
+    /// With `--sync-replicas`, records that the replies to the released bytes `sent` have to wait
+    /// for replicas if any of these requests may write; with `sync_reads`, if any may show data.
+    ///
+    /// `sent_before` and `mid_request` are the state before these bytes were inspected.
     pub(crate) fn record_sync_requests(
         &mut self,
         sent_before: u64,
@@ -455,21 +471,22 @@ impl SessionState {
         }
     }
 
-    /// Replies to all outstanding requests wait.
+    /// Makes the replies to all outstanding requests wait for replicas.
     pub(crate) fn require_confirmation_of_all(&mut self) {
         self.protocol.extend_sync_range(self.protocol.answered);
     }
 
-    /// Whether what the master sends now has to wait. `reads_too`: messages that no request asked for as well. A
-    /// script can publish what it has just written.
+    /// Whether the next data of the master has to wait for replicas. With `sync_reads` messages
+    /// wait too, because a script can publish what it has just written.
     pub(crate) fn needs_confirmation(&self, sync_reads: bool) -> bool {
         let protocol = &self.protocol;
         let in_range = protocol.extended().is_some_and(|it| protocol.answered < it.sync_range.1);
         in_range || self.is_tunnel() || (sync_reads && self.receives_messages())
     }
 
-    /// Takes whole replies that were not confirmed in time. Returns what the client gets, and how many bytes
-    /// were taken.
+    /// Consumes the complete replies in `input`, which were not confirmed in time. Returns what the
+    /// client gets instead, with errors in place of the replies that had to wait, and how many
+    /// bytes were consumed.
     pub(crate) fn replace_unconfirmed(&mut self, input: &[u8], held: bool) -> (Vec<u8>, usize) {
         let (mut out, mut at) = (Vec::new(), 0);
         let mut scanner = Replies::default();
@@ -496,7 +513,8 @@ impl SessionState {
         (out, at)
     }
 
-    /// Whether every ordinary request gets its reply on any connection that was set up with [`SessionState::pool_setup`].
+    /// Whether the session's plain requests behave the same on any connection that was set up with
+    /// [`SessionState::pool_setup`].
     pub(crate) fn is_poolable(&self) -> bool {
         let is_pinned = self
             .protocol
@@ -505,39 +523,38 @@ impl SessionState {
         self.protocol.is_plain() && !is_pinned
     }
 
-    /// The session writes on a shared connection.
+    /// Records a write on a pooled connection, which a later `WAIT` on another connection would
+    /// miss.
     pub fn record_shared_write(&mut self) {
         self.protocol.wait_barrier = WaitBarrier::NeededAfterSharedWrite;
     }
 
-    /// Whether it did so since its last change of the master.
+    /// Whether the session has written on a pooled connection, and no barrier has followed yet.
     pub(crate) fn has_written_shared(&self) -> bool {
         self.protocol.wait_barrier == WaitBarrier::NeededAfterSharedWrite
     }
 
-    /// How many requests were sent that get a reply.
+    /// Number of sent requests that get a reply.
     pub(crate) fn sent(&self) -> u64 {
         self.protocol.sent
     }
 
-    /// Number of answered requests.
     #[inline]
     pub(crate) fn answered(&self) -> u64 {
         self.protocol.answered
     }
 
-    /// Number of outstanding replies.
     #[inline]
     pub(crate) fn outstanding(&self) -> u64 {
         self.protocol.sent.saturating_sub(self.protocol.answered)
     }
 
-    /// Whether nothing is outstanding: no reply except of blocking commands, no half request, and
-    /// no open transaction or WATCH. A hold waits for this, for at most 50 ms.
+    /// Whether a hold need not wait for this session: no reply is outstanding except that of a
+    /// blocking command, and no request or transaction is half done.
     pub fn is_idle(&self) -> bool {
         let protocol = &self.protocol;
         let is_answered = protocol.sent == protocol.answered || protocol.is_blocked();
-        // If the protocol cannot be parsed, this is unknown.
+        // What a tunnel waits for is unknown, and it cannot move anyway.
         protocol.tunnel.is_some()
             || (is_answered
                 && !self.is_mid_request_or_transaction()
@@ -563,8 +580,8 @@ impl SessionState {
         self.protocol.mid_request
     }
 
-    /// Whether the master must be informed at once that the client is gone: it waits for the rest
-    /// of a request, or would send a reply later.
+    /// Whether the master has to learn at once that the client has closed, because it would
+    /// otherwise keep waiting for the rest of a request, or pop an element for a blocked client.
     pub(crate) fn needs_eof_forwarded(&self) -> bool {
         self.protocol.mid_request || self.buffered > 0 || self.protocol.has_blocking_request()
     }
@@ -574,19 +591,20 @@ impl SessionState {
         self.protocol.reply_mode == ReplyMode::Quit && self.protocol.sent == self.protocol.answered
     }
 
-    /// Whether requests may continue although clients are held: half of a request was sent, or a
-    /// transaction is open.
+    /// Whether half of a request was sent, or a transaction is open. A hold lets such a session
+    /// finish.
     pub fn is_mid_request_or_transaction(&self) -> bool {
         self.protocol.mid_request || self.protocol.sent_transaction.is_active()
     }
 
-    /// Whether the next request is held back until all earlier ones are answered, those of the proxy included.
+    /// Whether the next request is held back until all earlier ones are answered, including those
+    /// of the proxy.
     pub fn is_request_deferred(&self) -> bool {
         matches!(self.protocol.wait_barrier, WaitBarrier::Sent { .. })
             || (self.request_deferred && self.outstanding() > 0)
     }
 
-    /// Number of bytes that are held back.
+    /// How many bytes of an incomplete request are held back.
     pub fn buffered_bytes(&self) -> u32 {
         self.buffered
     }
@@ -596,39 +614,39 @@ impl SessionState {
         self.protocol.tunnel.is_some()
     }
 
-    /// Whether there are scripts that were not reported to the worker yet. True once; after a move
-    /// all scripts count as new.
+    /// Whether the session has new scripts since the last call. After a move all scripts count as
+    /// new.
     #[inline]
     pub(crate) fn take_has_new_scripts(&mut self) -> bool {
-        // The number is far below 256.
+        // A session remembers at most 64 scripts, so the number fits.
         let scripts = self.scripts().len() as u8;
         std::mem::replace(&mut self.reported_scripts, scripts) != scripts
     }
 
-    /// The scripts that this session has run or loaded by their SHA-1 (40 lower-case hex digits
-    /// each).
+    /// The scripts that this session has run by their SHA-1, or loaded with SCRIPT LOAD.
     pub fn scripts(&self) -> &[ScriptSha] {
         self.protocol.extended().map_or(&[], |extended| &extended.scripts)
     }
 
-    /// The last scripts whose text the client has sent, without those in [`SessionState::scripts`]. It may run them by their
-    /// SHA-1 next: ioredis does so after one `EVAL`, even in a transaction, where it cannot repeat the command.
+    /// The last scripts whose text the client has sent with EVAL, except those in
+    /// [`SessionState::scripts`]. The client may run them by their SHA-1 next: ioredis does so
+    /// after one `EVAL`, even in a transaction, where it cannot repeat the command.
     pub fn eval_scripts(&self) -> &[ScriptSha] {
         self.protocol.extended().map_or(&[], |extended| &extended.eval_scripts)
     }
 
-    /// Whether requests are outstanding, and none of them can block.
+    /// Whether requests are outstanding, and all of them are plain, so that none can block.
     pub(crate) fn has_only_plain_outstanding(&self) -> bool {
         self.outstanding() > 0 && self.protocol.is_plain()
     }
 
-    /// Whether the last replies contained an error.
     #[inline]
     pub(crate) fn last_replies_had_error(&self) -> bool {
         self.last_replies == LastReplies::Error
     }
 
-    /// The state of the parser of replies, to parse the next ones again.
+    /// A copy of the reply scanner, with which the caller can scan the next replies a second time.
+    /// `None` between replies, where a new scanner does the same.
     #[inline]
     pub(crate) fn reply_scanner(&self) -> Option<Replies> {
         (!self.reply_scanner.is_at_boundary()).then(|| self.reply_scanner.clone())
@@ -639,7 +657,7 @@ impl SessionState {
         self.protocol.subscribed || self.protocol.tracking
     }
 
-    /// What keeps this session busy.
+    /// What the list of clients shows for this session.
     pub(crate) fn client_state(&self) -> ClientState {
         let protocol = &self.protocol;
         match protocol.tunnel {
@@ -658,19 +676,19 @@ impl SessionState {
         }
     }
 
-    /// Whether the client has received a reply.
     pub(crate) fn has_received_reply(&self) -> bool {
         self.protocol.answered > 0
     }
 
-    /// Whether the client wants to know that requests take longer for a while.
+    /// Whether the client has asked for notifications of maintenance, which need RESP3.
     pub(crate) fn wants_notifications(&self) -> bool {
         self.protocol.resp3
             && self.protocol.extended().is_some_and(|extended| extended.wants_notifications)
     }
 }
 
-/// Whether the reply to one of these requests waits. Of the last one only the beginning need be here.
+/// Whether the reply to any of these requests has to wait for replicas. The last request need not
+/// be complete.
 fn any_needs_confirmation(sent: &[u8], sync_reads: bool) -> bool {
     let needs_confirmation =
         |name: &[u8]| if sync_reads { may_return_data(name) } else { !is_read_only(name) };
@@ -680,7 +698,8 @@ fn any_needs_confirmation(sent: &[u8], sync_reads: bool) -> bool {
     })
 }
 
-/// The requests in these bytes. If the last one is incomplete or malformed, it has all remaining bytes.
+/// Splits bytes into requests. An incomplete or malformed request comes last, with all remaining
+/// bytes.
 pub(crate) fn split_requests(mut rest: &[u8]) -> impl Iterator<Item = (Request, &[u8])> {
     let mut scanner = Requests::default();
     std::iter::from_fn(move || {
@@ -690,60 +709,60 @@ pub(crate) fn split_requests(mut rest: &[u8]) -> impl Iterator<Item = (Request, 
     })
 }
 
-/// The state of a session, except for parsing.
+/// The part of [`SessionState`] that follows from complete requests and replies. It is separate, so
+/// that it can be changed while a scanner is borrowed.
 #[derive(Debug, Default)]
 struct ProtocolState {
-    /// Number of sent requests with a reply.
+    /// Number of sent requests that get a reply.
     sent: u64,
-    /// Number of answered requests.
     answered: u64,
     next_tracked: NextTracked,
-    /// `None` while it would be empty.
+    /// `None` until a session needs it, so that most sessions use no heap.
     extended: Option<Box<ExtendedState>>,
-    /// Why the protocol is no longer parsed.
+    /// Set if the session is a tunnel, with the reason why it cannot move.
     tunnel: Option<CloseReason>,
     /// Half a request was sent.
     mid_request: bool,
-    /// Transactions begun by sent requests.
+    /// The transaction as it will be if all sent requests succeed.
     sent_transaction: TransactionState,
-    /// Transactions begun by answered requests.
+    /// The transaction as the replies have confirmed it.
     open_transaction: TransactionState,
-    /// Which replies are suppressed.
     reply_mode: ReplyMode,
-    /// Replies may have been suppressed since the last one that shows the position in the stream.
+    /// CLIENT REPLY has suppressed replies, and no reply has shown since then that the master has
+    /// caught up.
     replies_suppressed: bool,
-    /// The session uses RESP3.
     resp3: bool,
     subscribed: bool,
     tracking: bool,
     pinned: bool,
     pub(crate) used_wait: bool,
-    /// A script was used that could not be remembered.
+    /// The session has used a script whose SHA-1 could not be remembered, so it cannot move.
     has_untracked_script: bool,
     moved: bool,
     wait_barrier: WaitBarrier,
-    /// The last released bytes, if they are complete requests whose replies have no effect.
+    /// Where the last released bytes are stored, if they are complete plain requests.
     retry_span: Option<RetrySpan>,
 }
 
 /// State that few sessions have, or only for a short time.
 #[derive(Debug, Default)]
 struct ExtendedState {
-    /// In the order of the requests.
+    /// The outstanding requests that have an effect, oldest first.
     tracked: VecDeque<TrackedRequest>,
-    /// Size of the values in `specials`.
+    /// The total size of the settings in `tracked`.
     tracked_bytes: usize,
     settings: SessionSettings,
     scripts: Vec<ScriptSha>,
     eval_scripts: Vec<ScriptSha>,
     cursors: ScanCursors,
-    /// A request that the old master did not execute.
+    /// Requests that the old master did not execute, and which the next master gets first.
     retry: Option<Box<RetryRequest>>,
-    /// Subscriptions to each of [`ChannelKind`].
+    /// The number of subscriptions of each [`crate::commands::ChannelKind`].
     subscriptions: [u32; 3],
-    /// The client asked for notifications of maintenance.
+    /// The client has sent `CLIENT MAINT_NOTIFICATIONS ON`.
     wants_notifications: bool,
-    /// Replies to the requests from this number to before that one wait for copies.
+    /// The numbers of the requests whose replies wait for replicas: the first, and one past the
+    /// last.
     sync_range: (u64, u64),
 }
 
@@ -760,12 +779,12 @@ impl ProtocolState {
         self.extended.get_or_insert_default()
     }
 
-    /// Stops parsing, and forgets all other state, passwords first.
+    /// Turns the session into a tunnel. All other state is dropped, which also wipes stored
+    /// passwords.
     fn enter_tunnel(&mut self, reason: CloseReason) {
         *self = ProtocolState { tunnel: self.tunnel.or(Some(reason)), ..ProtocolState::default() };
     }
 
-    /// Counts a sent request.
     #[inline]
     fn count_request(&mut self) {
         match self.reply_mode {
@@ -780,8 +799,8 @@ impl ProtocolState {
         self.tunnel.is_none() && self.reply_mode == ReplyMode::On && !self.replies_suppressed
     }
 
-    /// Whether every request gets one reply without an effect, and the session can continue on
-    /// another master.
+    /// Whether all outstanding requests are plain, and the connection has no state that would stop
+    /// a move.
     fn is_plain(&self) -> bool {
         self.next_tracked == NextTracked::NONE
             && !self.mid_request
@@ -793,7 +812,7 @@ impl ProtocolState {
             && !(self.subscribed || self.tracking || self.pinned || self.has_untracked_script)
     }
 
-    /// Replies to the requests from this one to the last that was sent wait.
+    /// Makes the replies wait for replicas from request number `first` up to the last sent request.
     fn extend_sync_range(&mut self, first: u64) {
         let (sent, answered) = (self.sent, self.answered);
         let range = &mut self.extended_mut().sync_range;
@@ -801,12 +820,13 @@ impl ProtocolState {
         *range = (from, sent);
     }
 
-    /// Whether the next reply is one that waits.
+    /// Whether the next reply is replaced by an error if it is not confirmed.
     fn next_needs_confirmation(&mut self) -> bool {
         let number = self.answered;
         let range = self.extended().map(|it| it.sync_range.0..it.sync_range.1);
         let in_range = range.is_some_and(|range| range.contains(&number));
-        // Replies to what sets the session say how that went.
+        // The reply to a request such as SELECT or MULTI stays, because the client needs to know
+        // the state of its session.
         let returns_data = |effect: &PendingEffect| {
             matches!(effect, PendingEffect::Exec | PendingEffect::Block(_) | PendingEffect::Scan)
         };
@@ -814,13 +834,14 @@ impl ProtocolState {
         in_range && !is_session_reply
     }
 
-    /// Frames with lower numbers are replies without an effect, except for push messages.
+    /// The number of the first request that is not plain, or not sent yet. Until it is reached,
+    /// every frame except a push message is a plain reply.
     fn plain_until(&self) -> u64 {
         if self.subscribed && !self.resp3 { 0 } else { self.next_tracked.0.min(self.sent) }
     }
 
-    /// Skips replies without an effect up to this number, and subscription messages, if they are
-    /// complete and of common kinds. Returns their length.
+    /// Fast path: skips complete, simple replies up to request number `until`, and subscription
+    /// messages. Returns their length.
     #[inline(always)]
     fn skip_plain_replies(&mut self, scanner: &Replies, input: &[u8], until: u64) -> usize {
         let (count, end) = scanner.skip_simple(input, until.saturating_sub(self.answered));
@@ -834,9 +855,10 @@ impl ProtocolState {
     }
 }
 
-/// The number of the first request whose reply has an effect, counted from 0. No request has the highest number.
+/// The number of the oldest outstanding request that has an effect, counted from 0; `u64::MAX` if
+/// there is none.
 #[derive(Debug, PartialEq)]
-struct NextTracked(pub(super) u64);
+struct NextTracked(u64);
 
 impl NextTracked {
     const NONE: NextTracked = NextTracked(u64::MAX);
@@ -848,7 +870,6 @@ impl Default for NextTracked {
     }
 }
 
-/// An open transaction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct TransactionState {
     multi: bool,
@@ -861,26 +882,27 @@ impl TransactionState {
     }
 }
 
-/// Which replies are suppressed.
+/// Which replies Redis sends, as set by CLIENT REPLY.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum ReplyMode {
     #[default]
     On,
     Skip,
     Off,
-    /// QUIT was sent: the master executes nothing after it.
+    /// QUIT was sent, and the master executes nothing after it.
     Quit,
 }
 
-/// Where the last bytes are stored that [`super::SessionState::inspect_requests`] released.
+/// Where released requests are stored in the worker's retry buffer. The position and the length are
+/// packed into one number, to keep sessions small.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RetrySpan(NonZeroU64);
 
 impl RetrySpan {
-    /// Maximum length of a stored piece.
+    /// The length has the lowest 13 bits.
     pub const MAX_LEN: usize = (1 << 13) - 1;
 
-    /// Marks a piece of `len` bytes at this position, which must be more than 0.
+    /// The span of `len` bytes at position `start`, which must be above 0.
     pub fn new(start: u64, len: usize) -> Option<RetrySpan> {
         NonZeroU64::new(start << 13 | len as u64).map(RetrySpan)
     }
@@ -898,7 +920,6 @@ impl RetrySpan {
 mod tests {
     use super::*;
 
-    /// Requests are sent one by one, and each reply is given back.
     #[test]
     fn only_requests_that_cannot_block_are_plain() {
         let mut state = SessionState::default();
@@ -934,7 +955,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_known_to_read_may_write() {
+    fn unknown_commands_count_as_writes() {
         let reads =
             [&b"GET a\r\n"[..], b"*2\r\n$3\r\nget\r\n$1\r\na\r\n*1\r\n$4\r\nPING\r\n", b"\r\n"];
         let writes = [&b"SET a 1\r\n"[..], b"*1\r\n$4\r\nPING\r\n*1\r\n$4\r\nEXEC\r\n", b"FOO\r\n"];
@@ -984,11 +1005,12 @@ mod tests {
             send_with(&mut state, format!("{request}\r\n").as_bytes(), true);
             assert_eq!(state.needs_confirmation(true), waits, "{request}");
             state.inspect_replies(reply.as_bytes(), false);
-            assert!(!state.needs_confirmation(true), "{request}: it is answered");
+            assert!(!state.needs_confirmation(true), "{request}: the request is answered");
         }
     }
 
-    /// A script can publish what it has just written, and an invalidation names a key that was.
+    /// A script can publish what it has just written, and an invalidation names a key that was
+    /// written.
     #[test]
     fn with_sync_reads_messages_wait_too() {
         let subscribed = "*3\r\n$9\r\nsubscribe\r\n$4\r\nnews\r\n:1\r\n";

@@ -1,4 +1,8 @@
-//! A waiting blocking command, or refused requests, which can be sent to another master.
+//! Repeats requests on the next master after a switchover (docs/endpoints.md, "Repeated requests").
+//!
+//! A request is only repeated if the old master has stated that it did not execute it: with
+//! `-UNBLOCKED` for a blocking command, or with `-READONLY` for all outstanding requests. The
+//! client never sees these errors.
 
 use std::borrow::Cow;
 
@@ -9,46 +13,46 @@ use super::{ProtocolState, RetrySpan, SessionState, split_requests};
 use crate::commands;
 use crate::commands::{CommandEffect, TimeoutArg};
 
-/// Maximum size of a request that is kept.
+/// A longer blocking command is not copied, so it cannot be repeated.
 const MAX_RETRY_REQUEST_BYTES: usize = 64 * 1024;
-/// The answer of a replica to a write, before it checks anything else. (The answer to a script that
-/// writes halfway through is longer.)
+/// The answer of a replica to a write that it did not begin to execute. A script that fails at a
+/// write halfway through gets a longer error, which therefore does not match.
 const READONLY_ERROR: &[u8] = b"-READONLY You can't write against a read only replica.\r\n";
-/// Commands that run code. A refusal may come after a part of it was executed, and is passed on to
-/// the client.
+/// Commands that run functions. A part of the function may have run before the refusal, so they are
+/// never repeated.
 const FUNCTION_CALL_COMMANDS: [&str; 4] = ["FCALL", "FCALL_RO", "TFCALL", "TFCALLASYNC"];
 /// Length of the shortest request with a reply: a letter and a line feed.
 const MIN_REQUEST_BYTES: u64 = 2;
-/// A master that becomes a replica sends this to all blocked clients, and closes.
+/// A master that becomes a replica sends this to all blocked clients, and closes their connections.
 const UNBLOCKED_ERROR: &[u8] = b"-UNBLOCKED force unblock";
 /// A replica sends these to a blocking command that would write, and to WAIT and WAITAOF.
 const NOT_MASTER_ERRORS: [&[u8]; 2] = [b"-READONLY ", b"-ERR WAIT"];
 
-/// How to handle a request that the old master did not execute.
+/// What to do about requests that the old master did not execute.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RetryAction {
-    /// Send it to the new master, before any other data of the client. The session state already
-    /// includes it, so do not pass it to [`SessionState::inspect_requests`].
+    /// Send these bytes to the new master, before any other data of the client. The session state
+    /// already counts them, so they must not be passed to [`SessionState::inspect_requests`].
     Resend(Vec<u8>),
-    /// Its timeout has passed: send this to the client.
+    /// The blocking command has timed out in the meantime, so send this reply to the client.
     TimeoutReply(&'static [u8]),
 }
 
 impl SessionState {
-    /// Whether an old master may still report that it did not execute the outstanding requests.
+    /// Whether the outstanding requests could be repeated if the master refused them.
     pub(crate) fn may_be_retried(&self) -> bool {
         self.protocol.may_be_refused() || self.protocol.is_blocked_retryable()
     }
 
-    /// Where the requests are stored that the old master did not execute. [`SessionState::prepare_retry`] needs
-    /// them.
+    /// Where the refused requests are stored, which the caller passes to
+    /// [`SessionState::prepare_retry`].
     pub fn refused_span(&self) -> Option<RetrySpan> {
         self.protocol.retry_span.filter(|_| self.protocol.may_be_refused())
     }
 
-    /// Takes back the outstanding requests, which were the last of these bytes and were refused.
-    /// Returns `false` if they cannot be sent again; then the next call of [`SessionState::inspect_replies`]
-    /// forwards the refusal.
+    /// Takes back the outstanding requests, which are the last ones in `sent`, to send them again.
+    /// Returns `false` if they cannot be repeated. The next call of
+    /// [`SessionState::inspect_replies`] then releases the refusal.
     pub fn prepare_retry(&mut self, sent: Option<&[u8]>) -> bool {
         let protocol = &mut self.protocol;
         protocol.retry_span = None;
@@ -62,28 +66,30 @@ impl SessionState {
         true
     }
 
-    /// Accepts unforwarded data of a master if it is the reply for the timeout of a blocking
-    /// command. [`SessionState::take_retry`] then returns that reply.
+    /// Consumes the last data of an old master if it is only the timeout of a blocking command.
+    /// [`SessionState::take_retry`] then returns that reply.
     pub(crate) fn accept_block_timeout(&mut self, input: &[u8]) -> bool {
         let block_timed_out = self.is_block_timeout(input);
         if block_timed_out {
             self.protocol.prepare_blocking_retry();
-            // One millisecond after time 0 has always passed, so `take_retry` answers the client.
+            // This timeout has always passed, so `take_retry` answers the client instead of
+            // repeating the command.
             let expired = RetryRequest { timeout_millis: 1, ..RetryRequest::default() };
             self.protocol.extended_mut().retry = Some(Box::new(expired));
         }
         block_timed_out
     }
 
-    /// Whether this is exactly the reply for the timeout of a blocking command.
+    /// Whether the input is exactly the null reply with which the one outstanding blocking command
+    /// times out.
     pub(super) fn is_block_timeout(&self, input: &[u8]) -> bool {
         matches!(input, b"*-1\r\n" | b"$-1\r\n" | b"_\r\n")
             && self.protocol.is_blocked()
             && self.reply_scanner.is_at_boundary()
     }
 
-    /// Returns, once, the request that was not executed; a blocking one with the rest of its
-    /// timeout. Call this before the next [`SessionState::inspect_requests`].
+    /// Takes the requests that the old master did not execute. A blocking command gets the rest of
+    /// its timeout. Call this before the next [`SessionState::inspect_requests`].
     pub fn take_retry(&mut self, now: u64) -> Option<RetryAction> {
         let mut retry = self.protocol.extended.as_mut()?.retry.take()?;
         if !retry.update_timeout(now) {
@@ -103,22 +109,21 @@ impl SessionState {
     }
 }
 
-/// Whether a reply states that its request was not executed.
+/// Whether the next replies state that the outstanding requests were not executed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ReplyRefusal {
     NotRefused,
-    /// More data is needed.
+    /// More data is needed to decide.
     Incomplete,
-    /// It was not executed, and can be sent to another master.
+    /// The requests were not executed, and can be sent to another master.
     Retryable,
-    /// It was not executed, and cannot be sent again. The client does not receive this error, which
-    /// a master never sends on its own.
+    /// A blocking command was dropped and cannot be repeated. The client is closed instead of
+    /// getting this error, which it would never get from a single Redis.
     NotRetryable,
 }
 
 impl ProtocolState {
-    /// What the next replies state about all outstanding requests. `held`: a switchover is in
-    /// progress.
+    /// Checks whether the next replies are a refusal. `held` is set during a switchover.
     pub(super) fn classify_refusal(&mut self, replies: &[u8], held: bool) -> ReplyRefusal {
         let is_blocking =
             matches!(self.front_tracked(), Some(PendingEffect::Block(_) | PendingEffect::Wait));
@@ -138,7 +143,8 @@ impl ProtocolState {
             Some(true) => ReplyRefusal::Retryable,
             Some(false) => {
                 if replies.starts_with(READONLY_ERROR) {
-                    // The client receives a reply, so the remaining requests count as executed.
+                    // The client receives this refusal, so the later requests must not be repeated
+                    // without it.
                     self.retry_span = None;
                 }
                 ReplyRefusal::NotRefused
@@ -147,7 +153,7 @@ impl ProtocolState {
         }
     }
 
-    /// Forgets the blocking command that could be sent to another master, outstanding or refused.
+    /// Drops the copies of all requests that could have been repeated.
     pub(super) fn clear_retry(&mut self) {
         let Some(extended) = &mut self.extended else { return };
         extended.retry = None;
@@ -158,22 +164,22 @@ impl ProtocolState {
         }
     }
 
-    /// Whether exactly one blocking command is outstanding, and it can be sent to another master.
+    /// Whether the only outstanding request is a blocking command that can be repeated.
     fn is_blocked_retryable(&self) -> bool {
         let front = self.extended().and_then(|extended| extended.tracked.front());
         self.is_blocked()
             && front.is_some_and(|request| matches!(request.effect, PendingEffect::Block(Some(_))))
     }
 
-    /// The same for requests that do not block. Replies to requests before the last released ones
-    /// need not be withheld.
+    /// Whether all outstanding requests may be among the stored plain requests. Their number is not
+    /// known exactly, so it is estimated from their length.
     pub(super) fn may_be_refused(&self) -> bool {
         let outstanding = self.sent - self.answered;
         let max_requests = |span: RetrySpan| span.len() as u64 / MIN_REQUEST_BYTES;
         outstanding > 0 && self.retry_span.is_some_and(|span| outstanding <= max_requests(span))
     }
 
-    /// The only outstanding request, a blocking command that is kept, was not executed.
+    /// Takes back the only outstanding request, a blocking command, to send it again.
     pub(super) fn prepare_blocking_retry(&mut self) {
         if let Some(PendingEffect::Block(retry)) = self.pop_tracked() {
             self.extended_mut().retry = retry;
@@ -189,7 +195,8 @@ fn starts_with_error(errors: &[&[u8]], reply: &[u8]) -> Option<bool> {
     (!errors.iter().any(|error| error.starts_with(reply))).then_some(false)
 }
 
-/// Whether all `outstanding` requests were refused; `None` if more data is needed to decide.
+/// Whether the replies are exactly one `-READONLY` for each outstanding request; `None` if more
+/// data is needed to decide.
 fn are_all_refused(replies: &[u8], outstanding: u64) -> Option<bool> {
     let mut remaining = outstanding;
     let mut rest = replies;
@@ -205,8 +212,7 @@ fn are_all_refused(replies: &[u8], outstanding: u64) -> Option<bool> {
     }
 }
 
-/// The last `count` of these requests, which were sent together, if all of them may be sent again
-/// after a refusal.
+/// The last `count` of the requests in `sent`, if all of them may be repeated after a refusal.
 fn last_retryable_requests(sent: &[u8], count: u64) -> Option<&[u8]> {
     let requests: Vec<_> = split_requests(sent).collect();
     let (mut start, mut remaining) = (sent.len(), count);
@@ -224,14 +230,15 @@ fn last_retryable_requests(sent: &[u8], count: u64) -> Option<&[u8]> {
     sent.get(start..).filter(|_| remaining == 0)
 }
 
-/// Whether a refused request was not executed at all, and means the same later.
+/// Whether a refusal proves that no part of this request was executed, and the request means the
+/// same later. The stream id `$` does not.
 fn is_retryable_request(request: &[u8]) -> bool {
     let mut argv = args(request);
     let Some(name) = argv.next() else { return true };
     let subcommand = || args(request).nth(1);
     let calls_function =
         FUNCTION_CALL_COMMANDS.iter().any(|command| name.eq_ignore_ascii_case(command.as_bytes()));
-    // The behaviour of module commands is unknown.
+    // Commands of modules have a dot in their names, and their behaviour is unknown.
     let is_module_command = name.contains(&b'.');
     commands::command_effect(&name, subcommand) == CommandEffect::NoEffect
         && !calls_function
@@ -239,24 +246,25 @@ fn is_retryable_request(request: &[u8]) -> bool {
         && argv.all(|arg| *arg != *b"$")
 }
 
-/// A blocking command that can be sent again, or several other requests.
+/// A copy of requests that can be sent to another master: one blocking command, or some plain
+/// requests.
 #[derive(Debug, Default)]
 pub(super) struct RetryRequest {
     request: Vec<u8>,
-    /// Number of requests that do not block; 0 for one blocking command.
+    /// Number of plain requests; 0 for a blocking command.
     plain_count: u64,
-    /// Position of the timeout among its arguments.
+    /// Position of the timeout among the arguments.
     timeout_index: usize,
     timeout_in_seconds: bool,
-    /// Timeout in milliseconds; 0: none.
+    /// 0 means that the command blocks forever.
     timeout_millis: u64,
-    /// When it was sent, in milliseconds of the clock for [`super::SessionState::inspect_requests`].
+    /// When the command was sent, on the clock of [`SessionState::inspect_requests`].
     sent_at_millis: u64,
 }
 
 impl RetryRequest {
-    /// `None` if it cannot be sent again: it is too long, its timeout cannot be parsed, or its
-    /// meaning depends on when it is sent.
+    /// Copies a blocking command. `None` if it cannot be repeated: it is too long, its timeout
+    /// cannot be parsed, or its meaning depends on when it is sent.
     pub(super) fn blocking(request: &[u8], timeout: TimeoutArg, now: u64) -> Option<RetryRequest> {
         let argv: Vec<Cow<'_, [u8]>> = args(request).collect();
         let timeout_index = timeout_arg_index(&argv, timeout)?;
@@ -305,7 +313,7 @@ impl RetryRequest {
     }
 }
 
-/// Whether this request can block.
+/// Whether a command of the blocking kind really blocks: XREAD only does with the option BLOCK.
 pub(super) fn is_blocking_request(request: &[u8], timeout: TimeoutArg) -> bool {
     timeout != TimeoutArg::BlockOption || {
         let argv: Vec<Cow<'_, [u8]>> = args(request).collect();
@@ -321,7 +329,8 @@ fn timeout_arg_index(argv: &[Cow<'_, [u8]>], timeout: TimeoutArg) -> Option<usiz
     }
 }
 
-/// Whether it reads a stream from its end at the time of the request (`$`), or from its last entry.
+/// Whether an XREAD starts at the end of a stream (`$`) or at its last entry (`+`). Repeated later,
+/// it would miss the entries in between.
 fn reads_from_stream_end(argv: &[Cow<'_, [u8]>]) -> bool {
     let keys_and_ids = find_xread_option(argv, "STREAMS")
         .and_then(|index| argv.get(index + 1..))
@@ -329,7 +338,8 @@ fn reads_from_stream_end(argv: &[Cow<'_, [u8]>]) -> bool {
     keys_and_ids[keys_and_ids.len() / 2..].iter().any(|id| matches!(&**id, b"$" | b"+"))
 }
 
-/// Position of an option of XREAD or XREADGROUP. STREAMS is the last option.
+/// Position of an option of XREAD or XREADGROUP. The search ends at STREAMS, after which any word
+/// may be a key.
 fn find_xread_option(argv: &[Cow<'_, [u8]>], option: &str) -> Option<usize> {
     let mut index = 1;
     while let Some(arg) = argv.get(index) {
@@ -347,7 +357,7 @@ fn find_xread_option(argv: &[Cow<'_, [u8]>], option: &str) -> Option<usize> {
     None
 }
 
-/// Rounded up, so that a short time does not become 0, which means no limit.
+/// Rounds up, so that a short time does not become 0, which means no limit.
 fn parse_seconds_as_millis(seconds: &str) -> Option<u64> {
     let seconds = seconds.parse::<f64>().ok().filter(|it| it.is_finite() && *it >= 0.0)?;
     Some((seconds * 1000.0).ceil() as u64)

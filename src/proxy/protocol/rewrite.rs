@@ -1,50 +1,58 @@
-//! Where the data that is forwarded differs from the data that came: requests that the proxy adds or replaces.
+//! The few requests that the proxy adds or replaces, so that a client sees no difference from a
+//! direct connection.
 
 use hive_resp::args;
 
 use super::{ProtocolState, ReplyMode, SessionState};
 use crate::commands::CommandEffect;
 
-/// Lets `WAIT` on a connection include all earlier writes, as if they had come on it. (Redis 8 and Valkey note their
-/// offset only after commands that are replicated. This one is, and changes nothing.)
+/// Sent before `WAIT`, so that it includes the writes that the session made on other connections.
+///
+/// Redis remembers for each connection the replication offset of its last write. Redis 8 and Valkey
+/// update it only for commands that are replicated. `SWAPDB 0 0` is replicated, and changes
+/// nothing.
 pub const WAIT_BARRIER_REQUEST: &[u8] = b"*3\r\n$6\r\nSWAPDB\r\n$1\r\n0\r\n$1\r\n0\r\n";
-/// Replaces a request that names capabilities. Valkey ignores unknown capabilities.
+/// Replaces CLIENT CAPA, so that Valkey does not redirect the client. Valkey ignores the unknown
+/// capability `-`.
 const EMPTY_CAPA_REQUEST: &[u8] = b"*3\r\n$6\r\nCLIENT\r\n$4\r\nCAPA\r\n$1\r\n-\r\n";
-/// Replaces a request for notifications of maintenance, which the proxy sends. Every server answers it with `+OK`, and it
-/// changes nothing, as the session has replies. After an error, clients that require notifications disconnect.
+/// Replaces CLIENT MAINT_NOTIFICATIONS, which Redis would refuse, and then clients that require
+/// notifications would disconnect. Every server answers this request with `+OK`, and it changes
+/// nothing, because replies are on already.
 const ACCEPT_NOTIFICATIONS_REQUEST: &[u8] = b"*3\r\n$6\r\nCLIENT\r\n$5\r\nREPLY\r\n$2\r\nON\r\n";
-
-/// Replaces such a request if not all nodes accept it. Redis refuses it.
+/// Replaces CLIENT MAINT_NOTIFICATIONS if not all nodes support it. Redis answers with an error.
 const REFUSE_NOTIFICATIONS_REQUEST: &[u8] = b"*2\r\n$6\r\nCLIENT\r\n$19\r\nMAINT_NOTIFICATIONS\r\n";
 
-/// A change of the data behind the bytes that may be sent.
+/// A change to the data that follows the released bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rewrite {
-    /// Number of bytes that are left out.
+    /// How many bytes are dropped.
     pub remove: usize,
     /// What is sent in their place.
     pub insert: &'static [u8],
 }
 
-/// Writes of a session that `WAIT` would not include. Redis notes their offset for each connection, and they came on
-/// another one.
+/// Whether `WAIT` needs [`WAIT_BARRIER_REQUEST`] first, because the session has written on another
+/// connection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum WaitBarrier {
     #[default]
     NotNeeded,
-    /// Writes on an earlier master. This one has them, but its replicas may still be receiving them.
+    /// The session wrote on an earlier master. The current master has those writes, but its
+    /// replicas may still be receiving them.
     NeededAfterMove,
-    /// Writes on shared connections.
+    /// The session wrote on a pooled connection.
     NeededAfterSharedWrite,
-    /// The same as one of these, but [`WAIT_BARRIER_REQUEST`] was sent, and its reply is outstanding.
+    /// The barrier was sent, and its reply is outstanding. `shared` is whether pooled writes made
+    /// it necessary.
     Sent { shared: bool },
-    /// The master has refused [`WAIT_BARRIER_REQUEST`] after writes on shared connections.
+    /// The master has refused the barrier after pooled writes, so a `WAIT` would report too much.
     Refused,
 }
 
 impl SessionState {
-    /// The same change while a node of the first release takes part. It accepts no request for notifications, and some
-    /// clients that were once accepted cannot connect without them.
+    /// Turns an accepted request for notifications into a refused one, because the hive has a node
+    /// of the first release. That node refuses the request, and some clients that were accepted
+    /// once cannot connect where they are refused.
     pub fn refuse_notifications(&mut self, rewrite: Rewrite) -> Rewrite {
         if rewrite.insert != ACCEPT_NOTIFICATIONS_REQUEST {
             return rewrite;
@@ -59,7 +67,8 @@ impl ProtocolState {
     pub(super) fn needs_wait_barrier(&self, effect: CommandEffect, is_login: bool) -> bool {
         let is_needed = match self.wait_barrier {
             WaitBarrier::NeededAfterMove => effect == CommandEffect::Wait,
-            // After the others it cannot be executed (see below), and the next user may not have the right.
+            // The barrier also precedes MULTI and CLIENT REPLY, after which it could not be sent,
+            // and a login, because the next user may lack the right for it.
             WaitBarrier::NeededAfterSharedWrite => {
                 matches!(
                     effect,
@@ -68,15 +77,15 @@ impl ProtocolState {
             }
             _ => false,
         };
-        // In a transaction it would be queued. If replies are suppressed, or messages look like replies, its own could not
-        // be told from others.
+        // In a transaction the barrier would be queued. If replies are suppressed, or messages look
+        // like replies, its reply could not be recognised.
         let is_unambiguous = self.reply_mode == ReplyMode::On
             && !self.replies_suppressed
             && (self.resp3 || !self.subscribed);
         is_needed && !self.sent_transaction.multi && is_unambiguous
     }
 
-    /// What is sent before this request or in its place.
+    /// What the proxy sends before this request or in its place, if anything.
     pub(super) fn rewrite_request(
         &mut self,
         effect: CommandEffect,
@@ -93,7 +102,7 @@ impl ProtocolState {
             self.count_request();
             return Some(Rewrite { remove: request.len(), insert: EMPTY_CAPA_REQUEST });
         }
-        // In a transaction Redis has to refuse it.
+        // In a transaction the original request is forwarded, so that Redis refuses it.
         if effect == CommandEffect::MaintNotifications
             && self.reply_mode == ReplyMode::On
             && !self.sent_transaction.multi
@@ -106,13 +115,14 @@ impl ProtocolState {
         None
     }
 
-    /// Whether the next reply is that to [`WAIT_BARRIER_REQUEST`]. Push messages may come before it.
+    /// Whether the next frame is the reply to [`WAIT_BARRIER_REQUEST`], and not a push message.
     pub(super) fn expects_barrier_reply(&self, replies: &[u8]) -> bool {
         matches!(self.wait_barrier, WaitBarrier::Sent { .. })
             && replies.first().is_some_and(|kind| *kind != b'>')
     }
 
-    /// Leaves out the reply to [`WAIT_BARRIER_REQUEST`], with which this data begins. `None`: more data is needed.
+    /// Removes the reply to [`WAIT_BARRIER_REQUEST`] from the start of `replies`. `None` if it is
+    /// incomplete.
     pub(super) fn consume_barrier_reply(&mut self, replies: &[u8]) -> Option<Rewrite> {
         let line_len = replies.iter().position(|byte| *byte == b'\n')? + 1;
         let is_refused = replies.starts_with(b"-");
@@ -124,7 +134,7 @@ impl ProtocolState {
     }
 }
 
-/// Whether a request switches notifications of maintenance on or off. `None`: it is not valid.
+/// Whether CLIENT MAINT_NOTIFICATIONS says ON or OFF. `None` if it says neither.
 fn parse_notifications_switch(request: &[u8]) -> Option<bool> {
     let value = args(request).nth(2)?;
     let equals = |arg: &[u8]| value.eq_ignore_ascii_case(arg);

@@ -1,4 +1,5 @@
-//! The settings of a session, as requests that repeat them.
+//! What a client has set (login, protocol, database, names), and the requests that set it again on
+//! another connection.
 
 use std::fmt;
 
@@ -9,12 +10,12 @@ use super::effects::PendingEffect;
 use super::{ExtendedState, SessionState};
 use crate::commands::SessionSetting;
 
-/// Maximum size of the values of a session, including unconfirmed ones.
+/// Limit on the settings of a session, including those whose replies are outstanding.
 pub(super) const MAX_SETTINGS_BYTES: usize = 16 * 1024;
-/// Settings on which replies to ordinary requests depend.
+/// The settings on which replies depend. Sessions share connections only if these are equal.
 const POOL_SETTINGS: [SessionSetting; 3] =
     [SessionSetting::Auth, SessionSetting::Protocol, SessionSetting::Db];
-/// Settings that only show people whose connection it is.
+/// The settings that only label a connection in `CLIENT LIST`.
 const NAME_SETTINGS: [SessionSetting; 3] =
     [SessionSetting::Name, SessionSetting::LibName, SessionSetting::LibVer];
 /// The user of a connection without a login.
@@ -23,44 +24,38 @@ const DEFAULT_USER: &[u8] = b"default";
 /// Requests that set up a connection, and the number of their replies. Contains passwords.
 pub(crate) type SetupRequests = (Zeroizing<Vec<u8>>, u32);
 
-/// The settings of a session that identify the application.
+/// The settings that identify an application in the list of clients. Unset ones are empty.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ClientIdentity<'a> {
-    /// The user of the last successful login.
     pub(crate) user: &'a [u8],
-    /// The name of the connection, or nothing.
     pub(crate) name: &'a [u8],
-    /// The client library, or nothing.
     pub(crate) library: &'a [u8],
-    /// Its version, or nothing.
     pub(crate) version: &'a [u8],
-    /// The number of the database.
     pub(crate) db: u32,
 }
 
 impl SessionState {
-    /// The requests that repeat the settings on a new connection, and the number of their replies,
-    /// none of which may be an error. Contains passwords.
+    /// The requests that repeat all settings on a new connection. Each of them has to succeed.
     pub fn setup_requests(&self) -> SetupRequests {
         self.requests_for(&SessionSetting::ALL)
     }
 
-    /// The same, only for the login.
+    /// The request that repeats the login, if there is one.
     pub(crate) fn login_requests(&self) -> SetupRequests {
         self.requests_for(&[SessionSetting::Auth])
     }
 
-    /// The requests that set up such a connection, and the number of their replies. Contains passwords.
+    /// The requests that set up a pooled connection for this session: login, protocol and database.
     pub(crate) fn pool_setup(&self) -> SetupRequests {
         self.requests_for(&POOL_SETTINGS)
     }
 
-    /// The requests that give a connection the names of this session, and the number of their replies.
+    /// The requests that give a connection the names of this session.
     pub(crate) fn set_name_requests(&self) -> SetupRequests {
         self.requests_for(&NAME_SETTINGS)
     }
 
-    /// The requests that remove these names.
+    /// The requests that remove this session's names from a connection.
     pub(crate) fn clear_name_requests(&self) -> SetupRequests {
         let (mut requests, mut replies) = SetupRequests::default();
         let settings = self.protocol.settings();
@@ -73,17 +68,14 @@ impl SessionState {
         (requests, replies)
     }
 
-    /// The same, for some of the settings.
     fn requests_for(&self, settings: &[SessionSetting]) -> SetupRequests {
         self.protocol.settings().map(|values| values.requests(settings)).unwrap_or_default()
     }
 
-    /// Whether the client has logged in.
     pub(crate) fn has_login(&self) -> bool {
         self.protocol.settings().is_some_and(|settings| settings.contains(SessionSetting::Auth))
     }
 
-    /// The application of this session.
     pub(crate) fn identity(&self) -> ClientIdentity<'_> {
         let value_of = |setting| {
             let settings = self.protocol.settings();
@@ -100,13 +92,13 @@ impl SessionState {
         }
     }
 
-    /// The user of the last successful login.
+    /// The user of the last successful login, or the default user.
     fn user(&self) -> &[u8] {
         self.protocol.extended().and_then(logged_in_user).unwrap_or(DEFAULT_USER)
     }
 
-    /// The user for whose clients this one counts. `None` while that is not known: before the first request, or
-    /// while a login is outstanding.
+    /// The user towards whose `--max-clients-per-user` this client counts. `None` while a login is
+    /// outstanding, and before a request shows that the client sends none.
     pub(crate) fn user_for_limit(&self) -> Option<&[u8]> {
         let protocol = &self.protocol;
         let outstanding = protocol.sent.saturating_sub(protocol.answered);
@@ -127,16 +119,18 @@ fn logged_in_user(extended: &ExtendedState) -> Option<&[u8]> {
     Some(if args.next().is_some() { first } else { DEFAULT_USER })
 }
 
-/// Values of some settings. They are wiped from memory when dropped.
+/// The values of some settings, packed into one allocation that is wiped when it is dropped.
 ///
-/// The format, for each setting in order: its number, the number of its arguments, and each
-/// argument after its length (two bytes). No arguments: the default of a new connection.
+/// Each setting is stored as its number, the number of its arguments, and each argument after its
+/// length in two bytes. A setting without arguments has the default of a new connection.
 #[derive(Default)]
 pub(super) struct SessionSettings(Zeroizing<Box<[u8]>>);
 
 impl SessionSettings {
-    /// `None` if they are larger than [`MAX_SETTINGS_BYTES`].
-    pub(super) fn new<W: AsRef<[u8]>>(settings: &[(SessionSetting, &[W])]) -> Option<SessionSettings> {
+    /// `None` if the values are larger than [`MAX_SETTINGS_BYTES`].
+    pub(super) fn new<W: AsRef<[u8]>>(
+        settings: &[(SessionSetting, &[W])],
+    ) -> Option<SessionSettings> {
         let encoded_len = |args: &[W]| args.iter().map(|arg| 2 + arg.as_ref().len()).sum::<usize>();
         let length = settings.iter().map(|(_, args)| 2 + encoded_len(args)).sum();
         if length > MAX_SETTINGS_BYTES
@@ -144,7 +138,7 @@ impl SessionSettings {
         {
             return None;
         }
-        // The buffer never grows, so that no copy remains in memory.
+        // The buffer is allocated once: growing would leave a copy of the password in freed memory.
         let mut out = Vec::with_capacity(length);
         for (setting, args) in settings {
             out.extend([*setting as u8, args.len() as u8]);
@@ -156,7 +150,6 @@ impl SessionSettings {
         Some(SessionSettings(Zeroizing::new(out.into_boxed_slice())))
     }
 
-    /// Size in bytes.
     pub(super) fn len(&self) -> usize {
         self.0.len()
     }
@@ -167,13 +160,12 @@ impl SessionSettings {
         self.0 = encode_entries(|setting| merged(setting).filter(|entry| entry.arg_count > 0));
     }
 
-    /// Removes all other settings.
     pub(super) fn retain(&mut self, retained: &[SessionSetting]) {
         self.0 =
             encode_entries(|setting| self.entry(setting).filter(|_| retained.contains(&setting)));
     }
 
-    /// The requests that repeat these settings, and their number.
+    /// The requests that repeat the given settings, and their number.
     fn requests(&self, settings: &[SessionSetting]) -> (Zeroizing<Vec<u8>>, u32) {
         let entries = || settings.iter().filter_map(|setting| self.entry(*setting));
         let length = entries().map(|entry| max_request_len(entry.request_args())).sum();
@@ -184,7 +176,6 @@ impl SessionSettings {
         (out, entries().count() as u32)
     }
 
-    /// Whether they include this setting.
     pub(super) fn contains(&self, setting: SessionSetting) -> bool {
         self.entry(setting).is_some()
     }
@@ -209,13 +200,12 @@ impl SessionSettings {
 }
 
 impl fmt::Debug for SessionSettings {
-    /// Prints no secrets.
+    /// Prints only the size, because the values include passwords.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("SessionSettings").field("bytes", &self.len()).finish_non_exhaustive()
     }
 }
 
-/// One setting of [`SessionSettings`].
 #[derive(Clone, Copy)]
 struct SessionSettingEntry<'a> {
     setting: SessionSetting,
@@ -224,7 +214,7 @@ struct SessionSettingEntry<'a> {
 }
 
 impl<'a> SessionSettingEntry<'a> {
-    /// The arguments of the request that repeats it.
+    /// The arguments of the request that repeats this setting, starting with the command.
     fn request_args(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
         self.setting.prefix().iter().copied().chain(self.args())
     }
@@ -257,7 +247,7 @@ mod tests {
     use super::*;
     use crate::ClientState;
 
-    /// Each request is sent after the reply to the one before.
+    /// The state after these requests, each of which is sent after the reply to the previous one.
     fn state_after_exchanges(exchanges: &[(&str, &str)]) -> SessionState {
         let mut state = SessionState::default();
         for (request, reply) in exchanges {
@@ -319,7 +309,7 @@ mod tests {
         for (request, reply, poolable) in [
             ("CLIENT NO-TOUCH ON", "+OK", false),
             ("CLIENT NO-TOUCH OFF", "+OK", true),
-            // It may have logged in before it failed.
+            // This HELLO may have logged in before it failed.
             ("HELLO 3 AUTH app secret SETNAME x", "-ERR no", false),
             ("HELLO 3 SOMETHING", "%0", false),
         ] {
@@ -331,7 +321,7 @@ mod tests {
         }
     }
 
-    /// Sends these requests, one a line, each answered with `OK`.
+    /// The state after these inline requests, each answered with `+OK`.
     fn state_after(requests: &[&str]) -> SessionState {
         let mut state = SessionState::default();
         for request in requests {

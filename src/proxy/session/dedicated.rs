@@ -1,6 +1,11 @@
-//! A relay: forwards data between a client and its master, and ends the session.
+//! A session with an upstream connection of its own: every session with `--pool-mode session`, and
+//! with `--pool-mode shared` the sessions that cannot use the pool.
 //!
-//! It is one future, which holds only both sockets and the session state while idle.
+//! [`DedicatedSession`] decides when the session ends, and has a [`Flow`] for each direction. A
+//! flow reads into the worker's buffer and writes the data at once, so an idle session holds only
+//! its two sockets and its state. A flow stores bytes only if the session state has not released
+//! them yet, or if the other socket is full; in that case it reads nothing more (backpressure). The
+//! body of a large value goes through a pipe.
 
 use std::borrow::Cow;
 use std::pin::{Pin, pin};
@@ -26,32 +31,36 @@ use crate::upstream::{PoolHandle, Upstream};
 use crate::worker::TaskFlag;
 use crate::{socket, splice};
 
-/// A half-closed session ends after this many checks (every 10 s) without data.
+/// A half-closed session is closed after this many checks, 10 s apart, without any forwarded data.
 const MAX_IDLE_SWEEPS: u8 = 6;
-/// Size of the requests in one turn, in bytes. Redis executes that many small ones within a tenth of a millisecond.
+/// How much a throttled client sends at a time. Redis executes that many small requests within a
+/// tenth of a millisecond.
 const THROTTLED_BUDGET_BYTES: usize = 4 * 1024;
-/// Number of outstanding requests above which the next turn has to wait. Some remain, so that Redis has work until the
-/// next ones arrive.
+/// A throttled client sends nothing while more requests than this are outstanding. The number is
+/// above 0, so that Redis has work until the next requests arrive.
 const MAX_THROTTLED_OUTSTANDING: u64 = 64;
-/// Bytes moved in one direction before other sessions get their turn.
+/// How much one direction moves before the other sessions of the worker get their turn.
 const POLL_BUDGET_BYTES: usize = 512 * 1024;
-/// Minimum that a step counts towards [`POLL_BUDGET_BYTES`], however little it moves.
+/// Every step uses at least this much of [`POLL_BUDGET_BYTES`], so that many tiny reads also end
+/// the turn.
 const MIN_STEP_COST_BYTES: usize = 16 * 1024;
-/// The session state holds back less than this of a request.
+/// Limit on the unreleased bytes of a flow. The session state holds back less than this, so the
+/// limit only guards against a bug.
 const MAX_BUFFERED_BYTES: usize = 2 * 1024 * 1024;
-/// Size of a body from which splicing is cheaper than copying.
+/// From this size on, splicing a value is cheaper than copying it.
 const MIN_SPLICE_BYTES: u64 = 64 * 1024;
 /// How long a master may take to finish the requests of a client that left without its replies.
 const UPSTREAM_DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A session with a master. It ends with either side, or with its generation.
+/// The task of a session with a dedicated connection. It ends when either side closes, or when the
+/// session leaves this connection.
 pub(super) struct DedicatedTask {
-    /// `None` after the end.
+    /// `None` after the session has ended.
     inner: Option<DedicatedSession>,
 }
 
 impl DedicatedTask {
-    /// Creates a relay on this connection. See [`WaitingSession::start`].
+    /// See [`WaitingSession::start`] for the arguments.
     pub(super) fn new(
         waiting: WaitingSession,
         upstream: TcpStream,
@@ -109,7 +118,7 @@ impl Future for DedicatedTask {
 impl Drop for DedicatedTask {
     fn drop(&mut self) {
         if let Some(inner) = &self.inner {
-            // The worker is shutting down.
+            // The task is dropped before its session has ended, so the worker is shutting down.
             socket::reset_on_close(&inner.upstream);
             socket::reset_on_close(&inner.session.client);
             inner.unregister();
@@ -125,7 +134,7 @@ struct DedicatedSession {
     generation: u64,
     last_sweep: u8,
     idle_sweeps: u8,
-    /// The client does not accept replies any longer.
+    /// The client no longer accepts replies. Its requests are still forwarded.
     discards_replies: bool,
 }
 
@@ -199,25 +208,29 @@ impl DedicatedSession {
         let budget = if self.is_throttled() { THROTTLED_BUDGET_BYTES } else { POLL_BUDGET_BYTES };
         let filter = ForwardFilter::new(&self.session.slot, self.generation, Direction::Requests);
         let (from, to, state) = (&self.session.client, &self.upstream, &mut self.session.state);
-        // Only replies count for the age of a session.
+        // A move depends only on the time of the last reply, so the time of requests is dropped.
         let last_released_at = &mut Time(0);
         self.requests
             .poll(cx, &mut DirectionIo { from, to, filter, state, last_released_at, budget })
     }
 
-    /// Whether this client has long pipelines, and others share connections.
+    /// Whether this client has to send its long pipeline in small parts, because others use the
+    /// pool. Redis executes all requests that have arrived on one connection before it reads the
+    /// next connection, so thousands of requests would delay all other clients.
     fn is_throttled(&self) -> bool {
         self.session.slot.dedicated.get() == Some(DedicatedReason::Large)
             && self.session.slot.intake.upstream.is_pool_busy()
     }
 
-    /// Whether replies have to come before the next requests are read. They wake this relay. A client that does not read its
-    /// replies may wait until all of its requests are taken.
+    /// Whether a throttled client has to wait for replies before more of its requests are read. It
+    /// does not wait while its replies are piling up: it may only read them after it has sent all
+    /// requests.
     fn is_over_budget(&self) -> bool {
         self.session.state.outstanding() > MAX_THROTTLED_OUTSTANDING
             && self.session.state.has_only_plain_outstanding()
             && self.replies.is_empty()
-            // What waits to be sent has not reached the master, and no reply would come.
+            // Requests that are still buffered count as outstanding, but get no reply until they
+            // are sent.
             && !self.requests.is_committed()
             && self.is_throttled()
     }
@@ -228,7 +241,7 @@ impl DedicatedSession {
             Ok(()) | Err(SessionEnd::UpstreamClosed) if self.may_wait_for_master() => {
                 return Some(SessionEnd::Reconnect(ReconnectReason::UpstreamLost));
             }
-            // If both directions are done, closing the socket signals the end.
+            // Both directions have ended, so closing the socket sends the end of file.
             Ok(()) if self.requests.done => {}
             Ok(()) => socket::shutdown_write(&self.session.client),
             // Requests that the client sent before it closed still go to the master.
@@ -245,13 +258,15 @@ impl DedicatedSession {
         match result {
             Ok(()) if self.discards_replies => return Some(SessionEnd::ClientGone),
             Ok(()) if self.is_answered() => return Some(SessionEnd::Complete),
-            // The side that closes first keeps its port for a minute. A reset after the last reply
-            // avoids that, and no request is unread at that point.
+            // Forward the end of file only if the master needs it, and otherwise wait for the
+            // replies and reset the connection. The side that closes first keeps its port in
+            // TIME_WAIT for a minute.
             Ok(()) if self.session.state.needs_eof_forwarded() || self.replies.done => {
                 socket::shutdown_write(&self.upstream)
             }
             Ok(()) => self.session.worker().start_late_reply_timer(self.session.slot.task_id.get()),
-            // The master may have sent a reply before that. The end of its data ends the session.
+            // The master may have sent replies before it closed. They are delivered, and then the
+            // session ends.
             Err(SessionEnd::UpstreamClosed) if !self.replies.done => {
                 self.requests = Flow::default()
             }
@@ -261,8 +276,8 @@ impl DedicatedSession {
         None
     }
 
-    /// One direction has ended. The other one continues as long as it makes progress. Otherwise a
-    /// peer that vanished, or a client that never closes after its master did, would stay forever.
+    /// Lets the remaining direction continue as long as it makes progress. Otherwise a peer that
+    /// vanished, or a client that never closes after its master did, would stay forever.
     fn poll_half_closed(&mut self) -> Poll<SessionEnd> {
         let worker = self.session.worker();
         if self.requests.done && self.session.slot.set_flag(TaskFlag::LateReplyTimeout, false) {
@@ -281,32 +296,33 @@ impl DedicatedSession {
         }
     }
 
-    /// Whether the master has answered all requests, and the client has received the answers.
+    /// Whether the master has answered all requests, and all replies were sent to the client.
     fn is_answered(&self) -> bool {
         self.replies.is_empty() && self.session.state.is_answered()
     }
 
-    /// Whether no reply is outstanding, now or later.
+    /// Whether the master owes nothing to the client, not even later messages of a subscription.
     fn is_idle(&self) -> bool {
         self.replies.is_empty()
             && self.session.state.is_idle()
             && self.session.state.check_move(MasterChangeKind::Switchover).is_ok()
     }
 
-    /// Whether there is a request of the client that was not sent, and no reply is outstanding.
+    /// Whether the client has a request that was not sent yet, and no reply is outstanding.
     fn has_only_unsent_requests(&self) -> bool {
         let client_has_data = || matches!(socket::peek_now(&self.session.client), Ok(1..));
         self.is_idle() && (!self.requests.is_empty() || client_has_data())
     }
 
-    /// Whether the session can wait without a master, and possibly continue with another one.
+    /// Whether the session can survive the loss of its connection, and wait for the next master.
     fn may_wait_for_master(&self) -> bool {
         self.move_blocker().is_none()
             && self.is_idle()
             && self.session.worker().shared.settings.move_sessions
     }
 
-    /// Whether the next requests can be shared: the last ones were ordinary, and their replies prove that they were executed.
+    /// Whether the session can go back to the pool: its last requests were ordinary, and all of
+    /// them are answered.
     fn may_return_to_pool(&self) -> bool {
         let state = &self.session.state;
         has_enough_poolable_sends(&self.session.slot)
@@ -317,8 +333,8 @@ impl DedicatedSession {
             && !state.is_request_deferred()
     }
 
-    /// Whether this node stops, or a redirected reader is to be disconnected, and no request is
-    /// outstanding or incomplete.
+    /// Whether the session is asked to end (the node stops, or the reader is evicted), and no
+    /// request is outstanding or incomplete.
     fn is_drained(&self) -> bool {
         self.session.slot.should_drain()
             && self.requests.is_empty()
@@ -334,7 +350,8 @@ impl DedicatedSession {
     fn finish(self, end: SessionEnd) {
         self.unregister();
         match end {
-            // Data in transit to the client is still delivered. Then the connection closes.
+            // The master has answered everything, so a reset loses nothing and avoids TIME_WAIT.
+            // The client's socket is closed normally, so it still delivers its data.
             SessionEnd::Complete | SessionEnd::ClientGone if self.session.state.is_answered() => {
                 socket::reset_on_close(&self.upstream);
             }
@@ -360,7 +377,7 @@ impl DedicatedSession {
         }
     }
 
-    /// The session, and its connection to the master.
+    /// Separates the session from its upstream connection.
     fn into_waiting(mut self, reason: ReconnectReason) -> (WaitingSession, TcpStream) {
         let waiting = WaitingSession {
             session: self.session,
@@ -372,13 +389,13 @@ impl DedicatedSession {
         (waiting, self.upstream)
     }
 
-    /// The worker no longer tracks this relay.
+    /// Removes the session from the worker's counts and from its table of tasks.
     fn unregister(&self) {
         self.session.worker().update_partial_bytes(self.session.state.buffered_bytes(), 0);
         self.session.slot.unregister_task();
     }
 
-    /// Whether replies are outstanding, and the session may continue elsewhere when they have come.
+    /// Whether replies are outstanding after which the session might be able to move.
     fn expects_late_replies(&self) -> bool {
         let movable = self.session.state.check_move(MasterChangeKind::Switchover);
         self.session.state.outstanding() > 0
@@ -390,7 +407,7 @@ impl DedicatedSession {
 
     fn wait_for_late_replies(&self) -> Poll<Result<bool, SessionEnd>> {
         let slot = &self.session.slot;
-        // The first call also forgets what an earlier session has left in this slot.
+        // The first call also clears a timeout that an earlier session has left under this task id.
         let timed_out = slot.set_flag(TaskFlag::LateReplyTimeout, false);
         if slot.set_flag(TaskFlag::AwaitsLateReplies, true) {
             slot.worker().start_late_reply_timer(slot.task_id.get());
@@ -400,7 +417,8 @@ impl DedicatedSession {
         Poll::Pending
     }
 
-    /// Sends released replies, as far as the client takes them now. Fails if the client is gone.
+    /// Sends as much of the released replies as the client accepts now. Fails if the client is
+    /// gone.
     fn flush_replies(&mut self) -> Result<(), SessionEnd> {
         let (mut bytes, released) = self.replies.take();
         let sent = socket::send(&self.session.client, &bytes[..released])
@@ -437,7 +455,7 @@ impl AttachedSession for DedicatedSession {
             return Poll::Ready(Ok(true));
         }
         while self.replies.has_released() {
-            // The client reads slowly.
+            // Earlier replies go first, so that a slow client cannot make the buffer grow.
             if self.session.client.poll_write_ready(cx).is_pending() {
                 return self.wait_for_late_replies();
             }
@@ -546,64 +564,67 @@ fn drain_upstream(upstream: TcpStream, slot: Box<ClientSlot>) {
     });
 }
 
-/// One direction.
+/// One direction of a session: reads data, lets the session state inspect it, writes it, and stores
+/// what cannot be sent yet.
 #[derive(Default)]
 struct Flow {
     /// Data that was read and not yet written. Boxed, because an idle session has none.
     buffered: Option<Box<FlowBuffer>>,
-    /// Number of following bytes to forward without parsing.
+    /// Bytes of the current value that are still to come. They need no parsing, so they can be
+    /// spliced.
     body_remaining: u64,
-    /// Read without waiting for readiness, until nothing is left.
+    /// Read without waiting for readiness until the socket is empty, because an earlier task may
+    /// have consumed the readiness.
     force_read: bool,
     eof: bool,
     progressed: bool,
-    /// The end was forwarded, or the other side is closed.
+    /// This direction has ended, with an end of file or an error.
     done: bool,
 }
 
-/// At most one buffer, or one pipe.
+/// The data that waits in a [`Flow`]: either bytes or a pipe, never both.
 #[derive(Default)]
 struct FlowBuffer {
     bytes: Vec<u8>,
-    /// Number of bytes already written.
+    /// How many of the bytes were already written.
     sent: usize,
-    /// Number of bytes that the session state has released.
+    /// How many of the bytes the session state has released, including the written ones.
     released: usize,
-    /// After these bytes comes data that the session state has not inspected.
+    /// The unreleased bytes have to be inspected even if no more data arrives.
     needs_inspection: bool,
-    /// The rest waits for the end of a hold, and not for more data.
+    /// The bytes were last inspected during a hold, so they are inspected again when it ends.
     held: bool,
-    /// Data that follows the released bytes.
+    /// A part of a large value, all of which may be sent.
     pipe: Option<SplicePipe>,
-    /// What happens after that.
+    /// How the session ends once the released bytes are written.
     end: Option<SessionEnd>,
-    /// They are replies that wait for copies.
+    /// The unreleased bytes are replies that wait for this marker.
     marker_wait: Option<MarkerWait>,
 }
 
-/// Both sockets of a direction, and everything that decides about its data.
+/// What a [`Flow`] borrows from its session for one poll.
 struct DirectionIo<'a> {
     from: &'a TcpStream,
     to: &'a TcpStream,
     filter: ForwardFilter<'a>,
     state: &'a mut SessionState,
-    /// When data was last released.
+    /// Set to the current time whenever data is released.
     last_released_at: &'a mut Time,
     /// Bytes that may be moved before other sessions get their turn.
     budget: usize,
 }
 
 impl Flow {
-    /// Creates a direction that starts with these bytes, of which `clear` are already released.
-    /// `unread`: the socket may have data for which the runtime will not report readiness again.
+    /// Creates a flow that starts with these bytes, of which the first `released` may be sent
+    /// without inspection.
     fn new(bytes: Vec<u8>, released: usize, force_read: bool) -> Flow {
         let mut flow = Flow { force_read, ..Flow::default() };
         flow.put_back(bytes, released, None);
         flow
     }
 
-    /// Moves available data. Ready at the end of file, when everything before it is written, or when
-    /// the direction cannot continue.
+    /// Moves available data. Ready at the end of file, when everything before it is written, or
+    /// when the direction cannot continue.
     fn poll(
         &mut self,
         cx: &mut Context<'_>,
@@ -617,7 +638,8 @@ impl Flow {
             let moved = ready!(self.poll_step(cx, io))?;
             budget = budget.saturating_sub(moved.max(MIN_STEP_COST_BYTES));
         }
-        // Wakes this task after the sockets of all other sessions were polled.
+        // The budget is used up. `yield_now` wakes this task only after the runtime has polled the
+        // sockets of all other sessions.
         let _ = pin!(tokio::task::yield_now()).poll(cx);
         Poll::Pending
     }
@@ -636,7 +658,8 @@ impl Flow {
             return Poll::Ready(Err(end));
         }
         if self.eof {
-            // The rest of an incomplete request or reply, which will never be complete.
+            // After the end of file this request or reply cannot become complete, so it is
+            // forwarded as it is.
             buffered.released = buffered.bytes.len();
             self.compact();
             return Poll::Ready(Ok(0));
@@ -671,14 +694,15 @@ impl Flow {
         self.read_and_forward(io)
     }
 
-    /// Receives once, into the shared buffer. A few kept bytes are copied in front of the new ones.
+    /// Receives once, into the worker's buffer. If only a few bytes are stored from earlier reads,
+    /// they are copied in front of the new ones, which saves an allocation.
     fn read_and_forward(&mut self, io: &mut DirectionIo<'_>) -> Poll<Result<usize, SessionEnd>> {
         let mut buffer = io.filter.worker.buffer.borrow_mut();
         let buffered = self.buffered.as_ref().map_or(&[][..], |buffered| &buffered.bytes);
         let prefix_len = if buffered.len() <= buffer.len() / 2 { buffered.len() } else { 0 };
         let (prefix, free) = buffer.split_at_mut(prefix_len);
         prefix.copy_from_slice(&buffered[..prefix_len]);
-        // The rest of a value is no further request.
+        // The budget limits the number of requests, so the rest of a large value may exceed it.
         let max_len = free.len().min(io.budget.max(self.body_remaining as usize));
         let free = &mut free[..max_len];
         let received = socket::recv_or_force(io.from, free, &mut self.force_read);
@@ -698,7 +722,8 @@ impl Flow {
         Poll::Ready(Ok(0))
     }
 
-    /// Writes what may be sent of this input, which starts with all kept bytes.
+    /// Inspects `input`, writes what may be sent, and stores the rest. `input` starts with all
+    /// bytes that were stored before.
     fn forward(
         &mut self,
         input: Cow<'_, [u8]>,
@@ -718,7 +743,7 @@ impl Flow {
                 return other.map_ok(|_| 0);
             }
         };
-        // The rest of a value was there when its beginning went out.
+        // The rest of a value need not wait for a marker, because its beginning has waited already.
         if permit.sync_replicas && input.len() as u64 > self.body_remaining {
             match io.filter.poll_confirmed(io.state, &mut marker_wait, input.len(), permit.now) {
                 Poll::Ready(true) => {}
@@ -759,13 +784,13 @@ impl Flow {
         let mut bytes = if sent == 0 { input.into_owned() } else { input[sent..].to_vec() };
         let released = released - sent;
         if end.is_some() {
-            // Data after a stop is discarded.
+            // The session leaves this master after the released bytes, so the rest is dropped.
             bytes.truncate(released);
         } else if bytes.len() - released > MAX_BUFFERED_BYTES {
             return Poll::Ready(Err(SessionEnd::Cut(CloseReason::HalfRequest)));
         }
-        // Data that a hold, an earlier request or an rewrite has stopped must be inspected again, even if nothing more
-        // arrives.
+        // Data that was stopped by a hold, a rewrite or an unanswered request must be inspected
+        // again, even if nothing more arrives.
         let needs_inspection = rewrite.is_some()
             || (permit.held && io.filter.is_blocked_by_hold(io.state, false))
             || io.filter.is_blocked_by_replies(io.state);
@@ -780,7 +805,7 @@ impl Flow {
         Poll::Ready(Ok(sent))
     }
 
-    /// Replies have waited for too long: the client gets errors instead of those to writes.
+    /// Replaces replies that were not confirmed within `--hold-timeout` by errors.
     fn fail_unconfirmed(
         &mut self,
         input: &[u8],
@@ -790,7 +815,8 @@ impl Flow {
         let has_messages = io.filter.may_leak_messages(io.state);
         let (mut bytes, consumed) = io.state.replace_unconfirmed(input, permit.held);
         let rest = input.get(consumed..).unwrap_or_default();
-        // Of what cannot be followed no reply can be told from another one.
+        // The session is closed if the unconfirmed data cannot be split into replies, or has
+        // messages, for which there is no error.
         if io.state.is_tunnel() || rest.len() > MAX_BUFFERED_BYTES || has_messages {
             return Poll::Ready(Err(SessionEnd::Cut(CloseReason::Outstanding)));
         }
@@ -853,7 +879,7 @@ impl Flow {
         let pipe = self.buffered.as_mut().and_then(|buffered| buffered.pipe.as_mut());
         let Some(pipe) = pipe else { return Poll::Ready(Ok(0)) };
         let sent = pipe.drain(io.to).map_err(|_| io.filter.direction.end_on_write_error())?;
-        // Nothing else is kept beside a pipe.
+        // A buffer with a pipe has no bytes, so all of it can go.
         if pipe.buffered() == 0
             && let Some(pipe) = self.buffered.take().and_then(|buffered| buffered.pipe)
         {
@@ -871,7 +897,8 @@ impl Flow {
         }
     }
 
-    /// Keeps these bytes, of which `clear` are released. The others may wait for copies.
+    /// Stores these bytes, of which the first `released` may be sent. The others may wait for a
+    /// marker.
     fn put_back(&mut self, bytes: Vec<u8>, released: usize, marker_wait: Option<MarkerWait>) {
         if !bytes.is_empty() {
             self.set_buffered(FlowBuffer {
@@ -884,7 +911,7 @@ impl Flow {
         }
     }
 
-    /// Takes all bytes that wait here, and the number of released ones among them, which come first.
+    /// Takes the stored bytes, and returns how many of them, from the start, are released.
     fn take(&mut self) -> (Vec<u8>, usize) {
         let Some(mut buffered) = self.buffered.take() else { return Default::default() };
         if let Some(pipe) = buffered.pipe {
@@ -896,7 +923,8 @@ impl Flow {
         (buffered.bytes, buffered.released - buffered.sent)
     }
 
-    /// Takes replies that wait for copies, if all that is outstanding is here.
+    /// Drops the replies that wait for a marker, and returns them with errors in place of the
+    /// unconfirmed ones. `None` if further replies are outstanding.
     fn take_unconfirmed(&mut self, state: &mut SessionState) -> Option<Vec<u8>> {
         let buffered = self.buffered.as_ref().filter(|buffered| buffered.marker_wait.is_some())?;
         let (head, rest) = buffered.bytes.split_at(buffered.released);
@@ -907,29 +935,27 @@ impl Flow {
         out
     }
 
-    /// Whether the end of file was read, or released bytes wait here.
+    /// Whether this flow is bound to its connection: it has read the end of file, or has bytes that
+    /// the session state already counts as sent.
     fn is_committed(&self) -> bool {
         self.eof || self.has_released()
     }
 
-    /// Whether released bytes wait here.
     fn has_released(&self) -> bool {
         self.buffered
             .as_ref()
             .is_some_and(|buffered| buffered.released > 0 || buffered.pipe.is_some())
     }
 
-    /// Whether no bytes wait here.
     fn is_empty(&self) -> bool {
         self.buffered.is_none()
     }
 
-    /// Whether all bytes that wait here are released.
     fn is_all_released(&self) -> bool {
         self.buffered.as_ref().is_none_or(|buffered| buffered.released == buffered.bytes.len())
     }
 
-    /// Whether the session may not continue after the bytes that wait here.
+    /// Whether the session has to be closed after the stored bytes.
     fn ends_session(&self) -> bool {
         let end = self.buffered.as_ref().and_then(|buffered| buffered.end);
         end.is_some_and(|end| !matches!(end, SessionEnd::Reconnect(_)))
@@ -948,7 +974,7 @@ impl Flow {
         self.buffered = Some(Box::new(buffered));
     }
 
-    /// Drops the written bytes.
+    /// Frees the released bytes once all of them are written.
     fn compact(&mut self) {
         let Some(buffered) = &mut self.buffered else { return };
         if buffered.sent < buffered.released {
@@ -968,7 +994,7 @@ impl Flow {
 mod tests {
     use super::*;
 
-    /// A worker keeps one of these for every client: growth is paid ten thousand times.
+    /// There is one task for each client, so every additional byte is paid ten thousand times.
     #[test]
     fn an_idle_session_is_small() {
         assert!(size_of::<DedicatedTask>() <= 288, "{} bytes", size_of::<DedicatedTask>());

@@ -1,4 +1,9 @@
-//! The checks that a direction of a session makes before it reads, and before every write.
+//! The checks that every session makes, in both pool modes, before it reads and before every write.
+//!
+//! Data is forwarded in three steps. [`ForwardFilter::poll_permit`] checks the route and the gate.
+//! [`ForwardFilter::poll_confirmed`] makes replies wait for replicas.
+//! [`ForwardFilter::inspect_and_measure`] lets the session state decide how many bytes may be sent,
+//! which the code calls releasing them.
 
 use std::sync::atomic::Ordering;
 use std::task::Poll;
@@ -10,9 +15,8 @@ use crate::protocol::{ReplyDecision, Rewrite, SessionState};
 use crate::sync::MarkerWait;
 use crate::worker::{BlockedOn, Worker};
 
-/// The direction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Direction {
+pub(super) enum Direction {
     /// From the client to the master. A hold stops this direction.
     Requests,
     /// From the master to the client.
@@ -20,7 +24,6 @@ pub enum Direction {
 }
 
 impl Direction {
-    /// What it means that reading fails in this direction.
     pub(super) fn end_on_read_error(self) -> SessionEnd {
         if self == Direction::Requests {
             SessionEnd::ClientGone
@@ -29,7 +32,6 @@ impl Direction {
         }
     }
 
-    /// What it means that writing fails.
     pub(super) fn end_on_write_error(self) -> SessionEnd {
         if self == Direction::Requests {
             SessionEnd::UpstreamClosed
@@ -39,46 +41,49 @@ impl Direction {
     }
 }
 
-/// Permission to forward bytes now.
+/// Permission to forward data. It is only valid until the task yields.
 pub(super) struct ForwardPermit {
-    /// The time, as the gate read it.
+    /// The time at which the gate was found open.
     pub(super) now: Time,
     /// Clients are held for a switchover.
     pub(super) held: bool,
-    /// Replies wait for copies.
+    /// Replies to writes wait for replicas (`--sync-replicas`).
     pub(super) sync_replicas: bool,
 }
 
-/// The decision of the session state about received bytes.
+/// What to do with data that the session state has inspected.
 #[derive(Default)]
 pub(super) struct ForwardDecision {
-    /// Number of bytes that may be sent.
+    /// Number of bytes, from the start of the data, that may be sent.
     pub(super) released: usize,
-    /// Number of bytes after those that may be forwarded without parsing.
+    /// Bytes of the current value that are still to come, and need no parsing.
     pub(super) body_remaining: u64,
-    /// The direction ends after the bytes that may be sent.
+    /// The session leaves its connection after the released bytes.
     pub(super) end: Option<SessionEnd>,
-    /// These replies carry no data, so they may be sent although the lease has ended.
+    /// The only reply says that a blocking command has timed out. It shows no data, so it does not
+    /// count as the session's last reply.
     pub(super) block_timed_out: bool,
-    /// A change of the data behind the bytes that may be sent. The rest has to be inspected again.
+    /// A change to the data that follows the released bytes. The rest has to be inspected again.
     pub(super) rewrite: Option<Rewrite>,
 }
 
-/// The checks of one direction.
+/// Makes the checks for one direction of one session.
 #[derive(Clone, Copy)]
 pub(super) struct ForwardFilter<'a> {
     pub(super) worker: &'a Worker,
-    /// The client's place, where it is measured.
     pub(super) slot: &'a ClientSlot,
-    /// The generation of this session: it may forward bytes only while this is the current one.
+    /// The session may forward data only while this is the current generation.
     generation: u64,
     task_id: u32,
     pub(super) direction: Direction,
 }
 
 impl<'a> ForwardFilter<'a> {
-    /// The checks of one direction of this session.
-    pub(super) fn new(slot: &'a ClientSlot, generation: u64, direction: Direction) -> ForwardFilter<'a> {
+    pub(super) fn new(
+        slot: &'a ClientSlot,
+        generation: u64,
+        direction: Direction,
+    ) -> ForwardFilter<'a> {
         ForwardFilter {
             worker: slot.worker(),
             slot,
@@ -88,15 +93,16 @@ impl<'a> ForwardFilter<'a> {
         }
     }
 
-    /// Ready unless clients are held, or another relay already waits for the gate.
+    /// Pending if there is no point in reading, because the data could not be forwarded now. The
+    /// worker wakes the task when that changes.
     pub(super) fn poll_may_read(&self, state: &SessionState) -> Poll<()> {
         let stamp = self.worker.shared.routes.stamp();
         if stamp.is_held() && self.is_blocked_by_hold(state, false) {
             return Poll::Pending;
         }
-        // From now on the master may become a replica and announce that to its clients. In a
-        // session that cannot be parsed, such an announcement cannot be found. So its client
-        // receives nothing until it is known whether the master changes.
+        // Once the hold is acknowledged, the master may become a replica and send `-UNBLOCKED` to
+        // its clients. That error cannot be found in a protocol that is not parsed, such as TLS. So
+        // such a client receives nothing until it is known whether the master changes.
         if self.direction == Direction::Replies && state.is_tunnel() && self.worker.has_acked_hold()
         {
             self.worker.tasks.borrow_mut().block_on(self.task_id, BlockedOn::Hold);
@@ -117,9 +123,9 @@ impl<'a> ForwardFilter<'a> {
         Poll::Ready(())
     }
 
-    /// Ready if bytes may be forwarded now. Otherwise pending until the hold ends, the gate
-    /// opens, or earlier replies have come. Fails if the route has changed. `let_go`: the session state has
-    /// already released these bytes.
+    /// Ready if data may be forwarded now. Pending until the hold ends, the gate opens, or earlier
+    /// replies have arrived. Fails if the master has changed. `already_released` is set for bytes
+    /// that the session state has released before.
     pub(super) fn poll_permit(
         &self,
         state: &SessionState,
@@ -145,9 +151,9 @@ impl<'a> ForwardFilter<'a> {
         }
     }
 
-    /// A hold stops new requests, but not the rest of a request that was partly forwarded, which
-    /// would leave half a request at the master. In a session that cannot be parsed there are no
-    /// known boundaries, so it stops at any byte.
+    /// Whether a hold stops this data; the task is then woken when the hold ends. A hold stops new
+    /// requests, but not the rest of a request or transaction that has begun. A session that is not
+    /// parsed has no known boundaries, so it stops at any byte.
     pub(super) fn is_blocked_by_hold(&self, state: &SessionState, already_released: bool) -> bool {
         let mid_request =
             || state.is_mid_request_or_transaction() || (already_released && !state.is_tunnel());
@@ -158,13 +164,13 @@ impl<'a> ForwardFilter<'a> {
         blocked
     }
 
-    /// Whether the next request waits for earlier replies. These wake the relay.
+    /// Whether the next request has to wait for earlier replies, whose arrival wakes the task.
     pub(super) fn is_blocked_by_replies(&self, state: &SessionState) -> bool {
         self.direction == Direction::Requests && state.is_request_deferred()
     }
 
-    /// Whether replies that were held back may be sent, because the hold is over. Otherwise the
-    /// task is woken when it is.
+    /// Whether replies that were held back during a hold may be inspected again. If not, the task
+    /// is woken when the hold ends.
     pub(super) fn is_hold_over(&self) -> bool {
         if self.direction == Direction::Requests {
             return false;
@@ -176,9 +182,12 @@ impl<'a> ForwardFilter<'a> {
         !held
     }
 
-    /// Whether replies that have just come, or wait already, may go out: the copies that `--sync-replicas`
-    /// asks for have the data that they report. If not, the relay is woken when they have, and now and then before.
-    /// `false`: they have waited for too long. `now`: the time, after they came.
+    /// With `--sync-replicas`, waits until enough replicas have the data that these replies show.
+    /// Returns `false` after `--hold-timeout`.
+    ///
+    /// The first call stores the marker in `marker_wait`, and `now` must be later than the arrival
+    /// of the replies. The worker wakes the task when the marker is confirmed, and regularly before
+    /// that.
     pub(super) fn poll_confirmed(
         &self,
         state: &SessionState,
@@ -195,7 +204,8 @@ impl<'a> ForwardFilter<'a> {
         let marker_wait =
             marker_wait.get_or_insert_with(|| self.worker.new_marker_wait(now, bytes));
         if self.worker.check_marker(self.task_id, marker_wait.marker) {
-            // Otherwise those of a later master may have confirmed it.
+            // If the master has changed, the replicas of the new master may have confirmed the
+            // marker without having this data.
             if shared.routes.stamp().generation() == self.generation {
                 return Poll::Ready(true);
             }
@@ -206,13 +216,14 @@ impl<'a> ForwardFilter<'a> {
         Poll::Pending
     }
 
-    /// Whether there may be messages among unconfirmed data. With `--sync-reads` the client must not get them, and no
-    /// error can take their place.
+    /// Whether unconfirmed data may include messages of subscriptions or tracking. With
+    /// `--sync-reads` the client must not get them, and no error can take their place.
     pub(super) fn may_leak_messages(&self, state: &SessionState) -> bool {
         self.worker.shared.settings.sync_reads && state.receives_messages()
     }
 
-    /// Lets the session state inspect bytes that may be forwarded, and measures the session.
+    /// Lets the session state inspect data that is about to be forwarded, updates the metrics, and
+    /// enforces `--max-clients-per-user`.
     pub(super) fn inspect_and_measure(
         &self,
         state: &mut SessionState,
@@ -244,7 +255,8 @@ impl<'a> ForwardFilter<'a> {
         decision
     }
 
-    /// Lets the session state inspect bytes that may be forwarded.
+    /// Lets the session state inspect the data, and stores the scripts and requests that another
+    /// master may need.
     fn inspect(
         &self,
         state: &mut SessionState,
@@ -312,8 +324,8 @@ impl<'a> ForwardFilter<'a> {
         }
     }
 
-    /// Whether the user of this session may have this client. The user is known after a login, or when a request
-    /// is sent without one.
+    /// Counts the client for its user, and returns `false` if that user has too many clients. The
+    /// user is known after a login, or when a request is sent without a login.
     fn check_user_limit(&self, state: &SessionState) -> bool {
         let Some(user) = state.user_for_limit() else { return true };
         let user_permit = &self.slot.user_permit;
@@ -324,7 +336,7 @@ impl<'a> ForwardFilter<'a> {
         is_allowed
     }
 
-    /// Informs the session state about forwarded bytes that were not parsed.
+    /// Tells the session state about bytes that went through a pipe without being parsed.
     pub(super) fn record_spliced(&self, state: &mut SessionState, bytes: usize) {
         self.slot.stats.record_activity(self.worker.now());
         match self.direction {
@@ -344,8 +356,9 @@ impl<'a> ForwardFilter<'a> {
     }
 }
 
-/// Lets the session state inspect the last replies of a master, and returns requests that were not
-/// executed to it.
+/// Lets the session state inspect replies, and counts the errors among them. If the master has
+/// refused the outstanding requests in a switchover, they are fetched from the worker's retry
+/// buffer. If that fails, the refusals are released to the client.
 pub(super) fn inspect_master_replies(
     worker: &Worker,
     state: &mut SessionState,

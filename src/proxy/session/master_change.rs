@@ -36,11 +36,11 @@ use crate::sync::MarkerWait;
 use crate::upstream::{Upstream, UpstreamError};
 use crate::worker::{RouteSnapshot, Worker};
 
-/// How long the route may take to change after a master closed an idle connection and still
-/// answers. Then it has not crashed (CLIENT KILL, `timeout`, too many clients), and the client is
-/// closed too.
+/// If a master closes an idle connection and still answers, the session waits this long for a new
+/// route. If none comes, the master has closed on purpose (CLIENT KILL, `timeout`, too many
+/// clients), and the client is closed too.
 const ROUTE_CHANGE_GRACE: Duration = Duration::from_millis(50);
-/// Pause before the next try, if the master serves no new connection.
+/// Pause before the next attempt to connect, while the master is too busy for new connections.
 const MOVE_RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A session with an upstream connection, dedicated or pooled. The pool modes keep replies in
@@ -99,7 +99,10 @@ pub(super) fn poll_master_change(
 }
 
 /// Lets the session continue on another connection, unless data is in transit on this one.
-pub(super) fn reconnect_or_cut(attached: &impl AttachedSession, reason: ReconnectReason) -> SessionEnd {
+pub(super) fn reconnect_or_cut(
+    attached: &impl AttachedSession,
+    reason: ReconnectReason,
+) -> SessionEnd {
     attached.move_blocker().map_or(SessionEnd::Reconnect(reason), SessionEnd::Cut)
 }
 
@@ -219,8 +222,8 @@ fn leave_master(attached: &mut impl AttachedSession) -> SessionEnd {
     reconnect_or_cut(attached, ReconnectReason::MasterChanged)
 }
 
-/// Keeps the client of a session until the session can continue, or closes it. The connection to
-/// the old master is already closed.
+/// Keeps the client connected until its session has a new upstream connection, or closes the client
+/// if the session cannot continue. The old connection is already released.
 pub(super) fn move_session(waiting: WaitingSession) {
     let mut moving = MovingSession::new(waiting);
     if moving.closed_by.is_some() && !moving.worker().shared.settings.move_sessions {
@@ -234,23 +237,24 @@ pub(super) fn move_session(waiting: WaitingSession) {
     }
 }
 
-/// A session without a master.
+/// A session that waits for its next upstream connection.
 struct MovingSession {
     waiting: WaitingSession,
-    /// How the master has changed since then.
+    /// `Failover` if any change of master since the session left its connection was a failover.
     change: MasterChangeKind,
-    /// The generation whose master closed this session. It does not reconnect to that one.
+    /// The generation of the master that closed this session's connection. The session does not
+    /// reconnect to that master.
     closed_by: Option<u64>,
     /// When the master that closed the session was found to be alive.
     alive_since: Option<Instant>,
-    /// There is, or was, something to send.
+    /// The session has something to send or to check, so it connects as soon as there is a master.
     needs_upstream: bool,
     hold: ClientHold,
-    /// The master has changed since the session parted from it.
+    /// The master has changed. Otherwise the session only changes to another connection.
     moved: bool,
 }
 
-/// The connection on which the session continues, and the bytes that the master receives first.
+/// The connection on which the session continues, and the unsent rest of a repeated request.
 type PreparedUpstream = (Upstream, Vec<u8>);
 
 impl MovingSession {
@@ -260,7 +264,8 @@ impl MovingSession {
         let needs_upstream = waiting.reason.expects_reply()
             || !waiting.unsent_requests.is_empty()
             || !waiting.unsent_replies.is_empty();
-        // Nothing may come between the parts of a reply.
+        // A notification must not land in the middle of a reply that the client has partly
+        // received.
         let wants_notifications =
             waiting.unsent_replies.is_empty() && waiting.session.state.wants_notifications();
         let hold = ClientHold::new(waiting.reason.expects_reply(), wants_notifications);
@@ -290,15 +295,15 @@ impl MovingSession {
         }
         self.waiting.generation = decision.generation;
         self.waiting.session.state.check_move(self.change)?;
-        // If a script is unknown here, either the next master has it or no node does. Check at
-        // once, so that the session is closed now and not when it needs the script.
+        // If this node lacks the text of a script, only the next master can have it. Connecting at
+        // once finds that out, so that the client is closed now and not in the middle of a request.
         self.needs_upstream |=
             !self.worker().shared.scripts.contains_all(self.waiting.session.state.scripts());
         Ok(())
     }
 
-    // Boxed, because there may be ten thousand idle sessions, and a future has the size of its
-    // largest state.
+    // `self` is boxed, like the larger futures below, because there may be ten thousand idle
+    // sessions, and a future has the size of its largest state.
     async fn run(mut self: Box<Self>) {
         let mut route_rx = self.worker().watch_route();
         let failure = loop {
@@ -312,7 +317,8 @@ impl MovingSession {
                 Err(failure) => break failure,
             }
         };
-        // The client would read an error as the rest of a reply of which it has taken a part.
+        // Unsent replies go first. Otherwise the client would read the error as the rest of a
+        // reply.
         let gets_error = matches!(
             failure,
             ConnectFailure::Refused(_) | ConnectFailure::Ended(SessionEnd::Drained)
@@ -325,12 +331,14 @@ impl MovingSession {
             ConnectFailure::Ended(end) if end != SessionEnd::UpstreamClosed => {
                 self.waiting.session.close(end)
             }
-            // The settings of a session cannot be handed to the other proxy either.
+            // This includes `Redirect`: the settings of a session cannot be handed to the other
+            // proxy.
             _ => tracing::debug!("the master's close is passed on"),
         }
     }
 
-    /// Reads the route once, and waits for a change.
+    /// Makes one attempt to continue with the current route. Returns `Retry` when something has
+    /// changed that is worth another attempt.
     async fn try_resume(
         &mut self,
         route_rx: &mut watch::Receiver<RouteSnapshot>,
@@ -356,7 +364,8 @@ impl MovingSession {
         Box::pin(self.reconnect(route_rx)).await
     }
 
-    /// Called if the master that closed the session is still the current one.
+    /// Finds out why the current master closed the session's connection. If the master is dead, the
+    /// session waits for the next one. If it is alive, it wanted to disconnect this client.
     async fn check_closing_master(
         &mut self,
         snapshot: &RouteSnapshot,
@@ -387,7 +396,8 @@ impl MovingSession {
         result.unwrap_or(ConnectFailure::Ended(SessionEnd::UpstreamClosed))
     }
 
-    /// Waits like a held client if there is something to send, otherwise until there is.
+    /// Waits for a new route: for at most `--hold-timeout` if there is something to send, and
+    /// otherwise until the client sends something.
     async fn wait_for_change(
         &mut self,
         route_rx: &mut watch::Receiver<RouteSnapshot>,
@@ -398,13 +408,13 @@ impl MovingSession {
         self.hold.wait_for_change(&self.waiting.session, route_rx, NoMasterReason::Closed).await
     }
 
-    /// Waits, without a limit, until the client sends something or the route changes.
+    /// Waits, without a timeout, until the client sends something or the route changes.
     async fn wait_for_request(
         &mut self,
         route_rx: &mut watch::Receiver<RouteSnapshot>,
     ) -> ConnectFailure {
-        // The relay may have consumed the readiness of the socket, so the first read does not wait
-        // for it.
+        // The previous task may have consumed the readiness of the socket, so the first peek does
+        // not wait for it.
         let mut first_peek = Some(socket::peek_now(&self.waiting.session.client));
         let has_data = poll_fn(|cx| match first_peek.take() {
             Some(Ok(peeked)) => Poll::Ready(peeked > 0),
@@ -426,7 +436,7 @@ impl MovingSession {
         }
     }
 
-    /// Gets a connection to the master that is prepared for this session.
+    /// Connects to the master, restores the session's settings, and repeats a refused request.
     async fn reconnect(
         &mut self,
         route_rx: &mut watch::Receiver<RouteSnapshot>,
@@ -458,9 +468,10 @@ impl MovingSession {
             self.waiting.session.state.mark_moved();
         }
         let Upstream::Dedicated(stream) = &upstream else { return Ok((upstream, Vec::new())) };
-        // There must be no await between the check of the master and this point.
+        // `prepare` has just checked that this master may get requests. An await before the send
+        // would void that check.
         let retry = match self.waiting.session.state.take_retry(worker.now().0 / 1_000) {
-            // A hold does not stop what is sent at once.
+            // The request is sent here and not by the next task, which a new hold could stop first.
             Some(RetryAction::Resend(mut request)) => {
                 let sent = socket::send(stream, &request)
                     .map_err(|_| cut_session(CloseReason::Outstanding))?;
@@ -477,7 +488,7 @@ impl MovingSession {
         Ok((upstream, retry))
     }
 
-    /// Sends the replies that the client has not taken yet.
+    /// Sends the replies that the client has not accepted yet.
     async fn flush_replies(&self) -> std::io::Result<()> {
         let (client, mut rest) = (&self.waiting.session.client, &self.waiting.unsent_replies[..]);
         while !rest.is_empty() {
@@ -502,7 +513,7 @@ mod tests {
         size_of::<F>()
     }
 
-    /// After a change of master there are as many of these as there are idle clients.
+    /// After a change of master, every idle client has one of these tasks.
     #[test]
     fn a_session_that_waits_is_small() {
         let size = size_of_future(MovingSession::run) + size_of::<MovingSession>();

@@ -1,8 +1,13 @@
-//! The front half: clients and their sessions.
+//! The session of a client, from its accept to its close.
 //!
-//! A client is accepted ([`accept_loop`]) and waits for a master ([`session`]). The back half gives it a connection, on which
-//! its session starts ([`parted`]): its own ([`relay_stream`]), or the shared ones ([`shared`]). When the master changes, the
-//! session waits and continues ([`moving`]). All sessions end in [`notify_hold_ended`].
+//! A session moves from task to task, so that each task is only as large as its phase needs:
+//!
+//! 1. [`serve_client`] holds a new client until there is a master.
+//! 2. [`WaitingSession::start`] forwards its data, in a task of [`dedicated`] or of [`pooled`].
+//!    Both check all data with [`filter`].
+//! 3. When the master changes, or the session needs the other kind of connection,
+//!    [`master_change`] makes it wait, and starts step 2 again.
+//! 4. [`Session::close`] ends it.
 
 mod dedicated;
 mod filter;
@@ -37,25 +42,24 @@ use crate::socket;
 use crate::upstream::{ConnectionPool, PoolHandle, Upstream, UpstreamState};
 use crate::worker::{RouteSnapshot, TaskFlag, Worker};
 
-/// The slot of a session that has no master.
+/// The task id of a session that has no upstream connection.
 const NO_TASK_ID: u32 = u32::MAX;
-/// Minimum time for a master to prepare the connection of a client that has already waited.
+/// The master gets at least this long to prepare a connection, even if the client has used up
+/// `--hold-timeout`.
 const MIN_PREPARE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a client that received an error may take to close. Until then its data is read and
 /// discarded: closing a socket with unread data causes a reset, which may arrive before the error.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// Maximum length of the reason in an error to a client, in characters.
+/// Limit on the reason in a `-MASTERDOWN` error.
 const MAX_REASON_CHARS: usize = 200;
-/// Maximum number of errors for one client.
+/// Limit on the errors that a refused client gets for its pipeline.
 const MAX_ERROR_REPLIES: u64 = 32;
-/// The error for a client whose user has too many clients.
 const USER_LIMIT_ERROR: &str =
     "-ERR max number of clients reached for this user (redis-hive --max-clients-per-user)\r\n";
-/// The reason for [`SessionEnd::MasterBusy`].
 const MASTER_BUSY_REASON: &str =
     "the master takes no new connection: too many clients, or a long script (redis-hive)";
-/// The number of the notification and the list of shards, which libraries only write to their logs.
+/// The id and the list of shards in a notification are constants, because client libraries only
+/// write them to their logs.
 const NOTIFICATION_ID: u64 = 1;
 const NOTIFICATION_SHARDS: &str = "$5\r\n[\"0\"]\r\n";
 
@@ -90,7 +94,8 @@ impl ClientIntake {
     }
 }
 
-/// Serves a new client: until it has a connection to the master, or is closed.
+/// Holds a new client until it has a connection to the master, and then starts its session. Closes
+/// the client if no master comes.
 async fn serve_client(session: Session) {
     let mut route_rx = session.worker().watch_route();
     let mut hold = ClientHold::default();
@@ -116,7 +121,8 @@ async fn serve_client(session: Session) {
     }
 }
 
-/// Reads the route once. Returns a connection to the master and its generation, or waits for a change.
+/// Makes one attempt to get a connection by the current route, and returns it with its generation.
+/// If there is no master, holds the client until something changes.
 async fn connect_or_hold(
     session: &Session,
     route_rx: &mut watch::Receiver<RouteSnapshot>,
@@ -155,31 +161,27 @@ async fn connect_or_hold(
     Err(hold.wait_for_change(session, route_rx, no_master).await)
 }
 
-/// Why a client without a master did not get one.
+/// Why an attempt to get a connection to the master has failed.
 enum ConnectFailure {
-    /// The route or the state of the master has changed: check again.
+    /// The route or the state of the master has changed, so another attempt may succeed.
     Retry,
-    /// This proxy has no route, but another proxy accepts the client.
+    /// The read endpoint has no local copy to read from, so the write endpoint takes the client.
     Redirect,
-    /// The client gets an error with this reason.
+    /// The client gets a `-MASTERDOWN` error with this reason.
     Refused(String),
-    /// The session ends.
     Ended(SessionEnd),
 }
 
-/// The client has closed or reset the connection.
 const CLIENT_GONE: ConnectFailure = ConnectFailure::Ended(SessionEnd::ClientGone);
 
-/// The session of a client, with or without a master.
+/// The part of a session that stays the same in all of its tasks.
 struct Session {
-    /// The connection of the client.
     client: TcpStream,
-    /// The client's place at the worker.
+    /// Boxed to keep the tasks small, whose memory grows in steps of 128 bytes.
     slot: Box<ClientSlot>,
-    /// The session state.
     state: SessionState,
-    /// When the last reply was released, since [`crate::ProxySettings::origin`]; 0 if there was
-    /// none.
+    /// When the last reply was released, or 0 if there was none. The session may only move to a
+    /// master that has all data from before this time.
     last_reply_at: Time,
 }
 
@@ -188,11 +190,11 @@ impl Session {
         self.slot.worker()
     }
 
-    /// Reports to the worker after a turn with a master: whether replies are outstanding, which scripts are used, and what a
-    /// list of clients shows. `upstream`: its own connection.
+    /// Tells the worker after each poll whether replies are outstanding and which scripts the
+    /// session uses, and adds the client to a list that is being collected. `upstream` is the
+    /// dedicated connection.
     fn report_to_worker(&mut self, upstream: Option<&TcpStream>) {
         self.slot.set_busy(!self.state.is_idle());
-
         if self.worker().listing.is_collecting() {
             self.add_to_listing(upstream);
         }
@@ -202,7 +204,6 @@ impl Session {
         }
     }
 
-    /// Closes the client.
     fn close(self, end: SessionEnd) {
         match end {
             SessionEnd::Complete
@@ -211,8 +212,8 @@ impl Session {
             | SessionEnd::Reconnect(_) => {}
             SessionEnd::Drained => self.close_with_errors(String::new()),
             SessionEnd::MasterBusy => self.refuse(MASTER_BUSY_REASON),
-            // One error for each reply: some libraries send several requests at once, and report only the end of the
-            // connection if a reply is missing.
+            // The client gets one error for each request: some libraries send several requests at
+            // once, and report only a lost connection if a reply is missing.
             SessionEnd::OverUserLimit(outstanding) => {
                 self.worker().counters().over_user_limit.add(1);
                 self.close_with_errors(
@@ -227,10 +228,10 @@ impl Session {
         }
     }
 
-    /// Refuses the client, because there is no master for it.
+    /// Closes the client with `-MASTERDOWN`, because there is no master for it.
     fn refuse(self, reason: &str) {
         self.worker().counters().refused.add(1);
-        // An error to a client must be one line.
+        // A line break would end the error, and make the rest look like another reply.
         let sanitize = |c: char| if c.is_control() { ' ' } else { c };
         let reason: String = reason.chars().take(MAX_REASON_CHARS).map(sanitize).collect();
         self.close_with_errors(format!("-MASTERDOWN {reason}\r\n"));
@@ -283,38 +284,41 @@ enum SessionEnd {
     Complete,
     /// The client is gone, or a half-closed session made no progress.
     ClientGone,
-    /// The connection of the master broke, or the master disconnected this client.
+    /// The connection to the master broke, or the master disconnected this client.
     UpstreamClosed,
-    /// This node stops, or a redirected reader is disconnected, and the client has all its replies.
+    /// The client has all its replies and is closed without an error, for example because this node
+    /// stops.
     Drained,
-    /// The master has served no new connection for `--hold-timeout`.
+    /// The master has been too busy for new connections for `--hold-timeout`.
     MasterBusy,
-    /// The user of the client has too many clients. The client waits for this many replies.
+    /// The client's user has too many clients. The number is how many replies the client expects.
     OverUserLimit(u64),
-    /// The session may not continue.
+    /// The session cannot continue on another master, so its client's connection is reset.
     Cut(CloseReason),
     /// The session may continue with another master, or on another connection.
     Reconnect(ReconnectReason),
 }
 
-/// A session without a master: what remains when a relay loses its master.
+/// A session between two upstream connections.
 ///
-/// No data is in transit: released requests were sent, and all replies of the master are here or at the client.
+/// Nothing is in transit: all released requests were sent, and all replies are either here or at
+/// the client.
 struct WaitingSession {
     session: Session,
-    /// The generation of its last master.
+    /// The generation of the session's last master.
     generation: u64,
     /// Data from the client that the session state has not released.
     unsent_requests: Vec<u8>,
-    /// Replies that the session state has released and the client has not taken.
+    /// Replies that the session state has released and the client has not accepted yet.
     unsent_replies: Box<[u8]>,
-    /// Why it has no master.
     reason: ReconnectReason,
 }
 
 impl WaitingSession {
-    /// Runs the session on this connection, in a new task. `again`: requests that the session state already includes,
-    /// which are sent first. `unread`: the client may have sent data for which the runtime will not report readiness again.
+    /// Runs the session on this connection, in a new task.
+    ///
+    /// `retry` is sent first, and is already counted in the session state. `force_read` is set if
+    /// the client may have sent data for which the runtime will not report readiness again.
     fn start(self, upstream: Upstream, retry: Vec<u8>, force_read: bool) {
         match upstream {
             Upstream::Dedicated(stream) => {
@@ -327,27 +331,27 @@ impl WaitingSession {
     }
 }
 
-/// Why a session has no master.
+/// Why a session needs a new upstream connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ReconnectReason {
-    /// It has not had one yet.
     New,
-    /// The route has changed.
     MasterChanged,
-    /// In a switchover the old master did not execute a request. The new one may.
+    /// The old master refused a request in a switchover, so the request is sent to the next master.
     NotExecuted,
     /// The master closed the connection, or it broke, with no request outstanding. If the master
     /// has failed, the route will change soon. Otherwise the master wanted to disconnect this
     /// client, which has to be closed.
     UpstreamLost,
-    /// It needs another connection to this master: its own, if there is a reason.
+    /// The session needs another connection to the same master. With a reason it needs a dedicated
+    /// one.
     SwitchUpstream(Option<DedicatedReason>),
-    /// The reply to a request is too large for a shared connection. The request has to be sent again.
+    /// A reply is too large for a pooled connection, so its request is sent again on a dedicated
+    /// one.
     ReplyTooLarge,
 }
 
 impl ReconnectReason {
-    /// Whether the master is not the reason.
+    /// Whether the session only changes its connection, and not its master.
     fn is_same_master(self) -> bool {
         matches!(self, ReconnectReason::SwitchUpstream(_) | ReconnectReason::ReplyTooLarge)
     }
@@ -382,7 +386,8 @@ impl ClientSlot {
         &self.intake.worker
     }
 
-    /// The session has a master: its task is woken when the route changes. Further calls do nothing.
+    /// Enters the session into the worker's table of tasks, so that it is woken when the master
+    /// changes. Further calls do nothing.
     #[inline]
     fn register_task(&self, waker: &Waker) {
         if self.task_id.get() == NO_TASK_ID {
@@ -406,19 +411,19 @@ impl ClientSlot {
         }
     }
 
-    /// Sets or clears a flag of the session, while it has a master. Returns whether the flag has changed.
+    /// Sets or clears a flag in the worker's table of tasks. Returns whether the flag has changed.
     fn set_flag(&self, flag: TaskFlag, value: bool) -> bool {
         self.worker().tasks.borrow_mut().set_flag(self.task_id.get(), flag, value)
     }
 
-    /// Whether the session is to end as soon as it has no open requests.
+    /// Whether the session has to end as soon as it has no outstanding requests.
     fn should_drain(&self) -> bool {
         let is_evicted =
             || self.worker().tasks.borrow().has_flag(self.task_id.get(), TaskFlag::Evicted);
         self.worker().is_draining() || (self.intake.redirected && is_evicted())
     }
 
-    /// Whether replies are outstanding. A hold waits for them.
+    /// Records whether replies are outstanding, because a hold waits for them.
     #[inline]
     fn set_busy(&self, busy: bool) {
         if self.busy.replace(busy) != busy {
@@ -426,11 +431,11 @@ impl ClientSlot {
         }
     }
 
-    /// Hands the client to the other proxy of this node if there is no route here, or closes it if
-    /// there is no other proxy.
+    /// Hands a client of the read endpoint to the proxy of the write endpoint.
     fn redirect_to_fallback(self: Box<Self>, client: TcpStream) {
         let worker = self.worker().clone();
-        // Otherwise the client would be counted twice.
+        // The slot is freed first, because the client would otherwise count twice towards
+        // `--max-clients`.
         drop(self);
         // `into_std` only fails while the runtime shuts down, which closes the socket.
         if let (Some(fallback), Ok(client)) = (&worker.shared.fallback, client.into_std()) {
@@ -438,7 +443,7 @@ impl ClientSlot {
         }
     }
 
-    /// Whether the client needs no connection of its own.
+    /// Whether the client's requests go to the pool. Clients of the read endpoint never use it.
     fn uses_pool(&self) -> bool {
         let shared = &self.worker().shared;
         shared.settings.shared_pool
@@ -447,7 +452,7 @@ impl ClientSlot {
             && !self.has_dedicated()
     }
 
-    /// The client gets its own connection, and keeps it. The first final reason stays.
+    /// Records that the client needs a dedicated connection. A permanent reason is never replaced.
     fn set_dedicated(&self, reason: DedicatedReason) {
         let dedicated = &self.dedicated;
         if dedicated
@@ -458,7 +463,7 @@ impl ClientSlot {
         }
     }
 
-    /// Whether it has one, or gets one when it needs a master.
+    /// Whether the client has a dedicated connection, or gets one with its next master.
     fn has_dedicated(&self) -> bool {
         self.dedicated.get().is_some()
     }
@@ -480,39 +485,39 @@ impl Drop for ClientSlot {
     }
 }
 
-/// When the client was first held, if it was.
+/// The wait of one client for a master, over all attempts to connect.
 #[derive(Default)]
 struct ClientHold {
     since: Option<Instant>,
-    /// It has sent a request without an answer, so it must not be closed without an error.
+    /// The client has sent a request that is not answered, so it must not be closed without an
+    /// error.
     expects_reply: bool,
-    /// It has asked for notifications, and does not expect the rest of a reply.
+    /// The client has asked for notifications, and is not in the middle of a reply.
     wants_notifications: bool,
 }
 
 impl ClientHold {
-    /// A client that was not held yet.
     fn new(expects_reply: bool, wants_notifications: bool) -> ClientHold {
         ClientHold { since: None, expects_reply, wants_notifications }
     }
 
-    /// Whether it was held. Its readiness was consumed then, and an end of file means that it gave
-    /// up.
+    /// Whether the client was held. In that case its socket's readiness was consumed, and an end of
+    /// file means that the client gave up.
     fn was_held(&self) -> bool {
         self.since.is_some()
     }
 
-    /// How long a master may take to prepare a connection for this client. It pauses when it forks to copy its data to a
-    /// replica.
+    /// How long the master may take to prepare a connection: the rest of `--hold-timeout`. A master
+    /// can pause for a while when it forks for a full sync.
     fn prepare_timeout(&self, hold_timeout: Duration) -> Duration {
         let elapsed = self.since.map_or(Duration::ZERO, |since| since.elapsed());
         hold_timeout.saturating_sub(elapsed).max(MIN_PREPARE_TIMEOUT)
     }
 
-    /// Runs `inner`, which gets a master for the client, and includes the client in lists meanwhile.
+    /// Runs `future`, which gets a master for the client. Meanwhile the client appears in lists.
     ///
-    /// A client that was never held may have closed its sending side and still wait for replies. A
-    /// client that was held and has closed does not wait any longer.
+    /// Fails if a client that was held closes, because it has given up. A client that was never
+    /// held may have closed only its sending side, and still wait for replies.
     async fn unless_disconnected<T>(
         &self,
         session: &Session,
@@ -526,7 +531,8 @@ impl ClientHold {
         }
     }
 
-    /// Holds the client until something changes. After `--hold-timeout` the client gets this error.
+    /// Holds the client until the route or the state of the master changes. After `--hold-timeout`
+    /// the client is refused with the message of `no_master`.
     async fn wait_for_change(
         &mut self,
         session: &Session,
@@ -546,7 +552,8 @@ impl ClientHold {
                 Ok(Err(_)) => return CLIENT_GONE,
                 Err(_) => return ConnectFailure::Refused(no_master.message(since)),
             }
-            // The client may have closed before the change: let the runtime poll its socket first.
+            // The client may have closed before the change, so let the runtime poll its socket
+            // first.
             tokio::task::yield_now().await;
             ConnectFailure::Retry
         });
@@ -569,7 +576,7 @@ async fn wait_for_disconnect(client: &TcpStream) {
     }
 }
 
-/// Counts a client as held.
+/// Counts a client as held until it is dropped.
 struct HeldClientGuard<'a>(&'a Worker);
 
 impl HeldClientGuard<'_> {
@@ -590,7 +597,7 @@ enum NoMasterReason {
     Unknown(std::time::Instant),
     Switchover(RedisAddr, std::time::Instant),
     Unreachable(RedisAddr),
-    /// The leadership is uncertain, so the gate is closed.
+    /// The control plane is stalled or its lease has ended, so the gate is closed.
     GateClosed,
     /// The master closed the last connection of the session.
     Closed,
@@ -651,7 +658,8 @@ fn list_while_waiting(session: &Session, needs_upstream: bool) -> impl Future<Ou
     })
 }
 
-/// The slot of a client without a relay.
+/// An entry in the worker's table of tasks for a client without an upstream connection, so that a
+/// listing wakes it.
 struct TaskRegistration<'a> {
     worker: &'a Worker,
     task_id: u32,
@@ -667,7 +675,7 @@ impl Drop for TaskRegistration<'_> {
 pub(crate) async fn send_errors_and_close(client: &TcpStream, worker: &Worker, errors: &str) {
     let closing = async {
         client.writable().await?;
-        // The buffer of a new socket always has room for one line.
+        // One write is enough: the errors are short, and fit into the socket's buffer.
         if !errors.is_empty() {
             client.try_write(errors.as_bytes())?;
         }
@@ -691,18 +699,24 @@ async fn discard_until_eof(stream: &TcpStream, worker: &Worker) -> io::Result<()
     }
 }
 
-/// The client, which asked for notifications, has to wait. Returns `false` if it has to be disconnected.
+/// Sends `FAILING_OVER` to a client that asked for notifications and has to wait.
+///
+/// Libraries that sent `CLIENT MAINT_NOTIFICATIONS ON` allow more time for replies until they get
+/// `FAILED_OVER`, so a short timeout does not end the wait. Redis Enterprise sends the same two
+/// messages. Returns `false` if the client has to be disconnected.
 fn notify_hold_started(session: &Session) -> bool {
     send_hold_notification(session, true)
 }
 
-/// A master executes the request of a client that may have been told to wait. Returns as [`notify_hold_started`].
+/// Sends `FAILED_OVER` if the client has received `FAILING_OVER`. Returns `false` if the client has
+/// to be disconnected.
 fn notify_hold_ended(session: &Session) -> bool {
     send_hold_notification(session, false)
 }
 
-/// Both for a session that has a master: its requests wait while a switchover is prepared. Has to be called before replies are
-/// forwarded. `waits`: there is a request that was not sent, and no reply is outstanding. Returns as [`notify_hold_started`].
+/// Sends either notification for a session that keeps its connection during a long hold. Must be
+/// called before replies are forwarded. `is_waiting` says whether the client has an unsent request
+/// and no outstanding reply. Returns `false` if the client has to be disconnected.
 fn update_hold_notification(session: &Session, is_waiting: impl FnOnce() -> bool) -> bool {
     let is_long_hold = session.worker().is_long_hold();
     send_hold_notification(
@@ -711,9 +725,9 @@ fn update_hold_notification(session: &Session, is_waiting: impl FnOnce() -> bool
     )
 }
 
-/// Tells the client whether it has to wait, if that is news. The message has room in the buffer of the socket if the client reads
-/// its replies. If nothing of it fits, it is left out. If a part fits, the client has to be disconnected: it would read the next
-/// reply as the rest.
+/// Sends a notification if `is_waiting` has changed. If the socket's buffer is full, the message is
+/// left out. If only a part of it fits, returns `false`: the client would read the next reply as
+/// the rest of the message.
 fn send_hold_notification(session: &Session, is_waiting: bool) -> bool {
     let notified = &session.slot.hold_notified;
     if notified.get() == is_waiting {

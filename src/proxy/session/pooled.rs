@@ -1,7 +1,14 @@
-//! A client whose requests travel on shared connections.
+//! A session whose requests travel on pooled connections (`--pool-mode shared`).
 //!
-//! At most one piece of its requests is at the master at a time. So its replies are few, each request is executed
-//! after the one before, and between two pieces the session can get a connection of its own or another master.
+//! The session sends one chunk at a time: a few small, complete requests of one kind. It sends the
+//! next chunk only when the previous one is answered. So its requests are executed in order
+//! although reads and writes use different connections, and between two chunks the session can
+//! change to a dedicated connection or to another master.
+//!
+//! Applications keep their connections for days, and sooner or later each sends a transaction or a
+//! script, which needs a dedicated connection. So a session returns to the pool after some ordinary
+//! requests ([`record_dedicated_send`]). It keeps its dedicated connection for the next time,
+//! because that stays logged in even if the password changes.
 
 use std::cell::RefCell;
 use std::net::{IpAddr, SocketAddr};
@@ -26,37 +33,44 @@ use crate::sync::MarkerWait;
 use crate::upstream::{PoolHandle, PooledClient, Upstream, UpstreamError};
 use crate::{commands, socket};
 
-/// Maximum size of the requests of one client in a batch, in bytes: others need not wait for more.
+/// Limit on the requests of one client in a batch, so that the other clients need not wait long.
 const MAX_CHUNK_BYTES: usize = 1024;
-/// A client that sends more than this at once, in bytes, gets its own connection: several pieces, each after the replies
-/// to the one before, would slow it down.
+/// A client that sends more than this at once gets a dedicated connection. Waiting for the replies
+/// after each chunk would slow it down.
 const MAX_POOLED_INPUT_BYTES: usize = MAX_CHUNK_BYTES;
-/// Capacity of buffers that an idle session keeps.
+/// An idle session shrinks each of its two buffers to this many bytes.
 const IDLE_BUFFER_CAPACITY: usize = 256;
-/// Replies to one piece, in bytes. Larger ones would delay the replies of others, so the client asks again on its
-/// own connection.
+/// Limit on the replies to one chunk. Larger replies would delay those of other clients, so the
+/// requests are sent again on a dedicated connection.
 const MAX_POOLED_REPLY_BYTES: usize = 16 * 1024;
-/// Where the reply to HELLO has the id of the connection.
+/// What precedes the id of the connection in a reply to HELLO.
 const HELLO_ID_FIELD: &[u8] = b"$2\r\nid\r\n:";
-/// Lowest id of clients that Redis does not know. Its own ids count from 1, and every client library can hold twice
-/// this number.
+/// Lowest id that the proxy invents for a client. The ids of Redis count from 1 and never get this
+/// far, and every client library can represent twice this number.
 const MIN_SYNTHETIC_CLIENT_ID: u64 = 1 << 52;
-/// Redis closes a connection that needs a login, and has none, if a request has more words.
+/// Redis closes a connection that lacks a required login if a request has more arguments than this.
 const MAX_UNAUTHENTICATED_ARGS: usize = 10;
-/// Number of ordinary sends in a row after which a session shares again. A change costs about as much as one request.
+/// After this many ordinary sends in a row a session returns to the pool. Changing the connection
+/// costs about as much as one request.
 const POOLABLE_SENDS_TO_RETURN: u8 = 16;
-/// More requests than this at once, if they do not fit into one piece, are a long pipeline. Its client stays on its own
-/// connection, where requests are not classified.
+/// A send that exceeds a chunk and has more requests than this is a long pipeline. Its client keeps
+/// a dedicated connection for good, so its requests need no more classifying.
 const LONG_PIPELINE_REQUESTS: usize = 16;
 
-/// The task of a session. It ends with the client, or when the session continues elsewhere.
+/// The task of a session that uses the pool. It ends when the client closes, or when the session
+/// leaves the pool.
 pub(super) struct PooledTask(Rc<PooledSessionCell>);
 
 impl PooledTask {
-    /// Continues a session on shared connections. See [`WaitingSession::start`].
-    pub(super) fn new(waiting: WaitingSession, pool_handle: PoolHandle, force_read: bool) -> PooledTask {
+    /// See [`WaitingSession::start`] for the arguments.
+    pub(super) fn new(
+        waiting: WaitingSession,
+        pool_handle: PoolHandle,
+        force_read: bool,
+    ) -> PooledTask {
         PooledTask(Rc::new(PooledSessionCell(RefCell::new(Some(PooledSession {
-            // Redis has served it. Whether it accepts what this client has set is to be seen before the next request.
+            // A session with settings has been served by Redis before. Its group's connection
+            // repeats these settings, which shows whether they are still accepted.
             admitted: waiting.session.state.pool_setup().1 > 0,
             session: waiting.session,
             generation: waiting.generation,
@@ -95,7 +109,7 @@ impl Future for PooledTask {
 
 impl Drop for PooledTask {
     fn drop(&mut self) {
-        // Otherwise the worker is shutting down.
+        // If the session is still here, it has not ended by itself: the worker is shutting down.
         let pooled = self.0.0.borrow_mut().take();
         if let Some(pooled) = pooled {
             socket::reset_on_close(&pooled.session.client);
@@ -104,44 +118,45 @@ impl Drop for PooledTask {
     }
 }
 
-pub struct PooledSession {
+struct PooledSession {
     session: Session,
     generation: u64,
     waker: Option<Waker>,
-    /// Received data. It starts with the current piece.
+    /// Data received from the client. It starts with the current chunk.
     input: Vec<u8>,
-    /// Length of the piece that is being sent or answered.
+    /// Length of the chunk that is being sent or answered.
     chunk_len: usize,
     kind: PoolableKind,
-    /// Complete replies to the piece.
+    /// The complete replies to the current chunk.
     replies: Vec<u8>,
-    /// They wait for copies (`--sync-replicas`).
+    /// The marker for which the replies wait (`--sync-replicas`).
     marker_wait: Option<MarkerWait>,
     chunk_state: ChunkState,
-    /// Redis serves this client without a login.
+    /// Redis has served this client, so it is known to need no login, or to have one.
     admitted: bool,
     pool_handle: PoolHandle,
-    /// Read without waiting for readiness, until nothing is left.
+    /// Read without waiting for readiness until the socket is empty, because an earlier task may
+    /// have consumed the readiness.
     force_read: bool,
     eof: bool,
-    /// The client does not accept replies any longer. Its requests are still executed.
+    /// The client no longer accepts replies. Its requests are still executed.
     discards_replies: bool,
 }
 
-/// What happens with the current piece.
+/// The progress of the current chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ChunkState {
-    /// There is none.
+    /// There is no chunk.
     Idle,
-    /// It waits to be sent.
+    /// The chunk waits for the next batch of a pooled connection.
     Queued,
-    /// It was sent.
+    /// The chunk was sent, and replies are outstanding.
     Sent,
-    /// All replies are here.
+    /// All replies have arrived, and wait to be delivered.
     Answered,
-    /// The rest of the replies is too large, and was dropped.
+    /// The replies exceed [`MAX_POOLED_REPLY_BYTES`], and the rest of them was dropped.
     TooLarge,
-    /// The session ends.
+    /// The session has to leave the pool, which its task does when it runs next.
     Ended(SessionEnd),
 }
 
@@ -168,7 +183,7 @@ impl PooledSession {
                     }
                 }
                 ChunkState::Queued | ChunkState::Sent => {
-                    // This also notices that the client has disconnected.
+                    // Reading ahead also notices if the client has disconnected.
                     ready!(self.poll_read(cx));
                 }
                 ChunkState::Idle => {
@@ -183,7 +198,8 @@ impl PooledSession {
         }
     }
 
-    /// Receives once. Pending if there is nothing, or enough.
+    /// Receives once from the client. Pending if it has sent nothing, or if enough input is
+    /// buffered.
     fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         if self.eof || self.input.len() > MAX_POOLED_INPUT_BYTES {
             return Poll::Pending;
@@ -204,7 +220,8 @@ impl PooledSession {
         Poll::Ready(())
     }
 
-    /// Starts to send the next piece, if there is one. Returns the end of the session, if it may not continue here.
+    /// Queues the next chunk, if the input has one. Returns how the session ends if it cannot stay
+    /// in the pool.
     fn send_next_chunk(&mut self, client: &Rc<PooledSessionCell>) -> Option<SessionEnd> {
         let worker = self.session.worker();
         let (pool, generation) = (&self.session.slot.intake.pool, self.generation);
@@ -241,7 +258,7 @@ impl PooledSession {
                     .err()
                     .and_then(use_dedicated)
             }
-            // The rest of a request will never come.
+            // The client has closed, so the rest of the request will never come.
             NextChunk::Incomplete if self.eof => Some(SessionEnd::Complete),
             NextChunk::Incomplete if self.input.is_empty() && worker.is_draining() => {
                 Some(SessionEnd::Drained)
@@ -250,13 +267,15 @@ impl PooledSession {
         }
     }
 
-    /// Whether this session needs its own connection for a piece that other sessions could share.
+    /// Whether this session needs a dedicated connection for a chunk whose commands could use the
+    /// pool.
     fn needs_dedicated(&self, kind: PoolableKind, length: usize) -> bool {
         match kind {
             _ if self.input.len() > MAX_POOLED_INPUT_BYTES => true,
-            // Its own connection needs the setting too.
+            // The session's dedicated connection needs the new setting too.
             PoolableKind::Setup if self.session.slot.has_dedicated() => true,
-            // `WAIT` needs a right for these writes that the next user may lack.
+            // After pooled writes, `WAIT` needs a barrier request that the next user may lack the
+            // right for. On a dedicated connection the barrier is sent before the login.
             PoolableKind::Setup => {
                 self.session.state.has_written_shared() && chunk_has_auth(&self.input, length)
             }
@@ -266,7 +285,7 @@ impl PooledSession {
         }
     }
 
-    /// Whether Redis has not yet decided that this client needs no login.
+    /// Whether the client has not logged in, and Redis has not yet shown that it needs no login.
     fn awaits_admission(&self) -> bool {
         !self.admitted && !self.session.state.has_login()
     }
@@ -294,13 +313,14 @@ impl PooledSession {
             return None;
         }
         let sent = match decision.rewrite {
-            // Another request replaces it.
+            // The whole chunk is replaced by a request of the proxy.
             Some(rewrite) if rewrite.remove == chunk.len() => rewrite.insert,
             None if decision.released == chunk.len() => chunk,
             _ => &[],
         };
         if sent.is_empty() || replies == 0 {
-            // The session state and the table of ordinary requests disagree.
+            // The session state does not release a chunk that `commands.rs` calls poolable. That is
+            // a bug, and sending a part would corrupt the shared connection.
             self.set_state_and_wake(ChunkState::Ended(SessionEnd::Cut(CloseReason::Tunnel)));
             return None;
         }
@@ -314,7 +334,8 @@ impl PooledSession {
         Some(replies)
     }
 
-    /// Whether more replies may wait here. Only requests that change nothing can be asked again elsewhere.
+    /// Whether this many more bytes of replies may be buffered. Only reads are limited, because
+    /// only they can be repeated on a dedicated connection.
     fn accept_reply_bytes(&mut self, bytes: usize) -> bool {
         let fits =
             self.kind != PoolableKind::Read || self.replies.len() + bytes <= MAX_POOLED_REPLY_BYTES;
@@ -324,7 +345,8 @@ impl PooledSession {
         fits
     }
 
-    /// The id in a reply to HELLO would be that of a connection that others use next.
+    /// Replaces the connection id in a reply to HELLO, because other clients will use that
+    /// connection, and `CLIENT KILL` with its id would hit them.
     fn replace_hello_id(&mut self, from: usize) {
         let reply = self.replies.get(from..).unwrap_or_default();
         let is_hello = matches!(reply.first(), Some(b'%' | b'*'));
@@ -339,8 +361,9 @@ impl PooledSession {
         self.replies.splice(start..end, synthetic_client_id(addr).to_string().into_bytes());
     }
 
-    /// Redis serves a client without a login if it served the first request. From then on the client shares with others,
-    /// also if a password is set later.
+    /// If Redis answers the first chunk without an error, the client needs no login. It then joins
+    /// the normal group, and stays there even if a password is set later, as it would keep a direct
+    /// connection.
     fn record_admission(&mut self) {
         if !self.admitted && !self.replies.starts_with(b"-") {
             self.admitted = true;
@@ -349,9 +372,11 @@ impl PooledSession {
         }
     }
 
-    /// Sends the replies to the client. Returns whether its task has nothing to do until the next request.
+    /// Sends the replies to the client from the task of the pooled connection. Returns `false` if
+    /// the session's own task has to be woken.
     fn deliver_inline(&mut self) -> bool {
-        // The task decides about a connection that was set up, and tells a client first that the wait is over.
+        // These cases need the session's task: it releases the connection of a setup request, sends
+        // `FAILED_OVER` before the replies, and closes the client when the node stops.
         let hold_notified = self.session.slot.hold_notified.get();
         if self.kind == PoolableKind::Setup || hold_notified || self.session.worker().is_draining()
         {
@@ -366,13 +391,15 @@ impl PooledSession {
         match delivery {
             Poll::Ready(Some(end)) => self.chunk_state = ChunkState::Ended(end),
             Poll::Ready(None) => {}
-            // The worker wakes the task.
+            // The replies wait for a marker or the end of a hold, and the worker wakes the task
+            // then.
             Poll::Pending => return true,
         }
         self.chunk_state == ChunkState::Idle && self.input.is_empty() && !self.eof
     }
 
-    /// Sends the replies to the client.
+    /// Sends the replies to the client when the route and the gate allow it. Returns how the
+    /// session ends, if it has to leave the pool.
     fn poll_deliver(&mut self, cx: &mut Context<'_>) -> Poll<Option<SessionEnd>> {
         let filter = ForwardFilter::new(&self.session.slot, self.generation, Direction::Replies);
         match ready!(filter.poll_permit(&self.session.state, false)) {
@@ -381,7 +408,8 @@ impl PooledSession {
         }
     }
 
-    /// The same with a permit, when enough copies have what the replies show.
+    /// Sends the replies when enough replicas have the data that they show, or errors after
+    /// `--hold-timeout`.
     fn deliver_when_confirmed(&mut self, permit: &ForwardPermit) -> Poll<Option<SessionEnd>> {
         let filter = ForwardFilter::new(&self.session.slot, self.generation, Direction::Replies);
         if permit.sync_replicas {
@@ -396,7 +424,8 @@ impl PooledSession {
         self.write_replies(permit)
     }
 
-    /// The same without waiting.
+    /// Inspects the replies and sends them. Returns how the session ends, if it has to leave the
+    /// pool.
     fn write_replies(&mut self, permit: &ForwardPermit) -> Poll<Option<SessionEnd>> {
         let filter = ForwardFilter::new(&self.session.slot, self.generation, Direction::Replies);
         let decision = filter.inspect_and_measure(&mut self.session.state, &self.replies, permit);
@@ -419,12 +448,12 @@ impl PooledSession {
         let is_complete = released.len() == self.replies.len();
         self.replies.drain(..sent);
         if let Some(end) = decision.end {
-            // Data after a stop is discarded.
+            // The session leaves this master after the released replies, so the rest is dropped.
             self.replies.truncate(unsent);
             return Poll::Ready(Some(end));
         }
         if !is_complete {
-            // Whether the master has refused the requests is decided after the hold.
+            // The rest may be the beginning of a refusal, which is held back until the hold ends.
             return if filter.is_hold_over() { Poll::Ready(None) } else { Poll::Pending };
         }
         if self.chunk_state == ChunkState::TooLarge {
@@ -436,7 +465,8 @@ impl PooledSession {
         Poll::Ready((unsent > 0).then_some(slow))
     }
 
-    /// The client gets errors instead of the replies to writes. Returns the end of the session, if it may not continue.
+    /// Sends errors instead of replies that were not confirmed. Returns how the session ends, if it
+    /// cannot continue.
     fn send_unconfirmed_errors(&mut self, held: bool) -> Option<SessionEnd> {
         let (errors, consumed) = self.session.state.replace_unconfirmed(&self.replies, held);
         let is_complete =
@@ -450,7 +480,7 @@ impl PooledSession {
         None
     }
 
-    /// The client has the replies to its piece, or will get the rest on another connection.
+    /// Drops the answered chunk from the input.
     fn finish_chunk(&mut self) {
         self.input.drain(..self.chunk_len);
         (self.chunk_len, self.chunk_state) = (0, ChunkState::Idle);
@@ -458,7 +488,8 @@ impl PooledSession {
         self.replies.shrink_to(IDLE_BUFFER_CAPACITY);
     }
 
-    /// The rest of the piece goes to the session's own connection.
+    /// Takes back the unanswered requests of the chunk, to send them again on a dedicated
+    /// connection.
     fn retry_on_dedicated(&mut self) -> SessionEnd {
         let chunk = self.input.get(..self.chunk_len).unwrap_or_default();
         if !self.session.state.prepare_retry(Some(chunk)) {
@@ -467,7 +498,7 @@ impl PooledSession {
         SessionEnd::Reconnect(ReconnectReason::ReplyTooLarge)
     }
 
-    /// Whether there is a request of the client that was not sent, and no reply is outstanding.
+    /// Whether the client has a request that was not sent yet, and no reply is outstanding.
     fn has_only_unsent_requests(&self) -> bool {
         let nothing_sent = matches!(self.chunk_state, ChunkState::Idle | ChunkState::Queued);
         nothing_sent && !self.input.is_empty() && self.replies.is_empty()
@@ -501,7 +532,7 @@ impl PooledSession {
         }
     }
 
-    /// Continues on the connection that only this client has used, or gets another one.
+    /// Continues the session on `dedicated`, or lets it wait for a new connection.
     fn reconnect(self, reason: ReconnectReason, dedicated: Option<Upstream>) {
         let PooledSession {
             mut session,
@@ -512,7 +543,8 @@ impl PooledSession {
             ..
         } = self;
         if session.slot.has_dedicated() && dedicated.is_none() {
-            // The next connection does not know what was written on the last one.
+            // `WAIT` on the next connection would miss the writes of the lost one, just like pooled
+            // writes.
             session.state.record_shared_write();
         }
         match reason {
@@ -525,7 +557,7 @@ impl PooledSession {
                 } else {
                     DedicatedReason::Moved
                 });
-                // The session state has these requests.
+                // The session state has taken these requests back, and repeats them itself.
                 unsent_requests.drain(..chunk_len);
             }
             _ => {}
@@ -614,11 +646,12 @@ impl AttachedSession for PooledSession {
     }
 }
 
-/// What a session and the connections that it uses share. `None` after its end.
-pub struct PooledSessionCell(pub(super) RefCell<Option<PooledSession>>);
+/// The session, shared by its task and the pooled connections that serve it. `None` after it has
+/// left the pool.
+pub(crate) struct PooledSessionCell(RefCell<Option<PooledSession>>);
 
 impl PooledSessionCell {
-    /// Does nothing if the session has ended.
+    /// Runs `action`, or returns the default if the session has left the pool.
     fn with_session<T: Default>(&self, action: impl FnOnce(&mut PooledSession) -> T) -> T {
         self.0.borrow_mut().as_mut().map(action).unwrap_or_default()
     }
@@ -684,7 +717,7 @@ impl PooledClient for PooledSessionCell {
     }
 }
 
-/// An id for the client with this address.
+/// Invents a client id from the client's port and the last four bytes of its IP address.
 fn synthetic_client_id(addr: SocketAddr) -> u64 {
     let [.., a, b, c, d] = match addr.ip().to_canonical() {
         IpAddr::V4(ip) => ip.to_ipv6_mapped().octets(),
@@ -695,18 +728,19 @@ fn synthetic_client_id(addr: SocketAddr) -> u64 {
         + u64::from(addr.port())
 }
 
-/// What a client has sent.
+/// What the start of a client's input is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum NextChunk {
-    /// The first bytes are complete requests of one kind.
+    /// Complete requests of one kind, and their length.
     Poolable(PoolableKind, usize),
-    /// Nothing, or the beginning of a request.
+    /// Nothing, or only the beginning of a request.
     Incomplete,
-    /// A request that needs the session's own connection.
+    /// A request that cannot use the pool.
     NeedsDedicated,
 }
 
-/// The requests that may be sent next, at most [`MAX_CHUNK_BYTES`] bytes.
+/// Finds the requests that may be sent next: at most [`MAX_CHUNK_BYTES`] of complete requests, all
+/// of one kind, in the array form that every library sends.
 fn next_chunk(input: &[u8]) -> NextChunk {
     let (mut scanner, mut chunk_kind, mut at) = (Requests::default(), None, 0);
     while let Some(rest @ [first, ..]) = input.get(at..) {
@@ -723,8 +757,9 @@ fn next_chunk(input: &[u8]) -> NextChunk {
             _ => None,
         };
         match (scanned, chunk_kind) {
-            // Alone: other connections would not have its effect. (Redis 8 also leaves a refused login without an
-            // answer if it has other replies to send.)
+            // A setup request is sent alone, because later requests need its effect on their
+            // connection. Redis 8 also leaves a refused login unanswered if it has other replies to
+            // send.
             (Some((PoolableKind::Setup, end)), None) => {
                 return NextChunk::Poolable(PoolableKind::Setup, end);
             }
@@ -737,37 +772,40 @@ fn next_chunk(input: &[u8]) -> NextChunk {
     chunk_kind.map_or(NextChunk::Incomplete, |kind| NextChunk::Poolable(kind, at))
 }
 
-/// The kind of a complete request. `None`: it needs the session's own connection.
+/// The kind of a complete request. `None` if it needs a dedicated connection.
 fn classify_request(request: &[u8]) -> Option<PoolableKind> {
     let mut argv = args(request);
     let name = argv.next().filter(|_| request.starts_with(b"*"))?;
     let kind = commands::poolable_kind(&name, || args(request).nth(1))?;
-    // SET with the option GET returns a value, which may be large. (This also finds a key or value of that name.)
+    // SET with the option GET returns a value, which may be large. A key or value named GET is
+    // matched too, which is harmless.
     let is_set = name.eq_ignore_ascii_case(b"SET");
-    // A request with a dollar sign alone is not repeated on another connection (ledger).
+    // A request with the argument `$` is never repeated (`protocol/retry.rs`), but a pooled request
+    // must be repeatable.
     let needs_dedicated = |arg: &[u8]| arg == b"$" || (is_set && arg.eq_ignore_ascii_case(b"GET"));
     (kind == PoolableKind::Setup || !argv.any(|arg| needs_dedicated(&arg))).then_some(kind)
 }
 
-/// The complete requests.
 fn complete_requests(input: &[u8]) -> impl Iterator<Item = &[u8]> {
     split_requests(input)
         .filter_map(|(scanned, it)| matches!(scanned, Request::Complete { .. }).then_some(it))
 }
 
-/// Whether Redis may close the connection because of a request in a piece of this length.
+/// Whether a request in the first `length` bytes has so many arguments that Redis would close the
+/// pooled connection if a login is required.
 fn exceeds_unauthenticated_limit(input: &[u8], length: usize) -> bool {
     let mut requests = complete_requests(input.get(..length).unwrap_or_default());
     requests.any(|request| args(request).count() > MAX_UNAUTHENTICATED_ARGS)
 }
 
-/// Whether the first request, of this length, may change the user.
+/// Whether the request in the first `length` bytes may change the user (AUTH, or HELLO with AUTH).
 fn chunk_has_auth(input: &[u8], length: usize) -> bool {
     let mut argv = args(input.get(..length).unwrap_or_default());
     argv.any(|arg| arg.eq_ignore_ascii_case(b"AUTH"))
 }
 
-/// Records what a session has sent on its own connection.
+/// Classifies what a session has sent on its dedicated connection, to find out when it can return
+/// to the pool.
 #[inline]
 pub(super) fn record_dedicated_send(slot: &ClientSlot, sent: &[u8]) {
     if sent.is_empty() || slot.dedicated.get().is_none_or(DedicatedReason::is_permanent) {
@@ -783,17 +821,14 @@ pub(super) fn record_dedicated_send(slot: &ClientSlot, sent: &[u8]) {
     }
 }
 
-/// Whether the session has sent only ordinary requests for long enough.
+/// Whether the session has sent only ordinary requests for long enough to return to the pool.
 #[inline]
 pub(super) fn has_enough_poolable_sends(slot: &ClientSlot) -> bool {
     slot.poolable_sends.get() >= POOLABLE_SENDS_TO_RETURN
 }
 
-/// Whether these requests could have been shared.
-///
-/// # Errors
-///
-/// Why the session has to stay on its own connection.
+/// Whether these requests could have used the pool. An error is the reason why the session has to
+/// keep its dedicated connection for good.
 fn is_poolable_send(sent: &[u8]) -> Result<bool, DedicatedReason> {
     let is_small = sent.len() <= MAX_CHUNK_BYTES;
     let mut poolable = is_small;
@@ -806,7 +841,8 @@ fn is_poolable_send(sent: &[u8]) -> Result<bool, DedicatedReason> {
     {
         match scanned {
             Request::Complete { .. } if is_small || index < LONG_PIPELINE_REQUESTS => {}
-            // Only large requests are sent in parts.
+            // A long pipeline, or a request that is forwarded in parts, which happens only to large
+            // ones.
             Request::Complete { .. } | Request::Partial { .. } => {
                 return Err(DedicatedReason::Large);
             }
@@ -822,8 +858,9 @@ fn is_poolable_send(sent: &[u8]) -> Result<bool, DedicatedReason> {
     Ok(poolable)
 }
 
-/// The number and the length of the first requests, if they repeat one command that does not bind the session. Many
-/// pipelines do, and that command is checked only once.
+/// Skips the first requests as long as they repeat one command that does not pin the connection,
+/// and returns their number and length. Many pipelines repeat one command, which is then looked up
+/// only once.
 fn skip_repeated_command(sent: &[u8]) -> (usize, usize) {
     let is_unpinned =
         |name: &[u8]| commands::is_plain_command(name) && !commands::pins_connection(name, || None);
@@ -869,7 +906,8 @@ mod tests {
         }
     }
 
-    /// Redis closes the connection because of some of these, or sends no reply.
+    /// For some of these forms Redis closes the connection or sends no reply, which would hit other
+    /// clients.
     #[test]
     fn an_unusual_form_does_not_share() {
         for input in [
@@ -905,7 +943,7 @@ mod tests {
         );
         let many = get.repeat(1000);
         let NextChunk::Poolable(PoolableKind::Read, length) = next_chunk(&many) else {
-            panic!("they share")
+            panic!("GET is poolable")
         };
         assert!(length <= MAX_CHUNK_BYTES && length + get.len() > MAX_CHUNK_BYTES);
         let hello = encode(&["HELLO", "3"]);
@@ -919,11 +957,11 @@ mod tests {
         assert_eq!(
             next_chunk(&large[..40]),
             NextChunk::NeedsDedicated,
-            "its rest need not be here"
+            "the announced length is enough to decide"
         );
     }
 
-    /// Wherever a request is cut, it is incomplete, and never a shorter one.
+    /// Every prefix of a request is incomplete, and is never taken for a shorter request.
     #[test]
     fn the_beginning_of_a_request_waits() {
         let request = encode(&["SET", "key", "a value", "PX", "1000"]);

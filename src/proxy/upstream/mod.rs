@@ -1,13 +1,11 @@
-//! The back half: connections to the master.
+//! Connections to the master. Only this module opens them, because [`open_connection`] is private.
 //!
-//! The front half asks a [`UpstreamMaster`] for a [`Upstream`], which is the session's own or a place on the shared ones
-//! (`--pool-mode shared`). This half knows a client only by its session state, and as a guest of a shared connection.
+//! A session gets a dedicated connection from [`UpstreamMaster`], or uses the [`pool`]. This module
+//! knows a session only by its [`SessionState`], and as a [`PooledClient`].
 //!
-//! ```text
-//! own.rs: opens and prepares the connection of one session     shared/: connections for many sessions
-//! talk.rs: requests of the proxy itself                        probe.rs: whether the master accepts connections
-//! scripts.rs: the texts of scripts                             supply.rs: loads them into the next masters
-//! ```
+//! [`setup`] sends the proxy's own requests, which prepare a connection. [`probe`] finds out
+//! whether the master accepts connections, and [`preload`] loads scripts into the replicas that may
+//! become the next master.
 
 mod pool;
 mod preload;
@@ -33,35 +31,35 @@ use crate::protocol::{CloseReason, SessionState, SetupRequests};
 use crate::socket;
 use crate::worker::{RouteSnapshot, Worker};
 
-/// Maximum number of connections that a worker opens to a master at the same time. If all waiting
-/// clients were connected at once, the accept queue of the master would overflow.
+/// Limit on the dedicated connections that a worker is opening at the same time. If all held
+/// clients connected at once, the accept queue of the master would overflow.
 const MAX_CONCURRENT_CONNECTS: usize = 32;
-/// Connect timeout for a master.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long the shared connections count as busy after a batch. Clients that send one request after the other need
-/// less, also if the master is in another data centre.
+/// How long the pool counts as busy after a batch. A client that sends one request after the other
+/// needs less for a round trip, even to a master in another data centre.
 const POOL_BUSY_WINDOW: Duration = Duration::from_millis(5);
 
 /// How the requests of a session reach the master.
 pub(crate) enum Upstream {
-    /// On a connection that only this session uses. Large values move to and from it by `splice(2)`.
+    /// A connection that only this session uses.
     Dedicated(TcpStream),
-    /// On the shared connections.
+    /// The pooled connections (`--pool-mode shared`).
     Shared(PoolHandle),
 }
 
-/// Why a connection could not be prepared.
+/// Why a connection could not be opened or prepared.
 #[derive(Clone, Copy)]
 pub(crate) enum UpstreamError {
-    /// The master may no longer be asked: the route has changed, or the gate is closed.
+    /// The master may not get requests now, because the route has changed or the gate is closed.
     Outdated,
-    /// The master closed without an answer.
+    /// The master closed the connection without an answer.
     Closed,
-    /// The master serves no new connection for now.
+    /// The master serves no new connections for now: it has too many clients, is loading, or runs a
+    /// long script.
     Busy,
     /// The master refuses the login, or the user lacks a right.
     Denied,
-    /// The session cannot continue.
+    /// The session cannot continue on this master, for example because a setting was refused.
     Cut(CloseReason),
 }
 
@@ -130,7 +128,7 @@ impl UpstreamState {
     }
 }
 
-/// The master of one generation, as one worker reaches it.
+/// The master of one generation. Its methods stop when that master is replaced.
 #[derive(Clone, Copy)]
 pub(crate) struct UpstreamMaster<'a> {
     upstream: &'a Rc<UpstreamState>,
@@ -138,7 +136,8 @@ pub(crate) struct UpstreamMaster<'a> {
 }
 
 impl UpstreamMaster<'_> {
-    /// Opens a connection. `None`: the route has changed, or the master accepts no connections.
+    /// Opens a dedicated connection. `None` if the route has changed, or the master accepts no
+    /// connections.
     pub(crate) async fn connect(self, addr: RedisAddr) -> Option<TcpStream> {
         let mut route_rx = self.upstream.worker.watch_route();
         let connected = async {
@@ -156,8 +155,8 @@ impl UpstreamMaster<'_> {
             connected = connected => connected,
         };
         if !self.is_routed() {
-            // The control plane has a newer route than this worker, or has already restored the old
-            // one.
+            // The route has changed, but this worker has not read it yet. Without this wait the
+            // caller would retry with the old route in a busy loop.
             let _ = route_rx.wait_for(|snapshot| has_changed(snapshot) || self.is_routed()).await;
             return None;
         }
@@ -168,12 +167,12 @@ impl UpstreamMaster<'_> {
         connected.ok()
     }
 
-    /// Prepares a new connection for a session that has used another one, within this time. Afterwards requests may be
-    /// sent, until the next await. `moved`: the session comes from another master.
+    /// Prepares a new connection for a session that has used another one. `moved` is whether the
+    /// session comes from another master. After a success, requests may be sent until the next
+    /// await.
     ///
-    /// # Errors
-    ///
-    /// [`UpstreamError`]. After [`UpstreamError::Closed`] clients wait until the master accepts connections.
+    /// After [`UpstreamError::Closed`], all clients of this worker wait until the master accepts
+    /// connections again.
     pub(crate) async fn prepare(
         self,
         upstream: Upstream,
@@ -181,7 +180,7 @@ impl UpstreamMaster<'_> {
         moved: bool,
         timeout: Duration,
     ) -> Result<Upstream, UpstreamError> {
-        // Shared connections are prepared when they are opened.
+        // Pooled connections are prepared when they are opened.
         let Upstream::Dedicated(stream) = upstream else { return Ok(upstream) };
         let prepare = async {
             match self.restore_session(stream, state, moved).await {
@@ -207,7 +206,9 @@ impl UpstreamMaster<'_> {
         moved: bool,
     ) -> Result<TcpStream, UpstreamError> {
         let (client, (settings, replies)) = (self.setup_client(&stream), state.setup_requests());
-        // A new client may speak TLS.
+        // Without settings, only check that Redis serves the connection. A client that never got a
+        // reply is left out, because it may speak TLS, and a plain request would break its
+        // handshake.
         if replies == 0 && !moved && state.has_received_reply() {
             self.check_accepted(&stream).await?;
         } else {
@@ -218,12 +219,13 @@ impl UpstreamMaster<'_> {
         Ok(stream)
     }
 
-    /// Whether new requests may go to this master now. The rest of a started request may always follow.
+    /// Whether new requests may go to this master now.
     fn may_send(self) -> bool {
         self.is_routed() && self.upstream.worker.shared.gate.is_open()
     }
 
-    /// Whether the newest route forwards clients to this master. This worker may not have read that route yet.
+    /// Whether the newest route forwards clients to this master. This worker may not have read that
+    /// route yet.
     fn is_routed(self) -> bool {
         let stamp = self.upstream.worker.shared.routes.stamp();
         stamp.generation() == self.generation && !stamp.is_held()
@@ -244,7 +246,8 @@ impl UpstreamMaster<'_> {
             .await;
     }
 
-    /// Stops waiting when the master changes: it may never answer.
+    /// Runs `future`, but gives up when the master is replaced, because the old one may never
+    /// answer.
     async fn unless_replaced<T>(self, future: impl Future<Output = T>) -> Result<T, UpstreamError> {
         tokio::select! {
             biased;
@@ -254,11 +257,7 @@ impl UpstreamMaster<'_> {
     }
 }
 
-/// Connects to a master.
-///
-/// # Errors
-///
-/// `TimedOut` after a second, otherwise an error of the system.
+/// Connects to a Redis. Fails with `TimedOut` after [`CONNECT_TIMEOUT`].
 async fn open_connection(addr: RedisAddr) -> io::Result<TcpStream> {
     let addr = SocketAddr::new(addr.ip, addr.port);
     let kind = Type::STREAM.nonblocking();
@@ -272,8 +271,8 @@ async fn open_connection(addr: RedisAddr) -> io::Result<TcpStream> {
     }
 }
 
-/// If a new timer is the next one to fire, it costs a system call. A nearby master accepts the
-/// connection before the timer is created.
+/// Yields before it sleeps. Starting a timer can cost a system call, and a nearby master has
+/// accepted the connection by then.
 async fn connect_timeout() {
     tokio::task::yield_now().await;
     tokio::time::sleep(CONNECT_TIMEOUT).await;

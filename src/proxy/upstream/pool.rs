@@ -1,15 +1,12 @@
-//! Connections that sessions share (`--pool-mode shared`).
+//! The connections that sessions share (`--pool-mode shared`).
 //!
-//! Redis needs far less time for requests that arrive together. So ordinary requests of all clients of a worker with
-//! the same login, database and protocol version travel on two connections, one for requests that only read and one
-//! for all others: a master that pauses writes still answers the first.
+//! Redis needs far less time for requests that arrive together. So the sessions of a worker with
+//! the same login, database and protocol version form a [`PoolGroup`] with two connections. One is
+//! for reads and one for writes, because a master that pauses writes still answers reads.
 //!
-//! The first request of a client without a login travels with those of other new clients: Redis may need a login now.
-//!
-//! ```text
-//! front/shared.rs: clients --pieces--> line.rs: a batch each turn (wire.rs) --------------> master
-//!                                  --> setups.rs: HELLO, AUTH, SELECT, one client at a time ->
-//! ```
+//! A session puts itself into the [`SendQueue`] of a connection. The connection's [`Multiplexer`]
+//! sends the chunks of all queued sessions in one batch, and hands each session its replies.
+//! Requests that change settings (HELLO, AUTH, SELECT) go alone on a connection of the `SetupPool`.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -33,33 +30,40 @@ use crate::protocol::{SessionState, SetupRequests, WAIT_BARRIER_REQUEST};
 use crate::socket;
 use crate::worker::LATE_REPLY_TIMEOUT;
 
-/// Maximum number of shared connections of a worker: two for each login, database and protocol version.
+/// Limit on the pooled connections of a worker, which has two for each login, database and protocol
+/// version.
 const MAX_POOLED_CONNECTIONS: usize = 128;
-/// Pause before the next try, if the master serves no new connection.
+/// Pause before the next attempt to connect, while the master is too busy for new connections.
 const POOL_RETRY_INTERVAL: Duration = Duration::from_millis(100);
-/// Finds out whether a new connection may be used without a login. (Redis refuses PING while it cannot save its data.)
+/// Finds out whether a new connection may be used without a login. PING would not do, because Redis
+/// refuses it while it cannot save its data.
 const ECHO_REQUEST: Pipeline<'_> = (b"*2\r\n$4\r\nECHO\r\n$0\r\n\r\n", 1);
-/// Shows people whose connection it is. Some users may not do that.
+/// Names the connection in `CLIENT LIST`. The reply is ignored, because some users lack the right.
 const SETNAME_REQUEST: &[u8] = b"*3\r\n$6\r\nCLIENT\r\n$7\r\nSETNAME\r\n$10\r\nredis-hive\r\n";
-/// How long the route may take to change after a master closed a connection.
+/// Pause before a closed connection is opened again. If the master has failed, the route changes in
+/// this time.
 const RECONNECT_DELAY: Duration = Duration::from_millis(50);
-/// Size from which a batch is sent, in bytes; the sockets have room for more.
+/// No more chunks are added to a batch of this size, so that it fits into the socket's buffer.
 const MAX_BATCH_BYTES: usize = 64 * 1024;
-/// Rest of a value, in bytes, for which other clients do not wait.
+/// If more than this remains of one reply, the other clients get a new connection instead of
+/// waiting behind it.
 const LARGE_VALUE_BYTES: u64 = 1024 * 1024;
-/// Receives before other tasks get their turn.
+/// Limit on the receives of a connection before other tasks get their turn.
 const MAX_READS_PER_POLL: usize = 16;
-/// Clients that get their replies before other tasks get their turn. It takes less than a millisecond.
+/// Limit on the clients whose replies a connection's task sends itself in one poll, which takes
+/// less than a millisecond. The tasks of further clients are woken instead.
 const MAX_INLINE_DELIVERIES: usize = 64;
-/// After this time without a reply, a connection no longer counts for that limit. A module can take seconds to check a login.
+/// After this time without a reply, a setup request no longer counts towards the limit on setup
+/// connections. A module can take seconds to check a login, and must not block other logins.
 const SLOW_SETUP_THRESHOLD: Duration = Duration::from_millis(250);
 
-/// A session's place on the shared connections.
+/// What a session holds while it uses the pool.
 pub(crate) struct PoolHandle {
-    /// The sessions with which it shares connections.
+    /// `None` before the first ordinary request, and after a setup request has changed the
+    /// settings.
     group: Option<GroupMembership>,
-    /// A connection that is as if only this client had used it: its own, or the one on which the last piece has set up the
-    /// session, until it is known whether others may use that one.
+    /// A connection that has exactly this session's settings: its dedicated connection, or the one
+    /// that executed its last setup request, until that one is released to other clients.
     dedicated: Option<Box<TcpStream>>,
 }
 
@@ -68,12 +72,9 @@ impl PoolHandle {
         PoolHandle { group: None, dedicated: dedicated.map(Box::new) }
     }
 
-    /// Sends the client's piece: with the next batch, or alone if it sets up the session. `is_new`: Redis has not yet
-    /// decided whether the client needs a login.
-    ///
-    /// # Errors
-    ///
-    /// The session has to get its own connection.
+    /// Queues the client's chunk for the next batch, or sends it alone if it is a setup request.
+    /// `awaits_admission` is set until Redis has shown that the client needs no login. An error is
+    /// the reason why the session needs a dedicated connection instead.
     pub(crate) fn send<C: PooledClient>(
         &mut self,
         pool: &Rc<ConnectionPool<C>>,
@@ -99,7 +100,8 @@ impl PoolHandle {
         Ok(())
     }
 
-    /// Redis has served the client without a login: it no longer shares with new clients.
+    /// Moves the session from the group of new clients to its normal group, because Redis has
+    /// served it without a login.
     pub(crate) fn admit<C: PooledClient>(
         &mut self,
         pool: &Rc<ConnectionPool<C>>,
@@ -111,19 +113,21 @@ impl PoolHandle {
         }
     }
 
-    /// Whether the session has to end, because Redis closed a connection and refuses the login now.
+    /// Whether the session has to leave the pool, because Redis closed its group's connection and
+    /// now refuses the login.
     pub(crate) fn is_login_refused(&self) -> bool {
         self.group.as_ref().is_some_and(|group| group.login_refused.get())
     }
 
-    /// Keeps the connection on which the last piece has set up the session.
+    /// Keeps the connection that has executed the session's setup request.
     pub(crate) fn store_connection(&mut self, stream: TcpStream) {
         self.dedicated = Some(Box::new(stream));
     }
 
-    /// The session leaves. If it `goes_alone`, returns the connection that only this client has used.
+    /// Ends the session's use of the pool. With `needs_dedicated`, returns the stored connection if
+    /// it is still usable. Otherwise that connection is reset.
     pub(crate) fn leave(&mut self, needs_dedicated: bool) -> Option<Upstream> {
-        // Redis may have closed it (`timeout`).
+        // Redis may have closed the idle connection, because of its setting `timeout`.
         let dedicated = self
             .dedicated
             .take_if(|dedicated| needs_dedicated && socket::is_open_and_idle(dedicated));
@@ -131,7 +135,7 @@ impl PoolHandle {
         dedicated.map(|dedicated| Upstream::Dedicated(*dedicated))
     }
 
-    /// Lets other clients set up their sessions on that connection.
+    /// Gives the stored connection to the setup pool, for the setup requests of other clients.
     pub(crate) fn release_connection<C: PooledClient>(
         &mut self,
         pool: &Rc<ConnectionPool<C>>,
@@ -173,7 +177,8 @@ impl<C: PooledClient> ConnectionPool<C> {
         self.connections.borrow().iter().for_each(|connection| connection.queue.wake());
     }
 
-    /// Finds the sessions with which this one may share connections. `None`: there are too many users and databases.
+    /// Finds or creates the group for a session with these settings. `None` if the pool has too
+    /// many connections already.
     fn join_group(
         self: &Rc<Self>,
         generation: u64,
@@ -202,7 +207,8 @@ impl<C: PooledClient> ConnectionPool<C> {
         let group = Rc::new(candidate);
         groups.push(Rc::downgrade(&group));
         if !awaits_admission {
-            // Both at once: Redis may refuse the login later.
+            // Both connections are opened now, while the login is known to work. Its password may
+            // change later.
             connections.extend(
                 [true, false].map(|for_reads| PooledConnection::open(self, &group, for_reads)),
             );
@@ -210,7 +216,7 @@ impl<C: PooledClient> ConnectionPool<C> {
         Some(GroupMembership::new(group))
     }
 
-    /// The open connection of this group for such requests.
+    /// The group's open connection for reads, or for writes.
     fn find_connection(
         &self,
         group: &Rc<PoolGroup>,
@@ -224,7 +230,6 @@ impl<C: PooledClient> ConnectionPool<C> {
         self.connections.borrow().iter().find(predicate).cloned()
     }
 
-    /// The same, opened if there is none.
     fn find_or_open(
         self: &Rc<Self>,
         group: &Rc<PoolGroup>,
@@ -240,20 +245,21 @@ impl<C: PooledClient> ConnectionPool<C> {
     }
 }
 
-/// What sessions have in common that share connections. Its login is that of the first one; the others sent the same,
-/// and Redis accepted it.
+/// The sessions that may use the same connections, because Redis has accepted the same login,
+/// database and protocol version from each of them.
 struct PoolGroup {
     generation: u64,
     setup: SetupRequests,
     has_login: bool,
-    /// Its sessions have not logged in, and Redis has not yet served them. A connection that was opened before a password
-    /// was set stays usable without one, so these connections are made like new ones before each batch.
+    /// This group is for new clients without a login, which Redis has not served yet. A connection
+    /// that was opened before a password was set stays usable without one. So these connections get
+    /// a RESET before each batch, which makes Redis check again.
     awaits_admission: bool,
-    /// The user may not execute what `WAIT` needs after writes on these connections.
+    /// The user may not execute [`WAIT_BARRIER_REQUEST`], so writes need a dedicated connection for
+    /// `WAIT` to work.
     read_only: Cell<bool>,
-    /// The login is no longer valid.
+    /// Redis no longer accepts the login, so the sessions have to leave.
     login_refused: Cell<bool>,
-    /// Number of sessions.
     session_count: Cell<usize>,
 }
 
@@ -270,7 +276,7 @@ impl PoolGroup {
         }
     }
 
-    /// Whether sessions of `other` may use its connections.
+    /// Whether a session that would create the group `other` may join this group instead.
     fn is_compatible(&self, other: &PoolGroup) -> bool {
         self.generation == other.generation
             && self.setup == other.setup
@@ -278,13 +284,12 @@ impl PoolGroup {
             && !self.login_refused.get()
     }
 
-    /// Whether it has sessions.
     fn has_sessions(&self) -> bool {
         self.session_count.get() > 0
     }
 }
 
-/// A session's place in a group.
+/// Counts a session in its group until it is dropped.
 struct GroupMembership(Rc<PoolGroup>);
 
 impl GroupMembership {
@@ -308,16 +313,16 @@ impl Drop for GroupMembership {
     }
 }
 
-/// A shared connection.
 struct PooledConnection<C> {
     group: Rc<PoolGroup>,
-    /// It carries requests that change nothing.
+    /// The connection carries only requests that change nothing.
     for_reads: bool,
     queue: SendQueue<C>,
 }
 
 impl<C: PooledClient> PooledConnection<C> {
-    /// Opens a connection. Clients may use it at once.
+    /// Starts the task of a new connection. Clients may queue at once, while it is still
+    /// connecting.
     fn open(
         pool: &Rc<ConnectionPool<C>>,
         group: &Rc<PoolGroup>,
@@ -329,14 +334,15 @@ impl<C: PooledClient> PooledConnection<C> {
         connection
     }
 
-    /// Returns a new connection, and whether it can be used for writes.
+    /// Opens a connection with the group's settings. Also returns whether its user may write
+    /// through the pool.
     async fn connect(
         &self,
         master: UpstreamMaster<'_>,
     ) -> Result<(TcpStream, bool), UpstreamError> {
         let group = &*self.group;
         let setup = match group.setup.1 {
-            // The first requests show whether new clients need a login.
+            // ECHO is not needed here: the clients' own requests show whether they need a login.
             _ if group.awaits_admission => RESET_REQUEST,
             0 => ECHO_REQUEST,
             replies => (&group.setup.0[..], replies),
@@ -346,16 +352,13 @@ impl<C: PooledClient> PooledConnection<C> {
         Ok((stream, may_write))
     }
 
-    /// Connects, and serves clients until the connection is lost.
-    ///
-    /// # Errors
-    ///
-    /// The clients cannot use it.
+    /// Connects, and serves clients until the connection is lost. Fails if it cannot be opened.
     async fn serve(&self, pool: &ConnectionPool<C>) -> Result<(), UpstreamError> {
         let (group, master) = (&self.group, pool.upstream.master(self.group.generation));
         let connected =
             master.retry_while_busy(Instant::now(), async || self.connect(master).await).await;
-        // Clients that logged in before a password was changed keep what is open.
+        // If the group's other connection is still open, only the password has changed. Its
+        // sessions then stay, as they would on a direct connection.
         let is_denied = group.has_login && matches!(connected, Err(UpstreamError::Denied));
         if is_denied && pool.find_connection(group, !self.for_reads).is_none() {
             group.login_refused.set(true);
@@ -367,7 +370,8 @@ impl<C: PooledClient> PooledConnection<C> {
             return Err(UpstreamError::Denied);
         }
         let mut multiplexer = Multiplexer::new(&self.queue, master, stream);
-        // Redis may refuse a login that it has accepted before.
+        // A connection with a login is never given up, because Redis may refuse the login next
+        // time.
         multiplexer.may_retire = !group.has_login;
         if group.awaits_admission {
             let (requests, replies) = RESET_REQUEST;
@@ -389,8 +393,8 @@ async fn run_pooled_connection<C: PooledClient>(
     if let Err(error) = connection.serve(&pool).await {
         return connection.queue.fail_all(error);
     }
-    // Redis closes the connections of a deleted user. The sessions of that user must end even if they send nothing, so
-    // a new connection shows whether their login is still valid.
+    // Redis closes the connections of a deleted user. The sessions of that user must end even if
+    // they send nothing, so a new connection shows whether their login is still valid.
     if group.has_login {
         tokio::time::sleep(RECONNECT_DELAY).await;
         if !master.is_outdated() && !group.login_refused.get() && group.has_sessions() {
@@ -399,7 +403,8 @@ async fn run_pooled_connection<C: PooledClient>(
     }
 }
 
-/// Whether the user of this connection may execute [`WAIT_BARRIER_REQUEST`]. While writes are paused, the answer waits as they do.
+/// Whether the user of this connection may execute [`WAIT_BARRIER_REQUEST`]. There is no timeout,
+/// because the request is a write, which waits while writes are paused.
 async fn may_run_wait_barrier(
     master: UpstreamMaster<'_>,
     stream: &TcpStream,
@@ -408,14 +413,15 @@ async fn may_run_wait_barrier(
         .unless_replaced(master.setup_client(stream).query((WAIT_BARRIER_REQUEST, 1)))
         .await?
     {
-        // Redis checks rights first, so any other refusal is a yes.
+        // Redis checks rights first, so any other error means that the user has the right.
         Ok(_) | Err(UpstreamError::Busy | UpstreamError::Cut(_)) => Ok(true),
         Err(UpstreamError::Denied) => Ok(false),
         Err(error) => Err(error),
     }
 }
 
-/// Sends the client's piece, which sets up its session, on a connection that no other client uses meanwhile.
+/// Sends a client's setup request, such as AUTH, on a connection that no other client uses
+/// meanwhile.
 fn send_setup_request(upstream: Rc<UpstreamState>, generation: u64, client: Rc<impl PooledClient>) {
     spawn_local(async move {
         let master = upstream.master(generation);
@@ -432,8 +438,8 @@ fn send_setup_request(upstream: Rc<UpstreamState>, generation: u64, client: Rc<i
         let mut serving = pin!(Multiplexer::new(&queue, master, stream).run_once());
         let result = timeout(SLOW_SETUP_THRESHOLD, &mut serving).await;
         drop(permit);
-        // There must be no await between the last reply and the end: the session decides about the connection when it
-        // has read the replies.
+        // There must be no await between the last reply and `handle_setup_done`: the session's task
+        // looks for the connection as soon as it runs.
         let stream = match result {
             Ok(stream) => stream,
             Err(_) => serving.await,
@@ -445,8 +451,8 @@ fn send_setup_request(upstream: Rc<UpstreamState>, generation: u64, client: Rc<i
 }
 
 impl<'a> UpstreamMaster<'a> {
-    /// Tries this again while the master closes new connections or is too busy for them, until `--hold-timeout` has passed
-    /// since then. Clients that wait for the same connection need no other one.
+    /// Repeats `attempt` while the master closes new connections or is too busy for them, until
+    /// `--hold-timeout` after `started_at`. The queued clients keep waiting meanwhile.
     async fn retry_while_busy<T>(
         self,
         started_at: Instant,
@@ -464,7 +470,7 @@ impl<'a> UpstreamMaster<'a> {
     }
 }
 
-/// Clients with a piece to send, and the task that sends.
+/// The clients that have a chunk for one connection, and the waker of that connection's task.
 struct SendQueue<C> {
     ready: RefCell<VecDeque<Rc<C>>>,
     waker: RefCell<Option<Waker>>,
@@ -476,7 +482,8 @@ impl<C: PooledClient> SendQueue<C> {
         SendQueue { ready: RefCell::default(), waker: RefCell::default(), closed: Cell::new(false) }
     }
 
-    /// Sends the client's piece with the next batch, after the other sessions had their turn.
+    /// Queues a client for the next batch. The connection's task runs after the sessions that are
+    /// ready now, so their chunks join the same batch.
     fn push(&self, client: Rc<C>) {
         self.ready.borrow_mut().push_back(client);
         self.wake();
@@ -492,50 +499,53 @@ impl<C: PooledClient> SendQueue<C> {
         !self.closed.get()
     }
 
-    /// Ends the connection, which no session uses.
+    /// Makes the connection close, because no session uses it.
     fn close(&self) {
         self.closed.set(true);
         self.wake();
     }
 
-    /// The connection only waits for the replies to what it has sent. The waiting clients get another one.
+    /// Takes no more chunks, and sends the queued clients to another connection. Replies to the
+    /// chunks that were sent are still received.
     fn retire(&self) {
         self.closed.set(true);
         self.ready.take().iter().for_each(|client| client.handle_connection_lost(false));
     }
 
-    /// There is no connection for the waiting clients.
+    /// Tells all queued clients that the connection could not be opened.
     fn fail_all(&self, error: UpstreamError) {
         self.closed.set(true);
         self.ready.take().iter().for_each(|client| client.handle_connect_error(error));
     }
 }
 
-/// The side of the master.
+/// Drives one pooled connection: sends the chunks of many clients in batches, and hands each client
+/// its replies.
 struct Multiplexer<'a, C> {
     queue: &'a SendQueue<C>,
     master: UpstreamMaster<'a>,
     stream: TcpStream,
-    /// The clients that get the next replies, in order.
+    /// The clients whose chunks were sent, in the order in which their replies will arrive.
     pending: VecDeque<PendingReplies<C>>,
     scanner: Replies,
-    /// The beginning of an incomplete reply.
+    /// The beginning of a reply whose rest has not arrived.
     partial_reply: Vec<u8>,
-    /// Requests before each batch, and the number of their replies.
+    /// Requests that are sent before each batch, and the number of their replies.
     batch_prefix: (Vec<u8>, u32),
     batch: Vec<u8>,
-    /// Number of bytes of the batch that were sent.
+    /// How much of `batch` was already sent.
     sent_bytes: usize,
-    /// Clients whose replies are complete.
+    /// Clients whose replies are complete and not yet delivered.
     answered: Vec<Rc<C>>,
-    /// Others need not wait behind a large value: Redis accepts another connection like this one.
+    /// Whether the connection may be retired during a large reply, so that other clients need not
+    /// wait. That requires that Redis will accept a new connection.
     may_retire: bool,
 }
 
 struct PendingReplies<C> {
-    /// `None`: the replies are dropped.
+    /// `None` if the replies are dropped, because they answer requests of the proxy or are too
+    /// large.
     client: Option<Rc<C>>,
-    /// Number of replies to come.
     remaining: u64,
 }
 
@@ -543,7 +553,6 @@ struct PendingReplies<C> {
 struct ConnectionLost;
 
 impl<'a, C: PooledClient> Multiplexer<'a, C> {
-    /// Uses this connection to the master for the clients in the queue.
     fn new(queue: &'a SendQueue<C>, master: UpstreamMaster<'a>, stream: TcpStream) -> Self {
         Multiplexer {
             queue,
@@ -560,18 +569,19 @@ impl<'a, C: PooledClient> Multiplexer<'a, C> {
         }
     }
 
-    /// Sends this before all other requests. Nobody gets the reply.
+    /// Sends a request of the proxy before all others, and drops its reply.
     fn send_first(&mut self, request: &[u8]) {
         self.batch.extend_from_slice(request);
         self.pending.push_back(PendingReplies { client: None, remaining: 1 });
     }
 
-    /// Sends these requests before each batch. Nobody gets their replies.
+    /// Sends these requests before each batch, and drops their replies.
     fn set_batch_prefix(&mut self, requests: Vec<u8>, replies: u32) {
         self.batch_prefix = (requests, replies);
     }
 
-    /// Serves clients until the connection is lost.
+    /// Serves clients until the connection is lost, or its master was replaced and has had
+    /// [`LATE_REPLY_TIMEOUT`] for the last replies.
     async fn run(mut self) {
         let master = self.master;
         let late_reply_timeout = async {
@@ -590,7 +600,7 @@ impl<'a, C: PooledClient> Multiplexer<'a, C> {
         self.fail_clients();
     }
 
-    /// Serves the clients that are in the queue. Returns the connection, unless it is lost.
+    /// Serves the clients that are in the queue now. Returns the connection, unless it was lost.
     async fn run_once(mut self) -> Option<TcpStream> {
         let replaced = self.master.wait_until_replaced();
         let serving = poll_fn(|cx| match self.poll_io(cx) {
@@ -601,7 +611,7 @@ impl<'a, C: PooledClient> Multiplexer<'a, C> {
         let is_done = tokio::select! {
             biased;
             is_done = serving => is_done,
-            // A master that has vanished never answers.
+            // The old master may have vanished, and then it never answers.
             () = replaced => false,
         };
         if is_done {
@@ -614,20 +624,20 @@ impl<'a, C: PooledClient> Multiplexer<'a, C> {
     fn poll_io(&mut self, cx: &mut Context<'_>) -> Result<(), ConnectionLost> {
         self.queue.waker.borrow_mut().get_or_insert_with(|| cx.waker().clone());
         let result = self.receive(cx).and_then(|()| self.send(cx));
-        // The master already works on the next requests.
+        // Replies are delivered after the next batch was sent, so that the master works meanwhile.
         for (index, client) in self.answered.drain(..).enumerate() {
             client.handle_replies_complete(index < MAX_INLINE_DELIVERIES);
         }
         result
     }
 
-    /// Sends what clients have given since the last turn.
+    /// Sends the chunks that were queued since the last poll.
     fn send(&mut self, cx: &mut Context<'_>) -> Result<(), ConnectionLost> {
         if (!self.queue.is_open() || self.master.is_outdated()) && self.pending.is_empty() {
             return Err(ConnectionLost);
         }
         if self.master.is_outdated() {
-            // It only waits for the last replies.
+            // An old master gets no more requests. The connection only waits for its last replies.
             return Ok(());
         }
         loop {
@@ -638,7 +648,8 @@ impl<'a, C: PooledClient> Multiplexer<'a, C> {
             } else if self.master.is_outdated()
                 || !self.master.upstream.worker.shared.gate.is_open()
             {
-                // The rest of a batch cannot wait for the gate.
+                // A partly sent batch must not continue to an old master or through a closed gate,
+                // and it cannot be taken back.
                 return Err(ConnectionLost);
             }
             if self.batch.is_empty() {
@@ -659,7 +670,7 @@ impl<'a, C: PooledClient> Multiplexer<'a, C> {
         }
     }
 
-    /// Collects pieces for a batch. Each client may add one.
+    /// Moves the chunks of the queued clients into the batch, one chunk for each client.
     fn fill_batch(&mut self) {
         if self.batch_prefix.1 > 0 && !self.queue.ready.borrow().is_empty() {
             self.batch.extend_from_slice(&self.batch_prefix.0);
@@ -674,7 +685,8 @@ impl<'a, C: PooledClient> Multiplexer<'a, C> {
         }
     }
 
-    /// Receives replies. From an old master these are the last ones.
+    /// Receives replies. If the master was replaced and its replies may not be delivered, reads
+    /// only what has arrived, which may be a refusal, and gives up the connection.
     fn receive(&mut self, cx: &mut Context<'_>) -> Result<(), ConnectionLost> {
         let upstream = self.master.upstream;
         if self.master.is_outdated() && !self.may_deliver_late_replies() {
@@ -703,11 +715,12 @@ impl<'a, C: PooledClient> Multiplexer<'a, C> {
         Ok(())
     }
 
-    /// Gives each client the replies to its requests.
+    /// Hands each client the replies to its chunk.
     fn dispatch_replies(&mut self, mut input: &[u8]) -> Result<(), ConnectionLost> {
         while !input.is_empty() {
             let scanned = self.scanner.next(input);
-            // Any client can let Redis send messages to other connections (`CLIENT TRACKING`).
+            // Push messages are dropped. Any client can make Redis send them to this connection,
+            // with `CLIENT TRACKING ... REDIRECT`.
             if let Reply::Complete { end, frame } = scanned
                 && frame.kind == b'>'
             {
@@ -715,7 +728,8 @@ impl<'a, C: PooledClient> Multiplexer<'a, C> {
                 input = input.get(end..).unwrap_or_default();
                 continue;
             }
-            // Anything else but replies means that their order is unknown.
+            // After a reply that no client expects, the later replies cannot be matched to their
+            // requests.
             let pending = self.pending.front_mut().ok_or(ConnectionLost)?;
             match scanned {
                 Reply::Complete { end, .. } => {
@@ -761,7 +775,8 @@ impl<'a, C: PooledClient> Multiplexer<'a, C> {
         self.queue.retire();
     }
 
-    /// Whether replies of an old master may still go out, because the next one has all that it had.
+    /// Whether replies of the old master may still be delivered, because the next master has all of
+    /// its data.
     fn may_deliver_late_replies(&self) -> bool {
         self.batch.is_empty()
             && self.master.upstream.worker.shared.routes.is_lossless_since(self.master.generation)

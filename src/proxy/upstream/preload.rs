@@ -1,9 +1,9 @@
-//! Loads the scripts that sessions run by their SHA-1 into all possible next masters, before one of
-//! them is needed. This shortens a change of the master. It also covers scripts that only another
-//! node knows, because that node has loaded them.
+//! Loads the scripts that sessions run by their SHA-1 into the successors: the replicas that may
+//! become the next master.
 //!
-//! Scripts are loaded with the login of the session that uses them. If a server refuses or fails,
-//! the script is loaded when the session moves.
+//! That shortens a change of master. It also helps sessions on other nodes, which may run a script
+//! whose text only this node knows. Scripts are loaded with the login of the session that uses
+//! them. If that fails, they are loaded when the session moves.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -23,21 +23,27 @@ use crate::worker::{SuccessorRedis, Worker};
 
 /// Scripts that sessions report within this time are loaded together.
 const PRELOAD_BATCH_DELAY: Duration = Duration::from_millis(20);
-/// Time limit for one server.
+/// Time limit for loading one user's scripts into one replica.
 const PRELOAD_TIMEOUT: Duration = Duration::from_secs(1);
-/// Pause before a retry, and number of attempts: a replica whose link is down may refuse scripts.
+/// A failed load is retried, because a replica may refuse scripts while its link is down.
 const PRELOAD_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const MAX_PRELOAD_RETRIES: u8 = 4;
-/// Maximum number of users, and of scripts per user, in one round.
+/// Limit on the users whose scripts are queued at a time. Sessions that do not fit report again
+/// later.
 const MAX_PRELOAD_USERS: usize = 8;
 const MAX_PRELOAD_SCRIPTS: usize = 1024;
-/// Maximum number of remembered scripts: loaded ones, and ones that a user could not load.
+/// Limit on each of the sets `loaded` and `failed`.
 const MAX_PRELOAD_RESULTS: usize = 4096;
 
 impl UpstreamState {
     /// Queues the scripts of a session for loading. Called after each poll of a session that runs
     /// scripts by their SHA-1. `has_new` is whether the session has more scripts than last time.
-    pub(crate) fn report_scripts(self: &Rc<Self>, task_id: u32, state: &SessionState, has_new: bool) {
+    pub(crate) fn report_scripts(
+        self: &Rc<Self>,
+        task_id: u32,
+        state: &SessionState,
+        has_new: bool,
+    ) {
         let (preloader, cache) = (&self.preloader, &self.worker.shared.scripts);
         // A new round begins when the successors change, or when a missing text has arrived. Each
         // session reports all of its scripts once in each round.
@@ -70,37 +76,36 @@ impl UpstreamState {
     }
 }
 
-/// The state of this worker.
+/// The scripts that one worker has loaded into the successors, and those that it still has to load.
 #[derive(Default)]
 pub(super) struct ScriptPreloader {
     successors: RefCell<Arc<Vec<SuccessorRedis>>>,
     /// Number of times that sessions were asked to report their scripts again.
     report_round: Cell<u32>,
     jobs: RefCell<Vec<PreloadJob>>,
-    /// A report was dropped for lack of space.
+    /// Some reported scripts did not fit into `jobs`, so the sessions have to report again.
     overflowed: Cell<bool>,
-    /// Scripts that all possible next masters have.
+    /// Scripts that all successors have.
     loaded: RefCell<BTreeSet<ScriptSha>>,
-    /// Scripts that a user could not load.
+    /// Scripts that a user could not load, and which are not tried again for that user.
     failed: RefCell<BTreeSet<(LoginHash, ScriptSha)>>,
     hasher: RandomState,
     running: Cell<bool>,
 }
 
-/// A hash of a login.
+/// Identifies a login without keeping its password.
 type LoginHash = u64;
 
-/// The scripts that sessions of one user have reported.
+/// The scripts to load with one login.
 struct PreloadJob {
     login: SetupRequests,
     login_hash: LoginHash,
     shas: BTreeSet<ScriptSha>,
-    /// Number of failed attempts.
     failures: u8,
 }
 
 impl ScriptPreloader {
-    /// Records the scripts of a session. Returns whether any of them has to be loaded.
+    /// Queues the session's scripts that are not loaded yet. Returns whether there were any.
     fn record_scripts(&self, state: &SessionState, cache: &ScriptCache) -> bool {
         if self.successors.borrow().is_empty() {
             return false;
@@ -138,7 +143,7 @@ impl ScriptPreloader {
         }
     }
 
-    /// Records the result for the scripts of a user. Returns whether to retry.
+    /// Records the result of a job, and queues it again if it failed. Returns whether it did so.
     fn record_result(&self, mut job: PreloadJob, succeeded: bool) -> bool {
         let PreloadJob { login_hash, ref shas, failures, .. } = job;
         if succeeded {
@@ -186,7 +191,7 @@ async fn run_preloader(upstream: Rc<UpstreamState>) {
     }
 }
 
-/// Loads the scripts of one user. Returns whether to retry.
+/// Loads the scripts of one user into all successors. Returns whether the job will be retried.
 async fn run_preload_job(upstream: &UpstreamState, mut job: PreloadJob) -> bool {
     let (worker, preloader) = (&upstream.worker, &upstream.preloader);
     let cached = worker.shared.scripts.filter_cached(&job.shas);
@@ -201,12 +206,12 @@ async fn run_preload_job(upstream: &UpstreamState, mut job: PreloadJob) -> bool 
         tracing::debug!(to = %addr, scripts = cached.len(), brought = loaded, "scripts for the next master");
         succeeded &= loaded;
     }
-    // If the possible next masters have changed, sessions report the scripts again.
+    // If the successors have changed meanwhile, the result is void, and the sessions report again.
     Arc::ptr_eq(&successors, &preloader.successors.borrow())
         && preloader.record_result(job, succeeded)
 }
 
-/// Loads missing scripts into one server. If that fails, some of them may have been loaded.
+/// Loads the scripts that one replica lacks. After a failure, some of them may have been loaded.
 async fn preload_into(
     worker: &Worker,
     addr: RedisAddr,

@@ -1,4 +1,5 @@
-//! Probes whether the master accepts connections: one probe for all clients of a worker.
+//! Finds out whether the master accepts connections, with one probe for all clients of a worker, so
+//! that they do not flood a master that is starting or overloaded.
 
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -13,18 +14,19 @@ use super::{UpstreamMaster, open_connection};
 use crate::socket;
 use crate::worker::Worker;
 
-/// First and longest pause between two probes.
+/// The pause between two probes starts here, and grows up to [`MAX_PROBE_INTERVAL`].
 const MIN_PROBE_INTERVAL: Duration = Duration::from_millis(50);
 const MAX_PROBE_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a master that closed a connection may take to answer.
 const ALIVE_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
-/// Every Redis without TLS answers this.
+/// Every Redis without TLS answers this, if only with an error.
 const PING: &[u8] = b"PING\r\n";
 /// An empty TLS handshake, which a server with TLS answers with an alert.
 const TLS_HANDSHAKE: &[u8] = &[0x16, 3, 1, 0, 4, 1, 0, 0, 0];
 
 impl UpstreamMaster<'_> {
-    /// This master did not accept a connection: all clients wait for one probe instead of each trying alone.
+    /// Holds all clients that need a connection, and starts a probe that releases them when the
+    /// master accepts connections again.
     pub(super) fn mark_unreachable(self) {
         let snapshot = self.upstream.worker.route_tx.borrow().clone();
         if let Route::Forward { master, .. } | Route::Held { master, .. } = snapshot.active.route
@@ -38,7 +40,8 @@ impl UpstreamMaster<'_> {
         }
     }
 
-    /// Whether this master, which closed a connection, is alive. If not, all clients wait until it accepts connections.
+    /// Whether this master, which has closed a connection, still answers. If it does not, it is
+    /// marked as unreachable.
     pub(crate) async fn is_alive(self, addr: RedisAddr) -> bool {
         let check = self.upstream.probes.alive_check(self.generation);
         let run_check = || async {
@@ -53,16 +56,15 @@ impl UpstreamMaster<'_> {
     }
 }
 
-/// The probes of a worker.
 #[derive(Default)]
 pub(super) struct MasterProbes {
-    /// Number of past probes.
+    /// Counts the probes, so that each one has a new id.
     count: Cell<u32>,
-    /// The last question to a master that closed a connection, and its generation.
+    /// The generation and the result of the last [`UpstreamMaster::is_alive`].
     last_check: RefCell<Option<(u64, AliveCheck)>>,
 }
 
-/// One answer for all sessions that ask at the same time.
+/// The result of one check, shared by all sessions that ask while it runs.
 type AliveCheck = Rc<OnceCell<bool>>;
 
 impl MasterProbes {
@@ -79,7 +81,7 @@ impl MasterProbes {
     }
 }
 
-/// Runs the probe with this number until the master accepts a connection, or the route changes.
+/// Connects again and again until the master accepts, or until a new route ends this probe.
 async fn probe_until_reachable(worker: Rc<Worker>, probe_id: u32, master: RedisAddr) {
     let is_current = || worker.route_tx.borrow().probe_id == probe_id;
     let mut interval = MIN_PROBE_INTERVAL;
@@ -123,15 +125,15 @@ mod tests {
 
     use super::*;
 
-    /// Something that answers to what begins with this byte, and closes on everything else.
+    /// Starts a server that answers requests that begin with this byte, and closes on all others.
     fn spawn_fake_server(first_byte: u8) -> RedisAddr {
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-        let addr = listener.local_addr().expect("its address");
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a local port is free");
+        let addr = listener.local_addr().expect("the listener has an address");
         std::thread::spawn(move || {
             for mut stream in listener.incoming().flatten() {
                 let mut received = [0];
                 if stream.read_exact(&mut received).is_ok() && received[0] == first_byte {
-                    // Whoever does not wait for it has hung up.
+                    // The client may have closed already.
                     let _ = stream.write_all(b"+");
                 }
             }
@@ -139,7 +141,7 @@ mod tests {
         RedisAddr::new(addr.ip(), addr.port())
     }
 
-    /// One that speaks TLS takes no PING, and a process that is gone answers nothing at all.
+    /// A master with TLS does not answer PING, and a dying process answers neither request.
     #[tokio::test]
     async fn a_master_that_speaks_tls_only_is_alive_too() {
         assert!(check_alive(spawn_fake_server(PING[0])).await.is_ok());

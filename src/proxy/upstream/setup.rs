@@ -1,4 +1,5 @@
-//! Requests of the proxy itself, which prepare a connection: settings, and the scripts of a session.
+//! The proxy's own requests, which give a connection the settings and scripts of a session
+//! ([`SetupClient`]), and the connections on which pooled clients log in ([`SetupPool`]).
 
 use std::any::Any;
 use std::cell::RefCell;
@@ -16,32 +17,34 @@ use crate::scripts::ScriptSha;
 use crate::socket;
 use crate::worker::Worker;
 
-/// Makes an open connection like a new one.
+/// Returns a connection to the state of a new one.
 pub(super) const RESET_REQUEST: Pipeline<'_> = (b"*1\r\n$5\r\nRESET\r\n", 1);
-/// Errors that every new connection gets for a while.
+/// Errors that every new connection gets for a while, so that a later attempt may succeed.
 const BUSY_ERRORS: [&[u8]; 3] = [b"-ERR max number of clients", b"-BUSY", b"-LOADING"];
-/// Errors that every connection with this login gets.
+/// Errors that every connection with this login gets, so that another attempt is pointless.
 const DENIED_ERRORS: [&[u8]; 4] = [b"-WRONGPASS", b"-NOAUTH", b"-NOPERM", b"-ERR unknown command"];
-/// Maximum size of its answers. (HELLO answers with a few hundred bytes.)
+/// Limit on the replies to the proxy's own requests. The longest one, to HELLO, has a few hundred
+/// bytes.
 const MAX_SETUP_REPLY_BYTES: usize = 64 * 1024;
-/// Maximum number of such connections of a worker. Most clients need one for less than a millisecond.
+/// Limit on the setup requests that a worker runs at a time, and on its idle setup connections.
+/// Most requests take less than a millisecond.
 const MAX_SETUP_CONNECTIONS: usize = 16;
 
-/// Requests, and the number of their replies.
+/// Encoded requests, and the number of their replies.
 pub(super) type Pipeline<'a> = (&'a [u8], u32);
 
 impl<'a> UpstreamMaster<'a> {
-    /// Talks to this master while it may be asked.
+    /// A client for this connection that stops sending when the master may no longer get requests.
     pub(super) fn setup_client(self, stream: &'a TcpStream) -> SetupClient<'a> {
         SetupClient { master: Some(self), ..SetupClient::new(stream, &self.upstream.worker) }
     }
 
-    /// Opens a connection that belongs to no client, and sends these requests. None may fail.
-    ///
-    /// # Errors
-    ///
-    /// [`UpstreamError::Outdated`] also while there is no master.
-    pub(super) async fn open_with_setup(self, requests: Pipeline<'_>) -> Result<TcpStream, UpstreamError> {
+    /// Opens a connection that belongs to no client, and sends these requests, all of which must
+    /// succeed. Fails with [`UpstreamError::Outdated`] if there is no master, or it is unreachable.
+    pub(super) async fn open_with_setup(
+        self,
+        requests: Pipeline<'_>,
+    ) -> Result<TcpStream, UpstreamError> {
         let Route::Forward { master: addr, .. } =
             self.upstream.worker.route_tx.borrow().active.route
         else {
@@ -58,7 +61,8 @@ impl<'a> UpstreamMaster<'a> {
         Ok(stream)
     }
 
-    /// Sends requests, none of which may fail, and waits for at most `--hold-timeout`.
+    /// Sends requests, all of which must succeed, and waits at most `--hold-timeout` for the
+    /// replies.
     async fn query(self, stream: &TcpStream, requests: Pipeline<'_>) -> Result<(), UpstreamError> {
         let (client, timeout) =
             (self.setup_client(stream), self.upstream.worker.shared.settings.hold_timeout);
@@ -67,19 +71,21 @@ impl<'a> UpstreamMaster<'a> {
         result.unwrap_or(Err(UpstreamError::Busy)).map(drop)
     }
 
-    /// The first request on a connection without settings. Redis refuses a new connection in its first reply, and a client that
-    /// was served before must not get that as the reply to its request.
+    /// Checks that Redis serves a new connection that needs no settings. Redis reports too many
+    /// clients in its first reply, and a client that was served before must not get that error as
+    /// the reply to its request.
     pub(super) async fn check_accepted(self, stream: &TcpStream) -> Result<(), UpstreamError> {
         match self.query(stream, RESET_REQUEST).await {
-            // It refuses only this request.
+            // Redis has only refused RESET, so it does serve the connection.
             Err(UpstreamError::Denied | UpstreamError::Cut(_)) => Ok(()),
             result => result,
         }
     }
 
-    /// A new connection for this session has failed. If Redis refuses a login that it has accepted before, the password has
-    /// changed, and the session takes over a connection that is logged in. While a script blocks Redis, the names of the session
-    /// are refused there, and it continues without them.
+    /// Takes a logged-in connection from the setup pool, after a new connection for this session
+    /// has failed with `error`. That helps if the password has changed since the session's login,
+    /// or if a script blocks Redis. In the second case Redis refuses the session's names, and the
+    /// session continues without them.
     pub(super) async fn take_logged_in_connection(
         self,
         state: &SessionState,
@@ -89,7 +95,7 @@ impl<'a> UpstreamMaster<'a> {
             error,
             UpstreamError::Denied | UpstreamError::Busy | UpstreamError::Cut(CloseReason::Refused)
         );
-        // Without a login there may be a password by now, which the client does not know.
+        // A session without a login gets no such connection: a password may be required by now.
         if !is_refused || !state.has_login() {
             return Err(error);
         }
@@ -108,29 +114,28 @@ impl<'a> UpstreamMaster<'a> {
     }
 }
 
-/// Requests on one connection. After a failure the connection cannot be used.
+/// Sends requests of the proxy on one connection. After an error the connection is unusable.
 #[derive(Clone, Copy)]
 pub(super) struct SetupClient<'a> {
     stream: &'a TcpStream,
     worker: &'a Worker,
-    /// The master at the other end, if it must still be current.
+    /// If set, requests are only sent while this master is current and the gate is open.
     master: Option<UpstreamMaster<'a>>,
-    /// The master may refuse requests, because the session can continue without them.
+    /// Error replies are no failure, because the session can continue without these requests.
     ignores_errors: bool,
 }
 
 impl<'a> SetupClient<'a> {
-    /// Talks to a Redis that need not be the master.
+    /// A client for any Redis, which need not be the master.
     pub(super) fn new(stream: &'a TcpStream, worker: &'a Worker) -> SetupClient<'a> {
         SetupClient { stream, worker, master: None, ignores_errors: false }
     }
 
-    /// For requests that a session can do without.
     pub(super) fn ignoring_errors(self) -> SetupClient<'a> {
         SetupClient { ignores_errors: true, ..self }
     }
 
-    /// Loads the scripts that the master lacks.
+    /// Loads those of the scripts that this Redis lacks.
     pub(super) async fn load_scripts(&self, shas: &[ScriptSha]) -> Result<(), UpstreamError> {
         if shas.is_empty() {
             return Ok(());
@@ -164,8 +169,11 @@ impl<'a> SetupClient<'a> {
         self.query((&load_requests, count)).await.map(drop)
     }
 
-    /// Sends requests and returns their replies, of which there are this many.
-    pub(super) async fn query(&self, (requests, replies): Pipeline<'_>) -> Result<Vec<u8>, UpstreamError> {
+    /// Sends the requests, and returns their replies.
+    pub(super) async fn query(
+        &self,
+        (requests, replies): Pipeline<'_>,
+    ) -> Result<Vec<u8>, UpstreamError> {
         let mut rest = requests;
         while !rest.is_empty() {
             if self.master.is_some_and(|master| !master.may_send()) {
@@ -188,7 +196,7 @@ impl<'a> SetupClient<'a> {
             self.receive(&mut received_bytes).await?;
             while let Some(rest) = received_bytes.get(at..).filter(|rest| !rest.is_empty()) {
                 match scanner.next(rest) {
-                    // A server sends an error in a single piece.
+                    // Redis sends an error in one piece, so `rest` starts with all of it.
                     Reply::Complete { frame, .. }
                         if !self.ignores_errors && matches!(frame.kind, b'-' | b'!') =>
                     {
@@ -196,7 +204,8 @@ impl<'a> SetupClient<'a> {
                     }
                     Reply::Complete { end, frame } => {
                         at += end;
-                        // Push messages are not replies. More replies than requests are a failure.
+                        // A push message answers no request. More replies than requests are an
+                        // error.
                         let reply = u32::from(frame.kind != b'>');
                         replies = replies
                             .checked_sub(reply)
@@ -229,7 +238,6 @@ impl<'a> SetupClient<'a> {
     }
 }
 
-/// What an error means for the connection.
 fn classify_error(error: &[u8]) -> UpstreamError {
     let is_one_of = |errors: &[&[u8]]| errors.iter().any(|it| error.starts_with(it));
     match () {
@@ -239,14 +247,22 @@ fn classify_error(error: &[u8]) -> UpstreamError {
     }
 }
 
-/// The integers in a flat reply.
+/// The digits of the integers in an array reply.
 fn parse_integers(reply: &[u8]) -> impl Iterator<Item = &[u8]> {
     reply
         .split(|byte| *byte == b'\n')
         .filter_map(|line| line.strip_prefix(b":")?.strip_suffix(b"\r"))
 }
 
-/// The connections for this.
+/// The connections on which pooled clients run their setup requests, such as HELLO, AUTH and
+/// SELECT.
+///
+/// No other client uses such a connection meanwhile, so Redis itself decides about every login.
+/// Afterwards the connection serves the next client, after a RESET. If the last client comes again
+/// before that, it finds the connection as it left it.
+///
+/// One connection of each login is never reset. Redis serves it even after the password has
+/// changed, so a pooled client can take it over when it needs a dedicated connection.
 pub(super) struct SetupPool {
     pub(super) permits: Semaphore,
     idle: RefCell<VecDeque<IdleConnection>>,
@@ -255,11 +271,11 @@ pub(super) struct SetupPool {
 struct IdleConnection {
     stream: TcpStream,
     generation: u64,
-    /// The client that used it last.
+    /// The client that used the connection last. It is only compared, never called.
     last_client: Weak<dyn Any>,
-    /// The requests that set up its login, database and protocol version.
+    /// The requests that gave the connection its login, database and protocol version.
     pool_setup: SetupRequests,
-    /// The requests that remove the names that this client gave it.
+    /// The requests that remove the names that the last client gave the connection.
     clear_names: SetupRequests,
 }
 
@@ -270,8 +286,7 @@ impl Default for SetupPool {
 }
 
 impl SetupPool {
-    /// Keeps the connection of [`PooledClient::handle_setup_done`] for other clients: only this client's setup was executed on it since it was
-    /// like a new one.
+    /// Keeps a connection for other clients. It must have no state except the settings of `client`.
     pub(super) fn release(
         &self,
         stream: TcpStream,
@@ -289,8 +304,12 @@ impl SetupPool {
         }
     }
 
-    /// The connection that this client used last, if no other one has used it since.
-    pub(super) fn reclaim(&self, generation: u64, client: &Rc<impl PooledClient>) -> Option<TcpStream> {
+    /// Takes the connection that this client used last, if no other client has used it since.
+    pub(super) fn reclaim(
+        &self,
+        generation: u64,
+        client: &Rc<impl PooledClient>,
+    ) -> Option<TcpStream> {
         let is_last_client = |idle: &IdleConnection| {
             std::ptr::addr_eq(idle.last_client.as_ptr(), Rc::as_ptr(client))
         };
@@ -309,7 +328,8 @@ impl SetupPool {
         idle.remove(index)
     }
 
-    /// A connection that is as if this client alone had used it.
+    /// Returns a connection with exactly this client's settings: its last one, an idle one after a
+    /// RESET, or a new one.
     pub(super) async fn acquire(
         &self,
         master: UpstreamMaster<'_>,
@@ -322,7 +342,7 @@ impl SetupPool {
         if let Some(IdleConnection { stream, clear_names, .. }) =
             self.take_idle(master.generation, find_surplus)
         {
-            // RESET keeps the name of the library.
+            // RESET keeps the name of the client library, so the names are cleared first.
             let reset = [&clear_names.0[..], RESET_REQUEST.0].concat();
             if master.query(&stream, (&reset, clear_names.1 + RESET_REQUEST.1)).await.is_ok() {
                 master.query(&stream, (&settings, replies)).await?;
