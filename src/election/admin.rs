@@ -16,18 +16,17 @@ use crate::{
     Action, AdminRequest, AdminResult, Election, Epoch, Leadership, Message, NodeId, Time,
 };
 
-/// More people are not served at once.
+/// Limits the memory that waiting requests can take. Further requests are refused.
 const MAX_PENDING_SWITCHOVERS: usize = 64;
 
-/// The requests that wait for a result.
+/// The switchover requests that this node has accepted and not yet answered.
 #[derive(Debug, Default)]
 pub(crate) struct PendingSwitchovers(Vec<PendingSwitchover>);
 
-/// A request that waits for a change of the master.
 #[derive(Debug)]
 struct PendingSwitchover {
     token: u64,
-    /// The leadership when it was asked for.
+    /// The leadership at the time of the request. A later one shows how the switchover ended.
     leadership: Leadership,
     successor: Option<NodeId>,
     requested_at: Time,
@@ -35,7 +34,8 @@ struct PendingSwitchover {
 }
 
 impl Election {
-    /// Processes requests, and reports their results.
+    /// Executes the requests that arrived since the last tick, and answers the switchover requests
+    /// that have a result.
     pub(crate) fn handle_admin_requests(&mut self) {
         for (token, request) in core::mem::take(&mut self.inbox.admin_requests) {
             match request {
@@ -74,6 +74,8 @@ impl Election {
         self.actions.push(Action::AdminResponse { token, result, message: message.into() });
     }
 
+    /// Starts a switchover or forwards the request to the leader. `Err` is the immediate answer if
+    /// neither is possible or needed.
     fn request_switchover(
         &mut self,
         token: u64,
@@ -114,7 +116,7 @@ impl Election {
         })
     }
 
-    /// A peer passes a request on.
+    /// Starts the switchover that a follower has forwarded, or sends the follower a refusal.
     fn handle_switchover_request(&mut self, from: NodeId, request: SwitchoverRequest) {
         let leadership =
             self.leadership().filter(|leadership| leadership.leader == self.settings.me);
@@ -141,8 +143,8 @@ impl Election {
         }
     }
 
-    /// Sends the result of a switchover to the node that asked for it, if the new leadership does
-    /// not show it.
+    /// Reports a failed switchover to the node or operator that requested it. A success needs no
+    /// message, because the new leadership shows it.
     pub(crate) fn notify_initiator(
         &mut self,
         initiator: SwitchoverInitiator,
@@ -171,12 +173,11 @@ impl Election {
 }
 
 impl PendingSwitchovers {
-    /// Whether no other one is taken in.
     pub(crate) fn is_full(&self) -> bool {
         self.0.len() >= MAX_PENDING_SWITCHOVERS
     }
 
-    /// A request to end this leadership, in favour of this node or the best one.
+    /// Adds a request to end this leadership. Without a `successor`, the leader chooses one.
     pub(crate) fn add(
         &mut self,
         token: u64,
@@ -193,7 +194,8 @@ impl PendingSwitchovers {
         });
     }
 
-    /// This leader reports the result of the requests to it. With `epoch`, only of requests that were sent in it.
+    /// Records the result that `leader` reports for the requests sent to it. With `epoch`, it
+    /// applies only to the requests of that epoch.
     pub(crate) fn record_result(
         &mut self,
         leader: NodeId,
@@ -209,7 +211,8 @@ impl PendingSwitchovers {
         }
     }
 
-    /// The results that are known now, by the leadership there is, with the tokens of their requests.
+    /// Removes the requests that have a result, given the current leadership. Returns each with its
+    /// token and a message.
     pub(crate) fn take_results(
         &mut self,
         leadership: Option<Leadership>,
@@ -225,14 +228,15 @@ impl PendingSwitchovers {
         results
     }
 
-    /// When the next one times out.
+    /// When the oldest request times out.
     pub(crate) fn deadline(&self) -> Option<Time> {
         self.0.iter().map(|pending| pending.requested_at + ADMIN_REQUEST_TIMEOUT).min()
     }
 }
 
 impl PendingSwitchover {
-    /// What has become of the request, by the leadership there is now.
+    /// Derives the result from the current leadership, or from the timeout. `None` while the
+    /// switchover may still be running.
     fn infer_result(
         &self,
         leadership: Option<Leadership>,

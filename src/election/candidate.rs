@@ -29,75 +29,83 @@ use crate::{
     Route, Target, Time, WaitKind, WaitReason, WallTime,
 };
 
-/// Maximum number of remembered refusals.
+/// Limits the memory that refusals can take.
 const MAX_VETOES: usize = 256;
 
-/// A node without a leader.
+/// The state of one campaign. It is dropped when the node has a leader again.
 #[derive(Debug)]
 pub(crate) struct CandidateState {
+    /// When this node lost its leader. The earlier timestamp wins between equal candidates.
     pub(crate) election_timestamp: WallTime,
     pub(crate) started_at: Time,
+    /// The number of the campaign's first frame. A heartbeat that confirms it is a reply to the
+    /// campaign.
     first_seq: u64,
+    /// The successor that the last leader named in a switchover.
     pub(crate) successor: Option<NodeId>,
+    /// The next heartbeat asks the peers for a reply.
     pub(crate) wants_reply: bool,
+    /// The first round of probes for a surviving master has ended or timed out (4.3).
     pub(crate) probes_done: bool,
+    /// The better candidate that this node waits for, and since when.
     pub(crate) better_candidate: Option<(NodeId, Time)>,
-    /// With the frame number that each node has to hear first.
+    /// Peers that did not reply in time and are no longer waited for. Each is readmitted when it
+    /// confirms a later frame than this number.
     excluded: BTreeMap<NodeId, u64>,
+    /// No votes are requested before this time.
     pub(crate) retry_at: Option<Time>,
     vetoes: Vec<Veto>,
     pub(crate) candidacy: Option<Candidacy>,
 }
 
-/// A peer that refused a vote because it has this leader.
+/// A peer refused its vote because it follows this leader. No votes are requested again while it
+/// does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Veto {
-    /// The peer.
     pub(crate) peer: NodeId,
-    /// Its leader.
     pub(crate) leader: NodeId,
-    /// Which run of that.
     pub(crate) incarnation: Incarnation,
 }
 
-/// A claim that is out.
+/// A vote request of this node, from when it is sent until the node leads or withdraws it.
 #[derive(Debug)]
 pub(crate) struct Candidacy {
     pub(crate) request: VoteRequest,
-    /// Those whose grants count.
+    /// The nodes that were asked and are still waited for, or have voted.
     pub(crate) voters: BTreeSet<NodeId>,
-    /// Their copies, frozen.
+    /// The votes so far, each with the voter's frozen copy.
     votes: BTreeMap<NodeId, Option<DataCopy>>,
-    /// The first refusal.
+    /// A refusal, which ends the candidacy in the next tick.
     pub(crate) refusal: Option<(NodeId, VoteRefusalReason)>,
     pub(crate) started_at: Time,
-    /// The same on the boot-time clock: a lease begins with it (8). `None`: it stands on an order.
+    /// `started_at` on the boot-time clock, from which the first lease counts (8). `None` if no
+    /// votes were requested because the leadership was transferred.
     pub(crate) sent_at: Option<Time>,
     step: CandidacyStep,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum CandidacyStep {
-    /// Waiting for all grants.
+    /// Waiting for the votes of all reachable nodes.
     CollectingVotes,
-    /// a. The route is being cut.
+    /// Waiting until all proxy threads have stopped forwarding (4.6a).
     ClosingRoute,
-    /// b. Detaching the local Redis.
+    /// Waiting until the local Redis is detached (4.6b).
     Detaching,
-    /// c. Looking once more, since then.
+    /// Probing once more for a surviving master, since this time (4.6c).
     Probing(Time),
-    /// c. Promoting the local Redis. This was its frozen copy state.
+    /// Promoting the local Redis, which reported this `INFO` while it was frozen (4.6c).
     Promoting(ReplicationInfo),
-    /// It is promoted, with this copy state.
+    /// The promotion succeeded, and Redis reported this `INFO` afterwards.
     Promoted(ReplicationInfo),
-    /// It could not be promoted.
     Failed(String),
 }
 
 impl Election {
     // --- The campaign ---
 
-    /// Enters the campaign. Routes and copies stay as they are.
+    /// Starts a campaign. The route and the local Redis stay as they are, because the leader may be
+    /// back in a moment.
     pub(crate) fn become_candidate(
         &mut self,
         transition: TransitionReason,
@@ -105,7 +113,7 @@ impl Election {
         reason: String,
     ) {
         let now = self.now();
-        // A leader that steps down has said why.
+        // A leader that steps down has already reported the cause.
         if transition != TransitionReason::SteppedDown {
             self.report(EventKind::LeaderLost { cause }, self.epochs.highest, reason);
         }
@@ -119,7 +127,9 @@ impl Election {
         self.heartbeats.send_requested = true;
     }
 
-    /// One turn of a candidate.
+    /// Follows a leader if one appears. Otherwise requests votes as soon as the probes and the
+    /// peers have answered and no better candidate is known. `gap` is how long this process was
+    /// suspended.
     pub(crate) fn tick_candidate(&mut self, gap: Duration) {
         if gap >= self.settings.peer_timeout {
             self.withdraw_vote_request(None);
@@ -143,8 +153,8 @@ impl Election {
         if self.role.vote.is_some() || backing_off || !candidate.probes_done {
             return;
         }
-        // A leader that is heard but may not be followed yet still counts as a leader. So does one
-        // that a peer reports as its leader.
+        // No election starts while a leader is heard, even if this node may not follow it yet, or
+        // while a peer insists that it has a leader.
         if !self.followable_leaders().is_empty() || self.is_vetoed(now) {
             return;
         }
@@ -157,7 +167,8 @@ impl Election {
         }
     }
 
-    /// 2.10: if another run answers at the master's address, clients must not be sent there.
+    /// Stops forwarding if the last master is gone or another Redis answers at its address. That
+    /// Redis may be empty or belong to somebody else (2.10).
     fn hold_if_master_replaced(&mut self) {
         let last = self.role.last_leadership.map(|last| last.master);
         let gone = self.watch.current.is_some_and(|watched| {
@@ -168,7 +179,8 @@ impl Election {
         }
     }
 
-    /// 4.3: keeps asking the Redis servers in question; the first round is waited for.
+    /// Keeps probing for a surviving master, and notes when the first round is complete. No votes
+    /// are requested before that (4.3).
     fn advance_campaign_probes(&mut self, now: Time) {
         let Some(candidate) = self.role.candidate() else { return };
         let started_at = candidate.started_at;
@@ -185,13 +197,15 @@ impl Election {
             if ready {
                 candidate.probes_done = true;
             }
-            // 4.2: asked again at the latest after a heartbeat.
+            // Ask the peers for a reply at the start of the campaign, and again at every heartbeat
+            // interval (4.2).
             let unheard = self.heartbeats.seq < candidate.first_seq;
             candidate.wants_reply = self.heartbeats.last_sent.is_none() || late || unheard;
         }
     }
 
-    /// 4.2: whether a peer that refused a claim for its leader's sake still says that it has it.
+    /// Whether a peer that refused its vote because it had a leader still follows that
+    /// leader (4.2).
     pub(crate) fn is_vetoed(&mut self, now: Time) -> bool {
         let Some(candidate) = self.role.candidate_mut() else { return false };
         let peers = &self.peers;
@@ -207,7 +221,7 @@ impl Election {
         })
     }
 
-    /// Excluded nodes take part again when they have answered a later frame.
+    /// Lets excluded peers take part again once they have confirmed a later frame.
     fn readmit_peers(&mut self) {
         let now = self.now();
         let acked_seqs: BTreeMap<NodeId, u64> = self
@@ -220,7 +234,8 @@ impl Election {
         }
     }
 
-    /// The successor in a switchover, for which this node holds its clients.
+    /// The successor that the last leader named, if this node holds its clients for that
+    /// switchover.
     fn named_successor(&self) -> Option<NodeId> {
         let last = self.role.last_leadership?;
         if !self.is_holding_for(&last) {
@@ -229,9 +244,9 @@ impl Election {
         self.step_downs.ending(last).next_back()?.successor
     }
 
-    /// 6.4: the node that was ordered to lead gets some time before any other node requests votes
-    /// or receives one. It is either the successor for which this node holds its clients, or a node
-    /// that reports the order itself.
+    /// The node that is taking over in a switchover. For a limited time no other node requests or
+    /// receives votes, so that no election disturbs the switchover (6.4). It is the named
+    /// successor, or a peer that reports the transfer itself.
     pub(crate) fn awaited_successor(&self, now: Time) -> Option<NodeId> {
         let candidate = self.role.candidate()?;
         if now.since(candidate.started_at) >= self.settings.vote_timeout() {
@@ -244,12 +259,12 @@ impl Election {
         });
         let successor = candidate.successor.or(announced.map(|(node, _, _)| node))?;
         if successor == self.settings.me {
-            // The message about the resignation may arrive first, through another node; the order
-            // follows. A node that is stopping ignores it.
+            // The news of the step-down may arrive through another node before the transfer itself.
+            // A stopping node will ignore the transfer, so it does not wait for it.
             return (self.local.responsive && !self.shutdown.requested).then_some(successor);
         }
         let heartbeat = self.peers.heartbeat(successor, now);
-        // The order was lost if its vote is for another node.
+        // A successor that has voted for another node never received the transfer.
         let able = heartbeat.is_some_and(|heartbeat| {
             let voted_for_other =
                 heartbeat.voted_for.is_some_and(|voted_for| voted_for.candidate != successor);
@@ -261,13 +276,14 @@ impl Election {
         able.then_some(successor)
     }
 
-    /// 4.4: every reachable peer has answered, or had its time and is left out.
+    /// Whether the campaign may continue: every reachable peer has replied, or the election timeout
+    /// has passed and the silent peers are excluded (4.4).
     fn await_peer_replies(&mut self, now: Time) -> bool {
         let Some(candidate) = self.role.candidate() else { return false };
         let late = now.since(candidate.started_at) >= self.settings.election_timeout;
         let missing = self.peers.reachable(now).filter(|(node, peer, heartbeat)| {
-            // A node that has just reported that it has no leader, or that it has not heard the
-            // leader for as long, needs no further question.
+            // A peer that has just reported that it does not hear a leader either need not reply
+            // again.
             let recent =
                 peer.heartbeat_at + self.settings.heartbeat_interval * 2 >= candidate.started_at;
             let has_no_leader = heartbeat.is_leaderless()
@@ -293,7 +309,7 @@ impl Election {
         true
     }
 
-    /// 4.4: these are not asked and not waited for until they answer again.
+    /// These peers are neither asked for votes nor waited for until they reply again (4.4).
     pub(crate) fn exclude_peers(&mut self, nodes: Vec<NodeId>) {
         let seq = self.heartbeats.seq;
         if let Some(candidate) = self.role.candidate_mut() {
@@ -301,7 +317,8 @@ impl Election {
         }
     }
 
-    /// 4.4: the best candidate claims; the others wait for it, but not for ever.
+    /// Requests votes if this node ranks first. Otherwise waits a limited time for the better
+    /// candidate (4.4).
     fn request_votes_or_defer(&mut self, now: Time) {
         let own = self.own_rank();
         if let Some(best) = self.best_candidate_above(&own) {
@@ -316,7 +333,7 @@ impl Election {
         }
     }
 
-    /// The first of the nodes that rank before this one and are not excluded.
+    /// The best candidate that ranks above this node and is not excluded.
     fn best_candidate_above(&self, own: &CandidateRank) -> Option<CandidateRank> {
         let candidate = self.role.candidate()?;
         let ranking = self.ranking();
@@ -326,14 +343,17 @@ impl Election {
         above.max_by(|a, b| self.compare_ranks(&ranking, a, b))
     }
 
+    /// Waits for a better candidate to request votes, and excludes it if it does not in time.
     fn defer_to_candidate(&mut self, best: CandidateRank, now: Time) {
         let timeout = self.deferral_timeout(&best, now);
-        // 8: while an older leader may have a lease, no node can lead, whatever its rank. It may have been this one.
+        // While an earlier leader, perhaps this node, may still have a lease, no candidate can win.
+        // That time must not count against the better candidate (8).
         let lease_pending =
             self.vote_blocked_until(self.settings.me).is_some() || self.holds_lease();
         let Some(candidate) = self.role.candidate_mut() else { return };
         match candidate.better_candidate {
-            // As long as its load moves the wait has not begun.
+            // The timeout runs only while nothing else delays the better candidate. The other arm
+            // restarts it.
             Some((node, since)) if node == best.node && timeout.is_some() && !lease_pending => {
                 if timeout.is_some_and(|timeout| now.since(since) >= timeout) {
                     candidate.wait_for(None, now);
@@ -348,7 +368,8 @@ impl Election {
         }
     }
 
-    /// How long a better candidate is waited for; `None`: as long as its load moves (2.2).
+    /// How long to wait for a better candidate to request votes. `None` means no limit, while its
+    /// Redis makes progress in loading a copy (2.2).
     fn deferral_timeout(&self, best: &CandidateRank, now: Time) -> Option<Duration> {
         let loading = best.copy.is_some_and(|copy| copy.state == CopyState::Loading);
         if loading && self.peers.is_load_progressing(best.node, now, LOAD_STALL_TIMEOUT) {
@@ -360,22 +381,23 @@ impl Election {
         let timeout = self.settings.election_timeout;
         Some(match (starting, has_voted) {
             (true, _) => self.settings.peer_timeout + timeout,
-            // It cannot claim before its promise has ended.
+            // The candidate cannot request votes until its own vote has expired.
             (_, true) => timeout * 3,
-            // It may have to wait an election timeout itself, for answers.
+            // The candidate may itself have to wait an election timeout for replies.
             _ => timeout * 2,
         })
     }
 
-    /// The frame number that has to be heard for an answer to be one to this campaign.
+    /// The number of this campaign's first frame. A heartbeat that confirms it is a reply to the
+    /// campaign.
     pub(crate) fn campaign_first_seq(&self) -> u64 {
         self.role.candidate().map_or(0, |candidate| candidate.first_seq)
     }
 
     // --- The vote request ---
 
-    /// Whether this node can lead at all: as acting leader, with a complete copy, or with the first
-    /// one (2.7).
+    /// Checks that this node can lead at all: with a surviving master, with its own complete copy,
+    /// or as the first master of an empty hive (2.7).
     pub(crate) fn require_electable(&self) -> Result<(), WaitReason> {
         if let Some(reason) = self.quorum_unreachable_reason() {
             return Err(WaitKind::Quorum.with_text(reason));
@@ -415,7 +437,7 @@ impl Election {
         }
     }
 
-    /// 4.4: requests votes from all reachable nodes, for the highest known epoch + 1.
+    /// Requests votes for the next epoch from all reachable nodes that are not excluded (4.4).
     pub(crate) fn request_votes(&mut self) {
         let now = self.now();
         let epoch = self.next_epoch(self.settings.me);
@@ -462,7 +484,6 @@ impl Election {
         self.advance_candidacy();
     }
 
-    /// A grant came in.
     pub(crate) fn record_vote(&mut self, from: NodeId, vote: Vote) {
         if let Some(candidacy) = self.role.candidacy_mut()
             && candidacy.request.epoch == vote.epoch
@@ -473,7 +494,7 @@ impl Election {
         }
     }
 
-    /// A claim was refused.
+    /// Notes a refusal of the current vote request. Any refusal may also reveal a higher epoch.
     pub(crate) fn record_vote_refusal(&mut self, from: NodeId, refusal: VoteRefusal) {
         match refusal.reason {
             VoteRefusalReason::StaleEpoch(epoch) => self.epochs.observe(epoch),
@@ -489,7 +510,8 @@ impl Election {
             && candidacy.voters.contains(&from)
         {
             if implausible {
-                // This node would refuse every possible epoch, so the others decide.
+                // This voter would refuse every epoch that can be requested, so the election
+                // continues without it.
                 candidacy.voters.remove(&from);
                 candidate.exclude(from, self.heartbeats.seq);
                 return;
@@ -509,7 +531,7 @@ impl Election {
         }
     }
 
-    /// Takes the running claim back, if there is one.
+    /// Withdraws the current vote request, if there is one, which releases the voters.
     pub(crate) fn withdraw_vote_request(&mut self, better_candidate: Option<NodeId>) {
         let ended = self.role.candidate_mut().and_then(|candidate| candidate.candidacy.take());
         let Some(candidacy) = ended else { return };
@@ -525,13 +547,14 @@ impl Election {
         }
     }
 
-    /// Takes the claim back for a reason, and tries again a little later.
+    /// Withdraws the vote request, reports why, and sets a random delay before the next attempt.
     pub(crate) fn abandon_candidacy(&mut self, reason: String, better_candidate: Option<NodeId>) {
         let epoch = self.epochs.joined;
         self.withdraw_vote_request(better_candidate);
         self.report(EventKind::VoteRequestWithdrawn, epoch, reason);
         self.report_phase(Phase::Campaign);
-        // A node that waits for the end of an older lease is not asked every few milliseconds.
+        // With a quorum, a voter may refuse until an older lease has ended. It should not be asked
+        // every few milliseconds meanwhile.
         let backoff = if self.needs_quorum() {
             self.clock.random_backoff() * 3
         } else {
@@ -554,14 +577,14 @@ impl Election {
 
     // --- From the votes to the new master ---
 
-    /// Takes the running claim one or more steps further.
+    /// Takes as many steps of the candidacy as are possible now (4.6).
     pub(crate) fn advance_candidacy(&mut self) {
         loop {
             let Some(candidacy) = self.role.candidacy() else { return };
             if let Some((from, reason)) = candidacy.refusal {
                 return self.abandon_refused_candidacy(from, reason);
             }
-            // Every step is taken only while the claim is younger than two election timeouts.
+            // The votes expire after this time, and the voters may then elect another node.
             if self.now().since(candidacy.started_at) >= self.settings.vote_timeout() {
                 return self.abandon_candidacy(String::from("the election took too long"), None);
             }
@@ -596,12 +619,13 @@ impl Election {
         }
     }
 
-    /// 4.6: collects the votes of all reachable peers. Nodes that do not answer within the election
-    /// timeout are excluded.
+    /// Waits for the votes of all reachable peers, then checks that they are enough to lead. Peers
+    /// that do not answer within the election timeout are excluded.
     fn collect_votes(&mut self) {
         let now = self.now();
         let Some(candidacy) = self.role.candidacy() else { return };
-        // On busy machines votes may come later. They are waited for if there are too few without them.
+        // On busy machines votes may come late. The candidate keeps waiting if it has too few
+        // without them.
         let enough = self.is_quorum(candidacy.votes.keys().copied())
             && self.vote_shortage_reason().is_none();
         let late = enough && now.since(candidacy.started_at) >= self.settings.election_timeout;
@@ -629,7 +653,8 @@ impl Election {
             let reason = format!("fewer than {} nodes voted for it", self.settings.quorum);
             return self.abandon_candidacy(reason, None);
         }
-        // 8.3: its own vote counts once its Redis has stored it.
+        // With `--sync-replicas`, this node's own vote counts only after its Redis has stored the
+        // epoch (8.3).
         if self.sync.enabled && !self.has_stored_epoch(self.epochs.joined) {
             return;
         }
@@ -645,9 +670,9 @@ impl Election {
         }
     }
 
-    /// a. Closes the route, and sets a fence on an old master that does not answer. The fence stays
-    /// while this node leads. It only detaches that Redis, because its copy was not read yet and
-    /// may be the newest.
+    /// Closes the route, and fences an old master that does not answer, so that it accepts no
+    /// writes when it wakes (4.6a). The fence stays while this node leads. It only detaches that
+    /// Redis, because its copy may be the newest and must not be overwritten unread.
     fn close_route_and_fence(&mut self) {
         self.set_route(Route::Hold);
         self.fence_old_master();
@@ -661,13 +686,13 @@ impl Election {
         let silent = watched.silent_since.is_some()
             || self.probes.fresh(addr, now).is_some_and(|a| a.state == RedisState::Silent);
         let complete = self.local.copy().is_some_and(|copy| copy.is_complete());
-        // 2.8: an empty winner sets no fence.
+        // A winner without data sets no fence: the old master may have the only copy (2.8).
         if silent && !watched.gone && complete && addr != self.settings.redis {
             self.actions.push(Action::Fence { master: watched.master, to: RedisAddr::DETACHED });
         }
     }
 
-    /// b. The own copy is frozen too.
+    /// Freezes the local copy, as the voters have frozen theirs (4.6b).
     fn detach_for_promotion(&mut self) {
         let detached = self.local.info().is_some_and(|info| info.is_detached());
         if !detached {
@@ -679,7 +704,8 @@ impl Election {
         self.probe_all(now);
     }
 
-    /// b. If a frozen copy ranks above the local one by data, its node should lead.
+    /// Withdraws in favour of a voter whose frozen copy is better than the local one (4.6b). Copies
+    /// may have grown since the campaign ranked them.
     fn compare_frozen_copies(&mut self) {
         let frozen =
             self.local.copy().filter(|copy| copy.info.is_detached() && self.local.responsive);
@@ -712,10 +738,12 @@ impl Election {
         better.max_by(|(_, a), (_, b)| ranking.compare(a, b)).map(|(node, _)| node)
     }
 
-    /// c. One more look for a living master, and for a copy if this one is blank; then the promotion.
+    /// Promotes the local Redis, unless a last round of probes finds a surviving master, or finds
+    /// data while the local Redis is empty (4.6c).
     fn probe_and_promote(&mut self, since: Time) {
         self.probe_all(since);
-        // What was silent a moment ago is not waited for a second time; its answer counts if it comes.
+        // An address that was silent a moment ago is not waited for again. Its answer still counts
+        // if it arrives.
         if !self.all_probed_since(since, true) {
             return;
         }
@@ -741,7 +769,8 @@ impl Election {
         self.send_local_order(RedisOrder::Promote { was_empty });
     }
 
-    /// c. Checks what the promotion made: the same run, a master, and the continuation of its copy.
+    /// Checks the result of the promotion: Redis must be the same process, be a master, and
+    /// continue the frozen copy (4.6c).
     pub(crate) fn record_promotion(&mut self, result: Result<ReplicationInfo, OrderError>) {
         let Some(candidacy) = self.role.candidacy_mut() else { return };
         let CandidacyStep::Promoting(frozen) = &candidacy.step else { return };
@@ -771,7 +800,8 @@ impl Election {
         };
     }
 
-    /// d. Followers attach, routes open.
+    /// Becomes the leader with the promoted Redis as master (4.6d). A copy without a lineage starts
+    /// one.
     fn lead_with_promoted_master(&mut self, info: ReplicationInfo) {
         let epoch = self.epochs.joined;
         if self.local.is_lineage_uncertain()
@@ -797,7 +827,8 @@ impl Election {
         self.resume_master_writes(&master);
     }
 
-    /// The old leader may have died during a switchover: ends its pause of writes.
+    /// Ends a pause of writes that the old leader may have left behind if it died during a
+    /// switchover.
     fn resume_master_writes(&mut self, master: &Master) {
         if self.leadership().is_none_or(|leadership| leadership.master.run_id != master.run_id) {
             return;
@@ -819,7 +850,7 @@ impl Election {
         let Some(candidate) = self.role.candidate_mut() else { return };
         let election_timestamp = candidate.election_timestamp;
         let Some(candidacy) = candidate.candidacy.take() else { return };
-        // An order carries the rest of the old lease.
+        // After a transfer, the lease is the rest of the old leader's, and has already started.
         if let Some(sent_at) = candidacy.sent_at {
             self.start_lease_from_votes(sent_at);
         }
@@ -828,7 +859,8 @@ impl Election {
 
     // --- Promotion without votes, in a switchover ---
 
-    /// 6.4: promotes the own Redis at the word of the leader, whose every byte it has.
+    /// Promotes the local Redis without votes, because the leader has transferred the leadership
+    /// and this copy has all its data (6.4).
     pub(crate) fn promote_for_transfer(&mut self, transfer: TransferLeadership) {
         let Some(frozen) = self.local.info() else { return };
         let now = self.now();
@@ -849,7 +881,8 @@ impl Election {
         self.send_local_order(RedisOrder::Promote { was_empty: false });
     }
 
-    /// The claim that stands on an order, as it is stated to others.
+    /// The vote for itself that this node reports while it takes over after a transfer. It makes
+    /// the peers wait instead of starting an election.
     pub(crate) fn transfer_vote(&self) -> Option<VotedFor> {
         let candidacy = self.role.candidacy().filter(|candidacy| candidacy.sent_at.is_none())?;
         Some(VotedFor { epoch: candidacy.request.epoch, candidate: self.settings.me })
@@ -857,8 +890,8 @@ impl Election {
 }
 
 impl CandidateState {
-    /// A campaign that begins now, with the next frame of this node. The successor that the last leader named goes
-    /// first (6).
+    /// A campaign whose first frame will have the number `first_seq`. `successor` is the node that
+    /// the last leader named in a switchover.
     pub(crate) fn new(
         election_timestamp: WallTime,
         started_at: Time,
@@ -880,41 +913,41 @@ impl CandidateState {
         }
     }
 
-    /// Waits for a better candidate from now on, or for none.
+    /// Starts the wait for this better candidate; `None` ends the wait.
     pub(crate) fn wait_for(&mut self, better: Option<NodeId>, now: Time) {
         self.better_candidate = better.map(|node| (node, now));
     }
 
-    /// A node asks for votes. If it is the better candidate, its time begins anew.
+    /// Restarts the wait for the better candidate if it is the node that requests votes.
     pub(crate) fn record_vote_request(&mut self, from: NodeId, now: Time) {
         if self.better_candidate.is_some_and(|(node, _)| node == from) {
             self.better_candidate = Some((from, now));
         }
     }
 
-    /// 4.4: this node is not asked and not waited for until it answers a later frame than `number`.
+    /// Excludes this peer until it confirms a later frame than `seq` (4.4).
     pub(crate) fn exclude(&mut self, node: NodeId, seq: u64) {
         self.excluded.insert(node, seq);
     }
 
-    /// Whether this node is left out.
     pub(crate) fn is_excluded(&self, node: NodeId) -> bool {
         self.excluded.contains_key(&node)
     }
 
-    /// Nodes take part again when they have heard a later frame. `heard` is the newest frame that each has heard.
+    /// Ends the exclusion of peers that have confirmed a later frame. `acked` has the newest frame
+    /// that each peer has confirmed.
     pub(crate) fn readmit(&mut self, acked: &BTreeMap<NodeId, u64>) {
         self.excluded.retain(|node, seq| acked.get(node).is_none_or(|acked| *acked <= *seq));
     }
 
-    /// A peer refused a vote because it has a leader.
     pub(crate) fn add_veto(&mut self, veto: Veto) {
         if !self.vetoes.contains(&veto) && self.vetoes.len() < MAX_VETOES {
             self.vetoes.push(veto);
         }
     }
 
-    /// Whether such a refusal still `stands`, of a node that is not left out. The others are forgotten.
+    /// Forgets the vetoes that are no longer valid. Returns whether one remains from a peer that is
+    /// not excluded.
     pub(crate) fn is_vetoed(&mut self, is_valid: impl Fn(&Veto) -> bool) -> bool {
         self.vetoes.retain(is_valid);
         self.vetoes.iter().any(|veto| !self.excluded.contains_key(&veto.peer))
@@ -940,7 +973,7 @@ impl Candidacy {
         }
     }
 
-    /// An order stands for all grants: the own copy is promoted as it is (6).
+    /// A candidacy that starts at the promotion, because a transfer replaces the votes (6).
     pub(crate) fn from_transfer(
         transfer: &TransferLeadership,
         frozen: ReplicationInfo,
@@ -961,17 +994,16 @@ impl Candidacy {
         Candidacy { request, voters, votes, refusal: None, started_at, sent_at: None, step }
     }
 
-    /// Whether a fence may have been set.
+    /// Whether the candidacy is past collecting votes, so that it may have fenced the old master.
     pub(crate) fn may_have_fenced(&self) -> bool {
         self.step != CandidacyStep::CollectingVotes
     }
 
-    /// The copy in the vote of this node, if it has voted.
+    /// The copy that `node` reported with its vote. The outer `None` means that it has not voted.
     pub(crate) fn vote_of(&self, node: NodeId) -> Option<Option<DataCopy>> {
         self.votes.get(&node).copied()
     }
 
-    /// Whether its promotion is under way.
     pub(crate) fn is_promoting(&self) -> bool {
         matches!(self.step, CandidacyStep::Promoting(_))
     }

@@ -11,9 +11,8 @@ use crate::ranking::{CopyRanking, LineageWeight, directly_related};
 use crate::{CopyState, DataCopy, Election, Message};
 
 impl Election {
-    /// Whether this node ranks copies by terms now. It does not while it, or a node that it hears,
-    /// hears a node that reports no terms: with two rankings at the same time no node could win an
-    /// election.
+    /// Whether this node ranks copies by terms. It does not while it, or a node that it hears,
+    /// hears a node of the first release.
     pub(crate) fn ranks_by_term(&self) -> bool {
         !ablated!(self, no_terms)
             && self
@@ -30,8 +29,8 @@ impl Election {
 }
 
 impl CopyRanking {
-    /// The greater copy ranks first. Copies of the same history are compared by offset, others by
-    /// weight.
+    /// The order of the first release, in which the greater copy is better. Copies of one lineage
+    /// are compared by offset, others by weight.
     pub(crate) fn compare_by_offset(&self, a: &DataCopy, b: &DataCopy) -> Ordering {
         let is_loading_unknown =
             |copy: &DataCopy| copy.state == CopyState::Loading && copy.lineage.is_none();
@@ -62,7 +61,7 @@ fn legacy_weight(keys: u64, bytes: u64) -> LineageWeight {
     (bytes >> 20, keys)
 }
 
-/// The weight of this copy's history, which is that of its furthest reachable copy.
+/// The weight of this copy's lineage, measured at the related copy with the highest offset.
 fn legacy_lineage_weight(copies: &[DataCopy], copy: &DataCopy) -> LineageWeight {
     let furthest = copies
         .iter()
@@ -73,8 +72,8 @@ fn legacy_lineage_weight(copies: &[DataCopy], copy: &DataCopy) -> LineageWeight 
 }
 
 impl Message {
-    /// Terms are sent after all fields that older nodes read, not within the copies to which they
-    /// belong.
+    /// Moves the terms out of the copies before a message is sent. On the wire they follow all
+    /// fields that older nodes read, so that those nodes can still decode the message.
     pub(crate) fn extract_terms(&mut self) {
         match self {
             Message::Heartbeat(heartbeat) => {

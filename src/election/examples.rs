@@ -18,12 +18,12 @@ pub fn node_id(host: u8) -> NodeId {
     NodeId::new([10, 0, 0, host].into(), 6390)
 }
 
-/// Its Redis.
+/// The Redis of the node 10.0.0.`host`.
 pub fn redis_addr(host: u8) -> RedisAddr {
     RedisAddr::new([10, 0, 0, host].into(), 6379)
 }
 
-/// The copy state of that Redis: a replica of the Redis of `of`, or a master.
+/// The `INFO` of the Redis of `host`: a replica of the Redis of `replica_of`, or a master.
 pub fn replication_info(host: u8, replica_of: Option<u8>) -> ReplicationInfo {
     ReplicationInfo {
         run_id: HexId([host; 20]),
@@ -83,7 +83,7 @@ pub fn peer(host: u8, replica_of: Option<u8>) -> PeerState {
     }
 }
 
-/// The state of 10.0.0.1. The leader is 10.0.0.`leader`, with the Redis of 10.0.0.`master`.
+/// The status of 10.0.0.1. The leader is 10.0.0.`leader`, with the Redis of 10.0.0.`master`.
 /// 10.0.0.4 is a witness.
 pub fn election_status(leader: u8, master: u8) -> ElectionStatus {
     let epoch = Epoch(3);
@@ -145,7 +145,7 @@ pub const MASTER: Master = Master {
 pub const LEADERSHIP: Leadership =
     Leadership { epoch: Epoch(4), leader: NODE_1, incarnation: Incarnation(2), master: MASTER };
 
-/// A complete copy on that master.
+/// The `INFO` of [`MASTER`], which has a complete copy.
 pub const INFO: ReplicationInfo = ReplicationInfo {
     run_id: MASTER.run_id,
     version: Version { major: 7, minor: 2, patch: 0 },

@@ -18,22 +18,26 @@ use crate::{
     WaitReason,
 };
 
-/// What stands against following a leader at once.
+/// Why a node does not follow a leader at once.
 enum FollowObstacle {
-    /// Its copy ranks above the copy of its master, which may step down (4.8).
+    /// The local copy ranks above the master's. The node waits a while for the leader to step
+    /// down (4.8).
     BetterLocalCopy,
-    /// The same, of another root: never (2.8).
+    /// The local copy is of another lineage and may be better. Following would destroy it, so the
+    /// node does not follow (2.8).
     ProtectedLineage,
 }
 
 impl Election {
     // --- Losing the leader ---
 
-    /// One turn of a follower.
+    /// Becomes a candidate if the leader is lost, and otherwise keeps the route up to date. `gap`
+    /// is how long this process was suspended.
     pub(crate) fn tick_follower(&mut self, gap: Duration) {
         let Some(leadership) = self.leadership() else { return };
         if gap >= self.settings.peer_timeout {
-            // Nothing is forwarded until the leader is heard again.
+            // Another leader may have been elected meanwhile, so nothing is forwarded until a
+            // leader is heard again.
             return self.restart_after_suspend();
         }
         if ablated!(self, leave_heard_leader)
@@ -57,8 +61,8 @@ impl Election {
         }
     }
 
-    /// A leader that has been silent for long is about to be lost: whether its master lives is asked
-    /// early, so that the answers are there when it is.
+    /// Probes for the master shortly before a silent leader counts as lost. The campaign then finds
+    /// the answers ready, which shortens the failover.
     fn probe_if_leader_silent(&mut self, leadership: &Leadership) {
         let now = self.now();
         let delay = self.settings.early_probe_delay();
@@ -70,7 +74,7 @@ impl Election {
         }
     }
 
-    /// 4.1: why this leader is lost, if it is.
+    /// Why this leader counts as lost; `None` if it does not (4.1).
     fn leader_loss_reason(&self, leadership: &Leadership) -> Option<(Cause, String)> {
         let now = self.now();
         let leader = leadership.leader;
@@ -89,8 +93,8 @@ impl Election {
                 )),
             };
         }
-        // A broken connection between two nodes changes nothing. But if the leader was seen to die,
-        // only later reports about it count.
+        // The leader is not lost while a peer still hears it, so one broken link causes no
+        // election. If this node saw the leader die, only reports that arrived later count.
         let dead_since = self.peers.dead_since(leader);
         let heard_indirectly = self.peers.reachable(now).any(|(_, peer, heartbeat)| {
             dead_since.is_none_or(|dead_since| peer.heartbeat_at > dead_since)
@@ -114,7 +118,8 @@ impl Election {
         (fresh && following.leadership.leader != self.settings.me).then_some(following.leadership)
     }
 
-    /// What this leader leads now: its epoch may have grown (5), its master's stream may have changed.
+    /// The newest version of this leader's leadership. Its epoch may have grown (5), or its master
+    /// may have a new replication id.
     fn latest_leadership(&self, leadership: &Leadership) -> Leadership {
         let now = self.now();
         let leader = leadership.leader;
@@ -129,7 +134,8 @@ impl Election {
         indirect.chain([*leadership]).max_by_key(|other| other.epoch).unwrap_or(*leadership)
     }
 
-    /// Becomes a candidate: a question that changes nothing (4.2).
+    /// Becomes a candidate, and refreshes DNS, because the lost leader may have been replaced by a
+    /// new pod.
     fn lose_leader(&mut self, cause: Cause, reason: String) {
         self.actions.push(Action::Resolve);
         self.become_candidate(TransitionReason::LeaderLost, cause, reason);
@@ -137,7 +143,8 @@ impl Election {
 
     // --- Finding a leader ---
 
-    /// 4.7: follows a leader that is heard, if there is one to follow. `true`: it does now.
+    /// Follows the best leader that is heard, unless a vote or the local copy forbids it (4.7).
+    /// Returns whether this node follows now.
     pub(crate) fn try_follow(&mut self) -> bool {
         let best = self.followable_leaders().into_iter().max_by(Leadership::precedence);
         let Some(leadership) = best else { return false };
@@ -164,12 +171,13 @@ impl Election {
         true
     }
 
-    /// The leaders that a node without a leader may follow: heard directly, or through a peer that
-    /// hears the leader and has answered a question of this node about it.
+    /// The leaders that a node without a leader may follow. Each is heard directly, or by a peer
+    /// that has replied to this node's campaign.
     pub(crate) fn followable_leaders(&self) -> Vec<Leadership> {
         let now = self.now();
         let me = self.settings.me;
-        // After a pause of the process, only messages since then count.
+        // After a suspension, frames that waited in the socket may name a leader that no longer
+        // exists.
         let direct = self.peers.all_heard(now).filter(|(_, peer)| self.is_heard_since_wake(peer));
         let direct = direct.filter(|(node, _)| {
             !ablated!(self, no_one_way_deference) || self.peers.is_reachable(*node, now)
@@ -187,7 +195,8 @@ impl Election {
             if !self.is_epoch_credible(peer, leadership.epoch) {
                 return None;
             }
-            // One that is heard directly speaks for itself.
+            // If this node hears the leader itself, the leader's own heartbeat counts, not the
+            // peer's report.
             self.peers.heard(leadership.leader, now).is_none().then_some(leadership)
         });
         let possible = direct.chain(indirect).filter(|leadership| {
@@ -198,7 +207,7 @@ impl Election {
         possible.collect()
     }
 
-    /// 4.7 and 2.8: what stands against following this leader.
+    /// Whether following this leader could overwrite a better local copy (4.7, 2.8).
     fn follow_obstacle(&self, leadership: &Leadership) -> Option<FollowObstacle> {
         let own = self.local.copy().filter(|copy| copy.is_complete())?;
         let Master { addr, run_id, .. } = leadership.master;
@@ -210,7 +219,8 @@ impl Election {
             return None;
         }
         let Some(master) = self.copy_of_master(leadership) else {
-            // Not known yet what is there: a copy that could be lost waits until it is.
+            // The master's copy has not been read yet. Until then, assume that the local copy is
+            // better.
             let same_lineage = own.lineage == Some(leadership.master.lineage);
             let protected = !same_lineage && !ablated!(self, no_lineage_guard);
             return Some(if protected {
@@ -220,7 +230,8 @@ impl Election {
             });
         };
         let ranking = self.ranking();
-        // Histories are compared by a copy state that was read after the leader was lost.
+        // Against another lineage, the local copy only loses if its size was read after the leader
+        // was lost. It may have grown since an earlier reading.
         let freshly_read = self
             .local
             .read_at()
@@ -234,14 +245,14 @@ impl Election {
         better.then_some(FollowObstacle::BetterLocalCopy)
     }
 
-    /// 4.7: whether a candidate with a better copy has waited long enough for the leader to step
-    /// down.
+    /// Whether a candidate with a better copy has waited long enough for the leader to step
+    /// down (4.7).
     pub(crate) fn has_waited_for_step_down(&self) -> bool {
         let (now, limit) = (self.now(), self.settings.vote_timeout());
         self.role.candidate().is_some_and(|candidate| now.since(candidate.started_at) >= limit)
     }
 
-    /// Follows this leadership from now on.
+    /// Becomes a follower of this leadership, and routes clients to its master.
     pub(crate) fn follow(&mut self, leadership: Leadership) {
         let before = self.role.last_leadership;
         self.reset_lost_until_for_leader(leadership.leader, leadership.epoch);
@@ -262,7 +273,8 @@ impl Election {
             (previous.leader, previous.epoch) != (leadership.leader, leadership.epoch)
         });
         if other && self.is_lease_expired() {
-            // A reply that waited for the old lease must not pass by a later one of the same master.
+            // A reply that was stopped by the expired lease must not be delivered under the next
+            // lease, even if the master is the same.
             self.set_route(Route::Hold);
         }
         self.role.transition(
@@ -276,8 +288,8 @@ impl Election {
 
     // --- Taking over the leadership ---
 
-    /// 4.3, 6: an order makes this node the leader, if it comes from the last leader and its epoch
-    /// is above all known ones.
+    /// Takes over the leadership if the last leader has transferred it, in an epoch above all known
+    /// ones (4.3, 6).
     pub(crate) fn handle_transfers(&mut self) {
         for (from, transfer, acked_seq) in core::mem::take(&mut self.inbox.transfers) {
             if self.is_transfer_valid(from, &transfer) {
@@ -293,15 +305,15 @@ impl Election {
                 && transfer.previous.leader == from
         });
         let is_leader = self.role.is_leader();
-        // The state that says "resigned in favour of you" comes right behind the order, and may be
-        // read before the order is judged.
+        // The sender's next heartbeat names this node as successor and already has the new epoch.
+        // It may have been read before the transfer is validated here.
         let named_successor = self.step_downs.all().any(|step_down| {
             step_down.leader == from
                 && step_down.epoch == transfer.previous.epoch
                 && step_down.incarnation == transfer.previous.incarnation
                 && step_down.successor == Some(self.settings.me)
         });
-        // With --sync-replicas all members know the epoch before the order.
+        // With `--sync-replicas`, all members learn the new epoch before the transfer.
         let known = named_successor || self.sync.enabled;
         let is_above_highest = transfer.epoch > self.epochs.highest
             || (known && transfer.epoch == self.epochs.highest);
@@ -322,14 +334,15 @@ impl Election {
         else {
             return;
         };
-        // If the master stays the same (4.3), it must still be a master, because its data was not
-        // frozen.
+        // If the master stays the same (4.3), it must still be a master. A demoted Redis must not
+        // be promoted here, because its copy was not compared with the others.
         let same_master = transfer.master.run_id == transfer.previous.master.run_id;
         if same_master && own.role != RedisRole::Master {
             return;
         }
         self.start_lease_from_transfer(&transfer, acked_seq);
-        // The order is its leader's resignation, whatever that one said a moment before.
+        // The transfer implies that its sender has stepped down, even if its last heartbeat says
+        // that it leads.
         let step_down = StepDown {
             epoch: transfer.previous.epoch,
             leader: from,

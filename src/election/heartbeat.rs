@@ -14,19 +14,20 @@ use crate::{
     Action, Election, Frame, Leadership, Message, NodeId, NodeProblems, NodeRole, Time, WallTime,
 };
 
-/// Maximum number of items of one kind that are passed on.
+/// Limits each list of step-downs, leaders and summaries in a heartbeat.
 const MAX_GOSSIP_ITEMS: usize = 32;
 
-/// What was said, when, and what is due.
+/// The numbering of this node's frames, and when the next heartbeat is due.
 #[derive(Debug)]
 pub(crate) struct HeartbeatTracker {
     /// The number of the newest frame.
     pub(crate) seq: u64,
-    /// The newest state message, without what changes all the time.
+    /// The last heartbeat, without the fields that change all the time.
     pub(crate) last_sent: Option<Heartbeat>,
     pub(crate) last_sent_at: Time,
+    /// A heartbeat is sent at the end of this tick, even if nothing has changed.
     pub(crate) send_requested: bool,
-    /// The first frame after the start, or after the last long sleep.
+    /// The number of the first frame after the start, or after the last long suspension.
     pub(crate) first_seq_since_wake: u64,
 
     problems: NodeProblems,
@@ -39,13 +40,12 @@ impl Election {
         self.heartbeats.problems = problems;
     }
 
-    /// Sends a message to one node.
     pub(crate) fn send(&mut self, to: NodeId, message: Message) {
         let frame = self.build_frame(message);
         self.actions.push(Action::Send { to, frame });
     }
 
-    /// Creates a frame of this node.
+    /// Wraps a message in a frame with the next number.
     pub(crate) fn build_frame(&mut self, mut message: Message) -> Frame {
         message.extract_terms();
         let seq = self.heartbeats.allocate_seq();
@@ -53,7 +53,8 @@ impl Election {
         Frame { node: self.settings.me, incarnation: self.settings.incarnation, seq, message }
     }
 
-    /// Sends a state message if a heartbeat is due, something has changed, or a node has asked.
+    /// Broadcasts a heartbeat if the interval has passed, the state has changed, or a peer has
+    /// asked for one.
     pub(crate) fn send_heartbeat_if_due(&mut self) {
         let now = self.now();
         let heartbeat = self.build_heartbeat();
@@ -119,15 +120,17 @@ impl Election {
         }
     }
 
-    /// The claim that is not to be disturbed: another's, or the own one that stands on an order.
+    /// The vote that binds this node: for another candidate, or for itself while it takes over
+    /// after a transfer.
     fn voted_for(&self) -> Option<VotedFor> {
         let voted_for =
             self.role.vote.map(|vote| VotedFor { epoch: vote.epoch, candidate: vote.candidate });
         voted_for.or(self.transfer_vote())
     }
 
-    /// A node that has just started asks once, and with every heartbeat, to avoid a reply loop. So
-    /// does a leader whose lease depends on the answers.
+    /// Whether a node that is no candidate asks its peers for a reply. A starting node does, and so
+    /// does a leader whose lease depends on the replies. Both ask only once per interval, or two
+    /// nodes would keep replying to each other.
     fn wants_heartbeat_reply(&self, now: Time) -> bool {
         let first = self.heartbeats.seq < self.heartbeats.first_seq_since_wake;
         let is_due = self.heartbeats.is_silent_for(self.settings.heartbeat_interval, now);
@@ -150,7 +153,8 @@ impl Election {
         Some(FollowedLeadership { leadership, heard_ago_ms, lease_ms: self.lease_left_ms() })
     }
 
-    /// Leaders heard directly; news of them goes one hop, so that it cannot outlive them.
+    /// This node if it leads, and the leaders that it hears directly. The news travels only one
+    /// hop, so that it cannot circulate after a leader has died.
     fn known_leaders(&self, now: Time) -> Vec<KnownLeader> {
         let known_leader =
             |leadership: Leadership, at| KnownLeader { leadership, age_ms: age_ms(now, at) };
@@ -161,8 +165,8 @@ impl Election {
         own.into_iter().chain(heard).take(MAX_GOSSIP_ITEMS).collect()
     }
 
-    /// The facts of this leader and of leaders that are heard directly, which are passed on once
-    /// (5).
+    /// The summaries of this leader, and those of the leaders that it hears directly. Relaying them
+    /// lets two leaders without a direct link resolve a split brain (5).
     fn leader_summaries(&self, now: Time) -> Vec<LeaderSummary> {
         let own = self.role.leader().map_or(Vec::new(), |leader| leader.rivals.summaries.clone());
         let heard = self.peers.heartbeats(now).flat_map(|(node, _, heartbeat)| {
@@ -175,8 +179,8 @@ impl Election {
         own.into_iter().chain(heard).take(MAX_GOSSIP_ITEMS).collect()
     }
 
-    /// Resignations are passed on for a short time and remembered for a long one, so that they
-    /// disappear eventually.
+    /// The step-downs to pass on. They are passed on for much less time than they are remembered,
+    /// so that they do not circulate for ever.
     fn recent_step_downs(&self, now: Time) -> Vec<StepDown> {
         self.step_downs
             .recent(STEP_DOWN_GOSSIP_DURATION, now)
@@ -187,7 +191,6 @@ impl Election {
 }
 
 impl HeartbeatTracker {
-    /// A node that starts now has everything to say.
     pub(crate) fn new(now: Time) -> HeartbeatTracker {
         HeartbeatTracker {
             seq: 0,
@@ -200,51 +203,52 @@ impl HeartbeatTracker {
         }
     }
 
-    /// The number for a new frame.
     pub(crate) fn allocate_seq(&mut self) -> u64 {
         self.seq += 1;
         self.seq
     }
 
-    /// The number of the next frame. What answers it has heard what this node knows now.
+    /// The number that the next frame will have. A peer that confirms it has seen the current state
+    /// of this node.
     pub(crate) fn next_seq(&self) -> u64 {
         self.seq + 1
     }
 
-    /// Whether a state message is due: somebody waits for it, this one is news, or a heartbeat has passed.
+    /// Whether a heartbeat was requested, the interval has passed, or `stable` differs from the
+    /// last heartbeat.
     pub(crate) fn is_due(&self, stable: &Heartbeat, interval: Duration, now: Time) -> bool {
         self.send_requested
             || self.is_silent_for(interval, now)
             || self.last_sent.as_ref() != Some(stable)
     }
 
-    /// A state message was sent. `steady` is the part of it that would be news if it changed.
+    /// Notes that a heartbeat was sent. `stable` is that heartbeat without its volatile fields.
     pub(crate) fn record_sent(&mut self, stable: Heartbeat, now: Time) {
         (self.last_sent, self.last_sent_at, self.send_requested) = (Some(stable), now, false);
     }
 
-    /// Whether no state message was sent for this long.
+    /// Whether this node has sent no heartbeat for this long.
     pub(crate) fn is_silent_for(&self, duration: Duration, now: Time) -> bool {
         now.since(self.last_sent_at) >= duration
     }
 
-    /// A long sleep has ended: answers to earlier frames say nothing about now.
+    /// Notes the end of a long suspension. Replies to earlier frames are outdated from now on.
     pub(crate) fn wake(&mut self) {
         self.first_seq_since_wake = self.next_seq();
         self.send_requested = true;
     }
 }
 
-/// Milliseconds from `at` to `now`.
 pub(crate) fn age_ms(now: Time, at: Time) -> u32 {
     u32::try_from(now.since(at).as_millis()).unwrap_or(u32::MAX)
 }
 
-/// A state without what changes all the time: only a change of the rest is news.
+/// The heartbeat without the fields that change all the time, such as offsets and ages. Only a
+/// change in the rest is worth an immediate heartbeat.
 fn without_volatile_fields(heartbeat: &Heartbeat) -> Heartbeat {
     let mut stable = heartbeat.clone();
     (stable.start_age_ms, stable.wall_time, stable.pause_left_ms) = (0, WallTime(0), None);
-    // What is only for people waits for the next heartbeat.
+    // Problems are only displayed, so they can wait for the next interval.
     stable.problems = NodeProblems::default();
     stable.wants_reply &= stable.role != NodeRole::Leader;
     stable.heard_peers.iter_mut().for_each(|heard| heard.seq = 0);

@@ -26,38 +26,41 @@ use crate::{
     RedisOrder, RedisRole, ReplicationInfo, Route, RunId, Term, Time, WaitReason, WallTime,
 };
 
-/// Resignations that are remembered: twice as many as one message passes on.
+/// The number of step-downs that are remembered: twice as many as one heartbeat passes on.
 const MAX_STEP_DOWNS: usize = 64;
 
-/// How often that time is doubled, so that a copy that can never win causes few elections.
+/// How often [`STEP_DOWN_BACKOFF`] is doubled at most. The doubling keeps a copy that can never win
+/// from causing an election every few seconds.
 const MAX_BACKOFF_DOUBLINGS: u32 = 8;
 
-/// This many deaths within that time are too many.
+/// A sidecar that died this often within [`CRASH_LOOP_WINDOW`] is in a crash loop, and the master
+/// is moved away from it.
 const CRASH_LOOP_DEATHS: usize = 3;
 
-/// A node that leads.
+/// The state that only a leader has. It is dropped when the leader steps down.
 #[derive(Debug)]
 pub(crate) struct LeaderState {
     pub(crate) leadership: Leadership,
-    /// The election timestamp it was elected with.
+    /// The election timestamp with which this node was elected. It breaks a tie in a split brain.
     pub(crate) election_timestamp: WallTime,
-    /// When it began to lead.
     pub(crate) started_at: Time,
-    /// Its first frame as leader: what answers it was read after the promotion.
+    /// The number of this node's first frame as leader. A heartbeat that confirms it was sent after
+    /// the promotion.
     first_seq: u64,
-    /// The other leaders that it has met (5).
+    /// The other leaders in a split brain (5).
     pub(crate) rivals: RivalLeaders,
-    /// The term of its master's copy, where that is not the own one (2.6).
+    /// The term of the master's copy, which an acting leader tracks in place of the master's own
+    /// node (2.6).
     pub(crate) master_term: Option<Term>,
-    /// Nodes whose copies took part in its epoch.
+    /// The nodes whose copies may have the term of this epoch. If one of them is lost, a new epoch
+    /// begins.
     pub(crate) epoch_replicas: BTreeSet<NodeId>,
-    /// The planned change under way (6).
+    /// The running switchover (6).
     pub(crate) switchover: Option<Switchover>,
-    /// What the master reports about the sidecar beside it (4.3).
     pub(crate) sidecar_check: SidecarCheck,
 }
 
-/// What the master reports about its sidecar.
+/// An acting leader's checks whether the sidecar beside its master is alive (4.3).
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct SidecarCheck {
     pub(crate) requested_at: Option<Time>,
@@ -65,25 +68,28 @@ pub(crate) struct SidecarCheck {
     dead_since: Option<Time>,
 }
 
-/// The resignations that this node knows, its own ones too.
+/// The recent step-downs of all leaders, including this node's. They keep nodes from following a
+/// leader on the basis of outdated heartbeats.
 #[derive(Debug, Default)]
 pub(crate) struct StepDownLog {
-    /// With the time at which each became known, oldest first.
+    /// Each step-down with the time when it became known, oldest first.
     entries: Vec<(StepDown, Time)>,
-    /// The last moment of pause mode.
+    /// The last moment at which pause mode was on.
     last_paused_at: Time,
+    /// The master in whose favour this node stepped down. Its data may replace the local copy even
+    /// if that ranks higher (4.11, 5).
     pub(crate) preferred_master: Option<RunId>,
-    /// The copies that this node stepped down for: when, and how often before.
+    /// For each copy that this node stepped down for: when it last did, and how often before.
     backoffs: BTreeMap<CopyKey, (Time, u32)>,
-    /// The newest one in favour of this node whose loss was reported.
+    /// The last step-down in favour of this node whose lost bytes were reported.
     reported: Option<StepDown>,
 }
 
-/// A copy on another node: its node, its run and its offset.
+/// Identifies one state of a peer's copy: its node, run id and offset.
 pub(crate) type CopyKey = (NodeId, RunId, u64);
 
 impl Election {
-    /// Announces that this node leads.
+    /// Makes this node the leader of this epoch, and routes clients to the master.
     pub(crate) fn become_leader(
         &mut self,
         epoch: Epoch,
@@ -133,7 +139,9 @@ impl Election {
         self.open_route(leadership);
     }
 
-    /// One turn of a leader.
+    /// Steps down if the lease or the master is lost, or a better copy appears. Otherwise continues
+    /// or starts a switchover, and looks for rival leaders. `gap` is how long this process was
+    /// suspended.
     pub(crate) fn tick_leader(&mut self, gap: Duration) {
         if gap >= self.settings.peer_timeout {
             let reason = String::from("this node was suspended for longer than --peer-timeout");
@@ -158,7 +166,7 @@ impl Election {
             return;
         }
         if self.pause.is_on() {
-            // Of two leaders one has to step down nevertheless: both accept writes.
+            // A split brain is resolved even in a pause, because both masters accept writes.
             if !self.tick_acting_leader() {
                 self.resolve_split_brain();
             }
@@ -178,7 +186,8 @@ impl Election {
         self.switch_over_for_reach();
     }
 
-    /// 2.5: a replid that changes on a master with the same run id is news, not a lost history.
+    /// Adopts a new replication id of the master. With the same run id, it still has the same
+    /// data (2.5).
     fn refresh_master_replid(&mut self) {
         let copy = self.master_copy();
         if let Some(mut leadership) = self.leadership()
@@ -190,8 +199,12 @@ impl Election {
         }
     }
 
-    /// The winner continues in the highest epoch + 1, so that every route may follow. So does a
-    /// leader whose follower has seen a later epoch.
+    /// Continues in a new epoch with the same master, if one of these has happened:
+    ///
+    /// - A rival has stepped down for this leader, or a follower knows a later epoch. Proxies never
+    ///   return to an older epoch, so they could not forward to this master (5).
+    /// - A replica is lost, and may lead alone with the current term (4.8).
+    /// - A lost copy is in sync again, and only counts in a new epoch (8.3).
     pub(crate) fn renew_epoch_if_needed(&mut self, no_rivals: bool) {
         let me = self.settings.me;
         let Some(leader) = self.role.leader() else { return };
@@ -203,15 +216,16 @@ impl Election {
         });
         let conceded = conceded.copied();
         let ahead = self.peers.reachable(self.now()).find(|(_, _, heartbeat)| {
-            // With a rival the later epoch is the rival's: the verdict comes first, else the two
-            // outbid each other.
+            // While there is a rival, the later epoch is the rival's. The split brain is resolved
+            // first, or the two leaders would keep outbidding each other.
             no_rivals
                 && heartbeat.follows(&leader.leadership)
                 && heartbeat.epoch > own_epoch
                 && self.epochs.is_plausible(heartbeat.epoch)
         });
         let ahead = ahead.map(|(node, _, _)| node);
-        // 8.3: a copy that is lost counts again in a later epoch, so none begins without a need.
+        // With `--sync-replicas`, a new epoch makes lost copies count again, so none begins for a
+        // lost replica (8.3).
         let lost = if no_rivals && !self.sync.enabled { self.find_lost_replica() } else { None };
         let readmitted = if no_rivals { self.find_readmittable() } else { None };
         let reason = match (&conceded, ahead, lost) {
@@ -245,8 +259,8 @@ impl Election {
 
     // --- Stepping down ---
 
-    /// 4.8: why the master is lost, if it is. A leader never reverts changes that somebody else
-    /// made to it.
+    /// Why the master counts as lost; `None` if it does not (4.8). If somebody else has demoted it,
+    /// the leader steps down and does not promote it again.
     fn master_loss_reason(&self) -> Option<String> {
         let leader = self.role.leader()?;
         let master = leader.leadership.master;
@@ -280,7 +294,7 @@ impl Election {
     }
 
     fn remote_master_loss_reason(&self, master: &Master) -> Option<String> {
-        // What is known of another run says nothing about this one.
+        // The watch may still be on the previous master, whose state says nothing about this one.
         let watched = self.watch.of_run(master.run_id)?;
         let now = self.now();
         if watched.gone {
@@ -296,16 +310,18 @@ impl Election {
             .then(|| format!("another program demoted the master {}", watched.master.addr))
     }
 
-    /// Whether another program made a replica of the master. A switchover does so itself, but it hands nothing over to
-    /// another hive.
+    /// Whether another program has made the master a replica. A running switchover also demotes it,
+    /// but never to the address that marks a handover to another hive.
     fn is_demoted(&self, info: &ReplicationInfo) -> bool {
         info.role != RedisRole::Master
             && (info.is_handed_over() || !self.switchover_may_have_demoted())
     }
 
-    /// 4.8: a reachable node that can be promoted, and whose complete copy ranks above that of the
-    /// master by data: a candidate, or a follower that keeps its copy detached. Both copies must
-    /// have been read after the promotion, and that of the master after the other one.
+    /// A reachable node that can be promoted and has a better copy than the master (4.8). It is a
+    /// candidate, or a follower that keeps its Redis detached.
+    ///
+    /// Its copy must have been read after this node's promotion, and the master's copy after that.
+    /// Otherwise an outdated reading could make the master look worse.
     fn find_better_copy(&mut self) -> Option<(NodeId, String)> {
         if ablated!(self, no_step_down_for_better_copy)
             || ablated!(self, ignore_data_in_rank)
@@ -331,7 +347,8 @@ impl Election {
                 .peers
                 .acked_seq(heartbeat)
                 .is_some_and(|acked_seq| acked_seq >= leader.first_seq);
-            // A copy of the stream that this master writes can only be behind, whatever the two readings show.
+            // A replica of this master cannot be ahead of it, even if its offset was read later and
+            // is higher.
             let linked = copy.is_attached_to(&leader.leadership.master);
             let is_master = master.info.role == RedisRole::Master;
             let behind = linked || (is_master && copy.info.replid == master.info.replid);
@@ -354,7 +371,8 @@ impl Election {
         Some((key.0, format!("{} has a better copy", key.0)))
     }
 
-    /// 4.8: steps down, and continues as a candidate.
+    /// Ends this node's leadership and makes it a candidate (4.8). With `hold_clients`, the proxies
+    /// stop forwarding to the master.
     pub(crate) fn step_down(
         &mut self,
         cause: Cause,
@@ -371,15 +389,16 @@ impl Election {
         };
         self.step_downs.preferred_master = successor.and_then(|to| self.master_run_of(to));
         let now = self.now();
-        // 8: a resignation without a successor means that no node has a lease any more. If that is
-        // not certain, nothing is announced, and the other nodes wait.
+        // A step-down without a successor tells the peers that no lease is left, so they may vote
+        // at once. If the master may still accept writes under the lease, it is not announced, and
+        // the peers wait for the lease to end (8).
         let has_lease = self.lease_left().is_some_and(|remaining| !remaining.is_zero());
         let lease_ended = !has_lease || !self.master_may_write(leadership.master.addr);
         if successor.is_some() || lease_ended {
             self.record_step_down(step_down, now);
         }
-        // A node that was ordered to lead, or that still uses the old lease, has the vote of this
-        // one.
+        // The lease lives on with the successor, or in the proxies. Until it ends, this node must
+        // not vote for any other node.
         if has_lease && (successor.is_some() || !lease_ended) {
             self.record_vote_lease(successor.unwrap_or(self.settings.me), leadership.epoch);
         }
@@ -395,8 +414,8 @@ impl Election {
         self.become_candidate(TransitionReason::SteppedDown, cause, reason);
     }
 
-    /// 4.8, 5: steps down in favour of another copy. The local Redis is detached, and no node may
-    /// treat it as a living master.
+    /// Steps down in favour of another copy (4.8, 5). A local master is detached, so that no
+    /// election takes it for a surviving master.
     pub(crate) fn step_down_and_detach(&mut self, cause: Cause, reason: String, successor: NodeId) {
         let is_local = self
             .leadership()
@@ -405,7 +424,8 @@ impl Election {
         let is_master = self.local.info().is_some_and(|info| info.role == RedisRole::Master);
         if is_local && is_master {
             self.local.deposed = true;
-            // The copy is saved before it is discarded, while it can still be read.
+            // With `--rescue-dir`, the copy is saved first: a detached Redis no longer serves its
+            // data to be copied.
             let order = match self.settings.has_rescue_dir {
                 true => RedisOrder::Rescue,
                 false => RedisOrder::Detach,
@@ -414,16 +434,17 @@ impl Election {
         }
     }
 
-    /// The master of this node if it leads, and otherwise the one that it would lead with: its own Redis.
+    /// The run id of the master of `node` if it leads, and otherwise of its own Redis, with which
+    /// it would lead.
     fn master_run_of(&self, node: NodeId) -> Option<RunId> {
         let peer = self.peers.heard(node, self.now())?;
         let leadership = peer.own_leadership(node).map(|leadership| leadership.master.run_id);
         leadership.or_else(|| Some(peer.heartbeat.as_ref()?.copy?.info.run_id))
     }
 
-    /// Remembers that a leadership ended.
+    /// Remembers that a leader has stepped down.
     pub(crate) fn record_step_down(&mut self, step_down: StepDown, now: Time) {
-        // 4.5: the node that received the vote has led and stepped down.
+        // A vote no longer binds this node once its candidate has led and stepped down (4.5).
         let fulfilled = self.role.vote.is_some_and(|vote| {
             vote.candidate == step_down.leader && vote.epoch <= step_down.epoch
         });
@@ -435,14 +456,14 @@ impl Election {
 
     // --- The acting leader ---
 
-    /// Whether this node is an acting leader.
     pub(crate) fn is_acting_leader(&self) -> bool {
         self.role
             .leader()
             .is_some_and(|leader| leader.leadership.master.addr != self.settings.redis)
     }
 
-    /// One turn of an acting leader. Returns `true` if it is no longer the leader, or is about to transfer the leadership.
+    /// Returns the leadership to the master's node, or moves the master if that node stays away.
+    /// Returns `true` if this node has transferred the leadership, or is about to.
     pub(crate) fn tick_acting_leader(&mut self) -> bool {
         if !self.is_acting_leader() || self.switchover().is_some() {
             return false;
@@ -456,7 +477,8 @@ impl Election {
         false
     }
 
-    /// Hands the leadership to the node beside the master, as soon as that node follows this one.
+    /// Transfers the leadership to the node whose Redis is the master, as soon as that node follows
+    /// this one.
     fn transfer_to_master_node(&mut self) -> bool {
         let Some(leader) = self.role.leader() else { return false };
         let leadership = leader.leadership;
@@ -471,7 +493,8 @@ impl Election {
                 && !heartbeat.stopping
         });
         let Some((successor, peer, _)) = master_node else { return false };
-        // 8: the next leader has no lease unless this node has confirmed one of its frames.
+        // The successor's lease counts from a frame of its own that this node has confirmed.
+        // Without one, it would start with no lease (8).
         let mut confirmed = self
             .heartbeats
             .last_sent
@@ -485,7 +508,8 @@ impl Election {
         }
         let Some(epoch) = self.try_begin_epoch(successor).filter(|epoch| *epoch < Epoch::MAX)
         else {
-            // No other epoch may begin until the members know this one.
+            // While the members are still storing the successor's epoch, this leader must not begin
+            // another one.
             return self.epochs.prepared_for(successor).is_some();
         };
         let lease_ms = self.lease_left_ms();
@@ -502,7 +526,8 @@ impl Election {
         true
     }
 
-    /// Moves the master away from a node whose sidecar is dead, or dies repeatedly.
+    /// Starts a switchover if the sidecar beside the master is dead, stopping or in a crash loop.
+    /// The master's client list shows whether that sidecar is dead or only cut off from this node.
     fn check_master_sidecar(&mut self) {
         let Some(leader) = self.role.leader() else { return };
         let (now, addr, check) = (self.now(), leader.leadership.master.addr, leader.sidecar_check);
@@ -536,7 +561,7 @@ impl Election {
         }
     }
 
-    /// The master reports whether its sidecar is connected.
+    /// Records whether the master has a connection from its own sidecar.
     pub(crate) fn record_sidecar_check(
         &mut self,
         addr: RedisAddr,
@@ -559,7 +584,7 @@ impl Election {
 }
 
 impl StepDownLog {
-    /// Remembers a resignation.
+    /// Remembers a step-down, unless one of the same leadership is already known.
     pub(crate) fn record(&mut self, step_down: StepDown, now: Time) {
         let same = |(known, _): &(StepDown, Time)| {
             known.epoch == step_down.epoch
@@ -574,8 +599,8 @@ impl StepDownLog {
         }
     }
 
-    /// Forgets the ones that no longer matter. They do not age in a pause: the copies of leaders that stepped down are
-    /// only replaced after it.
+    /// Forgets old step-downs. They do not age during a pause, because the copy of a leader that
+    /// stepped down is only replaced after the pause.
     pub(crate) fn expire(&mut self, paused: bool, now: Time) {
         if paused {
             self.last_paused_at = now;
@@ -584,12 +609,13 @@ impl StepDownLog {
         self.entries.retain(|(_, at)| now.since(since.max(*at)) < STEP_DOWN_RETENTION);
     }
 
-    /// All that are known, oldest first.
+    /// All remembered step-downs, oldest first.
     pub(crate) fn all(&self) -> impl DoubleEndedIterator<Item = &StepDown> {
         self.entries.iter().map(|(step_down, _)| step_down)
     }
 
-    /// The ones that became known within this time, newest first. Pauses do not count.
+    /// The step-downs that became known within `max_age`, newest first. Time in pause mode does not
+    /// count.
     pub(crate) fn recent(&self, max_age: Duration, now: Time) -> impl Iterator<Item = &StepDown> {
         let paused_at = self.last_paused_at;
         let is_fresh = move |at: Time| now.since(paused_at.max(at)) < max_age;
@@ -597,7 +623,7 @@ impl StepDownLog {
         fresh.map(|(step_down, _)| step_down)
     }
 
-    /// The ones that end this leadership, oldest first.
+    /// The step-downs that end this leadership, oldest first.
     pub(crate) fn ending(
         &self,
         leadership: Leadership,
@@ -609,26 +635,25 @@ impl StepDownLog {
         })
     }
 
-    /// Whether a leadership is known to have ended.
     pub(crate) fn has_ended(&self, leadership: &Leadership) -> bool {
         self.ending(*leadership).next().is_some()
     }
 
-    /// Whether this node may step down for this copy: it did not lately.
+    /// Whether the backoff since this node last stepped down for this copy is over.
     pub(crate) fn may_step_down_for(&self, copy: &CopyKey, now: Time) -> bool {
         self.backoffs.get(copy).is_none_or(|(at, attempts)| {
             now.since(*at) >= STEP_DOWN_BACKOFF * (1 << (*attempts).min(MAX_BACKOFF_DOUBLINGS))
         })
     }
 
-    /// This node steps down for this copy.
+    /// Notes that this node steps down for this copy, which starts or doubles the backoff.
     pub(crate) fn record_backoff(&mut self, copy: CopyKey, now: Time) {
         let attempts = self.backoffs.get(&copy).map_or(0, |(_, attempts)| attempts + 1);
         self.backoffs.retain(|(node, _, _), _| *node != copy.0);
         self.backoffs.insert(copy, (now, attempts));
     }
 
-    /// The newest one in favour of this node, once.
+    /// The newest step-down in favour of `me`. Each is returned only once.
     pub(crate) fn take_unreported(&mut self, me: NodeId) -> Option<StepDown> {
         let newest = self.all().rev().find(|it| it.successor == Some(me)).copied();
         let unreported = newest.filter(|it| self.reported != Some(*it))?;

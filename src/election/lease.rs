@@ -19,34 +19,38 @@ use crate::{
     Target, Time,
 };
 
-/// Number of sent frames whose times are remembered.
+/// The number of frames whose send times are remembered. A confirmation of an older frame extends
+/// no lease.
 const MAX_SENT_FRAMES: usize = 1024;
 
-/// What is remembered for leases, all on the boot-time clock.
+/// The lease of the current leadership, and the leases that other nodes may hold because of this
+/// node. All times are on the boot-time clock.
 #[derive(Debug, Default)]
 pub(crate) struct Lease {
-    /// When the newest own frames were made.
+    /// The number and send time of this node's newest frames.
     sent_frames: VecDeque<(u64, Time)>,
-    /// Whose lease this is.
+    /// The leader to which `expires_at` belongs.
     holder: Option<(NodeId, Incarnation)>,
-    /// When it ends.
     pub(crate) expires_at: Time,
-    /// The last lease that the proxies received.
+    /// The end of the lease as the proxies last received it.
     published: Option<Time>,
-    /// The end that was last stated to others.
+    /// The end of the lease as this node's last heartbeat reported it.
     pub(crate) announced: Time,
-    /// The route that all threads must have first.
+    /// The proxies get no lease until all their threads have confirmed the route with this number.
     pub(crate) required_route: u64,
-    /// The leaders that were heard, and until when each may have a lease because of this node.
+    /// For each leader that was heard, the latest time until which it may have a lease because this
+    /// node confirmed its frames.
     leader_leases: BTreeMap<NodeId, (Incarnation, Epoch, Time)>,
-    /// The same for the receiver of the last vote.
+    /// The candidate that received this node's last vote, and until when it may have a lease
+    /// because of that vote.
     voted_lease: Option<(NodeId, Epoch, Time)>,
-    /// When this node started, or has recovered its state.
+    /// When this node started. It does not remember its earlier votes, so it gives none for a
+    /// `--peer-timeout`.
     started_at: Time,
 }
 
 impl Lease {
-    /// For a node that has just started: it may have voted a moment ago, before its restart.
+    /// `boot` is the start of this node.
     pub(crate) fn new(boot: Time) -> Lease {
         Lease { started_at: boot, ..Lease::default() }
     }
@@ -55,14 +59,16 @@ impl Lease {
 impl Election {
     // --- The lease under which the proxies forward ---
 
-    /// The lease of a new leadership starts at the time of its vote request.
+    /// Starts the lease of an elected leader. It counts from when the vote request was sent, which
+    /// is before any voter began to wait.
     pub(crate) fn start_lease_from_votes(&mut self, sent_at: Time) {
         self.lease.holder = Some((self.settings.me, self.settings.incarnation));
         self.lease.expires_at = sent_at + self.settings.lease_duration();
     }
 
-    /// An ordered leadership has what was left of the old lease, counted from the own frame that the
-    /// old leader had heard when it said so.
+    /// Starts the lease after a transfer, with the time that the old leader had left. It counts
+    /// from the newest frame of this node that the old leader had received, so the delay of the
+    /// transfer cannot extend it.
     pub(crate) fn start_lease_from_transfer(
         &mut self,
         transfer: &TransferLeadership,
@@ -75,8 +81,8 @@ impl Election {
         self.lease.expires_at = if remaining.is_zero() { Time(0) } else { base + remaining };
     }
 
-    /// Updates the lease and informs the proxies. Called in every turn, and before every open
-    /// route.
+    /// Updates the lease, and sends it to the proxies if it has changed. This happens in every
+    /// tick, and before every new route.
     pub(crate) fn publish_lease(&mut self) {
         if !self.needs_quorum() {
             return;
@@ -107,7 +113,7 @@ impl Election {
         self.lease.expires_at = self.lease.expires_at.max(until.unwrap_or_default());
     }
 
-    /// The newest own frame that enough followers have echoed.
+    /// A leader's lease: it counts from the newest frame that a quorum has confirmed.
     fn lease_end_from_acks(&self) -> Option<Time> {
         let (leadership, counted) = (self.leadership()?, self.counted_peers());
         let mut acked_seqs: Vec<u64> = self
@@ -132,7 +138,9 @@ impl Election {
         Some(sent_at + self.settings.lease_duration())
     }
 
-    /// What the leader, or a peer that follows it too, says is left, from the own frame it had heard.
+    /// A follower's lease: the remaining time that the leader or another follower reports. It
+    /// counts from the newest frame of this node that the reporter had received, so the delay of
+    /// the report cannot extend it.
     fn lease_end_from_heartbeats(&self) -> Option<Time> {
         let leadership = self.leadership()?;
         let reported = self.peers.heartbeats(self.now()).filter_map(|(_, _, heartbeat)| {
@@ -147,7 +155,6 @@ impl Election {
         reported.max()
     }
 
-    /// Remembers when a frame was made.
     pub(crate) fn record_frame_sent(&mut self, seq: u64) {
         if self.needs_quorum() {
             self.lease.sent_frames.push_back((seq, self.clock.boot));
@@ -157,26 +164,26 @@ impl Election {
         }
     }
 
-    /// When the own frame with this number was made, or an older one.
+    /// When this node sent the frame with this number; `None` if that is no longer known.
     fn frame_sent_at(&self, seq: u64) -> Option<Time> {
         let at = self.lease.sent_frames.partition_point(|(frame_seq, _)| *frame_seq <= seq);
         self.lease.sent_frames.get(at.checked_sub(1)?).map(|(_, at)| *at)
     }
 
-    /// What is left of the lease of the leadership there is.
+    /// The remaining time of the current leadership's lease; `None` without a leader or without a
+    /// quorum.
     pub(crate) fn lease_left(&self) -> Option<Duration> {
         let leadership = self.leadership().filter(|_| self.needs_quorum())?;
         let is_current = self.lease.holder == Some((leadership.leader, leadership.incarnation));
         Some(if is_current { self.lease.expires_at.since(self.clock.boot) } else { Duration::ZERO })
     }
 
-    /// What is left of the lease, for frames.
     pub(crate) fn lease_left_ms(&self) -> Option<u32> {
         let remaining = self.lease_left()?;
         Some(u32::try_from(remaining.as_millis()).unwrap_or(u32::MAX))
     }
 
-    /// Whether the lease for the clients of this node has ended.
+    /// Whether the proxies of this node have no valid lease.
     pub(crate) fn is_lease_expired(&self) -> bool {
         self.needs_quorum() && self.lease.expires_at <= self.clock.boot
     }
@@ -189,14 +196,15 @@ impl Election {
             && self.lease.expires_at > self.clock.boot
     }
 
-    /// Whether the lease has grown so much that the followers need it now. Their lease is as old as
-    /// the newest frame that they have received.
+    /// Whether the leader's lease has grown enough to be worth an extra heartbeat. The followers'
+    /// leases only grow when they hear of it.
     pub(crate) fn should_announce_lease(&self) -> bool {
         let leads = self.role.is_leader() && self.needs_quorum();
         leads && self.lease.expires_at > self.lease.announced + self.settings.heartbeat_interval / 2
     }
 
-    /// When the lease ends, in time awake; or when this node may vote again.
+    /// When a leader's lease ends, or when older leases stop blocking a candidate, converted to
+    /// time awake.
     pub(crate) fn lease_deadline(&self) -> Option<Time> {
         if !self.needs_quorum() {
             return None;
@@ -211,7 +219,8 @@ impl Election {
 
     // --- The end of the lease ---
 
-    /// Why a leader must step down: its lease has ended, or no node may lead.
+    /// Why this leader must step down: its lease has ended, or `--quorum` is too small for the
+    /// number of nodes.
     pub(crate) fn lease_loss_reason(&mut self) -> Option<String> {
         if !self.needs_quorum() || ablated!(self, no_lease) {
             return None;
@@ -226,7 +235,8 @@ impl Election {
         self.quorum_too_small_reason()
     }
 
-    /// The master accepts no writes after the end of its lease.
+    /// Pauses writes on the master after the lease has ended, so that requests already on their way
+    /// are not executed.
     pub(crate) fn pause_master_writes(&mut self) {
         let Some(leadership) = self.leadership() else { return };
         let is_local = leadership.master.addr == self.settings.redis;
@@ -253,8 +263,8 @@ impl Election {
 
     // --- Leases of other nodes, which delay a vote ---
 
-    /// When this node may vote for `node`; `None`: now. A node that led with its vote, or received
-    /// its vote, may continue for a while without hearing from others.
+    /// Until when this node must not vote for `node`; `None` if it may vote now. Another node may
+    /// still have a lease that rests on this node's vote or confirmation.
     pub(crate) fn vote_blocked_until(&self, node: NodeId) -> Option<Time> {
         if !self.needs_quorum() || ablated!(self, no_lease) {
             return None;
@@ -277,8 +287,8 @@ impl Election {
         self.peers.get(node).map(|peer| peer.incarnation)
     }
 
-    /// A leader that stepped down without a successor had no lease any more, or its master accepts
-    /// no writes.
+    /// Whether this leader announced a step-down without a successor. It only does so when its
+    /// lease has ended or its master accepts no writes.
     fn stepped_down_without_successor(
         &self,
         leader: NodeId,
@@ -293,7 +303,8 @@ impl Election {
         })
     }
 
-    /// A frame of a leader arrived. It may hold a lease with the vote of this node.
+    /// Notes a heartbeat from a leader. This node will confirm it, which may extend that leader's
+    /// lease.
     pub(crate) fn record_leader_lease(
         &mut self,
         from: NodeId,
@@ -314,7 +325,8 @@ impl Election {
         }
     }
 
-    /// A frame of any kind came in from a leader: its lease may stand on the answer to it.
+    /// Notes a frame of any kind from a leader, because confirming it may extend that leader's
+    /// lease too.
     pub(crate) fn extend_leader_lease(&mut self, from: NodeId) {
         let heartbeat = self.peers.heartbeat(from, self.clock.awake());
         let until = heartbeat.filter(|heartbeat| heartbeat.role == NodeRole::Leader);
@@ -325,7 +337,7 @@ impl Election {
         }
     }
 
-    /// This node granted a vote.
+    /// Notes that this node's vote may give `to` a lease.
     pub(crate) fn record_vote_lease(&mut self, to: NodeId, epoch: Epoch) {
         let until =
             self.peers.heartbeat(to, self.now()).map(|heartbeat| self.max_lease_end(heartbeat));
@@ -333,13 +345,13 @@ impl Election {
         self.lease.voted_lease = Some((to, epoch, until));
     }
 
-    /// A consent was handed back.
+    /// Notes that `from` has withdrawn its vote request, so it gets no lease from the vote.
     pub(crate) fn release_vote_lease(&mut self, from: NodeId, epoch: Epoch) {
         self.lease.voted_lease.take_if(|(to, voted, _)| *to == from && *voted == epoch);
     }
 
-    /// How long a lease of the node with this state may last. Its `--peer-timeout` can differ from the own one while the
-    /// setting is changed node by node.
+    /// A time by which any lease has ended that the sender of this heartbeat gets now. Its
+    /// `--peer-timeout` may be longer than this node's while the setting is rolled out.
     fn max_lease_end(&self, heartbeat: &Heartbeat) -> Time {
         let peer_timeout = Duration::from_millis(heartbeat.peer_timeout_ms.into());
         self.clock.boot + self.settings.peer_timeout.max(peer_timeout)

@@ -66,7 +66,8 @@
 
 extern crate alloc;
 
-/// Whether a test has switched this rule off: `ablated!(self, no_lease)` reads that field of `Ablation`. Without the feature `testing` it is the constant `false`.
+/// Whether a test has switched this rule off: `ablated!(self, no_lease)` reads that field of
+/// `Ablation`. Without the feature `testing` it is the constant `false`.
 macro_rules! ablated {
     ($owner:expr, $rule:ident) => {{
         #[cfg(feature = "testing")]
@@ -149,85 +150,66 @@ use voter::VoteRequestQueue;
 #[derive(Debug)]
 pub struct Election {
     settings: Settings,
-    /// Time without the sleeps of this process, and when the next turn is due.
+    /// The time without the suspensions of this process, and when the next tick is due.
     clock: ElectionClock,
 
-    /// Other nodes: whether they are heard, and their last messages.
     peers: KnownPeers,
-    /// The addresses at which nodes may be found.
     addresses: PeerAddresses,
     /// This node's `--member-name`, `--quorum` and `--members`.
     membership: Arc<Membership>,
-    /// The conflicting member settings of the last leader, while its side can still elect a leader. This node abstains until then (8.2).
+    /// The conflicting member settings of the last leader, while its side can still elect a leader.
+    /// This node abstains until then (8.2).
     outvoted_by: Option<Arc<Membership>>,
-    /// The own Redis and its copy.
     local: LocalRedis,
-    /// The texts that nodes store in their Redis (2.6).
     metadata: MetadataCache,
     watch: MasterWatch,
-    /// When this node last knew of a copy anywhere, or started. An empty hive waits `--bootstrap-timeout` from then on for silent addresses (2.7).
+    /// When this node last knew of a copy anywhere, or started. An empty hive waits
+    /// `--bootstrap-timeout` from then on for silent addresses (2.7).
     copy_seen_at: Time,
-    /// How much of the master's stream each peer had when it was last heard. It shows where the histories of two leaders separated.
+    /// How much of the master's stream each peer had when it was last heard. It shows where the
+    /// histories of two leaders separated.
     peer_offsets: BTreeMap<NodeId, (ReplId, u64)>,
-    /// Probes of Redis servers, and their answers (4.3).
     probes: ProbeCache,
-    /// Whether other nodes can use the own Redis.
     reachability: RedisReachability,
-    /// What came in and waits for a turn.
     inbox: Inbox,
     vote_requests: VoteRequestQueue,
 
-    /// The role, the last leadership, and the vote that is out.
     role: RoleState,
-    /// The epochs that are known.
     epochs: Epochs,
-    /// The leaders that stepped down, and in whose favour.
     step_downs: StepDownLog,
-    /// Which follower reaches more nodes, and since when (4.11).
     reach: ReachTracker,
-    /// How long the master may accept writes (8).
     lease: Lease,
-    /// Which copies count with `--sync-replicas` (8.3).
     sync: SyncTracker,
-    /// Which writes these copies have.
     marker_acks: MarkerAcks,
 
-    /// Switchovers that people asked for, until they have a result.
     pending_switchovers: PendingSwitchovers,
-    /// For whom clients are held in a switchover, and when the next one may begin.
     hold: HoldState,
-    /// Pause mode.
     pause: PauseState,
-    /// How far a shutdown is.
     shutdown: ShutdownState,
 
-    /// Where the proxies send clients.
     routing: RoutingState,
-    /// What the clients of the proxies can have seen.
     sessions: SessionTracker,
-    /// The orders to the own Redis, and their results.
     orders: OrderTracker,
-    /// A file that the own Redis loads (2.11).
+    /// The file or import that the local Redis is loading (2.11).
     restore: Option<PendingRestore>,
-    /// What it has loaded, until a leader takes it.
+    /// The data that the local Redis has restored, until it is the master.
     restored: Option<RestoredCopy>,
-    /// With `--restore-from`: no node has a backup (2.13).
+    /// With `--restore-from`: no node has a backup, so the hive may start empty (2.13).
     bootstrap_empty: bool,
-    /// What was said to other nodes, and what is due.
     heartbeats: HeartbeatTracker,
-    /// Events that were not reported yet.
     event_log: EventLog,
-    /// What the driver has to do, in this order.
+    /// What the driver has to do after the current input, in this order.
     actions: Vec<Action>,
 
     #[cfg(feature = "testing")]
     ablation: Ablation,
 }
 
-/// What waits for a turn.
+/// Messages and requests that wait for the next tick.
 #[derive(Debug, Default)]
 pub(crate) struct Inbox {
-    /// With the newest frame of this node that the sender had received. The lease counts from that frame.
+    /// Each with the newest frame of this node that its sender had received. The lease counts from
+    /// that frame.
     transfers: Vec<(NodeId, TransferLeadership, Option<u64>)>,
     holds: Vec<(NodeId, Hold)>,
     switchover_requests: Vec<(NodeId, SwitchoverRequest)>,
@@ -297,7 +279,8 @@ impl Election {
         self
     }
 
-    /// Takes one input in. Whatever has to be done is pushed to `out`, in the order to do it.
+    /// Handles one input, and appends what the driver has to do to `actions`, in the order in which
+    /// to do it.
     pub fn handle(&mut self, clocks: Clocks, input: Input, actions: &mut Vec<Action>) {
         self.clock.advance(clocks);
         match input {
@@ -306,7 +289,8 @@ impl Election {
                 self.tick();
                 self.check_invariants();
             }
-            // Clients wait for these, and they change nothing: no turn follows.
+            // Clients wait for markers and their acknowledgements, and no decision depends on them.
+            // So they are handled at once, without a tick.
             Input::Marker { marker, replid } => self.handle_marker(marker, replid),
             Input::Frame(frame) if matches!(frame.message, Message::MarkerAck(_)) => {
                 self.handle_marker_ack(*frame);
@@ -321,18 +305,20 @@ impl Election {
         actions.append(&mut self.actions);
     }
 
-    /// When a tick is wanted, on the driver's clock; at once after an input.
+    /// When the next [`Input::Tick`] is due, on the driver's clock. After most inputs that is at
+    /// once.
     pub fn deadline(&self) -> Time {
         self.clock.deadline()
     }
 
-    /// The copy of the local Redis, and whether that answers now.
+    /// The copy in the local Redis, and whether that Redis answers now.
     pub fn local_copy(&self) -> (Option<DataCopy>, bool) {
         (self.local.copy(), self.local.responsive)
     }
 
-    /// When the local Redis answered last, on the driver's clock. `None`: not since this process was last suspended for
-    /// long. The first answer after that does not count: it may have waited in the socket.
+    /// When the local Redis last answered, on the driver's clock. `None` if it has not answered
+    /// since this process was last suspended for long. The first answer after a suspension does not
+    /// count, because it may have waited in the socket.
     pub fn redis_answered_at(&self) -> Option<Time> {
         let at = self.local.read_since(self.clock.woke_at)?;
         Some(self.clock.to_raw(at))
@@ -340,6 +326,8 @@ impl Election {
 
     // --- The tick ---
 
+    /// Makes all decisions: updates the derived state, lets the role act, and then brings Redis,
+    /// the proxies and the peers up to date.
     fn tick(&mut self) {
         let mut gap = self.clock.take_gap();
         self.refresh_derived_state();
@@ -348,8 +336,8 @@ impl Election {
         self.pause_if_handed_over();
         self.refresh_handed_over();
         self.refresh_pause();
-        // A turn may end in a role that has something to do at once: three is a leader that resigns,
-        // becomes a candidate and follows its successor.
+        // A new role may have something to do at once. Three rounds cover the longest chain: a
+        // leader steps down, is a candidate, and follows its successor.
         for _ in 0..3 {
             let before = self.role.kind();
             match &self.role.current {
@@ -379,7 +367,7 @@ impl Election {
         self.send_heartbeat_if_due();
     }
 
-    /// Brings what is derived from the facts up to date.
+    /// Updates everything that follows from the recorded inputs, before the role decides.
     fn refresh_derived_state(&mut self) {
         let now = self.now();
         if self.addresses.begin_refresh(now) {
@@ -396,6 +384,7 @@ impl Election {
 
     // --- Inputs ---
 
+    /// Records an input for the next tick, without deciding anything.
     pub(crate) fn record_input(&mut self, input: Input) {
         let now = self.now();
         match input {
@@ -471,7 +460,8 @@ impl Election {
                 self.record_vote_withdrawal(from, withdrawal)
             }
             Message::TransferLeadership(transfer) => {
-                // Its lease counts from what its sender had heard when it was written.
+                // Remember now which frame the sender had confirmed. A later heartbeat would
+                // confirm a newer one, and make the inherited lease too long.
                 let heartbeat = self.peers.heartbeat(from, now);
                 let acked_seq = heartbeat.and_then(|heartbeat| self.peers.acked_seq(heartbeat));
                 self.inbox.transfers.push((from, transfer, acked_seq));
@@ -493,6 +483,7 @@ impl Election {
         }
     }
 
+    /// The time awake, which does not advance while this process is suspended.
     fn now(&self) -> Time {
         self.clock.awake()
     }

@@ -13,53 +13,57 @@ use crate::{
     RedisState, ReplicationInfo, RunId, StoredCopy, StoredMetadata, Target, Term, Time,
 };
 
-/// Maximum number of runs whose texts are remembered. A hive has a few dozen.
+/// Limits the number of Redis processes whose metadata is cached. A hive has a few dozen at most.
 const MAX_CACHED_RUNS: usize = 256;
 
-/// What a node knows of its local Redis.
+/// What this node knows of its local Redis process. All of it is reset when Redis restarts.
 #[derive(Debug, Default)]
 pub(crate) struct LocalRedis {
-    /// The latest copy state of the current Redis process, and when it was read.
+    /// The latest `INFO`, and when it arrived.
     info: Option<(ReplicationInfo, Time)>,
-    /// When the reading before that one arrived. The latest one was requested afterwards.
+    /// When the previous `INFO` arrived. The latest one was requested after that time.
     previous_read_at: Option<Time>,
-    /// It answers orders now.
+    /// Redis answers, so it can execute orders.
     pub(crate) responsive: bool,
-    /// Since when it has answered, or when it last began to.
+    /// When Redis last began to answer.
     pub(crate) responsive_since: Time,
-    /// Since when it has accepted connections without answering.
+    /// Since when Redis has accepted connections without answering.
     pub(crate) silent_since: Option<Time>,
-    /// It refuses connections or cannot be used.
+    /// Redis refuses connections, or has never been usable.
     pub(crate) gone: bool,
     lineage: Option<LineageId>,
     provisional_lineage: bool,
     /// When the link to the current master came up.
     link_up_since: Option<Time>,
-    /// The first offset that its master reported after that (2.3).
+    /// The first offset that the master reported after the link came up. The replica is in sync
+    /// once it has reached it (2.3).
     sync_target_offset: Option<u64>,
-    /// The offset of the full copy that it has loaded, until its master sends it data.
+    /// The offset after a full sync, until the master sends more data. Redis reports the link as up
+    /// for as much as a second before that.
     loaded_offset: Option<u64>,
-    /// What the leader had reported when the sync began (2.2).
+    /// The master's copy when the last full sync began (2.2).
     sync_origin: Option<SyncOrigin>,
-    /// The term of its copy, if known (2.6).
+    /// The term of the copy, if known (2.6).
     pub(crate) term: Option<Term>,
-    /// The term and the offset that the master of an epoch had. A copy that has reached it takes part in
-    /// that epoch.
+    /// The master's term, and an offset that the master had in that term. The copy gets the term
+    /// when it reaches the offset.
     term_target: Option<(Term, u64)>,
     /// When a load last made progress.
     pub(crate) load_progress_at: Time,
-    /// When the previous reading showed the same offset from the same master.
+    /// When the previous `INFO` arrived, if it showed the same offset and master as the latest one.
     offset_unchanged_since: Option<Time>,
-    /// It is the master of the last known leadership. Any other master is not in sync.
+    /// This Redis is the master of the last known leadership. Any other master does not count as in
+    /// sync.
     pub(crate) is_hive_master: bool,
-    /// The master whose copy may replace this one, because the two were compared or it already
+    /// The master whose data may replace this copy, because the two were compared or Redis already
     /// replicates from it.
     pub(crate) replaceable_by: Option<RunId>,
-    /// It is a master that lost against another one.
+    /// This Redis is a master that has lost its leadership to another copy. It must be detached,
+    /// and is no surviving master.
     pub(crate) deposed: bool,
 }
 
-/// The master's copy from which a sync starts.
+/// The master's copy at the start of a full sync. The loading copy ranks like it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SyncOrigin {
     pub(crate) lineage: LineageId,
@@ -67,12 +71,15 @@ pub(crate) struct SyncOrigin {
     pub(crate) term: Option<Term>,
 }
 
-/// The texts that were read, and the ones that were sent.
+/// The metadata that was read from Redis servers, and the metadata that was last sent to them.
 #[derive(Debug, Default)]
 pub(crate) struct MetadataCache {
+    /// The metadata that each Redis process had when it was first read.
     first_read: BTreeMap<RunId, Option<StoredMetadata>>,
+    /// The metadata that the local Redis has confirmed to have now, with its run id.
     pub(crate) local: Option<(RunId, Option<StoredMetadata>)>,
-    /// The latest text sent to the local Redis, and to the watched one.
+    /// The metadata last sent to the local Redis and to the watched master, so that it is not sent
+    /// again.
     sent: [Option<(RunId, StoredMetadata)>; 2],
 }
 
@@ -85,7 +92,8 @@ impl Election {
             }
             RedisState::Busy => self.local.record_unresponsive(false, now),
             RedisState::Silent => self.local.record_unresponsive(true, now),
-            // It refuses to be asked: the copy it last stated is still there.
+            // Redis no longer lets the sidecar in, but it still runs and has the copy that it last
+            // reported.
             RedisState::Unusable if self.local.info().is_some() => {
                 self.local.record_unresponsive(true, now)
             }
@@ -111,8 +119,8 @@ impl Election {
         self.orders.record_redis_gone();
     }
 
-    /// What is derived from copies: roots (2.4), whether the own copy is current (2.3), and the last
-    /// moment a copy was known anywhere (2.7).
+    /// Updates the lineage of the local copy (2.4), whether it is in sync (2.3), and when a copy
+    /// was last known anywhere (2.7).
     pub(crate) fn refresh_copy(&mut self, now: Time) {
         self.refresh_lineage();
         let run_id = self.local.run_id();
@@ -126,8 +134,8 @@ impl Election {
             if self.local.info().is_some_and(|info| info.link_up) {
                 self.local.replaceable_by = Some(master.run_id);
             }
-            // This node has restarted in the meantime: the master now has at least what it had
-            // before.
+            // The sidecar restarted during the full sync and forgot its origin. The master's
+            // current copy is the best estimate.
             if self.local.is_loading_unknown_origin() {
                 self.record_sync_origin();
             }
@@ -139,7 +147,8 @@ impl Election {
         }
     }
 
-    /// A sync begins: the copy that comes will be worth what its leader states now (2.2).
+    /// Remembers the master's copy at the start of a full sync. The local copy ranks like it while
+    /// it loads (2.2).
     pub(crate) fn record_sync_origin(&mut self) {
         let master = self.role.last_leadership.map(|last| last.master);
         if let Some(master) = master {
@@ -151,7 +160,7 @@ impl Election {
 
     // --- The metadata that is stored in Redis ---
 
-    /// The text in a Redis was read.
+    /// Records the metadata that was read from a Redis.
     pub(crate) fn record_metadata(
         &mut self,
         run_id: RunId,
@@ -172,24 +181,25 @@ impl Election {
         if let Some(metadata) =
             metadata.filter(|metadata| is_local && self.epochs.is_plausible(metadata.epoch))
         {
-            // It may have voted in that epoch.
+            // This node may have voted in that epoch before it restarted, and must not vote in it
+            // again.
             self.epochs.join(metadata.epoch);
         }
     }
 
-    /// The text that is known to be stored in the local Redis now.
+    /// The metadata that is known to be stored in the local Redis now.
     pub(crate) fn local_metadata(&self) -> Option<StoredMetadata> {
         let (run_id, metadata) = self.metadata.local?;
         metadata.filter(|_| self.local.run_id() == Some(run_id))
     }
 
-    /// What is stored in this Redis about its copy.
+    /// The stored description of the copy in the Redis that reported `info`.
     pub(crate) fn stored_copy(&self, info: &ReplicationInfo) -> Option<StoredCopy> {
         self.metadata.get(info.run_id)??.copy_matching(info)
     }
 
-    /// Stores the present knowledge in the local Redis. An acting leader does this for its master while no sidecar
-    /// runs beside it.
+    /// Stores the current metadata in the local Redis. An acting leader also does this for its
+    /// master while no sidecar runs there.
     pub(crate) fn store_metadata(&mut self) {
         if ablated!(self, no_terms) {
             return;
@@ -198,7 +208,7 @@ impl Election {
         if let Some(info) = self.local.info()
             && self.local.responsive
             && !info.loading
-            // The present text must be read first.
+            // Never overwrite metadata that has not been read yet.
             && self.metadata.get(info.run_id).is_some()
             && self.is_copy_recovered(info.run_id)
         {
@@ -220,7 +230,8 @@ impl Election {
         }
         if let Some(leader) = self.role.leader()
             && self.is_acting_leader()
-            // Only the node of that Redis knows the part of --sync-replicas.
+            // The metadata for `--sync-replicas` is known only to the master's own node, and would
+            // be overwritten.
             && self.settings.sync_replicas == 0
             && let Some(term) = self.master_term()
         {
@@ -236,7 +247,7 @@ impl Election {
         }
     }
 
-    /// The copy that the local Redis is ordered to take, until it is in sync.
+    /// The master's copy, from when the local Redis is ordered to replicate it until it is in sync.
     fn incoming_copy(&self) -> Option<StoredCopy> {
         let leadership = self.leadership()?;
         let ordered = matches!(self.orders.pending(), Some(RedisOrder::Follow(_)));
@@ -256,7 +267,8 @@ impl Election {
 }
 
 impl LocalRedis {
-    /// A copy state was read.
+    /// Records an `INFO` reply, and updates everything that follows from the difference to the
+    /// previous one.
     pub(crate) fn record_info(&mut self, info: ReplicationInfo, now: Time) {
         let before = self.info.map(|(info, _)| info);
         if before.is_none_or(|before| before.run_id != info.run_id) {
@@ -289,7 +301,7 @@ impl LocalRedis {
         if before.is_none_or(|before| load(&before) != load(&info)) {
             self.load_progress_at = now;
         }
-        // Loading replaces the copy, so the lineage of the old one does not apply any longer.
+        // A full sync replaces the copy, so the lineage and term of the old copy no longer apply.
         let replid_changed = before.is_some_and(|before| !before.shares_replid(&info));
         self.reset_term_for_new_copy(before, &info, replid_changed);
         let attached = same_link || info.is_detached();
@@ -312,27 +324,28 @@ impl LocalRedis {
         self.adopt_term_if_caught_up();
     }
 
-    /// The latest copy state of the current Redis process.
+    /// The latest `INFO` of the current Redis process.
     pub(crate) fn info(&self) -> Option<ReplicationInfo> {
         self.info.map(|(info, _)| info)
     }
 
-    /// When that was read.
+    /// When the latest `INFO` arrived.
     pub(crate) fn read_at(&self) -> Option<Time> {
         self.info.map(|(_, at)| at)
     }
 
-    /// The same, unless that reading may have been requested before this time.
+    /// When the latest `INFO` arrived, unless it may have been requested before `since`.
     pub(crate) fn read_since(&self, since: Time) -> Option<Time> {
         self.read_at().filter(|at| self.previous_read_at.unwrap_or(*at) >= since)
     }
 
-    /// Its copy takes part in this epoch, or in a later one already.
+    /// Sets the term of the copy, unless it already has a later one.
     pub(crate) fn raise_term(&mut self, term: Option<Term>) {
         self.term = self.term.max(term);
     }
 
-    /// 2.6: the offset that the master with this term had at this time, if the link was already up.
+    /// Notes that the master had this offset in this term at the time `at`. It only counts if the
+    /// link was already up then (2.6).
     pub(crate) fn record_term_offset(&mut self, term: Term, offset: u64, at: Time) {
         let link_was_up = self.link_up_since.is_some_and(|since| at > since);
         if link_was_up && self.term_target.is_none_or(|(known, _)| known != term) {
@@ -341,7 +354,8 @@ impl LocalRedis {
         }
     }
 
-    /// A copy that was detached in the meantime took part if it had reached that offset.
+    /// Gives the copy the master's term once it has reached the master's offset, even if it was
+    /// detached since.
     fn adopt_term_if_caught_up(&mut self) {
         let Some((info, _)) = self.info else { return };
         let in_sync = copy_state(&info) == CopyState::Complete && self.loaded_offset.is_none();
@@ -353,7 +367,9 @@ impl LocalRedis {
         }
     }
 
-    /// The term of a new copy: a first one has none, a synced one has that of its master.
+    /// Sets the term when a copy becomes complete. A replica gets the term of its sync's origin,
+    /// and a promoted empty Redis gets 0. In the first `INFO` after the sidecar's start, the term
+    /// is unknown.
     fn reset_term_for_new_copy(
         &mut self,
         before: Option<ReplicationInfo>,
@@ -373,7 +389,7 @@ impl LocalRedis {
         }
     }
 
-    /// It does not answer, or refuses commands, but is alive: the last copy state remains valid.
+    /// Redis is alive but does not answer (`silent`) or is busy. Its last `INFO` stays valid.
     pub(crate) fn record_unresponsive(&mut self, silent: bool, now: Time) {
         self.responsive = false;
         self.gone = false;
@@ -384,47 +400,50 @@ impl LocalRedis {
         }
     }
 
-    /// It has ended, and its data is gone.
+    /// The Redis process has ended, and its data is gone.
     pub(crate) fn record_gone(&mut self) {
         *self = LocalRedis { gone: true, ..LocalRedis::default() };
     }
 
-    /// The term of the leader's copy, which may arrive after the sync has begun.
+    /// Completes the origin of a full sync with the master's term, which may become known only
+    /// after the sync has begun.
     pub(crate) fn fill_origin_term(&mut self, term: Option<Term>) {
         if let Some(origin) = &mut self.sync_origin {
             origin.term = origin.term.or(term);
         }
     }
 
-    /// Whether it loads a copy without knowing what its master had when the sync began.
+    /// Whether Redis loads a copy, and this node does not know what the master had when the sync
+    /// began.
     pub(crate) fn is_loading_unknown_origin(&self) -> bool {
         self.sync_origin.is_none() && self.info.is_some_and(|(info, _)| info.loading)
     }
 
-    /// Its master reported this offset at this time (2.3).
+    /// Notes an offset that the master reported at the time `at`. The first one after the link came
+    /// up is the offset that the replica must reach to be in sync (2.3).
     pub(crate) fn record_master_offset(&mut self, offset: u64, at: Time) {
         if self.sync_target_offset.is_none() && self.link_up_since.is_some_and(|since| at > since) {
             self.sync_target_offset = Some(offset);
         }
     }
 
-    /// 2.4: sets a lineage that is certain.
+    /// Sets a lineage that is known for certain (2.4).
     pub(crate) fn set_lineage(&mut self, lineage: LineageId) {
         (self.lineage, self.provisional_lineage) = (Some(lineage), false);
     }
 
-    /// Its lineage, if that is certain.
+    /// The lineage, unless it is unknown or provisional.
     pub(crate) fn certain_lineage(&self) -> Option<LineageId> {
         self.lineage.filter(|_| !self.provisional_lineage)
     }
 
-    /// Whether its lineage is still unknown.
+    /// Whether the copy is complete, but its lineage is unknown or provisional.
     pub(crate) fn is_lineage_uncertain(&self) -> bool {
         self.info.is_some_and(|(info, _)| copy_state(&info) == CopyState::Complete)
             && (self.lineage.is_none() || self.provisional_lineage)
     }
 
-    /// 2.4: no node knows the lineage, so the replication id takes its place until one does.
+    /// Uses the replication id as a provisional lineage, until a node knows the real one (2.4).
     pub(crate) fn assume_lineage(&mut self) {
         if let (None, Some((info, _))) = (self.lineage, &self.info) {
             (self.lineage, self.provisional_lineage) = (Some(info.replid), true);
@@ -459,18 +478,17 @@ impl LocalRedis {
         self.copy().filter(|_| self.responsive)
     }
 
-    /// Whether it was read twice after this time with the same offset: everything that its master
-    /// had sent is in the copy.
+    /// Whether Redis reported the same offset twice after `at`. It has then applied everything that
+    /// its master had sent.
     pub(crate) fn drained_since(&self, at: Time) -> bool {
         self.offset_unchanged_since.is_some_and(|before| before > at)
     }
 
-    /// The run id of this Redis.
     pub(crate) fn run_id(&self) -> Option<RunId> {
         self.info.map(|(info, _)| info.run_id)
     }
 
-    /// Whether it replicates from this address.
+    /// Whether Redis is configured as a replica of this address, even if the link is down.
     pub(crate) fn is_replica_of(&self, master: RedisAddr) -> bool {
         self.info.is_some_and(|(info, _)| {
             info.role == RedisRole::Replica && info.upstream == Some(master)
@@ -478,8 +496,8 @@ impl LocalRedis {
     }
 }
 
-/// Whether a replica continued its stream, so that it receives data at once. After loading a copy
-/// it does not.
+/// Whether a replica continued its stream when the link came up. It then receives data at once,
+/// whereas after a full sync it may wait for a second.
 fn is_partial_resync(before: &ReplicationInfo, after: &ReplicationInfo) -> bool {
     let same = before.replid == after.replid && before.replid2 == after.replid2;
     let complete = copy_state(before) == CopyState::Complete && !before.syncing;
@@ -487,12 +505,13 @@ fn is_partial_resync(before: &ReplicationInfo, after: &ReplicationInfo) -> bool 
 }
 
 impl MetadataCache {
-    /// The first text that was read in this run of a Redis. `Some(None)`: it has none.
+    /// The metadata that was read from this Redis process. `None` if it was not read yet,
+    /// `Some(None)` if there is none.
     pub(crate) fn get(&self, run_id: RunId) -> Option<Option<StoredMetadata>> {
         self.first_read.get(&run_id).copied()
     }
 
-    /// A text was read, or there is none.
+    /// Caches what was read from this Redis process; `None` means that it has no metadata.
     pub(crate) fn record_read(&mut self, run_id: RunId, metadata: Option<StoredMetadata>) {
         if self.first_read.len() >= MAX_CACHED_RUNS && !self.first_read.contains_key(&run_id) {
             self.first_read.pop_first();
@@ -500,7 +519,8 @@ impl MetadataCache {
         self.first_read.insert(run_id, metadata);
     }
 
-    /// This text is to be stored. Returns `false` if the same one was sent last.
+    /// Notes that this metadata is to be stored. Returns `false` if the same metadata was already
+    /// sent.
     pub(crate) fn record_sent(
         &mut self,
         target: Target,

@@ -15,7 +15,8 @@ use crate::{
     AdminResult, Election, Leadership, NodeId, RedisAddr, Time, WaitKind, WaitReason, WallTime,
 };
 
-/// By how much the counter grows. If somebody prolongs a pause while it ends on other nodes, the request counts.
+/// An operator's request raises the counter more than an expiry does. So if a pause is extended
+/// while it expires on other nodes, the extension wins.
 const REQUEST_INCREMENT: u64 = 2;
 
 const EXPIRY_INCREMENT: u64 = 1;
@@ -32,9 +33,9 @@ pub(crate) struct PauseState {
 /// When a pause ends by itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct PauseEnd {
-    /// On the clock that runs through every sleep.
+    /// On the boot-time clock, which also runs while the machine sleeps.
     pub(crate) at: Time,
-    /// On the wall clock, for people.
+    /// On the wall clock, only for display.
     pub(crate) wall_time: WallTime,
 }
 
@@ -55,7 +56,6 @@ impl Election {
         self.respond(token, AdminResult::Done, message);
     }
 
-    /// Ends a pause.
     pub(crate) fn handle_resume(&mut self, token: u64) {
         let message = match self.pause.resume(self.settings.me) {
             true => "pause mode is off",
@@ -64,7 +64,7 @@ impl Election {
         self.respond(token, AdminResult::Done, message);
     }
 
-    /// The time so many milliseconds from now.
+    /// The end of a pause that has `ms` milliseconds left.
     pub(crate) fn pause_end_after(&self, ms: u32) -> PauseEnd {
         let remaining_ms = u64::from(ms);
         PauseEnd {
@@ -73,7 +73,8 @@ impl Election {
         }
     }
 
-    /// Ends a pause whose time is over. Reports once that a pause began or ended, whichever node changed it.
+    /// Ends a pause whose time is over, and reports when a pause began or ended, whichever node
+    /// changed it.
     pub(crate) fn refresh_pause(&mut self) {
         self.pause.expire(self.clock.boot, self.settings.me);
         if let Some(on) = self.pause.take_change() {
@@ -88,8 +89,8 @@ impl Election {
 
     // --- Elections during a pause ---
 
-    /// Whether a candidate may request votes. During a pause, it may only lead with the master that there is. Reports
-    /// what would have happened otherwise.
+    /// Whether this candidate may request votes. In a pause it may only lead with the existing
+    /// master. If the pause prevents an election, that is reported.
     pub(crate) fn check_pause_allows_candidacy(&mut self) -> bool {
         if !self.pause.is_on() {
             return true;
@@ -103,8 +104,8 @@ impl Election {
         allowed
     }
 
-    /// Whether the pause keeps this node from leading. Such a node does not refuse votes to one
-    /// that may lead. Otherwise no node would lead, although the master works.
+    /// Whether the pause keeps this node from leading. Such a node must not refuse its vote on the
+    /// grounds that it ranks higher, or no node would lead although the master works.
     pub(crate) fn pause_blocks_own_candidacy(&self) -> bool {
         let allowed = |surviving: SurvivingMaster| {
             self.pause_allows_master(&surviving, Some(self.settings.redis))
@@ -112,15 +113,16 @@ impl Election {
         self.pause_blocks_new_master() && !self.surviving_master().is_some_and(allowed)
     }
 
-    /// The same of another node, by what it says of itself.
+    /// Whether the pause keeps the sender of this heartbeat from leading.
     pub(crate) fn pause_blocks_candidacy_of(&self, heartbeat: &Heartbeat) -> bool {
         let allowed =
             |surviving: SurvivingMaster| self.pause_allows_master(&surviving, heartbeat.redis);
         self.pause_blocks_new_master() && !heartbeat.surviving_master.is_some_and(allowed)
     }
 
-    /// Whether a node with this Redis may lead with this living master in a pause: nothing moves. Nodes of the first
-    /// release only allow it to the node beside the master, so the others do so too while there is one of them.
+    /// Whether the node with the Redis `redis` may lead with this surviving master in a pause,
+    /// because the master does not change. The first release allows that only for the master's own
+    /// node, so all nodes use that rule while such a node takes part.
     pub(crate) fn pause_allows_master(
         &self,
         surviving: &SurvivingMaster,
@@ -134,8 +136,9 @@ impl Election {
         same_master || redis == Some(surviving.master.addr)
     }
 
-    /// Whether the pause keeps nodes from electing a new master. If a switchover had begun, the old master is detached,
-    /// and the order to its successor may be lost: then an election completes it.
+    /// Whether the pause forbids electing a new master. The exception is a switchover whose
+    /// transfer was lost: the old master is already detached, so only an election can give the hive
+    /// a master.
     pub(crate) fn pause_blocks_new_master(&self) -> bool {
         let leaderless = |node: NodeId| {
             let heartbeat = self.peers.heartbeat(node, self.now());
@@ -148,8 +151,12 @@ impl Election {
 
     // --- The pause after another hive has taken over the data ---
 
-    /// Begins a pause if the master was handed over. It lasts until people end it. Only what was read in the present epoch
-    /// counts, because the last state of the next leader's Redis may be from before the end of the pause.
+    /// Begins a pause without an end if another hive has taken over the master's data (2.14).
+    /// Otherwise the nodes would elect a new master, whose writes the other hive would not get.
+    ///
+    /// The other hive cannot talk to these nodes, so it signals the handover by making the master a
+    /// replica of [`RedisAddr::HANDED_OVER`]. Only an `INFO` from the current epoch counts, because
+    /// an older one may show a handover whose pause has already ended.
     pub(crate) fn pause_if_handed_over(&mut self) {
         let Some(master) = self.leadership().map(|leadership| leadership.master) else { return };
         let since = self.role.update_epoch_since(self.now());
@@ -161,7 +168,8 @@ impl Election {
         }
     }
 
-    /// Remembers the handover until the pause ends. Nodes that restart learn of it from the others, like the pause.
+    /// Remembers the handover until the pause ends. A node that restarts learns of it from its
+    /// peers, as it does of the pause.
     pub(crate) fn refresh_handed_over(&mut self) {
         let pause = self.pause.newest;
         let mut others = self.peers.heartbeats(self.now());
@@ -173,8 +181,8 @@ impl Election {
         self.pause.record_handover(observed || reported, self.leadership().is_some());
     }
 
-    /// Refuses to end the pause, or to give it an end: the other hive accepts writes now, so this one must not do so by
-    /// mistake.
+    /// Refuses to end or limit the pause after a handover. The other hive accepts writes now, so
+    /// this hive must not start to by mistake.
     pub(crate) fn refuse_resume(&mut self, token: u64) {
         let message = "another hive has taken over the data of this one, and serves the clients. If that hive has failed, run \
                     `redis-hive resume --take-back`: this hive then continues with its data from before";
@@ -183,36 +191,37 @@ impl Election {
 }
 
 impl PauseState {
-    /// Whether pause mode is on.
     pub(crate) fn is_on(&self) -> bool {
         self.newest.is_some_and(|pause| pause.paused)
     }
 
-    /// Whether another hive has taken over the data of this one, and the pause since then lasts.
+    /// Whether the current pause is due to another hive having taken over the data.
     pub(crate) fn is_handed_over(&self) -> bool {
         self.is_on() && self.handed_over
     }
 
-    /// Some copy shows now whether another hive has taken over the data. That stays known when this copy is gone, until a
-    /// node leads again.
+    /// Notes whether a Redis or a peer shows a handover now. A handover stays known after that
+    /// Redis is gone, until a node leads again.
     pub(crate) fn record_handover(&mut self, observed: bool, has_leader: bool) {
         self.handed_over = self.is_on() && !has_leader && (self.handed_over || observed);
     }
 
-    /// When it ends by itself, for people.
+    /// When the pause ends by itself, for display.
     pub(crate) fn ends_at(&self) -> Option<WallTime> {
         self.end.map(|end| end.wall_time)
     }
 
-    /// The time until then, as it is passed on: the clocks of the nodes differ.
+    /// The remaining time of the pause. Heartbeats carry this instead of the end, because the
+    /// clocks of the nodes differ.
     pub(crate) fn left_ms(&self, boot: Time) -> Option<u32> {
         let remaining_ms = self.end?.at.since(boot).as_millis();
         Some(u32::try_from(remaining_ms).unwrap_or(u32::MAX))
     }
 
-    /// A peer states what it knows: the higher counter, then the higher address, counts.
+    /// Adopts a peer's pause state if it is newer: it has the higher counter, or the same counter
+    /// and the higher node.
     pub(crate) fn merge(&mut self, received: Option<Pause>, end: Option<PauseEnd>) {
-        // A later change must be able to count higher.
+        // Ignore a counter so high that no later change could exceed it.
         let known = self.newest.map_or(0, |pause| pause.counter);
         let received = received.filter(|pause| is_plausible(pause.counter, known));
         let key = |pause: Option<Pause>| pause.map(|pause| (pause.counter, pause.node));
@@ -224,7 +233,7 @@ impl PauseState {
         }
     }
 
-    /// This node begins it, or changes its end. Returns whether anything changed.
+    /// Begins a pause, or changes its end, in the name of `node`. Returns whether anything changed.
     pub(crate) fn start(&mut self, end: Option<PauseEnd>, node: NodeId) -> bool {
         let changed = !self.is_on() || end.is_some() || self.end.is_some();
         if changed {
@@ -234,7 +243,7 @@ impl PauseState {
         changed
     }
 
-    /// This node ends it. Returns whether it was on.
+    /// Ends the pause in the name of `node`. Returns whether there was one.
     pub(crate) fn resume(&mut self, node: NodeId) -> bool {
         let was_on = self.is_on();
         if was_on {
@@ -243,7 +252,7 @@ impl PauseState {
         was_on
     }
 
-    /// Ends it if its time is over. Every node does that by itself, so it needs no leader.
+    /// Ends the pause if its time is over. Every node does that by itself, so it needs no leader.
     pub(crate) fn expire(&mut self, boot: Time, node: NodeId) {
         if self.is_on() && self.end.is_some_and(|end| boot >= end.at) {
             self.update(false, node, EXPIRY_INCREMENT);
@@ -255,7 +264,7 @@ impl PauseState {
         (self.newest, self.end) = (Some(Pause { counter, node, paused }), None);
     }
 
-    /// Whether it is on, if that was not reported yet.
+    /// Whether the pause is on, if that has changed since the last call.
     pub(crate) fn take_change(&mut self) -> Option<bool> {
         let paused = self.is_on();
         let changed = paused != self.reported;
@@ -300,7 +309,7 @@ mod tests {
         second.merge(first.newest, at(50));
         first.expire(Time(49_000), NODE_1);
         assert_eq!((first.is_on(), first.left_ms(Time(20_000))), (true, Some(30)));
-        // At the same moment it ends here and is prolonged there.
+        // The pause expires on the first node at the moment when it is extended on the second.
         first.expire(Time(50_000), NODE_1);
         assert!(!first.is_on() && first.ends_at().is_none());
         second.start(at(90), NODE_1);

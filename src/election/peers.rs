@@ -17,13 +17,14 @@ use crate::{
     NodeRole, RedisAddr, Time,
 };
 
-/// Further addresses are ignored. No hive has as many nodes.
+/// Limits the addresses that are dialled, in case DNS lists far more than a hive can have. Further
+/// addresses are ignored.
 pub const MAX_ADDRESSES: usize = 256;
 
 /// Maximum number of nodes that are kept. A real hive has a few dozen at most.
 const MAX_PEERS: usize = 256;
 
-/// Number of replaced incarnations that are remembered, so that late frames of them are ignored.
+/// The number of replaced incarnations that are remembered, so that their late frames are ignored.
 const MAX_REPLACED: usize = 256;
 
 impl Election {
@@ -37,7 +38,7 @@ impl Election {
 
     pub(crate) fn record_dial(&mut self, addr: NodeId, result: DialResult, now: Time) {
         match result {
-            // News of a run that is over comes late sometimes.
+            // A late result about an incarnation that has ended must not displace its successor.
             DialResult::Node { node, incarnation }
                 if self.peers.was_replaced(node, incarnation) =>
             {
@@ -70,8 +71,9 @@ impl Election {
         });
     }
 
-    /// Whether a peer was heard since the process continued. Messages that had piled up do not
-    /// count, only an answer or a message that arrived later.
+    /// Whether this peer was heard since the process started or woke from a suspension. Frames that
+    /// waited in the socket do not count: only a reply does, or a frame that arrived a heartbeat
+    /// interval later.
     pub(crate) fn is_heard_since_wake(&self, peer: &KnownPeer) -> bool {
         let Some(heartbeat) = &peer.heartbeat else { return false };
         let has_acked = self
@@ -94,7 +96,8 @@ impl Election {
         reported.unwrap_or(RedisAddr::new(addr.ip, self.settings.redis.port))
     }
 
-    /// The node whose Redis has this address.
+    /// The node whose Redis has this address. If no node reports it, assumes the same IP address
+    /// with this node's peer port.
     pub(crate) fn node_of_redis(&self, addr: RedisAddr) -> NodeId {
         let known = self.peers.iter().find(|(_, peer)| {
             peer.heartbeat.as_ref().is_some_and(|heartbeat| heartbeat.redis == Some(addr))
@@ -103,33 +106,33 @@ impl Election {
     }
 }
 
-/// Another node.
+/// What was last heard from one incarnation of another node.
 #[derive(Debug)]
 pub(crate) struct KnownPeer {
     pub(crate) incarnation: Incarnation,
-    /// When the newest frame came in.
+    /// When the newest frame arrived.
     pub(crate) heard_at: Time,
-    /// When the first one did.
+    /// When the first frame arrived.
     pub(crate) first_heard_at: Time,
-    /// The newest frame number.
+    /// The number of the newest frame.
     pub(crate) seq: u64,
-    /// The newest state, its number, and when it came in.
+    /// The newest heartbeat.
     pub(crate) heartbeat: Option<Heartbeat>,
     pub(crate) heartbeat_seq: u64,
     pub(crate) heartbeat_at: Time,
-    /// When it last stated a current copy.
+    /// When the peer last reported a copy in sync.
     pub(crate) in_sync_at: Option<Time>,
-    /// Since when it is heard, and its Redis answers, without a break.
+    /// Since when the peer has been heard and its Redis has answered, without a break.
     pub(crate) healthy_since: Time,
-    /// The load its Redis states, and since when it stands there.
+    /// The bytes that the peer's Redis has loaded, and when that number last changed.
     load_progress: (u64, Time),
-    /// Since when it is gone: its link closed and a new one was refused.
+    /// Since when the peer is known to be dead: its link closed and a new connection was refused.
     pub(crate) dead_since: Option<Time>,
     link_closed: bool,
 }
 
 impl KnownPeer {
-    /// What it leads, if it says that it leads.
+    /// The peer's leadership, if it reports that it leads.
     pub(crate) fn own_leadership(&self, node: NodeId) -> Option<Leadership> {
         let heartbeat = self.heartbeat.as_ref()?;
         let leadership = heartbeat.following?.leadership;
@@ -143,7 +146,7 @@ impl KnownPeer {
 pub(crate) struct KnownPeers {
     map: BTreeMap<NodeId, KnownPeer>,
     replaced: Vec<(NodeId, Incarnation)>,
-    /// Recent deaths of nodes.
+    /// When nodes died, to detect crash loops.
     deaths: Vec<(NodeId, Time)>,
     timeout: Duration,
     me: (NodeId, Incarnation),
@@ -160,7 +163,8 @@ impl KnownPeers {
         }
     }
 
-    /// Takes a frame in. `false`: it is a ghost's, an old one or a stranger too many, and says nothing.
+    /// Records a frame. Returns `false` if the frame must be ignored: it comes from a replaced
+    /// incarnation or from this node, is an outdated heartbeat, or there are too many peers.
     pub(crate) fn accept(&mut self, frame: &Frame, now: Time) -> bool {
         let key = (frame.node, frame.incarnation);
         if self.replaced.contains(&key) || frame.node == self.me.0 {
@@ -212,7 +216,8 @@ impl KnownPeers {
         true
     }
 
-    /// 4.1: another incarnation speaks from this address, so the one before it is gone.
+    /// Notes which incarnation runs at this address. A different one proves that the previous one
+    /// has died (4.1).
     pub(crate) fn record_incarnation(&mut self, node: NodeId, incarnation: Incarnation, now: Time) {
         if let Some(peer) = self.map.get(&node)
             && peer.incarnation != incarnation
@@ -229,7 +234,7 @@ impl KnownPeers {
         }
     }
 
-    /// The last link to it closed.
+    /// Notes that the last connection to this incarnation has closed.
     pub(crate) fn record_link_down(&mut self, node: NodeId, incarnation: Incarnation) {
         if let Some(peer) = self.map.get_mut(&node)
             && peer.incarnation == incarnation
@@ -238,7 +243,8 @@ impl KnownPeers {
         }
     }
 
-    /// A new connection to this address was refused. If the old one is closed, the node is dead.
+    /// Notes that a new connection was refused. If the old one has closed too, the node is dead,
+    /// and no timeout has to pass.
     pub(crate) fn record_refused(&mut self, node: NodeId, now: Time) {
         if let Some(peer) = self.map.get_mut(&node)
             && peer.link_closed
@@ -256,35 +262,34 @@ impl KnownPeers {
         }
     }
 
-    /// Number of deaths of a node within this time.
+    /// How often this node died within `window`.
     pub(crate) fn recent_deaths(&self, node: NodeId, now: Time, window: Duration) -> usize {
         let died = self.deaths.iter().filter(|(dead, at)| *dead == node && now.since(*at) < window);
         died.count()
     }
 
-    /// Whether another run has replaced this run of a node.
+    /// Whether another incarnation has replaced this one.
     pub(crate) fn was_replaced(&self, node: NodeId, incarnation: Incarnation) -> bool {
         self.replaced.contains(&(node, incarnation))
     }
 
-    /// Whether this run of a node is known to have ended.
+    /// Whether this incarnation is known to have ended.
     pub(crate) fn is_stale_incarnation(&self, node: NodeId, incarnation: Incarnation) -> bool {
         let other = self.map.get(&node).is_some_and(|peer| peer.incarnation != incarnation);
         other || self.replaced.contains(&(node, incarnation))
     }
 
-    /// Since when a node is known to be dead.
     pub(crate) fn dead_since(&self, node: NodeId) -> Option<Time> {
         self.map.get(&node).and_then(|peer| peer.dead_since)
     }
 
-    /// The node, if it is heard.
+    /// The peer, if a frame arrived within `--peer-timeout` and it is not known to be dead.
     pub(crate) fn heard(&self, node: NodeId, now: Time) -> Option<&KnownPeer> {
         let peer = self.map.get(&node)?;
         (peer.dead_since.is_none() && now.since(peer.heard_at) < self.timeout).then_some(peer)
     }
 
-    /// What this node reports, if it is heard.
+    /// The peer's newest heartbeat, if the peer is heard.
     pub(crate) fn heartbeat(&self, node: NodeId, now: Time) -> Option<&Heartbeat> {
         self.heard(node, now)?.heartbeat.as_ref()
     }
@@ -299,7 +304,7 @@ impl KnownPeers {
             .map(|(node, peer)| (*node, peer))
     }
 
-    /// All nodes that are heard and have sent their state.
+    /// All heard peers that have sent a heartbeat.
     pub(crate) fn heartbeats(
         &self,
         now: Time,
@@ -307,12 +312,11 @@ impl KnownPeers {
         self.all_heard(now).filter_map(|(node, peer)| Some((node, peer, peer.heartbeat.as_ref()?)))
     }
 
-    /// The copies that the heard nodes report.
     pub(crate) fn copies(&self, now: Time) -> impl Iterator<Item = DataCopy> {
         self.heartbeats(now).filter_map(|(_, _, heartbeat)| heartbeat.copy)
     }
 
-    /// All nodes that are reachable in both directions.
+    /// All heard peers whose heartbeat says that they hear this node too.
     pub(crate) fn reachable(
         &self,
         now: Time,
@@ -320,17 +324,17 @@ impl KnownPeers {
         self.heartbeats(now).filter(|(_, _, heartbeat)| self.acked_seq(heartbeat).is_some())
     }
 
-    /// Whether this one is reachable.
     pub(crate) fn is_reachable(&self, node: NodeId, now: Time) -> bool {
         self.heartbeat(node, now).is_some_and(|heartbeat| self.acked_seq(heartbeat).is_some())
     }
 
-    /// Whether the load of its Redis has moved within this span.
+    /// Whether the peer's Redis has made progress in loading within `window`.
     pub(crate) fn is_load_progressing(&self, node: NodeId, now: Time, window: Duration) -> bool {
         self.heard(node, now).is_some_and(|peer| now.since(peer.load_progress.1) < window)
     }
 
-    /// The newest frame of this node that the peer had received when it sent its state.
+    /// The number of the newest frame of this node that the sender of this heartbeat had received.
+    /// `None` if the sender does not hear this node.
     pub(crate) fn acked_seq(&self, heartbeat: &Heartbeat) -> Option<u64> {
         let (me, incarnation) = self.me;
         let heard =
@@ -338,7 +342,7 @@ impl KnownPeers {
         Some(heard.seq)
     }
 
-    /// The list of heard nodes, for this node's state message.
+    /// The heard peers with their newest frame numbers, which this node confirms in its heartbeat.
     pub(crate) fn heard_peers(&self, now: Time) -> Vec<HeardPeer> {
         let heard = |(node, peer): (NodeId, &KnownPeer)| HeardPeer {
             node,
@@ -348,60 +352,60 @@ impl KnownPeers {
         self.all_heard(now).map(heard).collect()
     }
 
-    /// When the next node counts as silent.
+    /// When the next peer stops being heard, unless a frame arrives.
     pub(crate) fn silence_deadline(&self, now: Time) -> Option<Time> {
         self.all_heard(now).map(|(_, peer)| peer.heard_at + self.timeout).min()
     }
 
-    /// All known nodes, heard or not.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (NodeId, &KnownPeer)> {
         self.map.iter().map(|(node, peer)| (*node, peer))
     }
 
-    /// A known node, whether it is heard or not.
     pub(crate) fn get(&self, node: NodeId) -> Option<&KnownPeer> {
         self.map.get(&node)
     }
 }
 
-/// What is known of an address.
+/// What is known about one address of a peer port.
 #[derive(Debug)]
 pub(crate) struct AddressEntry {
-    /// DNS (or `--peer`) lists it now.
+    /// DNS or `--peer` lists the address now.
     pub(crate) listed: bool,
-    /// `--peer` lists it.
+    /// `--peer` lists the address.
     pub(crate) fixed: bool,
-    /// A reachable node heard a node there.
+    /// A reachable peer hears a node at this address.
     gossiped: bool,
-    /// A master may be there.
+    /// The master may be at this IP address, so the entry is never evicted.
     may_be_master: bool,
-    /// Since when it is dialled.
+    /// Since when the address is dialled.
     pub(crate) added_at: Time,
-    /// The last node that was found there.
+    /// The last node that answered at this address.
     pub(crate) node: Option<NodeId>,
-    /// How the newest dial ended, and when.
+    /// How the last attempt to connect ended, and when.
     pub(crate) last_dial: Option<(DialResult, Time)>,
 }
 
-/// All addresses.
+/// The addresses at which other nodes may be: from DNS, from `--peer`, and from the peers'
+/// heartbeats.
 #[derive(Debug)]
 pub(crate) struct PeerAddresses {
     me: NodeId,
     map: BTreeMap<NodeId, AddressEntry>,
     uses_dns: bool,
-    /// There are fixed peers, and whether this node is one of them.
+    /// Whether `--peer` lists this node; `None` without `--peer`.
     fixed_lists_me: Option<bool>,
     /// DNS has answered in full at least once.
     pub(crate) dns_answered: bool,
-    /// The newest complete answer lists this node.
+    /// The newest complete answer lists this node. Until then the other nodes may not know of it,
+    /// so it must not start an empty hive (2.7).
     pub(crate) lists_me: bool,
     /// Since when DNS has returned no address at all.
     dns_empty_since: Option<Time>,
-    /// DNS lists more addresses than fit here.
+    /// DNS lists more than [`MAX_ADDRESSES`].
     pub(crate) overflows: bool,
     /// The addresses that the driver dials.
     targets: Vec<NodeId>,
-    /// DNS has said something since the last update.
+    /// DNS has answered since the last refresh.
     refresh_due: bool,
     refreshed_at: Time,
 }
@@ -430,8 +434,8 @@ impl PeerAddresses {
         table
     }
 
-    /// Processes a DNS answer. Only a complete one removes addresses. There is always room for an
-    /// address where a master is `named`.
+    /// Records a DNS answer. Only a complete answer removes addresses. An address for which
+    /// `may_be_master` is true gets an entry even if the table is full.
     pub(crate) fn record_dns_answer(
         &mut self,
         addresses: &[NodeId],
@@ -460,28 +464,29 @@ impl PeerAddresses {
         }
     }
 
-    /// No service has an address. If there are fixed peers, that counts as an answer; otherwise it
+    /// Records a DNS answer without addresses. With `--peer` it counts as an answer; otherwise it
     /// proves nothing.
     fn record_empty_answer(&mut self, now: Time) {
         let Some(fixed_lists_me) = self.fixed_lists_me else { return };
         let since = *self.dns_empty_since.get_or_insert(now);
         self.dns_answered = true;
-        // Without this wait, nodes that only DNS lists could each promote a master before DNS lists
-        // them.
+        // Nodes that only DNS will list must wait. Otherwise each of them could promote its own
+        // master before they know of each other.
         self.lists_me |= fixed_lists_me || now.since(since) >= DNS_EMPTY_TIMEOUT;
     }
 
-    /// After a long sleep: all nodes must be heard again.
+    /// Forgets what was known before a long suspension, so that every address has to be accounted
+    /// for again.
     pub(crate) fn reset_after_suspend(&mut self, now: Time) {
         self.dns_answered = !self.uses_dns;
         for address in self.map.values_mut() {
             address.added_at = now;
-            // An existing link is not reported again.
+            // The driver does not report an existing connection again, so that result stays.
             address.last_dial.take_if(|(result, _)| !matches!(result, DialResult::Node { .. }));
         }
     }
 
-    /// A connection attempt has ended. Returns the node at this address, if one is known.
+    /// Records how an attempt to connect ended.
     pub(crate) fn record_dial(&mut self, addr: NodeId, result: DialResult, now: Time) {
         if let Some(address) = self.map.get_mut(&addr) {
             address.last_dial = Some((result, now));
@@ -494,7 +499,8 @@ impl PeerAddresses {
         }
     }
 
-    /// Nodes that reachable peers hear. They are connected to as well, whatever DNS lists.
+    /// Sets the nodes that reachable peers hear. They are dialled too, even if DNS does not list
+    /// them.
     pub(crate) fn record_gossiped(&mut self, nodes: impl Iterator<Item = NodeId>, now: Time) {
         self.map.values_mut().for_each(|address| address.gossiped = false);
         for node in nodes {
@@ -517,7 +523,7 @@ impl PeerAddresses {
         });
     }
 
-    /// Whether the list is to be updated in this turn.
+    /// Whether the addresses are to be refreshed in this tick. If so, the next interval starts.
     pub(crate) fn begin_refresh(&mut self, now: Time) -> bool {
         let due = self.refresh_due || now.since(self.refreshed_at) >= ADDRESS_REFRESH_INTERVAL;
         if due {
@@ -526,7 +532,7 @@ impl PeerAddresses {
         due
     }
 
-    /// The addresses to dial, if they are others than before.
+    /// The addresses to dial, if they have changed since the last call.
     pub(crate) fn take_changed_targets(&mut self) -> Option<Vec<NodeId>> {
         if self.map.keys().eq(&self.targets) {
             return None;
@@ -552,12 +558,12 @@ impl PeerAddresses {
         }
     }
 
-    /// How the newest dial of this address ended.
     pub(crate) fn last_dial(&self, addr: NodeId) -> Option<DialResult> {
         self.map.get(&addr).and_then(|address| address.last_dial).map(|(result, _)| result)
     }
 
-    /// 4.9: whether every listed address was heard, has refused, or was silent for this long.
+    /// Whether every listed address was heard, has refused a connection, or has been silent for
+    /// `timeout` (4.9).
     pub(crate) fn all_accounted_for(
         &self,
         is_heard: impl Fn(NodeId) -> bool,
@@ -579,8 +585,8 @@ impl PeerAddresses {
         node == self.me || myself()
     }
 
-    /// The record of an address, which is created if necessary. If there is no room, an address
-    /// that `matters` replaces one at which no node was ever found.
+    /// The entry for this address, which is created if necessary. If the table is full, an
+    /// `important` address evicts one at which no node was ever found, and any other gets no entry.
     fn entry(&mut self, node: NodeId, important: bool, now: Time) -> Option<&mut AddressEntry> {
         if self.map.len() >= MAX_ADDRESSES && !self.map.contains_key(&node) {
             let is_evictable = |(_, it): &(&NodeId, &AddressEntry)| {
@@ -691,7 +697,7 @@ mod tests {
         let targets = table.take_changed_targets().unwrap_or_default();
         assert_eq!(targets.len(), MAX_ADDRESSES);
         assert!(targets.contains(&master) && targets.contains(&node(300)));
-        // The next answer pushes nobody out.
+        // The next answer evicts no address.
         table.record_dns_answer(&many, true, |ip| ip == master.ip, NOW);
         assert_eq!(table.take_changed_targets(), None);
     }

@@ -12,20 +12,20 @@ use crate::frame::Heartbeat;
 use crate::{DialResult, Election, Membership, MembershipStatus, NodeId, RedisState, Time};
 
 impl Election {
-    /// Whether leases are needed at all.
+    /// Whether `--quorum` is above 1. Only then are votes counted and leases used.
     pub(crate) fn needs_quorum(&self) -> bool {
         self.settings.quorum > 1
     }
 
-    /// Whether these consents, and the own one, are enough.
+    /// Whether these voters and this node together are a quorum.
     pub(crate) fn is_quorum(&self, voters: impl Iterator<Item = NodeId>) -> bool {
         let counted = self.counted_peers();
         let votes = voters.filter(|node| counted.contains(node)).count() + self.own_vote_count();
         votes >= self.settings.quorum as usize
     }
 
-    /// The peers that are heard and count for a quorum. Without names, a stopping node does not: its replacement may count
-    /// already.
+    /// The heard peers that count for a quorum. If nodes count by address, a stopping node does not
+    /// count, because its replacement may already count.
     pub(crate) fn counted_peers(&self) -> BTreeSet<NodeId> {
         let by_name = self.uses_member_list();
         let heard = self.peers.heartbeats(self.now());
@@ -35,14 +35,14 @@ impl Election {
         counted.map(|(node, _, _)| node).collect()
     }
 
-    /// 1 if this node counts itself, else 0.
+    /// 1 if this node counts for its own quorum, otherwise 0.
     pub(crate) fn own_vote_count(&self) -> usize {
         let listed = || self.membership.lists(&self.membership.name) && !self.abstains();
         let is_staying = || !self.needs_quorum() || !self.shutdown.requested;
         usize::from(if self.uses_member_list() { listed() } else { is_staying() })
     }
 
-    /// Why a claim has no chance now, if so; else nothing.
+    /// Why a vote request could not get a quorum now; `None` if it could.
     pub(crate) fn quorum_unreachable_reason(&self) -> Option<String> {
         if let Some(reason) = self.quorum_too_small_reason() {
             return Some(reason);
@@ -64,9 +64,10 @@ impl Election {
 
     // --- Counting addresses ---
 
-    /// 8: why no node may lead with this quorum, if so: it must be more than half of all nodes.
+    /// Why no node may lead: `--quorum` is not more than half of all nodes, so two leaders could
+    /// each have a quorum (8.1).
     pub(crate) fn quorum_too_small_reason(&self) -> Option<String> {
-        // Members that are listed by name were counted when the flags were read.
+        // A member list was already checked against `--quorum` when the flags were read.
         if !self.needs_quorum() || self.uses_member_list() {
             return None;
         }
@@ -76,8 +77,8 @@ impl Election {
         })
     }
 
-    /// All nodes that count. An address counts until its node has announced that it stops, refuses
-    /// both ports, or has left DNS and is silent.
+    /// The number of nodes when they count by address. An address counts until its node announces
+    /// that it stops, it refuses both ports, or it has left DNS and is silent.
     fn counted_node_count(&self) -> usize {
         let now = self.now();
         let mut all: BTreeSet<NodeId> = BTreeSet::new();
@@ -103,12 +104,12 @@ impl Election {
 
     // --- Counting members ---
 
-    /// Whether this node has a list and a quorum.
+    /// Whether this node has `--members` and a `--quorum` above 1.
     pub(crate) fn has_member_list(&self) -> bool {
         self.needs_quorum() && !self.membership.members.is_empty()
     }
 
-    /// Whether members count instead of addresses: all nodes that are heard have a list too.
+    /// Whether nodes count by name: this node and all heard nodes have a member list.
     pub(crate) fn uses_member_list(&self) -> bool {
         self.has_member_list() && self.peers_without_list().next().is_none()
     }
@@ -121,7 +122,8 @@ impl Election {
             .map(|(node, _, _)| node)
     }
 
-    /// Whether a peer is a member, the only one of its name, and has settings that overlap.
+    /// Whether a peer counts as a member: it is listed, no other node has its name, it does not
+    /// abstain, and its settings do not conflict with this node's.
     pub(crate) fn counts_by_name(&self, node: NodeId, heartbeat: &Heartbeat) -> bool {
         let theirs = &heartbeat.membership;
         self.membership.lists(&theirs.name)
@@ -130,30 +132,30 @@ impl Election {
             && !self.is_name_taken(&theirs.name, node)
     }
 
-    /// Whether this node must not count: another node has its name, or the nodes of its last leader
-    /// can still elect a leader without its own quorum noticing.
+    /// Whether this node must not count for any quorum. Either another node has its name, or the
+    /// side of its last leader could still elect a leader without any member of this node's quorum.
     pub(crate) fn abstains(&self) -> bool {
         self.has_member_list()
             && (self.outvoted_by.is_some()
                 || self.is_name_taken(&self.membership.name, self.settings.me))
     }
 
-    /// Whether this node, or another one that is heard, has the same name as `node`.
+    /// Whether a node other than `node` has this name: this node, or a heard peer.
     fn is_name_taken(&self, name: &str, node: NodeId) -> bool {
         let mut heard = self.peers.heartbeats(self.now());
         (node != self.settings.me && name == self.membership.name)
             || heard.any(|(other, _, heartbeat)| other != node && heartbeat.membership.name == name)
     }
 
-    /// Whether a peer's settings break the rule for changes.
+    /// Whether the peer's settings allow a quorum that shares no member with a quorum of this node.
     pub(crate) fn has_conflicting_members(&self, heartbeat: &Heartbeat) -> bool {
         let theirs = &heartbeat.membership;
         self.has_member_list() && !theirs.members.is_empty() && !self.membership.overlaps(theirs)
     }
 
-    /// Records settings that break the rule for changes. The side of the last leader continues. The
-    /// other nodes vote again when so many members have changed their settings that the first side
-    /// can no longer elect a leader.
+    /// Makes this node abstain if its settings conflict with its leader's, so that only the
+    /// leader's side can elect. It votes again when so many members have changed their settings
+    /// that the other side has no quorum left.
     pub(crate) fn refresh_members(&mut self) {
         if !self.has_member_list() || ablated!(self, no_members_rule) {
             return;
@@ -173,7 +175,7 @@ impl Election {
         }
     }
 
-    /// Whether enough members may still have these settings.
+    /// Whether enough members may still have the settings `theirs` to form a quorum under them.
     fn can_still_elect(&self, theirs: &Membership) -> bool {
         let own = &self.membership;
         let changed = |name: &str| {
@@ -212,7 +214,8 @@ impl Election {
                 status.conflicting.push(node);
             }
         }
-        // A node that was just replaced is still heard for a moment together with its successor.
+        // A replaced node is still heard for a moment beside its successor, which is no conflict of
+        // names.
         let is_established = |at: Time| now.since(at) >= self.settings.peer_timeout;
         let heard =
             self.peers.heartbeats(now).filter(|(_, peer, _)| is_established(peer.first_heard_at));

@@ -21,13 +21,14 @@ use crate::{
     RedisRole, ReplicationInfo, RunId, Term, Time, WallTime,
 };
 
-/// 2.2: the state of the copy that `INFO` shows.
+/// The state of the copy that this `INFO` shows (2.2).
 ///
-/// A Redis that reports to be a master, without a backlog and without keys, was never promoted by
-/// redis-hive and never written to. Without the boot fence every new Redis looks like this, so it
-/// counts as empty.
+/// A master without a backlog and without keys was never promoted by redis-hive and never written
+/// to. Every new Redis that was not started as a detached replica looks like this, so it counts as
+/// empty.
 pub fn copy_state(info: &ReplicationInfo) -> CopyState {
-    // 2.11: the hive does not have this data yet.
+    // A restore or an import does not count until it is finished, so that a partial one never
+    // wins (2.11).
     if info.is_loading_from_sidecar() {
         return CopyState::Empty;
     }
@@ -59,57 +60,57 @@ pub fn lost_bytes(copy: &ReplicationInfo, master: &ReplicationInfo) -> u64 {
     copy.offset.saturating_sub(fork)
 }
 
-/// Whether two copies belong to the same history: they have the same lineage, or a common
-/// replication id. A lineage that was assumed after a restart of all sidecars differs, although the
-/// history is the same (2.4).
+/// Whether two copies have the same lineage id or a common replication id. The second test is
+/// needed because the provisional lineages after a restart of all sidecars differ for the same
+/// data (2.4).
 ///
-/// A Redis that loads a copy still reports the replication id of the data that it replaces.
+/// The replication id of a loading Redis is ignored: it still belongs to the data that is being
+/// replaced.
 pub(crate) fn directly_related(a: &DataCopy, b: &DataCopy) -> bool {
     let has_own_replid = |copy: &DataCopy| copy.state != CopyState::Loading;
     (a.lineage.is_some() && a.lineage == b.lineage)
         || (has_own_replid(a) && has_own_replid(b) && a.info.shares_replid(&b.info))
 }
 
-/// All reachable copies, by which others are ranked.
+/// The order of copies (2.6). It needs all known copies, because a copy inherits the term of the
+/// copies that it contains, and the weight of its lineage.
 #[derive(Default)]
 pub(crate) struct CopyRanking {
-    /// The copies.
     pub(crate) copies: Vec<DataCopy>,
     /// Whether terms count; otherwise copies are ranked as in the first release.
     ranks_by_term: bool,
 }
 
 impl CopyRanking {
-    /// Ranks among these copies.
     pub(crate) fn new(copies: Vec<DataCopy>, ranks_by_term: bool) -> CopyRanking {
         CopyRanking { copies, ranks_by_term }
     }
 
-    /// All copies, with these ones replaced by what was just read.
+    /// All known copies, with `updated` in place of older readings of the same Redis processes.
     fn with_updated(&self, updated: &[&DataCopy]) -> Vec<DataCopy> {
         let is_not_updated =
             |copy: &&DataCopy| updated.iter().all(|new| new.info.run_id != copy.info.run_id);
         self.copies.iter().filter(is_not_updated).chain(updated.iter().copied()).copied().collect()
     }
 
-    /// The term of a copy, which is at least that of every copy it contains. An unknown term may be
-    /// as new as any.
+    /// The term by which a copy ranks: at least the term of every copy that it contains. A copy
+    /// with an unknown term gets the newest known one, because it may be that new.
     pub(crate) fn effective_term(&self, copy: &DataCopy) -> Term {
         effective_term(&self.with_updated(&[copy]), copy)
     }
 
-    /// 2.6 by data: the greater copy ranks first.
+    /// Compares two copies by their data. The greater one is better (2.6).
     pub(crate) fn compare(&self, a: &DataCopy, b: &DataCopy) -> Ordering {
         if !self.ranks_by_term {
             return self.compare_by_offset(a, b);
         }
         let copies = self.with_updated(&[a, b]);
-        // Copies of the same lineage have the same weight, so it is not needed.
+        // Related copies have the same weight, so there is no need to compute it.
         let use_weight = !directly_related(a, b);
         copy_rank(&copies, a, use_weight).cmp(&copy_rank(&copies, b, use_weight))
     }
 
-    /// Whether two copies have the same lineage, as far as the reachable copies show.
+    /// Whether two copies are related, directly or through other known copies.
     pub(crate) fn same_lineage(&self, a: &DataCopy, b: &DataCopy) -> bool {
         directly_related(a, b)
             || lineage_members(&self.with_updated(&[a, b]), a)
@@ -117,8 +118,8 @@ impl CopyRanking {
                 .any(|related| directly_related(related, b))
     }
 
-    /// 2.8: whether `copy` must not be replaced by that of `master`: it is complete, has another
-    /// lineage, and ranks first.
+    /// Whether `copy` must not be replaced by `master`: it is complete, has another lineage, and
+    /// ranks higher (2.8).
     pub(crate) fn is_protected_from(&self, copy: &DataCopy, master: &DataCopy) -> bool {
         copy.is_complete()
             && !self.same_lineage(copy, master)
@@ -126,32 +127,32 @@ impl CopyRanking {
     }
 }
 
-/// 2.6: what decides between two copies, in this order. All rules that compare data use it.
+/// The criteria that decide between two copies. The derived `Ord` compares them in the order of the
+/// fields (2.6).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct CopyRank {
     class: CopyClass,
-    /// As in its [`Term`].
+    /// [`Term::restores`], repeated here because it counts before the weight.
     restores: u16,
-    /// The weight of its lineage.
+    /// How much data the copy's lineage has.
     weight: LineageWeight,
-    /// The nodes that hold the copy of a leader; known only where two leaders compare (5).
+    /// How many nodes have this copy. Only two leaders compare it (5); otherwise it is 0.
     holders: u32,
-    /// The latest epoch in which it was in sync with another copy.
+    /// The latest epoch in which the copy was in sync with another copy.
     term: Term,
-    /// Its offset.
     offset: u64,
-    /// A copy that is still loading ranks after an equal one.
+    /// A copy that is still loading ranks below an otherwise equal one.
     complete: bool,
 }
 
 impl CopyRank {
-    /// For a known copy. Copies of the same lineage need no weight.
+    /// The rank of a complete copy. Copies of the same lineage can all be given the weight 0.
     pub(crate) fn known(weight: LineageWeight, term: Term, holders: u32, offset: u64) -> CopyRank {
         let (class, restores) = (CopyClass::Known, term.restores);
         CopyRank { class, restores, weight, term, holders, offset, complete: true }
     }
 
-    /// Compares two copies, and names the reason why the first one ranks higher.
+    /// Compares two ranks, and names the criterion that decides, for the log.
     pub(crate) fn compare_with_reason(&self, other: &CopyRank) -> (Ordering, &'static str) {
         let reason = if self.restores != other.restores {
             "its data was restored"
@@ -168,22 +169,24 @@ impl CopyRank {
     }
 }
 
-/// How much is known of a copy, lowest rank first.
+/// The first criterion of [`CopyRank`], lowest rank first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 enum CopyClass {
     #[default]
     Empty,
-    /// It reads a file from its own disk. Afterwards it counts as empty, unless no node has a copy (2.13).
+    /// Redis loads a file from its own disk. Afterwards it counts as empty, unless no node has a
+    /// copy (2.13).
     LoadingFromDisk,
     Known,
-    /// It is loading, and its final content is unknown: elections wait for it.
+    /// Redis loads a full sync of unknown content. It may be the best copy, so elections wait for
+    /// it.
     LoadingUnknown,
 }
 
 fn copy_class(copy: &DataCopy) -> CopyClass {
     match copy.state {
         CopyState::Empty => CopyClass::Empty,
-        // While it loads the copy of a master, it cannot be detached.
+        // A Redis cannot be detached while it loads a full sync, so this one loads from its disk.
         CopyState::Loading if copy.info.is_detached() => CopyClass::LoadingFromDisk,
         CopyState::Loading if copy.lineage.is_none() => CopyClass::LoadingUnknown,
         CopyState::Loading | CopyState::Complete => CopyClass::Known,
@@ -202,8 +205,9 @@ fn copy_rank(copies: &[DataCopy], copy: &DataCopy, use_weight: bool) -> CopyRank
     CopyRank { complete, ..CopyRank::known(weight, effective_term(copies, copy), 0, copy.offset) }
 }
 
-/// What a Redis that counts as empty has loaded from its own disk: the number of keys in the newest of all files of its
-/// stream, and the offset of its own.
+/// Ranks the file that an otherwise empty Redis has loaded from its disk. Returns the number of
+/// keys in the newest file of the same stream, and the offset of this file. So files of one stream
+/// compare by age, and others by size.
 fn disk_position(copies: &[DataCopy], copy: &DataCopy) -> (u64, u64) {
     let is_from_disk =
         |it: &&DataCopy| copy_class(it) == CopyClass::Empty && !it.info.is_loading_from_sidecar();
@@ -220,8 +224,8 @@ fn effective_term(copies: &[DataCopy], copy: &DataCopy) -> Term {
     known.or_else(|| copies.iter().filter_map(|copy| copy.term).max()).unwrap_or_default()
 }
 
-/// Whether one copy contains the other: it is further in the same stream, or in the stream that
-/// continued it.
+/// Whether `copy` has all data of `other`: it is at least as far in the same stream, or in the
+/// stream that continued it.
 fn contains_copy(copy: &DataCopy, other: &DataCopy) -> bool {
     let (ours, theirs) = (&copy.info, &other.info);
     let same = ours.replid == theirs.replid;
@@ -230,8 +234,8 @@ fn contains_copy(copy: &DataCopy, other: &DataCopy) -> bool {
     known && (same || continued) && copy.offset >= other.offset
 }
 
-/// The weight of a lineage: keys times MiB of data, then keys. So neither a few test keys outweigh large documents, nor one
-/// large value many keys.
+/// How much data a lineage has: keys times MiB, then keys. With the product, a few test keys do not
+/// outweigh large documents, and one large value does not outweigh many keys.
 pub(crate) type LineageWeight = (u64, u64);
 
 /// The weight of a copy with this many keys and bytes.
@@ -239,8 +243,8 @@ pub(crate) fn data_weight(keys: u64, bytes: u64) -> LineageWeight {
     (keys.saturating_add(1).saturating_mul((bytes >> 20).saturating_add(1)), keys)
 }
 
-/// The weight of a lineage, which is that of its first reachable copy. A loading Redis only reports
-/// the size of what it has loaded.
+/// The weight of a lineage, measured at its best copy. Complete copies are preferred, because a
+/// loading Redis reports only the part that it has loaded.
 fn lineage_weight(copies: &[DataCopy], copy: &DataCopy) -> LineageWeight {
     let weights = lineage_members(copies, copy).into_iter().map(|copy| {
         let weight = data_weight(copy.info.keys, copy.info.dataset_bytes);
@@ -252,8 +256,8 @@ fn lineage_weight(copies: &[DataCopy], copy: &DataCopy) -> LineageWeight {
         .unwrap_or_default()
 }
 
-/// All copies of a lineage. Two copies that are related to the same third one are related too,
-/// otherwise the ranking could be circular.
+/// All known copies of the lineage of `copy`. Two copies that are related to the same third one
+/// belong together, otherwise the ranking could have cycles.
 fn lineage_members<'a>(copies: &'a [DataCopy], copy: &'a DataCopy) -> Vec<&'a DataCopy> {
     let mut rest: Vec<&DataCopy> =
         copies.iter().filter(|it| copy_class(it) == CopyClass::Known).collect();
@@ -267,27 +271,24 @@ fn lineage_members<'a>(copies: &'a [DataCopy], copy: &'a DataCopy) -> Vec<&'a Da
     related
 }
 
-/// What a node offers in an election.
+/// The facts about a node that [`Election::compare_ranks`] compares.
 #[derive(Clone, Debug)]
 pub(crate) struct CandidateRank {
-    /// The node.
     pub(crate) node: NodeId,
-    /// It has found a living master (4.3).
+    /// The node has found a surviving master, so it can lead without losing any write (4.3).
     pub(crate) sees_surviving_master: bool,
-    /// It cannot promote its Redis now: it has failed recently, is a witness, or its Redis does not
-    /// answer.
+    /// The node cannot promote its Redis now: an attempt failed recently, it is a witness, or its
+    /// Redis does not answer.
     pub(crate) cannot_promote: bool,
-    /// The node is stopping: it leads only if its copy is better, and then hands over.
+    /// A stopping node leads only if its copy is better, and then hands over.
     pub(crate) stopping: bool,
-    /// Its copy.
     pub(crate) copy: Option<DataCopy>,
-    /// `--priority`; 0 is the lowest.
+    /// `--priority`: the lower number wins, except that 0 ranks last.
     pub(crate) priority: u32,
-    /// Election timestamp.
     pub(crate) election_timestamp: WallTime,
 }
 
-/// What a peer brings into the election, by its state.
+/// The rank of a peer, from its heartbeat.
 fn peer_rank(node: NodeId, heartbeat: &Heartbeat) -> CandidateRank {
     CandidateRank {
         node,
@@ -302,7 +303,8 @@ fn peer_rank(node: NodeId, heartbeat: &Heartbeat) -> CandidateRank {
     }
 }
 
-/// Why `theirs` wins over `mine`; `None`: it does not. Both sides reach the same verdict.
+/// Why the rival wins a split brain; `None` if it does not. The rival calls this with the summaries
+/// swapped, so exactly one leader steps down (5).
 pub(crate) fn rival_win_reason(
     theirs: &LeaderSummary,
     ours: &LeaderSummary,
@@ -311,7 +313,8 @@ pub(crate) fn rival_win_reason(
     let same_lineage = theirs.lineage == ours.lineage;
     let ranks_by_term = theirs.term.is_some() && ours.term.is_some();
     let rank = |summary: &LeaderSummary| {
-        // Where a released node takes part both judge as it does.
+        // If one leader ranks like the first release, both must, or they could disagree on the
+        // winner.
         let weight = match ranks_by_term {
             _ if same_lineage => (0, 0),
             true => data_weight(summary.keys, summary.dataset_bytes),
@@ -336,18 +339,20 @@ pub(crate) fn rival_win_reason(
 impl Election {
     // --- Ranks ---
 
-    /// Everything in reach, for ranking copies.
+    /// The order of the local copy and the copies of all heard peers.
     pub(crate) fn ranking(&self) -> CopyRanking {
         self.ranking_with(self.ranks_by_term())
     }
 
-    /// All reachable copies, ranked by terms or not.
+    /// Like [`Election::ranking`], but the caller chooses whether terms count, as a vote request
+    /// does.
     pub(crate) fn ranking_with(&self, ranks_by_term: bool) -> CopyRanking {
         let others = self.peers.copies(self.now());
         CopyRanking::new(others.chain(self.local.copy()).collect(), ranks_by_term)
     }
 
-    /// The best complete copy by data among this node and all reachable ones. Copies of the stream `without` do not count.
+    /// The best complete copy among this node and the reachable peers. Copies with
+    /// `excluded_replid` do not count.
     pub(crate) fn best_copy(&self, excluded_replid: Option<HexId>) -> Option<DataCopy> {
         let ranking = self.ranking();
         let others =
@@ -358,7 +363,7 @@ impl Election {
         complete.filter(counts).max_by(|a, b| ranking.compare(a, b))
     }
 
-    /// 2.6 in full: the greater one ranks first.
+    /// The order of candidates (2.6). The greater one should lead.
     pub(crate) fn compare_ranks(
         &self,
         ranking: &CopyRanking,
@@ -379,7 +384,7 @@ impl Election {
         let has_data = |rank: &CandidateRank| rank.copy.is_some_and(|copy| copy.has_data());
         a.sees_surviving_master
             .cmp(&b.sees_surviving_master)
-            // A node that failed to promote its copy still ranks before nodes without one.
+            // A node that failed to promote its copy still ranks above nodes without data.
             .then_with(|| {
                 if ablated!(self, ignore_data_in_rank) {
                     Ordering::Equal
@@ -401,7 +406,7 @@ impl Election {
             })
     }
 
-    /// What this node offers in the election.
+    /// The rank of this node as a candidate.
     pub(crate) fn own_rank(&self) -> CandidateRank {
         let election_timestamp =
             self.role.candidate().map_or(self.clock.wall, |candidate| candidate.election_timestamp);
@@ -419,7 +424,7 @@ impl Election {
         }
     }
 
-    /// The reachable nodes that can be elected.
+    /// The ranks of the reachable peers that could be elected.
     pub(crate) fn peer_ranks(&self) -> impl Iterator<Item = CandidateRank> {
         let now = self.now();
         self.peers.reachable(now).filter_map(|(node, _, heartbeat)| {
@@ -435,7 +440,8 @@ impl Election {
         })
     }
 
-    /// Whether its Redis should be no master while there is another one.
+    /// Whether the local Redis should become master only as a last resort: its promotion failed
+    /// recently, or other nodes cannot use it.
     pub(crate) fn should_avoid_promotion(&self) -> bool {
         self.orders.promotion_failed_within(PROMOTION_FAILURE_RETENTION, self.now())
             || self.is_redis_unreachable()
@@ -448,6 +454,8 @@ impl Election {
 
     // --- Lineages ---
 
+    /// Finds the lineage of the local copy (2.4): from the master that it replicates, a related
+    /// copy or the stored metadata. Otherwise the replication id stands in.
     pub(crate) fn refresh_lineage(&mut self) {
         let Some(info) = self.local.info() else { return };
         if let Some(leadership) = self.leadership()
@@ -483,8 +491,8 @@ impl Election {
         }
     }
 
-    /// 2.4: the lineage of a probed copy: a node with the same history knows it, or the text that is stored there names
-    /// it. Otherwise it is the replication id.
+    /// The lineage of a probed Redis (2.4). It comes from a node with a related copy, or from the
+    /// metadata stored in that Redis. If neither knows it, the replication id stands in.
     pub(crate) fn lineage_of(&self, info: &ReplicationInfo) -> HexId {
         if let Some(last) = self.role.last_leadership
             && last.master.run_id == info.run_id
@@ -502,20 +510,21 @@ impl Election {
             .unwrap_or(info.replid)
     }
 
-    /// The lineage of its copy that is stored in this Redis.
+    /// The lineage that the metadata in this Redis names for its copy.
     pub(crate) fn stored_lineage(&self, info: &ReplicationInfo) -> Option<LineageId> {
         let metadata = self.metadata.get(info.run_id)??;
-        // While no sidecar ran, a replica may have followed its master through more streams than it remembers. All of them
-        // are of one lineage. Once there was a leader, the copy may be another one.
+        // While no sidecar ran, a replica may have followed its master through more replication ids
+        // than Redis remembers, all of one lineage. So the stored lineage counts even if no id
+        // matches. That ends once this node has had a leader, which may have replaced the copy.
         let fallback =
             || metadata.next_copy.or(metadata.copy).filter(|_| self.role.last_leadership.is_none());
         let copy = metadata.copy_matching(info).or_else(fallback)?;
         copy.lineage.filter(|_| !ablated!(self, forget_lineages))
     }
 
-    /// 2.10 and 7: a Redis belongs to this hive if its run was known as a master, if a reachable
-    /// node reports it as its own, or if it continues a known history. An address alone proves
-    /// nothing.
+    /// Whether a probed Redis belongs to this hive: it was known as a master, a heard node reports
+    /// it as its own, or it shares a replication id with a known copy. Its address proves nothing,
+    /// because pod addresses are reused (2.10, 7).
     pub(crate) fn belongs_to_hive(&self, addr: RedisAddr, info: &ReplicationInfo) -> bool {
         if addr == self.settings.redis {
             return true;
@@ -541,9 +550,10 @@ impl Election {
 
     // --- Terms ---
 
-    /// Updates the term of the local copy. A master takes part in an epoch once a replica is in
-    /// sync under that leader, and the replica once it has what its master had at that time. So no
-    /// replica has a newer term than its master. An acting leader does this for its master.
+    /// Updates the term of the local copy. A master gets the term of an epoch once a replica is in
+    /// sync under that leader. A replica gets it once it has what the master had at that time, so
+    /// no replica has a newer term than its master. An acting leader tracks the term for its
+    /// master.
     pub(crate) fn refresh_term(&mut self, now: Time) {
         if ablated!(self, no_terms) {
             self.local.term = None;
@@ -580,8 +590,9 @@ impl Election {
         }
     }
 
-    /// The known term of the copy in this Redis: as its node reports it, else as a leader reports
-    /// it for its master, else the last one reported.
+    /// The term of the copy in this Redis process, if known. In this order: from a current
+    /// heartbeat, from this node's record as its leader, or from the last heartbeat of a silent
+    /// peer.
     pub(crate) fn term_of(&self, run_id: RunId) -> Option<Term> {
         if self.local.run_id() == Some(run_id) {
             return self.local.term;
@@ -601,7 +612,6 @@ impl Election {
         reported.or_else(as_leader).or_else(last_reported)
     }
 
-    /// The term of the copy of the master that this node leads.
     pub(crate) fn master_term(&self) -> Option<Term> {
         let leader = self.role.leader()?;
         self.term_of(leader.leadership.master.run_id)
@@ -612,8 +622,8 @@ impl Election {
         let local = self.local.responsive_copy();
         local.is_some_and(|copy| is_complete_replica(&copy, leadership) && copy.in_sync)
             || self.peers.reachable(now).any(|(_, _, heartbeat)| {
-                // A node whose Redis does not answer still reports that it was in sync with an
-                // earlier master.
+                // A node whose Redis does not answer keeps reporting its last state, which may have
+                // been in sync with an earlier master.
                 let in_sync =
                     |copy: DataCopy| is_complete_replica(&copy, leadership) && copy.in_sync;
                 heartbeat.follows(leadership)
@@ -622,8 +632,8 @@ impl Election {
             })
     }
 
-    /// 4.8: whether a follower will soon take part in the epoch of this leader. Until then the copy
-    /// of the master has an older term, and is not compared with others.
+    /// Whether a replica is attached and will soon give the master the term of this epoch. Until
+    /// then the master's term is too old, so the leader must not step down for another copy (4.8).
     pub(crate) fn is_awaiting_replica(&self) -> bool {
         let Some(leader) = self.role.leader() else { return false };
         let (now, leadership) = (self.now(), leader.leadership);
@@ -637,8 +647,8 @@ impl Election {
             })
     }
 
-    /// A node that took part in this epoch and is no longer heard. It may lead alone and accept
-    /// writes, so later writes here need a later epoch.
+    /// A replica that may have the term of this epoch and that no node hears any more. It may lead
+    /// alone and accept writes, so the writes on this side need a later term to win against it.
     pub(crate) fn find_lost_replica(&mut self) -> Option<NodeId> {
         let now = self.now();
         let leader = self.role.leader()?;
@@ -656,8 +666,8 @@ impl Election {
         lost
     }
 
-    /// Whether no reachable node has heard this node for `--peer-timeout`. A sidecar that only
-    /// restarts is back earlier.
+    /// Whether neither this node nor a reachable peer has heard `node` for `--peer-timeout`. A
+    /// sidecar that only restarts is back earlier.
     fn is_unheard_by_all(&self, node: NodeId, now: Time) -> bool {
         let peer = self.peers.get(node);
         let mut others = self.peers.reachable(now).filter(|(other, _, _)| *other != node);
@@ -668,7 +678,8 @@ impl Election {
     }
 }
 
-/// The term that a node reports for the copy in this Redis: its own or its master's.
+/// The term that this heartbeat reports for a Redis process: the sender's own, or the master of a
+/// sender that leads.
 fn reported_term(heartbeat: &Heartbeat, run_id: RunId) -> Option<Term> {
     let own = heartbeat.copy.filter(|copy| copy.info.run_id == run_id);
     let leading = heartbeat.following.filter(|_| heartbeat.role == NodeRole::Leader);
@@ -681,7 +692,8 @@ fn is_complete_replica(copy: &DataCopy, leadership: &Leadership) -> bool {
     copy.is_complete() && copy.info.upstream == Some(leadership.master.addr)
 }
 
-/// Whether the copy of this node takes part in the epoch of this leader, or may do so before the next message.
+/// Whether the sender's copy has the term of this leadership's epoch, or may get it before the next
+/// heartbeat.
 fn may_share_term(heartbeat: &Heartbeat, leadership: &Leadership) -> bool {
     let may_share = |copy: DataCopy| {
         copy.info.run_id != leadership.master.run_id
@@ -696,7 +708,7 @@ mod tests {
     use super::*;
     use crate::Epoch;
 
-    /// Few values each, so that copies have much in common.
+    /// Each field has few possible values, so that copies often tie or are related.
     fn random_copy(seed: &mut u64, run: u8) -> DataCopy {
         let mut below = |end: u64| {
             *seed = seed
@@ -738,7 +750,8 @@ mod tests {
         }
     }
 
-    /// 2.6 is one order: any two copies compare, and no three go round in a circle, whatever their lineages.
+    /// The ranking is a total order: any two copies compare, and no three form a cycle, whatever
+    /// their lineages.
     #[test]
     fn the_ranking_has_no_cycles() {
         let seed = &mut 1;
@@ -754,7 +767,7 @@ mod tests {
                 assert_eq!(ab, ranks[b][a].reverse(), "{:?}\n{:?}", copies[a], copies[b]);
                 for c in all.clone() {
                     let (bc, ac) = (ranks[b][c], ranks[a][c]);
-                    // Equals rank alike, and what is not behind the second is not behind the third.
+                    // Equal copies compare alike with a third one, and "greater" is transitive.
                     let is_consistent = match (ab, bc) {
                         (Ordering::Equal, _) => ac == bc,
                         (Ordering::Greater, Ordering::Less) => true,
@@ -798,7 +811,7 @@ mod tests {
         assert!(data_weight(u64::MAX, u64::MAX) > data_weight(0, 0));
     }
 
-    /// 2.11: whatever the old data has in addition, and wherever it led meanwhile.
+    /// Restored data wins even if the old data is larger or has reached later epochs (2.11).
     #[test]
     fn restored_data_counts_before_all_that_was_there() {
         let restored =
@@ -812,8 +825,8 @@ mod tests {
         }
     }
 
-    /// A load from a master may bring the newest data. What a server reads from its own disk is old, and only better
-    /// than nothing.
+    /// A full sync may bring the newest data. A file from the server's own disk is old, and only
+    /// better than nothing.
     #[test]
     fn a_file_from_the_own_disk_is_waited_for_only_if_there_is_no_copy() {
         let loads = |upstream| {
@@ -832,7 +845,8 @@ mod tests {
         }
     }
 
-    /// After a power cut: files of one stream show their age, others only their size.
+    /// After a power cut, files of one stream are compared by offset, and others by their number of
+    /// keys.
     #[test]
     fn of_empty_copies_the_newest_data_from_a_disk_ranks_first() {
         let file = |run, stream, offset, keys| {
@@ -867,8 +881,8 @@ mod tests {
         assert_eq!(ranking.effective_term(&master), Term::from_number(2));
     }
 
-    /// A replica that copies another history still has the old id: it joins the two to one otherwise,
-    /// and the larger one would not be guarded any longer.
+    /// A replica that loads another lineage still reports its old replication id. If that id
+    /// counted, it would join both lineages into one, and the larger one would lose its protection.
     #[test]
     fn a_loading_copy_joins_no_lineages() {
         let (large, small) = (copy(1, 1, 0, 900), copy(2, 2, 2, 100));

@@ -23,67 +23,69 @@ use crate::{
     RunId, Time,
 };
 
-/// In a larger hive the other nodes are probed too rarely to report that one of them cannot be
-/// used.
+/// In a larger hive each Redis is probed too rarely. That no peer reports using the local Redis
+/// then proves nothing.
 const MAX_PEERS_FOR_REACHABILITY: usize = 32;
 
-/// Redis servers that are tried at one time, or this part of them, whichever is more.
+/// The least number of peers whose Redis is probed in one round.
 const MIN_PEER_PROBE_BATCH: usize = 8;
 
-/// What is known of the current process of the local Redis.
+/// Whether other nodes can use the local Redis process. It is reset when Redis restarts.
 #[derive(Debug, Default)]
 pub(crate) struct RedisReachability {
     run_id: Option<RunId>,
-    /// When it was last asked.
+    /// When this node last probed its Redis at the public address.
     last_probe_at: Option<Time>,
-    /// When the question was asked that has no answer yet.
+    /// When the oldest unanswered probe was sent.
     pending_since: Option<Time>,
-    /// The copy state in the newest result, and when it was asked for.
+    /// The `INFO` from the newest probe, and when that probe was sent.
     last_info: Option<(ReplicationInfo, Time)>,
-    /// There was a result, even if only a timeout.
+    /// A probe has ended, even if only with a timeout.
     pub(crate) probed: bool,
-    /// `None`: no result that shows it.
+    /// `None` if no probe has shown the state of the port.
     port: Option<PortState>,
-    /// This node could connect that way before, so a failure does not come from the network.
+    /// A probe has succeeded before, so a failure does not come from the network setup.
     ever_connected: bool,
-    /// Another node could use this Redis process.
+    /// Another node has been able to use this Redis process.
     ever_used_by_peer: bool,
     unreachable_since: Option<Time>,
-    /// This comes from the reports of other nodes, and only they can withdraw it. The node that
-    /// reported it may have died.
+    /// Only the peers' reports show the failure, so only their reports can end it. This node's own
+    /// probes still succeed, and the peer that reported it may have died.
     reported_by_peers: bool,
-    /// It refuses the commands of replicas.
+    /// Redis refuses the commands that replicas need.
     pub(crate) refuses_replicas: bool,
 }
 
-/// The result of a connection to the local Redis at the address that others use.
+/// The result of connecting to the local Redis at the address that other nodes use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum PortState {
     Open,
     /// Clients cannot connect.
     Closed,
-    /// The credentials of this node are refused there; clients may have others.
+    /// Redis refuses the credentials of this node. Clients may have others that work.
     AuthRefused,
 }
 
-/// What is remembered for it.
+/// The probes of the peers' Redis servers, and the follower that is better connected than this
+/// leader (4.11).
 #[derive(Debug, Default)]
 pub(crate) struct ReachTracker {
-    /// The follower that is ahead of this leader, and since when.
+    /// The follower that is better connected than this leader, and since when.
     pub(crate) best_follower: Option<(NodeId, Time)>,
-    /// The offset of that one's copy, and since when it has not grown.
+    /// The offset of that follower's copy, and when it last grew.
     follower_progress: (u64, Time),
-    /// When the leadership last moved for this reason.
+    /// When this leader last tried to hand over to a better connected follower.
     last_switchover_at: Option<Time>,
     last_probe_at: Option<Time>,
-    /// Where the next round of tries begins.
+    /// The index of the peer with which the next round of probes starts.
     next_probe_index: usize,
 }
 
 impl Election {
     // --- Whether other nodes can use the local Redis ---
 
-    /// Probes the local Redis at intervals, and evaluates what is known.
+    /// Probes the local Redis at its public address at intervals, and updates since when other
+    /// nodes cannot use it.
     pub(crate) fn refresh_reachability(&mut self) {
         let now = self.now();
         let run_id = self.local.run_id();
@@ -121,13 +123,14 @@ impl Election {
     fn probe_local_redis(&mut self) {
         let now = self.now();
         self.reachability.last_probe_at = Some(now);
-        // Of two answers under way, the first may be that to the older question.
+        // With two probes outstanding, the next answer may belong to the older one, so keep its
+        // time.
         self.reachability.pending_since.get_or_insert(now);
         self.actions.push(Action::Probe(self.settings.redis));
     }
 
-    /// The copy state of the local Redis, asked for at this time or later. Without one, asks at once: the next regular
-    /// reading may take a heartbeat.
+    /// An `INFO` of the local Redis that was requested at `since` or later. If there is none,
+    /// probes at once, because the next regular `INFO` may take a heartbeat interval.
     pub(crate) fn request_local_info_since(&mut self, since: Time) -> Option<ReplicationInfo> {
         if self.reachability.pending_since.is_none()
             && self.reachability.last_probe_at.is_none_or(|sent_at| sent_at < since)
@@ -138,7 +141,7 @@ impl Election {
         (sent_at >= since).then_some(info)
     }
 
-    /// Whether other nodes can use the local Redis now, as far as is known.
+    /// Whether other nodes can use the local Redis now; `None` if there is no evidence either way.
     fn is_reachable_by_peers(&self) -> Option<bool> {
         let (me, local_redis) = (self.settings.me, self.settings.redis);
         let (mut used, mut used_as_master, mut peer_can_tell, mut only_witnesses) =
@@ -149,11 +152,12 @@ impl Election {
         for (node, _, heartbeat) in self.peers.reachable(self.now()) {
             let master = heartbeat.following.map(|following| following.leadership.master.addr);
             let uses = heartbeat.usable_peers.contains(&me);
-            // An existing replication link continues, and stays logged in.
+            // Use as a master is weaker evidence: an existing connection keeps working after the
+            // port or the password has changed.
             used_as_master |= uses && master == Some(local_redis);
             used |= uses && master != Some(local_redis);
-            // Of two nodes, only the master's judges the other one. If both could, neither might
-            // remain in service.
+            // With only two nodes, a failure could be on either side. Only the master's node is
+            // believed, or each could take the other out of service.
             let peer_has_master =
                 single_peer && heartbeat.redis.is_some() && heartbeat.redis == master;
             peer_can_tell |= peer_has_master || self.uses_third_redis(node, heartbeat, master);
@@ -171,7 +175,7 @@ impl Election {
             _ if used_as_master => Some(true),
             _ if peer_can_tell && small_hive => Some(false),
             _ if self.reachability.reported_by_peers && !only_witnesses => None,
-            // No other node has tried it yet.
+            // No peer has tried this Redis yet, so this node's own probe is not enough.
             Some(PortState::Open)
                 if !self.reachability.ever_used_by_peer
                     && (only_witnesses || leaderless)
@@ -183,8 +187,8 @@ impl Election {
         }
     }
 
-    /// Whether this peer has recently connected to a third Redis. If it has, the failure with the
-    /// local one is not the peer's fault.
+    /// Whether this peer has recently connected to the Redis of a third node. If so, its failure to
+    /// use the local Redis is not the peer's fault.
     fn uses_third_redis(
         &self,
         peer: NodeId,
@@ -199,8 +203,9 @@ impl Election {
         others.filter_map(|node| heartbeat_of(*node)?.redis).any(|redis| Some(redis) != master)
     }
 
-    /// Whether its Redis can only be used within this pod: at the first probe, or for some time.
-    /// A Redis that refuses replicas counts too, if another one can take its place.
+    /// Whether other nodes cannot use the local Redis: it has refused connections from the start,
+    /// or has failed for [`UNREACHABLE_GRACE`]. A Redis that refuses replicas counts too, if
+    /// another Redis can take its place.
     pub(crate) fn is_redis_unreachable(&self) -> bool {
         let reachability = &self.reachability;
         let persists = reachability.unreachable_since.is_some_and(|since| {
@@ -225,14 +230,14 @@ impl Election {
         })
     }
 
-    /// Whether clients could not reach a master here. Then it must not become the first master.
+    /// Whether clients could not connect to the local Redis. It must not become the first master
+    /// then.
     pub(crate) fn is_redis_port_closed(&self) -> bool {
         self.reachability.port == Some(PortState::Closed) && self.is_redis_unreachable()
     }
 
-    /// Whether this node counts as usable. If no Redis can be used by others, the ones that could
-    /// be used before continue to serve. So does a single node that does not know the password of
-    /// its Redis.
+    /// Whether this node may count as ready. If every Redis is unreachable, those that were usable
+    /// before stay in service. So does a single node that does not know the password of its Redis.
     pub(crate) fn is_usable(&self) -> bool {
         if self.settings.witness {
             return true;
@@ -256,7 +261,8 @@ impl Election {
 
     // --- Which nodes and Redis servers this node can use ---
 
-    /// Tries, now and then, whether the Redis ports of the others can be used.
+    /// Probes a batch of the peers' Redis servers at intervals, to learn which of them this node
+    /// can use.
     pub(crate) fn probe_peer_redis(&mut self) {
         let now = self.now();
         let has_leader = self.leadership().is_some();
@@ -278,7 +284,7 @@ impl Election {
         }
         let (first, batch) = (self.reach.next_probe_index % all.len(), probe_batch_size(all.len()));
         for addr in all.iter().cycle().skip(first).take(batch.min(all.len())) {
-            // The watched master is asked often enough.
+            // The watch already shows whether the master can be used.
             if self.watch.current.is_none_or(|watched| watched.master.addr != *addr) {
                 self.probe(*addr, now);
             }
@@ -286,8 +292,8 @@ impl Election {
         self.reach.next_probe_index = first + batch;
     }
 
-    /// Whether a new node waits until another one has used its Redis, because it is not ready
-    /// before that.
+    /// Whether a new peer's Redis has not been probed successfully yet. That peer is not ready
+    /// until some node has used its Redis, so it is probed sooner.
     fn has_unprobed_new_peer(&self) -> bool {
         let now = self.now();
         self.peers.reachable(now).any(|(_, peer, heartbeat)| {
@@ -298,7 +304,7 @@ impl Election {
         })
     }
 
-    /// The nodes whose Redis this one can use, including itself.
+    /// The nodes whose Redis this node can use, including itself.
     pub(crate) fn usable_peers(&self) -> Vec<NodeId> {
         let now = self.now();
         let all = self.peers.reachable(now).count();
@@ -328,12 +334,12 @@ impl Election {
         own.into_iter().chain(others).collect()
     }
 
-    /// Number of nodes that could follow this one: those that it reaches, directly or through
-    /// another node.
+    /// The number of nodes that could follow this node: it reaches them directly or through one
+    /// peer.
     pub(crate) fn own_reach(&self) -> usize {
         let now = self.now();
         let mut all: Vec<NodeId> = self.peers.reachable(now).map(|(node, ..)| node).collect();
-        // They are in order, and most nodes hear the same ones.
+        // `all` is sorted, and most peers hear the same nodes, so few insertions are needed.
         for heard in self.peers.reachable(now).flat_map(|(_, _, heartbeat)| &heartbeat.heard_peers)
         {
             if heard.node != self.settings.me
@@ -345,7 +351,7 @@ impl Election {
         all.len()
     }
 
-    /// Number of nodes that can use the Redis of this one.
+    /// The number of nodes that can use the Redis of `node`.
     fn redis_user_count(&self, node: NodeId) -> usize {
         let uses = |heartbeat: &Heartbeat| heartbeat.usable_peers.contains(&node);
         let others =
@@ -355,13 +361,15 @@ impl Election {
 
     // --- Handing over to a better connected follower ---
 
-    /// 4.11: hands over to a follower that has been in reach of more for a while.
+    /// Hands over to a follower that has been better connected than this leader for
+    /// [`REACH_SWITCHOVER_DELAY`] (4.11).
     pub(crate) fn switch_over_for_reach(&mut self) {
         let now = self.now();
         if self.pause.is_on() || self.shutdown.requested || self.switchover().is_some() {
             return;
         }
-        // A master that does not answer is judged by --redis-timeout, not by its reach.
+        // A master that does not answer gets the whole `--redis-timeout`, although no node can use
+        // it meanwhile.
         let ahead =
             if self.is_master_responsive() { self.find_better_connected_follower() } else { None };
         let Some((node, reason)) = ahead else {
@@ -374,7 +382,8 @@ impl Election {
             self.reach.follower_progress = (offset, now);
         }
         let (_, since) = *self.reach.best_follower.insert(known.unwrap_or((node, now)));
-        // After a try that was undone, a slow follower gets time. One that receives nothing any more will not catch up.
+        // After a failed attempt, a slow follower gets time to catch up. A follower that receives
+        // nothing never will, so it gets none.
         let cooling_down = self
             .reach
             .last_switchover_at
@@ -396,8 +405,9 @@ impl Election {
         }
     }
 
-    /// A fit follower that is ahead by one measure and not behind by the other. The one that was ahead
-    /// before comes first: each change would begin the wait anew.
+    /// An eligible follower that reaches more nodes or whose Redis more nodes can use, and that is
+    /// not worse by the other measure. The follower that was found last time is preferred, because
+    /// every change restarts the wait.
     fn find_better_connected_follower(&self) -> Option<(NodeId, &'static str)> {
         let leader = self.role.leader()?;
         let own = leader.leadership.master.addr == self.settings.redis;
@@ -434,8 +444,8 @@ impl Election {
         all.min_by_key(|(node, _)| known != Some(*node))
     }
 
-    /// Whether the follower that is or was ahead has lately received bytes of this master. That its
-    /// copy is current says less: a link whose packets are lost looks well for a while.
+    /// Whether the copy of the better connected follower has grown recently. Being in sync is not
+    /// enough: a link that loses all packets is reported as up for a while.
     pub(crate) fn is_receiving_data(&self, node: NodeId) -> bool {
         let (_, progress_at) = self.reach.follower_progress;
         self.peer_copy(node).is_some_and(|copy| copy.in_sync)
@@ -446,11 +456,12 @@ impl Election {
         self.peers.heartbeat(node, self.now())?.copy
     }
 
-    /// If other nodes cannot reach a Redis, they cannot replicate from it. So a copy that they can
-    /// reach is preferred, and this node does not stand for election for a while, even if it has
-    /// more bytes.
+    /// Steps down for a better connected follower when a switchover is not possible. Other nodes
+    /// cannot replicate from a Redis that they cannot reach, so this node ranks last for a while,
+    /// even if it has more data.
     pub(crate) fn step_down_for_reach(&mut self, successor: NodeId, reason: String) {
-        // 8.3: what this copy has and no other one may have been acknowledged.
+        // With `--sync-replicas`, writes that the successor lacks may have been acknowledged, so
+        // they must not be discarded (8.3).
         if self.sync.enabled {
             return;
         }
@@ -468,7 +479,7 @@ impl RedisReachability {
         }
     }
 
-    /// Records the result of a probe of the local Redis.
+    /// Records the result of probing the local Redis at its public address.
     pub(crate) fn record_probe(&mut self, state: RedisState) {
         self.probed = true;
         self.port = match state {
@@ -481,7 +492,7 @@ impl RedisReachability {
         };
         self.ever_connected |= self.port == Some(PortState::Open);
         let sent_at = self.pending_since.take();
-        // The time of a second answer under way is not known.
+        // Only the first of two outstanding probes has a known send time.
         if let (RedisState::Up(info), Some(sent_at)) = (state, sent_at)
             && Some(info.run_id) == self.run_id
         {
@@ -497,8 +508,7 @@ pub(crate) fn reports_unreachable(node: NodeId, heartbeat: &Heartbeat) -> bool {
         && !heartbeat.usable_peers.contains(&node)
 }
 
-/// Number of servers that are probed at the same time, so that each one is probed within eight
-/// rounds.
+/// How many of `all` servers to probe in one round, so that each is probed within eight rounds.
 fn probe_batch_size(all: usize) -> usize {
     MIN_PEER_PROBE_BATCH.max(all.div_ceil(8))
 }

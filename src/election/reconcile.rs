@@ -18,21 +18,24 @@ use crate::{
     ReplicationInfo, RunId, Target, Time,
 };
 
-/// The order to the own Redis that is out, and the results that later orders depend on.
+/// The unanswered order to the local Redis, and the earlier results on which later orders depend.
 #[derive(Debug, Default)]
 pub(crate) struct OrderTracker {
     last_id: u64,
     pending: Option<SentOrder>,
     /// The last order that was refused or failed, and when.
     last_failure: Option<(RedisOrder, Time)>,
+    /// When the local Redis last could not be promoted, or was barred from it for a while.
     pub(crate) promotion_failed_at: Option<Time>,
+    /// The local Redis is, or may be, under `CLIENT PAUSE` (6, 8).
     pub(crate) writes_paused: bool,
-    /// The copy that was saved before it is overwritten: run and offset.
+    /// The run id and offset of the copy that was last saved to `--rescue-dir`.
     rescued: Option<(RunId, u64)>,
+    /// The master for which this node last set `min-replicas-to-write`, and the number.
     min_replicas: Option<(RunId, u32)>,
 }
 
-/// An order that has not ended.
+/// An order that has no result yet.
 #[derive(Clone, Copy, Debug)]
 struct SentOrder {
     id: u64,
@@ -41,7 +44,8 @@ struct SentOrder {
 }
 
 impl Election {
-    /// Brings the own Redis and the watched connection to where the role wants them.
+    /// Brings the local Redis, the watch and `min-replicas-to-write` to the state that the role
+    /// requires.
     pub(crate) fn reconcile(&mut self) {
         self.reconcile_watch();
         self.reconcile_min_replicas();
@@ -54,8 +58,7 @@ impl Election {
         }
     }
 
-    /// Every node keeps an identified connection to the last known master, unless that is its own
-    /// Redis.
+    /// Watches the last known master, unless that is the local Redis.
     fn reconcile_watch(&mut self) {
         let wanted = self
             .role
@@ -78,7 +81,8 @@ impl Election {
         if self.switchover().is_some() {
             return None;
         }
-        // Paused writes are those of clients, and at a replica the stream of its master.
+        // A pause of writes that is left over would block a master's clients, or a replica's
+        // replication stream.
         let is_master = self
             .leadership()
             .is_some_and(|leadership| leadership.master.addr == self.settings.redis);
@@ -93,7 +97,8 @@ impl Election {
             return self.desired_order_in_pause(&info);
         }
         match &self.role.current {
-            // 4.9: a starting node leaves its Redis as it is, unless that is about to copy a stranger.
+            // A starting node leaves its Redis alone, unless Redis could copy the data of a foreign
+            // server (4.9).
             Role::Starting => self.is_upstream_silent_or_foreign().then_some(RedisOrder::Detach),
             Role::Candidate(candidate) => {
                 let own_candidacy = candidate.candidacy.as_ref();
@@ -109,7 +114,8 @@ impl Election {
         }
     }
 
-    /// What the local Redis has to do for the file; the outer `None`: it receives none.
+    /// The order that a running restore needs. The outer `None` means that no restore is running;
+    /// `Some(None)` that Redis must be left alone.
     pub(crate) fn order_for_restore(&self, info: &ReplicationInfo) -> Option<Option<RedisOrder>> {
         let restore = self.restore.as_ref()?;
         Some(match restore.term {
@@ -121,13 +127,13 @@ impl Election {
         })
     }
 
-    /// A pause changes no master, but copies are protected then too: a replica is detached when its
-    /// master does not answer, and attached again when the master is back, or has moved, if it only has to continue
-    /// its stream.
+    /// The order that the local Redis needs in pause mode, which changes no master and starts no
+    /// full sync. A replica is still detached if its master does not answer. It is attached to the
+    /// current master again only if a partial resync is enough.
     fn desired_order_in_pause(&self, info: &ReplicationInfo) -> Option<RedisOrder> {
         let master = match &self.role.current {
             Role::Candidate(candidate) if candidate.candidacy.is_some() => return None,
-            // 5: the master of the leader that stepped down for another one.
+            // This Redis lost a split brain, and must stop accepting writes even in a pause (5).
             Role::Candidate(_) | Role::Following(_)
                 if self.local.deposed && info.role == RedisRole::Master =>
             {
@@ -148,7 +154,7 @@ impl Election {
         let can_resync_partially =
             info.replid == master.replid || self.watched_info_of(&master).is_some_and(continues);
         let complete = copy_state(info) == CopyState::Complete;
-        // An announcement may be older than a stranger that uses the address by now.
+        // A foreign Redis may have taken the master's address since the leader announced it.
         let verified = self.leadership().is_none() || self.is_master_verified(&master);
         if !can_resync_partially || !complete || !verified || master.addr == self.settings.redis {
             return None;
@@ -156,14 +162,16 @@ impl Election {
         if info.is_detached() {
             return Some(RedisOrder::Follow(master.addr));
         }
-        // It still follows the master from before. What a person told it to follow in the pause stays.
+        // Detach a replica of the hive's previous master. A master that an operator chose during
+        // the pause is left alone.
         let master_changed =
             self.local.replaceable_by.is_some_and(|run_id| run_id != master.run_id);
         (master_changed && !self.local.is_replica_of(master.addr)).then_some(RedisOrder::Detach)
     }
 
-    /// The order that makes the own Redis replicate this master, unless it does, is it, or must not.
-    /// A complete copy is detached first: nothing is added to it then, and what is read of it counts.
+    /// The next order on the way to replicating from this master; `None` if Redis already does, is
+    /// that master, or must not. A complete copy is detached first, so that it cannot grow after it
+    /// was compared with the master's (2.8).
     fn order_to_follow(&self, master: &Master) -> Option<RedisOrder> {
         let info = self.local.info()?;
         if master.addr == self.settings.redis || info.run_id == master.run_id {
@@ -171,7 +179,8 @@ impl Election {
         }
         let complete = copy_state(&info) == CopyState::Complete;
         if self.local.is_replica_of(master.addr) {
-            // It may have been pointed there when another Redis had that address, or another copy.
+            // Redis may have been pointed at this address when another process with other data was
+            // there. Detach it, so that the copies are compared first.
             let compared = info.link_up || self.local.replaceable_by == Some(master.run_id);
             return (complete && !compared).then_some(RedisOrder::Detach);
         }
@@ -187,8 +196,8 @@ impl Election {
         (!self.must_stay_detached(master)).then_some(RedisOrder::Follow(master.addr))
     }
 
-    /// Whether the local copy ranks, or may rank, before that of the leader's master: then it stays
-    /// detached until the leader has stepped down for it (4.8).
+    /// Whether the local copy is, or may be, better than the master's. Redis then stays detached
+    /// until the leader steps down for it (4.8).
     fn must_stay_detached(&self, master: &Master) -> bool {
         let own = self.local.copy().filter(|copy| copy.is_complete());
         let (Some(own), Some(leadership)) = (own, self.leadership()) else { return false };
@@ -203,23 +212,27 @@ impl Election {
                 (same_lineage || !ablated!(self, no_lineage_guard))
                     && self.ranking().compare(&own, &copy) == Ordering::Greater
             }
-            // Not read since its promotion.
+            // The master's copy has not been read since its promotion, so the two cannot be
+            // compared yet.
             _ => true,
         }
     }
 
-    /// 2.10 for a node with a leader: its Redis replicates an address that belongs to no heard node, and cannot be attached
-    /// to the master now. It would copy whatever uses that address next.
+    /// Whether a node with a leader must detach its Redis (2.10). That is so if Redis replicates
+    /// from an address that belongs to no heard node, and cannot be attached to the master now. It
+    /// would otherwise copy whichever server gets that address next.
     fn should_detach_with_leader(&self, info: &ReplicationInfo) -> bool {
         let Some(watched) = self.leadership().and(self.watch.current) else {
             return false;
         };
         let is_lost = if info.upstream == Some(watched.master.addr) {
-            // A first copy is not interrupted: the master may be silent because it forks for that copy.
+            // A first full sync is not interrupted: the master may be silent because it forks for
+            // that sync.
             copy_state(info) == CopyState::Complete
                 && watched.silent_since.is_some_and(|since| self.local.drained_since(since))
         } else {
-            // In a pause a person may have chosen any master, so only the address of a former node counts.
+            // In a pause an operator may have chosen any master, so only the address of a former
+            // node counts as lost.
             let mut known = self.peers.iter().filter_map(|(_, peer)| peer.heartbeat.as_ref());
             let is_former_node =
                 self.pause.is_on() && known.any(|heartbeat| heartbeat.redis == info.upstream);
@@ -231,32 +244,35 @@ impl Election {
             && heard.all(|(_, _, heartbeat)| heartbeat.redis != info.upstream)
     }
 
-    /// 2.10: a replica is detached if its link is down or its master does not answer, and its leader
-    /// is not heard, because another program may use the master's address later. If one already
-    /// answers there, the link is dead and the replica has not noticed. It is detached as soon as it
-    /// has applied all received data, or `at_once`: when it notices, it would copy the data of the
-    /// stranger.
+    /// Whether a node without a leader must detach its replica, because another server may get the
+    /// master's address and overwrite the copy (2.10). That is so if the link is down or the master
+    /// does not answer.
+    ///
+    /// If another Redis already answers at that address, the link is dead, and the replica will
+    /// copy the foreign data as soon as it notices. It is then detached once it has applied all
+    /// received data, or at once with `immediately`.
     fn should_detach_without_leader(&self, immediately: bool) -> bool {
         let Some(info) = self.local.info() else { return false };
         let replaced = self.watch.current.is_some_and(|watched| {
             info.upstream == Some(watched.master.addr)
                 && watched.replaced_at.is_some_and(|at| immediately || self.local.drained_since(at))
         });
-        // Also a replica of a host name, which has no `upstream`.
+        // Not `is_attached`: a replica of a host name has no `upstream`, and must be detached too.
         info.role == RedisRole::Replica
             && !info.is_detached()
-            // Detached, it would look like a copy of the hive (2.11).
+            // Once detached, an unfinished restore would look like a complete copy (2.11).
             && !info.is_loading_from_sidecar()
             && (!info.link_up || replaced || self.is_upstream_silent_or_foreign())
             && self.are_probes_done()
             && self.surviving_master().is_none_or(|surviving| info.upstream != Some(surviving.master.addr))
-            // What follows the successor of a planned change will be fed by it in a moment.
+            // During a switchover the replica may already point at the successor, whose link comes
+            // up in a moment.
             && !self.hold.active.is_some()
     }
 
-    /// 2.10 for a node without a leader: the master of its Redis does not answer, or something that
-    /// never belonged to this hive answers there. Redis itself may report a working link for up to a
-    /// minute.
+    /// Whether the master of the local Redis does not answer, or a Redis that never belonged to
+    /// this hive answers at its address (2.10). This takes a probe, because Redis may report a dead
+    /// link as up for a minute.
     fn is_upstream_silent_or_foreign(&self) -> bool {
         let attached = self.local.info().filter(ReplicationInfo::is_attached);
         let Some(upstream) = attached.and_then(|info| info.upstream) else { return false };
@@ -268,7 +284,7 @@ impl Election {
         match probe.map(|probe| probe.state) {
             Some(RedisState::Up(info)) => !self.belongs_to_hive(upstream, &info),
             Some(RedisState::Busy) | None => false,
-            // One that hangs for a moment is waited for.
+            // A master that hangs for a moment gets `--peer-timeout` to recover.
             Some(RedisState::Silent | RedisState::Gone | RedisState::Unusable) => {
                 now.since(since) >= self.settings.peer_timeout
             }
@@ -277,7 +293,7 @@ impl Election {
 
     // --- Sending orders ---
 
-    /// Gives the own Redis an order.
+    /// Sends an order to the local Redis, in place of any unanswered one.
     pub(crate) fn send_local_order(&mut self, order: RedisOrder) {
         let Some(run_id) = self.local.run_id() else { return };
         let id = self.orders.record_sent(order, self.now());
@@ -286,7 +302,8 @@ impl Election {
             self.step_downs.preferred_master = None;
             self.local.replaceable_by =
                 self.leadership().map(|leadership| leadership.master.run_id);
-            // Its copy may be replaced.
+            // `REPLICAOF` can replace the data, so store the metadata first. Otherwise a restarted
+            // sidecar would rank the new data by the old term.
             self.store_metadata();
         }
         self.actions.push(Action::Redis { id, target: Target::Local, run_id, order });
@@ -310,7 +327,8 @@ impl Election {
         }
         if let RedisOrder::Promote { .. } = order {
             let expected = self.role.candidacy().is_some_and(|candidacy| candidacy.is_promoting());
-            // A master without a leader is detached by `steer`.
+            // The candidacy ended while the promotion was running. As a deposed master, Redis is
+            // detached again by `reconcile`.
             if result.is_ok() && !expected {
                 self.local.deposed = true;
             }
@@ -324,9 +342,11 @@ impl Election {
 
     // --- `min-replicas-to-write` of the master ---
 
-    /// Tells the master how many replicas a write needs now, when that changes.
+    /// Sets `min-replicas-to-write` on the master to the number of replicas in sync. It is at most
+    /// `--min-replicas-to-write`, and at least what `--quorum` and `--sync-replicas` need
+    /// (docs/data-safety.md).
     pub(crate) fn reconcile_min_replicas(&mut self) {
-        // 8.3: Redis refuses a write that would not be confirmed.
+        // With `--sync-replicas`, Redis should refuse a write that could not be confirmed (8.3).
         let sync = if self.sync.enabled { self.required_copies() } else { 0 };
         let setting = self.orders.min_replicas.is_some_and(|(_, replicas)| replicas > 0);
         if self.settings.min_replicas == 0 && sync == 0 && !setting {
@@ -342,7 +362,8 @@ impl Election {
             let following = heartbeat
                 .following
                 .is_some_and(|following| following.leadership.leader == leadership.leader);
-            // A moment after a change of the master, a replica may still be in sync with the one before.
+            // Just after a change of the master, a replica may still be in sync with the previous
+            // one.
             let is_in_sync =
                 |copy: DataCopy| copy.in_sync && copy.is_attached_to(&leadership.master);
             let counted =
@@ -357,7 +378,8 @@ impl Election {
                 .copy()
                 .is_some_and(|copy| copy.in_sync && copy.is_attached_to(&leadership.master));
         let in_sync = followers.count() as u32 + u32::from(own);
-        // The replicas of a new master come in a moment. Until then its writes wait for them in the proxies.
+        // The replicas of a new master need a moment to attach. Until then the limit for
+        // `--sync-replicas` is not set, so that writes wait in the proxies instead of failing.
         let covers_master =
             |(run, replicas): (RunId, u32)| run == leadership.master.run_id && replicas >= sync;
         let already_set = self.orders.min_replicas.is_some_and(covers_master);
@@ -389,7 +411,8 @@ impl Election {
         });
     }
 
-    /// A master that has become a replica begins without the number when it is master again.
+    /// Sets `min-replicas-to-write` back to 0 once a former master is a replica, so that it does
+    /// not refuse writes after its next promotion.
     fn reset_min_replicas(&mut self) {
         let own = self.local.info();
         let is_own = |(run_id, _): &(RunId, u32)| own.is_some_and(|own| own.run_id == *run_id);
@@ -409,32 +432,35 @@ impl Election {
         }
     }
 
-    /// The number of replicas that a write needs however few are there: with a quorum the others must be able to have it.
+    /// The lowest `min-replicas-to-write`, however few replicas are in sync. With a quorum, a write
+    /// should be able to reach the other nodes of that quorum.
     pub(crate) fn min_replicas_floor(&self) -> u32 {
         self.settings.min_replicas.min(self.settings.quorum.saturating_sub(1))
     }
 }
 
 impl OrderTracker {
-    /// The number of an order that is not for the own Redis, or that its sender keeps itself.
+    /// Allocates an id for an order. Orders to the watched master and those of a switchover use it
+    /// too.
     pub(crate) fn next_id(&mut self) -> u64 {
         self.last_id += 1;
         self.last_id
     }
 
-    /// Notes an order to the own Redis, which replaces an earlier order. Returns its number.
+    /// Notes an order to the local Redis, which replaces any unanswered one. Returns its id.
     pub(crate) fn record_sent(&mut self, order: RedisOrder, now: Time) -> u64 {
         let id = self.next_id();
         self.pending = Some(SentOrder { id, order, sent_at: now });
         id
     }
 
-    /// The order that is out.
+    /// The unanswered order to the local Redis.
     pub(crate) fn pending(&self) -> Option<RedisOrder> {
         self.pending.map(|pending| pending.order)
     }
 
-    /// An order of a switchover went to the own Redis and replaced an earlier order.
+    /// Notes that a switchover has sent an order to the local Redis, which replaces any unanswered
+    /// one.
     pub(crate) fn record_switchover_order(&mut self, order: RedisOrder) {
         self.pending = None;
         match order {
@@ -444,7 +470,7 @@ impl OrderTracker {
         }
     }
 
-    /// The own Redis is gone, and with it all that was ordered.
+    /// Forgets the unanswered order and the pause of writes, which ended with the Redis process.
     pub(crate) fn record_redis_gone(&mut self) {
         (self.pending, self.writes_paused) = (None, false);
     }
@@ -457,7 +483,8 @@ impl OrderTracker {
         self.pending.take_if(|pending| now.since(pending.sent_at) >= timeout(pending));
     }
 
-    /// The order with this number has ended. Returns it and when it was sent, or `None` if another one replaced it.
+    /// Records the result of the order with this id. Returns the order and when it was sent, or
+    /// `None` if another order has replaced it.
     pub(crate) fn complete(
         &mut self,
         id: u64,
@@ -468,14 +495,15 @@ impl OrderTracker {
         if !succeeded {
             self.last_failure = Some((order, now));
         }
-        // One that is refused is not repeated for ever: the pause ends by itself.
+        // A failed `CLIENT UNPAUSE` is not repeated, because the pause ends by itself.
         if order == RedisOrder::ResumeWrites {
             self.writes_paused = false;
         }
         Some((order, sent_at))
     }
 
-    /// Whether this order may be given now. What is being saved is not to be disturbed.
+    /// Whether this order may be sent now: it is not already running, has not just failed, and
+    /// would not abort a rescue.
     pub(crate) fn may_send(&self, order: RedisOrder, now: Time) -> bool {
         let pending = self.pending();
         !self.failed_within(order, ORDER_RETRY_DELAY, now)
@@ -483,22 +511,21 @@ impl OrderTracker {
             && pending != Some(order)
     }
 
-    /// Whether this order was the last one that was refused or failed, within this time.
+    /// Whether this is the last order that failed, and it failed within `window`.
     pub(crate) fn failed_within(&self, order: RedisOrder, window: Duration, now: Time) -> bool {
         self.last_failure.is_some_and(|(failed, at)| failed == order && now.since(at) < window)
     }
 
-    /// Whether that was within this time.
     pub(crate) fn promotion_failed_within(&self, window: Duration, now: Time) -> bool {
         self.promotion_failed_at.is_some_and(|at| now.since(at) < window)
     }
 
-    /// This copy was saved, or could not be.
+    /// Notes that saving this copy was attempted. A failed attempt is not repeated either.
     pub(crate) fn set_rescued(&mut self, copy: Option<ReplicationInfo>) {
         self.rescued = copy.map(|copy| (copy.run_id, copy.offset));
     }
 
-    /// Whether exactly this copy was saved, or could not be.
+    /// Whether saving exactly this copy was attempted.
     pub(crate) fn is_rescued(&self, copy: &ReplicationInfo) -> bool {
         self.rescued == Some((copy.run_id, copy.offset))
     }

@@ -20,8 +20,8 @@ use crate::{
     RedisState, ReplicationInfo, RunId, Time, Version,
 };
 
-/// Number of Redis addresses that are probed at the same time. All are probed eventually: the most
-/// important ones first, the others in turn. The limit leaves room for single probes.
+/// Limits the probes that a search for the master runs at the same time. Likely masters go first,
+/// and the other addresses take turns. The limit leaves the driver room for single probes.
 const MAX_CONCURRENT_PROBES: usize = 56;
 
 /// The last known master, which the driver watches over a permanent connection.
@@ -31,55 +31,53 @@ pub(crate) struct MasterWatch {
     pub(crate) current: Option<WatchedMasterState>,
 }
 
-/// The master that is watched over an identified connection.
+/// What the permanent connection shows of the watched master.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct WatchedMasterState {
-    /// The run that is meant.
     pub(crate) master: Master,
-    /// The newest copy state of that run, and when it arrived.
+    /// The newest `INFO` of that Redis process, and when it arrived.
     pub(crate) info: Option<(ReplicationInfo, Time)>,
-    /// When it last answered anything.
+    /// When the master last answered, even if only with `-BUSY`.
     pub(crate) heard_at: Option<Time>,
-    /// Since when it does not answer.
+    /// Since when the master has not answered.
     pub(crate) silent_since: Option<Time>,
-    /// It is gone, restarted, or another one.
+    /// The address refuses connections, or another Redis process answers there.
     pub(crate) gone: bool,
-    /// Since when another run answers at its address.
+    /// Since when another Redis process has answered at the master's address.
     pub(crate) replaced_at: Option<Time>,
 }
 
-/// All probes.
 #[derive(Debug, Default)]
 pub(crate) struct ProbeCache {
     slots: BTreeMap<RedisAddr, ProbeSlot>,
 }
 
-/// One address that was asked.
+/// The probes of one address.
 #[derive(Debug, Default)]
 struct ProbeSlot {
-    /// The question that is out, and the best copy known when it was sent.
+    /// When the unanswered probe was sent, and the best copy known at that time.
     pending: Option<(Time, Option<DataCopy>)>,
-    /// The newest answer.
     outcome: Option<ProbeOutcome>,
 }
 
-/// What was found at an address.
+/// The result of a probe.
 #[derive(Clone, Copy, Debug, Hash)]
 pub(crate) struct ProbeOutcome {
     pub(crate) state: RedisState,
-    /// When the question was sent: everything in the answer is younger.
+    /// When the probe was sent. The answer describes a later moment.
     pub(crate) sent_at: Time,
-    /// The best copy known when the question was sent: a living master is not behind it.
+    /// The best copy known when the probe was sent. A surviving master cannot be behind it,
+    /// although it may be behind a copy that was read later.
     pub(crate) best_copy: Option<DataCopy>,
     received_at: Time,
 }
 
-/// Where a master might be.
+/// The addresses at which a surviving master might be.
 #[derive(Debug, Default)]
 pub(crate) struct ProbeTargets {
-    /// Somebody says that the master is there.
+    /// A leadership, a replica or a peer names these addresses as the master.
     pub(crate) likely_masters: BTreeSet<RedisAddr>,
-    /// These, and all other addresses at which a Redis of this hive may be.
+    /// The likely masters, and every other address at which a Redis of this hive may be.
     pub(crate) all: BTreeSet<RedisAddr>,
 }
 
@@ -94,7 +92,7 @@ impl Election {
         }
     }
 
-    /// The copy of the master that this node leads or follows, as far as it is known.
+    /// The copy of the current leadership's master, as far as it is known.
     pub(crate) fn master_copy(&self) -> Option<DataCopy> {
         let leadership = self.leadership()?;
         let own = self.local.copy();
@@ -104,8 +102,8 @@ impl Election {
         }
     }
 
-    /// The copy of the master of a leadership, from the watched connection, a probe, or its node.
-    /// The newest one counts, so one that was read after the promotion comes before others.
+    /// The copy of this leadership's remote master, from the watch, a probe or a heartbeat. A
+    /// reading from after its promotion is preferred, then the one with the highest offset.
     pub(crate) fn copy_of_master(&self, leadership: &Leadership) -> Option<DataCopy> {
         let master = leadership.master;
         let watched = self.watch.info();
@@ -125,7 +123,7 @@ impl Election {
         Some(DataCopy { lineage: Some(master.lineage), provisional_lineage: false, term, ..copy })
     }
 
-    /// The copy state of the run that is master, as far as it is known.
+    /// An `INFO` in which this Redis process is a master, from any source.
     pub(crate) fn master_info(&self, run_id: HexId) -> Option<ReplicationInfo> {
         let own = self.local.info();
         let watched = self.watch.info();
@@ -136,7 +134,7 @@ impl Election {
             .find(|info| info.run_id == run_id && info.role == RedisRole::Master)
     }
 
-    /// What the watched connection shows of this master.
+    /// The newest `INFO` of this master, if it is the watched one.
     pub(crate) fn watched_info_of(&self, master: &Master) -> Option<ReplicationInfo> {
         let watched = self.watch.of_run(master.run_id)?;
         watched.info.map(|(info, _)| info)
@@ -164,7 +162,7 @@ impl Election {
         (copy.info.run_id == leadership.master.run_id).then_some((copy.offset, peer.heartbeat_at))
     }
 
-    /// Whether the master takes orders now.
+    /// Whether the master of this leader would execute an order now.
     pub(crate) fn is_master_responsive(&self) -> bool {
         if !self.is_acting_leader() {
             return self.local.responsive;
@@ -175,8 +173,8 @@ impl Election {
         })
     }
 
-    /// 2.10: whether this run of Redis answers at the master's address. An announcement may be
-    /// older than a stranger that uses the address by now.
+    /// Whether the announced Redis process answers at the master's address. A foreign Redis may
+    /// have taken the address since the leader announced it (2.10).
     pub(crate) fn is_master_verified(&self, master: &Master) -> bool {
         self.watch.of_run(master.run_id).is_some_and(|watched| {
             watched.info.is_some() && !watched.gone && watched.silent_since.is_none()
@@ -195,7 +193,8 @@ impl Election {
         }
     }
 
-    /// Probes one Redis, unless a probe is running or one that was sent at `not_before` or later has an answer.
+    /// Probes one Redis, unless a probe is running or one that was sent at `not_before` or later
+    /// has an answer.
     pub(crate) fn probe(&mut self, addr: RedisAddr, not_before: Time) {
         self.probes.request(addr, not_before, self.now(), None, &mut self.actions);
     }
@@ -204,8 +203,8 @@ impl Election {
         self.probes.fresh(addr, self.now()).map(|probe| probe.state)
     }
 
-    /// 4.3: where a master might be: the last one known, what the own Redis replicates and so on up
-    /// the chain, what others see, and every listed address.
+    /// Where a surviving master might be (4.3): the last known master, the master of the local
+    /// Redis and of every probed replica, the masters that peers name, and every listed address.
     pub(crate) fn probe_targets(&self) -> ProbeTargets {
         let now = self.now();
         let mut likely_masters = BTreeSet::new();
@@ -227,7 +226,8 @@ impl Election {
         likely_masters.retain(is_remote_master);
         let reported = self.peers.heartbeats(now).filter_map(|(_, _, heartbeat)| heartbeat.redis);
         let listed = self.addresses.listed().map(|(addr, _)| self.redis_addr_of(addr));
-        // Collected at once: there may be hundreds, and every turn of an election asks several times.
+        // Collect the set in one go, which is faster than inserting. There may be hundreds of
+        // addresses, and this runs several times in every tick of an election.
         let all = likely_masters
             .iter()
             .copied()
@@ -238,7 +238,7 @@ impl Election {
         ProbeTargets { likely_masters, all }
     }
 
-    /// Asks every target that has no answer younger than `after`.
+    /// Probes every target that has not answered a probe sent at `not_before` or later.
     pub(crate) fn probe_all(&mut self, not_before: Time) {
         self.probe_each(|_, _| not_before);
     }
@@ -272,9 +272,9 @@ impl Election {
         }
     }
 
-    /// Probes the addresses that were not probed since the election began. An earlier probe without
-    /// an answer also counts if the leader was already silent then, because waiting for silence
-    /// takes the whole election timeout.
+    /// Probes the targets that were not probed since the campaign began at `started_at`. An
+    /// unanswered probe from shortly before counts too, because waiting for a second timeout would
+    /// delay the failover.
     pub(crate) fn probe_for_campaign(&mut self, started_at: Time) {
         let refresh_before = self.now() - self.settings.heartbeat_interval * 2;
         let not_before = |election: &Election, addr| {
@@ -288,7 +288,8 @@ impl Election {
         self.probe_each(not_before);
     }
 
-    /// Whether the search of a campaign that began then has given what it can.
+    /// Whether every target that could be a surviving master has answered or timed out since the
+    /// campaign began at `started_at`.
     pub(crate) fn campaign_probes_done(&self, started_at: Time) -> bool {
         let recent = started_at - self.settings.heartbeat_interval * 2;
         let replicas: BTreeSet<RedisAddr> = self
@@ -300,7 +301,8 @@ impl Election {
             })
             .filter_map(|(_, _, heartbeat)| heartbeat.redis)
             .collect();
-        // A replica whose node is heard is not a living master, so its answer is not waited for.
+        // A Redis that its own node reports as a replica is no surviving master, so its answer is
+        // not waited for.
         self.probe_targets().all.into_iter().all(|addr| {
             self.probes.has_outcome_since(addr, started_at)
                 || self.was_silent_before_campaign(addr, started_at)
@@ -318,8 +320,8 @@ impl Election {
         self.probes.fresh(addr, self.now()).is_some_and(|a| a.sent_at >= early && is_down(a.state))
     }
 
-    /// Whether all targets answered a probe that is at least as recent as `after`. With
-    /// `not_silent`, targets that did not answer the last time are not waited for.
+    /// Whether all targets have answered a probe sent at `not_before` or later. With `skip_silent`,
+    /// targets whose last probe timed out are not waited for.
     pub(crate) fn all_probed_since(&self, not_before: Time, skip_silent: bool) -> bool {
         self.probe_targets().all.into_iter().all(|addr| {
             let silent = || {
@@ -329,7 +331,7 @@ impl Election {
         })
     }
 
-    /// Whether the search for a living master has given what it can.
+    /// Whether the first round of the search for a surviving master has ended.
     pub(crate) fn are_probes_done(&self) -> bool {
         match &self.role.current {
             Role::Candidate(candidate) => candidate.probes_done,
@@ -341,7 +343,7 @@ impl Election {
         }
     }
 
-    /// Answers to older questions say nothing about whether a master lives.
+    /// A probe that was sent before this time is too old to show that a master has survived.
     pub(crate) fn oldest_valid_probe(&self) -> Time {
         match &self.role.current {
             Role::Starting => {
@@ -354,7 +356,8 @@ impl Election {
 
     // --- The surviving master ---
 
-    /// 4.3: the living master that this node sees: the one with the highest epoch, then by data.
+    /// The surviving master that this node has found (4.3). Of several, the one with the highest
+    /// epoch counts, then the one with the better copy.
     pub(crate) fn surviving_master(&self) -> Option<SurvivingMaster> {
         if ablated!(self, no_surviving_master) {
             return None;
@@ -390,15 +393,18 @@ impl Election {
 
     fn local_surviving_master(&self) -> Option<SurvivingMaster> {
         let info = self.local.info()?;
-        // A running order may still change the copy state.
+        // An unanswered order may be about to demote the local Redis.
         let is_idle = self.orders.pending().is_none() && self.local.silent_since.is_none();
         if self.local.deposed || self.local.gone || !is_idle {
             return None;
         }
-        // A copy of the stream that this master writes can only be behind, whatever the two readings show.
+        // A replica of this master cannot be ahead of it, even if its offset was read later and is
+        // higher. So copies of the same stream are excluded.
         self.as_surviving_master(self.settings.redis, &info, self.best_copy(Some(info.replid)))
     }
 
+    /// Checks that this Redis is a master of this hive with a complete copy that is not behind
+    /// `best_copy`.
     fn as_surviving_master(
         &self,
         addr: RedisAddr,
@@ -425,7 +431,8 @@ impl Election {
         })
     }
 
-    /// The highest epoch in which this run was master, as far as reachable nodes know.
+    /// The highest epoch in which this Redis process was the master, as far as this node and its
+    /// peers know.
     fn last_epoch_as_master(&self, run_id: HexId) -> Epoch {
         let own = self
             .role
@@ -444,7 +451,8 @@ impl Election {
         others.chain(own).max().unwrap_or_default()
     }
 
-    /// The copy of a living master: as its node states it or this one read it, else as much as others state.
+    /// The copy of a surviving master: as its own node reports it, or as this node probed it, or
+    /// else built from the few facts in `surviving`.
     pub(crate) fn copy_of_surviving_master(&self, surviving: &SurvivingMaster) -> DataCopy {
         let (now, run_id) = (self.now(), surviving.master.run_id);
         let same = |copy: &DataCopy| copy.info.run_id == run_id;
@@ -479,7 +487,7 @@ impl Election {
         self.copy_from_info(info, Some(surviving.master.lineage))
     }
 
-    /// The copy of a master that was asked, and not stated by its node.
+    /// The copy of a master of which only `INFO` was read, without a report from its node.
     pub(crate) fn copy_from_info(&self, info: ReplicationInfo, lineage: Option<HexId>) -> DataCopy {
         let metadata = self.stored_copy(&info).map(|copy| copy.term);
         DataCopy {
@@ -495,17 +503,16 @@ impl Election {
 }
 
 impl MasterWatch {
-    /// The same, if it is this run.
+    /// The watched master, if it is this Redis process.
     pub(crate) fn of_run(&self, run_id: RunId) -> Option<WatchedMasterState> {
         self.current.filter(|watched| watched.master.run_id == run_id)
     }
 
-    /// The newest copy state of the watched master, and when it arrived.
     pub(crate) fn info(&self) -> Option<(ReplicationInfo, Time)> {
         self.current?.info
     }
 
-    /// Watches this master from now on. Returns `false` if it does already.
+    /// Watches this master from now on. Returns `false` if it is already watched.
     pub(crate) fn set(&mut self, wanted: Option<Master>) -> bool {
         let run = |master: Master| (master.addr, master.run_id);
         if wanted.map(run) == self.current.map(|watched| run(watched.master)) {
@@ -522,7 +529,8 @@ impl MasterWatch {
         true
     }
 
-    /// What the connection to this address shows. Returns `true` if the watched run answered.
+    /// Records what the connection to this address shows. Returns `true` if the watched process
+    /// answered `INFO`.
     pub(crate) fn record_state(&mut self, addr: RedisAddr, state: RedisState, now: Time) -> bool {
         let Some(watched) = self.current.as_mut().filter(|it| it.master.addr == addr) else {
             return false;
@@ -550,7 +558,7 @@ impl MasterWatch {
         false
     }
 
-    /// The copy state that an order left behind, if it went to the watched master.
+    /// Records the `INFO` that followed an order, if it comes from the watched master.
     pub(crate) fn record_info(&mut self, info: ReplicationInfo, now: Time) {
         if let Some(watched) = &mut self.current
             && watched.master.run_id == info.run_id
@@ -561,8 +569,8 @@ impl MasterWatch {
 }
 
 impl ProbeCache {
-    /// Asks this address, unless an answer to a question at least as young as `after` is there or out. Returns whether
-    /// it asked.
+    /// Probes this address, unless a probe is running or one that was sent at `not_before` or later
+    /// has an answer. Returns whether it sent a probe.
     pub(crate) fn request(
         &mut self,
         addr: RedisAddr,
@@ -582,19 +590,18 @@ impl ProbeCache {
         true
     }
 
-    /// Questions that are out.
+    /// The number of running probes.
     pub(crate) fn pending_count(&self, now: Time) -> usize {
         let is_pending =
             |slot: &&ProbeSlot| slot.pending.is_some_and(|(at, _)| now.since(at) < PROBE_TIMEOUT);
         self.slots.values().filter(is_pending).count()
     }
 
-    /// When the question was sent that this address answered last.
+    /// When the last finished probe of this address was sent.
     pub(crate) fn last_sent_at(&self, addr: RedisAddr) -> Option<Time> {
         self.slots.get(&addr)?.outcome.map(|outcome| outcome.sent_at)
     }
 
-    /// An answer came.
     pub(crate) fn record(&mut self, addr: RedisAddr, state: RedisState, now: Time) {
         if let Some(slot) = self.slots.get_mut(&addr)
             && let Some((sent_at, best_copy)) = slot.pending.take()
@@ -603,13 +610,13 @@ impl ProbeCache {
         }
     }
 
-    /// The newest answer, if it still says something.
+    /// The newest result for this address, unless it is older than [`MAX_PROBE_AGE`].
     pub(crate) fn fresh(&self, addr: RedisAddr, now: Time) -> Option<ProbeOutcome> {
         let outcome = self.slots.get(&addr)?.outcome?;
         (now.since(outcome.received_at) < MAX_PROBE_AGE).then_some(outcome)
     }
 
-    /// The newest answer of at most this age.
+    /// The newest result for this address, unless it is older than `max_age`.
     pub(crate) fn state_within(
         &self,
         addr: RedisAddr,
@@ -620,18 +627,18 @@ impl ProbeCache {
         (now.since(outcome.received_at) < max_age).then_some(outcome.state)
     }
 
-    /// The newest answer, however old.
+    /// The newest result for this address, however old.
     pub(crate) fn last_state(&self, addr: RedisAddr) -> Option<RedisState> {
         self.slots.get(&addr)?.outcome.map(|outcome| outcome.state)
     }
 
-    /// Whether this address answered a question at least as young as `after`.
+    /// Whether a probe of this address that was sent at `not_before` or later has a result.
     pub(crate) fn has_outcome_since(&self, addr: RedisAddr, not_before: Time) -> bool {
         let outcome = self.slots.get(&addr).and_then(|slot| slot.outcome);
         outcome.is_some_and(|outcome| outcome.sent_at >= not_before)
     }
 
-    /// Keeps only these addresses.
+    /// Forgets all addresses that are no longer targets.
     pub(crate) fn retain(&mut self, targets: &ProbeTargets) {
         self.slots.retain(|addr, _| targets.all.contains(addr));
     }

@@ -19,20 +19,22 @@ use crate::{
     RedisRole, ReplicationInfo, Time, Version, WaitReason,
 };
 
-/// The story of the present change.
+/// The events that the driver has not taken yet, and the facts that later events need.
 #[derive(Debug, Default)]
 pub(crate) struct EventLog {
     events: Vec<Event>,
+    /// Why the last leadership ended, until there is a leader again.
     pub(crate) cause: Option<Cause>,
     /// What this node waits for, as it was last reported.
     pub(crate) wait_reason: WaitReason,
-    /// What the last master reported last, and how often data had been replaced on purpose by then.
+    /// The newest `INFO` of the last master, and the number of restores in its term.
     last_master: Option<(ReplicationInfo, u16)>,
-    /// The bytes that the losing one of two leaders has alone, until there is another master. The inner `None`: unknown.
+    /// The bytes that this node lost in a split brain, until the next master is known. `Some(None)`
+    /// if it lost an unknown amount.
     pub(crate) split_brain_loss: Option<Option<u64>>,
     /// When the lack of a leader was last reported.
     leaderless_reported_at: Option<Time>,
-    /// The last peer that reported an order to lead, and the epoch of that order.
+    /// The last peer that reported a transfer of the leadership to itself, and the new epoch.
     pub(crate) transfer_target: Option<(NodeId, Epoch)>,
 }
 
@@ -44,17 +46,15 @@ impl Election {
         core::mem::take(&mut self.event_log.events)
     }
 
-    /// Adds an event.
     pub(crate) fn report(&mut self, kind: EventKind, epoch: Epoch, reason: impl Into<String>) {
         self.event_log.push(Event { at: self.clock.wall, epoch, kind, reason: reason.into() });
     }
 
-    /// A phase of a change begins.
     pub(crate) fn report_phase(&mut self, phase: Phase) {
         self.report(EventKind::Phase(phase), self.epochs.highest, "");
     }
 
-    /// Warns once per reason.
+    /// Reports what this node waits for, unless that has not changed.
     pub(crate) fn report_wait_reason(&mut self, reason: WaitReason) {
         let text = reason.text.clone();
         if self.event_log.set_wait_reason(reason) && !text.is_empty() {
@@ -64,8 +64,8 @@ impl Election {
         }
     }
 
-    /// Reports a new leadership, before the role changes. The last leadership may have ended unnoticed, while this
-    /// process was stopped.
+    /// Reports a new leadership. Call it before the role changes, because it reads the previous
+    /// one. If no cause is known, the last leadership ended while this process was suspended.
     pub(crate) fn report_new_leader(
         &mut self,
         kind: fn(NewLeader) -> EventKind,
@@ -78,11 +78,12 @@ impl Election {
         let planned = match self.role.candidate().and_then(|candidate| candidate.successor) {
             Some(successor) => successor == leadership.leader,
             None if leadership.leader == self.settings.me => cause == Some(Cause::Planned),
-            // The request to hold clients was late, and the leader did not wait for this node.
+            // This node may have missed the request to hold its clients, and then knows of the
+            // switchover only from the successor's heartbeat.
             None => self.event_log.was_transferred(&leadership),
         };
         let cause = match cause {
-            // Other nodes only heard that the leader stepped down.
+            // A follower only saw the leader step down, but the cause was the switchover.
             _ if planned => Cause::Planned,
             Some(cause) => cause,
             None if previous_master.is_some() => Cause::Suspended,
@@ -94,7 +95,6 @@ impl Election {
         self.event_log.record_leader_found();
     }
 
-    /// Reports the answer to a vote request.
     pub(crate) fn report_vote_answer(
         &mut self,
         voter: NodeId,
@@ -114,7 +114,7 @@ impl Election {
         );
     }
 
-    /// What all candidates bring into the election, this node first.
+    /// The copies of this node and of all reachable peers, for the journal.
     pub(crate) fn copy_summaries(&self) -> Vec<CopySummary> {
         let own = CopySummary::new(self.settings.me, self.local.copy(), self.settings.priority);
         let others = self.peers.reachable(self.now());
@@ -123,7 +123,8 @@ impl Election {
         [own].into_iter().chain(others).collect()
     }
 
-    /// Notes what the master reports about its data. If it is a new one, reports what it lacks.
+    /// Tracks the master's offset. When another Redis becomes the master, reports how many bytes of
+    /// the previous master it lacks.
     pub(crate) fn report_lost_bytes(&mut self) {
         let Some(last) = self.role.last_leadership else { return };
         let reported = self.peers.heartbeat(last.leader, self.now()).and_then(|leader| leader.copy);
@@ -140,7 +141,7 @@ impl Election {
         }
     }
 
-    /// Reports that there is no leader, if that lasts.
+    /// Reports that this node has no leader, if that lasts unusually long.
     pub(crate) fn report_leaderless(&mut self) {
         let (now, since) = (self.now(), self.role.leader_lost_at);
         let is_starting = self.role.last_leadership.is_none();
@@ -152,7 +153,8 @@ impl Election {
         }
     }
 
-    /// What is to be said of the version of a master that is chosen; nothing where all are the same.
+    /// A remark on the Redis version of the chosen master, to append to an event: an older Redis
+    /// may be unable to replicate from a newer one. Empty if all versions are the same.
     pub(crate) fn describe_version_risk(&self, chosen: NodeId) -> String {
         let own = self.local.copy().map(|copy| (self.settings.me, copy));
         let heartbeats = self.peers.heartbeats(self.now());
@@ -178,7 +180,7 @@ impl Election {
 
     // --- Status ---
 
-    /// What is to be shown.
+    /// A snapshot of the election on this node.
     pub fn status(&self) -> ElectionStatus {
         let now = self.now();
         let listed = self.addresses.listed().map(|(addr, address)| {
@@ -252,7 +254,7 @@ impl Election {
         unheard.map(|(addr, address)| (addr, self.now().since(address.added_at))).collect()
     }
 
-    /// The current step of a switchover, or why a stopping node does not stop.
+    /// The text of [`ElectionStatus::activity`].
     fn describe_activity(&self) -> String {
         match self.switchover() {
             Some(switchover) => format!(
@@ -267,7 +269,7 @@ impl Election {
         }
     }
 
-    /// Why this node leads with the Redis of another one, for people.
+    /// Names the master if this node is an acting leader, and is empty otherwise.
     pub(crate) fn describe_acting_leader(&self) -> String {
         match self.leadership() {
             Some(leadership) if self.is_acting_leader() => {
@@ -279,7 +281,6 @@ impl Election {
 }
 
 impl EventLog {
-    /// Adds an event.
     pub(crate) fn push(&mut self, event: Event) {
         if let EventKind::LeaderLost { cause } | EventKind::SteppedDown { cause, .. } = event.kind {
             self.cause = Some(cause);
@@ -287,25 +288,26 @@ impl EventLog {
         self.events.push(event);
     }
 
-    /// Notes what this node waits for. Returns `true` if that is news.
+    /// Notes what this node waits for. Returns whether that has changed.
     pub(crate) fn set_wait_reason(&mut self, reason: WaitReason) -> bool {
         let changed = self.wait_reason != reason;
         self.wait_reason = reason;
         changed
     }
 
-    /// Whether the leader reported an order for this leadership.
+    /// Whether this leadership's leader reported that the leadership was transferred to it.
     pub(crate) fn was_transferred(&self, leadership: &Leadership) -> bool {
         self.transfer_target == Some((leadership.leader, leadership.epoch))
     }
 
-    /// There is a leader again.
+    /// Forgets the facts about the time without a leader.
     pub(crate) fn record_leader_found(&mut self) {
         (self.cause, self.leaderless_reported_at) = (None, None);
     }
 
-    /// The master reports this. If it is another one than before, returns how many bytes it lacks. `restores` counts how
-    /// often data was replaced on purpose (2.11): such data is not lost.
+    /// Records an `INFO` of the master. If the master has changed, returns how many bytes of the
+    /// previous one it lacks. Data that a restore replaced on purpose, which shows in `restores`,
+    /// does not count as lost.
     pub(crate) fn record_master_info(
         &mut self,
         master: ReplicationInfo,
@@ -320,7 +322,8 @@ impl EventLog {
         self.split_brain_loss.take().unwrap_or(Some(lost))
     }
 
-    /// Whether to report now that there is no leader `since` then: after a while, longer at a start, and then every minute.
+    /// Whether to report now that there has been no leader since `since`. The first report comes
+    /// after a delay, which is longer at the start, and then one follows every minute.
     pub(crate) fn should_report_leaderless(
         &mut self,
         since: Time,

@@ -21,49 +21,46 @@ use crate::{
 const SUSPENDED_MESSAGE: &str =
     "this node was suspended for longer than --peer-timeout: restore the file again";
 
-/// A file on its way into the local Redis.
+/// A file or an import that the local Redis is loading.
 #[derive(Debug)]
 pub(crate) struct PendingRestore {
-    /// The request that is answered at the end.
     token: u64,
-    /// The Redis that loads it.
+    /// The Redis process that loads the data.
     run_id: RunId,
-    /// Where its sidecar sends it.
+    /// Where the sidecar serves the data.
     pub(crate) from: RedisAddr,
-    /// The replication id that the data gets; `None`: the data still changes, until
-    /// [`AdminRequest::Cutover`](crate::io::Ask::Cutover) ends that.
+    /// The replication id that the data gets. `None` for an import until
+    /// [`AdminRequest::Cutover`](crate::AdminRequest::Cutover), because its data still changes.
     replid: Option<ReplId>,
     lineage: LineageId,
-    /// What it is for.
     kind: RestoreKind,
-    /// Redis has all data, which gets this term.
+    /// The term that the data gets. It is set once Redis has all data.
     pub(crate) term: Option<Term>,
 }
 
-/// What new data is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum RestoreKind {
     /// A file replaces the data of the hive (2.11).
     Restore,
-    /// The data of another server does (2.12).
+    /// The data of an outside server replaces the data of the hive (2.12).
     Import,
-    /// An empty hive begins with a file (2.13).
+    /// An empty hive starts from a backup (2.13).
     Bootstrap,
 }
 
-/// A file in the local Redis that no leader has taken yet.
+/// A restored copy in the local Redis that has not become the master yet.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RestoredCopy {
     run_id: RunId,
-    /// The person who asked for it was told that it failed.
+    /// The operator was told that the restore had failed.
     reported_failed: bool,
 }
 
 impl Election {
     // --- Requests ---
 
-    /// Lets the local Redis load the file that is sent from this address, or follow the server behind it, whose data has no
-    /// final replication id.
+    /// Lets the local Redis load the file that is served at `from`. Without a `replid` this is an
+    /// import, which follows an outside server until the cutover.
     pub(crate) fn start_restore(&mut self, token: u64, from: RedisAddr, replid: Option<ReplId>) {
         let (validated, kind) = match replid {
             None => (self.validate_import(), RestoreKind::Import),
@@ -79,7 +76,7 @@ impl Election {
         }
     }
 
-    /// Answers whether the local Redis could follow another server now.
+    /// Answers whether an import could start now.
     pub(crate) fn handle_check_import(&mut self, token: u64) {
         let (result, message) = match self.validate_import() {
             Err(refusal) => refusal,
@@ -88,7 +85,7 @@ impl Election {
         self.respond(token, result, message);
     }
 
-    /// The data of the followed server replaces that of the hive.
+    /// Finishes an import, so that its data replaces the data of the hive.
     pub(crate) fn handle_cutover(&mut self, token: u64, replid: ReplId, dry_run: bool) {
         let (result, message) = match self.validate_cutover(replid) {
             Err(refusal) => refusal,
@@ -98,13 +95,15 @@ impl Election {
             if let Some(restore) = &mut self.restore {
                 restore.replid = Some(replid);
             }
-            // Clients wait for this.
+            // Continue in this tick: the outside server accepts no writes, so its clients are
+            // waiting.
             self.refresh_restore();
         }
         self.respond(token, result, message);
     }
 
-    /// The hive, which has no copy, begins with this data.
+    /// Gives a hive without any copy its first data. The driver has compared the backups of all
+    /// nodes, and chosen `data` (2.13).
     pub(crate) fn handle_bootstrap(&mut self, token: u64, data: InitialData) {
         let (result, message) = match (self.validate_bootstrap(), data) {
             (Err(reason), _) => (AdminResult::Conflict, reason),
@@ -115,7 +114,8 @@ impl Election {
                     Some(PendingRestore { token, run_id, from, replid, lineage, kind, term });
                 return;
             }
-            // A promotion gives them a backlog. So the copy is complete, and elected like one whose sidecar has restarted.
+            // The promotion gives the keys from the disk a backlog. The copy then counts as
+            // complete, and is elected like a master whose sidecar has restarted.
             (Ok(empty), InitialData::Disk)
                 if empty.keys > 0 && !empty.is_loading_from_sidecar() =>
             {
@@ -136,10 +136,11 @@ impl Election {
         self.respond(token, result, message);
     }
 
-    /// The file is not sent any longer. If Redis does not have all of it, it returns to its master. If no leader
-    /// has taken a loaded file by now, it never replaces the data of the hive.
+    /// Ends a restore or an import. If Redis does not have all data, it returns to its master. A
+    /// loaded file that has not become the master by now never will.
     pub(crate) fn handle_end_restore(&mut self, token: u64) {
-        // Detached by an order that is out, data without a lineage and a term could win by its size.
+        // A restore that has its term must be completed. Redis may already be detaching, and its
+        // data could then win by size alone, without a lineage and a term.
         if self.restore.as_ref().is_some_and(|restore| restore.term.is_none()) {
             self.fail_restore("the file did not arrive completely");
         }
@@ -152,11 +153,13 @@ impl Election {
 
     // --- What may prevent a request ---
 
-    /// The run that may load a file now, and the lineage of its copy.
+    /// Checks that the local Redis may load a file now. Returns its run id and the lineage of its
+    /// copy.
     ///
     /// # Errors
     ///
-    /// Why there is none, as a sentence for people. [`AdminResult::Ineligible`]: a copy is not in sync, which can change soon.
+    /// A sentence for the operator. [`AdminResult::Ineligible`] means that a later attempt may
+    /// succeed, for example when all copies are in sync.
     fn validate_restore(&self) -> Result<(RunId, LineageId), (AdminResult, String)> {
         let refused = |reason: &str| Err((AdminResult::Conflict, String::from(reason)));
         let ineligible = |reason| Err((AdminResult::Ineligible, reason));
@@ -189,8 +192,9 @@ impl Election {
         self.validate_spare_copy().and_then(|()| self.validate_restore())
     }
 
-    /// 8.3: while the local Redis follows another server, for days perhaps, writes are confirmed by the others. A file is
-    /// loaded soon, and a hive without keys has no writers.
+    /// Checks that `--sync-replicas` can do without the local copy during an import, which may take
+    /// days (8.3). A restore is not checked because it ends soon, and neither is a hive without
+    /// keys, which has no writers.
     fn validate_spare_copy(&self) -> Result<(), (AdminResult, String)> {
         let has_keys = self.master_copy().is_some_and(|copy| copy.info.keys > 0);
         let needs_all = self.sync.enabled && !self.settings.sync_preferred;
@@ -207,7 +211,8 @@ impl Election {
         }
     }
 
-    /// Whether the settings and the other nodes allow to replace the data.
+    /// Checks that nothing forbids replacing the data: a pause, a shutdown, or a node of the first
+    /// release.
     fn validate_data_replacement(&self) -> Result<(), (AdminResult, String)> {
         let refused = |reason: &str| Err((AdminResult::Conflict, String::from(reason)));
         if self.pause.is_on() {
@@ -241,7 +246,8 @@ impl Election {
         }
     }
 
-    /// The local Redis, if the whole hive is empty, as far as it can be known.
+    /// Checks that the whole hive is empty, as far as that can be known. Returns the `INFO` of the
+    /// local Redis.
     fn validate_bootstrap(&self) -> Result<ReplicationInfo, String> {
         if !matches!(self.role.current, Role::Candidate(_)) {
             return Err(String::from("this node has just started, or has a leader"));
@@ -262,7 +268,8 @@ impl Election {
 
     // --- Loading the data ---
 
-    /// Notices that Redis has loaded the file, and then that it is detached: from then on its copy counts.
+    /// Advances a restore. When Redis has loaded the data, its new term is stored. When Redis is
+    /// then detached, the copy starts to count.
     pub(crate) fn refresh_restore(&mut self) {
         self.refresh_restored_copy();
         // If all servers restart empty later, the backups are compared again.
@@ -296,13 +303,15 @@ impl Election {
             self.local.term = Some(term);
             let replaces = term.restores > 0;
             if replaces {
-                // 8.3: nothing that was acknowledged before has to be in the data from now on.
+                // The new data replaces all acknowledged writes, so this copy counts although it
+                // lacks them (8.3).
                 self.sync.lost_until = None;
             }
             if kind == RestoreKind::Restore && !replaces {
                 return self.fail_restore(SUSPENDED_MESSAGE);
             }
-            // The other server may be lost, but a file still exists.
+            // Only a restore can be revoked: the file still exists, whereas an import may be the
+            // last copy of the outside server.
             if kind == RestoreKind::Restore {
                 self.restored = Some(RestoredCopy { run_id: info.run_id, reported_failed: false });
             }
@@ -315,18 +324,20 @@ impl Election {
             }
         } else if let Some(restore) = &mut self.restore {
             restore.term = Some(term);
-            // A sidecar that restarts after this knows what the copy is worth.
+            // Store the term before Redis is detached, so that a restarted sidecar knows how the
+            // copy ranks.
             self.store_metadata();
         }
     }
 
-    /// A leader takes new data at once, or not at all: what clients write meanwhile would be lost. So the data loses its
-    /// rank when a pause begins, or when the request has failed.
+    /// Revokes a restored copy when a pause begins or the request has failed. It must become the
+    /// master at once or never, because whatever clients write meanwhile would be lost.
     fn refresh_restored_copy(&mut self) {
         let Some(RestoredCopy { run_id, reported_failed }) = self.restored else { return };
         let info = self.local.info();
         let is_waiting = info.is_some_and(|it| it.run_id == run_id && it.is_detached());
-        // While clients are held, the leader is handing over to this node.
+        // While clients are held, the leader is already handing over to this node, so it is too
+        // late to revoke.
         let expired = (reported_failed || self.pause.is_on()) && !self.hold.active.is_some();
         if is_waiting && expired {
             self.rank_local_copy_last();
@@ -336,12 +347,14 @@ impl Election {
         }
     }
 
-    /// 3: this process was suspended. Clients have written to the present data since, and nobody may expect the restore any
-    /// more. So the file never replaces it. The server of an import refuses writes until the hive has its data.
+    /// Revokes a restore after this process was suspended (3). Clients have kept writing to the old
+    /// data, and the operator may no longer expect the restore. An import continues, because its
+    /// outside server refuses writes until the hive has the data.
     pub(crate) fn invalidate_restore(&mut self) {
         if let Some(restore) = self.restore.as_mut().filter(|it| it.kind == RestoreKind::Restore) {
             match &mut restore.term {
-                // Redis may have been ordered to detach from the file, so its copy gets this term.
+                // Redis may already be detaching, which makes the copy count. So it gets the lowest
+                // term.
                 Some(term) => *term = Term::default(),
                 None => self.fail_restore(SUSPENDED_MESSAGE),
             }
@@ -357,13 +370,13 @@ impl Election {
         }
     }
 
-    /// All other copies of the hive rank before the local one, so it is replaced by theirs.
+    /// Gives the local copy the lowest term, so that it is replaced by the hive's data.
     fn rank_local_copy_last(&mut self) {
         self.local.term = Some(Term::default());
         self.sync.mark_copy_lost();
     }
 
-    /// Above the terms of all known copies.
+    /// A term above those of all known copies.
     fn restored_term(&self) -> Term {
         let ranking = self.ranking();
         let known = ranking.copies.iter().filter_map(|copy| copy.term).chain(self.master_term());
@@ -371,26 +384,29 @@ impl Election {
         Term { restores: restores.saturating_add(1), epoch: self.epochs.highest }
     }
 
-    /// While the backup is loaded: why it must not replace anything any more.
+    /// Whether the hive has got a leader or data, which the backup that is being loaded must not
+    /// replace.
     pub(crate) fn hive_has_data(&self) -> bool {
         self.leadership().is_some() || self.require_no_peer_data().is_err()
     }
 
-    /// Data that is complete and does not count yet.
+    /// The metadata for data that Redis has loaded in full, and that does not count yet.
     pub(crate) fn restored_copy(&self) -> Option<StoredCopy> {
         let restore = self.restore.as_ref()?;
         let (replid, term) = restore.replid.zip(restore.term)?;
         Some(StoredCopy { replid, term, lineage: Some(restore.lineage) })
     }
 
-    /// Whether no leader has taken the restored copy yet. A sidecar that restarts now cannot know later whether clients
-    /// have written to the present data since, so the copy gets no rank in the stored text.
+    /// Whether the restored copy has not become the master yet. Until then it is stored with the
+    /// lowest term: a restarted sidecar could not know how much clients have written to the old
+    /// data since.
     pub(crate) fn is_restore_unadopted(&self) -> bool {
         let ready = |it: &PendingRestore| it.kind == RestoreKind::Restore && it.term.is_some();
         self.restored.is_some() || self.restore.as_ref().is_some_and(ready)
     }
 
-    /// An empty node waits for the file that its Redis receives.
+    /// Keeps an empty node from becoming the first master while its Redis loads a backup or an
+    /// import.
     pub(crate) fn require_no_restore(&self) -> Result<(), WaitReason> {
         match self.restore {
             None => Ok(()),

@@ -10,41 +10,40 @@ use crate::peers::KnownPeer;
 use crate::voter::{OwnVote, VoteStep};
 use crate::{Election, Epoch, Leadership, NodeId, NodeRole, Route, Time, WallTime};
 
-/// The role of a node, with its timers: leaving the role drops them.
+/// The role of a node with the state of that role. Leaving the role drops the state, and with it
+/// the role's timers.
 #[derive(Debug)]
 pub(crate) enum Role {
-    /// 4.9. Since its start.
+    /// The node has just started or woken, and waits to hear the others (4.9).
     Starting,
-    /// Without a leader.
     Candidate(Box<CandidateState>),
-    /// Has this leader.
     Following(Leadership),
-    /// Leads.
     Leading(Box<LeaderState>),
 }
 
 /// Why a node changes its role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TransitionReason {
-    /// It has heard the other nodes since its start, or waited long enough.
+    /// The node has heard the others since its start, or waited long enough.
     StartupDone,
-    /// Its process was stopped for longer than `--peer-timeout`.
+    /// The process was suspended for longer than `--peer-timeout`.
     Suspended,
-    /// It hears a leader, or its own leader continues in another epoch.
+    /// The node hears a leader, or its leader continues in a new epoch.
     LeaderHeard,
-    /// Its leader is silent, restarted, or has stepped down.
+    /// The leader is silent, has restarted or has stepped down.
     LeaderLost,
-    /// Its leader orders it to promote its copy.
+    /// The leader has transferred the leadership to this node, which has to promote its Redis
+    /// first.
     PromotionOrdered,
-    /// Its leader hands over to it, and its Redis is the master already.
+    /// An acting leader has transferred the leadership to this node, whose Redis is already the
+    /// master.
     LeadershipTransferred,
-    /// It has all the votes that it needs, or has promoted its copy as ordered.
+    /// The node has the votes that it needs, or has promoted its Redis after a transfer.
     Elected,
-    /// It steps down.
     SteppedDown,
 }
 
-/// Every change of the role that there is: from, to, why, and the rule in docs/election-rules.md.
+/// All allowed changes of the role: from, to, the reason, and the rule in docs/election-rules.md.
 pub(crate) const TRANSITIONS: [(NodeRole, NodeRole, TransitionReason, &str); 14] = {
     use NodeRole::{Candidate, Follower, Leader, Starting};
     [
@@ -65,21 +64,25 @@ pub(crate) const TRANSITIONS: [(NodeRole, NodeRole, TransitionReason, &str); 14]
     ]
 };
 
-/// The role, and what stays when it changes.
+/// The current role, and the state that outlives a change of the role.
 #[derive(Debug)]
 pub(crate) struct RoleState {
+    /// Only [`RoleState::transition`] may assign this.
     pub(crate) current: Role,
+    /// The current leadership, or the last one that this node followed or led.
     pub(crate) last_leadership: Option<Leadership>,
     pub(crate) vote: Option<OwnVote>,
+    /// When this node last lost its leader, started or woke.
     pub(crate) leader_lost_at: Time,
+    /// When this node last became a candidate, on the wall clock.
     pub(crate) leaderless_since: WallTime,
-    /// Since when the present leadership is known, and its epoch.
+    /// The epoch of the newest leadership that was followed or led.
     epoch: Epoch,
+    /// Since when this node has known `epoch`.
     pub(crate) epoch_since: Time,
 }
 
 impl RoleState {
-    /// A node that starts now.
     pub(crate) fn new(now: Time, wall: WallTime) -> RoleState {
         RoleState {
             current: Role::Starting,
@@ -92,7 +95,7 @@ impl RoleState {
         }
     }
 
-    /// The role as it is stated to others.
+    /// The role as it is reported to peers.
     pub(crate) fn kind(&self) -> NodeRole {
         match self.current {
             Role::Starting => NodeRole::Starting,
@@ -102,8 +105,8 @@ impl RoleState {
         }
     }
 
-    /// The only place where the role changes. A node that has a leader gives no vote, so entering these roles takes
-    /// a vote back.
+    /// Changes the role; no other code does. A node that has a leader is bound by no vote, so
+    /// becoming a follower or leader clears the vote.
     pub(crate) fn transition(&mut self, to: Role, reason: TransitionReason, now: Time) {
         let from = self.kind();
         self.current = to;
@@ -123,7 +126,6 @@ impl RoleState {
         }
     }
 
-    /// What a node without a leader remembers.
     pub(crate) fn candidate(&self) -> Option<&CandidateState> {
         match &self.current {
             Role::Candidate(candidate) => Some(candidate),
@@ -131,7 +133,6 @@ impl RoleState {
         }
     }
 
-    /// The same, to change it.
     pub(crate) fn candidate_mut(&mut self) -> Option<&mut CandidateState> {
         match &mut self.current {
             Role::Candidate(candidate) => Some(candidate),
@@ -139,17 +140,14 @@ impl RoleState {
         }
     }
 
-    /// The vote request that is out.
     pub(crate) fn candidacy(&self) -> Option<&Candidacy> {
         self.candidate()?.candidacy.as_ref()
     }
 
-    /// The same, to change it.
     pub(crate) fn candidacy_mut(&mut self) -> Option<&mut Candidacy> {
         self.candidate_mut()?.candidacy.as_mut()
     }
 
-    /// What a leader remembers.
     pub(crate) fn leader(&self) -> Option<&LeaderState> {
         match &self.current {
             Role::Leading(leader) => Some(leader),
@@ -157,7 +155,6 @@ impl RoleState {
         }
     }
 
-    /// The same, to change it.
     pub(crate) fn leader_mut(&mut self) -> Option<&mut LeaderState> {
         match &mut self.current {
             Role::Leading(leader) => Some(leader),
@@ -165,12 +162,10 @@ impl RoleState {
         }
     }
 
-    /// Whether it leads.
     pub(crate) fn is_leader(&self) -> bool {
         matches!(self.current, Role::Leading(_))
     }
 
-    /// Whether it follows a leader.
     pub(crate) fn is_follower(&self) -> bool {
         matches!(self.current, Role::Following(_))
     }
@@ -184,7 +179,8 @@ impl RoleState {
         }
     }
 
-    /// This leader continues in a new epoch, or the stream of its master has another id.
+    /// Updates this leader's leadership, which has a new epoch or whose master has a new
+    /// replication id.
     pub(crate) fn update_leadership(&mut self, leadership: Leadership) {
         if let Role::Leading(leader) = &mut self.current {
             leader.leadership = leadership;
@@ -192,7 +188,7 @@ impl RoleState {
         }
     }
 
-    /// Notes since when the epoch of the present leadership is known, and returns that.
+    /// Notes when the current leadership's epoch began for this node, and returns that time.
     pub(crate) fn update_epoch_since(&mut self, now: Time) -> Time {
         if let Some(leadership) = self.leadership()
             && leadership.epoch != self.epoch
@@ -202,19 +198,19 @@ impl RoleState {
         self.epoch_since
     }
 
-    /// How long it has had no leader; zero while it has one.
+    /// How long this node has had no leader; zero while it has one.
     pub(crate) fn leaderless_for(&self, now: Time) -> Duration {
         if self.leadership().is_some() { Duration::ZERO } else { now.since(self.leader_lost_at) }
     }
 
-    /// The vote has come this far.
     pub(crate) fn set_vote_step(&mut self, step: VoteStep) {
         if let Some(vote) = &mut self.vote {
             vote.step = step;
         }
     }
 
-    /// INV-3: a node with a leader, or with a vote request of its own, has no vote out.
+    /// Checks INV-3: a node that has a leader or requests votes is not bound by a vote for another
+    /// node.
     pub(crate) fn check_invariants(&self) {
         let (requests_votes, has_voted) = (self.candidacy().is_some(), self.vote.is_some());
         assert!(!(has_voted && self.leadership().is_some()), "INV-3: has a leader and a vote out");
@@ -222,16 +218,25 @@ impl RoleState {
     }
 }
 
-/// Nobody counts to the middle of the numbers: that is 25 elections a second for 178,000 years.
+/// Any number below this is accepted. No hive gets this far: it takes 25 elections a second for
+/// 178,000 years.
 const ALWAYS_PLAUSIBLE_BELOW: u64 = 1 << 47;
 
-/// Beyond it nodes that were apart differ by less than this.
+/// Above [`ALWAYS_PLAUSIBLE_BELOW`], a number may exceed the known one by this much. Nodes that
+/// were partitioned differ by less.
 const MAX_PLAUSIBLE_JUMP: u64 = 1 << 32;
 
-/// The epochs that this node knows.
+/// The epochs that this node knows (4.10).
+///
+/// Every election counts on from the highest known epoch. One frame with the largest possible
+/// number would thus prevent all further elections until every node has restarted. So an epoch that
+/// a frame only mentions is accepted only if it is plausible. An epoch in which a node keeps
+/// leading or requesting votes is accepted at any height.
 #[derive(Debug, Default)]
 pub(crate) struct Epochs {
+    /// The highest epoch seen anywhere.
     pub(crate) highest: Epoch,
+    /// The highest epoch in which this node voted, requested votes, led or followed.
     pub(crate) joined: Epoch,
     /// The epoch that is being prepared, and the node that will lead it (8.3).
     pub(crate) prepared: Option<(Epoch, NodeId)>,
@@ -240,37 +245,39 @@ pub(crate) struct Epochs {
 }
 
 impl Epochs {
-    /// Counts on from an epoch that was mentioned, if it is believable.
+    /// Raises the highest epoch to one that a frame mentions, if that is plausible.
     pub(crate) fn observe(&mut self, epoch: Epoch) {
         if self.is_plausible(epoch) {
             self.highest = self.highest.max(epoch);
         }
     }
 
-    /// Counts on from an epoch that this node prepares for a leader, and does not take part in yet (8.3).
+    /// Announces an epoch for `leader` without joining it yet. With `--sync-replicas`, the members
+    /// must store an epoch before it begins (8.3).
     pub(crate) fn prepare_for(&mut self, epoch: Epoch, leader: NodeId) {
         self.prepared = Some((epoch, leader));
         self.highest = self.highest.max(epoch.min(Epoch::MAX));
     }
 
-    /// The epoch that is being prepared for this leader, unless another one came first.
+    /// The epoch that is being prepared for this leader, unless a later epoch has appeared since.
     pub(crate) fn prepared_for(&self, leader: NodeId) -> Option<Epoch> {
         let (epoch, prepared_for) = self.prepared?;
         (prepared_for == leader && epoch >= self.highest && epoch > self.joined).then_some(epoch)
     }
 
-    /// Counts on from the epoch of a leadership that there is, or that a node asks for.
+    /// Notes that this node leads, follows, votes or requests votes in this epoch. It will not vote
+    /// in it again.
     pub(crate) fn join(&mut self, epoch: Epoch) {
         self.joined = self.joined.max(epoch.min(Epoch::MAX));
         self.highest = self.highest.max(self.joined);
     }
 
-    /// Whether nodes can have counted to this epoch.
+    /// Whether elections can have reached this epoch.
     pub(crate) fn is_plausible(&self, epoch: Epoch) -> bool {
         ablated!(self, accepts_any_epoch) || is_plausible(epoch.0, self.highest.0)
     }
 
-    /// INV-1: no epoch led, followed or voted for is above the highest seen, nor above the limit.
+    /// Checks INV-1: no joined epoch is above the highest one seen, and none is above the limit.
     pub(crate) fn check_invariants(&self) {
         let Epochs { highest, joined, .. } = self;
         assert!(joined <= highest, "INV-1: joined {joined}, above {highest}");
@@ -278,20 +285,24 @@ impl Epochs {
     }
 }
 
-/// Whether a number that was only mentioned is one that nodes can have counted to.
+/// Whether counting can have reached `observed`, given the highest `known` number. Epochs and the
+/// counter of pause mode both use it.
 pub(crate) fn is_plausible(observed: u64, known: u64) -> bool {
     observed < known.max(ALWAYS_PLAUSIBLE_BELOW).saturating_add(MAX_PLAUSIBLE_JUMP)
 }
 
 impl Election {
-    /// 4.10: whether a peer may lead, or ask to, in this epoch: one that was heard only for a moment may not
-    /// lift the others to any height.
+    /// Whether this peer may lead or request votes in this epoch. An implausible epoch is only
+    /// accepted from a peer that has been heard for a heartbeat interval, so one stray frame cannot
+    /// use up the epochs (4.10).
     pub(crate) fn is_epoch_credible(&self, peer: &KnownPeer, epoch: Epoch) -> bool {
         self.epochs.is_plausible(epoch)
             || peer.heartbeat_at.since(peer.first_heard_at) >= self.settings.heartbeat_interval
     }
 
-    /// Checks INV-1 to INV-4 of docs/invariants.md. A violation is a bug in this crate, never the fault of a peer or a Redis. The panic ends the process and with it the proxies, so no client reaches a wrong master.
+    /// Checks INV-1 to INV-4 of docs/invariants.md. A violation is a bug in this crate, never the
+    /// fault of a peer or a Redis. The panic ends the process and with it the proxies, so no client
+    /// reaches a wrong master.
     pub(crate) fn check_invariants(&self) {
         self.epochs.check_invariants();
         if let Some(leadership) = self.leadership() {
@@ -321,7 +332,7 @@ mod tests {
     use super::*;
     use crate::examples::{LEADERSHIP, NODE_1, NODE_2};
 
-    /// The table of the manual has the same rows.
+    /// The table in docs/election-rules.md has the same rows as [`TRANSITIONS`].
     #[test]
     fn the_manual_lists_every_change() {
         let manual = include_str!("../../docs/election-rules.md");

@@ -22,74 +22,83 @@ use crate::{
     NodeId, RedisAddr, RedisRole, ReplicationInfo, Route, RunId, Time,
 };
 
-/// Offsets kept: the last ones may be beyond what a successor has.
+/// The number of the master's offsets that are kept. The newest ones may be beyond what the next
+/// master has, and an older one then lets idle sessions move.
 const MAX_READINGS: usize = 4;
 
-/// The route of the proxies, and how many of its changes all their threads have.
+/// The route of the proxies, and whether all their threads have applied it.
 #[derive(Debug)]
 pub(crate) struct RoutingState {
     pub(crate) route: Route,
-    /// Grows with every route. 0: none was set yet.
+    /// The number of the newest route; 0 before the first one.
     id: u64,
     confirmed_id: u64,
+    /// The latest epoch in which clients were routed. They never return to an older one.
     forwarded_epoch: Epoch,
     clients: ClientFlow,
-    /// The newest master, and since when clients wait for its replicas; `None`: they do not, or no longer.
+    /// The newest master, and since when clients have waited for its replicas. The inner `None`
+    /// means that they do not wait.
     replica_wait: Option<(RunId, Option<Time>)>,
 }
 
-/// What the clients of this node experience.
+/// Whether the clients of this node are served, for the events that report how long they were held.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ClientFlow {
-    /// This node has just started, and they wait for the first master.
+    /// This node has just started, and clients wait for the first master.
     New,
     Served,
-    /// Since then.
+    /// Clients have been held since this time.
     Held(Time),
 }
 
-/// The hold of this node's clients, and the wait after a switchover that failed.
+/// The hold of this node's clients during a switchover (6.2), and the delay after a failed
+/// switchover.
 #[derive(Debug, Default)]
 pub(crate) struct HoldState {
     pub(crate) active: Option<ActiveHold>,
+    /// No automatic switchover starts before this time.
     pub(crate) retry_at: Option<Time>,
 }
 
-/// A hold at a leader's word.
+/// A hold that a leader has requested. It applies only to that leadership.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ActiveHold {
     leader: NodeId,
     incarnation: Incarnation,
     epoch: Epoch,
     until: Time,
-    /// The leader has not received the confirmation yet.
+    /// This node has not yet confirmed the hold to the leader.
     ack_pending: bool,
 }
 
-/// What the master of the present sessions has stated.
+/// The recent offsets of the master to which the client sessions are connected. They bound what a
+/// session can have seen.
 #[derive(Debug, Default)]
 pub(crate) struct SessionTracker {
     master: Option<RunId>,
     readings: VecDeque<MasterReading>,
-    /// What it had when it was demoted for a planned change. Later it acknowledges nothing.
+    /// The master's `INFO` after a switchover demoted it. It acknowledges no write beyond this
+    /// offset.
     final_info: Option<ReplicationInfo>,
-    /// When the last answer came that was not asked for by the core.
+    /// When the last periodic `INFO` of the master arrived.
     last_polled_at: Option<Time>,
-    /// Since when no thread passes on requests, while the clients are held for a planned change.
+    /// Since when all proxy threads have held their clients for a switchover.
     pub(crate) held_since: Option<Time>,
 }
 
 #[derive(Debug)]
 struct MasterReading {
-    /// The question was sent after this.
+    /// The `INFO` was requested at this time or later.
     requested_at: Time,
     info: ReplicationInfo,
 }
 
 impl Election {
-    /// Forwards clients to the master of this leadership. Clients are never sent to a master of an
-    /// older epoch: if this node has already forwarded in a later epoch, the leader first continues
-    /// in a new one (5).
+    /// Routes clients to the master of this leadership, or holds them if a switchover, a split
+    /// brain or missing replicas require it.
+    ///
+    /// Clients never return to an older epoch. If this node has already forwarded in a later one,
+    /// they are held until the leader continues in a new epoch (5).
     pub(crate) fn open_route(&mut self, leadership: Leadership) {
         if !self.routing.try_advance_epoch(leadership.epoch) {
             return self.set_route(Route::Hold);
@@ -106,7 +115,7 @@ impl Election {
         self.set_route(route);
     }
 
-    /// Sets the route of all proxies, if it is another one.
+    /// Sends this route to the proxies, unless they already have it.
     pub(crate) fn set_route(&mut self, route: Route) {
         if !self.routing.is_new(&route) {
             return;
@@ -118,8 +127,8 @@ impl Election {
         }
         let id = self.routing.set(route.clone());
         if master_changed {
-            // The lease of one master is none for the clients of another: it begins when the last
-            // thread has this route.
+            // A thread that still forwards to the old master must not get the new master's lease.
+            // So the lease waits until all threads have this route.
             self.lease.required_route = id;
         }
         self.publish_lease();
@@ -138,7 +147,8 @@ impl Election {
         }
     }
 
-    /// Whether clients wait because this master is new and would refuse their writes: replicas are about to connect to it.
+    /// Whether to hold clients for a moment because a new master's replicas are about to attach.
+    /// Until then, `min-replicas-to-write` would make it refuse their writes.
     pub(crate) fn should_wait_for_replicas(&mut self, leadership: &Leadership) -> bool {
         let (now, needed, master) =
             (self.now(), self.min_replicas_floor() as usize, leadership.master);
@@ -149,7 +159,7 @@ impl Election {
         let others =
             self.peers.heartbeats(now).filter(|(_, _, heartbeat)| heartbeat.redis_responsive);
         let copies = others.filter_map(|(_, _, heartbeat)| heartbeat.copy).chain(own);
-        // An empty Redis has to load all data first, which may take long.
+        // An empty Redis is not waited for: it needs a full sync first, which may take long.
         let complete =
             copies.filter(|copy| copy.is_complete() && copy.info.run_id != master.run_id);
         let (attached, detached): (Vec<DataCopy>, Vec<DataCopy>) =
@@ -160,7 +170,8 @@ impl Election {
 
     // --- Holding clients for a switchover ---
 
-    /// Does what leaders said about holding.
+    /// Handles the leader's requests to hold or release clients, confirms a hold once the proxies
+    /// have applied it, and ends a hold that has expired.
     pub(crate) fn handle_holds(&mut self) {
         let now = self.now();
         for (from, hold) in core::mem::take(&mut self.inbox.holds) {
@@ -178,7 +189,8 @@ impl Election {
         }
         let waited = self.routing.replica_wait_deadline().is_some_and(|until| now >= until);
         if waited && self.leadership().is_none() && self.routing.held_master().is_some() {
-            // There is no master any more that could open the route.
+            // The leader is lost, so `open_route` will not end the wait for replicas. Clients wait
+            // for the next master instead.
             self.set_route(Route::Hold);
         }
     }
@@ -201,7 +213,8 @@ impl Election {
         self.open_route(leadership);
     }
 
-    /// Clients continue if the leadership is still the same. If it has ended, they wait.
+    /// Ends the hold. With a leader, clients are forwarded again; without one, they wait for the
+    /// next master.
     fn end_hold(&mut self) {
         if !self.hold.end() {
             return;
@@ -210,7 +223,8 @@ impl Election {
             Some(leadership) => {
                 let held = self.routing.held_master().is_some();
                 self.open_route(leadership);
-                // If they still wait, the switchover was made, and they wait for the replicas of the new master.
+                // If clients are still held, the switchover succeeded, and they wait for the
+                // replicas of the new master.
                 if held && self.routing.held_master().is_none() {
                     self.report(EventKind::SwitchoverRolledBack, leadership.epoch, "");
                 }
@@ -220,7 +234,8 @@ impl Election {
         }
     }
 
-    /// Whether clients of this leadership are held.
+    /// Whether a switchover of this leadership holds the clients, at the leader's request or
+    /// because this node runs it.
     pub(crate) fn is_holding_for(&self, leadership: &Leadership) -> bool {
         let requested = self.hold.applies_to(leadership, self.now());
         requested
@@ -231,7 +246,7 @@ impl Election {
 
     // --- Which sessions move to the next master ---
 
-    /// Which of the present sessions live on under this route, which is about to be set.
+    /// Which of the current sessions may continue on this route, which is about to be set.
     pub(crate) fn move_policy_for(&mut self, route: &Route) -> MovePolicy {
         let policy = match (route, route.run_id()) {
             (Route::Refuse { .. }, _) => MovePolicy::None,
@@ -248,7 +263,8 @@ impl Election {
         policy
     }
 
-    /// All threads hold the clients: what the master states from now on is all they will have seen.
+    /// Notes that all proxy threads hold their clients. Any offset that the master reports from now
+    /// on covers everything that they have seen.
     pub(crate) fn mark_sessions_held(&mut self) {
         if self.routing.held_master().is_some() {
             let now = self.now();
@@ -256,7 +272,8 @@ impl Election {
         }
     }
 
-    /// As [`Election::mark_sessions_held`], and asks the master; `true` when it has answered or had its time.
+    /// Asks the master for its offset once the clients are held, so that their sessions can move.
+    /// Returns `true` when the master has answered or the wait has timed out.
     pub(crate) fn poll_held_offset(&mut self) -> bool {
         self.mark_sessions_held();
         let (Some(master), Some(held_since)) =
@@ -272,14 +289,13 @@ impl Election {
 }
 
 impl RoutingState {
-    /// At the start clients are held.
     pub(crate) fn new() -> RoutingState {
         let clients = ClientFlow::New;
         let (route, forwarded_epoch) = (Route::Hold, Epoch(0));
         RoutingState { route, id: 0, confirmed_id: 0, forwarded_epoch, clients, replica_wait: None }
     }
 
-    /// The master whose clients are held where they are, if the newest route says so.
+    /// The master whose clients are held, if the route is [`Route::Held`].
     pub(crate) fn held_master(&self) -> Option<RedisAddr> {
         match self.route {
             Route::Held { master, .. } => Some(master),
@@ -292,7 +308,7 @@ impl RoutingState {
         self.route != *route || self.id == 0
     }
 
-    /// Whether clients that were served wait as soon as this route is set.
+    /// Notes that clients are held if this route stops serving them. Returns whether it does.
     pub(crate) fn record_hold_start(&mut self, route: &Route, now: Time) -> bool {
         let starts = self.clients == ClientFlow::Served && !matches!(route, Route::Forward { .. });
         if starts {
@@ -308,12 +324,12 @@ impl RoutingState {
         self.id
     }
 
-    /// Every thread has the route with this number, and so none older.
+    /// Notes that every proxy thread has applied the route with this number.
     pub(crate) fn confirm(&mut self, id: u64) {
         self.confirmed_id = self.confirmed_id.max(id);
     }
 
-    /// Clients are served from now on. Returns how long they were held.
+    /// Notes that clients are served again. Returns how long they were held.
     pub(crate) fn record_served(&mut self, now: Time) -> Option<Duration> {
         match core::mem::replace(&mut self.clients, ClientFlow::Served) {
             ClientFlow::Held(since) => Some(now.since(since)),
@@ -321,18 +337,18 @@ impl RoutingState {
         }
     }
 
-    /// Whether every thread has the route with this number.
+    /// Whether every proxy thread has applied the route with this number, or a later one.
     pub(crate) fn is_confirmed(&self, id: u64) -> bool {
         self.confirmed_id >= id
     }
 
-    /// Whether every thread has the newest route.
+    /// Whether every proxy thread has applied the newest route.
     pub(crate) fn is_applied(&self) -> bool {
         self.is_confirmed(self.id)
     }
 
-    /// Whether clients still wait for replicas of this master. They do so only once for each: a route that was open
-    /// stays open.
+    /// Whether clients still wait for the replicas of this master. They wait only once for each
+    /// master, so a replica that fails later does not hold them again.
     pub(crate) fn update_replica_wait(
         &mut self,
         run_id: RunId,
@@ -346,12 +362,12 @@ impl RoutingState {
         since.is_some()
     }
 
-    /// When they have waited for long enough.
+    /// When clients stop waiting for the replicas.
     pub(crate) fn replica_wait_deadline(&self) -> Option<Time> {
         self.replica_wait.and_then(|(_, since)| since).map(|since| since + REPLICA_ATTACH_TIMEOUT)
     }
 
-    /// Whether clients may be sent on in this epoch. From then on they may not be in an older one.
+    /// Whether clients may be forwarded in this epoch. After that, no older epoch is allowed.
     pub(crate) fn try_advance_epoch(&mut self, epoch: Epoch) -> bool {
         let allowed = epoch >= self.forwarded_epoch;
         self.forwarded_epoch = self.forwarded_epoch.max(epoch);
@@ -360,12 +376,13 @@ impl RoutingState {
 }
 
 impl HoldState {
-    /// The leader asks for a hold, and for an answer.
+    /// Starts a hold that the leader has requested, and that this node has to confirm.
     pub(crate) fn start(&mut self, leadership: &Leadership, now: Time) {
         self.active = Some(ActiveHold::new(leadership, now + MAX_HOLD, true));
     }
 
-    /// The switchover of this node was ordered: its own hold, which began then, ends like any other.
+    /// Keeps the hold of a leader that has transferred the leadership. It began at `since`, and
+    /// expires like a follower's hold.
     pub(crate) fn continue_after_transfer(&mut self, leadership: &Leadership, since: Time) {
         self.active = Some(ActiveHold::new(leadership, since + MAX_HOLD, false));
     }
@@ -380,7 +397,7 @@ impl HoldState {
         self.active.map(|hold| hold.until)
     }
 
-    /// Whether clients of this leadership are held.
+    /// Whether the hold is for this leadership and has not expired.
     pub(crate) fn applies_to(&self, leadership: &Leadership, now: Time) -> bool {
         self.active.is_some_and(|hold| {
             hold.leader == leadership.leader
@@ -390,24 +407,25 @@ impl HoldState {
         })
     }
 
-    /// The leader that waits for an answer, and its epoch.
+    /// The leader that waits for the confirmation of the hold, and its epoch.
     pub(crate) fn pending_ack(&self) -> Option<(NodeId, Epoch)> {
         self.active.filter(|hold| hold.ack_pending).map(|hold| (hold.leader, hold.epoch))
     }
 
-    /// The leader has its answer.
+    /// Notes that the confirmation of the hold was sent.
     pub(crate) fn mark_acked(&mut self) {
         if let Some(hold) = &mut self.active {
             hold.ack_pending = false;
         }
     }
 
-    /// A switchover was undone, or could not begin.
+    /// Delays the next automatic switchover, after one was rolled back or could not start.
     pub(crate) fn record_failure(&mut self, now: Time) {
         self.retry_at = Some(now + SWITCHOVER_RETRY_DELAY);
     }
 
-    /// This node begins to lead: nothing of the last leadership is left.
+    /// Forgets the hold and the delay of the previous leadership, when this node becomes the
+    /// leader.
     pub(crate) fn reset(&mut self) {
         *self = HoldState::default();
     }
@@ -421,7 +439,8 @@ impl ActiveHold {
 }
 
 impl SessionTracker {
-    /// A route was set. Where it leads nowhere the sessions of the last master are still there.
+    /// Notes a new route. A route to another master starts a new record. A route without a master
+    /// keeps it, because the sessions still exist.
     pub(crate) fn record_route(&mut self, route: &Route) {
         match route.run_id() {
             Some(run_id) if self.master != Some(run_id) => {
@@ -434,11 +453,11 @@ impl SessionTracker {
         }
     }
 
-    /// An answer to a question sent after this moment.
+    /// Records an `INFO` of the master that was requested at `requested_at` or later.
     pub(crate) fn record_reading(&mut self, info: &ReplicationInfo, requested_at: Time) {
         self.record_if_demoted(info);
         let newer = self.readings.back().is_none_or(|last| requested_at > last.requested_at);
-        // Once it was demoted it may show the copy of another master.
+        // After its demotion, this Redis may report the offset of another master's stream.
         let is_master = info.role == RedisRole::Master && !info.loading;
         if self.master == Some(info.run_id) && is_master && newer {
             if self.readings.len() == MAX_READINGS {
@@ -448,8 +467,9 @@ impl SessionTracker {
         }
     }
 
-    /// The copy state of a Redis. If it is the master of these sessions, and was demoted while they are held, this is
-    /// all that they will have seen: a new stream begins before it accepts writes again.
+    /// Records the final offset if `info` shows that the master was demoted while its clients are
+    /// held. They cannot see more than that, because Redis starts a new stream before it accepts
+    /// writes again.
     pub(crate) fn record_if_demoted(&mut self, info: &ReplicationInfo) {
         let is_same_stream = self.readings.back().is_some_and(|before| {
             before.info.replid == info.replid && before.info.offset <= info.offset
@@ -461,7 +481,8 @@ impl SessionTracker {
         }
     }
 
-    /// An answer that came by itself.
+    /// Records a periodic `INFO`. The time of its request is unknown, but later than the previous
+    /// answer.
     pub(crate) fn record_poll(&mut self, info: &ReplicationInfo, now: Time) {
         if self.master == Some(info.run_id)
             && let Some(before) = self.last_polled_at.replace(now)
@@ -470,8 +491,8 @@ impl SessionTracker {
         }
     }
 
-    /// The sessions that may continue on a master with this copy state, or on any master if it is
-    /// not known.
+    /// Which sessions may continue on a master that reports `next`. With `None`, the next master is
+    /// not known yet, and is assumed to have all data.
     pub(crate) fn move_policy(
         &self,
         next: Option<&ReplicationInfo>,
@@ -494,7 +515,7 @@ impl SessionTracker {
         }
     }
 
-    /// No thread passes on requests any more, while the clients are held for a planned change.
+    /// Notes that all proxy threads hold their clients for a switchover.
     pub(crate) fn mark_held(&mut self, now: Time) {
         self.held_since.get_or_insert(now);
     }

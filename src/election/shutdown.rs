@@ -12,27 +12,29 @@ use crate::switchover::SwitchoverInitiator;
 use crate::timers::COPY_RETIRE_TIMEOUT;
 use crate::{Action, CopyState, DataCopy, Election, NodeRole, Time};
 
-/// How far a shutdown is, and why it waits.
+/// The progress of a shutdown, and why the process still runs.
 #[derive(Debug, Default)]
 pub(crate) struct ShutdownState {
+    /// The process has received a stop signal.
     pub(crate) requested: bool,
-    /// When the first turn after that was, in time awake.
+    /// When the first tick after the stop signal ran.
     started_at: Option<Time>,
-    /// Since when there has been a reason to stay.
+    /// Since when the hive has needed this node.
     needed_since: Option<Time>,
-    /// When a copy on another node last made progress, and what all of them amounted to then.
+    /// When a full sync last made progress.
     progress_at: Option<Time>,
     transferred_bytes: u64,
-    /// Why it stays.
+    /// Why the process still runs, for the status.
     pub(crate) blocked_reason: String,
     pub(crate) may_exit: bool,
-    /// Since when it has only waited for the last confirmation.
+    /// When the driver first called [`Election::confirm_exit`] after the last [`Action::Exit`].
     exit_requested_at: Option<Time>,
 }
 
 impl Election {
-    /// Whether the process may end now, after [`Action::Exit`]. To be asked when its clients are gone, and again until it
-    /// may: a node with another copy has to be heard once more, because it may have died together with the last clients.
+    /// Whether the process may exit now. After [`Action::Exit`], call this when the last client is
+    /// gone, and repeat it until it returns `true`. It waits for one more heartbeat from a node
+    /// with another copy, because that node may have died together with the last clients.
     pub fn confirm_exit(&mut self) -> bool {
         let now = self.now();
         let since = self.shutdown.request_exit(now);
@@ -40,7 +42,7 @@ impl Election {
             && (self.copy_needed_reason(since).is_none() || !self.is_within_last_copy_timeout(now))
     }
 
-    /// One turn of a stopping node.
+    /// Hands over the leadership, and decides whether the process may exit.
     pub(crate) fn tick_shutdown(&mut self) {
         let now = self.now();
         if self.shutdown.start(now) {
@@ -55,7 +57,8 @@ impl Election {
             self.shutdown.blocked_reason = message;
             self.hold.record_failure(now);
         }
-        // 8.3: clients would wait for this copy until the others know that it no longer counts.
+        // With `--sync-mode preferred`, writes would wait for this copy until the other nodes know
+        // that it no longer counts (8.3).
         let started_at = self.shutdown.started_at.unwrap_or(now);
         if !self.shutdown.may_exit
             && self.must_announce_retired_copy()
@@ -63,7 +66,8 @@ impl Election {
         {
             return;
         }
-        // Judged in every turn until the process has ended: the node that had another copy may die before that.
+        // This is checked in every tick until the process has ended, because the node with the
+        // other copy may die before that.
         let reason = self.exit_block_reason();
         self.shutdown.set_needed(reason.is_some(), now);
         match reason {
@@ -72,7 +76,7 @@ impl Election {
         }
     }
 
-    /// The process must not end now.
+    /// Keeps the process running, and cancels an exit that was already allowed.
     fn block_exit(&mut self, reason: String) {
         self.shutdown.blocked_reason = reason;
         if self.shutdown.set_may_exit(false) {
@@ -80,7 +84,8 @@ impl Election {
         }
     }
 
-    /// The process may end as soon as its clients are gone, unless this node is needed again before that.
+    /// Lets the process exit when its clients are gone. A non-empty `reason` means that the hive
+    /// still needed this node, but the wait has timed out.
     fn allow_exit(&mut self, reason: String) {
         if !self.shutdown.set_may_exit(true) {
             return;
@@ -93,28 +98,31 @@ impl Election {
         self.actions.push(Action::Exit);
     }
 
-    /// Why this node has to stay, if it has to.
+    /// Why this node has to stay; `None` if it may exit. The text is empty if the wait is too short
+    /// to be worth showing.
     fn exit_block_reason(&self) -> Option<String> {
         if self.switchover().is_some() {
             return Some(String::new());
         }
         let since = self.shutdown.started_at?;
-        // If a switchover was undone, it is tried again first, as long as another node may take over.
+        // If a switchover was undone, it is tried again first, as long as another node may take
+        // over.
         let may_switch_over =
             self.role.is_leader() && !self.pause.is_on() && self.has_other_in_sync_copy(since);
         self.copy_needed_reason(since)
             .or_else(|| may_switch_over.then(|| self.shutdown.blocked_reason.clone()))
     }
 
-    /// Why the other nodes need the copy of this one, if they do, by what was heard after this time.
+    /// Why the hive still needs the local copy; `None` if it does not. Only what was read or heard
+    /// after `since` counts.
     fn copy_needed_reason(&self, since: Time) -> Option<String> {
         let own = self.local.copy()?;
         let is_loading = is_loading_from_master(&own);
         if !own.is_complete() && !is_loading {
             return None;
         }
-        // The last copy state does not include writes of the last moment. A hung Redis keeps its
-        // copy.
+        // Wait for a new `INFO`, because the last one may lack the latest writes. A hung Redis is
+        // judged by its last `INFO`.
         let read_at = self.local.read_at();
         if self.local.responsive && read_at <= Some(since) {
             return Some(String::new());
@@ -136,8 +144,8 @@ impl Election {
         }))
     }
 
-    /// Whether another reachable node holds a copy in sync. If several nodes stop at the same time, the leader stays: for
-    /// it, only nodes count that are not shutdown.
+    /// Whether another reachable node has a copy in sync and will keep it. A stopping peer counts
+    /// only if it is the leader, so the leader stays if all nodes stop at the same time.
     fn has_other_in_sync_copy(&self, since: Time) -> bool {
         let is_leader = self.role.is_leader();
         // Without a leader, a node that was suspended may still say that its old copy is in sync.
@@ -149,7 +157,7 @@ impl Election {
                 .is_none_or(|(ranking, own)| ranking.compare(copy, own) != Ordering::Less)
         };
         self.peers.reachable(self.now()).any(|(_, peer, heartbeat)| {
-            // A node that has been silent since then, or while this process slept, may be gone.
+            // A peer that was not heard after `since`, or after this process woke, may be dead.
             let heard = peer.heartbeat_at > since && self.is_heard_since_wake(peer);
             let in_sync = heartbeat.copy.is_some_and(|copy| copy.in_sync && has_all(&copy));
             let is_staying =
@@ -158,7 +166,8 @@ impl Election {
         })
     }
 
-    /// Whether to keep waiting: a copy may start, or is making progress.
+    /// Whether to keep waiting for another copy: `--last-copy-timeout` has not passed since the
+    /// wait began or a full sync last made progress.
     fn is_within_last_copy_timeout(&self, now: Time) -> bool {
         let waiting_since = self.shutdown.waiting_since().unwrap_or(now);
         now.since(waiting_since) < self.settings.last_copy_timeout
@@ -169,7 +178,8 @@ impl Election {
             let copy = heartbeat.copy.filter(|copy| !copy.in_sync && !heartbeat.stopping)?;
             (copy.info.syncing || copy.info.loading).then_some(copy)
         });
-        // This node may stay because of a copy that its own Redis loads.
+        // The local Redis counts too: this node may be staying because it still loads the only
+        // copy.
         let loading = others.chain(self.local.copy().filter(is_loading_from_master));
         let sizes = loading.map(|copy| copy.info.loaded_bytes.max(1));
         let bytes = sizes.fold(0u64, u64::saturating_add);
@@ -185,7 +195,7 @@ impl ShutdownState {
         first
     }
 
-    /// The copies that other nodes receive now amount to this.
+    /// Records the bytes that all running full syncs have transferred. A change counts as progress.
     pub(crate) fn record_transferred_bytes(&mut self, bytes: u64, now: Time) {
         if bytes != self.transferred_bytes {
             self.transferred_bytes = bytes;
@@ -195,19 +205,19 @@ impl ShutdownState {
         }
     }
 
-    /// Whether there is a reason to stay now.
+    /// Notes whether the hive needs this node now.
     pub(crate) fn set_needed(&mut self, needed: bool, now: Time) {
         self.needed_since = self.needed_since.or(Some(now)).filter(|_| needed);
     }
 
-    /// Since when it has waited in vain: when the reason to stay appeared, or a copy on another node last made
-    /// progress.
+    /// When `--last-copy-timeout` starts: when this node became needed, or when a full sync last
+    /// made progress.
     pub(crate) fn waiting_since(&self) -> Option<Time> {
         self.needed_since
             .map(|needed| self.progress_at.map_or(needed, |progress_at| progress_at.max(needed)))
     }
 
-    /// The process may end as soon as its clients are gone, or not. Returns whether that is new.
+    /// Notes whether the process may exit. Returns whether that has changed.
     pub(crate) fn set_may_exit(&mut self, may_exit: bool) -> bool {
         let changed = self.may_exit != may_exit;
         if changed {
@@ -216,13 +226,14 @@ impl ShutdownState {
         changed
     }
 
-    /// The clients are gone. Returns when this was first said.
+    /// Notes that the clients are gone. Returns the time of the first such call.
     pub(crate) fn request_exit(&mut self, now: Time) -> Time {
         *self.exit_requested_at.get_or_insert(now)
     }
 }
 
-/// 2.2: whether Redis loads a copy of its master, which it has received completely. A file from its own disk is no copy.
+/// Whether Redis loads a full sync that it has received completely (2.2). A file from its own disk
+/// does not count.
 fn is_loading_from_master(copy: &DataCopy) -> bool {
     copy.state == CopyState::Loading && !copy.info.is_detached()
 }

@@ -19,20 +19,21 @@ use crate::{
     Time,
 };
 
-/// The other leaders that this one has met.
+/// The other leaders that this leader currently knows of.
 #[derive(Debug, Default)]
 pub(crate) struct RivalLeaders {
     first_seen: Vec<((NodeId, Incarnation), Time)>,
-    /// The own facts for each of them, frozen when they were first asked for.
+    /// This leader's summary for each rival. It is frozen, so that both sides compare the same
+    /// numbers.
     pub(crate) summaries: Vec<LeaderSummary>,
-    /// The ones that stepped down in favour of this leader, and to which it has answered with a new epoch.
+    /// The step-downs in favour of this leader after which it has already begun a new epoch.
     pub(crate) handled_step_downs: Vec<StepDown>,
-    /// The ones that do not hear this leader.
+    /// The rivals that do not hear this leader, and since when.
     one_way_since: Vec<(NodeId, Time)>,
 }
 
 impl Election {
-    /// Looks for other leaders, and settles with them.
+    /// Looks for other leaders, and steps down if one of them wins.
     pub(crate) fn resolve_split_brain(&mut self) {
         self.record_peer_offsets();
         self.report_split_brain_loss();
@@ -47,7 +48,7 @@ impl Election {
         }
         for rival in &rivals {
             if rival.master.run_id == ours.master.run_id {
-                // The same master: nothing is to be settled but the epoch.
+                // Both lead the same master, so there is no data to compare. The later epoch stays.
                 if rival.precedence(&ours) == Ordering::Greater {
                     let message =
                         format!("{} leads the same master in a later epoch", rival.leader);
@@ -71,7 +72,8 @@ impl Election {
         self.hold_while_comparing(&rivals);
     }
 
-    /// Other leaders, heard directly or through a peer, by news younger than the own promotion.
+    /// The other leaders, heard directly or through a peer. News from before this node began to
+    /// lead does not count, because it may describe its predecessor.
     fn rival_leaders(&self) -> Vec<Leadership> {
         let Some(leader) = self.role.leader() else { return Vec::new() };
         let now = self.now();
@@ -101,8 +103,8 @@ impl Election {
         rivals
     }
 
-    /// A leader that for a peer timeout hears a leader of a higher epoch which does not hear it
-    /// resigns in its favour.
+    /// A rival in a later epoch that has not heard this leader for `--peer-timeout`. It cannot
+    /// receive a summary, so this leader has to step down without a comparison.
     fn find_one_way_rival(&mut self, rivals: &[Leadership]) -> Option<Leadership> {
         let now = self.now();
         let one_way: Vec<Leadership> = rivals
@@ -118,7 +120,8 @@ impl Election {
         leader.rivals.find_one_way_winner(self.settings.peer_timeout, &one_way, epoch, now)
     }
 
-    /// The own facts for this pair: frozen when it is first asked for.
+    /// This leader's summary for a rival, which is frozen at the first call. `None` while the
+    /// master's offset is being read.
     fn own_summary_for(&mut self, rival: &Leadership) -> Option<LeaderSummary> {
         let now = self.now();
         let leader = self.role.leader()?;
@@ -137,8 +140,8 @@ impl Election {
         let own = self.local.copy().is_some_and(|copy| copy.is_complete());
         let holders = followers.count() as u32 + u32::from(own);
         let term = self.ranks_by_term().then(|| self.ranking().effective_term(&copy));
-        // The newer leadership began with every acknowledged write, and the older one has confirmed none
-        // since (8.3).
+        // With `--sync-replicas` the later epoch must win: it began with every acknowledged write,
+        // and the older one has acknowledged none since (8.3).
         let (holders, term) = if self.sync.enabled {
             (0, Some(term.unwrap_or_default().with_epoch(ours.epoch)))
         } else {
@@ -164,9 +167,9 @@ impl Election {
         Some(summary)
     }
 
-    /// The copy of this leader's master, read after the other leader was found and requests were
-    /// held. An earlier one may lack writes that were acknowledged since. There is a limit for the
-    /// wait.
+    /// The master's copy, read after the rival was found and clients were held. An earlier reading
+    /// may lack writes that were acknowledged since. `None` while the answer is awaited, for at
+    /// most half an election timeout.
     fn fresh_master_copy(&mut self, rival: &Leadership) -> Option<DataCopy> {
         let (now, timeout) = (self.now(), self.settings.election_timeout / 2);
         let leader = self.role.leader_mut()?;
@@ -183,7 +186,8 @@ impl Election {
         let copy = self.master_copy()?;
         match read {
             Some(RedisState::Up(info)) if info.run_id == master.run_id => {
-                // The size in a single answer may be wrong.
+                // The size in a single probe can be wrong, so keep the one from the regular
+                // readings.
                 let dataset_bytes = copy.info.dataset_bytes;
                 let info = ReplicationInfo { dataset_bytes, ..info };
                 Some(DataCopy { info, offset: info.offset, ..copy })
@@ -193,7 +197,7 @@ impl Election {
         }
     }
 
-    /// The rival's facts for this pair, from itself or passed on.
+    /// The rival's summary for this leader, received directly or relayed by a peer.
     fn rival_summary(&self, rival: &Leadership) -> Option<LeaderSummary> {
         let leader = self.role.leader()?;
         let ours = leader.leadership;
@@ -219,11 +223,13 @@ impl Election {
         } else {
             self.step_down_and_detach(Cause::SplitBrain, reason, winner.leader);
         }
-        // A winner that only other nodes hear has not reported its master to this one.
+        // `step_down` finds the winner's master only if this node hears the winner directly.
         self.step_downs.preferred_master = Some(winner.master.run_id);
     }
 
-    /// Requests are held while two leaders compare, but not for longer than [`MAX_SPLIT_BRAIN_HOLD`].
+    /// Holds the clients while two leaders compare their data, for at most
+    /// [`MAX_SPLIT_BRAIN_HOLD`](crate::timers::MAX_SPLIT_BRAIN_HOLD). Writes on the losing side
+    /// would be lost.
     fn hold_while_comparing(&mut self, rivals: &[Leadership]) {
         let Some(leader) = self.role.leader_mut() else { return };
         leader.rivals.retain(rivals);
@@ -231,16 +237,15 @@ impl Election {
         self.open_route(leadership);
     }
 
-    /// Whether this leader compares itself with another one, and holds its clients for that.
-    /// Sessions stay: those of the winner continue, and those of the loser are closed when it steps
-    /// down.
+    /// Whether this leader holds its clients while it compares its data with a rival's. The
+    /// winner's sessions continue afterwards, and the loser's are closed when it steps down.
     pub(crate) fn is_holding_for_split_brain(&self) -> bool {
         self.role.leader().is_some_and(|leader| leader.rivals.should_hold_clients(self.now()))
     }
 
     // --- Counting the lost bytes ---
 
-    /// Notes how much of the own master's stream each peer has.
+    /// Notes how much of the master's stream each peer has, for [`Election::bytes_lost_to`].
     fn record_peer_offsets(&mut self) {
         let Some(replid) = self.master_copy().map(|copy| copy.info.replid) else { return };
         for (node, _, heartbeat) in self.peers.heartbeats(self.now()) {
@@ -251,21 +256,22 @@ impl Election {
         self.peer_offsets.retain(|_, (peer_replid, _)| *peer_replid == replid);
     }
 
-    /// The bytes that this leader's master has and the other one lacks; `None` if that is unknown.
+    /// The bytes that this leader's master has and the rival's master lacks; `None` if that is
+    /// unknown.
     fn bytes_lost_to(&self, rival: &Leadership) -> Option<u64> {
         let ours = self.master_copy()?.info;
         let theirs = self.copy_of_master(rival).map(|copy| copy.info);
         if let Some(theirs) = theirs.filter(|theirs| ours.shares_replid(theirs)) {
             return Some(lost_bytes(&ours, &theirs));
         }
-        // A Redis only remembers one stream before its own. If the master on the other side has
-        // changed twice, only the last report of the other leader about this stream shows where the
-        // histories separated.
+        // Redis remembers only one earlier replication id. If the rival's master has changed twice,
+        // only the rival's last offset in this stream shows where the two sides separated.
         let (replid, shared_offset) = *self.peer_offsets.get(&rival.leader)?;
         (replid == ours.replid).then(|| ours.offset.saturating_sub(shared_offset))
     }
 
-    /// Reports once the writes that only the losing leader had. After a switchover there are none.
+    /// On the winner, reports once how many bytes only the losing leader had. After a switchover
+    /// there are none.
     fn report_split_brain_loss(&mut self) {
         let Some(step_down) = self.step_downs.take_unreported(self.settings.me) else { return };
         if let Some(bytes @ 1..) = self.bytes_lost_by(step_down.leader) {
@@ -273,7 +279,8 @@ impl Election {
         }
     }
 
-    /// The same for the winner: what the losing node had in addition to this leader's master.
+    /// The bytes that the Redis of `loser` has and this leader's master lacks; `None` if that is
+    /// unknown.
     fn bytes_lost_by(&self, loser: NodeId) -> Option<u64> {
         let ours = self.master_copy()?.info;
         let heartbeat = self.peers.heartbeat(loser, self.now())?;
@@ -283,7 +290,7 @@ impl Election {
 }
 
 impl RivalLeaders {
-    /// When this leader first heard of another one.
+    /// Notes a rival, and returns when this incarnation of it was first seen.
     pub(crate) fn record(&mut self, rival: &Leadership, now: Time) -> Time {
         let key = (rival.leader, rival.incarnation);
         if let Some((_, seen_at)) = self.first_seen.iter().find(|(known, _)| *known == key) {
@@ -299,32 +306,32 @@ impl RivalLeaders {
         !self.first_seen.is_empty()
     }
 
-    /// The own facts for this pair, if they were frozen in this epoch.
+    /// The frozen summary for this rival, unless this leader's epoch has changed since.
     pub(crate) fn summary_for(&self, rival: &Leadership, epoch: Epoch) -> Option<LeaderSummary> {
         let mut summaries = self.summaries.iter();
         summaries.find(|it| is_summary_for(it, rival) && it.leadership.epoch == epoch).copied()
     }
 
-    /// Freezes the own facts for one pair.
+    /// Freezes this leader's summary for one rival.
     pub(crate) fn store_summary(&mut self, summary: LeaderSummary) {
         self.summaries.retain(|known| known.rival != summary.rival);
         self.summaries.push(summary);
     }
 
-    /// Only these are left.
+    /// Forgets all leaders that are not among `rivals`.
     pub(crate) fn retain(&mut self, rivals: &[Leadership]) {
         let is_rival = |node: NodeId| rivals.iter().any(|rival| rival.leader == node);
         self.summaries.retain(|summary| is_rival(summary.rival));
         self.first_seen.retain(|((node, _), _)| is_rival(*node));
     }
 
-    /// Whether clients are held because one of them was met a moment ago.
+    /// Whether a rival appeared less than [`MAX_SPLIT_BRAIN_HOLD`] ago.
     pub(crate) fn should_hold_clients(&self, now: Time) -> bool {
         self.first_seen.iter().any(|(_, seen_at)| now.since(*seen_at) < MAX_SPLIT_BRAIN_HOLD)
     }
 
-    /// `deaf` are the leaders that do not hear this one now. Returns the first of them that has not heard it for `span`
-    /// and leads in a later epoch than `epoch`.
+    /// Tracks `one_way`, the rivals that do not hear this leader now. Returns the first one that
+    /// has not heard it for `timeout`, and leads in a later epoch than `epoch`.
     pub(crate) fn find_one_way_winner(
         &mut self,
         timeout: Duration,
@@ -344,7 +351,7 @@ impl RivalLeaders {
         None
     }
 
-    /// When clients are released, or one of them has been deaf for `span`.
+    /// When the hold of clients ends, or a rival has not heard this leader for `timeout`.
     pub(crate) fn deadline(&self, timeout: Duration, now: Time) -> Option<Time> {
         let hold_ends = self.first_seen.iter().map(|(_, seen_at)| *seen_at + MAX_SPLIT_BRAIN_HOLD);
         let one_way = self.one_way_since.iter().map(|(_, since)| *since + timeout);
@@ -352,7 +359,7 @@ impl RivalLeaders {
     }
 }
 
-/// Whether these are facts for a comparison with this leadership.
+/// Whether this summary was made for a comparison with this leadership.
 pub(crate) fn is_summary_for(summary: &LeaderSummary, leadership: &Leadership) -> bool {
     summary.rival == leadership.leader
         && summary.rival_incarnation == leadership.incarnation

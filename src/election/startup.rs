@@ -17,23 +17,25 @@ use crate::{
     WaitKind, WaitReason,
 };
 
-/// What is known of one listed address.
+/// Whether a listed address may hold data, which an empty first master would destroy.
 enum AddressFinding {
-    /// Nothing there, or a blank Redis of ours.
+    /// Nothing runs there, or its Redis is empty.
     NoData,
-    /// Somebody is there and it is not clear what it holds: waited for as long as it takes.
+    /// Something runs there, and its data is unknown. The node waits without a limit.
     Unclear(String),
-    /// It does not answer at all: waited for by the bootstrap timeout.
+    /// The address does not answer. The node waits for `--bootstrap-timeout`.
     Silent(String),
-    /// A node may start there soon, with data from its disk: waited for by the bootstrap timeout.
+    /// A node may start there soon, with data from its disk. The node waits for
+    /// `--bootstrap-timeout`.
     MayStart(String),
 }
 
 impl Election {
     // --- A node starts ---
 
-    /// 4.9: a node that has just started does not change its Redis, and holds its clients, until it
-    /// knows the other nodes.
+    /// Follows a leader if one is heard, and otherwise becomes a candidate once all listed
+    /// addresses are accounted for. Until then the node holds its clients and leaves its Redis
+    /// alone (4.9).
     pub(crate) fn tick_starting(&mut self) {
         if self.try_follow() {
             return;
@@ -47,8 +49,8 @@ impl Election {
         let peer_is_up = self.peers.heartbeats(now).any(|(_, peer, heartbeat)| {
             self.is_heard_since_wake(peer) && heartbeat.role != NodeRole::Starting
         });
-        // A node that was only stopped for a while knows its hive: it waits for DNS, but with a
-        // limit.
+        // A node that was only suspended already knows its peers, so it waits for DNS only for
+        // `--peer-timeout`.
         let slept = self.clock.has_slept() && late;
         if !self.addresses.dns_answered && !peer_is_up && !slept {
             return self
@@ -70,7 +72,8 @@ impl Election {
         }
     }
 
-    /// 4.9: the addresses the own Redis names were heard, refused, or asked for long enough.
+    /// Whether the master of the local Redis, if it has one, belongs to a heard node or refuses
+    /// connections (4.9).
     fn is_upstream_accounted_for(&self) -> bool {
         let upstream = self.local.info().and_then(|info| info.upstream);
         let master = upstream.filter(|addr| addr.may_be_master());
@@ -82,14 +85,14 @@ impl Election {
         })
     }
 
-    /// 3, 4.9: after a stop of more than the peer timeout, a node knows as little as after its
-    /// start.
+    /// Starts over after a suspension of more than `--peer-timeout`. Another leader may have been
+    /// elected meanwhile, so nothing that was known before can be trusted (3, 4.9).
     pub(crate) fn restart_after_suspend(&mut self) {
         self.clock.woke_at = self.now();
         self.heartbeats.wake();
         self.addresses.reset_after_suspend(self.clock.woke_at);
         self.role.transition(Role::Starting, TransitionReason::Suspended, self.clock.woke_at);
-        // Orders from before that time are outdated.
+        // A transfer that waited through the suspension is outdated.
         self.inbox.transfers.clear();
         self.invalidate_restore();
         self.set_route(Route::Hold);
@@ -98,7 +101,7 @@ impl Election {
 
     // --- An empty hive elects its first master ---
 
-    /// Whether this empty node may make the first master; otherwise the reason.
+    /// Checks that this empty node may promote its Redis as the first master of the hive (2.7).
     pub(crate) fn require_bootstrap_allowed(&self) -> Result<(), WaitReason> {
         if ablated!(self, empty_bootstraps_at_once) {
             return Ok(());
@@ -107,7 +110,7 @@ impl Election {
         self.require_backup_choice()
     }
 
-    /// Whether no node and no Redis in reach has data, as far as it can be known; otherwise the reason.
+    /// Checks that no node and no reachable Redis has data, as far as that can be known.
     pub(crate) fn require_no_data_anywhere(&self) -> Result<(), WaitReason> {
         self.require_no_restore()?;
         if !self.addresses.dns_answered {
@@ -154,7 +157,7 @@ impl Election {
         Ok(())
     }
 
-    /// Hearing one way is enough.
+    /// Checks that no heard peer has data, even if that peer does not hear this node.
     pub(crate) fn require_no_peer_data(&self) -> Result<(), WaitReason> {
         for (node, peer) in self.peers.all_heard(self.now()) {
             let Some(heartbeat) = &peer.heartbeat else {
@@ -170,8 +173,9 @@ impl Election {
         Ok(())
     }
 
-    /// At an address that is no longer listed, only a Redis that is known to belong to this hive
-    /// counts, because another program may use the address now (2.10).
+    /// Checks that no probed Redis has data. At an address that is no longer listed, only a Redis
+    /// that is known to belong to this hive counts, because another program may use the address
+    /// now (2.10).
     fn require_no_redis_data(&self) -> Result<(), WaitReason> {
         let listed: Vec<_> =
             self.addresses.listed().map(|(addr, _)| self.redis_addr_of(addr)).collect();
@@ -247,17 +251,19 @@ impl Election {
         }
     }
 
-    /// Whether the local Redis, which counts as empty, has data from its disk: then others may have some too.
+    /// Whether the local Redis counts as empty but has loaded keys from its disk. Other servers may
+    /// then have newer files.
     fn has_data_from_disk(&self) -> bool {
         self.local.info().is_some_and(|own| own.keys > 0 && !own.is_loading_from_sidecar())
     }
 
-    /// Whether this node still waits for the choice of a backup.
+    /// Whether `--restore-from` is set, and the driver has not yet reported that there is no
+    /// backup (2.13).
     pub(crate) fn needs_backup_choice(&self) -> bool {
         self.settings.has_restore_source && !self.bootstrap_empty
     }
 
-    /// An empty Redis does not become master before that.
+    /// Keeps an empty Redis from becoming master until the backups of all nodes were compared.
     pub(crate) fn require_backup_choice(&self) -> Result<(), WaitReason> {
         match self.needs_backup_choice() {
             true => Err(WaitKind::LocalNode
@@ -266,7 +272,8 @@ impl Election {
         }
     }
 
-    /// With `--restore-from` every member must have answered: one that comes late may have newer data.
+    /// With `--restore-from`, checks that every member with a Redis is heard, because one that
+    /// starts late may have newer data.
     pub(crate) fn require_all_members(&self) -> Result<(), WaitReason> {
         let is_heard = |member: &Member| {
             let has_name = |heartbeat: &Heartbeat| heartbeat.membership.name == member.name;

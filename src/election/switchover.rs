@@ -31,43 +31,43 @@ use crate::{
 /// How many bytes the successor may be behind when the other nodes are asked to hold their clients.
 const MAX_SUCCESSOR_LAG: u64 = 1 << 20;
 
-/// A change under way.
+/// A running switchover.
 #[derive(Debug)]
 pub(crate) struct Switchover {
     pub(crate) successor: NodeId,
-    /// The successor's Redis.
     redis: RedisAddr,
     run_id: RunId,
     initiator: SwitchoverInitiator,
-    /// The successor has restored data, which is no copy of the master's (2.11).
+    /// The successor has restored data, so it need not catch up with the master (2.11).
     replaces_data: bool,
-    /// When it began, and later when the other nodes were asked to hold their clients.
+    /// When the switchover began. It is set again when the clients are held, and the later
+    /// deadlines count from then.
     started_at: Time,
     step: SwitchoverStep,
     /// The nodes that were asked to hold their clients.
     held_peers: BTreeSet<NodeId>,
-    /// The successor's Redis has said how far it is.
+    /// The successor's Redis has reported its offset.
     successor_probed: bool,
-    /// The successor was too far behind to begin.
+    /// The successor was more than [`MAX_SUCCESSOR_LAG`] behind.
     successor_lagging: bool,
-    /// The order to the master that is out.
+    /// The id of the unanswered order to the master.
     pending_order: Option<u64>,
-    /// When it was sent.
+    /// When the last order to the master was sent.
     pub(crate) order_sent_at: Time,
     order_result: Option<Result<ReplicationInfo, OrderError>>,
 }
 
-/// On whose behalf the master is changed.
+/// Who started a switchover, and so has to be told if it fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SwitchoverInitiator {
-    /// This node started it by itself.
+    /// The leader itself, for example because it is stopping.
     Automatic,
-    /// A person asked this node. The answer depends on the new leadership.
+    /// An operator, through this node.
     Admin,
-    /// A peer passed a request on, with this epoch.
+    /// An operator, through this follower, which forwarded the request with this epoch.
     Peer(NodeId, Epoch),
-    /// The successor is in reach of more (4.11): where it cannot be handed the leadership, the leader
-    /// resigns in its favour.
+    /// The leader, because the successor is better connected (4.11). If the switchover fails, the
+    /// leader may step down instead.
     BetterReach,
 }
 
@@ -75,36 +75,37 @@ pub(crate) enum SwitchoverInitiator {
 enum SwitchoverStep {
     /// Checking how far the successor's Redis is behind. No clients are held yet.
     CheckingSuccessor,
-    /// Waiting for these to hold, and for the own proxies.
+    /// Waiting for these peers and for the local proxies to hold their clients.
     HoldingClients(BTreeSet<NodeId>),
     /// The master's writes are being paused.
     PausingWrites,
-    /// The successor has to have this offset, since then.
+    /// Waiting since this time for the successor to reach this offset of the paused master.
     CatchingUp(u64, Time),
     /// Detaching the master. It does not follow the successor yet: if the successor failed with a
     /// byte missing, the master would receive a full copy that is older than its own.
     Demoting,
-    /// The successor has to have the final offset, since then.
+    /// Waiting since this time for the successor to reach this final offset of the detached master.
     AwaitingFinalOffset(u64, Time),
-    /// The way back, since then.
+    /// Undoing the demotion of the master, since this time.
     RollingBack(Rollback, Time),
 }
 
-/// What of the way back is still to be done.
+/// The orders that a rollback still has to send to the master.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Rollback {
     /// `REPLICAOF NO ONE`
     pub(crate) needs_promote: bool,
     /// `CLIENT UNPAUSE`
     pub(crate) needs_resume: bool,
-    /// When the last try began.
+    /// When the last attempt was sent.
     pub(crate) tried_at: Option<Time>,
 }
 
-/// A node that could take over.
+/// A node that could take over, with the facts by which the leader chooses.
 struct EligibleSuccessor {
     node: NodeId,
-    /// It is attached to the master, which does not feed it yet: the change waits for that.
+    /// The node's Redis is attached to the master but not yet in sync. The switchover would have to
+    /// wait for that.
     awaiting_sync: bool,
     version: Version,
     low_priority: bool,
@@ -115,11 +116,11 @@ struct EligibleSuccessor {
 impl Election {
     // --- Starting a switchover ---
 
-    /// Starts a switchover, to this node or to the best one.
+    /// Starts a switchover to `to`, or to the best successor.
     ///
     /// # Errors
     ///
-    /// Why not, for people.
+    /// The result and a sentence for the operator, if it cannot start.
     pub(crate) fn start_switchover(
         &mut self,
         to: Option<NodeId>,
@@ -154,7 +155,8 @@ impl Election {
         if let Some(leader) = self.role.leader_mut() {
             leader.switchover = Some(switchover);
         }
-        // Its first step is taken by another tick, which nothing else may call for in time.
+        // The next tick takes the first step. Without this request it might not come before the
+        // next heartbeat.
         self.clock.tick_requested = true;
         let description = format!("the master moves to {to}{}", self.describe_version_risk(to));
         self.report_phase(Phase::Prepare);
@@ -162,7 +164,8 @@ impl Election {
         Ok(())
     }
 
-    /// 2.6: a standby that leads hands over as soon as another fit one is current.
+    /// Makes a leader with `--priority 0` hand over as soon as another eligible node is in
+    /// sync (2.6).
     pub(crate) fn switch_over_if_low_priority(&mut self) {
         let own = self
             .leadership()
@@ -177,7 +180,8 @@ impl Election {
         }
     }
 
-    /// Begins to hand over to a follower that holds restored data. `true`: it has begun. Whenever this does not work, the
+    /// Starts a switchover to a follower with restored data, which ranks above all other data and
+    /// so needs no election (2.11). Returns whether it has started. If this is not possible, the
     /// leader steps down for that copy (4.8).
     pub(crate) fn switch_over_to_restored(&mut self) -> bool {
         if self.is_acting_leader()
@@ -201,7 +205,7 @@ impl Election {
         true
     }
 
-    /// A node with a detached copy that was restored after the data of the master.
+    /// A follower whose detached copy comes from a later restore than the master's data.
     fn find_restored_peer(&self) -> Option<NodeId> {
         let restores = |term: Option<Term>| term.unwrap_or_default().restores;
         let master_restores = restores(self.master_term());
@@ -216,7 +220,8 @@ impl Election {
         found.map(|(node, _, _)| node).filter(|_| self.ranks_by_term())
     }
 
-    /// Whether an automatic switchover has to wait because the last one was undone.
+    /// Whether no automatic switchover may start now: failovers are paused, one is running, or one
+    /// has just failed.
     pub(crate) fn is_auto_switchover_blocked(&self) -> bool {
         self.pause.is_on()
             || self.switchover().is_some()
@@ -225,9 +230,9 @@ impl Election {
 
     // --- Choosing the successor ---
 
-    /// The successor: the requested node. Otherwise, among the nodes with the oldest Redis version
-    /// (from which all others can replicate), the one that started last, then by priority and
-    /// address.
+    /// Checks the requested successor, or chooses one. The choice prefers the oldest Redis version,
+    /// from which all others can replicate. Then it prefers the node that started last, which a
+    /// rolling update has already replaced, and then priority and address.
     ///
     /// # Errors
     ///
@@ -242,7 +247,8 @@ impl Election {
                 .check_eligibility(to)
                 .map(|eligible| (eligible.node, eligible.low_priority))
                 .and_then(|(node, low_priority)| {
-                    // An own reason has weighed the priority already.
+                    // If the leader itself chose this successor, it has already considered the
+                    // priority.
                     if low_priority
                         && matches!(
                             initiator,
@@ -284,7 +290,7 @@ impl Election {
         }
     }
 
-    /// The qualities of a node as successor.
+    /// Checks that this node can take over, or says why not.
     fn check_eligibility(&self, node: NodeId) -> Result<EligibleSuccessor, String> {
         if node == self.settings.me {
             return self.check_own_eligibility();
@@ -314,7 +320,7 @@ impl Election {
         })
     }
 
-    /// Why a node cannot take over, whatever its copy is.
+    /// Why this peer cannot take over, apart from the state of its copy; `None` if it can.
     pub(crate) fn successor_objection(
         &self,
         node: NodeId,
@@ -323,7 +329,8 @@ impl Election {
         if !self.peers.is_reachable(node, self.now()) {
             return Some(format!("{node} does not hear this node"));
         }
-        // A node whose Redis refuses replicas calls itself unfit only while another node is fit.
+        // A Redis that only refuses replicas is no obstacle if all others do too. Its node sets
+        // `failed_promotion` only while a better Redis exists.
         if reports_unreachable(node, heartbeat) && heartbeat.failed_promotion {
             return Some(format!("other nodes cannot use the Redis of {node}"));
         }
@@ -353,7 +360,7 @@ impl Election {
         None
     }
 
-    /// An acting leader may move the master to its own Redis.
+    /// Checks that this acting leader can move the master to its own Redis.
     fn check_own_eligibility(&self) -> Result<EligibleSuccessor, String> {
         let me = self.settings.me;
         if !self.is_acting_leader() {
@@ -439,7 +446,7 @@ impl Election {
         }
     }
 
-    /// Why the switchover cannot continue.
+    /// Why the switchover must be rolled back; `None` if it can continue.
     fn switchover_failure_reason(&self, now: Time) -> Option<String> {
         let switchover = self.switchover()?;
         if self.pause.is_on() {
@@ -486,7 +493,8 @@ impl Election {
         }
     }
 
-    /// 1. How near the successor is, by its own word: what its hive stated may be half a second old.
+    /// Step 1: probes how far the successor is behind. Its heartbeat is not used, because that
+    /// offset may be half a second old.
     pub(crate) fn check_successor_lag(&mut self, now: Time) {
         let Some(switchover) = self.switchover() else { return };
         let (redis, run_id, started_at) =
@@ -497,7 +505,7 @@ impl Election {
         let offset = match (own, probed.map(|probe| probe.state)) {
             (Some(info), _) => info.offset,
             (None, Some(RedisState::Up(info))) if info.run_id == run_id => info.offset,
-            // It took too long: the next answer may come in time.
+            // The probe timed out. Another one may still be answered in time.
             (None, Some(RedisState::Silent)) => {
                 self.probe(redis, now - SUCCESSOR_PROBE_INTERVAL);
                 return;
@@ -520,11 +528,12 @@ impl Election {
         if self.is_successor_in_sync() {
             return self.broadcast_hold(now);
         }
-        // It is asked again: what it had may be old when it is fed.
+        // Keep probing, so that the offset is recent when the successor is in sync.
         self.probe(redis, now - SUCCESSOR_PROBE_INTERVAL * 5);
     }
 
-    /// Whether the master sends the successor what it writes: a new replica is attached before that.
+    /// Whether the successor's copy is in sync. A new replica is attached up to a second before the
+    /// master sends it data.
     fn is_successor_in_sync(&self) -> bool {
         let Some(successor) = self.switchover().map(|switchover| switchover.successor) else {
             return false;
@@ -538,7 +547,7 @@ impl Election {
         copy.is_some_and(|copy| copy.in_sync)
     }
 
-    /// 2. All nodes in reach hold their clients, and so do the own proxies.
+    /// Step 2: asks all reachable nodes to hold their clients, and holds the local ones.
     pub(crate) fn broadcast_hold(&mut self, now: Time) {
         let epoch = self.epochs.joined;
         let others: BTreeSet<NodeId> = self.peers.reachable(now).map(|(node, _, _)| node).collect();
@@ -555,7 +564,7 @@ impl Election {
         }
     }
 
-    /// Another node holds its clients.
+    /// Records that a peer holds its clients.
     pub(crate) fn record_held(&mut self, from: NodeId, epoch: Epoch) {
         let joined = self.epochs.joined;
         if let Some(Switchover { step: SwitchoverStep::HoldingClients(missing), .. }) =
@@ -566,7 +575,8 @@ impl Election {
         }
     }
 
-    /// 2. All hold, or had their time.
+    /// Step 3: pauses writes on the master, once all nodes hold their clients or the wait for them
+    /// has timed out.
     pub(crate) fn pause_writes_when_held(&mut self, missing: &BTreeSet<NodeId>, now: Time) {
         let late = self
             .switchover()
@@ -581,22 +591,24 @@ impl Election {
         }
     }
 
-    /// 3. The writes wait: what the master has now, the successor must have.
-    ///
-    /// Returns `true` if this node is no longer the leader.
+    /// Once writes are paused, starts to wait for the successor to reach the master's offset.
+    /// Returns `true` if this node is no longer the leader, because a successor with restored data
+    /// takes over at once.
     pub(crate) fn advance_after_pause(&mut self, now: Time) -> bool {
         let result = self.switchover_mut().and_then(|switchover| switchover.order_result.take());
         if let Some(Ok(info)) = result {
             if self.switchover().is_some_and(|switchover| switchover.replaces_data) {
                 self.transfer_to_restored();
                 if let Some(switchover) = self.switchover_mut() {
-                    // With --sync-replicas the members have to know the epoch first.
+                    // With `--sync-replicas` the transfer waits until the members have stored the
+                    // epoch. Keep the result, so that the next tick tries again.
                     switchover.order_result = Some(Ok(info));
                 }
                 return !self.role.is_leader();
             }
             self.set_switchover_step(SwitchoverStep::CatchingUp(info.offset, now));
-            // With --sync-replicas the members have to know the epoch before it begins.
+            // With `--sync-replicas` the members must store the next epoch first. Announce it now,
+            // while the successor catches up.
             if let Some(successor) = self.switchover().map(|switchover| switchover.successor) {
                 self.try_begin_epoch(successor);
             }
@@ -605,6 +617,7 @@ impl Election {
         false
     }
 
+    /// Once the master is detached, starts to wait for the successor to reach its final offset.
     pub(crate) fn advance_after_demotion(&mut self, now: Time) {
         let result = self.switchover_mut().and_then(|switchover| switchover.order_result.take());
         if let Some(Ok(info)) = result {
@@ -612,7 +625,7 @@ impl Election {
         }
     }
 
-    /// Whether the successor's Redis has this offset; asks it again if not.
+    /// Whether the successor's Redis has reached this offset. If not, probes it again.
     pub(crate) fn poll_successor_offset(&mut self, offset: u64, now: Time) -> bool {
         let Some(switchover) = self.switchover() else { return false };
         let (redis, run_id) = (switchover.redis, switchover.run_id);
@@ -635,7 +648,7 @@ impl Election {
         false
     }
 
-    /// Whether the successor has every byte, and may lead.
+    /// Whether the successor has every byte, and its epoch may begin.
     pub(crate) fn poll_ready_to_transfer(&mut self, offset: u64, now: Time) -> bool {
         let successor = self.switchover().map(|switchover| switchover.successor);
         let epoch_ready =
@@ -651,7 +664,8 @@ impl Election {
         }
     }
 
-    /// 4. The order, which is the resignation: from here on there is no way back by a timer.
+    /// Step 4: transfers the leadership and steps down. No timeout undoes this, because the
+    /// successor may already accept writes.
     pub(crate) fn transfer_leadership(&mut self) {
         let Some(leadership) = self.leadership() else { return };
         let Some(switchover) = self.switchover() else { return };
@@ -672,7 +686,8 @@ impl Election {
             self.send(successor, Message::TransferLeadership(transfer));
         }
         if self.is_acting_leader() {
-            // Nobody else may be left to point it there. Both have every byte.
+            // The old master may have no sidecar that could attach it to the successor. That is
+            // safe now, because both have every byte.
             self.send_master_order(RedisOrder::Follow(redis));
         }
         let reason = format!("hands the leadership to {successor}, which has every byte");
@@ -683,7 +698,7 @@ impl Election {
         }
     }
 
-    /// The master stops accepting writes: its node steps down, and orders the other one to lead.
+    /// Transfers the leadership to the node with restored data, and detaches the old master.
     pub(crate) fn transfer_to_restored(&mut self) {
         let Some((leadership, switchover)) = self.leadership().zip(self.switchover()) else {
             return;
@@ -710,7 +725,7 @@ impl Election {
         self.epochs.join(epoch);
     }
 
-    /// Gives the master an order of the change.
+    /// Sends the master an order whose result the switchover waits for.
     pub(crate) fn send_master_order(&mut self, order: RedisOrder) {
         let Some(leadership) = self.leadership() else { return };
         let id = self.orders.next_id();
@@ -727,7 +742,7 @@ impl Election {
         self.actions.push(Action::Redis { id, target, run_id: leadership.master.run_id, order });
     }
 
-    /// An order has ended; `true`: it was one of the change.
+    /// Records the result of an order if the switchover was waiting for it. Returns whether it was.
     pub(crate) fn record_switchover_order_done(
         &mut self,
         id: u64,
@@ -742,7 +757,7 @@ impl Election {
         true
     }
 
-    /// What an order of a planned change left behind.
+    /// Records the `INFO` that the master reported after an order of the switchover.
     pub(crate) fn record_switchover_info(
         &mut self,
         result: Result<ReplicationInfo, OrderError>,
@@ -762,7 +777,8 @@ impl Election {
 
     // --- Rolling back ---
 
-    /// Ends the change before the order: everything goes back to where it was.
+    /// Aborts the switchover before the transfer. If the master may have been demoted,
+    /// [`Election::advance_rollback`] promotes it again.
     pub(crate) fn roll_back_switchover(&mut self, reason: String) {
         let demoted = self.switchover_may_have_demoted();
         let now = self.now();
@@ -786,7 +802,8 @@ impl Election {
         );
         (switchover.pending_order, switchover.order_result) = (None, None);
         if !demoted {
-            // Sent behind whatever is still on its way; should it get lost, the pause ends by itself.
+            // The result is not waited for. If the order is lost, the pause of writes ends by
+            // itself.
             if needs_resume {
                 self.send_master_order(RedisOrder::ResumeWrites);
             }
@@ -796,7 +813,8 @@ impl Election {
         self.report(EventKind::SwitchoverRolledBack, epoch, text.clone());
         self.notify_initiator(initiator, result, text);
         self.hold.record_failure(now);
-        // If a node has died or is slow, that is no reason to discard the data of this master.
+        // Stepping down discards the writes that the successor lacks. That is not justified if the
+        // successor has died or is merely slow.
         let successor_present = self.peers.is_reachable(successor, now)
             && self.redis_run_of(successor).is_some_and(|(_, run)| run == run_id);
         let slow = lagging && self.is_receiving_data(successor);
@@ -813,7 +831,8 @@ impl Election {
         }
     }
 
-    /// Returns `true` if the switchover cannot be undone and this node is no longer the leader.
+    /// Promotes the master again and resumes its writes, with retries. Returns `true` if that has
+    /// failed and this node has stepped down.
     pub(crate) fn advance_rollback(&mut self, rollback: Rollback, since: Time, now: Time) -> bool {
         let Some(switchover) = self.switchover_mut() else { return false };
         let outcome = switchover.order_result.take();
@@ -824,7 +843,7 @@ impl Election {
             Some(Ok(_)) if remaining.needs_promote => {
                 (remaining.needs_promote, remaining.tried_at) = (false, None)
             }
-            // The pause ends by itself.
+            // A failed `CLIENT UNPAUSE` is not repeated, because the pause ends by itself.
             Some(_) if !remaining.needs_promote => remaining.needs_resume = false,
             _ => {}
         }
@@ -860,7 +879,7 @@ impl Election {
         false
     }
 
-    /// Ends the hold on all nodes.
+    /// Ends the switchover without a new master, and releases the clients on all nodes.
     pub(crate) fn end_switchover(&mut self) {
         let epoch = self.epochs.joined;
         let Some(leader) = self.role.leader_mut() else { return };
@@ -874,7 +893,6 @@ impl Election {
 
     // --- The running switchover ---
 
-    /// The change under way.
     pub(crate) fn switchover(&self) -> Option<&Switchover> {
         self.role.leader()?.switchover.as_ref()
     }
@@ -889,14 +907,14 @@ impl Election {
         }
     }
 
-    /// When the change under way began to hold clients.
+    /// When the running switchover began to hold clients; `None` before that step.
     pub(crate) fn switchover_hold_started_at(&self) -> Option<Time> {
         self.switchover()
             .filter(|switchover| switchover.step != SwitchoverStep::CheckingSuccessor)
             .map(|switchover| switchover.started_at)
     }
 
-    /// Whether the old master has been, or may have been, ordered to be no longer a master.
+    /// Whether the running switchover has ordered the master to detach, and has not undone that.
     pub(crate) fn switchover_may_have_demoted(&self) -> bool {
         self.switchover().is_some_and(|switchover| match &switchover.step {
             SwitchoverStep::Demoting | SwitchoverStep::AwaitingFinalOffset(..) => true,
@@ -908,7 +926,7 @@ impl Election {
         })
     }
 
-    /// When the change has something to do next.
+    /// When the current step of the switchover times out or is repeated.
     pub(crate) fn switchover_deadline(&self) -> Option<Time> {
         let switchover = self.switchover()?;
         Some(match &switchover.step {
@@ -954,7 +972,7 @@ impl Switchover {
         }
     }
 
-    /// How far it is, for people.
+    /// The current step, for the status.
     pub(crate) fn describe_step(&self) -> &'static str {
         match self.step {
             SwitchoverStep::CheckingSuccessor => "checking its copy",
@@ -969,7 +987,7 @@ impl Switchover {
     }
 }
 
-/// What stands against a peer, whatever its copy is.
+/// Why a peer's own state keeps it from taking over, as the end of a sentence.
 fn ineligibility_reason(heartbeat: &Heartbeat) -> Option<&'static str> {
     if heartbeat.witness {
         return Some("is a witness");

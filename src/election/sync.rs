@@ -22,77 +22,80 @@ use crate::{
     RedisRole, ReplId, RunId, StoredSyncState, SyncState, SyncStatus, Term, Time,
 };
 
-/// The copies that count. `lost`, `spared` and `needed` are as in [`SyncState`](crate::SyncState).
+/// Which copies count, and how many of them a write and a new epoch need. [`SyncState`] explains
+/// the fields that it shares with this type.
 #[derive(Debug)]
 pub(crate) struct SyncTracker {
+    /// Whether the rules of `--sync-replicas` apply now.
     pub(crate) enabled: bool,
-    /// The run whose copy was judged by the text stored in that Redis.
+    /// The Redis process whose stored metadata has been used to decide whether its copy counts.
     recovered_run: Option<RunId>,
     pub(crate) lost_until: Option<Epoch>,
     tolerated_losses: u32,
     required_copies: u32,
-    /// Whether a leader has set both since this sidecar started.
+    /// A leader has set `required_copies` and `tolerated_losses` since this sidecar started, so the
+    /// stored values are outdated.
     set_by_leader: bool,
     raise: Option<PendingRaise>,
     /// The members that reported a lost copy.
     lost_copies: BTreeMap<String, LostCopy>,
 }
 
-/// A larger K that is not in force for elections yet.
+/// A larger K that elections may not rely on yet, because earlier writes have fewer copies.
 #[derive(Clone, Copy, Debug)]
 struct PendingRaise {
     replicas: u32,
     epoch: Epoch,
     started_at: Time,
-    /// The data of the master when every reply began to wait for that many copies.
+    /// The master's replication id and offset after all replies began to wait for the larger K.
     position: Option<(ReplId, u64)>,
 }
 
-/// What a member reported of its lost copy.
+/// What a member reported about its lost copy.
 #[derive(Clone, Copy, Debug)]
 struct LostCopy {
-    /// Its copy counts again in this epoch or a later one.
+    /// The copy counts again in this epoch or a later one.
     counts_from: Epoch,
-    /// The node is stopping: only its next run makes the copy count again.
+    /// The member is stopping, so its copy can only count again after a restart.
     stopped: bool,
 }
 
-/// The confirmations of this node's markers.
+/// The acknowledgements of this node's markers.
 #[derive(Debug, Default)]
 pub(crate) struct MarkerAcks {
     members: BTreeMap<String, MemberAck>,
     /// The newest marker that enough copies have.
     confirmed: u64,
-    /// The latest instruction to the proxies.
+    /// The last [`Action::AwaitCopies`] that was sent to the proxies.
     awaited_master: Option<Option<(Epoch, RunId)>>,
 }
 
-/// The newest marker that a member has confirmed.
+/// The newest marker that one member has acknowledged.
 #[derive(Clone, Copy, Debug)]
 struct MemberAck {
     epoch: Epoch,
     number: u64,
-    /// From the master's own node: the number of other copies that a write needs.
+    /// Set only by the master's own node: how many other copies a write needs.
     required_copies: Option<u32>,
 }
 
-/// A data member that takes part.
+/// A data member that takes part in beginning an epoch.
 struct Participant {
-    /// Its copy counts.
+    /// The member's copy has every write that the member has acknowledged.
     copy_counts: bool,
-    /// As in [`crate::SyncState`].
+    /// The member's [`SyncState::tolerated_losses`].
     tolerated_losses: u32,
 }
 
 impl Election {
     // --- Confirming a write ---
 
-    /// Informs the proxies which master's replies have to wait, when that changes.
+    /// Tells the proxies which master's replies must wait for copies, whenever that changes.
     pub(crate) fn publish_awaited_master(&mut self) {
         if self.settings.sync_replicas == 0 {
             return;
         }
-        // Without a leader the latest instruction stays valid. At the start, replies wait.
+        // Without a leader, the last instruction stays valid. Before the first one, replies wait.
         let Some(leadership) = self.leadership() else { return };
         let awaited = self.sync.enabled.then_some((leadership.epoch, leadership.master));
         if self
@@ -103,7 +106,9 @@ impl Election {
         }
     }
 
-    /// The own Redis has passed a marker on; its stream was `replid` after that.
+    /// Acknowledges a marker that has arrived at the local Redis, if this copy counts and the
+    /// marker belongs to the newest known epoch. `replid` is the replication id that Redis had
+    /// afterwards.
     pub(crate) fn handle_marker(&mut self, marker: Marker, replid: ReplId) {
         let Some(leadership) = self.leadership().filter(|_| self.sync.enabled) else { return };
         let always = ablated!(self, sync_confirms_always);
@@ -134,11 +139,11 @@ impl Election {
         }
     }
 
-    /// The master's data of this epoch is here: the copy takes part in the epoch (2.4). A marker shows this
-    /// sooner than the offsets in heartbeats.
+    /// Gives the local copy the master's term, because a marker of this epoch proves that it is in
+    /// sync (2.4). A marker shows that sooner than the offsets in heartbeats.
     fn adopt_term_from_marker(&mut self, epoch: Epoch, same_stream: bool) {
         let complete = self.local.copy().is_some_and(|copy| copy.is_complete());
-        // No replica takes part before its master does.
+        // A replica must not have a newer term than its master.
         let master =
             self.leadership().and_then(|leadership| self.term_of(leadership.master.run_id));
         let has_term = master.is_some_and(|term| term.epoch == epoch);
@@ -148,8 +153,9 @@ impl Election {
         }
     }
 
-    /// For the node beside the master: whether it leads the newest epoch that it knows, and its Redis has stored
-    /// that its copy took part.
+    /// On the master's node: how many other copies a write needs. `None` if this node must not
+    /// acknowledge: it does not lead with a valid lease, its copy is lost, or its Redis has not
+    /// stored the term yet.
     fn master_ack_requirement(&self, leadership: &Leadership) -> Option<u32> {
         let required_copies = self.required_copies();
         let is_leader = self.role.is_leader() && !self.is_lease_expired();
@@ -157,8 +163,8 @@ impl Election {
         (is_leader && self.sync.lost_until.is_none() && term_stored).then_some(required_copies)
     }
 
-    /// Whether the copy counts, belongs to this stream, and a restarted sidecar would know that it took part in
-    /// this epoch.
+    /// Whether this replica may acknowledge markers: its copy counts and belongs to the master's
+    /// stream. Its term must be stored too, or a restarted sidecar would rank the copy too low.
     fn may_ack_as_replica(&self, leadership: &Leadership, replid: ReplId) -> bool {
         let copy = self.local.copy().filter(|copy| copy.is_complete());
         let has_term = copy.is_some_and(|copy| copy.has_term_epoch(leadership.epoch))
@@ -166,7 +172,7 @@ impl Election {
         has_term && self.sync.lost_until.is_none() && replid == leadership.master.replid
     }
 
-    /// Another node has confirmed a marker of this one.
+    /// Handles a peer's acknowledgement of a marker of this node.
     pub(crate) fn handle_marker_ack(&mut self, frame: Frame) {
         let now = self.now();
         if !self.peers.accept(&frame, now) {
@@ -180,6 +186,8 @@ impl Election {
         }
     }
 
+    /// Counts a member's acknowledgement, and lets the proxies release the replies that have enough
+    /// copies now.
     fn record_marker_ack(&mut self, name: String, ack: MarkerAck) {
         if ack.to != self.settings.incarnation || !self.is_data_member(&name) {
             return;
@@ -198,7 +206,8 @@ impl Election {
         if self.has_only_copy() {
             return 0;
         }
-        // A copy that counts again in this epoch is waited for, whatever its node reported last.
+        // With `--sync-mode preferred`, lost copies are not waited for. A copy that may count again
+        // in this epoch is waited for, even if its node last reported it as lost.
         let lost =
             self.other_data_members().filter(|name| self.sync.is_copy_lost(name, leadership.epoch));
         let others = self.data_member_count().saturating_sub(1 + lost.count());
@@ -207,7 +216,8 @@ impl Election {
 
     // --- Which copies count ---
 
-    /// Updates whether the rules apply, and what is known of the local copy.
+    /// Updates whether the rules of `--sync-replicas` apply, which copies count, and how many are
+    /// needed.
     pub(crate) fn refresh_sync(&mut self) {
         let configured = self.settings.sync_replicas;
         let heard = || self.peers.heartbeats(self.now()).map(|(_, _, heartbeat)| heartbeat);
@@ -217,8 +227,8 @@ impl Election {
             self.sync.enabled = false;
             return;
         }
-        // Once in force, the rules apply until no member has the setting. One reachable node without it
-        // does not end them.
+        // Once in force, the rules apply until no member has the setting. One node that starts
+        // without it must not end the guarantee.
         let is_member = |heartbeat: &Heartbeat| self.membership.lists(&heartbeat.membership.name);
         let established = self.sync.tolerated_losses > 0
             || heard().any(|it| it.sync.tolerated_losses > 0 && is_member(it));
@@ -232,7 +242,8 @@ impl Election {
         }
     }
 
-    /// For a silent member its latest report is valid: its copy counts again only in an epoch that it knows.
+    /// Remembers which members report a lost copy. The report stays valid while a member is silent,
+    /// because its copy can only count again in an epoch that the member knows.
     fn record_lost_copies(&mut self) {
         let heard = self.heard_data_members();
         let heard = heard.iter().map(|(_, heartbeat)| {
@@ -247,7 +258,8 @@ impl Election {
         }
     }
 
-    /// A sidecar that has started finds a copy. It counts if the text stored in Redis says so for this copy.
+    /// Decides once for each Redis process whether its copy counts. After a restart of the sidecar,
+    /// it counts only if the stored metadata says so for this very copy.
     fn recover_copy_state(&mut self) {
         let Some(info) = self.local.info() else { return };
         let run_id = info.run_id;
@@ -274,19 +286,22 @@ impl Election {
         }
     }
 
-    /// Whether this copy was judged already. Until then the stored text must not be replaced.
+    /// Whether [`Election::recover_copy_state`] has run for this Redis process. Until then its
+    /// stored metadata must not be overwritten.
     pub(crate) fn is_copy_recovered(&self, run_id: RunId) -> bool {
         self.settings.sync_replicas == 0 || self.sync.has_recovered(run_id)
     }
 
-    /// An empty copy is lost. A lost one counts again in an epoch that began after the leader knew.
+    /// Updates whether the local copy counts. An empty copy is lost. A lost copy counts again when
+    /// it is in sync in an epoch that began after the leader knew of the loss.
     fn refresh_copy_counted(&mut self) {
         let copy = self.local.copy();
         if copy.is_some_and(|copy| copy.state == CopyState::Empty) {
             self.sync.mark_copy_lost();
         }
         let retiring = self.is_retiring_copy();
-        // A restarted sidecar must know this before another node relies on it.
+        // A retiring copy is reported as lost only after Redis has stored that. A restarted sidecar
+        // would otherwise let it count, although writes no longer waited for it.
         let sync = self.local_metadata().and_then(|metadata| metadata.sync);
         if retiring && sync.is_some_and(|sync| sync.lost) {
             self.sync.mark_copy_lost();
@@ -296,7 +311,8 @@ impl Election {
             return;
         };
         if counts_from == Epoch(0) {
-            // The leader has to know that this run exists before the epoch begins.
+            // The epoch in which the copy counts again must begin after the leader has heard this
+            // incarnation.
             if leadership.leader != self.settings.me
                 && !self.peers.is_reachable(leadership.leader, self.now())
             {
@@ -317,8 +333,9 @@ impl Election {
         }
     }
 
-    /// Under another leader, a lost copy counts in none of its present epochs, except the one that this
-    /// node voted for.
+    /// When this node follows a new leader, its lost copy has to wait for a later epoch of that
+    /// leader. The exception is the epoch that this node voted for, whose election knew of the
+    /// loss.
     pub(crate) fn reset_lost_until_for_leader(&mut self, leader: NodeId, epoch: Epoch) {
         let same = self.leadership().is_some_and(|leadership| leadership.leader == leader);
         if self.sync.lost_until != Some(epoch) && !same {
@@ -326,15 +343,16 @@ impl Election {
         }
     }
 
-    /// `--sync-mode preferred`: a stopping node reports that its copy no longer counts.
+    /// Whether this stopping follower gives up its copy, so that writes do not wait for it after it
+    /// has gone (`--sync-mode preferred`).
     fn is_retiring_copy(&self) -> bool {
-        // Without a leader no node knows whether another copy has all data of this one.
+        // Without a leader, the local copy may be the only one with all acknowledged writes.
         let is_follower =
             self.leadership().is_some_and(|leadership| leadership.leader != self.settings.me);
         self.sync.enabled && self.shutdown.requested && self.settings.sync_preferred && is_follower
     }
 
-    /// Whether the others have not yet heard that the copy of this stopping node no longer counts.
+    /// Whether this stopping node still has to send a heartbeat that reports its copy as lost.
     pub(crate) fn must_announce_retired_copy(&self) -> bool {
         let announced = self
             .heartbeats
@@ -344,14 +362,15 @@ impl Election {
         self.is_retiring_copy() && self.local.responsive && !announced
     }
 
-    /// Whether this node has the only copy that counts, because all other nodes with a Redis have stopped. No epoch can
-    /// begin without this copy, so that remains true until another run of one of them is heard.
+    /// Whether this node has the only copy that counts, because all other data members have
+    /// stopped. No epoch can begin without this copy, so that stays true until one of them is heard
+    /// again after a restart.
     fn has_only_copy(&self) -> bool {
         self.sync.lost_until.is_none()
             && self.other_data_members().all(|name| self.sync.has_stopped(name))
     }
 
-    /// A follower whose lost copy is in sync, and counts again in the next epoch.
+    /// A follower whose lost copy is in sync, and would count again in a new epoch.
     pub(crate) fn find_readmittable(&self) -> Option<NodeId> {
         let leadership = self.leadership().filter(|_| self.sync.enabled)?;
         let heard = self.heard_data_members();
@@ -368,8 +387,9 @@ impl Election {
 
     // --- Changing K ---
 
-    /// While the members have different K, replies wait for the largest, and elections use the smallest.
-    /// The leader decides, and the others use its values.
+    /// Updates how many copies a write and an epoch need. While the members have different values
+    /// of K, replies wait for the largest and elections rely on the smallest. The leader decides,
+    /// and the followers adopt its values.
     fn refresh_required_copies(&mut self) {
         let configured = self.settings.sync_replicas;
         self.sync.set_replicas(self.sync.required_copies, self.sync.tolerated_losses, configured);
@@ -397,7 +417,7 @@ impl Election {
             reported().map(|sync| sync.replicas).min().unwrap_or(configured).min(configured);
         let own_count = usize::from(self.is_voting_data_member());
         if heard.len() + own_count < self.data_member_count() {
-            // A member that is not heard may still use the earlier value.
+            // A silent member may still rely on the earlier K, so the number may only grow.
             let before = reported().map(|sync| sync.required_copies).max().unwrap_or(0);
             self.sync.required_copies = self.sync.required_copies.max(most).max(before);
             self.sync.raise = None;
@@ -412,7 +432,8 @@ impl Election {
         }
     }
 
-    /// Whether that many other copies have every write that was acknowledged when fewer were needed.
+    /// Whether `replicas` other copies have every write that was acknowledged under a smaller K.
+    /// Only then may elections rely on the larger one.
     fn is_raise_complete(&mut self, replicas: u32, epoch: Epoch) -> bool {
         let (now, read_at) = (self.now(), self.master_read_at());
         let Some(master) = self.master_copy().map(|copy| copy.info) else { return false };
@@ -432,8 +453,8 @@ impl Election {
 
     // --- Which epochs may begin ---
 
-    /// The epoch after all that are known in which this node may lead. With `--sync-replicas` every member has
-    /// epochs of its own, so that no two begin the same one.
+    /// The next epoch in which `leader` may lead. With `--sync-replicas`, the epochs are dealt out
+    /// to the members in turn, so that no two members begin the same one.
     pub(crate) fn next_epoch(&self, leader: NodeId) -> Epoch {
         let next = self.epochs.highest.next();
         let members = &self.membership.members;
@@ -449,15 +470,16 @@ impl Election {
         Epoch(next.0 + (index + total - next.0 % total) % total)
     }
 
-    /// Whether only this node can have begun this epoch, or tried to.
+    /// Whether this epoch is one of those that [`Election::next_epoch`] reserves for this node.
     pub(crate) fn is_own_epoch(&self, epoch: Epoch) -> bool {
         let own = &self.membership;
         let index = own.members.iter().position(|member| member.name == own.name);
         index.is_some_and(|index| epoch.0 % own.members.len() as u64 == index as u64)
     }
 
-    /// The epoch in which this node may lead from now on, or hand the leadership to another one. `None`:
-    /// not yet. The members have to know it first, and to have stored it.
+    /// The epoch in which `leader` may lead without an election: this node, or its successor. With
+    /// `--sync-replicas`, the first call announces the epoch, and `None` is returned until enough
+    /// members have stored it.
     pub(crate) fn try_begin_epoch(&mut self, leader: NodeId) -> Option<Epoch> {
         if !self.sync.enabled || ablated!(self, sync_any_epoch) {
             return Some(self.next_epoch(leader));
@@ -479,8 +501,9 @@ impl Election {
             .then_some(epoch)
     }
 
-    /// The members that follow this leader, have stored this epoch and know no later one. The `next` leader may have a
-    /// better copy: restored data.
+    /// This leader and those of its followers that have stored this epoch and know no later one. A
+    /// follower with a better copy than the master is left out, unless it is `next_leader`, which
+    /// may have restored data.
     fn epoch_participants(&self, epoch: Epoch, next_leader: NodeId) -> Vec<Participant> {
         let master = self.master_copy();
         let ranking = self.ranking();
@@ -504,7 +527,8 @@ impl Election {
         others.chain(self.own_participant(epoch)).collect()
     }
 
-    /// The copy of this node, as it counts here.
+    /// This node as a participant, if it is a data member whose Redis answers and has stored this
+    /// epoch.
     fn own_participant(&self, epoch: Epoch) -> Option<Participant> {
         let copy = self.local.responsive_copy()?;
         let participates = self.is_voting_data_member() && self.has_stored_epoch(epoch);
@@ -513,7 +537,8 @@ impl Election {
             .then_some(Participant { copy_counts, tolerated_losses: self.sync.tolerated_losses })
     }
 
-    /// Why these members together may lack an acknowledged write, if so.
+    /// Why all these members together may lack an acknowledged write; `None` if one of them must
+    /// have it.
     fn copy_shortage_reason(&self, participants: &[Participant]) -> Option<String> {
         let total = self.data_member_count();
         let counting = participants.iter().filter(|member| member.copy_counts).count();
@@ -529,7 +554,7 @@ impl Election {
         })
     }
 
-    /// Why a vote request has no chance now, if so.
+    /// Why too few copies are reachable for a vote request to succeed; `None` if there are enough.
     pub(crate) fn copies_unreachable_reason(&self) -> Option<String> {
         if !self.sync.enabled || ablated!(self, sync_any_epoch) {
             return None;
@@ -543,7 +568,7 @@ impl Election {
         self.copy_shortage_reason(&others.chain(self.own_participant(Epoch(0))).collect::<Vec<_>>())
     }
 
-    /// Why the votes of these nodes are not enough, if so.
+    /// Why the votes so far come from too few copies; `None` if they are enough.
     pub(crate) fn vote_shortage_reason(&self) -> Option<String> {
         let candidacy = self.role.candidacy().filter(|_| self.sync.enabled)?;
         if ablated!(self, sync_any_epoch) {
@@ -560,7 +585,7 @@ impl Election {
 
     // --- What is stored in Redis and reported ---
 
-    /// The part of the stored text that `--sync-replicas` needs.
+    /// The part of the stored metadata that `--sync-replicas` needs.
     pub(crate) fn sync_state_to_store(&self) -> Option<StoredSyncState> {
         let lost = self.sync.lost_until.is_some()
             || self.is_retiring_copy()
@@ -576,7 +601,8 @@ impl Election {
         })
     }
 
-    /// Whether a restarted sidecar would know that this copy takes part in this epoch, and counts.
+    /// Whether the local Redis has stored that its copy counts and has the term of this epoch, so
+    /// that a restarted sidecar would know it.
     pub(crate) fn has_stored_term(&self, epoch: Epoch) -> bool {
         let metadata =
             self.local_metadata().filter(|metadata| metadata.sync.is_some_and(|sync| !sync.lost));
@@ -584,20 +610,20 @@ impl Election {
         term.is_some_and(|term| term.epoch == epoch) || ablated!(self, sync_forgets)
     }
 
-    /// Whether the local Redis has stored this epoch. If it does not answer, it stores nothing, and its copy
-    /// does not count.
+    /// Whether the local Redis has stored this epoch, or need not. A Redis that does not answer is
+    /// not waited for, because its copy does not count anyway.
     pub(crate) fn has_stored_epoch(&self, epoch: Epoch) -> bool {
         let stores =
             self.settings.sync_replicas > 0 && !self.settings.witness && self.local.responsive;
         !stores || ablated!(self, sync_forgets) || self.sync_state().stored_epoch >= epoch
     }
 
-    /// What this node reports.
+    /// The part of this node's heartbeat for `--sync-replicas`.
     pub(crate) fn sync_state(&self) -> SyncState {
         if self.settings.sync_replicas == 0 {
             return SyncState::default();
         }
-        // After a restart the node uses the text stored in its Redis.
+        // Report the stored value while it is larger, because a restarted sidecar would use it.
         let stored = self
             .local_metadata()
             .and_then(|stored| stored.sync)
@@ -611,7 +637,7 @@ impl Election {
         }
     }
 
-    /// The figures for `status` and metrics; `None` without `--sync-replicas`.
+    /// The numbers for the status and the metrics; `None` without `--sync-replicas`.
     pub(crate) fn sync_status(&self) -> Option<SyncStatus> {
         let replicas = self.settings.sync_replicas;
         if replicas == 0 {
@@ -646,7 +672,7 @@ impl Election {
         self.membership.members.iter().any(|member| !member.witness && member.name == name)
     }
 
-    /// Whether this node is a data member, and the only one of its name.
+    /// Whether this node is a data member and does not abstain.
     pub(crate) fn is_voting_data_member(&self) -> bool {
         self.is_data_member(&self.membership.name) && !self.abstains()
     }
@@ -664,7 +690,8 @@ impl Election {
         others.map(|member| member.name.as_str())
     }
 
-    /// The data members that are heard, with their states. A stopping one still has its copy.
+    /// The heard data members that count, with their heartbeats. A stopping member is included,
+    /// because it still has its copy.
     pub(crate) fn heard_data_members(&self) -> Vec<(NodeId, &Heartbeat)> {
         let heard = self.peers.heartbeats(self.now()).filter(|(node, _, heartbeat)| {
             self.is_data_member(&heartbeat.membership.name) && self.counts_by_name(*node, heartbeat)
@@ -674,7 +701,7 @@ impl Election {
 }
 
 impl SyncTracker {
-    /// A node that starts has no copy that counts.
+    /// The local copy counts as lost until its stored metadata proves otherwise.
     pub(crate) fn new() -> SyncTracker {
         SyncTracker {
             enabled: false,
@@ -688,31 +715,32 @@ impl SyncTracker {
         }
     }
 
-    /// The copy of this node does not count any more.
+    /// Marks the local copy as lost. If it already is, the epoch in which it counts again stays.
     pub(crate) fn mark_copy_lost(&mut self) {
         self.lost_until.get_or_insert(Epoch(0));
     }
 
-    /// If the copy of this node is lost, it counts again in this epoch; 0: that is not known.
+    /// Sets the epoch in which the local copy counts again, if it is lost. 0 means that the epoch
+    /// is not known yet.
     pub(crate) fn set_lost_until(&mut self, epoch: Epoch) {
         if let Some(lost) = &mut self.lost_until {
             *lost = epoch;
         }
     }
 
-    /// The Redis is gone, and its copy with it. If the same run answers again, its stored text is still
-    /// valid.
+    /// Marks the copy as lost because Redis is gone. If the same process answers again, its stored
+    /// metadata decides anew.
     pub(crate) fn forget_copy(&mut self) {
         (self.recovered_run, self.lost_until) = (None, Some(Epoch(0)));
     }
 
-    /// Whether the copy of this run was judged by its stored text.
+    /// Whether [`SyncTracker::recover`] was called for this Redis process.
     pub(crate) fn has_recovered(&self, run_id: RunId) -> bool {
         self.recovered_run == Some(run_id)
     }
 
-    /// Judges the copy of this run by its stored text. That text also has the numbers, until a leader sets them;
-    /// `own` is the setting.
+    /// Sets whether the copy of this Redis process `counts`. The `stored` numbers apply until a
+    /// leader sets them. `configured` is `--sync-replicas`.
     pub(crate) fn recover(
         &mut self,
         run_id: RunId,
@@ -727,7 +755,8 @@ impl SyncTracker {
         }
     }
 
-    /// Sets both numbers, within the setting of this node.
+    /// Sets both numbers, but never to a weaker guarantee than this node's own `--sync-replicas`
+    /// gives.
     pub(crate) fn set_replicas(
         &mut self,
         required_copies: u32,
@@ -738,13 +767,14 @@ impl SyncTracker {
             (required_copies.max(configured), tolerated_losses.min(configured));
     }
 
-    /// From now on a new epoch does not need so many copies.
+    /// Sets the K on which elections rely, which ends a pending raise.
     pub(crate) fn set_tolerated_losses(&mut self, replicas: u32) {
         (self.tolerated_losses, self.raise) = (replicas, None);
     }
 
-    /// A larger number comes into force for elections when enough copies have the data that this returns. `master`
-    /// is what the master had when it was `read`.
+    /// Tracks a raise of K. Returns the position that enough copies must reach before elections
+    /// rely on it: the first position of the `master` that was read (`read_at`) after the raise
+    /// began.
     pub(crate) fn track_raise(
         &mut self,
         (replicas, epoch): (u32, Epoch),
@@ -762,7 +792,7 @@ impl SyncTracker {
         raise.position
     }
 
-    /// What a member reports of its copy, and whether it is stopping.
+    /// Records whether a member reports its copy as lost, and whether it is stopping.
     pub(crate) fn record_member(&mut self, name: String, lost: Option<Epoch>, stopped: bool) {
         match lost {
             Some(counts_from) => self.lost_copies.insert(name, LostCopy { counts_from, stopped }),
@@ -775,19 +805,22 @@ impl SyncTracker {
         self.lost_copies.get(name).is_some_and(|lost_copy| lost_copy.counts_from > epoch)
     }
 
-    /// Whether this member gave up its copy to stop, and no later run of it was heard.
+    /// Whether this member gave up its copy in order to stop, and has not been heard since a
+    /// restart.
     pub(crate) fn has_stopped(&self, name: &str) -> bool {
         self.lost_copies.get(name).is_some_and(|lost_copy| lost_copy.stopped)
     }
 
-    /// This node took part in an epoch of another one, which may have made the copy of a member count that is not heard here.
+    /// Forgets which members have stopped. In an epoch of another leader, such a member may have
+    /// returned without this node hearing it.
     pub(crate) fn clear_stopped(&mut self) {
         self.lost_copies.values_mut().for_each(|lost_copy| lost_copy.stopped = false);
     }
 }
 
 impl MarkerAcks {
-    /// A member confirms a marker. Returns the newest one that enough copies have, if that is news.
+    /// Records a member's acknowledgement. Returns the newest marker that the master and enough
+    /// other copies have, if that number has grown.
     pub(crate) fn add(&mut self, name: String, ack: &MarkerAck) -> Option<u64> {
         let MarkerAck { epoch, number, required_copies, .. } = *ack;
         let previous = self.members.get(&name).filter(|previous| previous.epoch >= epoch);
@@ -810,13 +843,15 @@ impl MarkerAcks {
         is_new.then_some(confirmed)
     }
 
-    /// Replies of this master wait for copies; `None`: replies do not wait. Returns `false` if the proxies know that.
+    /// Notes which master's replies wait for copies; `None` if replies do not wait. Returns whether
+    /// that has changed.
     pub(crate) fn set_awaited_master(&mut self, master: Option<(Epoch, RunId)>) -> bool {
         self.awaited_master.replace(master) != Some(master)
     }
 }
 
-/// How this copy of a member counts. If its Redis does not answer, it is neither in reach nor lost.
+/// A peer as a participant with this copy. `None` if its Redis does not answer, because its copy is
+/// then neither available nor known to be lost.
 fn to_participant(heartbeat: &Heartbeat, copy: Option<DataCopy>) -> Option<Participant> {
     let copy = copy.filter(|_| heartbeat.redis_responsive)?;
     let same_run = heartbeat.copy.is_some_and(|reported| reported.info.run_id == copy.info.run_id);

@@ -22,7 +22,8 @@ enum Timer {
     EarlyProbe,
     /// A candidate stops waiting for the replies of peers and for probes (4.4).
     CampaignReplies,
-    /// A candidate stops waiting for a named successor (6.4), or for a leader with a worse copy to step down (4.7).
+    /// A candidate stops waiting for a named successor (6.4), or for a leader with a worse copy to
+    /// step down (4.7).
     CampaignPatience,
     /// A candidate stops waiting for a better one to request votes (4.4).
     BetterCandidate,
@@ -40,7 +41,8 @@ enum Timer {
     VoteExpiry,
     /// A leader's lease ends, or older leases stop blocking a candidate (8).
     Lease,
-    /// A leader releases the clients that it held for a rival, or steps down for a rival that does not hear it (5).
+    /// A leader releases the clients that it held for a rival, or steps down for a rival that does
+    /// not hear it (5).
     SplitBrain,
     /// An acting leader asks its master again whether the sidecar there is connected (4.3).
     SidecarCheck,
@@ -98,14 +100,16 @@ impl Election {
         if self.clock.tick_requested {
             return now;
         }
-        // An expired timer has had its tick, and asking for another would make the driver spin. Only an overdue heartbeat is due at once, because every tick sends it.
+        // An expired timer has had its tick, and asking for another would make the driver spin.
+        // Only an overdue heartbeat is due at once, because every tick sends it.
         let pending = Timer::ALL.into_iter().filter_map(|timer| {
             self.expiry(timer).filter(|at| *at > now || timer == Timer::Heartbeat)
         });
         pending.min().unwrap_or(now).max(now)
     }
 
-    /// When this timer expires; `None` if it is not running. The time is derived from the state, so no code has to start or cancel a timer.
+    /// When this timer expires; `None` if it is not running. The time is derived from the state, so
+    /// no code has to start or cancel a timer.
     fn expiry(&self, timer: Timer) -> Option<Time> {
         let (settings, candidate) = (&self.settings, self.role.candidate());
         Some(match timer {
@@ -157,62 +161,66 @@ impl Election {
 
 // Time and silence (3, 4.1)
 
-/// If this process does something later than this, it was stopped: the excess is not counted as silence of other nodes, and
-/// what it is about to send to a Redis may be outdated.
+/// If this process runs later than planned by more than this, it counts as suspended. The excess
+/// does not count as silence of other nodes, and an order that is about to be sent to a Redis may
+/// be outdated.
 pub const MAX_LATENESS: Duration = Duration::from_millis(100);
-/// A node that was silent for this long, and is no longer listed, leaves the record.
+/// A peer that is no longer listed is forgotten after it has been silent for this long.
 pub(crate) const PEER_RETENTION: Duration = Duration::from_secs(30);
 
 // The local Redis and its copy (2)
 
-/// A replica that has loaded a copy receives data only after its next acknowledgement, and it sends
-/// one a second.
+/// After a full sync, the master sends data only when the replica's next acknowledgement arrives,
+/// and a replica sends one per second.
 pub(crate) const FIRST_DATA_DELAY: Duration = Duration::from_millis(1_200);
-/// How long to wait for a new replica, which receives data after at most 1.2 s (2.3).
-/// It is longer than [`FIRST_DATA_DELAY`].
+/// How long a leader waits for an attached replica to be in sync before it compares other copies
+/// with its master's (4.8). It is longer than [`FIRST_DATA_DELAY`].
 pub(crate) const NEW_REPLICA_TIMEOUT: Duration = Duration::from_secs(2);
-/// A load without progress for this long is not waited for (2.2).
+/// An election stops waiting for a loading Redis that has made no progress for this long (2.2).
 pub(crate) const LOAD_STALL_TIMEOUT: Duration = Duration::from_secs(10);
-/// A replica that was silent for long is back for the master when its next acknowledgement has come, at the
-/// latest after a second, and the master has counted again, which it does once a second.
+/// How long a returning replica needs until its master counts it for `min-replicas-to-write`. Its
+/// next acknowledgement takes up to a second, and the master recounts once a second.
 pub(crate) const REPLICA_COUNT_DELAY: Duration = Duration::from_millis(2_500);
-/// Longest wait of clients for the replicas of a new master, which refuses writes until they are connected. That takes
-/// milliseconds; a replica that fails tries again after a second.
+/// How long clients wait at most for the replicas of a new master, which refuses writes without
+/// them. Attaching takes milliseconds, and a replica that fails retries after a second.
 pub(crate) const REPLICA_ATTACH_TIMEOUT: Duration = Duration::from_secs(1);
 
 // Addresses (4.9)
 
 /// Minimum interval between two updates of the list of nodes.
 pub(crate) const ADDRESS_REFRESH_INTERVAL: Duration = Duration::from_millis(50);
-/// A name for which DNS has returned no address for this long does not exist. A cache may do that
-/// for half a minute after the name was created.
+/// If DNS has returned no address for this long, the name is taken not to exist. A cache may deny a
+/// new name for half a minute.
 pub(crate) const DNS_EMPTY_TIMEOUT: Duration = Duration::from_secs(60);
 
 // Probes of Redis servers (4.3, 4.11)
 
-/// An answer older than this says nothing about now.
+/// The result of a probe is ignored after this time.
 pub(crate) const MAX_PROBE_AGE: Duration = Duration::from_millis(1500);
-/// A question that the driver never answered is asked again after this.
+/// A probe for which the driver has reported no result is repeated after this time.
 pub(crate) const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// A Redis that others could use counts as unusable only after this time, so that a short network
 /// fault or a restarting node does not take a healthy one out of service.
 pub(crate) const UNREACHABLE_GRACE: Duration = Duration::from_secs(10);
-/// The interval of probes while the last one failed.
+/// How often a node probes its own Redis at the public address while that fails.
 pub(crate) const SELF_PROBE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// The interval of probes after a success.
+/// How often a node probes its own Redis at the public address while that succeeds.
 pub(crate) const SELF_PROBE_INTERVAL: Duration = Duration::from_secs(5);
-/// How often the Redis of a peer is tried.
+/// The interval between two rounds of probing the peers' Redis servers.
 pub(crate) const PEER_PROBE_INTERVAL: Duration = Duration::from_secs(2);
-/// An answer counts for this much longer than it takes to try all.
+/// How long the result for a peer's Redis stays valid, in addition to the time that it takes to
+/// probe all peers.
 pub(crate) const PEER_PROBE_VALIDITY: Duration = Duration::from_secs(3);
-/// How long a follower must be ahead before the leader hands over.
+/// How long a follower must be better connected before the leader hands over, so that a short fault
+/// does not move the master.
 pub(crate) const REACH_SWITCHOVER_DELAY: Duration = Duration::from_secs(5);
-/// Minimum interval between two hand-overs for this reason, if the follower receives data.
+/// The minimum interval between two attempts to hand over to a better connected follower that still
+/// receives data.
 pub(crate) const REACH_SWITCHOVER_COOLDOWN: Duration = Duration::from_secs(60);
-/// A follower receives data if its copy has grown within this time. It is longer than the age of what its
-/// node says of it.
+/// A follower counts as receiving data if its offset has grown within this time. It is longer than
+/// the age of the offset in a heartbeat.
 pub(crate) const RECEIVING_WINDOW: Duration = Duration::from_secs(3);
-/// A follower that was in sync within this time may take over.
+/// A better connected follower may take over only if it was in sync within this time.
 pub(crate) const IN_SYNC_WINDOW: Duration = Duration::from_secs(10);
 
 // Elections (4.4 to 4.8)
@@ -220,27 +228,26 @@ pub(crate) const IN_SYNC_WINDOW: Duration = Duration::from_secs(10);
 /// After a failed promotion a node does not request votes again before this time, even if no other
 /// node can lead.
 pub(crate) const PROMOTION_RETRY_DELAY: Duration = Duration::from_secs(5);
-/// How long a failed promotion is remembered (2.6).
-/// It is longer than [`PROMOTION_RETRY_DELAY`].
+/// How long a node ranks last after a failed promotion (2.6). It is longer than
+/// [`PROMOTION_RETRY_DELAY`].
 pub(crate) const PROMOTION_FAILURE_RETENTION: Duration = Duration::from_secs(30);
-/// How long a resignation is passed on.
+/// How long heartbeats pass on the news of a step-down.
 pub(crate) const STEP_DOWN_GOSSIP_DURATION: Duration = Duration::from_secs(5);
-/// How long a resignation is remembered: long after all nodes have heard of it.
-/// It is longer than [`STEP_DOWN_GOSSIP_DURATION`], so that none returns.
+/// How long a step-down is remembered. It is much longer than [`STEP_DOWN_GOSSIP_DURATION`], so
+/// that a node cannot forget one and then learn it again as news.
 pub(crate) const STEP_DOWN_RETENTION: Duration = Duration::from_secs(60);
 /// A leader may step down for a better copy, and lead again because that node could not win. It
 /// steps down again after this time, which doubles after each failure.
 pub(crate) const STEP_DOWN_BACKOFF: Duration = Duration::from_secs(5);
 
-// What people hear
+// Reports for people
 
-/// A node that had a leader reports its absence after this time, which an election rarely takes.
+/// A node that has lost its leader reports that after this time, which an election rarely takes.
 pub(crate) const LEADERLESS_REPORT_DELAY: Duration = Duration::from_secs(1);
-/// The same for a node that has just started, because a start takes a while.
-/// It is longer than [`LEADERLESS_REPORT_DELAY`].
+/// A node that has just started reports the lack of a leader only after this time, because a start
+/// takes longer than an election.
 pub(crate) const LEADERLESS_REPORT_DELAY_AT_START: Duration = Duration::from_secs(10);
-/// How often that is repeated.
-/// It is longer than [`LEADERLESS_REPORT_DELAY_AT_START`].
+/// How often the report about the lack of a leader is repeated.
 pub(crate) const LEADERLESS_REPORT_INTERVAL: Duration = Duration::from_secs(60);
 
 // Two leaders (5)
@@ -250,65 +257,68 @@ pub(crate) const MAX_SPLIT_BRAIN_HOLD: Duration = Duration::from_millis(250);
 
 // An acting leader (4.3)
 
-/// Interval between questions to the master about its sidecar.
+/// How often an acting leader asks its master whether the sidecar there is connected.
 pub(crate) const SIDECAR_CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// A sidecar that is dead for this long is not waited for.
+/// An acting leader moves the master when the sidecar there has been dead for this long.
 pub(crate) const SIDECAR_DEAD_TIMEOUT: Duration = Duration::from_secs(2);
-/// Deaths are counted within this time.
+/// The deaths of a sidecar are counted over this time to detect a crash loop.
 pub(crate) const CRASH_LOOP_WINDOW: Duration = Duration::from_secs(60);
 
 // Switchover (6)
 
-/// Maximum time until the successor's first answer. No clients are held yet. On a busy machine
-/// several questions may be needed.
+/// How long the leader waits for the first answer from the successor's Redis. No clients are held
+/// yet, and a busy machine may need several probes.
 pub(crate) const SUCCESSOR_PROBE_TIMEOUT: Duration = Duration::from_secs(1);
-/// Longest wait for its copy to be in sync: a master may feed a new replica a second late.
+/// How long the leader waits for the successor's copy to be in sync. A master may start to feed a
+/// new replica a second late.
 pub(crate) const SUCCESSOR_SYNC_TIMEOUT: Duration = Duration::from_secs(2);
-/// Interval between these questions. A dead successor can be detected at once.
+/// How often the leader probes the successor's Redis before it holds clients.
 pub(crate) const SUCCESSOR_PROBE_INTERVAL: Duration = Duration::from_millis(100);
-/// Longest wait for the others to hold.
+/// How long the leader waits for the other nodes to hold their clients.
 pub(crate) const HOLD_ACK_TIMEOUT: Duration = Duration::from_millis(150);
-/// How much longer a leader waits for the answer of the master than for the nodes that hold their
-/// clients.
+/// How long a follower that holds its clients waits for the master's offset before it confirms the
+/// hold. It is shorter than [`HOLD_ACK_TIMEOUT`].
 pub(crate) const HELD_OFFSET_TIMEOUT: Duration = Duration::from_millis(50);
-/// Tolerance for answers whose time was recorded late. An answer without a known question counts as
-/// requested after the previous answer.
+/// A periodic `INFO` counts as requested this long before the previous one arrived, in case that
+/// arrival was recorded late.
 pub(crate) const READ_TIME_MARGIN: Duration = Duration::from_millis(20);
-/// Longest wait for the successor to have what the master has.
+/// How long the leader waits for the successor to reach the master's offset.
 pub(crate) const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(300);
-/// The whole change since others hold; a hold ends by itself after a second.
+/// Limits a switchover from the moment when clients are held, so that it ends before the hold
+/// expires.
 pub(crate) const SWITCHOVER_TIMEOUT: Duration = Duration::from_millis(900);
-/// A hold ends by itself after this.
-/// It is longer than [`SWITCHOVER_TIMEOUT`].
+/// A hold of clients ends by itself after this time, in case the leader dies. It is longer than
+/// [`SWITCHOVER_TIMEOUT`].
 pub(crate) const MAX_HOLD: Duration = Duration::from_secs(1);
-/// Maximum duration of the pause of the master's writes. It ends by itself.
-/// It is longer than [`MAX_HOLD`].
+/// How long a switchover pauses writes on the master, in case the leader dies before it resumes
+/// them. It is longer than [`MAX_HOLD`].
 pub(crate) const SWITCHOVER_PAUSE_MS: u32 = 2_000;
-/// Between two tries of one step of the way back.
+/// The interval between two attempts at one order of a rollback.
 pub(crate) const ROLLBACK_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// How long the leader tries to undo the switchover before it steps down.
 pub(crate) const ROLLBACK_TIMEOUT: Duration = Duration::from_secs(5);
-/// After a switchover that was undone or could not begin, none begins by itself for this long.
+/// The delay before the next automatic switchover, after one was rolled back or could not start.
 pub(crate) const SWITCHOVER_RETRY_DELAY: Duration = Duration::from_millis(500);
 
-// Requests of people and stopping (6)
+// Requests of operators and shutdown (6)
 
-/// A pause with an end lasts a week at most: the end is forgotten when the whole hive restarts, and nobody
-/// plans a longer one to the minute. It fits into the milliseconds of a state message.
+/// The longest pause that can have an end. The end is forgotten when the whole hive restarts, so a
+/// longer one would not be reliable. In milliseconds it fits into the `u32` of a heartbeat.
 pub const MAX_PAUSE: Duration = Duration::from_secs(7 * 24 * 3600);
-/// A request without a result after this time has failed.
-/// People are promised an answer within ten seconds.
+/// A request for a switchover fails if it has no result after this time. Operators are promised an
+/// answer within ten seconds.
 pub(crate) const ADMIN_REQUEST_TIMEOUT: Duration = Duration::from_secs(8);
 /// How long a stopping node waits until its Redis has stored that its copy no longer counts.
 pub(crate) const COPY_RETIRE_TIMEOUT: Duration = Duration::from_secs(2);
 
 // Orders to a Redis (7)
 
-/// An order that was refused or failed is not repeated before this.
+/// The delay before a failed order is repeated.
 pub(crate) const ORDER_RETRY_DELAY: Duration = Duration::from_millis(200);
 /// An order without a result is abandoned after this time.
 pub(crate) const ORDER_TIMEOUT: Duration = Duration::from_secs(15);
-/// A save may take as long as it makes progress, which the connection to Redis checks.
+/// The timeout of a rescue. It is long because a large copy takes long to save, and the driver
+/// itself aborts a save that makes no progress.
 pub(crate) const RESCUE_TIMEOUT: Duration = Duration::from_secs(3600);
 
 // Leases (8)
@@ -316,49 +326,52 @@ pub(crate) const RESCUE_TIMEOUT: Duration = Duration::from_secs(3600);
 /// After the end of a lease, the writes of the master are paused for this long. The pause ends by
 /// itself.
 pub(crate) const LEASE_PAUSE_MS: u32 = 2_000;
-/// The last frame of a leader matters for its lease until then; every lease is much shorter.
+/// How long the record of another leader's lease is kept after that lease has ended.
 pub(crate) const LEADER_LEASE_RETENTION: Duration = Duration::from_secs(60);
 
 impl Settings {
-    /// 4.4 to 4.6: how long a vote, a vote request and a named successor bind others. Then they ask anew.
+    /// How long a vote, a vote request and a named successor block other candidates (4.4 to 4.6).
     pub(crate) fn vote_timeout(&self) -> Duration {
         self.election_timeout * 2
     }
 
-    /// 8: a lease is worth this much from the send time of the frame on which it stands. It ends well before the
-    /// voters forget it, which they do after `--peer-timeout`.
+    /// How long a lease lasts from the send time of the confirmed frame. It ends well before the
+    /// confirming nodes may vote again, which is after `--peer-timeout` (8).
     pub(crate) fn lease_duration(&self) -> Duration {
         self.peer_timeout * 6 / 10
     }
 
-    /// 4.1: the silence of a leader after which its master is probed, so that the answers are there when the leader
-    /// is lost.
+    /// How long a leader may be silent before its followers probe for the master. The answers are
+    /// then ready when the leader counts as lost (4.1).
     pub(crate) fn early_probe_delay(&self) -> Duration {
         self.peer_timeout.saturating_sub(self.election_timeout * 2)
     }
 }
 
-/// Gaps that are remembered.
+/// The number of gaps that are remembered for [`ElectionClock::to_raw`].
 const MAX_GAPS: usize = 8;
 
-/// The clock of this node: the raw time without gaps.
+/// The election's clock: the driver's clock without the *gaps* in which this process was
+/// suspended (3). Otherwise a node that wakes would take all its peers for dead.
 #[derive(Debug)]
 pub(crate) struct ElectionClock {
+    /// The driver's monotonic clock.
     raw: Time,
     /// The sum of all gaps.
     skipped: Duration,
-    /// The last gaps: when they were, in time awake, and the sum of those before.
+    /// The latest gaps: when each began in time awake, and the sum of all gaps before it.
     gaps: VecDeque<(Time, Duration)>,
-    /// When the driver was asked to come back.
+    /// When the next tick is due, on the driver's clock.
     deadline: Option<Time>,
-    /// Gaps since the last tick.
+    /// The sum of the gaps since the last tick.
     pending_gap: Duration,
     pub(crate) wall: WallTime,
     pub(crate) boot: Time,
 
     pub(crate) started_at: Time,
+    /// The end of the last suspension of more than `--peer-timeout`, or the start.
     pub(crate) woke_at: Time,
-    /// A turn is wanted at once.
+    /// The next tick is due at once.
     pub(crate) tick_requested: bool,
     rng_state: u64,
     #[cfg(feature = "testing")]
@@ -386,7 +399,8 @@ impl ElectionClock {
         }
     }
 
-    /// Moves on. What the turn is late by more than [`MAX_LATENESS`] is taken out before anything is judged.
+    /// Sets the clocks. If the deadline was missed by more than [`MAX_LATENESS`], the excess
+    /// becomes a gap.
     pub(crate) fn advance(&mut self, clocks: Clocks) {
         // The driver's clock stands still while the machine sleeps.
         let slept = clocks.boot.since(self.boot).saturating_sub(clocks.now.since(self.raw));
@@ -416,12 +430,13 @@ impl ElectionClock {
         self.raw - self.skipped
     }
 
-    /// Whether it slept for long since its start.
+    /// Whether this process was suspended for longer than `--peer-timeout` since its start.
     pub(crate) fn has_slept(&self) -> bool {
         self.woke_at > self.started_at
     }
 
-    /// A wait of 5 to 40 ms (4.5), so that two nodes do not ask for votes at the same moment again and again.
+    /// A wait of 5 to 40 ms (4.5), so that two nodes do not ask for votes at the same moment again
+    /// and again.
     pub(crate) fn random_backoff(&mut self) -> Duration {
         self.rng_state ^= self.rng_state << 13;
         self.rng_state ^= self.rng_state >> 7;
@@ -429,8 +444,8 @@ impl ElectionClock {
         Duration::from_millis(5 + self.rng_state % 36)
     }
 
-    /// How far another clock is ahead of this one, in milliseconds. It showed `clock` at the time
-    /// `ago` before now. `None` if the node does not report its clock.
+    /// How far a peer's wall clock is ahead of this node's, in milliseconds, if it showed `clock`
+    /// the time `ago` before now. `None` if the peer does not report its clock.
     pub(crate) fn skew_ms(&self, clock: WallTime, ago: Duration) -> Option<i64> {
         let ago = u64::try_from(ago.as_millis()).unwrap_or(u64::MAX);
         let local_ms = i64::try_from(self.wall.0.saturating_sub(ago)).ok()?;
@@ -438,8 +453,8 @@ impl ElectionClock {
         Some(remote_ms.saturating_sub(local_ms))
     }
 
-    /// Converts a time to the clock of the event loop, or to an earlier time if the gaps since then
-    /// are no longer known.
+    /// Converts a time awake to the driver's clock. If the gaps around that time are no longer
+    /// known, the result is too early, never too late.
     pub(crate) fn to_raw(&self, awake: Time) -> Time {
         let later = self.gaps.iter().position(|(at, _)| *at > awake);
         match later {
@@ -449,17 +464,17 @@ impl ElectionClock {
         }
     }
 
-    /// The gaps since this was last asked.
+    /// The sum of the gaps since the last call.
     pub(crate) fn take_gap(&mut self) -> Duration {
         core::mem::take(&mut self.pending_gap)
     }
 
-    /// When the driver was asked to come back, on its own clock.
+    /// When the next tick is due, on the driver's clock.
     pub(crate) fn deadline(&self) -> Time {
         self.deadline.unwrap_or(self.raw)
     }
 
-    /// Notes when the driver shall come back, given in awake time, and gives it in the driver's own.
+    /// Sets the next tick to this time awake, and returns it on the driver's clock.
     pub(crate) fn set_deadline(&mut self, awake: Time) -> Time {
         let raw = (awake + self.skipped).max(self.raw);
         self.deadline = Some(raw);
@@ -475,7 +490,7 @@ mod tests {
         Clocks { now: Time(ms * 1000), boot: Time(0), wall: WallTime(0) }
     }
 
-    /// A sleep of three seconds adds 100 ms to everybody's silence, whoever calls first after it.
+    /// A suspension of three seconds adds only 100 ms to the silence of every peer.
     #[test]
     fn a_gap_adds_at_most_100_ms() {
         let mut clock = ElectionClock::new(at(0), 1);
@@ -486,7 +501,8 @@ mod tests {
         assert_eq!(clock.take_gap(), Duration::ZERO);
     }
 
-    /// What proxies have noted on the driver's clock is compared with what was noted awake.
+    /// The proxies record times on the driver's clock, and compare them with times from the
+    /// election.
     #[test]
     fn time_awake_converts_to_the_drivers_clock() {
         let mut clock = ElectionClock::new(at(0), 1);
@@ -503,7 +519,7 @@ mod tests {
         assert_eq!(clock.to_raw(Time(310_000)), Time(310_000), "not known any more: earlier");
     }
 
-    /// What was said some time ago is compared with what this clock said then.
+    /// A peer's timestamp is compared with what this clock showed when it arrived.
     #[test]
     fn another_clock_is_ahead_or_behind() {
         let clock = ElectionClock::new(Clocks { wall: WallTime(10_000), ..at(0) }, 1);
@@ -516,7 +532,7 @@ mod tests {
         assert_eq!(clock.skew_ms(WallTime(u64::MAX), ago), None, "nor is this a time");
     }
 
-    /// All other nodes went on meanwhile.
+    /// The other nodes kept running while this machine slept.
     #[test]
     fn a_sleep_of_the_machine_is_a_gap_and_no_time_awake() {
         let mut clock = ElectionClock::new(at(0), 1);
@@ -528,7 +544,7 @@ mod tests {
         assert_eq!(clock.take_gap(), Duration::ZERO);
     }
 
-    /// Waking by an input before the deadline is no gap, and small lateness is real time.
+    /// An input before the deadline causes no gap, and neither does a small lateness.
     #[test]
     fn time_awake_counts_in_full() {
         let mut clock = ElectionClock::new(at(0), 1);
@@ -540,7 +556,7 @@ mod tests {
         assert_eq!(clock.awake(), Time(299_000));
     }
 
-    /// Two nodes with different seeds do not wait alike.
+    /// Two nodes with different seeds wait for different times.
     #[test]
     fn random_waits_are_short_and_differ() {
         let waits = |seed| {
@@ -554,7 +570,7 @@ mod tests {
 
     const SECOND: Duration = Duration::from_secs(1);
 
-    /// Redis acknowledges and counts once a second.
+    /// A replica acknowledges once a second, and a master counts its replicas once a second.
     #[test]
     fn timeouts_cover_the_one_second_cycle_of_redis() {
         assert!(SECOND < FIRST_DATA_DELAY && FIRST_DATA_DELAY < NEW_REPLICA_TIMEOUT);
@@ -599,7 +615,7 @@ mod tests {
         assert!(ORDER_RETRY_DELAY < ORDER_TIMEOUT && ORDER_TIMEOUT < RESCUE_TIMEOUT);
     }
 
-    /// A person waits for ten seconds at most, also for a switchover that has to be undone.
+    /// An operator waits for ten seconds at most, even if the switchover has to be rolled back.
     #[test]
     fn admin_requests_are_answered_in_time() {
         assert!(

@@ -20,69 +20,65 @@ use crate::{
     ReplicationInfo, Route, Time,
 };
 
-/// A vote request, its sender, and when it came.
+/// The sender of a vote request, the request, and when it arrived.
 pub(crate) type QueuedVoteRequest = (NodeId, VoteRequest, Time);
 
-/// A vote. It is given once an epoch, with the own copy frozen first (4.5).
+/// The vote that binds this node. Until it expires, the node votes for no other candidate and
+/// follows no other leader (4.5).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct OwnVote {
-    /// For leading in this epoch.
     pub(crate) epoch: Epoch,
-    /// The node that asked for it.
     pub(crate) candidate: NodeId,
-    /// It ends by itself then.
     pub(crate) expires_at: Time,
-    /// How far it is.
     pub(crate) step: VoteStep,
 }
 
 impl OwnVote {
-    /// Whether it is the vote for this node in this epoch.
     pub(crate) fn is_for(&self, node: NodeId, epoch: Epoch) -> bool {
         self.candidate == node && self.epoch == epoch
     }
 }
 
-/// Cut, park, store, answer: in this order.
+/// The steps of giving a vote, in their order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum VoteStep {
-    /// The route is being closed.
+    /// Waiting until all proxy threads have stopped forwarding.
     ClosingRoute,
-    /// The own Redis is being detached.
+    /// Waiting until the local Redis is detached.
     Detaching,
-    /// 8.3: its Redis stores the epoch first.
+    /// With `--sync-replicas`: waiting until the local Redis has stored the epoch (8.3).
     StoringEpoch,
-    /// The other node has the answer.
+    /// The vote was sent to the candidate.
     Sent,
 }
 
-/// Vote requests that have no answer yet, oldest first. A request may wait for several ticks, until this node has probed for a surviving master.
+/// Vote requests that have no answer yet, oldest first. A request may wait for several ticks, until
+/// this node has probed for a surviving master.
 #[derive(Debug, Default)]
 pub(crate) struct VoteRequestQueue(Vec<QueuedVoteRequest>);
 
 impl VoteRequestQueue {
-    /// A vote request, which replaces an earlier one of the same node.
+    /// Adds a vote request, which replaces an earlier one of the same node.
     pub(crate) fn push(&mut self, from: NodeId, request: VoteRequest, now: Time) {
         self.0.retain(|(node, _, _)| *node != from);
         self.0.push((from, request, now));
     }
 
-    /// A vote request was taken back.
+    /// Removes a vote request that was withdrawn.
     pub(crate) fn remove(&mut self, from: NodeId, epoch: Epoch) {
         self.0.retain(|(node, request, _)| *node != from || request.epoch != epoch);
     }
 
-    /// The vote requests, oldest first.
     pub(crate) fn take(&mut self) -> Vec<QueuedVoteRequest> {
         core::mem::take(&mut self.0)
     }
 
-    /// A vote request that cannot be judged yet.
+    /// Puts back a vote request that cannot be answered yet.
     pub(crate) fn requeue(&mut self, request: QueuedVoteRequest) {
         self.0.push(request);
     }
 
-    /// When the oldest vote request has waited for this long.
+    /// When the oldest vote request will have waited for `timeout`.
     pub(crate) fn deadline(&self, timeout: Duration) -> Option<Time> {
         self.0.first().map(|(_, _, at)| *at + timeout)
     }
@@ -91,7 +87,8 @@ impl VoteRequestQueue {
 impl Election {
     // --- Deciding on a vote request ---
 
-    /// Answers vote requests that can be judged now.
+    /// Answers the waiting vote requests. A request waits for up to half an election timeout while
+    /// this node still probes for a surviving master.
     pub(crate) fn handle_vote_requests(&mut self) {
         let now = self.now();
         for (from, request, received_at) in self.vote_requests.take() {
@@ -107,7 +104,8 @@ impl Election {
             match self.validate_vote_request(from, &request) {
                 Ok(()) => self.start_vote(from, &request),
                 Err(reason) => {
-                    // While there is a leader, no election is under way.
+                    // A node that has a leader takes no part in the election, so its journal gets
+                    // no entry.
                     if self.leadership().is_none() {
                         self.report_vote_answer(
                             self.settings.me,
@@ -124,7 +122,7 @@ impl Election {
         }
     }
 
-    /// 4.5: what stands against a claim.
+    /// Checks every rule that may forbid a vote for this request (4.5).
     fn validate_vote_request(
         &self,
         from: NodeId,
@@ -146,7 +144,7 @@ impl Election {
         if let Some(successor) = self.awaited_successor(now).filter(|node| *node != from) {
             return Err(VoteRefusalReason::BetterCandidate(successor));
         }
-        // 8: another node may still lead with the vote of this one.
+        // Another node may still have a lease that rests on this node's vote or confirmation (8).
         if self.vote_blocked_until(from).is_some() {
             return Err(VoteRefusalReason::NotReady);
         }
@@ -199,12 +197,13 @@ impl Election {
         self.validate_candidate_rank(&candidate, ranks_by_term)
     }
 
-    /// 4.3: whether the own complete copy ranks before that of a living master.
+    /// Whether the local copy is better than the copy of the proposed surviving master (4.3).
     fn outranks_surviving_master(&self, proposed: &SurvivingMaster, ranks_by_term: bool) -> bool {
         let Some(own) = self.local.copy().filter(|own| own.is_complete()) else {
             return false;
         };
-        // What its replica has it has too: the claimer only looked earlier.
+        // A replica cannot be ahead of its master. A higher offset only means that the candidate
+        // probed the master earlier.
         if own.info.replid == proposed.master.replid {
             return false;
         }
@@ -214,8 +213,8 @@ impl Election {
         comparable && ranking.compare(&own, &master) == Ordering::Greater
     }
 
-    /// A node that ranks itself higher requests votes itself. A starting one only compares data.
-    /// Both use the ranking of the claim.
+    /// Refuses the vote if this node ranks higher and could lead itself. A starting node compares
+    /// only the data. The order of copies is the one that the vote request names.
     fn validate_candidate_rank(
         &self,
         candidate: &CandidateRank,
@@ -257,8 +256,8 @@ impl Election {
 
     // --- Giving the vote ---
 
-    /// Grants a vote: withdraws its own request, closes the route, detaches Redis, and then
-    /// answers.
+    /// Starts to give a vote. Unless the request names a surviving master, the route is closed and
+    /// Redis is detached before the vote is sent.
     fn start_vote(&mut self, candidate: NodeId, request: &VoteRequest) {
         if let Some(vote) = self.role.vote.filter(|vote| vote.is_for(candidate, request.epoch)) {
             if vote.step == VoteStep::Sent {
@@ -291,14 +290,14 @@ impl Election {
         }
     }
 
-    /// Moves a consent on, and ends it when its time has come.
+    /// Takes the next step of giving the vote, or ends the vote when it has expired.
     pub(crate) fn advance_vote(&mut self) {
         let now = self.now();
         let Some(vote) = self.role.vote else { return };
         let expired = now >= vote.expires_at && !ablated!(self, no_vote_expiry);
         if expired || self.leadership().is_some() {
             self.role.vote = None;
-            // The election continues: this node asks again.
+            // The election is not decided, so tell the peers at once that this node is free again.
             self.heartbeats.send_requested = true;
             return;
         }
@@ -310,9 +309,10 @@ impl Election {
         }
     }
 
-    /// A Redis that is loading, hung or missing is detached when it answers, by `steer`.
+    /// Detaches the local Redis, or sends the vote if that is not needed or not possible.
+    /// `reconcile` detaches a loading or hung Redis when it answers again.
     fn detach_for_vote(&mut self) {
-        // What is being saved keeps its content, because its writes are paused.
+        // A copy that is being rescued is already frozen, because its writes are paused.
         let rescuing = self.orders.pending() == Some(RedisOrder::Rescue);
         let needs_detach = |info: &ReplicationInfo| {
             !info.is_detached() && !info.loading && !info.is_loading_from_sidecar()
@@ -340,6 +340,8 @@ impl Election {
         }
     }
 
+    /// Sends the vote with the local copy, once Redis has stored the epoch if `--sync-replicas`
+    /// requires that.
     fn send_vote(&mut self) {
         let Some(vote) = self.role.vote else { return };
         let (epoch, candidate) = (vote.epoch, vote.candidate);
@@ -353,7 +355,7 @@ impl Election {
         self.send(candidate, Message::Vote(Vote { epoch, copy, term: None }));
     }
 
-    /// A withdrawal releases the vote. The node that it names may request votes at once.
+    /// Releases the vote if its candidate has withdrawn the request.
     pub(crate) fn record_vote_withdrawal(
         &mut self,
         from: NodeId,

@@ -11,122 +11,107 @@ use crate::string_enum;
 /// Something that happened on this node.
 #[derive(Clone, Debug, PartialEq, Hash)]
 pub struct Event {
-    /// When.
     pub at: WallTime,
-    /// The epoch it belongs to.
+    /// The epoch to which the event belongs.
     pub epoch: Epoch,
-    /// What happened.
     pub kind: EventKind,
     /// The details as a sentence; may be empty.
     pub reason: String,
 }
 
-/// The kinds of events. In a change of the master they come in this order, from the first phase to
-/// [`EventKind::ClientsServed`].
+/// The kinds of events. During a change of the master they occur in this order, from the first
+/// phase to [`EventKind::ClientsServed`].
 #[derive(Clone, Debug, PartialEq, Hash)]
 pub enum EventKind {
-    /// A phase of the change began, and ended the phase before it.
+    /// A phase of the change began, which ends the previous phase.
     Phase(Phase),
-    /// A step of a switchover, or of stopping.
+    /// A step of a switchover or of a shutdown.
     SwitchoverStep,
     /// The switchover ended before the leadership was handed over. The master stays.
     SwitchoverRolledBack,
-    /// Clients of this node wait from now on.
+    /// The proxies of this node began to hold their clients.
     ClientsHeld,
-    /// This node has no leader: it lost it, or has just started.
-    LeaderLost {
-        /// Why.
-        cause: Cause,
-    },
+    /// This node has lost its leader, or has just started without one.
+    LeaderLost { cause: Cause },
     /// This node is no longer the leader.
     SteppedDown {
-        /// Why.
         cause: Cause,
-        /// The size of the writes that only this leader's master has, if two leaders compared them.
+        /// The bytes of writes that only this leader's master has. Known only after a split brain.
         lost_bytes: Option<u64>,
     },
     /// This node requests votes.
     VotesRequested {
-        /// The copies that it compared before.
+        /// The copies that this node compared before it requested votes.
         copies: Vec<CopySummary>,
     },
-    /// The request was refused or taken back.
+    /// This node's vote request was refused or withdrawn.
     VoteRequestWithdrawn,
-    /// This node decided to vote for another one.
+    /// This node decided to vote for another node.
     VoteGranted {
-        /// The copies that it compared before.
+        /// The copies that this node compared before it voted.
         copies: Vec<CopySummary>,
     },
     /// A vote request of this node was answered, or this node answered one.
     VoteAnswered {
-        /// The node that answered.
         voter: NodeId,
-        /// The node that requested the vote.
         candidate: NodeId,
-        /// Why it refused; `None`: it voted.
+        /// Why the voter refused; `None` if it voted.
         refusal: Option<String>,
-        /// Its copy, which does not change any more.
+        /// The voter's frozen copy.
         copy: Option<CopySummary>,
     },
     /// The local Redis became a master.
     Promoted {
-        /// Time since it was ordered.
+        /// How long the promotion took.
         duration: Duration,
     },
     /// This node is the leader.
     BecameLeader(NewLeader),
     /// This node is still the leader, in a new epoch.
     EpochRenewed(NewLeader),
-    /// This node follows another leader, or another master of the same one.
+    /// This node follows a new leader, or the same leader with a new master.
     FollowedLeader(NewLeader),
-    /// The new master lacks so many bytes that the old one had, as far as this node knows. Comes again
-    /// if two leaders find out more.
+    /// The new master lacks writes that the old one had, as far as this node knows. The event is
+    /// repeated if the leaders of a split brain find out more.
     BytesLost {
-        /// Their size in the stream of the old master.
+        /// The size of these writes in the replication stream of the old master.
         bytes: u64,
     },
     /// All proxies forward clients to the master.
     ClientsServed {
-        /// The master.
         master: RedisAddr,
-        /// How long clients waited; `None`: they did not, or this node has just started.
+        /// How long clients were held; `None` if they were not, or this node has just started.
         held_for: Option<Duration>,
     },
     /// Pause mode began or ended.
-    Paused {
-        /// It began.
-        on: bool,
-    },
-    /// There is no leader, and this is why.
+    Paused { on: bool },
+    /// This node has no leader. [`Event::reason`] says what it waits for.
     Waiting,
-    /// There has been no leader for long.
-    Leaderless {
-        /// Since then.
-        duration: Duration,
-    },
-    /// A person should know of this.
+    /// This node has had no leader for unusually long.
+    Leaderless { duration: Duration },
+    /// Something needs an operator's attention. [`Event::reason`] says what.
     Warning,
 }
 
-/// The phases of a change, in order. `Prepare` to `Handover` belong to a switchover, `Ask` to `Promote` to an election,
-/// `Open` to both.
+/// The phases of a change of the master, in order. `Prepare` to `Handover` belong to a switchover,
+/// `Campaign` to `Promote` to an election, and `Open` to both.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Phase {
-    /// The successor is checked.
+    /// The leader checks that the successor is in sync.
     Prepare,
     /// Clients are held until the successor has every byte.
     Hold,
     /// The successor takes over.
     Handover,
-    /// Which nodes are reachable is asked.
+    /// The node asks its peers whether they have a leader, and probes for a surviving master.
     Campaign,
     /// Votes are collected.
     Vote,
-    /// Copies are detached.
+    /// Redis servers are detached, so that their copies cannot change while they are compared.
     Freeze,
-    /// Redis becomes a master.
+    /// The winner promotes its Redis.
     Promote,
-    /// Clients are connected to the master.
+    /// The proxies connect clients to the new master.
     Open,
 }
 
@@ -134,18 +119,19 @@ string_enum! {
     /// Why a leadership ended, as far as this node can see: a fixed set, for people and metrics.
     #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
     pub enum Cause {
-        /// None has ended: this node has just started.
+        /// No leadership has ended: this node has just started.
         #[default]
         Started = "started",
         /// The leader is silent or gone.
         LeaderSilent = "leader_silent",
         /// The leader was restarted or replaced.
         LeaderRestarted = "leader_restarted",
-        /// The leader resigned, or says that it does not lead. It knows why.
+        /// The leader stepped down, or reports that it does not lead. Its own journal has the
+        /// reason.
         LeaderSteppedDown = "leader_resigned",
         /// The master's Redis is gone, hung, restarted or demoted.
         RedisLost = "redis_lost",
-        /// The leader slept longer than the peer timeout.
+        /// The process was suspended for longer than `--peer-timeout`.
         Suspended = "slept",
         /// The leader's lease ended, or its quorum is too small.
         LeaseExpired = "lease_ended",
@@ -153,57 +139,51 @@ string_enum! {
         BetterCopy = "better_copy",
         /// There were two leaders.
         SplitBrain = "two_leaders",
-        /// Another node reaches more nodes.
+        /// Another node is better connected (4.11).
         BetterReach = "reach",
-        /// An acting leader handed over to the node that has the master.
+        /// An acting leader handed over to the node whose Redis is the master.
         ActingLeader = "regent",
-        /// A planned change: asked for, or because the leader stops.
+        /// A switchover: an operator requested it, or the leader is stopping.
         Planned = "planned",
-        /// None has ended: the leader continues in a new epoch.
+        /// No leadership has ended: the leader continues in a new epoch.
         NewEpoch = "new_epoch",
     }
 }
 
-/// A new leadership, compared with the one before.
+/// A new leadership, and how it differs from the previous one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct NewLeader {
-    /// The new one.
     pub leadership: Leadership,
     /// The last master that this node knew.
     pub previous_master: Option<Master>,
-    /// The last leader named this one as its successor in a switchover.
+    /// The previous leader named this leader as its successor in a switchover.
     pub planned: bool,
     /// Why the last leadership ended.
     pub cause: Cause,
-    /// Time without a leader.
+    /// How long this node had no leader.
     pub duration: Duration,
 }
 
 impl NewLeader {
-    /// Whether the master is another one.
+    /// Whether another Redis process is the master than before.
     pub fn master_changed(&self) -> bool {
         self.previous_master
             .is_some_and(|previous| previous.run_id != self.leadership.master.run_id)
     }
 }
 
-/// What a node brings into an election.
+/// What the journal shows of one node's copy in an election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct CopySummary {
-    /// The node.
     pub node: NodeId,
-    /// The state of its copy; `None`: it has no Redis, or one that never answered.
+    /// `None` if the node has no Redis, or its Redis has never answered.
     pub state: Option<CopyState>,
-    /// The offset of its copy, in bytes.
     pub offset: u64,
-    /// The number of its keys.
     pub keys: u64,
-    /// `--priority`
     pub priority: u32,
 }
 
 impl CopySummary {
-    /// From the copy of this node.
     pub(crate) fn new(node: NodeId, copy: Option<DataCopy>, priority: u32) -> CopySummary {
         CopySummary {
             node,

@@ -15,21 +15,19 @@ use super::types::{
 };
 use crate::string_enum;
 
-/// A frame: its sender, its sequence number, and its message.
+/// A message with its sender and a sequence number.
 #[derive(Clone, Debug, PartialEq, Hash)]
 pub struct Frame {
-    /// The speaker.
     pub node: NodeId,
-    /// Which run of it.
     pub incarnation: Incarnation,
-    /// Grows by one with every frame this incarnation makes; the same number goes to all peers.
+    /// Grows by one with every frame of this incarnation. A broadcast has the same number for all
+    /// peers.
     pub seq: u64,
-    /// The message.
     pub message: Message,
 }
 
 impl Frame {
-    /// The state this frame carries, if it is one.
+    /// The heartbeat in this frame; `None` for other messages.
     pub fn heartbeat(&self) -> Option<&Heartbeat> {
         match &self.message {
             Message::Heartbeat(heartbeat) => Some(heartbeat),
@@ -38,111 +36,106 @@ impl Frame {
     }
 }
 
-/// The kinds of frames.
 #[derive(Clone, Debug, PartialEq, Hash)]
 pub enum Message {
-    /// Every heartbeat, at every change, and at once in answer to a campaign.
+    /// Sent at every interval, at every change of the state, and at once in reply to a candidate.
     Heartbeat(Box<Heartbeat>),
-    /// "I ask to lead this epoch."
     VoteRequest(VoteRequest),
-    /// Consent to a claim.
     Vote(Vote),
-    /// A claim is refused.
     VoteRefusal(VoteRefusal),
-    /// A claim is taken back.
     VoteRequestWithdrawal(VoteRequestWithdrawal),
-    /// A leader orders the receiver to lead.
     TransferLeadership(TransferLeadership),
-    /// Stop forwarding at request boundaries (planned change).
     Hold(Hold),
-    /// Forwarding has stopped.
     Held(Held),
-    /// Ask the leader for a planned change.
     SwitchoverRequest(SwitchoverRequest),
-    /// The result of a request, if the new leadership does not show it.
     SwitchoverResponse(SwitchoverResponse),
-    /// A marker of the receiver was read.
     MarkerAck(MarkerAck),
 }
 
-/// The state of a node, and what it knows.
+/// The whole state of the sender, and what it knows about other nodes.
 #[derive(Clone, Debug, PartialEq, Hash)]
 pub struct Heartbeat {
-    /// The highest epoch it has seen.
+    /// The highest epoch that the sender has seen.
     pub epoch: Epoch,
-    /// Its role.
     pub role: NodeRole,
-    /// Milliseconds since it started.
+    /// Milliseconds since the sender started.
     pub start_age_ms: u64,
-    /// It is stopping.
+    /// The sender has received a stop signal.
     pub stopping: bool,
-    /// It wants an answer now (a campaign began, or its question is repeated).
+    /// The sender asks for a heartbeat in return at once, for example because it has lost its
+    /// leader.
     pub wants_reply: bool,
-    /// It never makes a master.
+    /// The sender has no Redis, and only votes.
     pub witness: bool,
-    /// `--priority`
     pub priority: u32,
-    /// It failed to promote its Redis within the last 30 s.
+    /// The sender's Redis should not become master: its promotion failed within the last 30 s, or
+    /// other nodes cannot use it.
     pub failed_promotion: bool,
-    /// Its own Redis.
     pub redis: Option<RedisAddr>,
-    /// Its copy; `None` for a witness, and while its Redis has never answered or is gone.
+    /// `None` for a witness, and while the sender's Redis has never answered or is gone.
     pub copy: Option<DataCopy>,
-    /// Whether its Redis answers now: a hung one keeps its copy's state but cannot be promoted.
+    /// Whether the sender's Redis answers. A hung Redis keeps its copy, but cannot be promoted.
     pub redis_responsive: bool,
-    /// The leadership it follows or leads.
+    /// The leadership that the sender follows or leads.
     pub following: Option<FollowedLeadership>,
-    /// Its election timestamp, while it has no leader.
+    /// When the sender lost its leader; `None` while it has one. The earlier timestamp wins between
+    /// equal candidates.
     pub election_timestamp: Option<WallTime>,
-    /// The claim it has promised not to disturb; its own, where it was ordered to lead.
+    /// The vote that currently binds the sender. It names the sender itself while the sender takes
+    /// over in a switchover.
     pub voted_for: Option<VotedFor>,
-    /// The living master it sees (4.3), while it has no leader.
+    /// The surviving master that the sender has found while it has no leader (4.3).
     pub surviving_master: Option<SurvivingMaster>,
-    /// Leaderships known to have been resigned.
+    /// The recent step-downs that the sender knows of.
     pub step_downs: Vec<StepDown>,
-    /// Leaders it hears directly or through others.
+    /// The leaders that the sender hears directly, and the sender itself if it leads.
     pub leaders: Vec<KnownLeader>,
-    /// Fact sheets of two leaders that compare themselves, its own and those it passes on.
+    /// The summaries by which leaders resolve a split brain: the sender's own, and those that it
+    /// relays.
     pub summaries: Vec<LeaderSummary>,
-    /// The nodes that it hears.
+    /// The nodes that the sender hears.
     pub heard_peers: Vec<HeardPeer>,
-    /// The nodes whose Redis it can use.
+    /// The nodes whose Redis the sender can use.
     pub usable_peers: Vec<NodeId>,
-    /// Pause mode.
     pub pause: Option<Pause>,
-    /// Number of nodes that could follow this one: those that it reaches directly or through one
+    /// The number of nodes that could follow the sender: it reaches them directly or through one
     /// other node (4.11). Since protocol 1.1; 0 from an older node.
     pub reach: u16,
-    /// Its clock at the time of sending; for people. Since protocol 1.2; 0 from an older node.
+    /// The sender's wall clock, only for display. Since protocol 1.2; 0 from an older node.
     pub wall_time: WallTime,
-    /// Its version of redis-hive; for people. Since protocol 1.2; 0.0.0 from an older node.
+    /// The sender's version of redis-hive, only for display. Since protocol 1.2; 0.0.0 from an
+    /// older node.
     pub version: Version,
-    /// Its problems; for people. Since protocol 1.3; none from an older node.
+    /// The sender's problems, only for display. Since protocol 1.3; none from an older node.
     pub problems: NodeProblems,
-    /// It reports the term of its copy. Since protocol 1.4; `false` from an older node.
+    /// The sender reports the term of its copy. Since protocol 1.4; `false` from an older node.
     pub supports_terms: bool,
-    /// All nodes that it hears do that too.
+    /// All nodes that the sender hears report terms too.
     pub peers_support_terms: bool,
-    /// The term of its copy (2.6).
+    /// The term of `copy` (2.6). It is a field of its own because older nodes could not decode a
+    /// longer copy.
     pub term: Option<Term>,
-    /// The term of the master's copy, where it leads.
+    /// The term of the master's copy, if the sender leads.
     pub master_term: Option<Term>,
-    /// The terms of its fact sheets, in their order.
+    /// The terms of `summaries`, in the same order.
     pub summary_terms: Vec<Option<Term>>,
-    /// Its settings about itself and the members (8.2). Since protocol 1.5; empty from an older
+    /// The sender's name, quorum and member list (8.2). Since protocol 1.5; empty from an older
     /// node.
     pub membership: Arc<Membership>,
-    /// It counts for no quorum of members, whatever the list says.
+    /// The sender counts for no quorum, even if it is on the member list.
     pub abstains: bool,
-    /// Its copy, as `--sync-replicas` counts it (8.3). Since protocol 1.6; all 0 from an older hive.
+    /// How the sender's copy counts for `--sync-replicas` (8.3). Since protocol 1.6; all 0 from an
+    /// older node.
     pub sync: SyncState,
-    /// Where it runs; for people. Since protocol 1.7; empty from an older node.
+    /// The sender's pod and machine, only for display. Since protocol 1.7; empty from an older
+    /// node.
     pub place: Arc<Place>,
-    /// Time until the pause ends by itself, in milliseconds; `None`: it does not. Since protocol 1.7.
+    /// Milliseconds until the pause ends by itself; `None` if it has no end. Since protocol 1.7.
     pub pause_left_ms: Option<u32>,
-    /// Its `--peer-timeout`, on which its leases depend (8). Since protocol 1.8; 0 from an older node.
+    /// The sender's `--peer-timeout`, which determines how long its leases last (8). Since protocol
+    /// 1.8; 0 from an older node.
     pub peer_timeout_ms: u32,
-    /// Another hive has taken over the data of this one, hence the pause. Since protocol 1.8.
+    /// The hive is paused because another hive has taken over its data. Since protocol 1.8.
     pub handed_over: bool,
 }
 
@@ -164,31 +157,28 @@ impl Heartbeat {
 /// The leadership that a node follows.
 #[derive(Clone, Copy, Debug, PartialEq, Hash)]
 pub struct FollowedLeadership {
-    /// Which.
     pub leadership: Leadership,
-    /// Milliseconds since its leader was heard directly; 0 for the leader itself, `None` if never.
+    /// Milliseconds since the sender heard the leader directly: 0 for the leader itself, `None` if
+    /// it does not hear the leader.
     pub heard_ago_ms: Option<u32>,
-    /// What is left of its lease, in milliseconds (ELECTION 8).
+    /// The remaining time of the leader's lease, in milliseconds (8).
     pub lease_ms: Option<u32>,
 }
 
-/// A running consent.
+/// A vote that still binds its voter.
 #[derive(Clone, Copy, Debug, PartialEq, Hash)]
 pub struct VotedFor {
-    /// The epoch granted.
     pub epoch: Epoch,
-    /// The node that received the vote.
     pub candidate: NodeId,
 }
 
-/// A master that answers as one while its leader is lost.
+/// A Redis that still runs as master although its leader is lost (4.3).
 #[derive(Clone, Copy, Debug, PartialEq, Hash)]
 pub struct SurvivingMaster {
-    /// The epoch it was last known to be master in; 0 if unknown.
+    /// The last epoch in which this Redis is known to have been the master; 0 if unknown.
     pub epoch: Epoch,
-    /// The master.
     pub master: Master,
-    /// Its copy as read over the identified connection.
+    /// The replication offset that the master reported.
     pub offset: u64,
     /// `used_memory_dataset`, bytes.
     pub dataset_bytes: u64,
@@ -196,149 +186,137 @@ pub struct SurvivingMaster {
     pub keys: u64,
 }
 
-/// The end of a leadership whose leader stepped down.
+/// The news that a leader has stepped down, which ends its leadership of this epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Hash)]
 pub struct StepDown {
-    /// Its number.
     pub epoch: Epoch,
-    /// The leader that stepped down.
     pub leader: NodeId,
-    /// Which run of it.
     pub incarnation: Incarnation,
-    /// In whose favour.
+    /// The node in whose favour the leader stepped down, if any.
     pub successor: Option<NodeId>,
 }
 
-/// A leader that was heard of.
+/// A leader that the sender hears. This is how two leaders without a direct link learn of each
+/// other.
 #[derive(Clone, Copy, Debug, PartialEq, Hash)]
 pub struct KnownLeader {
-    /// Its leadership.
     pub leadership: Leadership,
-    /// Milliseconds since the leader itself said so.
+    /// Milliseconds since that leader's last heartbeat.
     pub age_ms: u32,
 }
 
-/// The frozen facts of one leader about to settle with another one (ELECTION 5).
+/// A leader's data at the moment when it met a rival leader. Both leaders compare the same two
+/// summaries to resolve the split brain (5).
 #[derive(Clone, Copy, Debug, PartialEq, Hash)]
 pub struct LeaderSummary {
-    /// Whose facts.
     pub leadership: Leadership,
-    /// The leader they were frozen for.
+    /// The leader for which this summary was made.
     pub rival: NodeId,
-    /// Which run of that leader.
     pub rival_incarnation: Incarnation,
-    /// The epoch of that leader's leadership.
     pub rival_epoch: Epoch,
-    /// The master's history.
     pub lineage: LineageId,
     /// The master's `used_memory_dataset`, bytes.
     pub dataset_bytes: u64,
-    /// The master's keys.
     pub keys: u64,
-    /// Hives with a complete copy that follow it, itself included.
+    /// The number of nodes with a complete copy that follow this leader, including the leader.
     pub holders: u32,
-    /// The master's offset.
     pub offset: u64,
-    /// The election timestamp it was elected with.
+    /// The election timestamp with which this leader was elected.
     pub election_timestamp: WallTime,
-    /// The term of the master's copy, where both leaders rank by terms.
+    /// The term of the master's copy; `None` if this leader does not rank by terms.
     pub term: Option<Term>,
 }
 
-/// A node that is heard.
+/// A node that the sender hears.
 #[derive(Clone, Copy, Debug, PartialEq, Hash)]
 pub struct HeardPeer {
-    /// Which.
     pub node: NodeId,
-    /// Which run of it.
     pub incarnation: Incarnation,
-    /// The newest frame number heard of it.
+    /// The number of the newest frame that the sender has received from that node.
     pub seq: u64,
 }
 
-/// Pause mode: (counter, node), the higher wins.
+/// One change of pause mode. The change with the highest counter wins, then the one of the highest
+/// node.
 #[derive(Clone, Copy, Debug, PartialEq, Hash)]
 pub struct Pause {
     /// Grows with every change.
     pub counter: u64,
-    /// The node that changed it.
+    /// The node that made the change.
     pub node: NodeId,
-    /// Paused or resumed.
     pub paused: bool,
 }
 
 /// What a node reports for `--sync-replicas`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct SyncState {
-    /// The setting. 0: not set, or the node speaks a protocol older than 1.6.
+    /// The sender's `--sync-replicas`. 0 if it is not set, or the sender's protocol is older than
+    /// 1.6.
     pub replicas: u32,
-    /// The number of data members whose copies a new epoch does not need.
+    /// How many data members may be missing, or have lost their copies, when a new epoch begins.
     pub tolerated_losses: u32,
-    /// The number of other copies that have every recently acknowledged write.
+    /// How many copies besides the master's have every recently acknowledged write.
     pub required_copies: u32,
-    /// Its copy is lost, or the node is stopping. The copy counts again when it is in sync in this epoch
-    /// or a later one. 0 before the node has a leader.
+    /// Set if the sender's copy is lost or the sender is stopping. The copy counts again when it is
+    /// in sync in this epoch or a later one. The epoch is 0 until the sender has a leader.
     pub lost_until: Option<Epoch>,
-    /// The newest epoch that its Redis has stored.
+    /// The newest epoch that the sender has stored in its Redis.
     pub stored_epoch: Epoch,
 }
 
-/// A candidate's request to lead.
+/// A candidate's request to lead in a new epoch (4.4).
 #[derive(Clone, Copy, Debug, PartialEq, Hash)]
 pub struct VoteRequest {
-    /// The epoch it wants.
     pub epoch: Epoch,
-    /// Its election timestamp.
     pub election_timestamp: WallTime,
-    /// Its copy.
     pub copy: Option<DataCopy>,
-    /// The living master for which it would be acting leader; `None`: a new master is needed.
+    /// The surviving master with which the candidate would lead; `None` if it would promote its own
+    /// Redis.
     pub surviving_master: Option<SurvivingMaster>,
-    /// The sender ranks copies by their terms first. Since protocol 1.4; `false` from an older
-    /// node.
+    /// The candidate ranks copies by their terms first, and so must the voter. Since protocol 1.4;
+    /// `false` from an older node.
     pub ranks_by_term: bool,
-    /// The term of its copy.
+    /// The term of `copy`.
     pub term: Option<Term>,
 }
 
-/// Consent.
+/// The sender agrees to a [`VoteRequest`] for this epoch (4.5).
 #[derive(Clone, Copy, Debug, PartialEq, Hash)]
 pub struct Vote {
-    /// The epoch granted.
     pub epoch: Epoch,
-    /// The copy of the voter. It is frozen, unless the request came from an acting leader.
+    /// The voter's copy. It is frozen, unless the request named a surviving master.
     pub copy: Option<DataCopy>,
-    /// The term of that copy. Since protocol 1.4.
+    /// The term of `copy`. Since protocol 1.4.
     pub term: Option<Term>,
 }
 
-/// Refusal.
+/// The sender refuses a [`VoteRequest`] for this epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Hash)]
 pub struct VoteRefusal {
-    /// The epoch refused.
     pub epoch: Epoch,
-    /// Why.
     pub reason: VoteRefusalReason,
 }
 
-/// Why a claim is refused.
+/// Why a node refuses its vote.
 #[derive(Clone, Copy, Debug, PartialEq, Hash)]
 pub enum VoteRefusalReason {
-    /// The denier has a leader: this one.
+    /// The voter has this leader.
     HasLeader(Leadership),
-    /// The sender ranks itself or another node higher: that node should request votes.
+    /// The voter ranks this node higher than the candidate. It may be the voter itself.
     BetterCandidate(NodeId),
-    /// The epoch is not above all the denier granted or followed: this is the highest.
+    /// The voter has already voted or followed in the requested epoch or a later one. This is the
+    /// highest epoch that it knows.
     StaleEpoch(Epoch),
-    /// A promise to another claim is still running.
+    /// A vote for another candidate still binds the voter.
     AlreadyVoted(VotedFor),
-    /// The denier sees this living master.
+    /// The voter sees this surviving master, so no new master may be promoted.
     SurvivingMaster(SurvivingMaster),
-    /// The denier cannot judge yet (it has just started, or does not hear the claimer's state).
+    /// The voter cannot vote yet: it has no heartbeat of the candidate, an older lease may still
+    /// run, or failovers are paused.
     NotReady,
 }
 
-/// What the denier does, without its name.
+/// The reason as the end of a sentence that starts with the voter's address.
 impl fmt::Display for VoteRefusalReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -356,88 +334,84 @@ impl fmt::Display for VoteRefusalReason {
     }
 }
 
-/// A claim taken back.
+/// A candidate withdraws its [`VoteRequest`] for this epoch, which releases the votes.
 #[derive(Clone, Copy, Debug, PartialEq, Hash)]
 pub struct VoteRequestWithdrawal {
-    /// The epoch that was claimed.
     pub epoch: Epoch,
-    /// The node that should request votes instead, if that is the reason.
+    /// The node that should request votes instead, if that is the reason for the withdrawal.
     pub better_candidate: Option<NodeId>,
 }
 
-/// A leader gives its leadership to the receiver.
+/// A leader steps down and orders the receiver to lead without an election (4.3, 6).
 #[derive(Clone, Copy, Debug, PartialEq, Hash)]
 pub struct TransferLeadership {
-    /// The epoch to lead: the highest seen + 1.
+    /// The epoch of the new leadership, above every epoch that the sender has seen.
     pub epoch: Epoch,
-    /// The leadership that ends with this order.
+    /// The leadership that ends with this message.
     pub previous: Leadership,
-    /// The master of the new one.
     pub master: Master,
-    /// What is left of the lease, in milliseconds (ELECTION 8).
+    /// The remaining time of the sender's lease in milliseconds, which the receiver inherits (8).
     pub lease_ms: Option<u32>,
 }
 
-/// Part of the planned change (ELECTION 6).
+/// The leader asks the receiver to stop forwarding requests during a switchover (6).
 #[derive(Clone, Copy, Debug, PartialEq, Hash)]
 pub struct Hold {
-    /// The leadership that holds.
+    /// The leader's current epoch.
     pub epoch: Epoch,
-    /// `false` releases.
+    /// `false` releases the clients.
     pub hold: bool,
 }
 
-/// Answer to a hold.
+/// The answer to [`Hold`]: the sender's proxies forward no more requests.
 #[derive(Clone, Copy, Debug, PartialEq, Hash)]
 pub struct Held {
-    /// The leadership that asked.
+    /// The epoch of the [`Hold`].
     pub epoch: Epoch,
 }
 
-/// Ask the leader for something (ELECTION 6).
+/// A follower forwards an operator's request for a switchover to the leader (6).
 #[derive(Clone, Copy, Debug, PartialEq, Hash)]
 pub struct SwitchoverRequest {
-    /// The epoch the asker saw.
+    /// The follower's epoch. The leader refuses the request if another change came first.
     pub epoch: Epoch,
-    /// The successor wished for.
+    /// The requested successor; `None` lets the leader choose.
     pub successor: Option<NodeId>,
 }
 
 /// The answer to a [`SwitchoverRequest`] that did not lead to a change. Since protocol 1.1.
 #[derive(Clone, Debug, PartialEq, Hash)]
 pub struct SwitchoverResponse {
-    /// The epoch the asker had stated.
+    /// The epoch of the request.
     pub epoch: Epoch,
-    /// What became of it.
     pub result: AdminResult,
-    /// In words, for people; at most 255 bytes.
+    /// The explanation for the operator, at most 255 bytes.
     pub reason: String,
 }
 
 string_enum! {
-    /// What became of a request.
+    /// The result of an operator's request.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
     pub enum AdminResult {
-        /// It was done.
         Done = "done",
-        /// It conflicts with what is: paused, another change is running, another epoch, not the leader.
+        /// The current state forbids the request: failovers are paused, another change is running,
+        /// or the leader or epoch has changed.
         Conflict = "conflict",
-        /// Nobody is fit, or the one asked for is not, or is unknown.
+        /// No node qualifies, or the requested node does not or is unknown.
         Ineligible = "unfit",
-        /// It was begun and undone, or nothing was heard of it in time.
+        /// The change began and was rolled back, or no result arrived in time.
         Failed = "failed",
     }
 }
 
-/// The sender's copy has all that a marker followed. Since protocol 1.6.
+/// The sender's copy has every write that came before a marker of the receiver. Since protocol 1.6.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct MarkerAck {
-    /// The run of the receiver that sent the marker.
+    /// The incarnation of the receiver that sent the marker.
     pub to: Incarnation,
-    /// The epoch that both are in.
+    /// The epoch of the marker, which is also the sender's.
     pub epoch: Epoch,
-    /// The marker's number.
     pub number: u64,
-    /// From the node that leads beside the master: the number of other copies that a write needs.
+    /// Set only by the master's own node: how many other copies a write needs.
     pub required_copies: Option<u32>,
 }

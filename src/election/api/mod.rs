@@ -21,7 +21,7 @@ use types::{
     Time, WallTime,
 };
 
-/// Declares an enum with the word of each variant in JSON, metrics and the journal.
+/// Declares an enum whose variants each have a fixed name in JSON, metrics and the journal.
 #[macro_export]
 macro_rules! string_enum {
     (
@@ -36,10 +36,10 @@ macro_rules! string_enum {
         }
 
         impl $name {
-            /// All of them, each at the place that is its number.
+            /// All variants, in the order of their discriminants.
             pub const ALL: [$name; [$($word),+].len()] = [$($name::$variant),+];
 
-            /// The word for it.
+            /// The variant's fixed name.
             pub fn as_str(self) -> &'static str {
                 match self {
                     $($name::$variant => $word,)+
@@ -49,14 +49,13 @@ macro_rules! string_enum {
     };
 }
 
-/// One input with the clocks at its arrival.
+/// The readings of all clocks when an input is handled.
 #[derive(Clone, Copy, Debug)]
 pub struct Clocks {
-    /// Monotonic; may stand still while the machine sleeps.
+    /// The monotonic clock, called the driver's clock. It may stand still while the machine sleeps.
     pub now: Time,
-    /// `CLOCK_BOOTTIME`, microseconds: runs through every sleep. Leases (ELECTION 8) count in it.
+    /// `CLOCK_BOOTTIME`, which also runs while the machine sleeps. Leases use it (8).
     pub boot: Time,
-    /// Wall clock.
     pub wall: WallTime,
 }
 
@@ -65,115 +64,100 @@ pub struct Clocks {
 pub enum Input {
     /// The deadline has come and no other input is waiting.
     Tick,
-    /// DNS answered every question: these are the addresses (with the peer port) it lists.
+    /// DNS answered all queries. These are the addresses that it lists, with the peer port.
     DnsResolved(Vec<NodeId>),
-    /// One address family answered, the other failed: only additions can be believed.
+    /// DNS answered for one address family and failed for the other. So an address that is missing
+    /// here may still exist.
     DnsPartiallyResolved(Vec<NodeId>),
-    /// SERVFAIL, timeout, NXDOMAIN or an empty answer: no information.
+    /// The lookup failed (SERVFAIL, timeout, NXDOMAIN or an empty answer), which says nothing about
+    /// the nodes.
     DnsFailed,
-    /// An attempt to reach the peer port of an address ended so.
+    /// An attempt to connect to the peer port at this address has ended.
     DialResult {
-        /// The address dialled.
         addr: NodeId,
-        /// How it ended.
         result: DialResult,
     },
-    /// The last connection to this node has closed. A new one was started at once; `Dialled`
-    /// reports its result.
+    /// The last connection to this node has closed. The driver dials again at once, and reports
+    /// that with [`Input::DialResult`].
     LinkDown {
-        /// The other node.
         node: NodeId,
-        /// Which run of it.
         incarnation: Incarnation,
     },
-    /// A frame came in.
     Frame(Box<Frame>),
-    /// What the connection to the local Redis says: at every change, and every heartbeat.
+    /// The state of the local Redis, reported at every change and at every heartbeat interval.
     LocalRedis(RedisState),
-    /// What the identified connection to the watched master says: at every change, and every other heartbeat.
+    /// The state of the watched master ([`Action::Watch`]), reported at every change and at every
+    /// second heartbeat interval.
     WatchedMaster {
-        /// The master watched.
         addr: RedisAddr,
-        /// What is seen there.
         state: RedisState,
     },
     /// The answer to [`Action::Probe`].
     ProbeResult {
-        /// The address asked.
         addr: RedisAddr,
-        /// What is there.
         state: RedisState,
     },
-    /// Whether the local Redis lets the user of the nodes replicate. It is assumed to, until this says otherwise.
+    /// Whether the local Redis lets the hive's user replicate from it. That is assumed until this
+    /// input says otherwise.
     ReplicationAccess {
-        /// The run that was tested.
         run_id: RunId,
-        /// Replicas can copy from it.
         allowed: bool,
     },
-    /// What a Redis keeps for its node: comes before the first [`RedisState::Up`] of that run, and from
-    /// the local one again when it has executed an [`Action::StoreMetadata`] with [`MetadataRead::sync`].
+    /// The metadata that is stored in a Redis. It comes before the first [`RedisState::Up`] of that
+    /// process. The local Redis reports it again after each [`Action::StoreMetadata`] with
+    /// [`StoredMetadata::sync`].
     MetadataRead {
-        /// The run that answered.
         run_id: RunId,
-        /// What it keeps, if anything of this run.
+        /// `None` if no metadata was stored for this run id.
         metadata: Option<StoredMetadata>,
-        /// It is the local one.
+        /// Whether this is the local Redis.
         is_local: bool,
     },
-    /// All proxy threads have confirmed this route: none forwards by an older one.
+    /// All proxy threads use this route, so none forwards by an older one.
     RouteConfirmed {
         /// The number given with [`Action::Route`].
         id: u64,
     },
-    /// An order has ended.
+    /// An order to a Redis has succeeded or failed.
     OrderDone {
         /// The number given with [`Action::Redis`].
         id: u64,
-        /// The copy state that was read after the order on the same connection, or an error.
+        /// The `INFO` that was read after the order, on the same connection.
         result: Result<ReplicationInfo, OrderError>,
     },
-    /// The answer to [`Action::CheckSidecar`]; none comes while that Redis does not answer.
+    /// The answer to [`Action::CheckSidecar`]. None comes while that Redis does not answer.
     SidecarChecked {
-        /// The master asked.
         addr: RedisAddr,
-        /// The run that answered.
         run_id: RunId,
-        /// The node in question.
+        /// The node whose sidecar was looked for.
         node: NodeId,
-        /// Whether it has a connection to that Redis.
+        /// Whether that sidecar has a connection to the Redis.
         has_sidecar: bool,
     },
-    /// The local Redis has passed on a marker.
+    /// A marker has arrived at the local Redis.
     Marker {
-        /// What it says.
         marker: Marker,
-        /// The replication id of the local Redis, read after that.
+        /// The replication id of the local Redis, read after the marker arrived.
         replid: ReplId,
     },
-    /// A person asks for something; [`Action::AdminResponse`] with `token` follows, at the latest after ten seconds
-    /// (except for [`AdminRequest::Restore`] and [`AdminRequest::Import`]).
+    /// An operator's request. [`Action::AdminResponse`] follows within ten seconds, except for
+    /// [`AdminRequest::Restore`] and [`AdminRequest::Import`].
     AdminRequest {
-        /// Returned with the answer.
+        /// Returned with the response.
         token: u64,
-        /// What.
         request: AdminRequest,
     },
     /// SIGTERM or SIGINT.
     Stop,
 }
 
-/// How a dial to a peer port ended.
+/// How an attempt to connect to a peer port ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DialResult {
-    /// A node of this hive answered. This is the address by which it identifies itself.
-    Node {
-        /// Its identity.
-        node: NodeId,
-        /// Which run of it.
-        incarnation: Incarnation,
-    },
-    /// It is this node itself.
+    /// A node of this hive answered. `node` is the address by which it identifies itself, which may
+    /// differ from the dialled one.
+    Node { node: NodeId, incarnation: Incarnation },
+    /// The address belongs to this node.
     Myself,
     /// The connection was refused.
     Refused,
@@ -183,228 +167,209 @@ pub enum DialResult {
     Foreign,
 }
 
-/// What a connection to a Redis says.
+/// What a connection to a Redis shows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum RedisState {
-    /// It answered `INFO`.
+    /// Redis answered `INFO`.
     Up(ReplicationInfo),
-    /// It answered `-BUSY` (or `-LOADING` to `INFO`): it is alive, and the last copy state stays
+    /// Redis answered `-BUSY`, or `-LOADING` to `INFO`. It is alive, and its last `INFO` stays
     /// valid.
     Busy,
-    /// It accepts connections (or the old one stays open) and does not answer within the deadline.
+    /// Redis accepts connections, or keeps the old one open, but does not answer in time.
     Silent,
     /// A new connection was refused.
     Gone,
-    /// It answers and is of no use: wrong password, no Redis, a Cluster node, older than 6.2.
+    /// The server answers but cannot be used: the password is wrong, or it is no Redis, a Cluster
+    /// node, or older than 6.2.
     Unusable,
 }
 
-/// Why an order did not succeed. The role is read again before anything else is decided.
+/// Why an order did not succeed. The driver reads the role of that Redis again before anything else
+/// is decided.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OrderError {
     /// The Redis has another run id than the order was meant for. Nothing was done.
     OtherRun,
     /// The connection broke or a new one is refused. Whether the order was executed is unknown.
     Gone,
-    /// No answer by the order's deadline; the connection was reset. Whether it was executed is unknown.
+    /// No answer by the order's deadline; the connection was reset. Whether it was executed is
+    /// unknown.
     Silent,
     /// Redis refused it with this error. Nothing was done.
     Refused(String),
 }
 
-/// A request that a person may send to any node.
+/// A request that an operator may send to any node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AdminRequest {
     /// A planned change of the master.
     Switchover {
-        /// The node with this address, or the best one.
+        /// The address of the successor; `None` lets the leader choose.
         to: Option<IpAddr>,
     },
-    /// Observe, do not fail over.
+    /// Stop failovers and all other automatic changes of the master.
     Pause {
-        /// The pause ends by itself after this time, at most [`MAX_PAUSE`](crate::PAUSE_MAX).
+        /// The pause ends by itself after this time, at most [`MAX_PAUSE`](crate::MAX_PAUSE).
         duration: Option<Duration>,
     },
-    /// End a pause; refused if another hive has taken over the data of this one.
+    /// End a pause. This is refused if another hive has taken over the data.
     Resume,
-    /// The same, not refused.
+    /// End a pause even if another hive has taken over the data.
     ForceResume,
-    /// Replace the data of the hive (2.11): the local Redis receives a file from this address. The answer comes when
-    /// it has the data, or loading has failed.
+    /// Replace the data of the hive by a file that the local Redis loads (2.11). The response comes
+    /// when Redis has the data, or loading has failed.
     Restore {
-        /// At [`RedisAddr::LOADER_IP`].
+        /// Where the sidecar serves the file, a port of [`RedisAddr::LOADER_IP`].
         from: RedisAddr,
         /// The replication id that the data gets.
         replid: ReplId,
     },
-    /// A hive that has no copy begins (2.13).
+    /// Give a hive without any copy its first data (2.13).
     Bootstrap(InitialData),
-    /// No file is sent any longer.
+    /// The sidecar has stopped serving the data of a restore or an import.
     EndRestore,
-    /// As [`AdminRequest::Restore`], but the data comes from a server outside of the hive, and keeps changing until
-    /// [`AdminRequest::Cutover`].
+    /// As [`AdminRequest::Restore`], but the data comes from a server outside of the hive, and
+    /// keeps changing until [`AdminRequest::Cutover`].
     Import {
-        /// At [`RedisAddr::LOADER_IP`].
+        /// Where the sidecar relays the outside server, a port of [`RedisAddr::LOADER_IP`].
         from: RedisAddr,
     },
     /// Only ask whether [`AdminRequest::Import`] would be accepted.
     CheckImport,
-    /// The local Redis has all data of that server, which accepts no more writes.
+    /// Finish an import: the outside server accepts no more writes, and the local Redis has all its
+    /// data.
     Cutover {
         /// The replication id of the data.
         replid: ReplId,
-        /// Only ask whether that would be accepted.
+        /// Only ask whether the cutover would be accepted.
         dry_run: bool,
     },
 }
 
-/// With which data a hive begins.
+/// The data with which an empty hive starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InitialData {
     /// A backup, as in [`AdminRequest::Restore`].
     Backup {
-        /// Where the local Redis receives it.
+        /// Where the sidecar serves the backup to the local Redis.
         from: RedisAddr,
         /// The replication id that the data gets.
         replid: ReplId,
     },
     /// The keys that the local Redis has loaded from its disk.
     Disk,
-    /// None.
+    /// No data: there is no backup.
     Empty,
 }
 
 /// What the driver must do, in order.
 #[derive(Clone, Debug, PartialEq, Hash)]
 pub enum Action {
-    /// Send one message to every linked peer.
+    /// Send this frame to every connected peer.
     Broadcast(Frame),
     /// Send to one peer. Dropped if there is no connection.
-    Send {
-        /// The receiver.
-        to: NodeId,
-        /// What.
-        frame: Frame,
-    },
-    /// The addresses to keep links to. Links to others are left to their owners.
+    Send { to: NodeId, frame: Frame },
+    /// Keep connections to these addresses. Connections that other nodes have opened stay as they
+    /// are.
     Dial(Vec<NodeId>),
-    /// Resolve the service now.
+    /// Look up the nodes in DNS now.
     Resolve,
-    /// Set the route of all proxies; [`Input::RouteConfirmed`] with `id` follows when every thread has it.
+    /// Set the route of all proxies; [`Input::RouteConfirmed`] with `id` follows when every thread
+    /// has it.
     Route {
         /// Returned with the confirmation.
         id: u64,
-        /// The route.
         route: Route,
-        /// Which sessions of the master before live on under it.
+        /// Which client sessions of the previous master continue on this route.
         move_policy: MovePolicy,
     },
-    /// An order for a Redis. Supersedes an order still out at the same one, whose connection is reset.
-    /// Repeated while Redis is busy or loading. [`Input::OrderDone`] with `id` follows unless superseded.
+    /// Send an order to a Redis, and repeat it while Redis is busy or loading. It supersedes an
+    /// unanswered order to the same Redis, whose connection is reset. [`Input::OrderDone`] with
+    /// `id` follows, unless the order is superseded.
     Redis {
-        /// Returned with the outcome.
+        /// Returned with the result.
         id: u64,
-        /// Which one.
         target: Target,
-        /// The run it is meant for.
+        /// The Redis process that the order is meant for. Another process must not receive it.
         run_id: RunId,
-        /// What.
         order: RedisOrder,
     },
-    /// Keep an identified connection to this master, and to no other ([`Input::WatchedMaster`]).
+    /// Keep a connection to this master, check its run id, and report its state with
+    /// [`Input::WatchedMaster`]. The previously watched master is dropped.
     Watch(Option<Master>),
-    /// Send the watched master `REPLICAOF to` over its identified connection and leave it standing
-    /// there, unanswered if need be, until [`Action::LiftFence`].
+    /// Send `REPLICAOF to` to the watched master, and keep the connection open until
+    /// [`Action::LiftFence`], even without an answer. A frozen master executes the command when it
+    /// wakes, before it serves clients that connected later.
     Fence {
-        /// The master that is fenced off.
         master: Master,
-        /// The master it shall follow.
+        /// The address that the fenced master is to replicate from.
         to: RedisAddr,
     },
-    /// Give up standing fences, by reset.
+    /// Reset the connections of all fences, so that Redis drops the commands that it has not read
+    /// yet.
     LiftFence,
     /// Probe the Redis at this address. [`Input::ProbeResult`] follows within the election timeout.
     Probe(RedisAddr),
-    /// Set `min-replicas-to-write` of a master, and repeat it until that run has taken it. The
-    /// newest number counts.
-    SetMinReplicas {
-        /// Which Redis.
-        target: Target,
-        /// The run it is meant for.
-        run_id: RunId,
-        /// The number.
-        replicas: u32,
-    },
-    /// Let a Redis keep this for its node, before any later order is executed there. The newest counts.
-    StoreMetadata {
-        /// Which Redis.
-        target: Target,
-        /// The run it is meant for.
-        run_id: RunId,
-        /// What.
-        metadata: StoredMetadata,
-    },
-    /// Replies of this master wait until enough copies have what was written before them, and markers name
-    /// this epoch; `None`: they do not wait.
+    /// Set `min-replicas-to-write` on a master, and retry until that Redis process has accepted it.
+    /// A later number replaces an earlier one.
+    SetMinReplicas { target: Target, run_id: RunId, replicas: u32 },
+    /// Store this metadata in a Redis, before any later order is executed there. Later metadata
+    /// replaces earlier metadata.
+    StoreMetadata { target: Target, run_id: RunId, metadata: StoredMetadata },
+    /// The proxies hold the replies of this master until enough copies have the writes before them,
+    /// and put this epoch into their markers. With `None`, replies do not wait.
     AwaitCopies(Option<(Epoch, Master)>),
     /// Enough copies have everything that was written before the marker with this number.
     MarkerConfirmed(u64),
-    /// Ask the watched master whether this node is connected to it. [`Input::SidecarChecked`] follows.
-    CheckSidecar {
-        /// The master.
-        addr: RedisAddr,
-        /// The node.
-        node: NodeId,
-    },
-    /// From now on nothing is passed on by the proxies, in either direction, after this moment on the
-    /// boot-time clock; `None`: no lease. Comes before the route that it is for.
+    /// Ask the watched master whether the sidecar of `node` is connected to it.
+    /// [`Input::SidecarChecked`] follows.
+    CheckSidecar { addr: RedisAddr, node: NodeId },
+    /// The proxies forward neither requests nor replies after this time on the boot-time clock;
+    /// `None` sets no limit. It comes before the route to which it applies.
     Lease(Option<Time>),
     /// The answer to [`Input::AdminRequest`].
     AdminResponse {
-        /// Given with the question.
+        /// The token of the request.
         token: u64,
-        /// What became of it.
         result: AdminResult,
-        /// In words, for people.
         message: String,
     },
-    /// No other node needs this one: the process may exit when its clients are gone.
+    /// No other node needs this node any more: the process may exit when its clients are gone.
     Exit,
-    /// Other nodes need this one again: the process must stay and serve clients until the next [`Action::Exit`].
+    /// Other nodes need this node again: the process must stay and serve clients until the next
+    /// [`Action::Exit`].
     CancelExit,
 }
 
 /// Which Redis an order is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Target {
-    /// The local one.
     Local,
-    /// The watched master, over the identified connection.
+    /// The master of [`Action::Watch`], over the connection on which its run id was checked.
     Watched,
 }
 
-/// An order to a Redis.
+/// A command that changes the role of a Redis, or whether it accepts writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum RedisOrder {
-    /// `REPLICAOF 127.0.0.1 1`. A master that has keys and no backlog gets its backlog first (2.5).
+    /// `REPLICAOF 127.0.0.1 1`: Redis keeps its data, receives no more, and serves no replica. A
+    /// master that has keys but no backlog gets a backlog first, so that its offset counts (2.5).
     Detach,
     /// `REPLICAOF host port`
     Follow(RedisAddr),
-    /// `REPLICAOF NO ONE`; then, if the copy was blank, one `PSYNC ? -1` is opened and closed (2.5).
+    /// `REPLICAOF NO ONE`
     Promote {
-        /// First promotion of a blank Redis.
+        /// This is the first promotion of an empty Redis. The driver then opens and closes one
+        /// `PSYNC ? -1`, which creates the backlog, so that the offset counts every write (2.5).
         was_empty: bool,
     },
     /// `CLIENT PAUSE ms WRITE`: writes wait, replication continues.
-    PauseWrites {
-        /// For how long, in milliseconds.
-        ms: u32,
-    },
+    PauseWrites { ms: u32 },
     /// `CLIENT UNPAUSE`
     ResumeWrites,
-    /// Save the copy (`--rescue-dir`), then [`RedisOrder::Detach`]. The writes of a master are paused
-    /// first. This may take as long as the save makes progress. A failed save is reported, and
-    /// Redis is detached anyway.
+    /// Save the copy (`--rescue-dir`), then [`RedisOrder::Detach`]. The writes of a master are
+    /// paused first. This may take as long as the save makes progress. A failed save is reported,
+    /// and Redis is detached anyway.
     Rescue,
 }
 
@@ -423,36 +388,24 @@ impl RedisOrder {
 /// Where the proxies send clients.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Route {
-    /// No master is known, or it must not be written to now: keep clients, read nothing from them.
+    /// No master is known, or it must not receive writes now. Clients stay connected, and their
+    /// requests are not read.
     Hold,
-    /// To this master, in this epoch. Nothing is ever sent to a master of an older epoch.
-    Forward {
-        /// The leadership's number.
-        epoch: Epoch,
-        /// The master's address.
-        master: RedisAddr,
-        /// The master's run.
-        run_id: RunId,
-    },
-    /// The same master during a switchover (ELECTION 6): replies pass, no request is read, and new
-    /// clients wait. Sessions stay, and continue when `Forward` to the same run returns.
-    Held {
-        /// The leadership's number.
-        epoch: Epoch,
-        /// The master's address.
-        master: RedisAddr,
-        /// The master's run.
-        run_id: RunId,
-    },
-    /// Turn clients away with this reason.
+    /// Forward to this master. After that, nothing is ever sent to a master of an older epoch.
+    Forward { epoch: Epoch, master: RedisAddr, run_id: RunId },
+    /// Hold the clients of this master, as during a switchover (6): replies pass, no request is
+    /// read, and new clients wait. Sessions continue when `Forward` to the same Redis process
+    /// returns.
+    Held { epoch: Epoch, master: RedisAddr, run_id: RunId },
+    /// Answer clients with an error.
     Refuse {
-        /// Goes to the client behind `-MASTERDOWN `.
+        /// The text after `-MASTERDOWN `.
         reason: String,
     },
 }
 
 impl Route {
-    /// The run of the master it leads to.
+    /// The run id of the master to which this route leads.
     pub fn run_id(&self) -> Option<RunId> {
         match self {
             Route::Forward { run_id, .. } | Route::Held { run_id, .. } => Some(*run_id),
@@ -466,54 +419,55 @@ impl Route {
 /// disconnected. Times are on the driver's clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum MovePolicy {
-    /// None.
+    /// No session may move.
     #[default]
     None,
-    /// The master failed, or is lost from sight.
+    /// The master has failed or is unreachable.
     Failover {
-        /// Those whose last reply was passed on before this.
+        /// A session may move if it received its last reply before this time.
         replied_before: Time,
     },
-    /// The master was changed as planned.
+    /// The master was changed by a switchover.
     Switchover {
-        /// Those whose last reply was passed on before this.
+        /// A session may move if it received its last reply before this time.
         replied_before: Time,
     },
-    /// The same, and the next master has all that the old one had when it was demoted: replies of the old one may still
-    /// be passed on.
+    /// The next master has everything that the old one had when a switchover demoted it. All
+    /// sessions may move, and outstanding replies of the old master may still be delivered.
     Lossless,
 }
 
-/// A message in the stream of a master. A copy from which it is read has all earlier writes of that master.
+/// A message that a proxy publishes on the master, for `--sync-replicas`. It is replicated in order
+/// with the writes, so a Redis that delivers it has all earlier writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Marker {
-    /// The node whose proxy sent it.
+    /// The node whose proxy sent the marker.
     pub node: NodeId,
-    /// Which run of it.
     pub incarnation: Incarnation,
-    /// The leadership that it was sent under.
+    /// The epoch in which the marker was sent.
     pub epoch: Epoch,
-    /// The Redis that it was sent to.
+    /// The master to which the marker was sent.
     pub run_id: RunId,
     /// Grows with every marker of this incarnation.
     pub number: u64,
 }
 
-/// The text that a node stores in its Redis.
+/// What a node stores in its Redis, so that it still knows it after a restart of the sidecar.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct StoredMetadata {
     /// The newest epoch that the node knew.
     pub epoch: Epoch,
-    /// Its copy.
     pub copy: Option<StoredCopy>,
-    /// The copy that may replace it. A replica takes the id of its master before it has the data.
+    /// The copy that is about to replace `copy`. Both are stored, because a replica takes the
+    /// replication id of its master before it has the data.
     pub next_copy: Option<StoredCopy>,
     /// With `--sync-replicas` only.
     pub sync: Option<StoredSyncState>,
 }
 
 impl StoredMetadata {
-    /// What the text says about the copy that this Redis has now. Its term is the older one, if both may be meant.
+    /// The stored description of the copy that this Redis has now. If both stored copies match, the
+    /// older term is the safe choice.
     pub(crate) fn copy_matching(&self, info: &ReplicationInfo) -> Option<StoredCopy> {
         let matches_replid =
             |id: ReplId| !id.is_none() && [info.replid, info.replid2].contains(&id);
@@ -525,24 +479,24 @@ impl StoredMetadata {
 /// What a restarted sidecar has to know of a copy, to compare it with others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct StoredCopy {
-    /// Its replication id, by which Redis shows that it still has this copy.
+    /// The replication id, by which `INFO` shows that Redis still has this copy.
     pub replid: ReplId,
-    /// Its term.
     pub term: Term,
-    /// Its lineage. After two changes of the master no other node has a replication id in common with an old copy, so
-    /// nothing else shows that both are of one lineage. `None`: it was not certain.
+    /// `None` if the lineage was not certain. After two changes of the master, an old copy shares
+    /// no replication id with any other node, and only this field shows that it is of their
+    /// lineage.
     pub lineage: Option<LineageId>,
 }
 
 /// What `--sync-replicas` needs to know after a restart of the sidecar (8.3).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct StoredSyncState {
-    /// The copy does not count.
+    /// The copy may lack acknowledged writes, so it does not count.
     pub lost: bool,
     /// No other copy counts: all other nodes with a Redis have stopped.
     pub only_copy: bool,
-    /// As in [`crate::SyncState`].
+    /// See [`SyncState::tolerated_losses`](frame::SyncState::tolerated_losses).
     pub tolerated_losses: u32,
-    /// As in [`crate::SyncState`].
+    /// See [`SyncState::required_copies`](frame::SyncState::required_copies).
     pub required_copies: u32,
 }

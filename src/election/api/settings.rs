@@ -7,24 +7,22 @@ use core::time::Duration;
 
 use super::types::{Incarnation, NodeId, RedisAddr, Version};
 
-/// Settings the core decides with. Validated where flags are read.
+/// The settings of one node. They are validated where the flags are read.
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// The address of this node.
     pub me: NodeId,
-    /// This run of it.
     pub incarnation: Incarnation,
-    /// The version of this program.
     pub version: Version,
-    /// Where others reach the local Redis.
+    /// The address at which other nodes reach the local Redis.
     pub redis: RedisAddr,
-    /// `--priority`: lower wins between equal copies.
+    /// `--priority`: between equal copies the lower number wins, except that 0 ranks last.
     pub priority: u32,
-    /// `--witness`: takes part without a Redis.
+    /// `--witness`: this node has no Redis, and only votes.
     pub witness: bool,
-    /// `--peer` addresses: the list that never leaves.
+    /// `--peer`: addresses that stay listed whatever DNS answers.
     pub fixed_peers: Vec<NodeId>,
-    /// Whether a `--service` is resolved: then a successful answer is waited for.
+    /// Whether `--service` is set. A starting node then waits for an answer from DNS.
     pub uses_dns: bool,
     /// `--heartbeat`
     pub heartbeat_interval: Duration,
@@ -38,25 +36,25 @@ pub struct Settings {
     pub bootstrap_timeout: Duration,
     /// `--last-copy-timeout`
     pub last_copy_timeout: Duration,
-    /// `--quorum`: 1 means none.
+    /// `--quorum`; 1 means that no quorum is needed.
     pub quorum: u32,
     /// `--member-name`
     pub member_name: String,
     /// `--pod-name` and `--machine-name`, for people.
     pub place: Arc<Place>,
-    /// `--members`, in the order of their names; empty: addresses count.
+    /// `--members`, sorted by name. If it is empty, nodes count by address.
     pub members: Vec<Member>,
     /// `--min-replicas-to-write`
     pub min_replicas: u32,
     /// `--sync-replicas`; 0: replies wait for no copies.
     pub sync_replicas: u32,
-    /// `--sync-mode preferred`: copies that are lost are not waited for.
+    /// `--sync-mode preferred`: replies do not wait for copies that are lost.
     pub sync_preferred: bool,
     /// `--rescue-dir` is given: a diverged copy is saved before it is overwritten.
     pub has_rescue_dir: bool,
     /// `--restore-from` is given: an empty hive begins with a backup.
     pub has_restore_source: bool,
-    /// Seeds the few random waits (5 to 40 ms between two claims).
+    /// Seeds the random delay between two vote requests, the only randomness in the election.
     pub seed: u64,
 }
 
@@ -69,34 +67,33 @@ pub struct Place {
     pub machine: String,
 }
 
-/// A node that counts.
+/// An entry of `--members`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Member {
-    /// Its `--member-name`.
     pub name: String,
-    /// It has no Redis.
+    /// The member has no Redis.
     pub witness: bool,
 }
 
-/// The settings of a node about itself and the members.
+/// A node's settings about the quorum. Nodes exchange them to detect settings that conflict.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Membership {
     /// `--member-name`; empty from a node older than protocol 1.5.
     pub name: String,
     /// `--quorum`
     pub quorum: u32,
-    /// `--members`; empty without.
+    /// `--members`; empty if it is not set.
     pub members: Vec<Member>,
 }
 
 impl Membership {
-    /// Whether a node of this name counts.
+    /// Whether this name is on the member list.
     pub fn lists(&self, name: &str) -> bool {
         self.members.iter().any(|member| member.name == name)
     }
 
-    /// The rule for changes: every quorum under these settings shares a member with every quorum
-    /// under the others.
+    /// Whether every quorum under these settings shares a member with every quorum under `other`.
+    /// Otherwise both sides could elect a leader while the members are being changed.
     pub fn overlaps(&self, other: &Membership) -> bool {
         let additional = other.members.iter().filter(|member| !self.lists(&member.name)).count();
         let all = (self.members.len() + additional) as u64;
@@ -104,64 +101,64 @@ impl Membership {
     }
 }
 
-/// Rules that a test can switch off, and bugs that it can add. All are off in a running node: no
-/// flag and no message can change them.
+/// Rules that a test can switch off, and bugs that it can add, to show that the simulator notices.
+/// Set them with `Election::with_ablation`.
 #[cfg(feature = "testing")]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Ablation {
-    /// 4.3: no living master is looked for.
+    /// Candidates do not look for a surviving master (4.3).
     pub no_surviving_master: bool,
-    /// 4.5: grants are given without cutting the route and parking.
+    /// Nodes vote without closing their route and detaching their Redis (4.5).
     pub no_detach_before_vote: bool,
-    /// 4.6b: copy states in votes are not compared.
+    /// The winner does not compare the frozen copies in the votes (4.6b).
     pub no_frozen_copies: bool,
-    /// 3: gaps count as silence.
+    /// Time during which this process was suspended counts as silence of its peers (3).
     pub no_gap_counting: bool,
-    /// 4.7: only leaders that also hear this node are followed.
+    /// A node follows only a leader that also hears it (4.7).
     pub no_one_way_deference: bool,
-    /// 4.7: a leader that is heard is left for one of a higher epoch.
+    /// A follower leaves a leader that it hears for one of a higher epoch (4.7).
     pub leave_heard_leader: bool,
-    /// 4.8: a leader does not step down for a candidate with better data.
+    /// A leader does not step down for a node with better data (4.8).
     pub no_step_down_for_better_copy: bool,
-    /// 2.8: a copy is pointed at a smaller one of another root.
+    /// A copy may be replaced by a smaller one of another lineage (2.8).
     pub no_lineage_guard: bool,
-    /// 2.8: a copy follows whatever leader there is, also when it ranks before that one's.
+    /// A Redis replicates from any master, even if its own copy ranks higher (2.8).
     pub discard_unread: bool,
-    /// 2.6: this node uses no terms, like nodes of the first release.
+    /// This node uses no terms, like a node of the first release (2.6).
     pub no_terms: bool,
-    /// 2.6: a sidecar that restarts does not read the term of its copy.
+    /// A restarted sidecar does not read the stored term of its copy (2.6).
     pub forget_terms: bool,
-    /// 2.4: nor the lineage.
+    /// A restarted sidecar does not read the stored lineage of its copy (2.4).
     pub forget_lineages: bool,
-    /// 4.5: promises never end by themselves.
+    /// Votes never expire (4.5).
     pub no_vote_expiry: bool,
-    /// 6: orders of any epoch are obeyed.
+    /// A transfer of the leadership is accepted whatever its epoch is (6).
     pub no_transfer_epoch_check: bool,
-    /// 4.10: every epoch that is mentioned is believed.
+    /// Every epoch in a message is accepted, however high (4.10).
     pub accepts_any_epoch: bool,
-    /// 8: leases do not end.
+    /// Leases never end (8).
     pub no_lease: bool,
-    /// 8.2: settings that allow two quorums without a common member are not noted.
+    /// A node does not abstain when its member settings conflict with its leader's (8.2).
     pub no_members_rule: bool,
-    /// 8.3: an epoch begins whatever copies are in reach.
+    /// An epoch begins however few copies are reachable (8.3).
     pub sync_any_epoch: bool,
-    /// 8.3: a copy that was lost counts as soon as it is in sync.
+    /// A lost copy counts again as soon as it is in sync, without a new epoch (8.3).
     pub sync_counts_at_once: bool,
-    /// 8.3: every marker that comes by is confirmed.
+    /// A node acknowledges every marker, even if its copy does not count (8.3).
     pub sync_confirms_always: bool,
-    /// 8.3: a larger K holds for elections at once.
+    /// A larger `--sync-replicas` applies to elections at once (8.3).
     pub sync_raises_at_once: bool,
-    /// 8.3: votes and confirmations do not wait until Redis has stored them.
+    /// Votes and acknowledgements are sent before Redis has stored the epoch (8.3).
     pub sync_forgets: bool,
-    /// Added bug: an epoch is granted to every node that asks.
+    /// Added bug: a node votes for every candidate of an epoch.
     pub vote_twice: bool,
-    /// Planted: data do not count in the rank.
+    /// Added bug: the ranking of candidates ignores their data.
     pub ignore_data_in_rank: bool,
-    /// Planted: addresses are compared as text.
+    /// Added bug: addresses are compared as text.
     pub ips_as_text: bool,
-    /// Planted: the Redis is promoted before the grants are in.
+    /// Added bug: a candidate promotes its Redis before it has all votes.
     pub promote_before_votes: bool,
-    /// Planted: a leader does not notice that its Redis restarted.
+    /// Added bug: a leader does not notice that its Redis has restarted.
     pub keep_leading_after_restart: bool,
     /// Added bug: an empty node leads without looking for copies.
     pub empty_bootstraps_at_once: bool,

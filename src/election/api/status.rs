@@ -11,107 +11,100 @@ use super::settings::{Membership, Place};
 use super::types::{DataCopy, Epoch, Leadership, NodeId, NodeRole, RedisAddr, Version, WallTime};
 use crate::string_enum;
 
-/// What a driver shows of the core.
+/// A snapshot of the election on this node.
 #[derive(Clone, Debug)]
 pub struct ElectionStatus {
-    /// The role.
     pub role: NodeRole,
-    /// That of the leadership; without one the highest seen.
+    /// The epoch of the leadership; without a leader, the highest epoch seen.
     pub epoch: Epoch,
-    /// What it follows or leads.
+    /// The leadership that this node follows or leads.
     pub leadership: Option<Leadership>,
-    /// Where its proxies send clients.
+    /// Where the proxies of this node send clients.
     pub route: Route,
-    /// Its copy.
     pub copy: Option<DataCopy>,
-    /// Its Redis answers.
+    /// Whether the local Redis answers.
     pub redis_responsive: bool,
-    /// Its peers.
     pub peers: Vec<PeerState>,
-    /// Addresses that DNS or `--peer` lists and at which no node was ever heard, and for how long.
+    /// Addresses that DNS or `--peer` lists and at which no node was ever heard, each with the time
+    /// since it was listed.
     pub unheard_addresses: Vec<(NodeId, Duration)>,
-    /// It is stopping.
+    /// This node has received a stop signal.
     pub stopping: bool,
-    /// Why it is not leading or following, for people; empty when it is.
+    /// Why this node neither leads nor follows; empty if it does.
     pub wait_reason: WaitReason,
-    /// The offset the master last stated, where known.
+    /// The replication offset that the master last reported, if known.
     pub master_offset: Option<u64>,
     /// When this node last lost its leader.
     pub election_timestamp: WallTime,
-    /// Pause mode is on.
     pub paused: bool,
-    /// Another hive has taken over the data of this one, and people have not ended the pause since then.
+    /// Another hive has taken over the data, and no operator has ended the pause since then.
     pub handed_over: bool,
-    /// When the pause ends by itself, on this node's clock; `None`: it does not.
+    /// When the pause ends by itself, on this node's clock; `None` if it has no end.
     pub pause_ends_at: Option<WallTime>,
-    /// What is left of the lease; `None` without `--quorum` or without one.
+    /// The remaining time of the lease; `None` without `--quorum` or without a valid lease.
     pub lease: Option<Duration>,
-    /// The members; `None` without `--members` or `--quorum`.
+    /// `None` unless both `--members` and `--quorum` are set.
     pub members: Option<MembershipStatus>,
-    /// The copies of a write; `None` without `--sync-replicas`.
+    /// `None` without `--sync-replicas`.
     pub sync: Option<SyncStatus>,
-    /// The current step of a switchover, or why a stopping node does not stop, for people;
-    /// otherwise empty.
+    /// A sentence about the running switchover, why a stopping node stays, or for which master this
+    /// node is acting leader. Otherwise it is empty.
     pub activity: String,
     /// This node has no Redis.
     pub witness: bool,
-    /// Only the own pod can use its Redis.
+    /// The local Redis answers its sidecar, but other nodes cannot use it.
     pub redis_unreachable: bool,
-    /// Copies are ranked by offset alone, as long as a released node takes part (2.6).
+    /// Copies are ranked by offset alone, because a node of the first release takes part (2.6).
     pub ranks_by_offset: bool,
-    /// It may count as a full member: others could use its Redis, and it is not shut while there is a
-    /// better one.
+    /// This node may count as ready: other nodes have used its Redis, and they still can or no
+    /// better Redis exists.
     pub is_usable: bool,
 }
 
-/// What a driver shows of a peer.
+/// A snapshot of what this node knows about a peer.
 #[derive(Clone, Debug)]
 pub struct PeerState {
-    /// Its address.
     pub node: NodeId,
-    /// Its role.
     pub role: NodeRole,
-    /// Its epoch.
     pub epoch: Epoch,
-    /// How long it has been silent.
+    /// The time since the peer's last frame.
     pub silent_for: Duration,
-    /// Its copy; `None` for a witness, and while its Redis has never answered.
+    /// `None` for a witness, and while the peer's Redis has never answered.
     pub copy: Option<DataCopy>,
-    /// `--priority`
     pub priority: u32,
     /// Whether messages arrive in both directions.
     pub reachable: bool,
-    /// Where its Redis is; `None` for a witness.
+    /// The address of the peer's Redis; `None` for a witness.
     pub redis: Option<RedisAddr>,
-    /// Its Redis answers.
+    /// Whether the peer's Redis answers.
     pub redis_responsive: bool,
-    /// It is heard, whether or not it hears this node.
+    /// This node hears the peer, whether or not the peer hears this node.
     pub heard: bool,
-    /// DNS or `--peer` lists its address now.
+    /// DNS or `--peer` lists the peer's address.
     pub listed: bool,
-    /// How long this node has known its address, if DNS lists it and `--peer` does not.
+    /// How long this node has known the address, if DNS lists it and `--peer` does not.
     pub in_dns_for: Option<Duration>,
-    /// It takes part without a Redis.
+    /// The peer has no Redis, and only votes.
     pub witness: bool,
-    /// It is stopping.
+    /// The peer has received a stop signal.
     pub stopping: bool,
-    /// Its version of redis-hive; `None` if it does not report one.
+    /// The peer's version of redis-hive; `None` if it reports none.
     pub version: Option<Version>,
-    /// How far its clock is ahead of this one, in milliseconds, including the delay of the message;
-    /// `None` if it does not report its clock.
+    /// How far the peer's wall clock is ahead of this node's, in milliseconds, including the delay
+    /// of the message. `None` if the peer does not report its clock.
     pub clock_ahead_ms: Option<i64>,
-    /// Its problems; none if it does not report them.
+    /// Empty if the peer does not report problems.
     pub problems: NodeProblems,
-    /// Its name and its settings of the members; empty if it does not report them.
+    /// The peer's name, quorum and member list; empty if it does not report them.
     pub membership: Arc<Membership>,
-    /// Where it runs; empty if it does not report it.
+    /// The peer's pod and machine; empty if it does not report them.
     pub place: Arc<Place>,
 }
 
 /// The members as this node knows them, for `/status`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MembershipStatus {
-    /// The list is used.
+    /// Nodes count by name, because every heard node has a member list.
     pub in_force: bool,
     /// The number of reachable nodes that count, including this one.
     pub counted: usize,
@@ -119,13 +112,13 @@ pub struct MembershipStatus {
     pub without_list: Vec<NodeId>,
     /// Nodes that are not on the list, with their names.
     pub unlisted: Vec<(NodeId, String)>,
-    /// Nodes that share the name of another one.
+    /// Nodes that have the same name as another node.
     pub same_name: Vec<(NodeId, String)>,
-    /// Nodes whose settings break the rule for changes.
+    /// Nodes whose settings allow a quorum that shares no member with a quorum of this node.
     pub conflicting: Vec<NodeId>,
 }
 
-/// The copies that a write has now, for people.
+/// The state of `--sync-replicas`, for `/status` and the metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SyncStatus {
     /// `--sync-replicas`
@@ -134,72 +127,71 @@ pub struct SyncStatus {
     pub required_copies: u32,
     /// The number of other copies that confirm writes now.
     pub confirming: u32,
-    /// No election can forget an acknowledged write.
+    /// The guarantee holds: no election can lose an acknowledged write.
     pub in_force: bool,
 }
 
-/// A reason, in words.
+/// What a node without a leader waits for.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct WaitReason {
-    /// Its kind.
     pub kind: WaitKind,
-    /// For people; empty where there is none.
+    /// A sentence for people; empty if there is nothing to wait for.
     pub text: String,
 }
 
 /// What a node without a leader waits for, or what keeps it from leading.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum WaitKind {
-    /// Nothing that is known.
+    /// No known reason.
     #[default]
     Nothing,
-    /// An answer of DNS, or one that lists this node.
+    /// An answer from DNS, or an answer that lists this node.
     Dns,
     /// Another node, which holds or may hold data.
     Node,
-    /// Its own Redis, or the end of a lease.
+    /// The local Redis, or the end of a lease.
     LocalNode,
-    /// More nodes in reach.
+    /// Enough reachable nodes for `--quorum`.
     Quorum,
-    /// More copies in reach (8.3).
+    /// Enough reachable copies for `--sync-replicas` (8.3).
     Copies,
-    /// A person has to choose between two data sets.
+    /// An operator has to choose between two data sets.
     LineageConflict,
-    /// Epochs: there are none left.
+    /// All epoch numbers are used up.
     Epoch,
     /// The end of pause mode.
     Resume,
 }
 
 impl WaitKind {
-    /// The reason, in words.
     pub(crate) fn with_text(self, text: impl Into<String>) -> WaitReason {
         WaitReason { kind: self, text: text.into() }
     }
 }
 
 string_enum! {
-    /// A problem of a node, its Redis or its surroundings, which only that node can detect. The number of each is its
-    /// bit on the wire (`proto/peer.md`, section 5).
+    /// A problem that only the affected node can detect, and that it reports to its peers. The
+    /// discriminant is the number of its bit on the wire (`proto/peer.md`, section 5).
     #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
     pub enum NodeProblem {
-        /// Its Redis was started without the boot fence.
+        /// Redis was not started as a detached replica, so replicas could copy its empty data set
+        /// after a restart.
         BootFence = "boot_fence",
-        /// A full copy may need more memory than its Redis can have.
+        /// A full sync may need more memory than Redis may use.
         Memory = "memory",
-        /// The last answer of DNS failed, wholly or in part.
+        /// The last DNS lookup failed, wholly or in part.
         Dns = "dns",
-        /// It has no secret, and others reach its peer port.
+        /// The node has no secret, although other machines can reach its peer port.
         NoSecret = "no_secret",
-        /// Its secrets cannot be read anew.
+        /// The node cannot reload its secrets.
         SecretFile = "secret_file",
-        /// Passwords or certificates for Redis are refused, end soon or cannot be read anew.
+        /// Passwords or certificates for Redis are refused, expire soon or cannot be reloaded.
         Credentials = "credentials",
-        /// Its Redis has settings that need care.
+        /// Redis has settings that need an operator's attention.
         Settings = "settings",
-        /// Its Redis cannot be used, or does not come to its copy.
+        /// Redis cannot be used by other nodes, or does not get its copy.
         Redis = "redis",
-        /// It cannot write backups.
+        /// The node cannot write backups.
         Backup = "backup",
     }
 }
@@ -211,17 +203,18 @@ impl NodeProblem {
 }
 
 string_enum! {
-    /// A fact about the backups of a node, by which the nodes choose the writer of the next one.
-    /// The election does not depend on it. The number of each is its bit above [`FIRST_BACKUP_BIT`].
+    /// A fact about a node's backups, by which the nodes choose who writes the next one. The
+    /// election does not depend on it. The discriminant is the number of its bit, counted from bit
+    /// 16.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
     pub enum BackupFlag {
-        /// It could write one.
+        /// The node could write a backup.
         Capable = "able",
-        /// It receives a copy, or is about to.
+        /// The node is writing a backup, or is about to.
         Running = "running",
-        /// It has one that is younger than `--backup-every`.
+        /// The node has a backup that is younger than `--backup-every`.
         Fresh = "fresh",
-        /// It has one of any age.
+        /// The node has a backup of any age.
         Exists = "kept",
     }
 }
@@ -232,45 +225,44 @@ impl BackupFlag {
     }
 }
 
-/// A set of problems, and of notes. Unknown bits come from a newer node and are ignored.
+/// A bit set of [`NodeProblem`]s and [`BackupFlag`]s. Unknown bits come from a newer node and are
+/// ignored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct NodeProblems(pub u32);
 
-/// The lower bits are for problems, so that new ones do not move the notes.
+/// The lower bits are reserved for problems, so that a new problem does not move the backup flags.
 const FIRST_BACKUP_BIT: u32 = 16;
 
-/// The bit of the note that every silent address belongs to a node that was replaced.
+/// Set if every silent address belongs to a node that was replaced.
 const ALL_REPLACED_BIT: u32 = 1 << 24;
 
 impl NodeProblems {
-    /// Whether this is among them.
     pub fn contains(self, problem: NodeProblem) -> bool {
         self.0 & problem.bit() != 0
     }
 
-    /// The same problems with these notes.
+    /// The same set with these backup flags added.
     #[must_use]
     pub fn with_backup_flags(self, flags: impl IntoIterator<Item = BackupFlag>) -> NodeProblems {
         NodeProblems(flags.into_iter().fold(self.0, |bits, flag| bits | flag.bit()))
     }
 
-    /// The notes about backups.
     pub fn backup_flags(self) -> impl Iterator<Item = BackupFlag> {
         BackupFlag::ALL.into_iter().filter(move |flag| self.0 & flag.bit() != 0)
     }
 
-    /// The same, with the note that all silent nodes were replaced if that is so.
+    /// The same set, with the flag of [`NodeProblems::all_replaced`] added if `replaced` is true.
     #[must_use]
     pub fn with_all_replaced(self, replaced: bool) -> NodeProblems {
         NodeProblems(if replaced { self.0 | ALL_REPLACED_BIT } else { self.0 })
     }
 
-    /// Whether the node knows silent addresses, and has seen the replacement of each.
+    /// Whether the node knows silent addresses, and has seen a replacement for each of them.
     pub fn all_replaced(self) -> bool {
         self.0 & ALL_REPLACED_BIT != 0
     }
 
-    /// Those that are known, by their bits.
+    /// The problems that this version knows, in the order of their bits.
     pub fn iter(self) -> impl Iterator<Item = NodeProblem> {
         NodeProblem::ALL.into_iter().filter(move |problem| self.contains(*problem))
     }

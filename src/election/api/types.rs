@@ -46,7 +46,6 @@ pub struct WallTime(pub u64);
 pub struct NodeId {
     /// The IP; an IPv4 address mapped into IPv6 is stored as IPv4.
     pub ip: IpAddr,
-    /// The peer port.
     pub port: u16,
 }
 
@@ -68,7 +67,6 @@ impl fmt::Display for NodeId {
 pub struct RedisAddr {
     /// The IP; an IPv4 address mapped into IPv6 is stored as IPv4.
     pub ip: IpAddr,
-    /// The port Redis listens on.
     pub port: u16,
 }
 
@@ -78,17 +76,20 @@ impl RedisAddr {
         RedisAddr { ip: ip.to_canonical(), port }
     }
 
-    /// The master address of a detached Redis. Nothing listens there.
+    /// The master address that a detached Redis has. Nothing listens there, so Redis receives no
+    /// data.
     pub const DETACHED: RedisAddr = RedisAddr { ip: IpAddr::V4(Ipv4Addr::LOCALHOST), port: 1 };
 
-    /// The same for a master whose data another hive has taken over (2.14).
+    /// Like [`RedisAddr::DETACHED`], for a master whose data another hive has taken over (2.14).
     pub const HANDED_OVER: RedisAddr = RedisAddr { port: 2, ..RedisAddr::DETACHED };
 
-    /// Where a sidecar sends a file to its own Redis. Nothing else uses this address. So it shows that a copy is not
-    /// complete, also to a sidecar that has restarted.
+    /// The address at which a sidecar serves a file to its own Redis. Nothing else uses it, so a
+    /// Redis that replicates from it is known to have no complete copy, even after the sidecar has
+    /// restarted.
     pub const LOADER_IP: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 82, 68, 66));
 
-    /// Whether a master of the hive can be there: not where a detached Redis points, nor where a sidecar sends data.
+    /// Whether this can be the address of a real master, and is none of the special addresses
+    /// above.
     pub fn may_be_master(self) -> bool {
         ![RedisAddr::DETACHED, RedisAddr::HANDED_OVER].contains(&self)
             && self.ip != RedisAddr::LOADER_IP
@@ -113,7 +114,7 @@ fn write_address(f: &mut fmt::Formatter<'_>, ip: IpAddr, port: u16) -> fmt::Resu
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Incarnation(pub u64);
 
-/// The number of a leadership. Only grows.
+/// The number of a leadership, like a term in Raft. It only grows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Epoch(pub u64);
 
@@ -122,7 +123,6 @@ impl Epoch {
     /// be used up.
     pub const MAX: Epoch = Epoch(1 << 48);
 
-    /// The epoch after this one.
     pub fn next(self) -> Epoch {
         Epoch(self.0 + 1)
     }
@@ -134,7 +134,7 @@ impl fmt::Display for Epoch {
     }
 }
 
-/// Forty hexadecimal digits as Redis prints them, kept as 20 bytes: a run id, a replication id, a root.
+/// A run id, replication id or lineage id: 20 bytes, which Redis prints as 40 hexadecimal digits.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct HexId(pub [u8; 20]);
 
@@ -157,7 +157,6 @@ impl HexId {
         Some(HexId(id))
     }
 
-    /// Whether this is [`HexId::NONE`].
     pub fn is_none(self) -> bool {
         self == HexId::NONE
     }
@@ -175,23 +174,21 @@ impl fmt::Debug for HexId {
     }
 }
 
-/// The id of one run of a Redis process.
+/// The id of one Redis process. It changes when Redis restarts.
 pub type RunId = HexId;
 
 /// The id of one replication stream (`master_replid`).
 pub type ReplId = HexId;
 
-/// The id of a history (ELECTION 2.4).
+/// The id of a data set since its first write. Unlike the replication id, it survives changes of
+/// the master (2.4).
 pub type LineageId = HexId;
 
-/// A Redis (or Redis-compatible) version; ordered by age.
+/// A version of Redis or of redis-hive. The older version is less.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Version {
-    /// Major.
     pub major: u16,
-    /// Minor.
     pub minor: u16,
-    /// Patch.
     pub patch: u16,
 }
 
@@ -201,7 +198,7 @@ impl fmt::Display for Version {
     }
 }
 
-/// The role a Redis states.
+/// The role that a Redis reports in `INFO`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum RedisRole {
     /// `role:master`
@@ -210,23 +207,25 @@ pub enum RedisRole {
     Replica,
 }
 
-/// What one `INFO` of a Redis said (ELECTION 2.1). Read on one connection, never put together from two.
+/// The fields of one `INFO` reply that the election needs (2.1). They are never combined from two
+/// replies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ReplicationInfo {
     /// `run_id`
     pub run_id: RunId,
-    /// `redis_version` (`valkey_version` where that is stated)
+    /// `redis_version`, or `valkey_version` if the server reports that
     pub version: Version,
     /// `role`
     pub role: RedisRole,
     /// `loading:1` or `async_loading:1`
     pub loading: bool,
-    /// Progress of a copy: `master_sync_read_bytes` while syncing, `loading_loaded_bytes` while
-    /// loading, otherwise 0. Only used to detect whether it moves.
+    /// `master_sync_read_bytes` while syncing, `loading_loaded_bytes` while loading, otherwise 0.
+    /// It is only used to detect whether a full sync makes progress.
     pub loaded_bytes: u64,
     /// `repl_backlog_active:1`
     pub has_backlog: bool,
-    /// `master_repl_offset`, bytes, and nothing else.
+    /// `master_repl_offset`. The field `slave_repl_offset` is unusable: an empty Redis reports 1
+    /// there.
     pub offset: u64,
     /// Keys in all databases.
     pub keys: u64,
@@ -234,7 +233,7 @@ pub struct ReplicationInfo {
     pub dataset_bytes: u64,
     /// `master_replid`
     pub replid: ReplId,
-    /// `master_replid2`; [`HexId::NONE`](super::Id::NONE) where there is none.
+    /// `master_replid2`; [`HexId::NONE`] if there is none.
     pub replid2: ReplId,
     /// `second_repl_offset`; 0 where there is none (Redis prints -1).
     pub second_offset: u64,
@@ -259,13 +258,13 @@ impl ReplicationInfo {
         self.upstream.is_some() && !self.is_detached() && !self.is_loading_from_sidecar()
     }
 
-    /// Whether the two have a replication id in common, so that one is a continuation of the other.
+    /// Whether both have a replication id in common, so that one stream continues the other.
     pub fn shares_replid(&self, other: &ReplicationInfo) -> bool {
         let own_ids = [self.replid, self.replid2];
         own_ids.iter().any(|id| !id.is_none() && (*id == other.replid || *id == other.replid2))
     }
 
-    /// Whether this Redis receives a file, or was left with a part of one.
+    /// Whether this Redis receives a restore or an import, or was left with a part of one.
     pub fn is_loading_from_sidecar(&self) -> bool {
         self.upstream.is_some_and(|upstream| upstream.ip == RedisAddr::LOADER_IP)
     }
@@ -280,31 +279,31 @@ string_enum! {
     /// The state of a copy (ELECTION 2.2), worst first.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
     pub enum CopyState {
-        /// No data that counts, whatever keys it has.
+        /// No data that counts, even if Redis has keys from its disk or from an unfinished restore.
         Empty = "blank",
-        /// Loading a whole file: will be complete even if the master is gone.
+        /// Redis is loading a file that it has received in full, so the copy will be complete even
+        /// if the master dies.
         Loading = "coming",
-        /// A whole copy.
+        /// A whole copy of the data, although perhaps not the newest.
         Complete = "complete",
     }
 }
 
-/// A copy as its node reports it: the state that Redis reports, and what only the node knows.
+/// The data in one Redis as its node reports it: the `INFO` of Redis, and what only the node knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct DataCopy {
-    /// What Redis said.
     pub info: ReplicationInfo,
-    /// Blank, coming or complete.
     pub state: CopyState,
-    /// The history it belongs to; `None` while blank.
+    /// `None` while the copy is empty.
     pub lineage: Option<LineageId>,
-    /// Whether the lineage was only derived from the replication id, because it was unknown.
+    /// No node knew the lineage, so the replication id stands in for it.
     pub provisional_lineage: bool,
-    /// The offset it ranks with: `master_repl_offset`, or for a coming copy what its leader stated when the sync began.
+    /// The offset by which the copy ranks: `master_repl_offset`, or for a loading copy the master's
+    /// offset when the full sync began.
     pub offset: u64,
-    /// Current as ELECTION 2.3 says.
+    /// The copy is the master's, or has caught up with the master over a working link (2.3).
     pub in_sync: bool,
-    /// `None`: not known.
+    /// `None` if the term is not known.
     pub term: Option<Term>,
 }
 
@@ -318,77 +317,75 @@ impl DataCopy {
         self.state != CopyState::Empty
     }
 
-    /// Whether its Redis has a working replication link to this master.
+    /// Whether the Redis with this copy has a working replication link to this master.
     pub(crate) fn is_attached_to(&self, master: &Master) -> bool {
         self.info.link_up && self.info.upstream == Some(master.addr)
     }
 
-    /// Whether it was in sync with another copy in this epoch, and in no later one.
+    /// Whether this is the latest epoch in which the copy was in sync with another copy.
     pub fn has_term_epoch(&self, epoch: Epoch) -> bool {
         self.term.is_some_and(|term| term.epoch == epoch)
     }
 }
 
-/// What ranks a copy before others of its lineage. Restored data ranks before everything that was there before, in
-/// whatever epochs that continues: so no election brings it back.
+/// How recent a copy is, which counts before its offset. Restored data ranks above all earlier
+/// data, whatever epochs that data reaches later, so no election can undo a restore.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Term {
-    /// How often the data of the hive was replaced by a file, up to this copy.
+    /// How often the data of the hive had been replaced by a restore or an import when this copy
+    /// was made.
     pub restores: u16,
-    /// The latest epoch in which it was in sync with another copy.
+    /// The latest epoch in which the copy was in sync with another copy.
     pub epoch: Epoch,
 }
 
-/// The bits of an epoch in the number of a term.
+/// The lower bits of [`Term::to_number`], which hold the epoch.
 const EPOCH_BITS: u32 = Epoch::MAX.0.trailing_zeros();
 
 impl Term {
-    /// Both in one number: the epoch itself, until something is restored.
+    /// Packs the term into one number, for the wire and for Redis. Without restores, that is the
+    /// epoch.
     pub fn to_number(self) -> u64 {
         u64::from(self.restores) << EPOCH_BITS | self.epoch.0.min(Epoch::MAX.0 - 1)
     }
 
-    /// The term with this number.
+    /// The inverse of [`Term::to_number`].
     pub fn from_number(number: u64) -> Term {
-        // 16 bits are left.
+        // The cast loses nothing: only 16 bits remain after the shift.
         let restores = (number >> EPOCH_BITS) as u16;
         Term { restores, epoch: Epoch(number % Epoch::MAX.0) }
     }
 
-    /// The same data, in sync with another copy in this epoch.
+    /// The term of the same data after it was in sync with another copy in this epoch.
     pub(crate) fn with_epoch(self, epoch: Epoch) -> Term {
         Term { epoch: self.epoch.max(epoch), ..self }
     }
 }
 
-/// The Redis that takes the writes of a leadership.
+/// The Redis that accepts the writes of a leadership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Master {
-    /// Where replicas and proxies find it.
+    /// Where replicas and proxies connect.
     pub addr: RedisAddr,
-    /// The one run that is meant: another run at the same address is a stranger.
+    /// The process that is the master. Another process at the same address may have any data.
     pub run_id: RunId,
-    /// Its stream.
     pub replid: ReplId,
-    /// Its history.
     pub lineage: LineageId,
 }
 
-/// Epoch, leader and master (ELECTION 1).
+/// A leader and its master in one epoch (ELECTION 1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Leadership {
-    /// Its number.
     pub epoch: Epoch,
-    /// The leader.
     pub leader: NodeId,
-    /// Its incarnation.
     pub incarnation: Incarnation,
-    /// The Redis that accepts writes. It belongs to another node if this is an acting leader.
+    /// The Redis that accepts writes. With an acting leader, it belongs to another node.
     pub master: Master,
 }
 
 impl Leadership {
-    /// Ranks leaderships that a node may follow: a higher epoch is greater, then a lower address.
+    /// Orders the leaderships that a node could follow: the higher epoch is greater, then the lower
+    /// address.
     pub fn precedence(&self, other: &Leadership) -> Ordering {
         self.epoch.cmp(&other.epoch).then_with(|| other.leader.cmp(&self.leader))
     }
@@ -397,12 +394,11 @@ impl Leadership {
 /// The role that a node reports to its peers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum NodeRole {
-    /// Has not yet heard enough to take part.
+    /// The node has not yet heard enough about the others to take part in elections.
     Starting,
-    /// Has a leader.
+    /// The node follows a leader.
     Follower,
-    /// Has none and says so.
+    /// The node has no leader.
     Candidate,
-    /// Leads.
     Leader,
 }
