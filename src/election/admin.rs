@@ -7,6 +7,7 @@
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::mem;
 use core::net::IpAddr;
 
 use crate::frame::{SwitchoverRequest, SwitchoverResponse};
@@ -37,7 +38,7 @@ impl Election {
     /// Executes the requests that arrived since the last tick, and answers the switchover requests
     /// that have a result.
     pub(crate) fn handle_admin_requests(&mut self) {
-        for (token, request) in core::mem::take(&mut self.inbox.admin_requests) {
+        for (token, request) in mem::take(&mut self.inbox.admin_requests) {
             match request {
                 AdminRequest::Pause { duration: Some(_) } | AdminRequest::Resume
                     if self.pause.is_handed_over() =>
@@ -63,7 +64,7 @@ impl Election {
                 }
             }
         }
-        for (from, request) in core::mem::take(&mut self.inbox.switchover_requests) {
+        for (from, request) in mem::take(&mut self.inbox.switchover_requests) {
             self.handle_switchover_request(from, request);
         }
         self.send_switchover_results();
@@ -173,12 +174,12 @@ impl Election {
 }
 
 impl PendingSwitchovers {
-    pub(crate) fn is_full(&self) -> bool {
+    fn is_full(&self) -> bool {
         self.0.len() >= MAX_PENDING_SWITCHOVERS
     }
 
     /// Adds a request to end this leadership. Without a `successor`, the leader chooses one.
-    pub(crate) fn add(
+    fn add(
         &mut self,
         token: u64,
         leadership: Leadership,
@@ -213,7 +214,7 @@ impl PendingSwitchovers {
 
     /// Removes the requests that have a result, given the current leadership. Returns each with its
     /// token and a message.
-    pub(crate) fn take_results(
+    fn take_results(
         &mut self,
         leadership: Option<Leadership>,
         now: Time,
@@ -289,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn the_new_leadership_or_the_leader_answers() {
+    fn the_result_comes_from_the_new_leadership_or_from_the_leader() {
         let mut requests = PendingSwitchovers::default();
         requests.add(1, LEADERSHIP, Some(NODE_2), Time(0));
         requests.add(2, LEADERSHIP, Some(NODE_1), Time(0));
@@ -304,10 +305,10 @@ mod tests {
             NODE_1,
             Some(Epoch(99)),
             AdminResult::Ineligible,
-            "of another epoch",
+            "a result of another epoch",
         );
         assert_eq!(results(&mut requests, LEADERSHIP, Time(1)), []);
-        requests.record_result(NODE_1, None, AdminResult::Ineligible, "nobody is fit");
+        requests.record_result(NODE_1, None, AdminResult::Ineligible, "no node is eligible");
         assert_eq!(results(&mut requests, LEADERSHIP, Time(1)), [(3, AdminResult::Ineligible)]);
     }
 
@@ -315,7 +316,7 @@ mod tests {
     fn a_request_times_out() {
         let mut requests = PendingSwitchovers::default();
         requests.add(1, LEADERSHIP, None, Time(0));
-        let deadline = requests.deadline().expect("one waits");
+        let deadline = requests.deadline().expect("one request is pending");
         assert_eq!(results(&mut requests, LEADERSHIP, deadline), [(1, AdminResult::Failed)]);
         assert_eq!(requests.deadline(), None);
     }

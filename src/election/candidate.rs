@@ -61,10 +61,10 @@ pub(crate) struct CandidateState {
 /// A peer refused its vote because it follows this leader. No votes are requested again while it
 /// does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Veto {
-    pub(crate) peer: NodeId,
-    pub(crate) leader: NodeId,
-    pub(crate) incarnation: Incarnation,
+struct Veto {
+    peer: NodeId,
+    leader: NodeId,
+    incarnation: Incarnation,
 }
 
 /// A vote request of this node, from when it is sent until the node leads or withdraws it.
@@ -72,15 +72,15 @@ pub(crate) struct Veto {
 pub(crate) struct Candidacy {
     pub(crate) request: VoteRequest,
     /// The nodes that were asked and are still waited for, or have voted.
-    pub(crate) voters: BTreeSet<NodeId>,
+    voters: BTreeSet<NodeId>,
     /// The votes so far, each with the voter's frozen copy.
     votes: BTreeMap<NodeId, Option<DataCopy>>,
     /// A refusal, which ends the candidacy in the next tick.
-    pub(crate) refusal: Option<(NodeId, VoteRefusalReason)>,
+    refusal: Option<(NodeId, VoteRefusalReason)>,
     pub(crate) started_at: Time,
     /// `started_at` on the boot-time clock, from which the first lease counts (8). `None` if no
     /// votes were requested because the leadership was transferred.
-    pub(crate) sent_at: Option<Time>,
+    sent_at: Option<Time>,
     step: CandidacyStep,
 }
 
@@ -206,7 +206,7 @@ impl Election {
 
     /// Whether a peer that refused its vote because it had a leader still follows that
     /// leader (4.2).
-    pub(crate) fn is_vetoed(&mut self, now: Time) -> bool {
+    fn is_vetoed(&mut self, now: Time) -> bool {
         let Some(candidate) = self.role.candidate_mut() else { return false };
         let peers = &self.peers;
         candidate.is_vetoed(|veto| {
@@ -310,7 +310,7 @@ impl Election {
     }
 
     /// These peers are neither asked for votes nor waited for until they reply again (4.4).
-    pub(crate) fn exclude_peers(&mut self, nodes: Vec<NodeId>) {
+    fn exclude_peers(&mut self, nodes: Vec<NodeId>) {
         let seq = self.heartbeats.seq;
         if let Some(candidate) = self.role.candidate_mut() {
             nodes.into_iter().for_each(|node| candidate.exclude(node, seq));
@@ -398,7 +398,7 @@ impl Election {
 
     /// Checks that this node can lead at all: with a surviving master, with its own complete copy,
     /// or as the first master of an empty hive (2.7).
-    pub(crate) fn require_electable(&self) -> Result<(), WaitReason> {
+    fn require_electable(&self) -> Result<(), WaitReason> {
         if let Some(reason) = self.quorum_unreachable_reason() {
             return Err(WaitKind::Quorum.with_text(reason));
         }
@@ -438,7 +438,7 @@ impl Election {
     }
 
     /// Requests votes for the next epoch from all reachable nodes that are not excluded (4.4).
-    pub(crate) fn request_votes(&mut self) {
+    fn request_votes(&mut self) {
         let now = self.now();
         let epoch = self.next_epoch(self.settings.me);
         if epoch >= Epoch::MAX {
@@ -503,7 +503,10 @@ impl Election {
             VoteRefusalReason::AlreadyVoted(vote) => self.epochs.observe(vote.epoch),
             VoteRefusalReason::BetterCandidate(_) | VoteRefusalReason::NotReady => {}
         }
-        let implausible = matches!(refusal.reason, VoteRefusalReason::StaleEpoch(epoch) if !self.epochs.is_plausible(epoch));
+        let implausible = match refusal.reason {
+            VoteRefusalReason::StaleEpoch(epoch) => !self.epochs.is_plausible(epoch),
+            _ => false,
+        };
         if let Some(candidate) = self.role.candidate_mut()
             && let Some(candidacy) = candidate.candidacy.as_mut()
             && candidacy.request.epoch == refusal.epoch
@@ -548,7 +551,7 @@ impl Election {
     }
 
     /// Withdraws the vote request, reports why, and sets a random delay before the next attempt.
-    pub(crate) fn abandon_candidacy(&mut self, reason: String, better_candidate: Option<NodeId>) {
+    fn abandon_candidacy(&mut self, reason: String, better_candidate: Option<NodeId>) {
         let epoch = self.epochs.joined;
         self.withdraw_vote_request(better_candidate);
         self.report(EventKind::VoteRequestWithdrawn, epoch, reason);
@@ -578,7 +581,7 @@ impl Election {
     // --- From the votes to the new master ---
 
     /// Takes as many steps of the candidacy as are possible now (4.6).
-    pub(crate) fn advance_candidacy(&mut self) {
+    fn advance_candidacy(&mut self) {
         loop {
             let Some(candidacy) = self.role.candidacy() else { return };
             if let Some((from, reason)) = candidacy.refusal {
@@ -723,7 +726,7 @@ impl Election {
 
     fn voter_with_better_copy(&self, own: &DataCopy) -> Option<NodeId> {
         let candidacy = self.role.candidacy()?;
-        if ablated!(self, no_frozen_copies) || ablated!(self, ignore_data_in_rank) {
+        if ablated!(self, no_frozen_copies | ignore_data_in_rank) {
             return None;
         }
         let ranking = self.ranking_with(candidacy.request.ranks_by_term);
@@ -892,7 +895,7 @@ impl Election {
 impl CandidateState {
     /// A campaign whose first frame will have the number `first_seq`. `successor` is the node that
     /// the last leader named in a switchover.
-    pub(crate) fn new(
+    fn new(
         election_timestamp: WallTime,
         started_at: Time,
         first_seq: u64,
@@ -914,7 +917,7 @@ impl CandidateState {
     }
 
     /// Starts the wait for this better candidate; `None` ends the wait.
-    pub(crate) fn wait_for(&mut self, better: Option<NodeId>, now: Time) {
+    fn wait_for(&mut self, better: Option<NodeId>, now: Time) {
         self.better_candidate = better.map(|node| (node, now));
     }
 
@@ -926,21 +929,21 @@ impl CandidateState {
     }
 
     /// Excludes this peer until it confirms a later frame than `seq` (4.4).
-    pub(crate) fn exclude(&mut self, node: NodeId, seq: u64) {
+    fn exclude(&mut self, node: NodeId, seq: u64) {
         self.excluded.insert(node, seq);
     }
 
-    pub(crate) fn is_excluded(&self, node: NodeId) -> bool {
+    fn is_excluded(&self, node: NodeId) -> bool {
         self.excluded.contains_key(&node)
     }
 
     /// Ends the exclusion of peers that have confirmed a later frame. `acked` has the newest frame
     /// that each peer has confirmed.
-    pub(crate) fn readmit(&mut self, acked: &BTreeMap<NodeId, u64>) {
+    fn readmit(&mut self, acked: &BTreeMap<NodeId, u64>) {
         self.excluded.retain(|node, seq| acked.get(node).is_none_or(|acked| *acked <= *seq));
     }
 
-    pub(crate) fn add_veto(&mut self, veto: Veto) {
+    fn add_veto(&mut self, veto: Veto) {
         if !self.vetoes.contains(&veto) && self.vetoes.len() < MAX_VETOES {
             self.vetoes.push(veto);
         }
@@ -948,14 +951,14 @@ impl CandidateState {
 
     /// Forgets the vetoes that are no longer valid. Returns whether one remains from a peer that is
     /// not excluded.
-    pub(crate) fn is_vetoed(&mut self, is_valid: impl Fn(&Veto) -> bool) -> bool {
+    fn is_vetoed(&mut self, is_valid: impl Fn(&Veto) -> bool) -> bool {
         self.vetoes.retain(is_valid);
         self.vetoes.iter().any(|veto| !self.excluded.contains_key(&veto.peer))
     }
 }
 
 impl Candidacy {
-    pub(crate) fn new(
+    fn new(
         request: VoteRequest,
         voters: BTreeSet<NodeId>,
         started_at: Time,
@@ -974,7 +977,7 @@ impl Candidacy {
     }
 
     /// A candidacy that starts at the promotion, because a transfer replaces the votes (6).
-    pub(crate) fn from_transfer(
+    fn from_transfer(
         transfer: &TransferLeadership,
         frozen: ReplicationInfo,
         election_timestamp: WallTime,
@@ -1041,7 +1044,7 @@ mod tests {
         assert!(!candidate.is_vetoed(|_| true));
         candidate.readmit(&BTreeMap::from([(NODE_2, 8)]));
         assert!(candidate.is_vetoed(|_| true) && !candidate.is_vetoed(|_| false));
-        assert!(!candidate.is_vetoed(|_| true), "it was forgotten");
+        assert!(!candidate.is_vetoed(|_| true), "an invalid veto is forgotten");
     }
 
     #[test]

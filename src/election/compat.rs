@@ -56,7 +56,7 @@ impl LeaderSummary {
     }
 }
 
-/// MiB of data first, then keys.
+/// How much data a lineage has in the first release's order: MiB first, then keys.
 fn legacy_weight(keys: u64, bytes: u64) -> LineageWeight {
     (bytes >> 20, keys)
 }

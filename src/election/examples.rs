@@ -131,6 +131,8 @@ pub fn election_status(leader: u8, master: u8) -> ElectionStatus {
     }
 }
 
+// Constants for the unit tests of this crate, which need distinct values but no real addresses.
+
 pub const NODE_1: NodeId = NodeId { ip: IpAddr::V4(Ipv4Addr::LOCALHOST), port: 1 };
 
 pub const NODE_2: NodeId = NodeId { port: 2, ..NODE_1 };

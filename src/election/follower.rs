@@ -5,6 +5,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::cmp::Ordering;
+use core::mem;
 use core::time::Duration;
 
 use crate::events::EventKind;
@@ -156,7 +157,8 @@ impl Election {
         match self.follow_obstacle(&leadership) {
             Some(FollowObstacle::ProtectedLineage) => {
                 let reason = format!(
-                    "the local copy has another history and more data than the copy of {leader}: not following it",
+                    "the local copy has another history and more data than the copy of {leader}: \
+                     not following it",
                     leader = leadership.leader
                 );
                 self.report_wait_reason(WaitKind::LineageConflict.with_text(reason));
@@ -247,13 +249,13 @@ impl Election {
 
     /// Whether a candidate with a better copy has waited long enough for the leader to step
     /// down (4.7).
-    pub(crate) fn has_waited_for_step_down(&self) -> bool {
+    fn has_waited_for_step_down(&self) -> bool {
         let (now, limit) = (self.now(), self.settings.vote_timeout());
         self.role.candidate().is_some_and(|candidate| now.since(candidate.started_at) >= limit)
     }
 
     /// Becomes a follower of this leadership, and routes clients to its master.
-    pub(crate) fn follow(&mut self, leadership: Leadership) {
+    fn follow(&mut self, leadership: Leadership) {
         let before = self.role.last_leadership;
         self.reset_lost_until_for_leader(leadership.leader, leadership.epoch);
         self.epochs.join(leadership.epoch);
@@ -291,7 +293,7 @@ impl Election {
     /// Takes over the leadership if the last leader has transferred it, in an epoch above all known
     /// ones (4.3, 6).
     pub(crate) fn handle_transfers(&mut self) {
-        for (from, transfer, acked_seq) in core::mem::take(&mut self.inbox.transfers) {
+        for (from, transfer, acked_seq) in mem::take(&mut self.inbox.transfers) {
             if self.is_transfer_valid(from, &transfer) {
                 self.accept_transfer(from, transfer, acked_seq);
             }

@@ -46,7 +46,7 @@ impl Election {
     }
 
     /// Wraps a message in a frame with the next number.
-    pub(crate) fn build_frame(&mut self, mut message: Message) -> Frame {
+    fn build_frame(&mut self, mut message: Message) -> Frame {
         message.extract_terms();
         let seq = self.heartbeats.allocate_seq();
         self.record_frame_sent(seq);
@@ -203,7 +203,7 @@ impl HeartbeatTracker {
         }
     }
 
-    pub(crate) fn allocate_seq(&mut self) -> u64 {
+    fn allocate_seq(&mut self) -> u64 {
         self.seq += 1;
         self.seq
     }
@@ -216,14 +216,14 @@ impl HeartbeatTracker {
 
     /// Whether a heartbeat was requested, the interval has passed, or `stable` differs from the
     /// last heartbeat.
-    pub(crate) fn is_due(&self, stable: &Heartbeat, interval: Duration, now: Time) -> bool {
+    fn is_due(&self, stable: &Heartbeat, interval: Duration, now: Time) -> bool {
         self.send_requested
             || self.is_silent_for(interval, now)
             || self.last_sent.as_ref() != Some(stable)
     }
 
     /// Notes that a heartbeat was sent. `stable` is that heartbeat without its volatile fields.
-    pub(crate) fn record_sent(&mut self, stable: Heartbeat, now: Time) {
+    fn record_sent(&mut self, stable: Heartbeat, now: Time) {
         (self.last_sent, self.last_sent_at, self.send_requested) = (Some(stable), now, false);
     }
 
@@ -273,7 +273,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn after_a_sleep_only_new_frames_count() {
+    fn after_a_suspension_only_new_frames_count() {
         let mut tracker = HeartbeatTracker::new(Time(0));
         assert_eq!((tracker.first_seq_since_wake, tracker.next_seq()), (1, 1));
         tracker.allocate_seq();

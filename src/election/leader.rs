@@ -86,7 +86,7 @@ pub(crate) struct StepDownLog {
 }
 
 /// Identifies one state of a peer's copy: its node, run id and offset.
-pub(crate) type CopyKey = (NodeId, RunId, u64);
+type CopyKey = (NodeId, RunId, u64);
 
 impl Election {
     /// Makes this node the leader of this epoch, and routes clients to the master.
@@ -323,8 +323,7 @@ impl Election {
     /// Its copy must have been read after this node's promotion, and the master's copy after that.
     /// Otherwise an outdated reading could make the master look worse.
     fn find_better_copy(&mut self) -> Option<(NodeId, String)> {
-        if ablated!(self, no_step_down_for_better_copy)
-            || ablated!(self, ignore_data_in_rank)
+        if ablated!(self, no_step_down_for_better_copy | ignore_data_in_rank)
             || self.is_awaiting_replica()
         {
             return None;
@@ -464,7 +463,7 @@ impl Election {
 
     /// Returns the leadership to the master's node, or moves the master if that node stays away.
     /// Returns `true` if this node has transferred the leadership, or is about to.
-    pub(crate) fn tick_acting_leader(&mut self) -> bool {
+    fn tick_acting_leader(&mut self) -> bool {
         if !self.is_acting_leader() || self.switchover().is_some() {
             return false;
         }
@@ -585,7 +584,7 @@ impl Election {
 
 impl StepDownLog {
     /// Remembers a step-down, unless one of the same leadership is already known.
-    pub(crate) fn record(&mut self, step_down: StepDown, now: Time) {
+    fn record(&mut self, step_down: StepDown, now: Time) {
         let same = |(known, _): &(StepDown, Time)| {
             known.epoch == step_down.epoch
                 && known.leader == step_down.leader
@@ -640,14 +639,14 @@ impl StepDownLog {
     }
 
     /// Whether the backoff since this node last stepped down for this copy is over.
-    pub(crate) fn may_step_down_for(&self, copy: &CopyKey, now: Time) -> bool {
+    fn may_step_down_for(&self, copy: &CopyKey, now: Time) -> bool {
         self.backoffs.get(copy).is_none_or(|(at, attempts)| {
             now.since(*at) >= STEP_DOWN_BACKOFF * (1 << (*attempts).min(MAX_BACKOFF_DOUBLINGS))
         })
     }
 
     /// Notes that this node steps down for this copy, which starts or doubles the backoff.
-    pub(crate) fn record_backoff(&mut self, copy: CopyKey, now: Time) {
+    fn record_backoff(&mut self, copy: CopyKey, now: Time) {
         let attempts = self.backoffs.get(&copy).map_or(0, |(_, attempts)| attempts + 1);
         self.backoffs.retain(|(node, _, _), _| *node != copy.0);
         self.backoffs.insert(copy, (now, attempts));
@@ -674,11 +673,11 @@ mod tests {
     }
 
     #[test]
-    fn each_is_known_once_and_reported_once() {
+    fn a_step_down_is_recorded_once_and_reported_once() {
         let mut known = StepDownLog::default();
         known.record(step_down(1, Some(NODE_2)), Time(0));
         known.record(step_down(1, None), Time(0));
-        assert_eq!(known.all().count(), 1, "the first news of a leadership counts");
+        assert_eq!(known.all().count(), 1, "a leadership ends only once");
         assert_eq!(known.take_unreported(NODE_2), Some(step_down(1, Some(NODE_2))));
         assert_eq!((known.take_unreported(NODE_2), known.take_unreported(NODE_1)), (None, None));
         known.expire(false, Time(0) + STEP_DOWN_RETENTION);
@@ -686,7 +685,7 @@ mod tests {
     }
 
     #[test]
-    fn none_ages_in_a_pause() {
+    fn step_downs_do_not_age_in_a_pause() {
         let mut known = StepDownLog::default();
         known.record(step_down(1, Some(NODE_2)), Time(0));
         let resumed = Time(0) + STEP_DOWN_RETENTION * 9;
@@ -702,7 +701,7 @@ mod tests {
     }
 
     #[test]
-    fn it_steps_down_for_one_copy_ever_more_rarely() {
+    fn the_backoff_for_the_same_copy_doubles() {
         let (mut known, copy) = (StepDownLog::default(), (NODE_2, HexId([1; 20]), 7));
         let mut now = Time(0);
         for wait in [5, 10, 20] {
@@ -711,6 +710,9 @@ mod tests {
             assert!(!known.may_step_down_for(&copy, now + Duration::from_secs(wait - 1)));
             now = now + Duration::from_secs(wait);
         }
-        assert!(known.may_step_down_for(&(NODE_2, HexId([1; 20]), 8), Time(0)), "it has grown");
+        assert!(
+            known.may_step_down_for(&(NODE_2, HexId([1; 20]), 8), Time(0)),
+            "a copy that has grown has no backoff"
+        );
     }
 }

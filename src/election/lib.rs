@@ -67,11 +67,11 @@
 extern crate alloc;
 
 /// Whether a test has switched this rule off: `ablated!(self, no_lease)` reads that field of
-/// `Ablation`. Without the feature `testing` it is the constant `false`.
+/// `Ablation`, and `a | b` asks for either. Without the feature `testing` it is always `false`.
 macro_rules! ablated {
-    ($owner:expr, $rule:ident) => {{
+    ($owner:expr, $($rule:ident)|+) => {{
         #[cfg(feature = "testing")]
-        let ablated = $owner.ablation.$rule;
+        let ablated = $($owner.ablation.$rule)||+;
         #[cfg(not(feature = "testing"))]
         let ablated = false;
         ablated
@@ -207,7 +207,7 @@ pub struct Election {
 
 /// Messages and requests that wait for the next tick.
 #[derive(Debug, Default)]
-pub(crate) struct Inbox {
+struct Inbox {
     /// Each with the newest frame of this node that its sender had received. The lease counts from
     /// that frame.
     transfers: Vec<(NodeId, TransferLeadership, Option<u64>)>,
@@ -289,8 +289,8 @@ impl Election {
                 self.tick();
                 self.check_invariants();
             }
-            // Clients wait for markers and their acknowledgements, and no decision depends on them.
-            // So they are handled at once, without a tick.
+            // Clients wait for markers and their acknowledgements, so these are handled at once,
+            // without a tick.
             Input::Marker { marker, replid } => self.handle_marker(marker, replid),
             Input::Frame(frame) if matches!(frame.message, Message::MarkerAck(_)) => {
                 self.handle_marker_ack(*frame);
@@ -385,7 +385,7 @@ impl Election {
     // --- Inputs ---
 
     /// Records an input for the next tick, without deciding anything.
-    pub(crate) fn record_input(&mut self, input: Input) {
+    fn record_input(&mut self, input: Input) {
         let now = self.now();
         match input {
             Input::Tick => {}

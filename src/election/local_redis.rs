@@ -65,10 +65,10 @@ pub(crate) struct LocalRedis {
 
 /// The master's copy at the start of a full sync. The loading copy ranks like it.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct SyncOrigin {
-    pub(crate) lineage: LineageId,
-    pub(crate) offset: u64,
-    pub(crate) term: Option<Term>,
+struct SyncOrigin {
+    lineage: LineageId,
+    offset: u64,
+    term: Option<Term>,
 }
 
 /// The metadata that was read from Redis servers, and the metadata that was last sent to them.
@@ -167,7 +167,7 @@ impl Election {
         metadata: Option<StoredMetadata>,
         is_local: bool,
     ) {
-        if ablated!(self, no_terms) || ablated!(self, forget_terms) {
+        if ablated!(self, no_terms | forget_terms) {
             return;
         }
         if is_local {
@@ -269,7 +269,7 @@ impl Election {
 impl LocalRedis {
     /// Records an `INFO` reply, and updates everything that follows from the difference to the
     /// previous one.
-    pub(crate) fn record_info(&mut self, info: ReplicationInfo, now: Time) {
+    fn record_info(&mut self, info: ReplicationInfo, now: Time) {
         let before = self.info.map(|(info, _)| info);
         if before.is_none_or(|before| before.run_id != info.run_id) {
             *self = LocalRedis { load_progress_at: now, ..LocalRedis::default() };
@@ -390,7 +390,7 @@ impl LocalRedis {
     }
 
     /// Redis is alive but does not answer (`silent`) or is busy. Its last `INFO` stays valid.
-    pub(crate) fn record_unresponsive(&mut self, silent: bool, now: Time) {
+    fn record_unresponsive(&mut self, silent: bool, now: Time) {
         self.responsive = false;
         self.gone = false;
         if silent {
@@ -401,7 +401,7 @@ impl LocalRedis {
     }
 
     /// The Redis process has ended, and its data is gone.
-    pub(crate) fn record_gone(&mut self) {
+    fn record_gone(&mut self) {
         *self = LocalRedis { gone: true, ..LocalRedis::default() };
     }
 
@@ -415,13 +415,13 @@ impl LocalRedis {
 
     /// Whether Redis loads a copy, and this node does not know what the master had when the sync
     /// began.
-    pub(crate) fn is_loading_unknown_origin(&self) -> bool {
+    fn is_loading_unknown_origin(&self) -> bool {
         self.sync_origin.is_none() && self.info.is_some_and(|(info, _)| info.loading)
     }
 
     /// Notes an offset that the master reported at the time `at`. The first one after the link came
     /// up is the offset that the replica must reach to be in sync (2.3).
-    pub(crate) fn record_master_offset(&mut self, offset: u64, at: Time) {
+    fn record_master_offset(&mut self, offset: u64, at: Time) {
         if self.sync_target_offset.is_none() && self.link_up_since.is_some_and(|since| at > since) {
             self.sync_target_offset = Some(offset);
         }
@@ -433,7 +433,7 @@ impl LocalRedis {
     }
 
     /// The lineage, unless it is unknown or provisional.
-    pub(crate) fn certain_lineage(&self) -> Option<LineageId> {
+    fn certain_lineage(&self) -> Option<LineageId> {
         self.lineage.filter(|_| !self.provisional_lineage)
     }
 
@@ -512,7 +512,7 @@ impl MetadataCache {
     }
 
     /// Caches what was read from this Redis process; `None` means that it has no metadata.
-    pub(crate) fn record_read(&mut self, run_id: RunId, metadata: Option<StoredMetadata>) {
+    fn record_read(&mut self, run_id: RunId, metadata: Option<StoredMetadata>) {
         if self.first_read.len() >= MAX_CACHED_RUNS && !self.first_read.contains_key(&run_id) {
             self.first_read.pop_first();
         }
@@ -521,12 +521,7 @@ impl MetadataCache {
 
     /// Notes that this metadata is to be stored. Returns `false` if the same metadata was already
     /// sent.
-    pub(crate) fn record_sent(
-        &mut self,
-        target: Target,
-        run_id: RunId,
-        metadata: StoredMetadata,
-    ) -> bool {
+    fn record_sent(&mut self, target: Target, run_id: RunId, metadata: StoredMetadata) -> bool {
         let [local, watched] = &mut self.sent;
         let sent = match target {
             Target::Local => local,
@@ -557,7 +552,7 @@ mod tests {
         local.record_info(replica(50, false), Time(1));
         local.record_info(replica(50, true), Time(2));
         local.record_master_offset(40, Time(2));
-        assert!(!is_in_sync(&local), "this was said before the link came up");
+        assert!(!is_in_sync(&local), "an offset from before the link came up does not count");
         local.record_master_offset(60, Time(3));
         local.record_info(replica(59, true), Time(4));
         assert!(!is_in_sync(&local));

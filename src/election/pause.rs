@@ -34,9 +34,9 @@ pub(crate) struct PauseState {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct PauseEnd {
     /// On the boot-time clock, which also runs while the machine sleeps.
-    pub(crate) at: Time,
+    at: Time,
     /// On the wall clock, only for display.
-    pub(crate) wall_time: WallTime,
+    wall_time: WallTime,
 }
 
 impl Election {
@@ -184,8 +184,9 @@ impl Election {
     /// Refuses to end or limit the pause after a handover. The other hive accepts writes now, so
     /// this hive must not start to by mistake.
     pub(crate) fn refuse_resume(&mut self, token: u64) {
-        let message = "another hive has taken over the data of this one, and serves the clients. If that hive has failed, run \
-                    `redis-hive resume --take-back`: this hive then continues with its data from before";
+        let message = "another hive has taken over the data of this one, and serves the clients. \
+                       If that hive has failed, run `redis-hive resume --take-back`: \
+                       this hive then continues with its data from before";
         self.respond(token, AdminResult::Conflict, message);
     }
 }
@@ -202,7 +203,7 @@ impl PauseState {
 
     /// Notes whether a Redis or a peer shows a handover now. A handover stays known after that
     /// Redis is gone, until a node leads again.
-    pub(crate) fn record_handover(&mut self, observed: bool, has_leader: bool) {
+    fn record_handover(&mut self, observed: bool, has_leader: bool) {
         self.handed_over = self.is_on() && !has_leader && (self.handed_over || observed);
     }
 
@@ -234,7 +235,7 @@ impl PauseState {
     }
 
     /// Begins a pause, or changes its end, in the name of `node`. Returns whether anything changed.
-    pub(crate) fn start(&mut self, end: Option<PauseEnd>, node: NodeId) -> bool {
+    fn start(&mut self, end: Option<PauseEnd>, node: NodeId) -> bool {
         let changed = !self.is_on() || end.is_some() || self.end.is_some();
         if changed {
             self.update(true, node, REQUEST_INCREMENT);
@@ -244,7 +245,7 @@ impl PauseState {
     }
 
     /// Ends the pause in the name of `node`. Returns whether there was one.
-    pub(crate) fn resume(&mut self, node: NodeId) -> bool {
+    fn resume(&mut self, node: NodeId) -> bool {
         let was_on = self.is_on();
         if was_on {
             self.update(false, node, REQUEST_INCREMENT);
@@ -253,7 +254,7 @@ impl PauseState {
     }
 
     /// Ends the pause if its time is over. Every node does that by itself, so it needs no leader.
-    pub(crate) fn expire(&mut self, boot: Time, node: NodeId) {
+    fn expire(&mut self, boot: Time, node: NodeId) {
         if self.is_on() && self.end.is_some_and(|end| boot >= end.at) {
             self.update(false, node, EXPIRY_INCREMENT);
         }
@@ -265,7 +266,7 @@ impl PauseState {
     }
 
     /// Whether the pause is on, if that has changed since the last call.
-    pub(crate) fn take_change(&mut self) -> Option<bool> {
+    fn take_change(&mut self) -> Option<bool> {
         let paused = self.is_on();
         let changed = paused != self.reported;
         self.reported = paused;
@@ -287,7 +288,7 @@ mod tests {
         pause.merge(old, None);
         assert!(!pause.is_on());
         pause.merge(Some(Pause { counter: u64::MAX, node: NODE_1, paused: true }), None);
-        assert!(!pause.is_on(), "no later change could count higher");
+        assert!(!pause.is_on(), "a counter that cannot be exceeded is ignored");
     }
 
     #[test]

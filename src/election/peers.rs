@@ -115,10 +115,10 @@ pub(crate) struct KnownPeer {
     /// When the first frame arrived.
     pub(crate) first_heard_at: Time,
     /// The number of the newest frame.
-    pub(crate) seq: u64,
+    seq: u64,
     /// The newest heartbeat.
     pub(crate) heartbeat: Option<Heartbeat>,
-    pub(crate) heartbeat_seq: u64,
+    heartbeat_seq: u64,
     pub(crate) heartbeat_at: Time,
     /// When the peer last reported a copy in sync.
     pub(crate) in_sync_at: Option<Time>,
@@ -127,7 +127,7 @@ pub(crate) struct KnownPeer {
     /// The bytes that the peer's Redis has loaded, and when that number last changed.
     load_progress: (u64, Time),
     /// Since when the peer is known to be dead: its link closed and a new connection was refused.
-    pub(crate) dead_since: Option<Time>,
+    dead_since: Option<Time>,
     link_closed: bool,
 }
 
@@ -218,7 +218,7 @@ impl KnownPeers {
 
     /// Notes which incarnation runs at this address. A different one proves that the previous one
     /// has died (4.1).
-    pub(crate) fn record_incarnation(&mut self, node: NodeId, incarnation: Incarnation, now: Time) {
+    fn record_incarnation(&mut self, node: NodeId, incarnation: Incarnation, now: Time) {
         if let Some(peer) = self.map.get(&node)
             && peer.incarnation != incarnation
         {
@@ -245,7 +245,7 @@ impl KnownPeers {
 
     /// Notes that a new connection was refused. If the old one has closed too, the node is dead,
     /// and no timeout has to pass.
-    pub(crate) fn record_refused(&mut self, node: NodeId, now: Time) {
+    fn record_refused(&mut self, node: NodeId, now: Time) {
         if let Some(peer) = self.map.get_mut(&node)
             && peer.link_closed
             && peer.dead_since.is_none()
@@ -269,7 +269,7 @@ impl KnownPeers {
     }
 
     /// Whether another incarnation has replaced this one.
-    pub(crate) fn was_replaced(&self, node: NodeId, incarnation: Incarnation) -> bool {
+    fn was_replaced(&self, node: NodeId, incarnation: Incarnation) -> bool {
         self.replaced.contains(&(node, incarnation))
     }
 
@@ -370,7 +370,7 @@ impl KnownPeers {
 #[derive(Debug)]
 pub(crate) struct AddressEntry {
     /// DNS or `--peer` lists the address now.
-    pub(crate) listed: bool,
+    listed: bool,
     /// `--peer` lists the address.
     pub(crate) fixed: bool,
     /// A reachable peer hears a node at this address.
@@ -382,7 +382,7 @@ pub(crate) struct AddressEntry {
     /// The last node that answered at this address.
     pub(crate) node: Option<NodeId>,
     /// How the last attempt to connect ended, and when.
-    pub(crate) last_dial: Option<(DialResult, Time)>,
+    last_dial: Option<(DialResult, Time)>,
 }
 
 /// The addresses at which other nodes may be: from DNS, from `--peer`, and from the peers'
@@ -436,7 +436,7 @@ impl PeerAddresses {
 
     /// Records a DNS answer. Only a complete answer removes addresses. An address for which
     /// `may_be_master` is true gets an entry even if the table is full.
-    pub(crate) fn record_dns_answer(
+    fn record_dns_answer(
         &mut self,
         addresses: &[NodeId],
         is_complete: bool,
@@ -487,7 +487,7 @@ impl PeerAddresses {
     }
 
     /// Records how an attempt to connect ended.
-    pub(crate) fn record_dial(&mut self, addr: NodeId, result: DialResult, now: Time) {
+    fn record_dial(&mut self, addr: NodeId, result: DialResult, now: Time) {
         if let Some(address) = self.map.get_mut(&addr) {
             address.last_dial = Some((result, now));
             if let DialResult::Node { node, .. } = result {
@@ -501,7 +501,7 @@ impl PeerAddresses {
 
     /// Sets the nodes that reachable peers hear. They are dialled too, even if DNS does not list
     /// them.
-    pub(crate) fn record_gossiped(&mut self, nodes: impl Iterator<Item = NodeId>, now: Time) {
+    fn record_gossiped(&mut self, nodes: impl Iterator<Item = NodeId>, now: Time) {
         self.map.values_mut().for_each(|address| address.gossiped = false);
         for node in nodes {
             if node != self.me
@@ -513,7 +513,7 @@ impl PeerAddresses {
     }
 
     /// Removes addresses that are no longer listed and at which no node is heard.
-    pub(crate) fn prune(&mut self, is_heard: impl Fn(NodeId) -> bool) {
+    fn prune(&mut self, is_heard: impl Fn(NodeId) -> bool) {
         self.map.retain(|node, address| {
             let identity = match address.last_dial {
                 Some((DialResult::Node { node, .. }, _)) => node,
@@ -533,7 +533,7 @@ impl PeerAddresses {
     }
 
     /// The addresses to dial, if they have changed since the last call.
-    pub(crate) fn take_changed_targets(&mut self) -> Option<Vec<NodeId>> {
+    fn take_changed_targets(&mut self) -> Option<Vec<NodeId>> {
         if self.map.keys().eq(&self.targets) {
             return None;
         }
@@ -646,7 +646,7 @@ mod tests {
             (Some(Time(2)), false)
         );
         peers.accept(&frame(1, 2), Time(3));
-        assert!(peers.heard(NODE_2, Time(3)).is_some(), "it speaks again");
+        assert!(peers.heard(NODE_2, Time(3)).is_some(), "a new frame revives the peer");
     }
 
     const NOW: Time = Time(0);
@@ -665,7 +665,7 @@ mod tests {
         let mut table = new_addresses(&[node(1)]);
         assert!(!table.dns_answered);
         table.record_dns_answer(&[], true, |_| false, NOW);
-        assert!(table.dns_answered && !table.lists_me, "others may wait for the same name");
+        assert!(table.dns_answered && !table.lists_me, "other nodes may be about to appear in DNS");
         table.record_dns_answer(&[], true, |_| false, NOW + DNS_EMPTY_TIMEOUT);
         assert!(table.lists_me);
 

@@ -110,7 +110,7 @@ impl Election {
     }
 
     /// Whether nodes count by name: this node and all heard nodes have a member list.
-    pub(crate) fn uses_member_list(&self) -> bool {
+    fn uses_member_list(&self) -> bool {
         self.has_member_list() && self.peers_without_list().next().is_none()
     }
 

@@ -1,6 +1,6 @@
 //! Which data is best (ELECTION 2.4, 2.6): the order of copies ([`CopyRanking`]), of candidates
-//! ([`Election::compare_ranks`]) and of two leaders ([`rival_win_reason`]), and the lineages and terms on
-//! which these orders depend.
+//! ([`Election::compare_ranks`]) and of two leaders ([`rival_win_reason`]), and the lineages and
+//! terms on which these orders depend.
 //!
 //! A *lineage* identifies a data set since its first write. Offsets of different lineages cannot be
 //! compared, so the lineage with more data wins.
@@ -10,11 +10,11 @@
 //! than that of its successor, but its data is worth less. So the term counts before the offset.
 
 use alloc::string::ToString;
+use alloc::vec;
 use alloc::vec::Vec;
 use core::cmp::{Ordering, Reverse};
 
 use crate::frame::{Heartbeat, LeaderSummary};
-use crate::role::Role;
 use crate::timers::{LOAD_STALL_TIMEOUT, NEW_REPLICA_TIMEOUT, PROMOTION_FAILURE_RETENTION};
 use crate::{
     CopyState, DataCopy, Election, HexId, Leadership, LineageId, NodeId, NodeRole, RedisAddr,
@@ -82,7 +82,7 @@ pub(crate) struct CopyRanking {
 }
 
 impl CopyRanking {
-    pub(crate) fn new(copies: Vec<DataCopy>, ranks_by_term: bool) -> CopyRanking {
+    fn new(copies: Vec<DataCopy>, ranks_by_term: bool) -> CopyRanking {
         CopyRanking { copies, ranks_by_term }
     }
 
@@ -130,7 +130,7 @@ impl CopyRanking {
 /// The criteria that decide between two copies. The derived `Ord` compares them in the order of the
 /// fields (2.6).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct CopyRank {
+struct CopyRank {
     class: CopyClass,
     /// [`Term::restores`], repeated here because it counts before the weight.
     restores: u16,
@@ -147,13 +147,13 @@ pub(crate) struct CopyRank {
 
 impl CopyRank {
     /// The rank of a complete copy. Copies of the same lineage can all be given the weight 0.
-    pub(crate) fn known(weight: LineageWeight, term: Term, holders: u32, offset: u64) -> CopyRank {
+    fn known(weight: LineageWeight, term: Term, holders: u32, offset: u64) -> CopyRank {
         let (class, restores) = (CopyClass::Known, term.restores);
         CopyRank { class, restores, weight, term, holders, offset, complete: true }
     }
 
     /// Compares two ranks, and names the criterion that decides, for the log.
-    pub(crate) fn compare_with_reason(&self, other: &CopyRank) -> (Ordering, &'static str) {
+    fn compare_with_reason(&self, other: &CopyRank) -> (Ordering, &'static str) {
         let reason = if self.restores != other.restores {
             "its data was restored"
         } else if self.weight != other.weight {
@@ -239,7 +239,7 @@ fn contains_copy(copy: &DataCopy, other: &DataCopy) -> bool {
 pub(crate) type LineageWeight = (u64, u64);
 
 /// The weight of a copy with this many keys and bytes.
-pub(crate) fn data_weight(keys: u64, bytes: u64) -> LineageWeight {
+fn data_weight(keys: u64, bytes: u64) -> LineageWeight {
     (keys.saturating_add(1).saturating_mul((bytes >> 20).saturating_add(1)), keys)
 }
 
@@ -261,7 +261,7 @@ fn lineage_weight(copies: &[DataCopy], copy: &DataCopy) -> LineageWeight {
 fn lineage_members<'a>(copies: &'a [DataCopy], copy: &'a DataCopy) -> Vec<&'a DataCopy> {
     let mut rest: Vec<&DataCopy> =
         copies.iter().filter(|it| copy_class(it) == CopyClass::Known).collect();
-    let (mut related, mut next) = (alloc::vec![copy], 0);
+    let (mut related, mut next) = (vec![copy], 0);
     while let Some(current) = related.get(next).copied() {
         let (found, others) = rest.into_iter().partition(|other| directly_related(current, other));
         let found: Vec<&DataCopy> = found;
@@ -373,25 +373,17 @@ impl Election {
         let version = |rank: &CandidateRank| rank.copy.map(|copy| copy.info.version);
         let priority =
             |rank: &CandidateRank| if rank.priority == 0 { u32::MAX } else { rank.priority };
+        let ignores_data = ablated!(self, ignore_data_in_rank);
+        let has_data =
+            |rank: &CandidateRank| !ignores_data && rank.copy.is_some_and(|copy| copy.has_data());
         let by_data = || match (&a.copy, &b.copy) {
-            _ if ablated!(self, ignore_data_in_rank) => Ordering::Equal,
-            (Some(a), Some(b)) => ranking.compare(a, b),
-            (a, b) => {
-                let has_data = |copy: &Option<DataCopy>| copy.is_some_and(|copy| copy.has_data());
-                has_data(a).cmp(&has_data(b))
-            }
+            (Some(a), Some(b)) if !ignores_data => ranking.compare(a, b),
+            _ => Ordering::Equal,
         };
-        let has_data = |rank: &CandidateRank| rank.copy.is_some_and(|copy| copy.has_data());
         a.sees_surviving_master
             .cmp(&b.sees_surviving_master)
             // A node that failed to promote its copy still ranks above nodes without data.
-            .then_with(|| {
-                if ablated!(self, ignore_data_in_rank) {
-                    Ordering::Equal
-                } else {
-                    has_data(a).cmp(&has_data(b))
-                }
-            })
+            .then_with(|| has_data(a).cmp(&has_data(b)))
             .then_with(|| b.cannot_promote.cmp(&a.cannot_promote))
             .then_with(by_data)
             .then_with(|| b.stopping.cmp(&a.stopping))
@@ -511,7 +503,7 @@ impl Election {
     }
 
     /// The lineage that the metadata in this Redis names for its copy.
-    pub(crate) fn stored_lineage(&self, info: &ReplicationInfo) -> Option<LineageId> {
+    fn stored_lineage(&self, info: &ReplicationInfo) -> Option<LineageId> {
         let metadata = self.metadata.get(info.run_id)??;
         // While no sidecar ran, a replica may have followed its master through more replication ids
         // than Redis remembers, all of one lineage. So the stored lineage counts even if no id
@@ -599,11 +591,11 @@ impl Election {
         }
         let mut heard = self.peers.heartbeats(self.now());
         let reported = heard.find_map(|(_, _, heartbeat)| reported_term(heartbeat, run_id));
-        let as_leader = || match &self.role.current {
-            Role::Leading(leader) if leader.leadership.master.run_id == run_id => {
-                leader.master_term
-            }
-            _ => None,
+        let as_leader = || {
+            self.role
+                .leader()
+                .filter(|leader| leader.leadership.master.run_id == run_id)?
+                .master_term
         };
         let last_reported = || {
             let heartbeats = self.peers.iter().filter_map(|(_, peer)| peer.heartbeat.as_ref());
@@ -794,11 +786,11 @@ mod tests {
     }
 
     #[test]
-    fn a_later_term_counts_before_a_longer_tail() {
+    fn a_later_term_outranks_a_higher_offset() {
         let (cut_off, later) = (copy(1, 1, 1, 900), copy(2, 2, 2, 100));
-        let ranks_by_term = CopyRanking::new(alloc::vec![cut_off, later], true);
+        let ranks_by_term = CopyRanking::new(vec![cut_off, later], true);
         assert_eq!(ranks_by_term.compare(&later, &cut_off), Ordering::Greater);
-        let by_offset = CopyRanking::new(alloc::vec![cut_off, later], false);
+        let by_offset = CopyRanking::new(vec![cut_off, later], false);
         assert_eq!(by_offset.compare(&later, &cut_off), Ordering::Less);
     }
 
@@ -813,14 +805,14 @@ mod tests {
 
     /// Restored data wins even if the old data is larger or has reached later epochs (2.11).
     #[test]
-    fn restored_data_counts_before_all_that_was_there() {
+    fn restored_data_outranks_all_earlier_data() {
         let restored =
             DataCopy { term: Some(Term { restores: 1, epoch: Epoch(2) }), ..copy(1, 1, 0, 5) };
         let old = copy(2, 2, 99, 900);
         let info = ReplicationInfo { keys: 200, ..old.info };
         let foreign = DataCopy { info, lineage: Some(HexId([8; 20])), ..old };
         for old in [old, foreign] {
-            let ranking = CopyRanking::new(alloc::vec![restored, old], true);
+            let ranking = CopyRanking::new(vec![restored, old], true);
             assert_eq!(ranking.compare(&restored, &old), Ordering::Greater);
         }
     }
@@ -828,7 +820,7 @@ mod tests {
     /// A full sync may bring the newest data. A file from the server's own disk is old, and only
     /// better than nothing.
     #[test]
-    fn a_file_from_the_own_disk_is_waited_for_only_if_there_is_no_copy() {
+    fn a_file_from_disk_is_waited_for_only_if_there_is_no_copy() {
         let loads = |upstream| {
             let copy = copy(1, 1, 0, 0);
             let info = ReplicationInfo { loading: true, upstream, ..copy.info };
@@ -876,7 +868,7 @@ mod tests {
     fn a_copy_ranks_at_least_like_one_that_it_contains() {
         // The replica has heard of the new term first; its master has all that it has.
         let (master, replica) = (copy(1, 1, 1, 500), copy(2, 1, 2, 400));
-        let ranking = CopyRanking::new(alloc::vec![master, replica], true);
+        let ranking = CopyRanking::new(vec![master, replica], true);
         assert_eq!(ranking.compare(&master, &replica), Ordering::Greater);
         assert_eq!(ranking.effective_term(&master), Term::from_number(2));
     }
@@ -891,7 +883,7 @@ mod tests {
         let large = DataCopy { info, ..large };
         let loading =
             DataCopy { state: CopyState::Loading, lineage: large.lineage, ..copy(3, 2, 0, 900) };
-        let ranking = CopyRanking::new(alloc::vec![large, small, loading], true);
+        let ranking = CopyRanking::new(vec![large, small, loading], true);
         assert!(!ranking.same_lineage(&large, &small));
         assert!(
             ranking.is_protected_from(&large, &small) && !ranking.is_protected_from(&small, &large)

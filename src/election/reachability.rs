@@ -53,7 +53,7 @@ pub(crate) struct RedisReachability {
     /// probes still succeed, and the peer that reported it may have died.
     reported_by_peers: bool,
     /// Redis refuses the commands that replicas need.
-    pub(crate) refuses_replicas: bool,
+    refuses_replicas: bool,
 }
 
 /// The result of connecting to the local Redis at the address that other nodes use.
@@ -93,7 +93,7 @@ impl Election {
             self.reachability = RedisReachability { run_id, ..RedisReachability::default() };
         }
         if run_id.is_none() || !self.local.responsive {
-            // Other rules cover a Redis that hangs, loads or is busy.
+            // A Redis that hangs or is busy is reported as unresponsive instead.
             self.reachability.unreachable_since = None;
             return;
         }
@@ -253,7 +253,7 @@ impl Election {
             in_sync
                 && heartbeat.redis_responsive
                 && !heartbeat.stopping
-                && !reports_unreachable(node, heartbeat)
+                && !heartbeat.reports_unreachable(node)
         };
         !self.is_redis_unreachable()
             || !others.any(|(node, _, heartbeat)| is_alternative(node, heartbeat))
@@ -499,13 +499,6 @@ impl RedisReachability {
             self.last_info = Some((info, sent_at));
         }
     }
-}
-
-/// Whether a node reports that its Redis answers, but that other nodes cannot use it.
-pub(crate) fn reports_unreachable(node: NodeId, heartbeat: &Heartbeat) -> bool {
-    heartbeat.redis.is_some()
-        && heartbeat.redis_responsive
-        && !heartbeat.usable_peers.contains(&node)
 }
 
 /// How many of `all` servers to probe in one round, so that each is probed within eight rounds.

@@ -10,6 +10,7 @@ use core::cmp::Ordering;
 use core::time::Duration;
 
 use crate::events::EventKind;
+use crate::frame::SurvivingMaster;
 use crate::ranking::{copy_state, directly_related, lost_bytes};
 use crate::role::Role;
 use crate::timers::{ORDER_RETRY_DELAY, ORDER_TIMEOUT, REPLICA_COUNT_DELAY, RESCUE_TIMEOUT};
@@ -116,7 +117,7 @@ impl Election {
 
     /// The order that a running restore needs. The outer `None` means that no restore is running;
     /// `Some(None)` that Redis must be left alone.
-    pub(crate) fn order_for_restore(&self, info: &ReplicationInfo) -> Option<Option<RedisOrder>> {
+    fn order_for_restore(&self, info: &ReplicationInfo) -> Option<Option<RedisOrder>> {
         let restore = self.restore.as_ref()?;
         Some(match restore.term {
             Some(_) => (!info.is_detached()).then_some(RedisOrder::Detach),
@@ -257,6 +258,7 @@ impl Election {
             info.upstream == Some(watched.master.addr)
                 && watched.replaced_at.is_some_and(|at| immediately || self.local.drained_since(at))
         });
+        let is_upstream = |surviving: SurvivingMaster| info.upstream == Some(surviving.master.addr);
         // Not `is_attached`: a replica of a host name has no `upstream`, and must be detached too.
         info.role == RedisRole::Replica
             && !info.is_detached()
@@ -264,10 +266,10 @@ impl Election {
             && !info.is_loading_from_sidecar()
             && (!info.link_up || replaced || self.is_upstream_silent_or_foreign())
             && self.are_probes_done()
-            && self.surviving_master().is_none_or(|surviving| info.upstream != Some(surviving.master.addr))
+            && !self.surviving_master().is_some_and(is_upstream)
             // During a switchover the replica may already point at the successor, whose link comes
             // up in a moment.
-            && !self.hold.active.is_some()
+            && self.hold.active.is_none()
     }
 
     /// Whether the master of the local Redis does not answer, or a Redis that never belonged to
@@ -345,7 +347,7 @@ impl Election {
     /// Sets `min-replicas-to-write` on the master to the number of replicas in sync. It is at most
     /// `--min-replicas-to-write`, and at least what `--quorum` and `--sync-replicas` need
     /// (docs/data-safety.md).
-    pub(crate) fn reconcile_min_replicas(&mut self) {
+    fn reconcile_min_replicas(&mut self) {
         // With `--sync-replicas`, Redis should refuse a write that could not be confirmed (8.3).
         let sync = if self.sync.enabled { self.required_copies() } else { 0 };
         let setting = self.orders.min_replicas.is_some_and(|(_, replicas)| replicas > 0);
@@ -395,7 +397,8 @@ impl Election {
         self.orders.min_replicas = setting;
         if replicas < configured {
             let text = format!(
-                "writes need only {replicas} replicas for now, not {configured}, because {in_sync} are in sync"
+                "writes need only {replicas} replicas for now, not {configured}, \
+                 because {in_sync} are in sync"
             );
             self.report(EventKind::Warning, leadership.epoch, text);
         }
@@ -448,7 +451,7 @@ impl OrderTracker {
     }
 
     /// Notes an order to the local Redis, which replaces any unanswered one. Returns its id.
-    pub(crate) fn record_sent(&mut self, order: RedisOrder, now: Time) -> u64 {
+    fn record_sent(&mut self, order: RedisOrder, now: Time) -> u64 {
         let id = self.next_id();
         self.pending = Some(SentOrder { id, order, sent_at: now });
         id
@@ -476,7 +479,7 @@ impl OrderTracker {
     }
 
     /// Abandons an order that has had no result for too long.
-    pub(crate) fn expire_pending(&mut self, now: Time) {
+    fn expire_pending(&mut self, now: Time) {
         let timeout = |pending: &SentOrder| {
             if pending.order == RedisOrder::Rescue { RESCUE_TIMEOUT } else { ORDER_TIMEOUT }
         };
@@ -485,12 +488,7 @@ impl OrderTracker {
 
     /// Records the result of the order with this id. Returns the order and when it was sent, or
     /// `None` if another order has replaced it.
-    pub(crate) fn complete(
-        &mut self,
-        id: u64,
-        succeeded: bool,
-        now: Time,
-    ) -> Option<(RedisOrder, Time)> {
+    fn complete(&mut self, id: u64, succeeded: bool, now: Time) -> Option<(RedisOrder, Time)> {
         let SentOrder { order, sent_at, .. } = self.pending.take_if(|pending| pending.id == id)?;
         if !succeeded {
             self.last_failure = Some((order, now));
@@ -504,7 +502,7 @@ impl OrderTracker {
 
     /// Whether this order may be sent now: it is not already running, has not just failed, and
     /// would not abort a rescue.
-    pub(crate) fn may_send(&self, order: RedisOrder, now: Time) -> bool {
+    fn may_send(&self, order: RedisOrder, now: Time) -> bool {
         let pending = self.pending();
         !self.failed_within(order, ORDER_RETRY_DELAY, now)
             && pending != Some(RedisOrder::Rescue)
@@ -521,12 +519,12 @@ impl OrderTracker {
     }
 
     /// Notes that saving this copy was attempted. A failed attempt is not repeated either.
-    pub(crate) fn set_rescued(&mut self, copy: Option<ReplicationInfo>) {
+    fn set_rescued(&mut self, copy: Option<ReplicationInfo>) {
         self.rescued = copy.map(|copy| (copy.run_id, copy.offset));
     }
 
     /// Whether saving exactly this copy was attempted.
-    pub(crate) fn is_rescued(&self, copy: &ReplicationInfo) -> bool {
+    fn is_rescued(&self, copy: &ReplicationInfo) -> bool {
         self.rescued == Some((copy.run_id, copy.offset))
     }
 }
@@ -538,7 +536,7 @@ mod tests {
     const DETACH: RedisOrder = RedisOrder::Detach;
 
     #[test]
-    fn only_the_newest_order_ends() {
+    fn only_the_result_of_the_newest_order_counts() {
         let mut orders = OrderTracker::default();
         let old = orders.record_sent(DETACH, Time(0));
         let new = orders.record_sent(RedisOrder::ResumeWrites, Time(0));
@@ -553,15 +551,18 @@ mod tests {
         let mut orders = OrderTracker::default();
         assert!(orders.may_send(DETACH, Time(0)));
         let id = orders.record_sent(DETACH, Time(0));
-        assert!(!orders.may_send(DETACH, Time(0)), "it is out");
+        assert!(!orders.may_send(DETACH, Time(0)), "the order is still unanswered");
         orders.complete(id, false, Time(0));
         assert!(!orders.may_send(DETACH, Time(0)));
-        assert!(orders.may_send(RedisOrder::ResumeWrites, Time(0)), "another one does not wait");
+        assert!(
+            orders.may_send(RedisOrder::ResumeWrites, Time(0)),
+            "a different order does not wait"
+        );
         assert!(orders.may_send(DETACH, Time(0) + ORDER_RETRY_DELAY));
     }
 
     #[test]
-    fn nothing_disturbs_a_save_and_it_may_take_long() {
+    fn no_order_interrupts_a_rescue_before_its_long_timeout() {
         let mut orders = OrderTracker::default();
         orders.record_sent(RedisOrder::Rescue, Time(0));
         assert!(!orders.may_send(DETACH, Time(0)));
@@ -579,7 +580,7 @@ mod tests {
         assert!(orders.writes_paused);
         let id = orders.record_sent(RedisOrder::ResumeWrites, Time(0));
         orders.complete(id, false, Time(0));
-        assert!(!orders.writes_paused, "even if it was refused");
+        assert!(!orders.writes_paused, "a refused CLIENT UNPAUSE is not repeated");
         orders.writes_paused = true;
         orders.record_redis_gone();
         assert!(!orders.writes_paused);

@@ -68,7 +68,7 @@ pub(crate) struct ProbeOutcome {
     pub(crate) sent_at: Time,
     /// The best copy known when the probe was sent. A surviving master cannot be behind it,
     /// although it may be behind a copy that was read later.
-    pub(crate) best_copy: Option<DataCopy>,
+    best_copy: Option<DataCopy>,
     received_at: Time,
 }
 
@@ -344,7 +344,7 @@ impl Election {
     }
 
     /// A probe that was sent before this time is too old to show that a master has survived.
-    pub(crate) fn oldest_valid_probe(&self) -> Time {
+    fn oldest_valid_probe(&self) -> Time {
         match &self.role.current {
             Role::Starting => {
                 self.clock.woke_at.max(self.now() - self.settings.heartbeat_interval * 3)
@@ -488,7 +488,7 @@ impl Election {
     }
 
     /// The copy of a master of which only `INFO` was read, without a report from its node.
-    pub(crate) fn copy_from_info(&self, info: ReplicationInfo, lineage: Option<HexId>) -> DataCopy {
+    fn copy_from_info(&self, info: ReplicationInfo, lineage: Option<HexId>) -> DataCopy {
         let metadata = self.stored_copy(&info).map(|copy| copy.term);
         DataCopy {
             info,
@@ -531,7 +531,7 @@ impl MasterWatch {
 
     /// Records what the connection to this address shows. Returns `true` if the watched process
     /// answered `INFO`.
-    pub(crate) fn record_state(&mut self, addr: RedisAddr, state: RedisState, now: Time) -> bool {
+    fn record_state(&mut self, addr: RedisAddr, state: RedisState, now: Time) -> bool {
         let Some(watched) = self.current.as_mut().filter(|it| it.master.addr == addr) else {
             return false;
         };
@@ -571,7 +571,7 @@ impl MasterWatch {
 impl ProbeCache {
     /// Probes this address, unless a probe is running or one that was sent at `not_before` or later
     /// has an answer. Returns whether it sent a probe.
-    pub(crate) fn request(
+    fn request(
         &mut self,
         addr: RedisAddr,
         not_before: Time,
@@ -591,18 +591,18 @@ impl ProbeCache {
     }
 
     /// The number of running probes.
-    pub(crate) fn pending_count(&self, now: Time) -> usize {
+    fn pending_count(&self, now: Time) -> usize {
         let is_pending =
             |slot: &&ProbeSlot| slot.pending.is_some_and(|(at, _)| now.since(at) < PROBE_TIMEOUT);
         self.slots.values().filter(is_pending).count()
     }
 
     /// When the last finished probe of this address was sent.
-    pub(crate) fn last_sent_at(&self, addr: RedisAddr) -> Option<Time> {
+    fn last_sent_at(&self, addr: RedisAddr) -> Option<Time> {
         self.slots.get(&addr)?.outcome.map(|outcome| outcome.sent_at)
     }
 
-    pub(crate) fn record(&mut self, addr: RedisAddr, state: RedisState, now: Time) {
+    fn record(&mut self, addr: RedisAddr, state: RedisState, now: Time) {
         if let Some(slot) = self.slots.get_mut(&addr)
             && let Some((sent_at, best_copy)) = slot.pending.take()
         {
@@ -643,7 +643,7 @@ impl ProbeCache {
         self.slots.retain(|addr, _| targets.all.contains(addr));
     }
 
-    pub(crate) fn all_fresh(&self, now: Time) -> impl Iterator<Item = (RedisAddr, ProbeOutcome)> {
+    fn all_fresh(&self, now: Time) -> impl Iterator<Item = (RedisAddr, ProbeOutcome)> {
         self.slots.keys().filter_map(move |addr| Some((*addr, self.fresh(*addr, now)?)))
     }
 }
@@ -654,7 +654,7 @@ mod tests {
     use crate::examples::MASTER;
 
     #[test]
-    fn another_run_at_its_address_is_not_the_master() {
+    fn another_process_at_the_watched_address_is_not_the_master() {
         let mut watch = MasterWatch::default();
         assert!(watch.set(Some(MASTER)) && !watch.set(Some(MASTER)));
         watch.record_state(MASTER.addr, RedisState::Busy, Time(1));
@@ -672,7 +672,7 @@ mod tests {
         assert!(probes.request(MASTER.addr, Time(0), Time(5), None, &mut actions));
         assert!(
             !probes.request(MASTER.addr, Time(5), Time(6), None, &mut actions),
-            "it is being asked"
+            "a probe is already running"
         );
         probes.record(MASTER.addr, RedisState::Busy, Time(7));
         assert!(

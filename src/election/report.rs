@@ -5,6 +5,7 @@ use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
+use core::mem;
 use core::time::Duration;
 
 use crate::events::{CopySummary, Event, EventKind, NewLeader, Phase};
@@ -43,7 +44,7 @@ impl Election {
 
     /// The events since the last call, oldest first. To be called after [`Election::handle`].
     pub fn take_events(&mut self) -> Vec<Event> {
-        core::mem::take(&mut self.event_log.events)
+        mem::take(&mut self.event_log.events)
     }
 
     pub(crate) fn report(&mut self, kind: EventKind, epoch: Epoch, reason: impl Into<String>) {
@@ -270,7 +271,7 @@ impl Election {
     }
 
     /// Names the master if this node is an acting leader, and is empty otherwise.
-    pub(crate) fn describe_acting_leader(&self) -> String {
+    fn describe_acting_leader(&self) -> String {
         match self.leadership() {
             Some(leadership) if self.is_acting_leader() => {
                 format!("acting leader for {}", leadership.master.addr)
@@ -281,7 +282,7 @@ impl Election {
 }
 
 impl EventLog {
-    pub(crate) fn push(&mut self, event: Event) {
+    fn push(&mut self, event: Event) {
         if let EventKind::LeaderLost { cause } | EventKind::SteppedDown { cause, .. } = event.kind {
             self.cause = Some(cause);
         }
@@ -289,30 +290,26 @@ impl EventLog {
     }
 
     /// Notes what this node waits for. Returns whether that has changed.
-    pub(crate) fn set_wait_reason(&mut self, reason: WaitReason) -> bool {
+    fn set_wait_reason(&mut self, reason: WaitReason) -> bool {
         let changed = self.wait_reason != reason;
         self.wait_reason = reason;
         changed
     }
 
     /// Whether this leadership's leader reported that the leadership was transferred to it.
-    pub(crate) fn was_transferred(&self, leadership: &Leadership) -> bool {
+    fn was_transferred(&self, leadership: &Leadership) -> bool {
         self.transfer_target == Some((leadership.leader, leadership.epoch))
     }
 
     /// Forgets the facts about the time without a leader.
-    pub(crate) fn record_leader_found(&mut self) {
+    fn record_leader_found(&mut self) {
         (self.cause, self.leaderless_reported_at) = (None, None);
     }
 
     /// Records an `INFO` of the master. If the master has changed, returns how many bytes of the
     /// previous one it lacks. Data that a restore replaced on purpose, which shows in `restores`,
     /// does not count as lost.
-    pub(crate) fn record_master_info(
-        &mut self,
-        master: ReplicationInfo,
-        restores: u16,
-    ) -> Option<u64> {
+    fn record_master_info(&mut self, master: ReplicationInfo, restores: u16) -> Option<u64> {
         let before = self.last_master.filter(|(before, _)| before.run_id != master.run_id);
         if before.is_some() || self.last_master.is_none_or(|(it, _)| it.offset <= master.offset) {
             self.last_master = Some((master, restores));
@@ -324,12 +321,7 @@ impl EventLog {
 
     /// Whether to report now that there has been no leader since `since`. The first report comes
     /// after a delay, which is longer at the start, and then one follows every minute.
-    pub(crate) fn should_report_leaderless(
-        &mut self,
-        since: Time,
-        is_starting: bool,
-        now: Time,
-    ) -> bool {
+    fn should_report_leaderless(&mut self, since: Time, is_starting: bool, now: Time) -> bool {
         let delay =
             if is_starting { LEADERLESS_REPORT_DELAY_AT_START } else { LEADERLESS_REPORT_DELAY };
         let due = self
@@ -358,11 +350,19 @@ mod tests {
     fn a_new_master_is_compared_with_the_last_report_of_the_old_one() {
         let mut log = EventLog::default();
         assert_eq!(log.record_master_info(master(1, 1_000, None), 0), None);
-        assert_eq!(log.record_master_info(master(1, 900, None), 0), None, "old news");
+        assert_eq!(
+            log.record_master_info(master(1, 900, None), 0),
+            None,
+            "an older offset is ignored"
+        );
         let new = master(2, 905, Some((HexId([1; 20]), 901)));
         assert_eq!(log.record_master_info(new, 0), Some(100));
-        assert_eq!(log.record_master_info(new, 0), None, "it is reported once");
-        assert_eq!(log.record_master_info(master(3, 7, None), 1), Some(0), "restored data");
+        assert_eq!(log.record_master_info(new, 0), None, "the loss is reported once");
+        assert_eq!(
+            log.record_master_info(master(3, 7, None), 1),
+            Some(0),
+            "a restore loses no bytes"
+        );
     }
 
     #[test]
@@ -373,7 +373,11 @@ mod tests {
             log.split_brain_loss = Some(loss);
             assert_eq!(log.split_brain_loss.flatten(), loss);
             assert_eq!(log.record_master_info(master(2, 5, None), 0), loss);
-            assert_eq!(log.record_master_info(master(3, 5, None), 0), Some(5), "it counts once");
+            assert_eq!(
+                log.record_master_info(master(3, 5, None), 0),
+                Some(5),
+                "the split brain loss is used only once"
+            );
         }
     }
 

@@ -202,8 +202,9 @@ impl Election {
             Some(sync) if sync.confirming <= sync.required_copies => Err((
                 AdminResult::Ineligible,
                 format!(
-                    "--sync-replicas {}: writes to the hive would wait while a replica follows another server: start one \
-                     more node first, or import into a hive without keys",
+                    "--sync-replicas {}: writes to the hive would wait while a replica follows \
+                     another server: start one more node first, \
+                     or import into a hive without keys",
                     sync.required_copies
                 ),
             )),
@@ -338,7 +339,7 @@ impl Election {
         let is_waiting = info.is_some_and(|it| it.run_id == run_id && it.is_detached());
         // While clients are held, the leader is already handing over to this node, so it is too
         // late to revoke.
-        let expired = (reported_failed || self.pause.is_on()) && !self.hold.active.is_some();
+        let expired = (reported_failed || self.pause.is_on()) && self.hold.active.is_none();
         if is_waiting && expired {
             self.rank_local_copy_last();
         }
@@ -386,7 +387,7 @@ impl Election {
 
     /// Whether the hive has got a leader or data, which the backup that is being loaded must not
     /// replace.
-    pub(crate) fn hive_has_data(&self) -> bool {
+    fn hive_has_data(&self) -> bool {
         self.leadership().is_some() || self.require_no_peer_data().is_err()
     }
 

@@ -44,7 +44,7 @@ pub(crate) enum TransitionReason {
 }
 
 /// All allowed changes of the role: from, to, the reason, and the rule in docs/election-rules.md.
-pub(crate) const TRANSITIONS: [(NodeRole, NodeRole, TransitionReason, &str); 14] = {
+const TRANSITIONS: [(NodeRole, NodeRole, TransitionReason, &str); 14] = {
     use NodeRole::{Candidate, Follower, Leader, Starting};
     [
         (Starting, Candidate, TransitionReason::StartupDone, "4.9"),
@@ -211,7 +211,7 @@ impl RoleState {
 
     /// Checks INV-3: a node that has a leader or requests votes is not bound by a vote for another
     /// node.
-    pub(crate) fn check_invariants(&self) {
+    fn check_invariants(&self) {
         let (requests_votes, has_voted) = (self.candidacy().is_some(), self.vote.is_some());
         assert!(!(has_voted && self.leadership().is_some()), "INV-3: has a leader and a vote out");
         assert!(!(has_voted && requests_votes), "INV-3: asks for votes with a vote out");
@@ -278,7 +278,7 @@ impl Epochs {
     }
 
     /// Checks INV-1: no joined epoch is above the highest one seen, and none is above the limit.
-    pub(crate) fn check_invariants(&self) {
+    fn check_invariants(&self) {
         let Epochs { highest, joined, .. } = self;
         assert!(joined <= highest, "INV-1: joined {joined}, above {highest}");
         assert!(*highest <= Epoch::MAX, "INV-1: epoch {highest} above the limit");
@@ -329,18 +329,20 @@ impl Election {
 
 #[cfg(test)]
 mod tests {
+    use alloc::vec::Vec;
+
     use super::*;
     use crate::examples::{LEADERSHIP, NODE_1, NODE_2};
 
     /// The table in docs/election-rules.md has the same rows as [`TRANSITIONS`].
     #[test]
-    fn the_manual_lists_every_change() {
+    fn the_docs_list_every_transition() {
         let manual = include_str!("../../docs/election-rules.md");
         let rows = manual.lines().skip_while(|line| !line.starts_with("| from | to |")).skip(2);
         let mut rows = rows.take_while(|line| line.starts_with('|'));
         for (from, to, _, rule) in TRANSITIONS {
             let row = rows.next().expect("docs/election-rules.md lists fewer changes of the role");
-            let cells: alloc::vec::Vec<&str> = row.split('|').map(str::trim).collect();
+            let cells: Vec<&str> = row.split('|').map(str::trim).collect();
             let role = |role| match role {
                 NodeRole::Starting => "starting",
                 NodeRole::Candidate => "candidate",
@@ -349,11 +351,11 @@ mod tests {
             };
             assert_eq!((cells[1], cells[2], cells[4]), (role(from), role(to), rule), "{row}");
         }
-        assert_eq!(rows.next(), None, "the manual lists more changes of the role");
+        assert_eq!(rows.next(), None, "docs/election-rules.md lists more changes of the role");
     }
 
     #[test]
-    fn a_leader_ends_the_vote_and_is_remembered() {
+    fn following_a_leader_clears_the_vote_and_records_the_leadership() {
         let mut role = RoleState::new(Time(5), WallTime(1));
         let (epoch, to) = (LEADERSHIP.epoch, LEADERSHIP.leader);
         role.vote =
@@ -369,7 +371,7 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "INV-5")]
-    fn a_change_that_is_not_in_the_table_is_a_bug() {
+    fn a_transition_that_is_not_in_the_table_panics() {
         RoleState::new(Time(0), WallTime(0)).transition(
             Role::Starting,
             TransitionReason::SteppedDown,
@@ -384,7 +386,7 @@ mod tests {
         epochs.observe(Epoch(3));
         assert_eq!((epochs.highest, epochs.joined), (Epoch(7), Epoch(0)));
         epochs.observe(Epoch::MAX);
-        assert_eq!(epochs.highest, Epoch(7), "nobody counted to the last number");
+        assert_eq!(epochs.highest, Epoch(7), "an implausible epoch is ignored");
     }
 
     #[test]
@@ -400,6 +402,6 @@ mod tests {
         assert_eq!((epochs.highest, epochs.joined), (Epoch::MAX, Epoch::MAX));
         epochs.join(Epoch(1));
         epochs.check_invariants();
-        assert_eq!(epochs.joined, Epoch::MAX, "they only grow");
+        assert_eq!(epochs.joined, Epoch::MAX, "epochs only grow");
     }
 }

@@ -8,6 +8,7 @@
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
+use core::mem;
 use core::time::Duration;
 
 use crate::events::{EventKind, Phase};
@@ -149,7 +150,7 @@ impl Election {
 
     /// Whether to hold clients for a moment because a new master's replicas are about to attach.
     /// Until then, `min-replicas-to-write` would make it refuse their writes.
-    pub(crate) fn should_wait_for_replicas(&mut self, leadership: &Leadership) -> bool {
+    fn should_wait_for_replicas(&mut self, leadership: &Leadership) -> bool {
         let (now, needed, master) =
             (self.now(), self.min_replicas_floor() as usize, leadership.master);
         if needed == 0 {
@@ -174,7 +175,7 @@ impl Election {
     /// have applied it, and ends a hold that has expired.
     pub(crate) fn handle_holds(&mut self) {
         let now = self.now();
-        for (from, hold) in core::mem::take(&mut self.inbox.holds) {
+        for (from, hold) in mem::take(&mut self.inbox.holds) {
             self.handle_hold(from, hold, now);
         }
         if let Some((leader, epoch)) = self.hold.pending_ack()
@@ -247,7 +248,7 @@ impl Election {
     // --- Which sessions move to the next master ---
 
     /// Which of the current sessions may continue on this route, which is about to be set.
-    pub(crate) fn move_policy_for(&mut self, route: &Route) -> MovePolicy {
+    fn move_policy_for(&mut self, route: &Route) -> MovePolicy {
         let policy = match (route, route.run_id()) {
             (Route::Refuse { .. }, _) => MovePolicy::None,
             (_, None) => self.sessions.move_policy(None, &self.clock),
@@ -274,7 +275,7 @@ impl Election {
 
     /// Asks the master for its offset once the clients are held, so that their sessions can move.
     /// Returns `true` when the master has answered or the wait has timed out.
-    pub(crate) fn poll_held_offset(&mut self) -> bool {
+    fn poll_held_offset(&mut self) -> bool {
         self.mark_sessions_held();
         let (Some(master), Some(held_since)) =
             (self.routing.held_master(), self.sessions.held_since)
@@ -296,7 +297,7 @@ impl RoutingState {
     }
 
     /// The master whose clients are held, if the route is [`Route::Held`].
-    pub(crate) fn held_master(&self) -> Option<RedisAddr> {
+    fn held_master(&self) -> Option<RedisAddr> {
         match self.route {
             Route::Held { master, .. } => Some(master),
             _ => None,
@@ -304,12 +305,12 @@ impl RoutingState {
     }
 
     /// Whether the proxies do not have this route yet.
-    pub(crate) fn is_new(&self, route: &Route) -> bool {
+    fn is_new(&self, route: &Route) -> bool {
         self.route != *route || self.id == 0
     }
 
     /// Notes that clients are held if this route stops serving them. Returns whether it does.
-    pub(crate) fn record_hold_start(&mut self, route: &Route, now: Time) -> bool {
+    fn record_hold_start(&mut self, route: &Route, now: Time) -> bool {
         let starts = self.clients == ClientFlow::Served && !matches!(route, Route::Forward { .. });
         if starts {
             self.clients = ClientFlow::Held(now);
@@ -318,20 +319,20 @@ impl RoutingState {
     }
 
     /// Sets a route, and returns its number.
-    pub(crate) fn set(&mut self, route: Route) -> u64 {
+    fn set(&mut self, route: Route) -> u64 {
         self.route = route;
         self.id += 1;
         self.id
     }
 
     /// Notes that every proxy thread has applied the route with this number.
-    pub(crate) fn confirm(&mut self, id: u64) {
+    fn confirm(&mut self, id: u64) {
         self.confirmed_id = self.confirmed_id.max(id);
     }
 
     /// Notes that clients are served again. Returns how long they were held.
-    pub(crate) fn record_served(&mut self, now: Time) -> Option<Duration> {
-        match core::mem::replace(&mut self.clients, ClientFlow::Served) {
+    fn record_served(&mut self, now: Time) -> Option<Duration> {
+        match mem::replace(&mut self.clients, ClientFlow::Served) {
             ClientFlow::Held(since) => Some(now.since(since)),
             ClientFlow::New | ClientFlow::Served => None,
         }
@@ -349,12 +350,7 @@ impl RoutingState {
 
     /// Whether clients still wait for the replicas of this master. They wait only once for each
     /// master, so a replica that fails later does not hold them again.
-    pub(crate) fn update_replica_wait(
-        &mut self,
-        run_id: RunId,
-        are_missing: bool,
-        now: Time,
-    ) -> bool {
+    fn update_replica_wait(&mut self, run_id: RunId, are_missing: bool, now: Time) -> bool {
         let known = self.replica_wait.filter(|(master, _)| *master == run_id);
         let since = known.map_or(Some(now), |(_, since)| since);
         let since = since.filter(|since| are_missing && now.since(*since) < REPLICA_ATTACH_TIMEOUT);
@@ -368,7 +364,7 @@ impl RoutingState {
     }
 
     /// Whether clients may be forwarded in this epoch. After that, no older epoch is allowed.
-    pub(crate) fn try_advance_epoch(&mut self, epoch: Epoch) -> bool {
+    fn try_advance_epoch(&mut self, epoch: Epoch) -> bool {
         let allowed = epoch >= self.forwarded_epoch;
         self.forwarded_epoch = self.forwarded_epoch.max(epoch);
         allowed
@@ -377,7 +373,7 @@ impl RoutingState {
 
 impl HoldState {
     /// Starts a hold that the leader has requested, and that this node has to confirm.
-    pub(crate) fn start(&mut self, leadership: &Leadership, now: Time) {
+    fn start(&mut self, leadership: &Leadership, now: Time) {
         self.active = Some(ActiveHold::new(leadership, now + MAX_HOLD, true));
     }
 
@@ -388,7 +384,7 @@ impl HoldState {
     }
 
     /// Ends the hold. Returns `false` if there is none.
-    pub(crate) fn end(&mut self) -> bool {
+    fn end(&mut self) -> bool {
         self.active.take().is_some()
     }
 
@@ -398,7 +394,7 @@ impl HoldState {
     }
 
     /// Whether the hold is for this leadership and has not expired.
-    pub(crate) fn applies_to(&self, leadership: &Leadership, now: Time) -> bool {
+    fn applies_to(&self, leadership: &Leadership, now: Time) -> bool {
         self.active.is_some_and(|hold| {
             hold.leader == leadership.leader
                 && hold.incarnation == leadership.incarnation
@@ -413,7 +409,7 @@ impl HoldState {
     }
 
     /// Notes that the confirmation of the hold was sent.
-    pub(crate) fn mark_acked(&mut self) {
+    fn mark_acked(&mut self) {
         if let Some(hold) = &mut self.active {
             hold.ack_pending = false;
         }
@@ -441,7 +437,7 @@ impl ActiveHold {
 impl SessionTracker {
     /// Notes a new route. A route to another master starts a new record. A route without a master
     /// keeps it, because the sessions still exist.
-    pub(crate) fn record_route(&mut self, route: &Route) {
+    fn record_route(&mut self, route: &Route) {
         match route.run_id() {
             Some(run_id) if self.master != Some(run_id) => {
                 *self = SessionTracker { master: Some(run_id), ..SessionTracker::default() };
@@ -493,11 +489,7 @@ impl SessionTracker {
 
     /// Which sessions may continue on a master that reports `next`. With `None`, the next master is
     /// not known yet, and is assumed to have all data.
-    pub(crate) fn move_policy(
-        &self,
-        next: Option<&ReplicationInfo>,
-        clock: &ElectionClock,
-    ) -> MovePolicy {
+    fn move_policy(&self, next: Option<&ReplicationInfo>, clock: &ElectionClock) -> MovePolicy {
         let next_contains = |observed: &ReplicationInfo| {
             next.is_none_or(|next| observed.shares_replid(next) && lost_bytes(observed, next) == 0)
         };
@@ -516,7 +508,7 @@ impl SessionTracker {
     }
 
     /// Notes that all proxy threads hold their clients for a switchover.
-    pub(crate) fn mark_held(&mut self, now: Time) {
+    fn mark_held(&mut self, now: Time) {
         self.held_since.get_or_insert(now);
     }
 }
@@ -551,11 +543,14 @@ mod tests {
         let mut route = RoutingState::new();
         let (master, run_id) = (RedisAddr::DETACHED, RunId::NONE);
         let forward = Route::Forward { epoch: Epoch(1), master, run_id };
-        assert!(!route.record_hold_start(&Route::Hold, Time(1)), "the first master is awaited");
+        assert!(
+            !route.record_hold_start(&Route::Hold, Time(1)),
+            "clients were never served before the first master"
+        );
         assert_eq!(route.record_served(Time(2)), None);
         assert!(!route.record_hold_start(&forward, Time(3)));
         assert!(route.record_hold_start(&Route::Hold, Time(4)));
-        assert!(!route.record_hold_start(&Route::Hold, Time(5)), "they wait already");
+        assert!(!route.record_hold_start(&Route::Hold, Time(5)), "clients are already held");
         assert_eq!(route.record_served(Time(7)), Some(Duration::from_micros(3)));
     }
 
@@ -566,7 +561,10 @@ mod tests {
         assert!(route.update_replica_wait(one, true, Time(5)));
         assert_eq!(route.replica_wait_deadline(), Some(Time(5) + REPLICA_ATTACH_TIMEOUT));
         assert!(!route.update_replica_wait(one, false, Time(6)));
-        assert!(!route.update_replica_wait(one, true, Time(7)), "the route was open");
+        assert!(
+            !route.update_replica_wait(one, true, Time(7)),
+            "clients wait only once for each master"
+        );
         assert_eq!(route.replica_wait_deadline(), None);
         assert!(route.update_replica_wait(two, true, Time(8)));
         assert!(!route.update_replica_wait(two, true, Time(8) + REPLICA_ATTACH_TIMEOUT));

@@ -122,7 +122,7 @@ impl Election {
             return None;
         }
         // Wait for a new `INFO`, because the last one may lack the latest writes. A hung Redis is
-        // judged by its last `INFO`.
+        // taken to have the data of its last `INFO`.
         let read_at = self.local.read_at();
         if self.local.responsive && read_at <= Some(since) {
             return Some(String::new());
@@ -189,14 +189,14 @@ impl Election {
 
 impl ShutdownState {
     /// Begins the shutdown. Returns `false` if it has begun already.
-    pub(crate) fn start(&mut self, now: Time) -> bool {
+    fn start(&mut self, now: Time) -> bool {
         let first = self.started_at.is_none();
         self.started_at.get_or_insert(now);
         first
     }
 
     /// Records the bytes that all running full syncs have transferred. A change counts as progress.
-    pub(crate) fn record_transferred_bytes(&mut self, bytes: u64, now: Time) {
+    fn record_transferred_bytes(&mut self, bytes: u64, now: Time) {
         if bytes != self.transferred_bytes {
             self.transferred_bytes = bytes;
             if bytes > 0 {
@@ -206,19 +206,19 @@ impl ShutdownState {
     }
 
     /// Notes whether the hive needs this node now.
-    pub(crate) fn set_needed(&mut self, needed: bool, now: Time) {
+    fn set_needed(&mut self, needed: bool, now: Time) {
         self.needed_since = self.needed_since.or(Some(now)).filter(|_| needed);
     }
 
     /// When `--last-copy-timeout` starts: when this node became needed, or when a full sync last
     /// made progress.
-    pub(crate) fn waiting_since(&self) -> Option<Time> {
+    fn waiting_since(&self) -> Option<Time> {
         self.needed_since
             .map(|needed| self.progress_at.map_or(needed, |progress_at| progress_at.max(needed)))
     }
 
     /// Notes whether the process may exit. Returns whether that has changed.
-    pub(crate) fn set_may_exit(&mut self, may_exit: bool) -> bool {
+    fn set_may_exit(&mut self, may_exit: bool) -> bool {
         let changed = self.may_exit != may_exit;
         if changed {
             (self.may_exit, self.exit_requested_at) = (may_exit, None);
@@ -227,7 +227,7 @@ impl ShutdownState {
     }
 
     /// Notes that the clients are gone. Returns the time of the first such call.
-    pub(crate) fn request_exit(&mut self, now: Time) -> Time {
+    fn request_exit(&mut self, now: Time) -> Time {
         *self.exit_requested_at.get_or_insert(now)
     }
 }
@@ -243,7 +243,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_copy_that_grows_gives_it_more_time() {
+    fn progress_of_a_full_sync_restarts_the_wait() {
         let mut shutdown = ShutdownState::default();
         assert!(shutdown.start(Time(3)) && !shutdown.start(Time(4)));
         shutdown.set_needed(true, Time(3));
@@ -253,7 +253,11 @@ mod tests {
         shutdown.record_transferred_bytes(9, Time(7));
         assert_eq!(shutdown.waiting_since(), Some(Time(6)));
         shutdown.record_transferred_bytes(0, Time(8));
-        assert_eq!(shutdown.waiting_since(), Some(Time(6)), "it ended, or began anew");
+        assert_eq!(
+            shutdown.waiting_since(),
+            Some(Time(6)),
+            "a full sync that ends or restarts is no progress"
+        );
     }
 
     #[test]

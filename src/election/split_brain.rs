@@ -228,7 +228,7 @@ impl Election {
     }
 
     /// Holds the clients while two leaders compare their data, for at most
-    /// [`MAX_SPLIT_BRAIN_HOLD`](crate::timers::MAX_SPLIT_BRAIN_HOLD). Writes on the losing side
+    /// [`MAX_SPLIT_BRAIN_HOLD`]. Writes on the losing side
     /// would be lost.
     fn hold_while_comparing(&mut self, rivals: &[Leadership]) {
         let Some(leader) = self.role.leader_mut() else { return };
@@ -291,7 +291,7 @@ impl Election {
 
 impl RivalLeaders {
     /// Notes a rival, and returns when this incarnation of it was first seen.
-    pub(crate) fn record(&mut self, rival: &Leadership, now: Time) -> Time {
+    fn record(&mut self, rival: &Leadership, now: Time) -> Time {
         let key = (rival.leader, rival.incarnation);
         if let Some((_, seen_at)) = self.first_seen.iter().find(|(known, _)| *known == key) {
             return *seen_at;
@@ -307,32 +307,32 @@ impl RivalLeaders {
     }
 
     /// The frozen summary for this rival, unless this leader's epoch has changed since.
-    pub(crate) fn summary_for(&self, rival: &Leadership, epoch: Epoch) -> Option<LeaderSummary> {
+    fn summary_for(&self, rival: &Leadership, epoch: Epoch) -> Option<LeaderSummary> {
         let mut summaries = self.summaries.iter();
         summaries.find(|it| is_summary_for(it, rival) && it.leadership.epoch == epoch).copied()
     }
 
     /// Freezes this leader's summary for one rival.
-    pub(crate) fn store_summary(&mut self, summary: LeaderSummary) {
+    fn store_summary(&mut self, summary: LeaderSummary) {
         self.summaries.retain(|known| known.rival != summary.rival);
         self.summaries.push(summary);
     }
 
     /// Forgets all leaders that are not among `rivals`.
-    pub(crate) fn retain(&mut self, rivals: &[Leadership]) {
+    fn retain(&mut self, rivals: &[Leadership]) {
         let is_rival = |node: NodeId| rivals.iter().any(|rival| rival.leader == node);
         self.summaries.retain(|summary| is_rival(summary.rival));
         self.first_seen.retain(|((node, _), _)| is_rival(*node));
     }
 
     /// Whether a rival appeared less than [`MAX_SPLIT_BRAIN_HOLD`] ago.
-    pub(crate) fn should_hold_clients(&self, now: Time) -> bool {
+    fn should_hold_clients(&self, now: Time) -> bool {
         self.first_seen.iter().any(|(_, seen_at)| now.since(*seen_at) < MAX_SPLIT_BRAIN_HOLD)
     }
 
     /// Tracks `one_way`, the rivals that do not hear this leader now. Returns the first one that
     /// has not heard it for `timeout`, and leads in a later epoch than `epoch`.
-    pub(crate) fn find_one_way_winner(
+    fn find_one_way_winner(
         &mut self,
         timeout: Duration,
         one_way: &[Leadership],
@@ -360,7 +360,7 @@ impl RivalLeaders {
 }
 
 /// Whether this summary was made for a comparison with this leadership.
-pub(crate) fn is_summary_for(summary: &LeaderSummary, leadership: &Leadership) -> bool {
+fn is_summary_for(summary: &LeaderSummary, leadership: &Leadership) -> bool {
     summary.rival == leadership.leader
         && summary.rival_incarnation == leadership.incarnation
         && summary.rival_epoch == leadership.epoch
@@ -372,7 +372,7 @@ mod tests {
     use crate::examples::{LEADERSHIP, NODE_2};
 
     #[test]
-    fn clients_are_held_for_a_moment_when_a_leader_is_met() {
+    fn clients_are_held_for_a_moment_when_a_rival_appears() {
         let mut rivals = RivalLeaders::default();
         assert_eq!(
             (rivals.record(&LEADERSHIP, Time(5)), rivals.record(&LEADERSHIP, Time(9))),
@@ -383,13 +383,13 @@ mod tests {
                 && !rivals.should_hold_clients(Time(5) + MAX_SPLIT_BRAIN_HOLD)
         );
         let restarted = Leadership { incarnation: Incarnation(9), ..LEADERSHIP };
-        assert_eq!(rivals.record(&restarted, Time(9)), Time(9), "it may have other data");
+        assert_eq!(rivals.record(&restarted, Time(9)), Time(9), "a restarted rival is a new one");
         rivals.retain(&[]);
         assert_eq!(rivals.deadline(MAX_SPLIT_BRAIN_HOLD, Time(0)), None);
     }
 
     #[test]
-    fn only_a_later_leader_that_keeps_not_hearing_this_one_wins() {
+    fn a_one_way_rival_wins_only_with_a_later_epoch_and_after_the_timeout() {
         let (timeout, mut rivals) = (Duration::from_secs(1), RivalLeaders::default());
         let other = Leadership { leader: NODE_2, epoch: Epoch(9), ..LEADERSHIP };
         assert_eq!(
@@ -399,7 +399,7 @@ mod tests {
         assert_eq!(
             rivals.find_one_way_winner(timeout, &[], Epoch(5), Time(1)),
             None,
-            "it hears again"
+            "the rival hears this leader again"
         );
         assert_eq!(
             rivals.find_one_way_winner(timeout, &[LEADERSHIP, other], Epoch(5), Time(2)),

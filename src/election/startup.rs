@@ -124,7 +124,8 @@ impl Election {
         }
         if self.addresses.overflows {
             return Err(WaitKind::Dns.with_text(format!(
-                "its Redis is empty, and DNS lists more than {MAX_ADDRESSES} addresses: a node with data may be among the ones that are left out"
+                "its Redis is empty, and DNS lists more than {MAX_ADDRESSES} addresses: \
+                 a node with data may be among the ones that are left out"
             )));
         }
         if self.is_redis_port_closed() {
@@ -147,8 +148,9 @@ impl Election {
                 }
                 AddressFinding::Silent(reason) if self.needs_backup_choice() => {
                     return Err(WaitKind::Node.with_text(format!(
-                        "{reason}, and may have newer data. With --restore-from there is no limit for this: if that node is \
-                         gone for good, remove its address from DNS or --peer"
+                        "{reason}, and may have newer data. With --restore-from there is no limit \
+                         for this: if that node is gone for good, \
+                         remove its address from DNS or --peer"
                     )));
                 }
                 AddressFinding::Silent(_) | AddressFinding::MayStart(_) => {}
@@ -246,7 +248,8 @@ impl Election {
             }
             (Some(DialResult::Myself), _) => AddressFinding::NoData,
             _ => AddressFinding::Unclear(format!(
-                "the listed address {addr} accepts connections, but is not a node of this hive (another --name, secret or protocol?)"
+                "the listed address {addr} accepts connections, but is not a node of this hive \
+                 (another --name, secret or protocol?)"
             )),
         }
     }
@@ -259,12 +262,12 @@ impl Election {
 
     /// Whether `--restore-from` is set, and the driver has not yet reported that there is no
     /// backup (2.13).
-    pub(crate) fn needs_backup_choice(&self) -> bool {
+    fn needs_backup_choice(&self) -> bool {
         self.settings.has_restore_source && !self.bootstrap_empty
     }
 
     /// Keeps an empty Redis from becoming master until the backups of all nodes were compared.
-    pub(crate) fn require_backup_choice(&self) -> Result<(), WaitReason> {
+    fn require_backup_choice(&self) -> Result<(), WaitReason> {
         match self.needs_backup_choice() {
             true => Err(WaitKind::LocalNode
                 .with_text("the hive is empty, and begins with a backup (--restore-from)")),
@@ -274,7 +277,7 @@ impl Election {
 
     /// With `--restore-from`, checks that every member with a Redis is heard, because one that
     /// starts late may have newer data.
-    pub(crate) fn require_all_members(&self) -> Result<(), WaitReason> {
+    fn require_all_members(&self) -> Result<(), WaitReason> {
         let is_heard = |member: &Member| {
             let has_name = |heartbeat: &Heartbeat| heartbeat.membership.name == member.name;
             member.name == self.settings.member_name

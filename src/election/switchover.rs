@@ -16,7 +16,6 @@ use core::cmp::Reverse;
 
 use crate::events::{EventKind, Phase};
 use crate::frame::{Heartbeat, Hold, TransferLeadership};
-use crate::reachability::reports_unreachable;
 use crate::timers::{
     CATCH_UP_TIMEOUT, HOLD_ACK_TIMEOUT, ROLLBACK_RETRY_INTERVAL, ROLLBACK_TIMEOUT,
     SUCCESSOR_PROBE_INTERVAL, SUCCESSOR_PROBE_TIMEOUT, SUCCESSOR_SYNC_TIMEOUT, SWITCHOVER_PAUSE_MS,
@@ -53,7 +52,7 @@ pub(crate) struct Switchover {
     /// The id of the unanswered order to the master.
     pending_order: Option<u64>,
     /// When the last order to the master was sent.
-    pub(crate) order_sent_at: Time,
+    order_sent_at: Time,
     order_result: Option<Result<ReplicationInfo, OrderError>>,
 }
 
@@ -92,13 +91,13 @@ enum SwitchoverStep {
 
 /// The orders that a rollback still has to send to the master.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Rollback {
+struct Rollback {
     /// `REPLICAOF NO ONE`
-    pub(crate) needs_promote: bool,
+    needs_promote: bool,
     /// `CLIENT UNPAUSE`
-    pub(crate) needs_resume: bool,
+    needs_resume: bool,
     /// When the last attempt was sent.
-    pub(crate) tried_at: Option<Time>,
+    tried_at: Option<Time>,
 }
 
 /// A node that could take over, with the facts by which the leader chooses.
@@ -237,28 +236,20 @@ impl Election {
     /// # Errors
     ///
     /// Why no node, or not the requested one, can take over.
-    pub(crate) fn choose_successor(
+    fn choose_successor(
         &self,
         to: Option<NodeId>,
         initiator: SwitchoverInitiator,
     ) -> Result<NodeId, String> {
         if let Some(to) = to {
-            return self
-                .check_eligibility(to)
-                .map(|eligible| (eligible.node, eligible.low_priority))
-                .and_then(|(node, low_priority)| {
-                    // If the leader itself chose this successor, it has already considered the
-                    // priority.
-                    if low_priority
-                        && matches!(
-                            initiator,
-                            SwitchoverInitiator::Admin | SwitchoverInitiator::Peer(..)
-                        )
-                    {
-                        return Err(format!("{node} is a standby (priority 0)"));
-                    }
-                    Ok(node)
-                });
+            let low_priority = self.check_eligibility(to)?.low_priority;
+            // If the leader itself chose this successor, it has already considered the priority.
+            let by_operator =
+                matches!(initiator, SwitchoverInitiator::Admin | SwitchoverInitiator::Peer(..));
+            if low_priority && by_operator {
+                return Err(format!("{to} is a standby (priority 0)"));
+            }
+            return Ok(to);
         }
         let now = self.now();
         let mut reasons = Vec::new();
@@ -321,17 +312,13 @@ impl Election {
     }
 
     /// Why this peer cannot take over, apart from the state of its copy; `None` if it can.
-    pub(crate) fn successor_objection(
-        &self,
-        node: NodeId,
-        heartbeat: &Heartbeat,
-    ) -> Option<String> {
+    fn successor_objection(&self, node: NodeId, heartbeat: &Heartbeat) -> Option<String> {
         if !self.peers.is_reachable(node, self.now()) {
             return Some(format!("{node} does not hear this node"));
         }
         // A Redis that only refuses replicas is no obstacle if all others do too. Its node sets
         // `failed_promotion` only while a better Redis exists.
-        if reports_unreachable(node, heartbeat) && heartbeat.failed_promotion {
+        if heartbeat.reports_unreachable(node) && heartbeat.failed_promotion {
             return Some(format!("other nodes cannot use the Redis of {node}"));
         }
         if self.sync.enabled && heartbeat.sync.lost_until.is_some() {
@@ -495,7 +482,7 @@ impl Election {
 
     /// Step 1: probes how far the successor is behind. Its heartbeat is not used, because that
     /// offset may be half a second old.
-    pub(crate) fn check_successor_lag(&mut self, now: Time) {
+    fn check_successor_lag(&mut self, now: Time) {
         let Some(switchover) = self.switchover() else { return };
         let (redis, run_id, started_at) =
             (switchover.redis, switchover.run_id, switchover.started_at);
@@ -548,7 +535,7 @@ impl Election {
     }
 
     /// Step 2: asks all reachable nodes to hold their clients, and holds the local ones.
-    pub(crate) fn broadcast_hold(&mut self, now: Time) {
+    fn broadcast_hold(&mut self, now: Time) {
         let epoch = self.epochs.joined;
         let others: BTreeSet<NodeId> = self.peers.reachable(now).map(|(node, _, _)| node).collect();
         let hold = Hold { epoch, hold: true };
@@ -577,7 +564,7 @@ impl Election {
 
     /// Step 3: pauses writes on the master, once all nodes hold their clients or the wait for them
     /// has timed out.
-    pub(crate) fn pause_writes_when_held(&mut self, missing: &BTreeSet<NodeId>, now: Time) {
+    fn pause_writes_when_held(&mut self, missing: &BTreeSet<NodeId>, now: Time) {
         let late = self
             .switchover()
             .is_some_and(|switchover| now.since(switchover.started_at) >= HOLD_ACK_TIMEOUT);
@@ -594,7 +581,7 @@ impl Election {
     /// Once writes are paused, starts to wait for the successor to reach the master's offset.
     /// Returns `true` if this node is no longer the leader, because a successor with restored data
     /// takes over at once.
-    pub(crate) fn advance_after_pause(&mut self, now: Time) -> bool {
+    fn advance_after_pause(&mut self, now: Time) -> bool {
         let result = self.switchover_mut().and_then(|switchover| switchover.order_result.take());
         if let Some(Ok(info)) = result {
             if self.switchover().is_some_and(|switchover| switchover.replaces_data) {
@@ -618,7 +605,7 @@ impl Election {
     }
 
     /// Once the master is detached, starts to wait for the successor to reach its final offset.
-    pub(crate) fn advance_after_demotion(&mut self, now: Time) {
+    fn advance_after_demotion(&mut self, now: Time) {
         let result = self.switchover_mut().and_then(|switchover| switchover.order_result.take());
         if let Some(Ok(info)) = result {
             self.set_switchover_step(SwitchoverStep::AwaitingFinalOffset(info.offset, now));
@@ -626,7 +613,7 @@ impl Election {
     }
 
     /// Whether the successor's Redis has reached this offset. If not, probes it again.
-    pub(crate) fn poll_successor_offset(&mut self, offset: u64, now: Time) -> bool {
+    fn poll_successor_offset(&mut self, offset: u64, now: Time) -> bool {
         let Some(switchover) = self.switchover() else { return false };
         let (redis, run_id) = (switchover.redis, switchover.run_id);
         let replid = self.leadership().map(|leadership| leadership.master.replid);
@@ -649,7 +636,7 @@ impl Election {
     }
 
     /// Whether the successor has every byte, and its epoch may begin.
-    pub(crate) fn poll_ready_to_transfer(&mut self, offset: u64, now: Time) -> bool {
+    fn poll_ready_to_transfer(&mut self, offset: u64, now: Time) -> bool {
         let successor = self.switchover().map(|switchover| switchover.successor);
         let epoch_ready =
             successor.is_some_and(|successor| self.try_begin_epoch(successor).is_some());
@@ -666,7 +653,7 @@ impl Election {
 
     /// Step 4: transfers the leadership and steps down. No timeout undoes this, because the
     /// successor may already accept writes.
-    pub(crate) fn transfer_leadership(&mut self) {
+    fn transfer_leadership(&mut self) {
         let Some(leadership) = self.leadership() else { return };
         let Some(switchover) = self.switchover() else { return };
         let (successor, redis, run_id) =
@@ -699,7 +686,7 @@ impl Election {
     }
 
     /// Transfers the leadership to the node with restored data, and detaches the old master.
-    pub(crate) fn transfer_to_restored(&mut self) {
+    fn transfer_to_restored(&mut self) {
         let Some((leadership, switchover)) = self.leadership().zip(self.switchover()) else {
             return;
         };
@@ -726,7 +713,7 @@ impl Election {
     }
 
     /// Sends the master an order whose result the switchover waits for.
-    pub(crate) fn send_master_order(&mut self, order: RedisOrder) {
+    fn send_master_order(&mut self, order: RedisOrder) {
         let Some(leadership) = self.leadership() else { return };
         let id = self.orders.next_id();
         let is_local = leadership.master.addr == self.settings.redis;
@@ -779,7 +766,7 @@ impl Election {
 
     /// Aborts the switchover before the transfer. If the master may have been demoted,
     /// [`Election::advance_rollback`] promotes it again.
-    pub(crate) fn roll_back_switchover(&mut self, reason: String) {
+    fn roll_back_switchover(&mut self, reason: String) {
         let demoted = self.switchover_may_have_demoted();
         let now = self.now();
         let epoch = self.epochs.joined;
@@ -833,7 +820,7 @@ impl Election {
 
     /// Promotes the master again and resumes its writes, with retries. Returns `true` if that has
     /// failed and this node has stepped down.
-    pub(crate) fn advance_rollback(&mut self, rollback: Rollback, since: Time, now: Time) -> bool {
+    fn advance_rollback(&mut self, rollback: Rollback, since: Time, now: Time) -> bool {
         let Some(switchover) = self.switchover_mut() else { return false };
         let outcome = switchover.order_result.take();
         let (order_pending, duration) =
@@ -880,7 +867,7 @@ impl Election {
     }
 
     /// Ends the switchover without a new master, and releases the clients on all nodes.
-    pub(crate) fn end_switchover(&mut self) {
+    fn end_switchover(&mut self) {
         let epoch = self.epochs.joined;
         let Some(leader) = self.role.leader_mut() else { return };
         let leadership = leader.leadership;

@@ -471,7 +471,7 @@ impl Election {
     }
 
     /// Whether this epoch is one of those that [`Election::next_epoch`] reserves for this node.
-    pub(crate) fn is_own_epoch(&self, epoch: Epoch) -> bool {
+    fn is_own_epoch(&self, epoch: Epoch) -> bool {
         let own = &self.membership;
         let index = own.members.iter().position(|member| member.name == own.name);
         index.is_some_and(|index| epoch.0 % own.members.len() as u64 == index as u64)
@@ -549,7 +549,8 @@ impl Election {
         let needed = total.saturating_sub(tolerated_losses);
         (!enough).then(|| {
             format!(
-                "the copies of {counting} members are in reach, --sync-replicas needs {needed} of {total}"
+                "the copies of {counting} members are in reach, \
+                 --sync-replicas needs {needed} of {total}"
             )
         })
     }
@@ -603,7 +604,7 @@ impl Election {
 
     /// Whether the local Redis has stored that its copy counts and has the term of this epoch, so
     /// that a restarted sidecar would know it.
-    pub(crate) fn has_stored_term(&self, epoch: Epoch) -> bool {
+    fn has_stored_term(&self, epoch: Epoch) -> bool {
         let metadata =
             self.local_metadata().filter(|metadata| metadata.sync.is_some_and(|sync| !sync.lost));
         let term = metadata.and_then(|metadata| metadata.copy).map(|copy| copy.term);
@@ -668,17 +669,17 @@ impl Election {
 
     // --- The members that have a Redis ---
 
-    pub(crate) fn is_data_member(&self, name: &str) -> bool {
+    fn is_data_member(&self, name: &str) -> bool {
         self.membership.members.iter().any(|member| !member.witness && member.name == name)
     }
 
     /// Whether this node is a data member and does not abstain.
-    pub(crate) fn is_voting_data_member(&self) -> bool {
+    fn is_voting_data_member(&self) -> bool {
         self.is_data_member(&self.membership.name) && !self.abstains()
     }
 
     /// The number of members that have a Redis.
-    pub(crate) fn data_member_count(&self) -> usize {
+    fn data_member_count(&self) -> usize {
         self.membership.members.iter().filter(|member| !member.witness).count()
     }
 
@@ -692,7 +693,7 @@ impl Election {
 
     /// The heard data members that count, with their heartbeats. A stopping member is included,
     /// because it still has its copy.
-    pub(crate) fn heard_data_members(&self) -> Vec<(NodeId, &Heartbeat)> {
+    fn heard_data_members(&self) -> Vec<(NodeId, &Heartbeat)> {
         let heard = self.peers.heartbeats(self.now()).filter(|(node, _, heartbeat)| {
             self.is_data_member(&heartbeat.membership.name) && self.counts_by_name(*node, heartbeat)
         });
@@ -735,13 +736,13 @@ impl SyncTracker {
     }
 
     /// Whether [`SyncTracker::recover`] was called for this Redis process.
-    pub(crate) fn has_recovered(&self, run_id: RunId) -> bool {
+    fn has_recovered(&self, run_id: RunId) -> bool {
         self.recovered_run == Some(run_id)
     }
 
     /// Sets whether the copy of this Redis process `counts`. The `stored` numbers apply until a
     /// leader sets them. `configured` is `--sync-replicas`.
-    pub(crate) fn recover(
+    fn recover(
         &mut self,
         run_id: RunId,
         counts: bool,
@@ -755,27 +756,22 @@ impl SyncTracker {
         }
     }
 
-    /// Sets both numbers, but never to a weaker guarantee than this node's own `--sync-replicas`
-    /// gives.
-    pub(crate) fn set_replicas(
-        &mut self,
-        required_copies: u32,
-        tolerated_losses: u32,
-        configured: u32,
-    ) {
+    /// Sets both numbers. Whatever they are, a write waits for at least `configured` copies, and an
+    /// election tolerates at most that many losses.
+    fn set_replicas(&mut self, required_copies: u32, tolerated_losses: u32, configured: u32) {
         (self.required_copies, self.tolerated_losses) =
             (required_copies.max(configured), tolerated_losses.min(configured));
     }
 
     /// Sets the K on which elections rely, which ends a pending raise.
-    pub(crate) fn set_tolerated_losses(&mut self, replicas: u32) {
+    fn set_tolerated_losses(&mut self, replicas: u32) {
         (self.tolerated_losses, self.raise) = (replicas, None);
     }
 
     /// Tracks a raise of K. Returns the position that enough copies must reach before elections
     /// rely on it: the first position of the `master` that was read (`read_at`) after the raise
     /// began.
-    pub(crate) fn track_raise(
+    fn track_raise(
         &mut self,
         (replicas, epoch): (u32, Epoch),
         master: (ReplId, u64),
@@ -793,7 +789,7 @@ impl SyncTracker {
     }
 
     /// Records whether a member reports its copy as lost, and whether it is stopping.
-    pub(crate) fn record_member(&mut self, name: String, lost: Option<Epoch>, stopped: bool) {
+    fn record_member(&mut self, name: String, lost: Option<Epoch>, stopped: bool) {
         match lost {
             Some(counts_from) => self.lost_copies.insert(name, LostCopy { counts_from, stopped }),
             None => self.lost_copies.remove(&name),
@@ -801,19 +797,19 @@ impl SyncTracker {
     }
 
     /// Whether the copy of this member does not count in this epoch.
-    pub(crate) fn is_copy_lost(&self, name: &str, epoch: Epoch) -> bool {
+    fn is_copy_lost(&self, name: &str, epoch: Epoch) -> bool {
         self.lost_copies.get(name).is_some_and(|lost_copy| lost_copy.counts_from > epoch)
     }
 
     /// Whether this member gave up its copy in order to stop, and has not been heard since a
     /// restart.
-    pub(crate) fn has_stopped(&self, name: &str) -> bool {
+    fn has_stopped(&self, name: &str) -> bool {
         self.lost_copies.get(name).is_some_and(|lost_copy| lost_copy.stopped)
     }
 
     /// Forgets which members have stopped. In an epoch of another leader, such a member may have
     /// returned without this node hearing it.
-    pub(crate) fn clear_stopped(&mut self) {
+    fn clear_stopped(&mut self) {
         self.lost_copies.values_mut().for_each(|lost_copy| lost_copy.stopped = false);
     }
 }
@@ -821,7 +817,7 @@ impl SyncTracker {
 impl MarkerAcks {
     /// Records a member's acknowledgement. Returns the newest marker that the master and enough
     /// other copies have, if that number has grown.
-    pub(crate) fn add(&mut self, name: String, ack: &MarkerAck) -> Option<u64> {
+    fn add(&mut self, name: String, ack: &MarkerAck) -> Option<u64> {
         let MarkerAck { epoch, number, required_copies, .. } = *ack;
         let previous = self.members.get(&name).filter(|previous| previous.epoch >= epoch);
         if previous.is_none_or(|previous| previous.epoch == epoch && previous.number < number) {
@@ -845,7 +841,7 @@ impl MarkerAcks {
 
     /// Notes which master's replies wait for copies; `None` if replies do not wait. Returns whether
     /// that has changed.
-    pub(crate) fn set_awaited_master(&mut self, master: Option<(Epoch, RunId)>) -> bool {
+    fn set_awaited_master(&mut self, master: Option<(Epoch, RunId)>) -> bool {
         self.awaited_master.replace(master) != Some(master)
     }
 }
@@ -867,21 +863,25 @@ mod tests {
     use crate::examples::MASTER;
 
     #[test]
-    fn a_lost_copy_counts_again_in_the_epoch_that_knows_it() {
+    fn only_a_lost_copy_has_an_epoch_in_which_it_counts_again() {
         let mut sync = SyncTracker::new();
         sync.set_lost_until(Epoch(4));
         assert_eq!(sync.lost_until, Some(Epoch(4)));
         sync.mark_copy_lost();
-        assert_eq!(sync.lost_until, Some(Epoch(4)), "it was lost before");
+        assert_eq!(
+            sync.lost_until,
+            Some(Epoch(4)),
+            "the epoch of a copy that is already lost stays"
+        );
         sync.lost_until = None;
         sync.set_lost_until(Epoch(5));
-        assert_eq!(sync.lost_until, None, "it was not lost");
+        assert_eq!(sync.lost_until, None, "a copy that counts is not affected");
         sync.mark_copy_lost();
         assert_eq!(sync.lost_until, Some(Epoch(0)));
     }
 
     #[test]
-    fn a_member_that_stopped_is_out_until_another_run_of_it_reports() {
+    fn a_member_counts_as_stopped_until_it_reports_after_a_restart() {
         let mut sync = SyncTracker::new();
         let name = || String::from("redis-1");
         sync.record_member(name(), Some(Epoch(5)), true);
@@ -895,17 +895,21 @@ mod tests {
     }
 
     #[test]
-    fn a_larger_number_waits_for_data_that_was_read_since() {
+    fn a_raise_of_k_waits_for_a_position_read_after_it_began() {
         let mut sync = SyncTracker::new();
         let (raise, at) = ((2, Epoch(1)), (MASTER.replid, 100));
         assert_eq!(sync.track_raise(raise, at, Some(Time(5)), Time(5)), None);
         assert_eq!(sync.track_raise(raise, at, Some(Time(6)), Time(7)), Some(at));
         let later = (MASTER.replid, 200);
-        assert_eq!(sync.track_raise(raise, later, Some(Time(8)), Time(8)), Some(at), "it stays");
+        assert_eq!(
+            sync.track_raise(raise, later, Some(Time(8)), Time(8)),
+            Some(at),
+            "the position is fixed once it is known"
+        );
         assert_eq!(
             sync.track_raise((3, Epoch(1)), later, Some(Time(8)), Time(9)),
             None,
-            "a larger one"
+            "a further raise starts anew"
         );
     }
 
@@ -919,13 +923,21 @@ mod tests {
         assert_eq!(acks.add("b".into(), &ack(1, 7, None)), None);
         assert_eq!(acks.add("a".into(), &ack(1, 9, Some(1))), Some(7));
         assert_eq!(acks.add("c".into(), &ack(1, 8, None)), Some(8));
-        assert_eq!(acks.add("c".into(), &ack(1, 8, None)), None, "it is known");
-        assert_eq!(acks.add("c".into(), &ack(2, 9, None)), None, "another epoch");
-        assert_eq!(acks.add("a".into(), &ack(2, 10, Some(0))), Some(10), "none is needed");
+        assert_eq!(acks.add("c".into(), &ack(1, 8, None)), None, "a marker is confirmed once");
+        assert_eq!(
+            acks.add("c".into(), &ack(2, 9, None)),
+            None,
+            "acknowledgements of different epochs do not add up"
+        );
+        assert_eq!(
+            acks.add("a".into(), &ack(2, 10, Some(0))),
+            Some(10),
+            "the master alone is enough with K = 0"
+        );
     }
 
     #[test]
-    fn an_instruction_is_given_once() {
+    fn the_awaited_master_is_published_once() {
         let mut acks = MarkerAcks::default();
         assert!(acks.set_awaited_master(None) && !acks.set_awaited_master(None));
         assert!(acks.set_awaited_master(Some((Epoch(1), RunId::NONE))));

@@ -5,6 +5,7 @@
 //! conditions again, so a timer that is no longer relevant cannot cause an action.
 
 use alloc::collections::VecDeque;
+use core::mem;
 use core::time::Duration;
 
 use crate::{Clocks, Election, NodeRole, Settings, Time, WallTime};
@@ -24,10 +25,10 @@ enum Timer {
     CampaignReplies,
     /// A candidate stops waiting for a named successor (6.4), or for a leader with a worse copy to
     /// step down (4.7).
-    CampaignPatience,
+    SuccessorWait,
     /// A candidate stops waiting for a better one to request votes (4.4).
     BetterCandidate,
-    /// The same for a better candidate that is still starting, and so gets more time.
+    /// A candidate stops waiting for a better one that was still starting (4.4).
     StartingBetterCandidate,
     /// A candidate may request votes again after a failed attempt (4.5).
     VoteRequestRetry,
@@ -71,7 +72,7 @@ impl Timer {
         Timer::StartupWait,
         Timer::EarlyProbe,
         Timer::CampaignReplies,
-        Timer::CampaignPatience,
+        Timer::SuccessorWait,
         Timer::BetterCandidate,
         Timer::StartingBetterCandidate,
         Timer::VoteRequestRetry,
@@ -125,7 +126,7 @@ impl Election {
                     + settings.early_probe_delay()
             }
             Timer::CampaignReplies => candidate?.started_at + settings.election_timeout,
-            Timer::CampaignPatience => candidate?.started_at + settings.vote_timeout(),
+            Timer::SuccessorWait => candidate?.started_at + settings.vote_timeout(),
             Timer::BetterCandidate => candidate?.better_candidate?.1 + settings.vote_timeout(),
             Timer::StartingBetterCandidate => {
                 candidate?.better_candidate?.1 + settings.vote_timeout() + settings.peer_timeout
@@ -466,7 +467,7 @@ impl ElectionClock {
 
     /// The sum of the gaps since the last call.
     pub(crate) fn take_gap(&mut self) -> Duration {
-        core::mem::take(&mut self.pending_gap)
+        mem::take(&mut self.pending_gap)
     }
 
     /// When the next tick is due, on the driver's clock.
@@ -509,14 +510,18 @@ mod tests {
         clock.set_deadline(Time(200_000));
         clock.advance(at(3200));
         assert_eq!(clock.to_raw(Time(250_000)), Time(250_000), "before the gap");
-        assert_eq!(clock.to_raw(clock.awake()), Time(3_200_000), "after it");
+        assert_eq!(clock.to_raw(clock.awake()), Time(3_200_000), "after the gap");
         for _ in 0..MAX_GAPS {
             let next = clock.awake() + MAX_LATENESS;
             let raw = clock.set_deadline(next);
             clock.advance(at(raw.0 / 1000 + 1000));
         }
         assert_eq!(clock.to_raw(Time(250_000)), Time(250_000));
-        assert_eq!(clock.to_raw(Time(310_000)), Time(310_000), "not known any more: earlier");
+        assert_eq!(
+            clock.to_raw(Time(310_000)),
+            Time(310_000),
+            "a forgotten gap gives an earlier time"
+        );
     }
 
     /// A peer's timestamp is compared with what this clock showed when it arrived.
@@ -528,8 +533,12 @@ mod tests {
         assert_eq!(clock.skew_ms(WallTime(12_000), ago), Some(2_200));
         assert_eq!(clock.skew_ms(WallTime(1), ago), Some(-9_799));
         assert_eq!(clock.skew_ms(WallTime(9_800), Duration::MAX), Some(9_800));
-        assert_eq!(clock.skew_ms(WallTime(0), ago), None, "it does not say it");
-        assert_eq!(clock.skew_ms(WallTime(u64::MAX), ago), None, "nor is this a time");
+        assert_eq!(clock.skew_ms(WallTime(0), ago), None, "the peer reports no clock");
+        assert_eq!(
+            clock.skew_ms(WallTime(u64::MAX), ago),
+            None,
+            "the peer's clock is out of range"
+        );
     }
 
     /// The other nodes kept running while this machine slept.
@@ -583,7 +592,7 @@ mod tests {
     fn a_switchover_fits_into_the_hold_of_clients() {
         assert!(
             HELD_OFFSET_TIMEOUT < HOLD_ACK_TIMEOUT,
-            "the master answers before the nodes are missed"
+            "a follower confirms the hold before the leader stops waiting"
         );
         assert!(HOLD_ACK_TIMEOUT + CATCH_UP_TIMEOUT * 2 < SWITCHOVER_TIMEOUT);
         assert!(SWITCHOVER_TIMEOUT < MAX_HOLD);

@@ -7,6 +7,7 @@
 use alloc::format;
 use alloc::vec::Vec;
 use core::cmp::Ordering;
+use core::mem;
 use core::time::Duration;
 
 use crate::events::{EventKind, Phase};
@@ -21,7 +22,7 @@ use crate::{
 };
 
 /// The sender of a vote request, the request, and when it arrived.
-pub(crate) type QueuedVoteRequest = (NodeId, VoteRequest, Time);
+type QueuedVoteRequest = (NodeId, VoteRequest, Time);
 
 /// The vote that binds this node. Until it expires, the node votes for no other candidate and
 /// follows no other leader (4.5).
@@ -34,7 +35,7 @@ pub(crate) struct OwnVote {
 }
 
 impl OwnVote {
-    pub(crate) fn is_for(&self, node: NodeId, epoch: Epoch) -> bool {
+    fn is_for(&self, node: NodeId, epoch: Epoch) -> bool {
         self.candidate == node && self.epoch == epoch
     }
 }
@@ -65,16 +66,16 @@ impl VoteRequestQueue {
     }
 
     /// Removes a vote request that was withdrawn.
-    pub(crate) fn remove(&mut self, from: NodeId, epoch: Epoch) {
+    fn remove(&mut self, from: NodeId, epoch: Epoch) {
         self.0.retain(|(node, request, _)| *node != from || request.epoch != epoch);
     }
 
-    pub(crate) fn take(&mut self) -> Vec<QueuedVoteRequest> {
-        core::mem::take(&mut self.0)
+    fn take(&mut self) -> Vec<QueuedVoteRequest> {
+        mem::take(&mut self.0)
     }
 
     /// Puts back a vote request that cannot be answered yet.
-    pub(crate) fn requeue(&mut self, request: QueuedVoteRequest) {
+    fn requeue(&mut self, request: QueuedVoteRequest) {
         self.0.push(request);
     }
 

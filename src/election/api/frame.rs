@@ -152,6 +152,11 @@ impl Heartbeat {
                 && following.leadership.epoch == leadership.epoch
         })
     }
+
+    /// Whether the sender, `node`, reports that its Redis answers but other nodes cannot use it.
+    pub(crate) fn reports_unreachable(&self, node: NodeId) -> bool {
+        self.redis.is_some() && self.redis_responsive && !self.usable_peers.contains(&node)
+    }
 }
 
 /// The leadership that a node follows.
@@ -236,8 +241,8 @@ pub struct HeardPeer {
     pub seq: u64,
 }
 
-/// One change of pause mode. The change with the highest counter wins, then the one of the highest
-/// node.
+/// One change of pause mode. The change with the highest counter wins, then the change by the
+/// highest node.
 #[derive(Clone, Copy, Debug, PartialEq, Hash)]
 pub struct Pause {
     /// Grows with every change.
