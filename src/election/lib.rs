@@ -24,7 +24,7 @@
 //!
 //! | file | subject |
 //! |---|---|
-//! | `api/` | inputs, actions, peer messages, settings, events and status: types without decisions |
+//! | `api/` | inputs, actions, peer messages, settings, events and status; no decisions |
 //! | **What a node knows** | |
 //! | `timers` | the table of deadlines, the clock, and all fixed durations (3) |
 //! | `peers` | the addresses of other nodes, and which nodes are heard |
