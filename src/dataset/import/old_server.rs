@@ -363,7 +363,7 @@ impl OldServer {
         }
     }
 
-    /// Waits until the local Redis is a master, for at most [`PROMOTION_TIMEOUT`].
+    /// Waits until the local Redis is a master, for at most `PROMOTION_TIMEOUT`.
     pub async fn wait_for_promotion(&mut self) {
         let started = Instant::now();
         while started.elapsed() < PROMOTION_TIMEOUT {
