@@ -4,8 +4,8 @@
 use std::net::{SocketAddr, TcpListener};
 use std::time::{Duration, Instant};
 
-use hive_secrets::{Keyring, Secrets};
-use hive_sentinel::{RedisPasswordCheck, SentinelLimits, SentinelServer, SentinelSettings};
+use hive_sentinel::{SentinelServer, SentinelSettings};
+use hive_test_support::settings::sentinel_settings;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
@@ -44,17 +44,7 @@ pub fn measure_sentinel(duration: Duration) -> anyhow::Result<[Metric; 2]> {
 fn start_sentinel() -> anyhow::Result<SentinelServer> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     listener.set_nonblocking(true)?;
-    let settings = SentinelSettings {
-        name: "mymaster".to_owned(),
-        id: "1".repeat(40),
-        run_id: "2".repeat(40),
-        quorum: 1,
-        down_after: Duration::from_secs(1),
-        failover_timeout: Duration::from_secs(10),
-        keyring: Keyring::fixed(Secrets::default()),
-        redis_password: RedisPasswordCheck::none(),
-        limits: SentinelLimits::default(),
-    };
+    let settings = SentinelSettings { quorum: 1, ..sentinel_settings() };
     let port = hive_sentinel::start(listener, settings)?;
     port.publish(fifty::topology());
     Ok(port)

@@ -8,6 +8,7 @@ use hive_test_support::chaos::history::{self_check_history, self_check_message_o
 use hive_test_support::chaos::hive::HiveSettings;
 use hive_test_support::chaos::workload::LoadConfig;
 use hive_test_support::rng::Rng;
+use hive_test_support::settings::forced_pool_mode;
 
 use super::{durable, quorum};
 use crate::step::{ChaosRun, ChaosStep, StepOutcome};
@@ -52,7 +53,7 @@ pub struct Runner<'a> {
 
 /// Whether the clients of this node share connections.
 fn node_uses_shared_pool(host: u8) -> bool {
-    std::env::var("HIVE_TEST_POOL_MODE").map_or(host.is_multiple_of(2), |mode| mode == "shared")
+    forced_pool_mode().map_or(host.is_multiple_of(2), |mode| mode == "shared")
 }
 
 /// So many processes share the work; each has namespaces of its own.

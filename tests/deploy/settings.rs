@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use clap::Args as _;
-use hive_config::{Config, Flags, Outside};
+use hive_config::{Flags, Outside};
 use hive_test_support::prerequisites::repo_root;
-use redis_hive::cli::args::{self, Command};
+use hive_test_support::settings::config_from_flags;
 use secrecy::SecretString;
 use serde_json::{Value, json};
 
@@ -98,7 +98,7 @@ fn config_warnings_in_pod(
 ) -> Result<Vec<String>, Vec<String>> {
     let run = Flags::augment_args(clap::Command::new("run"));
     let known: Vec<_> = run.get_arguments().filter_map(|a| a.get_env()?.to_str()).collect();
-    let mut line = vec!["redis-hive".to_owned(), "run".to_owned()];
+    let mut line = Vec::new();
     for (name, value) in environment {
         if FILE_SETTINGS.contains(&name.as_str()) {
             continue;
@@ -109,8 +109,7 @@ fn config_warnings_in_pod(
         let flag = name.trim_start_matches("HIVE_").to_lowercase().replace('_', "-");
         line.push(format!("--{flag}={value}"));
     }
-    let (cli, _) = args::parse(line).expect("a command line clap takes");
-    let Command::Run(flags) = cli.command else { panic!("run was given") };
+    let flags: Vec<&str> = line.iter().map(String::as_str).collect();
     let password = environment.contains_key("HIVE_REDIS_PASSWORD_FILE");
     let outside = Outside {
         pod_ip: Some("10.0.0.1".to_owned()),
@@ -120,7 +119,7 @@ fn config_warnings_in_pod(
         cpus: 2,
         ..Outside::default()
     };
-    let checked = Config::from_flags(&flags, &outside);
+    let checked = config_from_flags(&outside, &flags);
     checked
         .map(|checked| checked.warnings)
         .map_err(|errors| errors.0.iter().map(ToString::to_string).collect())

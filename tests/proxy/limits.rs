@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use hive_election::Route;
 use hive_proxy::ProxySettings;
+use hive_test_support::settings::proxy_settings;
 use hive_test_support::wait::TIMEOUT;
 
 use crate::support::*;
@@ -98,29 +99,17 @@ fn random_bytes_without_a_master_are_not_read_for_ever() {
     });
 }
 
-fn proxy_settings(listen: Vec<SocketAddr>) -> ProxySettings {
-    ProxySettings {
-        listen,
-        threads: 1,
-        hold_timeout: TIMEOUT,
-        max_clients: 10,
-        max_clients_per_user: 0,
-        splice: true,
-        shared_pool: false,
-        move_sessions: true,
-        origin: Instant::now(),
-        needs_refresh: false,
-        sync_replicas: false,
-        sync_reads: false,
-    }
+fn small_proxy_settings(listen: Vec<SocketAddr>) -> ProxySettings {
+    ProxySettings { listen, threads: 1, max_clients: 10, ..proxy_settings() }
 }
 
 #[test]
 fn a_taken_port_is_named() {
     let taken = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     let addr = taken.local_addr().unwrap();
-    let error =
-        hive_proxy::start(proxy_settings(vec![addr]), Arc::new(|_| {})).err().expect("an error");
+    let error = hive_proxy::start(small_proxy_settings(vec![addr]), Arc::new(|_| {}))
+        .err()
+        .expect("an error");
     let text = error.to_string();
     assert!(text.contains(&addr.to_string()) && text.contains("--proxy-port"), "{text}");
 }

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use hive_election::{MovePolicy, Route};
+use hive_test_support::settings::proxy_settings;
 use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
 
@@ -289,20 +290,7 @@ fn nothing_passes_in_either_direction_without_a_sign_of_life() {
 #[test]
 fn superseded_routes_are_confirmed_too() {
     let (confirm_tx, confirmed) = std::sync::mpsc::channel();
-    let settings = hive_proxy::ProxySettings {
-        listen: vec![(Ipv4Addr::LOCALHOST, 0).into()],
-        threads: 2,
-        hold_timeout: TIMEOUT,
-        max_clients: 10,
-        max_clients_per_user: 0,
-        splice: true,
-        shared_pool: false,
-        move_sessions: true,
-        origin: Instant::now(),
-        needs_refresh: false,
-        sync_replicas: false,
-        sync_reads: false,
-    };
+    let settings = hive_proxy::ProxySettings { max_clients: 10, ..proxy_settings() };
     let routed = Arc::new(move |id| confirm_tx.send(id).unwrap_or(()));
     let proxy = hive_proxy::start(settings, routed).unwrap();
     let server = TestServer::echo();

@@ -9,15 +9,11 @@ use std::time::{Duration, Instant};
 
 use hive_election::{Epoch, HexId, MovePolicy, RedisAddr, Route, Time};
 use hive_proxy::{Proxy, ProxyCounters, ProxySettings};
+use hive_test_support::settings::{is_shared_mode, proxy_settings};
 use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
 use rustix::time::{ClockId, clock_gettime};
 use socket2::SockRef;
-
-/// Whether all tests run with `--pool-mode shared`.
-pub fn is_shared_mode() -> bool {
-    std::env::var("HIVE_TEST_POOL_MODE").as_deref() == Ok("shared")
-}
 
 /// The seed of random tests: `HIVE_SEED`, or 1.
 pub fn seed() -> u64 {
@@ -122,20 +118,7 @@ impl TestProxy {
     }
 
     pub fn start_with(configure: impl FnOnce(&mut ProxySettings)) -> TestProxy {
-        let mut settings = ProxySettings {
-            listen: vec![SocketAddr::from((Ipv4Addr::LOCALHOST, 0))],
-            threads: 2,
-            hold_timeout: TIMEOUT,
-            max_clients: 10_000,
-            max_clients_per_user: 0,
-            splice: true,
-            shared_pool: is_shared_mode(),
-            move_sessions: true,
-            origin: Instant::now(),
-            needs_refresh: false,
-            sync_replicas: false,
-            sync_reads: false,
-        };
+        let mut settings = ProxySettings { shared_pool: is_shared_mode(), ..proxy_settings() };
         configure(&mut settings);
         let origin = settings.origin;
         let (confirm_tx, confirmed) = mpsc::channel();

@@ -1,12 +1,13 @@
 //! The read endpoint: at the local Redis while there is a route to it, else at the write endpoint's.
 
 use std::io::Write;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use hive_election::{MovePolicy, Route};
 use hive_proxy::{Proxy, ProxyCounters, ProxySettings};
+use hive_test_support::settings::proxy_settings;
 use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
 
@@ -30,20 +31,7 @@ impl BothEndpoints {
     }
 
     fn add_read_endpoint(write: TestProxy, max_clients: usize) -> BothEndpoints {
-        let settings = ProxySettings {
-            listen: vec![SocketAddr::from((Ipv4Addr::LOCALHOST, 0))],
-            threads: 1,
-            hold_timeout: TIMEOUT,
-            max_clients,
-            max_clients_per_user: 0,
-            splice: true,
-            shared_pool: false,
-            move_sessions: true,
-            origin: Instant::now(),
-            needs_refresh: false,
-            sync_replicas: false,
-            sync_reads: false,
-        };
+        let settings = ProxySettings { threads: 1, max_clients, ..proxy_settings() };
         let read = hive_proxy::start_read_proxy(settings, Arc::new(|_| {}), &write.proxy)
             .expect("it starts");
         BothEndpoints {

@@ -6,11 +6,10 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::{IpAddr, Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock};
-use std::time::Duration;
 
 use clap::Parser;
 use hive_config::{Checked, Config, Outside};
-use hive_election::{Incarnation, NodeId};
+use hive_election::NodeId;
 use hive_http::server::HttpServer;
 use hive_peer::codec::{FrameHeader, HEADER_LEN, MAX_BODY, PROTOCOL_MINOR};
 use hive_peer::{PeerLinks, PeerSettings, codec, start};
@@ -204,24 +203,14 @@ impl FuzzedPeer {
                 drop(free);
                 let (sender, mut inputs) = mpsc::channel(64);
                 // Somebody else may have been given the port: then another one.
-                if let Ok(peers) = start(peer_settings(addr), sender).await {
+                let defaults = settings::peer_settings(NodeId::new(addr.ip(), addr.port()), 1);
+                let settings = PeerSettings { name: "fuzzed".to_owned(), ..defaults };
+                if let Ok(peers) = start(settings, sender).await {
                     tokio::spawn(async move { while inputs.recv().await.is_some() {} });
                     return FuzzedPeer { _peers: peers, addr };
                 }
             }
         })
-    }
-}
-
-fn peer_settings(addr: SocketAddr) -> PeerSettings {
-    PeerSettings {
-        me: NodeId::new(addr.ip(), addr.port()),
-        incarnation: Incarnation(1),
-        name: "fuzzed".to_owned(),
-        bind: addr.ip(),
-        heartbeat: Duration::from_millis(200),
-        peer_timeout: Duration::from_secs(1),
-        keyring: Keyring::fixed(Secrets::default()),
     }
 }
 

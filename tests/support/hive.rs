@@ -21,6 +21,7 @@ use serde_json::Value;
 use crate::client::{Auth, ClientConfig};
 use crate::dns::{SERVICE, ServiceDns};
 use crate::process::exe;
+use crate::settings::forced_pool_mode;
 use crate::wait::TIMEOUT;
 use crate::{http, wait};
 
@@ -396,7 +397,7 @@ impl TestHive {
 /// With `HIVE_TEST_POOL_MODE=shared`, clients share connections, unless these arguments say otherwise. The released version
 /// has no such flag.
 pub fn choose_pool_mode(program: &Path, args: &mut Vec<String>) {
-    let Ok(mode) = std::env::var("HIVE_TEST_POOL_MODE") else { return };
+    let Some(mode) = forced_pool_mode() else { return };
     args.retain(|arg| !arg.starts_with("--pool-mode="));
     if program == exe() && !args.iter().any(|arg| arg == "--pool-mode") {
         args.push(format!("--pool-mode={mode}"));

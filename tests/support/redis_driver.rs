@@ -5,12 +5,12 @@ use std::net::TcpListener;
 use std::time::{Duration, Instant};
 
 use hive_election::{Input, Master, OrderError, RedisAddr, RedisRole, RedisState, ReplicationInfo};
-use hive_redis::client::{Endpoint, RedisAccess};
 use hive_redis::{LocalRedisStatus, RedisClientCounts, RedisController, RedisSettings, start};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use crate::redis_server::{RedisServer, send, unused_address};
+use crate::settings::redis_settings;
 use crate::wait::TIMEOUT;
 use crate::{redis_server, wait};
 
@@ -22,19 +22,6 @@ pub struct RedisDriverHarness {
     pub inputs: mpsc::Receiver<Input>,
 }
 
-pub fn driver_settings(addr: RedisAddr) -> RedisSettings {
-    RedisSettings {
-        local: Some(Endpoint::from(addr)),
-        access: RedisAccess::none(),
-        redis_timeout: Duration::from_secs(7),
-        election_timeout: Duration::from_millis(250),
-        heartbeat: Duration::from_millis(200),
-        node_name: "test".to_owned(),
-        rescue: None,
-        sync_replicas: false,
-    }
-}
-
 impl RedisDriverHarness {
     pub fn start(settings: RedisSettings) -> RedisDriverHarness {
         let (sender, inputs) = mpsc::channel(1024);
@@ -42,7 +29,7 @@ impl RedisDriverHarness {
     }
 
     pub fn for_addr(addr: RedisAddr) -> RedisDriverHarness {
-        RedisDriverHarness::start(driver_settings(addr))
+        RedisDriverHarness::start(redis_settings(addr))
     }
 
     /// Kills the server and starts it anew: its death is seen at once, and then another run than the `first`.

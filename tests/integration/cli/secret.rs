@@ -1,5 +1,6 @@
 //! What a node reports if other machines can reach its peer port, with and without a secret.
 
+use hive_test_support::settings::port_flags;
 use hive_test_support::wait;
 
 use super::witness::http_get;
@@ -13,9 +14,9 @@ pub async fn problems_and_log(variables: &[(&str, &str)]) -> (Vec<String>, Strin
     let name = format!("redis-hive-open-{http}-{}", std::process::id());
     let log = std::env::temp_dir().join(name);
     let hive = tokio::process::Command::new(env!("CARGO_BIN_EXE_redis-hive"))
-        .args(["run", "--witness", "--bind=0.0.0.0", "--advertise=127.0.0.2", "--read-port=0"])
-        .args(["--peer=127.0.0.2".to_owned(), format!("--peer-port={peer}")])
-        .args([format!("--proxy-port={proxy}"), format!("--http-port={http}")])
+        .args(["run", "--witness", "--bind=0.0.0.0", "--advertise=127.0.0.2"])
+        .arg("--peer=127.0.0.2")
+        .args(port_flags([peer, proxy, http]))
         .envs(variables.iter().copied())
         .stdout(Stdio::null())
         .stderr(std::fs::File::create(&log).expect("a log"))

@@ -1,5 +1,6 @@
 //! A node that receives requests, a first and a second stop signal, as a process with a real Redis.
 
+use hive_test_support::settings::port_flags;
 use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
 
@@ -38,9 +39,8 @@ impl SingleNode {
         let hive = program
             .args(["run", "--bind=127.0.0.1", "--advertise=127.0.0.1", "--log-format=text"])
             .args(["--bootstrap-timeout=1s", "--redis", &redis.addr])
-            .args([format!("--peer=127.0.0.1:{peer}"), format!("--peer-port={peer}")])
-            .args([format!("--proxy-port={proxy}"), format!("--http-port={http}")])
-            .arg("--read-port=0")
+            .arg(format!("--peer=127.0.0.1:{peer}"))
+            .args(port_flags([peer, proxy, http]))
             .args(flags)
             .stdout(Stdio::null())
             .stderr(std::fs::File::create(&log).expect("a log"))

@@ -1,5 +1,6 @@
 //! A witness as a process, beside a node that has data.
 
+use hive_test_support::settings::port_flags;
 use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
 
@@ -15,9 +16,8 @@ async fn a_witness_is_ready_with_a_route_alone_and_passes_clients_on() {
         .args(["run", "--witness", "--bind=127.0.0.2", "--advertise=127.0.0.2"])
         // Nothing listens there, which must not matter.
         .args(["--redis=127.0.0.2:1", "--log-format=text"])
-        .args([format!("--peer=127.0.0.1:{}", data.peer_port), format!("--peer-port={peer}")])
-        .args([format!("--proxy-port={proxy}"), format!("--http-port={port}")])
-        .arg("--read-port=0")
+        .arg(format!("--peer=127.0.0.1:{}", data.peer_port))
+        .args(port_flags([peer, proxy, port]))
         .stdout(Stdio::null())
         .stderr(std::fs::File::create(&log).expect("a log"))
         .kill_on_drop(true)

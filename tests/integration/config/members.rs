@@ -2,8 +2,9 @@
 
 use hive_config::{GivenSecret, Outside};
 use hive_secrets::Secrets;
+use hive_test_support::settings::config_from_flags;
 
-use crate::config::{parse_config, parse_config_with, rejected_flags};
+use crate::config::{parse_config, rejected_flags};
 
 #[test]
 fn quorum_and_replicas_are_bounded() {
@@ -22,7 +23,7 @@ fn members_are_names_and_marks() {
     let outside =
         |name: &str| Outside { host_name: Some(format!("{name}\n")), ..Outside::default() };
     let parse_on_host = |host: &str, flags: &[&str]| {
-        parse_config_with(&outside(host), &[&["--peer=10.0.0.1", "--quorum=2"], flags].concat())
+        config_from_flags(&outside(host), &[&["--peer=10.0.0.1", "--quorum=2"], flags].concat())
     };
     let list = "--members=Redis-1, redis-0,witness-0:witness,";
     let checked = parse_on_host("redis-0", &[list]).expect("fine");
@@ -42,7 +43,7 @@ fn members_are_names_and_marks() {
 fn members_that_cannot_be_are_refused_with_one_error() {
     let refused = |host: &str, flags: &[&str]| {
         let outside = Outside { host_name: Some(host.to_owned()), ..Outside::default() };
-        let errors = parse_config_with(&outside, &[&["--peer=10.0.0.1"], flags].concat());
+        let errors = config_from_flags(&outside, &[&["--peer=10.0.0.1"], flags].concat());
         let errors = errors.expect_err("must be refused").0;
         assert_eq!(errors.len(), 1, "{errors:?}");
         errors[0].to_string()
@@ -75,7 +76,7 @@ fn members_that_cannot_be_are_refused_with_one_error() {
 fn copies_of_writes_need_members_that_have_them() {
     let named = || Outside { host_name: Some("a".to_owned()), ..Outside::default() };
     let with =
-        |flags: &[&str]| parse_config_with(&named(), &[&["--peer=10.0.0.1"], flags].concat());
+        |flags: &[&str]| config_from_flags(&named(), &[&["--peer=10.0.0.1"], flags].concat());
     let list = ["--members=a,b,c,d:witness", "--quorum=3"];
     let config = with(&[&list[..], &["--sync-replicas=2"]].concat()).expect("fine").config;
     assert_eq!((config.sync_replicas, config.sync_preferred), (2, false));
@@ -109,7 +110,7 @@ fn copies_of_writes_need_members_that_have_them() {
 fn a_pod_gives_its_node_the_name() {
     let parse_on_host = |host: &str, flags: &[&str]| {
         let outside = Outside { host_name: Some(host.to_owned()), ..Outside::default() };
-        parse_config_with(&outside, &[&["--peer=10.0.0.1"], flags].concat())
+        config_from_flags(&outside, &[&["--peer=10.0.0.1"], flags].concat())
     };
     let named = parse_on_host("machine", &["--pod-name=redis-0", "--machine-name=worker-3"]);
     let config = named.expect("fine").config;
@@ -135,7 +136,7 @@ fn a_view_secret_needs_another_secret_beside_it() {
             view_secret: secret_from(Some("the-view-secret-of-this-test")),
             ..Outside::default()
         };
-        parse_config_with(&outside, &["--peer=10.0.0.1", "--secret-file=a", "--view-secret-file=b"])
+        config_from_flags(&outside, &["--peer=10.0.0.1", "--secret-file=a", "--view-secret-file=b"])
     };
     let valid = with(Some("the-secret-of-this-test")).expect("two secrets").config;
     assert_eq!(valid.view_secrets.secrets.all().len(), 1);

@@ -8,21 +8,13 @@ use std::os::unix::ffi::OsStrExt;
 use std::process::Command as Process;
 use std::time::Duration;
 
-use hive_config::{Announce, Checked, Config, ConfigErrors, GivenSecret, LogFormat, Outside};
+use hive_config::{Announce, Checked, ConfigErrors, GivenSecret, LogFormat, Outside};
 use hive_secrets::Secrets;
-use redis_hive::cli::args;
-use redis_hive::cli::args::Command;
+use hive_test_support::settings::config_from_flags;
 use secrecy::{ExposeSecret, SecretString};
 
-fn parse_config_with(outside: &Outside, flags: &[&str]) -> Result<Checked, ConfigErrors> {
-    let line = ["redis-hive", "run"].iter().chain(flags).copied();
-    let (cli, _) = args::parse(line).expect("a command line clap takes");
-    let Command::Run(flags) = cli.command else { panic!("run was given") };
-    Config::from_flags(&flags, outside)
-}
-
 fn parse_config(flags: &[&str]) -> Result<Checked, ConfigErrors> {
-    parse_config_with(&Outside::default(), flags)
+    config_from_flags(&Outside::default(), flags)
 }
 
 fn rejected_flags(flags: &[&str]) -> Vec<&'static str> {
@@ -59,7 +51,7 @@ fn quotes_around_a_variable_are_named_with_it() {
     let quorum = || ["quorum".to_owned()].into();
     let outside = Outside { from_env: quorum(), quoted: quorum(), ..Outside::default() };
     let errors =
-        parse_config_with(&outside, &["--peer=10.0.0.2", "--quorum=\"2\""]).expect_err("refused");
+        config_from_flags(&outside, &["--peer=10.0.0.2", "--quorum=\"2\""]).expect_err("refused");
     let problem = &errors.0[0].problem;
     assert!(problem.ends_with(" (from HIVE_QUORUM: remove the quotes)"), "{problem}");
 }
@@ -205,10 +197,10 @@ fn peers_and_services_are_read_in_all_their_forms() {
 #[test]
 fn the_pod_ip_is_advertised_unless_a_flag_says_otherwise() {
     let outside = Outside { pod_ip: Some("10.0.0.9".into()), ..Outside::default() };
-    let pod = parse_config_with(&outside, &["--service=x"]).expect("fine").config;
+    let pod = config_from_flags(&outside, &["--service=x"]).expect("fine").config;
     assert_eq!(pod.advertise, Some("10.0.0.9".parse().expect("an address")));
     let flag =
-        parse_config_with(&outside, &["--service=x", "--advertise=10.0.0.8"]).expect("fine").config;
+        config_from_flags(&outside, &["--service=x", "--advertise=10.0.0.8"]).expect("fine").config;
     assert_eq!(flag.advertise, Some("10.0.0.8".parse().expect("an address")));
 }
 
@@ -219,7 +211,7 @@ fn a_service_link_in_a_port_variable_is_ignored_with_a_warning() {
         let arguments = format!("--{name}=tcp://10.0.0.1:6379");
         let flags = ["--service=x", arguments.as_str()];
         let outside = Outside { from_env: [name.to_owned()].into(), ..Outside::default() };
-        let checked = parse_config_with(&outside, &flags).expect("ignored");
+        let checked = config_from_flags(&outside, &flags).expect("ignored");
         assert_eq!((checked.config.peer_port, checked.config.read_port), (6390, Some(6381)));
         let variable = format!("HIVE_{}", name.replace('-', "_").to_uppercase());
         assert!(checked.warnings[0].contains(&variable), "{:?}", checked.warnings);
@@ -239,7 +231,7 @@ fn an_empty_variable_counts_as_not_set() {
         Outside { from_env: all.map(str::to_owned).into_iter().collect(), ..Outside::default() };
     let flags = all.map(|flag| format!("--{flag}="));
     let flags: Vec<&str> = flags.iter().map(String::as_str).chain(["--service=x"]).collect();
-    let config = parse_config_with(&outside, &flags).expect("defaults").config;
+    let config = config_from_flags(&outside, &flags).expect("defaults").config;
     assert_eq!((config.peer_port, config.name), (6390, None));
 }
 
@@ -248,7 +240,7 @@ fn a_password_is_kept_and_never_shown() {
     let secret = || SecretString::from("correct-horse");
     let outside = Outside { password: Some(Ok(secret())), ..Outside::default() };
     let config =
-        parse_config_with(&outside, &["--service=x", "--redis-username=u"]).expect("fine").config;
+        config_from_flags(&outside, &["--service=x", "--redis-username=u"]).expect("fine").config;
     assert_eq!(config.redis_password.as_ref().map(|p| p.expose_secret()), Some("correct-horse"));
     assert!(!format!("{config:?}{outside:?}").contains("correct-horse"));
 
@@ -257,7 +249,7 @@ fn a_password_is_kept_and_never_shown() {
         password_file: Some(Ok(secret())),
         ..Outside::default()
     };
-    let refused = parse_config_with(&both, &["--service=x"]).expect_err("two places");
+    let refused = config_from_flags(&both, &["--service=x"]).expect_err("two places");
     assert_eq!(refused.0[0].flag, "--redis-password-file");
 }
 
@@ -271,28 +263,28 @@ fn secrets_come_from_one_place_and_are_never_shown() {
         Outside { secret, ..Outside::default() }
     };
     let variable = arguments(Some(&format!("{one}\n{two}\n")), None);
-    let config = parse_config_with(&variable, &["--service=x"]).expect("fine").config;
+    let config = config_from_flags(&variable, &["--service=x"]).expect("fine").config;
     assert_eq!(*config.secrets.secrets, secrets(&[one, two].join("\n")));
     assert_eq!(config.secrets.file, None);
     assert!(!format!("{config:?}{variable:?}").contains("horse"));
 
     let file = arguments(None, Some(one));
     let config =
-        parse_config_with(&file, &["--service=x", "--secret-file=/s"]).expect("fine").config;
+        config_from_flags(&file, &["--service=x", "--secret-file=/s"]).expect("fine").config;
     assert_eq!(config.secrets.file.as_deref(), Some("/s".as_ref()));
     assert!(config.secrets.secrets.accepts(one) && !config.is_open());
 
-    let none = parse_config_with(&Outside::default(), &["--service=x"]).expect("fine").config;
+    let none = config_from_flags(&Outside::default(), &["--service=x"]).expect("fine").config;
     assert!(none.secrets.secrets.is_empty() && none.is_open());
     let without_secret =
-        parse_config_with(&Outside::default(), &["--service=x", "--bind=127.0.0.1"]).expect("fine");
+        config_from_flags(&Outside::default(), &["--service=x", "--bind=127.0.0.1"]).expect("fine");
     assert!(!without_secret.config.is_open());
 
     for (variable, file) in
         [(Some("horse"), None), (Some("horse"), Some(one)), (None, Some("horse"))]
     {
         let outside = arguments(variable, file);
-        let refused = parse_config_with(&outside, &["--service=x"]).expect_err("no secret");
+        let refused = config_from_flags(&outside, &["--service=x"]).expect_err("no secret");
         assert_eq!((refused.0.len(), refused.0[0].flag), (1, "--secret-file"));
         assert!(!refused.to_string().contains("horse"), "{refused}");
     }
@@ -301,10 +293,10 @@ fn secrets_come_from_one_place_and_are_never_shown() {
 #[test]
 fn threads_are_at_most_the_cpus() {
     let outside = Outside { cpus: 1, ..Outside::default() };
-    let implicit = parse_config_with(&outside, &["--service=x"]).expect("fine");
+    let implicit = config_from_flags(&outside, &["--service=x"]).expect("fine");
     assert_eq!((implicit.config.forwarding.threads, implicit.warnings.len()), (1, 0));
     let explicit =
-        parse_config_with(&outside, &["--service=x", "--proxy-threads=8"]).expect("fine");
+        config_from_flags(&outside, &["--service=x", "--proxy-threads=8"]).expect("fine");
     assert_eq!((explicit.config.forwarding.threads, explicit.warnings.len()), (1, 1));
 }
 
@@ -314,7 +306,7 @@ fn a_witness_is_told_which_flags_it_does_not_use() {
     let secret = Some(Ok(SecretString::from("x")));
     let outside = Outside { password: secret, ..Outside::default() };
     let flags = ["--peer=10.0.0.1", "--witness=yes", "--redis=127.0.0.1:6390"];
-    let checked = parse_config_with(&outside, &flags).expect("nothing collides with no Redis");
+    let checked = config_from_flags(&outside, &flags).expect("nothing collides with no Redis");
     assert!(checked.config.witness && checked.config.redis_password.is_some());
     assert_eq!(checked.warnings.len(), 1, "{:?}", checked.warnings);
     assert!(checked.warnings[0].starts_with("--redis is not used"), "{:?}", checked.warnings);
@@ -332,7 +324,7 @@ fn tls_to_redis_needs_a_ca_and_whole_pairs() {
         redis_tls: vec![("--redis-ca", "there is no certificate in it".to_owned())],
         ..Outside::default()
     };
-    let refused = parse_config_with(&wrong, &["--peer=10.0.0.1", "--redis-tls", "--redis-ca=/ca"]);
+    let refused = config_from_flags(&wrong, &["--peer=10.0.0.1", "--redis-tls", "--redis-ca=/ca"]);
     assert_eq!(refused.expect_err("a broken file").0[0].flag, "--redis-ca");
 
     let arguments = ["--peer=10.0.0.1", "--redis-tls=true", "--redis-ca=/ca", "--redis-cert=/c"];
@@ -360,13 +352,13 @@ fn the_memory_limit_of_redis_is_given_in_bytes_or_not_at_all() {
 fn a_rescue_directory_is_one_that_can_be_written_to() {
     let arguments = ["--peer=10.0.0.1", "--rescue-dir=/rescue", "--rescue-max-bytes=512MB"];
     let outside = |dir_check| Outside { rescue_dir: Some(dir_check), ..Outside::default() };
-    let config = parse_config_with(&outside(Ok(())), &arguments).expect("fine").config;
+    let config = config_from_flags(&outside(Ok(())), &arguments).expect("fine").config;
     let rescue = config.rescue.expect("asked for");
     assert_eq!((rescue.dir.to_str(), rescue.max_bytes), (Some("/rescue"), 512_000_000));
-    let default_config = parse_config_with(&outside(Ok(())), &arguments[..2]).expect("fine").config;
+    let default_config = config_from_flags(&outside(Ok(())), &arguments[..2]).expect("fine").config;
     assert_eq!(default_config.rescue.map(|rescue| rescue.max_bytes), Some(1 << 30));
 
-    let refused = parse_config_with(&outside(Err("cannot find /rescue".to_owned())), &arguments);
+    let refused = config_from_flags(&outside(Err("cannot find /rescue".to_owned())), &arguments);
     let refused = refused.expect_err("it is not there").0;
     assert_eq!((refused.len(), refused[0].flag), (1, "--rescue-dir"));
     assert!(refused[0].problem.starts_with("cannot find /rescue"), "{}", refused[0]);

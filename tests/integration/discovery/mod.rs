@@ -1,5 +1,6 @@
 //! Discovery against a DNS server inside the test: every way to answer, and to fail to.
 
+use hive_test_support::settings::discovery_settings;
 use hive_test_support::{dns, wait};
 mod resolvers;
 
@@ -19,26 +20,14 @@ use tokio::time::{Instant, timeout};
 const SERVICE_NAME: &str = "peers.test.";
 const LONG_INTERVAL: Duration = Duration::from_secs(3600);
 
-fn discovery_settings(dns: &FakeDns, services: &[&str], interval: Duration) -> DiscoverySettings {
-    DiscoverySettings {
-        services: services.iter().map(|name| (*name).to_owned()).collect(),
-        peer_port: 6390,
-        nameservers: vec![dns.addr],
-        hosts_path: "/nowhere".into(),
-        own_ip: None,
-        uses_ipv6: || true,
-        search: DnsSearch::default(),
-        interval,
-    }
-}
-
 fn start_discovery(
     dns: &FakeDns,
     services: &[&str],
     interval: Duration,
 ) -> (Discovery, Receiver<Input>) {
     let (inputs, outputs) = mpsc::channel(16);
-    let discovery = hive_discovery::start(discovery_settings(dns, services, interval), inputs);
+    let discovery =
+        hive_discovery::start(discovery_settings(&[dns.addr], services, interval), inputs);
     (discovery, outputs)
 }
 
@@ -111,7 +100,7 @@ async fn the_file_of_hosts_counts_before_dns() {
     std::fs::write(&hosts, "192.0.2.1 Peers.test\n192.0.2.2 a peers.test\n").expect("a file");
     let settings = DiscoverySettings {
         hosts_path: hosts.clone(),
-        ..discovery_settings(&dns, &[SERVICE_NAME], LONG_INTERVAL)
+        ..discovery_settings(&[dns.addr], &[SERVICE_NAME], LONG_INTERVAL)
     };
     let (inputs, mut outputs) = mpsc::channel(16);
     let discovery = hive_discovery::start(settings, inputs);
@@ -224,7 +213,7 @@ async fn a_short_name_is_expanded_once_and_kept() {
     let domains = ["shop.svc.test", "svc.test", "test"].map(str::to_owned).to_vec();
     let search = DnsSearch { domains, ndots: 5 };
     let settings =
-        DiscoverySettings { search, ..discovery_settings(&dns, &["peers"], LONG_INTERVAL) };
+        DiscoverySettings { search, ..discovery_settings(&[dns.addr], &["peers"], LONG_INTERVAL) };
     let (inputs, mut outputs) = mpsc::channel(16);
     let discovery = hive_discovery::start(settings, inputs);
     assert_eq!(format_input(next_input(&mut outputs).await), "DnsFailed");
@@ -256,7 +245,7 @@ async fn a_short_name_is_expanded_once_and_kept() {
 async fn a_single_lookup_reports_each_service() {
     let dns = FakeDns::start().await;
     dns.set(SERVICE_NAME, Zone::with_addresses(&["10.0.0.1"]));
-    let settings = discovery_settings(&dns, &[SERVICE_NAME, "none.test."], LONG_INTERVAL);
+    let settings = discovery_settings(&[dns.addr], &[SERVICE_NAME, "none.test."], LONG_INTERVAL);
     let states = resolve_once(&settings).await;
     assert_eq!(states[0].outcome, Some(LookupOutcome::Complete));
     assert_eq!(states[1].outcome, Some(LookupOutcome::Failed(DnsFailure::NoSuchName)));
@@ -267,7 +256,7 @@ async fn a_single_lookup_reports_each_service() {
 async fn a_node_waits_until_dns_lists_it() {
     let dns = FakeDns::start().await;
     dns.set(SERVICE_NAME, Zone::with_addresses(&["192.0.2.7"]));
-    let settings = discovery_settings(&dns, &[SERVICE_NAME], Duration::from_millis(1));
+    let settings = discovery_settings(&[dns.addr], &[SERVICE_NAME], Duration::from_millis(1));
     let early = resolve_until_listed(&settings, Duration::ZERO).await;
     assert_eq!(early, [IpAddr::from([192, 0, 2, 7])]);
 
@@ -279,7 +268,7 @@ async fn a_node_waits_until_dns_lists_it() {
     assert!(listed.contains(&IpAddr::from([127, 0, 0, 5])), "{listed:?}");
 
     let without_services =
-        resolve_until_listed(&self::discovery_settings(&dns, &[], LONG_INTERVAL), LONG_INTERVAL)
+        resolve_until_listed(&discovery_settings(&[dns.addr], &[], LONG_INTERVAL), LONG_INTERVAL)
             .await;
     assert!(without_services.is_empty(), "there is no name to wait for");
 }

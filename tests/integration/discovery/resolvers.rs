@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use hive_discovery::{DiscoverySettings, DnsFailure, DnsSearch, LookupOutcome, resolve_once};
 use hive_test_support::dns::{DnsReply, EdnsSupport, FakeDns, Zone};
+use hive_test_support::settings::discovery_settings;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
@@ -71,16 +72,8 @@ async fn first_input_and_delay(servers: Vec<NameServer>) -> (String, Duration) {
 }
 
 fn resolver_settings(nameservers: Vec<SocketAddr>, services: &[&str]) -> DiscoverySettings {
-    DiscoverySettings {
-        services: services.iter().map(|name| (*name).to_owned()).collect(),
-        peer_port: 6390,
-        nameservers,
-        hosts_path: "/nowhere".into(),
-        own_ip: Some(OWN_IP.parse().expect("an IP")),
-        uses_ipv6: || true,
-        search: DnsSearch::default(),
-        interval: LONG_INTERVAL,
-    }
+    let own_ip = Some(OWN_IP.parse().expect("an IP"));
+    DiscoverySettings { own_ip, ..discovery_settings(&nameservers, services, LONG_INTERVAL) }
 }
 
 /// Rows of what, servers, first input, and milliseconds.

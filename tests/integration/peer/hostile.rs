@@ -6,6 +6,7 @@ use std::time::Duration;
 use hive_election::{DialResult, Incarnation, Input, NodeId};
 use hive_peer::codec::{HEADER_LEN, PROTOCOL_MINOR};
 use hive_peer::{PeerSettings, codec};
+use hive_test_support::settings::peer_settings;
 use hive_test_support::wait;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpListener;
@@ -14,7 +15,7 @@ use tokio::time::Instant;
 use crate::peer::frames;
 use crate::peer::net::{
     TestPeer, connect, connect_with_hello, exchange_heartbeats, fake_hello, free_node_id,
-    peer_settings, read_hello, read_until_closed,
+    read_hello, read_until_closed,
 };
 use crate::peer::random::FrameGenerator;
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use hive_election::frame::{Held, Message};
 use hive_election::{DialResult, Epoch, Frame, Input, NodeId};
 use hive_peer::{PeerListenError, start};
+use hive_test_support::settings::peer_settings;
 use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
 use tokio::net::TcpListener;
@@ -14,7 +15,7 @@ use tokio::time::Instant;
 
 use crate::peer::net::{
     TestPeer, connect, connect_with_hello, exchange_heartbeats, fake_hello, free_node_id,
-    peer_settings, read_until_closed,
+    read_until_closed,
 };
 
 #[tokio::test]

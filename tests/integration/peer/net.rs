@@ -2,12 +2,11 @@
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::sync::atomic::{AtomicU16, Ordering};
-use std::time::Duration;
 
 use hive_election::{DialResult, Frame, Incarnation, Input, NodeId};
 use hive_peer::codec::{FrameHeader, HEADER_LEN, Hello, PROTOCOL_MINOR};
 use hive_peer::{PeerLinks, PeerSettings, codec, start};
-use hive_secrets::{Keyring, Secrets};
+use hive_test_support::settings::peer_settings;
 use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -24,18 +23,6 @@ pub struct TestPeer {
     pub peers: PeerLinks,
     pub inputs: mpsc::Receiver<Input>,
     sent: u64,
-}
-
-pub fn peer_settings(id: NodeId, incarnation: u64) -> PeerSettings {
-    PeerSettings {
-        me: id,
-        incarnation: Incarnation(incarnation),
-        name: "test".into(),
-        bind: id.ip,
-        heartbeat: Duration::from_millis(200),
-        peer_timeout: Duration::from_secs(1),
-        keyring: Keyring::fixed(Secrets::default()),
-    }
 }
 
 /// An address on loopback where nothing listens. Every test has IPs of its own, and the port is

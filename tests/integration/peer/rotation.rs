@@ -8,9 +8,10 @@ use std::time::Duration;
 use hive_election::{DialResult, Input, NodeId};
 use hive_peer::PeerSettings;
 use hive_secrets::{Keyring, SecretKind, SecretSource, Secrets};
+use hive_test_support::settings::peer_settings;
 use hive_test_support::wait;
 
-use crate::peer::net::{TestPeer, exchange_heartbeats, free_node_id, peer_settings};
+use crate::peer::net::{TestPeer, exchange_heartbeats, free_node_id};
 use crate::peer::sealed::settings_with_secrets;
 
 const OLD_SECRET: &str = "old-secret-of-these-tests";

@@ -7,14 +7,14 @@ use hive_election::{DialResult, Epoch, Frame, Input, NodeId};
 use hive_peer::codec::Hello;
 use hive_peer::{PeerSettings, codec};
 use hive_secrets::{Keyring, Secrets};
+use hive_test_support::settings::peer_settings;
 use hive_test_support::wait;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
 use crate::peer::frames;
 use crate::peer::net::{
-    TestPeer, connect, exchange_heartbeats, fake_hello, free_node_id, peer_settings,
-    read_until_closed,
+    TestPeer, connect, exchange_heartbeats, fake_hello, free_node_id, read_until_closed,
 };
 use crate::peer::noise::NoiseConnection;
 

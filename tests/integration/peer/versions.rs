@@ -7,13 +7,14 @@ use hive_election::frame::{Held, SwitchoverResponse};
 use hive_election::*;
 use hive_peer::codec::{HEADER_LEN, PROTOCOL_MINOR};
 use hive_peer::{PeerSettings, codec};
+use hive_test_support::settings::peer_settings;
 use hive_test_support::wait::TIMEOUT;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 
 use crate::peer::frozen::FrameOutcome;
-use crate::peer::net::{TestPeer, connect, free_node_id, peer_settings};
+use crate::peer::net::{TestPeer, connect, free_node_id};
 use crate::peer::random::FrameGenerator;
 use crate::peer::{frames, frozen, vectors};
 

@@ -5,11 +5,10 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::time::{Duration, Instant};
 
 use hive_election::RedisAddr;
-use hive_secrets::{Keyring, Secrets};
 use hive_sentinel::{
-    RedisPasswordCheck, SentinelLimits, SentinelServer, SentinelSettings, Topology,
-    TopologyInstance, TopologyMaster, TopologyReplica,
+    SentinelServer, SentinelSettings, Topology, TopologyInstance, TopologyMaster, TopologyReplica,
 };
+use hive_test_support::settings::sentinel_settings;
 use hive_test_support::wait::TIMEOUT;
 
 /// A running port, for a hive of three nodes with `--quorum 2`.
@@ -24,17 +23,7 @@ impl TestSentinel {
 
     /// The same with other settings.
     pub fn start_with(configure: impl FnOnce(&mut SentinelSettings)) -> TestSentinel {
-        let mut settings = SentinelSettings {
-            name: "mymaster".to_owned(),
-            id: "1".repeat(40),
-            run_id: "2".repeat(40),
-            quorum: 2,
-            down_after: Duration::from_secs(1),
-            failover_timeout: Duration::from_secs(10),
-            keyring: Keyring::fixed(Secrets::default()),
-            redis_password: RedisPasswordCheck::none(),
-            limits: SentinelLimits::default(),
-        };
+        let mut settings = sentinel_settings();
         configure(&mut settings);
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         listener.set_nonblocking(true).expect("a socket");

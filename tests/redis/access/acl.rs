@@ -7,9 +7,10 @@ use hive_election::{Input, NodeId, OrderError, RedisOrder, RedisState, Target};
 use hive_redis::client::RedisAccess;
 use hive_redis::rdb::Rescue;
 use hive_redis::{RedisSettings, check_marker_rights};
-use hive_test_support::redis_driver::{RedisDriverHarness, driver_settings};
+use hive_test_support::redis_driver::RedisDriverHarness;
 use hive_test_support::redis_server::{RedisServer, send};
 use hive_test_support::secret_mount::SecretMount;
+use hive_test_support::settings::redis_settings;
 use hive_test_support::{redis_server, wait};
 use redis::Value;
 use secrecy::SecretString;
@@ -83,7 +84,7 @@ async fn run_all_commands(local: &RedisServer, other: &RedisServer) -> Result<()
     let settings = RedisSettings {
         access: RedisAccess::fixed(Some("hive".to_owned()), Some(password)),
         rescue: Some(Rescue { dir: folder.dir().to_owned(), max_bytes: 1 << 30 }),
-        ..driver_settings(local.addr)
+        ..redis_settings(local.addr)
     };
     // With --sync-replicas.
     let _ = check_marker_rights(&settings).await;

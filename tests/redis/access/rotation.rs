@@ -10,9 +10,10 @@ use hive_secrets::RELOAD_INTERVAL;
 use hive_test_support::certificates::{
     CertFiles, CertificateAuthority, SERVER_NAME, cert_file_contents,
 };
-use hive_test_support::redis_driver::{RedisDriverHarness, driver_settings};
+use hive_test_support::redis_driver::RedisDriverHarness;
 use hive_test_support::redis_server::{PORT, RedisServer};
 use hive_test_support::secret_mount::SecretMount;
+use hive_test_support::settings::redis_settings;
 use hive_test_support::wait;
 use redis::Value;
 
@@ -51,7 +52,7 @@ fn driver_with_password_file(file: &SecretMount, server: &RedisServer) -> RedisD
     let password = PasswordSource::File(file.path("password"));
     let access_settings = AccessSettings { username: Some("hive".into()), password, tls: None };
     let access = RedisAccess::open(access_settings).expect("a good file");
-    RedisDriverHarness::start(RedisSettings { access, ..driver_settings(server.addr) })
+    RedisDriverHarness::start(RedisSettings { access, ..redis_settings(server.addr) })
 }
 
 fn tls_files(mount: &SecretMount) -> Option<TlsFiles> {
@@ -249,7 +250,7 @@ async fn a_server_is_let_read_its_certificates_once_for_each_change() {
         AccessSettings { username: Some("hive".into()), password, tls: tls_files(&hive_files) };
     let access = RedisAccess::open(access_settings).expect("good files");
     let mut driver =
-        RedisDriverHarness::start(RedisSettings { access, ..driver_settings(server.addr) });
+        RedisDriverHarness::start(RedisSettings { access, ..redis_settings(server.addr) });
     driver.expect_up("the server", |_| true).await;
     wait::until_async("its settings are put right", async || !masterauth(&server).is_empty()).await;
     driver.expect_status("the run", |it| it.run_id.is_some()).await;
@@ -287,7 +288,7 @@ async fn certificates_are_changed_without_a_cut_connection() {
     let server = RedisServer::with_tls(&binary, &CertFiles::in_dir(mount.dir()).redis_flags(PORT));
     let mut driver = RedisDriverHarness::start(RedisSettings {
         access: tls_access(&mount),
-        ..driver_settings(server.addr)
+        ..redis_settings(server.addr)
     });
     driver.expect_up("the server", |_| true).await;
     let before = persistent_connection_ids(&server);
@@ -309,7 +310,7 @@ async fn certificates_are_changed_without_a_cut_connection() {
     let mut late = RedisDriverHarness::start(RedisSettings {
         access: tls_access(&other),
         node_name: "late".to_owned(),
-        ..driver_settings(server.addr)
+        ..redis_settings(server.addr)
     });
     late.expect_up("the server shows the new certificate and takes the new one", |_| true).await;
     assert_eq!(persistent_connection_ids(&server), before, "the connection is the same");

@@ -10,11 +10,10 @@ use hive_redis::rdb::Rescue;
 use hive_test_support::certificates::{
     CertFiles, CertificateAuthority, Identity, SERVER_NAME, cert_file_contents,
 };
-use hive_test_support::redis_driver::{
-    RedisDriverHarness, assert_alive_when_full, driver_settings,
-};
+use hive_test_support::redis_driver::{RedisDriverHarness, assert_alive_when_full};
 use hive_test_support::redis_server::{PORT, RedisServer};
 use hive_test_support::secret_mount::SecretMount;
+use hive_test_support::settings::redis_settings;
 use hive_test_support::wait;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, KeyPair};
 
@@ -52,7 +51,7 @@ fn tls_access(mount: &SecretMount, pair: bool, server_name: Option<&str>) -> Red
 }
 
 fn start_driver(server: &RedisServer, access: RedisAccess) -> RedisDriverHarness {
-    RedisDriverHarness::start(RedisSettings { access, ..driver_settings(server.addr) })
+    RedisDriverHarness::start(RedisSettings { access, ..redis_settings(server.addr) })
 }
 
 #[tokio::test]
@@ -67,7 +66,7 @@ async fn orders_copies_and_replication_go_over_tls() {
     let mut driver = RedisDriverHarness::start(RedisSettings {
         access: tls_access(&fixture.mount, true, Some(SERVER_NAME)),
         rescue: Some(Rescue { dir: rescue_dir.dir().to_owned(), max_bytes: 1 << 30 }),
-        ..driver_settings(own.addr)
+        ..redis_settings(own.addr)
     });
     let run_id = driver.expect_up("the local Redis", |_| true).await.run_id;
     let redis_status = driver.expect_status("the run", |it| it.run_id.is_some()).await;

@@ -5,8 +5,9 @@ use std::time::Duration;
 use hive_election::{OrderError, RedisOrder, RedisState, Target};
 use hive_redis::client::RedisAccess;
 use hive_redis::{BootFenceState, RedisSettings};
-use hive_test_support::redis_driver::{CannedServer, RedisDriverHarness, driver_settings};
+use hive_test_support::redis_driver::{CannedServer, RedisDriverHarness};
 use hive_test_support::redis_server::{BOOT_FLAGS, RedisServer};
+use hive_test_support::settings::redis_settings;
 use hive_test_support::{redis_server, wait};
 use secrecy::SecretString;
 
@@ -25,7 +26,7 @@ async fn a_wrong_password_is_told_and_the_right_one_is_used_for_replication() {
         let password = password.map(|it| SecretString::from(it.to_owned()));
         let mut driver = RedisDriverHarness::start(RedisSettings {
             access: RedisAccess::fixed(None, password),
-            ..driver_settings(server.addr)
+            ..redis_settings(server.addr)
         });
         driver.expect_state(RedisState::Unusable).await;
         let redis_status = driver.expect_status("the reason", |it| !it.problems.is_empty()).await;
@@ -33,10 +34,8 @@ async fn a_wrong_password_is_told_and_the_right_one_is_used_for_replication() {
         assert!(!format!("{redis_status:?}").contains("wrong-password"));
     }
     let password = Some(SecretString::from("sesame".to_owned()));
-    let settings = RedisSettings {
-        access: RedisAccess::fixed(None, password),
-        ..driver_settings(server.addr)
-    };
+    let settings =
+        RedisSettings { access: RedisAccess::fixed(None, password), ..redis_settings(server.addr) };
     assert!(!format!("{settings:?}").contains("sesame"));
     let mut driver = RedisDriverHarness::start(settings);
     let run_id = driver.expect_up("the server", |_| true).await.run_id;
@@ -62,7 +61,7 @@ async fn errors_that_quote_the_password_are_not_reported() {
     let password = Some(SecretString::from("sesame".to_owned()));
     let access = RedisAccess::fixed(Some("hive".to_owned()), password);
     let mut driver =
-        RedisDriverHarness::start(RedisSettings { access, ..driver_settings(fake_server) });
+        RedisDriverHarness::start(RedisSettings { access, ..redis_settings(fake_server) });
     driver.expect_state(RedisState::Unusable).await;
     let redis_status = driver.expect_status("the reason", |it| !it.problems.is_empty()).await;
     assert!(redis_status.problems[0].contains("AUTH failed with an error"), "{redis_status:?}");
@@ -80,7 +79,7 @@ async fn an_acl_user_with_few_rights_suffices_and_refusals_are_told() {
     let username = Some("hive".to_owned());
     let mut driver = RedisDriverHarness::start(RedisSettings {
         access: RedisAccess::fixed(username, password),
-        ..driver_settings(server.addr)
+        ..redis_settings(server.addr)
     });
     let run_id = driver.expect_up("the server", |_| true).await.run_id;
     let redis_status = driver.expect_status("the run", |it| it.run_id == Some(run_id)).await;

@@ -3,19 +3,20 @@
 use hive_election::{Epoch, Input, StoredMetadata, StoredSyncState, Target};
 use hive_redis::check_marker_rights;
 use hive_redis::client::RedisAccess;
-use hive_test_support::redis_driver::{RedisDriverHarness, driver_settings};
+use hive_test_support::redis_driver::RedisDriverHarness;
 use hive_test_support::redis_server;
 use hive_test_support::redis_server::RedisServer;
+use hive_test_support::settings::redis_settings;
 use secrecy::SecretString;
 
 #[tokio::test]
 async fn missing_rights_are_named_with_the_command_that_grants_them() {
     for (name, binary) in redis_server::installed_servers() {
         let server = RedisServer::fenced(&binary);
-        assert_eq!(check_marker_rights(&driver_settings(server.addr)).await, None, "{name}");
+        assert_eq!(check_marker_rights(&redis_settings(server.addr)).await, None, "{name}");
         let rights = ["+@all", "-@pubsub"];
         server.query(&[&["ACL", "SETUSER", "hive", "on", ">secret"][..], &rights].concat());
-        let mut as_user = driver_settings(server.addr);
+        let mut as_user = redis_settings(server.addr);
         as_user.access =
             RedisAccess::fixed(Some("hive".into()), Some(SecretString::from("secret")));
         let reason = check_marker_rights(&as_user).await.expect("it may not publish");

@@ -5,8 +5,9 @@ use std::time::{Duration, Instant};
 
 use hive_election::{HexId, Master, OrderError, RedisOrder, RedisRole, RedisState, Target};
 use hive_redis::RedisSettings;
-use hive_test_support::redis_driver::{FreezingRelay, RedisDriverHarness, driver_settings};
+use hive_test_support::redis_driver::{FreezingRelay, RedisDriverHarness};
 use hive_test_support::redis_server::{RedisServer, send, unused_address};
+use hive_test_support::settings::redis_settings;
 use hive_test_support::wait::TIMEOUT;
 use hive_test_support::{redis_server, wait};
 
@@ -75,7 +76,7 @@ async fn a_link_to_a_new_master_is_seen_before_the_next_heartbeat() {
     let (master, server) = (RedisServer::master(&binary), RedisServer::fenced(&binary));
     let heartbeat = Duration::from_secs(3600);
     let mut driver =
-        RedisDriverHarness::start(RedisSettings { heartbeat, ..driver_settings(server.addr) });
+        RedisDriverHarness::start(RedisSettings { heartbeat, ..redis_settings(server.addr) });
     let run_id = driver.expect_up("the server", |_| true).await.run_id;
     driver.redis.send_order(1, Target::Local, run_id, RedisOrder::Follow(master.addr));
     // It may be up before the order has ended, and is then reported only once.

@@ -7,15 +7,16 @@ use hive_election::{
     HexId, Input, OrderError, RedisAddr, RedisOrder, RedisRole, RedisState, RunId, Target,
 };
 use hive_redis::RedisSettings;
-use hive_test_support::redis_driver::{FreezingRelay, RedisDriverHarness, driver_settings};
+use hive_test_support::redis_driver::{FreezingRelay, RedisDriverHarness};
 use hive_test_support::redis_server::{RedisServer, send, unused_address};
+use hive_test_support::settings::redis_settings;
 use hive_test_support::{redis_server, wait};
 
 use super::{PROMOTE, is_up, master_of, system_redis};
 
 /// A room with nothing of its own, as a witness has it.
 fn witness_driver() -> RedisDriverHarness {
-    RedisDriverHarness::start(RedisSettings { local: None, ..driver_settings(RedisAddr::DETACHED) })
+    RedisDriverHarness::start(RedisSettings { local: None, ..redis_settings(RedisAddr::DETACHED) })
 }
 
 #[tokio::test]

@@ -4,10 +4,10 @@ use hive_election::{Input, RedisState};
 use hive_redis::RedisSettings;
 use hive_redis::client::RedisAccess;
 use hive_test_support::redis_driver::{
-    CannedServer, RedisDriverHarness, assert_alive_when_full, driver_settings,
-    start_refusing_server,
+    CannedServer, RedisDriverHarness, assert_alive_when_full, start_refusing_server,
 };
 use hive_test_support::redis_server::RedisServer;
+use hive_test_support::settings::redis_settings;
 use secrecy::SecretString;
 
 use crate::driver::access::server_with_password;
@@ -42,7 +42,7 @@ async fn the_first_error_on_a_connection_says_what_is_the_matter() {
         for has_password in [false, true] {
             let settings = RedisSettings {
                 access: access_with_password(has_password),
-                ..driver_settings(addr)
+                ..redis_settings(addr)
             };
             let mut driver = RedisDriverHarness::start(settings);
             let actual = driver.expect("a view", |input| match input {
@@ -68,7 +68,7 @@ async fn a_full_redis_is_never_taken_for_dead() {
             if has_password { server_with_password(&binary) } else { RedisServer::fenced(&binary) };
         let driver = RedisDriverHarness::start(RedisSettings {
             access: access_with_password(has_password),
-            ..driver_settings(server.addr)
+            ..redis_settings(server.addr)
         });
         assert_alive_when_full(driver, &server).await;
     }

@@ -8,8 +8,9 @@ use std::time::Instant;
 use hive_election::{OrderError, RedisOrder, RedisRole, RedisState, RunId, Target};
 use hive_redis::RedisSettings;
 use hive_redis::rdb::Rescue;
-use hive_test_support::redis_driver::{RedisDriverHarness, driver_settings};
+use hive_test_support::redis_driver::RedisDriverHarness;
 use hive_test_support::redis_server::{RedisServer, send};
+use hive_test_support::settings::redis_settings;
 use hive_test_support::{redis_server, wait};
 
 use super::{is_up, master_of, system_redis};
@@ -70,7 +71,7 @@ impl Drop for TempDir {
 
 fn rescue_settings(server: &RedisServer, folder: &Path, max_bytes: u64) -> RedisSettings {
     let rescue = Some(Rescue { dir: folder.to_owned(), max_bytes });
-    RedisSettings { rescue, node_name: "10.0.0.1:6390".to_owned(), ..driver_settings(server.addr) }
+    RedisSettings { rescue, node_name: "10.0.0.1:6390".to_owned(), ..redis_settings(server.addr) }
 }
 
 /// A room for this master, which has as many keys.

@@ -6,9 +6,10 @@ use hive_election::{
     HexId, Input, Master, OrderError, RedisOrder, RedisRole, RedisState, ReplicationInfo, Target,
 };
 use hive_redis::RedisSettings;
-use hive_test_support::redis_driver::{CannedServer, RedisDriverHarness, driver_settings};
+use hive_test_support::redis_driver::{CannedServer, RedisDriverHarness};
 use hive_test_support::redis_server;
 use hive_test_support::redis_server::{RedisServer, send, unused_address};
+use hive_test_support::settings::redis_settings;
 
 use crate::driver::access::server_with_password;
 use crate::driver::{PROMOTE, is_up, master_of, system_redis};
@@ -138,7 +139,7 @@ async fn watches_a_master_through_death_and_restart() {
     // A watched Redis is asked at every second heartbeat, so a death that is seen earlier was seen at once.
     let heartbeat = Duration::from_secs(1);
     let mut driver =
-        RedisDriverHarness::start(RedisSettings { heartbeat, ..driver_settings(own.addr) });
+        RedisDriverHarness::start(RedisSettings { heartbeat, ..redis_settings(own.addr) });
     let master = master_of(&server);
     driver.redis.watch(Some(master));
     driver.expect_watched("the master", is_up).await;

@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use hive_election::{HexId, Input, NodeId, RedisAddr, RedisOrder, RedisState, Target};
 use hive_redis::RedisSettings;
-use hive_test_support::redis_driver::{RedisDriverHarness, driver_settings};
+use hive_test_support::redis_driver::RedisDriverHarness;
 use hive_test_support::redis_server::{BOOT_FLAGS, RedisServer, send};
+use hive_test_support::settings::redis_settings;
 use hive_test_support::wait;
 
 use super::{is_up, master_of, system_redis};
@@ -107,13 +108,13 @@ async fn a_master_shows_whether_it_has_a_sidecar() {
     let Some(binary) = system_redis() else { return };
     let server = RedisServer::master(&binary);
     let mut driver =
-        RedisDriverHarness::start(RedisSettings { local: None, ..driver_settings(server.addr) });
+        RedisDriverHarness::start(RedisSettings { local: None, ..redis_settings(server.addr) });
     driver.redis.watch(Some(master_of(&server)));
     driver.expect_watched("the master", is_up).await;
     let run_id = server.replication_info().run_id;
     let named = |purpose: &str| RedisSettings {
         node_name: format!("{purpose}{}", node(6390)),
-        ..driver_settings(server.addr)
+        ..redis_settings(server.addr)
     };
 
     // One that only watches or probes it does not tend it.
@@ -145,7 +146,7 @@ async fn a_long_list_of_clients_is_read_to_its_end() {
     let Some(binary) = system_redis() else { return };
     let server = RedisServer::master(&binary);
     let mut driver =
-        RedisDriverHarness::start(RedisSettings { local: None, ..driver_settings(server.addr) });
+        RedisDriverHarness::start(RedisSettings { local: None, ..redis_settings(server.addr) });
     driver.redis.watch(Some(master_of(&server)));
     driver.expect_watched("the master", is_up).await;
     let name = "x".repeat(20_000);

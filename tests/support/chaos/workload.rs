@@ -15,6 +15,7 @@ use super::registers::REGISTERS;
 use super::{network, registers};
 use crate::client::connect_with_timeout;
 use crate::rng::Rng;
+use crate::settings::is_shared_mode;
 
 /// A client that has no answer after this long gives its connection up.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -243,7 +244,7 @@ impl LoadClient {
 /// With `HIVE_TEST_POOL_MODE=shared`, every second writer shares connections all the time: it does not ask who executed
 /// a write, which needs a connection of its own.
 pub fn writer_uses_shared_pool(writer: u8) -> bool {
-    writer % 2 == 1 && std::env::var("HIVE_TEST_POOL_MODE").is_ok_and(|mode| mode == "shared")
+    writer % 2 == 1 && is_shared_mode()
 }
 
 /// Does a write, and asks in the same breath who executed it: the last byte of its address, and its
