@@ -8,6 +8,8 @@ mod client;
 mod figures;
 use client::writer_options;
 use hive_test_support::chaos::network;
+use hive_test_support::files::temp_dir;
+use hive_test_support::prerequisites::redis_binary;
 use hive_test_support::wait::TIMEOUT;
 use hive_test_support::writer::{Writer, wait_for_writes};
 use hive_test_support::{process, wait};
@@ -31,7 +33,7 @@ use clap::Parser;
 use figures::{Budget, Metric};
 use hive_test_support::chaos::hive::{ChaosHive, HiveSettings};
 use hive_test_support::dns::SERVICE;
-use redis_hive::cli::dev::nodes::{NodePart, PROXY_PORT, find_redis_server};
+use redis_hive::cli::dev::nodes::{NodePart, PROXY_PORT};
 use redis_hive::cli::dev::process::ChildProcess;
 
 /// Writes of a client before its machine vanishes, and after it.
@@ -51,12 +53,9 @@ struct Arguments {
 fn main() -> Result<(), String> {
     let command = std::iter::once("beside".to_owned()).chain(figures::bench_args());
     let arguments = Arguments::parse_from(command);
-    let server = std::env::var_os("HIVE_TEST_REDIS_SERVER").map(PathBuf::from);
-    let server = server.map_or_else(find_redis_server, Ok)?;
+    let server = redis_binary()?;
     network::enter_namespaces()?;
-    let dir = std::env::temp_dir().join(format!("redis-hive-beside-{}", std::process::id()));
-    let result = measure(&arguments, server, &dir);
-    let _ = std::fs::remove_dir_all(&dir);
+    let result = measure(&arguments, server, &temp_dir());
     figures::print_table("A proxy beside the application, three nodes in namespaces", &result?);
     Ok(())
 }

@@ -1,11 +1,12 @@
 //! One planned change of the master under ten writers: how long they wait, and what it costs.
 
 use std::fmt::Write as _;
-use std::io::{self, Read as _, Write as _};
-use std::net::{SocketAddr, TcpStream};
+use std::io::{self};
+use std::net::SocketAddr;
 use std::time::{Duration, Instant, SystemTime};
 
 use hive_test_support::hive::TestHive;
+use hive_test_support::http;
 use hive_test_support::keys::missing_keys_at;
 use hive_test_support::writer::{WriterGroup, WriterOptions, longest_gap};
 use redis_hive::cli::dev::nodes::HTTP_PORT;
@@ -135,16 +136,7 @@ fn count_full_syncs(hive: &TestHive) -> u64 {
 
 /// Asks a hive: the text of its answer.
 fn request_switchover(addr: SocketAddr) -> io::Result<String> {
-    let mut stream = TcpStream::connect_timeout(&addr, TIMEOUT)?;
-    stream.set_read_timeout(Some(TIMEOUT))?;
-    write!(
-        stream,
-        "POST /switchover HTTP/1.1\r\nHost: {addr}\r\nConnection: close\r\nContent-Length: 0\r\n\r\n"
-    )?;
-    let mut response = String::new();
-    stream.read_to_string(&mut response)?;
-    let body = response.split_once("\r\n\r\n").map_or("", |(_, body)| body);
-    let body: serde_json::Value = serde_json::from_str(body).map_err(io::Error::other)?;
+    let (_, body) = http::post(addr, "/switchover", TIMEOUT)?;
     Ok(body["text"].as_str().unwrap_or_default().to_owned())
 }
 

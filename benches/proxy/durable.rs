@@ -3,13 +3,11 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::time::Duration;
 
+use hive_test_support::prerequisites::redis_binary;
 use hive_test_support::wait;
-use redis_hive::cli::dev::nodes::{
-    LocalHive, LocalHiveOptions, PROXY_PORT, REDIS_PORT, find_redis_server,
-};
+use redis_hive::cli::dev::nodes::{LocalHive, LocalHiveOptions, PROXY_PORT, REDIS_PORT};
 
 use crate::load::LoadGenerator;
 use crate::meter;
@@ -152,10 +150,7 @@ impl RunningHive {
         if let Some(unknown) = names.into_iter().find(|name| !help.contains(name)) {
             return Ok(Err(format!("this redis-hive has no {unknown}")));
         }
-        let server = match std::env::var_os("HIVE_TEST_REDIS_SERVER") {
-            Some(binary) => PathBuf::from(binary),
-            None => find_redis_server().map_err(io::Error::other)?,
-        };
+        let server = redis_binary().map_err(io::Error::other)?;
         let mut options = LocalHiveOptions::new(setup.binary.clone(), server);
         options.sidecar_args = setup.hive_args.clone();
         let args = MEMBER_FLAGS.split(' ').chain(flags.split(' ')).map(str::to_owned);

@@ -20,6 +20,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::Parser;
+use hive_test_support::process::exe;
 use peers::COMPETITORS;
 use report::{Report, Sample};
 use rows::{LEASE_SCENARIO, RunParams, SCENARIOS, Scenario};
@@ -101,9 +102,8 @@ impl Arguments {
     }
 
     fn setup(&self, threads: usize, descriptors: u64) -> Setup {
-        let hive = std::env::var_os("HIVE_BIN").map(PathBuf::from);
         Setup {
-            binary: hive.unwrap_or_else(|| env!("CARGO_BIN_EXE_redis-hive").into()),
+            binary: exe(),
             hive_args: self.hive_arg.clone(),
             threads,
             idle_connections: self.idle.min(Setup::max_idle_connections(descriptors)),

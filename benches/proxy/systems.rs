@@ -5,10 +5,10 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use hive_test_support::prerequisites::redis_binary;
+use hive_test_support::process::built_exe;
 use hive_test_support::wait;
-use redis_hive::cli::dev::nodes::{
-    LocalHive, LocalHiveOptions, NodePart, PROXY_PORT, REDIS_PORT, find_redis_server,
-};
+use redis_hive::cli::dev::nodes::{LocalHive, LocalHiveOptions, NodePart, PROXY_PORT, REDIS_PORT};
 use redis_hive::cli::dev::process::ChildProcess;
 
 use crate::peers::{COMPETITORS, Competitor, LaunchParams};
@@ -87,10 +87,7 @@ impl System {
     pub fn start_hive(name: &str, args: &[String], setup: &Setup) -> io::Result<System> {
         let exe = args.first().filter(|arg| !arg.is_empty());
         let exe = exe.map_or_else(|| setup.binary.clone(), PathBuf::from);
-        let server = match std::env::var_os("HIVE_TEST_REDIS_SERVER") {
-            Some(path) => path.into(),
-            None => find_redis_server().map_err(io::Error::other)?,
-        };
+        let server = redis_binary().map_err(io::Error::other)?;
         let mut options = LocalHiveOptions::new(exe, server);
         options.sidecar_args = setup.hive_args.clone();
         options.sidecar_args.extend(args.iter().skip(1).cloned());
@@ -220,7 +217,7 @@ impl System {
             SystemKind::Direct => {}
             SystemKind::External { program, arguments, log, process } => {
                 *process = None;
-                let guard = Path::new(env!("CARGO_BIN_EXE_redis-hive"));
+                let guard = &built_exe();
                 *process = Some(ChildProcess::start(guard, program, arguments, log.clone())?);
             }
             SystemKind::Hive(hive) => {

@@ -19,6 +19,7 @@ mod random_faults;
 mod step;
 mod summary;
 use hive_test_support::chaos::network;
+use hive_test_support::prerequisites::{redis_binary, skip_unless_ci};
 mod durable;
 mod plan;
 mod quorum;
@@ -28,7 +29,6 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
 use std::time::Instant;
 
-use redis_hive::cli::dev::nodes::find_redis_server;
 use summary::RunSummary;
 
 /// What the names of all our folders begin with.
@@ -55,20 +55,8 @@ fn main() -> ExitCode {
 
 /// Runs all lanes at once and adds up what they say.
 fn run_all() -> ExitCode {
-    let server = std::env::var_os("HIVE_TEST_REDIS_SERVER").map(PathBuf::from);
-    let ready =
-        server.map_or_else(find_redis_server, Ok).and_then(|s| network::find_launcher().map(|_| s));
-    let server = match ready {
-        Ok(server) => server,
-        Err(reason) if std::env::var("CI").is_ok_and(|ci| ci == "true") => {
-            eprintln!("chaos cannot run: {reason}");
-            return ExitCode::FAILURE;
-        }
-        Err(reason) => {
-            eprintln!("SKIPPED, NOTHING WAS TESTED: {reason}");
-            return ExitCode::SUCCESS;
-        }
-    };
+    let ready = redis_binary().and_then(|server| network::find_launcher().map(|_| server));
+    let Ok(server) = ready.map_err(skip_unless_ci) else { return ExitCode::SUCCESS };
     let env_seed = std::env::var("HIVE_CHAOS_SEED").ok().and_then(|v| v.parse::<u64>().ok());
     let clock = || std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     let seed = env_seed.unwrap_or_else(|| clock().map_or(1, |t| t.as_millis() as u64 % 1_000_000));

@@ -10,9 +10,10 @@ use hive_test_support::certificates::{
     CertFiles, CertificateAuthority, Identity, cert_file_contents,
 };
 use hive_test_support::client::connect;
-use hive_test_support::hive::{Agreement, TestHive, redis_server};
+use hive_test_support::files::{SecretMount, repo_root};
+use hive_test_support::hive::{Agreement, TestHive};
 use hive_test_support::keys::{assert_all_have_keys, assert_has_keys, put_with_retry, write_keys};
-use hive_test_support::secret_mount::SecretMount;
+use hive_test_support::prerequisites::{find_redis, skip};
 use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
 use hive_test_support::writer::WriterGroup;
@@ -24,7 +25,7 @@ use super::asks::switch_over;
 
 /// The rights that docs/security.md names.
 fn documented_acl_rules() -> Vec<String> {
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/security.md");
+    let page = repo_root().join("docs/security.md");
     let text = std::fs::read_to_string(page).expect("the page");
     let prefix = "ACL SETUSER hive on >PASSWORD ";
     let line = text.lines().find_map(|line| line.trim().strip_prefix(prefix)).expect("the rule");
@@ -181,8 +182,8 @@ pub struct TlsHive {
 
 impl TlsHive {
     pub fn start(authority: &CertificateAuthority) -> Option<TlsHive> {
-        if !supports_tls(&redis_server()?) {
-            eprintln!("SKIPPED, NOTHING WAS TESTED: this server was built without TLS");
+        if !supports_tls(&find_redis()?) {
+            skip("this server was built without TLS");
             return None;
         }
         let mount = SecretMount::new(&[("ca.pem", ""), ("cert.pem", ""), ("key.pem", "")]);

@@ -1,16 +1,14 @@
 //! What people ask of hives, on the command line and over HTTP.
 
-use std::io::{Read as _, Write as _};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use hive_test_support::hive::{Agreement, TestHive};
 use hive_test_support::process::exe;
-use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
+use hive_test_support::{http, wait};
 use redis_hive::cli::dev::nodes::HTTP_PORT;
-use serde_json::Value;
 
 /// Longer than any answer may take.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(25);
@@ -56,17 +54,7 @@ pub fn post(hive: &TestHive, host: u8, path: &str) -> (u16, String, String) {
 /// The same by address.
 #[track_caller]
 pub fn post_to(addr: SocketAddr, path: &str) -> (u16, String, String) {
-    let mut stream = TcpStream::connect_timeout(&addr, RESPONSE_TIMEOUT).expect("connect");
-    stream.set_read_timeout(Some(RESPONSE_TIMEOUT)).expect("a deadline");
-    let head = format!(
-        "POST {path} HTTP/1.1\r\nHost: {addr}\r\nConnection: close\r\nContent-Length: 0\r\n\r\n"
-    );
-    stream.write_all(head.as_bytes()).expect("ask");
-    let mut response = String::new();
-    stream.read_to_string(&mut response).expect("an answer");
-    let (head, body) = response.split_once("\r\n\r\n").expect("head and body");
-    let code = head.split(' ').nth(1).and_then(|code| code.parse().ok()).expect("a code");
-    let body: Value = serde_json::from_str(body).expect("JSON");
+    let (code, body) = http::post(addr, path, RESPONSE_TIMEOUT).expect("a response with JSON");
     let arg = |key: &str| body[key].as_str().unwrap_or_default().to_owned();
     (code, arg("verdict"), arg("text"))
 }

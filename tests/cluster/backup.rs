@@ -1,8 +1,6 @@
 //! Backups: written by one node, complete or absent, and a plain server can load them.
 
 use std::collections::BTreeMap;
-use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -10,9 +8,9 @@ use std::time::Duration;
 use hive_test_support::hive::TestHive;
 use hive_test_support::keys::{missing_keys_at, write_keys};
 use hive_test_support::process::exe;
-use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
 use hive_test_support::writer::Writer;
+use hive_test_support::{http, wait};
 use redis_hive::cli::dev::nodes::{HTTP_PORT, NodePart};
 use serde_json::Value;
 
@@ -224,15 +222,10 @@ fn the_command_writes_a_new_copy_with_exactly_the_data() {
 
 /// `GET /backup` of a node: the status code, the head, and the body.
 fn http_get_backup(hive: &TestHive, host: u8, secret: &str) -> (u16, String, Vec<u8>) {
-    let mut stream = TcpStream::connect((hive.ip(host), HTTP_PORT)).expect("connect");
-    stream.set_read_timeout(Some(TIMEOUT)).expect("a limit");
-    write!(stream, "GET /backup HTTP/1.0\r\nAuthorization: Bearer {secret}\r\n\r\n").expect("ask");
-    let mut answer = Vec::new();
-    stream.read_to_end(&mut answer).expect("an answer");
-    let end = answer.windows(4).position(|end| end == b"\r\n\r\n").expect("a head") + 4;
-    let body = answer.split_off(end);
-    let head = String::from_utf8(answer).expect("text");
-    (head[9..12].parse().expect("a code"), head, body)
+    let (addr, bearer) =
+        ((hive.ip(host), HTTP_PORT).into(), format!("Authorization: Bearer {secret}"));
+    let response = http::request(addr, "GET", "/backup", &[&bearer], TIMEOUT).expect("a response");
+    (response.code, response.head, response.body)
 }
 
 /// Each node has a directory of its own. The newest file can be had from every node, and when its

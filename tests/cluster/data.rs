@@ -9,6 +9,7 @@ use std::time::Duration;
 use hive_test_support::client::{Auth, connect};
 use hive_test_support::hive::{SILENT_LOAD_REASON, TestHive};
 use hive_test_support::keys::{assert_has_keys, get, put, write_keys};
+use hive_test_support::process::StopOnDrop;
 use hive_test_support::wait;
 use redis_hive::cli::dev::nodes::NodePart;
 
@@ -45,7 +46,7 @@ fn twenty_rounds_of_killing_the_oldest() {
         number: 0,
     };
     let thread = std::thread::spawn(move || alphabet.run());
-    let ended = StopOnDrop(stop);
+    let ended = StopOnDrop(&stop);
     for round in 0..20_u8 {
         let oldest = 1 + round % 3;
         hive.kill(oldest, NodePart::Both).expect("kill");
@@ -60,14 +61,6 @@ fn twenty_rounds_of_killing_the_oldest() {
         let found = get(&hive, hive.write_addr(1), &letter).expect("get");
         let found: u64 = found.and_then(|f| f.parse().ok()).unwrap_or(0);
         assert!(found >= number, "{letter} is {found}, {number} had been confirmed");
-    }
-}
-
-struct StopOnDrop(Arc<AtomicBool>);
-
-impl Drop for StopOnDrop {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
     }
 }
 

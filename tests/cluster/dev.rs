@@ -2,15 +2,17 @@
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpListener;
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::path::Path;
+use std::process::{Command, Stdio};
 use std::sync::mpsc::{self, Receiver};
 use std::time::{Duration, Instant};
 
 use hive_test_support::client::{Auth, connect};
-use hive_test_support::hive::{TestHive, redis_server};
+use hive_test_support::files::{TempDir, temp_dir};
+use hive_test_support::hive::TestHive;
 use hive_test_support::ports::free_ports;
-use hive_test_support::process::exe;
+use hive_test_support::prerequisites::find_redis;
+use hive_test_support::process::{ChildGuard, exe};
 use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
 use redis_hive::cli::dev::nodes::NodePart;
@@ -21,11 +23,11 @@ const TERMINAL_COLUMNS: usize = 80;
 
 /// A running `redis-hive dev`, in a directory for temporary files of its own.
 struct DevProcess {
-    child: Child,
+    child: ChildGuard,
     lines: Receiver<String>,
     output: Vec<String>,
     port: u16,
-    tmp: PathBuf,
+    tmp: TempDir,
 }
 
 impl DevProcess {
@@ -53,15 +55,14 @@ impl DevProcess {
     fn spawn(command: impl FnOnce(u16) -> Command) -> Self {
         // The write endpoint, and the read endpoint behind it.
         let [port, _] = free_ports();
-        let tmp = std::env::temp_dir().join(format!("hive-dev-test-{}-{port}", std::process::id()));
-        std::fs::create_dir_all(&tmp).expect("directory");
-        let mut child = command(port)
-            .env("TMPDIR", &tmp)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()
-            .expect("spawn");
+        let tmp = temp_dir();
+        let mut child = ChildGuard::spawn(
+            command(port)
+                .env("TMPDIR", &tmp)
+                .stdin(Stdio::piped())
+                .stdout(Stdio::piped())
+                .stderr(Stdio::piped()),
+        );
         let (send, lines) = mpsc::channel();
         let out = child.stdout.take().expect("stdout");
         std::thread::spawn(move || {
@@ -130,14 +131,6 @@ impl DevProcess {
     }
 }
 
-impl Drop for DevProcess {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-        let _ = std::fs::remove_dir_all(&self.tmp);
-    }
-}
-
 /// The parent of a living process; `None` if it has ended.
 fn parent_pid(id: u32) -> Option<u32> {
     let stat = std::fs::read_to_string(format!("/proc/{id}/stat")).ok()?;
@@ -160,7 +153,7 @@ fn is_empty_dir(dir: &Path) -> bool {
 /// From the endpoints to a failover, as somebody tries it by hand; then Ctrl-C.
 #[test]
 fn dev_serves_survives_a_kill_and_leaves_nothing_behind() {
-    if redis_server().is_none() {
+    if find_redis().is_none() {
         return;
     }
     let mut dev = DevProcess::start(3);
@@ -209,7 +202,7 @@ fn dev_serves_survives_a_kill_and_leaves_nothing_behind() {
 /// SIGKILL gives nobody a chance to clean up: the kernel must end the children.
 #[test]
 fn no_process_survives_a_killed_dev() {
-    if redis_server().is_none() {
+    if find_redis().is_none() {
         return;
     }
     let mut dev = DevProcess::start(2);
@@ -223,7 +216,7 @@ fn no_process_survives_a_killed_dev() {
 
 #[test]
 fn dev_ends_with_quit_and_with_sigterm() {
-    if redis_server().is_none() {
+    if find_redis().is_none() {
         return;
     }
     let mut scripted = DevProcess::start(1);
@@ -251,7 +244,7 @@ fn dev_ends_with_quit_and_with_sigterm() {
 /// A terminal sends these keys as escape sequences that contain digits.
 #[test]
 fn insert_delete_and_function_keys_do_nothing() {
-    if redis_server().is_none() {
+    if find_redis().is_none() {
         return;
     }
     let mut dev = DevProcess::on_a_terminal(3);
@@ -268,7 +261,7 @@ fn insert_delete_and_function_keys_do_nothing() {
 /// Lines of the table are not wrapped, so the end of a longer line would overwrite the last column.
 #[test]
 fn the_table_and_the_keys_fit_80_columns() {
-    if redis_server().is_none() {
+    if find_redis().is_none() {
         return;
     }
     let mut dev = DevProcess::on_a_terminal(2);
@@ -297,7 +290,7 @@ fn dev_reports_missing_prerequisites() {
         let (code, output) = run(&["dev", &format!("--nodes={nodes}")], "/nonexistent");
         assert!(code.is_some_and(|c| c != 0) && output.contains("--nodes"), "{code:?} {output}");
     }
-    if let Some(server) = redis_server() {
+    if let Some(server) = find_redis() {
         let taken = TcpListener::bind("127.0.0.1:0").expect("bind");
         let port = taken.local_addr().expect("addr").port().to_string();
         let path = server.parent().expect("directory").display().to_string();

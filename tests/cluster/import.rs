@@ -7,8 +7,9 @@ use std::time::{Duration, Instant};
 
 use hive_test_support::certificates::{CertificateAuthority, cert_file_contents};
 use hive_test_support::client::{Auth, connect};
+use hive_test_support::files::repo_root;
 use hive_test_support::keys::{assert_has_keys, missing_keys_at, write_keys};
-use hive_test_support::redis_server::binary;
+use hive_test_support::prerequisites::{find_server, skip};
 use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
 use hive_test_support::writer::Writer;
@@ -105,7 +106,7 @@ fn a_server_with_a_password_is_imported_and_the_password_stays_secret() {
 fn the_documented_acl_rules_suffice_for_an_import() {
     let Some((mut hive, _)) = hive_with_rescue_dir(2) else { return };
     hive.wait_until_stable();
-    let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/migrate.md"));
+    let page = std::fs::read_to_string(repo_root().join("docs/migrate.md"));
     let page = page.expect("the page");
     let permissions = page.split('`').find(|code| code.starts_with("+psync ")).expect("the rights");
     let password = format!(">{SOURCE_PASSWORD}");
@@ -374,7 +375,7 @@ fn a_server_is_found_through_its_sentinel() {
 fn a_server_with_tls_is_imported() {
     let Some((mut hive, _)) = hive_with_rescue_dir(2) else { return };
     if !supports_tls(&hive.options().redis_server) {
-        eprintln!("SKIPPED: this server has no TLS");
+        skip("this server has no TLS");
         return;
     }
     hive.wait_until_stable();
@@ -449,7 +450,7 @@ fn what_cannot_be_imported_is_refused_at_once() {
 #[test]
 fn other_versions_are_imported_or_refused() {
     for (host, name) in (SOURCE_HOST..).zip(["redis-6.2", "redis-8.8", "valkey-9.1"]) {
-        let Some(program) = binary(name) else { continue };
+        let Some(program) = find_server(name) else { continue };
         let Some((mut hive, _)) = hive_with_rescue_dir(2) else { return };
         hive.wait_until_stable();
         let (old, keys) = SourceServer::start(&hive, &program, host, &[], 300);

@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
+use hive_test_support::files::repo_root;
 use hive_test_support::hive::SILENT_LOAD_REASON;
 use hive_test_support::keys::{assert_has_keys, missing_keys_at};
+use hive_test_support::prerequisites::skip;
 use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
 use hive_test_support::writer::Writer;
@@ -130,19 +132,19 @@ fn the_old_server_returns_without_its_data_after_a_copy_that_broke_off() {
 /// Redis would discard its copy before it notices that it cannot read the new one.
 #[test]
 fn a_newer_old_server_does_not_destroy_the_copy() {
-    let newer = concat!(env!("CARGO_MANIFEST_DIR"), "/target/servers/redis-8.8");
+    let newer = repo_root().join("target/servers/redis-8.8");
     let Some((mut hive, _)) = hive_with_rescue_dir(2) else { return };
-    if !std::path::Path::new(newer).exists()
+    if !newer.exists()
         || !hive.info_field(1, "redis_version").is_some_and(|it| it.starts_with("7.0"))
     {
-        eprintln!("SKIPPED: it needs Redis 7.0 in the hive, and redis-8.8 from tests/servers");
+        skip("it needs Redis 7.0 in the hive, and redis-8.8 from tests/servers");
         return;
     }
     hive.wait_until_stable();
     let (mut old, keys) = SourceServer::start_default(&hive, &[], 500);
     assert_succeeds(import_command(&hive, 1, &["start", &old.url()]));
     old.process.kill();
-    let (newer, _) = SourceServer::start(&hive, newer.as_ref(), SOURCE_HOST, &[], 600);
+    let (newer, _) = SourceServer::start(&hive, &newer, SOURCE_HOST, &[], 600);
     shows!(hive, "use the same version in the hive");
     // Redis asks for data once a second.
     wait::holds_for("no copy is requested", Duration::from_secs(3), || {

@@ -1,7 +1,7 @@
 //! Importing from a Redis that is older than those of a hive may be: Redis 6.0.
 
 use hive_test_support::keys::{assert_has_keys, write_keys};
-use hive_test_support::redis_server::binary;
+use hive_test_support::prerequisites::find_server;
 use hive_test_support::wait::TIMEOUT;
 use hive_test_support::writer::Writer;
 use redis_hive::cli::dev::nodes::NodePart;
@@ -25,7 +25,7 @@ fn config_get(old: &SourceServer, name: &str) -> String {
 /// works as before.
 #[test]
 fn a_server_before_6_2_is_imported_while_clients_write() {
-    let Some(program) = binary(OLD_SERVER_NAME) else { return };
+    let Some(program) = find_server(OLD_SERVER_NAME) else { return };
     let Some((mut hive, _)) = hive_with_rescue_dir(2) else { return };
     hive.wait_until_stable();
     let (old, keys) =
@@ -54,12 +54,12 @@ fn a_server_before_6_2_is_imported_while_clients_write() {
 
 #[test]
 fn a_refused_command_does_not_stop_the_writers_of_a_server_before_6_2() {
-    let Some(program) = binary(OLD_SERVER_NAME) else { return };
+    let Some(program) = find_server(OLD_SERVER_NAME) else { return };
     run_source_revokes_permission(Some(&program), &[]);
 }
 
 #[test]
 fn a_server_before_6_2_accepts_writes_again_if_the_importing_node_dies() {
-    let Some(program) = binary(OLD_SERVER_NAME) else { return };
+    let Some(program) = find_server(OLD_SERVER_NAME) else { return };
     run_importer_crash_in_cutover(Some(&program));
 }

@@ -2,15 +2,18 @@
 
 use std::process::{Command, Stdio};
 
+use hive_test_support::prerequisites::skip_unless_ci;
+use hive_test_support::process::rerun_this_test;
+
 /// Set in the process that runs in the namespaces.
 const IN_NAMESPACE_VAR: &str = "HIVE_TEST_INSIDE";
 /// As root, and as anybody else.
 const UNSHARE_OPTIONS: [&[&str]; 2] =
     [&["--net", "--mount"], &["--map-root-user", "--net", "--mount"]];
 
-/// Whether this process is in the namespaces. If not, runs the test of this name there, after the shell command `prepare`
+/// Whether this process is in the namespaces. If not, runs the calling test there, after the shell command `prepare`
 /// and with these variables.
-pub fn enter_namespaces(test: &str, prepare: &str, variables: &[(&str, &str)]) -> bool {
+pub fn enter_namespaces(prepare: &str, variables: &[(&str, &str)]) -> bool {
     if std::env::var_os(IN_NAMESPACE_VAR).is_some() {
         return true;
     }
@@ -26,13 +29,11 @@ pub fn enter_namespaces(test: &str, prepare: &str, variables: &[(&str, &str)]) -
         probe.is_ok_and(|status| status.success())
     };
     let Some(options) = UNSHARE_OPTIONS.iter().find(works) else {
-        assert!(std::env::var("CI").is_err(), "network and mount namespaces are needed");
-        eprintln!("SKIPPED, NOTHING WAS TESTED: no network and mount namespaces");
+        skip_unless_ci("this needs network and mount namespaces");
         return false;
     };
     let mut command = unshare(options, "exec \"$@\"");
-    command.arg("sh").arg(std::env::current_exe().expect("this program"));
-    let status = command.args(["--exact", test, "--nocapture"]).env(IN_NAMESPACE_VAR, "1").status();
-    assert!(status.expect("unshare").success(), "it failed in the namespace");
+    let (code, _) = rerun_this_test(command.arg("sh").env(IN_NAMESPACE_VAR, "1"));
+    assert_eq!(code, Some(0), "the test failed in the namespaces");
     false
 }

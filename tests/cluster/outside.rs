@@ -5,9 +5,9 @@ use std::net::Ipv4Addr;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use hive_test_support::files::SecretMount;
 use hive_test_support::hive::{TestHive, http_code, password_auth};
 use hive_test_support::process::exe;
-use hive_test_support::secret_mount::SecretMount;
 use hive_test_support::wait;
 use redis_hive::cli::dev::nodes::NodePart;
 
@@ -41,9 +41,8 @@ fn run_check(ip: Ipv4Addr, local: &str) -> String {
 
 #[test]
 fn what_only_its_own_pod_can_use_is_not_ready_and_no_master() {
-    let test = "outside::what_only_its_own_pod_can_use_is_not_ready_and_no_master";
     // At other addresses than 127.0.0.0/8 a switchover needs a secret.
-    if !enter_namespaces(test, NETWORK_SETUP, &[("HIVE_SECRET", HIVE_SECRET)]) {
+    if !enter_namespaces(NETWORK_SETUP, &[("HIVE_SECRET", HIVE_SECRET)]) {
         return;
     }
     let secret = SecretMount::new(&[("secret", HIVE_SECRET)]);

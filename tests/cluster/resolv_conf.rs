@@ -4,8 +4,8 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 use std::process::Command;
 
 use hive_test_support::dns::{SERVICE, ServiceDns};
+use hive_test_support::files::SecretMount;
 use hive_test_support::process::exe;
-use hive_test_support::secret_mount::SecretMount;
 use serde_json::Value;
 
 use super::namespace::enter_namespaces;
@@ -30,11 +30,7 @@ fn an_odd_line_costs_only_itself() {
     let mount = SecretMount::new(&[("resolv.conf", "")]);
     let file = mount.path("resolv.conf").display().to_string();
     let prepare = format!("mount --bind \"${RESOLV_CONF_VAR}\" /etc/resolv.conf");
-    if !enter_namespaces(
-        "resolv_conf::an_odd_line_costs_only_itself",
-        &prepare,
-        &[(RESOLV_CONF_VAR, &file)],
-    ) {
+    if !enter_namespaces(&prepare, &[(RESOLV_CONF_VAR, &file)]) {
         return;
     }
     let file = std::env::var(RESOLV_CONF_VAR).expect("the mounted file");

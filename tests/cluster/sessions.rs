@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use hive_test_support::client::{Auth, connect};
 use hive_test_support::hive::{IDLE_SESSION_AGE, TestHive};
+use hive_test_support::process::StopOnDrop;
 use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
 use redis::Connection;
@@ -21,15 +22,6 @@ const MAX_CHANGES: usize = 20;
 
 fn query<T: redis::FromRedisValue>(to: &mut Connection, args: &[&str]) -> redis::RedisResult<T> {
     redis::cmd(args[0]).arg(&args[1..]).query(to)
-}
-
-/// Raises the flag when it goes, also in a failure: the threads of the test end then.
-struct SetOnDrop<'a>(&'a AtomicBool);
-
-impl Drop for SetOnDrop<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::SeqCst);
-    }
 }
 
 /// The log tells then why a session was cut.
@@ -94,7 +86,7 @@ fn assert_changes_unnoticed(mut hive: TestHive, shared: bool) {
     let proxies = HOSTS.map(|host| hive.write_addr(host));
     let mut unnoticed = 0;
     std::thread::scope(|scope| {
-        let _end = SetOnDrop(&counters.done);
+        let _end = StopOnDrop(&counters.done);
         for (n, proxy) in proxies.iter().cycle().take(6).enumerate() {
             let (counters, last) = (&counters, std::cell::Cell::new(None));
             scope.spawn(move || {

@@ -2,13 +2,12 @@
 
 use std::fs::OpenOptions;
 use std::io::Write as _;
-use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use hive_test_support::files::{TempDir, repo_root, temp_dir, write_script};
 use hive_test_support::hive::TestHive;
 use hive_test_support::keys::{assert_has_keys, write_keys};
-use hive_test_support::prerequisites::write_script;
 use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
 use hive_test_support::writer::WriterGroup;
@@ -32,7 +31,7 @@ const MAX_WRITE_OUTAGE: Duration = Duration::from_secs(8);
 /// What the API server and the controllers do, with real nodes for pods.
 struct FakeCluster {
     hive: TestHive,
-    dir: PathBuf,
+    dir: TempDir,
     deployment: Vec<u8>,
     stateful_set: Option<Vec<u8>>,
     /// Nodes that were told to stop.
@@ -43,8 +42,7 @@ struct FakeCluster {
 
 impl FakeCluster {
     fn new(hive: TestHive) -> FakeCluster {
-        let dir = std::env::temp_dir().join(format!("redis-hive-to-set-{}", std::process::id()));
-        std::fs::create_dir_all(&dir).expect("a folder");
+        let dir = temp_dir();
         write_script(&dir.join("kubectl"), FAKE_KUBECTL);
         // What would set the replicas back has no time to.
         std::os::unix::fs::symlink("/bin/true", dir.join("sleep")).expect("a link");
@@ -53,7 +51,7 @@ impl FakeCluster {
     }
 
     fn start_script(&self) -> Child {
-        let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("deploy/kubernetes/to-statefulset");
+        let script = repo_root().join("deploy/kubernetes/to-statefulset");
         let path = format!("{}:{}", self.dir.display(), std::env::var("PATH").unwrap_or_default());
         let mut command = Command::new(script);
         command.arg("redis-hive").env("PATH", path).env("CLUSTER", &self.dir);
@@ -144,12 +142,6 @@ impl FakeCluster {
             assert!(hive.stop(host, NodePart::Redis, TIMEOUT).expect("stop"), "its Redis stays");
             hive.remove(host).expect("remove");
         }
-    }
-}
-
-impl Drop for FakeCluster {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.dir);
     }
 }
 

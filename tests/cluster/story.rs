@@ -7,6 +7,7 @@ use std::time::Duration;
 use hive_status::problem::{Code, ProblemInfo};
 use hive_test_support::hive::{Agreement, TestHive};
 use hive_test_support::keys::write_keys;
+use hive_test_support::process::run_for_stdout;
 use hive_test_support::{http, metrics, prerequisites, promql, wait};
 use redis_hive::cli::dev::nodes::{HTTP_PORT, NodePart};
 
@@ -129,9 +130,6 @@ fn assert_changes_counted(hive: &TestHive, host: u8) {
     assert!(redis_up && peers_reachable, "{page}");
     if let Some(promtool) = prerequisites::find_tool("promtool") {
         let mut check = Command::new(promtool);
-        assert_eq!(
-            prerequisites::run_for_stdout(check.args(["check", "metrics"]), page.as_bytes()),
-            ""
-        );
+        assert_eq!(run_for_stdout(check.args(["check", "metrics"]), page.as_bytes()), "");
     }
 }

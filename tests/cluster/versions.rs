@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use hive_test_support::hive::{HiveOptions, TestHive};
 use hive_test_support::keys::{assert_all_have_keys, assert_has_keys, write_keys};
-use hive_test_support::process::exe;
+use hive_test_support::prerequisites::skip_unless_ci;
+use hive_test_support::process::{built_exe, exe};
 use hive_test_support::wait;
 use hive_test_support::writer::WriterGroup;
 use redis_hive::cli::dev::nodes::NodePart;
@@ -20,15 +21,13 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The released program; `None`, said loudly, where it was not built.
 pub fn released_exe() -> Option<PathBuf> {
-    let built = Path::new(env!("CARGO_BIN_EXE_redis-hive"));
+    let built = built_exe();
     let target = built.parent().and_then(Path::parent).expect("a folder of builds");
     let found = target.join("released/redis-hive");
     if found.is_file() {
         return Some(found);
     }
-    let missing = "the released version is missing: run tests/released";
-    assert!(std::env::var("CI").as_deref() != Ok("true"), "{missing}");
-    eprintln!("SKIPPED, NOTHING WAS TESTED: {missing}");
+    skip_unless_ci("the released version is missing: run tests/released");
     None
 }
 

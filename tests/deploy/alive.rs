@@ -1,12 +1,13 @@
 //! The liveness probe of Redis: any answer is life, also an error.
 
-use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use hive_test_support::certificates::{CertFiles, CertificateAuthority, cert_file_contents};
-use hive_test_support::prerequisites::write_script;
-use hive_test_support::redis_server::{RedisServer, binary};
+use hive_test_support::files::{TempDir, temp_dir, write_script};
+use hive_test_support::prerequisites::find_server;
+use hive_test_support::process::ChildGuard;
+use hive_test_support::redis_server::RedisServer;
 use hive_test_support::wait;
 
 use super::render::{self, containers, workloads};
@@ -17,23 +18,21 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The command of the manifests, as the kubelet runs it in the container of a server.
 struct LivenessProbe {
     command: Vec<String>,
-    dir: PathBuf,
+    dir: TempDir,
 }
 
 impl LivenessProbe {
-    fn new(name: &str) -> Option<LivenessProbe> {
+    fn new() -> Option<LivenessProbe> {
         let base = &render::overlay("base")?.objects;
         let mut all = workloads(base).flat_map(containers);
         let redis = all.find(|container| container["name"] == "redis").expect("a Redis");
         let args = redis["livenessProbe"]["exec"]["command"].as_array().expect("a command");
         let command = args.iter().map(|arg| arg.as_str().expect("text").to_owned()).collect();
-        let dir =
-            std::env::temp_dir().join(format!("redis-hive-alive-{}-{name}", std::process::id()));
-        std::fs::create_dir_all(&dir).expect("a folder");
+        let dir = temp_dir();
         Some(LivenessProbe { command, dir })
     }
 
-    fn start(&self, server: &RedisServer) -> Child {
+    fn start(&self, server: &RedisServer) -> ChildGuard {
         // In its container the server is at the usual address.
         let client = self.dir.join("redis-cli");
         let system_path = std::env::var("PATH").unwrap_or_default();
@@ -46,7 +45,7 @@ impl LivenessProbe {
         command
             .args(&self.command[1..])
             .env("PATH", format!("{}:{system_path}", self.dir.display()));
-        command.stdin(Stdio::null()).stdout(Stdio::null()).spawn().expect("a shell")
+        ChildGuard::spawn(command.stdin(Stdio::null()).stdout(Stdio::null()))
     }
 
     /// Whether the command ends well, before the server would count as silent.
@@ -54,22 +53,14 @@ impl LivenessProbe {
         let mut child = self.start(server);
         let exited = || child.try_wait().expect("it can be asked");
         let status = wait::try_within("the probe exits", PROBE_TIMEOUT, exited);
-        let _ = child.kill();
-        child.wait().expect("it ends");
         status.is_ok_and(|status| status.success())
-    }
-}
-
-impl Drop for LivenessProbe {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.dir);
     }
 }
 
 #[test]
 fn only_a_silent_server_fails_the_probe() {
-    let Some(redis) = binary("redis-system") else { return };
-    let Some(probe) = LivenessProbe::new("plain") else { return };
+    let Some(redis) = find_server("redis-system") else { return };
+    let Some(probe) = LivenessProbe::new() else { return };
     let fenced = RedisServer::fenced(&redis);
     assert!(probe.succeeds(&fenced), "a replica without a master");
 
@@ -95,8 +86,8 @@ fn only_a_silent_server_fails_the_probe() {
 /// The same command, without certificates.
 #[test]
 fn a_server_with_tls_is_alive_too() {
-    let Some(redis) = binary("redis-system") else { return };
-    let Some(probe) = LivenessProbe::new("tls") else { return };
+    let Some(redis) = find_server("redis-system") else { return };
+    let Some(probe) = LivenessProbe::new() else { return };
     let authority = CertificateAuthority::new("alive");
     for (name, text) in cert_file_contents(&authority.pem, &authority.identity(&[])) {
         std::fs::write(probe.dir.join(name), text).expect("a file");

@@ -4,9 +4,11 @@
 use std::path::Path;
 use std::process::Command;
 
+use hive_test_support::files::repo_root;
+
 #[test]
 fn a_clone_with_windows_line_ends_is_the_same() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let root = repo_root();
     if !root.join(".git").exists() {
         return; // A source archive: nobody clones it.
     }

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt as _;
-use std::path::PathBuf;
 use std::process::{Command, Output};
 
-use hive_test_support::prerequisites::{repo_root, run_command, run_for_stdout, write_script};
+use hive_test_support::files::{TempDir, repo_root, temp_dir, write_script};
+use hive_test_support::process::{run_command, run_for_stdout};
 use serde_json::Value;
 
 use super::render::parse_yaml;
@@ -169,13 +169,11 @@ fn their_settings_are_taken_without_a_warning() {
 }
 
 /// Runs a copy of `secrets` in a folder of its own, with a `docker` that lists this container.
-struct SecretsScript(PathBuf);
+struct SecretsScript(TempDir);
 
 impl SecretsScript {
-    fn new(name: &str, container: &str) -> SecretsScript {
-        let dir = format!("redis-hive-secrets-{}-{name}", std::process::id());
-        let dir = std::env::temp_dir().join(dir);
-        std::fs::create_dir_all(&dir).expect("a folder");
+    fn new(container: &str) -> SecretsScript {
+        let dir = temp_dir();
         std::fs::copy(repo_root().join("deploy/compose/secrets"), dir.join("secrets"))
             .expect("a copy");
         // Those of this machine may know a real hive.
@@ -198,15 +196,9 @@ impl SecretsScript {
     }
 }
 
-impl Drop for SecretsScript {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.0);
-    }
-}
-
 #[test]
 fn secrets_are_made_once_and_closed() {
-    let secrets = SecretsScript::new("once", "");
+    let secrets = SecretsScript::new("");
     assert!(secrets.run().status.success());
     let [password, secret] = secrets.read_compose_file();
     assert!(password.len() == 64 && secret.len() == 64 && password != secret);
@@ -220,7 +212,7 @@ fn secrets_are_made_once_and_closed() {
 /// Compose takes the containers of another folder for its own, and replaces all of them at once.
 #[test]
 fn a_second_folder_gets_no_secrets_while_the_hive_runs() {
-    let secrets = SecretsScript::new("second", "0123456789ab\\n");
+    let secrets = SecretsScript::new("0123456789ab\\n");
     let refused = secrets.run();
     assert!(!refused.status.success() && !secrets.0.join("secret").exists());
     let reason = String::from_utf8_lossy(&refused.stderr).into_owned();

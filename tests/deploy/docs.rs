@@ -2,12 +2,14 @@
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::symlink;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
+use hive_test_support::files::{TempDir, repo_root, temp_dir};
 use hive_test_support::markdown::{CodeBlock, Document, code_blocks, documents};
-use hive_test_support::prerequisites::{find_tool, repo_root, run_command, run_for_stdout};
-use hive_test_support::redis_server::{RedisServer, binary};
+use hive_test_support::prerequisites::{find_server, find_tool};
+use hive_test_support::process::{built_exe, run_command, run_for_stdout};
+use hive_test_support::redis_server::RedisServer;
 
 use super::scripts::tracked_files;
 
@@ -68,7 +70,7 @@ fn forbidden_reason(line: &str) -> Option<&'static str> {
 
 /// A folder as a reader has it who has cloned the project, with nothing but its `deploy` in it.
 struct Sandbox {
-    dir: PathBuf,
+    dir: TempDir,
     path: String,
     old: RedisServer,
     new: RedisServer,
@@ -76,11 +78,10 @@ struct Sandbox {
 
 impl Sandbox {
     /// `None` where a program is missing, which is said loudly.
-    fn new(name: &str) -> Option<Sandbox> {
-        let redis = binary("redis-system")?;
+    fn new() -> Option<Sandbox> {
+        let redis = find_server("redis-system")?;
         let (kubectl, helm) = (find_tool("kubectl-1.34")?, find_tool("helm-4")?);
-        let dir =
-            std::env::temp_dir().join(format!("redis-hive-docs-{}-{name}", std::process::id()));
+        let dir = temp_dir();
         std::fs::create_dir_all(dir.join("bin")).expect("a folder");
         symlink(repo_root().join("deploy"), dir.join("deploy")).expect("a link");
         // Pages about a running hive use the files that its installation made.
@@ -88,7 +89,7 @@ impl Sandbox {
         {
             std::fs::write(dir.join(file), text).expect("a file");
         }
-        let hive = PathBuf::from(env!("CARGO_BIN_EXE_redis-hive"));
+        let hive = built_exe();
         for (program, path) in [("kubectl", kubectl), ("helm", helm), ("redis-hive", hive)] {
             symlink(path, dir.join("bin").join(program)).expect("a link");
         }
@@ -124,12 +125,6 @@ impl Sandbox {
         let output = run_command(&mut bash, block.text.as_bytes());
         let printed = [output.stdout, output.stderr].concat();
         output.status.success().then_some(()).ok_or(String::from_utf8_lossy(&printed).into_owned())
-    }
-}
-
-impl Drop for Sandbox {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.dir);
     }
 }
 
@@ -211,7 +206,7 @@ fn commands_that_need_no_cluster_work() {
         let mut sandbox = None;
         for block in runs {
             if sandbox.is_none() {
-                sandbox = Sandbox::new(&name.replace('/', "-"));
+                sandbox = Sandbox::new();
             }
             let Some(sandbox) = &sandbox else { return };
             let output = sandbox.run_block(block);
@@ -220,7 +215,7 @@ fn commands_that_need_no_cluster_work() {
         }
     }
     assert!(block_count > 5, "commands are found: {block_count}");
-    let Some(sandbox) = Sandbox::new("faulty") else { return };
+    let Some(sandbox) = Sandbox::new() else { return };
     let faulty = CodeBlock { info: "sh run", line: 1, text: "false | true\n".to_owned() };
     assert!(sandbox.run_block(&faulty).is_err(), "a command that fails is seen");
 }

@@ -2,7 +2,8 @@
 
 use std::process::Command;
 
-use hive_test_support::prerequisites::{repo_root, run_command, run_for_stdout};
+use hive_test_support::files::repo_root;
+use hive_test_support::process::{run_command, run_for_stdout};
 
 use super::helm::chart;
 

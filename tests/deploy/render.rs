@@ -6,7 +6,9 @@ use std::process::Command;
 use std::sync::{Mutex, OnceLock};
 
 use clap::Args as _;
-use hive_test_support::prerequisites::{find_tool, repo_root, run_for_stdout};
+use hive_test_support::files::{repo_root, temp_dir};
+use hive_test_support::prerequisites::find_tool;
+use hive_test_support::process::run_for_stdout;
 use serde_json::{Value, json};
 
 use super::schemas::{KUBE_VERSIONS, validate};
@@ -107,17 +109,14 @@ fn kustomize(program: &str, folder: &Path) -> Option<String> {
 }
 
 /// What a kustomization makes that finds `deploy/kubernetes` in `kubernetes`, and these files beside it.
-pub fn render_custom(name: &str, kustomization: &str, files: &[(&str, &str)]) -> Option<String> {
-    let dir = std::env::temp_dir().join(format!("redis-hive-{name}-{}", std::process::id()));
-    std::fs::create_dir_all(&dir).expect("a folder");
+pub fn render_custom(kustomization: &str, files: &[(&str, &str)]) -> Option<String> {
+    let dir = temp_dir();
     // kustomize takes relative paths only.
     std::os::unix::fs::symlink(kubernetes_dir(), dir.join("kubernetes")).expect("a link");
     for (file, text) in [("kustomization.yaml", kustomization)].iter().chain(files) {
         std::fs::write(dir.join(file), text).expect("a file");
     }
-    let manifests = kustomize("kubectl-1.34", &dir);
-    std::fs::remove_dir_all(&dir).expect("it is there");
-    manifests
+    kustomize("kubectl-1.34", &dir)
 }
 
 /// What an overlay makes with further components, each a name.
@@ -127,14 +126,13 @@ pub fn render_with_components(overlay: &str, components: &[&str]) -> Option<Vec<
         "resources": [format!("kubernetes/{overlay}")],
         "components": components.iter().map(component_path).collect::<Vec<_>>(),
     });
-    parse_yaml(&render_custom(&components.join("-"), &text.to_string(), &[])?)
-        .map(without_zero_replicas)
+    parse_yaml(&render_custom(&text.to_string(), &[])?).map(without_zero_replicas)
 }
 
 /// An application with the component that adds a proxy.
 fn render_with_proxy(application: &Value) -> Option<String> {
     let text = json!({"resources": ["shop.yaml"], "components": ["kubernetes/components/proxy"]});
-    render_custom("proxy", &text.to_string(), &[("shop.yaml", &application.to_string())])
+    render_custom(&text.to_string(), &[("shop.yaml", &application.to_string())])
 }
 
 fn render_overlay(folder: &Path) -> Option<Rendered> {

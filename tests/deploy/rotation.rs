@@ -1,12 +1,14 @@
 //! Secrets are changed as the document says, with a cluster that is played.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
 use hive_test_support::certificates::{CertFiles, CertificateAuthority, cert_file_contents};
+use hive_test_support::files::{TempDir, temp_dir, write_script};
 use hive_test_support::markdown::{code_blocks, documents};
-use hive_test_support::prerequisites::{run_for_stdout, write_script};
-use hive_test_support::redis_server::{RedisServer, binary};
+use hive_test_support::prerequisites::find_server;
+use hive_test_support::process::run_for_stdout;
+use hive_test_support::redis_server::RedisServer;
 
 const OLD_SECRET: &str = r#"the "old" \n one"#;
 const NEW_SECRET: &str = r#"a \\ "new" $one 'too'"#;
@@ -38,13 +40,12 @@ const FAKE_OPENSSL: &str = "#!/bin/sh\ncat next\n";
 
 /// Somebody's folder, with the programs that the document calls.
 struct OperatorShell {
-    dir: PathBuf,
+    dir: TempDir,
 }
 
 impl OperatorShell {
-    fn new(name: &str) -> OperatorShell {
-        let process = std::process::id();
-        let dir = std::env::temp_dir().join(format!("redis-hive-rotation-{process}-{name}"));
+    fn new() -> OperatorShell {
+        let dir = temp_dir();
         std::fs::create_dir_all(dir.join("bin")).expect("a folder");
         let shell = OperatorShell { dir };
         for (program, text) in
@@ -83,7 +84,7 @@ impl OperatorShell {
 
     /// A server in the pod, which asks for the old password.
     fn start_server(&self, tls: bool) -> Option<RedisServer> {
-        let redis = binary("redis-system")?;
+        let redis = find_server("redis-system")?;
         let server = if tls {
             let authority = CertificateAuthority::new("the CA of this pod");
             let identity = authority.identity(&[]);
@@ -102,12 +103,6 @@ impl OperatorShell {
         server.query(&["ACL", "SETUSER", "hive", "on", &format!(">{OLD_SECRET}")]);
         server.query(&["CONFIG", "SET", "requirepass", OLD_SECRET]);
         Some(server)
-    }
-}
-
-impl Drop for OperatorShell {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.dir);
     }
 }
 
@@ -138,7 +133,7 @@ fn the_password_is_rotated_as_documented() {
     let at = commands.iter().position(|block| block.contains("tls=")).expect("a block about TLS");
     let about_tls = commands.remove(at);
     for tls in [false, true] {
-        let shell = OperatorShell::new(if tls { "tls" } else { "plain" });
+        let shell = OperatorShell::new();
         let Some(server) = shell.start_server(tls) else { return };
         let first = if tls { about_tls.as_str() } else { "" };
         let script = with_own_user(&[first, &commands.concat()].concat());
@@ -158,7 +153,7 @@ fn the_password_is_rotated_as_documented() {
 
 #[test]
 fn the_secret_of_the_nodes_is_rotated_as_documented() {
-    let shell = OperatorShell::new("nodes");
+    let shell = OperatorShell::new();
     shell.run(&section_commands("### A new secret of the nodes\n").concat(), "");
     assert_eq!(shell.mounted_secret("hive-secret"), NEW_SECRET);
     assert_eq!(shell.mounted_secret("view-secret"), OLD_SECRET, "other keys stay");

@@ -3,8 +3,10 @@
 use std::collections::BTreeSet;
 use std::process::{Command, Output};
 
+use hive_test_support::files::{repo_root, temp_dir};
 use hive_test_support::markdown::code_blocks;
-use hive_test_support::prerequisites::{find_tool, repo_root, run_command};
+use hive_test_support::prerequisites::find_tool;
+use hive_test_support::process::run_command;
 
 use super::render;
 
@@ -16,15 +18,10 @@ pub const OLD_KUBE_VERSIONS: [&str; 2] = ["1.25", "1.28"];
 /// Holds manifests against the schemas of one version.
 pub fn validate(version: &str, manifests: &str) -> Option<Output> {
     let program = find_tool("kubernetes-validate")?;
-    let file = std::env::temp_dir().join(format!(
-        "redis-hive-{}-{:?}.yaml",
-        std::process::id(),
-        std::thread::current().id()
-    ));
-    std::fs::write(&file, manifests).expect("a file");
+    let dir = temp_dir();
+    let file = dir.write("manifests.yaml", manifests);
     let output =
         run_command(Command::new(program).args(["--strict", "-k", version]).arg(&file), b"");
-    std::fs::remove_file(file).expect("it is there");
     Some(output)
 }
 

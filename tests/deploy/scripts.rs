@@ -3,7 +3,9 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-use hive_test_support::prerequisites::{find_tool, repo_root, run_command};
+use hive_test_support::files::repo_root;
+use hive_test_support::prerequisites::find_tool;
+use hive_test_support::process::run_command;
 
 use super::render;
 

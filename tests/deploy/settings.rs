@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use clap::Args as _;
 use hive_config::{Flags, Outside};
-use hive_test_support::prerequisites::repo_root;
+use hive_test_support::files::repo_root;
 use hive_test_support::settings::config_from_flags;
 use secrecy::SecretString;
 use serde_json::{Value, json};

@@ -2,7 +2,8 @@
 
 use std::process::{Command, Output};
 
-use hive_test_support::prerequisites::{repo_root, run_command, write_script};
+use hive_test_support::files::{repo_root, temp_dir, write_script};
+use hive_test_support::process::run_command;
 
 /// Keeps replicas in files and writes down its arguments. `sleep` is the time in which others act.
 const FAKE_KUBECTL: &str = r#"#!/bin/sh
@@ -17,9 +18,8 @@ esac
 "#;
 
 /// Runs the script for a Deployment of three pods; what it asked for, and how it ended.
-fn run_migration(name: &str, concurrent_action: &str) -> (String, Output) {
-    let dir = std::env::temp_dir().join(format!("redis-hive-set-{}-{name}", std::process::id()));
-    std::fs::create_dir_all(&dir).expect("a folder");
+fn run_migration(concurrent_action: &str) -> (String, Output) {
+    let dir = temp_dir();
     for (program, text) in
         [("kubectl", FAKE_KUBECTL), ("sleep", &format!("#!/bin/sh\n{concurrent_action}\n"))]
     {
@@ -31,14 +31,13 @@ fn run_migration(name: &str, concurrent_action: &str) -> (String, Output) {
     script.arg("hive").current_dir(&dir).env("PATH", path);
     let output = run_command(&mut script, b"kind: StatefulSet\nspec:\n  replicas: 3\n");
     let kubectl_calls = std::fs::read_to_string(dir.join("asked")).expect("it asked");
-    std::fs::remove_dir_all(dir).expect("it is there");
     (kubectl_calls, output)
 }
 
 /// Before it deletes an object, Helm reads this annotation.
 #[test]
 fn helm_rollback_keeps_the_statefulset() {
-    let (kubectl_calls, output) = run_migration("helm", ":");
+    let (kubectl_calls, output) = run_migration(":");
     assert!(output.status.success(), "{output:?}");
     let is_keep_annotation =
         |line: &str| line.starts_with("annotate") && line.contains("resource-policy=keep");
@@ -49,7 +48,7 @@ fn helm_rollback_keeps_the_statefulset() {
 /// Four nodes, of which two are no majority.
 #[test]
 fn no_pod_is_added_while_argo_cd_restores_the_deployment() {
-    let (kubectl_calls, output) = run_migration("argo", "echo 3 >deployment");
+    let (kubectl_calls, output) = run_migration("echo 3 >deployment");
     assert!(
         !output.status.success() && !kubectl_calls.contains("scale statefulset"),
         "{kubectl_calls}"

@@ -1,45 +1,15 @@
 //! The scripts that let the hive go before its Redis.
 
 use std::net::TcpListener;
-use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use hive_test_support::files::{TempDir, repo_root, temp_dir, write_script};
 use hive_test_support::markdown::{code_blocks, documents};
 use hive_test_support::ports::free_ports;
-use hive_test_support::prerequisites::{repo_root, write_script};
+use hive_test_support::process::{ChildGuard, send_signal};
 use hive_test_support::wait;
-
-/// Ended when dropped.
-struct ChildGuard(Child);
-
-impl Drop for ChildGuard {
-    fn drop(&mut self) {
-        // It may have ended by itself.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
-impl ChildGuard {
-    fn start(command: &mut Command) -> ChildGuard {
-        ChildGuard(
-            command
-                .stdin(Stdio::null())
-                .spawn()
-                .unwrap_or_else(|error| panic!("{command:?}: {error}")),
-        )
-    }
-
-    fn has_exited(&mut self) -> bool {
-        self.0.try_wait().expect("it can be asked").is_some()
-    }
-
-    fn terminate(&self) {
-        let pid = self.0.id().to_string();
-        assert!(Command::new("kill").args(["-TERM", &pid]).status().expect("kill runs").success());
-    }
-}
+use rustix::process::Signal;
 
 fn port_of(listener: &TcpListener) -> u16 {
     listener.local_addr().expect("an address").port()
@@ -53,8 +23,9 @@ fn the_pre_stop_waits_until_no_port_of_the_hive_listens() {
     let http =
         TcpListener::bind("[::1]:0").or_else(|_| TcpListener::bind("127.0.0.1:0")).expect("a port");
     let ports = format!("{} {}", port_of(&peer), port_of(&http));
-    let mut waiting =
-        ChildGuard::start(Command::new("sh").arg(&script).env("WATCHED_PORTS", ports));
+    let mut waiting = ChildGuard::spawn(
+        Command::new("sh").arg(&script).env("WATCHED_PORTS", ports).stdin(Stdio::null()),
+    );
     let round = Duration::from_millis(500);
     for listener in [peer, http] {
         let description = format!("the script waits for port {}", port_of(&listener));
@@ -69,7 +40,7 @@ fn the_pre_stop_returns_at_once_where_no_hive_is() {
     let script = repo_root().join("deploy/kubernetes/components/old-clusters/wait-for-hive.sh");
     let [free] = free_ports::<1>();
     let mut waiting =
-        ChildGuard::start(Command::new("sh").arg(&script).env("WATCHED_PORTS", free.to_string()));
+        ChildGuard::spawn(Command::new("sh").arg(&script).env("WATCHED_PORTS", free.to_string()));
     wait::until("it returns", || waiting.has_exited());
 }
 
@@ -78,19 +49,18 @@ const SLOW_PS4: &str = "$(sleep 0.1)";
 
 /// A node of one container with two programs that write down what happens to them, and end with their folder.
 struct FakeNode {
-    dir: PathBuf,
+    dir: TempDir,
     process: ChildGuard,
 }
 
 impl FakeNode {
-    fn start(name: &str) -> FakeNode {
-        FakeNode::start_with(name, ":", &[])
+    fn start() -> FakeNode {
+        FakeNode::start_with(":", &[])
     }
 
     /// `begins`: what the hive does first. `options`: those of the shell.
-    fn start_with(name: &str, on_start: &str, options: &[&str]) -> FakeNode {
-        let dir = std::env::temp_dir().join(format!("redis-hive-{}-{name}", std::process::id()));
-        std::fs::create_dir_all(&dir).expect("a folder");
+    fn start_with(on_start: &str, options: &[&str]) -> FakeNode {
+        let dir = temp_dir();
         let program = |name: &str, on_start: &str, end: &str| {
             let script = format!(
                 "#!/bin/sh\ntrap 'echo {name} told >>events; {end}; echo {name} ends >>events; exit 7' TERM\n\
@@ -101,11 +71,12 @@ impl FakeNode {
         program("redis", ":", ":");
         // It lives on for longer than the script looks away.
         program("hive", on_start, "sleep 1.5");
-        let process = ChildGuard::start(
+        let process = ChildGuard::spawn(
             Command::new("sh")
                 .args(options)
                 .arg(repo_root().join("deploy/compose/start-node.sh"))
                 .current_dir(&dir)
+                .stdin(Stdio::null())
                 .env("PS4", SLOW_PS4)
                 .env("START_REDIS", dir.join("redis"))
                 .env("HIVE", dir.join("hive")),
@@ -137,14 +108,8 @@ impl FakeNode {
     fn assert_stops_in_order(&mut self) {
         wait::until("it ends", || self.process.has_exited());
         assert_eq!(self.shutdown_events(), ["hive told", "hive ends", "redis told", "redis ends"]);
-        let code = self.process.0.wait().expect("it ended").code();
+        let code = self.process.wait().expect("it ended").code();
         assert_eq!(code, Some(7), "the exit code of the hive");
-    }
-}
-
-impl Drop for FakeNode {
-    fn drop(&mut self) {
-        std::fs::remove_dir_all(&self.dir).expect("it is there");
     }
 }
 
@@ -165,22 +130,22 @@ fn systemd_gives_a_node_as_much_time_as_kubernetes() {
 
 #[test]
 fn a_node_in_one_container_stops_its_hive_first() {
-    let mut node = FakeNode::start("told");
-    node.process.terminate();
+    let mut node = FakeNode::start();
+    send_signal(node.process.id(), Signal::TERM);
     node.assert_stops_in_order();
 }
 
 #[test]
 fn a_node_in_one_container_can_be_stopped_while_it_starts() {
-    FakeNode::start_with("starts", "kill -TERM $PPID", &["-x"]).assert_stops_in_order();
+    FakeNode::start_with("kill -TERM $PPID", &["-x"]).assert_stops_in_order();
 }
 
 #[test]
 fn a_node_in_one_container_ends_with_either_program() {
     for (dies, other) in [("redis", "hive"), ("hive", "redis")] {
-        let mut node = FakeNode::start(&format!("{dies}-dies"));
+        let mut node = FakeNode::start();
         let pid = node.pid(dies).expect("it runs");
-        assert!(Command::new("kill").args(["-KILL", &pid]).status().expect("kill runs").success());
+        send_signal(pid.parse().expect("a process id"), Signal::KILL);
         wait::until("it ends", || node.process.has_exited());
         assert_eq!(node.shutdown_events(), [format!("{other} told"), format!("{other} ends")]);
     }

@@ -7,11 +7,11 @@ use hive_status::problem::{Code, Problem, sort_by_cause};
 use hive_status::{
     Diagnosis, MembersStatus, RestoreFromStatus, StandbyStatus, SyncReplicasStatus, SyncWait,
 };
-use hive_test_support::markdown::project_root;
+use hive_test_support::files::repo_root;
 use serde_json::Value;
 
 fn json_document() -> String {
-    std::fs::read_to_string(project_root().join("docs/json.md")).expect("the document")
+    std::fs::read_to_string(repo_root().join("docs/json.md")).expect("the document")
 }
 
 /// The names in the first column of the table under this heading.
@@ -82,7 +82,7 @@ fn finding_ids(source: &str) -> impl Iterator<Item = String> {
 
 #[test]
 fn every_id_of_a_finding_is_listed_and_no_other() {
-    let source = std::fs::read_to_string(project_root().join("src/cli/check.rs"));
+    let source = std::fs::read_to_string(repo_root().join("src/cli/check.rs"));
     let found: BTreeSet<String> = finding_ids(&source.expect("a source")).collect();
     assert!(found.len() > 20, "{found:?}");
     let listed = listed_names(&json_document(), "## `redis-hive check --json`");

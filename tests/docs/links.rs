@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use hive_test_support::markdown::{Document, documents, project_root, prose_lines};
+use hive_test_support::files::repo_root;
+use hive_test_support::markdown::{Document, documents, prose_lines};
 
 /// The targets of the links in a line, those to other sites left out.
 fn link_targets(line: &str) -> Vec<&str> {
@@ -46,7 +47,7 @@ fn link_error(document: &Document, target: &str) -> Option<String> {
     let (path, anchor) = target.split_once('#').map_or((target, None), |(p, a)| (p, Some(a)));
     let folder = document.path.parent().unwrap_or(Path::new(""));
     let file = if path.is_empty() { document.path.clone() } else { folder.join(path) };
-    let file = project_root().join(file);
+    let file = repo_root().join(file);
     if !file.exists() {
         return Some(format!("there is no {path}"));
     }

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use hive_test_support::files::repo_root;
 use hive_test_support::log_events::{LogEvent, LogEvents, documented_events};
-use hive_test_support::markdown::project_root;
 
 /// Collects the lines that the sources log, from the arguments of their macros.
 fn collect_log_calls(folder: &Path, kinds: &mut LogEvents) {
@@ -78,7 +78,7 @@ fn split_arguments(call: &str) -> Vec<String> {
 #[test]
 fn every_line_is_documented_and_every_documented_line_is_written() {
     let (documented, mut written) = (documented_events(), LogEvents::new());
-    collect_log_calls(&project_root().join("src"), &mut written);
+    collect_log_calls(&repo_root().join("src"), &mut written);
     assert!(written.len() > 40, "lines are found: {written:?}");
     for (event, kind) in &written {
         assert_eq!(documented.get(event), Some(kind), "docs/logs.md lacks: {event}");

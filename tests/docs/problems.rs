@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use hive_status::problem::{Code, ProblemInfo, Severity};
-use hive_test_support::markdown::project_root;
+use hive_test_support::files::repo_root;
 
 /// With this variable set the test writes the tables instead of comparing them.
 const WRITE_TABLE_ENV: &str = "HIVE_WRITE_TABLE";
@@ -45,7 +45,7 @@ fn problem_tables() -> String {
 
 #[test]
 fn the_document_explains_every_problem() {
-    let file = project_root().join("docs/operations.md");
+    let file = repo_root().join("docs/operations.md");
     let old = std::fs::read_to_string(&file).expect("the document");
     let (before, rest) = old.split_once(PROBLEM_MARKERS[0]).expect("the tables begin");
     let (documented, after) = rest.split_once(PROBLEM_MARKERS[1]).expect("the tables end");

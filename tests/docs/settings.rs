@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::path::PathBuf;
 
 use clap::{Arg, Command, CommandFactory as _};
-use hive_test_support::markdown::project_root;
+use hive_test_support::files::repo_root;
 use redis_hive::cli::args::Cli;
 
 /// With this variable set the test writes the tables instead of comparing them.
@@ -14,7 +14,7 @@ const WRITE_TABLE_ENV: &str = "HIVE_WRITE_TABLE";
 const SETTINGS_MARKERS: [&str; 2] = ["<!-- settings: begin -->\n", "<!-- settings: end -->\n"];
 
 fn settings_document_path() -> PathBuf {
-    project_root().join("docs/configuration.md")
+    repo_root().join("docs/configuration.md")
 }
 
 /// What a person may give to a command.

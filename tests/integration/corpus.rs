@@ -2,8 +2,9 @@
 //! The damage is the same in every run.
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
+use hive_test_support::files::repo_root;
 use hive_test_support::fuzz_targets;
 use hive_test_support::rng::Rng;
 
@@ -45,7 +46,7 @@ macro_rules! replayed {
 replayed!(config, frames, handshake, http, info, replies, requests);
 
 fn repo_path(path: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join(path)
+    repo_root().join(path)
 }
 
 /// The names in a directory, without endings; hidden ones do not count.

@@ -5,8 +5,10 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use hive_test_support::prerequisites::find_server;
+use hive_test_support::process::StopOnDrop;
 use hive_test_support::rng::Rng;
-use hive_test_support::{redis_server, wait};
+use hive_test_support::wait;
 
 use crate::fake::{RespClient, encode_request};
 use crate::pair::{CrashKind, MasterChange, ReplicatedPair};
@@ -108,7 +110,7 @@ fn run_client(proxy: SocketAddr, client_id: usize, seed: u64, stop: &AtomicBool,
 
 /// Runs clients, and these changes one after the other. Returns how many sessions there were, and how many were cut.
 fn run_checker(share: bool, next_change: fn(&mut Rng) -> MasterChange) -> Option<(u64, u64)> {
-    let (binary, seed) = (redis_server::binary("redis-system")?, seed());
+    let (binary, seed) = (find_server("redis-system")?, seed());
     let mut pair = ReplicatedPair::start_with(&binary, |settings| settings.shared_pool = share);
     let (stop, totals, mut rng) = (AtomicBool::new(false), Totals::default(), Rng::new(seed));
     std::thread::scope(|scope| {

@@ -6,7 +6,8 @@ use std::path::Path;
 
 use commands::{COMMAND_EFFECTS, ChannelKind, CommandEffect, SessionSetting, is_read_only};
 use hive_proxy::commands;
-use hive_test_support::redis_server::{RedisServer, SERVER_NAMES, installed_servers};
+use hive_test_support::prerequisites::{SERVER_NAMES, installed_servers};
+use hive_test_support::redis_server::RedisServer;
 
 /// Commands that somebody has looked at, and that leave nothing behind in the connection.
 const REVIEWED: &str = include_str!("reviewed.txt");

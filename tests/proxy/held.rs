@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use hive_election::Route;
+use hive_test_support::process::StopOnDrop;
 use hive_test_support::wait;
 
 use crate::support::*;

@@ -4,6 +4,7 @@ use std::io::{Read, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use hive_test_support::process::StopOnDrop;
 use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
 

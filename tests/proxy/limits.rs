@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use hive_election::Route;
 use hive_proxy::ProxySettings;
+use hive_test_support::process::StopOnDrop;
 use hive_test_support::settings::proxy_settings;
 use hive_test_support::wait::TIMEOUT;
 
@@ -185,7 +186,7 @@ struct LowFdProxy {
 impl LowFdProxy {
     fn start() -> LowFdProxy {
         let mut sh = Command::new("sh");
-        sh.args(["-c", "ulimit -n 64; exec \"$0\" \"$@\""]).arg(std::env::current_exe().unwrap());
+        sh.args(["-c", "ulimit -n 64; exec \"$0\" \"$@\""]);
         let unused_addr = SocketAddr::from((Ipv4Addr::LOCALHOST, 9));
         let mut child = ChildTest::start(&mut sh, "limits::child_with_few", unused_addr);
         let port = child.read_number("port=") as u16;

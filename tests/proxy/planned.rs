@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use hive_election::MovePolicy;
 use hive_proxy::CloseReason;
+use hive_test_support::process::StopOnDrop;
 use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
 

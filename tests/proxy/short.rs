@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use hive_test_support::prerequisites::skip_unless_ci;
 use hive_test_support::wait;
 
 use crate::support::*;
@@ -32,11 +33,9 @@ fn short_connections_use_up_no_ports() {
     let mut probe = Command::new("unshare");
     let probe = probe.args(["-rn", "sh", "-ec", &script, "sh", "true"]).stderr(Stdio::null());
     if !probe.status().is_ok_and(|status| status.success()) {
-        assert!(std::env::var_os("CI").is_none(), "CI needs user namespaces, ip and sysctl");
-        eprintln!("SKIPPED, NOTHING WAS TESTED: no network namespace can be made");
+        skip_unless_ci("this needs user namespaces, ip and sysctl");
         return;
     }
-    namespace_command.arg(std::env::current_exe().unwrap());
     let unused_addr = SocketAddr::from((Ipv4Addr::LOCALHOST, 1));
     ChildTest::start(&mut namespace_command, "short::child_with_few_ports", unused_addr)
         .assert_success();

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, mpsc};
 use std::time::{Duration, Instant};
 
 use hive_election::Route;
+use hive_test_support::prerequisites::has_program;
 use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
 
@@ -335,7 +336,7 @@ fn clients_that_go_while_held_are_forgotten() {
 fn out_of_descriptors_it_copies() {
     let server = echo_server();
     let mut sh = Command::new("sh");
-    sh.args(["-c", "ulimit -n 64; exec \"$0\" \"$@\""]).arg(std::env::current_exe().unwrap());
+    sh.args(["-c", "ulimit -n 64; exec \"$0\" \"$@\""]);
     let mut child = ChildTest::start(&mut sh, "splice::child_that_splices", server.addr);
     let client = child.client();
     round_trip(&client);
@@ -351,7 +352,7 @@ fn out_of_descriptors_it_copies() {
 /// first call that fails stands for all of a while.
 #[test]
 fn where_splice_is_refused_it_copies() {
-    if !has_strace() {
+    if !has_program("strace") {
         return;
     }
     for error in ["EPERM", "EINVAL", "ENOSYS"] {
@@ -359,7 +360,7 @@ fn where_splice_is_refused_it_copies() {
         let mut strace = Command::new("strace");
         let inject = format!("inject=splice:error={error}");
         strace.args(["-f", "-qq", "-e", "signal=none", "-e", "trace=splice", "-e", &inject]);
-        strace.args(["-o", "/dev/null"]).arg(std::env::current_exe().unwrap());
+        strace.args(["-o", "/dev/null"]);
         let mut child = ChildTest::start(&mut strace, "splice::child_that_splices", server.addr);
         let client = child.client();
         child.send_line("fill");

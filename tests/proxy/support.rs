@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use hive_election::{Epoch, HexId, MovePolicy, RedisAddr, Route, Time};
 use hive_proxy::{Proxy, ProxyCounters, ProxySettings};
+use hive_test_support::process::{ChildGuard, test_exe};
 use hive_test_support::settings::{is_shared_mode, proxy_settings};
 use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
@@ -33,22 +34,25 @@ pub fn boot_time() -> Time {
 
 /// This test binary, running one of its ignored tests as another process. Ends with this value.
 pub struct ChildTest {
-    process: std::process::Child,
+    process: ChildGuard,
     stdin: Option<ChildStdin>,
     lines: Lines<BufReader<ChildStdout>>,
 }
 
 impl ChildTest {
-    /// Starts `command`, which ends with this binary's name, at the test of this name with that master.
+    /// Runs the ignored `test` behind `command`, a wrapper such as `strace`, with `master` as its master.
     pub fn start(command: &mut Command, test: &str, master: SocketAddr) -> ChildTest {
-        let mut process = command
+        command
+            .arg(test_exe())
             .args(["--ignored", "--exact", test, "--nocapture"])
             .env("HIVE_TEST_MASTER", master.to_string())
             .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .spawn()
-            .unwrap();
-        let lines = BufReader::new(process.stdout.take().unwrap()).lines();
+            .stdout(Stdio::piped());
+        let mut process = ChildGuard::spawn(command);
+        let mut lines = BufReader::new(process.stdout.take().unwrap()).lines();
+        // The test runner takes a name that matches no test for a success.
+        let header = lines.by_ref().map_while(Result::ok).find(|line| line.starts_with("running "));
+        assert_eq!(header.as_deref(), Some("running 1 test"), "{test}");
         let stdin = process.stdin.take();
         ChildTest { process, stdin, lines }
     }
@@ -85,23 +89,6 @@ impl ChildTest {
         self.close_stdin();
         assert!(self.process.wait().unwrap().success());
     }
-}
-
-impl Drop for ChildTest {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-    }
-}
-
-/// Whether strace is there; says loudly that nothing is tested, or fails in CI, if not.
-pub fn has_strace() -> bool {
-    if Command::new("strace").arg("-V").stdout(Stdio::null()).status().is_ok() {
-        return true;
-    }
-    assert!(std::env::var_os("CI").is_none(), "CI needs strace");
-    eprintln!("SKIPPED: strace is not installed");
-    false
 }
 
 /// A proxy on loopback, which ends with this value.
@@ -237,15 +224,6 @@ pub fn max_clients_for_fds(descriptors: usize) -> usize {
     let line = limits.lines().find(|line| line.starts_with("Max open files"));
     let soft = line.and_then(|line| line.split_whitespace().nth(3)?.parse().ok());
     (soft.unwrap_or(1024_usize).saturating_sub(400) / descriptors).clamp(50, 2_000)
-}
-
-/// Raises the flag when it goes, also in a failure: the threads of the test end then.
-pub struct StopOnDrop<'a>(pub &'a AtomicBool);
-
-impl Drop for StopOnDrop<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::SeqCst);
-    }
 }
 
 /// Nothing is there to be read for a while.

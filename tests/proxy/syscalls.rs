@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::process::Command;
 
+use hive_test_support::files::temp_dir;
+use hive_test_support::prerequisites::has_program;
 use hive_test_support::wait::TIMEOUT;
 
 use crate::support::*;
@@ -15,7 +17,7 @@ const OVERHEAD_SYSCALLS: u32 = 40;
 /// Two waits, two receives, two sends: no call that finds nothing, none to wake another thread.
 #[test]
 fn a_small_round_trip_takes_six() {
-    if !has_strace() {
+    if !has_program("strace") {
         return;
     }
     let server = TestServer::start(|mut stream| {
@@ -26,10 +28,10 @@ fn a_small_round_trip_takes_six() {
             }
         }
     });
-    let trace = std::env::temp_dir().join(format!("hive-trace-{}", std::process::id()));
+    let dir = temp_dir();
+    let trace = dir.join("trace");
     let mut strace = Command::new("strace");
     strace.args(["-f", "-qq", "-e", "signal=none", "-o"]).arg(&trace);
-    strace.arg(std::env::current_exe().unwrap());
     let mut child = ChildTest::start(&mut strace, "syscalls::child_under_strace", server.addr);
     let mut client = child.client();
     let worker = child.read_number("worker=") as u32;
@@ -39,7 +41,6 @@ fn a_small_round_trip_takes_six() {
     }
     child.assert_success();
     let text = std::fs::read_to_string(&trace).unwrap();
-    let _ = std::fs::remove_file(&trace);
 
     let calls = count_syscalls(&text, worker);
     let count = |name: &str| calls.get(name).copied().unwrap_or_default();

@@ -1,62 +1,40 @@
 //! A Redis that speaks nothing but TLS: the proxy passes it through untouched.
 
 use std::io::{Read, Write};
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Child, Command, Stdio};
 
 use hive_election::Route;
-use hive_test_support::wait;
+use hive_test_support::certificates::CertFiles;
+use hive_test_support::files::{TempDir, repo_root, temp_dir};
+use hive_test_support::prerequisites::{find_server, has_program, skip_unless_ci};
+use hive_test_support::process::combined_output;
+use hive_test_support::redis_server::{PORT, RedisServer};
 
 use crate::support::*;
 
 /// Bytes of a large value.
 const LARGE_VALUE_BYTES: usize = 100_000_000;
 
-/// Says loudly that nothing is tested, or fails where `CI` is set.
-fn skip_missing<T>(program: &str) -> Option<T> {
-    assert!(std::env::var_os("CI").is_none(), "CI needs {program}");
-    eprintln!("SKIPPED, NOTHING WAS TESTED: {program} is missing");
-    None
-}
-
 /// A Redis without a plain port, and the certificate that it and its clients have.
 struct TlsRedis {
     addr: SocketAddr,
-    process: Child,
-    dir: PathBuf,
+    _server: RedisServer,
+    dir: TempDir,
 }
 
 impl TlsRedis {
-    fn start(name: &str) -> Option<TlsRedis> {
-        let is_installed = |(program, flag): (&str, &str)| {
-            let status = Command::new(program).arg(flag).stdout(Stdio::null()).status();
-            status.is_ok() || skip_missing::<()>(program).is_some()
-        };
-        let needed =
-            [("openssl", "version"), ("redis-server", "--version"), ("redis-cli", "--version")];
-        if !needed.into_iter().all(is_installed) {
+    fn start() -> Option<TlsRedis> {
+        if !["openssl", "redis-cli"].into_iter().all(has_program) {
             return None;
         }
-        let dir = std::env::temp_dir().join(format!("hive-tls-{}-{name}", std::process::id()));
-        std::fs::create_dir_all(&dir).unwrap();
+        let dir = temp_dir();
         generate_certificate(&dir);
-        let addr = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap().local_addr().unwrap();
-        let process = Command::new("redis-server")
-            .args(["--bind", "127.0.0.1", "--port", "0", "--tls-port", &addr.port().to_string()])
-            .args(["--tls-cert-file", "cert.pem", "--tls-key-file", "key.pem"])
-            .args(["--tls-ca-cert-file", "cert.pem", "--save", "", "--appendonly", "no"])
-            .current_dir(&dir)
-            .stdout(std::fs::File::create(dir.join("log")).unwrap())
-            .spawn()
-            .unwrap();
-        let mut redis = TlsRedis { addr, process, dir };
-        wait::until("Redis answers", || {
-            let ended = redis.process.try_wait().unwrap();
-            assert!(ended.is_none(), "{}", std::fs::read_to_string(redis.file("log")).unwrap());
-            redis.cli(addr, &["PING"]).wait_with_output().unwrap().stdout == b"PONG\n"
-        });
-        Some(redis)
+        let files = CertFiles { ca: dir.join("cert.pem"), ..CertFiles::in_dir(&dir) };
+        let server = RedisServer::with_tls(&find_server("redis-system")?, &files.redis_flags(PORT));
+        server.query(&["REPLICAOF", "NO", "ONE"]);
+        Some(TlsRedis { addr: server.socket_addr(), _server: server, dir })
     }
 
     fn file(&self, name: &str) -> PathBuf {
@@ -82,14 +60,6 @@ impl TlsRedis {
     }
 }
 
-impl Drop for TlsRedis {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-        let _ = std::fs::remove_dir_all(&self.dir);
-    }
-}
-
 /// Makes `cert.pem`, which vouches for itself, and `key.pem`.
 fn generate_certificate(dir: &Path) {
     let output = Command::new("openssl")
@@ -102,13 +72,9 @@ fn generate_certificate(dir: &Path) {
     assert!(output.status.success(), "{}", combined_output(&output));
 }
 
-fn combined_output(output: &Output) -> String {
-    String::from_utf8_lossy(&[&output.stdout[..], &output.stderr[..]].concat()).into_owned()
-}
-
 #[test]
 fn redis_cli_speaks_tls_through_the_proxy() {
-    let Some(redis) = TlsRedis::start("cli") else { return };
+    let Some(redis) = TlsRedis::start() else { return };
     let hive = TestProxy::start();
     let addr = hive.proxy.addresses()[0];
     // It has said hello already when there is a master at last.
@@ -140,13 +106,13 @@ fn redis_cli_speaks_tls_through_the_proxy() {
 
 #[test]
 fn redis_py_speaks_tls_through_the_proxy() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let root = repo_root();
     let dir = std::env::var_os("HIVE_PYTHON_DIR").map(PathBuf::from);
     let python = dir.unwrap_or_else(|| root.join("target/python")).join("bin/python");
     if !python.exists() {
-        return skip_missing("an environment made by tests/python").unwrap_or_default();
+        return skip_unless_ci("the Python environment is missing: run tests/python");
     }
-    let Some(redis) = TlsRedis::start("py") else { return };
+    let Some(redis) = TlsRedis::start() else { return };
     let hive = TestProxy::start();
     hive.set_route(forward_route(1, redis.addr));
     let output = Command::new(python)
@@ -162,7 +128,7 @@ fn redis_py_speaks_tls_through_the_proxy() {
 /// Such a session cannot be moved, because its settings cannot be parsed.
 #[test]
 fn a_change_of_master_cuts_it() {
-    let Some(redis) = TlsRedis::start("cut") else { return };
+    let Some(redis) = TlsRedis::start() else { return };
     let hive = TestProxy::start();
     hive.set_route(forward_route(1, redis.addr));
     let mut session =
@@ -180,7 +146,7 @@ fn a_change_of_master_cuts_it() {
 /// A client without TLS receives an error from a server that requires TLS, and nothing waits.
 #[test]
 fn a_plain_client_of_a_tls_server_ends() {
-    let Some(redis) = TlsRedis::start("plain") else { return };
+    let Some(redis) = TlsRedis::start() else { return };
     let hive = TestProxy::start();
     hive.set_route(forward_route(1, redis.addr));
     let mut client = hive.client();

@@ -5,12 +5,15 @@
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::path::{Path, PathBuf};
-use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
+use std::process::{ChildStdin, ChildStdout, Command, Stdio};
 use std::sync::mpsc::{self, Receiver};
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
+use crate::files::{TempDir, temp_dir};
+use crate::prerequisites::skip_unless_ci;
+use crate::process::ChildGuard;
 use crate::wait;
 use crate::wait::TIMEOUT;
 
@@ -22,12 +25,12 @@ const LAUNCH_SCRIPT: &str = r#"exec "$0" "$@" 3<&0 4>&1 </dev/null >/dev/null 2>
 
 /// A browser with one page.
 pub struct Browser {
-    child: Child,
+    child: ChildGuard,
     input: Option<ChildStdin>,
     messages: Receiver<Value>,
     session: Option<String>,
     calls: u64,
-    profile: PathBuf,
+    _profile: TempDir,
     errors: Vec<String>,
 }
 
@@ -35,8 +38,9 @@ impl Browser {
     /// `None`, said loudly, where there is none; fails the test if `CI` is `true`.
     pub fn start() -> Option<Browser> {
         let program = find_browser()?;
-        let profile = new_profile_dir();
-        let mut child = Command::new("sh")
+        let profile = temp_dir();
+        let mut command = Command::new("sh");
+        command
             .args(["-c", LAUNCH_SCRIPT])
             .arg(&program)
             .args(["--headless", "--remote-debugging-pipe", "--disable-gpu"])
@@ -48,13 +52,13 @@ impl Browser {
             .args(rustix::process::geteuid().is_root().then_some("--no-sandbox"))
             .arg(format!("--user-data-dir={}", profile.display()))
             .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .spawn()
-            .expect("a shell");
+            .stdout(Stdio::piped());
+        let mut child = ChildGuard::spawn(&mut command);
         let messages = spawn_reader(child.stdout.take().expect("it is piped"));
         let input = child.stdin.take();
         let (session, errors) = (None, Vec::new());
-        let mut browser = Browser { child, input, messages, session, calls: 0, profile, errors };
+        let mut browser =
+            Browser { child, input, messages, session, calls: 0, _profile: profile, errors };
         let target = browser.call("Target.createTarget", json!({"url": "about:blank"}));
         let attach = json!({"targetId": target["targetId"], "flatten": true});
         let attached = browser.call("Target.attachToTarget", attach);
@@ -188,11 +192,8 @@ impl Drop for Browser {
     fn drop(&mut self) {
         // It ends, with its children, when its pipe does.
         drop(self.input.take());
-        let exited = || matches!(self.child.try_wait(), Ok(Some(_)));
+        let exited = || self.child.has_exited();
         let _ = wait::try_within("the browser exits", Duration::from_secs(5), exited);
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-        let _ = std::fs::remove_dir_all(&self.profile);
     }
 }
 
@@ -205,18 +206,9 @@ fn find_browser() -> Option<PathBuf> {
         std::env::split_paths(&path).flat_map(|dir| BROWSER_NAMES.map(|name| dir.join(name)));
     let found = candidates.into_iter().find(|file| file.is_file());
     if found.is_none() {
-        let missing = "there is no browser: run deploy/local/install browser";
-        assert!(std::env::var("CI").as_deref() != Ok("true"), "{missing}");
-        eprintln!("SKIPPED, THE PAGE WAS NOT TESTED: {missing}");
+        skip_unless_ci("there is no browser: run deploy/local/install browser");
     }
     found
-}
-
-/// A directory that no other browser of this machine uses.
-fn new_profile_dir() -> PathBuf {
-    static NEXT: std::sync::atomic::AtomicU32 = std::sync::atomic::AtomicU32::new(0);
-    let number = NEXT.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
-    std::env::temp_dir().join(format!("redis-hive-browser-{}-{number}", std::process::id()))
 }
 
 /// Messages end with a zero byte.

@@ -13,13 +13,13 @@ use redis::TlsCertificates;
 use redis_hive::cli::dev::nodes;
 use redis_hive::cli::dev::nodes::{
     HTTP_PORT, LocalHive, NodePart, PROXY_PORT, READ_PORT, REDIS_PORT, base_sidecar_args,
-    find_redis_server,
 };
 use redis_hive::cli::dev::process::ChildProcess;
 use serde_json::Value;
 
 use crate::client::{Auth, ClientConfig};
 use crate::dns::{SERVICE, ServiceDns};
+use crate::prerequisites::{find_redis, skip};
 use crate::process::exe;
 use crate::settings::forced_pool_mode;
 use crate::wait::TIMEOUT;
@@ -32,21 +32,6 @@ pub const MAX_OUTAGE: Duration = Duration::from_millis(2_500);
 /// After so long without a request, a session continues at the next master, whatever happens to the old one. It takes two
 /// heartbeats, and whatever a busy machine adds to them.
 pub const IDLE_SESSION_AGE: Duration = Duration::from_secs(2);
-
-/// The server to test with; `None`, said loudly, where there is none.
-pub fn redis_server() -> Option<PathBuf> {
-    if let Some(path) = std::env::var_os("HIVE_TEST_REDIS_SERVER") {
-        return Some(path.into());
-    }
-    match find_redis_server() {
-        Ok(path) => Some(path),
-        Err(reason) if std::env::var("CI").is_ok_and(|ci| ci == "true") => panic!("{reason}"),
-        Err(reason) => {
-            eprintln!("SKIPPED, NOTHING WAS TESTED: {reason}");
-            None
-        }
-    }
-}
 
 /// Why loading cannot be watched with an old server.
 pub const SILENT_LOAD_REASON: &str = "a server does not answer while it loads little data";
@@ -116,7 +101,7 @@ impl TestHive {
 
     /// No node yet.
     pub fn empty(configure: impl FnOnce(&mut HiveOptions)) -> Option<Self> {
-        let nodes = nodes::LocalHiveOptions::new(exe(), redis_server()?);
+        let nodes = nodes::LocalHiveOptions::new(exe(), find_redis()?);
         let mut options = HiveOptions { auth: Auth::None, nodes };
         configure(&mut options);
         let permit = Some(HivePermit::acquire());
@@ -363,7 +348,7 @@ impl TestHive {
     pub fn is_too_old(&self, reason: &str) -> bool {
         let too_old = self.info_field(1, "redis_version").is_some_and(|it| it.starts_with("6."));
         if too_old {
-            eprintln!("SKIPPED, NOTHING WAS TESTED: before Redis 7.0 {reason}");
+            skip(format!("before Redis 7.0 {reason}"));
         }
         too_old
     }

@@ -5,6 +5,7 @@ pub mod certificates;
 pub mod chaos;
 pub mod client;
 pub mod dns;
+pub mod files;
 pub mod fuzz_targets;
 pub mod hive;
 pub mod http;
@@ -21,14 +22,6 @@ pub mod redis_driver;
 pub mod redis_server;
 pub mod resp_reference;
 pub mod rng;
-pub mod secret_mount;
 pub mod settings;
 pub mod wait;
 pub mod writer;
-
-use std::path::Path;
-
-/// The root of the checkout.
-pub fn root() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("this is tests/support")
-}

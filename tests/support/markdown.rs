@@ -1,7 +1,9 @@
 //! Reads Markdown as far as the checks of the documents need it.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
+
+use crate::files::repo_root;
 
 /// A document of the project.
 pub struct Document {
@@ -21,11 +23,6 @@ pub struct CodeBlock<'a> {
     pub text: String,
 }
 
-/// The root of the project.
-pub fn project_root() -> &'static Path {
-    crate::root()
-}
-
 /// Every Markdown file of the project.
 ///
 /// # Panics
@@ -34,10 +31,10 @@ pub fn project_root() -> &'static Path {
 pub fn documents() -> Vec<Document> {
     let mut git = Command::new("git");
     git.args(["ls-files", "-z", "--cached", "--others", "--exclude-standard", "*.md"]);
-    let listed = git.current_dir(project_root()).output().expect("git lists the files").stdout;
+    let listed = git.current_dir(repo_root()).output().expect("git lists the files").stdout;
     let names = String::from_utf8(listed).expect("names are text");
     let read = |name: &str| {
-        let text = std::fs::read_to_string(project_root().join(name)).ok()?;
+        let text = std::fs::read_to_string(repo_root().join(name)).ok()?;
         Some(Document { path: PathBuf::from(name), text })
     };
     let found: Vec<Document> = names.split_terminator('\0').filter_map(read).collect();

@@ -1,74 +1,90 @@
-//! The programs that `tests/tools` installs.
+//! Finds the programs that tests need, and skips a test visibly if one is missing.
 
+use std::cell::Cell;
+use std::fmt::Display;
 use std::io::Write as _;
-use std::path::{Path, PathBuf};
-use std::process::{Command, Output, Stdio};
+use std::path::PathBuf;
+use std::process::Command;
 
-/// The root of the project.
-pub fn repo_root() -> &'static Path {
-    crate::root()
+use redis_hive::cli::dev::nodes::find_redis_server;
+
+use crate::files::repo_root;
+
+/// The servers that tests run against, as `tests/servers` names them.
+pub const SERVER_NAMES: [&str; 4] = ["redis-6.2", "redis-system", "redis-8.8", "valkey-9.1"];
+
+/// Reports that the calling test, or a part of it, cannot run on this machine.
+pub fn skip(reason: impl Display) {
+    thread_local!(static REPORTED: Cell<bool> = const { Cell::new(false) });
+    // `tests/run` counts the lines with this mark, so each test may print only one of them.
+    let mark = if REPORTED.replace(true) { "" } else { "==== " };
+    let thread = std::thread::current();
+    let line = format!("\n{mark}SKIPPED: {}: {reason}\n", thread.name().unwrap_or_default());
+    // `cargo test` would hide the output of `eprintln!`, because the test passes.
+    std::io::stderr().write_all(line.as_bytes()).expect("standard error is open");
 }
 
-/// The program of this name (a line of what `tests/tools` prints), or `None` after saying loudly
-/// that the test is skipped. Where `CI` is `true`, a missing one fails the test.
+/// [`skip`] for something that can be installed. With the variable `CI`, the test fails instead.
+#[track_caller]
+pub fn skip_unless_ci(reason: impl Display) {
+    let is_ci = std::env::var("CI").is_ok_and(|ci| !["", "0", "false"].contains(&ci.as_str()));
+    assert!(!is_ci, "{reason}");
+    skip(reason);
+}
+
+/// Whether `program` is in `PATH`. If not, calls [`skip_unless_ci`].
+#[track_caller]
+pub fn has_program(program: &str) -> bool {
+    let found = Command::new(program).arg("--help").output().is_ok();
+    if !found {
+        skip_unless_ci(format!("{program} is missing: see deploy/local/install"));
+    }
+    found
+}
+
+/// The server for tests and benches that need any one: `HIVE_TEST_REDIS_SERVER`, or the one in `PATH`.
+pub fn redis_binary() -> Result<PathBuf, String> {
+    std::env::var_os("HIVE_TEST_REDIS_SERVER").map_or_else(find_redis_server, |path| Ok(path.into()))
+}
+
+/// [`redis_binary`], or `None` after [`skip_unless_ci`].
+pub fn find_redis() -> Option<PathBuf> {
+    redis_binary().map_err(skip_unless_ci).ok()
+}
+
+/// The server with one of the [`SERVER_NAMES`], or `None` after skipping.
+pub fn find_server(name: &str) -> Option<PathBuf> {
+    let dir = install_dir("HIVE_SERVERS_DIR", "target/servers");
+    let path = if name == "redis-system" { "/usr/bin/redis-server".into() } else { dir.join(name) };
+    // The first file is about this server, the second one about all that have no file of their own.
+    let reasons = [dir.join(format!("missing-{name}")), dir.join("missing")];
+    find_installed(name, path, &reasons, "tests/servers")
+}
+
+/// Each of the [`SERVER_NAMES`] that is installed, with its path.
+pub fn installed_servers() -> impl Iterator<Item = (&'static str, PathBuf)> {
+    SERVER_NAMES.into_iter().filter_map(|name| Some((name, find_server(name)?)))
+}
+
+/// A program by the name that `tests/tools` prints, or `None` after skipping.
 pub fn find_tool(name: &str) -> Option<PathBuf> {
-    let dir =
-        std::env::var_os("HIVE_TOOLS_DIR").map_or(repo_root().join("target/tools"), PathBuf::from);
-    let path = dir.join(name);
+    let dir = install_dir("HIVE_TOOLS_DIR", "target/tools");
+    find_installed(name, dir.join(name), &[dir.join("missing")], "tests/tools")
+}
+
+fn install_dir(variable: &str, default: &str) -> PathBuf {
+    std::env::var_os(variable).map_or_else(|| repo_root().join(default), PathBuf::from)
+}
+
+/// An `installer` that cannot install a program on this machine explains that in one of the files
+/// `reasons`. Only then may the program be missing in CI.
+fn find_installed(name: &str, path: PathBuf, reasons: &[PathBuf], installer: &str) -> Option<PathBuf> {
     if path.exists() {
         return Some(path);
     }
-    // It cannot be installed on this machine.
-    if let Ok(reason) = std::fs::read_to_string(dir.join("missing")) {
-        eprintln!("SKIPPED: {name} is missing: {}", reason.trim());
-        return None;
+    match reasons.iter().find_map(|file| std::fs::read_to_string(file).ok()) {
+        Some(reason) => skip(format!("{name} is missing: {}", reason.trim())),
+        None => skip_unless_ci(format!("{name} is missing: run {installer}")),
     }
-    let missing = format!("{name} is missing: run tests/tools");
-    assert!(std::env::var("CI").as_deref() != Ok("true"), "{missing}");
-    eprintln!("SKIPPED: {missing}");
     None
-}
-
-/// Writes a script that can be executed. Another process does it: a program that another thread starts at this moment would
-/// inherit the open file for an instant, and the kernel executes no file that is open for writing.
-pub fn write_script(path: &Path, text: &str) {
-    let mut install = Command::new("install");
-    run_for_stdout(install.args(["-m", "755", "/dev/stdin"]).arg(path), text.as_bytes());
-}
-
-/// Runs a command to its end with this on its standard input.
-pub fn run_command(command: &mut Command, input: &[u8]) -> Output {
-    let mut child = command
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .unwrap_or_else(|error| panic!("{command:?}: {error}"));
-    let mut stdin = child.stdin.take().expect("it is piped");
-    let input = input.to_vec();
-    // A thread of its own: the command may fill its output before it has read all.
-    let writer = std::thread::spawn(move || {
-        // Who does not read its input closes it early.
-        let _ = stdin.write_all(&input);
-    });
-    let output = child.wait_with_output().expect("it ends");
-    writer.join().expect("the input is written");
-    output
-}
-
-/// What a command that succeeded printed.
-///
-/// # Panics
-///
-/// It failed.
-pub fn run_for_stdout(command: &mut Command, input: &[u8]) -> String {
-    let output = run_command(command, input);
-    assert!(
-        output.status.success(),
-        "{command:?}: {}\n{}{}",
-        output.status,
-        String::from_utf8_lossy(&output.stdout),
-        String::from_utf8_lossy(&output.stderr)
-    );
-    String::from_utf8(output.stdout).expect("text")
 }

@@ -1,21 +1,130 @@
-//! The program that tests of whole hives run.
+//! The programs that tests run, and guards that end processes and threads even if a test fails.
 
+use std::io::Write as _;
+use std::ops::{Deref, DerefMut};
 use std::path::PathBuf;
+use std::process::{Child, Command, Output, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
 
-use rustix::process::{Resource, getrlimit, setrlimit};
+use rustix::process::{Pid, Resource, Signal, getrlimit, kill_process, setrlimit};
 
-/// `HIVE_BIN`, or the program that was built with this test.
+/// The `redis-hive` that whole hives run: `HIVE_BIN`, or else [`built_exe`].
 pub fn exe() -> PathBuf {
     std::env::var_os("HIVE_BIN").map_or_else(built_exe, PathBuf::from)
 }
 
-/// The program that was built with this test. Cargo puts it one folder above the test programs.
+/// The `redis-hive` that was built with this test. Cargo puts it one directory above the tests.
 pub fn built_exe() -> PathBuf {
-    let test = std::env::current_exe().expect("the path of this test");
-    test.ancestors().nth(2).expect("a folder of cargo").join("redis-hive")
+    test_exe().ancestors().nth(2).expect("a directory of cargo").join("redis-hive")
 }
 
-/// Raises the limit of this process as far as it may; what it is now.
+/// The running test program.
+pub fn test_exe() -> PathBuf {
+    std::env::current_exe().expect("the path of this test")
+}
+
+/// Appends the command line that runs the calling test again, alone, to a `wrapper` such as
+/// `unshare`. Runs it and returns its exit code and all that it printed.
+///
+/// # Panics
+///
+/// If the wrapper succeeds although no test has passed: the test runner takes a name that matches
+/// no test for a success.
+pub fn rerun_this_test(wrapper: &mut Command) -> (Option<i32>, String) {
+    // The test runner names each thread after its test.
+    let thread = std::thread::current();
+    let test = thread.name().expect("this is the thread of a test");
+    wrapper.arg(test_exe()).args([test, "--exact", "--nocapture", "--test-threads=1"]);
+    let output = run_command(wrapper, b"");
+    let printed = combined_output(&output);
+    println!("{printed}");
+    let passed = printed.contains("test result: ok. 1 passed");
+    assert!(passed || !output.status.success(), "{test} did not run");
+    (output.status.code(), printed)
+}
+
+/// Runs a command to its end, with `input` on its standard input.
+pub fn run_command(command: &mut Command, input: &[u8]) -> Output {
+    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut child = command.spawn().unwrap_or_else(|error| panic!("{command:?}: {error}"));
+    let mut stdin = child.stdin.take().expect("the input is piped");
+    std::thread::scope(|scope| {
+        // The command may fill its output before it has read all input, or not read at all.
+        scope.spawn(move || stdin.write_all(input));
+        child.wait_with_output().expect("the command ends")
+    })
+}
+
+/// Like [`run_command`], but returns the standard output, and panics if the command fails.
+pub fn run_for_stdout(command: &mut Command, input: &[u8]) -> String {
+    let output = run_command(command, input);
+    assert!(output.status.success(), "{command:?}: {}\n{}", output.status, combined_output(&output));
+    String::from_utf8(output.stdout).expect("the output is text")
+}
+
+/// The standard output, followed by the standard error.
+pub fn combined_output(output: &Output) -> String {
+    String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned()
+}
+
+/// A child process that is killed when the value is dropped.
+pub struct ChildGuard(Child);
+
+impl ChildGuard {
+    #[track_caller]
+    pub fn spawn(command: &mut Command) -> ChildGuard {
+        ChildGuard(command.spawn().unwrap_or_else(|error| panic!("{command:?}: {error}")))
+    }
+
+    pub fn has_exited(&mut self) -> bool {
+        self.0.try_wait().expect("the process is our child").is_some()
+    }
+
+    /// Kills the process, unless it has exited, and waits until it is gone.
+    pub fn stop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+impl Deref for ChildGuard {
+    type Target = Child;
+
+    fn deref(&self) -> &Child {
+        &self.0
+    }
+}
+
+impl DerefMut for ChildGuard {
+    fn deref_mut(&mut self) -> &mut Child {
+        &mut self.0
+    }
+}
+
+impl Drop for ChildGuard {
+    fn drop(&mut self) {
+        self.stop();
+    }
+}
+
+/// Sends a signal to a process that this test has started.
+#[track_caller]
+pub fn send_signal(pid: u32, signal: Signal) {
+    let pid = Pid::from_raw(pid as i32).expect("a process id is not 0");
+    kill_process(pid, signal).expect("the process runs");
+}
+
+/// Sets the flag when it is dropped. Without it, a failed assertion would wait forever for scoped
+/// threads that run until the flag is set.
+pub struct StopOnDrop<'a>(pub &'a AtomicBool);
+
+impl Drop for StopOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::SeqCst);
+    }
+}
+
+/// Raises this process's limit on open files as far as permitted, and returns the limit.
 pub fn raise_open_files() -> u64 {
     let mut limit = getrlimit(Resource::Nofile);
     limit.current = limit.maximum;

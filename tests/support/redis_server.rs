@@ -1,9 +1,9 @@
 //! Starts and stops real Redis and Valkey servers, each on a loopback address of its own, so that an
 //! address that refuses stays that way and no test can meet another one's server.
 
-use std::net::{Ipv4Addr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
@@ -11,7 +11,11 @@ use hive_election::{RedisAddr, ReplicationInfo};
 use hive_redis::RedisInfo;
 /// The flags with which every Redis of a hive starts.
 pub use redis_hive::cli::dev::nodes::BOOT_FENCE as BOOT_FLAGS;
+use rustix::process::Signal;
 
+use crate::files::{TempDir, temp_dir};
+use crate::ports::free_ports;
+use crate::process::{ChildGuard, send_signal};
 use crate::wait;
 use crate::wait::TIMEOUT;
 
@@ -28,41 +32,6 @@ pub fn boot_flags(binary: &Path) -> Vec<&'static str> {
     flags
 }
 
-/// What tests run against, as `tests/servers` names it.
-pub const SERVER_NAMES: [&str; 4] = ["redis-6.2", "redis-system", "redis-8.8", "valkey-9.1"];
-
-/// The servers that are there, with their names; the others are said to be skipped.
-pub fn installed_servers() -> impl Iterator<Item = (&'static str, PathBuf)> {
-    SERVER_NAMES.into_iter().filter_map(|name| Some((name, binary(name)?)))
-}
-
-/// The server binary of this name, or `None` after saying loudly that the test is skipped. Where
-/// `CI` is `true`, a missing one fails the test, unless `tests/servers` wrote why it cannot be there.
-pub fn binary(name: &str) -> Option<PathBuf> {
-    let target = crate::root().join("target/servers");
-    let dir = std::env::var_os("HIVE_SERVERS_DIR").map_or(target, PathBuf::from);
-    let path = match name {
-        "redis-system" => PathBuf::from("/usr/bin/redis-server"),
-        _ => dir.join(name),
-    };
-    if path.exists() {
-        return Some(path);
-    }
-    // The first file is about one server, the second one about all others.
-    let read_reason = |file: &str| std::fs::read_to_string(dir.join(file));
-    let missing = match read_reason(&format!("missing-{name}")).or_else(|_| read_reason("missing"))
-    {
-        Ok(reason) => format!("{name} is missing: {}", reason.trim()),
-        Err(_) => {
-            let missing = format!("{name} is missing: run tests/servers");
-            assert!(std::env::var("CI").as_deref() != Ok("true"), "{missing}");
-            missing
-        }
-    };
-    eprintln!("SKIPPED: {missing}");
-    None
-}
-
 /// Makes one test of each of these functions for each server; they take the path of its binary.
 #[macro_export]
 macro_rules! on_every_server {
@@ -77,7 +46,7 @@ macro_rules! on_every_server {
             $(
                 #[test]
                 fn $claim() {
-                    if let Some(binary) = $crate::redis_server::binary($name) {
+                    if let Some(binary) = $crate::prerequisites::find_server($name) {
                         super::$claim(&binary);
                     }
                 }
@@ -90,8 +59,9 @@ pub use on_every_server;
 /// A running server. Killed, and its folder removed, when dropped.
 pub struct RedisServer {
     binary: PathBuf,
-    child: Child,
-    dir: PathBuf,
+    child: ChildGuard,
+    /// The working directory of the server, with its `log`.
+    pub dir: TempDir,
     flags: Vec<String>,
     password: Option<String>,
     /// Tests ask one that speaks TLS over this, without it.
@@ -150,6 +120,23 @@ impl RedisServer {
         RedisServer::launch(binary, unused_address(), all, None, true)
     }
 
+    /// Starts a server on a free port of 127.0.0.1, for a node that advertises that address.
+    pub fn on_localhost(binary: &Path, flags: &[&str]) -> RedisServer {
+        let [port] = free_ports();
+        let flags = flags.iter().map(|flag| (*flag).to_owned()).collect();
+        RedisServer::launch(
+            binary,
+            RedisAddr::new(Ipv4Addr::LOCALHOST.into(), port),
+            flags,
+            None,
+            false,
+        )
+    }
+
+    pub fn socket_addr(&self) -> SocketAddr {
+        (self.addr.ip, self.addr.port).into()
+    }
+
     fn launch(
         binary: &Path,
         addr: RedisAddr,
@@ -157,8 +144,7 @@ impl RedisServer {
         password: Option<String>,
         tls: bool,
     ) -> RedisServer {
-        let dir = std::env::temp_dir().join(format!("redis-hive-test-{}", addr.ip));
-        std::fs::create_dir_all(&dir).expect("a folder for the server");
+        let dir = temp_dir();
         let socket = tls.then(|| dir.join("socket"));
         if let Some(socket) = &socket {
             flags.extend(["--unixsocket".to_owned(), socket.to_string_lossy().into_owned()]);
@@ -172,8 +158,7 @@ impl RedisServer {
 
     /// Kills the server and waits until it is gone.
     pub fn kill(&mut self) {
-        self.child.kill().expect("the server is ours to kill");
-        self.child.wait().expect("it ended");
+        self.child.stop();
     }
 
     /// Starts it anew, on the same address, with the same flags and without what was on its disk.
@@ -194,7 +179,7 @@ impl RedisServer {
 
     /// Lets it continue.
     pub fn thaw(&self) {
-        send_signal(self.child.id(), "CONT");
+        send_signal(self.child.id(), Signal::CONT);
     }
 
     /// What can stop this process from another thread.
@@ -285,16 +270,12 @@ impl RedisServer {
         wait::until("the server answers", || {
             let connection = self.redis_client().get_connection_with_timeout(TIMEOUT);
             let info = connection.and_then(|mut connection| send(&mut connection, &["INFO"]));
+            // A server that demands a password which this value does not know is up too.
+            let denied = |error: &redis::RedisError| error.code() == Some("NOAUTH");
+            let info =
+                info.map(drop).or_else(|error| if denied(&error) { Ok(()) } else { Err(error) });
             info.map_err(|_| std::fs::read_to_string(self.dir.join("log")).unwrap_or_default())
         });
-    }
-}
-
-impl Drop for RedisServer {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-        let _ = std::fs::remove_dir_all(&self.dir);
     }
 }
 
@@ -317,7 +298,7 @@ pub struct FreezeHandle(u32);
 impl FreezeHandle {
     /// As [`RedisServer::freeze`]. Must not be used after that server was dropped.
     pub fn freeze(&self) {
-        send_signal(self.0, "STOP");
+        send_signal(self.0, Signal::STOP);
         let stat = format!("/proc/{}/stat", self.0);
         wait::until("the server is stopped", || {
             let stat = std::fs::read_to_string(&stat).unwrap_or_default();
@@ -326,12 +307,7 @@ impl FreezeHandle {
     }
 }
 
-fn send_signal(pid: u32, name: &str) {
-    let status = Command::new("kill").args([&format!("-{name}"), &pid.to_string()]).status();
-    assert!(status.expect("kill runs").success());
-}
-
-fn spawn_server(binary: &Path, addr: RedisAddr, dir: &Path, flags: &[String]) -> Child {
+fn spawn_server(binary: &Path, addr: RedisAddr, dir: &Path, flags: &[String]) -> ChildGuard {
     let log = std::fs::File::create(dir.join("log")).expect("a log");
     let mut command = Command::new(binary);
     command
@@ -342,7 +318,7 @@ fn spawn_server(binary: &Path, addr: RedisAddr, dir: &Path, flags: &[String]) ->
         .stdin(Stdio::null())
         .stdout(log)
         .stderr(Stdio::null());
-    command.spawn().expect("the server starts")
+    ChildGuard::spawn(&mut command)
 }
 
 /// Sends one command on this connection.

@@ -5,7 +5,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Mutex;
 
-use hive_test_support::prerequisites::{find_tool, repo_root, run_command};
+use hive_test_support::files::repo_root;
+use hive_test_support::prerequisites::find_tool;
+use hive_test_support::process::run_command;
 use serde_json::Value;
 
 use crate::render::parse_yaml;

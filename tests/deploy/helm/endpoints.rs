@@ -2,7 +2,9 @@
 
 use std::process::{Command, Output};
 
-use hive_test_support::redis_server::{RedisServer, binary};
+use hive_test_support::files::temp_dir;
+use hive_test_support::prerequisites::{find_server, has_program};
+use hive_test_support::redis_server::RedisServer;
 
 use super::chart::chart_dir;
 
@@ -10,24 +12,21 @@ const PASSWORD: &str = "a-password";
 
 /// Runs the script against this server, with a file that says this; `None` where there is no client.
 fn run_test_script(server: &RedisServer, password_file: &str) -> Option<Output> {
-    if Command::new("redis-cli").arg("--version").output().is_err() {
-        assert!(std::env::var("CI").as_deref() != Ok("true"), "redis-cli is missing");
-        eprintln!("SKIPPED: redis-cli is missing: run deploy/local/install tls");
+    if !has_program("redis-cli") {
         return None;
     }
-    let file = std::env::temp_dir().join(format!("redis-hive-endpoints-{}", server.addr.ip));
-    std::fs::write(&file, password_file).expect("a file");
+    let dir = temp_dir();
+    let file = dir.write("password", password_file);
     let addr = format!("{}:{}", server.addr.ip, server.addr.port);
     let mut script = Command::new("/bin/sh");
     script.arg(chart_dir().join("files/test.sh")).env("TRIES", "1").env("PASSWORD_FILE", &file);
     let output = script.env("WRITE_AT", &addr).env("READ_AT", &addr).output().expect("a shell");
-    std::fs::remove_file(file).expect("it is there");
     Some(output)
 }
 
 fn start_server(flags: &[&str]) -> Option<RedisServer> {
     let flags = [&["--requirepass", PASSWORD], flags].concat();
-    Some(RedisServer::start_with_password(&binary("redis-system")?, &flags, Some(PASSWORD)))
+    Some(RedisServer::start_with_password(&find_server("redis-system")?, &flags, Some(PASSWORD)))
 }
 
 #[test]

@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::process::{Command, Output};
 
-use hive_test_support::prerequisites::run_command;
+use hive_test_support::process::run_command;
 use serde_json::json;
 
 use super::chart::{

@@ -5,7 +5,8 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
 use std::process::Command;
 
-use hive_test_support::prerequisites::run_command;
+use hive_test_support::files::temp_dir;
+use hive_test_support::process::run_command;
 use serde_json::{Value, json};
 
 use super::chart::{RELEASE, chart_dir, helm_binaries};
@@ -87,8 +88,7 @@ fn api_object(path: &str, existing_kind: &str) -> Option<Value> {
 
 /// The kind of the data pods that Helm would apply to this cluster, or `refused`.
 fn rendered_workload_kind(helm: &Path, server: SocketAddr, values: &str) -> String {
-    let home = std::env::temp_dir().join(format!("redis-hive-lookup-{}", server.port()));
-    std::fs::create_dir_all(&home).expect("a folder");
+    let home = temp_dir();
     let config = json!({
         "apiVersion": "v1", "kind": "Config", "current-context": "test",
         "clusters": [{"name": "test", "cluster": {"server": format!("http://{server}")}}],
@@ -106,7 +106,6 @@ fn rendered_workload_kind(helm: &Path, server: SocketAddr, values: &str) -> Stri
     command.args(["--dry-run=server", "--disable-openapi-validation"]);
     command.env("KUBECONFIG", home.join("config")).env("HOME", &home);
     let output = run_command(&mut command, values.as_bytes());
-    std::fs::remove_dir_all(home).expect("it is there");
     if !output.status.success() {
         let error = String::from_utf8_lossy(&output.stderr);
         assert!(error.contains("Helm would stop all its pods"), "{values}: {error}");

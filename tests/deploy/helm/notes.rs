@@ -3,7 +3,8 @@
 use std::path::Path;
 use std::process::Command;
 
-use hive_test_support::prerequisites::{find_tool, run_for_stdout};
+use hive_test_support::prerequisites::find_tool;
+use hive_test_support::process::run_for_stdout;
 
 use super::chart::{ALL_FEATURES_VALUES, RELEASE, chart_dir};
 

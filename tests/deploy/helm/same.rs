@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use hive_test_support::files::repo_root;
 use hive_test_support::markdown::code_blocks;
-use hive_test_support::prerequisites::repo_root;
 use serde_json::Value;
 
 use super::chart::{
@@ -145,8 +145,7 @@ fn a_second_hive_is_a_second_release() {
         "kubernetes/base",
     );
     let secret = "{apiVersion: v1, kind: Secret, metadata: {name: redis-hive}}";
-    let Some(from_kustomize) = render::render_custom("second", &text, &[("secret.yaml", secret)])
-    else {
+    let Some(from_kustomize) = render::render_custom(&text, &[("secret.yaml", secret)]) else {
         return;
     };
     let mut from_kustomize = parse_yaml(&from_kustomize).expect("a parser");

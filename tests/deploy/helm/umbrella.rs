@@ -3,7 +3,8 @@
 use std::os::unix::fs::symlink;
 use std::process::Command;
 
-use hive_test_support::prerequisites::run_for_stdout;
+use hive_test_support::files::temp_dir;
+use hive_test_support::process::run_for_stdout;
 use serde_json::{Value, json};
 
 use super::chart::{chart_dir, helm_binaries};
@@ -12,7 +13,7 @@ use crate::render::{of_kind, parse_yaml};
 /// Prometheus tells the hives of one release apart: alerts count the masters of each `job`.
 #[test]
 fn two_hives_of_one_chart_are_two_jobs() {
-    let umbrella = std::env::temp_dir().join(format!("redis-hive-umbrella-{}", std::process::id()));
+    let umbrella = temp_dir();
     std::fs::create_dir_all(umbrella.join("charts")).expect("a folder");
     symlink(chart_dir(), umbrella.join("charts/redis-hive")).expect("a link");
     let hive = |alias| json!({"name": "redis-hive", "version": "0.1.0", "alias": alias});
@@ -40,5 +41,4 @@ fn two_hives_of_one_chart_are_two_jobs() {
             |object: &Value| object["metadata"]["labels"]["app.kubernetes.io/part-of"].clone();
         assert!(manifests.iter().all(|object| part(object) == "redis-hive"), "{}", helm.display());
     }
-    std::fs::remove_dir_all(umbrella).expect("it is there");
 }

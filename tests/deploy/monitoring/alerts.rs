@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use hive_test_support::prerequisites::repo_root;
+use hive_test_support::files::{repo_root, temp_dir};
+use hive_test_support::process::combined_output;
 use hive_test_support::promql::{ALERT_RULES, alert_queries, parse_references};
 use serde_json::Value;
 
-use super::{TempDir, combined_output, monitoring_file};
+use super::{monitoring_file, promtool};
 use crate::render::parse_yaml;
 
 const SEVERITIES: [&str; 3] = ["critical", "warning", "info"];
@@ -33,18 +34,18 @@ fn text_at<'a>(alert: &'a Value, pointer: &str) -> &'a str {
 }
 
 /// What promtool says of these unit tests with these rules.
-fn run_rule_tests(name: &str, rules: &str, tests: &str) -> Option<(bool, String)> {
-    let folder = TempDir::new(name);
+fn run_rule_tests(rules: &str, tests: &str) -> Option<(bool, String)> {
+    let folder = temp_dir();
     folder.write("rules.yaml", rules);
     folder.write("rules.test.yaml", tests);
-    let output = folder.promtool(&["test", "rules", "rules.test.yaml"])?;
+    let output = promtool(&folder, &["test", "rules", "rules.test.yaml"])?;
     Some((output.status.success(), combined_output(&output)))
 }
 
 #[test]
 fn the_unit_tests_of_the_alerts_pass() {
     let Some((passed, printed)) =
-        run_rule_tests("right", &plain_rules_file(), &monitoring_file("rules.test.yaml"))
+        run_rule_tests(&plain_rules_file(), &monitoring_file("rules.test.yaml"))
     else {
         return;
     };
@@ -58,7 +59,7 @@ fn the_unit_tests_of_the_alerts_find_a_fault() {
     let (right, wrong) = ("(redis_hive_route{route=\"forward\"}) == 0", "(up) == 7");
     assert!(plain_rules_file().contains(right));
     let rules = plain_rules_file().replace(right, wrong);
-    let Some((passed, printed)) = run_rule_tests("wrong", &rules, first_tests) else { return };
+    let Some((passed, printed)) = run_rule_tests(&rules, first_tests) else { return };
     assert!(!passed && printed.contains("RedisHiveNoWriteRoute"), "{printed}");
 }
 

@@ -3,10 +3,12 @@
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
+use hive_test_support::files::temp_dir;
+use hive_test_support::process::combined_output;
 use hive_test_support::promql::{DASHBOARD, dashboard_queries, parse_references};
 use serde_json::{Value, json};
 
-use super::{TempDir, combined_output};
+use super::promtool;
 use crate::render;
 
 /// Grafana divides the width into so many columns.
@@ -89,13 +91,13 @@ fn as_recording_rules(queries: impl Iterator<Item = String>) -> String {
 
 #[test]
 fn prometheus_can_read_the_queries() {
-    let folder = TempDir::new("dashboard");
+    let folder = temp_dir();
     let texts = || dashboard_queries().into_iter().map(|query| query.text);
     folder.write("rules.yaml", &as_recording_rules(texts()));
-    let Some(output) = folder.promtool(&["check", "rules", "rules.yaml"]) else { return };
+    let Some(output) = promtool(&folder, &["check", "rules", "rules.yaml"]) else { return };
     assert!(output.status.success(), "{}", combined_output(&output));
     folder.write("wrong.yaml", &as_recording_rules(texts().map(|text| text.replacen(')', "", 1))));
-    let Some(output) = folder.promtool(&["check", "rules", "wrong.yaml"]) else { return };
+    let Some(output) = promtool(&folder, &["check", "rules", "wrong.yaml"]) else { return };
     assert!(!output.status.success(), "a parenthesis is missing, and nobody sees it");
 }
 
@@ -149,14 +151,14 @@ fn panel_tests(change: impl Fn(String) -> String) -> String {
 
 #[test]
 fn a_redis_that_restarts_is_no_burst_of_writes_and_who_is_silent_is_named() {
-    let folder = TempDir::new("panels");
+    let folder = temp_dir();
     folder.write("panels.yaml", &panel_tests(|query| query));
-    let Some(output) = folder.promtool(&["test", "rules", "panels.yaml"]) else { return };
+    let Some(output) = promtool(&folder, &["test", "rules", "panels.yaml"]) else { return };
     assert!(output.status.success(), "{}", combined_output(&output));
     let is_overview =
         |query: String| query.replace("role=\"master\"} == 1", "role=\"master\"} >= 0");
     folder.write("wrong.yaml", &panel_tests(is_overview));
-    let Some(output) = folder.promtool(&["test", "rules", "wrong.yaml"]) else { return };
+    let Some(output) = promtool(&folder, &["test", "rules", "wrong.yaml"]) else { return };
     assert!(!output.status.success(), "the replica's restart is not seen");
 }
 

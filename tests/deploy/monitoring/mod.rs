@@ -3,11 +3,13 @@
 mod alerts;
 mod dashboard;
 mod objects;
-use std::path::PathBuf;
+use std::path::Path;
 use std::process::{Command, Output};
 
+use hive_test_support::files::repo_root;
 use hive_test_support::metrics::documented_metrics;
-use hive_test_support::prerequisites::{find_tool, repo_root, run_command};
+use hive_test_support::prerequisites::find_tool;
+use hive_test_support::process::run_command;
 use hive_test_support::promql;
 use hive_test_support::promql::PromQuery;
 
@@ -17,36 +19,10 @@ fn monitoring_file(name: &str) -> String {
     std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
-/// A folder that goes with its value.
-struct TempDir(PathBuf);
-
-impl TempDir {
-    fn new(name: &str) -> TempDir {
-        let dir = format!("redis-hive-monitoring-{}-{name}", std::process::id());
-        let dir = std::env::temp_dir().join(dir);
-        std::fs::create_dir_all(&dir).expect("a folder");
-        TempDir(dir)
-    }
-
-    fn write(&self, name: &str, text: &str) {
-        std::fs::write(self.0.join(name), text).expect("a file");
-    }
-
-    /// What promtool says in this folder; `None` where there is no promtool.
-    fn promtool(&self, arguments: &[&str]) -> Option<Output> {
-        let promtool = find_tool("promtool")?;
-        Some(run_command(Command::new(promtool).args(arguments).current_dir(&self.0), b""))
-    }
-}
-
-impl Drop for TempDir {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.0);
-    }
-}
-
-fn combined_output(output: &Output) -> String {
-    String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned()
+/// Runs promtool in `dir`. Returns `None` if there is no promtool.
+fn promtool(dir: &Path, arguments: &[&str]) -> Option<Output> {
+    let promtool = find_tool("promtool")?;
+    Some(run_command(Command::new(promtool).args(arguments).current_dir(dir), b""))
 }
 
 /// What is wrong with these queries by docs/metrics.md, which a test compares with a running hive.

@@ -1,9 +1,11 @@
 //! PodMonitor and PrometheusRule: no schema of theirs can be had offline, so their fields are listed here.
 
+use hive_test_support::files::temp_dir;
 use hive_test_support::markdown::code_blocks;
+use hive_test_support::process::combined_output;
 use serde_json::Value;
 
-use super::{TempDir, combined_output, monitoring_file};
+use super::{monitoring_file, promtool};
 use crate::helm::chart::{ALL_FEATURES_VALUES, KUBE_VERSION, chart_objects, helm_binaries};
 use crate::render::{self, of_kind};
 
@@ -101,11 +103,11 @@ fn prometheus_takes_the_configuration_of_the_readme() {
     let pods = "kubernetes_sd_configs: [{role: pod}]";
     assert!(block.text.contains(pods));
     let config = block.text.replace(pods, "static_configs: [{targets: [\"10.0.0.1:6391\"]}]");
-    let folder = TempDir::new("config");
+    let folder = temp_dir();
     folder.write("prometheus.yaml", &config);
-    let Some(output) = folder.promtool(&["check", "config", "prometheus.yaml"]) else { return };
+    let Some(output) = promtool(&folder, &["check", "config", "prometheus.yaml"]) else { return };
     assert!(output.status.success(), "{}", combined_output(&output));
     folder.write("wrong.yaml", &config.replace("action: keep", "action: hold"));
-    let Some(output) = folder.promtool(&["check", "config", "wrong.yaml"]) else { return };
+    let Some(output) = promtool(&folder, &["check", "config", "wrong.yaml"]) else { return };
     assert!(!output.status.success(), "promtool takes anything");
 }

@@ -4,9 +4,11 @@ use std::ffi::OsStr;
 use std::path::PathBuf;
 use std::process::Command;
 
+use hive_test_support::files::repo_root;
 use hive_test_support::keys::missing_keys;
 use hive_test_support::markdown::code_blocks;
-use hive_test_support::prerequisites::{find_tool, repo_root, run_command, run_for_stdout};
+use hive_test_support::prerequisites::find_tool;
+use hive_test_support::process::{run_command, run_for_stdout};
 use hive_test_support::redis_server::send;
 use hive_test_support::wait;
 use serde_json::Value;
@@ -98,8 +100,7 @@ fn copy_files(engine: &ContainerEngine) -> PathBuf {
 #[test]
 fn compose_starts_three_nodes_that_fail_over() {
     let Some(program) = find_tool("podman-compose") else { return };
-    let test = "real::compose::compose_starts_three_nodes_that_fail_over";
-    let Some(engine) = engine::enter_namespaces(test) else { return };
+    let Some(engine) = engine::enter_namespaces() else { return };
     images::build_redis_image(&engine, REDIS_IMAGE);
     images::build_hive_image(&engine, HIVE_IMAGE, images::BUILD_DIR);
     let compose = ComposeProject { engine: &engine, program, dir: copy_files(&engine) };

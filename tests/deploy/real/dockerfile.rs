@@ -2,7 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use hive_test_support::prerequisites::{repo_root, run_command};
+use hive_test_support::files::repo_root;
+use hive_test_support::process::run_command;
 use serde_json::{Value, json};
 
 use super::engine::{self, ContainerEngine};
@@ -68,8 +69,7 @@ fn assert_image_config(image: &Value) {
 
 #[test]
 fn the_image_is_one_small_static_program() {
-    let test = "real::dockerfile::the_image_is_one_small_static_program";
-    let Some(engine) = engine::enter_namespaces(test) else { return };
+    let Some(engine) = engine::enter_namespaces() else { return };
     images::build_redis_image(&engine, "localhost/redis:test");
     images::build_hive_image(&engine, IMAGE_NAME, BUILD_DIR);
     let image = inspect(&engine, IMAGE_NAME);

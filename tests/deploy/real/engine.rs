@@ -1,12 +1,11 @@
 //! podman, where it disturbs nobody.
 
-use std::io::Write as _;
-use std::os::unix::process::ExitStatusExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::{Mutex, PoisonError};
 
-use hive_test_support::prerequisites::{run_command, run_for_stdout};
+use hive_test_support::prerequisites::{has_program, skip};
+use hive_test_support::process::{combined_output, rerun_this_test, run_command, run_for_stdout};
 
 /// Set in the process that already is where it belongs.
 const IN_NAMESPACE_ENV: &str = "HIVE_DEPLOY_INSIDE";
@@ -113,35 +112,27 @@ impl ContainerEngine {
     }
 }
 
-/// The engine, where the test already runs inside. Outside it runs `test`, its full name, there, and
+/// The engine, where the test already runs inside. Outside it runs the calling test there, and
 /// `None` is returned when it has passed, or cannot run here, which is said loudly.
 ///
 /// # Panics
 ///
 /// The test failed, or `CI` is `true` and a program is missing.
-pub fn enter_namespaces(test: &str) -> Option<ContainerEngine> {
+pub fn enter_namespaces() -> Option<ContainerEngine> {
     if std::env::var_os(IN_NAMESPACE_ENV).is_some() {
         return Some(prepare_engine());
     }
     // Two at once would take each other's time, and build in one folder.
     static SERIAL_LOCK: Mutex<()> = Mutex::new(());
     let _serial_guard = SERIAL_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
-    if let Err(reason) = check_prerequisites() {
-        report_skipped(test, &reason);
+    if !can_run_containers() {
         return None;
     }
-    let exe = std::env::current_exe().expect("this program");
-    let mut command = namespace_command();
-    command.arg(exe).args([test, "--exact", "--nocapture", "--test-threads=1"]);
-    let output = run_command(command.env(IN_NAMESPACE_ENV, "1"), b"");
+    let (code, printed) = rerun_this_test(namespace_command().env(IN_NAMESPACE_ENV, "1"));
     remove_stale_cgroups();
-    let printed = [output.stdout, output.stderr].concat();
-    let printed = String::from_utf8_lossy(&printed);
-    println!("{printed}");
-    match output.status.code() {
-        Some(0) => assert!(printed.contains("1 passed"), "{test} is no test"),
-        Some(NO_CONTAINERS_EXIT_CODE) => report_skipped(test, &printed),
-        code => panic!("{test}: {code:?}, {:?}", output.status.signal()),
+    match code {
+        Some(NO_CONTAINERS_EXIT_CODE) => skip(printed.trim()),
+        code => assert_eq!(code, Some(0), "the test failed in the namespaces"),
     }
     None
 }
@@ -152,32 +143,22 @@ fn namespace_command() -> Command {
     command
 }
 
-/// Said past the test runner, which hides what passing tests print.
-fn report_skipped(test: &str, reason: &str) {
-    let line = format!("\n==== SKIPPED, NOTHING WAS TESTED: {test}: {}\n", reason.trim());
-    std::io::stderr().write_all(line.as_bytes()).expect("standard error");
-}
-
-/// Whether containers can be tried at all.
-///
-/// # Panics
-///
-/// A program is missing, and `CI` is `true`.
-fn check_prerequisites() -> Result<(), String> {
+/// Whether containers can be tried at all. If not, the test is reported as skipped.
+fn can_run_containers() -> bool {
     if !rustix::process::geteuid().is_root() {
-        return Err("containers with cgroups of their own need root".to_owned());
+        skip("containers with cgroups of their own need root");
+        return false;
     }
-    for program in ["podman", "runc", "catatonit", "iptables", "ip", "setpriv", "redis-server"] {
-        if Command::new(program).arg("--help").output().is_err() {
-            let missing = format!("{program} is missing: run deploy/local/install deploy");
-            assert!(std::env::var("CI").as_deref() != Ok("true"), "{missing}");
-            return Err(missing);
-        }
+    let programs = ["podman", "runc", "catatonit", "iptables", "ip", "setpriv", "redis-server"];
+    if !programs.into_iter().all(has_program) {
+        return false;
     }
     let mount = "mount -t tmpfs none /run && ip link set lo up";
     let output = run_command(namespace_command().args(["sh", "-c", mount]), b"");
-    let printed = String::from_utf8_lossy(&output.stderr).into_owned();
-    if output.status.success() { Ok(()) } else { Err(format!("no namespaces: {printed}")) }
+    if !output.status.success() {
+        skip(format!("no namespaces: {}", combined_output(&output).trim()));
+    }
+    output.status.success()
 }
 
 fn prepare_engine() -> ContainerEngine {

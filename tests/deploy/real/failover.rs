@@ -5,8 +5,8 @@ use std::cell::Cell;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use hive_test_support::files::repo_root;
 use hive_test_support::keys::{missing_keys, write_replicated};
-use hive_test_support::prerequisites::repo_root;
 use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
 use hive_test_support::writer::WriterGroup;
@@ -204,9 +204,7 @@ fn pods_of_the_base_fail_over_and_are_replaced() {
     // Rendered outside: there the tools may be missing, which skips or fails the test.
     let Some(base) = render::overlay("base") else { return };
     let Some(old) = render::overlay("overlays/old-clusters") else { return };
-    let Some(engine) =
-        engine::enter_namespaces("real::failover::pods_of_the_base_fail_over_and_are_replaced")
-    else {
+    let Some(engine) = engine::enter_namespaces() else {
         return;
     };
     let example = repo_root().join("deploy/kubernetes/base/secret.example.yaml");

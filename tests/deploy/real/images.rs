@@ -6,7 +6,8 @@ use std::os::unix::fs::{chown, symlink};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use hive_test_support::prerequisites::{repo_root, run_for_stdout};
+use hive_test_support::files::repo_root;
+use hive_test_support::process::run_for_stdout;
 
 use super::engine::ContainerEngine;
 

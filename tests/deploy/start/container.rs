@@ -2,10 +2,12 @@
 
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Command, Output, Stdio};
 
-use hive_test_support::prerequisites::repo_root;
-use hive_test_support::redis_server::{binary, send, unused_address};
+use hive_test_support::files::{TempDir, repo_root, temp_dir};
+use hive_test_support::prerequisites::find_server;
+use hive_test_support::process::ChildGuard;
+use hive_test_support::redis_server::{send, unused_address};
 use hive_test_support::wait;
 
 const SERVERS: [(&str, &str); 4] = [
@@ -20,21 +22,22 @@ pub const PASSWORD: &str = r#"a "quoted" \x41 $word 'and' more"#;
 
 /// What a container has: folders for settings, secrets and data, and few programs.
 pub struct FakeContainer {
+    // The first field is dropped first: the server must end before its files are removed.
+    child: Option<ChildGuard>,
     /// Where they are: `bin`, `conf`, `data`, `secrets`.
-    pub dir: PathBuf,
+    pub dir: TempDir,
     /// The ACL user of the hive; empty: the default one.
     pub username: &'static str,
     ip: String,
     /// Where the server listens.
     pub port: u16,
-    child: Option<Child>,
 }
 
 impl FakeContainer {
     /// With this server under this name, if any.
     pub fn new(server: Option<(&Path, &str)>) -> FakeContainer {
         let ip = unused_address().ip.to_string();
-        let dir = std::env::temp_dir().join(format!("redis-hive-start-{ip}"));
+        let dir = temp_dir();
         for folder in ["bin", "conf", "data", "secrets"] {
             std::fs::create_dir_all(dir.join(folder)).expect("a folder");
         }
@@ -85,8 +88,8 @@ impl FakeContainer {
     /// Starts this in its place.
     pub fn start_command(&mut self, mut command: Command) {
         let log = std::fs::File::create(self.dir.join("log")).expect("a log");
-        let child = command.stdout(log.try_clone().expect("the log")).stderr(log).spawn();
-        self.child = Some(child.expect("a shell"));
+        command.stdout(log.try_clone().expect("the log")).stderr(log);
+        self.child = Some(ChildGuard::spawn(&mut command));
     }
 
     /// The process that was started.
@@ -119,21 +122,10 @@ impl FakeContainer {
     }
 }
 
-impl Drop for FakeContainer {
-    fn drop(&mut self) {
-        if let Some(child) = &mut self.child {
-            // It may have ended by itself.
-            let _ = child.kill();
-            let _ = child.wait();
-        }
-        let _ = std::fs::remove_dir_all(&self.dir);
-    }
-}
-
 /// A container of each server, started, with what it says where a check fails.
 pub fn for_each_server(prepare: impl Fn(&mut FakeContainer), check: impl Fn(&str, &FakeContainer)) {
     for (name, program) in SERVERS {
-        let Some(path) = binary(name) else { continue };
+        let Some(path) = find_server(name) else { continue };
         let path = std::fs::canonicalize(path).expect("a program");
         let mut container = FakeContainer::new(Some((&path, program)));
         prepare(&mut container);

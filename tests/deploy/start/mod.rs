@@ -9,7 +9,8 @@ use std::ffi::OsString;
 use std::path::Path;
 
 use container::{FakeContainer, PASSWORD, for_each_server};
-use hive_test_support::redis_server::{BOOT_FLAGS, binary};
+use hive_test_support::prerequisites::find_server;
+use hive_test_support::redis_server::BOOT_FLAGS;
 
 const NEXT_PASSWORD: &str = "the-one-after";
 /// What somebody might write who does not know of the fence.
@@ -132,7 +133,7 @@ fn files_of_a_former_run_are_removed() {
 
 #[test]
 fn without_a_password_file_others_may_connect() {
-    let Some(path) = binary("redis-system") else { return };
+    let Some(path) = find_server("redis-system") else { return };
     let mut container = FakeContainer::new(Some((&path, "redis-server")));
     let mut command = container.command();
     command.env_remove("REDIS_PASSWORD_FILE");
@@ -164,7 +165,7 @@ fn what_cannot_work_is_refused_with_the_reason() {
 
 #[test]
 fn other_commands_may_be_renamed() {
-    let Some(path) = binary("redis-system") else { return };
+    let Some(path) = find_server("redis-system") else { return };
     let mut container = FakeContainer::new(Some((&path, "redis-server")));
     container
         .write("conf/redis.conf", "rename-command FLUSHALL \"\"\n# rename-command CONFIG \"\"\n");

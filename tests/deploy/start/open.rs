@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
+use hive_test_support::files::write_script;
 use hive_test_support::ports::free_ports;
-use hive_test_support::prerequisites::write_script;
-use hive_test_support::redis_server::binary;
+use hive_test_support::prerequisites::find_server;
 
 use super::assert_refused;
 use super::container::{FakeContainer, for_each_server};
@@ -73,7 +73,7 @@ fn a_file_that_was_written_for_a_machine_starts_a_container() {
 #[test]
 fn the_installed_redis_conf_starts_a_container() {
     let (Some(path), Ok(text)) =
-        (binary("redis-system"), std::fs::read_to_string(INSTALLED_CONF_PATH))
+        (find_server("redis-system"), std::fs::read_to_string(INSTALLED_CONF_PATH))
     else {
         eprintln!("NOT TESTED: no {INSTALLED_CONF_PATH}");
         return;
@@ -87,7 +87,7 @@ fn the_installed_redis_conf_starts_a_container() {
 /// Redis names the line of the file, although it does not read the file itself.
 #[test]
 fn an_error_in_a_file_is_found_by_its_line() {
-    let Some(path) = binary("redis-system") else { return };
+    let Some(path) = find_server("redis-system") else { return };
     for before in ["maxclients 99\n", "dir /nowhere\n", "logfile /nowhere/log\n"] {
         let container = FakeContainer::new(Some((&path, "redis-server")));
         container.write("conf/redis.conf", &format!("# A comment.\n{before}\nmaxclient 98\n"));

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use hive_redis::client::PasswordList;
-use hive_test_support::prerequisites::write_script;
+use hive_test_support::files::write_script;
 use secrecy::ExposeSecret as _;
 
 use super::container::FakeContainer;

@@ -3,7 +3,8 @@
 use std::path::Path;
 use std::process::Command;
 
-use hive_test_support::prerequisites::{repo_root, run_for_stdout};
+use hive_test_support::files::repo_root;
+use hive_test_support::process::run_for_stdout;
 
 use super::container::{FakeContainer, PASSWORD, for_each_server};
 use super::{NEXT_PASSWORD, assert_refused};

@@ -3,11 +3,12 @@
 use std::process::Stdio;
 
 use hive_status::journal::{Journal, Transition, TransitionPhase};
+use hive_test_support::http;
+use hive_test_support::process::built_exe;
 use hive_test_support::settings::{follower_status, status_only_sources};
 use hive_test_support::wait::TIMEOUT;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 
-use super::witness::http_get;
 use super::*;
 
 /// A simulated node that answers one request with this verdict. Returns the request and who sent it.
@@ -104,7 +105,7 @@ async fn a_switchover_shows_its_progress() {
         keyring,
     )
     .expect("a free port");
-    let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_redis-hive"));
+    let mut command = tokio::process::Command::new(built_exe());
     command.args(["switchover", "--http", &http.addr.to_string()]);
     command.stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
     let mut child = command.spawn().expect("it starts");
@@ -187,6 +188,6 @@ async fn a_switchover_is_found_at_the_end_of_a_long_journal() {
     let (first, rest) = output.stdout.split_once('\n').expect("lines");
     assert_eq!((output.code, first), (Some(0), "10.0.0.3 leads"), "{}", output.stderr);
     assert!(rest.starts_with("It took 12.0 ms (holding clients"), "{rest}");
-    let (_, body) = http_get(&addr, "/transitions").await;
+    let (_, body) = http::get_async(&addr, "/transitions").await;
     assert!(!body.contains("switchover"), "one answer has it: the journal is too short");
 }

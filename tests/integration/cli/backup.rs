@@ -1,5 +1,7 @@
 //! A backup that a person ends.
 
+use hive_test_support::files::temp_dir;
+use hive_test_support::process::built_exe;
 use hive_test_support::wait::TIMEOUT;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::AsyncReadExt;
@@ -8,11 +10,10 @@ use super::*;
 
 #[tokio::test]
 async fn ctrl_c_leaves_no_unfinished_file() {
-    let dir = std::env::temp_dir().join(format!("redis-hive-cli-backup-{}", std::process::id()));
-    std::fs::create_dir_all(&dir).expect("a directory");
+    let dir = temp_dir();
     let node = TcpListener::bind((LOCALHOST, 0)).await.expect("a free port");
     let addr = node.local_addr().expect("bound").to_string();
-    let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_redis-hive"));
+    let mut command = tokio::process::Command::new(built_exe());
     command.arg("backup").arg(dir.join("dump.rdb")).args(["--http", &addr]);
     let mut child = command.stderr(Stdio::null()).kill_on_drop(true).spawn().expect("it starts");
     let (mut stream, _) =
@@ -25,6 +26,5 @@ async fn ctrl_c_leaves_no_unfinished_file() {
     kill_process(pid, Signal::INT).expect("a signal");
     let ended = timeout(TIMEOUT, child.wait()).await.expect("it ends").expect("a status");
     let left = std::fs::read_dir(&dir).expect("the directory").count();
-    std::fs::remove_dir_all(&dir).expect("it is ours");
     assert_eq!((ended.code(), left), (Some(1), 0));
 }

@@ -7,12 +7,11 @@ use hive_election::{Frame, Incarnation, Message, NodeId};
 use hive_peer::codec;
 use hive_peer::codec::{Hello, PROTOCOL_MINOR};
 use hive_test_support::process::raise_open_files;
-use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
+use hive_test_support::{http, wait};
 use tokio::sync::{Mutex, MutexGuard};
 
 use super::stop::{SingleNode, send_command};
-use super::witness::http_get;
 use super::{frames, *};
 
 /// One after the other: each opens as many files as a process may.
@@ -56,7 +55,7 @@ impl FloodedNode {
     /// Probes and clients are served.
     async fn assert_serving(&self) {
         wait::until_async("the node is ready", async || {
-            let ready = http_get(&self.node.http_addr, "/readyz").await.0 == 200;
+            let ready = http::get_async(&self.node.http_addr, "/readyz").await.0 == 200;
             if ready { Ok(()) } else { Err(self.node.read_log()) }
         })
         .await;
@@ -235,7 +234,7 @@ async fn endless_dns_answers() {
         }
     };
     timeout(TIMEOUT, query).await.expect("it asks every second");
-    assert_eq!(http_get(&flooded.node.http_addr, "/livez").await.0, 200);
+    assert_eq!(http::get_async(&flooded.node.http_addr, "/livez").await.0, 200);
     flooded.assert_growth_at_most(16);
 }
 

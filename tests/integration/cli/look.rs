@@ -4,6 +4,7 @@ use std::net::{SocketAddr, TcpListener as StdListener};
 use std::process::Stdio;
 
 use hive_status::Status;
+use hive_test_support::process::built_exe;
 use hive_test_support::settings;
 use hive_test_support::wait::TIMEOUT;
 use rustix::process::{Pid, Signal, kill_process};
@@ -100,7 +101,7 @@ struct WatchProcess {
 
 /// `status --watch` of this address, into a pipe.
 fn spawn_status_watch(addr: &str, extra_args: &[&str]) -> WatchProcess {
-    let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_redis-hive"));
+    let mut command = tokio::process::Command::new(built_exe());
     command.args(["status", "--watch", "--http", addr]).args(extra_args);
     command.stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
     let mut child = command.spawn().expect("it starts");

@@ -6,7 +6,7 @@ mod clients;
 
 use std::net::{IpAddr, SocketAddr, TcpListener as StdListener};
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,6 +15,9 @@ use hive_http::server::HttpServer;
 use hive_secrets::{Keyring, Secrets};
 use hive_status::Status;
 use hive_test_support::ports::free_ports;
+use hive_test_support::prerequisites::redis_binary;
+use hive_test_support::process::built_exe;
+use hive_test_support::redis_server::RedisServer;
 use hive_test_support::wait::TIMEOUT;
 use hive_test_support::{dns, settings};
 use redis_hive::cli::dev::nodes::BOOT_FENCE;
@@ -44,7 +47,7 @@ struct CliOutput {
 }
 
 async fn run_cli(args: &[&str], env: &[(&str, &str)]) -> CliOutput {
-    let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_redis-hive"));
+    let mut command = tokio::process::Command::new(built_exe());
     command.args(args).envs(env.iter().copied()).kill_on_drop(true);
     let output = timeout(TIMEOUT, command.output()).await.expect("in time").expect("it starts");
     CliOutput {
@@ -97,50 +100,10 @@ async fn fixed_reply_server(reply: &'static [u8]) -> (String, tokio::task::JoinS
     (addr, task)
 }
 
-/// A real server in a directory of its own; both are gone when this is dropped.
-struct RedisProcess {
-    child: Child,
-    dir: PathBuf,
-    addr: String,
-}
-
-impl RedisProcess {
-    async fn start(flags: &[&str]) -> RedisProcess {
-        let [port] = free_ports();
-        let dir =
-            std::env::temp_dir().join(format!("redis-hive-cli-{}-{port}", std::process::id()));
-        std::fs::create_dir_all(&dir).expect("a directory");
-        let server = ["redis-server", "valkey-server"].into_iter().find_map(|server| {
-            Command::new(server)
-                .args(["--bind", "127.0.0.1", "--port", &port.to_string(), "--dir"])
-                .arg(&dir)
-                // `check` compares maxclients with the connections that a node needs.
-                .args(["--loglevel", "warning", "--maxclients", "10064"])
-                .args(flags)
-                .stdout(Stdio::null())
-                .stderr(Stdio::null())
-                .spawn()
-                .ok()
-        });
-        let child =
-            server.expect("redis-server or valkey-server is needed (apt-get install redis-server)");
-        let redis = RedisProcess { child, dir, addr: format!("127.0.0.1:{port}") };
-        let listening = async {
-            while TcpStream::connect(&redis.addr).await.is_err() {
-                sleep(Duration::from_millis(10)).await;
-            }
-        };
-        timeout(TIMEOUT, listening).await.expect("the server listens");
-        redis
-    }
-}
-
-impl Drop for RedisProcess {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-        let _ = std::fs::remove_dir_all(&self.dir);
-    }
+fn start_redis(flags: &[&str]) -> RedisServer {
+    // `check` compares maxclients with the connections that a node needs.
+    let flags = [&["--loglevel", "warning", "--maxclients", "10064"], flags].concat();
+    RedisServer::on_localhost(&redis_binary().expect("a Redis server"), &flags)
 }
 
 /// `check` against this Redis, with free ports and a DNS that lists one peer beside us.
@@ -175,8 +138,8 @@ async fn run_check(redis: &str, extra_args: &[&str], env: &[(&str, &str)]) -> Cl
 
 #[tokio::test]
 async fn check_finds_nothing_wrong_with_a_fenced_redis() {
-    let redis = RedisProcess::start(&BOOT_FENCE).await;
-    let result = run_check(&redis.addr, &[], &[]).await;
+    let redis = start_redis(&BOOT_FENCE);
+    let result = run_check(&redis.addr.to_string(), &[], &[]).await;
     assert_eq!(result.code, Some(0), "{}{}", result.stdout, result.stderr);
     assert!(result.stdout.contains("peers.test. lists 2 addresses"), "{}", result.stdout);
     assert!(result.stdout.contains("the boot fence is there"), "{}", result.stdout);
@@ -185,25 +148,25 @@ async fn check_finds_nothing_wrong_with_a_fenced_redis() {
 
 #[tokio::test]
 async fn check_reports_a_missing_boot_fence_and_missing_settings() {
-    let redis = RedisProcess::start(&["--repl-backlog-ttl", "3600", "--loglevel", "warning"]).await;
-    let result = run_check(&redis.addr, &[], &[]).await;
+    let redis = start_redis(&["--repl-backlog-ttl", "3600", "--loglevel", "warning"]);
+    let result = run_check(&redis.addr.to_string(), &[], &[]).await;
     assert_eq!(result.code, Some(1), "{}", result.stdout);
     assert!(result.stdout.contains("has no boot fence"), "{}", result.stdout);
     assert!(result.stdout.contains("started without --repl-backlog-ttl 0"), "{}", result.stdout);
     let ids = ["fence.missing", "setting.repl-backlog-ttl", "setting.save"];
-    assert_finding_ids(&redis.addr, &[], &[], &ids).await;
+    assert_finding_ids(&redis.addr.to_string(), &[], &[], &ids).await;
 }
 
 #[tokio::test]
 async fn check_reports_a_missing_and_a_wrong_password() {
-    let redis =
-        RedisProcess::start(&[BOOT_FENCE.as_slice(), &["--requirepass", "right"]].concat()).await;
-    let none = run_check(&redis.addr, &[], &[]).await;
+    let redis = start_redis(&[BOOT_FENCE.as_slice(), &["--requirepass", "right"]].concat());
+    let none = run_check(&redis.addr.to_string(), &[], &[]).await;
     assert_eq!(none.code, Some(1));
     assert!(none.stdout.contains("NOAUTH"), "{}", none.stdout);
-    assert_finding_ids(&redis.addr, &[], &[], &["redis.auth"]).await;
+    assert_finding_ids(&redis.addr.to_string(), &[], &[], &["redis.auth"]).await;
 
-    let wrong = run_check(&redis.addr, &[], &[("HIVE_REDIS_PASSWORD", "wr0ng-secret")]).await;
+    let wrong =
+        run_check(&redis.addr.to_string(), &[], &[("HIVE_REDIS_PASSWORD", "wr0ng-secret")]).await;
     assert_eq!(wrong.code, Some(1));
     assert!(wrong.stdout.contains("does not accept the credentials"), "{}", wrong.stdout);
     assert!(!format!("{}{}", wrong.stdout, wrong.stderr).contains("wr0ng-secret"));
@@ -211,28 +174,34 @@ async fn check_reports_a_missing_and_a_wrong_password() {
     let file = redis.dir.join("password");
     std::fs::write(&file, "right\n").expect("a file");
     let file = file.to_str().expect("text");
-    let right = run_check(&redis.addr, &["--redis-password-file", file], &[]).await;
+    let right = run_check(&redis.addr.to_string(), &["--redis-password-file", file], &[]).await;
     assert_eq!(right.code, Some(0), "{}", right.stdout);
 }
 
 #[tokio::test]
 async fn check_names_what_an_acl_user_may_not_do() {
     let user = ["--user", "hive", "on", ">pass", "~*", "&*", "+@all", "-replicaof", "-slaveof"];
-    let redis = RedisProcess::start(&[BOOT_FENCE.as_slice(), &user].concat()).await;
+    let redis = start_redis(&[BOOT_FENCE.as_slice(), &user].concat());
     let password = [("HIVE_REDIS_PASSWORD", "pass")];
-    let result = run_check(&redis.addr, &["--redis-username=hive"], &password).await;
+    let result = run_check(&redis.addr.to_string(), &["--redis-username=hive"], &password).await;
     assert_eq!(result.code, Some(1), "{}", result.stdout);
     assert!(result.stdout.contains("hive may not: REPLICAOF NO ONE"), "{}", result.stdout);
-    assert_finding_ids(&redis.addr, &["--redis-username=hive"], &password, &["user.rights"]).await;
+    assert_finding_ids(
+        &redis.addr.to_string(),
+        &["--redis-username=hive"],
+        &password,
+        &["user.rights"],
+    )
+    .await;
 }
 
 #[tokio::test]
 async fn check_refuses_a_cluster_node() {
-    let redis = RedisProcess::start(&["--cluster-enabled", "yes", "--loglevel", "warning"]).await;
-    let result = run_check(&redis.addr, &[], &[]).await;
+    let redis = start_redis(&["--cluster-enabled", "yes", "--loglevel", "warning"]);
+    let result = run_check(&redis.addr.to_string(), &[], &[]).await;
     assert_eq!(result.code, Some(1));
     assert!(result.stdout.contains("node of a Redis Cluster"), "{}", result.stdout);
-    assert_finding_ids(&redis.addr, &[], &[], &["redis.cluster"]).await;
+    assert_finding_ids(&redis.addr.to_string(), &[], &[], &["redis.cluster"]).await;
 }
 
 #[tokio::test]
@@ -260,10 +229,10 @@ async fn check_reports_an_absent_redis_and_a_foreign_server() {
 
 #[tokio::test]
 async fn check_names_a_taken_port_by_its_flag_and_knows_a_hive() {
-    let redis = RedisProcess::start(&BOOT_FENCE).await;
+    let redis = start_redis(&BOOT_FENCE);
     let taken = StdListener::bind((LOCALHOST, 0)).expect("a free port");
     let port = taken.local_addr().expect("bound").port().to_string();
-    let result = run_check(&redis.addr, &["--proxy-port", &port], &[]).await;
+    let result = run_check(&redis.addr.to_string(), &["--proxy-port", &port], &[]).await;
     assert_eq!(result.code, Some(64), "given twice is bad usage: {}", result.stderr);
 
     let [peer_port, http_port]: [String; 2] = free_ports().map(|port: u16| port.to_string());
@@ -275,7 +244,7 @@ async fn check_names_a_taken_port_by_its_flag_and_knows_a_hive() {
             "--bind=127.0.0.1",
             "--read-port=0",
             "--redis",
-            &redis.addr,
+            &redis.addr.to_string(),
             "--proxy-port",
             &port,
         ]
@@ -304,9 +273,10 @@ async fn check_names_a_taken_port_by_its_flag_and_knows_a_hive() {
 
 #[tokio::test]
 async fn check_passes_on_the_warnings_of_the_settings() {
-    let redis = RedisProcess::start(&BOOT_FENCE).await;
+    let redis = start_redis(&BOOT_FENCE);
     let link = [("HIVE_UNKNOWN_PORT", "x"), ("HIVE_PEER_PORT", "tcp://10.0.0.1:6390")];
-    let result = run_cli(&["check", "--peer=127.0.0.9", "--redis", &redis.addr], &link).await;
+    let result =
+        run_cli(&["check", "--peer=127.0.0.9", "--redis", &redis.addr.to_string()], &link).await;
     assert!(
         result.stdout.contains("HIVE_PEER_PORT=tcp://10.0.0.1:6390"),
         "{}{}",

@@ -3,6 +3,9 @@
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::process::ExitStatusExt;
 
+use hive_test_support::files::temp_dir;
+use hive_test_support::prerequisites::skip;
+use hive_test_support::process::built_exe;
 use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
 use rustix::process::{Pid, Signal, getuid, kill_process};
@@ -38,10 +41,9 @@ async fn dumps_core_on_abort(child: &mut tokio::process::Child) -> bool {
 
 #[tokio::test]
 async fn a_hive_leaves_no_core_and_gains_no_rights() {
-    let dir = std::env::temp_dir().join(format!("redis-hive-core-{}", std::process::id()));
-    std::fs::create_dir_all(&dir).expect("a directory");
+    let dir = temp_dir();
     let mut shell = shell_with_core_dumps(&dir);
-    shell.arg(env!("CARGO_BIN_EXE_redis-hive"));
+    shell.arg(built_exe());
     let mut node = SingleNode::launch(shell, &[]).await;
     let pid = node.sidecar.id().expect("it runs");
     assert_eq!(proc_value(pid, "limits", "Max core file size"), "0 0 bytes");
@@ -58,18 +60,18 @@ async fn a_hive_leaves_no_core_and_gains_no_rights() {
     })
     .await;
     if !dumps_core_on_abort(&mut other).await {
-        eprintln!(
-            "SKIPPED: no process of this machine leaves a core, so none of a hive shows little"
-        );
+        skip("no process of this machine leaves a core, so its absence for a node proves little");
     }
-    std::fs::remove_dir_all(&dir).expect("the directory");
 }
 
 /// What belongs to a process that is not dumpable belongs to root, in `/proc`.
 #[tokio::test]
 async fn other_processes_of_its_user_cannot_read_a_hive() {
     let is_root = getuid().is_root();
-    let program = BinaryCopy::executable_by_all();
+    // Other users may not be able to enter the checkout.
+    let dir = temp_dir();
+    let program = dir.join("redis-hive");
+    std::fs::copy(built_exe(), &program).expect("a copy");
     let start = |program: &std::path::Path, args: &[&str]| {
         let mut command = tokio::process::Command::new(program);
         command.args(args).stdout(Stdio::null()).stderr(Stdio::null()).kill_on_drop(true);
@@ -89,29 +91,11 @@ async fn other_processes_of_its_user_cannot_read_a_hive() {
     // Any command that keeps running: this one waits for an answer.
     let silent = StdListener::bind((LOCALHOST, 0)).expect("a free port");
     let http = silent.local_addr().expect("bound").to_string();
-    let mut hive = start(&program.0, &["pause", "--http", &http]);
+    let mut hive = start(&program, &["pause", "--http", &http]);
     wait::until_async("it belongs to root", async || {
         let closed = owner(&hive) == 0;
         assert!(closed || hive.try_wait().expect("waited").is_none(), "it has ended");
         closed
     })
     .await;
-}
-
-/// The program where every user may run it.
-struct BinaryCopy(PathBuf);
-
-impl BinaryCopy {
-    fn executable_by_all() -> BinaryCopy {
-        let name = format!("redis-hive-process-{}", std::process::id());
-        let copy = std::env::temp_dir().join(name);
-        std::fs::copy(env!("CARGO_BIN_EXE_redis-hive"), &copy).expect("a copy");
-        BinaryCopy(copy)
-    }
-}
-
-impl Drop for BinaryCopy {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_file(&self.0);
-    }
 }

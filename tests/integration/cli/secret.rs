@@ -1,9 +1,10 @@
 //! What a node reports if other machines can reach its peer port, with and without a secret.
 
+use hive_test_support::files::temp_dir;
+use hive_test_support::process::built_exe;
 use hive_test_support::settings::port_flags;
-use hive_test_support::wait;
+use hive_test_support::{http, wait};
 
-use super::witness::http_get;
 use super::*;
 
 const NO_SECRET_WARNING: &str = "no secret (--secret-file)";
@@ -11,9 +12,9 @@ const NO_SECRET_WARNING: &str = "no secret (--secret-file)";
 /// The problems in `/status`, and the log.
 pub async fn problems_and_log(variables: &[(&str, &str)]) -> (Vec<String>, String) {
     let [peer, proxy, http]: [u16; 3] = free_ports();
-    let name = format!("redis-hive-open-{http}-{}", std::process::id());
-    let log = std::env::temp_dir().join(name);
-    let hive = tokio::process::Command::new(env!("CARGO_BIN_EXE_redis-hive"))
+    let dir = temp_dir();
+    let log = dir.join("log");
+    let hive = tokio::process::Command::new(built_exe())
         .args(["run", "--witness", "--bind=0.0.0.0", "--advertise=127.0.0.2"])
         .arg("--peer=127.0.0.2")
         .args(port_flags([peer, proxy, http]))
@@ -28,14 +29,14 @@ pub async fn problems_and_log(variables: &[(&str, &str)]) -> (Vec<String>, Strin
     // The first status is there before the first turn.
     let problems =
         wait::until_async("a status with problems", async || {
-            match serde_json::from_str::<Status>(&http_get(&addr, "/status").await.1) {
+            match serde_json::from_str::<Status>(&http::get_async(&addr, "/status").await.1) {
                 Ok(status) if !status.problems.is_empty() => Ok(status.problems),
                 _ => Err(read_log()),
             }
         })
         .await;
     let log_text = read_log();
-    let _ = std::fs::remove_file(&log);
+
     (problems, log_text)
 }
 

@@ -1,14 +1,17 @@
 //! A node that receives requests, a first and a second stop signal, as a process with a real Redis.
 
+use hive_test_support::files::temp_dir;
+use hive_test_support::process::{built_exe, send_signal};
 use hive_test_support::settings::port_flags;
 use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
+use rustix::process::Signal;
 
 use super::*;
 
 /// A single node with its Redis, and clients of both.
 pub struct SingleNode {
-    _redis: RedisProcess,
+    _redis: RedisServer,
     pub sidecar: tokio::process::Child,
     pub peer_port: u16,
     pub proxy_addr: String,
@@ -19,7 +22,7 @@ pub struct SingleNode {
 impl SingleNode {
     /// Leads when this returns.
     pub async fn start(flags: &[&str]) -> SingleNode {
-        let program = tokio::process::Command::new(env!("CARGO_BIN_EXE_redis-hive"));
+        let program = tokio::process::Command::new(built_exe());
         SingleNode::launch(program, flags).await
     }
 
@@ -27,18 +30,18 @@ impl SingleNode {
     async fn start_with_ulimit(ulimit: &str, flags: &[&str]) -> SingleNode {
         let mut shell = tokio::process::Command::new("sh");
         shell.args(["-c", &format!("ulimit {ulimit}; exec \"$0\" \"$@\"")]);
-        shell.arg(env!("CARGO_BIN_EXE_redis-hive"));
+        shell.arg(built_exe());
         SingleNode::launch(shell, flags).await
     }
 
     /// The same, started by this command, which is given the flags.
     pub async fn launch(mut program: tokio::process::Command, flags: &[&str]) -> SingleNode {
-        let redis = RedisProcess::start(&BOOT_FENCE).await;
+        let redis = start_redis(&BOOT_FENCE);
         let [peer, proxy, http]: [u16; 3] = free_ports();
         let log = redis.dir.join("hive.log");
         let hive = program
             .args(["run", "--bind=127.0.0.1", "--advertise=127.0.0.1", "--log-format=text"])
-            .args(["--bootstrap-timeout=1s", "--redis", &redis.addr])
+            .args(["--bootstrap-timeout=1s", "--redis", &redis.addr.to_string()])
             .arg(format!("--peer=127.0.0.1:{peer}"))
             .args(port_flags([peer, proxy, http]))
             .args(flags)
@@ -84,9 +87,7 @@ impl SingleNode {
     }
 
     fn terminate(&self) {
-        let pid = self.sidecar.id().expect("it runs").to_string();
-        let sent = Command::new("kill").args(["-TERM", &pid]).status().expect("kill runs");
-        assert!(sent.success());
+        send_signal(self.sidecar.id().expect("it runs"), Signal::TERM);
     }
 
     /// The exit code, if it ends in time.
@@ -145,12 +146,11 @@ async fn a_second_signal_ends_it_at_once() {
 async fn a_signal_ends_it_while_it_waits_for_dns() {
     let dns = tokio::net::UdpSocket::bind((LOCALHOST, 0)).await.expect("a silent DNS server");
     let at = dns.local_addr().expect("an address").to_string();
-    let mut hive = tokio::process::Command::new(env!("CARGO_BIN_EXE_redis-hive"));
+    let mut hive = tokio::process::Command::new(built_exe());
     hive.args(["run", "--bind=127.0.0.1", "--service=peers.test.", "--dns-server", &at]);
     let mut hive = hive.env_remove("POD_IP").kill_on_drop(true).spawn().expect("it starts");
     timeout(TIMEOUT, dns.recv_from(&mut [0; 512])).await.expect("in time").expect("it asks");
-    let pid = hive.id().expect("it runs").to_string();
-    assert!(Command::new("kill").args(["-TERM", &pid]).status().expect("kill runs").success());
+    send_signal(hive.id().expect("it runs"), Signal::TERM);
     let ended = timeout(Duration::from_secs(5), hive.wait()).await;
     assert_eq!(ended.expect("at once").expect("waited").code(), Some(0));
 }
@@ -240,8 +240,7 @@ async fn the_limit_on_open_files_is_raised_and_kept_to() {
 
 #[tokio::test]
 async fn admin_requests_to_a_hive_with_a_secret_need_the_secret() {
-    let dir = std::env::temp_dir().join(format!("redis-hive-secret-{}", std::process::id()));
-    std::fs::create_dir_all(&dir).expect("a directory");
+    let dir = temp_dir();
     let file = |name: &str, text: &str| {
         let path = dir.join(name);
         std::fs::write(&path, text).expect("a file");
@@ -273,5 +272,4 @@ async fn admin_requests_to_a_hive_with_a_secret_need_the_secret() {
     );
     let message = node.read_log() + &node.status().await;
     assert!(!message.contains("secret-of-this-test"), "{message}");
-    std::fs::remove_dir_all(&dir).expect("the directory");
 }

@@ -10,6 +10,8 @@ use std::time::Duration;
 
 use hive_config::{Announce, Checked, ConfigErrors, GivenSecret, LogFormat, Outside};
 use hive_secrets::Secrets;
+use hive_test_support::files::temp_dir;
+use hive_test_support::process::built_exe;
 use hive_test_support::settings::config_from_flags;
 use secrecy::{ExposeSecret, SecretString};
 
@@ -380,15 +382,13 @@ fn a_rescue_directory_is_one_that_can_be_written_to() {
 /// The program itself looks at the directory.
 #[test]
 fn a_rescue_directory_that_cannot_be_used_is_bad_usage() {
-    let file = std::env::temp_dir().join(format!("redis-hive-config-{}", std::process::id()));
-    std::fs::write(&file, "not a directory").expect("a file");
+    let dir = temp_dir();
+    let file = dir.write("file", "not a directory");
     let dir_check = [file.to_str().expect("text"), "/does/not/exist", "/proc"].map(|path| {
-        let program = env!("CARGO_BIN_EXE_redis-hive");
         let flags = ["check", "--peer=10.0.0.1", "--rescue-dir", path];
-        let refused = Process::new(program).args(flags).output().expect("it starts");
+        let refused = Process::new(built_exe()).args(flags).output().expect("it starts");
         (refused.status.code(), String::from_utf8_lossy(&refused.stderr).into_owned())
     });
-    let _ = std::fs::remove_file(&file);
     for ((code, stderr), reason) in
         dir_check.iter().zip(["is not a directory", "cannot find", "cannot write"])
     {
@@ -415,7 +415,7 @@ fn a_secret_that_cannot_be_read_is_bad_usage() {
         [(&["run", "--peer=10.0.0.1"], &variables[..]), (&["pause"], &variables[..1])];
     for (args, variables) in commands {
         for (variable, flag) in variables {
-            let mut program = Process::new(env!("CARGO_BIN_EXE_redis-hive"));
+            let mut program = Process::new(built_exe());
             let refused = program.args(args).env(variable, no_text).output().expect("it starts");
             let stderr = String::from_utf8_lossy(&refused.stderr).into_owned();
             assert_eq!(refused.status.code(), Some(64), "{stderr}");
@@ -429,8 +429,7 @@ fn a_secret_that_cannot_be_read_is_bad_usage() {
 #[test]
 fn bad_usage_exits_with_64() {
     let run = |args: &[&str], env: &[(&str, &str)]| {
-        let program = env!("CARGO_BIN_EXE_redis-hive");
-        Process::new(program).args(args).envs(env.iter().copied()).output().expect("it starts")
+        Process::new(built_exe()).args(args).envs(env.iter().copied()).output().expect("it starts")
     };
     assert_eq!(run(&["run", "--no-such-flag"], &[]).status.code(), Some(64));
     assert_eq!(run(&["dance"], &[]).status.code(), Some(64));

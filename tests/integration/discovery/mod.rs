@@ -1,5 +1,6 @@
 //! Discovery against a DNS server inside the test: every way to answer, and to fail to.
 
+use hive_test_support::files::temp_dir;
 use hive_test_support::settings::discovery_settings;
 use hive_test_support::{dns, wait};
 mod resolvers;
@@ -96,7 +97,8 @@ async fn silence_is_reported_within_the_deadline() {
 async fn the_file_of_hosts_counts_before_dns() {
     let dns = FakeDns::start().await;
     dns.set(SERVICE_NAME, Zone::with_addresses(&["10.0.0.9"]));
-    let hosts = std::env::temp_dir().join(format!("redis-hive-hosts-{}", std::process::id()));
+    let dir = temp_dir();
+    let hosts = dir.join("hosts");
     std::fs::write(&hosts, "192.0.2.1 Peers.test\n192.0.2.2 a peers.test\n").expect("a file");
     let settings = DiscoverySettings {
         hosts_path: hosts.clone(),
@@ -109,7 +111,6 @@ async fn the_file_of_hosts_counts_before_dns() {
     std::fs::write(&hosts, "192.0.2.3 other\n").expect("a file");
     discovery.resolve_now();
     assert_eq!(format_input(next_input(&mut outputs).await), "Dns 10.0.0.9:6390");
-    let _ = std::fs::remove_file(&hosts);
 }
 
 /// A slow server is waited for while it is within the deadline, and its late truth is taken.

@@ -2,6 +2,7 @@
 //! limited number of listeners.
 
 use hive_status::journal::{CandidateCopy, Transition};
+use hive_test_support::process::built_exe;
 use hive_test_support::settings::follower_status;
 use hive_test_support::wait;
 use tokio::io::{AsyncBufReadExt, BufReader};
@@ -209,7 +210,7 @@ async fn explain_reads_all_of_a_large_journal() {
     {
         let addr = server.http.addr.to_string();
         let printed = tokio::task::block_in_place(|| {
-            let mut explain = std::process::Command::new(env!("CARGO_BIN_EXE_redis-hive"));
+            let mut explain = std::process::Command::new(built_exe());
             explain.args(["explain", request, "--http", &addr]).output().expect("it runs")
         });
         let text = [printed.stdout, printed.stderr].concat();

@@ -1,13 +1,13 @@
 //! A new secret is brought in while the hives run: add it everywhere, use it everywhere, take the
 //! old one out.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use hive_election::{DialResult, Input, NodeId};
 use hive_peer::PeerSettings;
 use hive_secrets::{Keyring, SecretKind, SecretSource, Secrets};
+use hive_test_support::files::SecretMount;
 use hive_test_support::settings::peer_settings;
 use hive_test_support::wait;
 
@@ -30,39 +30,29 @@ fn rotation_steps() -> [String; 4] {
 /// A hive that reads its secret from a file.
 struct RotatingPeer {
     peer: TestPeer,
-    file: PathBuf,
+    mount: SecretMount,
     keyring: Keyring,
 }
 
 impl RotatingPeer {
     async fn start(id: NodeId, incarnation: u64, secrets: &str) -> RotatingPeer {
-        let name = format!("hive-rotation-{}-{}", id.ip, std::process::id());
-        let file = std::env::temp_dir().join(name);
-        std::fs::write(&file, secrets).expect("a file");
+        let mount = SecretMount::new(&[("secret", secrets)]);
+        let file = mount.path("secret");
         let source = SecretSource {
             secrets: Arc::new(Secrets::read(&file).expect("secrets")),
-            file: Some(file.clone()),
+            file: Some(file),
         };
         let keyring =
             Keyring::start_with_interval(source, SecretKind::Hive, Duration::from_millis(5));
         let settings = PeerSettings { keyring: keyring.clone(), ..peer_settings(id, incarnation) };
-        RotatingPeer { peer: TestPeer::start_with(settings).await, file, keyring }
+        RotatingPeer { peer: TestPeer::start_with(settings).await, mount, keyring }
     }
 
     /// The file has other secrets from now on, and the hive has noticed.
     async fn change_secrets(&self, secrets: &str) {
-        let next = self.file.with_extension("next");
-        std::fs::write(&next, secrets).expect("a file");
-        std::fs::rename(&next, &self.file).expect("a swap");
+        self.mount.swap(&[("secret", secrets)]);
         let expected = Secrets::parse(secrets).expect("secrets");
         wait::until_async("change", async || *self.keyring.secrets() == expected).await;
-    }
-}
-
-impl Drop for RotatingPeer {
-    fn drop(&mut self) {
-        // What is left in the temporary directory hurts nobody.
-        let _ = std::fs::remove_file(&self.file);
     }
 }
 
@@ -182,7 +172,7 @@ async fn a_broken_file_costs_no_link() {
     let mut b = RotatingPeer::start(free_node_id([127, 73, 13, 2]), 2, OLD_SECRET).await;
     a.peer.peers.set_dial_targets(vec![b.peer.id]);
     exchange_heartbeats(&mut a.peer, &mut b.peer).await;
-    std::fs::write(&a.file, "short").expect("a file");
+    a.mount.swap(&[("secret", "short")]);
     wait::until_async("problem", async || a.keyring.problem().is_some()).await;
     exchange_without_loss(&mut a, &mut b).await;
     assert_eq!(a.peer.peers.counters().old_secret, 0);

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use hive_peer::codec;
 use hive_peer::codec::HEADER_LEN;
+use hive_test_support::files::repo_root;
 use hive_test_support::peer_decoder;
 use hive_test_support::peer_decoder::Decoded;
 
@@ -173,5 +174,5 @@ fn parse_hex(digits: &str) -> Vec<u8> {
 
 /// Where the golden frames are.
 pub fn vectors_dir() -> PathBuf {
-    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("proto/vectors")
+    repo_root().join("proto/vectors")
 }

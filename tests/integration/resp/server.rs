@@ -1,13 +1,12 @@
 //! What a real Redis makes of requests. `HIVE_TEST_REDIS_SERVER` names another server binary than
 //! the one in PATH.
 
-use std::ffi::OsString;
 use std::io::{Read, Write};
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
-use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::net::TcpStream;
 
 use hive_resp::{Request, Requests, args};
+use hive_test_support::prerequisites::find_redis;
+use hive_test_support::redis_server::RedisServer;
 use hive_test_support::resp_reference;
 use hive_test_support::wait::TIMEOUT;
 use proptest::collection::vec;
@@ -18,85 +17,44 @@ use proptest::test_runner::TestRunner;
 
 use super::requests::{QUOTED_REQUESTS, REFUSED_REQUESTS};
 
-/// A Redis on a free port, without persistence; ends with this value.
-struct RedisProcess {
-    addr: SocketAddr,
-    process: Child,
+fn start_redis() -> Option<RedisServer> {
+    Some(RedisServer::start(&find_redis()?, &["--save", ""]))
 }
 
-impl RedisProcess {
-    /// `None`, with a message, if there is no Redis. This is a failure in CI.
-    fn start() -> Option<RedisProcess> {
-        let addr = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap().local_addr().unwrap();
-        let configured = std::env::var_os("HIVE_TEST_REDIS_SERVER");
-        let known = ["redis-server", "valkey-server"].map(OsString::from);
-        let spawn = |program| {
-            Command::new(program)
-                .args(["--bind", "127.0.0.1", "--port", &addr.port().to_string()])
-                .args(["--save", "", "--appendonly", "no"])
-                .stdout(Stdio::null())
-                .spawn()
-                .ok()
-        };
-        let Some(process) = configured.into_iter().chain(known).find_map(spawn) else {
-            assert!(std::env::var_os("CI").is_none(), "CI needs redis-server");
-            eprintln!("SKIPPED: neither redis-server nor valkey-server is installed");
-            return None;
-        };
-        let redis = RedisProcess { addr, process };
-        let started = Instant::now();
-        while TcpStream::connect(addr).is_err() {
-            assert!(started.elapsed() < TIMEOUT, "Redis does not answer");
-            std::thread::sleep(Duration::from_millis(5));
+/// The replies to these bytes: this many, or fewer if the server closes the connection.
+fn replies_to(redis: &RedisServer, bytes: &[u8], replies: usize) -> Vec<Vec<u8>> {
+    let mut stream = TcpStream::connect(redis.socket_addr()).unwrap();
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+    stream.write_all(bytes).unwrap();
+    let (mut received, mut chunk) = (Vec::new(), [0; 4096]);
+    loop {
+        let found = resp_reference::parse_replies(&received).0;
+        let read = if found.len() < replies { stream.read(&mut chunk).unwrap() } else { 0 };
+        if read == 0 {
+            return found.iter().map(|reply| received[reply.begin..reply.end].to_vec()).collect();
         }
-        Some(redis)
-    }
-
-    /// The replies to these bytes: this many, or fewer if the server closes the connection.
-    fn replies_to(&self, bytes: &[u8], replies: usize) -> Vec<Vec<u8>> {
-        let mut stream = TcpStream::connect(self.addr).unwrap();
-        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
-        stream.write_all(bytes).unwrap();
-        let (mut received, mut chunk) = (Vec::new(), [0; 4096]);
-        loop {
-            let found = resp_reference::parse_replies(&received).0;
-            let read = if found.len() < replies { stream.read(&mut chunk).unwrap() } else { 0 };
-            if read == 0 {
-                return found
-                    .iter()
-                    .map(|reply| received[reply.begin..reply.end].to_vec())
-                    .collect();
-            }
-            received.extend_from_slice(&chunk[..read]);
-        }
-    }
-}
-
-impl Drop for RedisProcess {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
+        received.extend_from_slice(&chunk[..read]);
     }
 }
 
 #[test]
 fn redis_refuses_invalid_requests_and_skips_empty_ones() {
-    let Some(redis) = RedisProcess::start() else { return };
+    let Some(redis) = start_redis() else { return };
     for request in REFUSED_REQUESTS {
-        let responses = redis.replies_to(&[request, &b"PING\r\n"[..]].concat(), 2);
+        let responses = replies_to(&redis, &[request, &b"PING\r\n"[..]].concat(), 2);
         let text = request.escape_ascii();
         assert_eq!(responses.len(), 1, "{text}");
         assert!(responses[0].starts_with(b"-ERR Protocol error"), "{text}");
     }
     let empty = b"\r\n\n \t\x0b\x0c\n*0\r\n*-1\r\n*-9223372036854775808\r\nPING\r\n";
-    assert_eq!(redis.replies_to(empty, 1), [b"+PONG\r\n"]);
+    assert_eq!(replies_to(&redis, empty, 1), [b"+PONG\r\n"]);
 }
 
 /// Known and random quotes, escapes and spaces: Redis stores the same arguments in a list that
 /// `args` returns.
 #[test]
 fn redis_parses_the_same_args_in_inline_requests() {
-    let Some(redis) = RedisProcess::start() else { return };
+    let Some(redis) = start_redis() else { return };
     let part = select(
         &["\"", "\"", "'", "\\", " ", "\t", "\r", "\x0b", "x", "41", "n", "a", "\u{e4}"][..],
     );
@@ -105,7 +63,7 @@ fn redis_parses_the_same_args_in_inline_requests() {
     let mut check = |line: &str| {
         let request = format!("RPUSH list x {line}\n");
         let both = format!("{request}*4\r\n$6\r\nLRANGE\r\n$4\r\nlist\r\n$1\r\n0\r\n$2\r\n-1\r\n");
-        let responses = redis.replies_to(&[b"DEL list\n", both.as_bytes()].concat(), 3);
+        let responses = replies_to(&redis, &[b"DEL list\n", both.as_bytes()].concat(), 3);
         match (Requests::default().next(request.as_bytes()), &responses[..]) {
             (Request::Invalid, [_, refusal]) => {
                 refused += 1;

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use hive_test_support::files::repo_root;
 use hive_test_support::resp_reference;
 use hive_test_support::resp_reference::{Chunk, StopReason};
 
@@ -9,7 +10,7 @@ const SKIP_BODY: bool = false;
 
 /// The files of the corpus whose names end like this.
 fn traffic_files(suffix: &str) -> Vec<(PathBuf, Vec<u8>)> {
-    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/integration/resp/traffic");
+    let directory = repo_root().join("tests/integration/resp/traffic");
     let mut found = Vec::new();
     for entry in std::fs::read_dir(&directory).unwrap() {
         let path = entry.unwrap().path();

@@ -1,55 +1,32 @@
 //! The names of all fields, compared with a real Sentinel.
 
 use std::fs;
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::path::Path;
+use std::process::{Command, Stdio};
 
+use hive_test_support::files::{TempDir, temp_dir};
 use hive_test_support::ports::free_ports;
+use hive_test_support::prerequisites::find_redis;
+use hive_test_support::process::ChildGuard;
 use hive_test_support::wait;
 use redis::Value;
-use redis_hive::cli::dev::nodes::find_redis_server;
 
 use super::talk::{TestSentinel, healthy_topology, topology_without_master};
-
-/// A server that ends with the test.
-struct ChildGuard(Child);
-
-impl Drop for ChildGuard {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
 
 /// A master, its replica, and two Sentinels, in a folder of their own.
 struct RealSentinel {
     _servers: Vec<ChildGuard>,
     ports: [u16; 4],
-    dir: PathBuf,
-}
-
-impl Drop for RealSentinel {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.dir);
-    }
+    _dir: TempDir,
 }
 
 impl RealSentinel {
     /// `None`, with a message, if there is no server.
     fn start() -> Option<RealSentinel> {
-        let binary = match find_redis_server() {
-            Ok(binary) => binary,
-            Err(reason) if std::env::var("CI").is_ok_and(|ci| ci == "true") => panic!("{reason}"),
-            Err(reason) => {
-                eprintln!("SKIPPED, NOTHING WAS COMPARED: {reason}");
-                return None;
-            }
-        };
+        let binary = find_redis()?;
         let ports: [u16; 4] = free_ports();
         let [master, replica, ..] = ports;
-        let name = format!("redis-hive-sentinel-{}", std::process::id());
-        let dir = std::env::temp_dir().join(name);
-        fs::create_dir_all(&dir).expect("a folder");
+        let dir = temp_dir();
         let mut servers = vec![
             spawn_server(&binary, &dir, &format!("port {master}\n"), &[]),
             spawn_server(
@@ -72,7 +49,7 @@ impl RealSentinel {
             );
             servers.push(spawn_server(&binary, &dir, &config, &["--sentinel"]));
         }
-        Some(RealSentinel { _servers: servers, ports, dir })
+        Some(RealSentinel { _servers: servers, ports, _dir: dir })
     }
 
     fn query(&self, args: &[&str]) -> Value {
@@ -89,7 +66,7 @@ fn spawn_server(binary: &Path, dir: &Path, config: &str, flags: &[&str]) -> Chil
     let mut command = Command::new(binary);
     let null = || Stdio::null();
     command.arg(&file).args(flags).stdin(null()).stdout(null()).stderr(null());
-    ChildGuard(command.spawn().expect("a server"))
+    ChildGuard::spawn(&mut command)
 }
 
 fn query(port: u16, args: &[&str]) -> Value {

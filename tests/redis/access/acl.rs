@@ -7,11 +7,12 @@ use hive_election::{Input, NodeId, OrderError, RedisOrder, RedisState, Target};
 use hive_redis::client::RedisAccess;
 use hive_redis::rdb::Rescue;
 use hive_redis::{RedisSettings, check_marker_rights};
+use hive_test_support::files::{SecretMount, repo_root};
+use hive_test_support::prerequisites::find_server;
 use hive_test_support::redis_driver::RedisDriverHarness;
 use hive_test_support::redis_server::{RedisServer, send};
-use hive_test_support::secret_mount::SecretMount;
 use hive_test_support::settings::redis_settings;
-use hive_test_support::{redis_server, wait};
+use hive_test_support::wait;
 use redis::Value;
 use secrecy::SecretString;
 
@@ -22,7 +23,7 @@ const ACL_LOG_INTERVAL: Duration = Duration::from_millis(20);
 
 /// What follows `ACL SETUSER hive on >PASSWORD` in the documentation.
 pub fn documented_rights() -> Vec<String> {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/security.md");
+    let path = repo_root().join("docs/security.md");
     let text = std::fs::read_to_string(path).expect("the page");
     let prefix = "ACL SETUSER hive on >PASSWORD ";
     let line = text.lines().find_map(|line| line.trim().strip_prefix(prefix)).expect("the rule");
@@ -30,7 +31,7 @@ pub fn documented_rights() -> Vec<String> {
 }
 
 async fn every_right_is_needed_and_no_other(name: &str) {
-    let Some(binary) = redis_server::binary(name) else { return };
+    let Some(binary) = find_server(name) else { return };
     let all = documented_rights();
     assert_eq!(all[0], "-@all");
     let nothing: [String; 0] = [];

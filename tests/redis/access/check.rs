@@ -6,9 +6,10 @@ use std::process::Command;
 use hive_test_support::certificates::{
     CertFiles, CertificateAuthority, SERVER_NAME, cert_file_contents,
 };
+use hive_test_support::files::SecretMount;
+use hive_test_support::prerequisites::installed_servers;
+use hive_test_support::process;
 use hive_test_support::redis_server::{BOOT_FLAGS, PORT, RedisServer, send};
-use hive_test_support::secret_mount::SecretMount;
-use hive_test_support::{process, redis_server};
 
 use crate::access::acl::documented_rights;
 use crate::access::system_redis;
@@ -95,7 +96,7 @@ fn missing_rights_to_replicate_are_found_without_a_copy() {
     let file = format!("--redis-password-file={}", mount.path("password").display());
     let flags = ["--redis-username=hive".to_owned(), file];
     let rule = documented_rights();
-    for (name, binary) in redis_server::installed_servers() {
+    for (name, binary) in installed_servers() {
         // With threads, a server reads and executes the commands of one write in other steps.
         let server = RedisServer::start(&binary, &["--io-threads", "2"]);
         let dual = ["CONFIG", "SET", "dual-channel-replication-enabled", "yes"];

@@ -8,11 +8,11 @@ mod tls;
 use std::path::PathBuf;
 
 use hive_election::{Master, RunId};
-use hive_test_support::redis_server;
+use hive_test_support::prerequisites::find_server;
 use hive_test_support::redis_server::RedisServer;
 
 fn system_redis() -> Option<PathBuf> {
-    redis_server::binary("redis-system")
+    find_server("redis-system")
 }
 
 fn master_of(server: &RedisServer) -> Master {

@@ -10,9 +10,9 @@ use hive_secrets::RELOAD_INTERVAL;
 use hive_test_support::certificates::{
     CertFiles, CertificateAuthority, SERVER_NAME, cert_file_contents,
 };
+use hive_test_support::files::SecretMount;
 use hive_test_support::redis_driver::RedisDriverHarness;
 use hive_test_support::redis_server::{PORT, RedisServer};
-use hive_test_support::secret_mount::SecretMount;
 use hive_test_support::settings::redis_settings;
 use hive_test_support::wait;
 use redis::Value;

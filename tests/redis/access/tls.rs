@@ -10,9 +10,9 @@ use hive_redis::rdb::Rescue;
 use hive_test_support::certificates::{
     CertFiles, CertificateAuthority, Identity, SERVER_NAME, cert_file_contents,
 };
+use hive_test_support::files::SecretMount;
 use hive_test_support::redis_driver::{RedisDriverHarness, assert_alive_when_full};
 use hive_test_support::redis_server::{PORT, RedisServer};
-use hive_test_support::secret_mount::SecretMount;
 use hive_test_support::settings::redis_settings;
 use hive_test_support::wait;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, KeyPair};

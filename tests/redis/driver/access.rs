@@ -5,10 +5,11 @@ use std::time::Duration;
 use hive_election::{OrderError, RedisOrder, RedisState, Target};
 use hive_redis::client::RedisAccess;
 use hive_redis::{BootFenceState, RedisSettings};
+use hive_test_support::prerequisites::installed_servers;
 use hive_test_support::redis_driver::{CannedServer, RedisDriverHarness};
 use hive_test_support::redis_server::{BOOT_FLAGS, RedisServer};
 use hive_test_support::settings::redis_settings;
-use hive_test_support::{redis_server, wait};
+use hive_test_support::wait;
 use secrecy::SecretString;
 
 use crate::driver::system_redis;
@@ -118,7 +119,7 @@ async fn settings_are_put_right_and_missing_flags_are_told() {
     let ttl = format!("{:?}", bare.query(&["CONFIG", "GET", "repl-backlog-ttl"]));
     assert!(ttl.contains("'0'") || ttl.contains("\"0\""), "{ttl}");
 
-    for (name, binary) in redis_server::installed_servers() {
+    for (name, binary) in installed_servers() {
         let fenced = RedisServer::fenced(&binary);
         let mut driver = RedisDriverHarness::for_addr(fenced.addr);
         driver.expect_up("the server", |_| true).await;
@@ -142,7 +143,7 @@ async fn settings_are_put_right_and_missing_flags_are_told() {
 
 #[tokio::test]
 async fn a_sidecar_that_restarts_beside_a_new_master_does_not_miss_the_boot_fence() {
-    for (name, binary) in redis_server::installed_servers() {
+    for (name, binary) in installed_servers() {
         let server = RedisServer::fenced(&binary);
         let mut driver = RedisDriverHarness::for_addr(server.addr);
         let run_id = driver.expect_up("the server", |_| true).await.run_id;

@@ -4,9 +4,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use hive_election::{RedisAddr, RedisOrder, RunId, Target};
+use hive_test_support::prerequisites::{find_server, installed_servers};
 use hive_test_support::redis_driver::RedisDriverHarness;
 use hive_test_support::redis_server::RedisServer;
-use hive_test_support::{redis_server, wait};
+use hive_test_support::wait;
 
 const KEYSPACE_EVENTS: &str = "notify-keyspace-events";
 fn config_get(server: &RedisServer, name: &str) -> String {
@@ -45,7 +46,7 @@ async fn wait_for_setting(server: &RedisServer, name: &str, value: &str) {
 
 #[tokio::test]
 async fn what_is_set_and_set_back_is_at_every_successor() {
-    for (name, binary) in redis_server::installed_servers() {
+    for (name, binary) in installed_servers() {
         let (master, driver, _, replica) = master_and_replica(&binary).await;
         let policy = config_get(&replica, "maxmemory-policy");
         config_set(&replica, "slowlog-max-len", "77");
@@ -77,7 +78,7 @@ async fn what_is_set_and_set_back_is_at_every_successor() {
 /// Before a planned change goes on, the next master has what was set a moment ago.
 #[tokio::test]
 async fn a_planned_change_waits_for_what_was_set_last() {
-    for (name, binary) in redis_server::installed_servers() {
+    for (name, binary) in installed_servers() {
         let (master, mut driver, run_id, replica) = master_and_replica(&binary).await;
         // A replica that does not answer within 100 ms is not waited for, and on a busy machine it may not. Without the
         // wait, only a read of the settings copies them, once a second.
@@ -115,7 +116,7 @@ async fn a_redis_that_restarts_beside_its_sidecar_gets_back_what_was_set() {
 async fn no_setting_is_lost_in_silence() {
     const BUFFERS: &str = "client-output-buffer-limit";
     for name in ["redis-6.2", "valkey-9.1"] {
-        let Some(binary) = redis_server::binary(name) else { continue };
+        let Some(binary) = find_server(name) else { continue };
         let (master, driver, _, replica) = master_and_replica(&binary).await;
         config_set(&master, KEYSPACE_EVENTS, "KEA");
         let written = config_get(&master, KEYSPACE_EVENTS);

@@ -1,9 +1,10 @@
 //! What the election keeps in a Redis is there for the next sidecar, and gone with the process.
 
 use hive_election::{Epoch, Input, RedisOrder, RunId, StoredCopy, StoredMetadata, Target, Term};
+use hive_test_support::prerequisites::{find_server, installed_servers};
 use hive_test_support::redis_driver::RedisDriverHarness;
 use hive_test_support::redis_server::RedisServer;
-use hive_test_support::{redis_server, wait};
+use hive_test_support::wait;
 
 async fn next_metadata(driver: &mut RedisDriverHarness) -> (RunId, Option<StoredMetadata>) {
     driver
@@ -21,7 +22,7 @@ fn stored_text(server: &RedisServer) -> String {
 
 #[tokio::test]
 async fn a_sidecar_that_restarts_finds_the_stored_metadata() {
-    for (name, binary) in redis_server::installed_servers() {
+    for (name, binary) in installed_servers() {
         let mut server = RedisServer::fenced(&binary);
         let mut driver = RedisDriverHarness::for_addr(server.addr);
         let (run_id, metadata) = next_metadata(&mut driver).await;
@@ -52,7 +53,7 @@ async fn a_sidecar_that_restarts_finds_the_stored_metadata() {
 /// An ACL user without `CONFIG`: everything else works.
 #[tokio::test]
 async fn a_redis_that_cannot_store_metadata_is_still_used() {
-    let Some(binary) = redis_server::binary("redis-system") else { return };
+    let Some(binary) = find_server("redis-system") else { return };
     let server = RedisServer::fenced(&binary);
     server.query(&["ACL", "SETUSER", "default", "-config"]);
     let mut driver = RedisDriverHarness::for_addr(server.addr);

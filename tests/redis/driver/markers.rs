@@ -3,15 +3,15 @@
 use hive_election::{Epoch, Input, StoredMetadata, StoredSyncState, Target};
 use hive_redis::check_marker_rights;
 use hive_redis::client::RedisAccess;
+use hive_test_support::prerequisites::{find_server, installed_servers};
 use hive_test_support::redis_driver::RedisDriverHarness;
-use hive_test_support::redis_server;
 use hive_test_support::redis_server::RedisServer;
 use hive_test_support::settings::redis_settings;
 use secrecy::SecretString;
 
 #[tokio::test]
 async fn missing_rights_are_named_with_the_command_that_grants_them() {
-    for (name, binary) in redis_server::installed_servers() {
+    for (name, binary) in installed_servers() {
         let server = RedisServer::fenced(&binary);
         assert_eq!(check_marker_rights(&redis_settings(server.addr)).await, None, "{name}");
         let rights = ["+@all", "-@pubsub"];
@@ -29,7 +29,7 @@ async fn missing_rights_are_named_with_the_command_that_grants_them() {
 /// The node states to others only what its Redis has.
 #[tokio::test]
 async fn the_election_gets_the_stored_sync_state() {
-    let Some(binary) = redis_server::binary("redis-system") else { return };
+    let Some(binary) = find_server("redis-system") else { return };
     let server = RedisServer::fenced(&binary);
     let mut driver = RedisDriverHarness::for_addr(server.addr);
     let metadata = |input: &Input| match input {

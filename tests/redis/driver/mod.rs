@@ -18,13 +18,13 @@ mod wishes;
 use std::path::PathBuf;
 
 use hive_election::{Master, RedisOrder, RedisState};
-use hive_test_support::redis_server;
+use hive_test_support::prerequisites::find_server;
 use hive_test_support::redis_server::RedisServer;
 
 const PROMOTE: RedisOrder = RedisOrder::Promote { was_empty: false };
 
 fn system_redis() -> Option<PathBuf> {
-    redis_server::binary("redis-system")
+    find_server("redis-system")
 }
 
 fn master_of(server: &RedisServer) -> Master {

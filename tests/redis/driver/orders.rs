@@ -5,11 +5,12 @@ use std::time::{Duration, Instant};
 
 use hive_election::{HexId, Master, OrderError, RedisOrder, RedisRole, RedisState, Target};
 use hive_redis::RedisSettings;
+use hive_test_support::prerequisites::installed_servers;
 use hive_test_support::redis_driver::{FreezingRelay, RedisDriverHarness};
 use hive_test_support::redis_server::{RedisServer, send, unused_address};
 use hive_test_support::settings::redis_settings;
+use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
-use hive_test_support::{redis_server, wait};
 
 use crate::driver::{PROMOTE, is_up, master_of, system_redis};
 
@@ -33,7 +34,7 @@ async fn orders_go_to_the_run_that_is_meant() {
 
 #[tokio::test]
 async fn an_empty_server_is_promoted_so_that_its_writes_count() {
-    for (name, binary) in redis_server::installed_servers() {
+    for (name, binary) in installed_servers() {
         let server = RedisServer::fenced(&binary);
         let mut driver = RedisDriverHarness::for_addr(server.addr);
         let run_id = driver.expect_up("the server", |_| true).await.run_id;

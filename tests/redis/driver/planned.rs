@@ -7,6 +7,7 @@ use hive_election::{
     HexId, Input, OrderError, RedisAddr, RedisOrder, RedisRole, RedisState, RunId, Target,
 };
 use hive_redis::RedisSettings;
+use hive_test_support::prerequisites::installed_servers;
 use hive_test_support::redis_driver::{FreezingRelay, RedisDriverHarness};
 use hive_test_support::redis_server::{RedisServer, send, unused_address};
 use hive_test_support::settings::redis_settings;
@@ -115,7 +116,7 @@ async fn a_promotion_superseded_by_a_pause_is_undone() {
 
 #[tokio::test]
 async fn writes_are_paused_and_go_on() {
-    for (name, binary) in redis_server::installed_servers() {
+    for (name, binary) in installed_servers() {
         let server = RedisServer::master(&binary);
         let mut driver = RedisDriverHarness::for_addr(server.addr);
         let run_id = driver.expect_up("the master", |_| true).await.run_id;
@@ -159,7 +160,7 @@ async fn detach_with_waiting_writer(
 /// What waits at a master that is parked hears at once that it is none: the next one may be asked.
 #[tokio::test]
 async fn waiting_writes_are_refused_by_a_detached_server() {
-    for (name, binary) in redis_server::installed_servers() {
+    for (name, binary) in installed_servers() {
         let server = RedisServer::master(&binary);
         let mut driver = RedisDriverHarness::for_addr(server.addr);
         let run_id = driver.expect_up("the master", |_| true).await.run_id;

@@ -2,47 +2,43 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Instant;
 
 use hive_election::{OrderError, RedisOrder, RedisRole, RedisState, RunId, Target};
 use hive_redis::RedisSettings;
 use hive_redis::rdb::Rescue;
+use hive_test_support::files::{TempDir, temp_dir};
+use hive_test_support::prerequisites::{find_server, skip};
 use hive_test_support::redis_driver::RedisDriverHarness;
 use hive_test_support::redis_server::{RedisServer, send};
 use hive_test_support::settings::redis_settings;
-use hive_test_support::{redis_server, wait};
+use hive_test_support::wait;
 
 use super::{is_up, master_of, system_redis};
 
 const ID: &str = "0123456789abcdef0123456789abcdef01234567";
 
 /// A folder of a test, removed when dropped.
-struct TempDir {
-    path: PathBuf,
+struct RescueDir {
+    path: TempDir,
     mounted: bool,
 }
 
-impl TempDir {
-    fn new() -> TempDir {
-        static NEXT_NUMBER: AtomicU32 = AtomicU32::new(0);
-        let number = NEXT_NUMBER.fetch_add(1, Ordering::Relaxed);
-        let name = format!("redis-hive-rescue-{}-{number}", std::process::id());
-        let path = std::env::temp_dir().join(name);
-        std::fs::create_dir_all(&path).expect("a folder");
-        TempDir { path, mounted: false }
+impl RescueDir {
+    fn new() -> RescueDir {
+        RescueDir { path: temp_dir(), mounted: false }
     }
 
     /// A disk of so many bytes; `None` after saying that it cannot be made here.
-    fn small_tmpfs(bytes: u32) -> Option<TempDir> {
-        let mut folder = TempDir::new();
+    fn small_tmpfs(bytes: u32) -> Option<RescueDir> {
+        let mut folder = RescueDir::new();
         let size = format!("size={bytes}");
         let mut mount = Command::new("mount");
         mount.args(["-t", "tmpfs", "-o", &size, "tmpfs"]);
         let mount = mount.arg(&folder.path).stderr(std::process::Stdio::null()).status();
         folder.mounted = mount.is_ok_and(|status| status.success());
         if !folder.mounted {
-            eprintln!("SKIPPED: no right to make a small disk");
+            skip("no right to make a small disk");
         }
         folder.mounted.then_some(folder)
     }
@@ -60,12 +56,11 @@ impl TempDir {
     }
 }
 
-impl Drop for TempDir {
+impl Drop for RescueDir {
     fn drop(&mut self) {
         if self.mounted {
             let _ = Command::new("umount").arg("-l").arg(&self.path).status();
         }
-        let _ = std::fs::remove_dir_all(&self.path);
     }
 }
 
@@ -112,8 +107,8 @@ async fn a_master_is_saved_whole_and_a_plain_server_loads_it() {
         ("valkey-9.1", "yes"),
         ("valkey-9.1", "no"),
     ] {
-        let Some(binary) = redis_server::binary(name) else { continue };
-        let (folder, server) = (TempDir::new(), RedisServer::master(&binary));
+        let Some(binary) = find_server(name) else { continue };
+        let (folder, server) = (RescueDir::new(), RedisServer::master(&binary));
         let (mut driver, run_id) =
             start_driver_with_keys(&server, &folder.path, 1 << 30, 200).await;
         server.query(&["CONFIG", "SET", "repl-diskless-sync", diskless]);
@@ -146,7 +141,7 @@ async fn a_master_is_saved_whole_and_a_plain_server_loads_it() {
 #[tokio::test]
 async fn polling_continues_while_a_copy_is_saved_and_a_newer_order_ends_it() {
     let Some(binary) = system_redis() else { return };
-    let (folder, server) = (TempDir::new(), RedisServer::master(&binary));
+    let (folder, server) = (RescueDir::new(), RedisServer::master(&binary));
     let (mut driver, run_id) = start_driver_with_keys(&server, &folder.path, 1 << 30, 200).await;
     server.query(&["CONFIG", "SET", "rdbcompression", "no"]);
     // Microseconds a key: 20 s for all.
@@ -173,7 +168,7 @@ async fn polling_continues_while_a_copy_is_saved_and_a_newer_order_ends_it() {
 #[tokio::test]
 async fn a_save_that_stands_still_is_given_up() {
     let Some(binary) = system_redis() else { return };
-    let (folder, server) = (TempDir::new(), RedisServer::master(&binary));
+    let (folder, server) = (RescueDir::new(), RedisServer::master(&binary));
     let (mut driver, run_id) = start_driver_with_keys(&server, &folder.path, 1 << 30, 200).await;
     server.query(&["CONFIG", "SET", "rdbcompression", "no"]);
     server.query(&["CONFIG", "SET", "rdb-key-save-delay", "100000"]);
@@ -202,12 +197,12 @@ async fn a_failed_save_is_reported_and_the_server_is_still_detached() {
         [("gone", "No such file"), ("large", "larger"), ("disk", "No space")]
     {
         let (max, disk) = match case {
-            "large" => (20_000, Some(TempDir::new())),
-            "disk" => (1 << 30, TempDir::small_tmpfs(65_536)),
+            "large" => (20_000, Some(RescueDir::new())),
+            "disk" => (1 << 30, RescueDir::small_tmpfs(65_536)),
             _ => (1 << 30, None),
         };
         let path = match &disk {
-            Some(folder) => &folder.path,
+            Some(folder) => &*folder.path,
             None if case == "gone" => &missing,
             None => continue,
         };
@@ -228,7 +223,7 @@ async fn a_failed_save_is_reported_and_the_server_is_still_detached() {
 async fn a_replica_is_saved_while_its_link_is_up_and_not_afterwards() {
     let Some(binary) = system_redis() else { return };
     let (folder, master, server) =
-        (TempDir::new(), RedisServer::master(&binary), RedisServer::fenced(&binary));
+        (RescueDir::new(), RedisServer::master(&binary), RedisServer::fenced(&binary));
     server.follow(&master);
     master.query(&["SET", "key", "value"]);
     server.wait_for_sync_with(&master);
@@ -246,7 +241,7 @@ async fn a_replica_is_saved_while_its_link_is_up_and_not_afterwards() {
 #[tokio::test]
 async fn the_oldest_copies_make_room_and_nothing_else_does() {
     let Some(binary) = system_redis() else { return };
-    let (folder, server) = (TempDir::new(), RedisServer::master(&binary));
+    let (folder, server) = (RescueDir::new(), RedisServer::master(&binary));
     let old = |day: u32| format!("redis-hive_10.0.0.{day}_{ID}_7_202601{day:02}T000000Z.rdb");
     for day in [13, 11, 12] {
         folder.write_file(&old(day), 100_000);
@@ -268,7 +263,7 @@ async fn the_oldest_copies_make_room_and_nothing_else_does() {
 #[tokio::test]
 async fn a_full_disk_makes_room_for_the_newest_copy() {
     let Some(binary) = system_redis() else { return };
-    let Some(folder) = TempDir::small_tmpfs(1 << 20) else { return };
+    let Some(folder) = RescueDir::small_tmpfs(1 << 20) else { return };
     let old = |day: u32| format!("redis-hive_10.0.0.{day}_{ID}_7_202601{day:02}T000000Z.rdb");
     (11..=12).for_each(|day| folder.write_file(&old(day), 500_000));
     let server = RedisServer::master(&binary);
@@ -288,7 +283,7 @@ async fn a_full_disk_makes_room_for_the_newest_copy() {
 #[tokio::test]
 async fn the_watched_master_is_saved_too() {
     let Some(binary) = system_redis() else { return };
-    let (folder, server) = (TempDir::new(), RedisServer::master(&binary));
+    let (folder, server) = (RescueDir::new(), RedisServer::master(&binary));
     server.query(&["SET", "key", "value"]);
     let settings = RedisSettings { local: None, ..rescue_settings(&server, &folder.path, 1 << 30) };
     let mut driver = RedisDriverHarness::start(settings);

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use hive_election::{RedisOrder, RedisState, Target};
 use hive_redis::LocalRedisStatus;
+use hive_test_support::prerequisites::{find_server, installed_servers};
 use hive_test_support::redis_driver::RedisDriverHarness;
 use hive_test_support::redis_server::{RedisServer, boot_flags, send};
 use hive_test_support::{redis_server, wait};
@@ -69,7 +70,7 @@ async fn valkey_9_1_is_tuned() {
 }
 
 async fn a_resync_that_can_never_end_is_explained_and_tuned(name: &str) {
-    let Some(binary) = redis_server::binary(name) else { return };
+    let Some(binary) = find_server(name) else { return };
     let (master, replica) = (RedisServer::master(&binary), RedisServer::fenced(&binary));
     master.query(&["CONFIG", "SET", "rdbcompression", "no"]);
     master.query(&["CONFIG", "SET", "repl-backlog-size", "16384"]);
@@ -138,9 +139,7 @@ async fn keep_reattaching(replica: &RedisServer, master: &RedisServer) {
 /// An older Redis throws away what it has, fails to load the copy of a newer one, and asks again at once.
 #[tokio::test]
 async fn a_copy_that_cannot_be_loaded_is_named_and_rarely_asked_for() {
-    let (Some(newer), Some(older)) =
-        (redis_server::binary("redis-8.8"), redis_server::binary("redis-6.2"))
-    else {
+    let (Some(newer), Some(older)) = (find_server("redis-8.8"), find_server("redis-6.2")) else {
         return;
     };
     let (master, replica) = (RedisServer::master(&newer), RedisServer::fenced(&older));
@@ -173,7 +172,7 @@ async fn a_copy_that_cannot_be_loaded_is_named_and_rarely_asked_for() {
 /// The master has a key in a database that the replica lacks, which ends a Redis like a key of a missing module.
 #[tokio::test]
 async fn a_replica_that_ends_while_it_loads_its_copy_is_named_and_no_buffer_is_raised() {
-    let Some(binary) = redis_server::binary("redis-system") else { return };
+    let Some(binary) = find_server("redis-system") else { return };
     let more = [&boot_flags(&binary)[..], &["--databases", "32"]].concat();
     let (master, mut replica) = (RedisServer::start(&binary, &more), RedisServer::fenced(&binary));
     master.query(&["REPLICAOF", "NO", "ONE"]);
@@ -216,7 +215,7 @@ async fn a_replica_that_ends_while_it_loads_its_copy_is_named_and_no_buffer_is_r
 /// A resync that succeeds at the first try changes nothing and is no problem.
 #[tokio::test]
 async fn a_resync_that_ends_is_no_problem() {
-    for (name, binary) in redis_server::installed_servers() {
+    for (name, binary) in installed_servers() {
         let (master, replica) = (RedisServer::master(&binary), RedisServer::fenced(&binary));
         redis_server::slow_down_full_sync(&master, &replica);
         let (mut driver, mut own) =
@@ -242,7 +241,7 @@ async fn a_resync_that_ends_is_no_problem() {
 /// A replica that never completes its copy, whatever the reason, does not take the memory of the master's data.
 #[tokio::test]
 async fn a_master_keeps_room_for_its_data_while_a_replica_fails() {
-    let Some(binary) = redis_server::binary("redis-system") else { return };
+    let Some(binary) = find_server("redis-system") else { return };
     let (master, replica) = (RedisServer::master(&binary), RedisServer::fenced(&binary));
     let value = "x".repeat(20_000);
     let mut client = master.client();

@@ -4,8 +4,8 @@ use std::io::{Read, Write};
 use std::net::TcpListener;
 
 use hive_election::{Input, RedisOrder, RedisState, Target};
+use hive_test_support::prerequisites::{find_server, installed_servers};
 use hive_test_support::redis_driver::RedisDriverHarness;
-use hive_test_support::redis_server;
 use hive_test_support::redis_server::{RedisServer, unused_address};
 
 /// Waits until the server has answered `INFO` this often.
@@ -23,7 +23,7 @@ async fn wait_for_info_replies(driver: &mut RedisDriverHarness, count: usize) {
 
 #[tokio::test]
 async fn most_answers_have_only_what_is_needed() {
-    for (name, binary) in redis_server::installed_servers() {
+    for (name, binary) in installed_servers() {
         let server = RedisServer::fenced(&binary);
         let mut driver = RedisDriverHarness::for_addr(server.addr);
         driver.expect_up("the server", |_| true).await;
@@ -40,7 +40,7 @@ async fn most_answers_have_only_what_is_needed() {
 /// Redis 6.2 has a line for every error code that a script has ever returned.
 #[tokio::test]
 async fn an_info_of_several_megabytes_leaves_redis_usable() {
-    let Some(binary) = redis_server::binary("redis-6.2") else { return };
+    let Some(binary) = find_server("redis-6.2") else { return };
     let server = RedisServer::master(&binary);
     server.query(&["SET", "key", "value"]);
     let mut client = server.client();

@@ -8,6 +8,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use hive_election::{RedisRole, ReplicationInfo};
+use hive_test_support::prerequisites::find_server;
 use hive_test_support::redis_server::{RedisServer, on_every_server, send};
 use hive_test_support::wait::TIMEOUT;
 use hive_test_support::{redis_server, wait};
@@ -156,7 +157,7 @@ fn refused_sync_count(server: &RedisServer) -> u32 {
 /// goes on to PSYNC, and gives up its backlog over the answer. Its copy is not known as complete then.
 #[test]
 fn a_fenced_redis_6_2_that_refuses_stale_data_costs_replicas_their_backlog() {
-    let Some(binary) = redis_server::binary("redis-6.2") else { return };
+    let Some(binary) = find_server("redis-6.2") else { return };
     let master = master_with_keys(&binary);
     let replica = RedisServer::fenced(&binary);
     replica.follow(&master);
