@@ -40,7 +40,7 @@ const SUMMARY_INTERVAL: Duration = Duration::from_secs(5);
 /// Starts the log. Lines of the DNS library are left out, because [`hive_discovery`] logs every
 /// result.
 pub(super) fn init_subscriber(format: LogFormat, level: Level) -> LogDeduplicator {
-    let silenced = [("hickory_proto", LevelFilter::OFF)];
+    let silenced = [("hickory", LevelFilter::OFF)];
     let filter = Targets::new().with_default(level).with_targets(silenced);
     let deduplicator = LogDeduplicator::default();
     let subscriber = tracing_subscriber::registry().with(filter).with(deduplicator.clone());

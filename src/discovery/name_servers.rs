@@ -1,16 +1,37 @@
-//! Sends a question to the DNS servers, in the order of `resolv.conf`.
+//! Asks the DNS servers for the addresses of a name, in the order of `resolv.conf`.
 //!
-//! As in glibc, the next server is asked if one refuses, fails or does not answer. But the wait is
-//! a quarter of a second instead of five, and earlier servers may still answer.
+//! As with glibc, the next server is asked if one refuses, fails or does not answer. But the wait
+//! is a quarter of a second instead of five, and earlier servers may still answer.
+//!
+//! Each server has a hickory resolver of its own, which encodes the queries and checks the
+//! responses. The second half of this file adapts hickory's sockets to servers and networks that
+//! glibc copes with.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::future::ready;
+use std::io::{self, Read};
+use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;
+use std::sync::{Arc, OnceLock};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
-use hickory_resolver::proto::op::{Edns, Message, MessageType, Query, ResponseCode};
-use hickory_resolver::proto::rr::{Name, RData, RecordType};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpStream, UdpSocket};
+use async_trait::async_trait;
+use futures_util::future::BoxFuture;
+use hickory_resolver::config::{
+    ConnectionConfig, NameServerConfig, ProtocolConfig, ResolveHosts, ResolverConfig,
+};
+use hickory_resolver::lookup::Lookup;
+use hickory_resolver::net::runtime::{
+    DnsUdpSocket, RuntimeProvider, TokioHandle, TokioRuntimeProvider, TokioTime,
+};
+use hickory_resolver::net::tcp::TcpClientStream;
+use hickory_resolver::net::udp::UdpClientStream;
+use hickory_resolver::net::xfer::DnsExchange;
+use hickory_resolver::net::{DnsError, NetError};
+use hickory_resolver::proto::op::ResponseCode;
+use hickory_resolver::proto::rr::{Name, RecordType};
+use hickory_resolver::{ConnectionProvider, PoolContext, Resolver};
+use tokio::net::UdpSocket;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
@@ -23,42 +44,75 @@ const NEXT_SERVER_DELAY: Duration = Duration::from_millis(250);
 const NEGATIVE_ANSWER_DELAY: Duration = Duration::from_millis(600);
 /// How long a slow server has to answer, as with glibc. After that the next lookup asks anew.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
+/// A datagram may be lost, so a query is sent again after this time.
+const RESEND_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The addresses of one family, or why there are none.
+pub(crate) type DnsAnswer = Result<Vec<IpAddr>, DnsFailure>;
+
+/// Why a name has no complete answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DnsFailure {
+    /// NXDOMAIN.
+    NoSuchName,
+    /// The name exists and has no address.
+    NoAddress,
+    /// SERVFAIL, REFUSED and the like.
+    ServerFailure,
+    /// There was no answer in time, or no server could be reached.
+    NoResponse,
+    /// There are more addresses than a hive can have nodes.
+    TooManyAddresses,
+}
+
+impl DnsFailure {
+    /// The reason in words, for log lines and messages.
+    pub fn describe(self) -> &'static str {
+        match self {
+            DnsFailure::NoSuchName => "no such name (NXDOMAIN)",
+            DnsFailure::NoAddress => "the name has no address",
+            DnsFailure::ServerFailure => "the DNS server reports a failure",
+            DnsFailure::NoResponse => "no answer from the DNS server",
+            DnsFailure::TooManyAddresses => "more addresses than a hive can have nodes",
+        }
+    }
+}
 
 /// The DNS servers, in the order in which they are asked.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub(crate) struct NameServers {
-    addrs: Vec<SocketAddr>,
+    servers: Vec<Arc<NameServer>>,
     no_aaaa: bool,
-    tcp: bool,
 }
 
 impl NameServers {
-    pub fn new(addrs: Vec<SocketAddr>) -> NameServers {
-        NameServers { addrs, no_aaaa: false, tcp: false }
+    pub(crate) fn new(addrs: Vec<SocketAddr>) -> NameServers {
+        let servers = addrs.into_iter().map(|addr| Arc::new(NameServer::new(addr, false)));
+        NameServers { servers: servers.collect(), no_aaaa: false }
     }
 
-    pub fn from_resolv_conf(conf: ResolvConf) -> NameServers {
-        NameServers { addrs: conf.servers, no_aaaa: conf.no_aaaa, tcp: conf.tcp }
+    pub(crate) fn from_resolv_conf(conf: ResolvConf) -> NameServers {
+        let servers = conf.servers.iter().map(|addr| Arc::new(NameServer::new(*addr, conf.tcp)));
+        NameServers { servers: servers.collect(), no_aaaa: conf.no_aaaa }
     }
 
     /// Asks for the addresses of one family of an absolute name. Takes at most [`QUERY_TIMEOUT`].
-    pub async fn query(self, name: String, kind: RecordType) -> DnsAnswer {
+    pub(crate) async fn query(self, name: String, kind: RecordType) -> DnsAnswer {
         if self.no_aaaa && kind == RecordType::AAAA {
             return Err(DnsFailure::NoAddress);
         }
         // An invalid name does not exist.
         let name = Name::from_str(&name).map_err(|_| DnsFailure::NoSuchName)?;
-        let query = Query::query(name, kind);
-        let mut answers: Vec<Option<DnsAnswer>> = vec![None; self.addrs.len()];
-        let mut remaining = self.addrs.iter().enumerate();
-        let mut exchanges = JoinSet::new();
+        let mut answers: Vec<Option<DnsAnswer>> = vec![None; self.servers.len()];
+        let mut remaining = self.servers.into_iter().enumerate();
+        let mut queries = JoinSet::new();
         let started = Instant::now();
         while started.elapsed() < QUERY_TIMEOUT {
             if let Some((rank, server)) = remaining.next() {
-                let exchange = query_server(*server, query.clone(), self.tcp);
-                exchanges.spawn(async move { (rank, exchange.await) });
+                let name = name.clone();
+                queries.spawn(async move { (rank, server.query(name, kind).await) });
             }
-            match timeout(NEXT_SERVER_DELAY, exchanges.join_next()).await {
+            match timeout(NEXT_SERVER_DELAY, queries.join_next()).await {
                 Ok(Some(Ok((_, Ok(addresses))))) => return Ok(addresses),
                 Ok(Some(Ok((rank, failure)))) => {
                     if let Some(answer) = answers.get_mut(rank) {
@@ -91,161 +145,243 @@ fn negative_answer(answers: &[Option<DnsAnswer>], delay_passed: bool) -> Option<
     decisive?.as_ref()?.as_ref().err().copied()
 }
 
-/// A datagram may be lost, so the question is sent again after this time.
-const RESEND_INTERVAL: Duration = Duration::from_secs(1);
-/// Maximum size of an answer that passes all networks without fragmentation.
-const MAX_UDP_PAYLOAD: u16 = 1232;
-
-/// The addresses of one family, or why there are none.
-pub(crate) type DnsAnswer = Result<Vec<IpAddr>, DnsFailure>;
-
-/// Asks until there is an answer. The caller sets the time limit. Ends early if nothing listens.
-pub(crate) async fn query_server(server: SocketAddr, query: Query, tcp: bool) -> DnsAnswer {
-    let reply = if tcp {
-        query_tcp(server, &query).await
-    } else {
-        match query_udp(server, &query, false).await {
-            Some(truncated) if truncated.metadata.truncation => {
-                retry_truncated(server, &query).await
-            }
-            reply => reply,
-        }
-    };
-    reply.map_or(Err(DnsFailure::NoResponse), |reply| extract_addresses(&reply))
+/// One DNS server, and the hickory resolver that asks it.
+struct NameServer {
+    addr: SocketAddr,
+    /// `None` with `options use-vc`, which only allows TCP.
+    udp: Option<Resolver<DnsConnector>>,
 }
 
-/// Repeats a question whose answer did not fit into a datagram. The faster way wins.
-async fn retry_truncated(server: SocketAddr, query: &Query) -> Option<Message> {
-    let with_edns = async {
-        query_udp(server, query, true)
-            .await
-            .filter(|reply| !reply.metadata.truncation && !is_server_failure(reply))
-    };
-    tokio::select! {
-        Some(reply) = with_edns => Some(reply),
-        Some(reply) = query_tcp(server, query) => Some(reply),
-        else => None,
+impl NameServer {
+    fn new(addr: SocketAddr, tcp_only: bool) -> NameServer {
+        let udp = (!tcp_only).then(|| build_resolver(addr, DnsTransport::Udp).ok()).flatten();
+        NameServer { addr, udp }
     }
-}
 
-fn build_dns_request(query: &Query, edns: bool) -> Message {
-    let mut request = Message::query();
-    request.metadata.recursion_desired = true;
-    request.add_query(query.clone());
-    if edns {
-        let mut edns = Edns::new();
-        edns.set_max_payload(MAX_UDP_PAYLOAD);
-        request.set_edns(edns);
-    }
-    request
-}
-
-async fn query_udp(server: SocketAddr, query: &Query, edns: bool) -> Option<Message> {
-    let request = build_dns_request(query, edns);
-    let bytes = request.to_vec().ok()?;
-    let bind_ip: IpAddr = match server {
-        SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
-        SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
-    };
-    // Every question has its own socket. An attacker would have to guess its port, and the socket
-    // reports a closed port of the server.
-    let socket = UdpSocket::bind((bind_ip, 0)).await.ok()?;
-    socket.connect(server).await.ok()?;
-    let mut buffer = vec![0; 4096];
-    loop {
-        socket.send(&bytes).await.ok()?;
-        let receiving = async {
-            loop {
-                let size = socket.recv(&mut buffer).await.ok()?;
-                let reply = buffer.get(..size).and_then(|bytes| parse_dns_reply(&request, bytes));
-                if reply.is_some() {
-                    return reply;
-                }
-            }
+    /// Asks as glibc does: without EDNS, which some servers and firewalls drop.
+    async fn query(&self, name: Name, kind: RecordType) -> DnsAnswer {
+        // These resolvers are rarely needed, and dropping one closes its connection.
+        let ask_once = async |transport| {
+            build_resolver(self.addr, transport)?.lookup(name.clone(), kind).await
         };
-        if let Ok(reply) = timeout(RESEND_INTERVAL, receiving).await {
-            return reply;
+        let Some(udp) = &self.udp else { return to_answer(ask_once(DnsTransport::Tcp).await) };
+        match udp.lookup(name.clone(), kind).await {
+            Err(NetError::Truncated) => {}
+            result => return to_answer(result),
+        }
+        // The answer does not fit into 512 bytes. hickory alone would only try TCP, which some
+        // networks block. So EDNS and TCP race, and a failure of one leaves the other running.
+        let is_answer = |result: &Result<Lookup, NetError>| {
+            result.as_ref().err().is_none_or(NetError::is_no_records_found)
+        };
+        let edns = async { Some(ask_once(DnsTransport::Edns).await).filter(is_answer) };
+        let tcp = async { to_answer(ask_once(DnsTransport::Tcp).await) };
+        let tcp = async { Some(tcp.await).filter(|it| *it != Err(DnsFailure::NoResponse)) };
+        tokio::select! {
+            Some(result) = edns => to_answer(result),
+            Some(answer) = tcp => answer,
+            else => Err(DnsFailure::NoResponse),
         }
     }
 }
 
-async fn query_tcp(server: SocketAddr, query: &Query) -> Option<Message> {
-    let request = build_dns_request(query, false);
-    let bytes = request.to_vec().ok()?;
-    let size = u16::try_from(bytes.len()).ok()?;
-    let mut stream = TcpStream::connect(server).await.ok()?;
-    stream.write_all(&[&size.to_be_bytes(), bytes.as_slice()].concat()).await.ok()?;
-    let size = stream.read_u16().await.ok()?;
-    let mut buffer = vec![0; usize::from(size)];
-    stream.read_exact(&mut buffer).await.ok()?;
-    parse_dns_reply(&request, &buffer)
-}
-
-/// Parses the message, if it answers this request.
-fn parse_dns_reply(request: &Message, bytes: &[u8]) -> Option<Message> {
-    let reply = Message::from_vec(bytes).ok()?;
-    let id_matches = reply.metadata.id == request.metadata.id
-        && reply.metadata.message_type == MessageType::Response;
-    // A server that does not understand the question may omit it.
-    let query_matches =
-        reply.queries == request.queries || (reply.queries.is_empty() && is_server_failure(&reply));
-    (id_matches && query_matches).then_some(reply)
-}
-
-fn is_server_failure(reply: &Message) -> bool {
-    !matches!(reply.metadata.response_code, ResponseCode::NoError | ResponseCode::NXDomain)
-}
-
-fn extract_addresses(reply: &Message) -> DnsAnswer {
-    if reply.metadata.response_code == ResponseCode::NXDomain {
-        return Err(DnsFailure::NoSuchName);
-    }
-    let is_final = reply.metadata.authoritative || reply.metadata.recursion_available;
-    let is_referral = reply.authorities.iter().any(|record| record.record_type() == RecordType::NS);
-    if is_server_failure(reply) || (reply.answers.is_empty() && is_referral && !is_final) {
-        return Err(DnsFailure::ServerFailure);
-    }
-    // An answer may contain the CNAME records that led to it.
-    let addresses = reply.answers.iter().filter_map(|record| match &record.data {
-        RData::A(a) => Some(IpAddr::V4(a.0)),
-        RData::AAAA(aaaa) => Some(IpAddr::V6(aaaa.0).to_canonical()),
-        _ => None,
-    });
-    let addresses: Vec<IpAddr> =
-        addresses.filter(|ip| !ip.is_unspecified() && !ip.is_multicast()).collect();
+fn to_answer(result: Result<Lookup, NetError>) -> DnsAnswer {
+    let lookup = result.map_err(|error| match error {
+        NetError::Dns(DnsError::NoRecordsFound(negative)) => match negative.response_code {
+            ResponseCode::NXDomain => DnsFailure::NoSuchName,
+            // NS records without an SOA are a referral (RFC 2308): the server does not resolve
+            // for this client, which says nothing about the name.
+            ResponseCode::NoError if negative.ns.is_none() || negative.soa.is_some() => {
+                DnsFailure::NoAddress
+            }
+            _ => DnsFailure::ServerFailure,
+        },
+        NetError::Dns(_) => DnsFailure::ServerFailure,
+        _ => DnsFailure::NoResponse,
+    })?;
+    // An answer may also contain the CNAME records that led to the addresses.
+    let addresses = lookup.answers().iter().filter_map(|record| record.data.ip_addr());
+    let addresses: Vec<IpAddr> = addresses
+        .map(|ip| ip.to_canonical())
+        .filter(|ip| !ip.is_unspecified() && !ip.is_multicast())
+        .collect();
     if addresses.is_empty() { Err(DnsFailure::NoAddress) } else { Ok(addresses) }
 }
 
-/// Why a name has no complete answer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum DnsFailure {
-    /// NXDOMAIN.
-    NoSuchName,
-    /// The name exists and has no address.
-    NoAddress,
-    /// SERVFAIL, REFUSED and the like.
-    ServerFailure,
-    /// There was no answer in time, or no server could be reached.
-    NoResponse,
-    /// There are more addresses than a hive can have nodes.
-    TooManyAddresses,
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum DnsTransport {
+    Udp,
+    /// UDP with EDNS, which allows answers of 1,232 bytes.
+    Edns,
+    Tcp,
 }
 
-impl DnsFailure {
-    /// The reason in words, for log lines and messages.
-    pub fn describe(self) -> &'static str {
-        match self {
-            DnsFailure::NoSuchName => "no such name (NXDOMAIN)",
-            DnsFailure::NoAddress => "the name has no address",
-            DnsFailure::ServerFailure => "the DNS server reports a failure",
-            DnsFailure::NoResponse => "no answer from the DNS server",
-            DnsFailure::TooManyAddresses => "more addresses than a hive can have nodes",
+/// A resolver that only passes queries to one server. Discovery has its own order of servers,
+/// search list and hosts file, and a cache would hide changes of the addresses.
+fn build_resolver(
+    addr: SocketAddr,
+    transport: DnsTransport,
+) -> Result<Resolver<DnsConnector>, NetError> {
+    let server = match transport {
+        DnsTransport::Udp | DnsTransport::Edns => NameServerConfig::udp(addr.ip()),
+        DnsTransport::Tcp => NameServerConfig::tcp(addr.ip()),
+    };
+    let config = ResolverConfig::from_parts(None, Vec::new(), vec![server]);
+    let connector = DnsConnector { addr, runtime: DnsRuntime::default() };
+    let mut builder = Resolver::builder_with_config(config, connector);
+    let options = builder.options_mut();
+    options.edns0 = transport == DnsTransport::Edns;
+    options.cache_size = 0;
+    options.attempts = 0;
+    options.use_hosts_file = ResolveHosts::Never;
+    options.timeout = QUERY_TIMEOUT;
+    builder.build()
+}
+
+/// Opens hickory's connections to one server. hickory's own connector drops the interface of a
+/// link-local address, and always sends a datagram three times in quick succession.
+#[derive(Clone)]
+struct DnsConnector {
+    addr: SocketAddr,
+    runtime: DnsRuntime,
+}
+
+impl ConnectionProvider for DnsConnector {
+    type Conn = DnsExchange<DnsRuntime>;
+    type FutureConn = BoxFuture<'static, Result<Self::Conn, NetError>>;
+    type RuntimeProvider = DnsRuntime;
+
+    fn new_connection(
+        &self,
+        _: IpAddr,
+        config: &ConnectionConfig,
+        _: &PoolContext,
+    ) -> Result<Self::FutureConn, NetError> {
+        let DnsConnector { addr, runtime } = self.clone();
+        if config.protocol == ProtocolConfig::Tcp {
+            return Ok(Box::pin(TcpClientStream::exchange(
+                addr,
+                None,
+                QUERY_TIMEOUT,
+                None,
+                runtime,
+            )));
         }
+        let udp = UdpClientStream::builder(addr, runtime).with_timeout(Some(QUERY_TIMEOUT));
+        Ok(Box::pin(ready(Ok(udp.with_max_retries(1).with_os_port_selection(true).exchange()))))
     }
+
+    fn runtime_provider(&self) -> &DnsRuntime {
+        &self.runtime
+    }
+}
+
+/// hickory's runtime for tokio, with a [`DnsSocket`] in place of its UDP socket.
+#[derive(Clone, Default)]
+struct DnsRuntime(TokioRuntimeProvider);
+
+impl RuntimeProvider for DnsRuntime {
+    type Handle = TokioHandle;
+    type Timer = TokioTime;
+    type Udp = DnsSocket;
+    type Tcp = <TokioRuntimeProvider as RuntimeProvider>::Tcp;
+
+    fn create_handle(&self) -> TokioHandle {
+        self.0.create_handle()
+    }
+
+    fn connect_tcp(
+        &self,
+        server: SocketAddr,
+        local: Option<SocketAddr>,
+        limit: Option<Duration>,
+    ) -> BoxFuture<'static, io::Result<Self::Tcp>> {
+        self.0.connect_tcp(server, local, limit)
+    }
+
+    fn bind_udp(
+        &self,
+        local: SocketAddr,
+        server: SocketAddr,
+    ) -> BoxFuture<'static, io::Result<DnsSocket>> {
+        Box::pin(async move {
+            let socket = UdpSocket::bind(local).await?;
+            socket.connect(server).await?;
+            Ok(DnsSocket { socket, request: OnceLock::new() })
+        })
+    }
+}
+
+/// The UDP socket of one query. It is connected, so that a closed port of the server fails the
+/// query at once instead of after a timeout.
+struct DnsSocket {
+    socket: UdpSocket,
+    request: OnceLock<Vec<u8>>,
+}
+
+#[async_trait]
+impl DnsUdpSocket for DnsSocket {
+    type Time = TokioTime;
+
+    fn poll_send_to(
+        &self,
+        cx: &mut Context<'_>,
+        request: &[u8],
+        _: SocketAddr,
+    ) -> Poll<io::Result<usize>> {
+        self.request.get_or_init(|| request.to_vec());
+        self.socket.poll_send(cx, request)
+    }
+
+    /// hickory calls `recv_from`. Only that can report a closed port, because tokio does not wake a
+    /// polling reader for an error.
+    fn poll_recv_from(
+        &self,
+        cx: &mut Context<'_>,
+        buffer: &mut [u8],
+    ) -> Poll<io::Result<(usize, SocketAddr)>> {
+        DnsUdpSocket::poll_recv_from(&self.socket, cx, buffer)
+    }
+
+    async fn recv_from(&self, buffer: &mut [u8]) -> io::Result<(usize, SocketAddr)> {
+        let request = self.request.get().map_or(&[][..], Vec::as_slice);
+        // One more byte than hickory accepts shows that the response is too long.
+        let mut response = vec![0; buffer.len() + 1];
+        let (len, server) = loop {
+            match timeout(RESEND_INTERVAL, self.socket.recv_from(&mut response)).await {
+                Ok(received) => break received?,
+                Err(_) => self.socket.send(request).await?,
+            };
+        };
+        response.truncate(len);
+        let response = repair_response(response, request, buffer.len());
+        Ok((response.as_slice().read(buffer)?, server))
+    }
+}
+
+/// Repairs two kinds of responses that glibc understands, but that hickory would ignore until its
+/// timeout. Each is replaced by the request, with the id and the flags of the response:
+///
+/// - one that is longer than `max_len`, from a server that never truncates: it gets the TC flag;
+/// - an error without the question, which some servers send to a client that they refuse.
+fn repair_response(response: Vec<u8>, request: &[u8], max_len: usize) -> Vec<u8> {
+    const TRUNCATED: u8 = 0x02;
+    let [id0, id1, flags, code, questions0, questions1, ..] = response[..] else { return response };
+    let is_failure = !matches!(code & 0x0f, 0 | 3); // Neither NOERROR nor NXDOMAIN.
+    let flags = match (response.len() > max_len, [questions0, questions1]) {
+        (true, _) => flags | TRUNCATED,
+        (false, [0, 0]) if is_failure => flags,
+        _ => return response,
+    };
+    [&[id0, id1, flags, code], request.get(4..).unwrap_or_default()].concat()
 }
 
 #[cfg(test)]
 mod tests {
+    use hickory_resolver::proto::op::Message;
+    use hickory_resolver::proto::rr::rdata::{A, NS};
+    use hickory_resolver::proto::rr::{RData, Record};
+
     use super::*;
 
     #[test]
@@ -258,5 +394,65 @@ mod tests {
         assert_eq!(negative_answer(&[servfail.clone(), nxdomain.clone()], false), Some(NoSuchName));
         assert_eq!(negative_answer(&[Some(Err(NoResponse)), None, nxdomain], false), None);
         assert_eq!(negative_answer(&[servfail, None], true), None);
+    }
+
+    /// Asks a server that leaves the first `lost` datagrams unanswered, and then sends what
+    /// `respond` makes of each request.
+    async fn ask_server(lost: usize, respond: fn(Message) -> Message) -> DnsAnswer {
+        let socket = UdpSocket::bind("127.0.0.1:0").await.expect("a free port");
+        let servers = NameServers::new(vec![socket.local_addr().expect("an address")]);
+        tokio::spawn(async move {
+            let mut buffer = [0; 512];
+            for number in 0.. {
+                let (len, client) = socket.recv_from(&mut buffer).await.expect("a datagram");
+                let request = Message::from_vec(&buffer[..len]).expect("a query");
+                let response = respond(request.into_response()).to_vec().expect("a message");
+                if number >= lost {
+                    socket.send_to(&response, client).await.expect("a client");
+                }
+            }
+        });
+        servers.query("peers.test.".to_owned(), RecordType::A).await
+    }
+
+    fn with_addresses(mut response: Message, count: u8) -> Message {
+        let name = response.queries[0].name().clone();
+        let record = |host| Record::from_rdata(name.clone(), 5, RData::A(A::new(10, 0, 0, host)));
+        response.add_answers((1..=count).map(record));
+        response
+    }
+
+    #[tokio::test]
+    async fn a_lost_datagram_is_sent_again_every_second() {
+        let started = Instant::now();
+        let answer = ask_server(2, |response| with_addresses(response, 1)).await;
+        assert_eq!(answer, Ok(vec![IpAddr::from([10, 0, 0, 1])]));
+        assert!(started.elapsed() >= 2 * RESEND_INTERVAL, "hickory must not send any itself");
+    }
+
+    #[tokio::test]
+    async fn a_server_that_never_truncates_is_understood() {
+        let answer = ask_server(0, |response| with_addresses(response, 60)).await;
+        assert_eq!(answer.map(|addresses| addresses.len()), Ok(60));
+    }
+
+    #[tokio::test]
+    async fn a_refusal_without_the_question_and_a_referral_are_failures_of_the_server() {
+        let refusal = |mut response: Message| {
+            response.queries.clear();
+            response.metadata.response_code = ResponseCode::Refused;
+            response
+        };
+        assert_eq!(ask_server(0, refusal).await, Err(DnsFailure::ServerFailure));
+        let referral = |mut response: Message| {
+            response.add_authority(Record::from_rdata(
+                Name::root(),
+                5,
+                RData::NS(NS(Name::root())),
+            ));
+            response
+        };
+        assert_eq!(ask_server(0, referral).await, Err(DnsFailure::ServerFailure));
+        assert_eq!(ask_server(0, |empty| empty).await, Err(DnsFailure::NoAddress));
     }
 }
