@@ -12,12 +12,11 @@ use std::time::Duration;
 
 use hive_election::HexId;
 use hive_http::client;
-use hive_http::client::FetchedResponse;
+use hive_http::client::UpgradeOutcome;
 use hive_net::{boot_time_us, yield_to_readers};
 use hive_secrets::Keyring;
 use hive_status::{RouteKind, Status};
-use tokio::io::{AsyncReadExt, BufReader};
-use tokio::net::TcpStream;
+use tokio::io::AsyncReadExt;
 use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
@@ -257,15 +256,14 @@ async fn receive_routes(
     settings: &RouteLinkSettings,
     mut acked_route: watch::Receiver<u64>,
 ) -> LinkError {
-    let (response, stream) =
-        match with_peer_timeout(addr, settings, request_route_stream(addr, settings)).await {
-            Ok(opened) => opened,
-            Err(error) => return error,
-        };
-    match response.code {
-        101 => {
-            let buffer = stream.buffer().to_vec();
-            let mut stream = stream.into_inner();
+    let upgrading = async {
+        let secrets = settings.secrets.secrets();
+        let secret = secrets.first().map(|secret| secret.text());
+        client::upgrade(&addr.to_string(), ROUTE_PATH, ROUTE_PROTOCOL, secret).await
+    };
+    match with_peer_timeout(addr, settings, upgrading).await {
+        Ok(UpgradeOutcome::Switched(mut stream, already_read)) => {
+            let buffer = already_read.to_vec();
             // Without this, Nagle's algorithm delays lines by 40 ms.
             let _ = stream.set_nodelay(true);
             let (reader, writer) = stream.split();
@@ -288,9 +286,11 @@ async fn receive_routes(
                 }
             }
         }
-        401 => LinkError::SecretRefused(format!("{addr}: {}", response.body.trim())),
+        Ok(UpgradeOutcome::Refused(response)) if response.code == 401 => {
+            LinkError::SecretRefused(format!("{addr}: {}", response.body.trim()))
+        }
         // A node of an older version has no `/route`.
-        404 => loop {
+        Ok(UpgradeOutcome::Refused(response)) if response.code == 404 => loop {
             let notice = match poll_status(addr, settings).await {
                 Ok(notice) => notice,
                 Err(error) => return error,
@@ -300,22 +300,9 @@ async fn receive_routes(
             send_event(addr, settings, LinkEvent::Notice { notice, is_pushed: false }).await;
             sleep(poll_interval).await;
         },
-        _ => not_a_node(addr),
+        Ok(UpgradeOutcome::Refused(_)) => not_a_node(addr),
+        Err(error) => error,
     }
-}
-
-/// Asks the node to send its route on this connection.
-async fn request_route_stream(
-    addr: SocketAddr,
-    settings: &RouteLinkSettings,
-) -> io::Result<Option<(FetchedResponse, BufReader<TcpStream>)>> {
-    let secrets = settings.secrets.secrets();
-    let secret = secrets.first().map(|secret| secret.text());
-    let request_line = format!("GET {ROUTE_PATH} HTTP/1.1");
-    let headers = format!("Upgrade: {ROUTE_PROTOCOL}\r\nConnection: upgrade\r\n");
-    let sent = client::send_request(&addr.to_string(), &request_line, &headers, "", secret).await?;
-    let mut stream = BufReader::new(sent);
-    Ok(client::read_response(&mut stream).await?.map(|response| (response, stream)))
 }
 
 /// Waits at most the peer timeout for a request to the node. If `exchange` yields `None`, something

@@ -5,11 +5,9 @@ use std::io::{self, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use hive_http::client;
+use hive_http::client::Download;
 use hive_redis::rdb::{RdbValidator, RdbWriter};
 use secrecy::SecretString;
-use tokio::io::{AsyncReadExt, BufReader};
-use tokio::net::TcpStream;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{sleep, timeout};
 
@@ -27,7 +25,7 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 const BUSY_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// The limit on the body of an error response.
-const MAX_ERROR_BODY_BYTES: u64 = 16 << 10;
+const MAX_ERROR_BODY_BYTES: usize = 16 << 10;
 
 pub(super) async fn run(args: BackupArgs) -> Result<(), CommandError> {
     let secret = node_api::load_secret(&args.hive)?;
@@ -79,15 +77,12 @@ async fn download_backup(
     progress: &mut ProgressReporter,
 ) -> Result<u64, CommandError> {
     let addr = node_api::normalize_addr(addr);
-    let mut stream = request_backup(&addr, secret, progress).await?;
+    let mut download = request_backup(&addr, secret, progress).await?;
     let to_failure = |reason: String| (EXIT_FAILED, format!("there is no new file: {reason}"));
-    let mut chunk = Vec::new();
     loop {
-        chunk.clear();
-        chunk.reserve(64 << 10);
-        match timeout(STALL_TIMEOUT, stream.read_buf(&mut chunk)).await {
-            Ok(Ok(0)) => break,
-            Ok(Ok(_)) => {}
+        let chunk = match timeout(STALL_TIMEOUT, download.next_chunk()).await {
+            Ok(Ok(Some(chunk))) => chunk,
+            Ok(Ok(None)) => break,
             Ok(Err(error)) => return Err(to_failure(format!("the copy broke off: {error}"))),
             Err(_) => {
                 return Err(to_failure(format!(
@@ -95,33 +90,28 @@ async fn download_backup(
                     STALL_TIMEOUT.as_secs()
                 )));
             }
-        }
+        };
         output.write(&chunk).map_err(|error| to_failure(error.to_string()))?;
         progress.show_bytes("received", output.length());
     }
     output.finish().map_err(|error| to_failure(format!("the copy is not complete: {error}")))
 }
 
-/// Requests a backup, and retries while the node is busy. The request uses HTTP/1.0, so that the
-/// body is not chunked and ends with the connection.
+/// Requests a backup, and retries while the node is busy.
 async fn request_backup(
     addr: &str,
     secret: Option<&SecretString>,
     progress: &mut ProgressReporter,
-) -> Result<BufReader<TcpStream>, CommandError> {
+) -> Result<Download, CommandError> {
     loop {
-        let opened = async {
-            let connection =
-                client::send_request(addr, "GET /backup?fresh HTTP/1.0", "", "", secret).await?;
-            let mut stream = BufReader::new(connection);
-            Ok(client::read_head(&mut stream).await?.map(|head| (head.code, stream)))
-        };
+        let opened = Download::start(addr, "/backup?fresh", secret);
         let opened = node_api::with_timeout(addr, BACKUP_RESPONSE_TIMEOUT, opened).await;
-        let (code, stream) = opened.map_err(node_api::node_unavailable)?;
+        let download = opened.map_err(node_api::node_unavailable)?;
+        let code = download.code;
         if code == 200 {
-            return Ok(stream);
+            return Ok(download);
         }
-        let reason = read_refusal_reason(addr, code, stream).await;
+        let reason = read_refusal_reason(addr, download).await;
         if code != 503 || progress.elapsed() >= BUSY_TIMEOUT {
             return Err((EXIT_FAILED, reason));
         }
@@ -131,13 +121,20 @@ async fn request_backup(
 }
 
 /// Reads from an error response why the node sends no backup.
-async fn read_refusal_reason(addr: &str, code: u16, stream: BufReader<TcpStream>) -> String {
+async fn read_refusal_reason(addr: &str, mut download: Download) -> String {
     let mut raw_body = Vec::new();
     // If the response is cut off, the part that has arrived is shown.
-    let _ =
-        timeout(STALL_TIMEOUT, stream.take(MAX_ERROR_BODY_BYTES).read_to_end(&mut raw_body)).await;
+    let reading = async {
+        while raw_body.len() < MAX_ERROR_BODY_BYTES
+            && let Ok(Some(chunk)) = download.next_chunk().await
+        {
+            raw_body.extend_from_slice(&chunk);
+        }
+    };
+    let _ = timeout(STALL_TIMEOUT, reading).await;
+    raw_body.truncate(MAX_ERROR_BODY_BYTES);
     let body = String::from_utf8_lossy(&raw_body).into_owned();
-    let response = FetchedResponse { code, body, redirect: None };
+    let response = FetchedResponse { code: download.code, body, redirect: None };
     node_api::parse_outcome(addr, &response, "sends no copies").unwrap_or_else(|(_, reason)| reason)
 }
 

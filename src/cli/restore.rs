@@ -5,12 +5,11 @@ use std::io::{self, IsTerminal, Read};
 use std::path::Path;
 use std::time::Duration;
 
+use bytes::Bytes;
 use hive_dataset::restore::api::RESTORE_PATH;
-use hive_http::client;
+use hive_http::client::Upload;
 use hive_redis::rdb::validate_rdb;
 use secrecy::SecretString;
-use tokio::io::{AsyncWriteExt, BufReader};
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 use tokio::time::interval;
@@ -33,11 +32,6 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 const MAX_RESTORE_REDIRECTS: usize = 3;
 /// Completes the error "ADDR runs a version that ...".
 const RESTORE_UNSUPPORTED: &str = "restores no files";
-/// The file is sent in chunks, and only after `100 Continue`: standard input could not be read a
-/// second time after a redirect.
-const UPLOAD_HEADERS: &str =
-    "Transfer-Encoding: chunked\r\nExpect: 100-continue\r\nConnection: close\r\n";
-
 pub(super) async fn run(args: RestoreArgs) -> Result<(), CommandError> {
     let secret = node_api::load_secret(&args.change.hive)?;
     let from_stdin = args.file == Path::new("-");
@@ -74,14 +68,17 @@ async fn send_restore(
     let path = node_api::request_path(RESTORE_PATH, &params, &args.change);
     let mut addr = node_api::normalize_addr(&args.change.hive.http);
     for _ in 0..MAX_RESTORE_REDIRECTS {
-        let (mut reader, writer) = open_upload(&addr, &path, secret).await?;
-        match read_response(&addr, &mut reader, progress, "the node prepares itself").await? {
+        let connecting = async { Upload::start(&addr, &path, secret).await.map(Some) };
+        let connected = node_api::with_timeout(&addr, RESTORE_CONNECT_TIMEOUT, connecting).await;
+        let (mut request, body) = connected.map_err(node_api::node_unavailable)?;
+        match read_response(&addr, &mut request, progress, "the node prepares itself").await? {
             Some(FetchedResponse { redirect: Some(node), .. }) => {
                 addr = node;
                 progress.show_step(&format!("sending the file to {addr}"));
             }
+            // The file is only sent now: standard input could not be read again after a redirect.
             Some(FetchedResponse { code: 100, .. }) => {
-                return upload(&args.file, &addr, reader, writer, progress).await;
+                return upload(&args.file, &addr, request, body, progress).await;
             }
             Some(response) => {
                 return node_api::parse_outcome(&addr, &response, RESTORE_UNSUPPORTED);
@@ -92,40 +89,20 @@ async fn send_restore(
     Err((EXIT_FAILED, "the nodes do not agree which one can load the file: try again".to_owned()))
 }
 
-type ResponseReader = BufReader<OwnedReadHalf>;
-
-async fn open_upload(
-    addr: &str,
-    path: &str,
-    secret: Option<&SecretString>,
-) -> Result<(ResponseReader, OwnedWriteHalf), CommandError> {
-    let request_line = format!("PUT {path} HTTP/1.1");
-    let stream = async {
-        client::send_request(addr, &request_line, UPLOAD_HEADERS, "", secret).await.map(Some)
-    };
-    let stream = node_api::with_timeout(addr, RESTORE_CONNECT_TIMEOUT, stream)
-        .await
-        .map_err(node_api::node_unavailable)?;
-    let (reader, writer) = stream.into_split();
-    Ok((BufReader::new(reader), writer))
-}
-
 /// Waits for the next response and shows `description` meanwhile. There is no timeout here, because
 /// the node limits each of its own steps.
 async fn read_response(
     addr: &str,
-    reader: &mut ResponseReader,
+    request: &mut Upload,
     progress: &mut ProgressReporter,
     description: &str,
 ) -> Result<Option<FetchedResponse>, CommandError> {
     let mut ticker = interval(PROGRESS_INTERVAL);
     // Skip the first tick, which is immediate, so that a fast response shows no progress line.
     ticker.tick().await;
-    let reply = client::read_response(reader);
-    tokio::pin!(reply);
     loop {
         tokio::select! {
-            reply = &mut reply => {
+            reply = request.next_response() => {
                 let to_failure = |error| (EXIT_FAILED, format!("the connection to {addr} broke: {error}"));
                 return reply.map_err(to_failure);
             }
@@ -139,27 +116,26 @@ async fn read_response(
 async fn upload(
     file: &Path,
     addr: &str,
-    mut reader: ResponseReader,
-    mut writer: OwnedWriteHalf,
+    mut request: Upload,
+    body: mpsc::Sender<Bytes>,
     progress: &mut ProgressReporter,
 ) -> Result<String, CommandError> {
-    let (sender, mut chunks) = mpsc::channel(READ_AHEAD_CHUNKS);
+    let (sender, mut chunks) = mpsc::channel::<Vec<u8>>(READ_AHEAD_CHUNKS);
     let path = file.to_owned();
     let read_result = spawn_blocking(move || read_file_chunks(&path, &sender));
     let mut sent_bytes = 0;
     let send_chunks = async {
         while let Some(chunk) = chunks.recv().await {
-            let chunk: Vec<u8> = chunk;
-            writer.write_all(&client::encode_chunk(&chunk)).await?;
             sent_bytes += chunk.len() as u64;
+            if body.send(chunk.into()).await.is_err() {
+                break;
+            }
             progress.show_bytes("sent", sent_bytes);
         }
-        Ok::<_, io::Error>(())
     };
     let early_reply = tokio::select! {
-        reply = client::read_response(&mut reader) => Some(reply),
-        // A write error is ignored: if the node closed the connection, its response has the reason.
-        _ = send_chunks => None,
+        reply = request.next_response() => Some(reply),
+        () = send_chunks => None,
     };
     drop(chunks);
     let reply = match early_reply {
@@ -170,9 +146,9 @@ async fn upload(
             let read_result =
                 read_result.await.map_err(io::Error::other).and_then(|read_result| read_result);
             read_result.map_err(|error| (EXIT_FAILED, format!("{}: {error}", file.display())))?;
-            // If this write fails, reading the response reports it.
-            let _ = writer.write_all(&client::encode_chunk(&[])).await;
-            read_response(addr, &mut reader, progress, "Redis loads the file").await?
+            // The final chunk has its own task: it waits forever if the node has stopped reading.
+            tokio::spawn(async move { body.send(Bytes::new()).await });
+            read_response(addr, &mut request, progress, "Redis loads the file").await?
         }
     };
     match reply {
