@@ -1,49 +1,49 @@
 // The table of clients. It asks the node only while the table is open.
 
-import { bytes, count, el, keyed, put, shorten, span } from './text.js';
+import { bytes, count, duration, el, setText, shorten, syncList } from './text.js';
 
-const EVERY_MS = 3000;
+const POLL_MS = 3000;
 const TIMEOUT_MS = 3000;
 const LIMIT = 100;
 const COLUMNS = ['Client', 'User', 'State', 'Age', 'Idle', 'Received', 'Sent', 'Library', 'Name'];
 const NUMBERS = ['Age', 'Idle', 'Received', 'Sent'];
 
 /** Shows the clients in `host`, a `details` element with a form, a note and a table, while it is open. */
-export function watch(host) {
+export function watchClients(host) {
   const find = (selector) => host.querySelector(selector);
   const [form, field, note, table] = ['form', 'input', 'p', 'table'].map(find);
   /** The secret that the user has entered. It is never stored. */
   let secret = '';
-  let asking = false;
+  let loading = false;
 
-  async function ask() {
-    if (!host.open || asking || !form.hidden) return;
-    asking = true;
+  async function load() {
+    if (!host.open || loading || !form.hidden) return;
+    loading = true;
     try {
       const headers = new Headers();
       if (secret !== '') headers.set('authorization', `Bearer ${secret}`);
       const signal = AbortSignal.timeout(TIMEOUT_MS);
-      const answer = await fetch(`clients?limit=${LIMIT}`, { cache: 'no-store', headers, signal });
-      if (answer.ok) show(await answer.json());
-      else refuse(answer.status);
+      const response = await fetch(`clients?limit=${LIMIT}`, { cache: 'no-store', headers, signal });
+      if (response.ok) show(await response.json());
+      else refuse(response.status);
     } catch {
-      put(note, 'This node does not answer.');
+      setText(note, 'This node does not answer.');
     }
-    asking = false;
+    loading = false;
   }
 
   function show(all) {
     table.hidden = all.clients.length === 0;
     const users = all.users.map((it) => `${it.user} ${it.clients}`).join(', ');
     const more = all.left_out > 0 ? `. ${all.left_out} are not listed: redis-hive clients has more` : '';
-    put(note, all.total === 0 ? 'None.' : `${count(all.total, 'client')}: ${users}${more}.`);
+    setText(note, all.total === 0 ? 'None.' : `${count(all.total, 'client')}: ${users}${more}.`);
     const rows = all.clients.map((it) => ({ ...it, key: it.addr }));
-    keyed(table.tBodies[0], rows, row, (line, it) => {
+    syncList(table.tBodies[0], rows, row, (line, it) => {
       const library = `${it.library} ${it.version}`.trim();
-      const ages = [it.age_s, it.idle_s].map((seconds) => span(seconds * 1000));
+      const ages = [it.age_s, it.idle_s].map((seconds) => duration(seconds * 1000));
       const state = it.endpoint === 'read' ? `${it.state}, read port` : it.state;
       const cells = [it.addr, it.user, state, ...ages, bytes(it.bytes_up), bytes(it.bytes_down), library, it.name];
-      for (const [at, text] of cells.entries()) put(line.children[at], shorten(text, 47) || '–');
+      for (const [at, text] of cells.entries()) setText(line.children[at], shorten(text, 47) || '–');
     });
   }
 
@@ -53,7 +53,7 @@ export function watch(host) {
     form.hidden = code !== 401;
     const local = 'Open this page through kubectl port-forward to see them, or run redis-hive clients in the pod.';
     const busy = 'This node cannot list its clients now.';
-    put(note, code === 401 ? 'To see them, enter the secret of the hive or a view secret, or run redis-hive clients in the pod.'
+    setText(note, code === 401 ? 'To see them, enter the secret of the hive or a view secret, or run redis-hive clients in the pod.'
       : code === 403 ? local : busy);
   }
 
@@ -62,10 +62,10 @@ export function watch(host) {
     secret = field.value.trim();
     field.value = '';
     form.hidden = true;
-    ask();
+    load();
   });
-  host.addEventListener('toggle', ask);
-  setInterval(ask, EVERY_MS);
+  host.addEventListener('toggle', load);
+  setInterval(load, POLL_MS);
 }
 
 function row() {

@@ -1,44 +1,44 @@
 // Details of a transition, loaded when the user opens them.
 
-import { called, phases } from './model.js';
-import { count, el, put } from './text.js';
+import { nameOf, phases } from './model.js';
+import { count, el, setText } from './text.js';
 
 const TIMEOUT_MS = 3000;
 
-/** Fills `host` with the details. `run`: the current run of the sidecar. */
-export async function tell(host, transition, run) {
-  put(host, 'asking …');
+/** Fills `host` with the details. `run` is the current incarnation of the sidecar. */
+export async function showDetails(host, transition, run) {
+  setText(host, 'asking …');
   try {
-    const whole = await ask(transition, run);
+    const full = await load(transition, run);
     const parts = [
-      list('Took', phases(whole)),
-      list('Offered', (whole.offers ?? []).map(offerWords)),
-      list('Votes', (whole.votes ?? []).map(voteWords)),
+      list('Took', phases(full)),
+      list('Offered', (full.offers ?? []).map(offerWords)),
+      list('Votes', (full.votes ?? []).map(voteWords)),
     ];
     const known = parts.filter((part) => part !== null);
     const nothing = el('p', {}, 'This node neither led nor voted. The page of the leader has more.');
     host.replaceChildren(...(known.length > 0 ? known : [nothing]));
   } catch (error) {
-    put(host, `Not available: ${error instanceof Error ? error.message : error}`);
+    setText(host, `Not available: ${error instanceof Error ? error.message : error}`);
   }
 }
 
-async function ask(transition, run) {
+async function load(transition, run) {
   if (transition.run !== run) throw new Error('this node has restarted since then');
   const signal = AbortSignal.timeout(TIMEOUT_MS);
-  const answer = await fetch(`transitions?since=${transition.seq - 1}`, { cache: 'no-store', signal });
-  const whole = (await answer.json()).find((it) => it.seq === transition.seq);
-  if (!whole) throw new Error('this node keeps only newer transitions');
-  return whole;
+  const response = await fetch(`transitions?since=${transition.seq - 1}`, { cache: 'no-store', signal });
+  const full = (await response.json()).find((it) => it.seq === transition.seq);
+  if (!full) throw new Error('this node keeps only newer transitions');
+  return full;
 }
 
 function offerWords(offer) {
-  return `${called(offer.node)}: ${offer.state ?? 'no Redis'}, offset ${offer.offset}, ${count(offer.keys, 'key')}`;
+  return `${nameOf(offer.node)}: ${offer.state ?? 'no Redis'}, offset ${offer.offset}, ${count(offer.keys, 'key')}`;
 }
 
 function voteWords(vote) {
   const answer = vote.granted ? 'voted for' : `refused (${vote.why}) to vote for`;
-  return `${called(vote.by)} ${answer} ${called(vote.to)}, epoch ${vote.epoch}`;
+  return `${nameOf(vote.by)} ${answer} ${nameOf(vote.to)}, epoch ${vote.epoch}`;
 }
 
 function list(title, lines) {

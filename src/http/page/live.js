@@ -1,69 +1,69 @@
 // Receives server-sent events from the node, and polls it when events fail.
 
-/** Poll after this time without an event. The stream sends one every second, and needs two seconds to reconnect. */
+/** Poll after this time without an event. Events come every second; a reconnect takes two. */
 const QUIET_MS = 3500;
-/** Interval of the check, and of polling. */
-const LOOK_MS = 500;
-const ASK_EVERY_MS = 2000;
-const ASK_TIMEOUT_MS = 2000;
+/** How often the stream is checked. */
+const CHECK_MS = 500;
+const POLL_MS = 2000;
+const TIMEOUT_MS = 2000;
 /** A stream that failed, or that is open and silent, is reopened after this time. */
 const REOPEN_MS = 5000;
 
 /**
- * Calls `told.status(status)`, `told.transition(run, transition)` and `told.link(state, since)`, where
- * `state` is `live`, `polling` (answers, but no events) or `lost`, and `since` when it was last heard.
+ * Calls the handlers `status(status)`, `transition(run, transition)` and `link(state, since)`.
+ * `state` is `live`, `polling` (no events) or `lost`; `since` is the time of the last answer.
  */
-export function listen(told) {
+export function listen(handlers) {
   /** @type {EventSource | undefined} */
   let stream;
   let openedAt = 0;
-  /** The number of the last transition. @type {string | null} */
+  /** The id of the last event. @type {string | null} */
   let last = null;
-  let heardAt = Date.now();
-  let askedAt = 0;
-  let asking = false;
+  let receivedAt = Date.now();
+  let polledAt = 0;
+  let polling = false;
 
-  function heard(state, status) {
-    heardAt = Date.now();
-    told.link(state, heardAt);
-    told.status(status);
+  function received(state, status) {
+    receivedAt = Date.now();
+    handlers.link(state, receivedAt);
+    handlers.status(status);
   }
 
   function open() {
     stream?.close();
     openedAt = Date.now();
     stream = new EventSource(last === null ? 'events?brief' : `events?brief&last=${encodeURIComponent(last)}`);
-    stream.addEventListener('status', (event) => heard('live', JSON.parse(event.data)));
+    stream.addEventListener('status', (event) => received('live', JSON.parse(event.data)));
     stream.addEventListener('transition', (event) => {
       last = event.lastEventId;
-      told.transition(last.split('-')[0], JSON.parse(event.data));
+      handlers.transition(last.split('-')[0], JSON.parse(event.data));
     });
   }
 
-  async function ask() {
-    asking = true;
-    askedAt = Date.now();
+  async function poll() {
+    polling = true;
+    polledAt = Date.now();
     try {
-      const answer = await fetch('status', { cache: 'no-store', signal: AbortSignal.timeout(ASK_TIMEOUT_MS) });
-      if (!answer.ok) throw new Error(`status ${answer.status}`);
-      const status = await answer.json();
-      for (const transition of status.transitions) told.transition(status.incarnation, transition);
-      heard('polling', status);
+      const response = await fetch('status', { cache: 'no-store', signal: AbortSignal.timeout(TIMEOUT_MS) });
+      if (!response.ok) throw new Error(`status ${response.status}`);
+      const status = await response.json();
+      for (const transition of status.transitions) handlers.transition(status.incarnation, transition);
+      received('polling', status);
     } catch {
-      told.link('lost', heardAt);
+      handlers.link('lost', receivedAt);
     }
-    asking = false;
+    polling = false;
   }
 
-  function look() {
+  function check() {
     const now = Date.now();
-    const quiet = now - heardAt > QUIET_MS;
-    const polls = askedAt > 0 && heardAt >= askedAt && stream?.readyState !== EventSource.OPEN;
-    if ((quiet || polls) && !asking && now - askedAt >= ASK_EVERY_MS) ask();
+    const quiet = now - receivedAt > QUIET_MS;
+    const polls = polledAt > 0 && receivedAt >= polledAt && stream?.readyState !== EventSource.OPEN;
+    if ((quiet || polls) && !polling && now - polledAt >= POLL_MS) poll();
     const dead = stream?.readyState === EventSource.CLOSED || quiet;
     if (dead && now - openedAt >= REOPEN_MS) open();
   }
 
   open();
-  setInterval(look, LOOK_MS);
+  setInterval(check, CHECK_MS);
 }

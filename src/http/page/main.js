@@ -1,20 +1,20 @@
 // The main script of the page: shows the status and the transitions of the node.
 
-import { note, plot, recall } from './charts.js';
-import { watch } from './clients.js';
-import { tell } from './details.js';
-import { draw } from './drawing.js';
+import { addHistory, addSample, drawCharts } from './charts.js';
+import { watchClients } from './clients.js';
+import { showDetails } from './details.js';
+import { drawHive } from './drawing.js';
 import { listen } from './live.js';
 import * as model from './model.js';
-import { ago, bytes, count, el, keyed, moment, put, shorten, span } from './text.js';
+import { ago, bytes, clockTime, count, duration, el, setText, shorten, syncList } from './text.js';
 
-const TRANSITIONS_MAX = 256;
+const MAX_TRANSITIONS = 256;
 /** Older transitions are not announced to screen readers. */
 const NEWS_MS = 10_000;
-/** Minimum time between two points of the charts. */
-const NOTE_EVERY_MS = 900;
+/** Minimum time between two samples for the charts. */
+const SAMPLE_MS = 900;
 const UNKNOWN = 'unknown now';
-/** An element of `index.html`, which has them all. */
+/** The element with this id, which `index.html` always has. */
 const find = (id) => /** @type {HTMLElement} */ (document.getElementById(id));
 
 /** The last answer of `/status`. @type {any} */
@@ -22,27 +22,27 @@ let status = null;
 let link = { state: 'connecting', since: Date.now() };
 /** How far the clock of the node is ahead of the browser's, in milliseconds. */
 let ahead = 0;
-let notedAt = 0;
-/** Requests a second to this node, between two points of the charts. @type {number | null} */
+let sampledAt = 0;
+/** Requests per second at this node, between the last two samples. @type {number | null} */
 let rate = null;
 let counted = { at: 0, run: '', requests: 0 };
 let drawDue = false;
-/** Transitions by run of the sidecar and number. */
+/** Transitions by `RUN-SEQ`: their numbers restart with the sidecar. */
 const transitions = new Map();
 
-function told(next) {
+function onStatus(next) {
   const before = status;
   status = next;
   const at = Date.parse(next.at);
   ahead = Number.isNaN(at) ? 0 : at - Date.now();
   const now = Date.now();
-  if (now - notedAt >= NOTE_EVERY_MS) {
-    notedAt = now;
+  if (now - sampledAt >= SAMPLE_MS) {
+    sampledAt = now;
     measure(now);
-    note(status, model.nodes(status), now);
+    addSample(status, model.nodes(status), now);
   }
   if (before && before.master !== next.master) {
-    announce(next.master ? `The master is ${model.called(next.master)}` : 'There is no master');
+    announce(next.master ? `The master is ${model.nameOf(next.master)}` : 'There is no master');
   }
   render();
 }
@@ -55,26 +55,26 @@ function measure(at) {
 }
 
 /** Loads the data from before the page was opened. Without an answer the charts begin empty. */
-async function remember() {
-  const answer = await fetch('page/history', { cache: 'no-store', signal: AbortSignal.timeout(3000) });
-  if (!answer.ok) return;
-  recall(await answer.json(), Date.now());
+async function loadHistory() {
+  const response = await fetch('page/history', { cache: 'no-store', signal: AbortSignal.timeout(3000) });
+  if (!response.ok) return;
+  addHistory(await response.json(), Date.now());
   render();
 }
 
-function happened(run, transition) {
+function onTransition(run, transition) {
   const key = `${run}-${transition.seq}`;
   const known = transitions.get(key);
-  // An answer is always complete, so the newer one replaces the older.
+  // An amended transition arrives again in full, and replaces the old one.
   transitions.set(key, { ...transition, key, run });
-  const old = [...transitions.keys()].slice(0, Math.max(0, transitions.size - TRANSITIONS_MAX));
+  const old = [...transitions.keys()].slice(0, Math.max(0, transitions.size - MAX_TRANSITIONS));
   for (const it of old) transitions.delete(it);
   const age = Date.now() + ahead - Date.parse(transition.at);
   if (status !== null && !known && age < NEWS_MS) announce(`${transition.kind}: ${model.headline(transition)}`);
   render();
 }
 
-function linked(state, since) {
+function onLink(state, since) {
   const changed = link.state !== state;
   link = { state, since };
   if (changed) render();
@@ -100,13 +100,13 @@ function show() {
   if (status === null) return;
   const all = model.nodes(status);
   const history = ordered();
-  put(find('name'), status.name.replace(/\.$/, ''));
-  put(find('where'), `redis-hive ${status.version}, seen from ${model.called(status.node)}`);
+  setText(find('name'), status.name.replace(/\.$/, ''));
+  setText(find('where'), `redis-hive ${status.version}, seen from ${model.nameOf(status.node)}`);
   showProblems(all);
   showAnswers(all, history);
-  draw(find('drawing'), all);
+  drawHive(find('drawing'), all);
   showNodes(all);
-  plot(find('charts'), link.state === 'lost' ? Math.max(Date.now(), notedAt) : notedAt);
+  drawCharts(find('charts'), link.state === 'lost' ? Math.max(Date.now(), sampledAt) : sampledAt);
   showTimeline(history);
 }
 
@@ -120,45 +120,45 @@ function showLink() {
   const lost = link.state === 'lost';
   const words = { connecting: 'connecting', live: 'live', polling: 'updated every 2 s', lost: 'no answer' };
   find('live').dataset.state = link.state;
-  put(find('live'), words[link.state]);
+  setText(find('live'), words[link.state]);
   document.body.classList.toggle('stale', lost);
   find('lost').hidden = !lost;
   find('problems').hidden = lost;
   if (!lost) return;
   const since = Date.now() - link.since;
   const node = status === null ? 'this node' : status.node;
-  put(find('lost-since'), `The last answer of ${node} came at ${moment(link.since)}. The page keeps trying.`);
-  document.title = `✕ no answer for ${span(since)}`;
-  const others = status === null ? [] : model.nodes(status).filter((it) => !it.own && !it.ghost);
+  setText(find('lost-since'), `The last answer of ${node} came at ${clockTime(link.since)}. The page keeps trying.`);
+  document.title = `✕ no answer for ${duration(since)}`;
+  const others = status === null ? [] : model.nodes(status).filter((it) => !it.own && !it.noSidecar);
   // Nodes that were reachable come first.
   others.sort((a, b) => a.silent - b.silent);
-  keyed(find('lost-links'), others, () => el('li', {}, el('a')), (item, it) => {
-    const name = model.called(it.ip);
+  syncList(find('lost-links'), others, () => el('li', {}, el('a')), (item, it) => {
+    const name = model.nameOf(it.ip);
     const words = it.silent ? `${name} (did not answer)` : name;
-    address(put(item.firstChild, `page of ${words}`), it);
+    setHref(setText(item.firstChild, `page of ${words}`), it);
   });
 }
 
-function address(anchor, it) {
-  const target = model.page(it.ip, location.port);
+function setHref(anchor, it) {
+  const target = model.pageUrl(it.ip, location.port);
   if (anchor.getAttribute('href') !== target) anchor.setAttribute('href', target);
 }
 
 function showProblems(all) {
   const found = model.problems(status, all);
-  const grave = found.some((it) => it.grave);
-  const state = grave ? 'bad' : found.length > 0 ? 'warn' : 'good';
-  const words = found.length === 0 ? '✓ No problems' : `${grave ? '✕' : '▲'} ${count(found.length, 'problem')}`;
+  const outage = found.some((it) => it.outage);
+  const state = outage ? 'bad' : found.length > 0 ? 'warn' : 'good';
+  const words = found.length === 0 ? '✓ No problems' : `${outage ? '✕' : '▲'} ${count(found.length, 'problem')}`;
   find('problems').dataset.state = state;
-  put(find('verdict'), words);
+  setText(find('summary'), words);
   const items = found.map((it) => ({ ...it, key: it.text.replace(/\d+ s$/, '') }));
-  keyed(find('problem-list'), unique(items), problemItem, (item, it) => {
-    const [text, means, so, advice] = item.children;
-    put(text, it.text);
-    text.classList.toggle('grave', it.grave);
-    keyed(so, it.so.map((words) => ({ key: words, words })), () => el('li'), (line, { words }) => put(line, words));
-    put(means, it.means);
-    put(advice.firstChild, it.advice ? `→ ${it.advice.replaceAll('`', '')} ` : '');
+  syncList(find('problem-list'), unique(items), problemItem, (item, it) => {
+    const [text, means, effects, advice] = item.children;
+    setText(text, it.text);
+    text.classList.toggle('grave', it.outage);
+    syncList(effects, it.effects.map((words) => ({ key: words, words })), () => el('li'), (line, { words }) => setText(line, words));
+    setText(means, it.means);
+    setText(advice.firstChild, it.advice ? `→ ${it.advice.replaceAll('`', '')} ` : '');
     const more = advice.lastChild;
     more.hidden = !it.codes[0];
     if (!more.hidden) more.setAttribute('href', `help?problem=${it.codes[0]}`);
@@ -176,38 +176,38 @@ function unique(items) {
 }
 
 function showAnswers(all, history) {
-  const brought = model.brought(status, history);
+  const transition = model.masterChange(status, history);
   const master = all.find((it) => it.master);
-  const regent = status.leader === null || master?.leads ? '' : `, led by ${model.called(status.leader)}`;
-  const name = model.called(status.master);
-  put(find('master'), status.master === null ? 'none' : name === status.master ? name : `${name} (${status.master})`);
+  const actingLeader = status.leader === null || master?.leads ? '' : `, led by ${model.nameOf(status.leader)}`;
+  const name = model.nameOf(status.master);
+  setText(find('master'), status.master === null ? 'none' : name === status.master ? name : `${name} (${status.master})`);
   find('answers').dataset.state = master && master.state === 'good' ? 'good' : 'bad';
   const now = Date.now() + ahead;
-  const since = brought === null ? 'not known' : `${moment(brought.at)}, ${ago(now - Date.parse(brought.at))}`;
-  put(find('since'), status.master === null ? '–' : `${since}, epoch ${status.epoch}${regent}`);
+  const since = transition === null ? 'not known' : `${clockTime(transition.at)}, ${ago(now - Date.parse(transition.at))}`;
+  setText(find('since'), status.master === null ? '–' : `${since}, epoch ${status.epoch}${actingLeader}`);
   const change = status.change ? `${status.change}. ` : '';
-  const why = status.master === null ? model.whyNone(status) : model.whyWords(brought);
-  put(find('why'), `${change}${why}`);
-  const lost = model.loss(brought);
-  put(find('loss'), status.master === null ? '–' : lost.words).dataset.state = lost.state;
+  const why = status.master === null ? model.whyNoMaster(status) : model.whyWords(transition);
+  setText(find('why'), `${change}${why}`);
+  const lost = model.loss(transition);
+  setText(find('loss'), status.master === null ? '–' : lost.words).dataset.state = lost.state;
   if (status.sync) {
     const copies = model.copies(status.sync);
     /** @type {HTMLElement} */ (find('copies').parentElement).hidden = false;
-    put(find('copies'), copies.words).dataset.state = copies.state;
+    setText(find('copies'), copies.words).dataset.state = copies.state;
   }
   const used = model.memory(status.redis.memory);
-  put(find('memory'), used.words).dataset.state = used.state;
-  put(find('keys'), master?.redis?.keys === undefined ? 'unknown' : master.redis.keys.toLocaleString('en'));
+  setText(find('memory'), used.words).dataset.state = used.state;
+  setText(find('keys'), master?.redis?.keys === undefined ? 'unknown' : master.redis.keys.toLocaleString('en'));
   const backup = model.backup(status);
   /** @type {HTMLElement} */ (find('backup').parentElement).hidden = backup === null;
-  put(find('backup'), backup ?? '');
+  setText(find('backup'), backup ?? '');
   // The last known state does not show what is safe now.
-  put(find('drain'), link.state === 'lost' ? UNKNOWN : model.drainWords(all, status));
+  setText(find('drain'), link.state === 'lost' ? UNKNOWN : model.drainWords(all, status));
   const { proxy } = status;
   const routes = { forward: '', hold: '; all wait for a master', refuse: '; all are refused' };
   const readers = proxy.read ? `, ${count(proxy.read.clients, 'reader')} of the ${proxy.read.local ? 'local copy' : 'master'}` : '';
   const load = rate === null ? '' : `, ${count(Math.round(rate), 'request')} a second`;
-  put(find('clients'), `${count(proxy.clients, 'writer')}${readers}${load}${routes[status.route]}`);
+  setText(find('clients'), `${count(proxy.clients, 'writer')}${readers}${load}${routes[status.route]}`);
 }
 
 const COLUMNS = ['Node', 'Role', 'Redis', 'Lag', 'Last message', 'Safe to drain'];
@@ -220,42 +220,42 @@ function nodeRow(it) {
     'data-label': name,
   });
   const row = el('tr', { role: 'row' }, ...COLUMNS.map(cell));
-  row.firstChild.append(it.own || it.ghost ? el('span') : el('a'), el('small', { class: 'quiet' }));
+  row.firstChild.append(it.own || it.noSidecar ? el('span') : el('a'), el('small', { class: 'quiet' }));
   return row;
 }
 
 function showNodes(all) {
-  keyed(find('nodes'), all, nodeRow, (row, it) => {
-    const [name, hive, redis, lag, heard, safe] = row.children;
+  syncList(find('nodes'), all, nodeRow, (row, it) => {
+    const [name, role, redis, lag, heard, safe] = row.children;
     row.dataset.state = it.state;
-    const known = model.called(it.ip);
-    put(name.firstChild, shorten(known, 39));
+    const known = model.nameOf(it.ip);
+    setText(name.firstChild, shorten(known, 39));
     const machine = it.names?.machine ? ` on ${it.names.machine}` : '';
-    put(name.lastChild, known === it.ip ? machine : ` ${it.ip}${machine}`);
-    if (name.firstChild.tagName === 'A') address(name.firstChild, it);
-    put(hive, it.own ? `${model.roleWords(it)} (this node)` : model.roleWords(it));
-    put(redis, `${model.MARKS[it.state]} ${it.words}`);
-    put(lag, it.master || it.redis === null ? '–' : bytes(it.lag));
+    setText(name.lastChild, known === it.ip ? machine : ` ${it.ip}${machine}`);
+    if (name.firstChild.tagName === 'A') setHref(name.firstChild, it);
+    setText(role, it.own ? `${model.roleWords(it)} (this node)` : model.roleWords(it));
+    setText(redis, `${model.MARKS[it.state]} ${it.words}`);
+    setText(lag, it.master || it.redis === null ? '–' : bytes(it.lag));
     const silent = Number.isFinite(it.silentMs) ? ago(it.silentMs) : 'never';
-    put(heard, it.own || it.ghost ? '–' : silent);
-    const verdict = link.state === 'lost' ? null : model.drain(it, all, status);
-    put(safe, verdict === null ? UNKNOWN : `${verdict.safe ? 'yes' : 'no'}: ${verdict.why}`);
-    safe.dataset.state = verdict?.safe ? 'good' : 'warn';
+    setText(heard, it.own || it.noSidecar ? '–' : silent);
+    const advice = link.state === 'lost' ? null : model.canDrain(it, all, status);
+    setText(safe, advice === null ? UNKNOWN : `${advice.safe ? 'yes' : 'no'}: ${advice.why}`);
+    safe.dataset.state = advice?.safe ? 'good' : 'warn';
   });
 }
 
 function showTimeline(history) {
   find('timeline-note').hidden = history.length > 0;
-  keyed(find('timeline'), [...history].reverse(), entry, (item, it) => {
+  syncList(find('timeline'), [...history].reverse(), entry, (item, it) => {
     const [head, what, cost, why] = item.firstChild.children;
     item.className = it.kind;
     head.firstChild.setAttribute('datetime', it.at);
-    put(head.firstChild, moment(it.at));
-    put(head.children[1], it.kind);
-    put(what, model.headline(it));
-    put(cost, model.costs(it).join(' · '));
+    setText(head.firstChild, clockTime(it.at));
+    setText(head.children[1], it.kind);
+    setText(what, model.headline(it));
+    setText(cost, model.costs(it).join(' · '));
     const words = it.why && it.kind !== 'resigned' ? `${it.why} – ${it.reason}` : it.reason;
-    put(why, words);
+    setText(why, words);
     cost.classList.toggle('lossy', it.bytes_given_up > 0);
     item.querySelector('details').hidden = !model.LEADERSHIPS.includes(it.kind);
   });
@@ -264,16 +264,16 @@ function showTimeline(history) {
 function entry(it) {
   const more = el('details', {}, el('summary', {}, 'Details'), el('div', { class: 'more' }));
   more.addEventListener('toggle', () => {
-    if (more.open) tell(more.lastChild, it, status?.incarnation);
+    if (more.open) showDetails(more.lastChild, it, status?.incarnation);
   });
   return el('li', {}, el('div', { class: 'entry' },
     el('p', { class: 'when' }, el('time'), el('span', { class: 'kind' })),
     el('p', { class: 'what' }), el('p', { class: 'cost' }), el('p', { class: 'quiet' }), more));
 }
 
-remember().catch(() => {});
-watch(find('crowd'));
-listen({ status: told, transition: happened, link: linked });
+loadHistory().catch(() => {});
+watchClients(find('client-list'));
+listen({ status: onStatus, transition: onTransition, link: onLink });
 // Redraws ages and charts although no event has arrived.
 setInterval(render, 1000);
 addEventListener('resize', render);

@@ -1,6 +1,6 @@
 // Texts and states for the page, from the status of a node. This module does not change the page.
 
-import { bytes, count, moment, span } from './text.js';
+import { bytes, clockTime, count, duration } from './text.js';
 
 /** A node without a message for this long is shown as silent. */
 const SILENT_MS = 5000;
@@ -10,7 +10,7 @@ const LAST_COPY = '; then only one copy is left';
 export const LEADERSHIPS = ['failover', 'switchover', 'leads', 'follows'];
 /** States are shown by shape and by colour. */
 export const MARKS = { good: '●', warn: '▲', bad: '✕' };
-/** Phases of a change. */
+/** Labels for the phases of a transition. */
 const PHASES = {
   prepare: 'preparing',
   hold: 'holding clients',
@@ -26,12 +26,12 @@ const PHASES = {
 const names = new Map();
 
 /** The name of the node at this address, with or without a port; otherwise the address. */
-export function called(addr) {
-  return names.get(addr) ?? names.get(split(addr ?? '').ip) ?? addr;
+export function nameOf(addr) {
+  return names.get(addr) ?? names.get(splitAddr(addr ?? '').ip) ?? addr;
 }
 
-/** Nodes with the same name keep their addresses. */
-function name(all) {
+/** Nodes that share a name are shown by address. */
+function rememberNames(all) {
   for (const it of all) {
     const same = all.filter((other) => other.names?.member === it.names?.member);
     if (same.length === 1 && it.names?.member) names.set(it.ip, it.names.member);
@@ -39,7 +39,7 @@ function name(all) {
   }
 }
 
-/** All nodes by address, and a master whose node is not known. */
+/** All nodes by address, and the master if it has no sidecar. */
 export function nodes(status) {
   const own = node(status, {
     ip: status.node,
@@ -52,18 +52,18 @@ export function nodes(status) {
     reachable: true,
   });
   const peers = status.peers.map((peer) => {
-    const { ip } = split(peer.addr);
+    const { ip } = splitAddr(peer.addr);
     const role = peer.role ?? 'unknown';
     const silentMs = peer.last_heard_ms ?? Infinity;
     return node(status, { ...peer, ip, own: false, role, silentMs });
   });
   const all = [own, ...peers].sort((a, b) => compare(a.ip, b.ip));
-  name(all);
+  rememberNames(all);
   if (status.master && !all.some((it) => it.master)) {
     const redis = { addr: status.master, up: true, role: 'master', current: true, state: 'complete' };
-    const { ip } = split(status.master);
-    const ghost = node(status, { ip, own: false, role: 'gone', redis, silentMs: 0, reachable: true });
-    all.push({ ...ghost, key: `redis ${status.master}`, ghost: true });
+    const { ip } = splitAddr(status.master);
+    const master = node(status, { ip, own: false, role: 'gone', redis, silentMs: 0, reachable: true });
+    all.push({ ...master, key: `redis ${status.master}`, noSidecar: true });
   }
   return all;
 }
@@ -71,7 +71,7 @@ export function nodes(status) {
 function node(status, from) {
   const { ip, own, role, redis } = from;
   const silent = !own && (from.silentMs > SILENT_MS || from.reachable === false);
-  // It announced that it stops, or its pod was replaced.
+  // The node announced its stop, or its pod was replaced.
   const gone = silent && (role === 'draining' || from.listed === false);
   const master = redis !== null && redis.addr === status.master;
   const it = {
@@ -86,8 +86,8 @@ function node(status, from) {
     silentMs: from.silentMs,
     master,
     leads: status.leader === ip,
-    standby: from.priority === 0,
-    site: Boolean(status.standby),
+    lowPriority: from.priority === 0,
+    standbySite: Boolean(status.standby),
     current: !silent && redis !== null && redis.up && (redis.current || (master && redis.role === 'master')),
     lag: redis === null || silent ? null : (redis.lag_bytes ?? null),
   };
@@ -95,24 +95,24 @@ function node(status, from) {
 }
 
 /**
- * `state`: `good`, `warn` or `bad`. `words`: a short text that fits a box of the drawing. `wrong`: the problem as a
+ * `state`: `good`, `warn` or `bad`. `words`: a short text that fits a box of the drawing. `problem`: what is wrong, as a
  * sentence. `feed`: its replication, `good`, `copying` or `none`.
  */
 function redisWords(it) {
   const { redis } = it;
-  const good = (words, feed = 'none') => ({ state: 'good', words, wrong: '', feed });
-  const warn = (words, wrong, feed = 'none') => ({ state: 'warn', words, wrong: `its Redis ${wrong}`, feed });
-  // An acting leader leads in this case.
+  const good = (words, feed = 'none') => ({ state: 'good', words, problem: '', feed });
+  const warn = (words, problem, feed = 'none') => ({ state: 'warn', words, problem: `its Redis ${problem}`, feed });
+  // An acting leader keeps using this Redis.
   if (it.silent && it.master) {
     return warn('master, no sidecar', 'is the master, and its sidecar does not answer');
   }
   if (it.gone) return good('stopped');
-  if (it.silent) return { state: 'bad', words: 'no answer', wrong: 'it does not answer', feed: 'none' };
+  if (it.silent) return { state: 'bad', words: 'no answer', problem: 'it does not answer', feed: 'none' };
   if (redis === null && it.role === 'witness') return good('no Redis');
   if (redis === null) return warn('unknown', 'is unknown');
   if (!redis.up) return { ...warn('does not answer', 'does not answer'), state: 'bad' };
   if (it.master) return good('master');
-  if (redis.imports && it.site && redis.link_up) return good('copies first site');
+  if (redis.imports && it.standbySite && redis.link_up) return good('copies first site');
   if (redis.imports) return warn('importing', 'receives data from outside of the hive');
   if (redis.state === 'coming') return warn('copying', 'is receiving a full copy', 'copying');
   if (redis.state !== 'complete') return warn('empty', 'is empty and waits for a copy');
@@ -122,45 +122,44 @@ function redisWords(it) {
   return warn('replica, no link', 'has no connection to the master');
 }
 
-/** The role of a node. */
 export function roleWords(it) {
   if (it.role === 'gone') return 'no sidecar';
   if (it.gone) return 'stopped';
   if (it.silent) return `was ${it.role}`;
   const words = it.leads && it.role !== 'leader' ? `${it.role}, leads` : it.role;
-  return it.standby ? `${words}, standby` : words;
+  return it.lowPriority ? `${words}, standby` : words;
 }
 
-/** The number of nodes that count for the quorum without this one, and what they are called: `[2, 'node']`. */
-function counted(it, all, status) {
+/** The number of nodes that count for the quorum without `it`, and their noun: `[2, 'node']`. */
+function quorumWithout(it, all, status) {
   const { members } = status;
-  if (!members?.in_force) return [all.filter((other) => !other.silent && !other.ghost).length - 1, 'node'];
+  if (!members?.in_force) return [all.filter((other) => !other.silent && !other.noSidecar).length - 1, 'node'];
   return [members.counted - (members.listed.includes(it.names?.member) ? 1 : 0), 'member'];
 }
 
-/** Whether this node may be drained now: `{ safe: true | false, why }`. */
-export function drain(it, all, status) {
+/** Whether the node `it` may be drained now: `{ safe: true | false, why }`. */
+export function canDrain(it, all, status) {
   const no = (why) => ({ safe: false, why });
-  if (it.ghost) return no('it has no sidecar that could move the master');
+  if (it.noSidecar) return no('it has no sidecar that could move the master');
   if (it.gone) return no('it has already stopped');
   if (it.silent) return no('it does not answer');
   if (it.role === 'draining') return no('it is already stopping');
   if (!status.master) return no('there is no master now');
   const stopping = all.find((other) => other.role === 'draining' && !other.gone);
-  if (stopping) return no(`wait: ${called(stopping.ip)} is stopping`);
+  if (stopping) return no(`wait: ${nameOf(stopping.ip)} is stopping`);
   if (status.paused && (it.leads || it.master)) return no('during a pause the master does not move');
-  const [left, noun] = counted(it, all, status);
+  const [left, noun] = quorumWithout(it, all, status);
   if (status.quorum > 1 && left < status.quorum) {
     return no(`only ${count(left, noun)} would be left, but --quorum is ${status.quorum}`);
   }
   if (it.role === 'witness') return { safe: true, why: 'a witness holds no data' };
   if (it.redis?.imports) return no(`it has the only copy of ${status.standby ? 'the first site' : 'the data that it imports'}`);
-  const copies = all.filter((other) => other !== it && other.current && !other.ghost).length;
+  const copies = all.filter((other) => other !== it && other.current && !other.noSidecar).length;
   if (copies === 0) return no('no other node has a copy in sync');
-  // Two copies would be missing.
-  const unwell = all.find((other) => other !== it && !other.ghost && !other.gone
-    && (other.silent || (other.redis !== null && !other.current && !(it.site && other.redis.imports))));
-  if (unwell) return no(`wait: ${called(unwell.ip)} ${unwell.silent ? 'does not answer' : 'has no copy in sync'}`);
+  // Draining now would leave two copies missing.
+  const impaired = all.find((other) => other !== it && !other.noSidecar && !other.gone
+    && (other.silent || (other.redis !== null && !other.current && !(it.standbySite && other.redis.imports))));
+  if (impaired) return no(`wait: ${nameOf(impaired.ip)} ${impaired.silent ? 'does not answer' : 'has no copy in sync'}`);
   const last = copies === 1 && it.current ? LAST_COPY : '';
   const first = it.leads ? 'its leadership moves first' : 'it is not the master';
   return { safe: true, why: `${it.master ? 'the master moves first' : first}${last}` };
@@ -168,53 +167,53 @@ export function drain(it, all, status) {
 
 /** Which nodes may be drained, in one sentence. */
 export function drainWords(all, status) {
-  const asked = all.filter((it) => !it.ghost && !it.gone).map((it) => [it, drain(it, all, status)]);
-  const no = asked.filter(([, verdict]) => !verdict.safe);
+  const results = all.filter((it) => !it.noSidecar && !it.gone).map((it) => [it, canDrain(it, all, status)]);
+  const no = results.filter(([, advice]) => !advice.safe);
   if (no.length === 0) {
-    const last = asked.some(([, verdict]) => verdict.why.endsWith(LAST_COPY));
+    const last = results.some(([, advice]) => advice.why.endsWith(LAST_COPY));
     return `yes, any one node at a time${last ? LAST_COPY : ''}`;
   }
-  const reasons = new Set(no.map(([, verdict]) => verdict.why));
-  if (no.length === asked.length && reasons.size === 1) return `no: ${no[0][1].why}`;
-  const some = no.slice(0, 3).map(([it, verdict]) => `${called(it.ip)} (${verdict.why})`).join(', ');
+  const reasons = new Set(no.map(([, advice]) => advice.why));
+  if (no.length === results.length && reasons.size === 1) return `no: ${no[0][1].why}`;
+  const some = no.slice(0, 3).map(([it, advice]) => `${nameOf(it.ip)} (${advice.why})`).join(', ');
   const more = no.length > 3 ? ` and ${no.length - 3} more` : '';
-  return no.length === asked.length ? `no: ${some}${more}` : `yes, except ${some}${more}`;
+  return no.length === results.length ? `no: ${some}${more}` : `yes, except ${some}${more}`;
 }
 
 /**
- * The problems, the most severe first: `{ grave, text, means, advice, so, codes }`. `so` has the sentences of the
- * consequences, `codes` the codes of all.
+ * The problems, the most severe first: `{ outage, text, means, advice, effects, codes }`.
+ * `effects` has the texts of a problem's consequences, and `codes` also has their codes.
  */
 export function problems(status, all) {
   const found = [];
   for (const it of status.diagnosis) {
-    const grave = it.level === 'outage';
+    const outage = it.level === 'outage';
     const group = it.cause === null ? undefined : found.at(-1);
     if (group) {
-      group.so.push(it.text);
+      group.effects.push(it.text);
       group.codes.push(it.code);
-      group.grave ||= grave;
+      group.outage ||= outage;
     } else {
-      found.push({ grave, text: it.text, means: it.means, advice: it.advice, so: [], codes: [it.code] });
+      found.push({ outage, text: it.text, means: it.means, advice: it.advice, effects: [], codes: [it.code] });
     }
   }
   // Very new problems are not in the diagnosis yet.
   for (const it of all) {
-    const said = status.diagnosis.some((problem) => problem.nodes.includes(it.ip));
-    if (it.own || it.state === 'good' || said) continue;
-    found.push({ grave: false, text: `${called(it.ip)}: ${it.wrong}`, means: '', advice: '', so: [], codes: [] });
+    const reported = status.diagnosis.some((problem) => problem.nodes.includes(it.ip));
+    if (it.own || it.state === 'good' || reported) continue;
+    found.push({ outage: false, text: `${nameOf(it.ip)}: ${it.problem}`, means: '', advice: '', effects: [], codes: [] });
   }
   return found;
 }
 
 /** Why there is no master: the cause, if the node knows it. */
-export function whyNone(status) {
+export function whyNoMaster(status) {
   const cause = problems(status, []).find((it) => it.codes.includes('no-leader'));
   return cause && cause.codes[0] !== 'no-leader' ? cause.text : 'an election is in progress';
 }
 
 /** The transition that made the current master, or else the oldest known one with this master. */
-export function brought(status, transitions) {
+export function masterChange(status, transitions) {
   /** @type {any} */
   let found = null;
   for (const it of transitions.filter((entry) => LEADERSHIPS.includes(entry.kind)).reverse()) {
@@ -225,12 +224,12 @@ export function brought(status, transitions) {
   return found;
 }
 
-/** Why the master is where it is. */
+/** The reason for the transition from `masterChange`. */
 export function whyWords(it) {
   if (it === null) return 'unknown: this node has seen no change';
-  const took = it.took_ms === null ? '' : `, within ${span(it.took_ms)}`;
-  if (it.kind === 'switchover') return `switchover from ${called(it.from)}`;
-  if (it.kind === 'failover') return `failover from ${called(it.from)}${took}${it.why ? `: ${it.why}` : ''}`;
+  const took = it.took_ms === null ? '' : `, within ${duration(it.took_ms)}`;
+  if (it.kind === 'switchover') return `switchover from ${nameOf(it.from)}`;
+  if (it.kind === 'failover') return `failover from ${nameOf(it.from)}${took}${it.why ? `: ${it.why}` : ''}`;
   return it.from === null ? 'the first master that this node knew' : `same master as before: ${it.why || it.reason}`;
 }
 
@@ -257,7 +256,7 @@ export function copies(sync) {
   const now = `${count(sync.needed, 'replica')} needed, ${sync.confirming} confirm${took}`;
   const last = sync.last_wait;
   if (!last) return { state: enough ? 'good' : 'bad', words: now };
-  const time = last.until ? `waited from ${moment(last.since)} to ${moment(last.until)}` : `have waited since ${moment(last.since)}`;
+  const time = last.until ? `waited from ${clockTime(last.since)} to ${clockTime(last.until)}` : `have waited since ${clockTime(last.since)}`;
   return { state: enough ? 'good' : 'bad', words: `${now}. Writes ${time}: ${last.why}` };
 }
 
@@ -277,26 +276,26 @@ export function backup(status) {
   const fresh = status.peers.find((it) => has(it, 'fresh')) ?? status.peers.find((it) => has(it, 'kept'));
   if (!own && !fresh && !status.peers.some((it) => has(it, 'able'))) return null;
   if (own?.running) return 'one is being written';
-  if (own?.file) return `${span(own.age_seconds * 1000)} ago, ${bytes(own.bytes)}`;
-  return fresh ? `at ${called(split(fresh.addr).ip)}` : 'none yet';
+  if (own?.file) return `${duration(own.age_seconds * 1000)} ago, ${bytes(own.bytes)}`;
+  return fresh ? `at ${nameOf(splitAddr(fresh.addr).ip)}` : 'none yet';
 }
 
-/** A transition as a line. */
+/** A transition in one line. */
 export function headline(it) {
-  if (it.kind === 'resigned') return `stepped down as leader${it.from ? `, master was ${called(it.from)}` : ''}`;
+  if (it.kind === 'resigned') return `stepped down as leader${it.from ? `, master was ${nameOf(it.from)}` : ''}`;
   if (it.kind === 'requested') return 'answered a request';
   if (it.kind === 'paused') return 'no failover until resumed';
   if (it.kind === 'resumed') return 'failovers are possible again';
   if (it.kind === 'restored' || it.kind === 'imported') return it.reason;
-  if (it.from !== null && it.from !== it.to) return `${called(it.from)} → ${called(it.to)}`;
-  return it.from === it.to ? `same master, ${called(it.to)}` : `master is ${called(it.to)}`;
+  if (it.from !== null && it.from !== it.to) return `${nameOf(it.from)} → ${nameOf(it.to)}`;
+  return it.from === it.to ? `same master, ${nameOf(it.to)}` : `master is ${nameOf(it.to)}`;
 }
 
 /** Epoch, durations and loss of a transition. */
 export function costs(it) {
   const parts = [`epoch ${it.epoch}`];
-  if (it.took_ms !== null) parts.push(`took ${span(it.took_ms)}`);
-  if (it.held_us) parts.push(`clients of this node waited ${span(it.held_us / 1000)}`);
+  if (it.took_ms !== null) parts.push(`took ${duration(it.took_ms)}`);
+  if (it.held_us) parts.push(`clients of this node waited ${duration(it.held_us / 1000)}`);
   if (['failover', 'switchover'].includes(it.kind) || it.bytes_given_up > 0) {
     const lost = it.bytes_given_up;
     parts.push(lost === null ? 'loss unknown' : `lost ${bytes(lost)}`);
@@ -306,21 +305,21 @@ export function costs(it) {
 
 /** The phases of a transition, in words. */
 export function phases(it) {
-  return (it.phases ?? []).map((phase) => `${PHASES[phase.name] ?? phase.name} ${span(phase.us / 1000)}`);
+  return (it.phases ?? []).map((phase) => `${PHASES[phase.name] ?? phase.name} ${duration(phase.us / 1000)}`);
 }
 
 /** URL of another node's page, on the same port as this page. */
-export function page(ip, port) {
+export function pageUrl(ip, port) {
   return `http://${ip.includes(':') ? `[${ip}]` : ip}${port ? `:${port}` : ''}/`;
 }
 
 /** IP and port of `10.0.0.1:6390` or `[fd00::1]:6390`. */
-export function split(addr) {
+export function splitAddr(addr) {
   const at = addr.lastIndexOf(':');
   return { ip: addr.slice(0, at).replace(/^\[|\]$/g, ''), port: addr.slice(at + 1) };
 }
 
-/** By number where there are numbers: 10.0.0.9 before 10.0.0.10. */
+/** Orders addresses numerically: 10.0.0.9 before 10.0.0.10. */
 function compare(a, b) {
   return a.localeCompare(b, 'en', { numeric: true });
 }

@@ -14,8 +14,8 @@ export function bytes(count) {
   return `${value < 9.95 ? value.toFixed(1) : Math.round(value)} ${units[unit]}`;
 }
 
-/** A span of milliseconds. */
-export function span(ms) {
+/** Milliseconds in a suitable unit. */
+export function duration(ms) {
   if (ms < 1000) return `${Math.max(0, Math.round(ms))} ms`;
   if (ms < 10_000) return `${(ms / 1000).toFixed(1)} s`;
   if (ms < 120_000) return `${Math.round(ms / 1000)} s`;
@@ -26,11 +26,11 @@ export function span(ms) {
 
 /** How long ago, without a number that changes every second. */
 export function ago(ms) {
-  return ms < 5000 ? 'just now' : `${span(Math.round(ms / 1000) * 1000)} ago`;
+  return ms < 5000 ? 'just now' : `${duration(Math.round(ms / 1000) * 1000)} ago`;
 }
 
 /** A time in the browser's time zone, with the date unless it is today. */
-export function moment(at) {
+export function clockTime(at) {
   const time = new Date(at);
   if (Number.isNaN(time.getTime())) return 'at an unknown time';
   const pad = (number) => String(number).padStart(2, '0');
@@ -40,9 +40,9 @@ export function moment(at) {
 }
 
 /** Shortens a long word by leaving out its middle, such as an IPv6 address in a box. */
-export function shorten(word, most) {
-  if (word.length <= most) return word;
-  const half = Math.floor((most - 1) / 2);
+export function shorten(word, max) {
+  if (word.length <= max) return word;
+  const half = Math.floor((max - 1) / 2);
   return `${word.slice(0, half)}…${word.slice(-half)}`;
 }
 
@@ -53,15 +53,15 @@ export function count(number, noun) {
 
 /** Creates an HTML element. Strings among the children become text and are never parsed. */
 export function el(tag, attributes = {}, ...children) {
-  return filled(document.createElement(tag), attributes, children);
+  return populate(document.createElement(tag), attributes, children);
 }
 
 /** Creates an SVG element. */
-export function shape(tag, attributes = {}, ...children) {
-  return filled(document.createElementNS('http://www.w3.org/2000/svg', tag), attributes, children);
+export function svg(tag, attributes = {}, ...children) {
+  return populate(document.createElementNS('http://www.w3.org/2000/svg', tag), attributes, children);
 }
 
-function filled(node, attributes, children) {
+function populate(node, attributes, children) {
   for (const [name, value] of Object.entries(attributes)) {
     if (value !== null && value !== undefined && value !== false) node.setAttribute(name, value);
   }
@@ -70,13 +70,13 @@ function filled(node, attributes, children) {
 }
 
 /** Sets a text only if it differs, so that screen readers do not repeat it. */
-export function put(node, text) {
+export function setText(node, text) {
   if (node.textContent !== text) node.textContent = text;
   return node;
 }
 
 /** Updates the children of `host` to match `items`, and keeps the elements whose `key` stays. */
-export function keyed(host, items, make, fill) {
+export function syncList(host, items, make, fill) {
   const known = new Map([...host.children].map((child) => [child.dataset.key, child]));
   items.forEach((item, at) => {
     const child = known.get(item.key) ?? make(item);
