@@ -256,7 +256,7 @@ fn choose_importer(status: &Status) -> ImportingNode {
     let in_sync =
         |redis: &RedisStatus| is_replica_in(redis, ReportedCopyState::Complete) && redis.current;
     let servers: Vec<_> = status.reachable_servers().collect();
-    if servers.iter().any(|(_, redis)| is_replica_in(redis, ReportedCopyState::Blank)) {
+    if servers.iter().any(|(_, redis)| is_replica_in(redis, ReportedCopyState::Empty)) {
         return ImportingNode::Other;
     }
     match servers.iter().filter(|(_, redis)| in_sync(redis)).map(|(ip, _)| *ip).min() {

@@ -256,8 +256,8 @@ fn redis_status(view: &ElectionStatus, copy: &DataCopy, up: bool) -> RedisStatus
         up,
         role: Some(if is_master { ReportedRedisRole::Master } else { ReportedRedisRole::Replica }),
         state: Some(match copy.state {
-            CopyState::Empty => ReportedCopyState::Blank,
-            CopyState::Loading => ReportedCopyState::Coming,
+            CopyState::Empty => ReportedCopyState::Empty,
+            CopyState::Loading => ReportedCopyState::Syncing,
             CopyState::Complete => ReportedCopyState::Complete,
         }),
         version: Some(info.version.to_string()),

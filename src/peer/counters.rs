@@ -45,7 +45,7 @@ counters!(
     /// Attempts to connect to other nodes.
     dialled,
     /// Completed handshakes.
-    greeted,
+    handshakes,
     /// Frames that were passed to the election.
     frames_in,
     frames_out,
@@ -78,9 +78,9 @@ counters!(
     /// Links closed because their secret was removed.
     old_secret,
     /// Connections closed because the hello did not arrive in time.
-    mute,
+    handshake_timeouts,
     /// Connections closed because there were too many.
-    turned_away,
+    over_limit,
     /// Connections to a peer that already had a link.
     duplicates,
     /// Links closed because their queue was full.

@@ -105,13 +105,13 @@ impl PeerTransport {
         let link = PeerLink::new(self.next_id(), connection, self.abort.child_token(), now);
         let link = Arc::new(link);
         let peer = link.peer;
-        self.counters.greeted.add(1);
+        self.counters.handshakes.add(1);
         let registration = self.table().register(&link, now);
         match registration {
             LinkRegistration::First => {}
             LinkRegistration::Duplicate => self.counters.duplicates.add(1),
             LinkRegistration::Full => {
-                self.counters.turned_away.add(1);
+                self.counters.over_limit.add(1);
                 self.warn_over_limit(peer.node, "links");
                 return None;
             }
@@ -198,7 +198,7 @@ async fn accept_handshake(
     let id = transport.next_id();
     let (evicted, evicted_other) = transport.table().begin_handshake(id);
     if evicted_other {
-        transport.counters.turned_away.add(1);
+        transport.counters.over_limit.add(1);
         transport.warn_over_limit(inbound_id(remote), "connections that have said nothing yet");
     }
     let responding = timeout(HANDSHAKE_TIMEOUT, respond_to_handshake(&transport.settings, stream));
@@ -216,7 +216,7 @@ async fn accept_handshake(
         }
         Ok(Err(error)) => record_rejection(transport, inbound_id(remote), &error),
         Err(_) => {
-            transport.counters.mute.add(1);
+            transport.counters.handshake_timeouts.add(1);
             transport
                 .problem_log
                 .warn(inbound_id(remote), format_args!("no hello in time, closed"));
@@ -397,7 +397,7 @@ async fn try_dial(transport: &Arc<PeerTransport>, addr: NodeId) -> DialAttempt {
                 // A process accepts connections but does not answer, perhaps a frozen sidecar. The
                 // election must not treat it like an address without a process, which is known to
                 // be dead (ELECTION 2.7).
-                transport.counters.mute.add(1);
+                transport.counters.handshake_timeouts.add(1);
                 return DialAttempt::Failed(DialResult::Foreign);
             }
         }

@@ -275,13 +275,14 @@ string_enum! {
 }
 
 string_enum! {
-    /// The state of a copy, in the words of the JSON: `blank` means empty, and `coming` means that
-    /// a full sync is running.
+    /// The state of the data in a Redis. The words in JSON and metrics are released.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
     #[serde(rename_all = "lowercase")]
     pub enum ReportedCopyState {
-        Blank = "blank",
-        Coming = "coming",
+        #[serde(rename = "blank")]
+        Empty = "blank",
+        #[serde(rename = "coming")]
+        Syncing = "coming",
         Complete = "complete",
     }
 }

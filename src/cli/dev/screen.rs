@@ -165,8 +165,8 @@ fn row_cells(row: &DevNodeState) -> [String; 9] {
         (Some(ReportedRedisRole::Master), _) => "master",
         (Some(_), Some(redis)) if redis.current => "replica",
         (Some(_), Some(redis)) => match redis.state {
-            Some(ReportedCopyState::Blank) => "replica (empty)",
-            Some(ReportedCopyState::Coming) => "replica (syncing)",
+            Some(ReportedCopyState::Empty) => "replica (empty)",
+            Some(ReportedCopyState::Syncing) => "replica (syncing)",
             _ => "replica (behind)",
         },
         _ => "up",
@@ -238,8 +238,8 @@ mod tests {
     #[test]
     fn a_copy_that_is_not_in_sync_shows_its_state() {
         for (state, label) in [
-            (ReportedCopyState::Blank, "empty"),
-            (ReportedCopyState::Coming, "syncing"),
+            (ReportedCopyState::Empty, "empty"),
+            (ReportedCopyState::Syncing, "syncing"),
             (ReportedCopyState::Complete, "behind"),
         ] {
             let mut status = follower_status();

@@ -432,8 +432,8 @@ fn redis_cells(redis: &RedisStatus) -> (&'static str, String, String) {
         _ if redis.imports => "importing",
         Some(ReportedCopyState::Complete) if !redis.link_up => "no link",
         Some(ReportedCopyState::Complete) => "behind",
-        Some(ReportedCopyState::Coming) => "syncing",
-        Some(ReportedCopyState::Blank) => "empty",
+        Some(ReportedCopyState::Syncing) => "syncing",
+        Some(ReportedCopyState::Empty) => "empty",
         None => "unknown",
     };
     let lag = match redis.lag_bytes {
@@ -871,7 +871,7 @@ mod tests {
         assert_eq!(cells_for(|it| it.up = false), "down - -");
         assert_eq!(cells_for(|it| it.lag_bytes = None), "replica in sync unknown");
         for (state, label) in
-            [(ReportedCopyState::Coming, "syncing"), (ReportedCopyState::Blank, "empty")]
+            [(ReportedCopyState::Syncing, "syncing"), (ReportedCopyState::Empty, "empty")]
         {
             let mut status = example_status();
             let redis = status.peers[1].redis.as_mut().expect("its Redis");

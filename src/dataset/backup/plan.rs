@@ -97,7 +97,7 @@ pub(super) fn choose_source(status: &Status, me: NodeId) -> Result<BackupSource,
     };
     let source = BackupSource { addr, is_master: best.is_master(), has_data: best.redis.keys > 0 };
     let is_loading = |node: &&BackupCandidate| {
-        node.redis.up && node.redis.state == Some(ReportedCopyState::Coming)
+        node.redis.up && node.redis.state == Some(ReportedCopyState::Syncing)
     };
     if let Some(loading) = nodes.iter().find(is_loading) {
         return Err(format!("the Redis of {} receives its copy", loading.addr.ip()));
@@ -229,7 +229,7 @@ mod tests {
         let loading = |it: &mut Status| {
             let redis = it.peers[1].redis.as_mut().expect("a Redis");
             (redis.state, redis.complete, redis.current) =
-                (Some(ReportedCopyState::Coming), false, false);
+                (Some(ReportedCopyState::Syncing), false, false);
         };
         assert!(source_of(loading).is_err_and(|reason| reason.contains("10.0.0.3 receives")));
         let mut status = example_status();

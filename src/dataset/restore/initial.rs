@@ -364,7 +364,7 @@ fn node_with_newest_disk(disks: &[DiskData]) -> Option<IpAddr> {
 /// Whether a Redis of the hive has data or is receiving some. Then a normal election decides, and
 /// no backup is loaded.
 fn hive_has_data(status: &Status) -> bool {
-    status.servers().any(|redis| redis.state.is_some_and(|state| state != ReportedCopyState::Blank))
+    status.servers().any(|redis| redis.state.is_some_and(|state| state != ReportedCopyState::Empty))
 }
 
 #[cfg(test)]

@@ -298,7 +298,7 @@ async fn a_drain_is_called_safe_only_where_it_is() {
                 status.standby = Some(StandbyStatus::default());
                 let redis = status.peers[1].redis.as_mut().expect("its Redis");
                 (redis.imports, redis.current) = (true, false);
-                redis.state = Some(ReportedCopyState::Blank);
+                redis.state = Some(ReportedCopyState::Empty);
             }),
             "yes, except 10.0.0.3 (it has the only copy of the first site)"
         );

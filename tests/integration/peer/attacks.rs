@@ -247,7 +247,7 @@ async fn a_slow_handshake_is_closed_in_time() {
         let elapsed = start.elapsed();
         assert!(elapsed < Duration::from_secs(3), "closed after {elapsed:?}");
     }
-    wait::until_async("count", async || a.peers.counters().mute == 3).await;
+    wait::until_async("count", async || a.peers.counters().handshake_timeouts == 3).await;
 }
 
 /// Replayed first frames cost the hive an answer each, to so many as may wait, and keep nobody out.
@@ -262,7 +262,7 @@ async fn half_open_handshakes_are_bounded() {
     for _ in 0..CONNECTIONS {
         connections.push(connect(a.id).await);
     }
-    let refused_count = || a.peers.counters().turned_away as usize;
+    let refused_count = || a.peers.counters().over_limit as usize;
     wait::until_async("room", async || refused_count() == CONNECTIONS - MAX_PENDING).await;
     for stream in &mut connections {
         // Most are closed already.

@@ -222,7 +222,7 @@ async fn a_thousand_silent_connections_keep_nobody_out() {
         read_until_closed(stream).await;
     }
     let counts = a.peers.counters();
-    assert_eq!(counts.turned_away + counts.mute, 1000);
+    assert_eq!(counts.over_limit + counts.handshake_timeouts, 1000);
     assert_eq!(counts.links, 2);
 }
 
@@ -236,7 +236,7 @@ async fn there_are_no_more_links_than_allowed() {
     wait::until_async("all links", async || a.peers.linked_nodes().len() == 256).await;
     let mut one_more = connect_with_hello(a.id, &fake_hello(8, 500)).await;
     read_until_closed(&mut one_more).await;
-    assert_eq!(a.peers.counters().turned_away, 1);
+    assert_eq!(a.peers.counters().over_limit, 1);
     drop(streams.pop());
     wait::until_async("room", async || a.peers.linked_nodes().len() == 255).await;
     let _reconnected = connect_with_hello(a.id, &fake_hello(8, 501)).await;
