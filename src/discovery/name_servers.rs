@@ -239,7 +239,7 @@ fn build_resolver(
 }
 
 /// Opens hickory's connections to one server. hickory's own connector drops the interface of a
-/// link-local address, and always sends a datagram three times in quick succession.
+/// link-local address, and resends a datagram only within the first second.
 #[derive(Clone)]
 struct DnsConnector {
     addr: SocketAddr,

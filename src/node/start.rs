@@ -280,7 +280,6 @@ fn peer_settings(
         incarnation,
         name,
         bind: config.bind,
-        heartbeat: config.timing.heartbeat,
         peer_timeout: config.timing.peer_timeout,
         keyring,
     }

@@ -149,7 +149,8 @@ macro_rules! messages {
         fn read_message(kind: u8, body: &[u8], newer: bool) -> Result<Frame, CodecError> {
             match kind {
                 $(kind::$kind => {
-                    read_frame::<$wire, _>(body, newer, |it| Ok(Message::$message(Wire::unpack(it)?)))
+                    let unpack = |it| Wire::unpack(it).map(Message::$message);
+                    read_frame::<$wire, _>(body, newer, unpack)
                 })*
                 _ => Err(CodecError::Kind(kind)),
             }

@@ -102,8 +102,8 @@ impl PeerLinks {
         }
     }
 
-    /// Encodes a frame once and queues it on the link of every recipient. A link whose queue is full
-    /// is closed. Returns the number of recipients.
+    /// Encodes a frame once and queues it on the link of every recipient. A link whose queue is
+    /// full is closed. Returns the number of recipients.
     fn enqueue(&self, frame: &Frame, is_recipient: impl Fn(NodeId) -> bool) -> usize {
         let transport = &self.guard.0;
         let (bytes, is_heartbeat) =

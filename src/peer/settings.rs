@@ -30,7 +30,8 @@ pub(crate) const RETIRE_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) const REJECTION_TTL: Duration = Duration::from_secs(5);
 /// The minimum interval between two log lines about one address.
 pub(crate) const PROBLEM_LOG_INTERVAL: Duration = Duration::from_secs(60);
-/// How long each of the two steps of a shutdown may take: writing all queues, then closing all links.
+/// How long each of the two steps of a shutdown may take: writing all queues, then closing all
+/// links.
 pub(crate) const SHUTDOWN_STEP_TIMEOUT: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Debug)]
@@ -44,8 +45,6 @@ pub struct PeerSettings {
     /// The address to listen on. `::` also accepts IPv4, and becomes `0.0.0.0` on a machine without
     /// IPv6.
     pub bind: IpAddr,
-    /// `--heartbeat`: the interval between heartbeats.
-    pub heartbeat: Duration,
     /// `--peer-timeout`, from which the time limits of a link are derived.
     pub peer_timeout: Duration,
     /// The secrets that peers must prove. Without a secret every peer is trusted.

@@ -149,7 +149,7 @@ impl PeerTransport {
         }
     }
 
-    /// Sends an input to the election. `false`: it has ended.
+    /// Sends an input to the election. Returns `false` if the event loop has ended.
     async fn send_input(&self, input: Input) -> bool {
         self.inputs.send(input).await.is_ok()
     }

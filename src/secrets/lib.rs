@@ -1,6 +1,6 @@
 //! The shared secret of a hive: how it is read, compared and rotated.
 //!
-//! A secret is a line of `--secret-file` or of `HIVE_SECRET`. The first one is sent, and all are
+//! A secret is a line of `--secret-file` or of `HIVE_SECRET`. The first one is used, and all are
 //! accepted. So a new secret can be introduced without an interruption: add it as the last line
 //! everywhere, then move it to the first line everywhere, then remove the old one.
 //!
@@ -46,7 +46,7 @@ pub struct SecretSource {
     pub file: Option<PathBuf>,
 }
 
-/// The accepted secrets. The first one is sent to others. If the list is empty, no secret is
+/// The accepted secrets. This process uses the first one. If the list is empty, no secret is
 /// required.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Secrets(Vec<Secret>);
@@ -89,7 +89,7 @@ impl Secrets {
         self.0.is_empty()
     }
 
-    /// The secret that this process sends.
+    /// The secret with which this process authenticates itself.
     pub fn first(&self) -> Option<&Secret> {
         self.0.first()
     }

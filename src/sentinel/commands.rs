@@ -96,8 +96,8 @@ impl SentinelSession {
         if subscribed && !command.allowed_while_subscribed {
             let name = command.name;
             return reply.error(&format!(
-                "ERR Can't execute '{name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / \
-                 RESET are allowed in this context"
+                "ERR Can't execute '{name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / \
+                 QUIT / RESET are allowed in this context"
             ));
         }
         (command.handler)(self, args, &mut reply);
@@ -635,7 +635,8 @@ fn sentinel_section(session: &SentinelSession) -> InfoLines {
         lines.push((
             "master0",
             format!(
-                "name={name},status={status},address={address},slaves={slaves},sentinels={sentinels}"
+                "name={name},status={status},address={address},slaves={slaves},\
+                 sentinels={sentinels}"
             ),
         ));
     }

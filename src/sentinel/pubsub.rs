@@ -153,7 +153,8 @@ impl SentinelSubscriptions {
             if !self.list_mut(kind).contains(name) {
                 if self.count() >= MAX_SUBSCRIPTIONS || name.len() > MAX_CHANNEL_BYTES {
                     reply.error(&format!(
-                        "ERR a client has at most {MAX_SUBSCRIPTIONS} subscriptions of {MAX_CHANNEL_BYTES} bytes"
+                        "ERR a client has at most {MAX_SUBSCRIPTIONS} subscriptions of \
+                         {MAX_CHANNEL_BYTES} bytes"
                     ));
                     return;
                 }

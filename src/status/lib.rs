@@ -275,7 +275,7 @@ string_enum! {
 }
 
 string_enum! {
-    /// The state of the data in a Redis. The words in JSON and metrics are released.
+    /// The state of the data in a Redis. JSON and metrics keep the words of the first release.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
     #[serde(rename_all = "lowercase")]
     pub enum ReportedCopyState {

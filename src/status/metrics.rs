@@ -171,7 +171,8 @@ impl MetricValue for f64 {
 /// The state of a histogram.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct HistogramBuckets {
-    /// The upper bound of each bucket, and the number of values in it, not cumulative. The last bound is infinite.
+    /// The upper bound of each bucket, and the number of values in it, not cumulative. The last
+    /// bound is infinite.
     pub counts: Vec<(f64, u64)>,
     /// The sum of all values.
     pub sum: f64,
@@ -356,8 +357,8 @@ impl NodeScrape {
         page.simple_gauge("standby", help, u64::from(standby_status.is_some()));
         let copying = standby_status.filter(|standby| standby.copies);
         let connected = copying.map(|it| u64::from(it.lag_bytes.is_some()));
-        let help = "1 while this node of a standby site has a complete copy and receives every write; \
-                    only the node that copies has it";
+        let help = "1 while this node of a standby site has a complete copy and receives every \
+                    write; only the node that copies has it";
         page.gauge(MetricFamily::new("standby_follows", help), unlabelled(connected));
         let lag = copying.and_then(|it| it.lag_bytes);
         let help = "Writes of the first site that this standby site lacks";

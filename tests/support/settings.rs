@@ -100,7 +100,6 @@ pub fn peer_settings(id: NodeId, incarnation: u64) -> PeerSettings {
         incarnation: Incarnation(incarnation),
         name: "test".into(),
         bind: id.ip,
-        heartbeat: Duration::from_millis(200),
         peer_timeout: Duration::from_secs(1),
         keyring: Keyring::fixed(Secrets::default()),
     }
