@@ -8,11 +8,12 @@ use hive_test_support::chaos::network;
 use hive_test_support::chaos::network::Ports;
 use hive_test_support::chaos::workload::LoadConfig;
 use hive_test_support::client::connect_with_timeout;
+use hive_test_support::redis_server::info_value;
 use hive_test_support::wait;
 use redis::{Connection, RedisResult};
 use redis_hive::cli::dev::nodes::{NodePart, PROXY_PORT};
 
-use crate::plan::LIGHT_LOAD;
+use crate::runner::LIGHT_LOAD;
 use crate::step::{
     AllowedLoss, ChaosRun, ChaosStep, RECOVERY_TIMEOUT, SLOW_RECOVERY_TIMEOUT, StepResult,
 };
@@ -32,50 +33,43 @@ pub const CONFIRMED_WRITE_STEPS: [ChaosStep; 1] = [ChaosStep {
     run: old_master_returns_with_more_bytes,
 }];
 
-fn error_text(error: impl std::fmt::Display) -> String {
-    error.to_string()
-}
-
 fn old_master_returns_with_more_bytes(chaos: &mut ChaosRun) -> StepResult {
     let before = chaos.wait_until_ready()?;
     let others = chaos.others(before.master);
-    chaos
-        .hive
-        .network
-        .update(|net| net.cut(&[before.master], &others, Ports::All))
-        .map_err(error_text)?;
+    chaos.hive.network.update(|net| net.cut(&[before.master], &others, Ports::All))?;
     let alone = write_while_isolated(before.master);
     let (leader, other) = wait_for_successor(chaos, &others)?;
-    let mut master = chaos.hive.redis(leader).map_err(error_text)?;
+    let mut master = chaos.hive.redis(leader)?;
     let (long, short) =
         (replication_offset(chaos, before.master)?, replication_offset(chaos, leader)?);
     if long <= short {
         return Err(format!(
-            "alone it took {alone} values and has {long} bytes, the other {short}"
-        ));
+            "the old master has {long} bytes after {alone} writes, the new one {short}"
+        )
+        .into());
     }
     for number in 0..CONFIRMED_WRITES {
         let key = format!("confirmed:{number}");
-        redis::cmd("SET").arg(key).arg(number).exec(&mut master).map_err(error_text)?;
-        let confirmations: u32 =
-            redis::cmd("WAIT").arg(1).arg(2000).query(&mut master).map_err(error_text)?;
+        redis::cmd("SET").arg(key).arg(number).exec(&mut master)?;
+        let confirmations: u32 = redis::cmd("WAIT").arg(1).arg(2000).query(&mut master)?;
         if confirmations != 1 {
-            return Err(format!("{confirmations} replicas confirm write {number}"));
+            return Err(format!("{confirmations} replicas confirm write {number}").into());
         }
     }
     let slow = ("SET", "rdb-key-save-delay", KEY_SAVE_DELAY_US);
-    redis::cmd("CONFIG").arg(slow).exec(&mut master).map_err(error_text)?;
-    chaos.hive.network.update(|net| net.heal()).map_err(error_text)?;
+    redis::cmd("CONFIG").arg(slow).exec(&mut master)?;
+    chaos.hive.network.update(|net| net.heal())?;
     chaos.sleep_between(150, 500);
-    chaos.hive.kill(leader, NodePart::Both).map_err(error_text)?;
+    chaos.hive.kill(leader, NodePart::Both)?;
     let converged = chaos.hive.wait_until_stable(SLOW_RECOVERY_TIMEOUT);
     let missing = converged
-        .and_then(|(now, _)| count_missing_confirmed(chaos, now.master).map_err(error_text));
-    chaos.hive.restart(leader, NodePart::Both).map_err(error_text)?;
+        .and_then(|(now, _)| count_missing_confirmed(chaos, now.master).map_err(|e| e.to_string()));
+    chaos.hive.restart(leader, NodePart::Both)?;
     match missing? {
         0 => Ok(()),
         lost => {
-            Err(format!("{lost} of {CONFIRMED_WRITES} writes that {other} had confirmed are lost"))
+            Err(format!("{lost} of {CONFIRMED_WRITES} writes that {other} had confirmed are lost")
+                .into())
         }
     }
 }
@@ -93,7 +87,7 @@ fn write_while_isolated(master: u8) -> usize {
 }
 
 /// Waits until one of these nodes leads with its own Redis, and the other one replicates it.
-fn wait_for_successor(chaos: &ChaosRun, nodes: &[u8]) -> Result<(u8, u8), String> {
+fn wait_for_successor(chaos: &ChaosRun, nodes: &[u8]) -> StepResult<(u8, u8)> {
     let leads = |host: &u8| chaos.hive.status(*host).is_some_and(|s| s["role"] == "leader");
     let in_sync = |host: &u8| {
         chaos
@@ -101,32 +95,31 @@ fn wait_for_successor(chaos: &ChaosRun, nodes: &[u8]) -> Result<(u8, u8), String
             .status(*host)
             .is_some_and(|s| s["role"] == "follower" && s["redis"]["current"] == true)
     };
-    wait::try_within(&format!("one of {nodes:?} leads with a replica"), RECOVERY_TIMEOUT, || {
-        let [one, two] = *nodes else { return None };
-        [(one, two), (two, one)].into_iter().find(|(leader, other)| leads(leader) && in_sync(other))
-    })
+    Ok(wait::try_within(
+        &format!("one of {nodes:?} leads with a replica"),
+        RECOVERY_TIMEOUT,
+        || {
+            let [one, two] = *nodes else { return None };
+            [(one, two), (two, one)]
+                .into_iter()
+                .find(|(leader, other)| leads(leader) && in_sync(other))
+        },
+    )?)
 }
 
-fn replication_offset(chaos: &ChaosRun, host: u8) -> Result<u64, String> {
+fn replication_offset(chaos: &ChaosRun, host: u8) -> StepResult<u64> {
     let info = |mut connection: Connection| {
         redis::cmd("INFO").arg("replication").query::<String>(&mut connection)
     };
-    let info = chaos.hive.redis(host).and_then(info).map_err(error_text)?;
-    let found = info.lines().find_map(|line| line.strip_prefix("master_repl_offset:"));
-    found.and_then(|offset| offset.trim().parse().ok()).ok_or_else(|| "no offset".to_owned())
+    let info = chaos.hive.redis(host).and_then(info)?;
+
+    Ok(info_value(&info, "master_repl_offset").ok_or("no offset")?.parse()?)
 }
 
 fn count_missing_confirmed(chaos: &ChaosRun, master: u8) -> RedisResult<u32> {
     let mut connection = chaos.hive.redis(master)?;
-    let mut keys = redis::cmd("EXISTS");
-    (0..CONFIRMED_WRITES).for_each(|number| {
-        keys.arg(format!("confirmed:{number}"));
-    });
-    let found: u32 = keys.query(&mut connection)?;
-    let mut delete = redis::cmd("DEL");
-    (0..CONFIRMED_WRITES).for_each(|number| {
-        delete.arg(format!("confirmed:{number}"));
-    });
-    delete.exec(&mut connection)?;
+    let keys: Vec<_> = (0..CONFIRMED_WRITES).map(|number| format!("confirmed:{number}")).collect();
+    let found: u32 = redis::cmd("EXISTS").arg(&keys).query(&mut connection)?;
+    redis::cmd("DEL").arg(&keys).exec(&mut connection)?;
     Ok(CONFIRMED_WRITES - found)
 }

@@ -15,19 +15,19 @@ use crate::step::{
 /// Each once in every run.
 pub const CRASH_STEPS: [ChaosStep; 10] = [
     ChaosStep {
-        name: "the leader's hive is killed",
+        name: "the leader's sidecar is killed",
         allowed_loss: AllowedLoss::None,
         recovery_timeout: RECOVERY_TIMEOUT,
         run: kill_leader_sidecar,
     },
     ChaosStep {
-        name: "a follower's hive is killed",
+        name: "a follower's sidecar is killed",
         allowed_loss: AllowedLoss::None,
         recovery_timeout: RECOVERY_TIMEOUT,
         run: kill_follower_sidecar,
     },
     ChaosStep {
-        name: "all hives are killed at once",
+        name: "all sidecars are killed at once",
         allowed_loss: AllowedLoss::None,
         recovery_timeout: RECOVERY_TIMEOUT,
         run: kill_all_sidecars,
@@ -69,7 +69,7 @@ pub const CRASH_STEPS: [ChaosStep; 10] = [
         run: out_of_memory,
     },
     ChaosStep {
-        name: "a stranger's Redis takes the address of a dead pod",
+        name: "a foreign Redis takes the address of a dead pod",
         allowed_loss: AllowedLoss::Tail,
         recovery_timeout: RECOVERY_TIMEOUT,
         run: foreign_redis_takes_address,
@@ -79,7 +79,7 @@ pub const CRASH_STEPS: [ChaosStep; 10] = [
 /// The same for long runs.
 pub const LONG_CRASH_STEPS: [ChaosStep; 2] = [
     ChaosStep {
-        name: "all hives are killed in turn",
+        name: "all sidecars are killed in turn",
         allowed_loss: AllowedLoss::None,
         recovery_timeout: RECOVERY_TIMEOUT,
         run: kill_sidecars_in_turn,
@@ -108,98 +108,86 @@ pub const DISASTER_STEPS: [ChaosStep; 2] = [
     },
 ];
 
-fn stringify_error<T>(result: std::io::Result<T>) -> Result<T, String> {
-    result.map_err(|e| e.to_string())
-}
-
 fn kill_leader_sidecar(chaos: &mut ChaosRun) -> StepResult {
     let before = chaos.wait_until_ready()?;
     chaos.sleep_between(100, 400);
-    stringify_error(chaos.hive.kill(before.leader, NodePart::Sidecar))?;
+    chaos.hive.kill(before.leader, NodePart::Sidecar)?;
     chaos.sleep_between(300, 900);
-    stringify_error(chaos.hive.restart(before.leader, NodePart::Sidecar))?;
-    let after = chaos.wait_until_ready()?;
-    if after.master == before.master { Ok(()) } else { Err("a living master was moved".into()) }
+    chaos.hive.restart(before.leader, NodePart::Sidecar)?;
+    chaos.expect_same_master(before)
 }
 
 fn kill_follower_sidecar(chaos: &mut ChaosRun) -> StepResult {
     let before = chaos.wait_until_ready()?;
     let host = chaos.random_other(before.leader);
-    stringify_error(chaos.hive.kill(host, NodePart::Sidecar))?;
+    chaos.hive.kill(host, NodePart::Sidecar)?;
     chaos.sleep_between(300, 900);
-    stringify_error(chaos.hive.restart(host, NodePart::Sidecar))?;
-    let after = chaos.wait_until_ready()?;
-    if after.is_unchanged_from(before) {
-        Ok(())
-    } else {
-        Err(format!("{before:?} became {after:?}"))
-    }
+    chaos.hive.restart(host, NodePart::Sidecar)?;
+    chaos.expect_unchanged(before)
 }
 
 fn kill_sidecars_in_turn(chaos: &mut ChaosRun) -> StepResult {
     let before = chaos.wait_until_ready()?;
     for host in chaos.hive.hosts() {
-        stringify_error(chaos.hive.kill(host, NodePart::Sidecar))?;
+        chaos.hive.kill(host, NodePart::Sidecar)?;
         chaos.sleep_between(50, 300);
-        stringify_error(chaos.hive.restart(host, NodePart::Sidecar))?;
+        chaos.hive.restart(host, NodePart::Sidecar)?;
         chaos.sleep_between(100, 600);
     }
-    let after = chaos.wait_until_ready()?;
-    if after.master == before.master { Ok(()) } else { Err("a living master was moved".into()) }
+    chaos.expect_same_master(before)
 }
 
 pub fn kill_all_sidecars(chaos: &mut ChaosRun) -> StepResult {
     let before = chaos.wait_until_ready()?;
     for host in chaos.hive.hosts() {
-        stringify_error(chaos.hive.kill(host, NodePart::Sidecar))?;
+        chaos.hive.kill(host, NodePart::Sidecar)?;
     }
     chaos.sleep_between(200, 600);
     chaos.restart_all()?;
-    let after = chaos.wait_until_ready()?;
-    if after.master == before.master { Ok(()) } else { Err("a living master was moved".into()) }
+    chaos.expect_same_master(before)
 }
 
 pub fn kill_master_redis(chaos: &mut ChaosRun) -> StepResult {
     let before = chaos.wait_until_ready()?;
-    stringify_error(chaos.hive.kill(before.master, NodePart::Redis))?;
-    stringify_error(chaos.hive.restart(before.master, NodePart::Redis))?;
+    chaos.hive.kill(before.master, NodePart::Redis)?;
+    chaos.hive.restart(before.master, NodePart::Redis)?;
     let after = chaos.wait_until_ready()?;
-    if after.master != before.master { Ok(()) } else { Err("the empty one is master".into()) }
+    if after.master != before.master { Ok(()) } else { Err("the empty Redis is the master".into()) }
 }
 
 fn kill_replica_redis(chaos: &mut ChaosRun) -> StepResult {
     let before = chaos.wait_until_ready()?;
     let host = chaos.random_other(before.master);
-    stringify_error(chaos.hive.kill(host, NodePart::Redis))?;
+    chaos.hive.kill(host, NodePart::Redis)?;
     chaos.sleep_between(100, 500);
-    stringify_error(chaos.hive.restart(host, NodePart::Redis))
+    Ok(chaos.hive.restart(host, NodePart::Redis)?)
 }
 
 pub fn kill_leader_pod(chaos: &mut ChaosRun) -> StepResult {
     let before = chaos.wait_until_ready()?;
-    stringify_error(chaos.hive.kill(before.leader, NodePart::Both))?;
+    chaos.hive.kill(before.leader, NodePart::Both)?;
     chaos.sleep_between(0, 1000);
-    stringify_error(chaos.hive.restart(before.leader, NodePart::Both))
+    Ok(chaos.hive.restart(before.leader, NodePart::Both)?)
 }
 
 fn replace_follower_pod(chaos: &mut ChaosRun) -> StepResult {
     let before = chaos.wait_until_ready()?;
     let host = chaos.random_other(before.leader);
-    stringify_error(chaos.hive.remove(host))?;
-    stringify_error(chaos.hive.add())?;
+    chaos.hive.remove(host)?;
+    chaos.hive.add()?;
     Ok(())
 }
 
 /// No RST tells anybody: the wire is pulled first.
 fn power_off_leader(chaos: &mut ChaosRun) -> StepResult {
     let before = chaos.wait_until_ready()?;
-    stringify_error(chaos.hive.network.update(|net| {
+    chaos.hive.network.update(|net| {
         net.down.insert(before.leader);
-    }))?;
-    stringify_error(chaos.hive.kill(before.leader, NodePart::Both))?;
+    })?;
+    chaos.hive.kill(before.leader, NodePart::Both)?;
     chaos.sleep_between(1500, 2000);
-    stringify_error(chaos.hive.remove(before.leader))?;
-    stringify_error(chaos.hive.add())?;
+    chaos.hive.remove(before.leader)?;
+    chaos.hive.add()?;
     Ok(())
 }
 
@@ -210,12 +198,12 @@ fn out_of_memory(chaos: &mut ChaosRun) -> StepResult {
     let pid = chaos.hive.redis_pid(before.master).ok_or("no Redis")?;
     let rss = || monitor::process_usage(pid).map_or(0, |u| u.rss_mib);
     let limit = rss() + HEADROOM_MIB;
-    let mut master = chaos.hive.redis(before.master).map_err(|e| e.to_string())?;
+    let mut master = chaos.hive.redis(before.master)?;
     let start = Instant::now();
     for number in 0_u32.. {
         let value = vec![b'x'; 1 << 19];
         let key = format!("fill:{}", number % 60);
-        redis::cmd("SET").arg(key).arg(value).exec(&mut master).map_err(|e| e.to_string())?;
+        redis::cmd("SET").arg(key).arg(value).exec(&mut master)?;
         if rss() > limit {
             break;
         }
@@ -223,20 +211,20 @@ fn out_of_memory(chaos: &mut ChaosRun) -> StepResult {
             return Err("Redis does not grow".into());
         }
     }
-    stringify_error(chaos.hive.kill(before.master, NodePart::Redis))?;
+    chaos.hive.kill(before.master, NodePart::Redis)?;
     chaos.sleep_between(50, 300);
-    stringify_error(chaos.hive.restart(before.master, NodePart::Redis))?;
+    chaos.hive.restart(before.master, NodePart::Redis)?;
     let after = chaos.wait_until_ready()?;
-    let mut master = chaos.hive.redis(after.master).map_err(|e| e.to_string())?;
+    let mut master = chaos.hive.redis(after.master)?;
     let fills: Vec<String> = (0..60).map(|n| format!("fill:{n}")).collect();
-    redis::cmd("DEL").arg(fills).exec(&mut master).map_err(|e| e.to_string())
+    Ok(redis::cmd("DEL").arg(fills).exec(&mut master)?)
 }
 
 fn kill_two_pods(chaos: &mut ChaosRun) -> StepResult {
     let before = chaos.wait_until_ready()?;
     let other = chaos.random_other(before.leader);
     for host in [before.leader, other] {
-        stringify_error(chaos.hive.kill(host, NodePart::Both))?;
+        chaos.hive.kill(host, NodePart::Both)?;
     }
     chaos.sleep_between(300, 1200);
     chaos.restart_all()
@@ -246,42 +234,41 @@ fn kill_two_pods(chaos: &mut ChaosRun) -> StepResult {
 /// master with data of its own.
 fn foreign_redis_takes_address(chaos: &mut ChaosRun) -> StepResult {
     let before = chaos.wait_until_ready()?;
-    stringify_error(chaos.hive.kill(before.leader, NodePart::Both))?;
+    chaos.hive.kill(before.leader, NodePart::Both)?;
     let host = before.leader;
     // It is no copy of this hive, and may be a master.
     chaos.hive.monitor.remove(host);
-    let log = chaos.hive.dir().join(format!("stranger-{host}.log"));
+    let log = chaos.hive.dir().join(format!("foreign-{host}.log"));
     let server = chaos.hive.server().to_owned();
     let args = ["--port", "6379", "--bind", "0.0.0.0", "--protected-mode", "no", "--save", ""];
     let args = args.iter().map(std::ffi::OsString::from).collect();
-    let foreign_redis = stringify_error(launch(host, Path::new(&server), args, log))?;
+    let foreign_redis = launch(host, Path::new(&server), args, log)?;
     wait::try_within("the foreign Redis starts", RECOVERY_TIMEOUT, || {
-        redis::cmd("SET").arg("of a stranger").arg(1).exec(&mut chaos.hive.redis(host)?)
+        redis::cmd("SET").arg("foreign").arg(1).exec(&mut chaos.hive.redis(host)?)
     })?;
     chaos.sleep_between(1500, 2500);
     chaos.hive.wait_until_stable(RECOVERY_TIMEOUT)?;
-    let mut redis = chaos.hive.redis(host).map_err(|e| e.to_string())?;
-    let text: String = redis::cmd("INFO").query(&mut redis).map_err(|e| e.to_string())?;
+    let mut redis = chaos.hive.redis(host)?;
+    let text: String = redis::cmd("INFO").query(&mut redis)?;
     drop(foreign_redis);
     if !text.contains("role:master") || !text.contains("db0:keys=1,") {
-        return Err("somebody commanded the stranger".into());
+        return Err("a node has changed the foreign Redis".into());
     }
-    let master = chaos.hive.agreed_master()?;
-    let mut found = chaos.hive.redis(master).map_err(|e| e.to_string())?;
-    let has_foreign_key: bool =
-        redis::cmd("EXISTS").arg("of a stranger").query(&mut found).map_err(|e| e.to_string())?;
+    let master = chaos.hive.agreement()?.master;
+    let mut found = chaos.hive.redis(master)?;
+    let has_foreign_key: bool = redis::cmd("EXISTS").arg("foreign").query(&mut found)?;
     if has_foreign_key {
-        return Err("the hive holds the stranger's data".into());
+        return Err("the hive holds the foreign data".into());
     }
-    stringify_error(chaos.hive.remove(host))?;
-    stringify_error(chaos.hive.add())?;
+    chaos.hive.remove(host)?;
+    chaos.hive.add()?;
     Ok(())
 }
 
 fn kill_all_pods(chaos: &mut ChaosRun) -> StepResult {
-    chaos.expect_data_loss()?;
+    chaos.expect_data_loss();
     for host in chaos.hive.hosts() {
-        stringify_error(chaos.hive.kill(host, NodePart::Both))?;
+        chaos.hive.kill(host, NodePart::Both)?;
     }
     chaos.sleep_between(100, 500);
     chaos.restart_all()?;
@@ -293,10 +280,10 @@ fn kill_all_pods(chaos: &mut ChaosRun) -> StepResult {
 /// This is what the fence is for: without it data may go, but the hive has to find together again.
 fn restart_master_unfenced(chaos: &mut ChaosRun) -> StepResult {
     let before = chaos.wait_until_ready()?;
-    chaos.expect_data_loss()?;
+    chaos.expect_data_loss();
     chaos.hive.set_fenced(before.master, false);
-    stringify_error(chaos.hive.kill(before.master, NodePart::Redis))?;
-    stringify_error(chaos.hive.restart(before.master, NodePart::Redis))?;
+    chaos.hive.kill(before.master, NodePart::Redis)?;
+    chaos.hive.restart(before.master, NodePart::Redis)?;
     chaos.hive.wait_until_stable(Duration::from_secs(20))?;
     chaos.hive.set_fenced(before.master, true);
     chaos.load.history.clear_writes();

@@ -1,13 +1,12 @@
 //! `--sync-replicas 1`: while one copy at a time is missing, nothing that was acknowledged is lost.
 
-use hive_test_support::chaos::history::now_us;
+use hive_test_support::chaos::now_us;
 use hive_test_support::chaos::workload::LoadConfig;
 
-use super::plan::{DRAIN_TIMEOUT, HiveSpec, LIGHT_LOAD, Runner};
-use super::quorum;
-use crate::crashes;
 use crate::random_faults::{inject_node_fault, undo_fault};
+use crate::runner::{DRAIN_TIMEOUT, HiveSpec, LIGHT_LOAD, Runner};
 use crate::step::{AllowedLoss, ChaosRun, ChaosStep, SLOW_RECOVERY_TIMEOUT, StepResult};
+use crate::{crashes, quorum};
 
 /// With `--sync-reads` in this list, reads and registers are judged strictly.
 const DURABLE_ARGS: &[&str] =
@@ -40,7 +39,7 @@ const DURABLE_STEPS: [ChaosStep; 5] = [
         run: quorum::isolate_quorum_leader,
     },
     ChaosStep {
-        name: "all hives are killed at once while replies wait",
+        name: "all sidecars are killed at once while replies wait",
         allowed_loss: AllowedLoss::None,
         recovery_timeout: SLOW_RECOVERY_TIMEOUT,
         run: crashes::kill_all_sidecars,
@@ -80,7 +79,7 @@ pub fn run_durable_random(runner: &mut Runner, seed: u64) {
     } else {
         run_durable_steps(
             runner,
-            &format!("durable by chance {seed}"),
+            &format!("durable random {seed}"),
             seed,
             &[RANDOM_COVERED_STEP; RANDOM_STEPS_PER_HIVE],
         );

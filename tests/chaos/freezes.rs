@@ -2,7 +2,6 @@
 
 use std::time::{Duration, Instant};
 
-use hive_test_support::chaos::hive::Agreement;
 use hive_test_support::chaos::network;
 use hive_test_support::client::connect_with_timeout;
 use redis_hive::cli::dev::nodes::{NodePart, REDIS_PORT};
@@ -14,25 +13,25 @@ use crate::step::{
 /// Each once in every run.
 pub const FREEZE_STEPS: [ChaosStep; 6] = [
     ChaosStep {
-        name: "the leader's hive stands still for 2 s",
+        name: "the leader's sidecar is frozen for 2 s",
         allowed_loss: AllowedLoss::None,
         recovery_timeout: RECOVERY_TIMEOUT,
         run: freeze_leader_sidecar,
     },
     ChaosStep {
-        name: "the master's Redis stands still for 3 s",
+        name: "the master's Redis is frozen for 3 s",
         allowed_loss: AllowedLoss::None,
         recovery_timeout: RECOVERY_TIMEOUT,
         run: freeze_master_briefly,
     },
     ChaosStep {
-        name: "the master's Redis stands still for 9 s",
+        name: "the master's Redis is frozen for 9 s",
         allowed_loss: AllowedLoss::Tail,
         recovery_timeout: SLOW_RECOVERY_TIMEOUT,
         run: freeze_master_long,
     },
     ChaosStep {
-        name: "the leader's pod stands still for 3 s",
+        name: "the leader's pod is frozen for 3 s",
         allowed_loss: AllowedLoss::Tail,
         recovery_timeout: RECOVERY_TIMEOUT,
         run: freeze_leader_pod,
@@ -54,52 +53,42 @@ pub const FREEZE_STEPS: [ChaosStep; 6] = [
 /// The same for long runs.
 pub const LONG_FREEZE_STEPS: [ChaosStep; 2] = [
     ChaosStep {
-        name: "a follower's hive stands still for 2 s",
+        name: "a follower's sidecar is frozen for 2 s",
         allowed_loss: AllowedLoss::None,
         recovery_timeout: RECOVERY_TIMEOUT,
         run: freeze_follower_sidecar,
     },
     ChaosStep {
-        name: "a follower's pod stands still for 2 s",
+        name: "a follower's pod is frozen for 2 s",
         allowed_loss: AllowedLoss::None,
         recovery_timeout: RECOVERY_TIMEOUT,
         run: freeze_follower_pod,
     },
 ];
 
-fn stringify_error<T>(result: std::io::Result<T>) -> Result<T, String> {
-    result.map_err(|e| e.to_string())
-}
-
 fn freeze_for(chaos: &mut ChaosRun, host: u8, part: NodePart, ms: u64) -> StepResult {
-    stringify_error(chaos.hive.freeze(host, part))?;
+    chaos.hive.freeze(host, part)?;
     chaos.sleep_between(ms, ms);
-    stringify_error(chaos.hive.thaw(host, part))
+    Ok(chaos.hive.thaw(host, part)?)
 }
 
 fn freeze_leader_sidecar(chaos: &mut ChaosRun) -> StepResult {
     let before = chaos.wait_until_ready()?;
     freeze_for(chaos, before.leader, NodePart::Sidecar, 2000)?;
-    let after = chaos.wait_until_ready()?;
-    if after.master == before.master { Ok(()) } else { Err("a living master was moved".into()) }
+    chaos.expect_same_master(before)
 }
 
 fn freeze_follower_sidecar(chaos: &mut ChaosRun) -> StepResult {
     let before = chaos.wait_until_ready()?;
     let host = chaos.random_other(before.leader);
     freeze_for(chaos, host, NodePart::Sidecar, 2000)?;
-    let after = chaos.wait_until_ready()?;
-    if after.is_unchanged_from(before) {
-        Ok(())
-    } else {
-        Err(format!("{before:?} became {after:?}"))
-    }
+    chaos.expect_unchanged(before)
 }
 
 fn freeze_master_briefly(chaos: &mut ChaosRun) -> StepResult {
     let before = chaos.wait_until_ready()?;
     freeze_for(chaos, before.master, NodePart::Redis, 3000)?;
-    expect_same_master(chaos, before)
+    chaos.expect_same_master(before)
 }
 
 fn freeze_master_long(chaos: &mut ChaosRun) -> StepResult {
@@ -118,19 +107,19 @@ fn freeze_follower_pod(chaos: &mut ChaosRun) -> StepResult {
     let before = chaos.wait_until_ready()?;
     let host = chaos.random_other(before.leader);
     freeze_for(chaos, host, NodePart::Both, 2000)?;
-    expect_same_master(chaos, before)
+    chaos.expect_same_master(before)
 }
 
 fn run_short_script(chaos: &mut ChaosRun) -> StepResult {
     let before = chaos.wait_until_ready()?;
     block_with_script(before.master, 3)?;
-    expect_same_master(chaos, before)
+    chaos.expect_same_master(before)
 }
 
 fn run_long_script(chaos: &mut ChaosRun) -> StepResult {
     let before = chaos.wait_until_ready()?;
     block_with_script(before.master, 12)?;
-    expect_same_master(chaos, before)
+    chaos.expect_same_master(before)
 }
 
 /// Keeps a Redis busy for about this long, by a script that only computes. After five seconds
@@ -139,7 +128,7 @@ fn block_with_script(host: u8, seconds: u64) -> StepResult {
     const BUSY_SCRIPT: &str = "local x = 0 for i = 1, tonumber(ARGV[1]) do x = x + i end return 1";
     const CALIBRATION_ITERATIONS: u64 = 20_000_000;
     let addr = std::net::SocketAddr::from((network::monitor_ip(host), REDIS_PORT));
-    let open = || connect_with_timeout(addr, Duration::from_secs(60)).map_err(|e| e.to_string());
+    let open = || connect_with_timeout(addr, Duration::from_secs(60));
     let mut connection = open()?;
     let mut run = |iterations: u64| {
         let start = Instant::now();
@@ -149,7 +138,7 @@ fn block_with_script(host: u8, seconds: u64) -> StepResult {
     };
     // How fast it counts depends on the machine and on what else runs.
     let (calibration, result) = run(CALIBRATION_ITERATIONS);
-    result.map_err(|e| e.to_string())?;
+    result?;
     let stopped = seconds > 5;
     let wanted = if stopped { 10 * seconds } else { seconds };
     let iterations =
@@ -167,14 +156,4 @@ fn block_with_script(host: u8, seconds: u64) -> StepResult {
         println!("     note: the script ran for {took:.1?} instead of {wanted:?}");
     }
     Ok(())
-}
-
-/// There was no failover.
-fn expect_same_master(chaos: &mut ChaosRun, before: Agreement) -> StepResult {
-    let after = chaos.wait_until_ready()?;
-    if after.master == before.master {
-        Ok(())
-    } else {
-        Err(format!("a failover: {before:?} became {after:?}"))
-    }
 }

@@ -12,23 +12,24 @@
 mod confirmed_writes;
 mod crashes;
 mod delay_relay;
+mod durable;
 mod freezes;
 mod network_faults;
+mod plan;
 mod planned_changes;
+mod quorum;
 mod random_faults;
+mod runner;
 mod step;
 mod summary;
-use hive_test_support::chaos::network;
-use hive_test_support::prerequisites::{redis_binary, skip_unless_ci};
-mod durable;
-mod plan;
-mod quorum;
 
 use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
 use std::time::Instant;
 
+use hive_test_support::chaos::network;
+use hive_test_support::prerequisites::{redis_binary, skip_unless_ci};
 use summary::RunSummary;
 
 /// What the names of all our folders begin with.
@@ -40,7 +41,7 @@ fn main() -> ExitCode {
     match args[..] {
         // This binary is also the relay that it puts beside a node, and each lane of itself.
         ["--relay", ms, ip] => delay_relay::run_delay_relay(ms, ip),
-        ["--lane", shard, seed, server] => match (shard.parse(), seed.parse()) {
+        ["--shard", shard, seed, server] => match (shard.parse(), seed.parse()) {
             (Ok(shard), Ok(seed)) => run_shard(shard, seed, Path::new(server)),
             _ => ExitCode::FAILURE,
         },
@@ -68,41 +69,42 @@ fn run_all() -> ExitCode {
         })
         .collect();
     let start = Instant::now();
-    let mut score = RunSummary::default();
+    let mut summary = RunSummary::default();
     for shard in shards {
         // A lane without a result has failed.
-        let shard_score = shard.join().ok().and_then(Result::ok).flatten();
-        score += shard_score.unwrap_or_else(|| RunSummary { failed: 1, ..RunSummary::default() });
+        let shard_summary = shard.join().ok().and_then(Result::ok).flatten();
+        summary +=
+            shard_summary.unwrap_or_else(|| RunSummary { failed: 1, ..RunSummary::default() });
     }
-    let RunSummary { passed, failed, disturbed, .. } = score;
+    let RunSummary { passed, failed, disturbed, .. } = summary;
     let result = if failed == 0 { "ok" } else { "FAILED" };
     let minutes = start.elapsed().as_secs_f64() / 60.0;
-    print!("{minutes:.0} minutes with {}\n{}", server.display(), score.summary());
+    print!("{minutes:.0} minutes with {}\n{}", server.display(), summary.describe());
     if disturbed > 0 {
-        println!("{disturbed} steps were not judged: the machine was too busy in each attempt");
+        println!("{disturbed} steps were not checked: the machine was too busy in each attempt");
     }
     println!("test result: {result}. {passed} passed; {failed} failed; seed {seed}");
     if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// Runs one lane, prints what it says, and returns its score.
+/// Runs one lane, prints what it says, and returns its summary.
 fn spawn_shard(shard: u64, seed: u64, server: &Path) -> std::io::Result<Option<RunSummary>> {
     let mut command = Command::new(std::env::current_exe()?);
-    command.args(["--lane", &shard.to_string(), &seed.to_string()]).arg(server);
+    command.args(["--shard", &shard.to_string(), &seed.to_string()]).arg(server);
     // The end of its input tells it that this process is gone.
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
-    let mut score = None;
+    let mut summary = None;
     for line in child.stdout.take().map(BufReader::new).into_iter().flat_map(BufReader::lines) {
         let line = line?;
-        match line.strip_prefix("score ") {
-            Some(text) => score = serde_json::from_str(text).ok(),
+        match line.strip_prefix("summary ") {
+            Some(text) => summary = serde_json::from_str(text).ok(),
             None => println!("{shard}| {line}"),
         }
     }
     child.wait()?;
     // What was mounted there is gone with it.
     let _ = std::fs::remove_dir(std::env::temp_dir().join(format!("{DIR_PREFIX}{}", child.id())));
-    Ok(score)
+    Ok(summary)
 }
 
 /// One lane, in its namespaces.
@@ -122,14 +124,14 @@ fn run_shard(shard: u64, seed: u64, server: &Path) -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    let score = plan::run_shard_steps(server, &dir, shard, seed);
-    if score.failed > 0 || std::env::var_os("HIVE_DEV_KEEP").is_some() {
+    let summary = plan::run_shard_steps(server, &dir, shard, seed);
+    if summary.failed > 0 || std::env::var_os("HIVE_DEV_KEEP").is_some() {
         match save_logs(&dir) {
             Ok(log_dir) => println!("the logs of all nodes are kept in {}", log_dir.display()),
             Err(e) => println!("the logs of all nodes cannot be kept: {e}"),
         }
     }
-    println!("score {}", serde_json::json!(score));
+    println!("summary {}", serde_json::json!(summary));
     ExitCode::SUCCESS
 }
 

@@ -3,11 +3,10 @@
 use std::ffi::OsString;
 use std::time::Duration;
 
-use hive_test_support::chaos::history::now_us;
 use hive_test_support::chaos::hive::launch;
-use hive_test_support::chaos::network;
 use hive_test_support::chaos::network::{Ports, nft};
 use hive_test_support::chaos::workload::writer_uses_shared_pool;
+use hive_test_support::chaos::{network, now_us};
 use hive_test_support::dns::DnsFault;
 use hive_test_support::wait;
 use redis_hive::cli::dev::nodes::NodePart;
@@ -35,7 +34,7 @@ pub const NETWORK_STEPS: [ChaosStep; 10] = [
         run: drop_leader_outbound,
     },
     ChaosStep {
-        name: "the hive port of the leader is cut",
+        name: "the peer port of the leader is cut",
         allowed_loss: AllowedLoss::None,
         recovery_timeout: RECOVERY_TIMEOUT,
         run: block_leader_peer_port,
@@ -47,7 +46,7 @@ pub const NETWORK_STEPS: [ChaosStep; 10] = [
         run: block_leader_redis_port,
     },
     ChaosStep {
-        name: "the leader's wire is pulled and put back",
+        name: "the leader is unplugged and plugged in again",
         allowed_loss: AllowedLoss::Tail,
         recovery_timeout: RECOVERY_TIMEOUT,
         run: unplug_leader,
@@ -99,7 +98,7 @@ pub const LONG_NETWORK_STEPS: [ChaosStep; 5] = [
         run: drop_leader_inbound,
     },
     ChaosStep {
-        name: "the hive port between two followers is cut",
+        name: "the peer port between two followers is cut",
         allowed_loss: AllowedLoss::None,
         recovery_timeout: RECOVERY_TIMEOUT,
         run: block_follower_peer_port,
@@ -111,16 +110,12 @@ pub const LONG_NETWORK_STEPS: [ChaosStep; 5] = [
         run: block_follower_redis_port,
     },
     ChaosStep {
-        name: "DNS is down while a follower's hive restarts",
+        name: "DNS is down while a follower's sidecar restarts",
         allowed_loss: AllowedLoss::None,
         recovery_timeout: RECOVERY_TIMEOUT,
         run: dns_down,
     },
 ];
-
-fn stringify_error<T>(result: std::io::Result<T>) -> Result<T, String> {
-    result.map_err(|e| e.to_string())
-}
 
 /// Cuts, waits and heals.
 fn partition_for(
@@ -130,9 +125,9 @@ fn partition_for(
     ports: Ports,
     ms: u64,
 ) -> StepResult {
-    stringify_error(chaos.hive.network.update(|net| net.cut(&[one], others, ports)))?;
+    chaos.hive.network.update(|net| net.cut(&[one], others, ports))?;
     chaos.sleep_between(ms, ms + 500);
-    stringify_error(chaos.hive.network.update(|net| net.heal()))
+    Ok(chaos.hive.network.update(|net| net.heal())?)
 }
 
 fn isolate_leader(chaos: &mut ChaosRun) -> StepResult {
@@ -143,7 +138,7 @@ fn isolate_leader(chaos: &mut ChaosRun) -> StepResult {
     // Without a quorum both sides take writes: if that is not seen, the check for it is blind. With shared connections only
     // every second writer asks who executed a write, and all of these may be on one side.
     if chaos.load.history.overlapping_masters(start).is_empty() && !writer_uses_shared_pool(1) {
-        return Err("nobody saw that there were two masters".into());
+        return Err("the history does not show the two masters".into());
     }
     Ok(())
 }
@@ -158,14 +153,14 @@ fn isolate_follower(chaos: &mut ChaosRun) -> StepResult {
 fn cut_leader_one_way(chaos: &mut ChaosRun, outbound: bool) -> StepResult {
     let before = chaos.wait_until_ready()?;
     let others = chaos.others(before.leader);
-    stringify_error(chaos.hive.network.update(|net| {
+    chaos.hive.network.update(|net| {
         for other in others {
             let (from, to) = if outbound { (before.leader, other) } else { (other, before.leader) };
             net.cut_one_way(from, to, Ports::All);
         }
-    }))?;
+    })?;
     chaos.sleep_between(2000, 2500);
-    stringify_error(chaos.hive.network.update(|net| net.heal()))
+    Ok(chaos.hive.network.update(|net| net.heal())?)
 }
 
 fn drop_leader_outbound(chaos: &mut ChaosRun) -> StepResult {
@@ -180,8 +175,7 @@ fn block_leader_peer_port(chaos: &mut ChaosRun) -> StepResult {
     let before = chaos.wait_until_ready()?;
     let others = chaos.others(before.leader);
     partition_for(chaos, before.leader, &others, Ports::Peer, 2000)?;
-    let after = chaos.wait_until_ready()?;
-    if after.master == before.master { Ok(()) } else { Err("a living master was moved".into()) }
+    chaos.expect_same_master(before)
 }
 
 fn block_follower_peer_port(chaos: &mut ChaosRun) -> StepResult {
@@ -190,30 +184,25 @@ fn block_follower_peer_port(chaos: &mut ChaosRun) -> StepResult {
     if let [one, rest @ ..] = &others[..] {
         partition_for(chaos, *one, rest, Ports::Peer, 2000)?;
     }
-    let after = chaos.wait_until_ready()?;
-    if after.is_unchanged_from(before) {
-        Ok(())
-    } else {
-        Err(format!("{before:?} became {after:?}"))
-    }
+    chaos.expect_unchanged(before)
 }
 
 /// What reaches further than the master has to take over while it lasts.
 fn block_leader_redis_port(chaos: &mut ChaosRun) -> StepResult {
     let before = chaos.wait_until_ready()?;
     let others = chaos.others(before.leader);
-    stringify_error(chaos.hive.network.update(|net| {
+    chaos.hive.network.update(|net| {
         for other in others {
             net.cut_one_way(other, before.leader, Ports::RedisInbound);
         }
-    }))?;
+    })?;
     let old_master = format!("{}:", network::node_ip(before.master));
     let moved = wait::try_within("a reachable master", UNREACHABLE_MASTER_TIMEOUT, || {
         let status = chaos.hive.status(before.leader);
         status.is_some_and(|s| s["master"].as_str().is_some_and(|m| !m.starts_with(&old_master)))
     });
-    stringify_error(chaos.hive.network.update(|net| net.heal()))?;
-    moved
+    chaos.hive.network.update(|net| net.heal())?;
+    Ok(moved?)
 }
 
 fn block_follower_redis_port(chaos: &mut ChaosRun) -> StepResult {
@@ -221,45 +210,44 @@ fn block_follower_redis_port(chaos: &mut ChaosRun) -> StepResult {
     let host = chaos.random_other(before.leader);
     let others = chaos.others(host);
     partition_for(chaos, host, &others, Ports::Redis, 2500)?;
-    let after = chaos.wait_until_ready()?;
-    if after.master == before.master { Ok(()) } else { Err("a living master was moved".into()) }
+    chaos.expect_same_master(before)
 }
 
 fn unplug_leader(chaos: &mut ChaosRun) -> StepResult {
     let before = chaos.wait_until_ready()?;
-    stringify_error(chaos.hive.network.update(|net| {
+    chaos.hive.network.update(|net| {
         net.down.insert(before.leader);
-    }))?;
+    })?;
     chaos.sleep_between(2000, 2500);
-    stringify_error(chaos.hive.network.update(|net| net.heal()))
+    Ok(chaos.hive.network.update(|net| net.heal())?)
 }
 
 fn drop_leader_packets(chaos: &mut ChaosRun) -> StepResult {
     let before = chaos.wait_until_ready()?;
     let percent = chaos.rng.between(10, 31) as u8;
-    stringify_error(chaos.hive.network.update(|net| {
+    chaos.hive.network.update(|net| {
         net.loss.insert(before.leader, percent);
-    }))?;
+    })?;
     chaos.sleep_between(3000, 4000);
-    stringify_error(chaos.hive.network.update(|net| net.heal()))
+    Ok(chaos.hive.network.update(|net| net.heal())?)
 }
 
 /// Everything that is sent to a node's hive and Redis waits in a relay beside it. Connections
 /// that are open are cut: the relay cannot take them over.
-pub fn start_delay_relay(chaos: &mut ChaosRun, host: u8, ms: u64) -> Result<ChildProcess, String> {
-    let exe = stringify_error(std::env::current_exe())?;
+fn start_delay_relay(chaos: &mut ChaosRun, host: u8, ms: u64) -> StepResult<ChildProcess> {
+    let exe = std::env::current_exe()?;
     let args: Vec<OsString> = ["--relay", &ms.to_string(), &network::node_ip(host).to_string()]
         .map(OsString::from)
         .into();
     let log = chaos.hive.dir().join("relay.log");
-    let relay = stringify_error(launch(host, &exe, args, log))?;
-    stringify_error(nft(&format!("n{host}"), &crate::delay_relay::redirect_rules()))?;
+    let relay = launch(host, &exe, args, log)?;
+    nft(&format!("n{host}"), &crate::delay_relay::redirect_rules())?;
     Ok(relay)
 }
 
 /// The relay goes, and with it the connections through it.
-pub fn stop_delay_relay(host: u8, relay: ChildProcess) -> StepResult {
-    stringify_error(nft(&format!("n{host}"), "delete table ip chaos"))?;
+fn stop_delay_relay(host: u8, relay: ChildProcess) -> StepResult {
+    nft(&format!("n{host}"), "delete table ip chaos")?;
     drop(relay);
     Ok(())
 }
@@ -270,8 +258,8 @@ fn delay_leader_traffic(chaos: &mut ChaosRun) -> StepResult {
     let relay = start_delay_relay(chaos, host, 50)?;
     // A restart of the followers' hives makes every connection a new one, through the relay.
     for other in chaos.others(host) {
-        stringify_error(chaos.hive.kill(other, NodePart::Sidecar))?;
-        stringify_error(chaos.hive.restart(other, NodePart::Sidecar))?;
+        chaos.hive.kill(other, NodePart::Sidecar)?;
+        chaos.hive.restart(other, NodePart::Sidecar)?;
     }
     chaos.sleep_between(500, 500);
     chaos.hive.wait_until_stable(RECOVERY_TIMEOUT)?;
@@ -285,8 +273,8 @@ fn dns_down(chaos: &mut ChaosRun) -> StepResult {
     let before = chaos.wait_until_ready()?;
     chaos.hive.dns.set_fault(DnsFault::ServFail);
     let host = chaos.random_other(before.leader);
-    stringify_error(chaos.hive.kill(host, NodePart::Sidecar))?;
-    stringify_error(chaos.hive.restart(host, NodePart::Sidecar))?;
+    chaos.hive.kill(host, NodePart::Sidecar)?;
+    chaos.hive.restart(host, NodePart::Sidecar)?;
     chaos.sleep_between(1500, 2000);
     chaos.hive.dns.set_fault(DnsFault::None);
     Ok(())
@@ -296,39 +284,42 @@ fn dns_silent(chaos: &mut ChaosRun) -> StepResult {
     let before = chaos.wait_until_ready()?;
     chaos.hive.dns.set_fault(DnsFault::Drop);
     chaos.sleep_between(500, 1000);
-    stringify_error(chaos.hive.kill(before.master, NodePart::Redis))?;
-    stringify_error(chaos.hive.restart(before.master, NodePart::Redis))?;
+    chaos.hive.kill(before.master, NodePart::Redis)?;
+    chaos.hive.restart(before.master, NodePart::Redis)?;
     let converged = chaos.hive.wait_until_stable(RECOVERY_TIMEOUT);
     chaos.hive.dns.set_fault(DnsFault::None);
-    converged.map(|_| ())
+    converged?;
+    Ok(())
 }
 
 fn dns_slow(chaos: &mut ChaosRun) -> StepResult {
     let before = chaos.wait_until_ready()?;
     chaos.hive.dns.set_fault(DnsFault::Slow(Duration::from_millis(800)));
     let host = chaos.random_other(before.leader);
-    stringify_error(chaos.hive.remove(host))?;
-    stringify_error(chaos.hive.add())?;
+    chaos.hive.remove(host)?;
+    chaos.hive.add()?;
     chaos.sleep_between(1000, 1500);
     let converged = chaos.hive.wait_until_stable(SLOW_RECOVERY_TIMEOUT);
     chaos.hive.dns.set_fault(DnsFault::None);
-    converged.map(|_| ())
+    converged?;
+    Ok(())
 }
 
 /// A new pod is not listed for a while, one that is gone still is, with an address of nobody.
 fn dns_stale(chaos: &mut ChaosRun) -> StepResult {
     let before = chaos.wait_until_ready()?;
     let host = chaos.random_other(before.leader);
-    stringify_error(chaos.hive.remove(host))?;
+    chaos.hive.remove(host)?;
     chaos.hive.dns.list(network::node_ip(host));
     chaos.hive.dns.list(network::node_ip(249));
-    let new = stringify_error(chaos.hive.add())?;
+    let new = chaos.hive.add()?;
     chaos.hive.dns.unlist(network::node_ip(new));
-    let stale = if chaos.is_long_run() { 30_000 } else { 3_000 };
+    let stale = if chaos.long_run { 30_000 } else { 3_000 };
     chaos.sleep_between(stale, stale);
     chaos.hive.dns.list(network::node_ip(new));
     chaos.hive.dns.unlist(network::node_ip(host));
     let converged = chaos.hive.wait_until_stable(SLOW_RECOVERY_TIMEOUT);
     chaos.hive.dns.unlist(network::node_ip(249));
-    converged.map(|_| ())
+    converged?;
+    Ok(())
 }

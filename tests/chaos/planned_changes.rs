@@ -36,22 +36,18 @@ pub const PLANNED_STEPS: [ChaosStep; 3] = [
 /// The same for long runs.
 pub const LONG_PLANNED_STEPS: [ChaosStep; 2] = [
     ChaosStep {
-        name: "the leader's pod is told to stop and replaced",
+        name: "the leader's pod gets SIGTERM and is replaced",
         allowed_loss: AllowedLoss::None,
         recovery_timeout: RECOVERY_TIMEOUT,
         run: stop_and_replace_leader,
     },
     ChaosStep {
-        name: "a follower's pod is told to stop and replaced",
+        name: "a follower's pod gets SIGTERM and is replaced",
         allowed_loss: AllowedLoss::None,
         recovery_timeout: RECOVERY_TIMEOUT,
         run: stop_and_replace_follower,
     },
 ];
-
-fn stringify_error<T>(result: std::io::Result<T>) -> Result<T, String> {
-    result.map_err(|e| e.to_string())
-}
 
 /// The pod leaves the Service and gets its signal in the same moment, as in Kubernetes.
 fn stop_pod(chaos: &mut ChaosRun, host: u8) -> StepResult {
@@ -61,10 +57,9 @@ fn stop_pod(chaos: &mut ChaosRun, host: u8) -> StepResult {
 }
 
 /// Waits for the pod's readiness.
-fn wait_until_ready(chaos: &ChaosRun, host: u8) -> StepResult {
-    wait::try_within(&format!("pod {host} is ready"), SLOW_RECOVERY_TIMEOUT, || {
-        chaos.hive.is_ready(host)
-    })
+fn wait_until_pod_ready(chaos: &ChaosRun, host: u8) -> StepResult {
+    let description = format!("pod {host} is ready");
+    Ok(wait::try_within(&description, SLOW_RECOVERY_TIMEOUT, || chaos.hive.is_ready(host))?)
 }
 
 fn repeat_switchover(chaos: &mut ChaosRun) -> StepResult {
@@ -86,35 +81,36 @@ fn request_switchover(chaos: &mut ChaosRun, host: u8) -> StepResult {
     wait::try_within("a follower has caught up", RECOVERY_TIMEOUT, || {
         match chaos.hive.run_cli(host, &["switchover"]) {
             Err(reason) if reason.contains("bytes behind") => Err(reason),
-            other => Ok(other.map(|_| ())),
+            other => Ok(other),
         }
-    })?
+    })??;
+    Ok(())
 }
 
 fn stop_and_replace_leader(chaos: &mut ChaosRun) -> StepResult {
     let before = chaos.wait_until_ready()?;
     stop_pod(chaos, before.leader)?;
-    stringify_error(chaos.hive.remove(before.leader))?;
-    let new = stringify_error(chaos.hive.add())?;
-    wait_until_ready(chaos, new)
+    chaos.hive.remove(before.leader)?;
+    let new = chaos.hive.add()?;
+    wait_until_pod_ready(chaos, new)
 }
 
 fn stop_and_replace_follower(chaos: &mut ChaosRun) -> StepResult {
     let before = chaos.wait_until_ready()?;
     let host = chaos.random_other(before.leader);
     stop_pod(chaos, host)?;
-    stringify_error(chaos.hive.remove(host))?;
-    let new = stringify_error(chaos.hive.add())?;
-    wait_until_ready(chaos, new)
+    chaos.hive.remove(host)?;
+    let new = chaos.hive.add()?;
+    wait_until_pod_ready(chaos, new)
 }
 
 /// A Deployment's rolling update with one pod more.
 pub fn rolling_update(chaos: &mut ChaosRun) -> StepResult {
     for host in chaos.hive.hosts() {
-        let new = stringify_error(chaos.hive.add())?;
-        wait_until_ready(chaos, new)?;
+        let new = chaos.hive.add()?;
+        wait_until_pod_ready(chaos, new)?;
         stop_pod(chaos, host)?;
-        stringify_error(chaos.hive.remove(host))?;
+        chaos.hive.remove(host)?;
     }
     Ok(())
 }
@@ -123,9 +119,9 @@ pub fn rolling_update(chaos: &mut ChaosRun) -> StepResult {
 fn rolling_restart(chaos: &mut ChaosRun) -> StepResult {
     for host in chaos.hive.hosts() {
         stop_pod(chaos, host)?;
-        stringify_error(chaos.hive.restart(host, redis_hive::cli::dev::nodes::NodePart::Both))?;
+        chaos.hive.restart(host, redis_hive::cli::dev::nodes::NodePart::Both)?;
         chaos.hive.service.add(host);
-        wait_until_ready(chaos, host)?;
+        wait_until_pod_ready(chaos, host)?;
     }
     Ok(())
 }

@@ -5,8 +5,8 @@ use hive_test_support::chaos::network::Ports;
 use hive_test_support::chaos::workload::LoadConfig;
 use redis_hive::cli::dev::nodes::NodePart;
 
-use super::plan::{DRAIN_TIMEOUT, LIGHT_LOAD, Runner};
 use crate::confirmed_writes;
+use crate::runner::{DRAIN_TIMEOUT, LIGHT_LOAD, Runner};
 use crate::step::{
     AllowedLoss, ChaosRun, ChaosStep, RECOVERY_TIMEOUT, SLOW_RECOVERY_TIMEOUT, StepResult,
 };
@@ -24,13 +24,13 @@ const QUORUM_STEPS: [ChaosStep; 3] = [
         run: isolate_quorum_leader,
     },
     ChaosStep {
-        name: "the leader is cut off, its pod stands still for a while",
+        name: "the leader is cut off, its pod is frozen for a while",
         allowed_loss: AllowedLoss::Tail,
         recovery_timeout: SLOW_RECOVERY_TIMEOUT,
         run: isolate_and_freeze_pod,
     },
     ChaosStep {
-        name: "the leader's hive stands still, nothing is cut",
+        name: "the leader's sidecar is frozen, nothing is cut",
         allowed_loss: AllowedLoss::Tail,
         recovery_timeout: SLOW_RECOVERY_TIMEOUT,
         run: freeze_quorum_leader,
@@ -46,7 +46,7 @@ const LONG_QUORUM_STEPS: [ChaosStep; 2] = [
         run: cut_random_direction,
     },
     ChaosStep {
-        name: "the leader is cut off, its hive stands still for a while",
+        name: "the leader is cut off, its sidecar is frozen for a while",
         allowed_loss: AllowedLoss::Tail,
         recovery_timeout: RECOVERY_TIMEOUT,
         run: isolate_and_freeze_sidecar,
@@ -100,30 +100,24 @@ pub fn run_quorum(runner: &mut Runner) {
     );
 }
 
-fn stringify_error<T>(result: std::io::Result<T>) -> Result<T, String> {
-    result.map_err(|e| e.to_string())
-}
-
 /// Cuts the leader off at any phase of its heartbeats; `frozen` stands still for a part of it.
 fn isolate_leader_with(chaos: &mut ChaosRun, frozen: Option<NodePart>) -> StepResult {
     let before = chaos.wait_until_ready()?;
     let others = chaos.others(before.leader);
     chaos.sleep_between(0, 400);
-    stringify_error(
-        chaos.hive.network.update(|net| net.cut(&[before.leader], &others, Ports::All)),
-    )?;
+    chaos.hive.network.update(|net| net.cut(&[before.leader], &others, Ports::All))?;
     match frozen {
         None => chaos.sleep_between(2000, 2500),
         Some(part) => {
             chaos.sleep_between(0, 700);
-            stringify_error(chaos.hive.freeze(before.leader, part))?;
+            chaos.hive.freeze(before.leader, part)?;
             chaos.sleep_between(500, 1800);
-            stringify_error(chaos.hive.thaw(before.leader, part))?;
+            chaos.hive.thaw(before.leader, part)?;
             chaos.sleep_between(300, 800);
         }
     }
     let still_leads = chaos.hive.status(before.leader).is_some_and(|s| s["role"] == "leader");
-    stringify_error(chaos.hive.network.update(|net| net.heal()))?;
+    chaos.hive.network.update(|net| net.heal())?;
     if still_leads { Err("one of three still leads with a quorum of two".into()) } else { Ok(()) }
 }
 
@@ -144,38 +138,39 @@ fn cut_random_direction(chaos: &mut ChaosRun) -> StepResult {
     let outbound = chaos.rng.chance(1, 2);
     let others = chaos.others(before.leader);
     chaos.sleep_between(0, 400);
-    stringify_error(chaos.hive.network.update(|net| {
+    chaos.hive.network.update(|net| {
         for other in others {
             let (from, to) = if outbound { (before.leader, other) } else { (other, before.leader) };
             net.cut_one_way(from, to, Ports::All);
         }
-    }))?;
+    })?;
     chaos.sleep_between(2000, 2500);
-    stringify_error(chaos.hive.network.update(|net| net.heal()))
+    Ok(chaos.hive.network.update(|net| net.heal())?)
 }
 
 fn freeze_quorum_leader(chaos: &mut ChaosRun) -> StepResult {
     let before = chaos.wait_until_ready()?;
     chaos.sleep_between(0, 400);
-    stringify_error(chaos.hive.freeze(before.leader, NodePart::Sidecar))?;
+    chaos.hive.freeze(before.leader, NodePart::Sidecar)?;
     chaos.sleep_between(300, 2500);
-    stringify_error(chaos.hive.thaw(before.leader, NodePart::Sidecar))
+    Ok(chaos.hive.thaw(before.leader, NodePart::Sidecar)?)
 }
 
 /// Without this one the others go on, and are whole again with it.
 fn run_without(chaos: &mut ChaosRun, host: u8) -> StepResult {
-    stringify_error(chaos.hive.kill(host, NodePart::Both))?;
+    chaos.hive.kill(host, NodePart::Both)?;
     chaos.hive.service.remove(host);
     let converged = chaos.hive.wait_until_stable(RECOVERY_TIMEOUT);
     chaos.sleep_between(300, 600);
-    stringify_error(chaos.hive.restart(
+    chaos.hive.restart(
         host,
         if chaos.witness == Some(host) { NodePart::Sidecar } else { NodePart::Both },
-    ))?;
+    )?;
     if chaos.witness != Some(host) {
         chaos.hive.service.add(host);
     }
-    converged.map(|_| ())
+    converged?;
+    Ok(())
 }
 
 fn without_witness(chaos: &mut ChaosRun) -> StepResult {

@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
-use hive_test_support::chaos::history::now_us;
 use hive_test_support::chaos::network::Ports;
+use hive_test_support::chaos::now_us;
 use hive_test_support::chaos::workload::LoadConfig;
 use hive_test_support::dns::DnsFault;
 use hive_test_support::rng::Rng;
 use redis_hive::cli::dev::nodes::NodePart;
 
-use crate::plan::{DRAIN_TIMEOUT, HiveSpec, LIGHT_LOAD, Runner};
 use crate::planned_changes;
+use crate::runner::{DRAIN_TIMEOUT, HiveSpec, LIGHT_LOAD, Runner};
 use crate::step::{
     AllowedLoss, ChaosRun, ChaosStep, RECOVERY_TIMEOUT, SLOW_RECOVERY_TIMEOUT, StepResult,
 };
@@ -54,20 +54,19 @@ fn fill_and_roll(chaos: &mut ChaosRun) -> StepResult {
     const FILL_SCRIPT: &str = "local v = string.rep('x', 1000) for i = 1, 2000 do \
                         redis.call('SET', 'fill:' .. ARGV[1] .. ':' .. i, v) end";
     let before = chaos.wait_until_ready()?;
-    let mut master = chaos.hive.redis(before.master).map_err(|e| e.to_string())?;
+    let mut master = chaos.hive.redis(before.master)?;
     for part in 0..100 {
-        redis::cmd("EVAL")
-            .arg(FILL_SCRIPT)
-            .arg(0)
-            .arg(part)
-            .exec(&mut master)
-            .map_err(|e| e.to_string())?;
+        redis::cmd("EVAL").arg(FILL_SCRIPT).arg(0).arg(part).exec(&mut master)?;
     }
     planned_changes::rolling_update(chaos)?;
     let after = chaos.wait_until_ready()?;
-    let mut master = chaos.hive.redis(after.master).map_err(|e| e.to_string())?;
-    let keys: u64 = redis::cmd("DBSIZE").query(&mut master).map_err(|e| e.to_string())?;
-    if keys > 200_000 { Ok(()) } else { Err(format!("{keys} of more than 200000 keys are left")) }
+    let mut master = chaos.hive.redis(after.master)?;
+    let keys: u64 = redis::cmd("DBSIZE").query(&mut master)?;
+    if keys > 200_000 {
+        Ok(())
+    } else {
+        Err(format!("{keys} of more than 200000 keys are left").into())
+    }
 }
 
 /// Something that was broken and has to be mended.
@@ -104,14 +103,14 @@ fn random_fault_round(chaos: &mut ChaosRun) -> StepResult {
         }
         chaos.sleep_between(100, 500);
     }
-    chaos.hive.network.update(|net| net.heal()).map_err(|e| e.to_string())?;
+    chaos.hive.network.update(|net| net.heal())?;
     chaos.restart_all()
 }
 
 fn inject_random_fault(
     chaos: &mut ChaosRun,
     active_faults: &[(usize, u64, ActiveFault)],
-) -> Result<Option<(String, u8, ActiveFault)>, String> {
+) -> StepResult<Option<(String, u8, ActiveFault)>> {
     let hosts: Vec<u8> = chaos.hive.hosts();
     let is_affected = |host: &u8| {
         active_faults
@@ -134,8 +133,7 @@ pub fn inject_node_fault(
     chaos: &mut ChaosRun,
     host: u8,
     network_faulty: bool,
-) -> Result<Option<(String, ActiveFault)>, String> {
-    let io = |result: std::io::Result<()>| result.map_err(|e| e.to_string());
+) -> StepResult<Option<(String, ActiveFault)>> {
     let part = chaos.rng.pick(&[NodePart::Redis, NodePart::Sidecar, NodePart::Both]);
     let ports = chaos.rng.pick(&[Ports::All, Ports::Peer, Ports::Redis]);
     let others = chaos.others(host);
@@ -144,33 +142,33 @@ pub fn inject_node_fault(
     let kind = chaos.rng.between(0, if chaos.durable { 9 } else { 10 });
     let (name, active) = match kind {
         0 | 1 => {
-            io(chaos.hive.kill(host, part))?;
+            chaos.hive.kill(host, part)?;
             (format!("{part:?} of {host} dead"), ActiveFault::Dead(host, part))
         }
         2 | 3 => {
-            io(chaos.hive.freeze(host, part))?;
+            chaos.hive.freeze(host, part)?;
             (format!("{part:?} of {host} frozen"), ActiveFault::Frozen(host, part))
         }
         4 if !network_faulty => {
-            io(chaos.hive.network.update(|net| net.cut(&[host], &others, ports)))?;
+            chaos.hive.network.update(|net| net.cut(&[host], &others, ports))?;
             (format!("{ports:?} of {host} cut"), ActiveFault::Network)
         }
         5 if !network_faulty => {
-            io(chaos.hive.network.update(|net| net.cut_one_way(host, other, ports)))?;
+            chaos.hive.network.update(|net| net.cut_one_way(host, other, ports))?;
             (format!("{ports:?} from {host} to {other} cut"), ActiveFault::Network)
         }
         6 if !network_faulty => {
             let percent = chaos.rng.between(10, 31) as u8;
-            io(chaos.hive.network.update(|net| {
+            chaos.hive.network.update(|net| {
                 net.loss.insert(host, percent);
-            }))?;
+            })?;
             (format!("{percent} % of the packets of {host} lost"), ActiveFault::Network)
         }
         7 if !network_faulty => {
-            io(chaos.hive.network.update(|net| {
+            chaos.hive.network.update(|net| {
                 net.down.insert(host);
-            }))?;
-            (format!("the wire of {host} pulled"), ActiveFault::Network)
+            })?;
+            (format!("{host} unplugged"), ActiveFault::Network)
         }
         8 => {
             let slow = DnsFault::Slow(Duration::from_millis(500));
@@ -179,8 +177,8 @@ pub fn inject_node_fault(
             (format!("DNS {fault:?}"), ActiveFault::Dns)
         }
         9 => {
-            io(chaos.hive.remove(host))?;
-            let new = chaos.hive.add().map_err(|e| e.to_string())?;
+            chaos.hive.remove(host)?;
+            let new = chaos.hive.add()?;
             (format!("pod {host} replaced by {new}"), ActiveFault::Replaced)
         }
         _ => return Ok(None),
@@ -204,8 +202,10 @@ pub fn undo_fault(
             Ok(())
         }
         ActiveFault::Replaced => {
-            chaos.hive.wait_until_stable(RECOVERY_TIMEOUT).map_or(Ok(()), |_| Ok(()))
+            // Other faults may still keep the hive from becoming stable.
+            let _ = chaos.hive.wait_until_stable(RECOVERY_TIMEOUT);
+            Ok(())
         }
     };
-    result.map_err(|e| e.to_string())
+    Ok(result?)
 }

@@ -1,22 +1,53 @@
 //! One hive under load, what is done to it step by step, and the judgement after every step.
 
+use std::error::Error;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use hive_test_support::chaos::history::{AckedWrite, FaultRecord, Observations, now_us};
-use hive_test_support::chaos::hive::{Agreement, ChaosHive, HiveSettings};
+use hive_test_support::chaos::history::{AckedWrite, FaultRecord, Observations};
+use hive_test_support::chaos::hive::{ChaosHive, HiveSettings};
 use hive_test_support::chaos::monitor::{CANARY_KEY, ResourceUsage};
 use hive_test_support::chaos::registers::REGISTERS;
 use hive_test_support::chaos::workload::{LoadConfig, Workload};
-use hive_test_support::chaos::{history, network, registers};
+use hive_test_support::chaos::{history, network, now_us, registers};
 use hive_test_support::client::connect_with_timeout;
+use hive_test_support::hive::Agreement;
 use hive_test_support::rng::Rng;
 use hive_test_support::wait;
 use redis_hive::cli::dev::nodes::{NodePart, PROXY_PORT};
 
 use crate::summary::Counters;
+
+/// No step judges how fast a hive starts, and a busy machine needs long for it.
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// All must be well within this time of the last fault.
+pub const RECOVERY_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The same where `--redis-timeout` is part of it.
+pub const SLOW_RECOVERY_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A replica has everything within this time. TCP tries a cut connection again only after about as
+/// long as it was cut.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// What was acknowledged longer than this before a crash has left the master.
+const MAX_LOSS_WINDOW_US: u64 = 1_000_000;
+
+/// How much more than at the start a process may take when all is well again.
+const MAX_GROWTH_MIB: u64 = 64;
+
+const MAX_GROWTH_FDS: u64 = 100;
+
+/// A machine that lets a sleeping thread wait for so long longer measures itself, not the hive: this
+/// and a heartbeat are most of a lease.
+const MAX_STALL: Duration = Duration::from_millis(250);
+
+/// So does one that gives the sidecars less than this part of the CPU time that they could use: everything takes several
+/// times as long.
+const MIN_CPU_SHARE: f64 = 0.25;
 
 /// What a step may cost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,20 +71,7 @@ pub struct ChaosStep {
 }
 
 /// Why it could not be done.
-pub type StepResult = Result<(), String>;
-
-/// No step judges how fast a hive starts, and a busy machine needs long for it.
-const STARTUP_TIMEOUT: Duration = Duration::from_secs(60);
-/// All must be well within this time of the last fault.
-pub const RECOVERY_TIMEOUT: Duration = Duration::from_secs(5);
-/// The same where `--redis-timeout` is part of it.
-pub const SLOW_RECOVERY_TIMEOUT: Duration = Duration::from_secs(10);
-/// A machine that lets a sleeping thread wait for so long longer measures itself, not the hive: this
-/// and a heartbeat are most of a lease.
-const MAX_STALL: Duration = Duration::from_millis(250);
-/// So does one that gives the sidecars less than this part of the CPU time that they could use: everything takes several
-/// times as long.
-const MIN_CPU_SHARE: f64 = 0.25;
+pub type StepResult<T = ()> = Result<T, Box<dyn Error>>;
 
 /// What became of a step.
 pub struct StepOutcome {
@@ -83,7 +101,7 @@ pub struct ChaosRun {
     pub counters: Counters,
     pub baseline_usage: ResourceUsage,
     nodes: usize,
-    long_run: bool,
+    pub long_run: bool,
 }
 
 impl ChaosRun {
@@ -140,9 +158,22 @@ impl ChaosRun {
         })?
     }
 
-    /// Whether there is time.
-    pub fn is_long_run(&self) -> bool {
-        self.long_run
+    /// Waits until the hive is ready, and fails if there was a failover.
+    pub fn expect_same_master(&mut self, before: Agreement) -> StepResult {
+        let after = self.wait_until_ready()?;
+        if after.master != before.master {
+            return Err(format!("a living master was replaced: {before:?} became {after:?}").into());
+        }
+        Ok(())
+    }
+
+    /// Like [`Self::expect_same_master`], but the leader must stay too.
+    pub fn expect_unchanged(&mut self, before: Agreement) -> StepResult {
+        let after = self.wait_until_ready()?;
+        if !after.is_unchanged_from(before) {
+            return Err(format!("{before:?} became {after:?}").into());
+        }
+        Ok(())
     }
 
     /// All nodes but this one.
@@ -184,7 +215,7 @@ impl ChaosRun {
         let before = self.faults.len();
         let step_fault = self.start_fault(step.name.to_owned(), Vec::new());
         let mut violations = Vec::new();
-        violations.extend((step.run)(self).err());
+        violations.extend((step.run)(self).err().map(|error| error.to_string()));
         let converged = self.hive.wait_until_stable(step.recovery_timeout);
         self.end_fault(step_fault);
         // The mixed ones name their parts; those are to blame then.
@@ -222,8 +253,8 @@ impl ChaosRun {
         let disturbance = self.take_disturbance();
         let (total_outage, worst) = self.load.history.longest_outages(start, end);
         println!(
-            "{} {:60} {:5.1} s, well after {}; dark {:5.2} s, worst client {:5.2} s, {:4} errors, \
-             {written:5} writes, {:3} back{}",
+            "{} {:60} {:5.1} s, stable after {}; outage {:5.2} s, worst client {:5.2} s, \
+             {:4} errors, {written:5} writes, {:3} stale{}",
             if violations.is_empty() { "ok  " } else { "FAIL" },
             step.name,
             (end - start) as f64 / 1e6,
@@ -258,7 +289,7 @@ impl ChaosRun {
     }
 
     /// What this machine did to all processes since this was asked last, if a fair judgement is not possible.
-    pub fn take_disturbance(&mut self) -> Option<String> {
+    fn take_disturbance(&mut self) -> Option<String> {
         let (stall, share) = (self.hive.monitor.take_stall(), self.hive.monitor.take_cpu_share());
         if stall > MAX_STALL {
             return Some(format!("THE MACHINE STOOD STILL FOR {stall:.1?}"));
@@ -269,56 +300,29 @@ impl ChaosRun {
     }
 
     /// The data set was destroyed by intention: clients and judges start anew.
-    pub fn expect_data_loss(&mut self) -> StepResult {
+    pub fn expect_data_loss(&mut self) {
         self.hive.monitor.require_canary(false);
         self.load.history.clear_writes();
-        Ok(())
     }
 
     /// A new canary, after a data set was destroyed.
     pub fn rewrite_canary(&mut self) -> StepResult {
         let (agreed, _) = self.hive.wait_until_stable(SLOW_RECOVERY_TIMEOUT)?;
         let copies = self.nodes - 1 - usize::from(self.witness.is_some());
-        write_canary(&self.hive, agreed, copies)
+        Ok(write_canary(&self.hive, agreed, copies)?)
     }
 
     /// Starts what does not run of every pod.
     pub fn restart_all(&mut self) -> StepResult {
         for host in self.hive.hosts() {
             let part = if Some(host) == self.witness { NodePart::Sidecar } else { NodePart::Both };
-            self.hive.restart(host, part).map_err(|e| e.to_string())?;
+            self.hive.restart(host, part)?;
         }
         Ok(())
     }
-}
 
-/// Writes the canary to every copy and guards it.
-fn write_canary(hive: &ChaosHive, agreed: Agreement, copies: usize) -> StepResult {
-    let write = || -> redis::RedisResult<usize> {
-        let mut master = hive.redis(agreed.master)?;
-        redis::cmd("SET").arg(CANARY_KEY).arg(1).exec(&mut master)?;
-        redis::cmd("WAIT").arg(copies).arg(2000).query(&mut master)
-    };
-    let confirmations = write().map_err(|e| format!("the canary: {e}"))?;
-    if confirmations < copies {
-        return Err(format!("the canary reached {confirmations} of {copies} replicas"));
-    }
-    hive.monitor.require_canary(true);
-    Ok(())
-}
-
-/// A replica has everything within this time. TCP tries a cut connection again only after about as
-/// long as it was cut.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(15);
-/// What was acknowledged longer than this before a crash has left the master.
-const MAX_LOSS_WINDOW_US: u64 = 1_000_000;
-/// How much more than at the start a process may take when all is well again.
-const MAX_GROWTH_MIB: u64 = 64;
-const MAX_GROWTH_FDS: u64 = 100;
-
-impl ChaosRun {
     /// Looks for what was acknowledged, on the master and on every copy.
-    pub fn check_writes(&mut self, step: &ChaosStep, agreed: Agreement, start: u64) -> Vec<String> {
+    fn check_writes(&mut self, step: &ChaosStep, agreed: Agreement, start: u64) -> Vec<String> {
         let until = now_us();
         let history = &self.load.history;
         let mut violations = Vec::new();
@@ -329,10 +333,10 @@ impl ChaosRun {
         let lost = match missing {
             Ok(lost) => lost,
             Err(e) => {
-                return vec![format!("the master {} does not tell its keys: {e}", agreed.master)];
+                return vec![format!("the master {} does not answer MGET: {e}", agreed.master)];
             }
         };
-        let reports = history::describe(&lost, &self.faults);
+        let reports = history::describe_losses(&lost, &self.faults);
         let unexplained = |ack: &AckedWrite| {
             let fault = history::find_cause(&self.faults, ack.acked_at, ack.executed_by);
             step.allowed_loss != AllowedLoss::All
@@ -361,7 +365,7 @@ impl ChaosRun {
     }
 
     /// Reads every register once through the master's node, so that its last write is judged too.
-    pub fn read_registers(&self, master: u8) -> Result<(), String> {
+    fn read_registers(&self, master: u8) -> Result<(), String> {
         if !self.durable {
             return Ok(());
         }
@@ -381,7 +385,7 @@ impl ChaosRun {
 
     /// With `--sync-replicas` no `INCR` returns what another one returned, and registers are linearizable: without
     /// `--sync-reads` only as far as no write is concerned that was never acknowledged.
-    pub fn check_ordering(&mut self, step: &ChaosStep, observations: &Observations) -> Vec<String> {
+    fn check_ordering(&mut self, step: &ChaosStep, observations: &Observations) -> Vec<String> {
         if !self.durable {
             return Vec::new();
         }
@@ -389,9 +393,9 @@ impl ChaosRun {
         if self.durable_reads {
             conflicts.acknowledged = std::mem::take(&mut conflicts.all);
         }
-        self.counters.doubles += observations.duplicate_results.len() as u64;
+        self.counters.duplicate_results += observations.duplicate_results.len() as u64;
         self.counters.conflicts = conflicts.acknowledged.len() as u64;
-        self.counters.back = conflicts.all.len() as u64;
+        self.counters.unconfirmed_reads = conflicts.all.len() as u64;
         let violations = observations
             .duplicate_results
             .iter()
@@ -410,7 +414,7 @@ impl ChaosRun {
         let history = &self.load.history;
         Counters {
             writes: history.written.load(Ordering::Relaxed),
-            counted: history.incr_count(),
+            incr_results: history.incr_count(),
             registers: if self.durable { REGISTERS.into() } else { 0 },
             requests: history.registers.finished_count(),
             ..self.counters
@@ -444,14 +448,17 @@ impl ChaosRun {
         match found {
             Ok(lost) => {
                 self.counters.missing += lost.len() as u64;
-                StepOutcome { violations: history::describe(&lost, &self.faults), stalled: false }
+                StepOutcome {
+                    violations: history::describe_losses(&lost, &self.faults),
+                    stalled: false,
+                }
             }
             Err(reason) => StepOutcome { violations: vec![reason], stalled: disturbed },
         }
     }
 
     /// Subscribers hear, and those who wait get something.
-    pub fn check_liveness(&self) -> Option<String> {
+    fn check_liveness(&self) -> Option<String> {
         let history = &self.load.history;
         let count =
             || [history.received.load(Ordering::Relaxed), history.popped.load(Ordering::Relaxed)];
@@ -466,18 +473,33 @@ impl ChaosRun {
         .err()
     }
 
-    pub fn check_resource_growth(&self) -> Option<String> {
+    fn check_resource_growth(&self) -> Option<String> {
         let now = max_sidecar_usage(&self.hive);
         let grown = now.rss_mib > self.baseline_usage.rss_mib + MAX_GROWTH_MIB
             || now.fds > self.baseline_usage.fds + MAX_GROWTH_FDS;
         grown.then(|| {
-            format!("a sidecar takes {now:?}; at the start it was {:?}", self.baseline_usage)
+            format!("a sidecar uses {now:?}; at the start it was {:?}", self.baseline_usage)
         })
     }
 }
 
+/// Writes the canary to every copy and guards it.
+fn write_canary(hive: &ChaosHive, agreed: Agreement, copies: usize) -> Result<(), String> {
+    let write = || -> redis::RedisResult<usize> {
+        let mut master = hive.redis(agreed.master)?;
+        redis::cmd("SET").arg(CANARY_KEY).arg(1).exec(&mut master)?;
+        redis::cmd("WAIT").arg(copies).arg(2000).query(&mut master)
+    };
+    let confirmations = write().map_err(|e| format!("the canary: {e}"))?;
+    if confirmations < copies {
+        return Err(format!("the canary reached {confirmations} of {copies} replicas"));
+    }
+    hive.monitor.require_canary(true);
+    Ok(())
+}
+
 /// The most that any sidecar takes.
-pub fn max_sidecar_usage(hive: &ChaosHive) -> ResourceUsage {
+fn max_sidecar_usage(hive: &ChaosHive) -> ResourceUsage {
     let mut max = ResourceUsage::default();
     for [_, sidecar] in hive.monitor.usage().values() {
         if let Some(usage) = sidecar {

@@ -4,8 +4,6 @@ use std::ops::AddAssign;
 
 use serde::{Deserialize, Serialize};
 
-use crate::step::ChaosRun;
-
 /// The result of one lane, or of all.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct RunSummary {
@@ -18,7 +16,7 @@ pub struct RunSummary {
     /// `--sync-replicas 1` with at most one copy missing at a time: nothing may be lost.
     pub durable: Counters,
     /// The same with more copies missing than the setting covers.
-    pub beyond: Counters,
+    pub uncovered: Counters,
 }
 
 /// What clients of some hives did, and what became of it.
@@ -29,14 +27,14 @@ pub struct Counters {
     pub writes: u64,
     pub missing: u64,
     /// Results of `INCR`.
-    pub counted: u64,
-    pub doubles: u64,
+    pub incr_results: u64,
+    pub duplicate_results: u64,
     /// Registers whose histories were judged, and their requests.
     pub registers: u64,
     pub requests: u64,
     pub conflicts: u64,
     /// Reads that showed a write which was not confirmed, and was lost.
-    pub back: u64,
+    pub unconfirmed_reads: u64,
 }
 
 impl AddAssign for Counters {
@@ -44,12 +42,12 @@ impl AddAssign for Counters {
         self.faults += other.faults;
         self.writes += other.writes;
         self.missing += other.missing;
-        self.counted += other.counted;
-        self.doubles += other.doubles;
+        self.incr_results += other.incr_results;
+        self.duplicate_results += other.duplicate_results;
         self.registers += other.registers;
         self.requests += other.requests;
         self.conflicts += other.conflicts;
-        self.back += other.back;
+        self.unconfirmed_reads += other.unconfirmed_reads;
     }
 }
 
@@ -60,27 +58,17 @@ impl AddAssign for RunSummary {
         self.disturbed += other.disturbed;
         self.available += other.available;
         self.durable += other.durable;
-        self.beyond += other.beyond;
+        self.uncovered += other.uncovered;
     }
 }
 
 impl RunSummary {
-    /// A hive has ended.
-    pub fn add(&mut self, chaos: &ChaosRun) {
-        let kind = match (chaos.durable, chaos.uncovered) {
-            (false, _) => &mut self.available,
-            (true, false) => &mut self.durable,
-            (true, true) => &mut self.beyond,
-        };
-        *kind += chaos.total_counters();
-    }
-
     /// One line for each kind of hive that there was.
-    pub fn summary(&self) -> String {
+    pub fn describe(&self) -> String {
         let kinds = [
             ("without --sync-replicas", &self.available),
             ("--sync-replicas 1, one copy missing at a time", &self.durable),
-            ("--sync-replicas 1, two copies missing at a time", &self.beyond),
+            ("--sync-replicas 1, two copies missing at a time", &self.uncovered),
         ];
         let used = kinds.into_iter().filter(|(_, counters)| counters.faults > 0);
         used.map(|(kind, counters)| format!("{kind}: {}\n", counters.describe())).collect()
@@ -90,17 +78,18 @@ impl RunSummary {
 impl Counters {
     /// How often something was lost that a client had been promised.
     pub fn violation_count(&self) -> u64 {
-        self.missing + self.doubles + self.conflicts
+        self.missing + self.duplicate_results + self.conflicts
     }
 
     fn describe(&self) -> String {
-        let Self { faults, writes, missing, counted, doubles, .. } = self;
+        let Self { faults, writes, missing, incr_results, duplicate_results, .. } = self;
         let mut text = format!("{faults} faults, {writes} acknowledged writes, {missing} missing");
         if self.registers > 0 {
-            let Self { registers, requests, conflicts, back, .. } = self;
+            let Self { registers, requests, conflicts, unconfirmed_reads, .. } = self;
             text += &format!(
-                "; {counted} results of INCR, {doubles} given twice; {registers} registers with {requests} requests, \
-                 {conflicts} not linearizable, {back} reads went back"
+                "; {incr_results} results of INCR, {duplicate_results} given twice; \
+                 {registers} registers with {requests} requests, {conflicts} not linearizable, \
+                 {unconfirmed_reads} reads of writes that were lost"
             );
         }
         text

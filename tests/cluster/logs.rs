@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use hive_test_support::client::{Auth, connect};
-use hive_test_support::hive::{Agreement, TestHive, password_auth};
+use hive_test_support::client::{Auth, connect, password_auth};
+use hive_test_support::hive::{Agreement, TestHive};
 use hive_test_support::keys::write_keys;
 use hive_test_support::{log_events, wait};
 use redis_hive::cli::dev::nodes::NodePart;

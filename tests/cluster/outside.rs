@@ -5,8 +5,9 @@ use std::net::Ipv4Addr;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use hive_test_support::client::password_auth;
 use hive_test_support::files::SecretMount;
-use hive_test_support::hive::{TestHive, http_code, password_auth};
+use hive_test_support::hive::{TestHive, http_code};
 use hive_test_support::process::exe;
 use hive_test_support::wait;
 use redis_hive::cli::dev::nodes::NodePart;

@@ -3,9 +3,9 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use hive_test_support::client::{Auth, connect};
+use hive_test_support::client::{Auth, connect, password_auth};
 use hive_test_support::files::SecretMount;
-use hive_test_support::hive::{Agreement, IDLE_SESSION_AGE, TestHive, password_auth};
+use hive_test_support::hive::{Agreement, IDLE_SESSION_AGE, TestHive};
 use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
 use redis_hive::cli::dev::nodes::{NodePart, PROXY_PORT, READ_PORT, REDIS_PORT};

@@ -54,7 +54,7 @@ impl Browser {
             .stdin(Stdio::piped())
             .stdout(Stdio::piped());
         let mut child = ChildGuard::spawn(&mut command);
-        let messages = spawn_reader(child.stdout.take().expect("it is piped"));
+        let messages = spawn_reader(child.stdout.take().expect("the stream is piped"));
         let input = child.stdin.take();
         let (session, errors) = (None, Vec::new());
         let mut browser =
@@ -140,8 +140,13 @@ impl Browser {
             .spawn()
             .expect("base64");
         let data = screenshot["data"].as_str().expect("a picture");
-        decode.stdin.take().expect("it is piped").write_all(data.as_bytes()).expect("it reads");
-        assert!(decode.wait().expect("it ends").success());
+        decode
+            .stdin
+            .take()
+            .expect("the stream is piped")
+            .write_all(data.as_bytes())
+            .expect("base64 reads");
+        assert!(decode.wait().expect("base64 ends").success());
     }
 
     /// What pages threw, what the policy forbade, and what else the browser did not like; that
@@ -159,7 +164,7 @@ impl Browser {
         if let Some(session) = &self.session {
             request["sessionId"] = json!(session);
         }
-        let input = self.input.as_mut().expect("it runs");
+        let input = self.input.as_mut().expect("the browser runs");
         input.write_all(format!("{request}\0").as_bytes()).expect("the browser reads");
         let deadline = Instant::now() + BROWSER_TIMEOUT;
         loop {

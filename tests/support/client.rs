@@ -49,6 +49,11 @@ impl Auth {
     }
 }
 
+/// The credentials for tests that need any password.
+pub fn password_auth() -> Auth {
+    Auth::Password("correct-horse".into())
+}
+
 /// How a client connects. The default is plain text without credentials.
 #[derive(Clone)]
 pub struct ClientConfig {

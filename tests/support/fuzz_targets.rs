@@ -9,6 +9,8 @@ use std::sync::{Arc, LazyLock};
 
 use clap::Parser;
 use hive_config::{Checked, Config, Outside};
+use hive_dataset::backup::api::BackupEndpoint;
+use hive_dataset::backup::{BackupLookup, BackupRequest};
 use hive_election::NodeId;
 use hive_http::server::HttpServer;
 use hive_peer::codec::{FrameHeader, HEADER_LEN, MAX_BODY, PROTOCOL_MINOR};
@@ -64,37 +66,6 @@ fn split_chunk_plan(bytes: &[u8]) -> (Vec<Chunk>, &[u8]) {
     } else {
         (chunks, input)
     }
-}
-
-/// Begins something that goes on as long as this process, and gives what it begins with.
-fn spawn_forever<T, F>(init: impl FnOnce() -> F + Send + 'static) -> T
-where
-    T: Send + 'static,
-    F: Future<Output = T>,
-{
-    let (sender, receiver) = std::sync::mpsc::channel();
-    std::thread::spawn(move || {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        runtime.expect("a runtime").block_on(async {
-            sender.send(init().await).expect("somebody waits");
-            std::future::pending::<()>().await;
-        });
-    });
-    receiver.recv().expect("it begins")
-}
-
-/// Says this on a connection and nothing more; gives what came until the other side closed.
-fn exchange(addr: SocketAddr, input: &[u8]) -> Vec<u8> {
-    let mut stream = TcpStream::connect(addr).expect("it listens");
-    stream.set_read_timeout(Some(TIMEOUT)).expect("a deadline");
-    // It may close before it has read everything.
-    let _ = stream.write_all(input).and_then(|()| stream.shutdown(Shutdown::Write));
-    let mut response = Vec::new();
-    if let Err(error) = stream.read_to_end(&mut response) {
-        let timed_out = matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut);
-        assert!(!timed_out, "the connection was not closed");
-    }
-    response
 }
 
 /// The body of an `INFO`: lines that nobody knows change nothing.
@@ -173,7 +144,7 @@ fn check_frame(bytes: &[u8], minor: u16) -> Option<usize> {
     assert_decoders_agree(frame_bytes, body);
     if let Ok(Some(frame)) = codec::decode_body(header.kind, body, minor) {
         let written = codec::encode(&frame);
-        assert!(minor != PROTOCOL_MINOR || written == frame_bytes, "two forms of the same");
+        assert!(minor != PROTOCOL_MINOR || written == frame_bytes, "two encodings of one frame");
         assert_eq!(codec::decode_frame(&written), Ok(frame));
     }
     Some(frame_bytes.len())
@@ -186,6 +157,18 @@ fn assert_decoders_agree(frame_bytes: &[u8], body: &[u8]) {
         _ => codec::decode_frame(frame_bytes).ok().map(|frame| Decoded::Frame(Box::new(frame))),
     };
     assert_eq!(actual, reference);
+}
+
+/// Everything that somebody may say who connects: it is answered by a hello at most, and the
+/// connection is closed at the latest when nothing more can come.
+pub fn handshake(input: &[u8]) {
+    static PEER: LazyLock<FuzzedPeer> = LazyLock::new(FuzzedPeer::start);
+    let reply = exchange(PEER.addr, input);
+    assert!(reply.len() <= HEADER_LEN + codec::MAX_HELLO, "{} bytes", reply.len());
+    let Some((head, body)) = reply.split_first_chunk() else { return };
+    let header = FrameHeader::parse(head).expect("the header of a hello");
+    assert_eq!((header.kind, header.len), (codec::kind::HELLO, body.len()));
+    assert_eq!(codec::decode_hello(body).expect("a hello").name, "fuzzed");
 }
 
 /// A hive that nobody belongs to, and where it listens.
@@ -214,16 +197,18 @@ impl FuzzedPeer {
     }
 }
 
-/// Everything that somebody may say who connects: it is answered by a hello at most, and the
-/// connection is closed at the latest when nothing more can come.
-pub fn handshake(input: &[u8]) {
-    static PEER: LazyLock<FuzzedPeer> = LazyLock::new(FuzzedPeer::start);
-    let reply = exchange(PEER.addr, input);
-    assert!(reply.len() <= HEADER_LEN + codec::MAX_HELLO, "{} bytes", reply.len());
-    let Some((head, body)) = reply.split_first_chunk() else { return };
-    let header = FrameHeader::parse(head).expect("the header of a hello");
-    assert_eq!((header.kind, header.len), (codec::kind::HELLO, body.len()));
-    assert_eq!(codec::decode_hello(body).expect("a hello").name, "fuzzed");
+/// Whatever is said, the answers are ours, and where there is a secret nobody gets through.
+pub fn http(input: &[u8]) {
+    static OPEN: LazyLock<FuzzedServer> = LazyLock::new(|| FuzzedServer::start(Secrets::default()));
+    static LOCKED: LazyLock<FuzzedServer> =
+        LazyLock::new(|| FuzzedServer::start(Secrets::parse(SECRET).expect("a secret")));
+    OPEN.check_response(input);
+    LOCKED.check_response(input);
+    assert_eq!(
+        LOCKED.privileged_requests.load(Ordering::SeqCst),
+        0,
+        "a request passed without the secret"
+    );
 }
 
 /// Nobody guesses it.
@@ -255,20 +240,17 @@ impl FuzzedServer {
                     let _ = admin_request.reply.send(Ok(String::new()));
                 }
             });
-            let (backup_tx, mut backup_request) =
-                mpsc::channel::<hive_dataset::backup::BackupRequest>(16);
+            let (backup_tx, mut backup_request) = mpsc::channel::<BackupRequest>(16);
             let count = Arc::clone(&privileged_requests);
             tokio::spawn(async move {
                 while let Some(backup_request) = backup_request.recv().await {
                     count.fetch_add(1, Ordering::SeqCst);
                     // The client may have left.
-                    let _ = backup_request
-                        .reply
-                        .send(hive_dataset::backup::BackupLookup::Missing("none".into()));
+                    let _ = backup_request.reply.send(BackupLookup::Missing("none".into()));
                 }
             });
             let sources = HttpSources {
-                backups: hive_dataset::backup::api::BackupEndpoint::new(backup_tx),
+                backups: BackupEndpoint::new(backup_tx),
                 ..settings::status_only_sources(status_rx)
             };
             let (local, keyring) = (IpAddr::V4(Ipv4Addr::LOCALHOST), Keyring::fixed(secrets));
@@ -288,16 +270,33 @@ impl FuzzedServer {
     }
 }
 
-/// Whatever is said, the answers are ours, and where there is a secret nobody gets through.
-pub fn http(input: &[u8]) {
-    static OPEN: LazyLock<FuzzedServer> = LazyLock::new(|| FuzzedServer::start(Secrets::default()));
-    static LOCKED: LazyLock<FuzzedServer> =
-        LazyLock::new(|| FuzzedServer::start(Secrets::parse(SECRET).expect("a secret")));
-    OPEN.check_response(input);
-    LOCKED.check_response(input);
-    assert_eq!(
-        LOCKED.privileged_requests.load(Ordering::SeqCst),
-        0,
-        "it was asked without the secret"
-    );
+/// Begins something that goes on as long as this process, and gives what it begins with.
+fn spawn_forever<T, F>(init: impl FnOnce() -> F + Send + 'static) -> T
+where
+    T: Send + 'static,
+    F: Future<Output = T>,
+{
+    let (sender, receiver) = std::sync::mpsc::channel();
+    std::thread::spawn(move || {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        runtime.expect("a runtime").block_on(async {
+            sender.send(init().await).expect("the caller waits");
+            std::future::pending::<()>().await;
+        });
+    });
+    receiver.recv().expect("the server starts")
+}
+
+/// Says this on a connection and nothing more; gives what came until the other side closed.
+fn exchange(addr: SocketAddr, input: &[u8]) -> Vec<u8> {
+    let mut stream = TcpStream::connect(addr).expect("the server listens");
+    stream.set_read_timeout(Some(TIMEOUT)).expect("a deadline");
+    // It may close before it has read everything.
+    let _ = stream.write_all(input).and_then(|()| stream.shutdown(Shutdown::Write));
+    let mut response = Vec::new();
+    if let Err(error) = stream.read_to_end(&mut response) {
+        let timed_out = matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut);
+        assert!(!timed_out, "the connection was not closed");
+    }
+    response
 }

@@ -10,9 +10,9 @@ use std::sync::{Condvar, Mutex, PoisonError};
 use std::time::Duration;
 
 use redis::TlsCertificates;
-use redis_hive::cli::dev::nodes;
 use redis_hive::cli::dev::nodes::{
-    HTTP_PORT, LocalHive, NodePart, PROXY_PORT, READ_PORT, REDIS_PORT, base_sidecar_args,
+    HTTP_PORT, LocalHive, LocalHiveOptions, LocalNode, NodePart, PROXY_PORT, READ_PORT, REDIS_PORT,
+    base_sidecar_args,
 };
 use redis_hive::cli::dev::process::ChildProcess;
 use serde_json::Value;
@@ -21,6 +21,7 @@ use crate::client::{Auth, ClientConfig};
 use crate::dns::{SERVICE, ServiceDns};
 use crate::prerequisites::{find_redis, skip};
 use crate::process::exe;
+use crate::redis_server::{info_value, is_linked_to};
 use crate::settings::forced_pool_mode;
 use crate::wait::TIMEOUT;
 use crate::{http, wait};
@@ -57,19 +58,19 @@ impl Agreement {
 pub struct HiveOptions {
     /// The credentials of all nodes and clients.
     pub auth: Auth,
-    nodes: nodes::LocalHiveOptions,
+    nodes: LocalHiveOptions,
 }
 
 impl Deref for HiveOptions {
-    type Target = nodes::LocalHiveOptions;
+    type Target = LocalHiveOptions;
 
-    fn deref(&self) -> &nodes::LocalHiveOptions {
+    fn deref(&self) -> &LocalHiveOptions {
         &self.nodes
     }
 }
 
 impl DerefMut for HiveOptions {
-    fn deref_mut(&mut self) -> &mut nodes::LocalHiveOptions {
+    fn deref_mut(&mut self) -> &mut LocalHiveOptions {
         &mut self.nodes
     }
 }
@@ -101,7 +102,7 @@ impl TestHive {
 
     /// No node yet.
     pub fn empty(configure: impl FnOnce(&mut HiveOptions)) -> Option<Self> {
-        let nodes = nodes::LocalHiveOptions::new(exe(), find_redis()?);
+        let nodes = LocalHiveOptions::new(exe(), find_redis()?);
         let mut options = HiveOptions { auth: Auth::None, nodes };
         configure(&mut options);
         let permit = Some(HivePermit::acquire());
@@ -126,7 +127,7 @@ impl TestHive {
 
     /// Another hive for the same test, without nodes. It takes no turn: tests would wait for each other.
     pub fn second_hive(&self) -> Self {
-        let nodes = nodes::LocalHiveOptions::new(exe(), self.options().redis_server.clone());
+        let nodes = LocalHiveOptions::new(exe(), self.options().redis_server.clone());
         Self::prepare(HiveOptions { auth: Auth::None, nodes }, None)
     }
 
@@ -173,7 +174,7 @@ impl TestHive {
 
     /// `/status` of a node, if it answers.
     pub fn status(&self, host: u8) -> Option<Value> {
-        fetch_status(self.ip(host))
+        fetch_status(self.ip(host), Duration::from_secs(5))
     }
 
     /// A string of a node's `/status`; empty if there is none.
@@ -185,10 +186,14 @@ impl TestHive {
 
     /// The nodes whose sidecar should be able to answer.
     pub fn running_hosts(&mut self) -> Vec<u8> {
-        let is_running = |n: &mut redis_hive::cli::dev::nodes::LocalNode| {
-            n.is_running(NodePart::Sidecar) && !n.is_frozen(NodePart::Sidecar)
+        self.hosts_running(NodePart::Sidecar)
+    }
+
+    fn hosts_running(&mut self, part: NodePart) -> Vec<u8> {
+        let host = |node: &mut LocalNode| {
+            (node.is_running(part) && !node.is_frozen(part)).then_some(node.host())
         };
-        self.nodes_mut().iter_mut().filter_map(|n| is_running(n).then_some(n.host())).collect()
+        self.nodes_mut().iter_mut().filter_map(host).collect()
     }
 
     /// What these hives agree on, if they do and the leader is one of them or `master` is.
@@ -263,12 +268,8 @@ impl TestHive {
     #[track_caller]
     pub fn wait_until_stable_for(&mut self, timeout: Duration) -> Agreement {
         let hosts = self.running_hosts();
-        let running = |n: &mut redis_hive::cli::dev::nodes::LocalNode| {
-            n.is_running(NodePart::Both) && !n.is_frozen(NodePart::Both)
-        };
-        let copies: Vec<u8> =
-            self.nodes_mut().iter_mut().filter_map(|n| running(n).then_some(n.host())).collect();
-        wait::within(&format!("{hosts:?} agree and {copies:?} are current"), timeout, || {
+        let copies = self.hosts_running(NodePart::Both);
+        wait::within(&format!("{hosts:?} agree and {copies:?} are in sync"), timeout, || {
             let agreed = self.agreement(&hosts)?;
             if hosts.contains(&agreed.master) != copies.contains(&agreed.master) {
                 return None;
@@ -294,12 +295,11 @@ impl TestHive {
     /// Whether the Redis itself says that it is this master or is connected to it.
     fn replicates(&self, host: u8, master: u8) -> bool {
         let Some(info) = self.full_info(host) else { return false };
-        let has_line = |line: &str| info.lines().any(|l| l.trim_end() == line);
         if host == master {
-            return has_line("role:master");
+            info_value(&info, "role") == Some("master")
+        } else {
+            is_linked_to(&info, self.ip(master))
         }
-        let link = format!("master_host:{}", self.ip(master));
-        has_line("role:slave") && has_line(&link) && has_line("master_link_status:up")
     }
 
     /// The write endpoint of a node.
@@ -355,9 +355,7 @@ impl TestHive {
 
     /// A field of `INFO` of a node's Redis.
     pub fn info_field(&self, host: u8, field: &str) -> Option<String> {
-        let found = self.full_info(host)?;
-        let found = found.lines().find_map(|l| l.strip_prefix(field)?.strip_prefix(':'))?;
-        Some(found.trim_end().to_owned())
+        info_value(&self.full_info(host)?, field).map(str::to_owned)
     }
 
     /// How many full copies each of these Redis servers has given away.
@@ -379,40 +377,6 @@ impl TestHive {
     }
 }
 
-/// With `HIVE_TEST_POOL_MODE=shared`, clients share connections, unless these arguments say otherwise. The released version
-/// has no such flag.
-pub fn choose_pool_mode(program: &Path, args: &mut Vec<String>) {
-    let Some(mode) = forced_pool_mode() else { return };
-    args.retain(|arg| !arg.starts_with("--pool-mode="));
-    if program == exe() && !args.iter().any(|arg| arg == "--pool-mode") {
-        args.push(format!("--pool-mode={mode}"));
-    }
-}
-
-/// The arguments with which sidecars find each other.
-fn discovery_args(dns: &ServiceDns) -> [String; 2] {
-    [format!("--service={SERVICE}"), format!("--dns-server={}", dns.addr())]
-}
-
-/// `/status` at an address, if it answers.
-pub fn fetch_status(ip: Ipv4Addr) -> Option<Value> {
-    let addr = SocketAddr::from((ip, HTTP_PORT));
-    // A dead sidecar refuses the connection at once.
-    let (code, body) = http::get(addr, "/status", Duration::from_secs(5)).ok()?;
-    if code == 200 { serde_json::from_str(&body).ok() } else { None }
-}
-
-/// The HTTP status code of a path; 0 if there is no answer.
-pub fn http_code(ip: Ipv4Addr, path: &str) -> u16 {
-    let addr = SocketAddr::from((ip, HTTP_PORT));
-    http::get(addr, path, Duration::from_secs(2)).map_or(0, |(code, _)| code)
-}
-
-/// A password for hives that have one.
-pub fn password_auth() -> Auth {
-    Auth::Password("correct-horse".into())
-}
-
 impl Deref for TestHive {
     type Target = LocalHive;
 
@@ -429,13 +393,13 @@ impl DerefMut for TestHive {
 
 impl Drop for TestHive {
     fn drop(&mut self) {
-        let panics = self.panics();
+        let panics = find_panics(self.dir());
         if std::thread::panicking() {
             for host in self.running_hosts() {
                 let status = self.status(host).map(|s| s.to_string());
                 eprintln!("---- status of {}: {}", self.ip(host), status.unwrap_or_default());
             }
-            for log in self.log_files() {
+            for log in log_files(self.dir()) {
                 eprintln!("---- end of {}\n{}", log.display(), log_tail(&log));
             }
         }
@@ -446,32 +410,58 @@ impl Drop for TestHive {
     }
 }
 
-impl TestHive {
-    /// All logs of all nodes, also those that a test made by itself.
-    fn log_files(&self) -> Vec<PathBuf> {
-        let list_dir = |dir: &Path| {
-            let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
-            entries.map(|e| e.path()).collect::<Vec<_>>()
-        };
-        let mut files = list_dir(self.dir());
-        files.extend(files.clone().iter().flat_map(|path| list_dir(path)));
-        files.retain(|path| path.extension().is_some_and(|e| e == "log"));
-        files.sort();
-        files
+/// With `HIVE_TEST_POOL_MODE=shared`, clients share connections, unless these arguments say otherwise. The released version
+/// has no such flag.
+pub fn choose_pool_mode(program: &Path, args: &mut Vec<String>) {
+    let Some(mode) = forced_pool_mode() else { return };
+    args.retain(|arg| !arg.starts_with("--pool-mode="));
+    if program == exe() && !args.iter().any(|arg| arg == "--pool-mode") {
+        args.push(format!("--pool-mode={mode}"));
     }
+}
 
-    /// What panicking sidecars had to say.
-    fn panics(&self) -> Vec<String> {
-        let mut found = Vec::new();
-        for log in self.log_files() {
-            let text = std::fs::read_to_string(&log).unwrap_or_default();
-            let mut lines = text.lines();
-            while let Some(line) = lines.by_ref().find(|l| l.contains("panicked at")) {
-                found.push(format!("{} {line} {}", log.display(), lines.next().unwrap_or("")));
-            }
+/// The arguments with which sidecars find each other.
+fn discovery_args(dns: &ServiceDns) -> [String; 2] {
+    [format!("--service={SERVICE}"), format!("--dns-server={}", dns.addr())]
+}
+
+/// `/status` at an address, if it answers.
+pub(crate) fn fetch_status(ip: Ipv4Addr, timeout: Duration) -> Option<Value> {
+    let addr = SocketAddr::from((ip, HTTP_PORT));
+    let (code, body) = http::get(addr, "/status", timeout).ok()?;
+    if code == 200 { serde_json::from_str(&body).ok() } else { None }
+}
+
+/// The HTTP status code of a path; 0 if there is no answer.
+pub fn http_code(ip: Ipv4Addr, path: &str) -> u16 {
+    let addr = SocketAddr::from((ip, HTTP_PORT));
+    http::get(addr, path, Duration::from_secs(2)).map_or(0, |(code, _)| code)
+}
+
+/// All logs of all nodes, also those that a test made by itself.
+fn log_files(dir: &Path) -> Vec<PathBuf> {
+    let list_dir = |dir: &Path| {
+        let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
+        entries.map(|e| e.path()).collect::<Vec<_>>()
+    };
+    let mut files = list_dir(dir);
+    files.extend(files.clone().iter().flat_map(|path| list_dir(path)));
+    files.retain(|path| path.extension().is_some_and(|e| e == "log"));
+    files.sort();
+    files
+}
+
+/// The messages of all panics in the logs below `dir`.
+pub(crate) fn find_panics(dir: &Path) -> Vec<String> {
+    let mut found = Vec::new();
+    for log in log_files(dir) {
+        let text = std::fs::read_to_string(&log).unwrap_or_default();
+        let mut lines = text.lines();
+        while let Some(line) = lines.by_ref().find(|line| line.contains("panicked at")) {
+            found.push(format!("{}: {line} {}", log.display(), lines.next().unwrap_or("")));
         }
-        found
     }
+    found
 }
 
 /// The last lines that tell something: neither stack frames nor fenced Redis servers that try
@@ -494,13 +484,13 @@ fn log_tail(log: &Path) -> String {
 const MAX_CONCURRENT_HIVES: usize = 3;
 
 /// The right to run a hive; waits for one of [`MAX_CONCURRENT_HIVES`].
-pub struct HivePermit;
+struct HivePermit;
 
 static RUNNING_HIVES: Mutex<usize> = Mutex::new(0);
 static PERMIT_RELEASED: Condvar = Condvar::new();
 
 impl HivePermit {
-    pub fn acquire() -> Self {
+    fn acquire() -> Self {
         let running = RUNNING_HIVES.lock().unwrap_or_else(PoisonError::into_inner);
         let is_full = |n: &mut usize| *n >= MAX_CONCURRENT_HIVES;
         *PERMIT_RELEASED.wait_while(running, is_full).unwrap_or_else(PoisonError::into_inner) += 1;

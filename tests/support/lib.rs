@@ -5,6 +5,7 @@ pub mod certificates;
 pub mod chaos;
 pub mod client;
 pub mod dns;
+pub mod fake_redis;
 pub mod files;
 pub mod fuzz_targets;
 pub mod hive;

@@ -42,7 +42,7 @@ impl RedisDriverHarness {
         let mut took = Vec::new();
         // Only the quickest counts, because the machine may be busy. The next heartbeat would come after 200 ms.
         while took.iter().all(|it| *it >= Duration::from_millis(150)) {
-            assert!(took.len() < 5, "its death is seen after {took:?}");
+            assert!(took.len() < 5, "the death of the server was noticed only after {took:?}");
             self.drain_inputs();
             self.expect_up("the run", |it| it.run_id == run_id).await;
             let killed = Instant::now();
@@ -74,13 +74,13 @@ impl RedisDriverHarness {
     ) -> T {
         let found = timeout(TIMEOUT, async {
             loop {
-                let input = self.inputs.recv().await.expect("the room is open");
+                let input = self.inputs.recv().await.expect("the driver runs");
                 if let Some(found) = pick(&input) {
                     return found;
                 }
             }
         });
-        found.await.unwrap_or_else(|_| panic!("it never told: {description}"))
+        found.await.unwrap_or_else(|_| panic!("the driver never reported: {description}"))
     }
 
     pub async fn expect_state(&mut self, expected: RedisState) {
@@ -114,7 +114,7 @@ impl RedisDriverHarness {
     }
 
     pub async fn expect_order_result(&mut self, id: u64) -> Result<ReplicationInfo, OrderError> {
-        self.expect("the order's end", |input| match input {
+        self.expect("the result of the order", |input| match input {
             Input::OrderDone { id: ended, result: outcome } if *ended == id => {
                 Some(outcome.clone())
             }
@@ -124,7 +124,7 @@ impl RedisDriverHarness {
     }
 
     pub async fn expect_probe_result(&mut self, target: RedisAddr) -> RedisState {
-        self.expect("the probe's end", |input| match input {
+        self.expect("the result of the probe", |input| match input {
             Input::ProbeResult { addr, state } if *addr == target => Some(*state),
             _ => None,
         })
@@ -139,9 +139,9 @@ impl RedisDriverHarness {
         let mut status = self.redis.status();
         let found = timeout(TIMEOUT, status.wait_for(predicate)).await;
         let Ok(found) = found else {
-            panic!("it never knew: {description}; it knows {:?}", self.redis.status().borrow());
+            panic!("no status with {description}; it is {:?}", self.redis.status().borrow());
         };
-        found.expect("open").clone()
+        found.expect("the driver runs").clone()
     }
 
     /// Drops all messages so far.
@@ -161,8 +161,8 @@ pub async fn assert_alive_when_full(mut driver: RedisDriverHarness, server: &Red
     driver.expect_watched("the master", is_up).await;
 
     let mut client = server.client();
-    send(&mut client, &["CONFIG", "SET", "maxclients", "1"]).expect("it is taken");
-    wait::until_async("both have seen it", async || {
+    send(&mut client, &["CONFIG", "SET", "maxclients", "1"]).expect("the limit is set");
+    wait::until_async("the driver sees the new limit", async || {
         let status = driver.redis.status();
         let status = status.borrow();
         let full = |counts: Option<RedisClientCounts>| {
@@ -172,10 +172,11 @@ pub async fn assert_alive_when_full(mut driver: RedisDriverHarness, server: &Red
     })
     .await;
     driver.drain_inputs();
-    send(&mut client, &["CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes"]).expect("they end");
+    send(&mut client, &["CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes"])
+        .expect("the connections are closed");
     let (mut own, mut watched) = (0, 0);
     while own < 10 || watched < 10 {
-        let state = driver.expect("a view", |input| match input {
+        let state = driver.expect("a state", |input| match input {
             Input::LocalRedis(state) => Some((*state, true)),
             Input::WatchedMaster { state, .. } => Some((*state, false)),
             _ => None,
@@ -190,115 +191,10 @@ pub async fn assert_alive_when_full(mut driver: RedisDriverHarness, server: &Red
     let status = driver.expect_status("the reason", |it| !it.problems.is_empty()).await;
     assert!(status.problems[0].contains("accepts no further connections"), "{status:?}");
 
-    send(&mut client, &["CONFIG", "SET", "maxclients", "100"]).expect("it is taken");
+    send(&mut client, &["CONFIG", "SET", "maxclients", "100"]).expect("the limit is set");
     driver.expect_up("the same run", |it| it.run_id == run_id).await;
     wait::until_async("nothing is wrong", async || {
         driver.redis.status().borrow().problems.is_empty()
     })
     .await;
-}
-
-/// A server that sends the same answer to every client.
-pub struct CannedServer;
-
-impl CannedServer {
-    pub fn replying(reply: &'static [u8]) -> RedisAddr {
-        let addr = unused_address();
-        let listener = TcpListener::bind((addr.ip, addr.port)).expect("a free address");
-        std::thread::spawn(move || {
-            for mut stream in listener.incoming().flatten() {
-                std::thread::spawn(move || {
-                    let mut received = [0; 512];
-                    while let Ok(count @ 1..) = stream.read(&mut received) {
-                        // A client may send several commands at once, each of them an array.
-                        let commands =
-                            received[..count].iter().filter(|byte| **byte == b'*').count();
-                        if stream.write_all(&reply.repeat(commands.max(1))).is_err() {
-                            return;
-                        }
-                    }
-                });
-            }
-        });
-        addr
-    }
-}
-
-/// A server that sends this to every client without a request and closes, as Redis does when it
-/// refuses connections.
-pub fn start_refusing_server(reply: &'static [u8]) -> RedisAddr {
-    let addr = unused_address();
-    let listener = TcpListener::bind((addr.ip, addr.port)).expect("a free address");
-    std::thread::spawn(move || {
-        for mut stream in listener.incoming().flatten() {
-            // A client that has already disconnected tries again.
-            let _ = stream.write_all(reply);
-        }
-    });
-    addr
-}
-
-/// A relay before a server that stops the server right before it passes on the first order.
-pub struct FreezingRelay {
-    /// Where it listens.
-    pub addr: RedisAddr,
-    triggered: std::sync::Mutex<Option<tokio::sync::oneshot::Receiver<()>>>,
-}
-
-impl FreezingRelay {
-    pub fn in_front_of(server: &RedisServer) -> FreezingRelay {
-        let addr = unused_address();
-        let listener = TcpListener::bind((addr.ip, addr.port)).expect("a free address");
-        let (target, freezer) = (server.addr, server.freeze_handle());
-        let (sender, triggered) = tokio::sync::oneshot::channel();
-        let trigger = std::sync::Arc::new(std::sync::Mutex::new(Some((freezer, sender))));
-        std::thread::spawn(move || {
-            for client in listener.incoming().flatten() {
-                let server = std::net::TcpStream::connect((target.ip, target.port));
-                let Ok(server) = server else { continue };
-                client.set_nodelay(true).expect("a live socket");
-                server.set_nodelay(true).expect("a live socket");
-                let (mut from_server, mut to_client) =
-                    (server.try_clone().expect("a clone"), client.try_clone().expect("a clone"));
-                std::thread::spawn(move || std::io::copy(&mut from_server, &mut to_client));
-                let trigger = trigger.clone();
-                std::thread::spawn(move || forward_and_freeze(client, server, &trigger));
-            }
-        });
-        FreezingRelay { addr, triggered: std::sync::Mutex::new(Some(triggered)) }
-    }
-
-    pub async fn wait_until_frozen(&self, _server: &RedisServer) {
-        let triggered = self.triggered.lock().expect("one test").take().expect("asked once");
-        timeout(TIMEOUT, triggered).await.expect("in time").expect("the relay saw an order");
-    }
-}
-
-type FreezeTrigger =
-    std::sync::Mutex<Option<(redis_server::FreezeHandle, tokio::sync::oneshot::Sender<()>)>>;
-
-pub fn forward_and_freeze(
-    mut client: std::net::TcpStream,
-    mut server: std::net::TcpStream,
-    trigger: &FreezeTrigger,
-) {
-    let mut bytes = [0; 4096];
-    loop {
-        let Ok(count) = client.read(&mut bytes) else { return };
-        if count == 0 {
-            return;
-        }
-        let received = &bytes[..count];
-        let is_order = received.windows(9).any(|window| window == b"REPLICAOF");
-        let fired = if is_order { trigger.lock().expect("no panic").take() } else { None };
-        if let Some((freezer, _)) = &fired {
-            freezer.freeze();
-        }
-        if server.write_all(received).is_err() {
-            return;
-        }
-        if let Some((_, triggered)) = fired {
-            let _ = triggered.send(());
-        }
-    }
 }

@@ -9,8 +9,7 @@ use std::time::Duration;
 
 use hive_election::{RedisAddr, ReplicationInfo};
 use hive_redis::RedisInfo;
-/// The flags with which every Redis of a hive starts.
-pub use redis_hive::cli::dev::nodes::BOOT_FENCE as BOOT_FLAGS;
+use redis_hive::cli::dev::nodes::BOOT_FENCE;
 use rustix::process::Signal;
 
 use crate::files::{TempDir, temp_dir};
@@ -22,10 +21,10 @@ use crate::wait::TIMEOUT;
 /// The port of every test server.
 pub const PORT: u16 = 6379;
 
-/// [`BOOT_FLAGS`] without `--replica-serve-stale-data no` on 6.2, where it costs replicas of a fenced
+/// [`BOOT_FENCE`] without `--replica-serve-stale-data no` on 6.2, where it costs replicas of a fenced
 /// server their backlog.
 pub fn boot_flags(binary: &Path) -> Vec<&'static str> {
-    let mut flags = BOOT_FLAGS.to_vec();
+    let mut flags = BOOT_FENCE.to_vec();
     if binary.ends_with("redis-6.2") {
         flags.drain(3..5);
     }
@@ -35,19 +34,19 @@ pub fn boot_flags(binary: &Path) -> Vec<&'static str> {
 /// Makes one test of each of these functions for each server; they take the path of its binary.
 #[macro_export]
 macro_rules! on_every_server {
-    ($($claim:ident),* $(,)?) => {
-        $crate::on_every_server!(@server redis_6_2, "redis-6.2", $($claim),*);
-        $crate::on_every_server!(@server redis_system, "redis-system", $($claim),*);
-        $crate::on_every_server!(@server redis_8_8, "redis-8.8", $($claim),*);
-        $crate::on_every_server!(@server valkey_9_1, "valkey-9.1", $($claim),*);
+    ($($test:ident),* $(,)?) => {
+        $crate::on_every_server!(@server redis_6_2, "redis-6.2", $($test),*);
+        $crate::on_every_server!(@server redis_system, "redis-system", $($test),*);
+        $crate::on_every_server!(@server redis_8_8, "redis-8.8", $($test),*);
+        $crate::on_every_server!(@server valkey_9_1, "valkey-9.1", $($test),*);
     };
-    (@server $module:ident, $name:literal, $($claim:ident),*) => {
+    (@server $module:ident, $name:literal, $($test:ident),*) => {
         mod $module {
             $(
                 #[test]
-                fn $claim() {
+                fn $test() {
                     if let Some(binary) = $crate::prerequisites::find_server($name) {
-                        super::$claim(&binary);
+                        super::$test(&binary);
                     }
                 }
             )*
@@ -68,21 +67,6 @@ pub struct RedisServer {
     socket: Option<PathBuf>,
     /// Where it listens.
     pub addr: RedisAddr,
-}
-
-/// A loopback address that no other server of this machine's tests has.
-pub fn unused_address() -> RedisAddr {
-    static NEXT: AtomicU32 = AtomicU32::new(0);
-    let process = std::process::id();
-    loop {
-        // Without nextest, one process runs all tests of a binary, and they need more than 254 addresses.
-        let number = NEXT.fetch_add(1, Ordering::Relaxed);
-        let parts = [127, 1 + process % 250, process / 250 + number / 254, 1 + number % 254];
-        let ip = Ipv4Addr::from(parts.map(|part| part as u8));
-        if TcpListener::bind((ip, PORT)).is_ok() {
-            return RedisAddr::new(ip.into(), PORT);
-        }
-    }
 }
 
 impl RedisServer {
@@ -124,36 +108,12 @@ impl RedisServer {
     pub fn on_localhost(binary: &Path, flags: &[&str]) -> RedisServer {
         let [port] = free_ports();
         let flags = flags.iter().map(|flag| (*flag).to_owned()).collect();
-        RedisServer::launch(
-            binary,
-            RedisAddr::new(Ipv4Addr::LOCALHOST.into(), port),
-            flags,
-            None,
-            false,
-        )
+        let addr = RedisAddr::new(Ipv4Addr::LOCALHOST.into(), port);
+        RedisServer::launch(binary, addr, flags, None, false)
     }
 
     pub fn socket_addr(&self) -> SocketAddr {
         (self.addr.ip, self.addr.port).into()
-    }
-
-    fn launch(
-        binary: &Path,
-        addr: RedisAddr,
-        mut flags: Vec<String>,
-        password: Option<String>,
-        tls: bool,
-    ) -> RedisServer {
-        let dir = temp_dir();
-        let socket = tls.then(|| dir.join("socket"));
-        if let Some(socket) = &socket {
-            flags.extend(["--unixsocket".to_owned(), socket.to_string_lossy().into_owned()]);
-        }
-        let child = spawn_server(binary, addr, &dir, &flags);
-        let binary = binary.to_owned();
-        let server = RedisServer { binary, child, dir, flags, password, socket, addr };
-        server.wait_until_up();
-        server
     }
 
     /// Kills the server and waits until it is gone.
@@ -163,7 +123,7 @@ impl RedisServer {
 
     /// Starts it anew, on the same address, with the same flags and without what was on its disk.
     pub fn restart(&mut self) {
-        for entry in std::fs::read_dir(&self.dir).expect("its folder").flatten() {
+        for entry in std::fs::read_dir(&self.dir).expect("the directory of the server").flatten() {
             if entry.path().extension().is_some_and(|extension| extension == "rdb") {
                 std::fs::remove_file(entry.path()).expect("a file of the server");
             }
@@ -190,7 +150,7 @@ impl RedisServer {
     /// Opens a connection of its own.
     pub fn client(&self) -> redis::Connection {
         let client = self.redis_client();
-        let connection = wait::until("the server takes a connection", || {
+        let connection = wait::until("the server accepts a connection", || {
             client.get_connection_with_timeout(Duration::from_secs(5)).ok()
         });
         connection.set_read_timeout(Some(Duration::from_secs(10))).expect("a timeout");
@@ -209,32 +169,23 @@ impl RedisServer {
 
     /// The word an error begins with.
     pub fn error_code(&self, args: &[&str]) -> String {
-        let error = self.try_query(args).expect_err("it is refused");
+        let error = self.try_query(args).expect_err("the server refuses the command");
         error.code().unwrap_or_default().to_owned()
     }
 
-    /// The text of `INFO`.
+    /// The reply to a plain `INFO`.
     pub fn info(&self) -> String {
-        match self.query(&["INFO"]) {
-            redis::Value::BulkString(bytes) => String::from_utf8(bytes).expect("text"),
-            other => panic!("INFO answered {other:?}"),
-        }
+        self.query_text(&["INFO"])
     }
 
-    /// One field of `INFO`; empty if it is not there.
+    /// One field of `INFO`, or an empty string if there is no such field.
     pub fn info_field(&self, name: &str) -> String {
-        let info = self.info();
-        let found = info.lines().find_map(|line| line.strip_prefix(&format!("{name}:")));
-        found.unwrap_or_default().trim_end().to_owned()
+        info_value(&self.info(), name).unwrap_or_default().to_owned()
     }
 
-    /// One field of a section of `INFO`; empty if it is not there.
+    /// Like [`Self::info_field`], for a section that a plain `INFO` omits.
     pub fn section_field(&self, section: &str, name: &str) -> String {
-        let info = self.query(&["INFO", section]);
-        let redis::Value::BulkString(bytes) = info else { panic!("INFO answered {info:?}") };
-        let text = String::from_utf8_lossy(&bytes).into_owned();
-        let found = text.lines().find_map(|line| line.strip_prefix(&format!("{name}:")));
-        found.unwrap_or_default().trim_end().to_owned()
+        info_value(&self.query_text(&["INFO", section]), name).unwrap_or_default().to_owned()
     }
 
     /// Reads its copy state.
@@ -251,12 +202,34 @@ impl RedisServer {
 
     /// Waits until it has all that `master` has.
     pub fn wait_for_sync_with(&self, master: &RedisServer) {
-        wait::until("the copy is whole", || {
+        wait::until("the replica has caught up", || {
             self.replication_info().offset == master.replication_info().offset
         });
     }
 
-    /// How tests reach it.
+    fn launch(
+        binary: &Path,
+        addr: RedisAddr,
+        mut flags: Vec<String>,
+        password: Option<String>,
+        tls: bool,
+    ) -> RedisServer {
+        let dir = temp_dir();
+        let socket = tls.then(|| dir.join("socket"));
+        if let Some(socket) = &socket {
+            flags.extend(["--unixsocket".to_owned(), socket.to_string_lossy().into_owned()]);
+        }
+        let child = spawn_server(binary, addr, &dir, &flags);
+        let binary = binary.to_owned();
+        let server = RedisServer { binary, child, dir, flags, password, socket, addr };
+        server.wait_until_up();
+        server
+    }
+
+    fn query_text(&self, args: &[&str]) -> String {
+        redis::from_redis_value(self.query(args)).expect("the reply is text")
+    }
+
     fn redis_client(&self) -> redis::Client {
         let auth = self.password.as_ref().map_or(String::new(), |it| format!(":{it}@"));
         let url = match &self.socket {
@@ -269,13 +242,29 @@ impl RedisServer {
     fn wait_until_up(&self) {
         wait::until("the server answers", || {
             let connection = self.redis_client().get_connection_with_timeout(TIMEOUT);
-            let info = connection.and_then(|mut connection| send(&mut connection, &["INFO"]));
-            // A server that demands a password which this value does not know is up too.
-            let denied = |error: &redis::RedisError| error.code() == Some("NOAUTH");
-            let info =
-                info.map(drop).or_else(|error| if denied(&error) { Ok(()) } else { Err(error) });
-            info.map_err(|_| std::fs::read_to_string(self.dir.join("log")).unwrap_or_default())
+            match connection.and_then(|mut connection| send(&mut connection, &["INFO"])) {
+                // A server that demands a password which the test has not given us is up too.
+                Err(error) if error.code() != Some("NOAUTH") => {
+                    Err(std::fs::read_to_string(self.dir.join("log")).unwrap_or_default())
+                }
+                _ => Ok(()),
+            }
         });
+    }
+}
+
+/// A loopback address that no other server of this machine's tests has.
+pub fn unused_address() -> RedisAddr {
+    static NEXT: AtomicU32 = AtomicU32::new(0);
+    let process = std::process::id();
+    loop {
+        // Without nextest, one process runs all tests of a binary, and they need more than 254 addresses.
+        let number = NEXT.fetch_add(1, Ordering::Relaxed);
+        let parts = [127, 1 + process % 250, process / 250 + number / 254, 1 + number % 254];
+        let ip = Ipv4Addr::from(parts.map(|part| part as u8));
+        if TcpListener::bind((ip, PORT)).is_ok() {
+            return RedisAddr::new(ip.into(), PORT);
+        }
     }
 }
 
@@ -286,7 +275,8 @@ pub fn slow_down_full_sync(master: &RedisServer, replica: &RedisServer) {
     let big = "x".repeat(200_000);
     let mut client = master.client();
     for key in 0..100 {
-        send(&mut client, &["SET", &format!("big{key}"), &big]).expect("a master takes it");
+        send(&mut client, &["SET", &format!("big{key}"), &big])
+            .expect("the master accepts the write");
     }
     // Microseconds a key.
     replica.query(&["CONFIG", "SET", "key-load-delay", "10000"]);
@@ -300,11 +290,27 @@ impl FreezeHandle {
     pub fn freeze(&self) {
         send_signal(self.0, Signal::STOP);
         let stat = format!("/proc/{}/stat", self.0);
-        wait::until("the server is stopped", || {
+        wait::until("the server is frozen", || {
             let stat = std::fs::read_to_string(&stat).unwrap_or_default();
             stat.rsplit(") ").next().is_some_and(|rest| rest.starts_with('T'))
         });
     }
+}
+
+/// Sends one command on this connection.
+pub fn send(connection: &mut redis::Connection, args: &[&str]) -> redis::RedisResult<redis::Value> {
+    redis::Cmd::new().arg(args).query(connection)
+}
+
+/// The value of the field `name` in a reply to `INFO`.
+pub fn info_value<'a>(info: &'a str, name: &str) -> Option<&'a str> {
+    info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).map(str::trim_end)
+}
+
+/// Whether a reply to `INFO` is that of a replica whose link to the master at `master` is up.
+pub fn is_linked_to(info: &str, master: Ipv4Addr) -> bool {
+    info_value(info, "master_host") == Some(&master.to_string())
+        && info_value(info, "master_link_status") == Some("up")
 }
 
 fn spawn_server(binary: &Path, addr: RedisAddr, dir: &Path, flags: &[String]) -> ChildGuard {
@@ -319,13 +325,4 @@ fn spawn_server(binary: &Path, addr: RedisAddr, dir: &Path, flags: &[String]) ->
         .stdout(log)
         .stderr(Stdio::null());
     ChildGuard::spawn(&mut command)
-}
-
-/// Sends one command on this connection.
-pub fn send(connection: &mut redis::Connection, args: &[&str]) -> redis::RedisResult<redis::Value> {
-    let mut command = redis::Cmd::new();
-    for arg in args {
-        command.arg(arg);
-    }
-    command.query(connection)
 }

@@ -333,7 +333,8 @@ pub fn assert_requests(
 
 /// Panics unless the last of these `count` ends is `end`.
 fn assert_run_end((count, end): (u64, usize), mut ends: impl Iterator<Item = usize>) {
-    let last = (count as usize).checked_sub(1).map(|last| ends.nth(last).expect("so many"));
+    let last =
+        (count as usize).checked_sub(1).map(|last| ends.nth(last).expect("that many were parsed"));
     assert_eq!(last.unwrap_or(0), end);
 }
 
@@ -442,7 +443,7 @@ fn feed_scanner<S: Scanner>(
             return StopReason::Incomplete(in_body);
         }
     }
-    unreachable!("there are pieces")
+    unreachable!("there is at least one chunk")
 }
 
 /// How many of the next `bytes` can be skipped: those of the body, with its line end only if that

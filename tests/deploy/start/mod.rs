@@ -10,7 +10,7 @@ use std::path::Path;
 
 use container::{FakeContainer, PASSWORD, for_each_server};
 use hive_test_support::prerequisites::find_server;
-use hive_test_support::redis_server::BOOT_FLAGS;
+use redis_hive::cli::dev::nodes::BOOT_FENCE;
 
 const NEXT_PASSWORD: &str = "the-one-after";
 /// What somebody might write who does not know of the fence.
@@ -30,7 +30,7 @@ fn no_setting_undoes_the_boot_fence() {
                 && role_text.contains("int(1)"),
             "{role_text}"
         );
-        let [_, ip, port, settings @ ..] = BOOT_FLAGS;
+        let [_, ip, port, settings @ ..] = BOOT_FENCE;
         assert_eq!((ip, port), ("127.0.0.1", "1"));
         for pair in settings.chunks(2) {
             let setting = pair[0].trim_start_matches("--");

@@ -9,7 +9,8 @@ use hive_test_support::certificates::{
 use hive_test_support::files::SecretMount;
 use hive_test_support::prerequisites::installed_servers;
 use hive_test_support::process;
-use hive_test_support::redis_server::{BOOT_FLAGS, PORT, RedisServer, send};
+use hive_test_support::redis_server::{PORT, RedisServer, send};
+use redis_hive::cli::dev::nodes::BOOT_FENCE;
 
 use crate::access::acl::documented_rights;
 use crate::access::system_redis;
@@ -215,7 +216,7 @@ fn a_server_without_tls_is_reported() {
     let Some(binary) = system_redis() else { return };
     let authority = CertificateAuthority::new("test CA");
     let mount = SecretMount::new(&cert_file_contents(&authority.pem, &authority.identity(&[])));
-    let server = RedisServer::start(&binary, &BOOT_FLAGS);
+    let server = RedisServer::start(&binary, &BOOT_FENCE);
     let report = run_check(&server, &tls_flags(mount.dir()));
     assert!(report.contains("`--redis-tls` is set and the port does not use TLS"), "{report}");
 }

@@ -5,17 +5,19 @@ use std::time::Duration;
 use hive_election::{OrderError, RedisOrder, RedisState, Target};
 use hive_redis::client::RedisAccess;
 use hive_redis::{BootFenceState, RedisSettings};
+use hive_test_support::fake_redis::start_canned_server;
 use hive_test_support::prerequisites::installed_servers;
-use hive_test_support::redis_driver::{CannedServer, RedisDriverHarness};
-use hive_test_support::redis_server::{BOOT_FLAGS, RedisServer};
+use hive_test_support::redis_driver::RedisDriverHarness;
+use hive_test_support::redis_server::RedisServer;
 use hive_test_support::settings::redis_settings;
 use hive_test_support::wait;
+use redis_hive::cli::dev::nodes::BOOT_FENCE;
 use secrecy::SecretString;
 
 use crate::driver::system_redis;
 
 pub fn server_with_password(binary: &std::path::Path) -> RedisServer {
-    let flags = [&BOOT_FLAGS[..], &["--requirepass", "sesame"]].concat();
+    let flags = [&BOOT_FENCE[..], &["--requirepass", "sesame"]].concat();
     RedisServer::start_with_password(binary, &flags, Some("sesame"))
 }
 
@@ -56,7 +58,7 @@ async fn a_wrong_password_is_told_and_the_right_one_is_used_for_replication() {
 /// As Redis answers where `rename-command` has taken `AUTH` away.
 #[tokio::test]
 async fn errors_that_quote_the_password_are_not_reported() {
-    let fake_server = CannedServer::replying(
+    let fake_server = start_canned_server(
         b"-ERR unknown command 'AUTH', with args beginning with: 'hive' 'sesame' \r\n",
     );
     let password = Some(SecretString::from("sesame".to_owned()));
@@ -161,9 +163,9 @@ async fn a_sidecar_that_restarts_beside_a_new_master_does_not_miss_the_boot_fenc
 async fn what_is_no_usable_redis_is_reported_with_a_reason() {
     let Some(binary) = system_redis() else { return };
     let node = RedisServer::start(&binary, &["--cluster-enabled", "yes", "--save", ""]);
-    let http = CannedServer::replying(b"HTTP/1.1 400 Bad Request\r\n\r\n");
-    let old = CannedServer::replying(b"$22\r\nredis_version:6.0.16\r\n\r\n");
-    let endless = CannedServer::replying(b"+");
+    let http = start_canned_server(b"HTTP/1.1 400 Bad Request\r\n\r\n");
+    let old = start_canned_server(b"$22\r\nredis_version:6.0.16\r\n\r\n");
+    let endless = start_canned_server(b"+");
     for (addr, expected) in [(node.addr, "Cluster"), (http, "no Redis"), (old, "too old")] {
         let mut driver = RedisDriverHarness::for_addr(addr);
         driver.expect_state(RedisState::Unusable).await;

@@ -4,7 +4,8 @@ use hive_election::Target;
 use hive_redis::LocalRedisStatus;
 use hive_status::problem::Code;
 use hive_test_support::redis_driver::RedisDriverHarness;
-use hive_test_support::redis_server::{BOOT_FLAGS, RedisServer};
+use hive_test_support::redis_server::RedisServer;
+use redis_hive::cli::dev::nodes::BOOT_FENCE;
 
 use crate::driver::system_redis;
 
@@ -16,7 +17,7 @@ fn has_warning(redis_status: &LocalRedisStatus, code: Code) -> bool {
 #[tokio::test]
 async fn a_corrected_setting_is_no_problem_any_more() {
     let Some(binary) = system_redis() else { return };
-    let server = RedisServer::start(&binary, &[&BOOT_FLAGS[..], &["--save", "3600 1"]].concat());
+    let server = RedisServer::start(&binary, &[&BOOT_FENCE[..], &["--save", "3600 1"]].concat());
     let driver = RedisDriverHarness::for_addr(server.addr);
     let found = driver
         .expect_status("it saves to disk", |redis_status| {

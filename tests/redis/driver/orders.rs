@@ -5,8 +5,9 @@ use std::time::{Duration, Instant};
 
 use hive_election::{HexId, Master, OrderError, RedisOrder, RedisRole, RedisState, Target};
 use hive_redis::RedisSettings;
+use hive_test_support::fake_redis::FreezingRelay;
 use hive_test_support::prerequisites::installed_servers;
-use hive_test_support::redis_driver::{FreezingRelay, RedisDriverHarness};
+use hive_test_support::redis_driver::RedisDriverHarness;
 use hive_test_support::redis_server::{RedisServer, send, unused_address};
 use hive_test_support::settings::redis_settings;
 use hive_test_support::wait;
@@ -97,7 +98,7 @@ async fn a_superseded_or_unanswered_promotion_never_has_effect() {
         let mut client = server.client();
         driver.redis.send_order(1, Target::Local, run_id, PROMOTE);
         // The relay has let the question through and stopped the server before the order.
-        relay.wait_until_frozen(&server).await;
+        relay.wait_until_frozen().await;
         if superseded {
             driver.redis.send_order(2, Target::Local, run_id, RedisOrder::Detach);
             assert_eq!(driver.expect_order_result(2).await, Err(OrderError::Silent));

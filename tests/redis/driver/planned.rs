@@ -7,8 +7,9 @@ use hive_election::{
     HexId, Input, OrderError, RedisAddr, RedisOrder, RedisRole, RedisState, RunId, Target,
 };
 use hive_redis::RedisSettings;
+use hive_test_support::fake_redis::FreezingRelay;
 use hive_test_support::prerequisites::installed_servers;
-use hive_test_support::redis_driver::{FreezingRelay, RedisDriverHarness};
+use hive_test_support::redis_driver::RedisDriverHarness;
 use hive_test_support::redis_server::{RedisServer, send, unused_address};
 use hive_test_support::settings::redis_settings;
 use hive_test_support::{redis_server, wait};
@@ -63,7 +64,7 @@ async fn an_order_whose_master_is_no_longer_watched_has_failed_and_is_undone() {
     driver.redis.watch(Some(master));
     driver.expect_watched("the server", is_up).await;
     driver.redis.send_order(1, Target::Watched, run_id, PROMOTE);
-    relay.wait_until_frozen(&server).await;
+    relay.wait_until_frozen().await;
     driver.redis.watch(None);
     assert_eq!(driver.expect_order_result(1).await, Err(OrderError::Gone));
     server.thaw();
@@ -106,7 +107,7 @@ async fn a_promotion_superseded_by_a_pause_is_undone() {
     let mut driver = RedisDriverHarness::for_addr(relay.addr);
     let run_id = driver.expect_up("the server", |_| true).await.run_id;
     driver.redis.send_order(1, Target::Local, run_id, PROMOTE);
-    relay.wait_until_frozen(&server).await;
+    relay.wait_until_frozen().await;
     driver.redis.send_order(2, Target::Local, run_id, RedisOrder::PauseWrites { ms: 10 });
     driver.expect_state(RedisState::Silent).await;
     server.thaw();

@@ -3,9 +3,8 @@
 use hive_election::{Input, RedisState};
 use hive_redis::RedisSettings;
 use hive_redis::client::RedisAccess;
-use hive_test_support::redis_driver::{
-    CannedServer, RedisDriverHarness, assert_alive_when_full, start_refusing_server,
-};
+use hive_test_support::fake_redis::{start_canned_server, start_refusing_server};
+use hive_test_support::redis_driver::{RedisDriverHarness, assert_alive_when_full};
 use hive_test_support::redis_server::RedisServer;
 use hive_test_support::settings::redis_settings;
 use secrecy::SecretString;
@@ -31,7 +30,7 @@ async fn the_first_error_on_a_connection_says_what_is_the_matter() {
         (PROTECTED_MODE_ERROR, RedisState::Unusable, "protected mode"),
     ];
     let answering =
-        answering.map(|(reply, state, message)| (CannedServer::replying(reply), state, message));
+        answering.map(|(reply, state, message)| (start_canned_server(reply), state, message));
     let refusing = [
         (MAX_CLIENTS_ERROR, RedisState::Busy, "maxclients"),
         (PROTECTED_MODE_ERROR, RedisState::Unusable, "protected mode"),

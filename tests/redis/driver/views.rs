@@ -6,7 +6,8 @@ use hive_election::{
     HexId, Input, Master, OrderError, RedisOrder, RedisRole, RedisState, ReplicationInfo, Target,
 };
 use hive_redis::RedisSettings;
-use hive_test_support::redis_driver::{CannedServer, RedisDriverHarness};
+use hive_test_support::fake_redis::start_canned_server;
+use hive_test_support::redis_driver::RedisDriverHarness;
 use hive_test_support::redis_server;
 use hive_test_support::redis_server::{RedisServer, send, unused_address};
 use hive_test_support::settings::redis_settings;
@@ -181,7 +182,7 @@ async fn probes_tell_what_is_at_an_address() {
     assert_eq!(driver.expect_probe_result(frozen.addr).await, RedisState::Silent);
     assert!(sent_at.elapsed() < Duration::from_millis(900), "{:?}", sent_at.elapsed());
 
-    let fake_server = CannedServer::replying(b"HTTP/1.1 400 Bad Request\r\n\r\n");
+    let fake_server = start_canned_server(b"HTTP/1.1 400 Bad Request\r\n\r\n");
     driver.redis.probe(fake_server);
     assert_eq!(driver.expect_probe_result(fake_server).await, RedisState::Unusable);
 

@@ -5,9 +5,10 @@ use std::time::Duration;
 use hive_election::{HexId, Input, NodeId, RedisAddr, RedisOrder, RedisState, Target};
 use hive_redis::RedisSettings;
 use hive_test_support::redis_driver::RedisDriverHarness;
-use hive_test_support::redis_server::{BOOT_FLAGS, RedisServer, send};
+use hive_test_support::redis_server::{RedisServer, send};
 use hive_test_support::settings::redis_settings;
 use hive_test_support::wait;
+use redis_hive::cli::dev::nodes::BOOT_FENCE;
 
 use super::{is_up, master_of, system_redis};
 
@@ -65,7 +66,7 @@ async fn a_desired_setting_waits_for_its_run_and_the_newest_counts() {
 #[tokio::test]
 async fn a_refused_number_is_a_warning() {
     let Some(binary) = system_redis() else { return };
-    let flags = [&BOOT_FLAGS[..], &["--rename-command", "CONFIG", "NOCONFIG"]].concat();
+    let flags = [&BOOT_FENCE[..], &["--rename-command", "CONFIG", "NOCONFIG"]].concat();
     let server = RedisServer::start(&binary, &flags);
     let mut driver = RedisDriverHarness::for_addr(server.addr);
     let run_id = driver.expect_up("the server", |_| true).await.run_id;

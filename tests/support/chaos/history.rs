@@ -7,13 +7,18 @@ use std::time::{Duration, Instant};
 
 use redis::{Connection, RedisResult};
 
+use super::lock;
 use super::registers::RegisterHistory;
-use super::workload::write_key;
 
-/// Microseconds since the start of the run, on the monotonic clock.
-pub fn now_us() -> u64 {
-    static ORIGIN: OnceLock<Instant> = OnceLock::new();
-    ORIGIN.get_or_init(Instant::now).elapsed().as_micros() as u64
+/// What was acknowledged this shortly before a crash may not have been copied yet, microseconds.
+const REPLICATION_LAG_US: u64 = 500_000;
+
+/// Two sides that found each other again take so long to settle who goes on, microseconds.
+const SPLIT_BRAIN_GRACE_US: u64 = 1_000_000;
+
+/// The key of a write.
+pub(super) fn write_key(writer: u8, number: u32) -> String {
+    format!("w{writer}:{number}")
 }
 
 /// An acknowledged write.
@@ -40,9 +45,6 @@ pub struct CounterRegression {
     pub read: bool,
 }
 
-/// What was acknowledged this shortly before a crash may not have been copied yet, microseconds.
-const REPLICATION_LAG_US: u64 = 500_000;
-
 impl CounterRegression {
     fn describe(&self) -> String {
         let verb = if self.read { "read" } else { "counted up to" };
@@ -53,9 +55,6 @@ impl CounterRegression {
         )
     }
 }
-
-/// Two sides that found each other again take so long to settle who goes on, microseconds.
-const SPLIT_BRAIN_GRACE_US: u64 = 1_000_000;
 
 /// Something that was done to the hive.
 #[derive(Clone, Debug)]
@@ -190,11 +189,9 @@ impl ClientHistory {
     /// What was counted since this was asked last.
     pub fn take_observations(&self) -> Observations {
         let mut observations = lock(&self.observations);
-        let taken = observations.popped.clone();
-        std::mem::replace(
-            &mut *observations,
-            Observations { popped: taken, ..Observations::default() },
-        )
+        // An element must not be popped again in a later step either.
+        let popped = observations.popped.clone();
+        std::mem::replace(&mut *observations, Observations { popped, ..Observations::default() })
     }
 
     /// How many writes were acknowledged so far.
@@ -317,7 +314,7 @@ pub fn find_cause(faults: &[FaultRecord], at: u64, by: u8) -> Option<&FaultRecor
 
 /// One line for every fault that lost something: how much, who had executed it, and when it had
 /// been acknowledged, in milliseconds after the fault began.
-pub fn describe(lost: &[(u8, AckedWrite)], faults: &[FaultRecord]) -> Vec<String> {
+pub fn describe_losses(lost: &[(u8, AckedWrite)], faults: &[FaultRecord]) -> Vec<String> {
     let mut groups: BTreeMap<(u64, u8, u8), Vec<&AckedWrite>> = BTreeMap::new();
     for (_, ack) in lost {
         let start = find_cause(faults, ack.acked_at, ack.executed_by).map_or(0, |f| f.start);
@@ -329,8 +326,8 @@ pub fn describe(lost: &[(u8, AckedWrite)], faults: &[FaultRecord]) -> Vec<String
         let first = acks.iter().map(|a| a.acked_at).min().map_or(0.0, after);
         let last = acks.iter().map(|a| a.acked_at).max().map_or(0.0, after);
         format!(
-            "{} writes, executed by {by} through {via}, taken by: {name}; acknowledged {first:.1} to \
-             {last:.1} ms after it began",
+            "{} writes, executed by {by} through {via}, lost to: {name}; \
+             acknowledged {first:.1} to {last:.1} ms after it began",
             acks.len()
         )
     };
@@ -344,8 +341,28 @@ fn longest_gap(times: &[u64], since: u64, until: u64) -> u64 {
     gaps.max().unwrap_or(0)
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+/// Checks that the subscriber receives each message at most once, and in order.
+#[derive(Default)]
+struct MessageOrderChecker {
+    /// Their requests ended with an error. Redis may still execute them, after later ones.
+    uncertain: BTreeSet<u64>,
+    received: BTreeSet<u64>,
+}
+
+impl MessageOrderChecker {
+    /// To be called before the next message is published.
+    fn record_publish_error(&mut self, number: u64) {
+        self.uncertain.insert(number);
+    }
+
+    /// Returns what is wrong with hearing this message now.
+    fn record_message(&mut self, number: u64) -> Option<String> {
+        let late = self.received.last().is_some_and(|last| *last > number);
+        if !self.received.insert(number) {
+            return Some(format!("message {number} came twice"));
+        }
+        (late && !self.uncertain.contains(&number)).then(|| format!("message {number} came late"))
+    }
 }
 
 /// The history's own judgement is judged before it judges anybody.
@@ -403,29 +420,6 @@ pub fn self_check_history() -> Result<(), String> {
     Ok(())
 }
 
-#[derive(Default)]
-pub struct MessageOrderChecker {
-    /// Their requests ended with an error. Redis may still execute them, after later ones.
-    uncertain: BTreeSet<u64>,
-    received: BTreeSet<u64>,
-}
-
-impl MessageOrderChecker {
-    /// To be called before the next message is published.
-    pub fn record_publish_error(&mut self, number: u64) {
-        self.uncertain.insert(number);
-    }
-
-    /// Returns what is wrong with hearing this message now.
-    pub fn record_message(&mut self, number: u64) -> Option<String> {
-        let late = self.received.last().is_some_and(|last| *last > number);
-        if !self.received.insert(number) {
-            return Some(format!("message {number} came twice"));
-        }
-        (late && !self.uncertain.contains(&number)).then(|| format!("message {number} came late"))
-    }
-}
-
 /// Fails if the rules above do not find what they have to.
 pub fn self_check_message_order() -> Result<(), String> {
     let mut checker = MessageOrderChecker::default();
@@ -433,7 +427,7 @@ pub fn self_check_message_order() -> Result<(), String> {
     let found: Vec<String> =
         [1, 4, 2, 3, 4, 5].into_iter().filter_map(|n| checker.record_message(n)).collect();
     if found != ["message 3 came late", "message 4 came twice"] {
-        return Err(format!("messages are judged wrongly: {found:?}"));
+        return Err(format!("the check of messages finds: {found:?}"));
     }
     Ok(())
 }

@@ -17,8 +17,13 @@ use super::network::VirtualNetwork;
 use super::workload::WriteService;
 use crate::client::connect_with_timeout;
 use crate::dns::{SERVICE, ServiceDns};
+use crate::hive::{Agreement, fetch_status, find_panics};
 use crate::process::exe;
+use crate::redis_server::{info_value, is_linked_to};
 use crate::{http, wait};
+
+/// A node that does not answer a status request or a write within this time counts as not stable.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(700);
 
 /// What every hive and every Redis of a run is started with.
 #[derive(Clone, Debug)]
@@ -29,52 +34,6 @@ pub struct HiveSettings {
     pub sidecar_args: Vec<String>,
     /// Whether the clients of this node share connections to the master.
     pub uses_shared_pool: fn(u8) -> bool,
-}
-
-/// A pod.
-pub struct Pod {
-    pub(super) host: u8,
-    pub(super) dir: PathBuf,
-    redis: Option<ChildProcess>,
-    sidecar: Option<ChildProcess>,
-    pub(super) sidecar_args: Vec<String>,
-    pub(super) fenced: bool,
-}
-
-impl Pod {
-    fn processes(&mut self, part: NodePart) -> impl Iterator<Item = &mut ChildProcess> {
-        let redis = self.redis.as_mut().filter(|_| part != NodePart::Sidecar);
-        let sidecar = self.sidecar.as_mut().filter(|_| part != NodePart::Redis);
-        redis.into_iter().chain(sidecar)
-    }
-
-    fn is_running(&mut self, part: NodePart) -> bool {
-        let up = |p: &mut Option<ChildProcess>| {
-            p.as_mut().is_some_and(|p| p.exit_status().is_none() && !p.is_frozen())
-        };
-        (part == NodePart::Sidecar || up(&mut self.redis))
-            && (part == NodePart::Redis || up(&mut self.sidecar))
-    }
-
-    /// The process id of its Redis and of its sidecar, as far as they were started.
-    fn pids(&self) -> [Option<u32>; 2] {
-        [&self.redis, &self.sidecar].map(|p| p.as_ref().map(ChildProcess::id))
-    }
-}
-
-/// What all hives agree on.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Agreement {
-    pub epoch: u64,
-    pub leader: u8,
-    pub master: u8,
-}
-
-impl Agreement {
-    /// The same leader and master. A leader that loses a copy continues in a new epoch.
-    pub fn is_unchanged_from(self, before: Agreement) -> bool {
-        (self.leader, self.master) == (before.leader, before.master)
-    }
 }
 
 /// The hive under test. All of it goes with the value.
@@ -126,11 +85,6 @@ impl ChaosHive {
         &self.settings.server
     }
 
-    /// The master, if all agree on one now.
-    pub fn agreed_master(&mut self) -> Result<u8, String> {
-        Ok(self.agreement()?.master)
-    }
-
     /// Adds an empty pod at an address nobody had, and lists it.
     pub fn add(&mut self) -> io::Result<u8> {
         self.add_with(&[], true)
@@ -151,7 +105,7 @@ impl ChaosHive {
     }
 
     /// A pod without processes on wires that are there.
-    pub fn create_pod(&mut self, host: u8, sidecar_args: &[&str]) -> io::Result<()> {
+    fn create_pod(&mut self, host: u8, sidecar_args: &[&str]) -> io::Result<()> {
         let dir = self.dir.join(format!("node-{host}"));
         std::fs::create_dir_all(&dir)?;
         let mut sidecar_args: Vec<String> = sidecar_args.iter().map(|a| (*a).to_owned()).collect();
@@ -247,22 +201,19 @@ impl ChaosHive {
     }
 
     /// The process id of a sidecar, for `benches/beside`.
-    #[allow(dead_code)]
     pub fn sidecar_pid(&self, host: u8) -> Option<u32> {
         self.nodes.get(&host)?.pids()[1]
     }
 
     /// `/status`, over the wire that no fault touches.
     pub fn status(&self, host: u8) -> Option<Value> {
-        let addr = SocketAddr::from((network::monitor_ip(host), HTTP_PORT));
-        let (code, body) = http::get(addr, "/status", Duration::from_millis(700)).ok()?;
-        if code == 200 { serde_json::from_str(&body).ok() } else { None }
+        fetch_status(network::monitor_ip(host), PROBE_TIMEOUT)
     }
 
     /// The pod's readiness.
     pub fn is_ready(&self, host: u8) -> bool {
         let addr = SocketAddr::from((network::monitor_ip(host), HTTP_PORT));
-        http::get(addr, "/readyz", Duration::from_millis(700)).is_ok_and(|(code, _)| code == 200)
+        http::get(addr, "/readyz", PROBE_TIMEOUT).is_ok_and(|(code, _)| code == 200)
     }
 
     /// What the running hives agree on; `Err` tells what they say if they do not, or if a running
@@ -290,7 +241,7 @@ impl ChaosHive {
             let host_number = |a: IpAddr| if let IpAddr::V4(a) = a { a.octets()[3] } else { 0 };
             let view = (epoch, leader.map(host_number), master.map(|m| host_number(m.ip())));
             let role = status["role"].as_str().unwrap_or("?");
-            let mark = if in_sync { "" } else { " WITHOUT ITS COPY" };
+            let mark = if in_sync { "" } else { " NOT IN SYNC" };
             summaries.push(format!(
                 "{host}: {role} e{epoch} leader {:?} master {:?}{mark}",
                 view.1, view.2
@@ -322,11 +273,15 @@ impl ChaosHive {
             };
             let info =
                 self.redis(*host).and_then(query_info).map_err(|e| format!("Redis {host}: {e}"))?;
-            let has_line = |line: &str| info.lines().any(|l| l.trim_end() == line);
-            let replicates = has_line(&format!("master_host:{}", network::node_ip(master)))
-                && has_line("master_link_status:up");
-            if if *host == master { !has_line("role:master") } else { !replicates } {
-                return Err(format!("the Redis of {host} is not what the hives say"));
+            let as_reported = if *host == master {
+                info_value(&info, "role") == Some("master")
+            } else {
+                is_linked_to(&info, network::node_ip(master))
+            };
+            if !as_reported {
+                return Err(format!(
+                    "the Redis of {host} does not have the role that the nodes report"
+                ));
             }
         }
         Ok(())
@@ -354,9 +309,8 @@ impl ChaosHive {
     /// Whether a write through this hive is taken.
     fn check_write(&self, host: u8) -> Result<(), String> {
         let addr = SocketAddr::from((network::monitor_ip(host), PROXY_PORT));
-        let timeout = Duration::from_millis(700);
         let write = || -> redis::RedisResult<()> {
-            let mut connection = connect_with_timeout(addr, timeout)?;
+            let mut connection = connect_with_timeout(addr, PROBE_TIMEOUT)?;
             redis::cmd("SET").arg("probe").arg(1).exec(&mut connection)
         };
         write().map_err(|e| format!("no write through {host}: {e}"))
@@ -394,19 +348,9 @@ impl ChaosHive {
         }
     }
 
-    /// What sidecars wrote before they died of a broken invariant.
+    /// The messages of sidecars that have panicked.
     pub fn panics(&self) -> Vec<String> {
-        let mut found = Vec::new();
-        let Ok(entries) = std::fs::read_dir(&self.dir) else { return found };
-        for entry in entries.flatten() {
-            let log = entry.path().join("hive.log");
-            let text = std::fs::read_to_string(&log).unwrap_or_default();
-            let mut lines = text.lines();
-            while let Some(line) = lines.by_ref().find(|l| l.contains("panicked at")) {
-                found.push(format!("{}: {line} {}", log.display(), lines.next().unwrap_or("")));
-            }
-        }
-        found
+        find_panics(&self.dir)
     }
 
     fn pod_mut(&mut self, host: u8) -> io::Result<&mut Pod> {
@@ -427,8 +371,39 @@ impl ChaosHive {
     }
 }
 
+/// A pod.
+struct Pod {
+    host: u8,
+    dir: PathBuf,
+    redis: Option<ChildProcess>,
+    sidecar: Option<ChildProcess>,
+    sidecar_args: Vec<String>,
+    fenced: bool,
+}
+
+impl Pod {
+    fn processes(&mut self, part: NodePart) -> impl Iterator<Item = &mut ChildProcess> {
+        let redis = self.redis.as_mut().filter(|_| part != NodePart::Sidecar);
+        let sidecar = self.sidecar.as_mut().filter(|_| part != NodePart::Redis);
+        redis.into_iter().chain(sidecar)
+    }
+
+    fn is_running(&mut self, part: NodePart) -> bool {
+        let up = |p: &mut Option<ChildProcess>| {
+            p.as_mut().is_some_and(|p| p.exit_status().is_none() && !p.is_frozen())
+        };
+        (part == NodePart::Sidecar || up(&mut self.redis))
+            && (part == NodePart::Redis || up(&mut self.sidecar))
+    }
+
+    /// The process id of its Redis and of its sidecar, as far as they were started.
+    fn pids(&self) -> [Option<u32>; 2] {
+        [&self.redis, &self.sidecar].map(|p| p.as_ref().map(ChildProcess::id))
+    }
+}
+
 /// Starts a pod's Redis: empty.
-pub fn start_redis(settings: &HiveSettings, pod: &Pod) -> io::Result<ChildProcess> {
+fn start_redis(settings: &HiveSettings, pod: &Pod) -> io::Result<ChildProcess> {
     let data = pod.dir.join("redis");
     let _ = std::fs::remove_dir_all(&data);
     std::fs::create_dir_all(&data)?;
@@ -450,11 +425,7 @@ pub fn start_redis(settings: &HiveSettings, pod: &Pod) -> io::Result<ChildProces
 }
 
 /// Starts a pod's sidecar.
-pub fn start_sidecar(
-    settings: &HiveSettings,
-    pod: &Pod,
-    dns: SocketAddr,
-) -> io::Result<ChildProcess> {
+fn start_sidecar(settings: &HiveSettings, pod: &Pod, dns: SocketAddr) -> io::Result<ChildProcess> {
     let mut args: Vec<OsString> = vec!["run".into()];
     let mut push = |key: &str, value: &str| args.extend([key.into(), value.into()]);
     push("--service", SERVICE);

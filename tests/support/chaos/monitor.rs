@@ -11,10 +11,10 @@ use std::time::{Duration, Instant};
 
 use redis_hive::cli::dev::nodes::REDIS_PORT;
 
-use super::history::now_us;
-use super::network;
 use super::network::NetworkFaults;
+use super::{lock, network, now_us};
 use crate::client::connect_with_timeout;
+use crate::redis_server::info_value;
 
 /// The key that every complete copy has from the start.
 pub const CANARY_KEY: &str = "canary";
@@ -24,7 +24,7 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_PROBE_AGE: Duration = Duration::from_millis(500);
 /// How long two leaders may take to settle it once they reach each other: to hear of one another
 /// (a dial, a heartbeat), to compare and to give way.
-pub const MAX_SPLIT_BRAIN: Duration = Duration::from_secs(3);
+const MAX_SPLIT_BRAIN: Duration = Duration::from_secs(3);
 
 /// What one look at a Redis told.
 #[derive(Clone, Debug)]
@@ -212,10 +212,7 @@ fn record_probe(
     canary: Option<bool>,
     canary_run: &mut Option<String>,
 ) {
-    let field = |name: &str| {
-        let value = info.lines().find_map(|l| l.strip_prefix(name)?.strip_prefix(':'));
-        value.unwrap_or_default().trim_end().to_owned()
-    };
+    let field = |name: &str| info_value(info, name).unwrap_or_default().to_owned();
     let run = field("run_id");
     let mut state = lock(state);
     let master = field("role") == "master";
@@ -227,7 +224,8 @@ fn record_probe(
             *canary_run = None;
             if state.canary_required {
                 state.violations.push(format!(
-                    "{} ms: the copy of {host} is gone while its Redis ran: role {}, master {}, keys {}",
+                    "{} ms: the copy of {host} is gone while its Redis ran: \
+                     role {}, master {}, keys {}",
                     now_us() / 1000,
                     field("role"),
                     field("master_host"),
@@ -272,7 +270,7 @@ fn detect_split_brain(net: &Mutex<NetworkFaults>, state: &Mutex<MonitorState>, s
         for pair in pairs {
             let first = since.entry(pair).or_insert_with(Instant::now);
             // A change of the network starts it anew: it may have cut them for a moment.
-            let start = net.last_change().map_or(*first, |changed| changed.max(*first));
+            let start = net.changed_at.map_or(*first, |changed| changed.max(*first));
             if start.elapsed() > MAX_SPLIT_BRAIN {
                 let (a, b) = pair;
                 let found = format!(
@@ -284,8 +282,4 @@ fn detect_split_brain(net: &Mutex<NetworkFaults>, state: &Mutex<MonitorState>, s
             }
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

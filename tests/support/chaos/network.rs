@@ -17,6 +17,8 @@ use std::time::Instant;
 
 use redis_hive::cli::dev::nodes::{PEER_PORT, REDIS_PORT};
 
+use super::lock;
+
 /// Where the clients and the DNS server are.
 pub const CLIENTS_IP: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 250);
 /// Set in the process that already is where it belongs.
@@ -121,19 +123,16 @@ impl VirtualNetwork {
     /// A bridge with this process on it, and no node.
     pub fn new() -> io::Result<Self> {
         let network = Self { faults: Arc::default(), hosts: Vec::new() };
-        ip_batch(
-            "",
-            &[
-                "link set lo up".into(),
-                "netns add bridge".into(),
-                "-n bridge link add br0 type bridge forward_delay 0".into(),
-                "-n bridge link set br0 up".into(),
-                "link add clients type veth peer name clients netns bridge".into(),
-                "-n bridge link set clients master br0 up".into(),
-                format!("addr add {CLIENTS_IP}/24 dev clients"),
-                "link set clients up".into(),
-            ],
-        )?;
+        run_ip(&[
+            "link set lo up".into(),
+            "netns add bridge".into(),
+            "-n bridge link add br0 type bridge forward_delay 0".into(),
+            "-n bridge link set br0 up".into(),
+            "link add clients type veth peer name clients netns bridge".into(),
+            "-n bridge link set clients master br0 up".into(),
+            format!("addr add {CLIENTS_IP}/24 dev clients"),
+            "link set clients up".into(),
+        ])?;
         Ok(network)
     }
 
@@ -141,22 +140,19 @@ impl VirtualNetwork {
     pub fn add(&mut self, host: u8) -> io::Result<()> {
         let local_ip = Ipv4Addr::new(10, 78, host, 1);
         self.hosts.push(host);
-        ip_batch(
-            "",
-            &[
-                format!("netns add n{host}"),
-                format!("-n n{host} link set lo up"),
-                format!("-n bridge link add p{host} type veth peer name eth0 netns n{host}"),
-                format!("-n bridge link set p{host} master br0 up"),
-                format!("-n n{host} addr add {}/24 dev eth0", node_ip(host)),
-                format!("-n n{host} link set eth0 up"),
-                format!("link add w{host} type veth peer name watch netns n{host}"),
-                format!("addr add {local_ip}/30 dev w{host}"),
-                format!("link set w{host} up"),
-                format!("-n n{host} addr add {}/30 dev watch", monitor_ip(host)),
-                format!("-n n{host} link set watch up"),
-            ],
-        )
+        run_ip(&[
+            format!("netns add n{host}"),
+            format!("-n n{host} link set lo up"),
+            format!("-n bridge link add p{host} type veth peer name eth0 netns n{host}"),
+            format!("-n bridge link set p{host} master br0 up"),
+            format!("-n n{host} addr add {}/24 dev eth0", node_ip(host)),
+            format!("-n n{host} link set eth0 up"),
+            format!("link add w{host} type veth peer name watch netns n{host}"),
+            format!("addr add {local_ip}/30 dev w{host}"),
+            format!("link set w{host} up"),
+            format!("-n n{host} addr add {}/30 dev watch", monitor_ip(host)),
+            format!("-n n{host} link set watch up"),
+        ])
     }
 
     /// Takes a node's namespace away. Its processes must have ended.
@@ -168,7 +164,8 @@ impl VirtualNetwork {
             format!("link del w{host}"),
             format!("netns del n{host}"),
         ];
-        ip_batch("-force", &lines)
+        run_ip_ignoring_errors(&lines);
+        Ok(())
     }
 
     /// To look at from other threads.
@@ -178,25 +175,21 @@ impl VirtualNetwork {
 
     /// Breaks or mends something, in one step.
     pub fn update(&self, change: impl FnOnce(&mut NetworkFaults)) -> io::Result<()> {
-        let mut net = self.lock();
+        let mut net = lock(&self.faults);
         let before = net.clone();
         change(&mut net);
         if *net == before {
             return Ok(());
         }
-        net.mark_changed();
+        net.changed_at = Some(Instant::now());
         // Breaking counts from before it is done, mending from after it: both are under the lock.
         let mut lines = Vec::new();
         for host in before.down.symmetric_difference(&net.down) {
             let attachment = if net.down.contains(host) { "nomaster" } else { "master br0" };
             lines.push(format!("-n bridge link set p{host} {attachment}"));
         }
-        ip_batch("-force", &lines)?;
+        run_ip_ignoring_errors(&lines);
         nft("bridge", &net.nft_rules())
-    }
-
-    fn lock(&self) -> MutexGuard<'_, NetworkFaults> {
-        self.faults.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -207,50 +200,8 @@ impl Drop for VirtualNetwork {
             lines.push(format!("netns del n{host}"));
             lines.push(format!("link del w{host}"));
         }
-        let _ = ip_batch("-force", &lines);
+        run_ip_ignoring_errors(&lines);
     }
-}
-
-/// The command that runs `program` with `args` inside a node's namespace; it replaces itself, so
-/// that the process id stays.
-pub fn netns_args(host: u8, program: &Path, args: Vec<OsString>) -> Vec<OsString> {
-    let mut all: Vec<OsString> = ["netns", "exec", &format!("n{host}")].map(OsString::from).into();
-    all.push(program.into());
-    all.extend(args);
-    all
-}
-
-/// Loads rules in a namespace.
-pub fn nft(namespace: &str, rules: &str) -> io::Result<()> {
-    run_program("ip", &["netns", "exec", namespace, "nft", "-f", "-"], rules)
-}
-
-/// Several `ip` commands; with `-force` those that fail are passed over.
-fn ip_batch(option: &str, lines: &[String]) -> io::Result<()> {
-    // `-batch` does not take `-n`, so each line is a process of its own: 2 ms.
-    for line in lines {
-        let args: Vec<&str> = line.split(' ').collect();
-        match run_program("ip", &args, "") {
-            Err(e) if option.is_empty() => return Err(io::Error::other(format!("ip {line}: {e}"))),
-            _ => {}
-        }
-    }
-    Ok(())
-}
-
-fn run_program(program: &str, args: &[&str], input: &str) -> io::Result<()> {
-    let mut command = Command::new(program);
-    command.args(args).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
-    let mut child = command.spawn()?;
-    if let Some(mut stdin) = child.stdin.take() {
-        // A program that does not read closes it early.
-        let _ = stdin.write_all(input.as_bytes());
-    }
-    let out = child.wait_with_output()?;
-    if out.status.success() {
-        return Ok(());
-    }
-    Err(io::Error::other(format!("{program}: {}", String::from_utf8_lossy(&out.stderr).trim())))
 }
 
 /// Which connections between two nodes are cut.
@@ -277,7 +228,8 @@ pub struct NetworkFaults {
     pub down: BTreeSet<u8>,
     /// Nodes whose processes do not run, or not all of them.
     pub stopped: BTreeSet<u8>,
-    changed_at: Option<Instant>,
+    /// When a fault last began or ended.
+    pub changed_at: Option<Instant>,
 }
 
 impl NetworkFaults {
@@ -309,16 +261,6 @@ impl NetworkFaults {
         self.loss.remove(&host);
         self.down.remove(&host);
         self.stopped.remove(&host);
-    }
-
-    /// Notes that something changed just now.
-    pub fn mark_changed(&mut self) {
-        self.changed_at = Some(Instant::now());
-    }
-
-    /// When something was broken or mended last.
-    pub fn last_change(&self) -> Option<Instant> {
-        self.changed_at
     }
 
     /// Whether nothing at all is between two nodes.
@@ -371,4 +313,51 @@ impl NetworkFaults {
         }
         rules + " }\n}\n"
     }
+}
+
+/// The command that runs `program` with `args` inside a node's namespace; it replaces itself, so
+/// that the process id stays.
+pub fn netns_args(host: u8, program: &Path, args: Vec<OsString>) -> Vec<OsString> {
+    let mut all: Vec<OsString> = ["netns", "exec", &format!("n{host}")].map(OsString::from).into();
+    all.push(program.into());
+    all.extend(args);
+    all
+}
+
+/// Loads rules in a namespace.
+pub fn nft(namespace: &str, rules: &str) -> io::Result<()> {
+    run_program("ip", &["netns", "exec", namespace, "nft", "-f", "-"], rules)
+}
+
+/// Runs `ip` once for each line, and stops at the first that fails.
+fn run_ip(lines: &[String]) -> io::Result<()> {
+    // `ip -batch` does not accept `-n`, so each line is a process of its own, which takes 2 ms.
+    for line in lines {
+        let args: Vec<&str> = line.split(' ').collect();
+        run_program("ip", &args, "")
+            .map_err(|error| io::Error::other(format!("ip {line}: {error}")))?;
+    }
+    Ok(())
+}
+
+/// Like [`run_ip`], for links and namespaces that may be gone already.
+fn run_ip_ignoring_errors(lines: &[String]) {
+    for line in lines.chunks(1) {
+        let _ = run_ip(line);
+    }
+}
+
+fn run_program(program: &str, args: &[&str], input: &str) -> io::Result<()> {
+    let mut command = Command::new(program);
+    command.args(args).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
+    let mut child = command.spawn()?;
+    if let Some(mut stdin) = child.stdin.take() {
+        // A program that does not read closes it early.
+        let _ = stdin.write_all(input.as_bytes());
+    }
+    let out = child.wait_with_output()?;
+    if out.status.success() {
+        return Ok(());
+    }
+    Err(io::Error::other(format!("{program}: {}", String::from_utf8_lossy(&out.stderr).trim())))
 }

@@ -5,10 +5,16 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use redis::{Connection, RedisResult};
 
-use super::history::now_us;
+use super::{lock, now_us};
 
 /// How many registers there are: few, so that many requests meet.
 pub const REGISTERS: u8 = 3;
+
+/// The value of a register that nobody has written yet.
+pub const EMPTY: u64 = 0;
+
+/// The end of a request whose result is not known. It may have been executed, at any time after its start.
+pub const UNFINISHED: u64 = u64::MAX;
 
 /// All requests to all registers of a hive.
 #[derive(Default)]
@@ -23,28 +29,10 @@ pub struct RegisterConflicts {
     pub all: Vec<String>,
 }
 
-/// The key of a register.
-fn register_key(register: u8) -> String {
-    format!("register:{register}")
-}
-
-/// Writes this value, or reads the register; returns the value.
-pub fn access_register(c: &mut Connection, register: u8, written: Option<u64>) -> RedisResult<u64> {
-    match written {
-        Some(value) => {
-            redis::cmd("SET").arg(register_key(register)).arg(value).exec(c).map(|()| value)
-        }
-        None => {
-            let read: Option<u64> = redis::cmd("GET").arg(register_key(register)).query(c)?;
-            Ok(read.unwrap_or(EMPTY))
-        }
-    }
-}
-
 impl RegisterHistory {
     /// A request is about to be sent: a write of this value, or a read. Returns its number.
     pub fn start(&self, register: u8, written: Option<u64>) -> usize {
-        let mut all = self.lock();
+        let mut all = lock(&self.0);
         let (value, is_write) = (written.unwrap_or(EMPTY), written.is_some());
         all.push((register, RegisterOp { value, is_write, start: now_us(), end: UNFINISHED }));
         all.len() - 1
@@ -52,19 +40,19 @@ impl RegisterHistory {
 
     /// The request was answered, with this value.
     pub fn finish(&self, number: usize, value: u64) {
-        if let Some((_, request)) = self.lock().get_mut(number) {
+        if let Some((_, request)) = lock(&self.0).get_mut(number) {
             (request.value, request.end) = (value, now_us());
         }
     }
 
     /// How many requests were answered.
     pub fn finished_count(&self) -> u64 {
-        self.lock().iter().filter(|(_, request)| request.end != UNFINISHED).count() as u64
+        lock(&self.0).iter().filter(|(_, request)| request.end != UNFINISHED).count() as u64
     }
 
     /// Tests the whole history of every register.
     pub fn find_conflicts(&self) -> RegisterConflicts {
-        let all = self.lock().clone();
+        let all = lock(&self.0).clone();
         let mut conflicts = RegisterConflicts::default();
         for register in 0..REGISTERS {
             let known = |r: &RegisterOp| r.is_write || r.end != UNFINISHED;
@@ -83,16 +71,25 @@ impl RegisterHistory {
         }
         conflicts
     }
+}
 
-    fn lock(&self) -> MutexGuard<'_, Vec<(u8, RegisterOp)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+/// Writes this value, or reads the register; returns the value.
+pub fn access_register(c: &mut Connection, register: u8, written: Option<u64>) -> RedisResult<u64> {
+    match written {
+        Some(value) => {
+            redis::cmd("SET").arg(register_key(register)).arg(value).exec(c).map(|()| value)
+        }
+        None => {
+            let read: Option<u64> = redis::cmd("GET").arg(register_key(register)).query(c)?;
+            Ok(read.unwrap_or(EMPTY))
+        }
     }
 }
 
-/// The value of a register that nobody has written yet.
-pub const EMPTY: u64 = 0;
-/// The end of a request whose result is not known. It may have been executed, at any time after its start.
-pub const UNFINISHED: u64 = u64::MAX;
+/// The key of a register.
+fn register_key(register: u8) -> String {
+    format!("register:{register}")
+}
 
 /// A write of a value, or a read that returned it. Every value is written once.
 #[derive(Clone, Copy, Debug)]

@@ -10,10 +10,11 @@ use std::time::{Duration, Instant};
 use redis::{Connection, RedisResult, Value};
 use redis_hive::cli::dev::nodes::PROXY_PORT;
 
-use super::history::{AckedWrite, ClientHistory, CounterRegression, now_us};
+use super::history::{AckedWrite, ClientHistory, CounterRegression, write_key};
 use super::registers::REGISTERS;
-use super::{network, registers};
+use super::{lock, network, now_us, registers};
 use crate::client::connect_with_timeout;
+use crate::redis_server::info_value;
 use crate::rng::Rng;
 use crate::settings::is_shared_mode;
 
@@ -43,21 +44,17 @@ impl WriteService {
     /// Clients may use this hive from now on.
     pub fn add(&self, host: u8) {
         self.remove(host);
-        self.lock().push(host);
+        lock(&self.0).push(host);
     }
 
     /// They should not any more; connections stay.
     pub fn remove(&self, host: u8) {
-        self.lock().retain(|h| *h != host);
+        lock(&self.0).retain(|h| *h != host);
     }
 
     fn pick(&self, turn: usize) -> Option<u8> {
-        let hosts = self.lock();
+        let hosts = lock(&self.0);
         if hosts.is_empty() { None } else { hosts.get(turn % hosts.len()).copied() }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Vec<u8>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -249,24 +246,22 @@ pub fn writer_uses_shared_pool(writer: u8) -> bool {
 
 /// Does a write, and asks in the same breath who executed it: the last byte of its address, and its
 /// replication id, which every promotion makes anew.
-fn write_and_identify(c: &mut Connection, write: &redis::Cmd) -> RedisResult<(u8, Option<u64>)> {
+fn write_and_identify(
+    connection: &mut Connection,
+    write: &redis::Cmd,
+) -> RedisResult<(u8, Option<u64>)> {
     let mut pipe = redis::pipe();
     pipe.add_command(write.clone()).ignore();
     pipe.cmd("CONFIG").arg("GET").arg("replica-announce-ip");
     pipe.cmd("INFO").arg("replication");
-    let (address, info) = pipe.query::<(Vec<String>, String)>(c)?;
+    let (address, info) = pipe.query::<(Vec<String>, String)>(connection)?;
     let last = address.get(1).and_then(|ip| ip.rsplit('.').next());
     let executed_by = last.and_then(|last| last.parse().ok()).unwrap_or(0);
     // It may have been demoted between the two; then the id is not that of the write.
-    let master = info.lines().any(|l| l.trim_end() == "role:master");
-    let replid = info.lines().find_map(|l| l.strip_prefix("master_replid:"));
+    let master = info_value(&info, "role") == Some("master");
+    let replid = info_value(&info, "master_replid");
     let promotion = replid.and_then(|id| u64::from_str_radix(id.get(..16)?, 16).ok());
     Ok((executed_by, promotion.filter(|_| master)))
-}
-
-/// The key of a write.
-pub fn write_key(writer: u8, number: u32) -> String {
-    format!("w{writer}:{number}")
 }
 
 /// Writes a new key again and again. Each is tried once: only so is it known whether it was
@@ -391,6 +386,60 @@ fn run_reply_checker(client: &mut LoadClient, id: u8) {
     }
 }
 
+/// The requests of one client.
+struct ReplyChecker {
+    /// Its key, and the beginning of all its values.
+    name: String,
+    number: u64,
+    rng: Rng,
+}
+
+impl ReplyChecker {
+    fn new(id: u8) -> ReplyChecker {
+        ReplyChecker { name: format!("checker{id}:"), number: 0, rng: Rng::new(id.into()) }
+    }
+
+    /// Sends a few requests at once. Returns what is wrong with their replies.
+    fn check_pipeline(&mut self, connection: &mut Connection) -> RedisResult<Option<String>> {
+        let mut pipe = redis::pipe();
+        // With shared connections, this client then uses its own for a while.
+        let is_transaction = self.rng.chance(1, 40);
+        if is_transaction {
+            // `Pipeline::atomic` would take an error of EXEC for a reply of the wrong type.
+            pipe.cmd("MULTI");
+        }
+        let mut sent = Vec::new();
+        for _ in 0..self.rng.between(1, 5) {
+            self.number += 1;
+            let value = format!("{}{}", self.name, self.number);
+            let command = self.rng.pick(&["ECHO", "SET", "GET"]);
+            match command {
+                "ECHO" => pipe.cmd(command).arg(&value),
+                "SET" => pipe.cmd(command).arg(&self.name).arg(&value),
+                _ => pipe.cmd(command).arg(&self.name),
+            };
+            sent.push((command, value));
+        }
+        if is_transaction {
+            pipe.cmd("EXEC");
+        }
+        let mut replies: Vec<Value> = pipe.query(connection)?;
+        if let Some(Value::Array(executed)) = replies.last().filter(|_| is_transaction) {
+            replies = executed.clone();
+        }
+        let matches = |((command, value), reply): (&(&str, String), &Value)| match (*command, reply)
+        {
+            ("ECHO", Value::BulkString(echoed)) => echoed == value.as_bytes(),
+            // A write may be lost.
+            ("GET", Value::BulkString(found)) => found.starts_with(self.name.as_bytes()),
+            ("GET", Value::Nil) | ("SET", Value::Okay) => true,
+            _ => false,
+        };
+        let is_right = replies.len() == sent.len() && sent.iter().zip(&replies).all(matches);
+        Ok((!is_right).then(|| format!("{sent:?} got {replies:?}")))
+    }
+}
+
 fn run_publisher(client: &mut LoadClient) {
     let mut number: u64 = 0;
     while client.is_running() {
@@ -464,59 +513,5 @@ fn run_large_value_writer(client: &mut LoadClient, interval: Duration) {
             client.history.record_large_value(intact);
         }
         client.sleep(interval);
-    }
-}
-
-/// The requests of one client.
-pub struct ReplyChecker {
-    /// Its key, and the beginning of all its values.
-    name: String,
-    number: u64,
-    rng: Rng,
-}
-
-impl ReplyChecker {
-    pub fn new(id: u8) -> ReplyChecker {
-        ReplyChecker { name: format!("checker{id}:"), number: 0, rng: Rng::new(id.into()) }
-    }
-
-    /// Sends a few requests at once. Returns what is wrong with their replies.
-    pub fn check_pipeline(&mut self, connection: &mut Connection) -> RedisResult<Option<String>> {
-        let mut pipe = redis::pipe();
-        // With shared connections, this client then uses its own for a while.
-        let is_transaction = self.rng.chance(1, 40);
-        if is_transaction {
-            // `Pipeline::atomic` would take an error of EXEC for a reply of the wrong type.
-            pipe.cmd("MULTI");
-        }
-        let mut sent = Vec::new();
-        for _ in 0..self.rng.between(1, 5) {
-            self.number += 1;
-            let value = format!("{}{}", self.name, self.number);
-            let command = self.rng.pick(&["ECHO", "SET", "GET"]);
-            match command {
-                "ECHO" => pipe.cmd(command).arg(&value),
-                "SET" => pipe.cmd(command).arg(&self.name).arg(&value),
-                _ => pipe.cmd(command).arg(&self.name),
-            };
-            sent.push((command, value));
-        }
-        if is_transaction {
-            pipe.cmd("EXEC");
-        }
-        let mut replies: Vec<Value> = pipe.query(connection)?;
-        if let Some(Value::Array(executed)) = replies.last().filter(|_| is_transaction) {
-            replies = executed.clone();
-        }
-        let matches = |((command, value), reply): (&(&str, String), &Value)| match (*command, reply)
-        {
-            ("ECHO", Value::BulkString(echoed)) => echoed == value.as_bytes(),
-            // A write may be lost.
-            ("GET", Value::BulkString(found)) => found.starts_with(self.name.as_bytes()),
-            ("GET", Value::Nil) | ("SET", Value::Okay) => true,
-            _ => false,
-        };
-        let is_right = replies.len() == sent.len() && sent.iter().zip(&replies).all(matches);
-        Ok((!is_right).then(|| format!("{sent:?} got {replies:?}")))
     }
 }

@@ -1,0 +1,211 @@
+//! Runs a list of steps on a hive, starts a new hive after a failure, and counts the results.
+
+use std::collections::VecDeque;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use hive_test_support::chaos::history::{self_check_history, self_check_message_order};
+use hive_test_support::chaos::hive::HiveSettings;
+use hive_test_support::chaos::workload::LoadConfig;
+use hive_test_support::rng::Rng;
+use hive_test_support::settings::forced_pool_mode;
+
+use crate::step::{ChaosRun, ChaosStep, StepOutcome};
+use crate::summary::RunSummary;
+use crate::{confirmed_writes, crashes, freezes, network_faults, planned_changes, random_faults};
+
+/// The clients of the short run.
+pub const LIGHT_LOAD: LoadConfig = LoadConfig {
+    writers: 4,
+    write_interval: Duration::from_millis(2),
+    large_value_interval: Some(Duration::from_millis(250)),
+    script_seconds: 0,
+    durable_reads: true,
+    register_clients: 0,
+};
+
+/// Clients that stay make a stopping hive use its whole drain timeout.
+pub const DRAIN_TIMEOUT: &str = "1s";
+
+/// How often a step is done again that failed while the machine stood still.
+const MAX_RETRIES: u32 = 2;
+
+/// What a hive is made of.
+#[derive(Clone, Copy)]
+pub struct HiveSpec<'a> {
+    pub nodes: usize,
+    pub witness: bool,
+    pub args: &'a [String],
+    pub load_config: LoadConfig,
+    pub seed: u64,
+}
+
+/// One run.
+pub struct Runner<'a> {
+    server: &'a Path,
+    dir: &'a Path,
+    pub seed: u64,
+    filter: Option<String>,
+    pub long_run: bool,
+    pub summary: RunSummary,
+    pub hives_started: u32,
+}
+
+impl<'a> Runner<'a> {
+    pub fn new(server: &'a Path, dir: &'a Path, seed: u64, long_run: bool) -> Self {
+        let filter = std::env::var("HIVE_CHAOS_ONLY").ok();
+        Runner {
+            server,
+            dir,
+            seed,
+            filter,
+            long_run,
+            summary: RunSummary::default(),
+            hives_started: 0,
+        }
+    }
+
+    /// Does these steps to one hive. After a step that went wrong, the next one gets a new hive.
+    pub fn run_steps(
+        &mut self,
+        name: &str,
+        nodes: usize,
+        args: &[String],
+        load_config: LoadConfig,
+        steps: &[ChaosStep],
+    ) {
+        self.run_steps_on(
+            name,
+            HiveSpec { nodes, witness: false, args, load_config, seed: self.seed },
+            steps,
+        );
+    }
+
+    /// The same with two nodes and a hive without a Redis.
+    pub fn run_steps_with_witness(
+        &mut self,
+        name: &str,
+        args: &[String],
+        load_config: LoadConfig,
+        steps: &[ChaosStep],
+    ) {
+        self.run_steps_on(
+            name,
+            HiveSpec { nodes: 2, witness: true, args, load_config, seed: self.seed },
+            steps,
+        );
+    }
+
+    /// The same to a hive that is made of this.
+    pub fn run_steps_on(&mut self, name: &str, spec: HiveSpec, steps: &[ChaosStep]) {
+        let mut chaos: Option<ChaosRun> = None;
+        let selected: Vec<&ChaosStep> =
+            steps.iter().filter(|s| self.is_selected(name, s.name)).collect();
+        let mut todo: VecDeque<(&ChaosStep, u32)> = selected.into_iter().map(|s| (s, 0)).collect();
+        while let Some((step, tries)) = todo.pop_front() {
+            let mut running = match chaos.take() {
+                Some(running) => running,
+                None => match self.start_hive(name, spec) {
+                    Some(new) => new,
+                    None => return,
+                },
+            };
+            let result = running.run_step(step);
+            if result.stalled && !result.violations.is_empty() && tries < MAX_RETRIES {
+                println!("     the step is repeated: the machine was too busy");
+                todo.push_front((step, tries + 1));
+            } else if result.stalled && !result.violations.is_empty() && self.long_run {
+                println!("     the step does not count: the machine was too busy each time");
+                self.summary.disturbed += 1;
+            } else if self.record_result(
+                &format!("{name}: {}", step.name),
+                spec.seed,
+                &result.violations,
+            ) {
+                chaos = Some(running);
+                continue;
+            }
+            self.add_counters(&running);
+        }
+        if let Some(mut chaos) = chaos {
+            let StepOutcome { violations, stalled } = chaos.check_all_writes();
+            if !violations.is_empty() && stalled && self.long_run {
+                println!("     {name} is not checked at its end: the machine was too busy");
+                self.summary.disturbed += 1;
+            } else if !violations.is_empty() {
+                println!("FAIL {name}: lost later: {violations:?}");
+                self.record_result(name, spec.seed, &violations);
+            }
+            self.add_counters(&chaos);
+        }
+    }
+
+    /// A hive has ended.
+    fn add_counters(&mut self, chaos: &ChaosRun) {
+        let kind = match (chaos.durable, chaos.uncovered) {
+            (false, _) => &mut self.summary.available,
+            (true, false) => &mut self.summary.durable,
+            (true, true) => &mut self.summary.uncovered,
+        };
+        *kind += chaos.total_counters();
+    }
+
+    /// A new hive under load.
+    fn start_hive(&mut self, name: &str, spec: HiveSpec) -> Option<ChaosRun> {
+        self.hives_started += 1;
+        let dir = self.dir.join(format!("{}-{}", self.hives_started, name.replace(' ', "-")));
+        let settings = HiveSettings {
+            server: self.server.to_owned(),
+            sidecar_args: spec.args.to_vec(),
+            uses_shared_pool: node_uses_shared_pool,
+        };
+        let log_dir = dir.clone();
+        let rng = Rng::new(spec.seed);
+        match ChaosRun::start(
+            settings,
+            dir,
+            spec.nodes,
+            spec.witness,
+            spec.load_config,
+            rng,
+            self.long_run,
+        ) {
+            Ok(chaos) => {
+                let args = spec.args.join(" ");
+                println!(
+                    "---- {name}: {} nodes, {args}; files in {}",
+                    spec.nodes,
+                    log_dir.display()
+                );
+                Some(chaos)
+            }
+            Err(reason) => {
+                println!("FAIL {name}: {reason}");
+                self.record_result(name, spec.seed, &[reason]);
+                None
+            }
+        }
+    }
+
+    /// Whether the caller of the run asked for this.
+    fn is_selected(&self, hive: &str, step: &str) -> bool {
+        let matches = |text: &String| hive.contains(text.as_str()) || step.contains(text.as_str());
+        self.filter.as_ref().is_none_or(matches)
+    }
+
+    /// Notes the result; true if it was good.
+    pub fn record_result(&mut self, name: &str, seed: u64, violations: &[String]) -> bool {
+        if violations.is_empty() {
+            self.summary.passed += 1;
+            return true;
+        }
+        self.summary.failed += 1;
+        println!("FAILED: {name} (HIVE_CHAOS_SEED={seed})");
+        false
+    }
+}
+
+/// Whether the clients of this node share connections.
+fn node_uses_shared_pool(host: u8) -> bool {
+    forced_pool_mode().map_or(host.is_multiple_of(2), |mode| mode == "shared")
+}
