@@ -1,5 +1,5 @@
-//! One node at a time is missing: what a replica confirmed (`WAIT 1`) is never lost, whatever the missing one did
-//! meanwhile.
+//! A write that a replica has confirmed (`WAIT 1`) must survive while only one node is missing at a
+//! time, even if an old master returns with a longer replication stream.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -18,12 +18,14 @@ use crate::step::{
     AllowedLoss, ChaosRun, ChaosStep, RECOVERY_TIMEOUT, SLOW_RECOVERY_TIMEOUT, StepResult,
 };
 
-/// What the old master takes alone, in MiB: more than the clients write elsewhere.
+/// The old master accepts this much while it is cut off, which is more than the clients write to
+/// the new master.
 const ISOLATED_WRITES_MIB: usize = 4;
 const CONFIRMED_WRITES: u32 = 200;
-/// The new master waits for so many microseconds after each key of a full copy: it dies before the copy is complete.
+/// The new master pauses for this long after each key of a full sync, so that it dies before the
+/// sync is complete.
 const KEY_SAVE_DELAY_US: u32 = 50_000;
-/// No large values: they would make the other side's copy the longer one.
+/// Large values would make the new master's stream the longer one.
 pub const SMALL_VALUES_LOAD: LoadConfig = LoadConfig { large_value_interval: None, ..LIGHT_LOAD };
 
 pub const CONFIRMED_WRITE_STEPS: [ChaosStep; 1] = [ChaosStep {
@@ -74,7 +76,7 @@ fn old_master_returns_with_more_bytes(chaos: &mut ChaosRun) -> StepResult {
     }
 }
 
-/// Clients of the node that is cut off go on, as long as it lets them.
+/// Writes to the isolated master for as long as it accepts writes, and returns their number.
 fn write_while_isolated(master: u8) -> usize {
     let value = vec![b'v'; 1 << 20];
     let addr = SocketAddr::from((network::monitor_ip(master), PROXY_PORT));

@@ -1,4 +1,4 @@
-//! Processes that die, alone and together, and pods that are replaced.
+//! Steps that kill processes, alone and together, and replace pods.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -12,7 +12,6 @@ use crate::step::{
     AllowedLoss, ChaosRun, ChaosStep, RECOVERY_TIMEOUT, SLOW_RECOVERY_TIMEOUT, StepResult,
 };
 
-/// Each once in every run.
 pub const CRASH_STEPS: [ChaosStep; 10] = [
     ChaosStep {
         name: "the leader's sidecar is killed",
@@ -76,7 +75,7 @@ pub const CRASH_STEPS: [ChaosStep; 10] = [
     },
 ];
 
-/// The same for long runs.
+/// The steps that only long runs add.
 pub const LONG_CRASH_STEPS: [ChaosStep; 2] = [
     ChaosStep {
         name: "all sidecars are killed in turn",
@@ -92,7 +91,7 @@ pub const LONG_CRASH_STEPS: [ChaosStep; 2] = [
     },
 ];
 
-/// All copies go.
+/// The steps that may destroy all copies.
 pub const DISASTER_STEPS: [ChaosStep; 2] = [
     ChaosStep {
         name: "the whole set is killed and starts anew",
@@ -178,7 +177,7 @@ fn replace_follower_pod(chaos: &mut ChaosRun) -> StepResult {
     Ok(())
 }
 
-/// No RST tells anybody: the wire is pulled first.
+/// The node is unplugged before it is killed, so that its peers get no reset.
 fn power_off_leader(chaos: &mut ChaosRun) -> StepResult {
     let before = chaos.wait_until_ready()?;
     chaos.hive.network.update(|net| {
@@ -191,7 +190,7 @@ fn power_off_leader(chaos: &mut ChaosRun) -> StepResult {
     Ok(())
 }
 
-/// What the kernel does to a container over its limit.
+/// Fills the master and then kills it, as the kernel kills a container over its memory limit.
 fn out_of_memory(chaos: &mut ChaosRun) -> StepResult {
     const HEADROOM_MIB: u64 = 12;
     let before = chaos.wait_until_ready()?;
@@ -230,13 +229,13 @@ fn kill_two_pods(chaos: &mut ChaosRun) -> StepResult {
     chaos.restart_all()
 }
 
-/// The pod is gone, its address is still listed, and a Redis of somebody else answers there: a
-/// master with data of its own.
+/// A pod dies while DNS still lists its address, and an unrelated Redis with its own data starts
+/// there. The hive must neither change that Redis nor copy from it.
 fn foreign_redis_takes_address(chaos: &mut ChaosRun) -> StepResult {
     let before = chaos.wait_until_ready()?;
     chaos.hive.kill(before.leader, NodePart::Both)?;
     let host = before.leader;
-    // It is no copy of this hive, and may be a master.
+    // The foreign Redis is a master, which the monitor would report as a split brain.
     chaos.hive.monitor.remove(host);
     let log = chaos.hive.dir().join(format!("foreign-{host}.log"));
     let server = chaos.hive.server().to_owned();
@@ -277,7 +276,8 @@ fn kill_all_pods(chaos: &mut ChaosRun) -> StepResult {
     chaos.rewrite_canary()
 }
 
-/// This is what the fence is for: without it data may go, but the hive has to find together again.
+/// Without the boot fence, the replicas may copy the empty master. The data may be lost then, but
+/// the hive must become stable again.
 fn restart_master_unfenced(chaos: &mut ChaosRun) -> StepResult {
     let before = chaos.wait_until_ready()?;
     chaos.expect_data_loss();

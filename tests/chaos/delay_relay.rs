@@ -1,4 +1,5 @@
-//! A relay that makes every byte late: beside a node, in front of its hive and its Redis.
+//! A TCP relay that delays every byte. It runs in a node's namespace, in front of the peer port and
+//! Redis.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::process::ExitCode;
@@ -11,12 +12,13 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-/// The relay listens this much above the port it stands for.
+/// The relay listens on the port of its target plus this number.
 const PORT_OFFSET: u16 = 10_000;
-/// So many pieces wait; then the sender does.
+/// If this many chunks are waiting, the relay stops reading.
 const MAX_QUEUED_CHUNKS: usize = 1024;
 
-/// The rules that lead what comes over the wire into the relay; what it sends on is local.
+/// The nftables rules that redirect connections from other nodes to the relay. The relay's own
+/// connections are local, so the rules do not match them.
 pub fn redirect_rules() -> String {
     let mut rules =
         "table ip chaos {\n chain in {\n  type nat hook prerouting priority -100;\n".to_owned();
@@ -26,7 +28,7 @@ pub fn redirect_rules() -> String {
     rules + " }\n}\n"
 }
 
-/// Serves for ever: `ms` of delay in each direction, towards `ip`.
+/// Relays to `ip` with `ms` milliseconds of delay in each direction, until the process is killed.
 pub fn run_delay_relay(ms: &str, ip: &str) -> ExitCode {
     let (Ok(ms), Ok(ip)) = (ms.parse(), ip.parse::<Ipv4Addr>()) else { return ExitCode::FAILURE };
     let delay = Duration::from_millis(ms);
@@ -63,7 +65,7 @@ async fn serve(listener: TcpListener, to: SocketAddr, delay: Duration) -> std::i
     }
 }
 
-/// Passes on what it reads, each piece after `delay`, in order.
+/// Forwards each chunk after `delay`, in order.
 async fn copy_delayed(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, delay: Duration) {
     let (queue, mut waiting) = mpsc::channel::<(Instant, Vec<u8>)>(MAX_QUEUED_CHUNKS);
     let read = async move {

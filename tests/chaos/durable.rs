@@ -1,4 +1,5 @@
-//! `--sync-replicas 1`: while one copy at a time is missing, nothing that was acknowledged is lost.
+//! Steps for hives with `--sync-replicas 1`: while one copy at a time is missing, no acknowledged
+//! write may be lost.
 
 use hive_test_support::chaos::now_us;
 use hive_test_support::chaos::workload::LoadConfig;
@@ -8,17 +9,18 @@ use crate::runner::{DRAIN_TIMEOUT, HiveSpec, LIGHT_LOAD, Runner};
 use crate::step::{AllowedLoss, ChaosRun, ChaosStep, SLOW_RECOVERY_TIMEOUT, StepResult};
 use crate::{crashes, quorum};
 
-/// With `--sync-reads` in this list, reads and registers are judged strictly.
+/// Because this list has `--sync-reads`, reads must not show writes that are lost later.
 const DURABLE_ARGS: &[&str] =
     &["--quorum", "2", "--members", "n1,n2,n3", "--sync-replicas", "1", "--sync-reads", "on"];
-/// How long one step breaks things by chance, microseconds.
+/// The duration of one step with random faults.
 const RANDOM_STEP_US: u64 = 10_000_000;
-/// Steps of one hive in a long run: its histories become long, and few failures need a new one.
+/// The number of steps on one hive in a long run. More steps give longer histories to check.
 const RANDOM_STEPS_PER_HIVE: usize = 6;
-/// Between two rounds with two copies missing there are so many with one.
+/// The number of hives with one missing copy for each hive with two.
 const COVERED_PER_UNCOVERED: u64 = 4;
 
-/// Copies resync, and count again in a new epoch.
+/// These steps have the slow timeout, because a copy counts again only after its resync, in a new
+/// epoch.
 const DURABLE_STEPS: [ChaosStep; 5] = [
     ChaosStep {
         name: "the master's Redis is killed, other copies have every write",
@@ -54,7 +56,8 @@ const RANDOM_COVERED_STEP: ChaosStep = ChaosStep {
     run: |chaos| inject_random_faults(chaos, 1),
 };
 
-/// More than the setting covers: what is lost is printed with its cause.
+/// This step breaks more than the setting covers. Losses are printed with their cause, and do not
+/// fail it.
 const RANDOM_UNCOVERED_STEP: ChaosStep = ChaosStep {
     name: "random faults, two copies missing at a time",
     allowed_loss: AllowedLoss::All,
@@ -62,12 +65,12 @@ const RANDOM_UNCOVERED_STEP: ChaosStep = ChaosStep {
     run: |chaos| inject_random_faults(chaos, 2),
 };
 
-/// Three members, and each fault once.
+/// Runs each step once on a hive of three members.
 pub fn run_durable(runner: &mut Runner) {
     run_durable_steps(runner, "durable", runner.seed, &DURABLE_STEPS);
 }
 
-/// One hive of a long run; what happens follows from the seed.
+/// Runs one hive of a long run, with faults that the seed determines.
 pub fn run_durable_random(runner: &mut Runner, seed: u64) {
     if seed.is_multiple_of(COVERED_PER_UNCOVERED + 1) {
         run_durable_steps(
@@ -101,8 +104,8 @@ fn run_durable_steps(runner: &mut Runner, name: &str, seed: u64, steps: &[ChaosS
     );
 }
 
-/// Breaks something of so many nodes at a time. A copy is missing until its resync has ended, so the next fault waits
-/// for that.
+/// Injects random faults into `nodes` nodes at a time. A copy is missing until its resync has
+/// ended, so each round waits until the hive is ready.
 fn inject_random_faults(chaos: &mut ChaosRun, nodes: usize) -> StepResult {
     let end = now_us() + RANDOM_STEP_US;
     while now_us() < end {

@@ -1,4 +1,4 @@
-//! Processes that stand still, and Redis servers that are busy.
+//! Steps that freeze processes with SIGSTOP, or keep a Redis busy with a script.
 
 use std::time::{Duration, Instant};
 
@@ -10,7 +10,6 @@ use crate::step::{
     AllowedLoss, ChaosRun, ChaosStep, RECOVERY_TIMEOUT, SLOW_RECOVERY_TIMEOUT, StepResult,
 };
 
-/// Each once in every run.
 pub const FREEZE_STEPS: [ChaosStep; 6] = [
     ChaosStep {
         name: "the leader's sidecar is frozen for 2 s",
@@ -50,7 +49,7 @@ pub const FREEZE_STEPS: [ChaosStep; 6] = [
     },
 ];
 
-/// The same for long runs.
+/// The steps that only long runs add.
 pub const LONG_FREEZE_STEPS: [ChaosStep; 2] = [
     ChaosStep {
         name: "a follower's sidecar is frozen for 2 s",
@@ -122,8 +121,9 @@ fn run_long_script(chaos: &mut ChaosRun) -> StepResult {
     chaos.expect_same_master(before)
 }
 
-/// Keeps a Redis busy for about this long, by a script that only computes. After five seconds
-/// Redis answers everybody that it is busy, and lets the script be stopped.
+/// Keeps a Redis busy for about `seconds` with a script that only computes. After five seconds
+/// Redis answers other clients with `BUSY` and accepts `SCRIPT KILL`, so a longer script is ended
+/// that way.
 fn block_with_script(host: u8, seconds: u64) -> StepResult {
     const BUSY_SCRIPT: &str = "local x = 0 for i = 1, tonumber(ARGV[1]) do x = x + i end return 1";
     const CALIBRATION_ITERATIONS: u64 = 20_000_000;
@@ -136,7 +136,7 @@ fn block_with_script(host: u8, seconds: u64) -> StepResult {
             redis::cmd("EVAL").arg(BUSY_SCRIPT).arg(0).arg(iterations).exec(&mut connection);
         (start.elapsed(), result)
     };
-    // How fast it counts depends on the machine and on what else runs.
+    // The speed of the script depends on the machine and its load, so it is measured first.
     let (calibration, result) = run(CALIBRATION_ITERATIONS);
     result?;
     let stopped = seconds > 5;

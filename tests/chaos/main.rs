@@ -1,13 +1,18 @@
 //! Whole hives on real Redis servers in network namespaces, under load, while things break.
 //!
-//! Without arguments a fixed list of faults is worked through, each once, and one mix by a seed.
-//! - `HIVE_CHAOS_MINUTES=60`: then the long ones and further mixes until the time is over.
-//! - `HIVE_CHAOS_SEED=N`: the seed of the first mix; each further one takes the next number.
-//! - `HIVE_CHAOS_ONLY=TEXT`: only the hives and steps whose names contain it.
-//! - `HIVE_CHAOS_LOG=debug`: how much the sidecars write; `HIVE_DEV_KEEP=1` keeps their logs.
+//! `plan` lists the hives and their steps, `runner` works through them, and `step` runs one step
+//! and checks its result. The other files hold the steps. By default every fault is injected once,
+//! followed by one random mix.
+//!
+//! - `HIVE_CHAOS_MINUTES=60`: adds the steps for long runs, and further mixes until the time is
+//!   over.
+//! - `HIVE_CHAOS_SEED=N`: the seed of the first mix; each further mix takes the next number.
+//! - `HIVE_CHAOS_ONLY=TEXT`: runs only the hives and steps whose names contain the text.
+//! - `HIVE_CHAOS_LOG=debug`: the log level of the sidecars; `HIVE_DEV_KEEP=1` keeps their logs.
 //! - `HIVE_BIN=/path/to/redis-hive`: another program than the one that was built with this test.
-//! - `HIVE_TEST_POOL_MODE=shared` or `session`: the pool mode of all nodes, instead of one for every second node.
-//! - `HIVE_TEST_REDIS_SERVER=/path/to/redis-server`: another server than the one in PATH.
+//! - `HIVE_TEST_POOL_MODE=shared` or `session`: the pool mode of all nodes, which otherwise
+//!   alternate.
+//! - `HIVE_TEST_REDIS_SERVER=/path/to/redis-server`: another server than the one in `PATH`.
 
 mod confirmed_writes;
 mod crashes;
@@ -32,20 +37,20 @@ use hive_test_support::chaos::network;
 use hive_test_support::prerequisites::{redis_binary, skip_unless_ci};
 use summary::RunSummary;
 
-/// What the names of all our folders begin with.
+/// The start of the names of our temporary directories. A process id follows.
 const DIR_PREFIX: &str = "redis-hive-chaos-";
 
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
     match args[..] {
-        // This binary is also the relay that it puts beside a node, and each lane of itself.
+        // This program starts itself as a delay relay, and once for each shard.
         ["--relay", ms, ip] => delay_relay::run_delay_relay(ms, ip),
         ["--shard", shard, seed, server] => match (shard.parse(), seed.parse()) {
             (Ok(shard), Ok(seed)) => run_shard(shard, seed, Path::new(server)),
             _ => ExitCode::FAILURE,
         },
-        // Runners of tests ask first what there is.
+        // Test runners first ask for the list of tests.
         _ if args.contains(&"--list") => {
             println!("chaos: test");
             ExitCode::SUCCESS
@@ -54,7 +59,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Runs all lanes at once and adds up what they say.
+/// Runs all shards at once and adds up their summaries.
 fn run_all() -> ExitCode {
     let ready = redis_binary().and_then(|server| network::find_launcher().map(|_| server));
     let Ok(server) = ready.map_err(skip_unless_ci) else { return ExitCode::SUCCESS };
@@ -71,7 +76,7 @@ fn run_all() -> ExitCode {
     let start = Instant::now();
     let mut summary = RunSummary::default();
     for shard in shards {
-        // A lane without a result has failed.
+        // A shard that ends without a summary has failed.
         let shard_summary = shard.join().ok().and_then(Result::ok).flatten();
         summary +=
             shard_summary.unwrap_or_else(|| RunSummary { failed: 1, ..RunSummary::default() });
@@ -87,11 +92,11 @@ fn run_all() -> ExitCode {
     if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// Runs one lane, prints what it says, and returns its summary.
+/// Runs one shard as a child process, prints its output, and returns its summary.
 fn spawn_shard(shard: u64, seed: u64, server: &Path) -> std::io::Result<Option<RunSummary>> {
     let mut command = Command::new(std::env::current_exe()?);
     command.args(["--shard", &shard.to_string(), &seed.to_string()]).arg(server);
-    // The end of its input tells it that this process is gone.
+    // The shard exits when its input closes, so it cannot outlive this process.
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
     let mut summary = None;
     for line in child.stdout.take().map(BufReader::new).into_iter().flat_map(BufReader::lines) {
@@ -102,12 +107,12 @@ fn spawn_shard(shard: u64, seed: u64, server: &Path) -> std::io::Result<Option<R
         }
     }
     child.wait()?;
-    // What was mounted there is gone with it.
+    // The shard's tmpfs ended with it, and only the mount point is left.
     let _ = std::fs::remove_dir(std::env::temp_dir().join(format!("{DIR_PREFIX}{}", child.id())));
     Ok(summary)
 }
 
-/// One lane, in its namespaces.
+/// The main function of a shard.
 fn run_shard(shard: u64, seed: u64, server: &Path) -> ExitCode {
     if let Err(reason) = network::enter_namespaces() {
         eprintln!("chaos cannot run: {reason}");
@@ -135,15 +140,15 @@ fn run_shard(shard: u64, seed: u64, server: &Path) -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// A folder for the files of this run, in memory and gone with this process; it is named after it,
-/// and the empty ones that earlier runs left are removed.
+/// Mounts a tmpfs for the files of this shard, and removes mount points that killed runs left
+/// behind.
 fn create_work_dir() -> std::io::Result<PathBuf> {
     let temp_dir = std::env::temp_dir();
     for entry in std::fs::read_dir(&temp_dir)?.flatten() {
         let name = entry.file_name();
         let pid = name.to_str().and_then(|n| n.strip_prefix(DIR_PREFIX));
         if pid.is_some_and(|pid| !PathBuf::from(format!("/proc/{pid}")).exists()) {
-            // Only an empty one can be removed so; one that holds logs stays.
+            // This fails for a directory with saved logs, which is meant to stay.
             let _ = std::fs::remove_dir(entry.path());
         }
     }
@@ -153,7 +158,7 @@ fn create_work_dir() -> std::io::Result<PathBuf> {
     Ok(dir)
 }
 
-/// Copies all logs to where they outlive this process.
+/// Copies all logs out of the tmpfs, so that they outlive this process.
 fn save_logs(dir: &Path) -> std::io::Result<PathBuf> {
     let log_dir = std::env::temp_dir().join(format!("{DIR_PREFIX}{}-logs", std::process::id()));
     let mut folders = vec![dir.to_owned()];

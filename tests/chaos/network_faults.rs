@@ -1,4 +1,4 @@
-//! Partitions, loss, delay, and a DNS that is wrong, late or silent.
+//! Steps with partitions, packet loss, delay, and a DNS that is wrong, slow or silent.
 
 use std::ffi::OsString;
 use std::time::Duration;
@@ -16,10 +16,9 @@ use crate::step::{
     AllowedLoss, ChaosRun, ChaosStep, RECOVERY_TIMEOUT, SLOW_RECOVERY_TIMEOUT, StepResult,
 };
 
-/// A master that nobody reaches is another one after 5 s and the time it takes.
+/// The hive replaces a master that no replica reaches after 5 s. The rest is for the change itself.
 const UNREACHABLE_MASTER_TIMEOUT: Duration = Duration::from_secs(7);
 
-/// Each once in every run.
 pub const NETWORK_STEPS: [ChaosStep; 10] = [
     ChaosStep {
         name: "the leader is cut off",
@@ -83,7 +82,7 @@ pub const NETWORK_STEPS: [ChaosStep; 10] = [
     },
 ];
 
-/// The same for long runs.
+/// The steps that only long runs add.
 pub const LONG_NETWORK_STEPS: [ChaosStep; 5] = [
     ChaosStep {
         name: "a follower is cut off",
@@ -117,7 +116,7 @@ pub const LONG_NETWORK_STEPS: [ChaosStep; 5] = [
     },
 ];
 
-/// Cuts, waits and heals.
+/// Cuts `one` off from the `others` for at least `ms` milliseconds.
 fn partition_for(
     chaos: &mut ChaosRun,
     one: u8,
@@ -135,8 +134,9 @@ fn isolate_leader(chaos: &mut ChaosRun) -> StepResult {
     let others = chaos.others(before.leader);
     let start = now_us();
     partition_for(chaos, before.leader, &others, Ports::All, 2000)?;
-    // Without a quorum both sides take writes: if that is not seen, the check for it is blind. With shared connections only
-    // every second writer asks who executed a write, and all of these may be on one side.
+    // Without a quorum both sides accept writes. If the history does not show that, the check for
+    // two masters is broken. In the shared mode only every second writer identifies its master, and
+    // all of those may be on one side.
     if chaos.load.history.overlapping_masters(start).is_empty() && !writer_uses_shared_pool(1) {
         return Err("the history does not show the two masters".into());
     }
@@ -187,7 +187,8 @@ fn block_follower_peer_port(chaos: &mut ChaosRun) -> StepResult {
     chaos.expect_unchanged(before)
 }
 
-/// What reaches further than the master has to take over while it lasts.
+/// No other node reaches the master's Redis. A reachable Redis must become the master while the
+/// fault lasts.
 fn block_leader_redis_port(chaos: &mut ChaosRun) -> StepResult {
     let before = chaos.wait_until_ready()?;
     let others = chaos.others(before.leader);
@@ -232,8 +233,7 @@ fn drop_leader_packets(chaos: &mut ChaosRun) -> StepResult {
     Ok(chaos.hive.network.update(|net| net.heal())?)
 }
 
-/// Everything that is sent to a node's hive and Redis waits in a relay beside it. Connections
-/// that are open are cut: the relay cannot take them over.
+/// Redirects new connections to a node's peer port and Redis through a relay that delays them.
 fn start_delay_relay(chaos: &mut ChaosRun, host: u8, ms: u64) -> StepResult<ChildProcess> {
     let exe = std::env::current_exe()?;
     let args: Vec<OsString> = ["--relay", &ms.to_string(), &network::node_ip(host).to_string()]
@@ -245,7 +245,7 @@ fn start_delay_relay(chaos: &mut ChaosRun, host: u8, ms: u64) -> StepResult<Chil
     Ok(relay)
 }
 
-/// The relay goes, and with it the connections through it.
+/// Ends the relay, which closes the connections through it.
 fn stop_delay_relay(host: u8, relay: ChildProcess) -> StepResult {
     nft(&format!("n{host}"), "delete table ip chaos")?;
     drop(relay);
@@ -256,7 +256,7 @@ fn delay_leader_traffic(chaos: &mut ChaosRun) -> StepResult {
     let before = chaos.wait_until_ready()?;
     let host = before.leader;
     let relay = start_delay_relay(chaos, host, 50)?;
-    // A restart of the followers' hives makes every connection a new one, through the relay.
+    // The relay gets only new connections, so the followers' sidecars are restarted.
     for other in chaos.others(host) {
         chaos.hive.kill(other, NodePart::Sidecar)?;
         chaos.hive.restart(other, NodePart::Sidecar)?;
@@ -305,7 +305,8 @@ fn dns_slow(chaos: &mut ChaosRun) -> StepResult {
     Ok(())
 }
 
-/// A new pod is not listed for a while, one that is gone still is, with an address of nobody.
+/// For a while DNS does not list a new pod, but still lists a deleted one and an address that never
+/// had a pod.
 fn dns_stale(chaos: &mut ChaosRun) -> StepResult {
     let before = chaos.wait_until_ready()?;
     let host = chaos.random_other(before.leader);

@@ -1,27 +1,23 @@
-//! Which hives there are, and what is done to each of them, in which order.
+//! Which hives a run starts, and which steps each of them gets.
 
-use std::collections::VecDeque;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use hive_test_support::chaos::history::{self_check_history, self_check_message_order};
-use hive_test_support::chaos::hive::HiveSettings;
-use hive_test_support::chaos::workload::LoadConfig;
-use hive_test_support::rng::Rng;
-use hive_test_support::settings::forced_pool_mode;
 
 use crate::runner::{DRAIN_TIMEOUT, LIGHT_LOAD, Runner};
-use crate::step::{ChaosRun, ChaosStep, StepOutcome};
+use crate::step::ChaosStep;
 use crate::summary::RunSummary;
 use crate::{
     confirmed_writes, crashes, durable, freezes, network_faults, planned_changes, quorum,
     random_faults,
 };
 
-/// So many processes share the work; each has namespaces of its own.
+/// The number of processes that share the work. Each has its own namespaces and runs one hive at a
+/// time.
 pub const SHARDS: u64 = 2;
 
-/// Works through everything that is this lane's.
+/// Runs all steps of one shard.
 pub fn run_shard_steps(server: &Path, dir: &Path, shard: u64, seed: u64) -> RunSummary {
     let env_number = |name: &str| std::env::var(name).ok().and_then(|v| v.parse::<u64>().ok());
     let minutes = env_number("HIVE_CHAOS_MINUTES").unwrap_or(0);
@@ -72,7 +68,7 @@ pub fn run_shard_steps(server: &Path, dir: &Path, shard: u64, seed: u64) -> RunS
         random_faults::run_random_mix(&mut runner, seed + round);
         durable::run_durable_random(&mut runner, seed + round);
         if runner.hives_started == hives {
-            // Nobody asked for them.
+            // `HIVE_CHAOS_ONLY` selects none of the random hives.
             break;
         }
         round += SHARDS;

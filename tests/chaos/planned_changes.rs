@@ -1,4 +1,5 @@
-//! Planned changes: pods that are told to stop and are replaced. They may cost nothing.
+//! Steps with switchovers, and with pods that get SIGTERM and are replaced. They must lose no
+//! write.
 
 use std::time::Duration;
 
@@ -8,10 +9,9 @@ use crate::step::{
     AllowedLoss, ChaosRun, ChaosStep, RECOVERY_TIMEOUT, SLOW_RECOVERY_TIMEOUT, StepResult,
 };
 
-/// A pod has to have stopped within this time: the drain and some more.
+/// The limit for a process to exit after SIGTERM. It is far above the drain timeout.
 const STOP_TIMEOUT: Duration = Duration::from_secs(25);
 
-/// Each once in every run.
 pub const PLANNED_STEPS: [ChaosStep; 3] = [
     ChaosStep {
         name: "switchover, three times",
@@ -33,7 +33,7 @@ pub const PLANNED_STEPS: [ChaosStep; 3] = [
     },
 ];
 
-/// The same for long runs.
+/// The steps that only long runs add.
 pub const LONG_PLANNED_STEPS: [ChaosStep; 2] = [
     ChaosStep {
         name: "the leader's pod gets SIGTERM and is replaced",
@@ -56,7 +56,6 @@ fn stop_pod(chaos: &mut ChaosRun, host: u8) -> StepResult {
     Ok(())
 }
 
-/// Waits for the pod's readiness.
 fn wait_until_pod_ready(chaos: &ChaosRun, host: u8) -> StepResult {
     let description = format!("pod {host} is ready");
     Ok(wait::try_within(&description, SLOW_RECOVERY_TIMEOUT, || chaos.hive.is_ready(host))?)
@@ -76,7 +75,8 @@ fn repeat_switchover(chaos: &mut ChaosRun) -> StepResult {
     Ok(())
 }
 
-/// A follower that has not yet got a value of 1 MiB is refused; a moment later it has.
+/// Repeats the request while the followers lag, which they do for a moment after each value of 1
+/// MiB.
 fn request_switchover(chaos: &mut ChaosRun, host: u8) -> StepResult {
     wait::try_within("a follower has caught up", RECOVERY_TIMEOUT, || {
         match chaos.hive.run_cli(host, &["switchover"]) {
@@ -104,7 +104,7 @@ fn stop_and_replace_follower(chaos: &mut ChaosRun) -> StepResult {
     wait_until_pod_ready(chaos, new)
 }
 
-/// A Deployment's rolling update with one pod more.
+/// The rolling update of a Deployment: each new pod is ready before an old one stops.
 pub fn rolling_update(chaos: &mut ChaosRun) -> StepResult {
     for host in chaos.hive.hosts() {
         let new = chaos.hive.add()?;
@@ -115,7 +115,7 @@ pub fn rolling_update(chaos: &mut ChaosRun) -> StepResult {
     Ok(())
 }
 
-/// A StatefulSet's: one pod less, the address stays.
+/// The rolling update of a StatefulSet: each pod stops first, and returns at the same address.
 fn rolling_restart(chaos: &mut ChaosRun) -> StepResult {
     for host in chaos.hive.hosts() {
         stop_pod(chaos, host)?;

@@ -1,5 +1,5 @@
-//! `--quorum 2`: never two masters, asserted on what clients were told and when. Every write tells
-//! which promotion of which Redis executed it; the times of two promotions may not overlap.
+//! Steps for hives with `--quorum 2`, which must never have two masters. Each write records which
+//! promotion of which Redis executed it, and the writes of two promotions must not overlap in time.
 
 use hive_test_support::chaos::network::Ports;
 use hive_test_support::chaos::workload::LoadConfig;
@@ -11,8 +11,8 @@ use crate::step::{
     AllowedLoss, ChaosRun, ChaosStep, RECOVERY_TIMEOUT, SLOW_RECOVERY_TIMEOUT, StepResult,
 };
 
-/// Writers on all sides, some of them slow. On a busy machine their scripts block Redis for some seconds instead of one, so
-/// all may need [`SLOW_RECOVERY_TIMEOUT`] to be well.
+/// Writers at every node, and one with slow scripts. On a busy machine a script blocks Redis for
+/// several seconds instead of one, so recovery may need [`SLOW_RECOVERY_TIMEOUT`].
 const BUSY_LOAD: LoadConfig =
     LoadConfig { writers: 6, large_value_interval: None, script_seconds: 1, ..LIGHT_LOAD };
 
@@ -37,7 +37,7 @@ const QUORUM_STEPS: [ChaosStep; 3] = [
     },
 ];
 
-/// The same for long runs.
+/// The steps that only long runs add.
 const LONG_QUORUM_STEPS: [ChaosStep; 2] = [
     ChaosStep {
         name: "only one direction of the leader's links lives",
@@ -53,7 +53,7 @@ const LONG_QUORUM_STEPS: [ChaosStep; 2] = [
     },
 ];
 
-/// Two copies and a vote.
+/// The steps for two nodes and a witness.
 const WITNESS_STEPS: [ChaosStep; 3] = [
     ChaosStep {
         name: "the witness is killed",
@@ -75,7 +75,7 @@ const WITNESS_STEPS: [ChaosStep; 3] = [
     },
 ];
 
-/// All hives with a quorum.
+/// Runs all hives that have a quorum but no `--sync-replicas`.
 pub fn run_quorum(runner: &mut Runner) {
     let quorum = ["--quorum", "2", "--drain-timeout", DRAIN_TIMEOUT].map(str::to_owned);
     let rounds = if runner.long_run { 10 } else { 1 };
@@ -100,7 +100,8 @@ pub fn run_quorum(runner: &mut Runner) {
     );
 }
 
-/// Cuts the leader off at any phase of its heartbeats; `frozen` stands still for a part of it.
+/// Cuts the leader off at a random moment between two heartbeats, and freezes the part `frozen` for
+/// some of that time. The leader must have stepped down before the partition ends.
 fn isolate_leader_with(chaos: &mut ChaosRun, frozen: Option<NodePart>) -> StepResult {
     let before = chaos.wait_until_ready()?;
     let others = chaos.others(before.leader);
@@ -156,7 +157,7 @@ fn freeze_quorum_leader(chaos: &mut ChaosRun) -> StepResult {
     Ok(chaos.hive.thaw(before.leader, NodePart::Sidecar)?)
 }
 
-/// Without this one the others go on, and are whole again with it.
+/// Kills a node. The others must become stable without it; then it is restarted.
 fn run_without(chaos: &mut ChaosRun, host: u8) -> StepResult {
     chaos.hive.kill(host, NodePart::Both)?;
     chaos.hive.service.remove(host);

@@ -1,4 +1,5 @@
-//! Faults by chance: several at once, for random spans, from a seed.
+//! Steps with several random faults at once, which a seed determines, and the step with a large
+//! data set.
 
 use std::time::Duration;
 
@@ -15,10 +16,10 @@ use crate::step::{
     AllowedLoss, ChaosRun, ChaosStep, RECOVERY_TIMEOUT, SLOW_RECOVERY_TIMEOUT, StepResult,
 };
 
-/// How long faults go on in one round.
+/// New faults begin during this time of a round.
 const ROUND_MS: u64 = 9_000;
 
-/// One round on a hive of its own; what happens follows from the seed alone.
+/// Runs one round of random faults on a new hive.
 pub fn run_random_mix(runner: &mut Runner, seed: u64) {
     let nodes = Rng::new(seed).between(3, if runner.long_run { 6 } else { 5 }) as usize;
     let args = ["--drain-timeout".to_owned(), DRAIN_TIMEOUT.to_owned()];
@@ -32,7 +33,7 @@ pub fn run_random_mix(runner: &mut Runner, seed: u64) {
     runner.run_steps_on(&format!("mix {seed}"), spec, &[step]);
 }
 
-/// A data set that takes a while to copy, and all pods replaced.
+/// Replaces all pods of a hive whose full syncs take a while.
 pub fn run_large_data_set(runner: &mut Runner) {
     let step = ChaosStep {
         name: "rolling replacement of 200 MB",
@@ -69,7 +70,7 @@ fn fill_and_roll(chaos: &mut ChaosRun) -> StepResult {
     }
 }
 
-/// Something that was broken and has to be mended.
+/// A fault that [`undo_fault`] must still end.
 pub enum ActiveFault {
     Dead(u8, NodePart),
     Frozen(u8, NodePart),
@@ -78,8 +79,7 @@ pub enum ActiveFault {
     Replaced,
 }
 
-/// At most two things are broken at once, and one node stays untouched: what no set could survive
-/// has its own steps.
+/// At most two faults are active at once. Faults that no hive could survive have their own steps.
 fn random_fault_round(chaos: &mut ChaosRun) -> StepResult {
     let started = now_us();
     let elapsed_ms = || (now_us() - started) / 1000;
@@ -113,12 +113,13 @@ fn inject_random_fault(
 ) -> StepResult<Option<(String, u8, ActiveFault)>> {
     let hosts: Vec<u8> = chaos.hive.hosts();
     let is_affected = |host: &u8| {
-        active_faults
-            .iter()
-            .any(|(_, _, b)| matches!(b, ActiveFault::Dead(h, _) | ActiveFault::Frozen(h, _) if h == host))
+        active_faults.iter().any(|(_, _, fault)| match fault {
+            ActiveFault::Dead(node, _) | ActiveFault::Frozen(node, _) => node == host,
+            _ => false,
+        })
     };
     let intact: Vec<u8> = hosts.iter().copied().filter(|h| !is_affected(h)).collect();
-    // Two copies stay, whatever happens.
+    // Two copies must remain after this fault.
     if intact.len() < 3 {
         return Ok(None);
     }
@@ -128,7 +129,8 @@ fn inject_random_fault(
     Ok(found.map(|(name, active)| (name, host, active)))
 }
 
-/// Breaks something of this node, or nothing if the wires are already broken.
+/// Injects a random fault into a node, and returns its name. Returns `None` if the choice is a
+/// network fault while one is already active.
 pub fn inject_node_fault(
     chaos: &mut ChaosRun,
     host: u8,
@@ -138,7 +140,8 @@ pub fn inject_node_fault(
     let ports = chaos.rng.pick(&[Ports::All, Ports::Peer, Ports::Redis]);
     let others = chaos.others(host);
     let other = chaos.rng.pick(&others);
-    // A new pod has a new name, which no list of members has.
+    // A durable hive gets no replaced pods (kind 9), because a new pod's name is not in
+    // `--members`.
     let kind = chaos.rng.between(0, if chaos.durable { 9 } else { 10 });
     let (name, active) = match kind {
         0 | 1 => {

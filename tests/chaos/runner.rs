@@ -2,9 +2,8 @@
 
 use std::collections::VecDeque;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use hive_test_support::chaos::history::{self_check_history, self_check_message_order};
 use hive_test_support::chaos::hive::HiveSettings;
 use hive_test_support::chaos::workload::LoadConfig;
 use hive_test_support::rng::Rng;
@@ -12,9 +11,8 @@ use hive_test_support::settings::forced_pool_mode;
 
 use crate::step::{ChaosRun, ChaosStep, StepOutcome};
 use crate::summary::RunSummary;
-use crate::{confirmed_writes, crashes, freezes, network_faults, planned_changes, random_faults};
 
-/// The clients of the short run.
+/// The load of most hives.
 pub const LIGHT_LOAD: LoadConfig = LoadConfig {
     writers: 4,
     write_interval: Duration::from_millis(2),
@@ -24,13 +22,13 @@ pub const LIGHT_LOAD: LoadConfig = LoadConfig {
     register_clients: 0,
 };
 
-/// Clients that stay make a stopping hive use its whole drain timeout.
+/// The clients never leave, so a stopping sidecar waits for its whole drain timeout.
 pub const DRAIN_TIMEOUT: &str = "1s";
 
-/// How often a step is done again that failed while the machine stood still.
+/// How often a failed step is repeated if the machine was too busy while it ran.
 const MAX_RETRIES: u32 = 2;
 
-/// What a hive is made of.
+/// The nodes, flags and load of a hive.
 #[derive(Clone, Copy)]
 pub struct HiveSpec<'a> {
     pub nodes: usize,
@@ -40,7 +38,7 @@ pub struct HiveSpec<'a> {
     pub seed: u64,
 }
 
-/// One run.
+/// The state of one shard.
 pub struct Runner<'a> {
     server: &'a Path,
     dir: &'a Path,
@@ -65,7 +63,7 @@ impl<'a> Runner<'a> {
         }
     }
 
-    /// Does these steps to one hive. After a step that went wrong, the next one gets a new hive.
+    /// [`Self::run_steps_on`] for a hive without a witness.
     pub fn run_steps(
         &mut self,
         name: &str,
@@ -81,7 +79,7 @@ impl<'a> Runner<'a> {
         );
     }
 
-    /// The same with two nodes and a hive without a Redis.
+    /// [`Self::run_steps_on`] for two nodes and a witness.
     pub fn run_steps_with_witness(
         &mut self,
         name: &str,
@@ -96,7 +94,7 @@ impl<'a> Runner<'a> {
         );
     }
 
-    /// The same to a hive that is made of this.
+    /// Runs the selected steps on one hive. After a failed step, the next step gets a new hive.
     pub fn run_steps_on(&mut self, name: &str, spec: HiveSpec, steps: &[ChaosStep]) {
         let mut chaos: Option<ChaosRun> = None;
         let selected: Vec<&ChaosStep> =
@@ -140,7 +138,7 @@ impl<'a> Runner<'a> {
         }
     }
 
-    /// A hive has ended.
+    /// Adds the counters of a hive that has finished to the summary.
     fn add_counters(&mut self, chaos: &ChaosRun) {
         let kind = match (chaos.durable, chaos.uncovered) {
             (false, _) => &mut self.summary.available,
@@ -150,7 +148,7 @@ impl<'a> Runner<'a> {
         *kind += chaos.total_counters();
     }
 
-    /// A new hive under load.
+    /// Starts a hive and its load. If that fails, records the failure and returns `None`.
     fn start_hive(&mut self, name: &str, spec: HiveSpec) -> Option<ChaosRun> {
         self.hives_started += 1;
         let dir = self.dir.join(format!("{}-{}", self.hives_started, name.replace(' ', "-")));
@@ -187,13 +185,13 @@ impl<'a> Runner<'a> {
         }
     }
 
-    /// Whether the caller of the run asked for this.
+    /// Whether `HIVE_CHAOS_ONLY` selects this step.
     fn is_selected(&self, hive: &str, step: &str) -> bool {
         let matches = |text: &String| hive.contains(text.as_str()) || step.contains(text.as_str());
         self.filter.as_ref().is_none_or(matches)
     }
 
-    /// Notes the result; true if it was good.
+    /// Counts a result, and returns whether it passed.
     pub fn record_result(&mut self, name: &str, seed: u64, violations: &[String]) -> bool {
         if violations.is_empty() {
             self.summary.passed += 1;
@@ -205,7 +203,7 @@ impl<'a> Runner<'a> {
     }
 }
 
-/// Whether the clients of this node share connections.
+/// The nodes alternate between the pool modes, unless `HIVE_TEST_POOL_MODE` sets one.
 fn node_uses_shared_pool(host: u8) -> bool {
     forced_pool_mode().map_or(host.is_multiple_of(2), |mode| mode == "shared")
 }

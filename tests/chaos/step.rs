@@ -1,4 +1,5 @@
-//! One hive under load, what is done to it step by step, and the judgement after every step.
+//! One hive under load: runs a step on it, waits until it has recovered, and checks what the
+//! clients saw.
 
 use std::error::Error;
 use std::net::SocketAddr;
@@ -20,84 +21,84 @@ use redis_hive::cli::dev::nodes::{NodePart, PROXY_PORT};
 
 use crate::summary::Counters;
 
-/// No step judges how fast a hive starts, and a busy machine needs long for it.
+/// No step tests how fast a hive starts, and a busy machine needs long for it.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// All must be well within this time of the last fault.
+/// A hive must be stable within this time after the last fault.
 pub const RECOVERY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The same where `--redis-timeout` is part of it.
+/// The limit for faults that take `--redis-timeout` to be noticed, or that need a full sync.
 pub const SLOW_RECOVERY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A replica has everything within this time. TCP tries a cut connection again only after about as
-/// long as it was cut.
+/// A replica must have all writes within this time. After a partition, TCP waits about as long as
+/// the partition lasted before it retransmits.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// What was acknowledged longer than this before a crash has left the master.
+/// A write that was acknowledged this long before a fault must have been replicated.
 const MAX_LOSS_WINDOW_US: u64 = 1_000_000;
 
-/// How much more than at the start a process may take when all is well again.
+/// How much a sidecar may have grown since the start, measured after recovery.
 const MAX_GROWTH_MIB: u64 = 64;
 
 const MAX_GROWTH_FDS: u64 = 100;
 
-/// A machine that lets a sleeping thread wait for so long longer measures itself, not the hive: this
-/// and a heartbeat are most of a lease.
+/// If the machine stalls for longer, a failed step says nothing about the hive: this time and one
+/// heartbeat are most of a lease.
 const MAX_STALL: Duration = Duration::from_millis(250);
 
-/// So does one that gives the sidecars less than this part of the CPU time that they could use: everything takes several
-/// times as long.
+/// If the sidecars get a smaller share of the CPU time that they need, everything takes several
+/// times as long, and a failed step says nothing about the hive.
 const MIN_CPU_SHARE: f64 = 0.25;
 
-/// What a step may cost.
+/// The acknowledged writes that a step may lose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AllowedLoss {
-    /// Nothing: planned changes, crashes of a hive alone, followers.
+    /// For planned changes, faults of a sidecar alone, and faults of followers.
     None,
-    /// What had not left a master that crashed, or what the losing side of a partition took.
+    /// The writes that a crashed master had not replicated, or that the losing side of a partition
+    /// accepted.
     Tail,
-    /// Everything: more copies were destroyed or missing than the settings cover.
+    /// For steps in which more copies are destroyed or missing than the settings cover.
     All,
 }
 
-/// Something that is done to a hive. Afterwards as many pods must run as before.
+/// A fault and its repair. Afterwards the hive must have as many pods as before.
 #[derive(Clone, Copy)]
 pub struct ChaosStep {
     pub name: &'static str,
     pub allowed_loss: AllowedLoss,
-    /// How soon after its end all must be well.
+    /// The hive must be stable within this time after `run` returns.
     pub recovery_timeout: Duration,
     pub run: fn(&mut ChaosRun) -> StepResult,
 }
 
-/// Why it could not be done.
+/// An error fails the step: either a fault could not be injected, or the hive reacted wrongly.
 pub type StepResult<T = ()> = Result<T, Box<dyn Error>>;
 
-/// What became of a step.
 pub struct StepOutcome {
     pub violations: Vec<String>,
-    /// The machine was too busy for a fair judgement, and nothing was lost that may not be lost.
+    /// The machine was too busy for a fair result, and no guarantee was broken that holds
+    /// regardless of timing.
     pub stalled: bool,
 }
 
-/// A hive under load.
+/// A hive under load, and the faults that it has had.
 pub struct ChaosRun {
-    // The clients end first.
+    // Fields are dropped in this order, so the clients end before the hive.
     pub load: Workload,
     pub hive: ChaosHive,
     pub rng: Rng,
     pub faults: Vec<FaultRecord>,
-    /// The hive without a Redis, if there is one.
+    /// The host of the node without a Redis, if there is one.
     pub witness: Option<u8>,
-    /// There may never be two masters.
+    /// With `--quorum`, two masters must never acknowledge writes at the same time.
     pub has_quorum: bool,
-    /// `--sync-replicas`: nothing that was acknowledged may be lost.
+    /// With `--sync-replicas`, no acknowledged write may be lost.
     pub durable: bool,
-    /// Reads show nothing that may still be lost.
+    /// Reads must not show a write that may still be lost.
     pub durable_reads: bool,
-    /// Something was done that the settings do not cover.
+    /// A step has removed more copies than the settings cover.
     pub uncovered: bool,
-    /// What was found in all steps.
     pub counters: Counters,
     pub baseline_usage: ResourceUsage,
     nodes: usize,
@@ -105,7 +106,7 @@ pub struct ChaosRun {
 }
 
 impl ChaosRun {
-    /// Starts `nodes` pods, waits until they are well, and lets the clients loose.
+    /// Starts `nodes` pods, waits until they are stable, and starts the clients.
     pub fn start(
         settings: HiveSettings,
         dir: PathBuf,
@@ -119,7 +120,7 @@ impl ChaosRun {
         let has_flag = |flag| settings.sidecar_args.iter().any(|a| a == flag);
         let (has_quorum, durable) = (has_flag("--quorum"), has_flag("--sync-replicas"));
         let mut hive = ChaosHive::new(settings, dir).map_err(text)?;
-        // It is there first: a quorum needs it.
+        // The witness starts first, because the others need it for their quorum.
         let witness =
             witness.then(|| hive.add_with(&["--witness"], false)).transpose().map_err(text)?;
         for _ in 0..nodes {
@@ -147,9 +148,9 @@ impl ChaosRun {
         })
     }
 
-    /// Waits until all is well and the hive beside the master leads.
+    /// Waits until the hive is stable and the master's own node is the leader.
     pub fn wait_until_ready(&mut self) -> Result<Agreement, String> {
-        // The inner result ends the wait at once if the hive is not even stable.
+        // The inner error ends the wait at once if the hive does not even become stable.
         wait::try_within("the leadership returns to the master", SLOW_RECOVERY_TIMEOUT, || {
             match self.hive.wait_until_stable(SLOW_RECOVERY_TIMEOUT) {
                 Ok((agreed, _)) if agreed.leader != agreed.master => Err(format!("{agreed:?}")),
@@ -176,36 +177,35 @@ impl ChaosRun {
         Ok(())
     }
 
-    /// All nodes but this one.
+    /// All nodes but `host`.
     pub fn others(&self, host: u8) -> Vec<u8> {
         self.hive.hosts().into_iter().filter(|h| *h != host).collect()
     }
 
-    /// Any node but this one.
+    /// A random node other than `host`.
     pub fn random_other(&mut self, host: u8) -> u8 {
         let others = self.others(host);
         self.rng.pick(&others)
     }
 
-    /// Lets the clients work for a while; the seed says how long.
+    /// Lets the clients work for a random time, which the seed determines.
     pub fn sleep_between(&mut self, min_ms: u64, max_ms: u64) {
         std::thread::sleep(Duration::from_millis(self.rng.between(min_ms, max_ms + 1)));
     }
 
-    /// From now on a fault is there; the number is for [`ChaosRun::end_fault`].
+    /// Records the start of a fault, and returns its number for [`Self::end_fault`].
     pub fn start_fault(&mut self, name: String, hosts: Vec<u8>) -> usize {
         self.faults.push(FaultRecord { name, hosts, start: now_us(), end: u64::MAX });
         self.faults.len() - 1
     }
 
-    /// It is mended.
     pub fn end_fault(&mut self, fault: usize) {
         if let Some(fault) = self.faults.get_mut(fault) {
             fault.end = now_us();
         }
     }
 
-    /// Does it, waits until all is well, and judges. Returns what was wrong, after printing it.
+    /// Runs a step, waits until the hive is stable, runs all checks, and prints the result.
     pub fn run_step(&mut self, step: &ChaosStep) -> StepOutcome {
         self.take_disturbance();
         let violations_before = self.counters.violation_count();
@@ -218,7 +218,7 @@ impl ChaosRun {
         violations.extend((step.run)(self).err().map(|error| error.to_string()));
         let converged = self.hive.wait_until_stable(step.recovery_timeout);
         self.end_fault(step_fault);
-        // The mixed ones name their parts; those are to blame then.
+        // A random step records its single faults, which explain a loss better than the whole step.
         if self.faults.len() > before + 1 {
             self.faults.remove(step_fault);
         }
@@ -280,7 +280,7 @@ impl ChaosRun {
                 println!("       {start:9.1} to {end:9.1} ms: {name}");
             }
         }
-        // No pause of the machine excuses a broken promise.
+        // A busy machine excuses neither a lost durable write nor a wrong reply.
         let guaranteed = self.durable && step.allowed_loss != AllowedLoss::All;
         let guarantee_violated = (guaranteed
             && self.counters.violation_count() > violations_before)
@@ -288,7 +288,8 @@ impl ChaosRun {
         StepOutcome { violations, stalled: disturbance.is_some() && !guarantee_violated }
     }
 
-    /// What this machine did to all processes since this was asked last, if a fair judgement is not possible.
+    /// Describes the disturbance if the machine has been too busy for a fair result since the last
+    /// call.
     fn take_disturbance(&mut self) -> Option<String> {
         let (stall, share) = (self.hive.monitor.take_stall(), self.hive.monitor.take_cpu_share());
         if stall > MAX_STALL {
@@ -299,20 +300,20 @@ impl ChaosRun {
             .then(|| format!("OTHER PROGRAMS LEFT {percent:.0} % OF THE CPU TIME"))
     }
 
-    /// The data set was destroyed by intention: clients and judges start anew.
+    /// Tells the checks that the step is about to destroy all data on purpose.
     pub fn expect_data_loss(&mut self) {
         self.hive.monitor.require_canary(false);
         self.load.history.clear_writes();
     }
 
-    /// A new canary, after a data set was destroyed.
+    /// Writes the canary again, after a step has destroyed all data.
     pub fn rewrite_canary(&mut self) -> StepResult {
         let (agreed, _) = self.hive.wait_until_stable(SLOW_RECOVERY_TIMEOUT)?;
         let copies = self.nodes - 1 - usize::from(self.witness.is_some());
         Ok(write_canary(&self.hive, agreed, copies)?)
     }
 
-    /// Starts what does not run of every pod.
+    /// Starts every process that does not run.
     pub fn restart_all(&mut self) -> StepResult {
         for host in self.hive.hosts() {
             let part = if Some(host) == self.witness { NodePart::Sidecar } else { NodePart::Both };
@@ -321,7 +322,7 @@ impl ChaosRun {
         Ok(())
     }
 
-    /// Looks for what was acknowledged, on the master and on every copy.
+    /// Looks for the acknowledged writes on the master and on every replica.
     fn check_writes(&mut self, step: &ChaosStep, agreed: Agreement, start: u64) -> Vec<String> {
         let until = now_us();
         let history = &self.load.history;
@@ -364,7 +365,8 @@ impl ChaosRun {
         violations
     }
 
-    /// Reads every register once through the master's node, so that its last write is judged too.
+    /// Reads every register once through the master's node, so that the last write to it is checked
+    /// too.
     fn read_registers(&self, master: u8) -> Result<(), String> {
         if !self.durable {
             return Ok(());
@@ -383,8 +385,8 @@ impl ChaosRun {
         read().map_err(|e| format!("the registers cannot be read: {e}"))
     }
 
-    /// With `--sync-replicas` no `INCR` returns what another one returned, and registers are linearizable: without
-    /// `--sync-reads` only as far as no write is concerned that was never acknowledged.
+    /// With `--sync-replicas`, no two `INCR` may return the same result, and the registers must be
+    /// linearizable. Without `--sync-reads`, writes that were never acknowledged are left out.
     fn check_ordering(&mut self, step: &ChaosStep, observations: &Observations) -> Vec<String> {
         if !self.durable {
             return Vec::new();
@@ -409,7 +411,7 @@ impl ChaosRun {
         Vec::new()
     }
 
-    /// What the hive went through, and what it lost.
+    /// The counters of all steps on this hive.
     pub fn total_counters(&self) -> Counters {
         let history = &self.load.history;
         Counters {
@@ -421,7 +423,7 @@ impl ChaosRun {
         }
     }
 
-    /// A replica may be a moment behind.
+    /// Waits until a replica has every write that the master has.
     fn check_replica(&self, host: u8, until: u64, lost: &[(u8, AckedWrite)]) -> Option<String> {
         wait::try_within(&format!("the replica {host} catches up"), CATCH_UP_TIMEOUT, || {
             let missing = self
@@ -437,7 +439,7 @@ impl ChaosRun {
         .err()
     }
 
-    /// Everything that was ever acknowledged and not lost before is still there.
+    /// Checks at the end that no write has disappeared after the check of its own step.
     pub fn check_all_writes(&mut self) -> StepOutcome {
         let until = now_us();
         let found = self.hive.wait_until_stable(SLOW_RECOVERY_TIMEOUT).and_then(|(agreed, _)| {
@@ -457,7 +459,7 @@ impl ChaosRun {
         }
     }
 
-    /// Subscribers hear, and those who wait get something.
+    /// Checks that the subscriber and the blocked client receive something again.
     fn check_liveness(&self) -> Option<String> {
         let history = &self.load.history;
         let count =
@@ -483,7 +485,7 @@ impl ChaosRun {
     }
 }
 
-/// Writes the canary to every copy and guards it.
+/// Writes the canary, waits until `copies` replicas have it, and lets the monitor require it.
 fn write_canary(hive: &ChaosHive, agreed: Agreement, copies: usize) -> Result<(), String> {
     let write = || -> redis::RedisResult<usize> {
         let mut master = hive.redis(agreed.master)?;
@@ -498,7 +500,7 @@ fn write_canary(hive: &ChaosHive, agreed: Agreement, copies: usize) -> Result<()
     Ok(())
 }
 
-/// The most that any sidecar takes.
+/// The highest memory and descriptor usage among the sidecars.
 fn max_sidecar_usage(hive: &ChaosHive) -> ResourceUsage {
     let mut max = ResourceUsage::default();
     for [_, sidecar] in hive.monitor.usage().values() {

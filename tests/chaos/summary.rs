@@ -1,35 +1,35 @@
-//! What a run adds up: its steps, and what hives of each kind went through and lost.
+//! The totals of a run: its steps, and the faults, writes and losses of each kind of hive.
 
 use std::ops::AddAssign;
 
 use serde::{Deserialize, Serialize};
 
-/// The result of one lane, or of all.
+/// The result of one shard, or the sum of all. A shard prints it as JSON for the parent process.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct RunSummary {
     pub passed: u32,
     pub failed: u32,
-    /// Steps of a long run that the machine disturbed each time they were tried.
+    /// The steps of a long run that failed on a busy machine in every attempt, and do not count.
     pub disturbed: u32,
     /// Hives without `--sync-replicas`, which may lose the last writes before a crash.
     pub available: Counters,
     /// `--sync-replicas 1` with at most one copy missing at a time: nothing may be lost.
     pub durable: Counters,
-    /// The same with more copies missing than the setting covers.
+    /// Hives with `--sync-replicas 1` in which two copies were missing at a time.
     pub uncovered: Counters,
 }
 
-/// What clients of some hives did, and what became of it.
+/// What the clients of one or more hives did, and what was lost.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct Counters {
     pub faults: u64,
     /// Acknowledged writes of unique keys.
     pub writes: u64,
     pub missing: u64,
-    /// Results of `INCR`.
+    /// The number of different results of `INCR`.
     pub incr_results: u64,
     pub duplicate_results: u64,
-    /// Registers whose histories were judged, and their requests.
+    /// The number of registers whose histories were checked.
     pub registers: u64,
     pub requests: u64,
     pub conflicts: u64,
@@ -63,7 +63,7 @@ impl AddAssign for RunSummary {
 }
 
 impl RunSummary {
-    /// One line for each kind of hive that there was.
+    /// One line for each kind of hive that had a fault.
     pub fn describe(&self) -> String {
         let kinds = [
             ("without --sync-replicas", &self.available),
@@ -76,7 +76,7 @@ impl RunSummary {
 }
 
 impl Counters {
-    /// How often something was lost that a client had been promised.
+    /// The number of broken guarantees.
     pub fn violation_count(&self) -> u64 {
         self.missing + self.duplicate_results + self.conflicts
     }

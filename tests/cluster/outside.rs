@@ -157,7 +157,7 @@ fn a_redis_that_refuses_replicas_serves_only_while_no_other_can() {
     let before = hive.wait_until_stable();
     wait::until(reason, || unwrapped_status(&hive, 2).contains(reason));
     let only_two = || (1..=3).all(|host| is_ready(&hive, host) == (host != 2));
-    wait::until("only node 2 is not ready", || only_two());
+    wait::until("only node 2 is not ready", only_two);
     wait::until("the others know it", || {
         [1, 3].iter().all(|host| unwrapped_status(&hive, *host).contains("needs attention"))
     });

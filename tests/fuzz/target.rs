@@ -1,4 +1,5 @@
-//! The program that libFuzzer runs. `tests/fuzz/run` builds it, and names the target in `HIVE_FUZZ_TARGET`.
+//! The program that libFuzzer runs. `tests/fuzz/run` builds it, and names the target in
+//! `HIVE_FUZZ_TARGET`.
 
 #![no_main]
 

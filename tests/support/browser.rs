@@ -1,7 +1,7 @@
-//! A headless browser, asked over the pipe of its DevTools.
+//! A headless Chromium, controlled through the pipe of its DevTools protocol.
 //!
-//! `HIVE_TEST_BROWSER` names another program than the one in PATH. With `HIVE_SCREENSHOTS` a directory,
-//! pictures of what tests see are left there.
+//! `HIVE_TEST_BROWSER` names another program than the one in `PATH`. If `HIVE_SCREENSHOTS` names a
+//! directory, screenshots are saved there.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::path::{Path, PathBuf};
@@ -17,10 +17,10 @@ use crate::process::ChildGuard;
 use crate::wait;
 use crate::wait::TIMEOUT;
 
-/// The longest wait for an answer of the browser.
+/// The limit for one call. It is long because the first call includes the start of the browser.
 const BROWSER_TIMEOUT: Duration = Duration::from_secs(30);
 const BROWSER_NAMES: [&str; 2] = ["chromium-headless-shell", "chromium"];
-/// The pipe is on descriptors 3 and 4, where a shell can put it.
+/// Chromium expects the pipe on descriptors 3 and 4, so a shell moves it there.
 const LAUNCH_SCRIPT: &str = r#"exec "$0" "$@" 3<&0 4>&1 </dev/null >/dev/null 2>&1"#;
 
 /// A browser with one page.
@@ -35,7 +35,7 @@ pub struct Browser {
 }
 
 impl Browser {
-    /// `None`, said loudly, where there is none; fails the test if `CI` is `true`.
+    /// Returns `None` if the test is skipped because there is no browser.
     pub fn start() -> Option<Browser> {
         let program = find_browser()?;
         let profile = temp_dir();
@@ -44,11 +44,11 @@ impl Browser {
             .args(["-c", LAUNCH_SCRIPT])
             .arg(&program)
             .args(["--headless", "--remote-debugging-pipe", "--disable-gpu"])
-            // It asks nothing outside of this machine.
+            // The browser must not contact anything outside this machine.
             .args(["--no-first-run", "--disable-background-networking"])
-            // What is shared there is small in containers.
+            // `/dev/shm` is too small in containers.
             .arg("--disable-dev-shm-usage")
-            // Its sandbox does not start as root.
+            // Chromium's sandbox does not start as root.
             .args(rustix::process::geteuid().is_root().then_some("--no-sandbox"))
             .arg(format!("--user-data-dir={}", profile.display()))
             .stdin(Stdio::piped())
@@ -69,13 +69,12 @@ impl Browser {
         Some(browser)
     }
 
-    /// Goes to a page.
     pub fn open(&mut self, url: &str) {
         let navigation = self.call("Page.navigate", json!({"url": url}));
         assert!(navigation.get("errorText").is_none(), "{url}: {navigation}");
     }
 
-    /// What the screen is like.
+    /// Sets the size of the viewport and the colour scheme, `light` or `dark`.
     pub fn set_screen(&mut self, width: u32, height: u32, scheme: &str) {
         let mobile = width < 600;
         let size =
@@ -85,11 +84,7 @@ impl Browser {
         self.call("Emulation.setEmulatedMedia", scheme);
     }
 
-    /// The value of an expression.
-    ///
-    /// # Panics
-    ///
-    /// It throws.
+    /// Evaluates JavaScript and returns its value. Panics if it throws.
     pub fn eval(&mut self, expression: &str) -> Value {
         let request =
             json!({"expression": expression, "returnByValue": true, "awaitPromise": true});
@@ -98,7 +93,7 @@ impl Browser {
         response["result"]["value"].take()
     }
 
-    /// The text of the first element that a selector finds; empty if there is none.
+    /// The text of the first element that matches, or an empty string.
     pub fn text(&mut self, selector: &str) -> String {
         let expression = format!("document.querySelector({selector:?})?.innerText ?? ''");
         self.eval(&expression).as_str().unwrap_or_default().to_owned()
@@ -149,10 +144,10 @@ impl Browser {
         assert!(decode.wait().expect("base64 ends").success());
     }
 
-    /// What pages threw, what the policy forbade, and what else the browser did not like; that
-    /// something could not be loaded is left out.
+    /// Exceptions, violations of the content security policy, and other errors in the console.
+    /// Failed network requests are left out, because tests kill the server.
     pub fn errors(&mut self) -> &[String] {
-        // An answer comes after all that was said before.
+        // The reply to a call arrives after all earlier events, so they are recorded by then.
         self.eval("0");
         &self.errors
     }
@@ -195,7 +190,8 @@ impl Browser {
 
 impl Drop for Browser {
     fn drop(&mut self) {
-        // It ends, with its children, when its pipe does.
+        // Chromium ends its child processes only if it exits by itself, which it does when the pipe
+        // closes.
         drop(self.input.take());
         let exited = || self.child.has_exited();
         let _ = wait::try_within("the browser exits", Duration::from_secs(5), exited);
@@ -216,7 +212,7 @@ fn find_browser() -> Option<PathBuf> {
     found
 }
 
-/// Messages end with a zero byte.
+/// Reads the browser's messages, each of which ends with a zero byte, on a thread.
 fn spawn_reader(output: ChildStdout) -> Receiver<Value> {
     let (sender, receiver) = mpsc::channel();
     std::thread::spawn(move || {

@@ -1,4 +1,4 @@
-//! A private CA and what it signs.
+//! A private certificate authority, and the files and flags with which Redis and sidecars use TLS.
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -12,23 +12,19 @@ use rcgen::{
 pub const SERVER_NAME: &str = "redis.hive.test";
 const DAY: Duration = Duration::from_secs(86_400);
 
-/// A CA.
 pub struct CertificateAuthority {
     issuer: Issuer<'static, KeyPair>,
-    /// Its certificate, PEM.
+    /// The authority's own certificate.
     pub pem: String,
 }
 
-/// A certificate and its key, PEM.
+/// A certificate and its private key, both in PEM.
 pub struct Identity {
-    /// The certificate.
     pub cert: String,
-    /// The key.
     pub key: String,
 }
 
 impl CertificateAuthority {
-    /// A new one.
     pub fn new(name: &str) -> CertificateAuthority {
         let mut params = CertificateParams::new(Vec::new()).expect("no names");
         params.distinguished_name.push(rcgen::DnType::CommonName, name);
@@ -38,13 +34,14 @@ impl CertificateAuthority {
         CertificateAuthority { issuer: Issuer::new(params, key), pem }
     }
 
-    /// A certificate for [`SERVER_NAME`] and these addresses that is valid for ten days more than what
-    /// is worth a warning, for servers and clients.
+    /// A certificate for servers and clients with [`SERVER_NAME`] and these addresses. It expires
+    /// ten days after the period in which a node warns about that.
     pub fn identity(&self, addresses: &[IpAddr]) -> Identity {
         self.identity_valid_for(addresses, 24)
     }
 
-    /// The same, valid for this many days from now; negative: already expired.
+    /// Like [`Self::identity`], but valid for `days` from now. With a negative number it has
+    /// expired.
     pub fn identity_valid_for(&self, addresses: &[IpAddr], days: i64) -> Identity {
         let mut params = CertificateParams::new(vec![SERVER_NAME.to_owned()]).expect("a name");
         params.subject_alt_names.extend(addresses.iter().map(|ip| SanType::IpAddress(*ip)));
@@ -59,7 +56,6 @@ impl CertificateAuthority {
         self.sign(params)
     }
 
-    /// A certificate of any content.
     pub fn sign(&self, params: CertificateParams) -> Identity {
         let key = KeyPair::generate().expect("a key");
         let cert = params.signed_by(&key, &self.issuer).expect("a certificate").pem();
@@ -67,24 +63,21 @@ impl CertificateAuthority {
     }
 }
 
-/// The files of one side, by the names that [`run_writer`] gives them.
+/// The paths of the TLS files of a server or a sidecar.
 #[derive(Clone, Debug)]
 pub struct CertFiles {
-    /// The CA's certificate.
     pub ca: PathBuf,
-    /// The own certificate.
     pub cert: PathBuf,
-    /// Its key.
     pub key: PathBuf,
 }
 
 impl CertFiles {
-    /// The names in a folder.
+    /// The paths in `dir`, with the names that [`cert_file_contents`] uses.
     pub fn in_dir(dir: &Path) -> CertFiles {
         CertFiles { ca: dir.join("ca.pem"), cert: dir.join("cert.pem"), key: dir.join("key.pem") }
     }
 
-    /// The flags of a server that speaks nothing but TLS, on this port.
+    /// The flags of a Redis that speaks only TLS, on `port`.
     pub fn redis_flags(&self, port: u16) -> Vec<String> {
         let path = |path: &Path| path.to_string_lossy().into_owned();
         let pairs = [
@@ -97,7 +90,7 @@ impl CertFiles {
         pairs.into_iter().flat_map(|(name, value)| [name.to_owned(), value]).collect()
     }
 
-    /// The flags of the sidecar for it.
+    /// The flags of a sidecar that connects to such a Redis.
     pub fn sidecar_flags(&self) -> Vec<String> {
         let flag = |name: &str, path: &Path| format!("{name}={}", path.display());
         vec![
@@ -110,7 +103,7 @@ impl CertFiles {
     }
 }
 
-/// What [`CertFiles::in_dir`] names, with its content.
+/// The names and contents of the files of [`CertFiles::in_dir`].
 pub fn cert_file_contents<'a>(ca: &'a str, identity: &'a Identity) -> [(&'static str, &'a str); 3] {
     [("ca.pem", ca), ("cert.pem", &identity.cert), ("key.pem", &identity.key)]
 }

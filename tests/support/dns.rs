@@ -1,6 +1,5 @@
-//! A tiny DNS server inside the test: UDP and TCP on one loopback port, and every way to fail.
-//!
-//! Used with `#[path = "support/dns.rs"] mod dns;`. It ends when the [`FakeDns`] is dropped.
+//! DNS servers inside the test process: [`FakeDns`] for async tests of any name and any failure,
+//! and [`ServiceDns`] on top of it for the headless Service of a hive.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -17,61 +16,55 @@ use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
-/// What one name answers to one kind of question.
+/// The reply to queries of one name and record type.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DnsReply {
     /// These addresses; an empty list is NODATA.
     Addresses(Vec<IpAddr>),
-    /// The name does not exist.
     NxDomain,
-    /// The server reports a failure (SERVFAIL).
     ServFail,
-    /// The server does not answer this client.
+    /// The response code REFUSED.
     Refused,
-    /// Nothing at all.
+    /// No response is sent.
     Drop,
 }
 
-/// One name.
+/// How the server answers for one name.
 #[derive(Clone, Debug)]
 pub struct Zone {
-    /// To A.
     pub a: DnsReply,
-    /// To AAAA.
     pub aaaa: DnsReply,
-    /// Before every answer.
+    /// The delay before every response.
     pub delay: Duration,
-    /// Answer over UDP with the TC bit and no record.
+    /// Responses over UDP have the TC bit and no records.
     pub truncate: bool,
-    /// What happens to questions with EDNS.
     pub edns: EdnsSupport,
-    /// Nothing is answered over TCP.
+    /// Queries over TCP get no response.
     pub no_tcp: bool,
-    /// The addresses belong to another name, which the answer gives first (CNAME).
+    /// The response begins with a CNAME record, and the addresses belong to its target.
     pub alias: bool,
 }
 
-/// What a server does with EDNS.
+/// What a server does with a query that uses EDNS.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum EdnsSupport {
-    /// It understands it.
     #[default]
     Supported,
-    /// It answers FORMERR, without the question.
+    /// The server responds with FORMERR and does not repeat the question.
     Rejected,
-    /// It, or a firewall before it, drops the question.
+    /// The server, or a firewall in front of it, drops the query.
     Dropped,
 }
 
 impl Zone {
-    /// These addresses, each under its family.
+    /// Answers A with the IPv4 addresses and AAAA with the IPv6 addresses.
     pub fn with_addresses(addresses: &[&str]) -> Zone {
         let all: Vec<IpAddr> = addresses.iter().map(|a| a.parse().expect("an IP")).collect();
         let (a, aaaa) = all.into_iter().partition(IpAddr::is_ipv4);
         Zone { aaaa: DnsReply::Addresses(aaaa), ..Zone::with_reply(DnsReply::Addresses(a)) }
     }
 
-    /// The same reply to both questions.
+    /// Answers both A and AAAA with `reply`.
     pub fn with_reply(reply: DnsReply) -> Zone {
         Zone {
             a: reply.clone(),
@@ -85,20 +78,17 @@ impl Zone {
     }
 }
 
-/// A question that was asked.
+/// A query that the server has received.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DnsQuery {
-    /// Lower case, with its dot.
+    /// In lower case, with the final dot.
     pub name: String,
-    /// A, AAAA or something else.
     pub kind: RecordType,
-    /// Whether over TCP.
     pub tcp: bool,
 }
 
-/// The running server. Unknown names are NXDOMAIN.
+/// A server on one port for UDP and TCP, which ends when it is dropped. Unknown names are NXDOMAIN.
 pub struct FakeDns {
-    /// Where it listens.
     pub addr: SocketAddr,
     state: Arc<Mutex<FakeDnsState>>,
     _tasks: JoinSet<()>,
@@ -111,12 +101,12 @@ struct FakeDnsState {
 }
 
 impl FakeDns {
-    /// Begins to listen on a free port of 127.0.0.1.
+    /// Listens on a free port of 127.0.0.1.
     pub async fn start() -> FakeDns {
         FakeDns::start_at(SocketAddr::from(([127, 0, 0, 1], 0))).await.expect("a free port")
     }
 
-    /// The same at another address; port 0 means any free port.
+    /// Listens on `at`; port 0 means any port that is free for both UDP and TCP.
     pub async fn start_at(at: SocketAddr) -> std::io::Result<FakeDns> {
         let (udp, tcp, addr) = loop {
             let tcp = TcpListener::bind(at).await?;
@@ -134,12 +124,12 @@ impl FakeDns {
         Ok(FakeDns { addr, state, _tasks: tasks })
     }
 
-    /// Sets what a name (absolute, with its dot) answers from now on.
+    /// Sets the answers for a name, which must end with a dot.
     pub fn set(&self, name: &str, zone: Zone) {
         self.state.lock().expect("state").zones.insert(name.to_ascii_lowercase(), zone);
     }
 
-    /// All questions so far.
+    /// All queries that have arrived, answered or not.
     pub fn queries(&self) -> Vec<DnsQuery> {
         self.state.lock().expect("state").queries.clone()
     }
@@ -149,7 +139,7 @@ async fn serve_udp(socket: Arc<UdpSocket>, state: Arc<Mutex<FakeDnsState>>) {
     let mut answers = JoinSet::new();
     let mut buffer = vec![0; 4096];
     loop {
-        // An error is about an earlier answer.
+        // An error here only means that an earlier response could not be delivered.
         let Ok((size, from)) = socket.recv_from(&mut buffer).await else { continue };
         let (request, state) = (buffer[..size].to_vec(), Arc::clone(&state));
         let socket = Arc::clone(&socket);
@@ -186,7 +176,7 @@ async fn serve_stream(mut stream: TcpStream, state: Arc<Mutex<FakeDnsState>>) {
     }
 }
 
-/// The bytes of the answer; `None` drops it.
+/// Returns `None` if the query gets no response.
 async fn build_response(request: &[u8], state: &Mutex<FakeDnsState>, tcp: bool) -> Option<Vec<u8>> {
     let request = Message::from_vec(request).ok()?;
     let query = request.queries.first()?.clone();
@@ -272,24 +262,24 @@ fn soa() -> Record {
 /// The name of the Service in tests that have one hive.
 pub const SERVICE: &str = "redis-peers.dev.svc.cluster.local.";
 
-/// A fault of the server.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum DnsFault {
     #[default]
     None,
-    /// It answers every question with SERVFAIL.
+    /// Every query is answered with SERVFAIL.
     ServFail,
-    /// It never answers.
+    /// No query is answered.
     Drop,
-    /// It answers after this time.
+    /// Every response is delayed by this time.
     Slow(Duration),
-    /// It does not answer questions for AAAA, or answers them with SERVFAIL.
+    /// Queries for AAAA get no response if `silent`, and SERVFAIL otherwise.
     NoAaaa { silent: bool },
-    /// It answers questions for AAAA with NXDOMAIN, although the name exists.
+    /// Queries for AAAA are answered with NXDOMAIN, although the name exists.
     AaaaNxDomain,
 }
 
-/// A running server, which ends with this value.
+/// A server for one name with a changing set of addresses. It runs on its own thread, so that tests
+/// without a runtime can use it, and ends when it is dropped.
 pub struct ServiceDns {
     name: String,
     dns: FakeDns,
@@ -310,15 +300,16 @@ impl ServiceDns {
         ServiceDns::start_on(Ipv4Addr::LOCALHOST, name)
     }
 
-    /// The same on another address of this machine.
+    /// Like [`Self::start`], on another address of this machine.
     pub fn start_on(ip: Ipv4Addr, name: &str) -> io::Result<ServiceDns> {
         ServiceDns::start_at(SocketAddrV4::new(ip, 0), name)
     }
 
-    /// The same on this port; 0 means any free port.
+    /// Like [`Self::start_on`], on a given port; 0 means any free port.
     pub fn start_at(at: SocketAddrV4, name: &str) -> io::Result<ServiceDns> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        // This thread may be in another network namespace than new ones.
+        // The sockets are opened on the calling thread, which may be in another network namespace
+        // than a new thread.
         let dns = runtime.block_on(FakeDns::start_at(at.into()))?;
         let (stop, stopped) = oneshot::channel();
         let thread = std::thread::spawn(move || _ = runtime.block_on(stopped));
@@ -328,7 +319,6 @@ impl ServiceDns {
         Ok(server)
     }
 
-    /// Its address, for UDP and TCP.
     pub fn addr(&self) -> SocketAddr {
         self.dns.addr
     }
@@ -338,17 +328,15 @@ impl ServiceDns {
         self.update(|state| state.addresses = addresses.into_iter().collect());
     }
 
-    /// Adds an address, even if nothing uses it, because DNS may be out of date.
+    /// Adds an address. No node needs to be there, as real DNS may be out of date too.
     pub fn list(&self, address: impl Into<IpAddr>) {
         self.update(|state| _ = state.addresses.insert(address.into()));
     }
 
-    /// Removes an address.
     pub fn unlist(&self, address: impl Into<IpAddr>) {
         self.update(|state| _ = state.addresses.remove(&address.into()));
     }
 
-    /// The addresses of the name.
     pub fn listed(&self) -> Vec<IpAddr> {
         self.state
             .lock()
@@ -364,7 +352,7 @@ impl ServiceDns {
         self.update(|state| state.fault = fault);
     }
 
-    /// How many questions have arrived, answered or not.
+    /// The number of queries that have arrived, answered or not.
     pub fn query_count(&self) -> usize {
         self.dns.queries().len()
     }

@@ -1,4 +1,5 @@
-//! The files that tests work with: the checkout, temporary directories, scripts, and mounted Secrets.
+//! The files that tests work with: the checkout, temporary directories, scripts, and mounted
+//! Secrets.
 
 use std::ffi::OsStr;
 use std::ops::Deref;

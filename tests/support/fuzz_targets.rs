@@ -1,5 +1,6 @@
-//! What bytes from outside may never do, by the place where they come in. Every target takes any bytes
-//! and panics where a promise is broken: for fuzzing, and for `tests/corpus.rs`.
+//! One fuzz target for each place where bytes from outside enter a node. A target takes any bytes
+//! and panics if the code breaks a promise. `tests/fuzz/run` searches for such bytes, and the
+//! integration tests replay `tests/corpus`.
 
 use std::future::Future;
 use std::io::{ErrorKind, Read, Write};
@@ -27,7 +28,6 @@ use crate::resp_reference::Chunk;
 use crate::wait::TIMEOUT;
 use crate::{peer_decoder, resp_reference, settings};
 
-/// Takes any bytes, and panics if the code under test breaks a promise.
 pub type Target = fn(&[u8]);
 
 /// All targets, by the names of their folders in `tests/corpus`.
@@ -41,20 +41,20 @@ pub const TARGETS: [(&str, Target); 7] = [
     ("requests", requests),
 ];
 
-/// Where requests end: the scanner beside a simple reader, in any pieces.
+/// The scanner must find the same requests as the reference parser, however the input is split.
 pub fn requests(input: &[u8]) {
     let (chunks, input) = split_chunk_plan(input);
     resp_reference::compare_requests(input, &chunks);
 }
 
-/// Where replies end, likewise.
+/// Like [`requests`], for replies.
 pub fn replies(input: &[u8]) {
     let (chunks, input) = split_chunk_plan(input);
     resp_reference::compare_replies(input, &chunks);
 }
 
-/// Reads how bytes come in from the beginning of arbitrary ones: how many pieces there are before
-/// they repeat themselves, and the length of each.
+/// Lets the fuzzer choose how the input is split: the first byte gives the number of chunks, and
+/// one byte for each gives its length. Returns the chunks and the rest of the bytes.
 fn split_chunk_plan(bytes: &[u8]) -> (Vec<Chunk>, &[u8]) {
     let count = bytes.first().map_or(0, |byte| usize::from(byte % 8) + 1);
     let (head, input) = bytes.split_at(bytes.len().min(1 + count));
@@ -68,7 +68,7 @@ fn split_chunk_plan(bytes: &[u8]) -> (Vec<Chunk>, &[u8]) {
     }
 }
 
-/// The body of an `INFO`: lines that nobody knows change nothing.
+/// The input is a reply to `INFO`. Unknown lines must not change the result.
 pub fn info(input: &[u8]) {
     let text = String::from_utf8_lossy(input);
     let parsed = RedisInfo::parse(&text);
@@ -79,9 +79,9 @@ pub fn info(input: &[u8]) {
     assert_eq!(RedisInfo::parse(&format!("unknown_field:1\r\n{text}\r\n# Unknown\r\n")), parsed);
 }
 
-/// Flags of `run`, one a line; a line `env NAME` says that the value came from the environment, and
-/// `POD_IP VALUE` is the variable. Settings that pass keep what the rooms rely on, and every error
-/// names its flag.
+/// The input has one flag of `run` per line. A line `env NAME` marks a value as coming from the
+/// environment, and `POD_IP VALUE` sets that variable. Accepted settings must have the relations on
+/// which the node relies, and every error must name its flag.
 pub fn config(input: &[u8]) {
     let text = String::from_utf8_lossy(input);
     let mut outside = Outside::default();
@@ -117,9 +117,9 @@ fn assert_config_invariants(Checked { config, .. }: &Checked) {
     }
 }
 
-/// The sender's minor version in one byte, then frames as a link reads them; then all of it once more
-/// as one frame of the right length. What is read can be written again, this version has one form for
-/// everything, and a second decoder finds the same.
+/// The first byte is the sender's minor version. The rest is read as a sequence of frames, and then
+/// again as one frame with a corrected length. Each decoded frame must survive encoding, must have
+/// only one encoding in the current version, and must equal the result of [`peer_decoder`].
 pub fn frames(input: &[u8]) {
     let Some((minor, rest)) = input.split_first() else { return };
     let minor = u16::from(*minor);
@@ -134,7 +134,7 @@ pub fn frames(input: &[u8]) {
     }
 }
 
-/// The length of the frame that this begins with.
+/// Checks the first frame in `bytes`, and returns its length.
 fn check_frame(bytes: &[u8], minor: u16) -> Option<usize> {
     let (head, rest) = bytes.split_first_chunk::<HEADER_LEN>()?;
     let header = FrameHeader::parse(head).ok()?;
@@ -159,8 +159,8 @@ fn assert_decoders_agree(frame_bytes: &[u8], body: &[u8]) {
     assert_eq!(actual, reference);
 }
 
-/// Everything that somebody may say who connects: it is answered by a hello at most, and the
-/// connection is closed at the latest when nothing more can come.
+/// The input is sent to the peer port. The node must answer with at most a hello, and must close
+/// the connection when the input ends.
 pub fn handshake(input: &[u8]) {
     static PEER: LazyLock<FuzzedPeer> = LazyLock::new(FuzzedPeer::start);
     let reply = exchange(PEER.addr, input);
@@ -171,7 +171,7 @@ pub fn handshake(input: &[u8]) {
     assert_eq!(codec::decode_hello(body).expect("a hello").name, "fuzzed");
 }
 
-/// A hive that nobody belongs to, and where it listens.
+/// A peer port without any peers.
 struct FuzzedPeer {
     _peers: PeerLinks,
     addr: SocketAddr,
@@ -185,7 +185,7 @@ impl FuzzedPeer {
                 let addr = free.local_addr().expect("bound");
                 drop(free);
                 let (sender, mut inputs) = mpsc::channel(64);
-                // Somebody else may have been given the port: then another one.
+                // Another process may have taken the port meanwhile; then the loop tries a new one.
                 let defaults = settings::peer_settings(NodeId::new(addr.ip(), addr.port()), 1);
                 let settings = PeerSettings { name: "fuzzed".to_owned(), ..defaults };
                 if let Ok(peers) = start(settings, sender).await {
@@ -197,7 +197,8 @@ impl FuzzedPeer {
     }
 }
 
-/// Whatever is said, the answers are ours, and where there is a secret nobody gets through.
+/// The input is sent to the HTTP port. The response must have a known status code, and a server
+/// with a secret must not pass any request on to the node.
 pub fn http(input: &[u8]) {
     static OPEN: LazyLock<FuzzedServer> = LazyLock::new(|| FuzzedServer::start(Secrets::default()));
     static LOCKED: LazyLock<FuzzedServer> =
@@ -211,15 +212,15 @@ pub fn http(input: &[u8]) {
     );
 }
 
-/// Nobody guesses it.
+/// Random, so that the fuzzer cannot guess it.
 const SECRET: &str = "9aed8dc1c1e0f1fb0f4a3e1e0d55b6cc";
-/// All codes that there are.
+/// Every status code that the server may send.
 const STATUS_CODES: [&str; 15] = [
     "200", "400", "401", "403", "404", "405", "408", "409", "413", "414", "422", "431", "500",
     "503", "505",
 ];
 
-/// A hive's pages, and how often somebody got through to the hive itself.
+/// An HTTP server, and the number of admin and backup requests that it has passed on to the node.
 struct FuzzedServer {
     http: HttpServer,
     privileged_requests: Arc<AtomicU64>,
@@ -236,7 +237,7 @@ impl FuzzedServer {
             tokio::spawn(async move {
                 while let Some(admin_request) = admin_rx.recv().await {
                     count.fetch_add(1, Ordering::SeqCst);
-                    // Whoever asked may have gone.
+                    // The client may have left.
                     let _ = admin_request.reply.send(Ok(String::new()));
                 }
             });
@@ -270,7 +271,7 @@ impl FuzzedServer {
     }
 }
 
-/// Begins something that goes on as long as this process, and gives what it begins with.
+/// Runs `init` on a runtime that lives as long as the process, and returns its result.
 fn spawn_forever<T, F>(init: impl FnOnce() -> F + Send + 'static) -> T
 where
     T: Send + 'static,
@@ -287,11 +288,12 @@ where
     receiver.recv().expect("the server starts")
 }
 
-/// Says this on a connection and nothing more; gives what came until the other side closed.
+/// Sends `input` on a new connection and closes the sending side. Returns what arrived until the
+/// server closed.
 fn exchange(addr: SocketAddr, input: &[u8]) -> Vec<u8> {
     let mut stream = TcpStream::connect(addr).expect("the server listens");
     stream.set_read_timeout(Some(TIMEOUT)).expect("a deadline");
-    // It may close before it has read everything.
+    // The server may close before it has read everything.
     let _ = stream.write_all(input).and_then(|()| stream.shutdown(Shutdown::Write));
     let mut response = Vec::new();
     if let Err(error) = stream.read_to_end(&mut response) {

@@ -1,4 +1,7 @@
-//! A hive under test: started, awaited, asked, and told about when a test fails.
+//! A hive of real processes on loopback addresses. Tests start and break its nodes, wait until they
+//! agree, and get their logs printed on a failure.
+//!
+//! A node is named by its `host`, the last byte of its address.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -26,18 +29,19 @@ use crate::settings::forced_pool_mode;
 use crate::wait::TIMEOUT;
 use crate::{http, wait};
 
-/// The limit for waits in a hive with `--quorum`, where a lease must expire before a new leader starts.
+/// The limit for waits in a hive with `--quorum`, whose nodes wait for leases and for each other.
 pub const QUORUM_TIMEOUT: Duration = Duration::from_secs(40);
-/// No change of leader or master takes this long, as far as clients notice. A client waits for 3 s.
+/// The longest outage that a change of leader or master may cause. It is below the 3 s after which
+/// a client gives up.
 pub const MAX_OUTAGE: Duration = Duration::from_millis(2_500);
-/// After so long without a request, a session continues at the next master, whatever happens to the old one. It takes two
-/// heartbeats, and whatever a busy machine adds to them.
+/// A session that has been idle for this long is moved to the next master even if the old master
+/// crashes. The node needs two heartbeats for that; the rest allows for a busy machine.
 pub const IDLE_SESSION_AGE: Duration = Duration::from_secs(2);
 
-/// Why loading cannot be watched with an old server.
+/// The reason for [`TestHive::is_too_old`] in tests that watch a Redis while it loads.
 pub const SILENT_LOAD_REASON: &str = "a server does not answer while it loads little data";
 
-/// What all living hives agree on.
+/// The leadership that all running nodes report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Agreement {
     pub epoch: u64,
@@ -48,7 +52,8 @@ pub struct Agreement {
 }
 
 impl Agreement {
-    /// The same leader and master. A leader that loses a copy continues in a new epoch.
+    /// Whether leader and master are the same. The epoch may have grown, because a leader that
+    /// loses a replica continues in a new epoch.
     pub fn is_unchanged_from(self, before: Agreement) -> bool {
         (self.leader, self.master) == (before.leader, before.master) && self.epoch >= before.epoch
     }
@@ -75,22 +80,24 @@ impl DerefMut for HiveOptions {
     }
 }
 
-/// A hive that is cleaned away with the value, and whose logs are printed if the test failed.
+/// Dropping a hive ends its processes and removes its files. It prints the logs if the test has
+/// failed, and fails the test if a sidecar has panicked.
 pub struct TestHive {
     local: LocalHive,
     dns: ServiceDns,
     login: ClientConfig,
-    /// `None`: it shares the turn of another hive.
+    /// `None` for a [`TestHive::second_hive`].
     _permit: Option<HivePermit>,
 }
 
 impl TestHive {
-    /// Nodes 1 to `nodes`, settled.
+    /// Starts the nodes 1 to `nodes` and waits until they are stable. Returns `None` if the test is
+    /// skipped because there is no Redis.
     pub fn with_nodes(nodes: u8) -> Option<Self> {
         Self::with_options(nodes, |_| {})
     }
 
-    /// The same with other options.
+    /// Like [`Self::with_nodes`], with options that `configure` changes.
     pub fn with_options(nodes: u8, configure: impl FnOnce(&mut HiveOptions)) -> Option<Self> {
         let mut hive = Self::empty(configure)?;
         (1..=nodes).for_each(|host| hive.start(host).expect("start a node"));
@@ -100,7 +107,7 @@ impl TestHive {
         Some(hive)
     }
 
-    /// No node yet.
+    /// Like [`Self::with_options`], but starts no node.
     pub fn empty(configure: impl FnOnce(&mut HiveOptions)) -> Option<Self> {
         let nodes = LocalHiveOptions::new(exe(), find_redis()?);
         let mut options = HiveOptions { auth: Auth::None, nodes };
@@ -125,7 +132,8 @@ impl TestHive {
         }
     }
 
-    /// Another hive for the same test, without nodes. It takes no turn: tests would wait for each other.
+    /// Prepares another empty hive for the same test. It needs no permit: tests that hold one
+    /// permit and wait for a second one would deadlock.
     pub fn second_hive(&self) -> Self {
         let nodes = LocalHiveOptions::new(exe(), self.options().redis_server.clone());
         Self::prepare(HiveOptions { auth: Auth::None, nodes }, None)
@@ -136,7 +144,7 @@ impl TestHive {
         self.start_with(host, &[], &[])
     }
 
-    /// The same with more arguments, which later starts use too.
+    /// Like [`Self::start`], with more arguments for the sidecar and for Redis. Restarts keep them.
     pub fn start_with(
         &mut self,
         host: u8,
@@ -147,7 +155,7 @@ impl TestHive {
         self.local.start_with(host, sidecar_args, redis)
     }
 
-    /// Deletes a node like a pod, also from DNS.
+    /// Deletes a node as Kubernetes deletes a pod, also from DNS.
     pub fn remove(&mut self, host: u8) -> io::Result<()> {
         self.local.remove(host)?;
         self.dns.unlist(self.ip(host));
@@ -166,7 +174,7 @@ impl TestHive {
         options.exe = exe;
     }
 
-    /// The arguments of a sidecar at this address that a test starts by itself.
+    /// The arguments for a sidecar at `ip` that the test starts itself.
     pub fn sidecar_args(&self, ip: Ipv4Addr) -> Vec<OsString> {
         let more = discovery_args(&self.dns).map(OsString::from);
         base_sidecar_args(ip).into_iter().chain(more).collect()
@@ -177,14 +185,14 @@ impl TestHive {
         fetch_status(self.ip(host), Duration::from_secs(5))
     }
 
-    /// A string of a node's `/status`; empty if there is none.
+    /// The string at a JSON pointer in a node's `/status`, or an empty string.
     pub fn status_text(&self, host: u8, pointer: &str) -> String {
         let found = self.status(host);
         let text = found.as_ref().and_then(|s| s.pointer(pointer)).and_then(Value::as_str);
         text.unwrap_or_default().to_owned()
     }
 
-    /// The nodes whose sidecar should be able to answer.
+    /// The nodes whose sidecar runs and is not frozen.
     pub fn running_hosts(&mut self) -> Vec<u8> {
         self.hosts_running(NodePart::Sidecar)
     }
@@ -196,7 +204,7 @@ impl TestHive {
         self.nodes_mut().iter_mut().filter_map(host).collect()
     }
 
-    /// What these hives agree on, if they do and the leader is one of them or `master` is.
+    /// The leadership, if all `hosts` report the same one and its leader is among them.
     pub fn agreement(&self, hosts: &[u8]) -> Option<Agreement> {
         let mut views = BTreeSet::new();
         for host in hosts {
@@ -222,7 +230,7 @@ impl TestHive {
         }
     }
 
-    /// Whether each of these nodes still names this leader and master, in whatever epoch.
+    /// Whether each of the `hosts` that answers still reports this leader and master, in any epoch.
     pub fn still_agrees(&self, hosts: &[u8], expected: Agreement) -> bool {
         let (leader, master) = (self.ip(expected.leader), self.ip(expected.master));
         hosts.iter().filter_map(|host| self.status(*host)).all(|status| {
@@ -232,7 +240,8 @@ impl TestHive {
         })
     }
 
-    /// A plain server that has loaded this file, at an address of its own.
+    /// Starts a Redis without a sidecar at the address of `host`, and waits until it has loaded the
+    /// RDB `file`.
     #[track_caller]
     pub fn start_server_from_file(&self, file: &Path, host: u8) -> ChildProcess {
         let plain = self.dir().join(format!("plain-{host}"));
@@ -256,15 +265,15 @@ impl TestHive {
         server
     }
 
-    /// Waits until all living hives agree, and every living Redis beside one says itself that it is
-    /// the master or replicates it, and holds a current copy. Hives that have not noticed yet what
-    /// a test just did to the master therefore do not count as settled.
+    /// Waits until all running nodes agree, and each of their running Redis servers is in sync and
+    /// is the master or linked to it. Redis itself is asked, because the sidecars may not have
+    /// noticed yet what the test has just done to the master.
     #[track_caller]
     pub fn wait_until_stable(&mut self) -> Agreement {
         self.wait_until_stable_for(TIMEOUT)
     }
 
-    /// The same with a limit of one's own.
+    /// Like [`Self::wait_until_stable`], with another limit.
     #[track_caller]
     pub fn wait_until_stable_for(&mut self, timeout: Duration) -> Agreement {
         let hosts = self.running_hosts();
@@ -280,19 +289,19 @@ impl TestHive {
         })
     }
 
-    /// Waits until all is settled. Leader and master must still be these.
+    /// Waits until the hive is stable, and fails the test if leader or master have changed.
     #[track_caller]
     pub fn assert_stable_as(&mut self, before: Agreement) {
         let now = self.wait_until_stable();
         assert!(now.is_unchanged_from(before), "{before:?} became {now:?}");
     }
 
-    /// Whether the node says that its copy is current.
+    /// Whether the node reports that its copy is in sync.
     pub fn is_in_sync(&self, host: u8) -> bool {
         self.status(host).is_some_and(|s| s["redis"]["current"] == true)
     }
 
-    /// Whether the Redis itself says that it is this master or is connected to it.
+    /// Whether the Redis of `host` itself reports that it is the master, or is linked to `master`.
     fn replicates(&self, host: u8, master: u8) -> bool {
         let Some(info) = self.full_info(host) else { return false };
         if host == master {
@@ -302,49 +311,45 @@ impl TestHive {
         }
     }
 
-    /// The write endpoint of a node.
     pub fn write_addr(&self, host: u8) -> SocketAddr {
         SocketAddr::from((self.ip(host), PROXY_PORT))
     }
 
-    /// The read endpoint of a node.
     pub fn read_addr(&self, host: u8) -> SocketAddr {
         SocketAddr::from((self.ip(host), READ_PORT))
     }
 
-    /// The Redis of a node, past its sidecar.
+    /// The address of a node's Redis, which bypasses the sidecar.
     pub fn redis_addr(&self, host: u8) -> SocketAddr {
         SocketAddr::from((self.ip(host), REDIS_PORT))
     }
 
-    /// A connection that fails instead of waiting for ever.
+    /// Connects with the login and the timeouts of the hive's clients.
     pub fn connect(&self, addr: SocketAddr) -> redis::RedisResult<redis::Connection> {
         self.login().connect(addr)
     }
 
-    /// How clients connect.
     pub fn login(&self) -> ClientConfig {
         self.login.clone()
     }
 
-    /// Lets clients talk TLS from now on.
+    /// Makes all later connections of clients use TLS.
     pub fn use_tls(&mut self, tls: TlsCertificates) {
         self.login.tls = Some(tls);
     }
 
-    /// One node that does not lead.
+    /// Any running node but the leader.
     pub fn follower(&mut self, agreed: Agreement) -> u8 {
         let hosts = self.running_hosts();
         *hosts.iter().find(|h| **h != agreed.leader).expect("a follower")
     }
 
-    /// What the sidecar of a node wrote so far.
     pub fn sidecar_log(&mut self, host: u8) -> String {
         let log = self.node(host).expect("node").sidecar_log();
         std::fs::read_to_string(log).unwrap_or_default()
     }
 
-    /// Whether a test cannot run because the first node's Redis is older than 7.0, which it says with the reason.
+    /// Whether the first node's Redis is older than 7.0. If so, reports the test as skipped.
     pub fn is_too_old(&self, reason: &str) -> bool {
         let too_old = self.info_field(1, "redis_version").is_some_and(|it| it.starts_with("6."));
         if too_old {
@@ -353,12 +358,12 @@ impl TestHive {
         too_old
     }
 
-    /// A field of `INFO` of a node's Redis.
+    /// A field of `INFO` of a node's Redis, if it answers.
     pub fn info_field(&self, host: u8, field: &str) -> Option<String> {
         info_value(&self.full_info(host)?, field).map(str::to_owned)
     }
 
-    /// How many full copies each of these Redis servers has given away.
+    /// The number of full syncs that the Redis of each host has served.
     #[track_caller]
     pub fn full_sync_counts(&self, hosts: &[u8]) -> Vec<u64> {
         hosts.iter().map(|host| self.info_counter(*host, "sync_full")).collect()
@@ -410,8 +415,8 @@ impl Drop for TestHive {
     }
 }
 
-/// With `HIVE_TEST_POOL_MODE=shared`, clients share connections, unless these arguments say otherwise. The released version
-/// has no such flag.
+/// Adds the [`forced_pool_mode`] to `args`, unless the test has chosen a mode with the separate
+/// argument `--pool-mode`, or `program` is the released version, which has no such flag.
 pub fn choose_pool_mode(program: &Path, args: &mut Vec<String>) {
     let Some(mode) = forced_pool_mode() else { return };
     args.retain(|arg| !arg.starts_with("--pool-mode="));
@@ -432,13 +437,14 @@ pub(crate) fn fetch_status(ip: Ipv4Addr, timeout: Duration) -> Option<Value> {
     if code == 200 { serde_json::from_str(&body).ok() } else { None }
 }
 
-/// The HTTP status code of a path; 0 if there is no answer.
+/// The HTTP status code of a path, or 0 if the node does not answer.
 pub fn http_code(ip: Ipv4Addr, path: &str) -> u16 {
     let addr = SocketAddr::from((ip, HTTP_PORT));
     http::get(addr, path, Duration::from_secs(2)).map_or(0, |(code, _)| code)
 }
 
-/// All logs of all nodes, also those that a test made by itself.
+/// The logs in `dir` and its subdirectories, including those of processes that a test started
+/// itself.
 fn log_files(dir: &Path) -> Vec<PathBuf> {
     let list_dir = |dir: &Path| {
         let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
@@ -464,8 +470,8 @@ pub(crate) fn find_panics(dir: &Path) -> Vec<String> {
     found
 }
 
-/// The last lines that tell something: neither stack frames nor fenced Redis servers that try
-/// their closed port once a second.
+/// The last lines of a log, without stack frames and without the lines of a fenced Redis that
+/// retries its closed port every second.
 fn log_tail(log: &Path) -> String {
     let text = std::fs::read_to_string(log).unwrap_or_default();
     let is_noise = |l: &&str| {
@@ -480,10 +486,11 @@ fn log_tail(log: &Path) -> String {
     lines[lines.len().saturating_sub(40)..].join("\n")
 }
 
-/// How many hives run at once.
+/// More hives than this disturb each other's timing on two cores. The limit matters where one
+/// process runs all tests; nextest has its own.
 const MAX_CONCURRENT_HIVES: usize = 3;
 
-/// The right to run a hive; waits for one of [`MAX_CONCURRENT_HIVES`].
+/// The right to run one of the [`MAX_CONCURRENT_HIVES`].
 struct HivePermit;
 
 static RUNNING_HIVES: Mutex<usize> = Mutex::new(0);

@@ -35,19 +35,30 @@ pub async fn get_async(addr: &str, path: &str) -> (u16, String) {
 }
 
 /// Sends a POST without a body, and returns the status code and the JSON of the response.
-pub fn post(addr: SocketAddr, path: &str, timeout: Duration) -> io::Result<(u16, serde_json::Value)> {
+pub fn post(
+    addr: SocketAddr,
+    path: &str,
+    timeout: Duration,
+) -> io::Result<(u16, serde_json::Value)> {
     let response = request(addr, "POST", path, &["Content-Length: 0"], timeout)?;
     Ok((response.code, serde_json::from_slice(&response.body)?))
 }
 
 /// Sends a request without a body. `timeout` limits the whole exchange.
-pub fn request(addr: SocketAddr, method: &str, path: &str, headers: &[&str], timeout: Duration) -> io::Result<Response> {
+pub fn request(
+    addr: SocketAddr,
+    method: &str,
+    path: &str,
+    headers: &[&str],
+    timeout: Duration,
+) -> io::Result<Response> {
     let deadline = Instant::now() + timeout;
     let mut stream = TcpStream::connect_timeout(&addr, timeout)?;
     stream.set_write_timeout(Some(timeout))?;
     let headers: String = headers.iter().map(|header| format!("{header}\r\n")).collect();
     // HTTP/1.0 has no chunked bodies: the body ends with the connection.
-    let head = format!("{method} {path} HTTP/1.0\r\nHost: {addr}\r\nConnection: close\r\n{headers}\r\n");
+    let head =
+        format!("{method} {path} HTTP/1.0\r\nHost: {addr}\r\nConnection: close\r\n{headers}\r\n");
     stream.write_all(head.as_bytes())?;
     let (mut received, mut chunk) = (Vec::new(), [0; 8192]);
     loop {
@@ -61,7 +72,8 @@ pub fn request(addr: SocketAddr, method: &str, path: &str, headers: &[&str], tim
             len => received.extend_from_slice(&chunk[..len]),
         }
     }
-    parse_response(received).ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "not an HTTP response"))
+    parse_response(received)
+        .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "not an HTTP response"))
 }
 
 fn parse_response(mut received: Vec<u8>) -> Option<Response> {

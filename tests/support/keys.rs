@@ -41,8 +41,8 @@ pub fn write_keys(
     write_replicated(&mut connection, prefix, count, replicas)
 }
 
-/// Writes the keys `prefix:0` to `prefix:{count - 1}`, waits until at least `replicas` replicas have
-/// them, and returns the keys.
+/// Writes the keys `prefix:0` to `prefix:{count - 1}`, waits until at least `replicas` replicas
+/// have them, and returns the keys.
 #[track_caller]
 pub fn write_replicated(
     connection: &mut Connection,
@@ -72,7 +72,8 @@ pub fn missing_keys(client: &ClientConfig, addr: SocketAddr, keys: &[String]) ->
         let mut connection = client.connect(addr)?;
         let mut missing = Vec::new();
         for batch in keys.chunks(BATCH_SIZE) {
-            let values: Vec<Option<String>> = redis::cmd("MGET").arg(batch).query(&mut connection)?;
+            let values: Vec<Option<String>> =
+                redis::cmd("MGET").arg(batch).query(&mut connection)?;
             let absent = batch.iter().zip(values).filter(|(_, value)| value.is_none());
             missing.extend(absent.map(|(key, _)| key.clone()));
         }

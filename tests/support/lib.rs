@@ -1,4 +1,14 @@
-//! What tests and benches share: real servers, whole hives, clients, mocks, and waiting for a condition.
+//! What tests and benches share. Look here before writing a helper.
+//!
+//! - Waiting: [`wait`].
+//! - Settings of every part of a node: [`settings`].
+//! - Whole hives as processes: [`hive`], and [`chaos`] in network namespaces.
+//! - Clients: [`client`], [`keys`], [`writer`], [`http`], [`browser`].
+//! - Single servers: [`redis_server`], [`redis_driver`], [`fake_redis`], [`dns`].
+//! - The machine: [`files`], [`process`], [`ports`], [`certificates`], [`prerequisites`].
+//! - What the documents promise: [`markdown`], [`log_events`], [`metrics`], [`promql`].
+//! - Second implementations and random input: [`peer_decoder`], [`resp_reference`],
+//!   [`fuzz_targets`], [`rng`].
 
 pub mod browser;
 pub mod certificates;

@@ -1,4 +1,5 @@
-//! The log lines at `info` and above, as `docs/logs.md` lists them.
+//! Reads the table of log events in `docs/logs.md`, which tests compare with the source and with
+//! real logs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,14 +11,10 @@ pub struct LogEvent {
     pub fields: BTreeSet<String>,
 }
 
-/// Kinds of lines by their field `event`.
+/// The events by the value of their field `event`.
 pub type LogEvents = BTreeMap<String, LogEvent>;
 
-/// The table of the page.
-///
-/// # Panics
-///
-/// A row does not have five columns, or an event is listed twice.
+/// Parses the table. Panics if a row does not have five columns, or an event is listed twice.
 pub fn documented_events() -> LogEvents {
     let (_, table) = include_str!("../../docs/logs.md").split_once("## Events").expect("a table");
     let mut events = LogEvents::new();

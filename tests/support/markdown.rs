@@ -5,29 +5,23 @@ use std::process::Command;
 
 use crate::files::repo_root;
 
-/// A document of the project.
 pub struct Document {
-    /// From the root of the project.
+    /// Relative to the root of the checkout.
     pub path: PathBuf,
-    /// What it says.
     pub text: String,
 }
 
-/// Text between two fences.
+/// A fenced code block.
 pub struct CodeBlock<'a> {
-    /// What stands behind the opening fence, such as `sh cluster`.
+    /// The text after the opening fence, such as `sh cluster`.
     pub info: &'a str,
-    /// The line of the opening fence, from 1.
+    /// The line number of the opening fence, counted from 1.
     pub line: usize,
-    /// What is between the fences, each line with its end.
+    /// The lines between the fences, each with its line end.
     pub text: String,
 }
 
-/// Every Markdown file of the project.
-///
-/// # Panics
-///
-/// Git does not list them.
+/// Every Markdown file of the checkout that git does not ignore.
 pub fn documents() -> Vec<Document> {
     let mut git = Command::new("git");
     git.args(["ls-files", "-z", "--cached", "--others", "--exclude-standard", "*.md"]);
@@ -42,7 +36,6 @@ pub fn documents() -> Vec<Document> {
     found
 }
 
-/// The fenced blocks of a document.
 pub fn code_blocks(text: &str) -> Vec<CodeBlock<'_>> {
     let mut found = Vec::new();
     let mut open: Option<CodeBlock<'_>> = None;
@@ -63,7 +56,7 @@ pub fn code_blocks(text: &str) -> Vec<CodeBlock<'_>> {
     found
 }
 
-/// The lines outside fenced blocks with their numbers, from 1.
+/// The lines outside code blocks, with their numbers counted from 1.
 pub fn prose_lines(text: &str) -> Vec<(usize, &str)> {
     let mut inside = false;
     let mut outside = |line: &str| {

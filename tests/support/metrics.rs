@@ -1,8 +1,8 @@
-//! What `docs/metrics.md` promises, and what a page of `/metrics` has.
+//! Compares the response of `/metrics` with the table in `docs/metrics.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A family: its type, and the labels of its samples; `None` where it has no sample.
+/// The type of a metric and the names of its labels. The labels are `None` if it has no sample.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MetricFamily {
     pub kind: String,
@@ -11,7 +11,7 @@ pub struct MetricFamily {
 
 type MetricFamilies = BTreeMap<String, MetricFamily>;
 
-/// The table of the page, by whole names.
+/// Parses the table in `docs/metrics.md`.
 pub fn documented_metrics() -> MetricFamilies {
     let page = include_str!("../../docs/metrics.md");
     let rows = page.lines().filter(|line| line.starts_with("| `redis_hive_"));
@@ -31,7 +31,7 @@ pub fn documented_metrics() -> MetricFamilies {
     rows.map(row).collect()
 }
 
-/// The families of a page in the text format 0.0.4.
+/// Parses a response of `/metrics` in the Prometheus text format 0.0.4.
 pub fn parse_metrics(page: &str) -> MetricFamilies {
     let mut families = MetricFamilies::new();
     for line in page.lines() {
@@ -57,7 +57,7 @@ pub fn parse_metrics(page: &str) -> MetricFamilies {
     families
 }
 
-/// The family a sample belongs to.
+/// The metric to which a sample belongs. Samples of histograms have a suffix.
 fn family_of(families: &MetricFamilies, name: &str) -> String {
     let suffixes = ["", "_sum", "_count", "_bucket"];
     let mut found = suffixes.iter().filter_map(|suffix| name.strip_suffix(suffix));
@@ -65,11 +65,8 @@ fn family_of(families: &MetricFamilies, name: &str) -> String {
     family.unwrap_or_else(|| panic!("{name} has no description")).to_owned()
 }
 
-/// Compares both ways; labels where there is a sample.
-///
-/// # Panics
-///
-/// Naming what is only on one side, or differs.
+/// Panics unless `page` has exactly the documented metrics with their types. Labels are compared
+/// only for metrics that have a sample.
 pub fn assert_as_documented(page: &str) {
     let (documented, served) = (documented_metrics(), parse_metrics(page));
     let names = |families: &MetricFamilies| families.keys().cloned().collect::<BTreeSet<_>>();

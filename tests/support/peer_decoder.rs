@@ -1,5 +1,6 @@
-//! A decoder written from `proto/peer.md` alone, without serde and bincode. It annotates every
-//! byte it reads: that is what the files in `proto/vectors/` show.
+//! A second decoder of the peer protocol, written from `proto/peer.md` alone, without serde and
+//! bincode. It annotates every byte that it reads; the files in `proto/vectors/` hold these dumps,
+//! with the field names of the specification.
 
 use std::fmt::{Display, Write};
 use std::net::{IpAddr, Ipv6Addr};
@@ -8,14 +9,14 @@ use hive_election::frame::*;
 use hive_election::*;
 use hive_peer::codec::Hello;
 
-/// What a whole frame of this version holds.
+/// The contents of a frame of the current protocol version.
 #[derive(Debug, PartialEq)]
 pub enum Decoded {
     Hello(Hello),
     Frame(Box<Frame>),
 }
 
-/// Reads a whole frame, header included; gives it with its annotated dump.
+/// Decodes one whole frame with its header, and returns it with its annotated dump.
 pub fn decode(bytes: &[u8]) -> Result<(Decoded, String), String> {
     let mut reader = AnnotatingReader { bytes, position: 0, dump: String::new() };
     let decoded = reader.frame()?;
@@ -476,7 +477,7 @@ impl AnnotatingReader<'_> {
         Ok(bytes)
     }
 
-    /// One line of the dump about the `len` bytes just read.
+    /// Adds a line to the dump for the `len` bytes that were just read.
     fn annotate(&mut self, len: usize, name: &str, value: impl Display) {
         let start = self.position - len;
         let hex: String =

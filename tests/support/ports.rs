@@ -3,9 +3,11 @@
 use std::net::{Ipv4Addr, TcpListener};
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// Neighbouring ports on which nothing listens. A port that the kernel chooses could be given to a client of another test before
-/// the program listens there. These are below the range from which the kernel chooses, also with the 10,000 that a node of a
-/// Redis Cluster adds for its second port, and every process begins elsewhere.
+/// Returns `N` consecutive ports on which nothing listens.
+///
+/// A port that the kernel chooses could be given to a client of another test before the program
+/// listens there. These ports are below the kernel's range, even with the 10,000 that a Redis
+/// Cluster node adds for its bus. Each process starts at another offset.
 pub fn free_ports<const N: usize>() -> [u16; N] {
     const RANGE: std::ops::Range<u32> = 10_000..20_000;
     static NEXT: AtomicU32 = AtomicU32::new(0);

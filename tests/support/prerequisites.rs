@@ -42,9 +42,11 @@ pub fn has_program(program: &str) -> bool {
     found
 }
 
-/// The server for tests and benches that need any one: `HIVE_TEST_REDIS_SERVER`, or the one in `PATH`.
+/// The server for tests and benches that need any one: `HIVE_TEST_REDIS_SERVER`, or the one in
+/// `PATH`.
 pub fn redis_binary() -> Result<PathBuf, String> {
-    std::env::var_os("HIVE_TEST_REDIS_SERVER").map_or_else(find_redis_server, |path| Ok(path.into()))
+    std::env::var_os("HIVE_TEST_REDIS_SERVER")
+        .map_or_else(find_redis_server, |path| Ok(path.into()))
 }
 
 /// [`redis_binary`], or `None` after [`skip_unless_ci`].
@@ -78,7 +80,12 @@ fn install_dir(variable: &str, default: &str) -> PathBuf {
 
 /// An `installer` that cannot install a program on this machine explains that in one of the files
 /// `reasons`. Only then may the program be missing in CI.
-fn find_installed(name: &str, path: PathBuf, reasons: &[PathBuf], installer: &str) -> Option<PathBuf> {
+fn find_installed(
+    name: &str,
+    path: PathBuf,
+    reasons: &[PathBuf],
+    installer: &str,
+) -> Option<PathBuf> {
     if path.exists() {
         return Some(path);
     }

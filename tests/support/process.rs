@@ -58,7 +58,12 @@ pub fn run_command(command: &mut Command, input: &[u8]) -> Output {
 /// Like [`run_command`], but returns the standard output, and panics if the command fails.
 pub fn run_for_stdout(command: &mut Command, input: &[u8]) -> String {
     let output = run_command(command, input);
-    assert!(output.status.success(), "{command:?}: {}\n{}", output.status, combined_output(&output));
+    assert!(
+        output.status.success(),
+        "{command:?}: {}\n{}",
+        output.status,
+        combined_output(&output)
+    );
     String::from_utf8(output.stdout).expect("the output is text")
 }
 

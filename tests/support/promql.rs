@@ -1,61 +1,55 @@
-//! The queries in `deploy/monitoring`: which metrics and labels they name.
+//! Extracts the PromQL queries from `deploy/monitoring`, and checks that the metrics and labels in
+//! them exist.
 
 use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-/// The alerts, as they are applied.
 pub const ALERT_RULES: &str = include_str!("../../deploy/monitoring/prometheusrule.yaml");
-/// The dashboard.
 pub const DASHBOARD: &str = include_str!("../../deploy/monitoring/dashboard.json");
 
-/// Labels that scraping gives to every series.
+/// Labels that Prometheus adds to every scraped series.
 const TARGET_LABELS: [&str; 4] = ["namespace", "job", "pod", "instance"];
 /// Metrics that Prometheus itself creates.
 const BUILTIN_METRICS: [&str; 1] = ["up"];
-/// Words that are followed by labels in parentheses.
+/// Keywords that are followed by a list of labels in parentheses.
 const GROUPINGS: [&str; 6] = ["by", "without", "on", "ignoring", "group_left", "group_right"];
-/// Words that are neither metrics nor followed by a parenthesis at once.
+/// Keywords that would be taken for metrics, because no parenthesis need follow them directly.
 const OPERATORS: [&str; 11] =
     ["and", "or", "unless", "offset", "bool", "sum", "min", "max", "avg", "count", "topk"];
 
-/// A query, and where it is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PromQuery {
-    /// The alert, or the panel.
+    /// The name of the alert or the title of the panel.
     pub location: String,
-    /// The expression.
     pub text: String,
-    /// Labels that texts beside it show.
+    /// The labels that the alert's annotations or the panel's legend show.
     pub displayed_labels: BTreeSet<String>,
 }
 
-/// A series that a query names.
+/// A metric in a query, such as `up{job="a"}`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Selector {
-    /// Its name.
     pub name: String,
-    /// What it must match: a label and the values, `|` between them.
+    /// Each label with the value that it must match. Alternatives are separated by `|`.
     pub matchers: Vec<(String, String)>,
 }
 
-/// What a query names.
+/// The metrics and labels that a query refers to.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct QueryReferences {
-    /// Series.
     pub selectors: Vec<Selector>,
-    /// Labels that it groups or joins by.
+    /// The labels by which the query groups or joins.
     pub groupings: BTreeSet<String>,
 }
 
-/// All of them.
+/// The queries of all alerts and of the dashboard.
 pub fn all_queries() -> Vec<PromQuery> {
     let mut all = alert_queries();
     all.extend(dashboard_queries());
     all
 }
 
-/// The alerts' queries.
 pub fn alert_queries() -> Vec<PromQuery> {
     let alerts = ALERT_RULES.split("        - alert: ").skip(1);
     alerts.map(parse_alert).collect()
@@ -73,7 +67,7 @@ fn parse_alert(text: &str) -> PromQuery {
     PromQuery { location: name.to_owned(), text, displayed_labels: labels_after(more, "$labels.") }
 }
 
-/// The dashboard's queries, `$__rate_interval` replaced by a span.
+/// The dashboard's queries, with a fixed duration for Grafana's `$__rate_interval`.
 pub fn dashboard_queries() -> Vec<PromQuery> {
     let dashboard: Value = serde_json::from_str(DASHBOARD).expect("JSON");
     let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
@@ -94,7 +88,7 @@ pub fn dashboard_queries() -> Vec<PromQuery> {
     found
 }
 
-/// The words behind this mark.
+/// The identifier after each occurrence of `prefix`.
 fn labels_after(text: &str, prefix: &str) -> BTreeSet<String> {
     let token = |rest: &str| {
         let rest = rest.trim_start();
@@ -103,7 +97,6 @@ fn labels_after(text: &str, prefix: &str) -> BTreeSet<String> {
     text.split(prefix).skip(1).map(token).filter(|token| !token.is_empty()).collect()
 }
 
-/// What a query names.
 pub fn parse_references(query: &str) -> QueryReferences {
     let mut references = QueryReferences::default();
     let mut rest = query;
@@ -127,7 +120,7 @@ fn is_identifier_char(c: char) -> bool {
     c.is_ascii_alphanumeric() || matches!(c, '_' | ':')
 }
 
-/// Notes what a word is; what stands behind it.
+/// Records `token` if it is a metric or a grouping, and returns the rest of the query.
 fn parse_token<'a>(token: &str, after: &'a str, references: &mut QueryReferences) -> &'a str {
     let is_number = token.starts_with(|c: char| c.is_ascii_digit());
     if GROUPINGS.contains(&token) {
@@ -154,7 +147,8 @@ fn parse_token<'a>(token: &str, after: &'a str, references: &mut QueryReferences
     rest
 }
 
-/// What is wrong with a query, one sentence each. `labels_of` has the labels of each family.
+/// Returns a sentence for each unknown metric or label in `query`. `labels_of` returns the labels
+/// of a metric, or `None` if it does not exist.
 pub fn validate_query(
     query: &PromQuery,
     labels_of: impl Fn(&str) -> Option<BTreeSet<String>>,
@@ -191,8 +185,8 @@ fn builtin_labels(name: &str) -> Option<BTreeSet<String>> {
     BUILTIN_METRICS.contains(&name).then(BTreeSet::new)
 }
 
-/// Values of labels in a query that a page of `/metrics` does not have, where it has any series of that
-/// name.
+/// Returns a sentence for each label value in `query` that no series of `page`, a response of
+/// `/metrics`, has. Metrics without any series are not checked.
 pub fn unknown_values(query: &PromQuery, page: &str) -> Vec<String> {
     let mut found = Vec::new();
     for Selector { name, matchers } in parse_references(&query.text).selectors {

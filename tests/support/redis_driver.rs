@@ -1,7 +1,5 @@
-//! A Redis room under test, and what may stand between it and a server.
+//! Runs the Redis driver of `hive-redis` without an election, and waits for what it reports.
 
-use std::io::{Read, Write};
-use std::net::TcpListener;
 use std::time::{Duration, Instant};
 
 use hive_election::{Input, Master, OrderError, RedisAddr, RedisRole, RedisState, ReplicationInfo};
@@ -9,16 +7,14 @@ use hive_redis::{LocalRedisStatus, RedisClientCounts, RedisController, RedisSett
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use crate::redis_server::{RedisServer, send, unused_address};
+use crate::redis_server::{RedisServer, send};
 use crate::settings::redis_settings;
+use crate::wait;
 use crate::wait::TIMEOUT;
-use crate::{redis_server, wait};
 
-/// A room under test with what comes out of it.
+/// A running driver and the inputs that it would send to the election.
 pub struct RedisDriverHarness {
-    /// The handle.
     pub redis: RedisController,
-    /// Its messages.
     pub inputs: mpsc::Receiver<Input>,
 }
 
@@ -32,7 +28,8 @@ impl RedisDriverHarness {
         RedisDriverHarness::start(redis_settings(addr))
     }
 
-    /// Kills the server and starts it anew: its death is seen at once, and then another run than the `first`.
+    /// Kills and restarts the server, whose state was `first`. The driver must report the death
+    /// without waiting for a heartbeat, and then a new run id.
     pub async fn assert_restart_detected(
         &mut self,
         server: &mut RedisServer,
@@ -40,7 +37,8 @@ impl RedisDriverHarness {
     ) {
         let mut run_id = first.run_id;
         let mut took = Vec::new();
-        // Only the quickest counts, because the machine may be busy. The next heartbeat would come after 200 ms.
+        // One quick attempt of five is enough, because the machine may be busy. The next heartbeat
+        // would come after 200 ms.
         while took.iter().all(|it| *it >= Duration::from_millis(150)) {
             assert!(took.len() < 5, "the death of the server was noticed only after {took:?}");
             self.drain_inputs();
@@ -54,7 +52,7 @@ impl RedisDriverHarness {
         }
     }
 
-    /// Probes this address until a Redis answers. On a busy machine, the first answer may be too late for its probe.
+    /// Probes `addr` until a Redis answers. On a busy machine the first probe may time out.
     pub async fn wait_reachable(&mut self, addr: RedisAddr) {
         wait::until_async("a Redis answers the probe", async || {
             self.redis.probe(addr);
@@ -66,7 +64,7 @@ impl RedisDriverHarness {
         .await;
     }
 
-    /// Waits for the first input of this kind.
+    /// Discards inputs until `pick` accepts one.
     pub async fn expect<T>(
         &mut self,
         description: &str,
@@ -144,14 +142,15 @@ impl RedisDriverHarness {
         found.expect("the driver runs").clone()
     }
 
-    /// Drops all messages so far.
+    /// Discards the inputs that have arrived so far.
     pub fn drain_inputs(&mut self) {
         while self.inputs.try_recv().is_ok() {}
     }
 }
 
-/// Lets clients take all connections of this room's Redis, and its own away from the room: as the local Redis and as
-/// the watched master it must count as alive.
+/// Lowers `maxclients` and closes the driver's connections, so that it cannot reconnect. The driver
+/// must report the server as busy and not as dead, both as its local Redis and as the watched
+/// master.
 pub async fn assert_alive_when_full(mut driver: RedisDriverHarness, server: &RedisServer) {
     server.query(&["REPLICAOF", "NO", "ONE"]);
     let info = driver.expect_up("the server", |it| it.role == RedisRole::Master).await;
@@ -182,7 +181,7 @@ pub async fn assert_alive_when_full(mut driver: RedisDriverHarness, server: &Red
             _ => None,
         });
         let (state, is_own) = state.await;
-        // What was on its way when the connection ended.
+        // `Up` comes from replies that were under way when the connections were closed.
         if !is_up(&state) {
             assert_eq!(state, RedisState::Busy);
             *(if is_own { &mut own } else { &mut watched }) += 1;

@@ -1,5 +1,5 @@
-//! Starts and stops real Redis and Valkey servers, each on a loopback address of its own, so that an
-//! address that refuses stays that way and no test can meet another one's server.
+//! Starts and stops real Redis and Valkey servers. Each gets a loopback address of its own, so that
+//! the address of a dead server keeps refusing connections and no test meets another test's server.
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
@@ -18,11 +18,11 @@ use crate::process::{ChildGuard, send_signal};
 use crate::wait;
 use crate::wait::TIMEOUT;
 
-/// The port of every test server.
+/// The port of every server that has an address of its own.
 pub const PORT: u16 = 6379;
 
-/// [`BOOT_FENCE`] without `--replica-serve-stale-data no` on 6.2, where it costs replicas of a fenced
-/// server their backlog.
+/// The [`BOOT_FENCE`]. For Redis 6.2 it omits `--replica-serve-stale-data no`, because with that
+/// flag the replicas of a fenced server lose their backlog.
 pub fn boot_flags(binary: &Path) -> Vec<&'static str> {
     let mut flags = BOOT_FENCE.to_vec();
     if binary.ends_with("redis-6.2") {
@@ -31,7 +31,8 @@ pub fn boot_flags(binary: &Path) -> Vec<&'static str> {
     flags
 }
 
-/// Makes one test of each of these functions for each server; they take the path of its binary.
+/// Makes a test of each function for each server. The functions take the path of the server's
+/// binary.
 #[macro_export]
 macro_rules! on_every_server {
     ($($test:ident),* $(,)?) => {
@@ -55,7 +56,7 @@ macro_rules! on_every_server {
 }
 pub use on_every_server;
 
-/// A running server. Killed, and its folder removed, when dropped.
+/// A running server. Dropping it kills the process and removes its directory.
 pub struct RedisServer {
     binary: PathBuf,
     child: ChildGuard,
@@ -63,9 +64,8 @@ pub struct RedisServer {
     pub dir: TempDir,
     flags: Vec<String>,
     password: Option<String>,
-    /// Tests ask one that speaks TLS over this, without it.
+    /// A Unix socket, through which tests reach a server whose port speaks only TLS.
     socket: Option<PathBuf>,
-    /// Where it listens.
     pub addr: RedisAddr,
 }
 
@@ -87,7 +87,7 @@ impl RedisServer {
         RedisServer::start_with_password(binary, flags, None)
     }
 
-    /// The same, for flags that demand this password of the default user.
+    /// Like [`Self::start`], for flags that give the default user this password.
     pub fn start_with_password(
         binary: &Path,
         flags: &[&str],
@@ -97,7 +97,7 @@ impl RedisServer {
         RedisServer::launch(binary, unused_address(), flags, password.map(str::to_owned), false)
     }
 
-    /// Starts a fenced server that speaks nothing but TLS, which these flags say.
+    /// Starts a fenced server whose `flags` make it speak only TLS.
     pub fn with_tls(binary: &Path, flags: &[String]) -> RedisServer {
         let fence = boot_flags(binary).into_iter().map(str::to_owned);
         let all = fence.chain(flags.iter().cloned()).collect();
@@ -121,7 +121,7 @@ impl RedisServer {
         self.child.stop();
     }
 
-    /// Starts it anew, on the same address, with the same flags and without what was on its disk.
+    /// Starts a killed server again, with the same address and flags but without its RDB files.
     pub fn restart(&mut self) {
         for entry in std::fs::read_dir(&self.dir).expect("the directory of the server").flatten() {
             if entry.path().extension().is_some_and(|extension| extension == "rdb") {
@@ -132,22 +132,21 @@ impl RedisServer {
         self.wait_until_up();
     }
 
-    /// Stops the process, as SIGSTOP does, and waits until it stands.
+    /// Sends SIGSTOP and waits until the process is stopped.
     pub fn freeze(&self) {
         self.freeze_handle().freeze();
     }
 
-    /// Lets it continue.
+    /// Sends SIGCONT.
     pub fn thaw(&self) {
         send_signal(self.child.id(), Signal::CONT);
     }
 
-    /// What can stop this process from another thread.
     pub fn freeze_handle(&self) -> FreezeHandle {
         FreezeHandle(self.child.id())
     }
 
-    /// Opens a connection of its own.
+    /// Opens a new connection.
     pub fn client(&self) -> redis::Connection {
         let client = self.redis_client();
         let connection = wait::until("the server accepts a connection", || {
@@ -157,17 +156,17 @@ impl RedisServer {
         connection
     }
 
-    /// Sends one command that must succeed.
+    /// Sends one command on a new connection, and panics if it fails.
     pub fn query(&self, args: &[&str]) -> redis::Value {
         self.try_query(args).unwrap_or_else(|error| panic!("{args:?}: {error}"))
     }
 
-    /// Sends one command.
+    /// Sends one command on a new connection.
     pub fn try_query(&self, args: &[&str]) -> redis::RedisResult<redis::Value> {
         send(&mut self.client(), args)
     }
 
-    /// The word an error begins with.
+    /// Sends a command that must fail, and returns the first word of the error.
     pub fn error_code(&self, args: &[&str]) -> String {
         let error = self.try_query(args).expect_err("the server refuses the command");
         error.code().unwrap_or_default().to_owned()
@@ -188,19 +187,18 @@ impl RedisServer {
         info_value(&self.query_text(&["INFO", section]), name).unwrap_or_default().to_owned()
     }
 
-    /// Reads its copy state.
     pub fn replication_info(&self) -> ReplicationInfo {
         RedisInfo::parse(&self.info()).expect("INFO of a real server is readable").replication
     }
 
-    /// Points it at a master and waits until the link is up.
+    /// Makes this server a replica of `master`, and waits until the link is up.
     pub fn follow(&self, master: &RedisServer) {
         let (ip, port) = (master.addr.ip.to_string(), master.addr.port.to_string());
         self.query(&["REPLICAOF", &ip, &port]);
         wait::until("the link is up", || self.replication_info().link_up);
     }
 
-    /// Waits until it has all that `master` has.
+    /// Waits until this replica has the master's offset.
     pub fn wait_for_sync_with(&self, master: &RedisServer) {
         wait::until("the replica has caught up", || {
             self.replication_info().offset == master.replication_info().offset
@@ -253,12 +251,12 @@ impl RedisServer {
     }
 }
 
-/// A loopback address that no other server of this machine's tests has.
+/// A loopback address that no other test on this machine uses. It is derived from the process id.
 pub fn unused_address() -> RedisAddr {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     let process = std::process::id();
     loop {
-        // Without nextest, one process runs all tests of a binary, and they need more than 254 addresses.
+        // Without nextest, one process runs all tests, and they need more than 254 addresses.
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
         let parts = [127, 1 + process % 250, process / 250 + number / 254, 1 + number % 254];
         let ip = Ipv4Addr::from(parts.map(|part| part as u8));
@@ -268,9 +266,10 @@ pub fn unused_address() -> RedisAddr {
     }
 }
 
-/// Gives the master a hundred more keys, which the replica will load for a second or two.
+/// Makes the replica's next full sync take a second or two, so that a test can watch it load. Adds
+/// a hundred keys to the master.
 pub fn slow_down_full_sync(master: &RedisServer, replica: &RedisServer) {
-    // A server that loads answers once every 2 MiB of the file.
+    // A loading server answers requests only once per 2 MiB, so the file must be large.
     master.query(&["CONFIG", "SET", "rdbcompression", "no"]);
     let big = "x".repeat(200_000);
     let mut client = master.client();
@@ -278,15 +277,15 @@ pub fn slow_down_full_sync(master: &RedisServer, replica: &RedisServer) {
         send(&mut client, &["SET", &format!("big{key}"), &big])
             .expect("the master accepts the write");
     }
-    // Microseconds a key.
+    // The delay is in microseconds per key.
     replica.query(&["CONFIG", "SET", "key-load-delay", "10000"]);
 }
 
-/// Stops one server.
+/// Freezes a server from another thread.
 pub struct FreezeHandle(u32);
 
 impl FreezeHandle {
-    /// As [`RedisServer::freeze`]. Must not be used after that server was dropped.
+    /// Like [`RedisServer::freeze`]. The server must still exist, or its process id may be reused.
     pub fn freeze(&self) {
         send_signal(self.0, Signal::STOP);
         let stat = format!("/proc/{}/stat", self.0);

@@ -1,43 +1,37 @@
-//! RESP as one would read it from a buffer that holds everything: by recursion, without a state.
-//! What the scanners are compared with.
+//! A simple RESP parser, and its comparison with the scanners of `hive-resp`. The parser is
+//! recursive and sees the whole input at once, while the scanners get it in chunks.
 
 use std::cell::RefCell;
 
 use hive_resp::{Replies, Reply, ReplyFrame, Request, Requests, args};
 
-/// Why the reading ended.
+/// Why parsing stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StopReason {
-    /// The input ends here, and this many bytes of a body are missing.
+    /// The input ends, and this many bytes of a bulk string are missing.
     Incomplete(u64),
-    /// The input is invalid.
     Invalid,
 }
 
-/// One reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ParsedReply {
-    /// Where it begins, behind its attributes.
+    /// The offset of the reply's first byte, after any attributes.
     pub begin: usize,
-    /// Where it ends.
     pub end: usize,
-    /// Its last element or itself, where that is an integer.
+    /// The value of the reply, or of its last element, if that is an integer.
     pub last: Option<i64>,
 }
 
-/// One request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ParsedRequest {
-    /// Where it ends.
     pub end: usize,
-    /// Its words.
     pub args: Vec<Vec<u8>>,
 }
 
-/// The longest line, inline request included.
+/// The longest valid line, which includes inline requests.
 const MAX_LINE_LEN: usize = 65536;
 
-/// All replies in `input`, and what is behind them.
+/// Returns all complete replies in `input`, and why there are no more.
 pub fn parse_replies(input: &[u8]) -> (Vec<ParsedReply>, StopReason) {
     let (mut reader, mut found) = (ReferenceParser { input, position: 0, begin: 0 }, Vec::new());
     loop {
@@ -48,7 +42,7 @@ pub fn parse_replies(input: &[u8]) -> (Vec<ParsedReply>, StopReason) {
     }
 }
 
-/// All requests in `input`, and what is behind them.
+/// Returns all complete requests in `input`, and why there are no more.
 pub fn parse_requests(input: &[u8]) -> (Vec<ParsedRequest>, StopReason) {
     let (mut reader, mut found) = (ReferenceParser { input, position: 0, begin: 0 }, Vec::new());
     loop {
@@ -70,7 +64,9 @@ struct ReferenceParser<'a> {
 }
 
 impl<'a> ReferenceParser<'a> {
-    /// `owed`: frames that have to end, this one included; a count that 64 bits cannot hold is lost.
+    /// Parses one element and returns its last integer. `pending` is the number of elements that
+    /// are still expected, including this one. The scanner keeps that number in 64 bits, so a
+    /// larger one is invalid.
     fn element(&mut self, pending: u128, is_top_level: bool) -> Result<Option<i64>, StopReason> {
         let begin = self.position;
         let kind = self.byte()?;
@@ -199,11 +195,10 @@ impl<'a> ReferenceParser<'a> {
     }
 }
 
-/// What is wrong with the quotes of a line.
 enum QuoteError {
-    /// One is open at the end.
+    /// A quote is still open at the end of the line.
     Unclosed,
-    /// Behind one that closes something else comes than a blank.
+    /// A closing quote is followed by something other than a space.
     TrailingText,
 }
 
@@ -236,7 +231,8 @@ fn split_inline_args(line: &[u8]) -> Result<Vec<Vec<u8>>, QuoteError> {
     }
 }
 
-/// How many bytes there are up to the closing quote, that included.
+/// Appends the unescaped text to `arg`, and returns the number of bytes up to and including the
+/// closing quote.
 fn parse_quoted(quote: u8, text: &[u8], arg: &mut Vec<u8>) -> Option<usize> {
     let mut position = 0;
     loop {
@@ -260,21 +256,23 @@ fn parse_quoted(quote: u8, text: &[u8], arg: &mut Vec<u8>) -> Option<usize> {
     }
 }
 
-/// How bytes come in.
+/// One read from a socket. A list of chunks is repeated until the input ends.
 #[derive(Clone, Copy, Debug)]
 pub struct Chunk {
-    /// Size of the pieces, at least 1.
+    /// At least 1.
     pub bytes: usize,
-    /// Where these are a part of a body, they go by unseen.
+    /// Inside a bulk string the scanner is told only the number of bytes, as when the proxy
+    /// splices.
     pub skip_body: bool,
 }
 
-/// Panics unless the scanner finds in `input` what the simple reader does. Returns how many replies.
+/// Panics unless the scanner and the reference parser find the same replies. Returns their number.
 pub fn compare_replies(input: &[u8], chunks: &[Chunk]) -> usize {
     assert_replies(&parse_replies(input), input, chunks)
 }
 
-/// The same, where it is known already what the simple reader finds.
+/// Compares with a given result of the reference parser, which saves parsing a large input again
+/// for each list of chunks.
 pub fn assert_replies(
     (expected, stop): &(Vec<ParsedReply>, StopReason),
     input: &[u8],
@@ -300,13 +298,14 @@ pub fn assert_replies(
     expected.len()
 }
 
-/// Panics unless the scanner finds in `input` what the simple reader does. Returns how many requests
-/// have words.
+/// Panics unless the scanner and the reference parser find the same requests. Returns the number of
+/// those that are not empty.
 pub fn compare_requests(input: &[u8], chunks: &[Chunk]) -> usize {
     assert_requests(&parse_requests(input), input, chunks)
 }
 
-/// The same, where it is known already what the simple reader finds.
+/// Compares with a given result of the reference parser, which saves parsing a large input again
+/// for each list of chunks.
 pub fn assert_requests(
     (expected, stop): &(Vec<ParsedRequest>, StopReason),
     input: &[u8],
@@ -331,16 +330,17 @@ pub fn assert_requests(
     expected.iter().filter(|request| !request.args.is_empty()).count()
 }
 
-/// Panics unless the last of these `count` ends is `end`.
+/// Checks the result of a scanner's fast path: the `count` frames that it skipped must end at
+/// `end`.
 fn assert_run_end((count, end): (u64, usize), mut ends: impl Iterator<Item = usize>) {
     let last =
         (count as usize).checked_sub(1).map(|last| ends.nth(last).expect("that many were parsed"));
     assert_eq!(last.unwrap_or(0), end);
 }
 
-/// What both scanners can do.
+/// What the scanners of requests and of replies have in common.
 trait Scanner {
-    /// The end of what comes first; an error if it is not there.
+    /// Returns the end of the first frame in `input`.
     fn next(&mut self, input: &[u8]) -> Result<usize, StopReason>;
     fn skip(&mut self, bytes: u64) -> bool;
     fn is_at_boundary(&self) -> bool;
@@ -364,7 +364,7 @@ impl Scanner for Requests {
     }
 }
 
-/// Remembers the frame.
+/// Keeps the last complete frame, which [`Scanner::next`] does not return.
 struct ReplyScanner {
     scanner: Replies,
     frame: Option<ReplyFrame>,
@@ -392,8 +392,8 @@ impl Scanner for ReplyScanner {
     }
 }
 
-/// Gives all of `input` to the scanner. Tells `ended` where something ends, the last bytes given and
-/// whether all of its bytes were.
+/// Feeds all of `input` to the scanner. At the end of each frame, `on_end` gets its end offset, its
+/// bytes in the last chunk, and whether the scanner has seen all of its bytes.
 fn feed_scanner<S: Scanner>(
     scanner: &mut S,
     input: &[u8],

@@ -1,4 +1,5 @@
-//! The only source of chance: one stream of numbers per seed.
+//! Random numbers that a seed reproduces. The simulator includes this file by its path, so it must
+//! not use other modules of this crate.
 
 /// SplitMix64: small, fast, and every seed gives a good stream.
 #[derive(Clone, Debug)]
@@ -27,12 +28,12 @@ impl Rng {
         (self.next_u64() % len as u64) as usize
     }
 
-    /// One of them; there must be one.
+    /// A random element of `items`, which must not be empty.
     pub fn pick<T: Copy>(&mut self, items: &[T]) -> T {
         items[self.below(items.len())]
     }
 
-    /// True in `part` of `whole` cases.
+    /// True with the probability `numerator / denominator`.
     pub fn chance(&mut self, numerator: u64, denominator: u64) -> bool {
         self.next_u64() % denominator < numerator
     }

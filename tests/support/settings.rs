@@ -1,7 +1,7 @@
 //! The one place where tests construct the settings of each part of a node.
 //!
 //! A test overrides only the fields that it is about, as in
-//! `ProxySettings { threads: 1, ..proxy_settings() }`, so a new setting touches no test but its own.
+//! `ProxySettings { threads: 1, ..proxy_settings() }`, so a new setting changes only this file.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;

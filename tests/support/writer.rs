@@ -86,7 +86,10 @@ impl Writer {
     #[track_caller]
     pub fn start_slow(hive: &TestHive, name: &str, addrs: &[SocketAddr]) -> Self {
         let write_interval = Duration::from_millis(10);
-        Self::start_with(name, WriterOptions { write_interval, ..WriterOptions::for_hive(hive, addrs) })
+        Self::start_with(
+            name,
+            WriterOptions { write_interval, ..WriterOptions::for_hive(hive, addrs) },
+        )
     }
 
     /// Starts a writer, and waits for its first acknowledgement.
@@ -192,8 +195,8 @@ impl WriterGroup {
         wait_for_writes(&self.0, more);
     }
 
-    /// Returns all acknowledged keys, the number of errors, and the longest outage of each writer in
-    /// ascending order.
+    /// Returns all acknowledged keys, the number of errors, and the longest outage of each writer
+    /// in ascending order.
     pub fn stop(self) -> (Vec<String>, usize, Vec<Duration>) {
         let histories = self.stop_each();
         let errors = histories.iter().map(|history| history.errors.len()).sum();
@@ -227,7 +230,8 @@ pub struct WriteHistory {
 #[derive(Debug)]
 pub struct WriteError {
     pub at: Instant,
-    /// The first word of Redis's error, `timeout`, or `closed` if the connection was lost or refused.
+    /// The first word of Redis's error, `timeout`, or `closed` if the connection was lost or
+    /// refused.
     pub kind: String,
     pub text: String,
 }
@@ -252,7 +256,8 @@ impl WriteHistory {
         counts
     }
 
-    /// The start and length of the longest gap between two acknowledgements that ended after `from`.
+    /// The start and length of the longest gap between two acknowledgements that ended after
+    /// `from`.
     pub fn outage_after(&self, from: Instant) -> (Instant, Duration) {
         longest_gap(&self.ack_times, from, None)
     }

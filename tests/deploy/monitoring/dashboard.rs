@@ -93,10 +93,10 @@ fn as_recording_rules(queries: impl Iterator<Item = String>) -> String {
 fn prometheus_can_read_the_queries() {
     let folder = temp_dir();
     let texts = || dashboard_queries().into_iter().map(|query| query.text);
-    folder.write("rules.yaml", &as_recording_rules(texts()));
+    folder.write("rules.yaml", as_recording_rules(texts()));
     let Some(output) = promtool(&folder, &["check", "rules", "rules.yaml"]) else { return };
     assert!(output.status.success(), "{}", combined_output(&output));
-    folder.write("wrong.yaml", &as_recording_rules(texts().map(|text| text.replacen(')', "", 1))));
+    folder.write("wrong.yaml", as_recording_rules(texts().map(|text| text.replacen(')', "", 1))));
     let Some(output) = promtool(&folder, &["check", "rules", "wrong.yaml"]) else { return };
     assert!(!output.status.success(), "a parenthesis is missing, and nobody sees it");
 }
@@ -152,12 +152,12 @@ fn panel_tests(change: impl Fn(String) -> String) -> String {
 #[test]
 fn a_redis_that_restarts_is_no_burst_of_writes_and_who_is_silent_is_named() {
     let folder = temp_dir();
-    folder.write("panels.yaml", &panel_tests(|query| query));
+    folder.write("panels.yaml", panel_tests(|query| query));
     let Some(output) = promtool(&folder, &["test", "rules", "panels.yaml"]) else { return };
     assert!(output.status.success(), "{}", combined_output(&output));
     let is_overview =
         |query: String| query.replace("role=\"master\"} == 1", "role=\"master\"} >= 0");
-    folder.write("wrong.yaml", &panel_tests(is_overview));
+    folder.write("wrong.yaml", panel_tests(is_overview));
     let Some(output) = promtool(&folder, &["test", "rules", "wrong.yaml"]) else { return };
     assert!(!output.status.success(), "the replica's restart is not seen");
 }

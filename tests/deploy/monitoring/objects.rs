@@ -107,7 +107,7 @@ fn prometheus_takes_the_configuration_of_the_readme() {
     folder.write("prometheus.yaml", &config);
     let Some(output) = promtool(&folder, &["check", "config", "prometheus.yaml"]) else { return };
     assert!(output.status.success(), "{}", combined_output(&output));
-    folder.write("wrong.yaml", &config.replace("action: keep", "action: hold"));
+    folder.write("wrong.yaml", config.replace("action: keep", "action: hold"));
     let Some(output) = promtool(&folder, &["check", "config", "wrong.yaml"]) else { return };
     assert!(!output.status.success(), "promtool takes anything");
 }

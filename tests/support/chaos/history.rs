@@ -1,41 +1,41 @@
-//! What was acknowledged, when; what of it is missing; and which fault did it.
+//! The record of what the clients saw: which writes were acknowledged and when, which of them are
+//! missing, and which fault caused that. All times are those of [`now_us`].
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use redis::{Connection, RedisResult};
 
 use super::lock;
 use super::registers::RegisterHistory;
 
-/// What was acknowledged this shortly before a crash may not have been copied yet, microseconds.
+/// A write that was acknowledged this shortly before a crash may not have been replicated yet.
 const REPLICATION_LAG_US: u64 = 500_000;
 
-/// Two sides that found each other again take so long to settle who goes on, microseconds.
+/// After a partition has healed, the losing master may acknowledge writes for this long.
 const SPLIT_BRAIN_GRACE_US: u64 = 1_000_000;
 
-/// The key of a write.
 pub(super) fn write_key(writer: u8, number: u32) -> String {
     format!("w{writer}:{number}")
 }
 
-/// An acknowledged write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AckedWrite {
     pub number: u32,
     pub sent_at: u64,
     pub acked_at: u64,
-    /// The hive it went through.
+    /// The node whose proxy the client used.
     pub via: u8,
-    /// The Redis that executed it.
+    /// The node whose Redis executed the write, or 0 if the client did not ask.
     pub executed_by: u8,
-    /// The promotion of that Redis, if it told: equal for all writes between two promotions.
+    /// The start of that Redis's replication id, which changes with every promotion. `None` if it
+    /// is not known.
     pub promotion: Option<u64>,
 }
 
-/// A counter that showed less than what had been confirmed before it was asked.
+/// A request saw a counter below the `floor` that was confirmed before the request was sent.
 #[derive(Clone, Copy, Debug)]
 pub struct CounterRegression {
     pub at: u64,
@@ -56,22 +56,22 @@ impl CounterRegression {
     }
 }
 
-/// Something that was done to the hive.
+/// A fault that was injected, with its start and end.
 #[derive(Clone, Debug)]
 pub struct FaultRecord {
     pub name: String,
-    /// The nodes it hit; none: all of them.
+    /// The affected nodes. An empty list means all nodes.
     pub hosts: Vec<u8>,
     pub start: u64,
     pub end: u64,
 }
 
-/// What the clients saw.
+/// What all clients of one hive saw.
 pub struct ClientHistory {
     writers: Vec<Mutex<WriterLog>>,
     observations: Mutex<Observations>,
     messages: Mutex<MessageOrderChecker>,
-    /// How many messages came.
+    /// The number of messages that the subscriber has received.
     pub received: AtomicU64,
     pub popped: AtomicU64,
     /// How many writes of unique keys were acknowledged.
@@ -83,11 +83,11 @@ pub struct ClientHistory {
 #[derive(Default)]
 struct WriterLog {
     acks: Vec<AckedWrite>,
-    /// So many of them were looked for.
+    /// The number of `acks` that earlier checks have covered.
     checked: usize,
 }
 
-/// What is counted from one step to the next.
+/// What the clients saw during one step, apart from acknowledgements.
 #[derive(Clone, Debug, Default)]
 pub struct Observations {
     pub errors: u64,
@@ -131,7 +131,7 @@ impl ClientHistory {
         observations.errors += 1;
         let text = format!("{error}");
         let kind = format!("via {via}: {}", text.chars().take(60).collect::<String>());
-        // Errors may name a port or a time: not every one may be a kind of its own.
+        // An error text may contain a port or a time, so the number of kinds needs a limit.
         if observations.errors_by_kind.len() < 30 || observations.errors_by_kind.contains_key(&kind)
         {
             *observations.errors_by_kind.entry(kind).or_default() += 1;
@@ -148,7 +148,7 @@ impl ClientHistory {
         lock(&self.observations).regressions.push(regression.describe());
     }
 
-    /// `INCR` of this counter returned this value.
+    /// Records that `INCR` of a counter returned `value`.
     pub fn record_incr(&self, counter: usize, value: u64) {
         if !lock(&self.incr_results).insert((counter, value)) {
             let line = format!("two INCR of counter {counter} returned {value}");
@@ -167,7 +167,7 @@ impl ClientHistory {
         lock(&self.observations).anomalies.extend(anomaly);
     }
 
-    /// It is unknown whether this message was published.
+    /// Records that it is unknown whether this message was published.
     pub fn record_publish_error(&self, number: u64) {
         lock(&self.messages).record_publish_error(number);
     }
@@ -186,7 +186,7 @@ impl ClientHistory {
         }
     }
 
-    /// What was counted since this was asked last.
+    /// Returns the observations since the last call.
     pub fn take_observations(&self) -> Observations {
         let mut observations = lock(&self.observations);
         // An element must not be popped again in a later step either.
@@ -199,9 +199,10 @@ impl ClientHistory {
         self.writers.iter().map(|w| lock(w).acks.len()).sum()
     }
 
-    /// Promotions whose writes were acknowledged at the same time, since a moment: two masters.
+    /// Returns a line for each pair of masters that acknowledged writes at the same time after
+    /// `since`.
     pub fn overlapping_masters(&self, since: u64) -> Vec<String> {
-        // Who executed it, when the first and the last one were acknowledged.
+        // For each promotion: the node, and the times of its first and last acknowledgement.
         let mut promotions: BTreeMap<u64, (u8, u64, u64)> = BTreeMap::new();
         for writer in &self.writers {
             let writes = lock(writer);
@@ -227,10 +228,10 @@ impl ClientHistory {
         overlap.map(describe).collect()
     }
 
-    /// From `since` to `until`, the longest time without any acknowledged write, and without one of
-    /// the same writer.
+    /// Returns the longest time from `since` to `until` in which no writer had an acknowledgement,
+    /// and the longest such time of a single writer.
     pub fn longest_outages(&self, since: u64, until: u64) -> (Duration, Duration) {
-        // The last writer is the slow one, which has pauses of its own.
+        // The last writer runs slow scripts, so its gaps are no outages.
         let steady = self.writers.len().saturating_sub(1);
         let mut all = Vec::new();
         let mut worst = 0;
@@ -247,8 +248,8 @@ impl ClientHistory {
         (Duration::from_micros(total_outage), Duration::from_micros(worst))
     }
 
-    /// Looks on a server for every write that was acknowledged until `until` and not looked for
-    /// before; returns those that it does not have. With `again`, for all of them.
+    /// Returns the writes that were acknowledged before `until` and that the server lacks, each
+    /// with its writer. Writes that were checked before are skipped unless `recheck_all` is set.
     pub fn missing_writes(
         &self,
         server: &mut Connection,
@@ -273,8 +274,8 @@ impl ClientHistory {
         Ok(lost)
     }
 
-    /// Everything acknowledged until now was looked for. What is lost is forgotten, so that it is
-    /// not reported twice.
+    /// Marks all writes before `until` as checked, and forgets the `lost` ones so that they are not
+    /// reported twice.
     pub fn mark_checked(&self, until: u64, lost: &[(u8, AckedWrite)]) {
         for (id, writer) in (0_u8..).zip(&self.writers) {
             let mut writes = lock(writer);
@@ -287,7 +288,7 @@ impl ClientHistory {
         }
     }
 
-    /// Forgets all writes: the data set is gone by intention.
+    /// Forgets all writes, after a step has destroyed the data on purpose.
     pub fn clear_writes(&self) {
         for writer in &self.writers {
             *lock(writer) = WriterLog::default();
@@ -295,10 +296,11 @@ impl ClientHistory {
     }
 }
 
-/// The fault that took a write which `by` had executed and which was acknowledged at `at`: one that
-/// hit that node soon after, else while it was going on; else any that was going on; else the next.
+/// Finds the fault to blame for the loss of a write that node `by` executed and that was
+/// acknowledged at `at`. In this order: a fault of that node soon afterwards, a fault of that node
+/// at the time, any fault at the time, the next fault.
 pub fn find_cause(faults: &[FaultRecord], at: u64, by: u8) -> Option<&FaultRecord> {
-    // 0: nobody asked who had executed the write.
+    // If `by` is 0, any node may have executed the write.
     let affects_node = |f: &&FaultRecord| f.hosts.is_empty() || by == 0 || f.hosts.contains(&by);
     let starts_soon_after = |f: &&FaultRecord| f.start > at && f.start < at + REPLICATION_LAG_US;
     let during =
@@ -312,8 +314,7 @@ pub fn find_cause(faults: &[FaultRecord], at: u64, by: u8) -> Option<&FaultRecor
         .or_else(next)
 }
 
-/// One line for every fault that lost something: how much, who had executed it, and when it had
-/// been acknowledged, in milliseconds after the fault began.
+/// Groups the lost writes by fault, master and proxy, and describes each group in a line.
 pub fn describe_losses(lost: &[(u8, AckedWrite)], faults: &[FaultRecord]) -> Vec<String> {
     let mut groups: BTreeMap<(u64, u8, u8), Vec<&AckedWrite>> = BTreeMap::new();
     for (_, ack) in lost {
@@ -344,18 +345,18 @@ fn longest_gap(times: &[u64], since: u64, until: u64) -> u64 {
 /// Checks that the subscriber receives each message at most once, and in order.
 #[derive(Default)]
 struct MessageOrderChecker {
-    /// Their requests ended with an error. Redis may still execute them, after later ones.
+    /// The messages whose `PUBLISH` failed. Redis may still execute it, even after later ones.
     uncertain: BTreeSet<u64>,
     received: BTreeSet<u64>,
 }
 
 impl MessageOrderChecker {
-    /// To be called before the next message is published.
+    /// Must be called before the next message is published.
     fn record_publish_error(&mut self, number: u64) {
         self.uncertain.insert(number);
     }
 
-    /// Returns what is wrong with hearing this message now.
+    /// Returns a description if the message is a duplicate or out of order.
     fn record_message(&mut self, number: u64) -> Option<String> {
         let late = self.received.last().is_some_and(|last| *last > number);
         if !self.received.insert(number) {
@@ -365,7 +366,7 @@ impl MessageOrderChecker {
     }
 }
 
-/// The history's own judgement is judged before it judges anybody.
+/// Tests the functions above with known histories. A broken check would let every run pass.
 pub fn self_check_history() -> Result<(), String> {
     let fault = |name: &str, start, end, host| {
         let ms = |t: u64| t * 1000;
@@ -420,7 +421,7 @@ pub fn self_check_history() -> Result<(), String> {
     Ok(())
 }
 
-/// Fails if the rules above do not find what they have to.
+/// Tests the check of messages with a known sequence.
 pub fn self_check_message_order() -> Result<(), String> {
     let mut checker = MessageOrderChecker::default();
     checker.record_publish_error(2);

@@ -1,4 +1,6 @@
-//! A hive in the lab: its processes, its DNS, and what it says about itself.
+//! A hive whose nodes run in network namespaces: its pods, its DNS, and whether it is stable.
+//!
+//! A node is named by its `host`, the last byte of its address.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
@@ -25,10 +27,9 @@ use crate::{http, wait};
 /// A node that does not answer a status request or a write within this time counts as not stable.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(700);
 
-/// What every hive and every Redis of a run is started with.
+/// What all nodes of a hive are started with.
 #[derive(Clone, Debug)]
 pub struct HiveSettings {
-    /// The server binary.
     pub server: PathBuf,
     /// More arguments for every sidecar.
     pub sidecar_args: Vec<String>,
@@ -36,14 +37,13 @@ pub struct HiveSettings {
     pub uses_shared_pool: fn(u8) -> bool,
 }
 
-/// The hive under test. All of it goes with the value.
+/// Dropping the hive ends its processes and removes its namespaces.
 pub struct ChaosHive {
-    // Processes end before their namespaces go: fields are dropped in this order.
+    // Fields are dropped in this order, and processes must end before their namespaces are removed.
     nodes: BTreeMap<u8, Pod>,
     pub network: VirtualNetwork,
     pub dns: ServiceDns,
     pub monitor: Monitor,
-    /// Where clients connect to.
     pub service: WriteService,
     settings: HiveSettings,
     dir: PathBuf,
@@ -51,7 +51,7 @@ pub struct ChaosHive {
 }
 
 impl ChaosHive {
-    /// A lab without a node; files go into `dir`.
+    /// Creates the network and the DNS server, but no node. The nodes write their files into `dir`.
     pub fn new(settings: HiveSettings, dir: PathBuf) -> io::Result<Self> {
         std::fs::create_dir_all(&dir)?;
         let network = VirtualNetwork::new()?;
@@ -70,27 +70,24 @@ impl ChaosHive {
         })
     }
 
-    /// The nodes there are.
     pub fn hosts(&self) -> Vec<u8> {
         self.nodes.keys().copied().collect()
     }
 
-    /// Where the files are.
     pub fn dir(&self) -> &Path {
         &self.dir
     }
 
-    /// The server binary.
     pub fn server(&self) -> &Path {
         &self.settings.server
     }
 
-    /// Adds an empty pod at an address nobody had, and lists it.
+    /// Starts an empty pod at a new address, lists it in DNS, and returns its host.
     pub fn add(&mut self) -> io::Result<u8> {
         self.add_with(&[], true)
     }
 
-    /// The same with more arguments for its sidecar, and without a Redis for a witness.
+    /// Like [`Self::add`], with more arguments for the sidecar. A witness has no `redis`.
     pub fn add_with(&mut self, sidecar_args: &[&str], redis: bool) -> io::Result<u8> {
         let host = self.next_host;
         self.next_host += 1;
@@ -104,7 +101,7 @@ impl ChaosHive {
         Ok(host)
     }
 
-    /// A pod without processes on wires that are there.
+    /// Registers a pod whose namespace exists, without starting a process.
     fn create_pod(&mut self, host: u8, sidecar_args: &[&str]) -> io::Result<()> {
         let dir = self.dir.join(format!("node-{host}"));
         std::fs::create_dir_all(&dir)?;
@@ -117,14 +114,14 @@ impl ChaosHive {
         Ok(())
     }
 
-    /// Takes the boot fence away from (or gives it back to) a Redis that is started later.
+    /// Sets whether the node's Redis has the boot fence at its next start.
     pub fn set_fenced(&mut self, host: u8, fenced: bool) {
         if let Some(pod) = self.nodes.get_mut(&host) {
             pod.fenced = fenced;
         }
     }
 
-    /// Starts what of `part` does not live; Redis is always empty.
+    /// Starts the processes of `part` that do not run. Redis always starts empty.
     pub fn restart(&mut self, host: u8, part: NodePart) -> io::Result<()> {
         let dns = self.dns.addr();
         let settings = self.settings.clone();
@@ -142,7 +139,8 @@ impl ChaosHive {
         self.update_network_state(host)
     }
 
-    /// SIGKILL for all of these in one instant.
+    /// Kills the processes of `part`. All are frozen first, so that none can react to the death of
+    /// another.
     pub fn kill(&mut self, host: u8, part: NodePart) -> io::Result<()> {
         let pod = self.pod_mut(host)?;
         pod.processes(part).for_each(ChildProcess::freeze);
@@ -150,7 +148,8 @@ impl ChaosHive {
         self.update_network_state(host)
     }
 
-    /// SIGTERM as a pod gets it: the hive first, Redis when it has gone. Says how long it took.
+    /// Stops a pod as Kubernetes does: SIGTERM to the sidecar, and to Redis after the sidecar has
+    /// exited. Returns how long that took.
     pub fn stop(&mut self, host: u8, timeout: Duration) -> Result<Duration, String> {
         let start = Instant::now();
         let pod = self.pod_mut(host).map_err(|e| e.to_string())?;
@@ -166,19 +165,17 @@ impl ChaosHive {
         Ok(start.elapsed())
     }
 
-    /// SIGSTOP.
     pub fn freeze(&mut self, host: u8, part: NodePart) -> io::Result<()> {
         self.pod_mut(host)?.processes(part).for_each(ChildProcess::freeze);
         self.update_network_state(host)
     }
 
-    /// SIGCONT.
     pub fn thaw(&mut self, host: u8, part: NodePart) -> io::Result<()> {
         self.pod_mut(host)?.processes(part).for_each(ChildProcess::thaw);
         self.update_network_state(host)
     }
 
-    /// The pod is deleted, with its address; what still runs is killed.
+    /// Kills what still runs of a pod, and removes its address from the network and from DNS.
     pub fn remove(&mut self, host: u8) -> io::Result<()> {
         self.service.remove(host);
         self.monitor.remove(host);
@@ -195,29 +192,27 @@ impl ChaosHive {
         self.nodes.get_mut(&host).is_some_and(|n| n.is_running(part))
     }
 
-    /// The process id of a Redis.
     pub fn redis_pid(&self, host: u8) -> Option<u32> {
         self.nodes.get(&host)?.pids()[0]
     }
 
-    /// The process id of a sidecar, for `benches/beside`.
     pub fn sidecar_pid(&self, host: u8) -> Option<u32> {
         self.nodes.get(&host)?.pids()[1]
     }
 
-    /// `/status`, over the wire that no fault touches.
+    /// A node's `/status`, read over the link that no fault affects.
     pub fn status(&self, host: u8) -> Option<Value> {
         fetch_status(network::monitor_ip(host), PROBE_TIMEOUT)
     }
 
-    /// The pod's readiness.
+    /// Whether the pod's readiness probe succeeds.
     pub fn is_ready(&self, host: u8) -> bool {
         let addr = SocketAddr::from((network::monitor_ip(host), HTTP_PORT));
         http::get(addr, "/readyz", PROBE_TIMEOUT).is_ok_and(|(code, _)| code == 200)
     }
 
-    /// What the running hives agree on; `Err` tells what they say if they do not, or if a running
-    /// Redis beside one of them has no current copy.
+    /// The leadership that all running nodes report. Fails with the view of each node if they
+    /// disagree, or if a running Redis is not in sync.
     pub fn agreement(&mut self) -> Result<Agreement, String> {
         let hosts = self.hosts();
         let hosts: Vec<u8> =
@@ -260,8 +255,8 @@ impl ChaosHive {
         }
     }
 
-    /// Whether every running Redis says itself that it is this master or is fed by it: hives may
-    /// not have noticed yet what was just done.
+    /// Checks that every running Redis is the master or linked to it. Redis itself is asked,
+    /// because the sidecars may not have noticed the last fault yet.
     fn check_replication(&mut self, hosts: &[u8], master: u8) -> Result<(), String> {
         for host in hosts {
             let running = self.nodes.get_mut(host).is_some_and(|n| n.redis.is_some());
@@ -287,8 +282,8 @@ impl ChaosHive {
         Ok(())
     }
 
-    /// Waits until all agree and are current, and a write through every hive works. Tells how long
-    /// it took, or what was in the way.
+    /// Waits until all nodes agree and are in sync, and a write through each proxy succeeds.
+    /// Returns the leadership and how long that took.
     pub fn wait_until_stable(
         &mut self,
         timeout: Duration,
@@ -306,7 +301,6 @@ impl ChaosHive {
         Ok((agreed, start.elapsed()))
     }
 
-    /// Whether a write through this hive is taken.
     fn check_write(&self, host: u8) -> Result<(), String> {
         let addr = SocketAddr::from((network::monitor_ip(host), PROXY_PORT));
         let write = || -> redis::RedisResult<()> {
@@ -316,7 +310,7 @@ impl ChaosHive {
         write().map_err(|e| format!("no write through {host}: {e}"))
     }
 
-    /// A connection to a node's Redis, past its sidecar and past all faults.
+    /// Connects directly to a node's Redis, over the link that no fault affects.
     pub fn redis(&self, host: u8) -> redis::RedisResult<redis::Connection> {
         connect_with_timeout(
             SocketAddr::from((network::monitor_ip(host), REDIS_PORT)),
@@ -324,7 +318,7 @@ impl ChaosHive {
         )
     }
 
-    /// Runs a command of redis-hive beside a sidecar; what it says if it fails.
+    /// Runs a command of `redis-hive` in a node's namespace, and returns its output.
     pub fn run_cli(&self, host: u8, args: &[&str]) -> Result<String, String> {
         let args = args.iter().map(OsString::from).collect();
         let mut command = std::process::Command::new("ip");
@@ -337,7 +331,7 @@ impl ChaosHive {
         Err(format!("{args:?}: {text}{}", String::from_utf8_lossy(&out.stderr), args = command))
     }
 
-    /// Writes what every sidecar and every Redis says of itself beside its logs.
+    /// Saves each node's `/status` and `INFO` beside its logs.
     pub fn dump_status(&self) {
         for (host, pod) in &self.nodes {
             let status = self.status(*host).map(|s| format!("{s:#}")).unwrap_or_default();
@@ -358,7 +352,8 @@ impl ChaosHive {
         self.nodes.get_mut(&host).ok_or_else(missing)
     }
 
-    /// Tells the network's picture whether this node relays anything.
+    /// Records whether the node's sidecar runs, because only then does it connect its peers with
+    /// each other. The search for two masters needs that.
     fn update_network_state(&mut self, host: u8) -> io::Result<()> {
         let is_running = self.is_running(host, NodePart::Sidecar);
         self.network.update(|net| {
@@ -371,7 +366,7 @@ impl ChaosHive {
     }
 }
 
-/// A pod.
+/// The processes of one node.
 struct Pod {
     host: u8,
     dir: PathBuf,
@@ -396,13 +391,13 @@ impl Pod {
             && (part == NodePart::Redis || up(&mut self.sidecar))
     }
 
-    /// The process id of its Redis and of its sidecar, as far as they were started.
+    /// The process ids of the Redis and of the sidecar, if they were started.
     fn pids(&self) -> [Option<u32>; 2] {
         [&self.redis, &self.sidecar].map(|p| p.as_ref().map(ChildProcess::id))
     }
 }
 
-/// Starts a pod's Redis: empty.
+/// Starts a pod's Redis with an empty directory.
 fn start_redis(settings: &HiveSettings, pod: &Pod) -> io::Result<ChildProcess> {
     let data = pod.dir.join("redis");
     let _ = std::fs::remove_dir_all(&data);
@@ -411,20 +406,20 @@ fn start_redis(settings: &HiveSettings, pod: &Pod) -> io::Result<ChildProcess> {
     let mut push = |key: &str, value: &str| args.extend([key.into(), value.into()]);
     push("--port", &REDIS_PORT.to_string());
     push("--bind", "0.0.0.0");
-    // Clients ask for it to know which server executed their command.
+    // Writers read this setting to learn which server executed their command.
     push("--replica-announce-ip", &network::node_ip(pod.host).to_string());
     push("--protected-mode", "no");
     push("--dir", &data.to_string_lossy());
     if pod.fenced {
         args.extend(BOOT_FENCE.iter().map(OsString::from));
     } else {
-        // All but the replicaof and the stale data that go with it.
+        // The first five arguments are `--replicaof` and `--replica-serve-stale-data`, the fence
+        // itself.
         args.extend(BOOT_FENCE.iter().skip(5).map(OsString::from));
     }
     launch(pod.host, &settings.server, args, pod.dir.join("redis.log"))
 }
 
-/// Starts a pod's sidecar.
 fn start_sidecar(settings: &HiveSettings, pod: &Pod, dns: SocketAddr) -> io::Result<ChildProcess> {
     let mut args: Vec<OsString> = vec!["run".into()];
     let mut push = |key: &str, value: &str| args.extend([key.into(), value.into()]);
@@ -441,7 +436,7 @@ fn start_sidecar(settings: &HiveSettings, pod: &Pod, dns: SocketAddr) -> io::Res
     launch(pod.host, &exe(), args, pod.dir.join("hive.log"))
 }
 
-/// Starts a program in a node's namespace; it dies with this process.
+/// Starts a program in a node's namespace. It is killed if this process ends.
 pub fn launch(
     host: u8,
     program: &Path,

@@ -1,11 +1,12 @@
-//! What is checked at all times, over wires that no fault touches: how many masters a connected
-//! group has, whether a complete copy was overwritten by an empty one, and what processes take.
+//! The checks that run all the time, over links that no fault affects: two masters that reach each
+//! other, and a copy that an empty one has overwritten. The monitor also measures the resources of
+//! the nodes, and whether the machine was too busy for a fair result.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -16,24 +17,22 @@ use super::{lock, network, now_us};
 use crate::client::connect_with_timeout;
 use crate::redis_server::info_value;
 
-/// The key that every complete copy has from the start.
+/// A key that is written before the load starts. A Redis that loses it has lost its whole copy.
 pub const CANARY_KEY: &str = "canary";
-/// How often every Redis is looked at.
 const PROBE_INTERVAL: Duration = Duration::from_millis(100);
-/// Older than this is not known any more.
+/// An older probe no longer shows that a Redis is a master.
 const MAX_PROBE_AGE: Duration = Duration::from_millis(500);
-/// How long two leaders may take to settle it once they reach each other: to hear of one another
-/// (a dial, a heartbeat), to compare and to give way.
+/// Two masters that reach each other must resolve the split brain within this time. They need a
+/// connection, a heartbeat, and the step-down of one of them.
 const MAX_SPLIT_BRAIN: Duration = Duration::from_secs(3);
 
-/// What one look at a Redis told.
+/// The result of the last probe of a Redis.
 #[derive(Clone, Debug)]
 struct RoleProbe {
     at: Instant,
     is_master: bool,
 }
 
-/// What a process takes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ResourceUsage {
     pub rss_mib: u64,
@@ -44,17 +43,17 @@ pub struct ResourceUsage {
 struct MonitorState {
     probes: BTreeMap<u8, RoleProbe>,
     violations: Vec<String>,
-    /// Whether a replica whose copy is gone is worth a word.
+    /// False while a step destroys the data on purpose.
     canary_required: bool,
 }
 
-/// The watchers; they end with the value.
+/// The threads of the checks, which end when the monitor is dropped.
 pub struct Monitor {
     stop: Arc<AtomicBool>,
     state: Arc<Mutex<MonitorState>>,
     nodes: BTreeMap<u8, (Arc<AtomicBool>, JoinHandle<()>)>,
     pids: BTreeMap<u8, [Option<u32>; 2]>,
-    /// What the sidecars had run and waited when it was asked last, by process, in nanoseconds.
+    /// The [`read_schedstat`] of each sidecar at the last call of [`Self::take_cpu_share`].
     sched_stats: BTreeMap<u32, (u64, u64)>,
     split_brain_detector: Option<JoinHandle<()>>,
     longest_stall: Arc<AtomicU64>,
@@ -62,7 +61,6 @@ pub struct Monitor {
 }
 
 impl Monitor {
-    /// Starts the judge.
     pub fn start(net: Arc<Mutex<NetworkFaults>>) -> Self {
         let (stop, state) =
             (Arc::new(AtomicBool::new(false)), Arc::<Mutex<MonitorState>>::default());
@@ -88,7 +86,7 @@ impl Monitor {
         }
     }
 
-    /// Watches a node, which has these processes from now on.
+    /// Begins to watch a node, or records its new process ids after a restart.
     pub fn watch_node(&mut self, host: u8, pids: [Option<u32>; 2], has_redis: bool) {
         self.pids.insert(host, pids);
         if has_redis && !self.nodes.contains_key(&host) {
@@ -99,7 +97,7 @@ impl Monitor {
         }
     }
 
-    /// The node is taken away.
+    /// Stops watching a node.
     pub fn remove(&mut self, host: u8) {
         self.pids.remove(&host);
         if let Some((stop, thread)) = self.nodes.remove(&host) {
@@ -109,24 +107,24 @@ impl Monitor {
         lock(&self.state).probes.remove(&host);
     }
 
-    /// From now on every copy that had the canary has to keep it, or not any more.
+    /// Sets whether the loss of the [`CANARY_KEY`] is a violation.
     pub fn require_canary(&self, required: bool) {
         lock(&self.state).canary_required = required;
     }
 
-    /// What was found since this was asked last.
+    /// Returns the violations since the last call.
     pub fn take_violations(&self) -> Vec<String> {
         std::mem::take(&mut lock(&self.state).violations)
     }
 
-    /// The longest time since this was asked last that a thread which only sleeps did not run:
-    /// what this machine made every process miss.
+    /// The longest time since the last call by which a sleeping thread woke up late. All processes
+    /// on this machine have probably stalled for as long.
     pub fn take_stall(&self) -> Duration {
         Duration::from_micros(self.longest_stall.swap(0, Ordering::Relaxed))
     }
 
-    /// How much of the CPU time that the sidecars could have used since this was asked last they got, from 0 to 1: other
-    /// programs took the rest. Counts their main threads, which lead and follow.
+    /// The share, from 0 to 1, of their runnable time since the last call in which the sidecars
+    /// really ran. Only the main threads count, because they run the election.
     pub fn take_cpu_share(&mut self) -> f64 {
         let sidecars = self.pids.values().filter_map(|[_, sidecar]| *sidecar);
         let now: BTreeMap<u32, (u64, u64)> =
@@ -141,7 +139,7 @@ impl Monitor {
         if ran == 0 { 1.0 } else { ran as f64 / (ran + waited) as f64 }
     }
 
-    /// What the Redis and the sidecar of every node take now.
+    /// The current usage of each node's Redis and sidecar, in this order.
     pub fn usage(&self) -> BTreeMap<u8, [Option<ResourceUsage>; 2]> {
         let usage_of = |pids: &[Option<u32>; 2]| pids.map(|pid| pid.and_then(process_usage));
         self.pids.iter().map(|(host, pids)| (*host, usage_of(pids))).collect()
@@ -161,14 +159,14 @@ impl Drop for Monitor {
     }
 }
 
-/// How long the main thread of a process has run, and how long it was ready and waited for a CPU, in nanoseconds.
+/// How long the main thread of a process has run, and how long it was ready and waited for a CPU,
+/// in nanoseconds.
 fn read_schedstat(pid: u32) -> Option<(u64, u64)> {
     let text = std::fs::read_to_string(format!("/proc/{pid}/schedstat")).ok()?;
     let mut numbers = text.split_whitespace().map(str::parse);
     Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
 }
 
-/// What a process takes now.
 pub fn process_usage(pid: u32) -> Option<ResourceUsage> {
     let proc = PathBuf::from(format!("/proc/{pid}"));
     let status = std::fs::read_to_string(proc.join("status")).ok()?;
@@ -178,11 +176,11 @@ pub fn process_usage(pid: u32) -> Option<ResourceUsage> {
     Some(ResourceUsage { rss_mib: kib / 1024, fds })
 }
 
-/// Looks at one Redis again and again.
+/// Probes one Redis for its role and the canary until `stop` is set.
 fn probe_redis_loop(host: u8, state: &Mutex<MonitorState>, stop: &AtomicBool) {
     let addr = SocketAddr::from((network::monitor_ip(host), REDIS_PORT));
     let mut connection = None;
-    // The run that was seen with the canary.
+    // The run id with which the canary was last seen. A restarted Redis is empty by design.
     let mut canary_run: Option<String> = None;
     while !stop.load(Ordering::Relaxed) {
         std::thread::sleep(PROBE_INTERVAL);
@@ -192,7 +190,7 @@ fn probe_redis_loop(host: u8, state: &Mutex<MonitorState>, stop: &AtomicBool) {
         let Some(open) = connection.as_mut() else { continue };
         let mut pipe = redis::pipe();
         pipe.cmd("INFO").arg("everything").cmd("EXISTS").arg(CANARY_KEY);
-        // A loading Redis and a fenced one refuse the second.
+        // A Redis that is loading or fenced refuses `EXISTS`.
         let Ok((info, canary)) = pipe.query::<(String, u64)>(open) else {
             let info = redis::cmd("INFO").arg("everything").query::<String>(open);
             match info {
@@ -247,7 +245,7 @@ fn detect_stalls(longest: &AtomicU64, stop: &AtomicBool) {
     }
 }
 
-/// Looks for two masters that reach each other, again and again.
+/// Reports two masters that have reached each other for longer than [`MAX_SPLIT_BRAIN`].
 fn detect_split_brain(net: &Mutex<NetworkFaults>, state: &Mutex<MonitorState>, stop: &AtomicBool) {
     let mut since: BTreeMap<(u8, u8), Instant> = BTreeMap::new();
     while !stop.load(Ordering::Relaxed) {
@@ -269,7 +267,8 @@ fn detect_split_brain(net: &Mutex<NetworkFaults>, state: &Mutex<MonitorState>, s
         since.retain(|pair, _| pairs.contains(pair));
         for pair in pairs {
             let first = since.entry(pair).or_insert_with(Instant::now);
-            // A change of the network starts it anew: it may have cut them for a moment.
+            // The time starts again after a change of the network, which may have separated them
+            // for a moment.
             let start = net.changed_at.map_or(*first, |changed| changed.max(*first));
             if start.elapsed() > MAX_SPLIT_BRAIN {
                 let (a, b) = pair;

@@ -1,8 +1,9 @@
-//! The network: a bridge in a namespace of its own, one namespace for every node with its own
-//! address, and this process, with all clients and the DNS server, in another one.
+//! The network of a chaos run and its faults. Each node has a namespace with its own address. A
+//! bridge in another namespace connects the nodes and this process, which runs all clients and the
+//! DNS server.
 //!
-//! Everything hangs on a private mount namespace: when the last process in it has ended, however it
-//! ended, the kernel takes all namespaces, links and rules away. Nothing has to be cleaned up.
+//! All of it belongs to a private mount namespace. When the last process in it ends, for whatever
+//! reason, the kernel removes all namespaces, links and rules.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
@@ -12,43 +13,38 @@ use std::net::Ipv4Addr;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::{Command, Stdio};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use redis_hive::cli::dev::nodes::{PEER_PORT, REDIS_PORT};
 
 use super::lock;
 
-/// Where the clients and the DNS server are.
+/// The address of this process, and so of the clients and the DNS server.
 pub const CLIENTS_IP: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 250);
-/// Set in the process that already is where it belongs.
+/// Is set in the process that already runs in the namespaces.
 const IN_NAMESPACE_VAR: &str = "HIVE_CHAOS_INSIDE";
-/// What has to be there, and the package that has it.
+/// The required programs, each with its Debian package.
 const REQUIRED_TOOLS: [(&str, &str); 3] =
     [("ip", "iproute2"), ("nft", "nftables"), ("unshare", "util-linux")];
 
-/// The address of a node.
 pub fn node_ip(host: u8) -> Ipv4Addr {
     Ipv4Addr::new(10, 77, 0, host)
 }
 
-/// A second address of a node, on a wire that no fault touches: what the suite watches through.
+/// A node's second address, on a link that no fault affects. The checks use it.
 pub fn monitor_ip(host: u8) -> Ipv4Addr {
     Ipv4Addr::new(10, 78, host, 2)
 }
 
-/// How this process gets its namespaces.
-///
-/// # Errors
-///
-/// What is missing, in words.
+/// Returns the first command that can create the namespaces on this machine, or what is missing.
 pub fn find_launcher() -> Result<&'static [&'static str], String> {
     const LAUNCHERS: [&[&str]; 3] = [
         &["unshare", "--net", "--mount"],
         &["unshare", "--map-root-user", "--net", "--mount"],
         &["sudo", "-n", "-E", "unshare", "--net", "--mount"],
     ];
-    // The last thing that is needed and that a user namespace may forbid.
+    // The script tries everything that a user namespace may forbid.
     const PROBE_SCRIPT: &str = "mount -t tmpfs none /run && mkdir /run/netns && ip netns add x && \
                          ip netns exec x nft add table ip x";
     for (tool, package) in REQUIRED_TOOLS {
@@ -73,12 +69,8 @@ pub fn find_launcher() -> Result<&'static [&'static str], String> {
     })
 }
 
-/// Goes on in new namespaces: replaces this process by one that runs the same command there.
-/// Returns at once in that one.
-///
-/// # Errors
-///
-/// What is missing, in words.
+/// Replaces this process by the same command in new namespaces. Returns `Ok` only in that new
+/// process.
 pub fn enter_namespaces() -> Result<(), String> {
     if std::env::var_os(IN_NAMESPACE_VAR).is_some() {
         return prepare_namespaces().map_err(|e| format!("prepare the namespaces: {e}"));
@@ -95,32 +87,33 @@ fn launcher_command(launcher: &[&str]) -> Command {
     command
 }
 
-/// A folder in memory, so that a slow disk stops nobody; it goes with the process.
+/// Mounts a tmpfs, so that a slow disk cannot stall the nodes. The mount ends with the process.
 pub fn mount_tmpfs(dir: &Path) -> io::Result<()> {
     run_program("mount", &["-t", "tmpfs", "redis-hive-chaos", &dir.to_string_lossy()], "")
 }
 
-/// `ip` and `nft` may be where only root's PATH leads.
+/// `ip` and `nft` may be in directories that only root has in `PATH`.
 fn path_with_sbin() -> OsString {
     let mut path = std::env::var_os("PATH").unwrap_or_default();
     path.push(":/usr/sbin:/sbin");
     path
 }
 
-/// Names of namespaces are files under /run/netns: ours are to be seen by nobody else.
+/// Hides our namespaces from other runs: their names are files in `/run/netns`.
 fn prepare_namespaces() -> io::Result<()> {
     run_program("mount", &["-t", "tmpfs", "redis-hive-chaos", "/run"], "")?;
     std::fs::create_dir_all("/run/netns")
 }
 
-/// The wires of one hive; they go with the value. One at a time.
+/// The links of one hive, which are removed on drop. Only one can exist at a time in a process,
+/// because names and addresses are fixed.
 pub struct VirtualNetwork {
     faults: Arc<Mutex<NetworkFaults>>,
     hosts: Vec<u8>,
 }
 
 impl VirtualNetwork {
-    /// A bridge with this process on it, and no node.
+    /// Creates the bridge and connects this process to it.
     pub fn new() -> io::Result<Self> {
         let network = Self { faults: Arc::default(), hosts: Vec::new() };
         run_ip(&[
@@ -155,7 +148,7 @@ impl VirtualNetwork {
         ])
     }
 
-    /// Takes a node's namespace away. Its processes must have ended.
+    /// Removes a node's namespace. Its processes must have ended.
     pub fn remove(&mut self, host: u8) -> io::Result<()> {
         self.hosts.retain(|h| *h != host);
         self.update(|net| net.remove_host(host))?;
@@ -168,12 +161,12 @@ impl VirtualNetwork {
         Ok(())
     }
 
-    /// To look at from other threads.
+    /// The current faults, for other threads to read.
     pub fn shared_faults(&self) -> Arc<Mutex<NetworkFaults>> {
         Arc::clone(&self.faults)
     }
 
-    /// Breaks or mends something, in one step.
+    /// Changes the faults and applies them to the bridge.
     pub fn update(&self, change: impl FnOnce(&mut NetworkFaults)) -> io::Result<()> {
         let mut net = lock(&self.faults);
         let before = net.clone();
@@ -182,7 +175,8 @@ impl VirtualNetwork {
             return Ok(());
         }
         net.changed_at = Some(Instant::now());
-        // Breaking counts from before it is done, mending from after it: both are under the lock.
+        // The lock is held until the rules are loaded, so the monitor never takes two nodes for
+        // connected while a rule still separates them.
         let mut lines = Vec::new();
         for host in before.down.symmetric_difference(&net.down) {
             let attachment = if net.down.contains(host) { "nomaster" } else { "master br0" };
@@ -204,41 +198,39 @@ impl Drop for VirtualNetwork {
     }
 }
 
-/// Which connections between two nodes are cut.
+/// The traffic between two nodes that a cut drops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Ports {
-    /// Every packet.
     All,
-    /// The peer protocol, whoever dialled.
+    /// Connections to the peer port of either node.
     Peer,
-    /// Redis, whoever dialled.
+    /// Connections to the Redis of either node.
     Redis,
-    /// What goes to the port of Redis there; connections the other way live.
+    /// Only connections to the Redis of the destination.
     RedisInbound,
 }
 
-/// The state of all wires.
+/// All current faults of the network.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NetworkFaults {
-    /// From, to, and what does not pass.
+    /// The source, the destination, and the traffic that is dropped.
     pub cuts: BTreeSet<(u8, u8, Ports)>,
-    /// Percent of the packets from and to a node that are lost.
+    /// For each node, the percentage of its packets that is lost in both directions.
     pub loss: BTreeMap<u8, u8>,
-    /// Nodes whose wire is pulled out: nobody is told.
+    /// Nodes that are unplugged from the bridge. Their peers get no reset.
     pub down: BTreeSet<u8>,
-    /// Nodes whose processes do not run, or not all of them.
+    /// Nodes whose sidecar is dead or frozen.
     pub stopped: BTreeSet<u8>,
     /// When a fault last began or ended.
     pub changed_at: Option<Instant>,
 }
 
 impl NetworkFaults {
-    /// Cuts one direction.
     pub fn cut_one_way(&mut self, from: u8, to: u8, ports: Ports) {
         self.cuts.insert((from, to, ports));
     }
 
-    /// Cuts everybody of one side from everybody of the other.
+    /// Cuts both directions between each node of `one` and each node of `other`.
     pub fn cut(&mut self, one: &[u8], other: &[u8], ports: Ports) {
         for a in one {
             for b in other.iter().filter(|b| *b != a) {
@@ -248,14 +240,14 @@ impl NetworkFaults {
         }
     }
 
-    /// Mends all wires.
+    /// Ends all faults of the links.
     pub fn heal(&mut self) {
         self.cuts.clear();
         self.loss.clear();
         self.down.clear();
     }
 
-    /// The node is gone.
+    /// Forgets the faults of a node that was removed.
     pub fn remove_host(&mut self, host: u8) {
         self.cuts.retain(|(from, to, _)| *from != host && *to != host);
         self.loss.remove(&host);
@@ -263,14 +255,15 @@ impl NetworkFaults {
         self.stopped.remove(&host);
     }
 
-    /// Whether nothing at all is between two nodes.
+    /// Whether no fault affects the traffic between two nodes.
     pub fn is_connected(&self, a: u8, b: u8) -> bool {
         let is_healthy = |h| !self.down.contains(&h) && !self.loss.contains_key(&h);
         let between = |(f, t, _): &(u8, u8, Ports)| (*f, *t) == (a, b) || (*f, *t) == (b, a);
         is_healthy(a) && is_healthy(b) && !self.cuts.iter().any(between)
     }
 
-    /// The nodes that reach each other over whole links and over nodes that run, `from` included.
+    /// The nodes that `from` reaches, directly or through running nodes, over links without faults.
+    /// The result includes `from`.
     pub fn connected_group(&self, from: u8, hosts: &[u8]) -> BTreeSet<u8> {
         let mut group = BTreeSet::from([from]);
         let mut frontier = vec![from];
@@ -285,7 +278,7 @@ impl NetworkFaults {
         group
     }
 
-    /// The rules of the bridge, which replace the former ones in one step.
+    /// The nftables rules for these faults. Loading them replaces the previous rules atomically.
     pub fn nft_rules(&self) -> String {
         let mut rules = String::from("table bridge chaos\nflush table bridge chaos\n");
         rules += "table bridge chaos {\n chain forward {\n";
@@ -315,8 +308,8 @@ impl NetworkFaults {
     }
 }
 
-/// The command that runs `program` with `args` inside a node's namespace; it replaces itself, so
-/// that the process id stays.
+/// The arguments of `ip` that run `program` in a node's namespace. `ip` replaces itself with the
+/// program, so the process id stays the same.
 pub fn netns_args(host: u8, program: &Path, args: Vec<OsString>) -> Vec<OsString> {
     let mut all: Vec<OsString> = ["netns", "exec", &format!("n{host}")].map(OsString::from).into();
     all.push(program.into());
@@ -324,7 +317,7 @@ pub fn netns_args(host: u8, program: &Path, args: Vec<OsString>) -> Vec<OsString
     all
 }
 
-/// Loads rules in a namespace.
+/// Loads nftables rules in a namespace.
 pub fn nft(namespace: &str, rules: &str) -> io::Result<()> {
     run_program("ip", &["netns", "exec", namespace, "nft", "-f", "-"], rules)
 }
@@ -352,7 +345,7 @@ fn run_program(program: &str, args: &[&str], input: &str) -> io::Result<()> {
     command.args(args).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
     let mut child = command.spawn()?;
     if let Some(mut stdin) = child.stdin.take() {
-        // A program that does not read closes it early.
+        // A program that does not read its input closes it early.
         let _ = stdin.write_all(input.as_bytes());
     }
     let out = child.wait_with_output()?;

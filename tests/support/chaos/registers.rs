@@ -1,36 +1,40 @@
-//! What clients wrote to a few registers and read there, with the times of every request.
+//! Registers are a few keys that all clients write and read. This file records every request to
+//! them, and tests whether the history is linearizable: one order of all requests explains every
+//! reply, and a request that ended before another one began comes first.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 
 use redis::{Connection, RedisResult};
 
 use super::{lock, now_us};
 
-/// How many registers there are: few, so that many requests meet.
+/// There are few registers, so that many requests overlap.
 pub const REGISTERS: u8 = 3;
 
-/// The value of a register that nobody has written yet.
+/// The value of a register before its first write.
 pub const EMPTY: u64 = 0;
 
-/// The end of a request whose result is not known. It may have been executed, at any time after its start.
+/// The end of a request whose result is not known. It may have been executed, at any time after its
+/// start.
 pub const UNFINISHED: u64 = u64::MAX;
 
 /// All requests to all registers of a hive.
 #[derive(Default)]
 pub struct RegisterHistory(Mutex<Vec<(u8, RegisterOp)>>);
 
-/// What the requests so far show.
+/// The violations of linearizability.
 #[derive(Debug, Default)]
 pub struct RegisterConflicts {
-    /// What no hive with a lease may do, even if reads show writes that are not confirmed yet.
+    /// The violations among acknowledged writes. These are errors even without `--sync-reads`.
     pub acknowledged: Vec<String>,
-    /// Values that were read or written before another one, and read again after it.
+    /// All violations, including reads of a write that was never acknowledged and then lost.
     pub all: Vec<String>,
 }
 
 impl RegisterHistory {
-    /// A request is about to be sent: a write of this value, or a read. Returns its number.
+    /// Records the start of a write of `written`, or of a read. Returns a number for
+    /// [`Self::finish`].
     pub fn start(&self, register: u8, written: Option<u64>) -> usize {
         let mut all = lock(&self.0);
         let (value, is_write) = (written.unwrap_or(EMPTY), written.is_some());
@@ -38,7 +42,7 @@ impl RegisterHistory {
         all.len() - 1
     }
 
-    /// The request was answered, with this value.
+    /// Records the reply to a request.
     pub fn finish(&self, number: usize, value: u64) {
         if let Some((_, request)) = lock(&self.0).get_mut(number) {
             (request.value, request.end) = (value, now_us());
@@ -73,7 +77,7 @@ impl RegisterHistory {
     }
 }
 
-/// Writes this value, or reads the register; returns the value.
+/// Writes the value `written`, or reads the register if that is `None`. Returns the value.
 pub fn access_register(c: &mut Connection, register: u8, written: Option<u64>) -> RedisResult<u64> {
     match written {
         Some(value) => {
@@ -86,7 +90,6 @@ pub fn access_register(c: &mut Connection, register: u8, written: Option<u64>) -
     }
 }
 
-/// The key of a register.
 fn register_key(register: u8) -> String {
     format!("register:{register}")
 }
@@ -100,21 +103,21 @@ pub struct RegisterOp {
     pub end: u64,
 }
 
-/// All requests with one value, in the order of `first_end`.
+/// The times of all requests that wrote or read one value. Intervals sort by `first_end`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct ValueInterval {
-    /// One of them had ended by then.
+    /// The earliest end of these requests.
     first_end: u64,
-    /// One of them had not begun before.
+    /// The latest start of these requests.
     last_start: u64,
     value: u64,
-    /// When its write began.
+    /// `None` if the value was read but never written.
     write_start: Option<u64>,
 }
 
-/// The test of Gibbons and Korach for registers with unique values, in O(n log n): the requests of one value stand
-/// together in any valid order, so of two values one comes first as a whole. Returns what contradicts that; nothing if
-/// the history is linearizable.
+/// The test of Gibbons and Korach for a register with unique values, in O(n log n). The requests of
+/// one value are adjacent in any valid order, so all requests of one value must precede all of
+/// another. Returns a line for each contradiction, and nothing if the history is linearizable.
 pub fn linearizability_conflicts(requests: &[RegisterOp]) -> Vec<String> {
     let empty = ValueInterval { first_end: 0, last_start: 0, value: EMPTY, write_start: Some(0) };
     let mut intervals = BTreeMap::from([(EMPTY, empty)]);
@@ -128,7 +131,7 @@ pub fn linearizability_conflicts(requests: &[RegisterOp]) -> Vec<String> {
     let mut intervals: Vec<ValueInterval> = intervals.into_values().collect();
     intervals.sort_unstable();
     let mut found = Vec::new();
-    // Of the values so far, the one that was seen last.
+    // The earlier value with the latest `last_start`.
     let mut latest: Option<ValueInterval> = None;
     for interval in intervals {
         let ValueInterval { first_end, last_start, value, write_start } = interval;

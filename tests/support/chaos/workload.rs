@@ -1,9 +1,9 @@
-//! The clients: they write, count, read, publish and wait, reconnect after every error, and
-//! remember what was acknowledged, when, through which hive and by which Redis.
+//! The clients of a chaos run. They write, count, read, publish and block, reconnect after every
+//! error, and record all results in the [`ClientHistory`].
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -18,36 +18,36 @@ use crate::redis_server::info_value;
 use crate::rng::Rng;
 use crate::settings::is_shared_mode;
 
-/// A client that has no answer after this long gives its connection up.
+/// A client gives up its connection if a reply takes longer than this.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(2);
-/// How many counters there are.
+/// The number of keys that the counter clients share.
 const COUNTERS: u64 = 3;
-/// Big values, and how many keys they go round.
+/// Large values overwrite a few keys in turn, so that the data set stays small.
 const LARGE_VALUE_BYTES: usize = 1 << 20;
 const LARGE_VALUE_KEYS: u64 = 8;
 
-/// Between two requests of a client to registers: a hive that lives for minutes gets some ten thousand of them.
+/// The pause between a client's requests to registers. It keeps the history of a hive that lives
+/// for minutes at some ten thousand requests.
 const REGISTER_PAUSE: Duration = Duration::from_millis(8);
 
-/// Clients that check every reply: two at each of three nodes.
+/// Two reply checkers for each of three nodes.
 const REPLY_CHECKERS: u8 = 6;
 
-/// After so many writes a client goes back to its first hive: otherwise all would gather at the
-/// one that broke least.
+/// After this many requests a client returns to its first node. Otherwise all clients would gather
+/// at the node that had the fewest faults.
 const REBALANCE_AFTER_WRITES: u32 = 400;
 
-/// The hives that clients may use, as the write Service lists them.
+/// The nodes to which clients connect, like the endpoints of the write Service.
 #[derive(Clone, Default)]
 pub struct WriteService(Arc<Mutex<Vec<u8>>>);
 
 impl WriteService {
-    /// Clients may use this hive from now on.
     pub fn add(&self, host: u8) {
         self.remove(host);
         lock(&self.0).push(host);
     }
 
-    /// They should not any more; connections stay.
+    /// Sends no new connections to this node. Open connections stay.
     pub fn remove(&self, host: u8) {
         lock(&self.0).retain(|h| *h != host);
     }
@@ -58,24 +58,24 @@ impl WriteService {
     }
 }
 
-/// How much of what there is.
+/// The kinds and the rate of the load.
 #[derive(Clone, Copy, Debug)]
 pub struct LoadConfig {
     pub writers: u8,
-    /// Between two writes of one writer.
+    /// The pause of each writer after a write.
     pub write_interval: Duration,
-    /// Between two values of 1 MiB; `None`: no such values.
+    /// The pause between two values of 1 MiB, or `None` for no such values.
     pub large_value_interval: Option<Duration>,
-    /// Seconds that a writer's slow script runs before it writes; 0: no slow scripts.
+    /// The longest time that the script writer's script runs before it writes, or 0 for no scripts.
     pub script_seconds: u32,
-    /// Whether a value that was read stays. With `--sync-replicas` a read may show a write that is not
-    /// confirmed yet.
+    /// Whether a value that was read may never be lost. This is false with `--sync-replicas` but
+    /// without `--sync-reads`, where a read may show a write that is not confirmed yet.
     pub durable_reads: bool,
-    /// Clients that write and read registers.
+    /// The number of clients that write and read registers.
     pub register_clients: u8,
 }
 
-/// All clients; they stop with the value.
+/// The threads of all clients, which end when the workload is dropped.
 pub struct Workload {
     stop: Arc<AtomicBool>,
     threads: Vec<JoinHandle<()>>,
@@ -83,7 +83,6 @@ pub struct Workload {
 }
 
 impl Workload {
-    /// Starts them.
     pub fn start(service: &WriteService, load_config: LoadConfig) -> Self {
         let history = Arc::new(ClientHistory::new(load_config.writers + 1));
         let stop = Arc::new(AtomicBool::new(false));
@@ -168,8 +167,8 @@ impl LoadClient {
         !self.stop.load(Ordering::Relaxed)
     }
 
-    /// Does something on the connection; after an error the next one goes to another hive. Tells
-    /// through which hive it went.
+    /// Runs `operation` on the client's connection, and returns the node that it used with the
+    /// result. After an error the client connects to the next node.
     fn with_connection<T>(
         &mut self,
         operation: impl FnOnce(&mut Connection) -> RedisResult<T>,
@@ -203,7 +202,7 @@ impl LoadClient {
         None
     }
 
-    /// Does a write and remembers whether it was acknowledged.
+    /// Sends a write, records its acknowledgement, and returns whether there was one.
     fn write_and_record(
         &mut self,
         writer: u8,
@@ -225,7 +224,7 @@ impl LoadClient {
         result.is_some()
     }
 
-    /// Sleeps, but not past the end.
+    /// Sleeps, but wakes early when the workload stops.
     fn sleep(&self, duration: Duration) {
         let end = Instant::now() + duration;
         while self.is_running() {
@@ -238,14 +237,15 @@ impl LoadClient {
     }
 }
 
-/// With `HIVE_TEST_POOL_MODE=shared`, every second writer shares connections all the time: it does not ask who executed
-/// a write, which needs a connection of its own.
+/// With `HIVE_TEST_POOL_MODE=shared`, every second writer stays on shared connections. Such a
+/// writer cannot ask which Redis executed a write, because those commands need a dedicated
+/// connection.
 pub fn writer_uses_shared_pool(writer: u8) -> bool {
     writer % 2 == 1 && is_shared_mode()
 }
 
-/// Does a write, and asks in the same breath who executed it: the last byte of its address, and its
-/// replication id, which every promotion makes anew.
+/// Sends a write in one pipeline with commands that identify the server. Returns its host and the
+/// start of its replication id, which changes with every promotion.
 fn write_and_identify(
     connection: &mut Connection,
     write: &redis::Cmd,
@@ -257,15 +257,14 @@ fn write_and_identify(
     let (address, info) = pipe.query::<(Vec<String>, String)>(connection)?;
     let last = address.get(1).and_then(|ip| ip.rsplit('.').next());
     let executed_by = last.and_then(|last| last.parse().ok()).unwrap_or(0);
-    // It may have been demoted between the two; then the id is not that of the write.
+    // If the server was demoted after the write, its replication id may have changed.
     let master = info_value(&info, "role") == Some("master");
     let replid = info_value(&info, "master_replid");
     let promotion = replid.and_then(|id| u64::from_str_radix(id.get(..16)?, 16).ok());
     Ok((executed_by, promotion.filter(|_| master)))
 }
 
-/// Writes a new key again and again. Each is tried once: only so is it known whether it was
-/// acknowledged.
+/// Writes new keys. A failed write is not repeated, so each acknowledgement belongs to one attempt.
 fn run_writer(client: &mut LoadClient, id: u8, pause: Duration) {
     let mut number = 0;
     while client.is_running() {
@@ -282,11 +281,12 @@ fn run_writer(client: &mut LoadClient, id: u8, pause: Duration) {
     }
 }
 
-/// Keeps Redis busy for a random part of `most` seconds, then writes.
+/// Writes new keys with scripts that first keep Redis busy for a random part of `max_seconds`.
 fn run_script_writer(client: &mut LoadClient, id: u8, max_seconds: u32) {
     const SCRIPT: &str = "local x = 0 for i = 1, tonumber(ARGV[1]) do x = x + i end \
                           return redis.call('SET', KEYS[1], ARGV[1])";
-    // How often a server counts in a second is learnt: builds and machines differ by ten times.
+    // The script's iterations per second are measured, because servers and machines differ by a
+    // factor of ten.
     let mut rate: u64 = 2_000_000;
     let mut number = 0;
     while client.is_running() {
@@ -304,7 +304,8 @@ fn run_script_writer(client: &mut LoadClient, id: u8, max_seconds: u32) {
     }
 }
 
-/// Increments or reads counters. What was confirmed before a request was sent must be seen by it.
+/// Increments or reads counters. A request must see every value that was confirmed before it was
+/// sent.
 fn run_counter_client(
     client: &mut LoadClient,
     confirmed: &[AtomicU64],
@@ -335,7 +336,7 @@ fn run_counter_client(
                 client.history.record_incr(index, value);
             }
         }
-        // Readers go round, so that every hive is asked.
+        // Readers move from node to node, so that a stale one is noticed.
         if !increment && turn % 50 == 0 {
             client.connection = None;
             client.endpoint_index += 1;
@@ -367,7 +368,8 @@ fn run_register_client(client: &mut LoadClient, id: u8) {
     }
 }
 
-/// Sends small pipelines whose replies can only be its own.
+/// Sends small pipelines whose replies identify the client and the request. No fault excuses a
+/// reply that belongs to another request.
 fn run_reply_checker(client: &mut LoadClient, id: u8) {
     let mut checker = ReplyChecker::new(id);
     for number in 1.. {
@@ -386,9 +388,9 @@ fn run_reply_checker(client: &mut LoadClient, id: u8) {
     }
 }
 
-/// The requests of one client.
+/// Generates the pipelines of one client and checks their replies.
 struct ReplyChecker {
-    /// Its key, and the beginning of all its values.
+    /// The client's key, which is also the prefix of all its values.
     name: String,
     number: u64,
     rng: Rng,
@@ -399,10 +401,10 @@ impl ReplyChecker {
         ReplyChecker { name: format!("checker{id}:"), number: 0, rng: Rng::new(id.into()) }
     }
 
-    /// Sends a few requests at once. Returns what is wrong with their replies.
+    /// Sends one pipeline, and returns a description if its replies are wrong.
     fn check_pipeline(&mut self, connection: &mut Connection) -> RedisResult<Option<String>> {
         let mut pipe = redis::pipe();
-        // With shared connections, this client then uses its own for a while.
+        // In the shared mode, a transaction moves the client to a dedicated connection for a while.
         let is_transaction = self.rng.chance(1, 40);
         if is_transaction {
             // `Pipeline::atomic` would take an error of EXEC for a reply of the wrong type.
@@ -430,7 +432,7 @@ impl ReplyChecker {
         let matches = |((command, value), reply): (&(&str, String), &Value)| match (*command, reply)
         {
             ("ECHO", Value::BulkString(echoed)) => echoed == value.as_bytes(),
-            // A write may be lost.
+            // The last write may be lost, so any value of this client is right.
             ("GET", Value::BulkString(found)) => found.starts_with(self.name.as_bytes()),
             ("GET", Value::Nil) | ("SET", Value::Okay) => true,
             _ => false,
@@ -454,7 +456,7 @@ fn run_publisher(client: &mut LoadClient) {
     }
 }
 
-/// Receives what was published, in order and at most once.
+/// Records the published messages, which must arrive in order and at most once.
 fn run_subscriber(client: &mut LoadClient) {
     while client.is_running() {
         let (history, stop) = (Arc::clone(&client.history), Arc::clone(&client.stop));
@@ -480,7 +482,7 @@ fn run_pusher(client: &mut LoadClient) {
     }
 }
 
-/// Is blocked most of its time.
+/// Pops the queue. This client is blocked in `BLPOP` most of the time.
 fn run_popper(client: &mut LoadClient) {
     while client.is_running() {
         let popped = client.with_connection(|c| {
@@ -492,7 +494,7 @@ fn run_popper(client: &mut LoadClient) {
     }
 }
 
-/// Writes 1 MiB, and reads it again.
+/// Writes values of 1 MiB and reads them back.
 fn run_large_value_writer(client: &mut LoadClient, interval: Duration) {
     let mut number: u64 = 0;
     while client.is_running() {
@@ -506,7 +508,8 @@ fn run_large_value_writer(client: &mut LoadClient, interval: Duration) {
             && let Some((_, value)) =
                 client.with_connection(|c| redis::cmd("GET").arg(&key).query::<Option<Vec<u8>>>(c))
         {
-            // It may be lost, never damaged: one letter, whole.
+            // The value may be lost or old, but never damaged: it must be one letter in full
+            // length.
             let intact = value
                 .as_ref()
                 .is_none_or(|v| v.len() == LARGE_VALUE_BYTES && v.iter().all(|b| b == &v[0]));
