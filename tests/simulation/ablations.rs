@@ -3,9 +3,9 @@
 //! election must pass the same seeds.
 
 use hive_election::{Ablation, NodeRole};
-use hive_simulation::faults::FaultMix;
-use hive_simulation::network::PathState;
-use hive_simulation::scenario::{default_config, try_scenario, try_scenario_in};
+use hive_simulation::faults::{Fault, FaultMix};
+use hive_simulation::network::{PathState, Ports};
+use hive_simulation::scenario::{A, B, C, D, default_config, try_scenario};
 use hive_simulation::seeded_run::{FaultPlan, SweepStats, run_catching_panics, sweep};
 use hive_simulation::world::{MS, SEC, SimConfig, World};
 
@@ -15,13 +15,11 @@ use crate::executions::{
     terms, unreadable_copies,
 };
 
-const NO_FAULTS: FaultMix = FaultMix::NONE;
-
 /// Demands that the ablated core breaks an invariant, does not converge, or loses clearly more
 /// acknowledged writes than the whole one does in the same seeds.
 fn assert_caught_by_seeds(mix: FaultMix, configure: fn(&mut FaultPlan), ablation: Ablation) {
     let max_seeds = 600;
-    let mut ablated = FaultPlan::with_mix(mix, ablation);
+    let mut ablated = FaultPlan::with_mix(mix.clone(), ablation);
     configure(&mut ablated);
     let mut baseline = FaultPlan::with_mix(mix, Ablation::default());
     configure(&mut baseline);
@@ -69,25 +67,14 @@ fn assert_caught_by_scenario(
 ) {
     let mut failed = None;
     for seed in 0..24 {
-        try_scenario(seed, false, hosts, configure, body).expect("the whole core passes");
-        let result = run_ablated(seed, hosts, configure, ablate, body);
-        failed = failed.or(result.err());
+        let mut config = SimConfig::new(seed);
+        configure(&mut config);
+        try_scenario(config.clone(), hosts, body).expect("the intact election passes");
+        ablate(&mut config);
+        failed = failed.or(try_scenario(config, hosts, body).err());
     }
     println!("caught: {:?}", failed.as_deref().map(str::trim));
     assert!(failed.is_some(), "nothing was found");
-}
-
-fn run_ablated(
-    seed: u64,
-    hosts: usize,
-    configure: fn(&mut SimConfig),
-    ablate: fn(&mut SimConfig),
-    body: fn(&mut World),
-) -> Result<(), String> {
-    let mut config = SimConfig::new(seed);
-    configure(&mut config);
-    ablate(&mut config);
-    try_scenario_in(World::new(config, hosts), body)
 }
 
 fn default_plan(_: &mut FaultPlan) {}
@@ -108,8 +95,12 @@ fn with_sync_replicas(plan: &mut FaultPlan) {
 
 #[test]
 fn ablation_sync_any_epoch() {
-    let mix =
-        FaultMix { partition: 4, redis_crash: 2, redis_reboot: 2, sidecar_crash: 2, ..NO_FAULTS };
+    let mix = FaultMix::new(&[
+        (Fault::Partition, 4),
+        (Fault::RedisCrash, 2),
+        (Fault::RedisQuickRestart, 2),
+        (Fault::SidecarCrash, 2),
+    ]);
     assert_caught_by_seeds(
         mix,
         with_sync_replicas,
@@ -119,25 +110,25 @@ fn ablation_sync_any_epoch() {
 
 #[test]
 fn ablation_sync_counts_at_once() {
-    let ablate = |c: &mut SimConfig| c.ablation.sync_counts_at_once = true;
+    let ablate = |config: &mut SimConfig| config.ablation.sync_counts_at_once = true;
     assert_caught_by_scenario(3, preferred_sync_mode, ablate, sync_replicas::lost_copy_comes_back);
 }
 
 #[test]
 fn ablation_sync_confirms_always() {
-    let ablate = |c: &mut SimConfig| c.ablation.sync_confirms_always = true;
+    let ablate = |config: &mut SimConfig| config.ablation.sync_confirms_always = true;
     assert_caught_by_scenario(3, one_sync_replica, ablate, sync_replicas::late_marker);
 }
 
 #[test]
 fn ablation_sync_raises_at_once() {
-    let ablate = |c: &mut SimConfig| c.ablation.sync_raises_at_once = true;
+    let ablate = |config: &mut SimConfig| config.ablation.sync_raises_at_once = true;
     assert_caught_by_scenario(3, one_sync_replica, ablate, sync_replicas::one_copy_lags);
 }
 
 #[test]
 fn ablation_sync_forgets() {
-    let ablate = |c: &mut SimConfig| c.ablation.sync_forgets = true;
+    let ablate = |config: &mut SimConfig| config.ablation.sync_forgets = true;
     assert_caught_by_scenario(3, one_sync_replica, ablate, sync_replicas::nothing_is_stored);
 }
 
@@ -147,7 +138,7 @@ fn frequent_faults(plan: &mut FaultPlan) {
 
 #[test]
 fn ablation_no_surviving_master() {
-    let mix = FaultMix { sidecar_crash: 3, node_freeze: 0, ..NO_FAULTS };
+    let mix = FaultMix::new(&[(Fault::SidecarCrash, 3)]);
     assert_caught_by_seeds(
         mix,
         slow_syncs,
@@ -157,7 +148,12 @@ fn ablation_no_surviving_master() {
 
 #[test]
 fn ablation_no_detach_before_vote() {
-    let mix = FaultMix { partition: 3, port_cut: 3, node_crash: 2, redis_freeze: 2, ..NO_FAULTS };
+    let mix = FaultMix::new(&[
+        (Fault::Partition, 3),
+        (Fault::PortCut, 3),
+        (Fault::NodeCrash, 2),
+        (Fault::RedisFreeze, 2),
+    ]);
     assert_caught_by_seeds(
         mix,
         frequent_faults,
@@ -167,7 +163,7 @@ fn ablation_no_detach_before_vote() {
 
 #[test]
 fn ablation_no_frozen_copies() {
-    let mix = FaultMix { node_crash: 4, redis_crash: 2, ..NO_FAULTS };
+    let mix = FaultMix::new(&[(Fault::NodeCrash, 4), (Fault::RedisCrash, 2)]);
     assert_caught_by_seeds(
         mix,
         late_streams,
@@ -177,13 +173,13 @@ fn ablation_no_frozen_copies() {
 
 #[test]
 fn ablation_no_gap_counting() {
-    let ablate = |c: &mut SimConfig| c.ablation.no_gap_counting = true;
+    let ablate = |config: &mut SimConfig| config.ablation.no_gap_counting = true;
     assert_caught_by_scenario(2, default_config, ablate, |w| {
         w.start_hive();
         let before = w.leaderships_started();
         // What is sent to a paused machine comes after it woke.
-        w.freeze_sidecar(1, 1_500 * MS);
-        w.isolate(1, true, false);
+        w.freeze_sidecar(B, 1_500 * MS);
+        w.isolate(B, Ports::Peer);
         w.run_for(1_499 * MS);
         w.heal_network();
         w.run_for(2 * SEC);
@@ -193,34 +189,34 @@ fn ablation_no_gap_counting() {
 
 #[test]
 fn ablation_no_one_way_deference() {
-    let ablate = |c: &mut SimConfig| c.ablation.no_one_way_deference = true;
+    let ablate = |config: &mut SimConfig| config.ablation.no_one_way_deference = true;
     assert_caught_by_scenario(2, default_config, ablate, partitions::one_way_link);
 }
 
 #[test]
 fn ablation_leave_heard_leader() {
-    let ablate = |c: &mut SimConfig| c.ablation.leave_heard_leader = true;
+    let ablate = |config: &mut SimConfig| config.ablation.leave_heard_leader = true;
     assert_caught_by_scenario(4, default_config, ablate, |w| {
         w.start_hive();
-        w.isolate(2, true, true);
-        w.expect(6 * SEC, "C leads alone", |w| w.role(2) == Some(NodeRole::Leader));
+        w.isolate(C, Ports::Both);
+        w.expect(6 * SEC, "C leads alone", |w| w.leads(C));
         // C steps down when it wakes up, and then leads in a later epoch than A.
-        w.freeze_sidecar(2, 4 * SEC);
+        w.freeze_sidecar(C, 4 * SEC);
         w.run_for(5 * SEC);
-        w.expect(6 * SEC, "C leads again", |w| w.role(2) == Some(NodeRole::Leader));
-        w.write_some(2, 3);
-        w.write_some(0, 60);
-        w.expect(SEC, "B and D have all", |w| w.is_caught_up(1, 0) && w.is_caught_up(3, 0));
-        let expected = w.data(0);
+        w.expect(6 * SEC, "C leads again", |w| w.leads(C));
+        w.write_some(C, 3);
+        w.write_some(A, 60);
+        w.expect(SEC, "B and D have all", |w| w.is_caught_up(B, A) && w.is_caught_up(D, A));
+        let expected = w.data(A);
         // C is back for its followers; A and C never hear each other.
-        for (a, b) in [(1, 2), (3, 2)] {
-            w.set_path(a, b, true, true, PathState::Open);
-            w.set_path(b, a, true, true, PathState::Open);
+        for (a, b) in [(B, C), (D, C)] {
+            w.set_path(a, b, Ports::Both, PathState::Open);
+            w.set_path(b, a, Ports::Both, PathState::Open);
         }
-        w.set_path(0, 2, false, true, PathState::Open);
-        w.set_path(2, 0, false, true, PathState::Open);
+        w.set_path(A, C, Ports::Redis, PathState::Open);
+        w.set_path(C, A, Ports::Redis, PathState::Open);
         w.assert_always(4 * SEC, "its followers stay", |w| {
-            !w.routes_to(1, 2) && !w.routes_to(3, 2)
+            !w.routes_to(B, C) && !w.routes_to(D, C)
         });
         w.assert_converges_to(12 * SEC, expected);
     });
@@ -228,13 +224,13 @@ fn ablation_leave_heard_leader() {
 
 #[test]
 fn ablation_no_step_down_for_better_copy() {
-    let ablate = |c: &mut SimConfig| c.ablation.no_step_down_for_better_copy = true;
+    let ablate = |config: &mut SimConfig| config.ablation.no_step_down_for_better_copy = true;
     assert_caught_by_scenario(4, default_config, ablate, partitions::isolated_higher_epoch);
 }
 
 #[test]
 fn ablation_no_lineage_guard() {
-    let ablate = |c: &mut SimConfig| c.ablation.no_lineage_guard = true;
+    let ablate = |config: &mut SimConfig| config.ablation.no_lineage_guard = true;
     assert_caught_by_scenario(
         3,
         default_config,
@@ -245,34 +241,35 @@ fn ablation_no_lineage_guard() {
 
 #[test]
 fn ablation_discard_unread() {
-    let ablate = |c: &mut SimConfig| c.ablation.discard_unread = true;
+    let ablate = |config: &mut SimConfig| config.ablation.discard_unread = true;
     assert_caught_by_scenario(3, default_config, ablate, unreadable_copies::newest_copy_is_busy);
 }
 
 #[test]
 fn ablation_no_terms() {
-    let ablate = |c: &mut SimConfig| c.ablation.no_terms = true;
+    let ablate = |config: &mut SimConfig| config.ablation.no_terms = true;
     let slow = terms::slow_transfers;
     assert_caught_by_scenario(3, slow, ablate, terms::confirmed_writes);
 }
 
 #[test]
 fn ablation_forget_terms() {
-    let ablate = |c: &mut SimConfig| c.ablation.forget_terms = true;
+    let ablate = |config: &mut SimConfig| config.ablation.forget_terms = true;
     let slow = terms::slow_transfers;
     assert_caught_by_scenario(3, slow, ablate, terms::restarted_sidecars);
 }
 
 #[test]
 fn ablation_forget_lineages() {
-    let ablate = |c: &mut SimConfig| c.ablation.forget_lineages = true;
+    let ablate = |config: &mut SimConfig| config.ablation.forget_lineages = true;
     let slow = terms::slow_transfers;
     assert_caught_by_scenario(3, slow, ablate, terms::old_copy_with_more_keys);
 }
 
 #[test]
 fn ablation_no_vote_expiry() {
-    let mix = FaultMix { partition: 3, sidecar_crash: 3, lossy_network: 2, ..NO_FAULTS };
+    let mix =
+        FaultMix::new(&[(Fault::Partition, 3), (Fault::SidecarCrash, 3), (Fault::LossyNetwork, 2)]);
     assert_caught_by_seeds(
         mix,
         frequent_faults,
@@ -282,20 +279,20 @@ fn ablation_no_vote_expiry() {
 
 #[test]
 fn ablation_no_transfer_epoch_check() {
-    let ablate = |c: &mut SimConfig| c.ablation.no_transfer_epoch_check = true;
+    let ablate = |config: &mut SimConfig| config.ablation.no_transfer_epoch_check = true;
     assert_caught_by_scenario(3, default_config, ablate, |w| {
         w.start_hive();
-        w.crash_sidecar(0);
+        w.crash_sidecar(A);
         w.expect(3 * SEC, "a regent leads", |w| w.leader_count() == 1);
-        w.start_sidecar(0);
+        w.start_sidecar(A);
         let follower = Some(NodeRole::Follower);
-        w.expect(3 * SEC, "A follows it", |w| w.role(0) == follower && w.leader_count() == 1);
-        let acting_leader = if w.role(1) == follower { 2 } else { 1 };
-        w.send_stale_transfer(acting_leader, 0);
+        w.expect(3 * SEC, "A follows it", |w| w.role(A) == follower && w.leader_count() == 1);
+        let acting_leader = if w.role(B) == follower { C } else { B };
+        w.send_stale_transfer(acting_leader, A);
         let leadership =
             w.running_sidecar(acting_leader).observed.leadership.map(|leadership| leadership.epoch);
         let steals = |w: &World| {
-            let observed = w.running_sidecar(0).observed;
+            let observed = w.running_sidecar(A).observed;
             Some(observed.role) != follower
                 && observed.leadership.map(|leadership| leadership.epoch) == leadership
         };
@@ -305,27 +302,21 @@ fn ablation_no_transfer_epoch_check() {
 
 #[test]
 fn ablation_no_lease() {
-    let configure = |c: &mut SimConfig| {
-        c.quorum = 2;
-        c.write_interval = 8 * MS;
-    };
-    let ablate = |c: &mut SimConfig| c.ablation.no_lease = true;
+    let configure = quorum::busy_quorum_of_two;
+    let ablate = |config: &mut SimConfig| config.ablation.no_lease = true;
     assert_caught_by_scenario(3, configure, ablate, quorum::isolated_leader);
 }
 
 #[test]
 fn ablation_no_lease_of_a_frozen_leader() {
-    let configure = |c: &mut SimConfig| {
-        c.quorum = 3;
-        c.write_interval = 8 * MS;
-    };
-    let ablate = |c: &mut SimConfig| c.ablation.no_lease = true;
+    let configure = quorum::busy_quorum_of_three;
+    let ablate = |config: &mut SimConfig| config.ablation.no_lease = true;
     assert_caught_by_scenario(5, configure, ablate, quorum::frozen_leader);
 }
 
 #[test]
 fn ablation_addresses_count_instead_of_members() {
-    let ablate = |c: &mut SimConfig| c.members = 0;
+    let ablate = |config: &mut SimConfig| config.members = 0;
     assert_caught_by_scenario(
         3,
         members::three_members,
@@ -337,13 +328,14 @@ fn ablation_addresses_count_instead_of_members() {
 
 #[test]
 fn ablation_no_members_rule() {
-    let ablate = |c: &mut SimConfig| c.ablation.no_members_rule = true;
+    let ablate = |config: &mut SimConfig| config.ablation.no_members_rule = true;
     assert_caught_by_scenario(3, members::three_members, ablate, members::members_change_at_once);
 }
 
 #[test]
 fn planted_vote_twice() {
-    let mix = FaultMix { node_crash: 3, lossy_network: 3, sidecar_crash: 1, ..NO_FAULTS };
+    let mix =
+        FaultMix::new(&[(Fault::NodeCrash, 3), (Fault::LossyNetwork, 3), (Fault::SidecarCrash, 1)]);
     assert_caught_by_seeds(
         mix,
         frequent_faults,
@@ -353,7 +345,7 @@ fn planted_vote_twice() {
 
 #[test]
 fn planted_ignore_data_in_rank() {
-    let mix = FaultMix { port_cut: 4, node_crash: 3, ..NO_FAULTS };
+    let mix = FaultMix::new(&[(Fault::PortCut, 4), (Fault::NodeCrash, 3)]);
     assert_caught_by_seeds(
         mix,
         frequent_faults,
@@ -363,13 +355,13 @@ fn planted_ignore_data_in_rank() {
 
 #[test]
 fn planted_ips_as_text() {
-    let ablate = |c: &mut SimConfig| c.ablation.ips_as_text = true;
+    let ablate = |config: &mut SimConfig| config.ablation.ips_as_text = true;
     assert_caught_by_scenario(3, addresses_8_to_10, ablate, nine_before_ten);
 }
 
 #[test]
 fn planted_promote_before_votes() {
-    let mix = FaultMix { node_crash: 3, port_cut: 2, partition: 1, ..NO_FAULTS };
+    let mix = FaultMix::new(&[(Fault::NodeCrash, 3), (Fault::PortCut, 2), (Fault::Partition, 1)]);
     assert_caught_by_seeds(
         mix,
         default_plan,
@@ -379,7 +371,7 @@ fn planted_promote_before_votes() {
 
 #[test]
 fn planted_keep_leading_after_restart() {
-    let mix = FaultMix { redis_reboot: 4, ..NO_FAULTS };
+    let mix = FaultMix::new(&[(Fault::RedisQuickRestart, 4)]);
     assert_caught_by_seeds(
         mix,
         default_plan,
@@ -389,11 +381,11 @@ fn planted_keep_leading_after_restart() {
 
 #[test]
 fn planted_empty_bootstraps_at_once() {
-    let ablate = |c: &mut SimConfig| c.ablation.empty_bootstraps_at_once = true;
+    let ablate = |config: &mut SimConfig| config.ablation.empty_bootstraps_at_once = true;
     assert_caught_by_scenario(3, default_config, ablate, |w| {
-        w.start_hive_on(&[0, 1]);
-        w.isolate(2, true, true);
-        w.start_node(2);
-        w.assert_always(6 * SEC, "an empty one alone waits", |w| !w.is_master(2));
+        w.start_hive_on(&[A, B]);
+        w.isolate(C, Ports::Both);
+        w.start_node(C);
+        w.assert_always(6 * SEC, "an empty one alone waits", |w| !w.is_master(C));
     });
 }

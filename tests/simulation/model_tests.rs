@@ -3,7 +3,7 @@
 
 use hive_election::{Input, NodeId, RedisAddr};
 use hive_simulation::history::{Dataset, WriteHistory};
-use hive_simulation::network::{DnsMode, Network, NetworkConditions, PathState, Port, SimDns};
+use hive_simulation::network::{DnsMode, Network, NetworkConditions, PathState, Ports, SimDns};
 use hive_simulation::redis::{BACKLOG_BYTES, FullSync, PsyncReply, ReplicaLink, SimRedis};
 use hive_simulation::rng::Rng;
 use hive_simulation::scenario::{default_config, run_scenario};
@@ -185,14 +185,14 @@ fn copies_that_continue_from_the_same_place_fork() {
 #[test]
 fn a_cut_has_a_direction_and_a_port() {
     let mut net = Network::new();
-    net.set_path(7, 0, 1, Port::Peer, PathState::Dropped);
-    assert_eq!(net.path(0, 1, Port::Peer), PathState::Dropped);
-    assert_eq!(net.path(1, 0, Port::Peer), PathState::Open);
-    assert!(!net.is_open(1, 0, Port::Peer) && net.is_open(0, 1, Port::Redis));
+    net.set_path(7, 0, 1, Ports::Peer, PathState::Dropped);
+    assert_eq!(net.peer_path(0, 1), PathState::Dropped);
+    assert_eq!(net.peer_path(1, 0), PathState::Open);
+    assert!(!net.can_reach_peer(1, 0) && net.can_reach_redis(0, 1));
     net.set_firewall(8, 0, 1, PathState::Refused);
     assert!(net.redis_path(0, 1) == PathState::Refused && net.can_reach_redis(1, 0));
     net.set_firewall(8, 0, 1, PathState::Open);
-    net.set_path(9, 0, 1, Port::Peer, PathState::Open);
+    net.set_path(9, 0, 1, Ports::Peer, PathState::Open);
     assert!(net.is_stable(9 + 5, 1, 0, 5) && !net.is_stable(9 + 4, 1, 0, 5));
 }
 

@@ -3,8 +3,8 @@
 
 use std::net::Ipv4Addr;
 
-use hive_election::{NodeRole, RedisAddr, RedisOrder};
-use hive_simulation::network::DnsMode;
+use hive_election::{RedisAddr, RedisOrder};
+use hive_simulation::network::{DnsMode, Ports};
 use hive_simulation::scenario::{A, B, C, D, default_config, run_scenario};
 use hive_simulation::world::{MS, SEC, SimConfig, World};
 
@@ -18,12 +18,12 @@ fn x8_sidecars_die_one_after_another_and_the_master_stays() {
         w.run_up_to(SEC);
         let syncs = w.invariants.full_syncs;
         for victim in [A, B, C] {
-            let routes: Vec<u32> = (A..=C).map(|h| w.running_sidecar(h).route_no).collect();
+            let routes: Vec<u32> = (A..=C).map(|host| w.running_sidecar(host).route_no).collect();
             w.crash_sidecar(victim);
             // Dead for longer, and the regent moves the master.
             let duration = w.rng.between(50, 1_800) * MS;
             w.run_for(duration);
-            for other in (A..=C).filter(|h| *h != victim) {
+            for other in (A..=C).filter(|host| *host != victim) {
                 assert_eq!(
                     w.running_sidecar(other).route_no,
                     routes[other],
@@ -48,7 +48,7 @@ fn x13_peer_port_cut_for_one_node_only() {
         w.start_hive();
         w.start_writers();
         let syncs = w.invariants.full_syncs;
-        w.isolate(C, true, false);
+        w.isolate(C, Ports::Peer);
         w.assert_always(10 * SEC, "the master stays", |w| {
             w.is_master(A) && !w.is_master(B) && !w.is_master(C)
         });
@@ -91,8 +91,8 @@ fn x31_a_master_without_a_sidecar_is_found_up_the_chain() {
         w.run_up_to(SEC);
         w.stop_writers();
         w.run_for(SEC);
-        (A..=C).for_each(|h| w.crash_sidecar(h));
-        let through = RedisAddr::new(w.hosts[B].host_ip, 6379);
+        (A..=C).for_each(|host| w.crash_sidecar(host));
+        let through = RedisAddr::new(w.hosts[B].ip, 6379);
         w.send_external_order(C, RedisOrder::Follow(through));
         w.expect(5 * SEC, "the chain replicates", |w| w.is_caught_up(C, A));
         let expected = w.data(A);
@@ -122,14 +122,14 @@ fn x92_an_acting_leader_does_not_give_its_copy_to_an_empty_master() {
         w.start_hive_at_once();
         w.write_some(A, 30);
         w.crash_sidecar(A);
-        w.expect(5 * SEC, "B leads for A", |w| w.role(B) == Some(NodeRole::Leader));
+        w.expect(5 * SEC, "B leads for A", |w| w.leads(B));
         w.start_sidecar(A);
         w.expect(8 * SEC, "A leads again", |w| w.agreed_leader() == Some(A) && w.copies_equal());
         let expected = w.data(B);
-        w.isolate(B, true, true);
+        w.isolate(B, Ports::Both);
         w.crash_node(A);
         w.start_node(A);
-        w.expect(25 * SEC, "A leads without data", |w| w.role(A) == Some(NodeRole::Leader));
+        w.expect(25 * SEC, "A leads without data", |w| w.leads(A));
         w.run_up_to(2 * SEC);
         w.heal_network();
         w.assert_converges_to(15 * SEC, expected);
@@ -156,9 +156,7 @@ fn x40_the_surviving_master_is_found_among_many_addresses() {
         list_dead_addresses(w, 120);
         w.run_for(3 * SEC);
         w.crash_sidecar(A);
-        w.expect(4 * SEC, "another node leads", |w| {
-            [B, C].into_iter().any(|host| w.role(host) == Some(NodeRole::Leader))
-        });
+        w.expect(4 * SEC, "another node leads", |w| [B, C].into_iter().any(|host| w.leads(host)));
         assert_eq!(w.masters_announced(), 1, "the living master was replaced");
         w.run_up_to(SEC);
         w.start_sidecar(A);
@@ -195,7 +193,7 @@ fn x40_nodes_find_each_other_among_too_many_addresses() {
         (A..=C).for_each(|host| w.crash_sidecar(host));
         w.run_up_to(300 * MS);
         (A..=C).for_each(|host| w.start_sidecar(host));
-        w.expect(20 * SEC, "all agree", |w| w.agreed_leader().is_some() && w.copies_equal());
+        w.expect(20 * SEC, "all agree", World::copies_equal);
         assert_eq!(w.masters_announced(), 1);
         w.assert_converges_without_loss(6 * SEC);
     });

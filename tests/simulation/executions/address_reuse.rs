@@ -3,16 +3,21 @@
 
 use hive_election::AdminRequest;
 use hive_simulation::hosts::{ForeignRedis, host_ip};
-use hive_simulation::network::DnsMode;
+use hive_simulation::network::{DnsMode, Ports};
 use hive_simulation::scenario::{A, B, C, default_config, run_scenario};
-use hive_simulation::world::{MS, SEC};
+use hive_simulation::world::{MS, SEC, World};
+
+fn foreign_redis_replaces_a(w: &mut World, kind: ForeignRedis) {
+    let ip = std::mem::replace(&mut w.hosts[A].ip, host_ip(100, A));
+    w.add_foreign_redis(ip, kind);
+}
 
 #[test]
 fn x5_the_address_of_the_dead_master_goes_to_a_foreign_redis() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
         let expected = w.data(B);
-        let addr = w.hosts[A].host_ip;
+
         w.power_off(A);
         if w.rng.chance(1, 2) {
             w.hosts[A].listed = false;
@@ -20,8 +25,7 @@ fn x5_the_address_of_the_dead_master_goes_to_a_foreign_redis() {
         }
         w.run_for(1_500 * MS);
         let kind = if w.rng.chance(2, 3) { ForeignRedis::Accepts } else { ForeignRedis::Rejects };
-        w.hosts[A].host_ip = host_ip(100, A);
-        w.add_foreign_redis(addr, kind);
+        foreign_redis_replaces_a(w, kind);
         w.run_for(5 * SEC);
         w.assert_converges_to(5 * SEC, expected);
     });
@@ -32,7 +36,7 @@ fn x5_the_address_of_the_dead_master_goes_to_a_foreign_redis() {
 fn x5_also_while_the_other_node_starts() {
     run_scenario(2, default_config, |w| {
         w.start_hive();
-        let (expected, addr) = (w.data(B), w.hosts[A].host_ip);
+        let expected = w.data(B);
         w.dns.set_all_modes(DnsMode::Failing);
         if w.rng.chance(1, 2) {
             w.power_off(A);
@@ -46,8 +50,7 @@ fn x5_also_while_the_other_node_starts() {
         w.start_sidecar(B);
         let wait = w.rng.between(2_000, 5_000) * MS;
         w.run_for(wait);
-        w.hosts[A].host_ip = host_ip(100, A);
-        w.add_foreign_redis(addr, ForeignRedis::Accepts);
+        foreign_redis_replaces_a(w, ForeignRedis::Accepts);
         w.assert_always(10 * SEC, "B keeps its copy", |w| w.data(B) == expected);
         w.dns.set_all_modes(DnsMode::Live);
         w.assert_converges_to(20 * SEC, expected);
@@ -61,12 +64,11 @@ fn x5_also_in_pause_mode() {
         w.start_hive();
         w.admin_request(B, AdminRequest::Pause { duration: None });
         w.run_for(SEC);
-        let (expected, addr) = (w.data(B), w.hosts[A].host_ip);
+        let expected = w.data(B);
         w.power_off(A);
         let wait = w.rng.between(3_000, 5_000) * MS;
         w.run_for(wait);
-        w.hosts[A].host_ip = host_ip(100, A);
-        w.add_foreign_redis(addr, ForeignRedis::Accepts);
+        foreign_redis_replaces_a(w, ForeignRedis::Accepts);
         w.assert_always(6 * SEC, "the copies stay", |w| {
             w.data(B) == expected && w.data(C) == expected
         });
@@ -80,15 +82,14 @@ fn x5_also_in_pause_mode() {
 fn x119_also_while_a_follower_cannot_reach_the_new_master() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
-        let (expected, addr) = (w.data(B), w.hosts[A].host_ip);
-        w.partition(B, C, false, true);
+        let expected = w.data(B);
+        w.partition(B, C, Ports::Redis);
         w.power_off(A);
         w.run_for(700 * MS);
         w.freeze_sidecar(C, 900 * MS);
         w.expect(2 * SEC, "C follows B", |w| w.routes_to(C, B));
         w.run_for(2 * SEC);
-        w.hosts[A].host_ip = host_ip(100, A);
-        w.add_foreign_redis(addr, ForeignRedis::Accepts);
+        foreign_redis_replaces_a(w, ForeignRedis::Accepts);
         w.run_for(5 * SEC);
         w.heal_network();
         w.assert_converges_to(5 * SEC, expected);
@@ -100,7 +101,7 @@ fn x119_also_while_a_follower_cannot_reach_the_new_master() {
 fn x120_also_while_an_acting_leader_waits_for_the_master() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
-        let (expected, addr) = (w.data(B), w.hosts[A].host_ip);
+        let expected = w.data(B);
         let paused = w.rng.chance(1, 2);
         w.crash_sidecar(A);
         w.expect(SEC, "an acting leader", |w| w.leader_count() == 1);
@@ -111,8 +112,7 @@ fn x120_also_while_an_acting_leader_waits_for_the_master() {
         w.power_off(A);
         // Just before the replicas acknowledge their offset, and so notice that the connection is dead.
         w.run_for(4 * SEC - w.now % SEC - 10 * MS);
-        w.hosts[A].host_ip = host_ip(100, A);
-        w.add_foreign_redis(addr, ForeignRedis::Accepts);
+        foreign_redis_replaces_a(w, ForeignRedis::Accepts);
         w.assert_always(3 * SEC, "both keep their copies", |w| {
             w.data(B) == expected && w.data(C) == expected
         });
@@ -147,17 +147,16 @@ fn x120_a_master_without_a_sidecar_hangs_and_returns() {
 fn x120_also_in_a_pause_behind_an_old_master() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
-        let (expected, addr) = (w.data(C), w.hosts[A].host_ip);
+        let expected = w.data(C);
         w.crash_sidecar(C);
-        w.admin_request(A, AdminRequest::Switchover { to: Some(w.hosts[B].host_ip) });
+        w.admin_request(A, AdminRequest::Switchover { to: Some(w.hosts[B].ip) });
         w.expect(3 * SEC, "B leads", |w| w.routes_to(A, B) && w.is_caught_up(A, B));
         w.admin_request(B, AdminRequest::Pause { duration: None });
         w.start_sidecar(C);
         w.run_for(2 * SEC);
         w.power_off(A);
         w.run_for(3 * SEC);
-        w.hosts[A].host_ip = host_ip(100, A);
-        w.add_foreign_redis(addr, ForeignRedis::Accepts);
+        foreign_redis_replaces_a(w, ForeignRedis::Accepts);
         w.assert_always(3 * SEC, "C keeps its copy", |w| w.data(C) == expected);
         assert!(w.is_caught_up(C, B));
     });
@@ -190,9 +189,9 @@ fn x108_two_pods_exchange_their_addresses() {
         w.run_up_to(2 * SEC);
         w.power_off(other);
         w.run_up_to(3 * SEC);
-        let ip = w.hosts[one].host_ip;
-        w.hosts[one].host_ip = w.hosts[other].host_ip;
-        w.hosts[other].host_ip = ip;
+        let ip = w.hosts[one].ip;
+        w.hosts[one].ip = w.hosts[other].ip;
+        w.hosts[other].ip = ip;
         w.update_dns();
         for host in [one, other] {
             w.power_on(host);

@@ -3,7 +3,7 @@
 
 use hive_election::NodeRole;
 use hive_simulation::history::Dataset;
-use hive_simulation::network::DnsMode;
+use hive_simulation::network::{DnsMode, Ports};
 use hive_simulation::redis::ReplicaLink;
 use hive_simulation::scenario::{A, B, C, default_config, run_scenario};
 use hive_simulation::world::{MS, SEC, SimConfig, World};
@@ -32,9 +32,9 @@ fn alone_behind_a_partition(w: &mut World, leaderless: bool) {
 /// The leader of the empty side hears nothing of C; C hears of it through the third node.
 pub fn empty_leader_is_known_through_a_peer(w: &mut World) {
     let expected = create_two_lineages(w, true);
-    let leader = if w.role(A) == Some(NodeRole::Leader) { A } else { B };
+    let leader = if w.leads(A) { A } else { B };
     w.heal_network();
-    w.partition(leader, C, true, false);
+    w.partition(leader, C, Ports::Peer);
     w.assert_always(4 * SEC, "C keeps its copy", |w| w.data(C) == expected);
     w.heal_network();
     w.assert_converges_to(10 * SEC, expected);
@@ -45,11 +45,10 @@ fn create_two_lineages(w: &mut World, leaderless: bool) -> Dataset {
     w.start_node(C);
     w.expect(15 * SEC, "the holder leads", |w| w.agreed_leader() == Some(C));
     w.write_some(C, 200);
-    w.isolate(C, true, true);
+    w.isolate(C, Ports::Both);
     w.start_node(A);
     w.start_node(B);
-    let empty_leads =
-        |w: &World| w.role(A) == Some(NodeRole::Leader) || w.role(B) == Some(NodeRole::Leader);
+    let empty_leads = |w: &World| w.leads(A) || w.leads(B);
     w.expect(25 * SEC, "the empty side bootstraps", empty_leads);
     w.run_for(SEC);
     w.write_some(A, 10);
@@ -67,14 +66,15 @@ fn create_two_lineages(w: &mut World, leaderless: bool) -> Dataset {
 fn x2_the_sidecar_of_the_only_copy_dies_and_returns() {
     run_scenario(
         3,
-        |c| c.transfer_time = (8 * SEC, 8 * SEC),
+        |config| config.transfer_time = (8 * SEC, 8 * SEC),
         |w| {
             w.start_node(A);
             w.expect(15 * SEC, "A leads", |w| w.agreed_leader() == Some(A));
             w.write_some(A, 20);
-            (B..=C).for_each(|h| w.start_node(h));
-            let syncing =
-                |w: &World, h: usize| matches!(w.hosts[h].redis.link, ReplicaLink::Transfer(_));
+            (B..=C).for_each(|host| w.start_node(host));
+            let syncing = |w: &World, host: usize| {
+                matches!(w.hosts[host].redis.link, ReplicaLink::Transfer(_))
+            };
             w.expect(5 * SEC, "B and C sync", |w| syncing(w, B) && syncing(w, C));
             w.run_up_to(2 * SEC);
             let expected = w.data(A);
@@ -90,9 +90,9 @@ fn x2_the_sidecar_of_the_only_copy_dies_and_returns() {
 
 #[test]
 fn x3_master_dies_while_the_only_copy_loads() {
-    let configure = |c: &mut SimConfig| {
-        c.transfer_time = (300 * MS, 320 * MS);
-        c.load_time = (2 * SEC, 2 * SEC);
+    let configure = |config: &mut SimConfig| {
+        config.transfer_time = (300 * MS, 320 * MS);
+        config.load_time = (2 * SEC, 2 * SEC);
     };
     run_scenario(3, configure, |w| {
         w.start_node(A);
@@ -115,8 +115,8 @@ fn x3_master_dies_while_the_only_copy_loads() {
 fn x6_no_dns_no_leader() {
     run_scenario(3, default_config, |w| {
         w.dns.set_all_modes(DnsMode::Failing);
-        (A..=C).for_each(|h| w.start_node(h));
-        let starting = |w: &World| (A..=C).all(|h| w.role(h) == Some(NodeRole::Starting));
+        (A..=C).for_each(|host| w.start_node(host));
+        let starting = |w: &World| (A..=C).all(|host| w.role(host) == Some(NodeRole::Starting));
         w.assert_always(25 * SEC, "all are starting", starting);
         w.dns.set_all_modes(DnsMode::Live);
         w.expect(5 * SEC, "one leader", |w| w.agreed_leader().is_some());
@@ -137,9 +137,7 @@ fn x6_a_service_that_does_not_exist_holds_up_no_fixed_peers() {
             (A..=C).for_each(|host| w.crash_sidecar(host));
             w.run_up_to(SEC);
             (A..=C).for_each(|host| w.start_sidecar(host));
-            w.expect(12 * SEC, "all agree again", |w| {
-                w.agreed_leader().is_some() && w.copies_equal()
-            });
+            w.expect(12 * SEC, "all agree again", World::copies_equal);
             assert_eq!(w.masters_announced(), 1);
         },
     );
@@ -154,7 +152,7 @@ fn x7_dns_shows_each_only_itself_at_first() {
         w.start_node(B);
         w.run_for(300 * MS);
         w.dns.set_all_modes(DnsMode::Live);
-        w.expect(8 * SEC, "one leader", |w| w.agreed_leader().is_some() && w.copies_equal());
+        w.expect(8 * SEC, "one leader", World::copies_equal);
         w.assert_always(2 * SEC, "it stays", |w| w.leader_count() == 1);
     });
 }
@@ -163,7 +161,7 @@ fn x7_dns_shows_each_only_itself_at_first() {
 fn x33_the_holder_of_the_only_copy_pauses() {
     run_scenario(
         2,
-        |c| c.transfer_time = (6 * SEC, 6 * SEC),
+        |config| config.transfer_time = (6 * SEC, 6 * SEC),
         |w| {
             w.start_node(A);
             w.expect(15 * SEC, "A leads", |w| w.agreed_leader() == Some(A));

@@ -1,7 +1,7 @@
 //! The master is lost, and the remaining nodes elect a new one (ELECTION 4).
 
 use hive_election::{MovePolicy, RedisAddr, RedisOrder};
-use hive_simulation::network::NetworkConditions;
+use hive_simulation::network::{NetworkConditions, Ports};
 use hive_simulation::scenario::{A, B, C, default_config, run_scenario};
 use hive_simulation::world::{MS, SEC, SimConfig, World};
 
@@ -16,12 +16,15 @@ fn x4_the_winner_restarts_empty_before_it_is_promoted() {
         w.start_hive();
         let expected = w.data(C);
         w.crash_node(A);
-        (B..=C).for_each(|h| w.hosts[h].order_delay = 8 * MS);
-        let promotes = |w: &World, h: usize| {
+        (B..=C).for_each(|host| w.hosts[host].order_delay = 8 * MS);
+        let promotes = |w: &World, host: usize| {
             let promotes = |order: &RedisOrder| matches!(order, RedisOrder::Promote { .. });
-            w.hosts[h].sidecar.as_ref().is_some_and(|sidecar| sidecar.has_pending_order(promotes))
+            w.hosts[host]
+                .sidecar
+                .as_ref()
+                .is_some_and(|sidecar| sidecar.has_pending_order(promotes))
         };
-        let waits = |w: &World| (B..=C).find(|h| promotes(w, *h) && !w.is_master(*h));
+        let waits = |w: &World| (B..=C).find(|host| promotes(w, *host) && !w.is_master(*host));
         w.expect(3 * SEC, "one is to be promoted", |w| waits(w).is_some());
         let winner = waits(w).expect("just seen");
         w.crash_redis(winner);
@@ -35,8 +38,8 @@ fn x4_the_winner_restarts_empty_before_it_is_promoted() {
 fn x9_the_copy_that_is_ahead_wins() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
-        w.partition(A, C, false, true);
-        w.partition(B, C, false, true);
+        w.partition(A, C, Ports::Redis);
+        w.partition(B, C, Ports::Redis);
         while w.hosts[B].redis.offset < w.hosts[C].redis.offset + 53_000 {
             w.write_some(A, 1);
         }
@@ -116,7 +119,7 @@ fn x27_a_vote_for_a_candidate_that_never_leads() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
         for b in [B, C] {
-            w.partition(A, b, true, true);
+            w.partition(A, b, Ports::Both);
         }
         w.expect(6 * SEC, "one grants", |w| {
             w.invariants.votes_sent_by(B) + w.invariants.votes_sent_by(C) > 0

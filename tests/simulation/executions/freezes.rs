@@ -48,7 +48,7 @@ fn x14_a_script_runs_while_its_sidecar_steps_down() {
         w.run_for(10 * SEC);
         w.start_sidecar(A);
         w.assert_converges_without_loss(8 * SEC);
-        let masters = (A..=C).filter(|h| w.is_master(*h)).count();
+        let masters = (A..=C).filter(|host| w.is_master(*host)).count();
         assert_eq!(masters, 1, "no second master");
     });
 }

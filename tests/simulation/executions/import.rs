@@ -5,13 +5,11 @@ use std::time::Duration;
 
 use hive_election::{AdminRequest, AdminResult, RedisAddr, RedisOrder};
 use hive_simulation::history::Dataset;
-use hive_simulation::hosts::REDIS_PORT;
-use hive_simulation::scenario::{A, B, C, default_config, run_scenario};
-use hive_simulation::world::{MS, SEC, SimConfig, World};
+use hive_simulation::network::Ports;
+use hive_simulation::scenario::{A, B, C, LOADER_ADDR, default_config, run_scenario};
+use hive_simulation::world::{MS, SEC, World};
 
 use crate::executions::{one_sync_replica, quorum_of_two, two_sync_replicas};
-
-const IMPORT_SOURCE: RedisAddr = RedisAddr { ip: RedisAddr::LOADER_IP, port: REDIS_PORT };
 
 /// Clients write to the old server.
 fn write_to_source(w: &mut World, old: usize, writes: usize) -> Dataset {
@@ -26,9 +24,9 @@ fn write_to_source(w: &mut World, old: usize, writes: usize) -> Dataset {
 
 /// The Redis of this host follows a server with ten keys. Returns the host of that server, and the token.
 fn start_import(w: &mut World, host: usize) -> (usize, u64) {
-    let (old, _) = w.add_file_source(10);
+    let (old, _) = w.add_loader(10);
     w.expect_in_sync(host);
-    let token = w.admin_request(host, AdminRequest::Import { from: IMPORT_SOURCE });
+    let token = w.admin_request(host, AdminRequest::Import { from: LOADER_ADDR });
     (old, token)
 }
 
@@ -75,14 +73,13 @@ fn x66_a_replica_follows_an_old_server_until_the_cutover() {
 /// The old server may be lost by then, so its data stays, also if no leader takes it before the request has failed.
 #[test]
 fn imported_data_is_not_discarded() {
-    let quorum = |config: &mut SimConfig| config.quorum = 2;
-    run_scenario(3, quorum, |w| {
+    run_scenario(3, quorum_of_two, |w| {
         w.start_hive_at_once();
         let (old, token) = start_import(w, B);
         let data = write_to_source(w, old, 200);
         expect_imported(w, B, data);
         w.run_for(300 * MS);
-        [A, C].into_iter().for_each(|host| w.partition(host, B, true, true));
+        [A, C].into_iter().for_each(|host| w.partition(host, B, Ports::Both));
         assert_eq!(cut_over(w, B), Some(AdminResult::Done));
         w.expect(SEC, "the copy counts", |w| w.admin_result(token) == Some(AdminResult::Done));
         w.run_up_to(3 * SEC);
@@ -240,9 +237,7 @@ fn x81_the_importing_node_dies_in_the_cutover() {
             w.crash_node(B);
             w.expect(10 * SEC, "another node leads", |w| w.is_master(A) || w.is_master(C));
             w.start_node(B);
-            w.expect(10 * SEC, "all have the same data", |w| {
-                w.agreed_leader().is_some() && w.copies_equal()
-            });
+            w.expect(10 * SEC, "all have the same data", World::copies_equal);
         });
     }
 }
@@ -265,7 +260,7 @@ fn x82_the_master_is_lost_in_the_cutover() {
             let data = prepare_cutover(w);
             request_cutover(w, B);
             w.run_up_to(40 * MS);
-            w.partition(A, B, true, true);
+            w.partition(A, B, Ports::Both);
             w.run_for(3 * SEC);
             w.heal_network();
             w.expect_restored(data);
@@ -284,7 +279,7 @@ fn a_handover_of_an_earlier_pause_is_forgotten() {
         w.run_for(SEC);
         w.send_external_order(A, RedisOrder::Follow(RedisAddr::HANDED_OVER));
         w.run_for(3 * SEC);
-        w.isolate(C, true, true);
+        w.isolate(C, Ports::Both);
         w.run_for(3 * SEC);
         w.admin_request(B, AdminRequest::ForceResume);
         w.expect(10 * SEC, "a node leads", |w| [A, B].iter().any(|at| w.is_master(*at)));
@@ -293,11 +288,11 @@ fn a_handover_of_an_earlier_pause_is_forgotten() {
         w.run_for(SEC);
         w.heal_network();
         w.run_for(3 * SEC);
-        let knows_import = |host: usize| {
+        let pause_state = |host: usize| {
             let sidecar = w.hosts[host].sidecar.as_ref().expect("it runs");
             (sidecar.election.status().paused, sidecar.election.status().handed_over)
         };
-        assert_eq!([A, B, C].map(knows_import), [(true, false); 3]);
+        assert_eq!([A, B, C].map(pause_state), [(true, false); 3]);
     });
 }
 

@@ -107,7 +107,7 @@ fn x39_one_frame_does_not_use_up_the_epochs() {
         w.crash_node(A);
         w.expect(2 * SEC, "another node leads", |w| matches!(w.agreed_leader(), Some(B | C)));
         w.start_node(A);
-        w.expect(6 * SEC, "A follows", |w| w.agreed_leader().is_some() && w.copies_equal());
+        w.expect(6 * SEC, "A follows", World::copies_equal);
         let next = w.agreed_leader().expect("they agree");
         w.crash_node(next);
         w.expect(2 * SEC, "and again", |w| w.agreed_leader().is_some_and(|at| at != next));

@@ -3,6 +3,7 @@
 
 use hive_election::{MembershipStatus, NodeRole};
 use hive_simulation::hosts::Host;
+use hive_simulation::network::Ports;
 use hive_simulation::scenario::{A, B, C, D, E, run_scenario};
 use hive_simulation::world::{MS, SEC, SimConfig, World};
 
@@ -53,7 +54,7 @@ pub fn new_pods_beside_a_minority(w: &mut World) {
         w.partition_groups(&[A, B], &[new]);
     }
     w.assert_always(15 * SEC, "C and the new pods elect nobody", |w| {
-        (C..w.hosts.len()).all(|host| w.role(host) != Some(NodeRole::Leader))
+        (C..w.hosts.len()).all(|host| !w.leads(host))
     });
     assert_eq!(leased_leaders(w), 1, "A or B leads");
     w.heal_network();
@@ -79,7 +80,7 @@ pub fn dead_address_stays(w: &mut World) {
         true => w.new_pod_named(A),
         false => w.new_pod().expect("the world has room"),
     };
-    w.expect(8 * SEC, "another one leads", |w| w.agreed_leader().is_some() && w.copies_equal());
+    w.expect(8 * SEC, "another one leads", World::copies_equal);
     w.run_for(2 * SEC);
     let leader = w.agreed_leader().expect("it still leads");
     w.write_some(leader, 20);
@@ -108,7 +109,7 @@ fn the_last_data_node_serves_until_it_ends() {
         w.run_for(2 * SEC);
         w.clients.longest_gap = 0;
         w.stop_sidecar(A);
-        w.assert_always(20 * SEC, "A leads", |w| w.role(A) == Some(NodeRole::Leader));
+        w.assert_always(20 * SEC, "A leads", |w| w.leads(A));
         let longest_gap = w.clients.longest_gap / MS;
         assert!(longest_gap < 500, "no write for {longest_gap} ms");
         w.start_node(B);
@@ -166,23 +167,21 @@ fn x63_from_three_to_five_members() {
             w.restart_with(new, 3, members);
             w.start_writer(new);
             for host in (0..new).rev() {
-                w.expect(10 * SEC, "all follow", |w| {
-                    w.agreed_leader().is_some() && w.copies_equal()
-                });
+                w.expect(10 * SEC, "all follow", World::copies_equal);
                 w.restart_with(host, 3, members);
                 if w.rng.chance(1, 4) {
                     let alone = w.rng.below(members);
-                    w.isolate(alone, true, true);
+                    w.isolate(alone, Ports::Both);
                     w.run_up_to(3 * SEC);
                     w.heal_network();
                 }
             }
-            w.expect(10 * SEC, "all follow", |w| w.agreed_leader().is_some() && w.copies_equal());
+            w.expect(10 * SEC, "all follow", World::copies_equal);
         }
         expect_five_members(w);
         // A leader that was cut off has acknowledged writes for 0.6 s: those may be gone.
         w.stop_writers();
-        w.expect(5 * SEC, "all agree", |w| w.agreed_leader().is_some() && w.copies_equal());
+        w.expect(5 * SEC, "all agree", World::copies_equal);
     });
 }
 
@@ -199,7 +198,7 @@ pub fn members_change_at_once(w: &mut World) {
     w.restart_with(C, 3, 5);
     w.expect(10 * SEC, "all follow", |w| w.agreed_leader().is_some());
     w.run_for(SEC);
-    assert!(w.role(A) == Some(NodeRole::Leader) || w.role(B) == Some(NodeRole::Leader));
+    assert!(w.leads(A) || w.leads(B));
     assert_eq!(members_seen_by(w, A).conflicting, [C, D, E].map(|host| w.node_id(host)));
     w.partition_groups(&[A, B], &[C, D, E]);
     w.assert_always(10 * SEC, "one side leads", |w| leased_leaders(w) <= 1);
@@ -209,7 +208,7 @@ pub fn members_change_at_once(w: &mut World) {
     w.restart_with(B, 3, 5);
     w.expect(15 * SEC, "the new settings elect a leader", |w| w.agreed_leader().is_some());
     w.restart_with(A, 3, 5);
-    w.expect(15 * SEC, "all follow", |w| w.agreed_leader().is_some() && w.copies_equal());
+    w.expect(15 * SEC, "all follow", World::copies_equal);
     expect_five_members(w);
     w.assert_converges_without_loss(5 * SEC);
 }
@@ -231,9 +230,7 @@ fn x64_the_list_is_switched_on_and_off() {
             for host in [C, B, A] {
                 w.hosts[host].old_version = older && members == 0;
                 w.restart_with(host, 2, members);
-                w.expect(10 * SEC, "all follow", |w| {
-                    w.agreed_leader().is_some() && w.copies_equal()
-                });
+                w.expect(10 * SEC, "all follow", World::copies_equal);
                 let listed: Vec<usize> = (A..=C).filter(|at| w.hosts[*at].members > 0).collect();
                 let in_force = listed.len() == 3;
                 w.expect(3 * SEC, "it is in force once all have it", |w| {

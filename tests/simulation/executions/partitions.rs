@@ -1,7 +1,6 @@
 //! Partitions and broken links, and how two leaders resolve a split brain (ELECTION 5).
 
-use hive_election::NodeRole;
-use hive_simulation::network::PathState;
+use hive_simulation::network::{PathState, Ports};
 use hive_simulation::scenario::{A, B, C, D, default_config, run_scenario};
 use hive_simulation::world::{MS, SEC, SimConfig, World};
 
@@ -15,7 +14,7 @@ fn x10_writes_before_the_first_replica_count() {
         w.start_node(B);
         w.expect(5 * SEC, "B follows", |w| w.agreed_leader() == Some(A) && w.copies_equal());
         w.run_for(2 * SEC);
-        w.isolate(A, true, true);
+        w.isolate(A, Ports::Both);
         w.expect(5 * SEC, "two leaders", |w| w.leader_count() == 2);
         w.write_some(B, 10);
         w.write_some(A, 100);
@@ -33,8 +32,8 @@ fn x11_two_copies_beat_an_isolated_higher_epoch() {
 /// C led alone, A led B and D in an earlier epoch and had more: A dies as C returns.
 pub fn isolated_higher_epoch(w: &mut World) {
     w.start_hive();
-    w.isolate(C, true, true);
-    w.expect(6 * SEC, "C leads alone", |w| w.role(C) == Some(NodeRole::Leader));
+    w.isolate(C, Ports::Both);
+    w.expect(6 * SEC, "C leads alone", |w| w.leads(C));
     w.write_some(C, 3);
     w.write_some(A, 60);
     w.expect(SEC, "B and D have all", |w| w.is_caught_up(B, A) && w.is_caught_up(D, A));
@@ -51,7 +50,7 @@ fn x19_two_leaders_whose_summaries_change() {
         w.start_hive();
         w.start_writers();
         for (a, b) in [(A, C), (A, D), (B, C), (B, D)] {
-            w.partition(a, b, true, true);
+            w.partition(a, b, Ports::Both);
         }
         w.expect(6 * SEC, "two leaders", |w| w.leader_count() == 2);
         w.run_up_to(2 * SEC);
@@ -65,14 +64,14 @@ fn x19_two_leaders_whose_summaries_change() {
 fn x19_two_leaders_that_only_a_third_node_hears() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
-        w.isolate(C, true, true);
+        w.isolate(C, Ports::Both);
         w.expect(6 * SEC, "two leaders", |w| w.leader_count() == 2);
         w.write_some(A, 5);
         // B hears both; A and C never hear each other.
-        w.set_path(B, C, true, true, PathState::Open);
-        w.set_path(C, B, true, true, PathState::Open);
-        w.set_path(A, C, false, true, PathState::Open);
-        w.set_path(C, A, false, true, PathState::Open);
+        w.set_path(B, C, Ports::Both, PathState::Open);
+        w.set_path(C, B, Ports::Both, PathState::Open);
+        w.set_path(A, C, Ports::Redis, PathState::Open);
+        w.set_path(C, A, Ports::Redis, PathState::Open);
         w.expect(8 * SEC, "one remains", |w| w.agreed_leader().is_some());
         w.assert_always(3 * SEC, "and stays", |w| w.leader_count() == 1);
         assert_highest_epoch_leads(w);
@@ -85,7 +84,7 @@ fn x19_the_winner_keeps_its_clients() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
         w.start_writers();
-        w.isolate(C, true, true);
+        w.isolate(C, Ports::Both);
         w.expect(6 * SEC, "two leaders", |w| w.leader_count() == 2);
         w.run_up_to(2 * SEC);
         let routes = [A, B].map(|host| w.running_sidecar(host).route_no);
@@ -93,7 +92,7 @@ fn x19_the_winner_keeps_its_clients() {
         w.expect(6 * SEC, "A remains", |w| w.agreed_leader() == Some(A));
         assert_eq!([A, B].map(|host| w.running_sidecar(host).route_no), routes, "clients were cut");
         w.stop_writers();
-        w.expect(4 * SEC, "all are equal", |w| w.agreed_leader().is_some() && w.copies_equal());
+        w.expect(4 * SEC, "all are equal", World::copies_equal);
     });
 }
 
@@ -103,7 +102,7 @@ fn x19_two_leaders_compare_their_data_at_once() {
     let busy = |config: &mut SimConfig| config.write_interval = 2 * MS;
     run_scenario(2, busy, |w| {
         w.start_hive();
-        w.isolate(B, true, true);
+        w.isolate(B, Ports::Both);
         w.expect(6 * SEC, "both lead", |w| w.leader_count() == 2);
         w.start_writers();
         w.run_for(2 * SEC);
@@ -123,7 +122,7 @@ fn assert_highest_epoch_leads(w: &mut World) {
     let leadership = w.running_sidecar(leader).observed.leadership.expect("a leader leads");
     assert_eq!(leadership.epoch, w.highest_epoch(), "its epoch is the highest");
     w.stop_writers();
-    w.expect(4 * SEC, "all are equal", |w| w.agreed_leader().is_some() && w.copies_equal());
+    w.expect(4 * SEC, "all are equal", World::copies_equal);
 }
 
 #[test]
@@ -134,7 +133,7 @@ fn x20_a_link_that_works_one_way() {
 /// A hears B, B hears nothing.
 pub fn one_way_link(w: &mut World) {
     w.start_hive();
-    w.set_path(A, B, true, false, PathState::Dropped);
+    w.set_path(A, B, Ports::Peer, PathState::Dropped);
     w.run_for(6 * SEC);
     w.assert_always(5 * SEC, "one leader", |w| w.leader_count() == 1);
     assert_eq!(w.masters_announced(), 1);
@@ -146,12 +145,12 @@ pub fn one_way_link(w: &mut World) {
 fn x24_a_broken_link_moves_nothing_for_an_hour() {
     run_scenario(
         3,
-        |c| c.write_interval = 2 * SEC,
+        |config| config.write_interval = 2 * SEC,
         |w| {
             w.start_hive();
             w.start_writers();
             let (before, held) = (w.leaderships_started(), w.clients.held);
-            w.partition(B, C, true, false);
+            w.partition(B, C, Ports::Peer);
             let hour = if w.config.seed == 0 { 3_600 } else { 60 };
             w.run_for(hour * SEC);
             assert_eq!((w.leaderships_started(), w.clients.held), (before, held));
@@ -169,8 +168,8 @@ fn assert_lost_bytes_reported(w: &mut World, twice: bool) {
     w.write_some(A, 300);
     w.run_for(SEC);
     let before = w.hosts[A].redis.offset;
-    w.isolate(A, true, true);
-    let leads = |w: &World| [B, C, D].into_iter().find(|it| w.role(*it) == Some(NodeRole::Leader));
+    w.isolate(A, Ports::Both);
+    let leads = |w: &World| [B, C, D].into_iter().find(|it| w.leads(*it));
     w.expect(6 * SEC, "two leaders", |w| leads(w).is_some());
     let mut winner = leads(w).expect("it was just seen");
     if twice {

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use hive_election::{AdminRequest, AdminResult, NodeRole};
+use hive_election::{AdminRequest, AdminResult};
+use hive_simulation::network::Ports;
 use hive_simulation::scenario::{A, B, C, default_config, run_scenario};
-use hive_simulation::world::{MS, SEC, SimConfig, World, host_name};
+use hive_simulation::world::{MS, Micros, SEC, SimConfig, World, host_name};
 
 use crate::executions::quorum_of_two;
 
@@ -22,7 +23,7 @@ fn all_route_to(w: &World, master: usize) -> bool {
 
 /// The sidecar beside the master restarts while the hive is paused: it has to lead again, and every
 /// node has to take writes, within this time of its start.
-fn restart_leader_paused(w: &mut World, timeout: u64) {
+fn restart_leader_paused(w: &mut World, timeout: Micros) {
     pause_via_random_node(w);
     w.crash_sidecar(A);
     w.run_up_to(3 * SEC);
@@ -110,7 +111,7 @@ fn x37_an_acting_leader_restarts_in_pause_mode() {
         w.start_hive();
         w.crash_sidecar(A);
         w.expect(3 * SEC, "an acting leader", |w| w.leader_count() == 1);
-        let acting = if w.role(B) == Some(NodeRole::Leader) { B } else { C };
+        let acting = if w.leads(B) { B } else { C };
         let token = w.admin_request(acting, AdminRequest::Pause { duration: None });
         w.expect(SEC, "paused", |w| w.admin_result(token) == Some(AdminResult::Done));
         w.run_for(400 * MS);
@@ -130,10 +131,7 @@ fn x37_the_leaders_sidecar_restarts_in_pause_mode() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
         w.start_writers();
-        let target = w.rng.below(3);
-        let token = w.admin_request(target, AdminRequest::Pause { duration: None });
-        w.expect(SEC, "paused", |w| w.admin_result(token) == Some(AdminResult::Done));
-        w.run_for(SEC);
+        pause_via_random_node(w);
         w.crash_sidecar(A);
         let duration = w.rng.between(50 * MS, 6 * SEC);
         w.assert_always(duration, "writes go on", |w| w.routes_to(B, A) && w.routes_to(C, A));
@@ -192,13 +190,13 @@ fn x96_two_leaders_meet_in_pause_mode() {
         if forgets {
             pause_via_random_node(w);
         }
-        w.isolate(C, true, true);
+        w.isolate(C, Ports::Both);
         if forgets {
             w.crash_sidecar(C);
             w.run_up_to(SEC);
             w.start_sidecar(C);
         }
-        w.expect(12 * SEC, "C leads alone", |w| w.role(C) == Some(NodeRole::Leader));
+        w.expect(12 * SEC, "C leads alone", |w| w.leads(C));
         if !forgets {
             let token = w.admin_request(A, AdminRequest::Pause { duration: None });
             w.expect(SEC, "paused", |w| w.admin_result(token) == Some(AdminResult::Done));
@@ -284,11 +282,11 @@ fn x101_a_split_brain_resolution_outlives_a_long_pause() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
         w.write_some(A, 60);
-        w.isolate(C, true, true);
+        w.isolate(C, Ports::Both);
         w.crash_node(C);
         w.run_for(SEC);
         w.start_node(C);
-        w.expect(20 * SEC, "C begins anew", |w| w.role(C) == Some(NodeRole::Leader));
+        w.expect(20 * SEC, "C begins anew", |w| w.leads(C));
         w.write_some(C, 20);
         w.admin_request(A, AdminRequest::Pause { duration: None });
         w.run_for(SEC);

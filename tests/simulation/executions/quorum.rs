@@ -3,18 +3,19 @@
 
 use std::time::Duration;
 
-use hive_election::{AdminRequest, NodeRole};
+use hive_election::AdminRequest;
+use hive_simulation::network::Ports;
 use hive_simulation::scenario::{A, B, C, D, E, run_scenario};
 use hive_simulation::world::{MS, SEC, SimConfig, World};
 
-use crate::executions::add_site_latency;
+use crate::executions::{add_site_latency, quorum_of_two};
 
-fn busy_quorum_of_two(config: &mut SimConfig) {
+pub fn busy_quorum_of_two(config: &mut SimConfig) {
     config.quorum = 2;
     config.write_interval = 8 * MS;
 }
 
-fn busy_quorum_of_three(config: &mut SimConfig) {
+pub fn busy_quorum_of_three(config: &mut SimConfig) {
     config.quorum = 3;
     config.write_interval = 8 * MS;
 }
@@ -44,12 +45,12 @@ fn at_any_phase_of_the_heartbeats_a_quorum_holds_nobody() {
             w.start_node(host);
             w.run_up_to(400 * MS);
         });
-        w.expect(30 * SEC, "one leads", |w| w.agreed_leader().is_some() && w.copies_equal());
+        w.expect(30 * SEC, "one leads", World::copies_equal);
         w.start_writers();
         for _ in 0..8 {
             // A hive that starts anew has another phase.
             let again = w.rng.below(5);
-            if w.role(again) != Some(NodeRole::Leader) {
+            if !w.leads(again) {
                 w.crash_sidecar(again);
                 w.run_up_to(400 * MS);
                 w.start_sidecar(again);
@@ -91,17 +92,15 @@ pub fn isolated_leader(w: &mut World) {
     w.start_writers();
     slow_down_commands(w);
     w.run_up_to(SEC);
-    w.isolate(A, true, true);
+    w.isolate(A, Ports::Both);
     let cut = w.now;
-    w.expect(5 * SEC, "another one leads", |w| {
-        w.role(B) == Some(NodeRole::Leader) || w.role(C) == Some(NodeRole::Leader)
-    });
+    w.expect(5 * SEC, "another one leads", |w| w.leads(B) || w.leads(C));
     w.run_up_to(2 * SEC);
     let last = w.clients.last_ack_by_host[A];
     assert!(last < cut + SEC, "A acknowledged a write {} ms later", (last - cut) / MS);
     w.heal_network();
     w.stop_writers();
-    w.expect(10 * SEC, "all agree", |w| w.agreed_leader().is_some() && w.copies_equal());
+    w.expect(10 * SEC, "all agree", World::copies_equal);
 }
 
 /// `--peer-timeout` is lowered node by node, and the leader is cut off before its turn.
@@ -118,14 +117,12 @@ fn x17_the_isolated_leader_has_a_longer_timeout() {
             w.run_for(6 * SEC);
         }
         assert_eq!(w.agreed_leader(), Some(A));
-        w.isolate(A, true, true);
-        w.expect(9 * SEC, "another one leads", |w| {
-            w.role(B) == Some(NodeRole::Leader) || w.role(C) == Some(NodeRole::Leader)
-        });
+        w.isolate(A, Ports::Both);
+        w.expect(9 * SEC, "another one leads", |w| w.leads(B) || w.leads(C));
         w.run_up_to(2 * SEC);
         w.heal_network();
         w.stop_writers();
-        w.expect(10 * SEC, "all agree", |w| w.agreed_leader().is_some() && w.copies_equal());
+        w.expect(10 * SEC, "all agree", World::copies_equal);
     });
 }
 
@@ -141,18 +138,16 @@ pub fn frozen_leader(w: &mut World) {
     slow_down_commands(w);
     w.run_up_to(SEC);
     for a in [A, C] {
-        [B, D, E].into_iter().for_each(|b| w.partition(a, b, true, true));
+        [B, D, E].into_iter().for_each(|b| w.partition(a, b, Ports::Both));
     }
     w.run_up_to(300 * MS);
     let duration = w.rng.between(100 * MS, 4 * SEC);
     w.freeze_sidecar(A, duration);
-    w.expect(6 * SEC, "another one leads", |w| {
-        [B, D, E].into_iter().any(|host| w.role(host) == Some(NodeRole::Leader))
-    });
+    w.expect(6 * SEC, "another one leads", |w| [B, D, E].into_iter().any(|host| w.leads(host)));
     w.run_for(4 * SEC);
     w.heal_network();
     w.stop_writers();
-    w.expect(10 * SEC, "all agree", |w| w.agreed_leader().is_some() && w.copies_equal());
+    w.expect(10 * SEC, "all agree", World::copies_equal);
 }
 
 #[test]
@@ -167,7 +162,7 @@ fn x17_everything_of_the_leader_sleeps() {
         w.freeze_redis(A, duration);
         w.run_for(duration + 3 * SEC);
         w.stop_writers();
-        w.expect(10 * SEC, "all agree", |w| w.agreed_leader().is_some() && w.copies_equal());
+        w.expect(10 * SEC, "all agree", World::copies_equal);
     });
 }
 
@@ -180,7 +175,7 @@ fn x18_a_witness_that_restarts_does_not_vote_twice() {
         w.start_writers();
         slow_down_commands(w);
         w.run_up_to(SEC);
-        w.partition(A, B, true, true);
+        w.partition(A, B, Ports::Both);
         w.run_up_to(2 * SEC);
         w.crash_sidecar(WITNESS);
         w.run_up_to(400 * MS);
@@ -189,7 +184,7 @@ fn x18_a_witness_that_restarts_does_not_vote_twice() {
         w.assert_always(2 * SEC, "one leader", |w| w.leader_count() <= 1);
         w.heal_network();
         w.stop_writers();
-        w.expect(10 * SEC, "all agree", |w| w.agreed_leader().is_some() && w.copies_equal());
+        w.expect(10 * SEC, "all agree", World::copies_equal);
     });
 }
 
@@ -210,7 +205,7 @@ fn x18_the_order_comes_late_or_never() {
             w.freeze_sidecar(B, duration);
             w.run_for(duration);
         } else {
-            w.partition(A, B, true, true);
+            w.partition(A, B, Ports::Both);
             w.run_up_to(4 * SEC);
         }
         w.heal_network();
@@ -258,10 +253,9 @@ fn repeated_master_changes(w: &mut World) {
 fn x117_a_master_that_returns_after_its_successor_died_votes_for_the_better_copy() {
     run_scenario(3, busy_quorum_of_two, |w| {
         w.start_hive_at_once();
-        w.isolate(A, true, true);
+        w.isolate(A, Ports::Both);
         w.write_some(A, 3);
-        let successor =
-            |w: &World| [B, C].into_iter().find(|it| w.role(*it) == Some(NodeRole::Leader));
+        let successor = |w: &World| [B, C].into_iter().find(|it| w.leads(*it));
         w.expect(5 * SEC, "another node leads", |w| successor(w).is_some());
         let (dies, stays) = if successor(w) == Some(B) { (B, C) } else { (C, B) };
         w.run_for(SEC);
@@ -280,8 +274,7 @@ fn x117_a_master_that_returns_after_its_successor_died_votes_for_the_better_copy
 
 #[test]
 fn x111_a_quorum_over_distant_sites_holds_nobody() {
-    let configure = |config: &mut SimConfig| config.quorum = 2;
-    run_scenario(3, configure, |w| {
+    run_scenario(3, quorum_of_two, |w| {
         w.start_hive_at_once();
         add_site_latency(w);
         let (held, epoch) = (w.clients.held, w.highest_epoch());

@@ -1,10 +1,10 @@
 //! Some nodes cannot reach the leader or its Redis. The leadership must move to a node that more
 //! nodes can use, and must then stay there (ELECTION 4.11).
 
-use hive_election::{AdminRequest, AdminResult, Input, NodeRole};
-use hive_simulation::network::PathState;
+use hive_election::{AdminRequest, AdminResult, Input};
+use hive_simulation::network::{PathState, Ports};
 use hive_simulation::scenario::{A, B, C, D, default_config, run_scenario, try_scenario};
-use hive_simulation::world::{SEC, World};
+use hive_simulation::world::{SEC, SimConfig, World};
 
 fn master_port_is_blocked(w: &mut World, path: PathState) {
     w.start_hive();
@@ -19,7 +19,7 @@ fn master_port_is_blocked(w: &mut World, path: PathState) {
         leader == Some(B) || leader == Some(C)
     });
     w.start_writers();
-    w.assert_always(5 * SEC, "and stays", |w| w.role(A) != Some(NodeRole::Leader));
+    w.assert_always(5 * SEC, "and stays", |w| !w.leads(A));
     w.assert_converges_to(2 * SEC, expected);
 }
 
@@ -39,13 +39,12 @@ fn x35_in_a_chain_one_in_the_middle_leads() {
         w.start_hive();
         w.start_writers();
         for (a, b) in [(A, C), (A, D), (B, D)] {
-            w.partition(a, b, true, false);
+            w.partition(a, b, Ports::Peer);
         }
         w.run_for(15 * SEC);
         // Where the first try came to nothing the next one is a minute later.
         w.expect(75 * SEC, "B or C leads", |w| {
-            w.leader_count() == 1
-                && [B, C].into_iter().any(|host| w.role(host) == Some(NodeRole::Leader))
+            w.leader_count() == 1 && [B, C].into_iter().any(|host| w.leads(host))
         });
         w.run_for(2 * SEC);
         let before = w.leaderships_started();
@@ -62,7 +61,7 @@ fn x24_the_leader_behind_a_broken_link_is_replaced_once() {
         w.start_hive();
         w.start_writers();
         let before = w.leaderships_started();
-        w.partition(A, B, true, false);
+        w.partition(A, B, Ports::Peer);
         w.run_for(120 * SEC);
         assert!(w.leaderships_started() <= before + 1, "the master is passed to and fro");
         w.heal_network();
@@ -75,8 +74,8 @@ fn x36_two_nodes_without_peer_ports_do_not_pass_the_master_to_and_fro() {
     run_scenario(2, default_config, |w| {
         w.start_hive();
         w.start_writers();
-        w.set_path(A, B, true, false, PathState::Refused);
-        w.set_path(B, A, true, false, PathState::Refused);
+        w.set_path(A, B, Ports::Peer, PathState::Refused);
+        w.set_path(B, A, Ports::Peer, PathState::Refused);
         w.assert_always(150 * SEC, "the master stays", |w| w.is_master(A) && !w.is_master(B));
         w.heal_network();
         w.assert_converges_without_loss(6 * SEC);
@@ -110,7 +109,7 @@ fn of_two_nodes_the_blocked_one_is_unusable() {
 fn of_two_nodes_that_block_each_other_one_stays_usable() {
     run_scenario(2, default_config, |w| {
         w.start_hive();
-        w.partition(A, B, false, true);
+        w.partition(A, B, Ports::Redis);
         w.assert_always(60 * SEC, "one of them is", |w| w.is_usable(A) || w.is_usable(B));
     });
 }
@@ -227,8 +226,8 @@ fn x40_the_leader_hands_over_among_many_nodes() {
         w.expect(30 * SEC, "another node leads", |w| w.agreed_leader().is_some_and(|at| at != A));
     };
     for seed in 0..2 {
-        if let Err(reason) = try_scenario(seed, false, 28, default_config, body) {
-            panic!("timing {seed}: {reason}");
+        if let Err(reason) = try_scenario(SimConfig::new(seed), 28, body) {
+            panic!("seed {seed}: {reason}");
         }
     }
 }

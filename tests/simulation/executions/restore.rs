@@ -3,7 +3,8 @@
 
 use hive_election::{AdminRequest, AdminResult, InitialData};
 use hive_simulation::history::Dataset;
-use hive_simulation::scenario::{A, B, C, D, E, FILE_SOURCE, default_config, run_scenario};
+use hive_simulation::network::Ports;
+use hive_simulation::scenario::{A, B, C, D, E, LOADER_ADDR, default_config, run_scenario};
 use hive_simulation::world::{MS, SEC, SimConfig, World};
 
 use crate::executions::one_sync_replica;
@@ -11,13 +12,13 @@ use crate::executions::one_sync_replica;
 fn request_restore(w: &mut World, host: usize, file: usize) -> u64 {
     w.expect_in_sync(host);
     let replid = w.hosts[file].redis.replid;
-    w.admin_request(host, AdminRequest::Restore { from: FILE_SOURCE, replid })
+    w.admin_request(host, AdminRequest::Restore { from: LOADER_ADDR, replid })
 }
 
 /// A replica loads a file with this content. Returns at any moment of it.
 fn start_restore(w: &mut World) -> Dataset {
     w.start_hive();
-    let (file, data) = w.add_file_source(10);
+    let (file, data) = w.add_loader(10);
     request_restore(w, B, file);
     w.run_up_to(1_500 * MS);
     data
@@ -26,10 +27,10 @@ fn start_restore(w: &mut World) -> Dataset {
 /// A replica has loaded a file, and no other node reaches it.
 fn restore_on_isolated_replica(w: &mut World) {
     w.start_hive_at_once();
-    let (file, _) = w.add_file_source(500);
+    let (file, _) = w.add_loader(500);
     let token = request_restore(w, B, file);
     w.expect(2 * SEC, "it loads", |w| w.hosts[B].redis.is_loading());
-    [A, C].into_iter().for_each(|host| w.partition(host, B, true, true));
+    [A, C].into_iter().for_each(|host| w.partition(host, B, Ports::Both));
     w.expect(5 * SEC, "it is loaded", |w| w.admin_result(token) == Some(AdminResult::Done));
 }
 
@@ -54,7 +55,7 @@ fn x56_every_node_takes_the_data_of_the_file_while_clients_write() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
         w.write_some(A, 100);
-        let (file, data) = w.add_file_source(10);
+        let (file, data) = w.add_loader(10);
         let token = request_restore(w, B, file);
         w.write_some(A, 20);
         w.expect(5 * SEC, "it is loaded", |w| w.admin_result(token) == Some(AdminResult::Done));
@@ -72,8 +73,8 @@ fn x57_nodes_that_were_away_take_it_too() {
     run_scenario(5, default_config, |w| {
         w.start_hive();
         for host in [A, B, C] {
-            w.partition(host, D, true, true);
-            w.partition(host, E, true, true);
+            w.partition(host, D, Ports::Both);
+            w.partition(host, E, Ports::Both);
         }
         w.expect(10 * SEC, "two leaders", |w| w.leader_count() == 2);
         w.write_some(D, 200);
@@ -86,7 +87,7 @@ fn x57_nodes_that_were_away_take_it_too() {
         });
         w.start_sidecar(old);
         w.run_for(2 * SEC);
-        let (file, data) = w.add_file_source(3);
+        let (file, data) = w.add_loader(3);
         request_restore(w, B, file);
         w.expect(10 * SEC, "it is loaded", |w| w.is_master(B));
         w.run_up_to(2 * SEC);
@@ -116,7 +117,7 @@ fn x59_a_file_that_breaks_off_changes_nothing() {
         w.start_hive();
         w.write_some(A, 20);
         let expected = w.data(A);
-        let (file, _) = w.add_file_source(10);
+        let (file, _) = w.add_loader(10);
         let token = request_restore(w, B, file);
         w.run_up_to(250 * MS);
         w.crash_redis(file);
@@ -135,7 +136,7 @@ fn x65_the_sidecar_of_the_loading_redis_restarts() {
         w.start_hive();
         w.write_some(A, 5);
         let expected = w.data(A);
-        let (file, _) = w.add_file_source(500);
+        let (file, _) = w.add_loader(500);
         request_restore(w, B, file);
         w.expect(2 * SEC, "it loads", |w| w.hosts[B].redis.is_loading());
         w.crash_sidecar(B);
@@ -153,7 +154,7 @@ fn x65_the_sidecar_of_the_loading_redis_restarts() {
 fn x97_a_pause_begins_while_a_file_is_loaded() {
     run_scenario(3, slow_restores, |w| {
         w.start_hive();
-        let (file, _) = w.add_file_source(10);
+        let (file, _) = w.add_loader(10);
         let token = request_restore(w, B, file);
         w.run_up_to(1_500 * MS);
         let target = w.rng.below(3);
@@ -207,7 +208,7 @@ fn x88_a_file_is_restored_with_sync_replicas() {
         let old = w.agreed_master().expect("a master");
         w.start_writers();
         w.run_for(500 * MS);
-        let (file, data) = w.add_file_source(10);
+        let (file, data) = w.add_loader(10);
         let token = request_restore(w, (old + 1) % 3, file);
         w.expect(5 * SEC, "it is loaded", |w| w.admin_result(token) == Some(AdminResult::Done));
         w.expect(5 * SEC, "its node leads", |w| w.is_master((old + 1) % 3));
@@ -231,16 +232,14 @@ fn x89_nodes_die_while_a_file_is_restored_with_sync_replicas() {
         w.start_sync_hive();
         let old = w.agreed_master().expect("a master");
         w.start_writers();
-        let (file, _) = w.add_file_source(10);
+        let (file, _) = w.add_loader(10);
         request_restore(w, (old + 1) % 3, file);
         for host in [old + 1, old, old + 2] {
             w.run_up_to(2 * SEC);
             w.crash_node(host % 3);
             w.run_up_to(SEC);
             w.start_node(host % 3);
-            w.expect(20 * SEC, "all agree and are equal", |w| {
-                w.agreed_leader().is_some() && w.copies_equal()
-            });
+            w.expect(20 * SEC, "all agree and are equal", World::copies_equal);
         }
         w.assert_no_loss_in_lineage(15 * SEC);
     });
@@ -256,7 +255,7 @@ fn request_initial_restore(w: &mut World, host: usize, file: usize) -> u64 {
     let replid = w.hosts[file].redis.replid;
     w.admin_request(
         host,
-        AdminRequest::Bootstrap(InitialData::Backup { from: FILE_SOURCE, replid }),
+        AdminRequest::Bootstrap(InitialData::Backup { from: LOADER_ADDR, replid }),
     )
 }
 
@@ -266,7 +265,7 @@ fn x83_an_empty_hive_begins_with_a_backup() {
     run_scenario(3, from_backup, |w| {
         (0..3).for_each(|host| w.start_node(host));
         w.assert_always(12 * SEC, "nobody leads without data", |w| w.leader_count() == 0);
-        let (file, data) = w.add_file_source(50);
+        let (file, data) = w.add_loader(50);
         request_initial_restore(w, B, file);
         w.run_up_to(1_500 * MS);
         w.crash_node(B);
@@ -288,7 +287,7 @@ fn an_empty_hive_begins_with_data_from_a_disk() {
     run_scenario(3, from_backup, |w| {
         (0..3).for_each(|host| w.start_node(host));
         w.run_for(3 * SEC);
-        let (_, data) = w.add_file_source(50);
+        let (_, data) = w.add_loader(50);
         w.hosts[C].redis.data = data;
         w.assert_always(3 * SEC, "nobody leads without a decision", |w| w.leader_count() == 0);
         w.admin_request(C, AdminRequest::Bootstrap(InitialData::Disk));
@@ -301,7 +300,7 @@ fn an_empty_hive_begins_with_data_from_a_disk() {
 #[test]
 fn an_empty_hive_names_the_node_whose_backups_it_waits_for() {
     run_scenario(3, from_backup, |w| {
-        [A, B].into_iter().for_each(|host| w.partition(host, C, true, true));
+        [A, B].into_iter().for_each(|host| w.partition(host, C, Ports::Both));
         [A, B].into_iter().for_each(|host| w.start_node(host));
         w.run_for(15 * SEC);
         let sidecar = w.hosts[A].sidecar.as_ref().expect("it runs");
@@ -319,22 +318,20 @@ fn a_backup_does_not_replace_data() {
         (0..3).for_each(|host| {
             _ = w.admin_request(host, AdminRequest::Bootstrap(InitialData::Empty))
         });
-        w.expect(10 * SEC, "they begin without data", |w| {
-            w.agreed_leader().is_some() && w.copies_equal()
-        });
+        w.expect(10 * SEC, "they begin without data", World::copies_equal);
         let old = w.agreed_master().expect("a master");
         w.write_some(old, 100);
         let expected = w.data(old);
         w.hosts[old].listed = false;
         let others = [A, B, C].into_iter().filter(|host| *host != old);
         for host in others.clone() {
-            w.partition(old, host, true, true);
+            w.partition(old, host, Ports::Both);
             w.crash_node(host);
         }
         w.run_for(2 * SEC);
         others.clone().for_each(|host| w.start_node(host));
         w.run_for(5 * SEC);
-        let (file, _) = w.add_file_source(10);
+        let (file, _) = w.add_loader(10);
         w.invariants.restored_lineage = None;
         request_initial_restore(w, others.clone().next_back().expect("a node"), file);
         w.run_up_to(2 * SEC);

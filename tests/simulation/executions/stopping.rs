@@ -2,6 +2,7 @@
 //! stays until another pod has the data (ELECTION 6).
 
 use hive_election::NodeRole;
+use hive_simulation::network::Ports;
 use hive_simulation::scenario::{A, B, C, default_config, run_scenario};
 use hive_simulation::world::{MS, SEC, SimConfig, World};
 
@@ -27,7 +28,7 @@ fn a_leader_that_stops_hands_over() {
 
 #[test]
 fn x30_the_last_copy_stays_through_a_first_sync_of_a_minute() {
-    let configure = |c: &mut SimConfig| c.transfer_time = (60 * SEC, 60 * SEC);
+    let configure = |config: &mut SimConfig| config.transfer_time = (60 * SEC, 60 * SEC);
     run_scenario(1, configure, |w| {
         w.start_hive_on(&[A]);
         w.write_some(A, 30);
@@ -46,9 +47,9 @@ fn x30_the_last_copy_stays_through_a_first_sync_of_a_minute() {
 
 #[test]
 fn x30_all_pods_are_replaced_one_after_another() {
-    let configure = |c: &mut SimConfig| {
-        c.transfer_time = (20 * MS, 4 * SEC);
-        c.load_time = (20 * MS, 2 * SEC);
+    let configure = |config: &mut SimConfig| {
+        config.transfer_time = (20 * MS, 4 * SEC);
+        config.load_time = (20 * MS, 2 * SEC);
     };
     run_scenario(3, configure, |w| {
         w.start_hive();
@@ -131,13 +132,13 @@ fn x99_the_sidecar_sleeps_until_it_is_about_to_end() {
 /// elects a leader.
 #[test]
 fn x105_the_only_other_copy_is_that_of_a_master_that_slept() {
-    let configure = |c: &mut SimConfig| {
-        c.quorum = 2;
-        c.drain_time = (0, 300 * MS);
+    let configure = |config: &mut SimConfig| {
+        config.quorum = 2;
+        config.drain_time = (0, 300 * MS);
     };
     run_scenario(3, configure, |w| {
         (A..=C).for_each(|host| w.start_node(host));
-        w.expect(20 * SEC, "all follow", |w| w.agreed_leader().is_some() && w.copies_equal());
+        w.expect(20 * SEC, "all follow", World::copies_equal);
         let old = w.agreed_leader().expect("they agree");
         let freeze_time = w.rng.between(4 * SEC, 8 * SEC);
         w.freeze_sidecar(old, freeze_time);
@@ -165,9 +166,9 @@ fn x105_the_only_other_copy_is_that_of_a_master_that_slept() {
 /// not ready, somebody deletes its pod.
 #[test]
 fn x103_the_pod_with_the_only_copy_is_deleted_while_it_loads() {
-    let configure = |c: &mut SimConfig| {
-        realistic_drain(c);
-        c.load_time = (70 * SEC, 70 * SEC);
+    let configure = |config: &mut SimConfig| {
+        realistic_drain(config);
+        config.load_time = (70 * SEC, 70 * SEC);
     };
     run_scenario(2, configure, |w| {
         w.start_hive_on(&[A]);
@@ -244,11 +245,11 @@ fn x107_two_machines_are_reclaimed() {
 fn x109_a_replaced_master_returns_and_is_deleted() {
     run_scenario(3, realistic_pods, |w| {
         w.start_hive();
-        w.isolate(A, true, true);
+        w.isolate(A, Ports::Both);
         w.expect(5 * SEC, "another node leads", |w| w.is_master(B) || w.is_master(C));
         w.hosts[A].listed = false;
         let new = w.new_pod().expect("there is room");
-        w.partition(A, new, true, true);
+        w.partition(A, new, Ports::Both);
         w.write_some(A, 60);
         let next = if w.is_master(B) { B } else { C };
         w.write_some(next, 20);

@@ -2,16 +2,16 @@
 
 use std::ops::RangeInclusive;
 
-use hive_election::{AdminRequest, AdminResult, MovePolicy, NodeRole, RedisOrder, Route};
+use hive_election::{AdminRequest, AdminResult, MovePolicy, RedisOrder, Route};
 use hive_simulation::hosts::host_ip;
-use hive_simulation::network::PathState;
+use hive_simulation::network::{PathState, Ports};
 use hive_simulation::scenario::{A, B, C, D, default_config, run_scenario};
 use hive_simulation::world::{MS, Micros, SEC, SimConfig, World};
 
 use crate::executions::{frequent_writes, move_policy, take_master_changes};
 
 fn request_switchover(w: &mut World, at: usize, to: Option<usize>) -> u64 {
-    let to = to.map(|to| w.hosts[to].host_ip);
+    let to = to.map(|to| w.hosts[to].ip);
     w.admin_request(at, AdminRequest::Switchover { to })
 }
 
@@ -257,9 +257,9 @@ fn x16_the_link_breaks_right_after_the_order() {
         w.stop_writers();
         w.run_up_to(600);
         if w.rng.chance(1, 2) {
-            w.partition(A, to, true, false);
+            w.partition(A, to, Ports::Peer);
         } else {
-            w.isolate(to, true, true);
+            w.isolate(to, Ports::Both);
         }
         w.run_up_to(4 * SEC);
         w.heal_network();
@@ -335,7 +335,7 @@ fn x32_the_acting_leaders_switchover_is_interrupted_at_every_step() {
         w.run_up_to(SEC);
         w.crash_sidecar(A);
         w.expect(3 * SEC, "a regent leads", |w| w.leader_count() == 1);
-        let acting_leader = if w.role(B) == Some(NodeRole::Leader) { B } else { C };
+        let acting_leader = if w.leads(B) { B } else { C };
         match w.rng.below(4) {
             0 => w.expect(8 * SEC, "clients are held", |w| any_holds_clients(w)),
             1 => w.expect(8 * SEC, "writes wait", |w| w.hosts[A].redis.paused_until > w.now),
@@ -347,7 +347,7 @@ fn x32_the_acting_leaders_switchover_is_interrupted_at_every_step() {
             0 => w.start_sidecar(A),
             1 => w.crash_sidecar(acting_leader),
             2 => w.freeze_sidecar(acting_leader, 1_500 * MS),
-            3 => w.partition(A, acting_leader, true, true),
+            3 => w.partition(A, acting_leader, Ports::Both),
             _ => {
                 w.start_sidecar(A);
                 w.freeze_sidecar(acting_leader, 400 * MS);

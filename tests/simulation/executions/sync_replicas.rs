@@ -2,7 +2,8 @@
 //! (ELECTION 8.3).
 
 use hive_election::frame::MarkerAck;
-use hive_election::{AdminRequest, Epoch, Frame, Input, Marker, Message, NodeRole};
+use hive_election::{AdminRequest, Epoch, Frame, Input, Marker, Message};
+use hive_simulation::network::Ports;
 use hive_simulation::scenario::{A, B, C, run_scenario};
 use hive_simulation::world::{MS, SEC, World};
 
@@ -10,9 +11,8 @@ use crate::executions::{leader_first, one_sync_replica, preferred_sync_mode, two
 
 /// Waits until one of these leads; the other one comes second.
 fn expect_leader_among(w: &mut World, one: usize, two: usize) -> (usize, usize) {
-    let leads = |w: &World, host: usize| w.role(host) == Some(NodeRole::Leader);
-    w.expect(8 * SEC, "another one leads", |w| leads(w, one) || leads(w, two));
-    if leads(w, one) { (one, two) } else { (two, one) }
+    w.expect(8 * SEC, "another one leads", |w| w.leads(one) || w.leads(two));
+    if w.leads(one) { (one, two) } else { (two, one) }
 }
 
 fn is_write_acked(w: &mut World, host: usize) -> bool {
@@ -40,11 +40,9 @@ fn x70_a_discarded_copy_does_not_lead() {
         });
         w.write_some(leader, 20);
         // Its Redis has the old copy still, which lacks what was acknowledged since.
-        w.isolate(leader, true, true);
+        w.isolate(leader, Ports::Both);
         w.start_sidecar(other);
-        w.assert_always(6 * SEC, "an old copy does not lead", |w| {
-            w.role(other) != Some(NodeRole::Leader)
-        });
+        w.assert_always(6 * SEC, "an old copy does not lead", |w| !w.leads(other));
         w.heal_network();
         w.assert_converges_without_loss(15 * SEC);
     });
@@ -91,11 +89,11 @@ pub fn lost_copy_comes_back(w: &mut World) {
         left -= 1;
         assert!(left > 0, "its copy counts again");
     }
-    w.isolate(leader, true, true);
+    w.isolate(leader, Ports::Both);
     w.run_for(500 * MS);
     w.crash_node(leader);
     w.heal_network();
-    w.expect(15 * SEC, "the other one leads", |w| w.role(other) == Some(NodeRole::Leader));
+    w.expect(15 * SEC, "the other one leads", |w| w.leads(other));
     w.start_node(leader);
     w.assert_converges_without_loss(20 * SEC);
 }
@@ -198,7 +196,7 @@ fn x73_two_nodes_with_one_name_confirm_nothing() {
 }
 
 /// K grows from one to two while clients write and one node is behind. Then two copies are lost.
-pub fn from_one_to_two(w: &mut World) {
+fn from_one_to_two(w: &mut World) {
     w.start_sync_hive();
     w.start_writers();
     for host in [A, B, C] {
@@ -225,7 +223,7 @@ pub fn from_one_to_two(w: &mut World) {
 pub fn one_copy_lags(w: &mut World) {
     w.start_sync_hive();
     let [leader, other, behind] = leader_first(w, [A, B, C]);
-    [leader, other].iter().for_each(|host| w.partition(*host, behind, false, true));
+    [leader, other].iter().for_each(|host| w.partition(*host, behind, Ports::Redis));
     w.write_some(leader, 30);
     for host in [A, B, C] {
         w.hosts[host].sync_replicas = 2;
@@ -238,7 +236,7 @@ pub fn one_copy_lags(w: &mut World) {
     let leadership = w.running_sidecar(behind).observed.leadership.expect("there is a leader");
     let has_master = |host: &usize| w.hosts[*host].redis.run_id == leadership.master.run_id;
     let master = (A..=C).find(has_master).expect("its Redis runs");
-    w.isolate(master, true, true);
+    w.isolate(master, Ports::Both);
     let confirmed = A + B + C - master - behind;
     w.crash_redis(confirmed);
     w.start_node(confirmed);
@@ -285,14 +283,14 @@ fn the_first_start_waits_for_all_data_members() {
         w.start_node(B);
         w.assert_always(5 * SEC, "two are not enough", |w| w.leader_count() == 0);
         w.start_node(C);
-        w.expect(15 * SEC, "all follow", |w| w.agreed_leader().is_some() && w.copies_equal());
+        w.expect(15 * SEC, "all follow", World::copies_equal);
         w.assert_converges_without_loss(5 * SEC);
     });
 }
 
 /// One of two nodes with a Redis is stopped. The leader loses its lease while the witness restarts, or its own sidecar
 /// restarts.
-pub fn leads_alone_again(w: &mut World, restarts_itself: bool) {
+fn leads_alone_again(w: &mut World, restarts_itself: bool) {
     w.hosts[C].witness = true;
     w.start_sync_hive();
     let leader = w.agreed_leader().expect("they agree");
@@ -302,20 +300,18 @@ pub fn leads_alone_again(w: &mut World, restarts_itself: bool) {
     w.expect(5 * SEC, "the leader continues alone", |w| {
         w.sync_seen_by(leader).required_copies == 0
     });
-    w.partition(leader, other, true, true);
+    w.partition(leader, other, Ports::Both);
     let restarts = if restarts_itself { leader } else { C };
     w.crash_sidecar(restarts);
     w.run_for(2 * SEC);
     w.start_sidecar(restarts);
-    w.expect(10 * SEC, "it leads again", |w| w.role(leader) == Some(NodeRole::Leader));
+    w.expect(10 * SEC, "it leads again", |w| w.leads(leader));
     w.run_for(4 * SEC);
     assert!(is_write_acked(w, leader), "no other copy is waited for");
     w.write_some(leader, 20);
-    w.isolate(leader, true, true);
+    w.isolate(leader, Ports::Both);
     w.start_sidecar(other);
-    w.assert_always(6 * SEC, "an old copy does not lead", |w| {
-        w.role(other) != Some(NodeRole::Leader)
-    });
+    w.assert_always(6 * SEC, "an old copy does not lead", |w| !w.leads(other));
     w.heal_network();
     w.assert_converges_without_loss(15 * SEC);
 }
@@ -350,7 +346,7 @@ fn x78_the_other_node_returns_unheard() {
         }
         w.start_sidecar(C);
         w.run_up_to(4 * SEC);
-        w.isolate(leader, true, true);
+        w.isolate(leader, Ports::Both);
         w.run_for(8 * SEC);
         w.heal_network();
         w.assert_converges_without_loss(20 * SEC);
@@ -370,7 +366,7 @@ fn nobody_votes_within_a_peer_timeout_of_a_confirmation() {
         let sidecar = w.running_sidecar(leader);
         let epoch = sidecar.observed.leadership.expect("it leads").epoch;
         let (node, incarnation, number) =
-            (sidecar.me, sidecar.incarnation, sidecar.heartbeat_number + 1_000);
+            (sidecar.me, sidecar.incarnation, sidecar.heartbeat_seq + 1_000);
         let message = Message::MarkerAck(MarkerAck { to, epoch, number: 0, required_copies: None });
         let frame = Box::new(Frame { node, incarnation, seq: number, message });
         w.deliver(voter, generation, Input::Frame(frame));

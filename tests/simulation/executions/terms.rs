@@ -1,7 +1,8 @@
 //! Both sides of a partition accept writes. Copies rank by term before offset, so that writes which
 //! replicas confirmed win over a longer stream that one master wrote alone (ELECTION 2.4, 2.6).
 
-use hive_election::{AdminRequest, AdminResult, NodeRole};
+use hive_election::{AdminRequest, AdminResult};
+use hive_simulation::network::Ports;
 use hive_simulation::scenario::{A, B, C, D, E, default_config, run_scenario};
 use hive_simulation::world::{MS, SEC, SimConfig, World};
 
@@ -17,8 +18,7 @@ fn slow_transfers_with_quorum(config: &mut SimConfig) {
 
 /// The host among these that is master and leads.
 fn expect_master_among(w: &mut World, hosts: &[usize]) -> usize {
-    let leads =
-        |w: &World, host: usize| w.is_master(host) && w.role(host) == Some(NodeRole::Leader);
+    let leads = |w: &World, host: usize| w.is_master(host) && w.leads(host);
     w.expect(6 * SEC, "another one leads", |w| hosts.iter().any(|host| leads(w, *host)));
     hosts.iter().copied().find(|host| leads(w, *host)).expect("one leads")
 }
@@ -29,7 +29,7 @@ fn hand_over(w: &mut World, hosts: &[usize; 2]) -> usize {
     let to = hosts[0] + hosts[1] - from;
     w.run_for(SEC);
     w.expect_in_sync(to);
-    let ip = w.hosts[to].host_ip;
+    let ip = w.hosts[to].ip;
     let token = w.admin_request(from, AdminRequest::Switchover { to: Some(ip) });
     w.expect(5 * SEC, "the master moves", |w| w.admin_result(token) == Some(AdminResult::Done));
     w.expect(5 * SEC, "the other one follows", |w| w.is_caught_up(from, to));
@@ -39,7 +39,7 @@ fn hand_over(w: &mut World, hosts: &[usize; 2]) -> usize {
 /// A is cut off and gets the longer copy. Returns the new leader of the others, and its replica.
 fn a_writes_more_alone(w: &mut World) -> (usize, usize) {
     w.start_hive();
-    w.isolate(A, true, true);
+    w.isolate(A, Ports::Both);
     let leader = expect_master_among(w, &[B, C]);
     let other = B + C - leader;
     w.write_some(A, 300);
@@ -64,12 +64,12 @@ pub fn confirmed_writes(w: &mut World) {
     if with_quorum {
         w.start_hive_at_once();
         // A tail that no other node has: alone it would not be let write any more.
-        w.isolate(A, false, true);
+        w.isolate(A, Ports::Redis);
         w.write_some(A, 300);
     } else {
         w.start_hive();
     }
-    w.isolate(A, true, true);
+    w.isolate(A, Ports::Both);
     let leader = expect_master_among(w, &[B, C]);
     let other = B + C - leader;
     if !with_quorum {
@@ -98,8 +98,8 @@ fn x51_also_with_a_quorum() {
 
 /// C leads alone and takes more bytes, while A and B confirm writes. A dies when C is back.
 fn isolated_replica_leads(w: &mut World) {
-    w.isolate(C, true, true);
-    w.expect(6 * SEC, "C leads alone", |w| w.role(C) == Some(NodeRole::Leader));
+    w.isolate(C, Ports::Both);
+    w.expect(6 * SEC, "C leads alone", |w| w.leads(C));
     w.write_some(C, 300);
     w.run_for(2 * SEC);
     write_confirmed(w, A, &[B], 60);
@@ -138,7 +138,7 @@ fn x53_the_smaller_part_took_more_bytes() {
     run_scenario(5, slow_transfers, |w| {
         w.start_hive();
         for a in [D, E] {
-            [A, B, C].into_iter().for_each(|b| w.partition(a, b, true, true));
+            [A, B, C].into_iter().for_each(|b| w.partition(a, b, Ports::Both));
         }
         let other = expect_master_among(w, &[D, E]);
         w.expect(4 * SEC, "it has a replica", |w| w.is_caught_up(D + E - other, other));
@@ -187,9 +187,9 @@ pub fn old_copy_with_more_keys(w: &mut World) {
     hand_over(w, &[A, B]);
     hand_over(w, &[A, B]);
     w.expect_in_sync(C);
-    w.isolate(C, true, true);
+    w.isolate(C, Ports::Both);
     if w.config.quorum == 1 {
-        w.expect(6 * SEC, "C leads alone", |w| w.role(C) == Some(NodeRole::Leader));
+        w.expect(6 * SEC, "C leads alone", |w| w.leads(C));
         w.write_some(C, 20);
     }
     w.run_for(2 * SEC);
@@ -233,7 +233,7 @@ fn x55_two_versions_in_one_hive() {
             // It comes back as the newer version.
             w.hosts[host].old_version = false;
             w.start_node(host);
-            w.expect(6 * SEC, "all agree", |w| w.agreed_leader().is_some() && w.copies_equal());
+            w.expect(6 * SEC, "all agree", World::copies_equal);
             let epochs = w.highest_epoch().0 - before.0;
             assert!(epochs < 8, "{epochs} epochs for one death");
         }
@@ -250,7 +250,7 @@ fn x121_the_leader_with_the_older_term_is_only_heard_through_a_peer() {
         w.crash_sidecar(other);
         w.crash_node(leader);
         w.heal_network();
-        w.partition(A, other, true, false);
+        w.partition(A, other, Ports::Peer);
         w.start_node(leader);
         w.start_sidecar(other);
         w.run_for(300 * MS);

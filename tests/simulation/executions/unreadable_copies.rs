@@ -1,8 +1,9 @@
 //! A copy hangs, is busy or is loading, or its state is reported late, so that the election cannot
 //! compare it in time. No copy may be discarded before it was compared (ELECTION 2.2, 2.8).
 
-use hive_election::{Input, NodeRole, RedisOrder};
+use hive_election::{Input, RedisOrder};
 use hive_simulation::history::Dataset;
+use hive_simulation::network::Ports;
 use hive_simulation::redis::ReplicaLink;
 use hive_simulation::scenario::{A, B, C, default_config, run_scenario};
 use hive_simulation::world::{MS, SEC, SimConfig, World};
@@ -15,8 +16,8 @@ fn crash_master_with_b_ahead(w: &mut World, inject_fault: impl FnOnce(&mut World
     // Replicas get a term one after the other, and until then a longer copy may have the older one.
     let term = |w: &World| Some(w.hosts[B].redis.metadata?.copy?.term.to_number());
     w.expect(SEC, "B has stored the first term", |w| term(w) == Some(1));
-    w.partition(A, C, false, true);
-    w.partition(B, C, false, true);
+    w.partition(A, C, Ports::Redis);
+    w.partition(B, C, Ports::Redis);
     w.write_some(A, 50);
     w.expect(SEC, "B has all", |w| w.is_caught_up(B, A));
     let expected = w.data(B);
@@ -83,7 +84,7 @@ fn x50_the_redis_of_the_newest_copy_restarts_empty() {
 fn x50_the_master_itself_hangs_with_writes_that_nobody_else_has() {
     run_scenario(2, default_config, |w| {
         w.start_hive();
-        w.partition(A, B, false, true);
+        w.partition(A, B, Ports::Redis);
         w.write_some(A, 20);
         let expected = w.data(A);
         w.freeze_redis(A, 8 * SEC);
@@ -99,28 +100,28 @@ fn slow_loads(config: &mut SimConfig) {
     config.load_time = (2 * SEC, 2 * SEC);
 }
 
+fn b_loads_while_c_is_frozen(w: &mut World) -> Dataset {
+    w.start_hive_on(&[A, C]);
+    w.freeze_sidecar(C, 3_600 * SEC);
+    w.freeze_redis(C, 3_600 * SEC);
+    w.run_for(2 * SEC);
+    w.write_some(A, 300);
+    w.start_node(B);
+    w.expect(8 * SEC, "B loads", |w| w.hosts[B].redis.is_loading());
+    let ReplicaLink::Loading(sync) = w.hosts[B].redis.link else { unreachable!("B loads") };
+    sync.data
+}
+
 #[test]
 fn x38_an_old_copy_returns_while_the_newest_one_loads() {
-    let configure = |c: &mut SimConfig| {
-        c.transfer_time = (50 * MS, 60 * MS);
-        c.load_time = (2 * SEC, 2 * SEC);
-    };
-    run_scenario(3, configure, |w| {
-        const E: usize = C;
-        w.start_hive_on(&[A, E]);
-        w.freeze_sidecar(E, 3_600 * SEC);
-        w.freeze_redis(E, 3_600 * SEC);
-        w.run_for(2 * SEC);
-        w.write_some(A, 300);
-        w.start_node(B);
-        w.expect(8 * SEC, "B loads", |w| w.hosts[B].redis.is_loading());
-        let ReplicaLink::Loading(sync) = w.hosts[B].redis.link else { unreachable!("B loads") };
+    run_scenario(3, slow_loads, |w| {
+        let loading = b_loads_while_c_is_frozen(w);
         w.run_up_to(500 * MS);
         w.crash_node(A);
-        w.thaw_sidecar(E);
-        w.thaw_redis(E);
-        // E may have the rest of the stream in its socket: then its copy is as good.
-        w.assert_converges_to(10 * SEC, sync.data);
+        w.thaw_sidecar(C);
+        w.thaw_redis(C);
+        // C may have the rest of the stream in its socket: then its copy is as good.
+        w.assert_converges_to(10 * SEC, loading);
     });
 }
 
@@ -128,15 +129,7 @@ fn x38_an_old_copy_returns_while_the_newest_one_loads() {
 #[test]
 fn x38_the_sidecar_of_the_loading_copy_restarts() {
     run_scenario(3, slow_loads, |w| {
-        const E: usize = C;
-        w.start_hive_on(&[A, E]);
-        w.freeze_sidecar(E, 3_600 * SEC);
-        w.freeze_redis(E, 3_600 * SEC);
-        w.run_for(2 * SEC);
-        w.write_some(A, 300);
-        w.start_node(B);
-        w.expect(8 * SEC, "B loads", |w| w.hosts[B].redis.is_loading());
-        let ReplicaLink::Loading(sync) = w.hosts[B].redis.link else { unreachable!("B loads") };
+        let loading = b_loads_while_c_is_frozen(w);
         let first = w.rng.chance(1, 2);
         if first {
             w.crash_node(A);
@@ -148,9 +141,9 @@ fn x38_the_sidecar_of_the_loading_copy_restarts() {
             w.run_up_to(500 * MS);
             w.crash_node(A);
         }
-        w.thaw_sidecar(E);
-        w.thaw_redis(E);
-        w.assert_converges_to(12 * SEC, sync.data);
+        w.thaw_sidecar(C);
+        w.thaw_redis(C);
+        w.assert_converges_to(12 * SEC, loading);
     });
 }
 
@@ -165,7 +158,7 @@ fn x93_no_election_waits_for_a_file_from_the_own_disk() {
         w.restart_from_disk(B, 15 * SEC);
         w.run_up_to(SEC);
         w.crash_node(A);
-        w.expect(2 * SEC, "C leads", |w| w.role(C) == Some(NodeRole::Leader));
+        w.expect(2 * SEC, "C leads", |w| w.leads(C));
         w.assert_converges_to(25 * SEC, expected);
     });
 }
@@ -179,9 +172,7 @@ fn x93_nor_for_that_of_the_old_master() {
         w.expect(SEC, "both have all", World::copies_equal);
         let expected = w.data(B);
         w.restart_from_disk(A, 15 * SEC);
-        w.expect(3 * SEC, "another node leads", |w| {
-            [B, C].into_iter().any(|host| w.role(host) == Some(NodeRole::Leader))
-        });
+        w.expect(3 * SEC, "another node leads", |w| [B, C].into_iter().any(|host| w.leads(host)));
         w.assert_converges_to(25 * SEC, expected);
     });
 }
@@ -196,9 +187,9 @@ fn x116_a_detached_replica_is_not_ahead_of_its_master() {
         w.schedule_input(80 * MS, A, w.running_sidecar(A).generation, stale_input);
         w.write_some(A, 3);
         w.expect(10 * MS, "B has all", |w| w.is_caught_up(B, A));
-        w.partition(A, B, false, true);
+        w.partition(A, B, Ports::Redis);
         w.send_external_order(B, RedisOrder::Detach);
-        w.assert_always(SEC, "A leads", |w| w.role(A) == Some(NodeRole::Leader));
+        w.assert_always(SEC, "A leads", |w| w.leads(A));
         w.heal_network();
         w.assert_converges_to(5 * SEC, w.data(A));
     });

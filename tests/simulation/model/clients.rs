@@ -10,10 +10,10 @@ use hive_election::{Epoch, HexId, Input, Marker, Master, Route};
 use crate::history::{Dataset, WriteId};
 use crate::network::MAX_HOSTS;
 use crate::redis::{QueuedCommand, ReplicaLink};
-use crate::world::{MS, Micros, SimEvent, World};
+use crate::world::{MS, Micros, ProcessId, SimEvent, World};
 
 /// Writes a hung Redis keeps for one world; more would only repeat them.
-const MAX_QUEUED_WRITES: usize = 8;
+const MAX_QUEUED_COMMANDS: usize = 8;
 
 /// The same for requests and replies that wait before a hive that sleeps.
 const MAX_QUEUED_REQUESTS: u32 = 2;
@@ -181,8 +181,8 @@ impl World {
                 );
             }
         } else if redis.frozen {
-            if redis.queued.len() < MAX_QUEUED_WRITES {
-                redis.queued.push(QueuedCommand::Write(request));
+            if redis.queued.len() < MAX_QUEUED_COMMANDS {
+                redis.queued.push(QueuedCommand::Request(request));
             }
         } else if slow > 0 && !delayed && self.rng.chance(1, 3) {
             let duration = self.rng.between(0, slow);
@@ -191,7 +191,7 @@ impl World {
                 SimEvent::Request { request, server, generation, delayed: true },
             );
         } else {
-            self.execute_write(request, server);
+            self.execute_request(request, server);
         }
     }
 
@@ -201,7 +201,7 @@ impl World {
             .is_some_and(|sidecar| sidecar.route_no == request.route_no)
     }
 
-    pub fn execute_write(&mut self, request: ClientRequest, server: usize) {
+    pub fn execute_request(&mut self, request: ClientRequest, server: usize) {
         if request.kind != RequestKind::Write {
             return self.execute_read(request, server);
         }
@@ -230,7 +230,7 @@ impl World {
         redis.advance_offset(self.rng.between(40, 400));
         self.send_stream_to_all(server);
         let delay = self.net.delay(&mut self.rng);
-        self.schedule_in(delay, SimEvent::Ack { request, from: server, run_id, write });
+        self.schedule_in(delay, SimEvent::Reply { request, from: server, run_id, write });
     }
 
     /// A read takes no notice of paused writes, nor of the role of the Redis.
@@ -243,7 +243,7 @@ impl World {
             return;
         };
         let delay = self.net.delay(&mut self.rng);
-        self.schedule_in(delay, SimEvent::Ack { request, from: server, run_id, write });
+        self.schedule_in(delay, SimEvent::Reply { request, from: server, run_id, write });
     }
 
     /// Keys of a master expire, all at once.
@@ -266,20 +266,20 @@ impl World {
         }
         for request in std::mem::take(&mut redis.paused_requests) {
             if self.is_connected(request) {
-                self.execute_write(request, server);
+                self.execute_request(request, server);
             }
         }
     }
 
     /// A reply comes back, unless the client's connection was cut meanwhile.
-    pub fn handle_ack(
+    pub fn handle_reply(
         &mut self,
         request: ClientRequest,
         from: usize,
         run_id: HexId,
         write: WriteId,
     ) {
-        let retry = SimEvent::Ack { request, from, run_id, write };
+        let retry = SimEvent::Reply { request, from, run_id, write };
         match self.gate_state(request) {
             GateState::Disconnected => {}
             GateState::Open if !self.net.can_reach_redis(request.host, from) => {
@@ -287,7 +287,7 @@ impl World {
                     self.schedule_in(RETRANSMIT_INTERVAL, retry);
                 }
             }
-            GateState::Open => self.handle_master_reply(request, run_id, write),
+            GateState::Open => self.accept_reply(request, run_id, write),
             GateState::Closed => {
                 let frozen =
                     self.hosts[request.host].sidecar.as_mut().filter(|sidecar| sidecar.frozen);
@@ -343,7 +343,7 @@ impl World {
         let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
         let queued = std::mem::take(&mut sidecar.queued_requests);
         for (request, from, run_id, write) in std::mem::take(&mut sidecar.queued_replies) {
-            self.handle_ack(request, from, run_id, write);
+            self.handle_reply(request, from, run_id, write);
         }
         (0..queued).for_each(|_| self.try_write(host));
     }
@@ -368,7 +368,7 @@ type PendingReply = (ClientRequest, HexId, WriteId);
 pub struct MarkerInFlight {
     pub marker: Marker,
     /// The Redis that executed it: host and life.
-    from: (usize, u32),
+    from: ProcessId,
     /// What that had then.
     data: Dataset,
     offset: u64,
@@ -380,7 +380,7 @@ pub struct MarkerInFlight {
 
 impl World {
     /// A reply has come from the master.
-    pub fn handle_master_reply(&mut self, request: ClientRequest, run: HexId, write: WriteId) {
+    pub fn accept_reply(&mut self, request: ClientRequest, run: HexId, write: WriteId) {
         let host = request.host;
         let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
         if self.config.sync_replicas == 0 || sidecar.sync_waits.master == Some(None) {

@@ -18,7 +18,7 @@ pub const REDIS_PORT: u16 = 6379;
 const MAX_PODS: usize = 12;
 
 pub struct Host {
-    pub host_ip: IpAddr,
+    pub ip: IpAddr,
     pub powered: bool,
     /// Whether DNS lists it.
     pub listed: bool,
@@ -76,13 +76,6 @@ pub enum ForeignRedis {
     Rejects,
 }
 
-impl Host {
-    /// Ends a script that runs.
-    pub fn end_script(&mut self, now: Micros) {
-        self.redis.busy_until = self.redis.busy_until.min(now);
-    }
-}
-
 /// The address of a host as the world begins.
 pub fn host_ip(first: u8, number: usize) -> IpAddr {
     IpAddr::V4(Ipv4Addr::new(10, 0, 0, first + number as u8))
@@ -92,7 +85,7 @@ impl World {
     pub fn add_host(&mut self, number: usize) {
         let redis = SimRedis { alive: false, ..SimRedis::boot(0, &mut self.rng) };
         self.hosts.push(Host {
-            host_ip: host_ip(self.config.first_ip, number),
+            ip: host_ip(self.config.first_ip, number),
             powered: true,
             listed: true,
             sidecar: None,
@@ -124,7 +117,7 @@ impl World {
     }
 
     pub fn node_id(&self, host: usize) -> NodeId {
-        NodeId::new(self.hosts[host].host_ip, PEER_PORT)
+        NodeId::new(self.hosts[host].ip, PEER_PORT)
     }
 
     pub fn node_ids(&self) -> Vec<NodeId> {
@@ -132,12 +125,12 @@ impl World {
     }
 
     pub fn redis_addr(&self, host: usize) -> RedisAddr {
-        RedisAddr::new(self.hosts[host].host_ip, REDIS_PORT)
+        RedisAddr::new(self.hosts[host].ip, REDIS_PORT)
     }
 
     /// The powered host that has this address.
     pub fn host_at(&self, ip: IpAddr) -> Option<usize> {
-        self.hosts.iter().position(|host| host.powered && host.host_ip == ip)
+        self.hosts.iter().position(|host| host.powered && host.ip == ip)
     }
 
     /// The hosts that are ours.
@@ -163,7 +156,7 @@ impl World {
     pub fn update_dns(&mut self) {
         let is_own = |host: &&Host| host.listed && host.foreign.is_none() && !host.deleted;
         let listed = self.hosts.iter().filter(is_own);
-        let listed = listed.map(|host| host.host_ip).chain(self.dns_extra.iter().copied());
+        let listed = listed.map(|host| host.ip).chain(self.dns_extra.iter().copied());
         let nodes = listed.map(|ip| NodeId::new(ip, PEER_PORT)).collect();
         self.dns.set_records(self.now, nodes);
     }
@@ -239,7 +232,7 @@ impl World {
     /// The pod comes back as another one: new address, both processes new.
     pub fn move_to(&mut self, host: usize, ip: IpAddr) {
         self.power_off(host);
-        self.hosts[host].host_ip = ip;
+        self.hosts[host].ip = ip;
         self.power_on(host);
         self.log(host, || format!("comes back as {ip}"));
         self.update_dns();
@@ -277,7 +270,7 @@ impl World {
     pub fn add_foreign_redis(&mut self, ip: IpAddr, foreign: ForeignRedis) -> usize {
         let host = self.hosts.len();
         self.add_host(host);
-        self.hosts[host].host_ip = ip;
+        self.hosts[host].ip = ip;
         self.hosts[host].listed = false;
         self.hosts[host].foreign = Some(foreign);
         self.start_redis(host);
@@ -472,12 +465,12 @@ impl World {
             return None;
         }
         self.add_host(host);
-        let taken = |ip| self.hosts[..host].iter().any(|machine| machine.host_ip == ip);
+        let taken = |ip| self.hosts[..host].iter().any(|machine| machine.ip == ip);
         let free = (0..60).map(|n| host_ip(180, n)).find(|ip| !taken(*ip));
-        self.hosts[host].host_ip = free.unwrap_or(self.hosts[host].host_ip);
+        self.hosts[host].ip = free.unwrap_or(self.hosts[host].ip);
         self.net.record_host_fault(self.now, host);
         self.update_dns();
-        let ip = self.hosts[host].host_ip;
+        let ip = self.hosts[host].ip;
         self.log(host, || format!("a new pod, {ip}"));
         Some(host)
     }

@@ -14,7 +14,7 @@ use crate::history::{Dataset, WriteId};
 use crate::network::MAX_HOSTS;
 use crate::redis::{FullSync, ReplicaLink, dataset_bytes};
 use crate::sidecar::ObservedState;
-use crate::world::{MS, Micros, SEC, SimEvent, World, host_name};
+use crate::world::{MS, Micros, ProcessId, SEC, SimEvent, World, host_name};
 
 /// Two hives between which all went well for this long know each other.
 pub const STABLE_PERIOD: Micros = 1_500 * MS;
@@ -67,13 +67,13 @@ pub struct Invariants {
     pub transfers: Vec<SentTransfer>,
     pub newest_leadership: NewestLeadership,
     /// Every hive there ever was: host, life, node, incarnation.
-    identities: Vec<(usize, u32, NodeId, Incarnation)>,
+    pub identities: BTreeMap<ProcessId, (NodeId, Incarnation)>,
     /// Every leadership announced: epoch, host, life, when, run of the master.
-    pub announcements: Vec<(Epoch, usize, u32, Micros, HexId)>,
+    pub announcements: Vec<Announcement>,
     /// Those of them that are not the same leader and master in a later epoch.
     pub leaderships_started: usize,
     /// Every grant sent: host, life, epoch, to whom.
-    votes: Vec<(usize, u32, Epoch, NodeId)>,
+    votes: Vec<SentVote>,
     /// The Redis whose leader stepped down for another one with less data: more holders (5) and more
     /// reach (4.11) count before more bytes.
     pub discardable_runs: [Option<HexId>; MAX_HOSTS],
@@ -93,32 +93,29 @@ impl Invariants {
         !self.violations.is_empty()
     }
 
-    pub fn identity(&self, host: usize, generation: u32) -> Option<(NodeId, Incarnation)> {
-        let found = self
-            .identities
-            .iter()
-            .rev()
-            .find(|identity| (identity.0, identity.1) == (host, generation));
-        found.map(|identity| (identity.2, identity.3))
-    }
-
     /// The grants a host has sent.
     pub fn votes_sent_by(&self, host: usize) -> usize {
-        self.votes.iter().filter(|vote| vote.0 == host).count()
-    }
-
-    pub fn record_identity(
-        &mut self,
-        host: usize,
-        generation: u32,
-        node: NodeId,
-        incarnation: Incarnation,
-    ) {
-        self.identities.push((host, generation, node, incarnation));
+        self.votes.iter().filter(|vote| vote.host == host).count()
     }
 }
 
-/// A person's question.
+#[derive(Clone, Copy, Debug)]
+pub struct Announcement {
+    pub epoch: Epoch,
+    host: usize,
+    generation: u32,
+    at: Micros,
+    pub run_id: HexId,
+}
+
+#[derive(Debug)]
+struct SentVote {
+    host: usize,
+    generation: u32,
+    epoch: Epoch,
+    candidate: NodeId,
+}
+
 #[derive(Debug)]
 pub struct TrackedAdminRequest {
     pub host: usize,
@@ -154,7 +151,7 @@ pub struct NewestLeadership {
 pub struct SessionTracker {
     master: Option<RunId>,
     /// Sessions whose last reply came later, in the hive's own time, are cut.
-    alive_before: u64,
+    moved_before: u64,
     /// When a write was acknowledged to a session, and which.
     acked: Vec<(u64, WriteId)>,
     /// What the last change of master left.
@@ -165,7 +162,7 @@ impl Default for SessionTracker {
     fn default() -> SessionTracker {
         SessionTracker {
             master: None,
-            alive_before: u64::MAX,
+            moved_before: u64::MAX,
             acked: Vec::new(),
             move_policy: MovePolicy::None,
         }
@@ -244,18 +241,24 @@ impl World {
     pub fn check_announcement(&mut self, host: usize, generation: u32, epoch: Epoch, run: HexId) {
         let now = self.now;
         let other = self.invariants.announcements.iter().rev().find(|entry| {
-            let same = (entry.1, entry.2) == (host, generation);
-            let was_known =
-                !same && self.net.is_stable(now, entry.1, host, (now - entry.3) + STABLE_PERIOD);
-            entry.0 == epoch && (was_known || (same && entry.4 != run))
+            let same = (entry.host, entry.generation) == (host, generation);
+            let was_known = !same
+                && self.net.is_stable(now, entry.host, host, (now - entry.at) + STABLE_PERIOD);
+            entry.epoch == epoch && (was_known || (same && entry.run_id != run))
         });
         if let Some(other) = other.copied() {
-            let host_name = host_name(other.1);
+            let host_name = host_name(other.host);
             self.record_violation("INV-21", host, || {
                 format!("epoch {epoch} was already led by {host_name}")
             });
         }
-        self.invariants.announcements.push((epoch, host, generation, now, run));
+        self.invariants.announcements.push(Announcement {
+            epoch,
+            host,
+            generation,
+            at: now,
+            run_id: run,
+        });
     }
 
     /// INV-22: the highest epoch a hive says it has seen never falls.
@@ -263,7 +266,7 @@ impl World {
         let Some(epoch) = frame.heartbeat().map(|heartbeat| heartbeat.epoch) else { return };
         let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
         let before = std::mem::replace(&mut sidecar.heartbeat_epoch, epoch);
-        sidecar.heartbeat_number = frame.seq;
+        sidecar.heartbeat_seq = frame.seq;
         if epoch < before {
             self.record_violation("INV-22", host, || format!("epoch {before} -> {epoch}"));
         }
@@ -277,17 +280,14 @@ impl World {
             return;
         };
         let epoch = vote.epoch;
-        let own_votes = self
-            .invariants
-            .votes
-            .iter()
-            .rev()
-            .filter(|entry| (entry.0, entry.1) == (host, generation));
-        let twice = own_votes.clone().any(|entry| entry.2 == epoch && entry.3 != to);
+        let twice = self.invariants.votes.iter().any(|sent| {
+            (sent.host, sent.generation, sent.epoch) == (host, generation, epoch)
+                && sent.candidate != to
+        });
         if twice {
             self.record_violation("INV-36", host, || format!("epoch {epoch} granted twice"));
         }
-        self.invariants.votes.push((host, generation, epoch, to));
+        self.invariants.votes.push(SentVote { host, generation, epoch, candidate: to });
     }
 
     /// Notes an order to lead, and counts claims.
@@ -449,7 +449,8 @@ impl World {
         let addr = self.redis_addr(host);
         // An order is void once somebody leads in its epoch or a later one.
         let announced = &self.invariants.announcements;
-        let open = |transfer: &SentTransfer| announced.iter().all(|entry| entry.0 < transfer.epoch);
+        let open =
+            |transfer: &SentTransfer| announced.iter().all(|entry| entry.epoch < transfer.epoch);
         let recent = |transfer: &&SentTransfer| {
             transfer.to == host && self.now - transfer.sent_at < TRANSFER_WINDOW && open(transfer)
         };
@@ -460,8 +461,8 @@ impl World {
             return at(run).filter(|old| *old != host);
         }
         // A regent that makes its own Redis the master: the other one was made its replica first.
-        let announcement = announced.last().filter(|entry| entry.1 == host)?;
-        let old = at(announcement.4).filter(|old| *old != host)?;
+        let announcement = announced.last().filter(|entry| entry.host == host)?;
+        let old = at(announcement.run_id).filter(|old| *old != host)?;
         let redis = &self.hosts[old].redis;
         let demoted = [Some(addr), Some(RedisAddr::DETACHED)].contains(&redis.upstream);
         (redis.alive && demoted).then_some(old)
@@ -673,8 +674,8 @@ impl World {
             let announced = self.invariants.announcements.iter();
             let at = announced
                 .rev()
-                .find(|entry| entry.0 == epoch && entry.4 == run)
-                .map(|entry| entry.3);
+                .find(|entry| entry.epoch == epoch && entry.run_id == run)
+                .map(|entry| entry.at);
             let newer = at.filter(|at| *at > self.invariants.newest_leadership.announced_at);
             if let Some(at) = newer {
                 self.invariants.newest_leadership =
@@ -707,20 +708,16 @@ impl World {
     }
 
     pub fn check_two_masters(&mut self) {
-        let masters = |world: &World| {
-            let mut routes: Vec<(usize, HexId)> = Vec::new();
-            for (host, machine) in world.hosts.iter().enumerate() {
-                let Some(sidecar) = machine.sidecar.as_ref().filter(|sidecar| !sidecar.frozen)
-                else {
-                    continue;
-                };
-                if let Route::Forward { run_id, .. } = sidecar.route {
-                    routes.push((host, run_id));
-                }
+        let mut routes: Vec<(usize, HexId)> = Vec::new();
+        for (host, machine) in self.hosts.iter().enumerate() {
+            let Some(sidecar) = machine.sidecar.as_ref().filter(|sidecar| !sidecar.frozen) else {
+                continue;
+            };
+            if let Route::Forward { run_id, .. } = sidecar.route {
+                routes.push((host, run_id));
             }
-            routes
-        };
-        let routes = masters(self);
+        }
+
         let split_brain = routes.iter().any(|(a, run)| {
             routes.iter().any(|(b, other)| a < b && run != other && self.fully_connected(*a, *b))
         });
@@ -812,11 +809,11 @@ impl World {
             MovePolicy::Failover { replied_before: before }
             | MovePolicy::Switchover { replied_before: before } => before.0,
         };
-        sessions.alive_before = sessions.alive_before.min(before);
-        let (run_id, alive) = (route.run_id(), sessions.alive_before);
+        sessions.moved_before = sessions.moved_before.min(before);
+        let (run_id, alive) = (route.run_id(), sessions.moved_before);
         sessions.acked.retain(|(at, _)| *at < alive);
         let Some(run_id) = run_id else { return };
-        sessions.alive_before = u64::MAX;
+        sessions.moved_before = u64::MAX;
         if sessions.master.replace(run_id) == Some(run_id) {
             return;
         }

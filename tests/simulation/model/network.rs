@@ -25,17 +25,11 @@ const LINK_TIMEOUT: Micros = 3 * SEC;
 /// A link that was silent for this long is doubted: the address is dialled beside it.
 const REDIAL_AFTER: Micros = 1_200 * MS;
 
-/// What a dial finds where the kernel accepts and the hive behind it sleeps.
-const FROZEN_DIAL_RESULT: DialResult = DialResult::Foreign;
-
-/// Marks a dial round that is not the regular one.
-pub const EXTRA_DIAL_ROUND: u32 = 1 << 31;
-
-/// The two kinds of traffic a fault can hit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Port {
+pub enum Ports {
     Peer,
     Redis,
+    Both,
 }
 
 /// What happens to a packet from one host to another.
@@ -97,17 +91,12 @@ impl Network {
         }
     }
 
-    pub fn path(&self, from: usize, to: usize, port: Port) -> PathState {
-        match port {
-            _ if from == to => PathState::Open,
-            Port::Peer => self.peer[from][to],
-            Port::Redis => self.redis[from][to],
-        }
+    pub fn peer_path(&self, from: usize, to: usize) -> PathState {
+        if from == to { PathState::Open } else { self.peer[from][to] }
     }
 
-    /// Whether a connection can be used: both directions carry.
-    pub fn is_open(&self, a: usize, b: usize, port: Port) -> bool {
-        self.path(a, b, port) == PathState::Open && self.path(b, a, port) == PathState::Open
+    pub fn can_reach_peer(&self, a: usize, b: usize) -> bool {
+        self.peer_path(a, b) == PathState::Open && self.peer_path(b, a) == PathState::Open
     }
 
     /// What a connection from a client's host to the Redis of another host meets.
@@ -134,14 +123,26 @@ impl Network {
         self.record_fault(now, client, server);
     }
 
-    /// Sets one direction of one kind of traffic.
-    pub fn set_path(&mut self, now: Micros, from: usize, to: usize, port: Port, path: PathState) {
-        let table = match port {
-            Port::Peer => &mut self.peer,
-            Port::Redis => &mut self.redis,
-        };
-        table[from][to] = path;
+    pub fn set_path(&mut self, now: Micros, from: usize, to: usize, ports: Ports, path: PathState) {
+        if ports != Ports::Redis {
+            self.peer[from][to] = path;
+        }
+        if ports != Ports::Peer {
+            self.redis[from][to] = path;
+        }
         self.record_fault(now, from, to);
+    }
+
+    pub fn open_all_paths(&mut self, now: Micros) {
+        for from in 0..MAX_HOSTS {
+            for to in (0..MAX_HOSTS).filter(|to| *to != from) {
+                let paths = [&mut self.peer, &mut self.redis, &mut self.redis_firewall]
+                    .map(|table| std::mem::take(&mut table[from][to]));
+                if paths != [PathState::Open; 3] {
+                    self.record_fault(now, from, to);
+                }
+            }
+        }
     }
 
     /// Notes that something went wrong between two hosts.
@@ -158,7 +159,7 @@ impl Network {
     /// Whether all went well between two hosts for this long.
     pub fn is_stable(&self, now: Micros, a: usize, b: usize, duration: Micros) -> bool {
         now - self.last_fault_at[a][b].min(now) >= duration
-            && self.is_open(a, b, Port::Peer)
+            && self.can_reach_peer(a, b)
             && self.can_reach_redis(a, b)
             && self.can_reach_redis(b, a)
     }
@@ -203,32 +204,24 @@ fn link_index(a: usize, b: usize) -> usize {
 }
 
 impl World {
-    /// Sets one direction between two hosts.
-    pub fn set_path(&mut self, from: usize, to: usize, peer: bool, redis: bool, path: PathState) {
-        if peer {
-            self.net.set_path(self.now, from, to, Port::Peer, path);
-        }
-        if redis {
-            self.net.set_path(self.now, from, to, Port::Redis, path);
-        }
+    pub fn set_path(&mut self, from: usize, to: usize, ports: Ports, path: PathState) {
+        self.net.set_path(self.now, from, to, ports, path);
         self.reset_refused_links();
     }
 
     /// Traffic between two hosts is dropped, both ways.
-    pub fn partition(&mut self, a: usize, b: usize, peer: bool, redis: bool) {
-        self.set_path(a, b, peer, redis, PathState::Dropped);
-        self.set_path(b, a, peer, redis, PathState::Dropped);
+    pub fn partition(&mut self, a: usize, b: usize, ports: Ports) {
+        self.set_path(a, b, ports, PathState::Dropped);
+        self.set_path(b, a, ports, PathState::Dropped);
     }
 
     pub fn partition_groups(&mut self, one: &[usize], other: &[usize]) {
-        one.iter().for_each(|a| other.iter().for_each(|b| self.partition(*a, *b, true, true)));
+        one.iter().for_each(|a| other.iter().for_each(|b| self.partition(*a, *b, Ports::Both)));
     }
 
     /// One host is parted from all others.
-    pub fn isolate(&mut self, host: usize, peer: bool, redis: bool) {
-        (0..self.hosts.len())
-            .filter(|b| *b != host)
-            .for_each(|b| self.partition(host, b, peer, redis));
+    pub fn isolate(&mut self, host: usize, ports: Ports) {
+        (0..self.hosts.len()).filter(|b| *b != host).for_each(|b| self.partition(host, b, ports));
     }
 
     /// What one host finds at the Redis port of another one.
@@ -239,18 +232,7 @@ impl World {
 
     /// All paths are open again.
     pub fn heal_network(&mut self) {
-        for a in 0..self.hosts.len() {
-            for b in 0..self.hosts.len() {
-                for port in [Port::Peer, Port::Redis] {
-                    if self.net.path(a, b, port) != PathState::Open {
-                        self.net.set_path(self.now, a, b, port, PathState::Open);
-                    }
-                }
-                if !self.net.can_reach_redis(a, b) {
-                    self.net.set_firewall(self.now, a, b, PathState::Open);
-                }
-            }
-        }
+        self.net.open_all_paths(self.now);
         self.log(0, || "---- all paths open ----".into());
         self.reset_links_of_dead_sidecars();
     }
@@ -260,22 +242,17 @@ impl World {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct PeerLink {
     /// The lives of the lower and the higher host's hive.
-    pub generations: (u32, u32),
+    generations: [u32; 2],
     /// When the lower and the higher host last received over it.
-    pub received_at: (Micros, Micros),
+    received_at: [Micros; 2],
     /// Whether the lower and the higher host reported its own dial.
-    pub dialled: (bool, bool),
+    dialled: [bool; 2],
     /// When the newest frame to the lower and to the higher host arrives: none overtakes it.
-    pub last_arrival: (Micros, Micros),
+    last_arrival: [Micros; 2],
 }
 
-/// When this side heard the other one last, and whether it dialled.
-fn own_link_state(link: &PeerLink, low: bool) -> (Micros, bool) {
-    if low { (link.received_at.0, link.dialled.0) } else { (link.received_at.1, link.dialled.1) }
-}
-
-fn own_and_peer(generations: (u32, u32), low: bool) -> (u32, u32) {
-    if low { generations } else { (generations.1, generations.0) }
+fn side(host: usize, other: usize) -> usize {
+    usize::from(host > other)
 }
 
 /// A frame on its way, as all its receivers read it.
@@ -331,11 +308,10 @@ impl World {
 
     pub fn transmit(&mut self, from: usize, to: usize, shared: &SharedFrame) {
         let Some(link) = self.net.link(from, to) else { return };
-        if self.net.path(from, to, Port::Peer) != PathState::Open || !self.hosts[to].powered {
+        if self.net.peer_path(from, to) != PathState::Open || !self.hosts[to].powered {
             return;
         }
-        let generations =
-            if from < to { link.generations } else { (link.generations.1, link.generations.0) };
+        let generations = link.generations;
         let copies = self.net.deliveries(&mut self.rng);
         if copies[0].is_none() {
             self.net.record_fault(self.now, from, to);
@@ -343,8 +319,7 @@ impl World {
         for delay in copies.into_iter().flatten() {
             let mut at = self.now + delay;
             if let Some(link) = self.net.link_mut(from, to) {
-                let last =
-                    if from < to { &mut link.last_arrival.1 } else { &mut link.last_arrival.0 };
+                let last = &mut link.last_arrival[side(to, from)];
                 at = at.max(*last);
                 *last = at;
             }
@@ -359,7 +334,7 @@ impl World {
     pub fn delay_frames(&mut self, from: usize, to: usize, duration: Micros) {
         let until = self.now + duration;
         if let Some(link) = self.net.link_mut(from, to) {
-            *(if from < to { &mut link.last_arrival.1 } else { &mut link.last_arrival.0 }) = until;
+            link.last_arrival[side(to, from)] = until;
         }
     }
 
@@ -367,36 +342,33 @@ impl World {
         &mut self,
         from: usize,
         to: usize,
-        generations: (u32, u32),
+        generations: [u32; 2],
         shared: &SharedFrame,
     ) {
         let now = self.now;
-        if self.net.path(from, to, Port::Peer) != PathState::Open {
+        if self.net.peer_path(from, to) != PathState::Open {
             return;
         }
         let Some(link) = self.net.link_mut(from, to) else { return };
-        let link_generations =
-            if from < to { link.generations } else { (link.generations.1, link.generations.0) };
-        if link_generations != generations {
+        if link.generations != generations {
             return;
         }
-        if from < to {
-            link.received_at.1 = now
-        } else {
-            link.received_at.0 = now
-        }
-        self.deliver(to, generations.1, Input::Frame(Box::new(Frame::clone(shared))));
+        let receiver = side(to, from);
+        link.received_at[receiver] = now;
+        self.deliver(to, generations[receiver], Input::Frame(Box::new(Frame::clone(shared))));
     }
 
     /// Every wanted address that is not linked by an own dial is dialled; dead links are noticed.
-    pub fn dial_round(&mut self, host: usize, tagged_generation: u32) {
-        let generation = tagged_generation & !EXTRA_DIAL_ROUND;
+    pub fn dial_round(&mut self, host: usize, generation: u32, repeat: bool) {
         if self.sidecar(host, generation).is_none() {
             return;
         }
-        if tagged_generation & EXTRA_DIAL_ROUND == 0 {
+        if repeat {
             let jitter = self.rng.between(0, 20 * MS);
-            self.schedule_in(DIAL_INTERVAL + jitter, SimEvent::DialRound { host, generation });
+            self.schedule_in(
+                DIAL_INTERVAL + jitter,
+                SimEvent::DialRound { host, generation, repeat },
+            );
         }
         if self.running_sidecar(host).frozen {
             return;
@@ -418,58 +390,64 @@ impl World {
             return false;
         }
         let Some(link) = self.net.link(host, other) else { return true };
-        let (received_at, dialled) = own_link_state(&link, host < other);
-        !dialled || self.now - received_at > REDIAL_AFTER
+        let own = side(host, other);
+        !link.dialled[own] || self.now - link.received_at[own] > REDIAL_AFTER
     }
 
-    pub fn finish_dial(&mut self, host: usize, generation: u32, ip: IpAddr, silent: bool) {
+    pub fn finish_dial(&mut self, host: usize, generation: u32, ip: IpAddr, timed_out: bool) {
         if self.sidecar(host, generation).is_none_or(|sidecar| sidecar.frozen) {
             return;
         }
-        let addr = NodeId::new(ip, PEER_PORT);
-        if silent {
-            return self.deliver_dial_result(host, generation, addr, DialResult::Silent);
+        let result = if timed_out { Some(DialResult::Silent) } else { self.dial(host, ip) };
+        match result {
+            Some(result) => {
+                let addr = NodeId::new(ip, PEER_PORT);
+                self.deliver(host, generation, Input::DialResult { addr, result });
+            }
+            None => {
+                let timeout = SimEvent::DialDone { host, generation, addr: ip, timed_out: true };
+                self.schedule_in(DIAL_TIMEOUT, timeout);
+            }
         }
-        let wait = SimEvent::DialDone { host, generation, addr: ip, timed_out: true };
-        let Some(other) = self.host_at(ip) else { return self.schedule_in(DIAL_TIMEOUT, wait) };
+    }
+
+    fn dial(&mut self, host: usize, ip: IpAddr) -> Option<DialResult> {
+        let other = self.host_at(ip)?;
         if other == host {
-            return self.deliver_dial_result(host, generation, addr, DialResult::Myself);
+            return Some(DialResult::Myself);
         }
-        if self.net.path(host, other, Port::Peer) == PathState::Refused {
-            return self.deliver_dial_result(host, generation, addr, DialResult::Refused);
+        if self.net.peer_path(host, other) == PathState::Refused {
+            return Some(DialResult::Refused);
         }
-        if !self.net.is_open(host, other, Port::Peer) {
-            return self.schedule_in(DIAL_TIMEOUT, wait);
+        if !self.net.can_reach_peer(host, other) {
+            return None;
         }
-        let outcome = match self.hosts[other].sidecar.as_ref() {
-            None => DialResult::Refused,
-            Some(sidecar) if sidecar.frozen => FROZEN_DIAL_RESULT,
-            Some(_) if self.hosts[host].other_hive_name != self.hosts[other].other_hive_name => {
-                DialResult::Foreign
-            }
-            Some(sidecar) => {
-                DialResult::Node { node: sidecar.me, incarnation: sidecar.incarnation }
-            }
-        };
-        if matches!(outcome, DialResult::Node { .. }) {
-            self.connect(host, other);
+        let Some(sidecar) = &self.hosts[other].sidecar else { return Some(DialResult::Refused) };
+        // The kernel of a frozen sidecar accepts the connection, but no handshake follows.
+        if sidecar.frozen || self.hosts[host].other_hive_name != self.hosts[other].other_hive_name {
+            return Some(DialResult::Foreign);
         }
-        self.deliver_dial_result(host, generation, addr, outcome);
+        let result = DialResult::Node { node: sidecar.me, incarnation: sidecar.incarnation };
+        self.connect(host, other);
+        Some(result)
     }
 
     /// A link between two running hives, dialled by the first one.
     pub fn connect(&mut self, host: usize, other: usize) {
         let (low, high) = (host.min(other), host.max(other));
-        let generations =
-            (self.running_sidecar(low).generation, self.running_sidecar(high).generation);
+        let generations = [low, high].map(|end| self.running_sidecar(end).generation);
         let now = self.now;
         let link = self.net.link_mut(host, other);
         if link.is_none_or(|link| link.generations != generations) {
-            let (received_at, dialled, last) = ((now, now), (false, false), (now, now));
-            *link = Some(PeerLink { generations, received_at, dialled, last_arrival: last });
+            *link = Some(PeerLink {
+                generations,
+                received_at: [now; 2],
+                dialled: [false; 2],
+                last_arrival: [now; 2],
+            });
         }
         if let Some(link) = link {
-            if host == low { link.dialled.0 = true } else { link.dialled.1 = true }
+            link.dialled[side(host, other)] = true;
         }
     }
 
@@ -477,11 +455,12 @@ impl World {
         for other in 0..self.hosts.len() {
             let Some(link) = self.net.link(host, other) else { continue };
             // A link that carries one way only is kept: frames still come out of it.
-            let received_at = link.received_at.0.max(link.received_at.1);
-            let (own, peer) = own_and_peer(link.generations, host < other);
+            let received_at = link.received_at[0].max(link.received_at[1]);
+            let (own, peer) =
+                (link.generations[side(host, other)], link.generations[side(other, host)]);
             let current = self.hosts[other].sidecar.as_ref().map(|sidecar| sidecar.generation);
             let dead = current != Some(peer) && self.hosts[other].powered;
-            let reset = dead && self.net.is_open(host, other, Port::Peer);
+            let reset = dead && self.net.can_reach_peer(host, other);
             if own != generation || reset || self.now - received_at > LINK_TIMEOUT {
                 self.drop_link(host, other);
             }
@@ -493,16 +472,13 @@ impl World {
         for low in 0..self.hosts.len() {
             for high in low + 1..self.hosts.len() {
                 let Some(link) = self.net.link(low, high) else { continue };
-                let generations =
-                    [low, high].map(|at| self.hosts[at].sidecar.as_ref().map(|h| h.generation));
-                let dead = [
-                    generations[0] != Some(link.generations.0),
-                    generations[1] != Some(link.generations.1),
-                ];
+                let generations = [low, high]
+                    .map(|at| self.hosts[at].sidecar.as_ref().map(|sidecar| sidecar.generation));
+                let dead = generations != link.generations.map(Some);
                 let reachable = self.hosts[low].powered
                     && self.hosts[high].powered
-                    && self.net.is_open(low, high, Port::Peer);
-                if (dead[0] || dead[1]) && reachable {
+                    && self.net.can_reach_peer(low, high);
+                if dead && reachable {
                     self.drop_link(low, high);
                 }
             }
@@ -513,8 +489,8 @@ impl World {
     pub fn reset_refused_links(&mut self) {
         for low in 0..self.hosts.len() {
             for high in low + 1..self.hosts.len() {
-                let refused = self.net.path(low, high, Port::Peer) == PathState::Refused
-                    || self.net.path(high, low, Port::Peer) == PathState::Refused;
+                let refused = self.net.peer_path(low, high) == PathState::Refused
+                    || self.net.peer_path(high, low) == PathState::Refused;
                 if refused && self.net.link(low, high).is_some() {
                     self.drop_link(low, high);
                 }
@@ -527,22 +503,17 @@ impl World {
         let (low, high) = (a.min(b), a.max(b));
         let Some(link) = self.net.link_mut(a, b).take() else { return };
         self.net.record_fault(self.now, a, b);
-        self.link_down(low, link.generations.0, high, link.generations.1);
-        self.link_down(high, link.generations.1, low, link.generations.0);
+        self.link_down(low, link.generations[0], high, link.generations[1]);
+        self.link_down(high, link.generations[1], low, link.generations[0]);
     }
 
     pub fn link_down(&mut self, host: usize, generation: u32, other: usize, other_generation: u32) {
         if self.sidecar(host, generation).is_none() {
             return;
         }
-        let Some((node, incarnation)) = self.invariants.identity(other, other_generation) else {
-            return;
-        };
+        let (node, incarnation) = self.invariants.identities[&(other, other_generation)];
         self.schedule_input(400, host, generation, Input::LinkDown { node, incarnation });
-        self.schedule_in(
-            600,
-            SimEvent::DialRound { host, generation: generation | EXTRA_DIAL_ROUND },
-        );
+        self.schedule_in(600, SimEvent::DialRound { host, generation, repeat: false });
     }
 }
 

@@ -6,7 +6,7 @@ use hive_election::{
 };
 
 use crate::redis::QueuedCommand;
-use crate::world::{MS, Micros, SEC, SimEvent, World};
+use crate::world::{MS, Micros, ProcessId, SEC, SimEvent, World};
 
 /// How long an order over the connection to the watched master may remain unanswered.
 const WATCHED_ORDER_TIMEOUT: Micros = SEC;
@@ -24,14 +24,14 @@ pub struct PendingOrder {
     pub order: RedisOrder,
     pub order_no: u32,
     /// Host and life of the Redis it goes to; `None`: there is no connection.
-    pub process: Option<(usize, u32)>,
+    pub process: Option<ProcessId>,
     /// The copy to be rescued is saved.
     pub saved: bool,
 }
 
 pub struct PendingFence {
     pub to: RedisAddr,
-    pub process: (usize, u32),
+    pub process: ProcessId,
 }
 
 /// Where an order that is out is kept: one for each Redis it may be for.
@@ -60,7 +60,7 @@ impl World {
         let (process, timeout) = match target {
             Target::Local => (Some(own), LOCAL_ORDER_TIMEOUT),
             Target::Watched => {
-                (sidecar.watch.as_ref().and_then(|w| w.process), WATCHED_ORDER_TIMEOUT)
+                (sidecar.watch.as_ref().and_then(|watch| watch.process), WATCHED_ORDER_TIMEOUT)
             }
         };
         let slot = order_slot(target);
@@ -195,7 +195,7 @@ impl World {
             self.hosts[server]
                 .redis
                 .queued
-                .retain(|w| *w != QueuedCommand::Order { host, generation, order_no });
+                .retain(|queued| *queued != QueuedCommand::Order { host, generation, order_no });
             self.finish_order(host, generation, order_no, id, Err(OrderError::Silent));
         }
     }
@@ -249,7 +249,7 @@ impl World {
     }
 
     /// `CONFIG SET min-replicas-to-write`, repeated until the run it is meant for has taken it.
-    pub fn apply_min_replicas(&mut self, host: usize, generation: u32) {
+    pub fn apply_settings(&mut self, host: usize, generation: u32) {
         let Some(sidecar) = self.sidecar(host, generation).filter(|sidecar| !sidecar.frozen) else {
             return;
         };
@@ -337,12 +337,12 @@ impl World {
                 QueuedCommand::Fence { host, generation, order_no } => {
                     self.handle_fence(host, generation, order_no)
                 }
-                QueuedCommand::Write(request) => {
+                QueuedCommand::Request(request) => {
                     let route_no = self
                         .sidecar(request.host, request.generation)
                         .map(|sidecar| sidecar.route_no);
                     if route_no == Some(request.route_no) {
-                        self.execute_write(request, server);
+                        self.execute_request(request, server);
                     }
                 }
             }
@@ -365,7 +365,7 @@ impl World {
             RedisOrder::ResumeWrites => self.resume_writes(server),
             RedisOrder::Detach | RedisOrder::Rescue => self.detach(server),
             RedisOrder::Follow(to) => self.follow(server, to),
-            RedisOrder::Promote { was_empty: first } => self.promote(server, first),
+            RedisOrder::Promote { was_empty } => self.promote(server, was_empty),
         }
         if self.hosts[server].redis.paused_to_save
             && !matches!(order, RedisOrder::PauseWrites { .. })
@@ -412,13 +412,13 @@ impl World {
         }
     }
 
-    pub fn promote(&mut self, server: usize, first: bool) {
+    pub fn promote(&mut self, server: usize, was_empty: bool) {
         if self.hosts[server].redis.data.is_empty() {
             self.hosts[server].redis.data = self.history.new_lineage();
         }
         let redis = &mut self.hosts[server].redis;
         let (changed, generation) = (redis.promote(&mut self.rng), redis.generation);
-        if first {
+        if was_empty {
             redis.open_backlog(&mut self.rng);
         }
         if changed {

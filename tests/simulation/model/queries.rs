@@ -4,13 +4,16 @@ use hive_election::{AdminResult, Epoch, HexId, NodeRole, Route, SyncStatus};
 
 use crate::history::Dataset;
 use crate::hosts::Host;
-use crate::invariants::Invariants;
 use crate::redis::{PsyncReply, ReplicaLink};
 use crate::world::{World, host_name};
 
 impl World {
     pub fn role(&self, host: usize) -> Option<NodeRole> {
         self.hosts[host].sidecar.as_ref().map(|sidecar| sidecar.observed.role)
+    }
+
+    pub fn leads(&self, host: usize) -> bool {
+        self.role(host) == Some(NodeRole::Leader)
     }
 
     pub fn is_master(&self, host: usize) -> bool {
@@ -70,7 +73,7 @@ impl World {
 impl World {
     pub fn leader_count(&self) -> usize {
         let all = 0..self.hosts.len();
-        all.filter(|host| self.role(*host) == Some(NodeRole::Leader)).count()
+        all.filter(|host| self.leads(*host)).count()
     }
 
     /// The leader all running hives agree on, with every route at its master and every Redis attached.
@@ -177,8 +180,7 @@ impl World {
     }
 
     pub fn highest_epoch(&self) -> Epoch {
-        let Invariants { announcements: announced, .. } = &self.invariants;
-        announced.iter().map(|entry| entry.0).max().unwrap_or_default()
+        self.invariants.announcements.iter().map(|entry| entry.epoch).max().unwrap_or_default()
     }
 
     /// How often a hive began to lead, or to lead another master. One that goes on in a new epoch did not.
@@ -188,7 +190,8 @@ impl World {
 
     /// The runs that were ever announced as masters.
     pub fn masters_announced(&self) -> usize {
-        let mut runs: Vec<_> = self.invariants.announcements.iter().map(|entry| entry.4).collect();
+        let mut runs: Vec<_> =
+            self.invariants.announcements.iter().map(|entry| entry.run_id).collect();
         runs.sort_unstable();
         runs.dedup();
         runs.len()

@@ -10,7 +10,7 @@ use crate::clients::ClientRequest;
 use crate::history::Dataset;
 use crate::hosts::{ForeignRedis, Host};
 use crate::rng::Rng;
-use crate::world::{MS, Micros, SEC, SimEvent, World, host_name};
+use crate::world::{MS, Micros, ProcessId, SEC, SimEvent, World, host_name};
 
 /// Bytes of the stream a backlog keeps.
 pub const BACKLOG_BYTES: u64 = 1 << 20;
@@ -76,15 +76,24 @@ pub enum ReplicaLink {
     /// The stream flows from this process.
     Up {
         /// Host and life of the master.
-        from: (usize, u32),
+        from: ProcessId,
     },
 }
 
-/// A full resync under way.
+impl ReplicaLink {
+    fn source(self) -> Option<ProcessId> {
+        match self {
+            ReplicaLink::Up { from } => Some(from),
+            ReplicaLink::Transfer(sync) => Some(sync.from),
+            ReplicaLink::Loading(_) | ReplicaLink::Down => None,
+        }
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct FullSync {
     /// Host and life of the master.
-    pub from: (usize, u32),
+    pub from: ProcessId,
     pub replid: HexId,
     pub offset: u64,
     pub data: Dataset,
@@ -101,7 +110,7 @@ pub enum QueuedCommand {
     /// A standing fence.
     Fence { host: usize, generation: u32, order_no: u32 },
     /// A client's write.
-    Write(ClientRequest),
+    Request(ClientRequest),
 }
 
 /// How a `PSYNC` is answered.
@@ -279,7 +288,7 @@ impl SimRedis {
     }
 
     /// `+CONTINUE`: takes over the master's id. Returns whether it changed: then its own replicas are cut off.
-    pub fn continue_from(&mut self, from: (usize, u32), replid: HexId) -> bool {
+    pub fn continue_from(&mut self, from: ProcessId, replid: HexId) -> bool {
         let changed = self.replid != replid;
         if changed {
             self.replid2 = self.replid;
@@ -516,11 +525,7 @@ impl World {
     pub fn disconnect_replicas(&mut self, master: usize, generation: u32) {
         for host in 0..self.hosts.len() {
             let redis = &self.hosts[host].redis;
-            let from = match redis.link {
-                ReplicaLink::Up { from } => from,
-                ReplicaLink::Transfer(sync) => sync.from,
-                ReplicaLink::Loading(_) | ReplicaLink::Down => continue,
-            };
+            let Some(from) = redis.link.source() else { continue };
             if !redis.alive || from != (master, generation) {
                 continue;
             }
@@ -538,11 +543,7 @@ impl World {
     pub fn notify_replicas_of_crash(&mut self, master: usize, master_generation: u32) {
         for host in 0..self.hosts.len() {
             let redis = &self.hosts[host].redis;
-            let from = match redis.link {
-                ReplicaLink::Up { from } => from,
-                ReplicaLink::Transfer(sync) => sync.from,
-                ReplicaLink::Loading(_) | ReplicaLink::Down => continue,
-            };
+            let Some(from) = redis.link.source() else { continue };
             if redis.alive
                 && from == (master, master_generation)
                 && self.net.can_reach_redis(host, master)

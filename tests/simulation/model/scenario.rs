@@ -17,6 +17,8 @@ pub const D: usize = 3;
 
 pub const E: usize = 4;
 
+pub const LOADER_ADDR: RedisAddr = RedisAddr { ip: RedisAddr::LOADER_IP, port: REDIS_PORT };
+
 /// Timings each execution is tried with.
 const SEEDS_PER_SCENARIO: u64 = 12;
 
@@ -24,40 +26,32 @@ const SEEDS_PER_SCENARIO: u64 = 12;
 pub fn run_scenario(hosts: usize, configure: fn(&mut SimConfig), body: fn(&mut World)) {
     let only: Option<u64> = std::env::var("HIVE_SIM_SEED").ok().and_then(|s| s.parse().ok());
     for seed in only.map_or(0..SEEDS_PER_SCENARIO, |seed| seed..seed + 1) {
-        if let Err(reason) = try_scenario(seed, false, hosts, configure, body) {
-            let logged = try_scenario(seed, true, hosts, configure, body);
+        let mut config = SimConfig::new(seed);
+        configure(&mut config);
+        if let Err(reason) = try_scenario(config.clone(), hosts, body) {
+            let logged = try_scenario(SimConfig { logging: true, ..config }, hosts, body);
             let log = logged.err().unwrap_or_default();
-            panic!("timing {seed} (HIVE_SIM_SEED={seed} replays it): {reason}\n{log}");
+            panic!("seed {seed} (HIVE_SIM_SEED={seed} replays it): {reason}\n{log}");
         }
     }
 }
 
-/// One timing; with the story in the error if it is told.
-pub fn try_scenario(
-    seed: u64,
-    logging: bool,
-    hosts: usize,
-    configure: fn(&mut SimConfig),
-    body: fn(&mut World),
-) -> Result<(), String> {
-    let mut config = SimConfig { logging, ..SimConfig::new(seed) };
-    configure(&mut config);
-    try_scenario_in(World::new(config, hosts), body)
+pub fn try_scenario(config: SimConfig, hosts: usize, body: fn(&mut World)) -> Result<(), String> {
+    let mut world = World::new(config, hosts);
+    let result = catch_panic(|| body(&mut world));
+    let violation = world.invariants.violations.first().cloned();
+    match violation.or(result.err()) {
+        Some(reason) => Err(format!("{}\n{reason}", world.run_log.text())),
+        None => Ok(()),
+    }
 }
 
-/// One timing in a world that was made for it.
-pub fn try_scenario_in(mut world: World, body: fn(&mut World)) -> Result<(), String> {
-    let result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| body(&mut world)));
-    let log = world.run_log.text();
-    match (result, world.invariants.violations.first()) {
-        (_, Some(violation)) => Err(format!("{log}\n{violation}")),
-        (Err(panic), None) => {
-            let text = panic.downcast_ref::<String>().cloned();
-            let text = text.or_else(|| panic.downcast_ref::<&str>().map(|s| s.to_string()));
-            Err(format!("{log}\n{}", text.unwrap_or_default()))
-        }
-        (Ok(()), None) => Ok(()),
-    }
+pub fn catch_panic<T>(run: impl FnOnce() -> T) -> Result<T, String> {
+    std::panic::catch_unwind(std::panic::AssertUnwindSafe(run)).map_err(|panic| {
+        let text = panic.downcast_ref::<String>().cloned();
+        let text = text.or_else(|| panic.downcast_ref::<&str>().map(|text| text.to_string()));
+        text.unwrap_or_else(|| "a panic".into())
+    })
 }
 
 /// Nothing to tune.
@@ -97,7 +91,7 @@ impl World {
     /// All start at once, and writes are confirmed.
     pub fn start_sync_hive(&mut self) {
         (0..self.hosts.len()).for_each(|host| self.start_node(host));
-        self.expect(30 * SEC, "all follow", |w| w.agreed_leader().is_some() && w.copies_equal());
+        self.expect(30 * SEC, "all follow", World::copies_equal);
         self.expect(10 * SEC, "writes are confirmed", |w| {
             (0..w.hosts.len()).all(|host| w.sync_seen_by(host).in_force)
         });
@@ -105,10 +99,10 @@ impl World {
     }
 
     /// A sidecar sends a file with so many keys. Returns its host and its content.
-    pub fn add_file_source(&mut self, keys: usize) -> (usize, Dataset) {
+    pub fn add_loader(&mut self, keys: usize) -> (usize, Dataset) {
         let at = self.hosts.len();
         self.add_host(at);
-        (self.hosts[at].host_ip, self.hosts[at].listed) = (FILE_SOURCE.ip, false);
+        (self.hosts[at].ip, self.hosts[at].listed) = (LOADER_ADDR.ip, false);
         self.start_redis(at);
         let mut data = self.history.new_lineage();
         (0..keys).for_each(|_| _ = self.history.write(&mut data));
@@ -157,7 +151,7 @@ impl World {
         let frame = Frame {
             node: sidecar.me,
             incarnation: sidecar.incarnation,
-            seq: sidecar.heartbeat_number + 1,
+            seq: sidecar.heartbeat_seq + 1,
             message: Message::TransferLeadership(transfer),
         };
         let generation = self.running_sidecar(to).generation;
@@ -215,38 +209,29 @@ impl World {
         );
     }
 
-    /// All agree, all copies are equal, they hold this copy, and every host takes writes.
-    pub fn assert_converges_to(&mut self, timeout: Micros, expected: Dataset) {
+    fn expect_convergence(&mut self, timeout: Micros) -> usize {
         self.stop_writers();
-        self.expect(timeout, "all agree and are equal", |w| {
-            w.agreed_leader().is_some() && w.copies_equal()
-        });
-        let master = self.agreed_master().expect("they agree");
+        self.expect(timeout, "all nodes agree and all copies are equal", World::copies_equal);
+        self.agreed_master().expect("the nodes agree")
+    }
+
+    pub fn assert_converges_to(&mut self, timeout: Micros, expected: Dataset) {
+        let master = self.expect_convergence(timeout);
         let contains = self.history.is_prefix(expected, self.data(master));
         assert!(contains, "the copy that had to win has not: {} is master", host_name(master));
     }
 
     /// As [`World::assert_converges_to`], and no acknowledged write is missing.
     pub fn assert_converges_without_loss(&mut self, timeout: Micros) {
-        self.stop_writers();
-        self.expect(timeout, "all agree and are equal", |w| {
-            w.agreed_leader().is_some() && w.copies_equal()
-        });
-        let master = self.agreed_master().expect("they agree");
+        let master = self.expect_convergence(timeout);
         let lost = self.history.lost(self.data(master));
         assert_eq!(lost, 0, "acknowledged writes were lost");
     }
 
     /// All copies are equal, and have every acknowledged write of their history: the old one or that of the file.
-    pub fn assert_no_loss_in_lineage(&mut self, timeout: u64) {
-        self.stop_writers();
-        self.expect(timeout, "all agree and are equal", |w| {
-            w.agreed_leader().is_some() && w.copies_equal()
-        });
-        let master = self.agreed_master().expect("they agree");
+    pub fn assert_no_loss_in_lineage(&mut self, timeout: Micros) {
+        let master = self.expect_convergence(timeout);
         let lost = self.history.lost_in_lineage(self.data(master));
         assert_eq!(lost, 0, "acknowledged writes were lost");
     }
 }
-
-pub const FILE_SOURCE: RedisAddr = RedisAddr { ip: RedisAddr::LOADER_IP, port: REDIS_PORT };

@@ -8,6 +8,7 @@ use hive_election::Ablation;
 use crate::faults::FaultMix;
 use crate::network::NetworkConditions;
 use crate::rng::Rng;
+use crate::scenario::catch_panic;
 use crate::world::{MS, Micros, SEC, SimConfig, World};
 
 /// From the end of the faults to agreement.
@@ -47,7 +48,7 @@ impl FaultPlan {
     pub fn general() -> FaultPlan {
         FaultPlan {
             hosts: (1, 10),
-            mix: FaultMix::ALL,
+            mix: FaultMix::all(),
             duration: (8 * SEC, 15 * SEC),
             max_fault_interval: 3 * SEC,
             slow_syncs: false,
@@ -65,7 +66,7 @@ impl FaultPlan {
     /// Never two masters: ELECTION 8.
     pub fn quorum() -> FaultPlan {
         FaultPlan {
-            mix: FaultMix::QUORUM,
+            mix: FaultMix::quorum(),
             quorum: true,
             max_fault_interval: 2 * SEC,
             ..FaultPlan::general()
@@ -74,12 +75,12 @@ impl FaultPlan {
 
     /// The same with names that count: ELECTION 8.2.
     pub fn members() -> FaultPlan {
-        FaultPlan { mix: FaultMix::MEMBERS, members: true, ..FaultPlan::quorum() }
+        FaultPlan { mix: FaultMix::members(), members: true, ..FaultPlan::quorum() }
     }
 
     /// Nothing that was acknowledged is lost: ELECTION 8.3.
     pub fn sync() -> FaultPlan {
-        FaultPlan { mix: FaultMix::SYNC, sync: true, ..FaultPlan::members() }
+        FaultPlan { mix: FaultMix::sync(), sync: true, ..FaultPlan::members() }
     }
 
     /// Planned changes under writers.
@@ -87,7 +88,7 @@ impl FaultPlan {
         let duration = (8 * SEC, 20 * SEC);
         FaultPlan {
             hosts: (2, 5),
-            mix: FaultMix::CHANGES,
+            mix: FaultMix::changes(),
             duration,
             lossless: true,
             ..FaultPlan::general()
@@ -98,7 +99,7 @@ impl FaultPlan {
     pub fn pauses() -> FaultPlan {
         FaultPlan {
             hosts: (2, 9),
-            mix: FaultMix::PAUSES,
+            mix: FaultMix::pauses(),
             max_fault_interval: SEC,
             ..FaultPlan::general()
         }
@@ -191,14 +192,10 @@ pub fn sweep(plan: &FaultPlan, first: u64, seeds: u64, stop_on_failure: bool) ->
     total
 }
 
-/// One run; an assertion of the core that fails is a violation like the others.
 pub fn run_catching_panics(plan: &FaultPlan, seed: u64, logging: bool) -> RunOutcome {
-    let run = std::panic::AssertUnwindSafe(|| run_seed(plan, seed, logging));
-    std::panic::catch_unwind(run).unwrap_or_else(|panic| {
-        let text = panic.downcast_ref::<String>().cloned();
-        let text = text.or_else(|| panic.downcast_ref::<&str>().map(|text| text.to_string()));
-        let text = text.unwrap_or_else(|| "a panic".into());
-        RunOutcome { violations: vec![format!("assertion: {text}")], ..RunOutcome::default() }
+    catch_panic(|| run_seed(plan, seed, logging)).unwrap_or_else(|text| RunOutcome {
+        violations: vec![format!("assertion: {text}")],
+        ..RunOutcome::default()
     })
 }
 
@@ -209,7 +206,7 @@ pub fn run_seed(plan: &FaultPlan, seed: u64, logging: bool) -> RunOutcome {
     let end = world.now + rng.between(plan.duration.0, plan.duration.1);
     while world.now < end && !world.invariants.is_violated() {
         let fault = plan.mix.pick(&mut rng);
-        world.inject_fault(plan, fault, &mut rng);
+        world.inject_fault(fault, plan.lossless, &mut rng);
         // Faults come alone or in a burst.
         let pause = if rng.chance(1, 3) {
             rng.between(0, 300 * MS)

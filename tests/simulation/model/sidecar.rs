@@ -5,20 +5,20 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use hive_election::{
-    Action, AdminRequest, Clocks, DialResult, Election, Epoch, Incarnation, Input, Leadership,
-    Master, Member, NodeId, NodeProblems, NodeRole, RedisAddr, RedisOrder, RedisRole, RedisState,
-    Route, RunId, Settings, StoredMetadata, Target, Time, Version,
+    Action, AdminRequest, Clocks, Election, Epoch, Incarnation, Input, Leadership, Master, Member,
+    NodeId, NodeProblems, NodeRole, RedisAddr, RedisOrder, RedisRole, RedisState, Route, RunId,
+    Settings, StoredMetadata, Target, Time, Version,
 };
 
 use crate::clients::{ClientRequest, SyncWaits};
 use crate::history::WriteId;
 use crate::hosts::ForeignRedis;
 use crate::invariants::{SessionTracker, TrackedAdminRequest};
-use crate::network::{EXTRA_DIAL_ROUND, PathState};
+use crate::network::PathState;
 use crate::orders::{PendingFence, PendingOrder, order_slot};
-use crate::world::{MS, Micros, SimEvent, World, host_name};
+use crate::world::{MS, Micros, ProcessId, SimEvent, World, host_name};
 
-const HEARTBEAT_INTERVAL: Micros = 200 * MS;
+const POLL_INTERVAL: Micros = 200 * MS;
 
 /// A Redis that has not answered for this long is reported as silent.
 pub const SILENCE_TIMEOUT: Micros = 250 * MS;
@@ -92,7 +92,7 @@ pub struct Sidecar {
     /// The highest epoch its newest state stated.
     pub heartbeat_epoch: Epoch,
     /// The number of that frame.
-    pub heartbeat_number: u64,
+    pub heartbeat_seq: u64,
 }
 
 impl Sidecar {
@@ -116,7 +116,7 @@ impl Sidecar {
 pub struct MasterWatch {
     pub master: Master,
     /// The process at its other end, once it was identified.
-    pub process: Option<(usize, u32)>,
+    pub process: Option<ProcessId>,
     pub silent_since: Option<Micros>,
 }
 
@@ -191,14 +191,14 @@ impl World {
             },
             routed_epoch: Epoch(0),
             heartbeat_epoch: Epoch(0),
-            heartbeat_number: 0,
+            heartbeat_seq: 0,
         });
-        self.invariants.record_identity(host, generation, me, incarnation);
+        self.invariants.identities.insert((host, generation), (me, incarnation));
         self.net.record_host_fault(self.now, host);
         self.log(host, || format!("hive starts as {me} {:x}", incarnation.0 >> 48));
         let delay = self.rng.between(0, 30 * MS);
-        self.schedule_in(delay / 3, SimEvent::Heartbeat { host, generation });
-        self.schedule_in(delay / 2 + 50, SimEvent::DialRound { host, generation });
+        self.schedule_in(delay / 3, SimEvent::PollTimer { host, generation });
+        self.schedule_in(delay / 2 + 50, SimEvent::DialRound { host, generation, repeat: true });
         self.schedule_in(delay, SimEvent::Resolve { host, generation, repeat: true });
         self.arm_timer(host);
     }
@@ -286,16 +286,6 @@ impl World {
     ) {
         let delay = self.rng.between(max_delay / 2, max_delay + 1);
         self.schedule_in(delay, SimEvent::Input { host, generation, input: Box::new(input) });
-    }
-
-    pub fn deliver_dial_result(
-        &mut self,
-        host: usize,
-        generation: u32,
-        addr: NodeId,
-        outcome: DialResult,
-    ) {
-        self.deliver(host, generation, Input::DialResult { addr, result: outcome });
     }
 
     /// A person asks a hive for something. The token of the question.
@@ -432,10 +422,7 @@ impl World {
             Action::Send { to, frame } => self.send(host, to, frame),
             Action::Dial(dial_targets) => {
                 sidecar.dial_targets = dial_targets;
-                self.schedule_in(
-                    100,
-                    SimEvent::DialRound { host, generation: generation | EXTRA_DIAL_ROUND },
-                );
+                self.schedule_in(100, SimEvent::DialRound { host, generation, repeat: false });
             }
             Action::Resolve => {
                 let delay = self.rng.between(MS, 5 * MS);
@@ -447,8 +434,8 @@ impl World {
                 let delay = self.rng.between(50, 2 * MS);
                 self.schedule_in(delay, SimEvent::RouteConfirmed { host, generation, id, route });
             }
-            Action::Redis { id, target: at, run_id, order } => {
-                self.send_order(host, id, at, run_id, order)
+            Action::Redis { id, target, run_id, order } => {
+                self.send_order(host, id, target, run_id, order)
             }
             Action::Watch(master) => {
                 let same = sidecar.watch.as_ref().map(|watch| watch.master) == master;
@@ -472,13 +459,13 @@ impl World {
                     SimEvent::ProbeDone { host, generation, addr, waited: false },
                 );
             }
-            Action::SetMinReplicas { target: at, run_id, replicas } => {
-                sidecar.pending_min_replicas = Some((at, run_id, replicas));
+            Action::SetMinReplicas { target, run_id, replicas } => {
+                sidecar.pending_min_replicas = Some((target, run_id, replicas));
                 let delay = self.rng.between(100, MS);
                 self.schedule_in(delay, SimEvent::ApplySettings { host, generation });
             }
-            Action::StoreMetadata { target: at, run_id, metadata } => {
-                sidecar.pending_metadata[order_slot(at)] = Some((run_id, metadata));
+            Action::StoreMetadata { target, run_id, metadata } => {
+                sidecar.pending_metadata[order_slot(target)] = Some((run_id, metadata));
                 self.schedule_in(500, SimEvent::ApplySettings { host, generation });
             }
             Action::CheckSidecar { addr, node } => {
@@ -488,8 +475,8 @@ impl World {
             Action::Lease(until) => self.set_lease(host, until),
             Action::AwaitCopies(master) => self.await_copies(host, master),
             Action::MarkerConfirmed(number) => self.release_confirmed(host, number),
-            Action::AdminResponse { token, result, message: text } => {
-                self.handle_admin_response(host, token, result, &text)
+            Action::AdminResponse { token, result, message } => {
+                self.handle_admin_response(host, token, result, &message)
             }
             Action::Exit => self.start_drain(host),
             Action::CancelExit => self.cancel_drain(host),
@@ -536,10 +523,10 @@ impl World {
 }
 
 impl World {
-    pub fn handle_heartbeat(&mut self, host: usize, generation: u32) {
+    pub fn handle_poll_timer(&mut self, host: usize, generation: u32) {
         if self.sidecar(host, generation).is_some() {
             self.poll_redis(host, generation);
-            self.schedule_in(HEARTBEAT_INTERVAL, SimEvent::Heartbeat { host, generation });
+            self.schedule_in(POLL_INTERVAL, SimEvent::PollTimer { host, generation });
         }
     }
 
@@ -651,15 +638,22 @@ impl World {
         }
     }
 
-    pub fn deliver_metadata(&mut self, host: usize, generation: u32, state: RedisState, own: bool) {
+    pub fn deliver_metadata(
+        &mut self,
+        host: usize,
+        generation: u32,
+        state: RedisState,
+        is_local: bool,
+    ) {
         let RedisState::Up(info) = state else { return };
-        if !own && info.role != RedisRole::Master {
+        if !is_local && info.role != RedisRole::Master {
             return;
         }
         let run_id = info.run_id;
-        let redis = self.hosts.iter().map(|machine| &machine.redis).find(|it| it.run_id == run_id);
+        let redis =
+            self.hosts.iter().map(|machine| &machine.redis).find(|redis| redis.run_id == run_id);
         let metadata = redis.and_then(|redis| redis.metadata);
-        self.deliver(host, generation, Input::MetadataRead { run_id, metadata, is_local: own });
+        self.deliver(host, generation, Input::MetadataRead { run_id, metadata, is_local });
     }
 
     /// `CLIENT LIST` of the watched master: whether this hive has a connection there.
@@ -687,7 +681,7 @@ impl World {
         let connected = |other: &usize| {
             let sidecar = self.hosts[*other].sidecar.as_ref().filter(|sidecar| sidecar.me == node);
             sidecar.is_some_and(|sidecar| {
-                let watches = sidecar.watch.as_ref().and_then(|w| w.process)
+                let watches = sidecar.watch.as_ref().and_then(|watch| watch.process)
                     == Some((server, server_generation));
                 *other == server || watches
             })

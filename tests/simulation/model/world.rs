@@ -24,6 +24,8 @@ pub const MS: Micros = 1_000;
 
 pub const SEC: Micros = 1_000_000;
 
+pub type ProcessId = (usize, u32);
+
 /// What may differ between two worlds besides chance.
 #[derive(Clone, Debug)]
 pub struct SimConfig {
@@ -214,13 +216,15 @@ impl World {
         match event {
             SimEvent::Tick { host, generation } => self.handle_tick(host, generation),
             SimEvent::Wake { host, generation } => self.handle_wake(host, generation),
-            SimEvent::Heartbeat { host, generation } => self.handle_heartbeat(host, generation),
+            SimEvent::PollTimer { host, generation } => self.handle_poll_timer(host, generation),
             SimEvent::Poll { host, generation } => self.poll_redis(host, generation),
             SimEvent::Input { host, generation, input } => self.deliver(host, generation, *input),
             SimEvent::Frame { from, to, generations, frame } => {
                 self.handle_frame(from, to, generations, &frame)
             }
-            SimEvent::DialRound { host, generation } => self.dial_round(host, generation),
+            SimEvent::DialRound { host, generation, repeat } => {
+                self.dial_round(host, generation, repeat)
+            }
             SimEvent::DialDone { host, generation, addr, timed_out } => {
                 self.finish_dial(host, generation, addr, timed_out);
             }
@@ -264,8 +268,8 @@ impl World {
             SimEvent::Request { request, server, generation, delayed } => {
                 self.handle_request(request, server, generation, delayed);
             }
-            SimEvent::Ack { request, from, run_id, write } => {
-                self.handle_ack(request, from, run_id, write);
+            SimEvent::Reply { request, from, run_id, write } => {
+                self.handle_reply(request, from, run_id, write);
             }
             SimEvent::ReleaseReply { request, run_id, write } => {
                 self.release_reply(request, run_id, write)
@@ -278,9 +282,7 @@ impl World {
             SimEvent::PauseExpired { host, generation } => {
                 self.handle_pause_expired(host, generation)
             }
-            SimEvent::ApplySettings { host, generation } => {
-                self.apply_min_replicas(host, generation)
-            }
+            SimEvent::ApplySettings { host, generation } => self.apply_settings(host, generation),
             SimEvent::CheckSidecar { host, generation, addr, node } => {
                 self.check_for_sidecar(host, generation, addr, node)
             }
@@ -303,7 +305,7 @@ pub enum SimEvent {
         host: usize,
         generation: u32,
     },
-    Heartbeat {
+    PollTimer {
         host: usize,
         generation: u32,
     },
@@ -319,12 +321,13 @@ pub enum SimEvent {
     Frame {
         from: usize,
         to: usize,
-        generations: (u32, u32),
+        generations: [u32; 2],
         frame: SharedFrame,
     },
     DialRound {
         host: usize,
         generation: u32,
+        repeat: bool,
     },
     DialDone {
         host: usize,
@@ -406,7 +409,7 @@ pub enum SimEvent {
         generation: u32,
         delayed: bool,
     },
-    Ack {
+    Reply {
         request: ClientRequest,
         from: usize,
         run_id: HexId,
