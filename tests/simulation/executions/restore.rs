@@ -1,7 +1,7 @@
 //! A file replaces the data of the hive. Either all nodes take its data and no election brings the
 //! old data back, or the restore fails and changes nothing (ELECTION 2.11, 2.13).
 
-use hive_election::{AdminRequest, AdminResult, InitialData};
+use hive_election::{AdminRequest, AdminResult, InitialData, WaitKind, WaitReason};
 use hive_simulation::history::Dataset;
 use hive_simulation::network::Ports;
 use hive_simulation::scenario::{A, B, C, D, E, LOADER_ADDR, default_config, run_scenario};
@@ -303,8 +303,8 @@ fn an_empty_hive_names_the_node_whose_backups_it_waits_for() {
         [A, B].into_iter().for_each(|host| w.partition(host, C, Ports::Both));
         [A, B].into_iter().for_each(|host| w.start_node(host));
         w.run_for(15 * SEC);
-        let sidecar = w.hosts[A].sidecar.as_ref().expect("it runs");
-        let text = sidecar.election.status().wait_reason.text;
+        let WaitReason { kind, text } = w.running_sidecar(A).election.status().wait_reason;
+        assert_eq!(kind, WaitKind::Node, "{text}");
         assert!(text.contains("is silent") && text.contains("remove its address"), "{text}");
     });
 }

@@ -203,14 +203,9 @@ fn the_oldest_version_takes_over() {
         }
         w.run_for(2 * SEC);
         request_switchover(w, A, None);
-        let mut reason = String::new();
-        w.expect(3 * SEC, "C leads", |w| {
-            let reported = w.running_sidecar(A).reported_reason.as_str();
-            if reported.contains("moves to") {
-                reported.clone_into(&mut reason);
-            }
-            w.agreed_leader() == Some(C)
-        });
+        w.expect(3 * SEC, "C leads", |w| w.agreed_leader() == Some(C));
+        let reason =
+            w.running_sidecar(A).switchover_steps.first().expect("A reports the switchover");
         assert!(reason.contains("7.0.15 is the oldest"), "{reason}");
     });
 }

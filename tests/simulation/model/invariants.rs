@@ -355,11 +355,9 @@ impl World {
                     self.invariants.discarded.push(data);
                     sidecar.reported_lost_bytes = lost_bytes;
                 }
+                EventKind::SwitchoverStep => sidecar.switchover_steps.push(reason),
                 EventKind::BytesLost { bytes } => sidecar.reported_lost_bytes = Some(bytes),
                 _ => {}
-            }
-            if !reason.is_empty() {
-                sidecar.reported_reason = reason;
             }
         }
     }

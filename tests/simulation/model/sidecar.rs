@@ -74,7 +74,7 @@ pub struct Sidecar {
     /// For which leadership clients are held for a planned change, and since when.
     pub held_since: Option<(Epoch, Micros)>,
     /// The reason of its newest report.
-    pub reported_reason: String,
+    pub switchover_steps: Vec<String>,
     /// The lost bytes that it last reported.
     pub reported_lost_bytes: Option<u64>,
     /// The newest leadership that it reported.
@@ -176,7 +176,7 @@ impl World {
             stopping_since: None,
             exits_at: None,
             held_since: None,
-            reported_reason: String::new(),
+            switchover_steps: Vec::new(),
             reported_lost_bytes: None,
             reported_leadership: None,
             sessions: SessionTracker::default(),
