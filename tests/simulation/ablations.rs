@@ -15,8 +15,8 @@ use crate::executions::{
     terms, unreadable_copies,
 };
 
-/// Demands that the ablated core breaks an invariant, does not converge, or loses clearly more
-/// acknowledged writes than the whole one does in the same seeds.
+/// Asserts that seeded runs notice the ablation: it violates an invariant in a seed that the intact
+/// election passes, or it loses clearly more acknowledged writes over all seeds.
 fn assert_caught_by_seeds(mix: FaultMix, configure: fn(&mut FaultPlan), ablation: Ablation) {
     let max_seeds = 600;
     let mut ablated = FaultPlan::with_mix(mix.clone(), ablation);
@@ -31,7 +31,7 @@ fn assert_caught_by_seeds(mix: FaultMix, configure: fn(&mut FaultPlan), ablation
             let baseline_run = run_catching_panics(&baseline, *seed, true);
             assert!(
                 baseline_run.violations.is_empty(),
-                "{}\nthe whole core breaks it too: {:?}",
+                "{}\nthe intact election breaks it too: {:?}",
                 baseline_run.log,
                 baseline_run.violations
             );
@@ -44,21 +44,22 @@ fn assert_caught_by_seeds(mix: FaultMix, configure: fn(&mut FaultPlan), ablation
     }
     let baseline_stats = sweep(&baseline, 0, max_seeds, true);
     println!(
-        "lost {} of {}, whole core {}",
+        "lost {} of {}, intact election {}",
         ablated_stats.lost, ablated_stats.acknowledged, baseline_stats.lost
     );
     assert!(
         baseline_stats.failures.is_empty(),
-        "the whole core fails: {:?}",
+        "the intact election fails: {:?}",
         baseline_stats.failures
     );
     assert!(
         ablated_stats.lost > 2 * baseline_stats.lost + 20,
-        "nothing was found in {max_seeds} seeds"
+        "none of {max_seeds} seeds notices the ablation"
     );
 }
 
-/// Demands that an execution that passes with the whole core fails with the ablated one.
+/// Asserts that a scenario passes with every seed, and fails with at least one seed once `ablate`
+/// has changed the settings.
 fn assert_caught_by_scenario(
     hosts: usize,
     configure: fn(&mut SimConfig),
@@ -74,7 +75,7 @@ fn assert_caught_by_scenario(
         failed = failed.or(try_scenario(config, hosts, body).err());
     }
     println!("caught: {:?}", failed.as_deref().map(str::trim));
-    assert!(failed.is_some(), "nothing was found");
+    assert!(failed.is_some(), "no seed notices the ablation");
 }
 
 fn default_plan(_: &mut FaultPlan) {}
@@ -87,12 +88,12 @@ fn late_streams(plan: &mut FaultPlan) {
     plan.late_streams = true;
 }
 
-/// With `--sync-replicas`.
 fn with_sync_replicas(plan: &mut FaultPlan) {
     (plan.quorum, plan.members, plan.sync) = (true, true, true);
     plan.max_fault_interval = 1_500 * MS;
 }
 
+/// An epoch may begin without enough copies that count (ELECTION 8.3).
 #[test]
 fn ablation_sync_any_epoch() {
     let mix = FaultMix::new(&[
@@ -108,24 +109,28 @@ fn ablation_sync_any_epoch() {
     );
 }
 
+/// A lost copy counts again as soon as it is in sync (ELECTION 8.3).
 #[test]
 fn ablation_sync_counts_at_once() {
     let ablate = |config: &mut SimConfig| config.ablation.sync_counts_at_once = true;
     assert_caught_by_scenario(3, preferred_sync_mode, ablate, sync_replicas::lost_copy_comes_back);
 }
 
+/// A node confirms every marker, whatever its epoch (ELECTION 8.3).
 #[test]
 fn ablation_sync_confirms_always() {
     let ablate = |config: &mut SimConfig| config.ablation.sync_confirms_always = true;
     assert_caught_by_scenario(3, one_sync_replica, ablate, sync_replicas::late_marker);
 }
 
+/// Elections rely on a raised `--sync-replicas` at once (ELECTION 8.3).
 #[test]
 fn ablation_sync_raises_at_once() {
     let ablate = |config: &mut SimConfig| config.ablation.sync_raises_at_once = true;
     assert_caught_by_scenario(3, one_sync_replica, ablate, sync_replicas::one_copy_lags);
 }
 
+/// A node confirms writes before its Redis has stored the epoch (ELECTION 8.3).
 #[test]
 fn ablation_sync_forgets() {
     let ablate = |config: &mut SimConfig| config.ablation.sync_forgets = true;
@@ -136,6 +141,7 @@ fn frequent_faults(plan: &mut FaultPlan) {
     plan.max_fault_interval = 800 * MS;
 }
 
+/// The death of a sidecar causes a failover although its master runs (ELECTION 4.3).
 #[test]
 fn ablation_no_surviving_master() {
     let mix = FaultMix::new(&[(Fault::SidecarCrash, 3)]);
@@ -146,6 +152,7 @@ fn ablation_no_surviving_master() {
     );
 }
 
+/// A node votes while its Redis still replicates (ELECTION 4.5).
 #[test]
 fn ablation_no_detach_before_vote() {
     let mix = FaultMix::new(&[
@@ -161,6 +168,7 @@ fn ablation_no_detach_before_vote() {
     );
 }
 
+/// The winner ignores the final states of the copies in the votes (ELECTION 4.6b).
 #[test]
 fn ablation_no_frozen_copies() {
     let mix = FaultMix::new(&[(Fault::NodeCrash, 4), (Fault::RedisCrash, 2)]);
@@ -171,28 +179,31 @@ fn ablation_no_frozen_copies() {
     );
 }
 
+/// A node counts its own freeze as the silence of its peers (ELECTION 3).
 #[test]
 fn ablation_no_gap_counting() {
     let ablate = |config: &mut SimConfig| config.ablation.no_gap_counting = true;
     assert_caught_by_scenario(2, default_config, ablate, |w| {
         w.start_hive();
         let before = w.leaderships_started();
-        // What is sent to a paused machine comes after it woke.
+        // Frames to a suspended machine only arrive after it has woken.
         w.freeze_sidecar(B, 1_500 * MS);
         w.isolate(B, Ports::Peer);
         w.run_for(1_499 * MS);
         w.heal_network();
         w.run_for(2 * SEC);
-        assert_eq!(w.leaderships_started(), before, "who slept knows nothing of silence");
+        assert_eq!(w.leaderships_started(), before, "a freeze of a follower causes no election");
     });
 }
 
+/// A node only follows a leader that also hears it (ELECTION 4.7).
 #[test]
 fn ablation_no_one_way_deference() {
     let ablate = |config: &mut SimConfig| config.ablation.no_one_way_deference = true;
     assert_caught_by_scenario(2, default_config, ablate, partitions::one_way_link);
 }
 
+/// A follower leaves a leader that it hears for one with a higher epoch (ELECTION 4.7).
 #[test]
 fn ablation_leave_heard_leader() {
     let ablate = |config: &mut SimConfig| config.ablation.leave_heard_leader = true;
@@ -206,28 +217,30 @@ fn ablation_leave_heard_leader() {
         w.expect(6 * SEC, "C leads again", |w| w.leads(C));
         w.write_some(C, 3);
         w.write_some(A, 60);
-        w.expect(SEC, "B and D have all", |w| w.is_caught_up(B, A) && w.is_caught_up(D, A));
+        w.expect(SEC, "B and D are caught up", |w| w.is_caught_up(B, A) && w.is_caught_up(D, A));
         let expected = w.data(A);
-        // C is back for its followers; A and C never hear each other.
+        // The followers hear C again, but A and C never hear each other.
         for (a, b) in [(B, C), (D, C)] {
             w.set_path(a, b, Ports::Both, PathState::Open);
             w.set_path(b, a, Ports::Both, PathState::Open);
         }
         w.set_path(A, C, Ports::Redis, PathState::Open);
         w.set_path(C, A, Ports::Redis, PathState::Open);
-        w.assert_always(4 * SEC, "its followers stay", |w| {
+        w.assert_always(4 * SEC, "the followers of A stay with it", |w| {
             !w.routes_to(B, C) && !w.routes_to(D, C)
         });
         w.assert_converges_to(12 * SEC, expected);
     });
 }
 
+/// A leader stays although another node has a better copy (ELECTION 4.8).
 #[test]
 fn ablation_no_step_down_for_better_copy() {
     let ablate = |config: &mut SimConfig| config.ablation.no_step_down_for_better_copy = true;
     assert_caught_by_scenario(4, default_config, ablate, partitions::isolated_higher_epoch);
 }
 
+/// A node follows a leader of another lineage with less data (ELECTION 2.8).
 #[test]
 fn ablation_no_lineage_guard() {
     let ablate = |config: &mut SimConfig| config.ablation.no_lineage_guard = true;
@@ -239,12 +252,14 @@ fn ablation_no_lineage_guard() {
     );
 }
 
+/// A node follows any leader, even if its own copy ranks first (ELECTION 2.8).
 #[test]
 fn ablation_discard_unread() {
     let ablate = |config: &mut SimConfig| config.ablation.discard_unread = true;
     assert_caught_by_scenario(3, default_config, ablate, unreadable_copies::newest_copy_is_busy);
 }
 
+/// Copies rank by offset alone (ELECTION 2.6).
 #[test]
 fn ablation_no_terms() {
     let ablate = |config: &mut SimConfig| config.ablation.no_terms = true;
@@ -252,6 +267,7 @@ fn ablation_no_terms() {
     assert_caught_by_scenario(3, slow, ablate, terms::confirmed_writes);
 }
 
+/// A restarted sidecar does not read the term of its copy from Redis (ELECTION 2.4).
 #[test]
 fn ablation_forget_terms() {
     let ablate = |config: &mut SimConfig| config.ablation.forget_terms = true;
@@ -259,6 +275,7 @@ fn ablation_forget_terms() {
     assert_caught_by_scenario(3, slow, ablate, terms::restarted_sidecars);
 }
 
+/// A restarted sidecar does not read the lineage of its copy from Redis (ELECTION 2.4).
 #[test]
 fn ablation_forget_lineages() {
     let ablate = |config: &mut SimConfig| config.ablation.forget_lineages = true;
@@ -266,6 +283,7 @@ fn ablation_forget_lineages() {
     assert_caught_by_scenario(3, slow, ablate, terms::old_copy_with_more_keys);
 }
 
+/// A vote binds forever, even if its candidate never leads (ELECTION 4.5).
 #[test]
 fn ablation_no_vote_expiry() {
     let mix =
@@ -277,16 +295,19 @@ fn ablation_no_vote_expiry() {
     );
 }
 
+/// A node obeys an order to lead an epoch that is already led (ELECTION 6).
 #[test]
 fn ablation_no_transfer_epoch_check() {
     let ablate = |config: &mut SimConfig| config.ablation.no_transfer_epoch_check = true;
     assert_caught_by_scenario(3, default_config, ablate, |w| {
         w.start_hive();
         w.crash_sidecar(A);
-        w.expect(3 * SEC, "a regent leads", |w| w.leader_count() == 1);
+        w.expect(3 * SEC, "an acting leader leads", |w| w.leader_count() == 1);
         w.start_sidecar(A);
         let follower = Some(NodeRole::Follower);
-        w.expect(3 * SEC, "A follows it", |w| w.role(A) == follower && w.leader_count() == 1);
+        w.expect(3 * SEC, "A follows the acting leader", |w| {
+            w.role(A) == follower && w.leader_count() == 1
+        });
         let acting_leader = if w.role(B) == follower { C } else { B };
         w.send_stale_transfer(acting_leader, A);
         let leadership =
@@ -300,6 +321,7 @@ fn ablation_no_transfer_epoch_check() {
     });
 }
 
+/// Leases never end, so an isolated leader keeps acknowledging writes (ELECTION 8).
 #[test]
 fn ablation_no_lease() {
     let configure = quorum::busy_quorum_of_two;
@@ -307,6 +329,7 @@ fn ablation_no_lease() {
     assert_caught_by_scenario(3, configure, ablate, quorum::isolated_leader);
 }
 
+/// Leases never end, so replies pass when a frozen leader wakes (ELECTION 8).
 #[test]
 fn ablation_no_lease_of_a_frozen_leader() {
     let configure = quorum::busy_quorum_of_three;
@@ -314,6 +337,7 @@ fn ablation_no_lease_of_a_frozen_leader() {
     assert_caught_by_scenario(5, configure, ablate, quorum::frozen_leader);
 }
 
+/// The quorum counts addresses, because the nodes have no `--members` (ELECTION 8.2).
 #[test]
 fn ablation_addresses_count_instead_of_members() {
     let ablate = |config: &mut SimConfig| config.members = 0;
@@ -326,6 +350,7 @@ fn ablation_addresses_count_instead_of_members() {
     assert_caught_by_scenario(3, members::three_members, ablate, members::dead_address_stays);
 }
 
+/// A node counts although its quorum need not overlap with the others' (ELECTION 8.2).
 #[test]
 fn ablation_no_members_rule() {
     let ablate = |config: &mut SimConfig| config.ablation.no_members_rule = true;
@@ -386,6 +411,6 @@ fn planted_empty_bootstraps_at_once() {
         w.start_hive_on(&[A, B]);
         w.isolate(C, Ports::Both);
         w.start_node(C);
-        w.assert_always(6 * SEC, "an empty one alone waits", |w| !w.is_master(C));
+        w.assert_always(6 * SEC, "an isolated empty node waits", |w| !w.is_master(C));
     });
 }

@@ -13,7 +13,7 @@ fn addr(last: u8) -> RedisAddr {
     RedisAddr::new([10, 0, 0, last].into(), 6379)
 }
 
-/// A master with a backlog and a replica that has everything.
+/// A master with a backlog, and a replica that is caught up with it.
 fn master_and_replica(rng: &mut Rng, history: &mut WriteHistory) -> (SimRedis, SimRedis) {
     let mut master = SimRedis::boot(1, rng);
     master.promote(rng);
@@ -79,7 +79,11 @@ fn detaching_keeps_the_data_and_the_next_resync_is_partial() {
     assert_eq!((replica.replid, replica.offset, replica.data), before);
     write(&mut master, &mut history);
     assert_eq!(master.psync_reply(&replica), PsyncReply::Partial);
-    assert_eq!(replica.psync_reply(&master), PsyncReply::Refused, "parked: nobody copies from it");
+    assert_eq!(
+        replica.psync_reply(&master),
+        PsyncReply::Refused,
+        "a detached Redis feeds no replica"
+    );
 }
 
 #[test]
@@ -93,7 +97,11 @@ fn the_second_id_holds_up_to_the_fork_and_not_beyond() {
     assert_eq!(successor.psync_reply(&sibling), PsyncReply::Partial, "equal at the fork");
     write(&mut old, &mut history);
     old.follow(addr(2));
-    assert_eq!(successor.psync_reply(&old), PsyncReply::Full, "it wrote after the fork");
+    assert_eq!(
+        successor.psync_reply(&old),
+        PsyncReply::Full,
+        "the old master wrote after the fork"
+    );
     successor.start_load(FullSync {
         from: (0, 1),
         replid: old.replid,
@@ -213,7 +221,7 @@ fn bad_conditions_drop_duplicate_and_delay_frames() {
 fn answers_are_live_stale_partial_or_none() {
     let node = |last: u8| NodeId::new([10, 0, 0, last].into(), 6390);
     let mut dns = SimDns::new();
-    assert_eq!(dns.resolve(5, 0, node(1)), Input::DnsFailed, "an empty answer is none");
+    assert_eq!(dns.resolve(5, 0, node(1)), Input::DnsFailed, "an empty answer counts as a failure");
     dns.set_records(10, vec![node(2), node(1)]);
     dns.set_records(20, vec![node(3)]);
     assert_eq!(dns.resolve(25, 0, node(1)), Input::DnsResolved(vec![node(3)]));
@@ -225,7 +233,7 @@ fn answers_are_live_stale_partial_or_none() {
     assert_eq!(dns.resolve(25, 0, node(7)), Input::DnsResolved(vec![node(7)]));
 }
 
-/// The checks themselves: a hive that settled passes its audit.
+/// The checks raise no false alarm in a healthy hive.
 #[test]
 fn a_run_without_faults_violates_nothing() {
     run_scenario(3, default_config, |w| {

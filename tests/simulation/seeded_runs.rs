@@ -10,14 +10,14 @@ fn replay_command(plan: &str, seed: u64) -> String {
     format!("HIVE_SIM_PLAN={plan} HIVE_SIM_SEED={seed} cargo simulate replay -- --nocapture")
 }
 
-/// Runs a share of the seeds that `HIVE_SIM_SEEDS` asks for, in percent.
+/// Runs a plan with `percent` of the seeds that `HIVE_SIM_SEEDS` asks for.
 fn assert_seeds_pass(name: &str, percent: u64) {
     let plan = plan_by_name(name);
     let seeds = env_number("HIVE_SIM_SEEDS").unwrap_or(10_000) * percent / 100;
     let stats = sweep(&plan, 0, seeds, true);
     println!(
-        "{name}: {} seeds, {} events, {} writes acknowledged, {} of them lost with their last copy or \
-         by a verdict, slowest agreement {} ms",
+        "{name}: {} seeds, {} events, {} writes acknowledged, {} of them lost with their last copy \
+         or in a split brain, slowest agreement {} ms",
         stats.runs, stats.events, stats.acknowledged, stats.lost, stats.slowest_convergence_ms
     );
     if let Some((seed, violation)) = stats.failures.first() {
@@ -26,37 +26,37 @@ fn assert_seeds_pass(name: &str, percent: u64) {
     }
 }
 
-/// Every invariant holds in every seed, and all converge.
+/// With every kind of fault, all invariants hold and the hive converges.
 #[test]
 fn general_seeds() {
     assert_seeds_pass("general", 60);
 }
 
-/// The same with `--quorum`: never a write acknowledged by an older master.
+/// With `--quorum`, a replaced master never acknowledges a write.
 #[test]
 fn quorum_seeds() {
     assert_seeds_pass("quorum", 15);
 }
 
-/// The same with `--members`, while addresses change.
+/// With `--members`, the quorum also holds while addresses change.
 #[test]
 fn members_seeds() {
     assert_seeds_pass("members", 10);
 }
 
-/// The same with `--sync-replicas`: nothing that was acknowledged is lost, and no hive is stuck.
+/// With `--sync-replicas`, no acknowledged write is lost, and the hive still converges.
 #[test]
 fn sync_seeds() {
     assert_seeds_pass("sync", 15);
 }
 
-/// Planned changes lose nothing.
+/// Switchovers and rolling updates lose no write.
 #[test]
 fn changes_seeds() {
     assert_seeds_pass("changes", 15);
 }
 
-/// A plan by its name.
+/// The plan for a value of `HIVE_SIM_PLAN`.
 fn plan_by_name(name: &str) -> FaultPlan {
     match name {
         "quorum" => FaultPlan::quorum(),
@@ -68,15 +68,14 @@ fn plan_by_name(name: &str) -> FaultPlan {
     }
 }
 
-/// The plan that a person asks for.
 fn selected_plan_name() -> String {
     std::env::var("HIVE_SIM_PLAN").unwrap_or_else(|_| "general".into())
 }
 
-/// Counts how often each invariant breaks: for whoever hunts several bugs at once. Two versions that print the same
-/// number for all actions decide alike.
+/// Runs all seeds instead of stopping at the first failure, and prints which seeds violate each
+/// invariant. It also prints a hash of all actions: two versions with the same hash decide alike.
 #[test]
-#[ignore = "a survey for people: HIVE_SIM_PLAN=quorum HIVE_SIM_SEEDS=1000 cargo simulate survey -- --ignored --nocapture"]
+#[ignore = "a tool: HIVE_SIM_PLAN=quorum cargo simulate survey -- --ignored --nocapture"]
 fn survey() {
     let seeds = env_number("HIVE_SIM_SEEDS").unwrap_or(1_000);
     let plan = FaultPlan { traced: true, ..plan_by_name(&selected_plan_name()) };
@@ -96,7 +95,7 @@ fn survey() {
     );
 }
 
-/// Tells the story of one seed.
+/// Prints the log of the seed `HIVE_SIM_SEED`.
 #[test]
 fn replay() {
     let seed = env_number("HIVE_SIM_SEED").unwrap_or(1);
@@ -115,7 +114,7 @@ fn replay() {
     );
 }
 
-/// The same seed is the same run, to the last event.
+/// A seed determines its run down to the last event. Otherwise no failure could be replayed.
 #[test]
 fn runs_are_deterministic() {
     for seed in 0..5 {
@@ -135,7 +134,7 @@ fn runs_are_deterministic() {
     }
 }
 
-/// What hives complain about is for people: it changes nothing, to the last event.
+/// The problems that nodes report are only for operators, and must not change any decision.
 #[test]
 fn problems_do_not_affect_decisions() {
     for seed in 0..5 {

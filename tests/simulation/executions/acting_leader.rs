@@ -10,6 +10,8 @@ use hive_simulation::world::{MS, SEC, SimConfig, World};
 
 use crate::executions::quorum_of_two;
 
+/// Each sidecar in turn dies and returns while clients write. A failover would disconnect the
+/// clients of the other nodes, and could lose writes or force a full sync.
 #[test]
 fn x8_sidecars_die_one_after_another_and_the_master_stays() {
     run_scenario(3, default_config, |w| {
@@ -20,16 +22,16 @@ fn x8_sidecars_die_one_after_another_and_the_master_stays() {
         for victim in [A, B, C] {
             let routes: Vec<u32> = (A..=C).map(|host| w.running_sidecar(host).route_no).collect();
             w.crash_sidecar(victim);
-            // Dead for longer, and the regent moves the master.
+            // If the sidecar stayed dead for 2 s, the acting leader would move the master.
             let duration = w.rng.between(50, 1_800) * MS;
             w.run_for(duration);
             for other in (A..=C).filter(|host| *host != victim) {
                 assert_eq!(
                     w.running_sidecar(other).route_no,
                     routes[other],
-                    "a client of another was cut"
+                    "clients of another node were disconnected"
                 );
-                assert!(w.routes_to(other, A), "a route left the living master");
+                assert!(w.routes_to(other, A), "a route left the running master");
             }
             w.start_sidecar(victim);
             w.expect(5 * SEC, "the leadership is back beside the master", |w| {
@@ -42,6 +44,8 @@ fn x8_sidecars_die_one_after_another_and_the_master_stays() {
     });
 }
 
+/// C loses the peer port, but still reaches the master's Redis. It must not promote its own Redis,
+/// and the leadership must not flap.
 #[test]
 fn x13_peer_port_cut_for_one_node_only() {
     run_scenario(3, default_config, |w| {
@@ -59,6 +63,8 @@ fn x13_peer_port_cut_for_one_node_only() {
     });
 }
 
+/// The leader's sidecar restarts during the election that its death caused, and C's sidecar
+/// restarts without DNS. Nodes that have forgotten everything must not create a second master.
 #[test]
 fn x21_sidecars_restart_while_others_request_votes() {
     run_scenario(3, default_config, |w| {
@@ -83,6 +89,8 @@ fn x21_sidecars_restart_while_others_request_votes() {
     });
 }
 
+/// All sidecars die, and C's Redis replicates from the master through B's. When C's sidecar returns
+/// alone, it must find the master at the end of the chain instead of promoting a replica.
 #[test]
 fn x31_a_master_without_a_sidecar_is_found_up_the_chain() {
     run_scenario(4, default_config, |w| {
@@ -99,12 +107,12 @@ fn x31_a_master_without_a_sidecar_is_found_up_the_chain() {
         w.hosts[A].listed = w.rng.chance(1, 2);
         w.update_dns();
         w.start_sidecar(C);
-        w.expect(8 * SEC, "C finds it", |w| w.routes_to(C, A));
+        w.expect(8 * SEC, "C finds the master", |w| w.routes_to(C, A));
         assert!(w.is_master(A) && !w.is_master(B) && !w.is_master(C));
         w.run_up_to(3 * SEC);
         w.start_sidecar(B);
-        // The hive beside the master stays dead: the regent moves the master to its own Redis.
-        w.expect(8 * SEC, "it moves", |w| w.agreed_master().is_some_and(|at| at != A));
+        // The sidecar beside the master stays dead, so the acting leader moves the master.
+        w.expect(8 * SEC, "the master moves", |w| w.agreed_master().is_some_and(|at| at != A));
         w.hosts[A].listed = true;
         w.update_dns();
         w.start_sidecar(A);
@@ -113,8 +121,9 @@ fn x31_a_master_without_a_sidecar_is_found_up_the_chain() {
     });
 }
 
-/// A replica's node led for a moment, because the sidecar of the master restarted, and gave the leadership back. Then it
-/// is cut off, and the master restarts empty at the same address.
+/// B was the acting leader for a moment, and has handed the leadership back. Then B is cut off, and
+/// the master restarts empty at the same address. When B returns, it must compare the copies
+/// instead of resyncing with the empty master.
 #[test]
 fn x92_an_acting_leader_does_not_give_its_copy_to_an_empty_master() {
     run_scenario(3, quorum_of_two, |w| {
@@ -136,18 +145,20 @@ fn x92_an_acting_leader_does_not_give_its_copy_to_an_empty_master() {
     });
 }
 
-/// Addresses of our nodes come after those that DNS lists without anybody there.
+/// Gives the nodes addresses that sort after those of `list_dead_addresses`.
 fn high_addresses(config: &mut SimConfig) {
     config.first_ip = 200;
 }
 
-/// DNS lists this many addresses that nobody answers at: pods of nodes that lost their power.
+/// Adds this many silent addresses to DNS, such as those of pods whose machines lost power.
 fn list_dead_addresses(w: &mut World, addresses: usize) {
     let before_ours = |number| Ipv4Addr::from(0x0900_0000 + number as u32).into();
     w.dns_extra = (0..addresses).map(before_ours).collect();
     w.update_dns();
 }
 
+/// The leader's sidecar dies while DNS lists 120 dead addresses first. A limit on the addresses
+/// that a node probes must not hide the running master, or it would be replaced.
 #[test]
 fn x40_the_surviving_master_is_found_among_many_addresses() {
     run_scenario(3, high_addresses, |w| {
@@ -157,7 +168,7 @@ fn x40_the_surviving_master_is_found_among_many_addresses() {
         w.run_for(3 * SEC);
         w.crash_sidecar(A);
         w.expect(4 * SEC, "another node leads", |w| [B, C].into_iter().any(|host| w.leads(host)));
-        assert_eq!(w.masters_announced(), 1, "the living master was replaced");
+        assert_eq!(w.masters_announced(), 1, "the running master was replaced");
         w.run_up_to(SEC);
         w.start_sidecar(A);
         w.expect(8 * SEC, "A leads again", |w| w.agreed_leader() == Some(A));
@@ -166,7 +177,8 @@ fn x40_the_surviving_master_is_found_among_many_addresses() {
     });
 }
 
-/// A node that restarted knows no master but the one that its Redis copies.
+/// All sidecars die among 120 dead addresses, and one returns. It only knows the master from its
+/// own Redis, and must probe that address although it sorts last.
 #[test]
 fn x40_also_by_a_node_that_has_just_started() {
     run_scenario(3, high_addresses, |w| {
@@ -175,7 +187,7 @@ fn x40_also_by_a_node_that_has_just_started() {
         (A..=C).for_each(|host| w.crash_sidecar(host));
         w.run_up_to(300 * MS);
         w.start_sidecar(B);
-        w.expect(12 * SEC, "B leads with the master there is", |w| w.routes_to(B, A));
+        w.expect(12 * SEC, "B routes to the running master", |w| w.routes_to(B, A));
         assert_eq!(w.masters_announced(), 1);
         w.start_sidecar(A);
         w.start_sidecar(C);
@@ -184,7 +196,8 @@ fn x40_also_by_a_node_that_has_just_started() {
     });
 }
 
-/// More addresses than are dialled. All sidecars start anew: each finds the master through its own Redis.
+/// DNS lists more addresses than a node dials, and all sidecars restart. They must find each other
+/// through the addresses that their Redis servers name, or several would lead.
 #[test]
 fn x40_nodes_find_each_other_among_too_many_addresses() {
     run_scenario(3, high_addresses, |w| {

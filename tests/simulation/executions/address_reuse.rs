@@ -7,11 +7,14 @@ use hive_simulation::network::{DnsMode, Ports};
 use hive_simulation::scenario::{A, B, C, default_config, run_scenario};
 use hive_simulation::world::{MS, SEC, World};
 
+/// Gives the address of the vanished host A to a foreign Redis.
 fn foreign_redis_replaces_a(w: &mut World, kind: ForeignRedis) {
     let ip = std::mem::replace(&mut w.hosts[A].ip, host_ip(100, A));
     w.add_foreign_redis(ip, kind);
 }
 
+/// The master's machine vanishes, and a foreign Redis gets its address. No replica may copy that
+/// Redis, and no node may send it an order.
 #[test]
 fn x5_the_address_of_the_dead_master_goes_to_a_foreign_redis() {
     run_scenario(3, default_config, |w| {
@@ -31,7 +34,8 @@ fn x5_the_address_of_the_dead_master_goes_to_a_foreign_redis() {
     });
 }
 
-/// The node that could say so has just started, and nobody tells it anything: no DNS, no peer.
+/// The address is reused while B's sidecar has just restarted, and has neither DNS nor a peer. It
+/// must detach its Redis from the silent master by itself.
 #[test]
 fn x5_also_while_the_other_node_starts() {
     run_scenario(2, default_config, |w| {
@@ -57,7 +61,8 @@ fn x5_also_while_the_other_node_starts() {
     });
 }
 
-/// Nobody fails over in a pause, and nobody copies a stranger.
+/// The address is reused during a pause, in which no node fails over. The replicas must be detached
+/// all the same.
 #[test]
 fn x5_also_in_pause_mode() {
     run_scenario(3, default_config, |w| {
@@ -77,7 +82,8 @@ fn x5_also_in_pause_mode() {
     });
 }
 
-/// C misses the vote, for which it would have detached its Redis.
+/// C misses the vote, for which it would have detached its Redis, and cannot reach the new master.
+/// Its Redis must not stay pointed at the old address, which a foreign Redis takes.
 #[test]
 fn x119_also_while_a_follower_cannot_reach_the_new_master() {
     run_scenario(3, default_config, |w| {
@@ -96,7 +102,8 @@ fn x119_also_while_a_follower_cannot_reach_the_new_master() {
     });
 }
 
-/// An acting leader waits for a silent master for `--redis-timeout`, and so do its followers.
+/// An acting leader waits `--redis-timeout` for its silent master, and a foreign Redis takes the
+/// address within that time. The replicas must be detached before they reconnect to it.
 #[test]
 fn x120_also_while_an_acting_leader_waits_for_the_master() {
     run_scenario(3, default_config, |w| {
@@ -104,13 +111,14 @@ fn x120_also_while_an_acting_leader_waits_for_the_master() {
         let expected = w.data(B);
         let paused = w.rng.chance(1, 2);
         w.crash_sidecar(A);
-        w.expect(SEC, "an acting leader", |w| w.leader_count() == 1);
+        w.expect(SEC, "an acting leader leads", |w| w.leader_count() == 1);
         if paused {
             w.admin_request(B, AdminRequest::Pause { duration: None });
         }
         w.run_up_to(200 * MS);
         w.power_off(A);
-        // Just before the replicas acknowledge their offset, and so notice that the connection is dead.
+        // The address is taken just before the replicas' next acknowledgement, at which they notice
+        // that their connection is dead.
         w.run_for(4 * SEC - w.now % SEC - 10 * MS);
         foreign_redis_replaces_a(w, ForeignRedis::Accepts);
         w.assert_always(3 * SEC, "both keep their copies", |w| {
@@ -121,13 +129,14 @@ fn x120_also_while_an_acting_leader_waits_for_the_master() {
     });
 }
 
-/// The replicas that were detached for it continue its stream.
+/// A master without a sidecar hangs, so its replicas are detached in case its address is reused.
+/// When it wakes, they must be attached again without a full sync.
 #[test]
 fn x120_a_master_without_a_sidecar_hangs_and_returns() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
         w.crash_sidecar(A);
-        w.expect(SEC, "an acting leader", |w| w.leader_count() == 1);
+        w.expect(SEC, "an acting leader leads", |w| w.leader_count() == 1);
         if w.rng.chance(1, 2) {
             w.admin_request(B, AdminRequest::Pause { duration: None });
         }
@@ -142,7 +151,8 @@ fn x120_a_master_without_a_sidecar_hangs_and_returns() {
     });
 }
 
-/// C's sidecar misses a switchover, so its Redis still replicates the old master when the pause begins.
+/// C's sidecar misses a switchover, so its Redis still replicates from the old master when a pause
+/// begins. It must be moved to the new master before a foreign Redis takes the old address.
 #[test]
 fn x120_also_in_a_pause_behind_an_old_master() {
     run_scenario(3, default_config, |w| {
@@ -162,6 +172,8 @@ fn x120_also_in_a_pause_behind_an_old_master() {
     });
 }
 
+/// An empty pod gets the address of the leader at once. The followers must take the new incarnation
+/// as proof that the leader is gone, instead of waiting for a timeout.
 #[test]
 fn x22_an_empty_pod_takes_the_address_of_the_leader() {
     run_scenario(3, default_config, |w| {
@@ -171,18 +183,21 @@ fn x22_an_empty_pod_takes_the_address_of_the_leader() {
         w.run_up_to(100 * MS);
         w.power_on(A);
         w.start_node(A);
-        w.expect(800 * MS, "no silence was waited for", |w| w.leaderships_started() > before);
+        w.expect(800 * MS, "a leader is elected before the peer timeout", |w| {
+            w.leaderships_started() > before
+        });
         w.assert_converges_to(6 * SEC, expected);
     });
 }
 
-/// Two machines restart, and their pods get the addresses of each other.
+/// Two machines restart, and their empty pods get each other's addresses. The remaining replica
+/// must not resync from the empty Redis at its master's address.
 #[test]
 fn x108_two_pods_exchange_their_addresses() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
         w.write_some(A, 30);
-        w.expect(SEC, "B has all", |w| w.is_caught_up(B, A));
+        w.expect(SEC, "B is caught up", |w| w.is_caught_up(B, A));
         let expected = w.data(B);
         let (one, other) = if w.rng.chance(1, 2) { (A, C) } else { (C, A) };
         w.power_off(one);

@@ -8,16 +8,22 @@ use hive_simulation::redis::ReplicaLink;
 use hive_simulation::scenario::{A, B, C, default_config, run_scenario};
 use hive_simulation::world::{MS, SEC, SimConfig, World};
 
+/// C holds the data behind a partition, while the new, empty nodes A and B elect a leader. When the
+/// partition heals, their majority must not wipe C's data.
 #[test]
 fn x1_data_behind_a_partition_win_over_an_empty_bootstrap() {
     run_scenario(3, default_config, |w| alone_behind_a_partition(w, false));
 }
 
+/// As above, but C's sidecar has just restarted, so there are no two leaders to compare their data.
+/// C must not simply follow the empty leader.
 #[test]
 fn x1_also_when_their_holder_comes_without_a_leader() {
     run_scenario(3, default_config, |w| alone_behind_a_partition(w, true));
 }
 
+/// As above, but C only hears of the empty leader through the third node. That leader cannot step
+/// down for C, so C must refuse to follow it.
 #[test]
 fn x1_also_when_the_other_leader_does_not_hear_it() {
     run_scenario(3, default_config, empty_leader_is_known_through_a_peer);
@@ -29,7 +35,7 @@ fn alone_behind_a_partition(w: &mut World, leaderless: bool) {
     w.assert_converges_to(10 * SEC, expected);
 }
 
-/// The leader of the empty side hears nothing of C; C hears of it through the third node.
+/// Heals the partition between two lineages, except between C and the leader of the empty side.
 pub fn empty_leader_is_known_through_a_peer(w: &mut World) {
     let expected = create_two_lineages(w, true);
     let leader = if w.leads(A) { A } else { B };
@@ -40,10 +46,11 @@ pub fn empty_leader_is_known_through_a_peer(w: &mut World) {
     w.assert_converges_to(10 * SEC, expected);
 }
 
-/// C holds the data behind a partition, with or without a leader; A and B began anew. What C holds.
+/// Isolates C with the data, and lets A and B begin a lineage of their own. With `leaderless`, C's
+/// sidecar restarts at the end. Returns C's data.
 fn create_two_lineages(w: &mut World, leaderless: bool) -> Dataset {
     w.start_node(C);
-    w.expect(15 * SEC, "the holder leads", |w| w.agreed_leader() == Some(C));
+    w.expect(15 * SEC, "C leads", |w| w.agreed_leader() == Some(C));
     w.write_some(C, 200);
     w.isolate(C, Ports::Both);
     w.start_node(A);
@@ -62,6 +69,8 @@ fn create_two_lineages(w: &mut World, leaderless: bool) -> Dataset {
     w.data(C)
 }
 
+/// The sidecar beside the only copy dies while the other nodes are in their first sync. If an empty
+/// node took over, the only copy would resync from it.
 #[test]
 fn x2_the_sidecar_of_the_only_copy_dies_and_returns() {
     run_scenario(
@@ -79,15 +88,21 @@ fn x2_the_sidecar_of_the_only_copy_dies_and_returns() {
             w.run_up_to(2 * SEC);
             let expected = w.data(A);
             w.crash_sidecar(A);
-            w.assert_always(3 * SEC, "no blank master", |w| !w.is_master(B) && !w.is_master(C));
+            w.assert_always(3 * SEC, "no empty node becomes master", |w| {
+                !w.is_master(B) && !w.is_master(C)
+            });
             w.start_sidecar(A);
-            w.assert_always(4 * SEC, "no blank master", |w| !w.is_master(B) && !w.is_master(C));
+            w.assert_always(4 * SEC, "no empty node becomes master", |w| {
+                !w.is_master(B) && !w.is_master(C)
+            });
             w.assert_converges_to(20 * SEC, expected);
             assert_eq!(w.masters_announced(), 1);
         },
     );
 }
 
+/// The master dies while B loads its first copy and C is still receiving one. C is empty, and must
+/// wait for B's load instead of becoming master.
 #[test]
 fn x3_master_dies_while_the_only_copy_loads() {
     let configure = |config: &mut SimConfig| {
@@ -111,6 +126,8 @@ fn x3_master_dies_while_the_only_copy_loads() {
     });
 }
 
+/// Three empty nodes start while DNS fails. None of them can know whether other nodes hold data, so
+/// none may lead before DNS answers.
 #[test]
 fn x6_no_dns_no_leader() {
     run_scenario(3, default_config, |w| {
@@ -125,7 +142,8 @@ fn x6_no_dns_no_leader() {
     });
 }
 
-/// `--peer` is given, too, and says enough.
+/// The DNS name does not exist, but `--peer` lists all nodes. That answer must count as final, or
+/// the nodes would wait for DNS forever.
 #[test]
 fn x6_a_service_that_does_not_exist_holds_up_no_fixed_peers() {
     run_scenario(
@@ -143,6 +161,8 @@ fn x6_a_service_that_does_not_exist_holds_up_no_fixed_peers() {
     );
 }
 
+/// DNS at first shows each of two empty nodes only its own address. They must end with one leader
+/// instead of staying two separate hives.
 #[test]
 fn x7_dns_shows_each_only_itself_at_first() {
     run_scenario(2, default_config, |w| {
@@ -153,10 +173,12 @@ fn x7_dns_shows_each_only_itself_at_first() {
         w.run_for(300 * MS);
         w.dns.set_all_modes(DnsMode::Live);
         w.expect(8 * SEC, "one leader", World::copies_equal);
-        w.assert_always(2 * SEC, "it stays", |w| w.leader_count() == 1);
+        w.assert_always(2 * SEC, "there is still one leader", |w| w.leader_count() == 1);
     });
 }
 
+/// The node with the only copy freezes while B is in its first sync. B must not take the silence
+/// for a death and become an empty master.
 #[test]
 fn x33_the_holder_of_the_only_copy_pauses() {
     run_scenario(
@@ -186,7 +208,8 @@ fn x33_the_holder_of_the_only_copy_pauses() {
     );
 }
 
-/// All servers return after a power cut, seconds apart, with files of different age. The newest has the fewest keys.
+/// All nodes return seconds apart after a power cut, with RDB files of different ages. The newest
+/// file must win, although it has the fewest keys and its node starts last.
 #[test]
 fn x104_the_newest_file_wins_when_all_servers_return() {
     run_scenario(3, default_config, |w| {
@@ -195,7 +218,7 @@ fn x104_the_newest_file_wins_when_all_servers_return() {
         let old = w.hosts[A].redis.clone();
         w.expire_keys(A, 20);
         w.write_some(A, 5);
-        w.expect(SEC, "B has all", |w| w.is_caught_up(B, A));
+        w.expect(SEC, "B is caught up", |w| w.is_caught_up(B, A));
         let new = w.hosts[B].redis.clone();
         (A..=C).for_each(|host| w.crash_node(host));
         w.run_up_to(SEC);
@@ -207,13 +230,14 @@ fn x104_the_newest_file_wins_when_all_servers_return() {
     });
 }
 
-/// Some servers have lost their disk, and rank first otherwise.
+/// After a power cut only B still has its file. A and C rank first by address, but must not become
+/// an empty master.
 #[test]
 fn x104_a_file_wins_over_none() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
         w.write_some(A, 30);
-        w.expect(SEC, "B has all", |w| w.is_caught_up(B, A));
+        w.expect(SEC, "B is caught up", |w| w.is_caught_up(B, A));
         let expected = w.hosts[B].redis.clone();
         (A..=C).for_each(|host| w.crash_node(host));
         w.run_up_to(SEC);
@@ -224,7 +248,8 @@ fn x104_a_file_wins_over_none() {
     });
 }
 
-/// The last reading of its sidecar shows an empty Redis.
+/// B's Redis hangs right after its first sync, so its sidecar last saw it empty. Then the master
+/// restarts empty. A must wait for B's Redis, which has the only copy.
 #[test]
 fn x118_a_replica_hangs_as_soon_as_it_has_its_first_copy() {
     run_scenario(2, default_config, |w| {

@@ -10,6 +10,8 @@ use crate::executions::{
     take_master_changes,
 };
 
+/// The Redis of the winner restarts empty between the votes and its promotion. Promoting the new
+/// process would wipe the remaining copy, so the other node must lead.
 #[test]
 fn x4_the_winner_restarts_empty_before_it_is_promoted() {
     run_scenario(3, default_config, |w| {
@@ -25,15 +27,17 @@ fn x4_the_winner_restarts_empty_before_it_is_promoted() {
                 .is_some_and(|sidecar| sidecar.has_pending_order(promotes))
         };
         let waits = |w: &World| (B..=C).find(|host| promotes(w, *host) && !w.is_master(*host));
-        w.expect(3 * SEC, "one is to be promoted", |w| waits(w).is_some());
-        let winner = waits(w).expect("just seen");
+        w.expect(3 * SEC, "the winner orders its promotion", |w| waits(w).is_some());
+        let winner = waits(w).expect("the test waited for it");
         w.crash_redis(winner);
         w.start_redis(winner);
         w.assert_converges_to(8 * SEC, expected);
-        assert!(w.is_master(B + C - winner), "the one that kept its copy is master");
+        assert!(w.is_master(B + C - winner), "the node that kept its copy is master");
     });
 }
 
+/// The master vanishes while B is 53 KB ahead of C. C has the earlier election timestamp, but must
+/// not win by it, or acknowledged writes would be lost.
 #[test]
 fn x9_the_copy_that_is_ahead_wins() {
     run_scenario(3, default_config, |w| {
@@ -43,7 +47,7 @@ fn x9_the_copy_that_is_ahead_wins() {
         while w.hosts[B].redis.offset < w.hosts[C].redis.offset + 53_000 {
             w.write_some(A, 1);
         }
-        w.expect(SEC, "B has all", |w| w.is_caught_up(B, A));
+        w.expect(SEC, "B is caught up", |w| w.is_caught_up(B, A));
         w.hosts[C].clock_skew_ms = -5_000;
         w.power_off(A);
         w.heal_network();
@@ -56,6 +60,8 @@ fn x9_the_copy_that_is_ahead_wins() {
     });
 }
 
+/// An operator turns the master into a replica. The hive must elect a new master instead of sending
+/// clients to a read-only Redis.
 #[test]
 fn x15_somebody_demotes_the_master() {
     run_scenario(3, default_config, |w| {
@@ -70,6 +76,8 @@ fn x15_somebody_demotes_the_master() {
     });
 }
 
+/// The leader's machine vanishes, so the followers last heard it at different times. The follower
+/// that notices later must not delay the election by another timeout.
 #[test]
 fn x23_the_leader_vanishes_at_any_phase() {
     run_scenario(3, default_config, |w| {
@@ -85,6 +93,8 @@ fn x23_the_leader_vanishes_at_any_phase() {
     });
 }
 
+/// One follower never sends its vote, or the best candidate never requests votes. Waiting for that
+/// node must not block the election.
 #[test]
 fn x26_one_node_never_votes_and_one_never_requests_votes() {
     run_scenario(3, default_config, |w| {
@@ -102,18 +112,23 @@ fn x26_one_node_never_votes_and_one_never_requests_votes() {
     });
 }
 
+/// Four equal candidates lose their leader at once. Competing vote requests must not keep the hive
+/// without a leader.
 #[test]
 fn x26_vote_requests_split_the_vote() {
     run_scenario(5, default_config, |w| {
         w.start_hive();
         let before = w.leaderships_started();
-        // Equal copies, equal timestamps for who hears it in the same millisecond.
+        // The copies are equal, and so are the timestamps of nodes that notice in the same
+        // millisecond.
         w.crash_node(A);
         w.expect(SEC, "elected within 1 s", |w| w.leaderships_started() > before);
         w.assert_converges_without_loss(5 * SEC);
     });
 }
 
+/// A follower votes while it is cut off from the leader, and its candidate dies. The vote must
+/// expire, or the follower could never follow the old leader again.
 #[test]
 fn x27_a_vote_for_a_candidate_that_never_leads() {
     run_scenario(3, default_config, |w| {
@@ -121,14 +136,14 @@ fn x27_a_vote_for_a_candidate_that_never_leads() {
         for b in [B, C] {
             w.partition(A, b, Ports::Both);
         }
-        w.expect(6 * SEC, "one grants", |w| {
+        w.expect(6 * SEC, "a follower votes", |w| {
             w.invariants.votes_sent_by(B) + w.invariants.votes_sent_by(C) > 0
         });
         let candidate = if w.invariants.votes_sent_by(B) > 0 { C } else { B };
         w.crash_node(candidate);
         w.heal_network();
         let voter = B + C - candidate;
-        w.expect(3 * SEC, "it follows again", |w| {
+        w.expect(3 * SEC, "the voter follows A again", |w| {
             w.agreed_leader() == Some(A) && w.routes_to(voter, A)
         });
         w.start_node(candidate);
@@ -136,18 +151,19 @@ fn x27_a_vote_for_a_candidate_that_never_leads() {
     });
 }
 
+/// Equal candidates rank by IP address as a number. Compared as text, .10 would beat .9.
 #[test]
 fn x29_nine_comes_before_ten() {
     run_scenario(3, addresses_8_to_10, nine_before_ten);
 }
 
-/// Addresses .8, .9 and .10, and wall clocks that stand still: timestamps are equal.
+/// The addresses end in .8, .9 and .10. Wall clocks stand still, so election timestamps are equal.
 pub fn addresses_8_to_10(config: &mut SimConfig) {
     config.first_ip = 8;
     config.clock_frozen = true;
 }
 
-/// .8 dies; the copies and timestamps of .9 and .10 are equal.
+/// The leader at .8 dies, and only their addresses distinguish the other two nodes.
 pub fn nine_before_ten(w: &mut World) {
     w.start_hive();
     w.crash_node(A);
@@ -155,13 +171,14 @@ pub fn nine_before_ten(w: &mut World) {
     assert_eq!(w.agreed_leader(), Some(B), ".9 wins");
 }
 
-/// One command needs too much memory: it kills the master, and a replica a moment later. Both restart at once, and empty.
+/// One command needs too much memory, and kills the master and then a replica. Both restart empty
+/// at once. The only remaining copy must win, although the empty nodes are the majority.
 #[test]
 fn x110_a_command_kills_two_servers() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
         w.write_some(A, 30);
-        w.expect(SEC, "all have all", World::copies_equal);
+        w.expect(SEC, "all copies are equal", World::copies_equal);
         let expected = w.data(C);
         for host in [A, B] {
             w.crash_redis(host);
@@ -172,17 +189,18 @@ fn x110_a_command_kills_two_servers() {
     });
 }
 
-/// As X110, and the next master gets the command again when its clients repeat it.
+/// A command kills the master, and clients repeat it on the next master. Two empty restarts in a
+/// row must not wipe the remaining copies.
 #[test]
 fn x110_and_clients_repeat_it() {
     run_scenario(4, default_config, |w| {
         w.start_hive();
         w.write_some(A, 30);
-        w.expect(SEC, "all have all", World::copies_equal);
+        w.expect(SEC, "all copies are equal", World::copies_equal);
         let expected = w.data(C);
         for _ in 0..2 {
-            w.expect(5 * SEC, "a master", |w| w.agreed_leader().is_some());
-            let master = w.agreed_master().expect("they agree");
+            w.expect(5 * SEC, "there is a master", |w| w.agreed_leader().is_some());
+            let master = w.agreed_master().expect("the nodes agree");
             w.crash_redis(master);
             w.run_up_to(100 * MS);
             w.start_redis(master);
@@ -191,6 +209,8 @@ fn x110_and_clients_repeat_it() {
     });
 }
 
+/// The master dies while round trips take 80 ms. The election must finish within its timeouts, and
+/// the latency must not cause further elections.
 #[test]
 fn x111_the_master_dies_between_distant_sites() {
     run_scenario(3, frequent_writes, |w| {
@@ -203,11 +223,12 @@ fn x111_the_master_dies_between_distant_sites() {
         w.expect(2 * SEC, "another node leads", |w| w.agreed_leader().is_some_and(|at| at != A));
         let before = w.highest_epoch();
         w.run_for(20 * SEC);
-        assert_eq!(w.highest_epoch(), before, "and stays");
+        assert_eq!(w.highest_epoch(), before, "the new leader stays");
     });
 }
 
-/// Orders and messages take up to a quarter of a second, so votes arrive late.
+/// The master dies while orders and frames take up to 250 ms. Candidates must wait for the late
+/// votes that the quorum needs, or every attempt would time out.
 #[test]
 fn x113_busy_machines_elect_a_leader() {
     run_scenario(3, one_sync_replica, |w| {
@@ -220,11 +241,13 @@ fn x113_busy_machines_elect_a_leader() {
         w.crash_node(leader);
         w.run_up_to(SEC);
         w.start_node(leader);
-        w.expect(12 * SEC, "another one leads", |w| w.agreed_leader().is_some());
+        w.expect(12 * SEC, "another node leads", |w| w.agreed_leader().is_some());
     });
 }
 
-/// Sessions that were idle for two heartbeats when the master died live on, others do not.
+/// After a crash of the master, sessions that have been idle for long enough move to the new
+/// master. The required idle time must stay below a second, or nearly all clients would be
+/// disconnected.
 #[test]
 fn idle_sessions_survive_a_crash() {
     run_scenario(3, frequent_writes, |w| {
@@ -233,7 +256,7 @@ fn idle_sessions_survive_a_crash() {
         w.run_for(2 * SEC);
         let dead = w.now;
         w.crash_node(A);
-        w.expect(3 * SEC, "another one leads", |w| matches!(w.agreed_leader(), Some(B | C)));
+        w.expect(3 * SEC, "another node leads", |w| matches!(w.agreed_leader(), Some(B | C)));
         for host in [B, C] {
             let clock = w.hosts[host].sidecar.as_ref().map_or(0, |sidecar| sidecar.clock_offset);
             let MovePolicy::Failover { replied_before: before } = move_policy(w, host) else {
@@ -245,12 +268,16 @@ fn idle_sessions_survive_a_crash() {
     });
 }
 
+/// Every survivor reports a crash of the master as unplanned. Otherwise the alert for flapping,
+/// which counts failovers, would miss it.
 #[test]
 fn no_node_reports_a_failover_as_planned() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
         w.crash_node(A);
-        w.expect(3 * SEC, "another one leads", |w| w.agreed_leader().is_some_and(|host| host != A));
+        w.expect(3 * SEC, "another node leads", |w| {
+            w.agreed_leader().is_some_and(|host| host != A)
+        });
         assert_eq!(take_master_changes(w), [(B, false), (C, false)]);
     });
 }

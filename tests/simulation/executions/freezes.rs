@@ -5,6 +5,8 @@ use hive_election::Input;
 use hive_simulation::scenario::{A, B, C, default_config, run_scenario};
 use hive_simulation::world::{MS, SEC};
 
+/// A follower freezes for longer than the peer timeout. When it wakes, it must not take its own
+/// freeze for the leader's silence and start an election.
 #[test]
 fn x12_a_follower_sleeps_and_wakes() {
     run_scenario(3, default_config, |w| {
@@ -22,22 +24,26 @@ fn x12_a_follower_sleeps_and_wakes() {
     });
 }
 
+/// The master's Redis freezes and is replaced. When it wakes, it must be demoted at once, or
+/// clients could write to two masters.
 #[test]
 fn x14_a_hung_master_wakes_as_no_master() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
         let before = w.leaderships_started();
         w.freeze_redis(A, 12 * SEC);
-        w.expect(11 * SEC, "another leads", |w| {
+        w.expect(11 * SEC, "another node leads", |w| {
             w.leaderships_started() > before && w.leader_count() == 1
         });
         w.run_for(SEC);
         w.thaw_redis(A);
-        w.expect(500 * MS, "A's Redis is none", |w| !w.is_master(A));
+        w.expect(500 * MS, "A's Redis is demoted", |w| !w.is_master(A));
         w.assert_converges_without_loss(5 * SEC);
     });
 }
 
+/// The leader is stopped while a script blocks its Redis, so the order that demotes the Redis has
+/// to wait. The end of the script must not leave a second master.
 #[test]
 fn x14_a_script_runs_while_its_sidecar_steps_down() {
     run_scenario(3, default_config, |w| {
@@ -53,6 +59,8 @@ fn x14_a_script_runs_while_its_sidecar_steps_down() {
     });
 }
 
+/// `CLIENT KILL` closes the connections of all sidecars. A closed connection alone must not count
+/// as the death of a Redis.
 #[test]
 fn x29_connections_are_killed() {
     run_scenario(3, default_config, |w| {
@@ -67,6 +75,7 @@ fn x29_connections_are_killed() {
     });
 }
 
+/// The master answers `-BUSY` for seven seconds. It is alive, so it must not be replaced.
 #[test]
 fn x29_a_script_of_seven_seconds() {
     run_scenario(3, default_config, |w| {
@@ -79,6 +88,8 @@ fn x29_a_script_of_seven_seconds() {
     });
 }
 
+/// All CPUs are throttled. The late turns must not cause an election by themselves, and must not be
+/// discounted so far that the nodes never notice a vanished leader.
 #[test]
 fn x34_every_loop_is_late_and_the_leader_vanishes() {
     run_scenario(3, default_config, |w| {
@@ -89,16 +100,17 @@ fn x34_every_loop_is_late_and_the_leader_vanishes() {
         }
         let before = w.leaderships_started();
         w.run_for(8 * SEC);
-        assert_eq!(w.leaderships_started(), before, "lateness alone moves nothing");
+        assert_eq!(w.leaderships_started(), before, "late turns alone cause no election");
         w.run_up_to(400 * MS);
         w.power_off(A);
-        // About 2 s; the tail of ten late turns in a row is longer.
+        // This usually takes about 2 s, and longer if ten turns in a row are very late.
         w.expect(2_400 * MS, "elected within 2.4 s", |w| w.leaderships_started() > before);
         w.assert_converges_without_loss(5 * SEC);
     });
 }
 
-/// The read endpoint would take the copy for one that is in sync.
+/// An answer of Redis waits while its sidecar is frozen. The sidecar must not count it as fresh
+/// when it wakes, or the read endpoint would serve an outdated copy as one that is in sync.
 #[test]
 fn an_answer_from_before_a_suspension_is_not_taken_for_a_new_one() {
     run_scenario(3, default_config, |w| {
@@ -109,7 +121,7 @@ fn an_answer_from_before_a_suspension_is_not_taken_for_a_new_one() {
         w.schedule_input(SEC, B, w.running_sidecar(B).generation, waiting);
         w.run_for(3 * SEC + 100 * MS);
         assert_eq!(w.running_sidecar(B).election.redis_answered_at(), None);
-        w.expect(3 * SEC, "its Redis answers", |w| {
+        w.expect(3 * SEC, "B's Redis answers", |w| {
             w.running_sidecar(B).election.redis_answered_at().is_some()
         });
     });

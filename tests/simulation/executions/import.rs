@@ -11,7 +11,7 @@ use hive_simulation::world::{MS, SEC, World};
 
 use crate::executions::{one_sync_replica, quorum_of_two, two_sync_replicas};
 
-/// Clients write to the old server.
+/// Executes writes on the source server, the host `old`. Returns its data.
 fn write_to_source(w: &mut World, old: usize, writes: usize) -> Dataset {
     for _ in 0..writes {
         let redis = &mut w.hosts[old].redis;
@@ -22,7 +22,8 @@ fn write_to_source(w: &mut World, old: usize, writes: usize) -> Dataset {
     w.hosts[old].redis.data
 }
 
-/// The Redis of this host follows a server with ten keys. Returns the host of that server, and the token.
+/// Lets this host import from a new source server with ten keys. Returns the host of that server
+/// and the token of the request.
 fn start_import(w: &mut World, host: usize) -> (usize, u64) {
     let (old, _) = w.add_loader(10);
     w.expect_in_sync(host);
@@ -31,23 +32,26 @@ fn start_import(w: &mut World, host: usize) -> (usize, u64) {
 }
 
 fn expect_imported(w: &mut World, host: usize, data: Dataset) {
-    w.expect(5 * SEC, "it has all data of the old server", |w| {
+    w.expect(5 * SEC, "the replica has all data of the source server", |w| {
         w.hosts[host].redis.data == data && !w.hosts[host].redis.is_loading()
     });
 }
 
+/// Requests the cutover, and returns the token.
 fn request_cutover(w: &mut World, host: usize) -> u64 {
     let replid = w.hosts[host].redis.replid;
     w.admin_request(host, AdminRequest::Cutover { replid, dry_run: false })
 }
 
+/// Requests the cutover, and waits for its result.
 fn cut_over(w: &mut World, host: usize) -> Option<AdminResult> {
     let token = request_cutover(w, host);
-    w.expect(SEC, "it is answered", |w| w.admin_result(token).is_some());
+    w.expect(SEC, "the request is answered", |w| w.admin_result(token).is_some());
     w.admin_result(token)
 }
 
-/// The copy has no rank while it changes, whatever happens in the hive, and the highest one after the cutover.
+/// A replica follows the source server while clients write to both sides. Its copy must not replace
+/// the data of the hive before the cutover, and must replace it afterwards.
 #[test]
 fn x66_a_replica_follows_an_old_server_until_the_cutover() {
     run_scenario(3, default_config, |w| {
@@ -70,7 +74,8 @@ fn x66_a_replica_follows_an_old_server_until_the_cutover() {
     });
 }
 
-/// The old server may be lost by then, so its data stays, also if no leader takes it before the request has failed.
+/// The importing node is cut off at the cutover, and the request is ended before a leader takes its
+/// data. Unlike a restored file, this data must still win, because the source server may be gone.
 #[test]
 fn imported_data_is_not_discarded() {
     run_scenario(3, quorum_of_two, |w| {
@@ -91,12 +96,13 @@ fn imported_data_is_not_discarded() {
     });
 }
 
-/// With `--sync-replicas` the other replica confirms the writes meanwhile, and the cutover needs no other setting.
+/// An import with `--sync-replicas 1`. The other replica must keep confirming writes meanwhile, and
+/// no write after the cutover may be lost when a node dies.
 #[test]
 fn x90_an_import_with_sync_replicas() {
     run_scenario(3, one_sync_replica, |w| {
         w.start_sync_hive();
-        let old = w.agreed_master().expect("a master");
+        let old = w.agreed_master().expect("there is a master");
         let (importer, other) = ((old + 1) % 3, (old + 2) % 3);
         w.write_some(old, 30);
         let (server, token) = start_import(w, importer);
@@ -106,11 +112,11 @@ fn x90_an_import_with_sync_replicas() {
         let before = w.history.acknowledged();
         w.start_writer(old);
         w.run_for(SEC);
-        assert!(w.history.acknowledged() > before + 20, "the hive works");
+        assert!(w.history.acknowledged() > before + 20, "writes are acknowledged");
         w.run_up_to(300 * MS);
         assert_eq!(cut_over(w, importer), Some(AdminResult::Done));
         w.expect(SEC, "the copy counts", |w| w.admin_result(token) == Some(AdminResult::Done));
-        w.expect(3 * SEC, "its node leads", |w| w.is_master(importer));
+        w.expect(3 * SEC, "the importing node leads", |w| w.is_master(importer));
         w.run_up_to(SEC);
         w.crash_node(other);
         w.run_up_to(SEC);
@@ -120,21 +126,25 @@ fn x90_an_import_with_sync_replicas() {
     });
 }
 
-/// The writes of the hive need both replicas, so none of them can follow another server.
+/// Every write needs both replicas. The import must be refused, because a replica that follows
+/// another server would stop all writes.
 #[test]
 fn an_import_does_not_stop_writes() {
     run_scenario(3, two_sync_replicas, |w| {
         w.start_sync_hive();
-        let old = w.agreed_master().expect("a master");
+        let old = w.agreed_master().expect("there is a master");
         w.write_some(old, 30);
         let (_, token) = start_import(w, (old + 1) % 3);
-        w.expect(SEC, "it is refused", |w| w.admin_result(token) == Some(AdminResult::Ineligible));
+        w.expect(SEC, "the import is refused", |w| {
+            w.admin_result(token) == Some(AdminResult::Ineligible)
+        });
         w.invariants.restored_lineage = None;
         w.assert_converges_without_loss(5 * SEC);
     });
 }
 
-/// The master dies while a replica follows the old server: the hive goes on with its own data, and can still take over.
+/// The master dies during an import. The unfinished import must not win the failover, and must
+/// continue so that the cutover still works.
 #[test]
 fn x67_the_master_dies_during_an_import() {
     run_scenario(3, default_config, |w| {
@@ -150,14 +160,18 @@ fn x67_the_master_dies_during_an_import() {
         assert!(w.history.is_prefix(expected, w.data(C)));
         w.start_node(A);
         w.run_for(5 * SEC);
-        assert!(w.is_master(C) && w.hosts[B].redis.data == data, "B still follows the old server");
+        assert!(
+            w.is_master(C) && w.hosts[B].redis.data == data,
+            "B still follows the source server"
+        );
         assert_eq!(cut_over(w, B), Some(AdminResult::Done));
         w.expect_restored(data);
         w.assert_converges_to(10 * SEC, data);
     });
 }
 
-/// The import ends without a cutover, after the old server has died or because somebody wants that.
+/// The source server dies, and the import is ended without a cutover. The half-imported data must
+/// not replace anything, and a later cutover must be refused.
 #[test]
 fn x68_an_import_that_ends_early_changes_nothing() {
     run_scenario(3, default_config, |w| {
@@ -172,15 +186,17 @@ fn x68_an_import_that_ends_early_changes_nothing() {
         w.crash_redis(old);
         w.run_up_to(SEC);
         w.admin_request(B, AdminRequest::EndRestore);
-        w.expect(SEC, "it is answered", |w| w.admin_result(token) == Some(AdminResult::Failed));
+        w.expect(SEC, "the request is answered", |w| {
+            w.admin_result(token) == Some(AdminResult::Failed)
+        });
         w.assert_always(3 * SEC, "the master stays", |w| w.is_master(A));
         w.assert_converges_to(5 * SEC, expected);
         assert_eq!(cut_over(w, B), Some(AdminResult::Conflict));
     });
 }
 
-/// With two nodes the other one has the only copy of the old data. If it is lost, an empty Redis does not replace what
-/// the hive is about to import.
+/// In a hive of two nodes the master, with the only copy of the old data, dies during an import.
+/// The cutover must work without a leader, and the returning empty node must not wipe its data.
 #[test]
 fn x69_two_nodes_and_the_master_dies_during_an_import() {
     run_scenario(2, default_config, |w| {
@@ -199,7 +215,7 @@ fn x69_two_nodes_and_the_master_dies_during_an_import() {
     });
 }
 
-/// Three nodes, and B has all data of the old server.
+/// Starts three nodes, and lets B import all data of the source server. Returns that data.
 fn prepare_cutover(w: &mut World) -> Dataset {
     w.start_hive_at_once();
     w.write_some(A, 30);
@@ -210,7 +226,8 @@ fn prepare_cutover(w: &mut World) -> Dataset {
     data
 }
 
-/// Writers of the old server wait for this, so it takes no election.
+/// Clients of the source server wait during the cutover, so the leader must hand over directly,
+/// without the delay of an election.
 #[test]
 fn x80_the_cutover_takes_milliseconds() {
     for configure in [default_config, quorum_of_two] {
@@ -219,14 +236,15 @@ fn x80_the_cutover_takes_milliseconds() {
             let vote_requests = w.invariants.vote_requests;
             request_cutover(w, B);
             w.expect(60 * MS, "B is the master", |w| w.is_master(B));
-            assert_eq!(w.invariants.vote_requests, vote_requests, "nobody requests votes");
+            assert_eq!(w.invariants.vote_requests, vote_requests, "no node requests votes");
             w.expect_restored(data);
             w.assert_converges_to(5 * SEC, data);
         });
     }
 }
 
-/// The node with the only copy of the old data dies at any moment of the cutover: the hive has one data set afterwards.
+/// The importing node dies at any moment of the cutover. The hive may keep either data set, but
+/// must not end without a master or with different copies.
 #[test]
 fn x81_the_importing_node_dies_in_the_cutover() {
     for configure in [default_config, quorum_of_two] {
@@ -242,7 +260,8 @@ fn x81_the_importing_node_dies_in_the_cutover() {
     }
 }
 
-/// The master dies, or is cut off from the importing node, at any moment of the cutover.
+/// The master dies, or is cut off from the importing node, at any moment of the cutover. The
+/// imported data must win all the same, because the source server accepts no more writes.
 #[test]
 fn x82_the_master_is_lost_in_the_cutover() {
     for configure in [default_config, quorum_of_two] {
@@ -269,8 +288,9 @@ fn x82_the_master_is_lost_in_the_cutover() {
     }
 }
 
-/// Another hive takes over the data of this one (2.14). No node becomes master then, whatever dies, until people end the pause.
-/// The hive takes its data back while a node is away. That one returns in a later pause, and still knows the handover.
+/// Another hive takes over the data, and an operator takes it back while C is away. C returns
+/// during a later, ordinary pause. It must not mark that pause as a handover, which could then only
+/// be ended by force.
 #[test]
 fn a_handover_of_an_earlier_pause_is_forgotten() {
     run_scenario(3, default_config, |w| {
@@ -289,13 +309,15 @@ fn a_handover_of_an_earlier_pause_is_forgotten() {
         w.heal_network();
         w.run_for(3 * SEC);
         let pause_state = |host: usize| {
-            let sidecar = w.hosts[host].sidecar.as_ref().expect("it runs");
+            let sidecar = w.hosts[host].sidecar.as_ref().expect("the sidecar runs");
             (sidecar.election.status().paused, sidecar.election.status().handed_over)
         };
         assert_eq!([A, B, C].map(pause_state), [(true, false); 3]);
     });
 }
 
+/// Another hive takes over the data by demoting the master. Whatever restarts, no node may become
+/// master until an operator forces it, or clients would write to both hives.
 #[test]
 fn x85_a_hive_whose_data_is_taken_over_elects_no_master() {
     for configure in [default_config, quorum_of_two] {
@@ -308,12 +330,13 @@ fn x85_a_hive_whose_data_is_taken_over_elects_no_master() {
             w.run_up_to(SEC);
             w.crash_sidecar(C);
             w.run_for(100 * MS);
-            w.assert_always(5 * SEC, "nobody is master", |w| {
+            w.assert_always(5 * SEC, "no node is master", |w| {
                 ![A, B, C].iter().any(|at| w.is_master(*at))
             });
             w.start_sidecar(C);
             w.run_for(5 * SEC);
-            // The Redis that shows it may be away, and then others restart.
+            // Only A's Redis shows the handover. The nodes must remember it when A is gone and C
+            // restarts.
             w.crash_node(A);
             w.run_for(3 * SEC);
             w.crash_sidecar(C);
@@ -324,7 +347,9 @@ fn x85_a_hive_whose_data_is_taken_over_elects_no_master() {
                 AdminRequest::Pause { duration: Some(Duration::from_secs(1)) },
             ] {
                 let token = w.admin_request(C, request);
-                w.expect(SEC, "refused", |w| w.admin_result(token) == Some(AdminResult::Conflict));
+                w.expect(SEC, "the request is refused", |w| {
+                    w.admin_result(token) == Some(AdminResult::Conflict)
+                });
             }
             w.admin_request(B, AdminRequest::ForceResume);
             w.expect(10 * SEC, "a node leads with the data", |w| {

@@ -10,10 +10,10 @@ use hive_simulation::hosts::{PEER_PORT, host_ip};
 use hive_simulation::scenario::{A, B, C, default_config, run_scenario};
 use hive_simulation::world::{MS, SEC, World};
 
-/// The highest epoch a frame can carry.
+/// The highest epoch that a frame can carry.
 const LAST_EPOCH: Epoch = Epoch(Epoch::MAX.0 - 1);
 
-/// What a node without a Redis and without a leader says of itself.
+/// The heartbeat of a node without a Redis and without a leader.
 fn bare_heartbeat(epoch: Epoch, pause: Option<Pause>) -> Heartbeat {
     Heartbeat {
         epoch,
@@ -56,7 +56,6 @@ fn bare_heartbeat(epoch: Epoch, pause: Option<Pause>) -> Heartbeat {
     }
 }
 
-/// Asks for votes in the last epoch.
 fn last_epoch_vote_request() -> VoteRequest {
     VoteRequest {
         epoch: LAST_EPOCH,
@@ -68,7 +67,7 @@ fn last_epoch_vote_request() -> VoteRequest {
     }
 }
 
-/// One frame of a node that nobody has heard before, and will not hear again, reaches these hosts.
+/// Delivers one frame to these hosts, from an unknown node that is never heard again.
 fn inject_stray_frame(w: &mut World, hosts: &[usize], message: Message) {
     let node = NodeId::new(host_ip(250, 0), PEER_PORT);
     let incarnation = Incarnation(w.rng.next_u64());
@@ -79,7 +78,8 @@ fn inject_stray_frame(w: &mut World, hosts: &[usize], message: Message) {
     }
 }
 
-/// The last epoch there is, said in one of the ways a frame can say it, to one node or to all.
+/// Mentions the last epoch to one node or to all, in a random one of the fields that carry an
+/// epoch.
 fn inject_last_epoch(w: &mut World) {
     let vote_request = last_epoch_vote_request();
     let voted_for = VotedFor { epoch: LAST_EPOCH, candidate: w.node_id(B) };
@@ -97,6 +97,8 @@ fn inject_last_epoch(w: &mut World) {
     inject_stray_frame(w, if all { &[A, B, C] } else { std::slice::from_ref(&one) }, message);
 }
 
+/// A stray frame mentions the last epoch, and then two leaders die in a row. If the nodes had
+/// adopted that epoch, none would be left for these elections.
 #[test]
 fn x39_one_frame_does_not_use_up_the_epochs() {
     run_scenario(3, default_config, |w| {
@@ -108,14 +110,17 @@ fn x39_one_frame_does_not_use_up_the_epochs() {
         w.expect(2 * SEC, "another node leads", |w| matches!(w.agreed_leader(), Some(B | C)));
         w.start_node(A);
         w.expect(6 * SEC, "A follows", World::copies_equal);
-        let next = w.agreed_leader().expect("they agree");
+        let next = w.agreed_leader().expect("the nodes agree");
         w.crash_node(next);
-        w.expect(2 * SEC, "and again", |w| w.agreed_leader().is_some_and(|at| at != next));
+        w.expect(2 * SEC, "a third leader is elected", |w| {
+            w.agreed_leader().is_some_and(|at| at != next)
+        });
         w.assert_converges_without_loss(6 * SEC);
     });
 }
 
-/// Also while there is no leader, when nodes vote.
+/// Stray frames with the last epoch arrive during an election, when nodes are willing to vote. A
+/// vote in that epoch would make it the hive's last election.
 #[test]
 fn x39_nor_does_it_during_an_election() {
     run_scenario(3, default_config, |w| {
@@ -135,12 +140,13 @@ fn x39_nor_does_it_during_an_election() {
     });
 }
 
-/// A node that believes every number, as released ones do, is no obstacle to the others.
+/// One node adopts the last epoch, as the first release does. The other nodes must neither adopt it
+/// from that node nor keep starting new epochs to outbid it.
 #[test]
 fn x39_a_node_that_believes_it_is_no_obstacle() {
     run_scenario(3, default_config, |w| {
-        let accepts_any_epoch = w.rng.below(3);
-        w.hosts[accepts_any_epoch].accepts_any_epoch = true;
+        let host = w.rng.below(3);
+        w.hosts[host].accepts_any_epoch = true;
         w.start_hive();
         let vote_request = last_epoch_vote_request();
         inject_stray_frame(w, &[A, B, C], Message::VoteRequest(vote_request));
@@ -148,7 +154,7 @@ fn x39_a_node_that_believes_it_is_no_obstacle() {
         assert_eq!(w.agreed_leader(), Some(A), "nothing has moved");
         let before = w.leaderships_started();
         w.run_for(3 * SEC);
-        assert_eq!(w.leaderships_started(), before, "nobody outbids it");
+        assert_eq!(w.leaderships_started(), before, "no node starts a new epoch");
         w.crash_node(A);
         w.expect(4 * SEC, "another node leads", |w| matches!(w.agreed_leader(), Some(B | C)));
         w.start_node(A);
@@ -156,7 +162,8 @@ fn x39_a_node_that_believes_it_is_no_obstacle() {
     });
 }
 
-/// Whoever was away for long has missed many leaderships.
+/// A node that was away for long has missed many epochs. The guard against huge epochs must still
+/// accept any number that a hive can reach in years.
 #[test]
 fn epochs_of_many_years_are_believed() {
     run_scenario(3, default_config, |w| {
@@ -178,7 +185,8 @@ fn epochs_of_many_years_are_believed() {
     });
 }
 
-/// The counter of pause mode can be counted further, whatever one frame says.
+/// A stray frame pauses the hive with the highest counter. If the nodes adopted that counter, no
+/// operator could end the pause.
 #[test]
 fn x39_one_frame_does_not_pause_for_ever() {
     run_scenario(3, default_config, |w| {
@@ -193,7 +201,9 @@ fn x39_one_frame_does_not_pause_for_ever() {
         for request in [AdminRequest::Pause { duration: None }, AdminRequest::Resume] {
             let target = w.rng.below(3);
             let token = w.admin_request(target, request);
-            w.expect(SEC, "an answer", |w| w.admin_result(token) == Some(AdminResult::Done));
+            w.expect(SEC, "the request is answered", |w| {
+                w.admin_result(token) == Some(AdminResult::Done)
+            });
             w.run_for(SEC);
             let paused = |w: &World, host: usize| w.running_sidecar(host).election.status().paused;
             let all = (A..=C)

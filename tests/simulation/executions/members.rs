@@ -18,7 +18,7 @@ fn no_members_yet(config: &mut SimConfig) {
     config.members = 0;
 }
 
-/// Hosts that lead and still hold a lease.
+/// How many nodes lead and still hold a lease.
 fn leased_leaders(w: &World) -> usize {
     let leads = |host: &&Host| {
         let sidecar = host.sidecar.as_ref().filter(|sidecar| sidecar.has_lease(w.now));
@@ -32,7 +32,7 @@ fn members_seen_by(w: &World, host: usize) -> MembershipStatus {
 }
 
 fn expect_five_members(w: &mut World) {
-    w.expect(3 * SEC, "five count everywhere", |w| {
+    w.expect(3 * SEC, "every node counts five members", |w| {
         (A..=E).all(|host| {
             let status = members_seen_by(w, host);
             status.in_force && status.counted == 5 && status.conflicting.is_empty()
@@ -40,7 +40,7 @@ fn expect_five_members(w: &mut World) {
     });
 }
 
-/// A and B are cut off and leave DNS. Two new pods start beside C.
+/// Cuts off A and B, removes them from DNS, and starts two new pods beside C.
 pub fn new_pods_beside_a_minority(w: &mut World) {
     w.start_hive_at_once();
     w.start_writers();
@@ -53,7 +53,7 @@ pub fn new_pods_beside_a_minority(w: &mut World) {
         let new = w.new_pod().expect("the world has room");
         w.partition_groups(&[A, B], &[new]);
     }
-    w.assert_always(15 * SEC, "C and the new pods elect nobody", |w| {
+    w.assert_always(15 * SEC, "C and the new pods elect no leader", |w| {
         (C..w.hosts.len()).all(|host| !w.leads(host))
     });
     assert_eq!(leased_leaders(w), 1, "A or B leads");
@@ -63,26 +63,29 @@ pub fn new_pods_beside_a_minority(w: &mut World) {
     w.assert_converges_without_loss(15 * SEC);
 }
 
+/// Two members are cut off and leave DNS, and two new pods start beside the third. By addresses
+/// that side would be a quorum, and would elect a second master.
 #[test]
 fn x60_two_new_pods_beside_a_minority_lead_nothing() {
     run_scenario(3, three_members, new_pods_beside_a_minority);
 }
 
-/// A dies silently and stays in DNS, and its replacement starts beside it.
+/// Lets A vanish while DNS keeps its address, and starts a replacement pod.
 pub fn dead_address_stays(w: &mut World) {
     w.start_hive_at_once();
     w.write_some(A, 20);
     w.run_up_to(SEC);
     w.power_off(A);
     w.run_up_to(3 * SEC);
-    // A StatefulSet's pod has the name of the one before it, a Deployment's has its own.
+    // The pod of a StatefulSet gets the name of its predecessor. The pod of a Deployment gets a new
+    // name.
     let new = match w.rng.chance(1, 2) {
         true => w.new_pod_named(A),
         false => w.new_pod().expect("the world has room"),
     };
-    w.expect(8 * SEC, "another one leads", World::copies_equal);
+    w.expect(8 * SEC, "another node leads", World::copies_equal);
     w.run_for(2 * SEC);
-    let leader = w.agreed_leader().expect("it still leads");
+    let leader = w.agreed_leader().expect("the leader stays");
     w.write_some(leader, 20);
     if w.hosts[new].name_index == A {
         w.crash_sidecar(leader);
@@ -92,12 +95,15 @@ pub fn dead_address_stays(w: &mut World) {
     w.assert_converges_without_loss(10 * SEC);
 }
 
+/// A vanished node stays in DNS beside its replacement. By addresses there would be four nodes, a
+/// quorum of two would be no majority, and no node could lead.
 #[test]
 fn x61_a_dead_node_stays_listed_beside_its_replacement() {
     run_scenario(3, three_members, dead_address_stays);
 }
 
-/// Its sidecar restarts with a changed flag, while another member is down. It has the only copy, so it stays for a while.
+/// The sidecar with the only copy is stopped while another member is down, so it stays for a while.
+/// It must count for the quorum until it exits, or writes would stop for that time.
 #[test]
 fn the_last_data_node_serves_until_it_ends() {
     run_scenario(3, three_members, |w| {
@@ -117,19 +123,21 @@ fn the_last_data_node_serves_until_it_ends() {
     });
 }
 
+/// Two running nodes have the same member name. Neither may count, or they could give two leaders a
+/// quorum. Both report the conflict, and the name counts again when one is gone.
 #[test]
 fn x62_two_nodes_with_one_name_count_for_nobody() {
     run_scenario(3, three_members, |w| {
         w.start_hive_at_once();
         w.start_writers();
         let twin = w.new_pod_named(C);
-        w.expect(5 * SEC, "both report it", |w| {
+        w.expect(5 * SEC, "both nodes report the shared name", |w| {
             [C, twin].into_iter().all(|host| members_seen_by(w, host).same_name.len() == 2)
         });
         w.assert_always(2 * SEC, "A and B are enough", |w| w.agreed_leader() == Some(A));
         w.crash_node(B);
         w.run_for(2 * SEC);
-        w.assert_always(5 * SEC, "A is alone", |w| leased_leaders(w) == 0);
+        w.assert_always(5 * SEC, "A alone has no lease", |w| leased_leaders(w) == 0);
         w.delete_pod(twin);
         w.expect(10 * SEC, "C counts again", |w| leased_leaders(w) == 1);
         w.start_node(B);
@@ -138,6 +146,8 @@ fn x62_two_nodes_with_one_name_count_for_nobody() {
     });
 }
 
+/// A member vanishes, and its replacement starts at once with the same name. That must not be taken
+/// for a conflict, which would cost the hive a vote.
 #[test]
 fn x62_a_new_incarnation_takes_the_place_of_the_old_one() {
     run_scenario(3, three_members, |w| {
@@ -145,7 +155,7 @@ fn x62_a_new_incarnation_takes_the_place_of_the_old_one() {
         w.start_writers();
         w.power_off(C);
         let new = w.new_pod_named(C);
-        w.assert_always(4 * SEC, "nobody is called a twin", |w| {
+        w.assert_always(4 * SEC, "no node reports a shared name", |w| {
             [A, new].into_iter().all(|host| members_seen_by(w, host).same_name.is_empty())
         });
         w.crash_node(B);
@@ -155,7 +165,8 @@ fn x62_a_new_incarnation_takes_the_place_of_the_old_one() {
     });
 }
 
-/// One member at a time, under writers, with a partition at any moment.
+/// The list grows by one member at a time, under load and with partitions at any moment. Nodes with
+/// the old and the new list must never form two quorums.
 #[test]
 fn x63_from_three_to_five_members() {
     run_scenario(3, three_members, |w| {
@@ -179,13 +190,14 @@ fn x63_from_three_to_five_members() {
             w.expect(10 * SEC, "all follow", World::copies_equal);
         }
         expect_five_members(w);
-        // A leader that was cut off has acknowledged writes for 0.6 s: those may be gone.
+        // An isolated leader acknowledges writes until its lease ends, and these may be lost.
         w.stop_writers();
         w.expect(5 * SEC, "all agree", World::copies_equal);
     });
 }
 
-/// From three to five at once: two quorums without a common member would be possible.
+/// Gives three of five nodes the new list, separates them from the other two, and then finishes the
+/// rollout.
 pub fn members_change_at_once(w: &mut World) {
     w.start_hive_at_once();
     w.start_writers();
@@ -204,7 +216,7 @@ pub fn members_change_at_once(w: &mut World) {
     w.assert_always(10 * SEC, "one side leads", |w| leased_leaders(w) <= 1);
     w.heal_network();
     w.expect(10 * SEC, "all follow", |w| w.agreed_leader().is_some());
-    // The rollout goes on, and ends in a hive that works.
+    // The rollout continues, and must end in a working hive.
     w.restart_with(B, 3, 5);
     w.expect(15 * SEC, "the new settings elect a leader", |w| w.agreed_leader().is_some());
     w.restart_with(A, 3, 5);
@@ -213,12 +225,16 @@ pub fn members_change_at_once(w: &mut World) {
     w.assert_converges_without_loss(5 * SEC);
 }
 
+/// The list grows from three to five members at once, which allows two quorums without a common
+/// member. The nodes must detect that, so that only one side leads in a partition.
 #[test]
 fn x63_from_three_to_five_at_once() {
     run_scenario(3, three_members, members_change_at_once);
 }
 
-/// The list comes to a running hive, node by node, and goes again. Some nodes are of a version without it.
+/// A running hive gets the list node by node, and loses it again. In some runs the nodes without it
+/// are of the first release. The list must be in force exactly while all nodes have it, or nodes
+/// would count different quorums.
 #[test]
 fn x64_the_list_is_switched_on_and_off() {
     run_scenario(3, no_members_yet, |w| {
@@ -233,7 +249,7 @@ fn x64_the_list_is_switched_on_and_off() {
                 w.expect(10 * SEC, "all follow", World::copies_equal);
                 let listed: Vec<usize> = (A..=C).filter(|at| w.hosts[*at].members > 0).collect();
                 let in_force = listed.len() == 3;
-                w.expect(3 * SEC, "it is in force once all have it", |w| {
+                w.expect(3 * SEC, "the list is in force exactly if all nodes have it", |w| {
                     listed.iter().all(|at| {
                         let status = members_seen_by(w, *at);
                         let all_have_it = status.without_list.is_empty();

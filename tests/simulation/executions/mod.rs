@@ -32,12 +32,12 @@ pub fn quorum_of_two(config: &mut SimConfig) {
     config.quorum = 2;
 }
 
-/// Writes of a few milliseconds apart show the shortest pause.
+/// Writes a few milliseconds apart, so that even a short pause shows as a gap between them.
 pub fn frequent_writes(config: &mut SimConfig) {
     config.write_interval = 4 * MS;
 }
 
-/// Three members, and a write needs one copy besides the master's.
+/// Three members, and each write needs one copy besides the master's.
 pub fn one_sync_replica(config: &mut SimConfig) {
     config.quorum = 2;
     config.members = 3;
@@ -55,7 +55,7 @@ pub fn preferred_sync_mode(config: &mut SimConfig) {
     config.sync_preferred = true;
 }
 
-/// All nodes are at sites of their own, with round trips of 80 ms between them.
+/// Moves each node to a site of its own, with round trips of 80 ms, and lets clients write.
 pub fn add_site_latency(w: &mut World) {
     w.net.extra_latency = 40 * MS;
     w.start_writers();
@@ -63,22 +63,22 @@ pub fn add_site_latency(w: &mut World) {
     w.run_up_to(SEC);
 }
 
-/// The reports since the last call, sorted by host.
+/// The changes of master that were reported since the last call, sorted by host.
 pub fn take_master_changes(w: &mut World) -> Vec<(usize, bool)> {
     let mut changes = std::mem::take(&mut w.invariants.master_changes);
     changes.sort_unstable();
     changes
 }
 
-/// One of these leads; the others follow in this order.
+/// These hosts, with the current leader moved to the front.
 pub fn leader_first(w: &mut World, hosts: [usize; 3]) -> [usize; 3] {
-    let leader = w.agreed_leader().expect("the test waited for that");
+    let leader = w.agreed_leader().expect("the nodes agree");
     let mut order = hosts.to_vec();
     order.retain(|host| *host != leader);
     [leader, order[0], order[1]]
 }
 
-/// What the last change of master left of the sessions of a hive.
+/// Which sessions of this host moved to the new master at the last change of master.
 pub fn move_policy(w: &World, host: usize) -> MovePolicy {
     w.hosts[host].sidecar.as_ref().map_or(MovePolicy::None, |sidecar| sidecar.sessions.move_policy)
 }

@@ -4,13 +4,15 @@ use hive_simulation::network::{PathState, Ports};
 use hive_simulation::scenario::{A, B, C, D, default_config, run_scenario};
 use hive_simulation::world::{MS, SEC, SimConfig, World};
 
+/// The master gets 1,000 writes before its first replica attaches. Redis only counts them in its
+/// offset if a backlog exists, so the sidecar must create one, or the ranking would miss them.
 #[test]
 fn x10_writes_before_the_first_replica_count() {
     run_scenario(2, default_config, |w| {
         w.start_node(A);
         w.expect(15 * SEC, "A leads", |w| w.agreed_leader() == Some(A));
         w.write_some(A, 1_000);
-        assert!(w.hosts[A].redis.offset > 40_000, "the offset does not know these writes");
+        assert!(w.hosts[A].redis.offset > 40_000, "the offset misses these writes");
         w.start_node(B);
         w.expect(5 * SEC, "B follows", |w| w.agreed_leader() == Some(A) && w.copies_equal());
         w.run_for(2 * SEC);
@@ -24,19 +26,21 @@ fn x10_writes_before_the_first_replica_count() {
     });
 }
 
+/// C led alone in a higher epoch, and returns when the leader of the other side dies. The higher
+/// epoch must not beat the two copies with more data.
 #[test]
 fn x11_two_copies_beat_an_isolated_higher_epoch() {
     run_scenario(4, default_config, isolated_higher_epoch);
 }
 
-/// C led alone, A led B and D in an earlier epoch and had more: A dies as C returns.
+/// C leads alone, while A leads B and D with more writes. A vanishes just before C returns.
 pub fn isolated_higher_epoch(w: &mut World) {
     w.start_hive();
     w.isolate(C, Ports::Both);
     w.expect(6 * SEC, "C leads alone", |w| w.leads(C));
     w.write_some(C, 3);
     w.write_some(A, 60);
-    w.expect(SEC, "B and D have all", |w| w.is_caught_up(B, A) && w.is_caught_up(D, A));
+    w.expect(SEC, "B and D are caught up", |w| w.is_caught_up(B, A) && w.is_caught_up(D, A));
     let expected = w.data(B);
     w.power_off(A);
     w.run_up_to(300 * MS);
@@ -44,6 +48,8 @@ pub fn isolated_higher_epoch(w: &mut World) {
     w.assert_converges_to(12 * SEC, expected);
 }
 
+/// Two leaders meet while clients write to both masters. If they compared offsets from different
+/// moments, both could step down, or neither.
 #[test]
 fn x19_two_leaders_whose_summaries_change() {
     run_scenario(4, default_config, |w| {
@@ -55,11 +61,13 @@ fn x19_two_leaders_whose_summaries_change() {
         w.expect(6 * SEC, "two leaders", |w| w.leader_count() == 2);
         w.run_up_to(2 * SEC);
         w.heal_network();
-        w.expect(6 * SEC, "one remains", |w| w.agreed_leader().is_some());
+        w.expect(6 * SEC, "one leader remains", |w| w.agreed_leader().is_some());
         assert_highest_epoch_leads(w);
     });
 }
 
+/// Two leaders never hear each other, and only a third node hears both. They must resolve the split
+/// brain through that node.
 #[test]
 fn x19_two_leaders_that_only_a_third_node_hears() {
     run_scenario(3, default_config, |w| {
@@ -67,18 +75,19 @@ fn x19_two_leaders_that_only_a_third_node_hears() {
         w.isolate(C, Ports::Both);
         w.expect(6 * SEC, "two leaders", |w| w.leader_count() == 2);
         w.write_some(A, 5);
-        // B hears both; A and C never hear each other.
+        // B hears both leaders, but A and C never hear each other.
         w.set_path(B, C, Ports::Both, PathState::Open);
         w.set_path(C, B, Ports::Both, PathState::Open);
         w.set_path(A, C, Ports::Redis, PathState::Open);
         w.set_path(C, A, Ports::Redis, PathState::Open);
-        w.expect(8 * SEC, "one remains", |w| w.agreed_leader().is_some());
-        w.assert_always(3 * SEC, "and stays", |w| w.leader_count() == 1);
+        w.expect(8 * SEC, "one leader remains", |w| w.agreed_leader().is_some());
+        w.assert_always(3 * SEC, "there is still one leader", |w| w.leader_count() == 1);
         assert_highest_epoch_leads(w);
     });
 }
 
-/// Only the loser's clients are cut: the others wait, and their sessions go on.
+/// Two leaders meet. Only the loser's clients may be disconnected: the winner's master stays, so
+/// its sessions must continue.
 #[test]
 fn x19_the_winner_keeps_its_clients() {
     run_scenario(3, default_config, |w| {
@@ -90,13 +99,18 @@ fn x19_the_winner_keeps_its_clients() {
         let routes = [A, B].map(|host| w.running_sidecar(host).route_no);
         w.heal_network();
         w.expect(6 * SEC, "A remains", |w| w.agreed_leader() == Some(A));
-        assert_eq!([A, B].map(|host| w.running_sidecar(host).route_no), routes, "clients were cut");
+        assert_eq!(
+            [A, B].map(|host| w.running_sidecar(host).route_no),
+            routes,
+            "clients were disconnected"
+        );
         w.stop_writers();
-        w.expect(4 * SEC, "all are equal", World::copies_equal);
+        w.expect(4 * SEC, "all copies are equal", World::copies_equal);
     });
 }
 
-/// Clients wait for the comparison, which needs what both masters have at that moment. Regular readings come every 200 ms.
+/// Clients are held while two leaders compare their data. Each leader must read its master at once,
+/// because waiting for the next regular poll would pause writes for up to 200 ms.
 #[test]
 fn x19_two_leaders_compare_their_data_at_once() {
     let busy = |config: &mut SimConfig| config.write_interval = 2 * MS;
@@ -109,7 +123,7 @@ fn x19_two_leaders_compare_their_data_at_once() {
         w.run_up_to(SEC);
         w.clients.longest_gap = 0;
         w.heal_network();
-        w.expect(5 * SEC, "one remains", |w| w.agreed_leader().is_some());
+        w.expect(5 * SEC, "one leader remains", |w| w.agreed_leader().is_some());
         let longest_gap = w.clients.longest_gap / MS;
         assert!(longest_gap < 100, "no write for {longest_gap} ms");
         w.stop_writers();
@@ -118,19 +132,22 @@ fn x19_two_leaders_compare_their_data_at_once() {
 }
 
 fn assert_highest_epoch_leads(w: &mut World) {
-    let leader = w.agreed_leader().expect("they agree");
-    let leadership = w.running_sidecar(leader).observed.leadership.expect("a leader leads");
-    assert_eq!(leadership.epoch, w.highest_epoch(), "its epoch is the highest");
+    let leader = w.agreed_leader().expect("the nodes agree");
+    let leadership =
+        w.running_sidecar(leader).observed.leadership.expect("a leader has a leadership");
+    assert_eq!(leadership.epoch, w.highest_epoch(), "the leader has the highest epoch");
     w.stop_writers();
-    w.expect(4 * SEC, "all are equal", World::copies_equal);
+    w.expect(4 * SEC, "all copies are equal", World::copies_equal);
 }
 
+/// B no longer hears the leader, but the leader hears B. They cannot compare their data, so one
+/// must defer to the other, or both would lead forever.
 #[test]
 fn x20_a_link_that_works_one_way() {
     run_scenario(2, default_config, one_way_link);
 }
 
-/// A hears B, B hears nothing.
+/// Drops the frames from A to B for 11 s, and then heals the path.
 pub fn one_way_link(w: &mut World) {
     w.start_hive();
     w.set_path(A, B, Ports::Peer, PathState::Dropped);
@@ -141,6 +158,8 @@ pub fn one_way_link(w: &mut World) {
     w.assert_converges_without_loss(6 * SEC);
 }
 
+/// The link between two followers is broken for an hour (a minute with all seeds but the first).
+/// That must neither cause an election nor hold any client.
 #[test]
 fn x24_a_broken_link_moves_nothing_for_an_hour() {
     run_scenario(
@@ -161,8 +180,8 @@ fn x24_a_broken_link_moves_nothing_for_an_hour() {
     );
 }
 
-/// The figure that people read, from both sides: what the loser wrote alone, and no more. Also where the
-/// other side has changed its master twice, and no Redis there remembers the loser's stream.
+/// Isolates A while both sides write, and lets it lose the split brain. With `twice`, the other
+/// side also changes its master a second time.
 fn assert_lost_bytes_reported(w: &mut World, twice: bool) {
     w.start_hive();
     w.write_some(A, 300);
@@ -171,24 +190,26 @@ fn assert_lost_bytes_reported(w: &mut World, twice: bool) {
     w.isolate(A, Ports::Both);
     let leads = |w: &World| [B, C, D].into_iter().find(|it| w.leads(*it));
     w.expect(6 * SEC, "two leaders", |w| leads(w).is_some());
-    let mut winner = leads(w).expect("it was just seen");
+    let mut winner = leads(w).expect("the test waited for it");
     if twice {
         w.write_some(winner, 5);
         let first = winner;
         w.crash_node(first);
-        w.expect(6 * SEC, "the next one", |w| leads(w).is_some_and(|it| it != first));
-        winner = leads(w).expect("it was just seen");
+        w.expect(6 * SEC, "a second node of that side leads", |w| {
+            leads(w).is_some_and(|it| it != first)
+        });
+        winner = leads(w).expect("the test waited for it");
     }
     w.write_some(A, 3);
     w.write_some(winner, 60);
     w.run_for(SEC);
     w.heal_network();
-    w.expect(6 * SEC, "A gives way", |w| w.running_sidecar(A).reported_lost_bytes.is_some());
+    w.expect(6 * SEC, "A steps down", |w| w.running_sidecar(A).reported_lost_bytes.is_some());
     let alone = w.hosts[A].redis.offset - before;
-    let lost = w.running_sidecar(A).reported_lost_bytes.expect("a figure");
+    let lost = w.running_sidecar(A).reported_lost_bytes.expect("A has reported lost bytes");
     assert!(lost > 0 && lost <= alone + 200, "{lost} bytes; alone it wrote {alone}");
     if !twice {
-        w.expect(SEC, "the winner tells it too", |w| {
+        w.expect(SEC, "the winner reports them too", |w| {
             w.running_sidecar(winner)
                 .reported_lost_bytes
                 .is_some_and(|reported| reported.abs_diff(lost) <= 200)
@@ -196,11 +217,15 @@ fn assert_lost_bytes_reported(w: &mut World, twice: bool) {
     }
 }
 
+/// Both leaders report how many bytes the loser wrote alone. Operators judge the damage by this
+/// number, so it must not include the writes from before the partition.
 #[test]
 fn two_leaders_report_the_lost_bytes() {
     run_scenario(4, default_config, |w| assert_lost_bytes_reported(w, false));
 }
 
+/// After two changes of master, no Redis of the winning side remembers the loser's replication id.
+/// The loser must still report only the bytes that it wrote alone.
 #[test]
 fn lost_bytes_are_reported_after_a_second_change_of_master() {
     run_scenario(4, default_config, |w| assert_lost_bytes_reported(w, true));

@@ -9,7 +9,7 @@ use hive_simulation::world::{MS, Micros, SEC, SimConfig, World, host_name};
 
 use crate::executions::quorum_of_two;
 
-/// Somebody pauses the hive, at any node, and all know it.
+/// Pauses the hive through a random node, and waits until all nodes know of the pause.
 fn pause_via_random_node(w: &mut World) {
     let target = w.rng.below(w.hosts.len());
     let token = w.admin_request(target, AdminRequest::Pause { duration: None });
@@ -21,8 +21,8 @@ fn all_route_to(w: &World, master: usize) -> bool {
     (0..w.hosts.len()).all(|host| w.routes_to(host, master))
 }
 
-/// The sidecar beside the master restarts while the hive is paused: it has to lead again, and every
-/// node has to take writes, within this time of its start.
+/// Pauses the hive and restarts the leader's sidecar. It must lead again within `timeout` of its
+/// start, and every node must then accept writes.
 fn restart_leader_paused(w: &mut World, timeout: Micros) {
     pause_via_random_node(w);
     w.crash_sidecar(A);
@@ -32,7 +32,7 @@ fn restart_leader_paused(w: &mut World, timeout: Micros) {
     let started = w.now;
     let served = |w: &World, host: usize| w.clients.last_ack_by_host[host] >= started;
     for host in [A, B, C] {
-        // With a quorum a write waits until the new lease has reached this node.
+        // With a quorum, a write only passes once the new lease has reached this node.
         let mut tries = 0..10;
         while !served(w, host) {
             assert!(tries.next().is_some(), "no write through {}", host_name(host));
@@ -43,7 +43,8 @@ fn restart_leader_paused(w: &mut World, timeout: Micros) {
     assert_eq!(w.masters_announced(), 1);
 }
 
-/// The copies of an idle hive are equal: nothing but the right to lead tells the nodes apart.
+/// The leader's sidecar restarts in a pause. All copies of the idle hive are equal, so another node
+/// may rank first. A must lead again with the same master, or its clients would stay held.
 #[test]
 fn x37_an_idle_hives_leader_restarts_in_pause_mode() {
     run_scenario(3, default_config, |w| {
@@ -53,8 +54,8 @@ fn x37_an_idle_hives_leader_restarts_in_pause_mode() {
     });
 }
 
-/// Without a lease nobody may write, so the time until the restarted node leads is an outage: what the
-/// old lease takes to end, and no more.
+/// The leader's sidecar restarts in a pause, with a quorum. No write passes without a lease, so A
+/// must lead again as soon as its old lease has ended.
 #[test]
 fn x37_the_same_with_a_quorum() {
     run_scenario(3, quorum_of_two, |w| {
@@ -67,8 +68,7 @@ fn x37_the_same_with_a_quorum() {
     });
 }
 
-/// Several sidecars restart at once, as a rollout of a new image does it, and the last one that knew of
-/// the pause is gone: no other Redis may become master all the same.
+/// Pauses the hive and restarts several sidecars at once, possibly all that know of the pause.
 fn several_sidecars_restart(w: &mut World) {
     pause_via_random_node(w);
     let expected = w.data(A);
@@ -88,6 +88,8 @@ fn several_sidecars_restart(w: &mut World) {
     w.assert_converges_to(4 * SEC, expected);
 }
 
+/// Several sidecars restart in a pause, as in the rollout of a new image. Even if the pause is
+/// forgotten, no other Redis may become master.
 #[test]
 fn x37_several_sidecars_restart_in_pause_mode() {
     run_scenario(3, default_config, |w| {
@@ -96,6 +98,8 @@ fn x37_several_sidecars_restart_in_pause_mode() {
     });
 }
 
+/// Several sidecars restart in a pause, with a quorum. They must elect A again, or the hive would
+/// stay without a lease and accept no writes.
 #[test]
 fn x37_several_sidecars_restart_with_a_quorum() {
     run_scenario(3, quorum_of_two, |w| {
@@ -104,13 +108,14 @@ fn x37_several_sidecars_restart_with_a_quorum() {
     });
 }
 
-/// Another node leads for the master when the pause begins: its sidecar restarts, or the master's returns.
+/// The pause begins under an acting leader, whose sidecar then dies too. When both sidecars return,
+/// the leadership must go back to A without a change of master.
 #[test]
 fn x37_an_acting_leader_restarts_in_pause_mode() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
         w.crash_sidecar(A);
-        w.expect(3 * SEC, "an acting leader", |w| w.leader_count() == 1);
+        w.expect(3 * SEC, "an acting leader leads", |w| w.leader_count() == 1);
         let acting = if w.leads(B) { B } else { C };
         let token = w.admin_request(acting, AdminRequest::Pause { duration: None });
         w.expect(SEC, "paused", |w| w.admin_result(token) == Some(AdminResult::Done));
@@ -126,6 +131,8 @@ fn x37_an_acting_leader_restarts_in_pause_mode() {
     });
 }
 
+/// The leader's sidecar is down for up to six seconds in a pause. The other nodes must keep routing
+/// to the master all the time.
 #[test]
 fn x37_the_leaders_sidecar_restarts_in_pause_mode() {
     run_scenario(3, default_config, |w| {
@@ -134,9 +141,9 @@ fn x37_the_leaders_sidecar_restarts_in_pause_mode() {
         pause_via_random_node(w);
         w.crash_sidecar(A);
         let duration = w.rng.between(50 * MS, 6 * SEC);
-        w.assert_always(duration, "writes go on", |w| w.routes_to(B, A) && w.routes_to(C, A));
+        w.assert_always(duration, "writes continue", |w| w.routes_to(B, A) && w.routes_to(C, A));
         w.start_sidecar(A);
-        w.assert_always(4 * SEC, "writes go on", |w| w.routes_to(B, A) && w.routes_to(C, A));
+        w.assert_always(4 * SEC, "writes continue", |w| w.routes_to(B, A) && w.routes_to(C, A));
         assert!(w.routes_to(A, A), "A's own clients are served again");
         assert_eq!(w.masters_announced(), 1);
         let token = w.admin_request(C, AdminRequest::Resume);
@@ -145,6 +152,8 @@ fn x37_the_leaders_sidecar_restarts_in_pause_mode() {
     });
 }
 
+/// The master's Redis dies in a pause and restarts empty. No replica may be promoted before the
+/// pause ends, and the empty Redis must never be.
 #[test]
 fn x37_nobody_fails_over_in_pause_mode() {
     run_scenario(3, default_config, |w| {
@@ -161,8 +170,8 @@ fn x37_nobody_fails_over_in_pause_mode() {
     });
 }
 
-/// The node that was asked and the leader may die: every node ends the pause by itself, and then one of them
-/// replaces the master that was lost.
+/// The master dies during a pause with a time limit, and the node that took the request may die
+/// with it. Each node must end the pause by itself, or the master would never be replaced.
 #[test]
 fn x37_a_pause_with_an_end_needs_nobody_to_end_it() {
     run_scenario(3, default_config, |w| {
@@ -180,8 +189,9 @@ fn x37_a_pause_with_an_end_needs_nobody_to_end_it() {
     });
 }
 
-/// A and C lead, each on its side, when the hive is paused; or C has forgotten the pause, because its sidecar restarted while it
-/// was cut off. When they meet, one of them remains.
+/// A and C lead on two sides of a partition during a pause, which C has never heard of, or has
+/// forgotten in a restart. When they meet, one must step down despite the pause, or both masters
+/// would keep accepting writes.
 #[test]
 fn x96_two_leaders_meet_in_pause_mode() {
     run_scenario(3, default_config, |w| {
@@ -203,20 +213,23 @@ fn x96_two_leaders_meet_in_pause_mode() {
         }
         w.write_some(C, 20);
         w.write_some(A, 60);
-        w.expect(SEC, "B has all", |w| w.is_caught_up(B, A));
+        w.expect(SEC, "B is caught up", |w| w.is_caught_up(B, A));
         let expected = w.data(A);
         w.heal_network();
-        w.expect(3 * SEC, "one of them remains", |w| w.leader_count() == 1 && all_route_to(w, A));
+        w.expect(3 * SEC, "one leader remains", |w| w.leader_count() == 1 && all_route_to(w, A));
         w.expect(SEC, "one master", |w| !w.is_master(C));
-        // The proxies of A may learn only now that they hold their clients for the comparison.
+        // A's proxies may only now apply the route that held their clients for the comparison.
         w.run_for(20 * MS);
-        w.assert_always(5 * SEC, "it stays", |w| all_route_to(w, A) && !w.is_master(C));
+        w.assert_always(5 * SEC, "A stays the only master", |w| {
+            all_route_to(w, A) && !w.is_master(C)
+        });
         w.admin_request(C, AdminRequest::Resume);
         w.assert_converges_to(15 * SEC, expected);
     });
 }
 
-/// The leader hears of the pause before it has ordered the successor to lead: nothing moves.
+/// A pause reaches the leader during a switchover, before it has ordered its successor to lead. The
+/// switchover must be undone, so that the master does not move in a pause.
 #[test]
 fn x100_a_pause_undoes_a_switchover() {
     run_scenario(3, default_config, |w| {
@@ -224,13 +237,13 @@ fn x100_a_pause_undoes_a_switchover() {
         w.start_writers();
         let switchover_token = w.admin_request(A, AdminRequest::Switchover { to: None });
         let changes = |w: &World| !w.running_sidecar(A).election.status().activity.is_empty();
-        w.expect(SEC, "it begins", changes);
+        w.expect(SEC, "the switchover begins", changes);
         w.run_up_to(3 * MS);
         if !changes(w) {
             return;
         }
         let token = w.admin_request(A, AdminRequest::Pause { duration: None });
-        w.expect(SEC, "it is undone", |w| {
+        w.expect(SEC, "the switchover is undone", |w| {
             w.admin_result(switchover_token).is_some_and(|it| it != AdminResult::Done)
         });
         assert_eq!(w.admin_result(token), Some(AdminResult::Done));
@@ -240,13 +253,14 @@ fn x100_a_pause_undoes_a_switchover() {
     });
 }
 
-/// Another node hears of it first, at any moment of the switchover.
+/// A pause reaches any node at any moment of a switchover. It must not freeze the switchover
+/// halfway: a master without its replicas would refuse all writes.
 #[test]
 fn x100_a_pause_begins_during_a_switchover() {
     let configure = |config: &mut SimConfig| (config.quorum, config.min_replicas) = (2, 2);
     run_scenario(3, configure, |w| {
         w.start_hive_at_once();
-        let leader = w.agreed_leader().expect("they agree");
+        let leader = w.agreed_leader().expect("the nodes agree");
         w.start_writers();
         w.admin_request(leader, AdminRequest::Switchover { to: None });
         w.run_up_to(12 * MS);
@@ -257,7 +271,8 @@ fn x100_a_pause_begins_during_a_switchover() {
     });
 }
 
-/// The same while the others elect a new master: there is none until the end of the pause, or it has its replica.
+/// A pause begins during a failover. Either no master is elected until it ends, or the new master
+/// gets its replica: it must not accept writes as the only copy.
 #[test]
 fn x100_a_pause_begins_during_a_failover() {
     run_scenario(3, default_config, |w| {
@@ -268,15 +283,16 @@ fn x100_a_pause_begins_during_a_failover() {
         let token = w.admin_request(target, AdminRequest::Pause { duration: None });
         w.run_for(3 * SEC);
         let masters = (A..=C).filter(|host| w.is_master(*host)).count();
-        assert!(masters == 0 || w.agreed_leader().is_some(), "a master without its replica");
+        assert!(masters == 0 || w.agreed_leader().is_some(), "the new master has no replica");
         assert_eq!(w.admin_result(token), Some(AdminResult::Done));
         w.admin_request(target, AdminRequest::Resume);
         w.assert_converges_without_loss(6 * SEC);
     });
 }
 
-/// Two data sets that never were one meet in a pause that outlasts everything that the nodes remember of each other.
-/// Meanwhile most keys of the winner expire.
+/// Two lineages meet in a pause that lasts longer than nodes usually remember a step-down, and most
+/// of the winner's keys expire meanwhile. The loser's copy is then larger, but must not win when
+/// the pause ends.
 #[test]
 fn x101_a_split_brain_resolution_outlives_a_long_pause() {
     run_scenario(3, default_config, |w| {
@@ -286,7 +302,7 @@ fn x101_a_split_brain_resolution_outlives_a_long_pause() {
         w.crash_node(C);
         w.run_for(SEC);
         w.start_node(C);
-        w.expect(20 * SEC, "C begins anew", |w| w.leads(C));
+        w.expect(20 * SEC, "C leads a new lineage", |w| w.leads(C));
         w.write_some(C, 20);
         w.admin_request(A, AdminRequest::Pause { duration: None });
         w.run_for(SEC);
@@ -304,7 +320,8 @@ fn x101_a_split_brain_resolution_outlives_a_long_pause() {
     });
 }
 
-/// The sidecar beside the master does not come back for a while: another node leads for it, with the same master.
+/// Pauses the hive and kills the leader's sidecar. Expects an acting leader and working writes
+/// until that sidecar returns.
 fn leader_is_lost_in_pause(w: &mut World) {
     pause_via_random_node(w);
     w.crash_sidecar(A);
@@ -325,6 +342,8 @@ fn leader_is_lost_in_pause(w: &mut World) {
     w.assert_converges_without_loss(SEC);
 }
 
+/// The leader's sidecar stays dead during a pause. The pause must not prevent an acting leader,
+/// which keeps the same master.
 #[test]
 fn x102_the_leaders_sidecar_is_lost_in_pause_mode() {
     run_scenario(3, default_config, |w| {
@@ -333,6 +352,8 @@ fn x102_the_leaders_sidecar_is_lost_in_pause_mode() {
     });
 }
 
+/// The leader's sidecar stays dead during a pause, with a quorum. Without an acting leader no node
+/// would have a lease, and all writes would stop.
 #[test]
 fn x102_the_same_with_a_quorum() {
     run_scenario(3, quorum_of_two, |w| {

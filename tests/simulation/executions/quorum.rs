@@ -20,12 +20,14 @@ pub fn busy_quorum_of_three(config: &mut SimConfig) {
     config.write_interval = 8 * MS;
 }
 
-/// Some commands take long on every host.
+/// Delays some client commands on every host, so that replies can arrive after a lease has ended.
 fn slow_down_commands(w: &mut World) {
     let slow = w.rng.between(0, 400) * MS;
     w.hosts.iter_mut().for_each(|host| host.command_delay = slow);
 }
 
+/// In a healthy hive the lease must be renewed before it ends, or clients would be held again and
+/// again.
 #[test]
 fn a_healthy_quorum_holds_nobody() {
     run_scenario(3, busy_quorum_of_two, |w| {
@@ -38,6 +40,8 @@ fn a_healthy_quorum_holds_nobody() {
     });
 }
 
+/// The lease must be renewed in time however the heartbeats of the nodes are offset against each
+/// other. Restarts of sidecars vary these offsets.
 #[test]
 fn at_any_phase_of_the_heartbeats_a_quorum_holds_nobody() {
     run_scenario(5, busy_quorum_of_three, |w| {
@@ -45,10 +49,10 @@ fn at_any_phase_of_the_heartbeats_a_quorum_holds_nobody() {
             w.start_node(host);
             w.run_up_to(400 * MS);
         });
-        w.expect(30 * SEC, "one leads", World::copies_equal);
+        w.expect(30 * SEC, "a node leads", World::copies_equal);
         w.start_writers();
         for _ in 0..8 {
-            // A hive that starts anew has another phase.
+            // A restarted sidecar sends its heartbeats at another phase.
             let again = w.rng.below(5);
             if !w.leads(again) {
                 w.crash_sidecar(again);
@@ -65,6 +69,8 @@ fn at_any_phase_of_the_heartbeats_a_quorum_holds_nobody() {
     });
 }
 
+/// The lease passes to the successor while slow commands are in flight. The old master must not
+/// acknowledge a write that the new one lacks.
 #[test]
 fn a_switchover_with_a_quorum_loses_nothing() {
     run_scenario(3, busy_quorum_of_two, |w| {
@@ -81,12 +87,14 @@ fn a_switchover_with_a_quorum_loses_nothing() {
     });
 }
 
+/// The leader is cut off at a random moment. Its lease must end before the others elect a new
+/// master, or two masters would acknowledge writes.
 #[test]
 fn x17_the_leader_is_isolated_at_any_phase() {
     run_scenario(3, busy_quorum_of_two, isolated_leader);
 }
 
-/// A is cut off at a random moment; B and C go on without it.
+/// Isolates A under load, waits for another leader, and checks when A last acknowledged a write.
 pub fn isolated_leader(w: &mut World) {
     w.start_hive_at_once();
     w.start_writers();
@@ -94,7 +102,7 @@ pub fn isolated_leader(w: &mut World) {
     w.run_up_to(SEC);
     w.isolate(A, Ports::Both);
     let cut = w.now;
-    w.expect(5 * SEC, "another one leads", |w| w.leads(B) || w.leads(C));
+    w.expect(5 * SEC, "another node leads", |w| w.leads(B) || w.leads(C));
     w.run_up_to(2 * SEC);
     let last = w.clients.last_ack_by_host[A];
     assert!(last < cut + SEC, "A acknowledged a write {} ms later", (last - cut) / MS);
@@ -103,7 +111,8 @@ pub fn isolated_leader(w: &mut World) {
     w.expect(10 * SEC, "all agree", World::copies_equal);
 }
 
-/// `--peer-timeout` is lowered node by node, and the leader is cut off before its turn.
+/// `--peer-timeout` is lowered node by node, and the leader is cut off while it still has the
+/// longer one. The others must wait for its longer lease, not just for their own timeout.
 #[test]
 fn x17_the_isolated_leader_has_a_longer_timeout() {
     run_scenario(3, busy_quorum_of_two, |w| {
@@ -118,7 +127,7 @@ fn x17_the_isolated_leader_has_a_longer_timeout() {
         }
         assert_eq!(w.agreed_leader(), Some(A));
         w.isolate(A, Ports::Both);
-        w.expect(9 * SEC, "another one leads", |w| w.leads(B) || w.leads(C));
+        w.expect(9 * SEC, "another node leads", |w| w.leads(B) || w.leads(C));
         w.run_up_to(2 * SEC);
         w.heal_network();
         w.stop_writers();
@@ -126,12 +135,14 @@ fn x17_the_isolated_leader_has_a_longer_timeout() {
     });
 }
 
+/// The leader and one follower are cut off, and the leader's sidecar freezes. The requests and
+/// replies that waited in their proxies must not pass after the majority has a new master.
 #[test]
 fn x17_two_of_five_are_cut_off_and_their_leader_sleeps() {
     run_scenario(5, busy_quorum_of_three, frozen_leader);
 }
 
-/// {A, C} are cut off, and hive A sleeps for a while: what it and C held back must not pass later.
+/// Cuts A and C off from the three other nodes, and freezes A's sidecar for a while.
 pub fn frozen_leader(w: &mut World) {
     w.start_hive_at_once();
     w.start_writers();
@@ -143,13 +154,15 @@ pub fn frozen_leader(w: &mut World) {
     w.run_up_to(300 * MS);
     let duration = w.rng.between(100 * MS, 4 * SEC);
     w.freeze_sidecar(A, duration);
-    w.expect(6 * SEC, "another one leads", |w| [B, D, E].into_iter().any(|host| w.leads(host)));
+    w.expect(6 * SEC, "another node leads", |w| [B, D, E].into_iter().any(|host| w.leads(host)));
     w.run_for(4 * SEC);
     w.heal_network();
     w.stop_writers();
     w.expect(10 * SEC, "all agree", World::copies_equal);
 }
 
+/// The leader's sidecar and Redis freeze together. The lease must expire during the freeze, so that
+/// the old master acknowledges nothing when it wakes.
 #[test]
 fn x17_everything_of_the_leader_sleeps() {
     run_scenario(3, busy_quorum_of_two, |w| {
@@ -166,6 +179,8 @@ fn x17_everything_of_the_leader_sleeps() {
     });
 }
 
+/// The two data nodes lose each other, and the witness, which hears both, restarts. It has
+/// forgotten whom it supported, and must not give a second leader a quorum.
 #[test]
 fn x18_a_witness_that_restarts_does_not_vote_twice() {
     run_scenario(3, busy_quorum_of_two, |w| {
@@ -188,6 +203,8 @@ fn x18_a_witness_that_restarts_does_not_vote_twice() {
     });
 }
 
+/// The order to lead reaches the successor late or never. The old leader and the successor must not
+/// both get a lease from the witness.
 #[test]
 fn x18_the_order_comes_late_or_never() {
     run_scenario(3, busy_quorum_of_two, |w| {
@@ -198,7 +215,7 @@ fn x18_the_order_comes_late_or_never() {
         w.run_up_to(SEC);
         let orders = w.invariants.transfers.len();
         w.admin_request(A, AdminRequest::Switchover { to: None });
-        w.expect(2 * SEC, "an order to lead", |w| w.invariants.transfers.len() > orders);
+        w.expect(2 * SEC, "the order to lead is sent", |w| w.invariants.transfers.len() > orders);
         w.run_up_to(500);
         if w.rng.chance(1, 2) {
             let duration = w.rng.between(100 * MS, 3 * SEC);
@@ -213,7 +230,8 @@ fn x18_the_order_comes_late_or_never() {
     });
 }
 
-/// A new master refuses writes until replicas are connected. Clients wait for these instead.
+/// A new master refuses writes until its replicas have connected (`--min-replicas-to-write`). The
+/// proxies must hold clients for that moment instead of passing the errors on.
 #[test]
 fn x91_no_write_is_refused_while_replicas_connect_to_a_new_master() {
     let with_quorum = |config: &mut SimConfig| {
@@ -226,6 +244,7 @@ fn x91_no_write_is_refused_while_replicas_connect_to_a_new_master() {
     run_scenario(3, without, repeated_master_changes);
 }
 
+/// Runs three switchovers and a failover under load, and asserts that no write was refused.
 fn repeated_master_changes(w: &mut World) {
     w.start_hive_at_once();
     w.start_writers();
@@ -234,21 +253,24 @@ fn repeated_master_changes(w: &mut World) {
             w.agreed_leader().is_some_and(|at| w.hosts[at].redis.min_replicas == 1)
         });
         w.run_up_to(300 * MS);
-        let master = w.agreed_leader().expect("they agree");
+        let master = w.agreed_leader().expect("the nodes agree");
         if round < 3 {
             let target = w.rng.below(3);
             w.admin_request(target, AdminRequest::Switchover { to: None });
         } else {
             w.crash_node(master);
         }
-        w.expect(5 * SEC, "another master", |w| w.agreed_leader().is_some_and(|at| at != master));
+        w.expect(5 * SEC, "another node has the master", |w| {
+            w.agreed_leader().is_some_and(|at| at != master)
+        });
     }
     w.run_for(4 * SEC);
     assert_eq!(w.clients.refused, 0, "writes were refused");
 }
 
-/// No node has detached the Redis of A: it still answers as master, and each vote request of the other node is newer than
-/// the last reading of it.
+/// The isolated master returns after its successor has died, and its Redis still answers as master.
+/// Its node must vote for the better copy instead of insisting on its own master, which would block
+/// every election.
 #[test]
 fn x117_a_master_that_returns_after_its_successor_died_votes_for_the_better_copy() {
     run_scenario(3, busy_quorum_of_two, |w| {
@@ -260,7 +282,7 @@ fn x117_a_master_that_returns_after_its_successor_died_votes_for_the_better_copy
         let (dies, stays) = if successor(w) == Some(B) { (B, C) } else { (C, B) };
         w.run_for(SEC);
         w.write_some(dies, 1);
-        w.expect(SEC, "the replica has it", |w| w.data(stays) == w.data(dies));
+        w.expect(SEC, "the replica has the write", |w| w.data(stays) == w.data(dies));
         let expected = w.data(stays);
         w.crash_node(dies);
         w.run_for(SEC);
@@ -272,6 +294,8 @@ fn x117_a_master_that_returns_after_its_successor_died_votes_for_the_better_copy
     });
 }
 
+/// With round trips of 80 ms the lease must still be renewed in time, or clients would be held and
+/// leaders would change without any fault.
 #[test]
 fn x111_a_quorum_over_distant_sites_holds_nobody() {
     run_scenario(3, quorum_of_two, |w| {

@@ -9,13 +9,15 @@ use hive_simulation::world::{MS, SEC, SimConfig, World};
 
 use crate::executions::one_sync_replica;
 
+/// Asks this host to load the data of the loader `file`, once its copy is in sync. Returns the
+/// token.
 fn request_restore(w: &mut World, host: usize, file: usize) -> u64 {
     w.expect_in_sync(host);
     let replid = w.hosts[file].redis.replid;
     w.admin_request(host, AdminRequest::Restore { from: LOADER_ADDR, replid })
 }
 
-/// A replica loads a file with this content. Returns at any moment of it.
+/// Starts a hive and a restore on B, and returns at a random moment of it with the file's data.
 fn start_restore(w: &mut World) -> Dataset {
     w.start_hive();
     let (file, data) = w.add_loader(10);
@@ -24,19 +26,20 @@ fn start_restore(w: &mut World) -> Dataset {
     data
 }
 
-/// A replica has loaded a file, and no other node reaches it.
+/// Lets B finish loading a file while it is cut off, so that no leader can take the restored copy.
 fn restore_on_isolated_replica(w: &mut World) {
     w.start_hive_at_once();
     let (file, _) = w.add_loader(500);
     let token = request_restore(w, B, file);
-    w.expect(2 * SEC, "it loads", |w| w.hosts[B].redis.is_loading());
+    w.expect(2 * SEC, "B loads the file", |w| w.hosts[B].redis.is_loading());
     [A, C].into_iter().for_each(|host| w.partition(host, B, Ports::Both));
-    w.expect(5 * SEC, "it is loaded", |w| w.admin_result(token) == Some(AdminResult::Done));
+    w.expect(5 * SEC, "the file is loaded", |w| w.admin_result(token) == Some(AdminResult::Done));
 }
 
-/// Clients write to the data that the hive has, which may be this by now. Returns the master and its data.
+/// Writes through C to the current master, whose data may be the old one or already `data`, the
+/// restored one. Returns the master and its data.
 fn write_during_restore(w: &mut World, data: Dataset) -> (usize, Dataset) {
-    let master = [A, B, C].into_iter().find(|at| w.routes_to(C, *at)).expect("a master");
+    let master = [A, B, C].into_iter().find(|at| w.routes_to(C, *at)).expect("there is a master");
     w.write_some(C, 20);
     let expected = w.data(master);
     if !w.history.is_prefix(data, expected) {
@@ -50,6 +53,8 @@ fn slow_restores(config: &mut SimConfig) {
     config.load_time = (300 * MS, 600 * MS);
 }
 
+/// A replica loads a file with less data than the hive has, while clients write. The restored data
+/// must replace the larger data set on every node, and stay.
 #[test]
 fn x56_every_node_takes_the_data_of_the_file_while_clients_write() {
     run_scenario(3, default_config, |w| {
@@ -58,16 +63,19 @@ fn x56_every_node_takes_the_data_of_the_file_while_clients_write() {
         let (file, data) = w.add_loader(10);
         let token = request_restore(w, B, file);
         w.write_some(A, 20);
-        w.expect(5 * SEC, "it is loaded", |w| w.admin_result(token) == Some(AdminResult::Done));
+        w.expect(5 * SEC, "the file is loaded", |w| {
+            w.admin_result(token) == Some(AdminResult::Done)
+        });
         w.expect_restored(data);
         assert!(w.is_master(B));
         w.write_some(C, 5);
-        w.assert_always(3 * SEC, "nothing changes any more", |w| w.is_master(B));
+        w.assert_always(3 * SEC, "B stays master", |w| w.is_master(B));
         w.assert_converges_to(5 * SEC, data);
     });
 }
 
-/// Two nodes were cut off, elected a leader of their own, and wrote more than the others ever had.
+/// Two nodes are cut off during the restore, lead in later epochs, and write more than the others.
+/// When they return, neither their epochs nor their size may bring the old data back.
 #[test]
 fn x57_nodes_that_were_away_take_it_too() {
     run_scenario(5, default_config, |w| {
@@ -79,17 +87,17 @@ fn x57_nodes_that_were_away_take_it_too() {
         w.expect(10 * SEC, "two leaders", |w| w.leader_count() == 2);
         w.write_some(D, 200);
         w.run_for(2 * SEC);
-        // Their leader is replaced, so that they know later epochs too.
+        // The leader of that side is replaced, so that its nodes also know later epochs.
         let (old, other) = if w.is_master(D) { (D, E) } else { (E, D) };
         w.crash_sidecar(old);
-        w.expect(5 * SEC, "the other one leads", |w| {
+        w.expect(5 * SEC, "the other node leads", |w| {
             w.role(other).is_some() && w.leader_count() == 2
         });
         w.start_sidecar(old);
         w.run_for(2 * SEC);
         let (file, data) = w.add_loader(3);
         request_restore(w, B, file);
-        w.expect(10 * SEC, "it is loaded", |w| w.is_master(B));
+        w.expect(10 * SEC, "the file is loaded", |w| w.is_master(B));
         w.run_up_to(2 * SEC);
         w.heal_network();
         w.expect_restored(data);
@@ -97,20 +105,22 @@ fn x57_nodes_that_were_away_take_it_too() {
     });
 }
 
-/// The master dies at any moment of it: the file goes in nevertheless.
+/// The master dies at any moment of the restore. The failover must not cancel the restore or
+/// overwrite the restored copy.
 #[test]
 fn x58_the_master_dies_while_a_replica_loads_the_file() {
     run_scenario(3, slow_restores, |w| {
         let data = start_restore(w);
         w.crash_node(A);
-        w.expect(20 * SEC, "the others have it", |w| w.copies_equal() && w.is_master(B));
+        w.expect(20 * SEC, "B leads, and C has its data", |w| w.copies_equal() && w.is_master(B));
         w.start_node(A);
         w.expect_restored(data);
         w.assert_converges_to(10 * SEC, data);
     });
 }
 
-/// The file breaks off before its end: the hive keeps its data.
+/// The transfer of the file breaks off. The restore must fail without a change of master, and
+/// without the loss of any data.
 #[test]
 fn x59_a_file_that_breaks_off_changes_nothing() {
     run_scenario(3, slow_restores, |w| {
@@ -122,14 +132,17 @@ fn x59_a_file_that_breaks_off_changes_nothing() {
         w.run_up_to(250 * MS);
         w.crash_redis(file);
         w.admin_request(B, AdminRequest::EndRestore);
-        w.expect(SEC, "it is answered", |w| w.admin_result(token) == Some(AdminResult::Failed));
+        w.expect(SEC, "the request is answered", |w| {
+            w.admin_result(token) == Some(AdminResult::Failed)
+        });
         assert!(w.is_master(A));
         w.assert_always(3 * SEC, "the master stays", |w| w.is_master(A));
         w.assert_converges_to(5 * SEC, expected);
     });
 }
 
-/// A sidecar that restarts does not know that its Redis loads a file: what is there of it never wins.
+/// The sidecar restarts while its Redis loads the file, and so no longer knows of the restore. The
+/// loaded data must not replace the data of the hive by accident.
 #[test]
 fn x65_the_sidecar_of_the_loading_redis_restarts() {
     run_scenario(3, slow_restores, |w| {
@@ -138,7 +151,7 @@ fn x65_the_sidecar_of_the_loading_redis_restarts() {
         let expected = w.data(A);
         let (file, _) = w.add_loader(500);
         request_restore(w, B, file);
-        w.expect(2 * SEC, "it loads", |w| w.hosts[B].redis.is_loading());
+        w.expect(2 * SEC, "B loads the file", |w| w.hosts[B].redis.is_loading());
         w.crash_sidecar(B);
         w.crash_redis(file);
         w.run_up_to(SEC);
@@ -149,7 +162,8 @@ fn x65_the_sidecar_of_the_loading_redis_restarts() {
     });
 }
 
-/// A pause begins at any moment of it. The data of the file is that of the hive by then, or never replaces it.
+/// A pause begins at any moment of the restore. Either the file's data has won by then, or it must
+/// never win: after the pause it would wipe what clients have written meanwhile.
 #[test]
 fn x97_a_pause_begins_while_a_file_is_loaded() {
     run_scenario(3, slow_restores, |w| {
@@ -160,7 +174,7 @@ fn x97_a_pause_begins_while_a_file_is_loaded() {
         let target = w.rng.below(3);
         w.admin_request(target, AdminRequest::Pause { duration: None });
         w.run_for(3 * SEC);
-        assert!(w.admin_result(token).is_some(), "it is answered");
+        assert!(w.admin_result(token).is_some(), "the request is answered");
         let taken = w.is_master(B);
         let master = if taken { B } else { A };
         w.write_some(master, 20);
@@ -179,7 +193,8 @@ fn slow_restores_with_quorum(config: &mut SimConfig) {
     config.quorum = 2;
 }
 
-/// The restored copy is cut off from the others until its request has failed. What they wrote meanwhile stays.
+/// The restored copy is cut off until the restore has been reported as failed. When it returns, it
+/// must not wipe what clients have written since.
 #[test]
 fn x98_no_leader_takes_the_restored_data_in_time() {
     run_scenario(3, slow_restores_with_quorum, |w| {
@@ -200,18 +215,21 @@ fn slow_restores_with_sync(config: &mut SimConfig) {
     slow_restores(config);
 }
 
-/// With `--sync-replicas` the file goes in too, and what is acknowledged afterwards is in enough copies.
+/// A file is restored with `--sync-replicas`, and the restoring node dies once it leads. The
+/// restored copy must win although it lacks the old writes, and no write after it may be lost.
 #[test]
 fn x88_a_file_is_restored_with_sync_replicas() {
     run_scenario(3, slow_restores_with_sync, |w| {
         w.start_sync_hive();
-        let old = w.agreed_master().expect("a master");
+        let old = w.agreed_master().expect("there is a master");
         w.start_writers();
         w.run_for(500 * MS);
         let (file, data) = w.add_loader(10);
         let token = request_restore(w, (old + 1) % 3, file);
-        w.expect(5 * SEC, "it is loaded", |w| w.admin_result(token) == Some(AdminResult::Done));
-        w.expect(5 * SEC, "its node leads", |w| w.is_master((old + 1) % 3));
+        w.expect(5 * SEC, "the file is loaded", |w| {
+            w.admin_result(token) == Some(AdminResult::Done)
+        });
+        w.expect(5 * SEC, "the restoring node leads", |w| w.is_master((old + 1) % 3));
         let before = w.history.acknowledged();
         w.expect(5 * SEC, "writes are acknowledged", |w| w.history.acknowledged() > before + 20);
         w.run_up_to(SEC);
@@ -224,13 +242,13 @@ fn x88_a_file_is_restored_with_sync_replicas() {
     });
 }
 
-/// One node after the other dies at any moment of it. Then the hive has the old data or that of the file, and nothing of it that
-/// was acknowledged is missing.
+/// With `--sync-replicas`, each node in turn dies during a restore. The hive may end with the old
+/// or the restored data, but must not get stuck or lose an acknowledged write of that data.
 #[test]
 fn x89_nodes_die_while_a_file_is_restored_with_sync_replicas() {
     run_scenario(3, slow_restores_with_sync, |w| {
         w.start_sync_hive();
-        let old = w.agreed_master().expect("a master");
+        let old = w.agreed_master().expect("there is a master");
         w.start_writers();
         let (file, _) = w.add_loader(10);
         request_restore(w, (old + 1) % 3, file);
@@ -239,18 +257,19 @@ fn x89_nodes_die_while_a_file_is_restored_with_sync_replicas() {
             w.crash_node(host % 3);
             w.run_up_to(SEC);
             w.start_node(host % 3);
-            w.expect(20 * SEC, "all agree and are equal", World::copies_equal);
+            w.expect(20 * SEC, "all copies are equal", World::copies_equal);
         }
         w.assert_no_loss_in_lineage(15 * SEC);
     });
 }
 
+/// The nodes run with `--restore-from`.
 fn from_backup(config: &mut SimConfig) {
     config.restores = true;
     slow_restores(config);
 }
 
-/// The sidecar of this host begins to load a backup into the empty hive.
+/// Asks this host to load a backup as the first data of an empty hive. Returns the token.
 fn request_initial_restore(w: &mut World, host: usize, file: usize) -> u64 {
     let replid = w.hosts[file].redis.replid;
     w.admin_request(
@@ -259,12 +278,13 @@ fn request_initial_restore(w: &mut World, host: usize, file: usize) -> u64 {
     )
 }
 
-/// No empty node leads before the backups were compared. The node that loads one may die at any moment of it.
+/// An empty hive with `--restore-from` starts, and the node that loads the backup dies at any
+/// moment. No empty node may lead meanwhile, or the backup would never be loaded.
 #[test]
 fn x83_an_empty_hive_begins_with_a_backup() {
     run_scenario(3, from_backup, |w| {
         (0..3).for_each(|host| w.start_node(host));
-        w.assert_always(12 * SEC, "nobody leads without data", |w| w.leader_count() == 0);
+        w.assert_always(12 * SEC, "no node leads without data", |w| w.leader_count() == 0);
         let (file, data) = w.add_loader(50);
         request_initial_restore(w, B, file);
         w.run_up_to(1_500 * MS);
@@ -273,7 +293,7 @@ fn x83_an_empty_hive_begins_with_a_backup() {
         w.start_node(B);
         w.run_for(3 * SEC);
         if w.agreed_leader().is_none() {
-            w.assert_always(3 * SEC, "nobody leads without data", |w| w.leader_count() == 0);
+            w.assert_always(3 * SEC, "no node leads without data", |w| w.leader_count() == 0);
             request_initial_restore(w, B, file);
         }
         w.expect_restored(data);
@@ -281,7 +301,8 @@ fn x83_an_empty_hive_begins_with_a_backup() {
     });
 }
 
-/// All servers have restarted, and one has loaded its data from its disk. The nodes before it in the ranking are empty.
+/// All servers have restarted, and only the last node in the ranking has loaded data from its disk.
+/// That data must become the data of the hive, and no empty node may lead before.
 #[test]
 fn an_empty_hive_begins_with_data_from_a_disk() {
     run_scenario(3, from_backup, |w| {
@@ -289,14 +310,17 @@ fn an_empty_hive_begins_with_data_from_a_disk() {
         w.run_for(3 * SEC);
         let (_, data) = w.add_loader(50);
         w.hosts[C].redis.data = data;
-        w.assert_always(3 * SEC, "nobody leads without a decision", |w| w.leader_count() == 0);
+        w.assert_always(3 * SEC, "no node leads before the first data is chosen", |w| {
+            w.leader_count() == 0
+        });
         w.admin_request(C, AdminRequest::Bootstrap(InitialData::Disk));
         w.expect_restored(data);
         w.assert_converges_to(10 * SEC, data);
     });
 }
 
-/// The hive waits for a node that cannot be reached, without a limit, and says what ends that.
+/// An empty hive waits without a limit for a silent node, which may have a newer backup. The text
+/// of the wait reason must tell the operator the cause and the way out.
 #[test]
 fn an_empty_hive_names_the_node_whose_backups_it_waits_for() {
     run_scenario(3, from_backup, |w| {
@@ -309,7 +333,8 @@ fn an_empty_hive_names_the_node_whose_backups_it_waits_for() {
     });
 }
 
-/// A node with data was cut off and forgotten by DNS. It returns while a backup is loaded, or a moment later: its data stays.
+/// The node with the data is cut off and missing from DNS, so the empty nodes load a backup. When
+/// that node returns, the older backup must not replace its data.
 #[test]
 fn a_backup_does_not_replace_data() {
     run_scenario(3, from_backup, |w| {
@@ -318,8 +343,8 @@ fn a_backup_does_not_replace_data() {
         (0..3).for_each(|host| {
             _ = w.admin_request(host, AdminRequest::Bootstrap(InitialData::Empty))
         });
-        w.expect(10 * SEC, "they begin without data", World::copies_equal);
-        let old = w.agreed_master().expect("a master");
+        w.expect(10 * SEC, "the hive begins without data", World::copies_equal);
+        let old = w.agreed_master().expect("there is a master");
         w.write_some(old, 100);
         let expected = w.data(old);
         w.hosts[old].listed = false;
@@ -333,7 +358,11 @@ fn a_backup_does_not_replace_data() {
         w.run_for(5 * SEC);
         let (file, _) = w.add_loader(10);
         w.invariants.restored_lineage = None;
-        request_initial_restore(w, others.clone().next_back().expect("a node"), file);
+        request_initial_restore(
+            w,
+            others.clone().next_back().expect("there are two other nodes"),
+            file,
+        );
         w.run_up_to(2 * SEC);
         w.hosts[old].listed = true;
         w.heal_network();
@@ -341,7 +370,8 @@ fn a_backup_does_not_replace_data() {
     });
 }
 
-/// Clients write to the data that the hive has. The node that was to replace it wakes later.
+/// The restoring sidecar freezes for half a minute, while clients keep writing. When it wakes, it
+/// must not complete the restore and wipe these writes.
 #[test]
 fn x114_the_node_that_loads_a_file_is_suspended() {
     run_scenario(3, slow_restores, |w| {
@@ -355,7 +385,8 @@ fn x114_the_node_that_loads_a_file_is_suspended() {
     });
 }
 
-/// The sidecar ends before a leader has taken the restored copy. It returns when clients have written to the present data.
+/// The restoring sidecar dies before a leader has taken the restored copy, and returns after
+/// clients have written more. The restored copy must not win by its stored term then.
 #[test]
 fn x115_the_sidecar_beside_the_restored_copy_restarts() {
     run_scenario(3, slow_restores_with_quorum, |w| {
@@ -372,7 +403,8 @@ fn x115_the_sidecar_beside_the_restored_copy_restarts() {
     });
 }
 
-/// The same at any moment of the restore: the hive keeps the data to which clients wrote while the sidecar was away.
+/// The restoring sidecar dies at any moment of the restore. When it returns, the data to which
+/// clients wrote in the meantime must stay.
 #[test]
 fn x115_the_restoring_sidecar_restarts_at_any_moment() {
     run_scenario(3, slow_restores, |w| {

@@ -8,6 +8,8 @@ use hive_simulation::world::{MS, SEC, SimConfig, World};
 
 use crate::executions::frequent_writes;
 
+/// The leader's pod is deleted under load. It must hand over before it exits: a failover would
+/// pause writes for longer, and could lose some.
 #[test]
 fn a_leader_that_stops_hands_over() {
     run_scenario(3, frequent_writes, |w| {
@@ -18,7 +20,7 @@ fn a_leader_that_stops_hands_over() {
         w.clients.longest_gap = 0;
         w.delete_pod(A);
         w.expect(5 * SEC, "A is gone", |w| w.hosts[A].deleted);
-        w.expect(2 * SEC, "another one leads", |w| w.agreed_leader().is_some());
+        w.expect(2 * SEC, "another node leads", |w| w.agreed_leader().is_some());
         let longest_gap = w.clients.longest_gap / MS;
         assert!(longest_gap <= 60, "a pause of {longest_gap} ms");
         assert_eq!(w.invariants.full_syncs, syncs, "every resync is partial");
@@ -26,6 +28,9 @@ fn a_leader_that_stops_hands_over() {
     });
 }
 
+/// The only pod is replaced, and the first sync of the new pod takes as long as
+/// `--last-copy-timeout`. The old pod must stay while the sync makes progress, or the data would be
+/// lost.
 #[test]
 fn x30_the_last_copy_stays_through_a_first_sync_of_a_minute() {
     let configure = |config: &mut SimConfig| config.transfer_time = (60 * SEC, 60 * SEC);
@@ -34,17 +39,19 @@ fn x30_the_last_copy_stays_through_a_first_sync_of_a_minute() {
         w.write_some(A, 30);
         w.start_writers();
         let wait = w.rng.between(0, 3 * SEC);
-        let new = w.replace_pod(A, wait).expect("there is room");
+        let new = w.replace_pod(A, wait).expect("the world has room");
         let copied = |w: &World| w.hosts[new].redis.is_complete();
         w.assert_always(70 * SEC, "the last copy stays", |w| copied(w) || w.is_master(A));
-        assert!(copied(w), "it was copied");
-        w.expect(15 * SEC, "the new one leads", |w| {
+        assert!(copied(w), "the new pod has a copy");
+        w.expect(15 * SEC, "the new pod leads", |w| {
             w.agreed_leader() == Some(new) && w.hosts[A].deleted
         });
         w.assert_converges_without_loss(3 * SEC);
     });
 }
 
+/// A rolling update deletes each pod, sometimes before its replacement has a copy. The last pod
+/// with the data must stay until a new pod has it.
 #[test]
 fn x30_all_pods_are_replaced_one_after_another() {
     let configure = |config: &mut SimConfig| {
@@ -56,14 +63,16 @@ fn x30_all_pods_are_replaced_one_after_another() {
         w.start_writers();
         for old in [A, B, C] {
             let wait = if w.rng.chance(1, 2) { 0 } else { w.rng.between(0, 8 * SEC) };
-            w.replace_pod(old, wait).expect("there is room");
+            w.replace_pod(old, wait).expect("the world has room");
             w.run_up_to(2 * SEC);
         }
-        w.expect(30 * SEC, "the old ones are gone", |w| (A..=C).all(|old| w.hosts[old].deleted));
+        w.expect(30 * SEC, "the old pods are gone", |w| (A..=C).all(|old| w.hosts[old].deleted));
         w.assert_converges_without_loss(10 * SEC);
     });
 }
 
+/// The new pod has another `--name`, so it cannot copy the data. It must not become an empty
+/// master, and the old pod must stay until `--last-copy-timeout`.
 #[test]
 fn x30_new_pods_of_another_name_do_not_lead_beside_the_last_copy() {
     run_scenario(1, default_config, |w| {
@@ -73,19 +82,20 @@ fn x30_new_pods_of_another_name_do_not_lead_beside_the_last_copy() {
         w.run_up_to(3 * SEC);
         let expected = w.data(A);
         w.delete_pod(A);
-        w.assert_always(58 * SEC, "the last copy stays, nothing blank leads", |w| {
+        w.assert_always(58 * SEC, "the last copy stays, and no empty node leads", |w| {
             w.hosts[A].redis.alive && !w.is_master(new)
         });
         assert_eq!(w.data(A), expected);
     });
 }
 
-/// Clients have left after this time, as in a real pod.
+/// Clients take as long to leave a stopping sidecar as in a real pod.
 fn realistic_drain(config: &mut SimConfig) {
     config.drain_time = (5 * SEC, 15 * SEC);
 }
 
-/// Two pods: one is being deleted and may end, because the other one has the data. Then the other one dies.
+/// Deletes one of two pods, which may exit because the other one has the data. Then the other one
+/// vanishes. The deleted pod must stay, lead, and hand over to a new pod.
 fn draining_pod_becomes_last_copy(
     w: &mut World,
     deleted: usize,
@@ -95,32 +105,37 @@ fn draining_pod_becomes_last_copy(
     w.start_writers();
     w.run_up_to(SEC);
     w.delete_pod(deleted);
-    w.expect(2 * SEC, "it may end", |w| w.is_draining(deleted));
+    w.expect(2 * SEC, "the deleted pod may exit", |w| w.is_draining(deleted));
     inject_fault(w);
     w.run_up_to(3 * SEC);
     w.power_off(A + B - deleted);
-    w.expect(25 * SEC, "it leads", |w| w.agreed_leader() == Some(deleted));
+    w.expect(25 * SEC, "the deleted pod leads", |w| w.agreed_leader() == Some(deleted));
     w.write_some(deleted, 10);
     let expected = w.data(deleted);
-    w.assert_always(30 * SEC, "it stays", |w| w.is_master(deleted));
-    let new = w.new_pod().expect("there is room");
-    w.expect(25 * SEC, "the new one leads", |w| {
+    w.assert_always(30 * SEC, "the deleted pod stays", |w| w.is_master(deleted));
+    let new = w.new_pod().expect("the world has room");
+    w.expect(25 * SEC, "the new pod leads", |w| {
         w.agreed_leader() == Some(new) && w.hosts[deleted].deleted
     });
     w.assert_converges_to(3 * SEC, expected);
 }
 
+/// The master vanishes while the deleted replica waits for its clients to leave. The replica must
+/// cancel its exit, because it has the last copy.
 #[test]
 fn x99_the_master_dies_while_its_replica_is_about_to_end() {
     run_scenario(2, realistic_drain, |w| draining_pod_becomes_last_copy(w, B, |_| {}));
 }
 
+/// The deleted leader has handed over, and its successor vanishes. The old leader must cancel its
+/// exit, because it has the last copy.
 #[test]
 fn x99_the_new_master_dies_while_the_old_one_is_about_to_end() {
     run_scenario(2, realistic_drain, |w| draining_pod_becomes_last_copy(w, A, |_| {}));
 }
 
-/// What the sidecar knew before it slept says nothing about now.
+/// The stopping sidecar is frozen until its exit is due, and the master vanishes meanwhile. It must
+/// not exit on what it knew before the freeze.
 #[test]
 fn x99_the_sidecar_sleeps_until_it_is_about_to_end() {
     run_scenario(2, realistic_drain, |w| {
@@ -128,8 +143,8 @@ fn x99_the_sidecar_sleeps_until_it_is_about_to_end() {
     });
 }
 
-/// The old master slept meanwhile. When it wakes, it still says that its copy is in sync, and the quorum has to wait before it
-/// elects a leader.
+/// The pod with the last current copy is deleted. An old master wakes from a freeze and still calls
+/// its outdated copy in sync. The deleted pod must not rely on that copy and exit.
 #[test]
 fn x105_the_only_other_copy_is_that_of_a_master_that_slept() {
     let configure = |config: &mut SimConfig| {
@@ -139,16 +154,16 @@ fn x105_the_only_other_copy_is_that_of_a_master_that_slept() {
     run_scenario(3, configure, |w| {
         (A..=C).for_each(|host| w.start_node(host));
         w.expect(20 * SEC, "all follow", World::copies_equal);
-        let old = w.agreed_leader().expect("they agree");
+        let old = w.agreed_leader().expect("the nodes agree");
         let freeze_time = w.rng.between(4 * SEC, 8 * SEC);
         w.freeze_sidecar(old, freeze_time);
         w.freeze_redis(old, freeze_time);
         let mut rest: Vec<usize> = (A..=C).filter(|host| *host != old).collect();
-        w.expect(5 * SEC, "another one leads", |w| rest.iter().any(|host| w.is_master(*host)));
+        w.expect(5 * SEC, "another node leads", |w| rest.iter().any(|host| w.is_master(*host)));
         rest.sort_by_key(|host| !w.is_master(*host));
         let (master, other) = (rest[0], rest[1]);
         w.write_some(master, 30);
-        w.expect(SEC, "the other one has all", |w| w.is_caught_up(other, master));
+        w.expect(SEC, "the replica is caught up", |w| w.is_caught_up(other, master));
         let expected = w.data(master);
         w.delete_pod(other);
         w.crash_node(master);
@@ -162,8 +177,8 @@ fn x105_the_only_other_copy_is_that_of_a_master_that_slept() {
     });
 }
 
-/// B has received the whole file when the master's Redis dies, and loads for longer than `--last-copy-timeout`. Because it is
-/// not ready, somebody deletes its pod.
+/// The master's Redis dies while B loads its data, which takes longer than `--last-copy-timeout`. B
+/// is not ready, so its pod is deleted. It must stay, because its load is the only copy.
 #[test]
 fn x103_the_pod_with_the_only_copy_is_deleted_while_it_loads() {
     let configure = |config: &mut SimConfig| {
@@ -188,14 +203,15 @@ fn x103_the_pod_with_the_only_copy_is_deleted_while_it_loads() {
     });
 }
 
-/// Clients leave as slowly as in a real pod, and first syncs take seconds.
+/// Clients leave as slowly as in a real pod, and full syncs take seconds.
 fn realistic_pods(config: &mut SimConfig) {
     config.drain_time = (5 * SEC, 15 * SEC);
     config.transfer_time = (20 * MS, 4 * SEC);
     config.load_time = (20 * MS, 2 * SEC);
 }
 
-/// `kubectl delete pod --all`, or a new template with the strategy `Recreate`.
+/// All pods are deleted at once, as by `kubectl delete pod --all` or the strategy `Recreate`. They
+/// must not all exit in reliance on each other: one must stay until a new pod has the data.
 #[test]
 fn x106_all_pods_are_deleted_at_once() {
     run_scenario(3, realistic_pods, |w| {
@@ -208,15 +224,16 @@ fn x106_all_pods_are_deleted_at_once() {
         }
         w.run_up_to(10 * SEC);
         for _ in 0..3 {
-            w.new_pod().expect("there is room");
+            w.new_pod().expect("the world has room");
             w.run_up_to(2 * SEC);
         }
-        w.expect(60 * SEC, "the old ones end", |w| (A..=C).all(|old| w.hosts[old].deleted));
+        w.expect(60 * SEC, "the old pods are gone", |w| (A..=C).all(|old| w.hosts[old].deleted));
         w.assert_converges_without_loss(10 * SEC);
     });
 }
 
-/// Two of three machines are reclaimed. Their pods have a few seconds to stop.
+/// Two of three machines are reclaimed, and their pods get two seconds to stop. The master must end
+/// up on the third node in that time, or writes would be lost.
 #[test]
 fn x107_two_machines_are_reclaimed() {
     run_scenario(3, realistic_pods, |w| {
@@ -239,8 +256,8 @@ fn x107_two_machines_are_reclaimed() {
     });
 }
 
-/// A machine with the master is cut off, and its pod is replaced. When it is back, that pod is told to stop at once. It has
-/// accepted more bytes than the others.
+/// The master's machine is cut off, and its pod is replaced. It returns with more bytes than the
+/// others and is deleted at once. Its longer copy must not replace what the others have written.
 #[test]
 fn x109_a_replaced_master_returns_and_is_deleted() {
     run_scenario(3, realistic_pods, |w| {
@@ -248,7 +265,7 @@ fn x109_a_replaced_master_returns_and_is_deleted() {
         w.isolate(A, Ports::Both);
         w.expect(5 * SEC, "another node leads", |w| w.is_master(B) || w.is_master(C));
         w.hosts[A].listed = false;
-        let new = w.new_pod().expect("there is room");
+        let new = w.new_pod().expect("the world has room");
         w.partition(A, new, Ports::Both);
         w.write_some(A, 60);
         let next = if w.is_master(B) { B } else { C };
@@ -258,7 +275,7 @@ fn x109_a_replaced_master_returns_and_is_deleted() {
         w.heal_network();
         w.run_up_to(500 * MS);
         w.delete_pod(A);
-        w.expect(60 * SEC, "it ends", |w| w.hosts[A].deleted);
+        w.expect(60 * SEC, "A exits", |w| w.hosts[A].deleted);
         w.assert_converges_to(5 * SEC, expected);
     });
 }

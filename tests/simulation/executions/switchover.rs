@@ -10,32 +10,37 @@ use hive_simulation::world::{MS, Micros, SEC, SimConfig, World};
 
 use crate::executions::{frequent_writes, move_policy, take_master_changes};
 
+/// Asks the node `at` for a switchover, to a given host or to any. Returns the token.
 fn request_switchover(w: &mut World, at: usize, to: Option<usize>) -> u64 {
     let to = to.map(|to| w.hosts[to].ip);
     w.admin_request(at, AdminRequest::Switchover { to })
 }
 
-/// Whether some hive holds its clients for a planned change.
+/// Whether any node holds its clients for a switchover.
 fn any_holds_clients(w: &World) -> bool {
     w.hosts.iter().any(|machine| {
         machine.sidecar.as_ref().is_some_and(|sidecar| matches!(sidecar.route, Route::Held { .. }))
     })
 }
 
-/// A planned change from A is under way: its order to lead was just sent.
+/// Starts a hive with clients and a switchover, and returns when A has ordered its successor to
+/// lead.
 fn run_until_transfer_sent(w: &mut World) {
     w.start_hive();
     w.start_writers();
     w.run_up_to(SEC);
     let orders = w.invariants.transfers.len();
     request_switchover(w, A, None);
-    w.expect(2 * SEC, "an order to lead", |w| w.invariants.transfers.len() > orders);
+    w.expect(2 * SEC, "the order to lead is sent", |w| w.invariants.transfers.len() > orders);
 }
 
+/// The host that was last ordered to lead.
 fn successor(w: &World) -> usize {
     w.invariants.transfers.last().expect("an order was sent").to
 }
 
+/// A switchover under load causes no client error, no full sync, no disconnected session, and no
+/// pause of more than 60 ms.
 #[test]
 fn a_switchover_loses_nothing_and_pauses_for_milliseconds() {
     run_scenario(3, frequent_writes, |w| {
@@ -47,7 +52,9 @@ fn a_switchover_loses_nothing_and_pauses_for_milliseconds() {
         let target = w.rng.below(3);
         let (token, started) = (request_switchover(w, target, Some(C)), w.now);
         w.expect(3 * SEC, "C leads", |w| w.agreed_leader() == Some(C));
-        w.expect(SEC, "the answer", |w| w.admin_result(token) == Some(AdminResult::Done));
+        w.expect(SEC, "the request is answered", |w| {
+            w.admin_result(token) == Some(AdminResult::Done)
+        });
         let late = w.now - started;
         assert!(late <= 60 * MS, "agreed after {} ms", late / MS);
         let (longest_gap, errors) = (w.clients.longest_gap / MS, w.clients.errors - errors);
@@ -62,7 +69,8 @@ fn a_switchover_loses_nothing_and_pauses_for_milliseconds() {
     });
 }
 
-/// All nodes are at sites of their own, with round trips of 80 ms between them.
+/// A switchover between sites with round trips of 80 ms. The time limits of its steps must allow
+/// for that latency, or it would always be undone.
 #[test]
 fn x112_a_switchover_between_distant_sites() {
     run_scenario(3, frequent_writes, |w| {
@@ -74,7 +82,7 @@ fn x112_a_switchover_between_distant_sites() {
         w.clients.longest_gap = 0;
         let target = w.rng.below(3);
         let token = request_switchover(w, target, Some(C));
-        w.expect(3 * SEC, "the answer", |w| w.admin_result(token).is_some());
+        w.expect(3 * SEC, "the request is answered", |w| w.admin_result(token).is_some());
         assert_eq!(
             w.admin_result(token),
             Some(AdminResult::Done),
@@ -88,21 +96,23 @@ fn x112_a_switchover_between_distant_sites() {
     });
 }
 
-/// A master begins to feed a new replica up to a second after that one says that its link is up.
+/// A switchover is requested right after the start. A master may begin to feed a new replica a
+/// second after the replica reports its link as up. The leader must wait for that before it holds
+/// clients, or the switchover would be undone.
 #[test]
 fn x41_a_switchover_right_after_the_start_is_not_undone() {
     run_scenario(3, frequent_writes, |w| {
         (A..=C).for_each(|host| w.start_node(host));
         w.expect(15 * SEC, "one leads, all follow", |w| w.agreed_leader().is_some());
-        let master = w.agreed_leader().expect("they agree");
+        let master = w.agreed_leader().expect("the nodes agree");
         w.start_writers();
-        // The leader has to hear of their copies.
+        // The leader must first hear that the replicas have copies.
         w.run_for(200 * MS);
         w.run_up_to(300 * MS);
         w.clients.longest_gap = 0;
         let target = w.rng.below(3);
         let token = request_switchover(w, target, None);
-        w.expect(4 * SEC, "the answer", |w| w.admin_result(token).is_some());
+        w.expect(4 * SEC, "the request is answered", |w| w.admin_result(token).is_some());
         assert_eq!(
             w.admin_result(token),
             Some(AdminResult::Done),
@@ -116,7 +126,8 @@ fn x41_a_switchover_right_after_the_start_is_not_undone() {
     });
 }
 
-/// The master counts a replica for `--min-replicas-to-write` a while after that one is back.
+/// A frozen replica returns. The master only counts it for `min-replicas-to-write` a while later,
+/// so raising that setting at once would refuse writes.
 #[test]
 fn x41_no_write_is_refused_when_a_replica_comes_back() {
     let configure = |config: &mut SimConfig| config.min_replicas = 1;
@@ -132,13 +143,16 @@ fn x41_no_write_is_refused_when_a_replica_comes_back() {
         }
         w.run_for(duration + 2 * SEC);
         assert_eq!(w.clients.errors, 0, "writes were refused");
-        w.expect(8 * SEC, "a write needs it again", |w| w.hosts[A].redis.min_replicas == 1);
+        w.expect(8 * SEC, "a write needs the replica again", |w| {
+            w.hosts[A].redis.min_replicas == 1
+        });
         w.run_for(2 * SEC);
         assert_eq!(w.clients.errors, 0, "writes were refused");
     });
 }
 
-/// The news that the leader resigned comes through another hive, before the order itself.
+/// The successor hears of the leader's resignation through another node, before the order to lead
+/// arrives. It must wait for the order instead of starting an election.
 #[test]
 fn a_successor_waits_for_its_order() {
     run_scenario(3, frequent_writes, |w| {
@@ -149,29 +163,33 @@ fn a_successor_waits_for_its_order() {
         w.expect(SEC, "C holds", |w| {
             w.hosts[C].sidecar.as_ref().is_some_and(|it| matches!(it.route, Route::Held { .. }))
         });
-        // C's word that it holds is on its way; what A says to C from now on comes late.
+        // C's confirmation of the hold is on its way. All later frames from A to C are delayed.
         w.delay_frames(A, C, 25 * MS);
         w.expect(SEC, "C leads", |w| w.agreed_leader() == Some(C));
-        w.expect(SEC, "the answer", |w| w.admin_result(token) == Some(AdminResult::Done));
-        assert_eq!(w.invariants.vote_requests, vote_requests, "nobody had to ask for it");
+        w.expect(SEC, "the request is answered", |w| {
+            w.admin_result(token) == Some(AdminResult::Done)
+        });
+        assert_eq!(w.invariants.vote_requests, vote_requests, "no node requested votes");
         w.assert_converges_without_loss(3 * SEC);
     });
 }
 
-/// Nobody is held while it is asked, so an answer that comes late is worth another question.
+/// The successor's Redis does not answer the leader's first probe. No client is held yet, so the
+/// leader probes again instead of failing the switchover.
 #[test]
 fn a_successor_that_is_slow_at_first_is_asked_again() {
     run_scenario(3, default_config, |w| successor_is_silent_at_first(w, PathState::Dropped, 2..=3));
 }
 
-/// That nobody is there is known at once, and is no reason to ask without a pause.
+/// Probes of the successor's Redis fail at once with "no route to host". The leader must wait
+/// between its retries instead of probing in a tight loop.
 #[test]
 fn a_successor_without_a_route_is_asked_again_after_a_while() {
     run_scenario(3, default_config, |w| successor_is_silent_at_first(w, PathState::NoRoute, 3..=6));
 }
 
-/// `questions`: what the leader asks the successor in 400 ms, with the look at its port that comes
-/// every other second.
+/// Blocks the leader's path to the successor's Redis for the first 400 ms of a switchover.
+/// `expected_probes` counts the probes in that time, with the regular one every other second.
 fn successor_is_silent_at_first(
     w: &mut World,
     path: PathState,
@@ -184,16 +202,17 @@ fn successor_is_silent_at_first(
     let before = probes(w);
     let token = request_switchover(w, A, Some(C));
     w.run_for(400 * MS);
-    assert!(!any_holds_clients(w), "nobody waits for it");
+    assert!(!any_holds_clients(w), "no client is held meanwhile");
     let probes = probes(w) - before;
-    assert!(expected_probes.contains(&probes), "{probes} questions");
+    assert!(expected_probes.contains(&probes), "{probes} probes");
     w.block_redis_port(A, C, PathState::Open);
-    w.expect(SEC, "the answer", |w| w.admin_result(token) == Some(AdminResult::Done));
+    w.expect(SEC, "the request is answered", |w| w.admin_result(token) == Some(AdminResult::Done));
     w.expect(SEC, "C leads", |w| w.agreed_leader() == Some(C));
     w.assert_converges_without_loss(3 * SEC);
 }
 
-/// Everybody can replicate from the oldest version: it takes over, and the log says why.
+/// The node with the oldest Redis is chosen as the successor, because older versions cannot
+/// replicate from newer ones. The reported text must explain that choice.
 #[test]
 fn the_oldest_version_takes_over() {
     run_scenario(3, default_config, |w| {
@@ -210,17 +229,23 @@ fn the_oldest_version_takes_over() {
     });
 }
 
+/// A switchover to an unknown or stopping node, in a pause, or during another switchover is refused
+/// with the matching result, instead of starting and moving the master.
 #[test]
 fn a_switchover_that_cannot_be_is_refused() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
         let before = w.leaderships_started();
         let unknown = w.admin_request(B, AdminRequest::Switchover { to: Some(host_ip(240, 0)) });
-        w.expect(10 * SEC, "unknown", |w| w.admin_result(unknown) == Some(AdminResult::Ineligible));
+        w.expect(10 * SEC, "an unknown node is ineligible", |w| {
+            w.admin_result(unknown) == Some(AdminResult::Ineligible)
+        });
         w.stop_sidecar(C);
         w.run_for(10 * MS);
         let stops = request_switchover(w, A, Some(C));
-        w.expect(10 * SEC, "it stops", |w| w.admin_result(stops) == Some(AdminResult::Ineligible));
+        w.expect(10 * SEC, "a stopping node is ineligible", |w| {
+            w.admin_result(stops) == Some(AdminResult::Ineligible)
+        });
         assert_eq!(w.leaderships_started(), before, "nothing moved");
         w.run_for(3 * SEC);
         w.start_node(C);
@@ -236,7 +261,7 @@ fn a_switchover_that_cannot_be_is_refused() {
         w.run_for(SEC);
         let first = request_switchover(w, A, Some(B));
         let second = request_switchover(w, A, Some(C));
-        w.expect(10 * SEC, "both answers", |w| {
+        w.expect(10 * SEC, "both requests are answered", |w| {
             w.admin_result(first) == Some(AdminResult::Done)
                 && w.admin_result(second) == Some(AdminResult::Conflict)
         });
@@ -244,6 +269,8 @@ fn a_switchover_that_cannot_be_is_refused() {
     });
 }
 
+/// The successor is cut off just when the order to lead is sent. The old leader cannot know whether
+/// the order arrived, and the hive must still end with one master and all data.
 #[test]
 fn x16_the_link_breaks_right_after_the_order() {
     run_scenario(3, default_config, |w| {
@@ -262,6 +289,8 @@ fn x16_the_link_breaks_right_after_the_order() {
     });
 }
 
+/// The successor freezes and reads the order to lead late, perhaps after another election. A stale
+/// order must not make a second master.
 #[test]
 fn x16_the_successor_sleeps_and_reads_the_order_late() {
     run_scenario(3, default_config, |w| {
@@ -277,6 +306,8 @@ fn x16_the_successor_sleeps_and_reads_the_order_late() {
     });
 }
 
+/// The leader dies while all clients are held for its switchover. The hold must end by itself, or
+/// the clients would wait forever.
 #[test]
 fn x16_the_holder_dies_while_it_holds() {
     run_scenario(3, default_config, |w| {
@@ -294,8 +325,8 @@ fn x16_the_holder_dies_while_it_holds() {
             w.crash_node(A);
         }
         w.run_for(1_500 * MS);
-        assert!(!any_holds_clients(w), "a hold outlives its holder");
-        w.expect(6 * SEC, "another one leads", |w| w.agreed_leader().is_some());
+        assert!(!any_holds_clients(w), "clients are still held for a dead leader");
+        w.expect(6 * SEC, "another node leads", |w| w.agreed_leader().is_some());
         if sidecar_only {
             w.assert_converges_without_loss(6 * SEC);
         } else {
@@ -304,6 +335,8 @@ fn x16_the_holder_dies_while_it_holds() {
     });
 }
 
+/// A node with priority 0 holds the only copy, and B's Redis cannot be promoted. The first node
+/// must lead until C can take over, without interrupting clients again and again to try B.
 #[test]
 fn x28_a_low_priority_node_leads_while_no_other_can() {
     run_scenario(3, default_config, |w| {
@@ -315,13 +348,15 @@ fn x28_a_low_priority_node_leads_while_no_other_can() {
         w.run_for(25 * SEC);
         let tried = w.invariants.transfers.len();
         assert!(tried <= 2, "B was ordered to lead {tried} times");
-        w.expect(2 * SEC, "the caretaker leads", |w| w.agreed_master() == Some(A));
+        w.expect(2 * SEC, "A has the master", |w| w.agreed_master() == Some(A));
         w.start_node(C);
         w.expect(12 * SEC, "C takes over", |w| w.agreed_master() == Some(C));
         w.assert_converges_without_loss(3 * SEC);
     });
 }
 
+/// An acting leader moves the master, and a fault strikes at each step of that switchover. No step
+/// may leave two masters or lose a write.
 #[test]
 fn x32_the_acting_leaders_switchover_is_interrupted_at_every_step() {
     run_scenario(3, default_config, |w| {
@@ -329,7 +364,7 @@ fn x32_the_acting_leaders_switchover_is_interrupted_at_every_step() {
         w.start_writers();
         w.run_up_to(SEC);
         w.crash_sidecar(A);
-        w.expect(3 * SEC, "a regent leads", |w| w.leader_count() == 1);
+        w.expect(3 * SEC, "an acting leader leads", |w| w.leader_count() == 1);
         let acting_leader = if w.leads(B) { B } else { C };
         match w.rng.below(4) {
             0 => w.expect(8 * SEC, "clients are held", |w| any_holds_clients(w)),
@@ -356,8 +391,8 @@ fn x32_the_acting_leaders_switchover_is_interrupted_at_every_step() {
     });
 }
 
-/// Whoever demotes and promotes goes through the same model: an old master that becomes its
-/// replica's replica, and back.
+/// Checks the model of Redis: a master that is made a replica of its own replica keeps its data,
+/// and resyncs partially once that replica is promoted. Switchovers rely on both.
 #[test]
 fn a_circle_of_replicas_moves_nothing() {
     run_scenario(3, default_config, |w| {
@@ -378,7 +413,8 @@ fn a_circle_of_replicas_moves_nothing() {
     });
 }
 
-/// Switchovers one after the other. In each, the messages on one way are late by up to `late`, from a random moment on.
+/// Runs one switchover for each direction between two nodes, whose frames are delayed by up to
+/// `max_delay` from a random moment on. Every node must report each switchover as planned.
 fn switchovers_with_late_frames(w: &mut World, max_delay: Micros) {
     w.start_hive();
     w.start_writers();
@@ -390,9 +426,9 @@ fn switchovers_with_late_frames(w: &mut World, max_delay: Micros) {
         w.run_up_to(15 * MS);
         let duration = w.rng.between(0, max_delay);
         w.delay_frames(from, to, duration);
-        w.expect(3 * SEC, "the answer", |w| w.admin_result(token).is_some());
+        w.expect(3 * SEC, "the request is answered", |w| w.admin_result(token).is_some());
         assert_eq!(w.admin_result(token), Some(AdminResult::Done));
-        w.expect(SEC, "another one leads", |w| {
+        w.expect(SEC, "another node leads", |w| {
             w.agreed_leader().is_some() && w.agreed_leader() != before
         });
         assert_eq!(
@@ -403,11 +439,15 @@ fn switchovers_with_late_frames(w: &mut World, max_delay: Micros) {
     }
 }
 
+/// Every node reports a switchover as planned. Otherwise the alert for flapping, which counts
+/// failovers, would fire during a rollout.
 #[test]
 fn every_node_reports_a_switchover_as_planned() {
     run_scenario(4, frequent_writes, |w| switchovers_with_late_frames(w, 0));
 }
 
+/// A node that hears of the new leader before the old leader's frames arrive must still report the
+/// change as planned.
 #[test]
 fn every_node_reports_it_as_planned_when_frames_are_late() {
     run_scenario(4, frequent_writes, |w| switchovers_with_late_frames(w, 30 * MS));

@@ -9,12 +9,13 @@ use hive_simulation::world::{MS, SEC, World};
 
 use crate::executions::{leader_first, one_sync_replica, preferred_sync_mode, two_sync_replicas};
 
-/// Waits until one of these leads; the other one comes second.
+/// Waits until one of two hosts leads. Returns the leader and the other host.
 fn expect_leader_among(w: &mut World, one: usize, two: usize) -> (usize, usize) {
-    w.expect(8 * SEC, "another one leads", |w| w.leads(one) || w.leads(two));
+    w.expect(8 * SEC, "another node leads", |w| w.leads(one) || w.leads(two));
     if w.leads(one) { (one, two) } else { (two, one) }
 }
 
+/// Sends ten writes through this host, and returns whether any write was acknowledged meanwhile.
 fn is_write_acked(w: &mut World, host: usize) -> bool {
     let before = w.history.acknowledged();
     for _ in 0..10 {
@@ -24,22 +25,24 @@ fn is_write_acked(w: &mut World, host: usize) -> bool {
     w.history.acknowledged() > before
 }
 
+/// In the mode `preferred`, one of two data nodes stops, and the leader acknowledges writes alone.
+/// Then the leader is cut off and the stopped node returns. Its outdated copy must not lead.
 #[test]
 fn x70_a_discarded_copy_does_not_lead() {
     run_scenario(3, preferred_sync_mode, |w| {
         w.hosts[C].witness = true;
         w.start_sync_hive();
-        let leader = w.agreed_leader().expect("they agree");
+        let leader = w.agreed_leader().expect("the nodes agree");
         let other = A + B - leader;
         w.write_some(leader, 10);
         w.delay_frames(other, leader, 300 * MS);
         w.stop_sidecar(other);
-        w.expect(10 * SEC, "it ends", |w| w.hosts[other].sidecar.is_none());
-        w.expect(5 * SEC, "the leader goes on alone", |w| {
+        w.expect(10 * SEC, "the stopped sidecar exits", |w| w.hosts[other].sidecar.is_none());
+        w.expect(5 * SEC, "the leader continues alone", |w| {
             w.sync_seen_by(leader).required_copies == 0
         });
         w.write_some(leader, 20);
-        // Its Redis has the old copy still, which lacks what was acknowledged since.
+        // The stopped node's Redis still has its old copy, which lacks the writes since.
         w.isolate(leader, Ports::Both);
         w.start_sidecar(other);
         w.assert_always(6 * SEC, "an old copy does not lead", |w| !w.leads(other));
@@ -48,14 +51,17 @@ fn x70_a_discarded_copy_does_not_lead() {
     });
 }
 
-/// B and C elect a leader without A. One of them restarts empty, on the side of A.
+/// Two nodes elect a leader without the old one. Then the follower restarts empty, on the side of
+/// the old leader.
 fn lost_copy_joins_an_old_leader(w: &mut World) {
     w.start_sync_hive();
     let [old, one, two] = leader_first(w, [A, B, C]);
     w.write_some(old, 10);
     w.partition_groups(&[old], &[one, two]);
     let (new, other) = expect_leader_among(w, one, two);
-    w.expect(8 * SEC, "its writes are confirmed", |w| w.sync_seen_by(new).confirming > 0);
+    w.expect(8 * SEC, "the new leader's writes are confirmed", |w| {
+        w.sync_seen_by(new).confirming > 0
+    });
     w.write_some(new, 20);
     w.crash_node(other);
     w.heal_network();
@@ -67,44 +73,52 @@ fn lost_copy_joins_an_old_leader(w: &mut World) {
     w.assert_converges_without_loss(20 * SEC);
 }
 
+/// A node that confirmed the writes of a new leader restarts empty beside the isolated old leader.
+/// It has forgotten the new epoch, and must not confirm writes of the old leader.
 #[test]
 fn x71_a_lost_copy_does_not_count_for_an_old_leader() {
     run_scenario(3, one_sync_replica, lost_copy_joins_an_old_leader);
 }
 
-/// A leader does without a copy that is lost, and hears late that it is in sync again.
+/// A replica restarts empty, so the leader continues alone. The leader hears late that the replica
+/// is in sync again, and then dies.
 pub fn lost_copy_comes_back(w: &mut World) {
     w.hosts[C].witness = true;
     w.start_sync_hive();
-    let leader = w.agreed_leader().expect("they agree");
+    let leader = w.agreed_leader().expect("the nodes agree");
     let other = A + B - leader;
     w.crash_redis(other);
     w.start_node(other);
-    w.expect(10 * SEC, "one is enough", |w| w.sync_seen_by(leader).required_copies == 0);
+    w.expect(10 * SEC, "the leader continues alone", |w| {
+        w.sync_seen_by(leader).required_copies == 0
+    });
     w.start_writer(leader);
     let mut left = 300;
     while w.hosts[other].sidecar.is_none() || w.sync_seen_by(other).confirming == 0 {
         w.delay_frames(other, leader, 150 * MS);
         w.run_for(50 * MS);
         left -= 1;
-        assert!(left > 0, "its copy counts again");
+        assert!(left > 0, "the restarted copy counts again");
     }
     w.isolate(leader, Ports::Both);
     w.run_for(500 * MS);
     w.crash_node(leader);
     w.heal_network();
-    w.expect(15 * SEC, "the other one leads", |w| w.leads(other));
+    w.expect(15 * SEC, "the other node leads", |w| w.leads(other));
     w.start_node(leader);
     w.assert_converges_without_loss(20 * SEC);
 }
 
+/// A lost copy is in sync again, but the leader does not know yet and still acknowledges writes
+/// alone. The copy must not count before the leader waits for it, or it could lead without these
+/// writes.
 #[test]
 fn x76_a_lost_copy_does_not_count_too_early() {
     run_scenario(3, preferred_sync_mode, lost_copy_comes_back);
 }
 
-/// The sidecar that confirms writes restarts before its Redis has stored in which epoch it did so. Then the old
-/// master returns, with more bytes that nobody confirmed.
+/// A follower of the new leader cannot store its epoch in Redis. Its sidecar restarts beside the
+/// old master, which has more bytes that no node confirmed.
 pub fn nothing_is_stored(w: &mut World) {
     w.start_sync_hive();
     let [old, one, two] = leader_first(w, [A, B, C]);
@@ -127,16 +141,20 @@ pub fn nothing_is_stored(w: &mut World) {
     w.assert_converges_without_loss(20 * SEC);
 }
 
+/// A node must store its epoch in Redis before it confirms writes in it. Otherwise its restarted
+/// sidecar would help the old master to win over the confirmed writes.
 #[test]
 fn x77_what_a_sidecar_confirmed_is_stored_before() {
     run_scenario(3, one_sync_replica, nothing_is_stored);
 }
 
-/// A marker of an older epoch is read late.
+/// Delivers a marker of the previous epoch and one of the current epoch, and counts the
+/// confirmations.
 pub fn late_marker(w: &mut World) {
     w.start_sync_hive();
     let [leader, reader, requester] = leader_first(w, [A, B, C]);
-    let leadership = w.running_sidecar(leader).observed.leadership.expect("it leads");
+    let leadership =
+        w.running_sidecar(leader).observed.leadership.expect("the leader has a leadership");
     let (node, incarnation) =
         (w.running_sidecar(requester).me, w.running_sidecar(requester).incarnation);
     for (epoch, answers) in [(Epoch(leadership.epoch.0 - 1), 0), (leadership.epoch, 1)] {
@@ -149,17 +167,21 @@ pub fn late_marker(w: &mut World) {
         assert_eq!(
             w.invariants.confirmations - before,
             answers,
-            "of {epoch}, led is {}",
+            "confirmations for epoch {epoch}, while epoch {} is led",
             leadership.epoch
         );
     }
 }
 
+/// A node reads a marker of an older epoch late. It must not confirm the marker, or a replaced
+/// master could still acknowledge writes.
 #[test]
 fn a_marker_of_an_older_epoch_confirms_nothing() {
     run_scenario(3, one_sync_replica, late_marker);
 }
 
+/// Switchovers happen while replies wait for their confirmation. No acknowledged write may be lost,
+/// and the new master must confirm writes again.
 #[test]
 fn x72_a_switchover_while_replies_wait() {
     run_scenario(3, one_sync_replica, |w| {
@@ -173,12 +195,14 @@ fn x72_a_switchover_while_replies_wait() {
             w.expect(10 * SEC, "another master takes over", |w| {
                 w.agreed_master().is_some() && w.agreed_master() != before
             });
-            assert!((A..=C).any(|host| is_write_acked(w, host)), "writes go on");
+            assert!((A..=C).any(|host| is_write_acked(w, host)), "writes continue");
         }
         w.assert_converges_without_loss(10 * SEC);
     });
 }
 
+/// Two nodes have the same member name. Neither may confirm writes, because the next election could
+/// count the node that lacks them.
 #[test]
 fn x73_two_nodes_with_one_name_confirm_nothing() {
     run_scenario(3, two_sync_replicas, |w| {
@@ -186,16 +210,20 @@ fn x73_two_nodes_with_one_name_confirm_nothing() {
         let [leader, _, other] = leader_first(w, [A, B, C]);
         w.write_some(leader, 10);
         let twin = w.new_pod_named(other);
-        w.expect(10 * SEC, "neither counts", |w| w.sync_seen_by(leader).confirming == 1);
+        w.expect(10 * SEC, "neither node with that name counts", |w| {
+            w.sync_seen_by(leader).confirming == 1
+        });
         assert!(!is_write_acked(w, leader), "one copy is missing");
         w.delete_pod(twin);
-        w.expect(90 * SEC, "it counts again", |w| w.sync_seen_by(leader).confirming == 2);
+        w.expect(90 * SEC, "the remaining node counts again", |w| {
+            w.sync_seen_by(leader).confirming == 2
+        });
         assert!(is_write_acked(w, leader));
         w.assert_converges_without_loss(20 * SEC);
     });
 }
 
-/// K grows from one to two while clients write and one node is behind. Then two copies are lost.
+/// Raises `--sync-replicas` from 1 to 2, node by node, and then kills the leader and one more node.
 fn from_one_to_two(w: &mut World) {
     w.start_sync_hive();
     w.start_writers();
@@ -204,7 +232,7 @@ fn from_one_to_two(w: &mut World) {
         w.restart_with(host, 2, 3);
         w.expect(15 * SEC, "all follow", |w| w.agreed_leader().is_some());
     }
-    w.expect(10 * SEC, "it is in force", |w| {
+    w.expect(10 * SEC, "the new setting is in force", |w| {
         (A..=C)
             .all(|host| w.sync_seen_by(host).required_copies == 2 && w.sync_seen_by(host).in_force)
     });
@@ -219,7 +247,8 @@ fn from_one_to_two(w: &mut World) {
     w.assert_converges_without_loss(30 * SEC);
 }
 
-/// K grows while one copy lags behind. Then the master is cut off, and the copy that confirmed its writes is lost.
+/// Raises `--sync-replicas` while one copy lacks acknowledged writes. Then isolates the master, and
+/// destroys the other copy that has them.
 pub fn one_copy_lags(w: &mut World) {
     w.start_sync_hive();
     let [leader, other, behind] = leader_first(w, [A, B, C]);
@@ -235,7 +264,7 @@ pub fn one_copy_lags(w: &mut World) {
     w.run_for(SEC);
     let leadership = w.running_sidecar(behind).observed.leadership.expect("there is a leader");
     let has_master = |host: &usize| w.hosts[*host].redis.run_id == leadership.master.run_id;
-    let master = (A..=C).find(has_master).expect("its Redis runs");
+    let master = (A..=C).find(has_master).expect("the master runs");
     w.isolate(master, Ports::Both);
     let confirmed = A + B + C - master - behind;
     w.crash_redis(confirmed);
@@ -245,17 +274,22 @@ pub fn one_copy_lags(w: &mut World) {
     w.assert_converges_without_loss(30 * SEC);
 }
 
+/// `--sync-replicas` is raised while one copy lags. Elections must not rely on the higher number
+/// before the earlier writes are in that many copies, or the lagging copy would lead.
 #[test]
 fn x74_also_while_one_copy_lags() {
     run_scenario(3, one_sync_replica, one_copy_lags);
 }
 
+/// `--sync-replicas` is raised from 1 to 2 under load. Afterwards two copies may be lost at once,
+/// and the third must have every acknowledged write.
 #[test]
 fn x74_from_one_copy_to_two_under_writes() {
     run_scenario(3, one_sync_replica, from_one_to_two);
 }
 
-/// What the sidecars must not forget is kept in their Redis servers.
+/// All sidecars restart, and then the master dies. The sidecars must recover from Redis which
+/// copies count, or the hive could elect no leader, or a wrong one.
 #[test]
 fn x75_all_sidecars_restart_and_the_master_dies() {
     run_scenario(3, one_sync_replica, |w| {
@@ -267,15 +301,16 @@ fn x75_all_sidecars_restart_and_the_master_dies() {
         (A..=C).for_each(|host| w.start_sidecar(host));
         w.expect(15 * SEC, "all follow", |w| w.agreed_leader().is_some());
         w.run_up_to(2 * SEC);
-        let master = w.agreed_master().expect("they agree");
+        let master = w.agreed_master().expect("the nodes agree");
         w.crash_node(master);
-        w.expect(15 * SEC, "another one leads", |w| w.leader_count() == 1);
+        w.expect(15 * SEC, "another node leads", |w| w.leader_count() == 1);
         w.start_node(master);
         w.assert_converges_without_loss(20 * SEC);
     });
 }
 
-/// The first start needs all data members, and a hive that lost a machine for good goes on.
+/// At the first start no copy counts yet. Two of three members must not elect a leader, because the
+/// third could hold acknowledged writes.
 #[test]
 fn the_first_start_waits_for_all_data_members() {
     run_scenario(3, one_sync_replica, |w| {
@@ -288,15 +323,15 @@ fn the_first_start_waits_for_all_data_members() {
     });
 }
 
-/// One of two nodes with a Redis is stopped. The leader loses its lease while the witness restarts, or its own sidecar
-/// restarts.
+/// Stops one of two data nodes, so that the leader continues alone. Then the leader has to be
+/// elected again, because its own sidecar or the witness restarts.
 fn leads_alone_again(w: &mut World, restarts_itself: bool) {
     w.hosts[C].witness = true;
     w.start_sync_hive();
-    let leader = w.agreed_leader().expect("they agree");
+    let leader = w.agreed_leader().expect("the nodes agree");
     let other = A + B - leader;
     w.stop_sidecar(other);
-    w.expect(10 * SEC, "it ends", |w| w.hosts[other].sidecar.is_none());
+    w.expect(10 * SEC, "the stopped sidecar exits", |w| w.hosts[other].sidecar.is_none());
     w.expect(5 * SEC, "the leader continues alone", |w| {
         w.sync_seen_by(leader).required_copies == 0
     });
@@ -305,7 +340,7 @@ fn leads_alone_again(w: &mut World, restarts_itself: bool) {
     w.crash_sidecar(restarts);
     w.run_for(2 * SEC);
     w.start_sidecar(restarts);
-    w.expect(10 * SEC, "it leads again", |w| w.leads(leader));
+    w.expect(10 * SEC, "the same node leads again", |w| w.leads(leader));
     w.run_for(4 * SEC);
     assert!(is_write_acked(w, leader), "no other copy is waited for");
     w.write_some(leader, 20);
@@ -316,27 +351,32 @@ fn leads_alone_again(w: &mut World, restarts_itself: bool) {
     w.assert_converges_without_loss(15 * SEC);
 }
 
+/// The only running data node loses its lease while the witness restarts. Once it is elected again,
+/// it must not wait for the stopped node's copy, and that copy must not lead.
 #[test]
 fn x78_the_only_node_left_is_elected_again() {
     run_scenario(3, preferred_sync_mode, |w| leads_alone_again(w, false));
 }
 
+/// The sidecar of the only running data node restarts. It must remember that it writes alone, or
+/// writes would stop until the other node returns.
 #[test]
 fn x78_also_when_its_own_sidecar_restarts() {
     run_scenario(3, preferred_sync_mode, |w| leads_alone_again(w, true));
 }
 
-/// The stopped node returns at any moment, and may hear the leader before that hears it.
+/// The stopped data node returns, and hears the leader before the leader hears it. Its copy must
+/// not count yet, because the leader still acknowledges writes alone.
 #[test]
 fn x78_the_other_node_returns_unheard() {
     run_scenario(3, preferred_sync_mode, |w| {
         w.hosts[C].witness = true;
         w.start_sync_hive();
         w.start_writers();
-        let leader = w.agreed_leader().expect("they agree");
+        let leader = w.agreed_leader().expect("the nodes agree");
         let other = A + B - leader;
         w.stop_sidecar(other);
-        w.expect(10 * SEC, "it ends", |w| w.hosts[other].sidecar.is_none());
+        w.expect(10 * SEC, "the stopped sidecar exits", |w| w.hosts[other].sidecar.is_none());
         w.crash_sidecar(C);
         w.run_up_to(2 * SEC);
         w.start_sidecar(other);
@@ -353,7 +393,8 @@ fn x78_the_other_node_returns_unheard() {
     });
 }
 
-/// The last message of a leader may be a confirmation, and its lease may stand on the answer to it.
+/// The last frame of a leader is a confirmation instead of a heartbeat. Its lease may rest on the
+/// answer to that frame, so the wait before a vote must count from that frame too.
 #[test]
 fn nobody_votes_within_a_peer_timeout_of_a_confirmation() {
     run_scenario(3, one_sync_replica, |w| {
@@ -364,7 +405,7 @@ fn nobody_votes_within_a_peer_timeout_of_a_confirmation() {
         let (to, generation) =
             (w.running_sidecar(voter).incarnation, w.running_sidecar(voter).generation);
         let sidecar = w.running_sidecar(leader);
-        let epoch = sidecar.observed.leadership.expect("it leads").epoch;
+        let epoch = sidecar.observed.leadership.expect("the leader has a leadership").epoch;
         let (node, incarnation, number) =
             (sidecar.me, sidecar.incarnation, sidecar.heartbeat_seq + 1_000);
         let message = Message::MarkerAck(MarkerAck { to, epoch, number: 0, required_copies: None });
@@ -372,6 +413,6 @@ fn nobody_votes_within_a_peer_timeout_of_a_confirmation() {
         w.deliver(voter, generation, Input::Frame(frame));
         w.crash_sidecar(leader);
         w.assert_always(990 * MS, "no other node leads", |w| w.leader_count() == 0);
-        w.expect(5 * SEC, "another one leads then", |w| w.leader_count() == 1);
+        w.expect(5 * SEC, "another node leads after the timeout", |w| w.leader_count() == 1);
     });
 }

@@ -6,7 +6,8 @@ use hive_simulation::network::Ports;
 use hive_simulation::scenario::{A, B, C, D, E, default_config, run_scenario};
 use hive_simulation::world::{MS, SEC, SimConfig, World};
 
-/// A resync takes a second, so the leader can die while the old master still holds what it wrote alone.
+/// A full sync takes a second, so that the leader can die while the old master still has the writes
+/// that it accepted alone.
 pub fn slow_transfers(config: &mut SimConfig) {
     config.transfer_time = (SEC, 1_200 * MS);
 }
@@ -16,14 +17,14 @@ fn slow_transfers_with_quorum(config: &mut SimConfig) {
     config.quorum = 2;
 }
 
-/// The host among these that is master and leads.
+/// Waits until one of these hosts leads with its own Redis as master, and returns it.
 fn expect_master_among(w: &mut World, hosts: &[usize]) -> usize {
     let leads = |w: &World, host: usize| w.is_master(host) && w.leads(host);
-    w.expect(6 * SEC, "another one leads", |w| hosts.iter().any(|host| leads(w, *host)));
-    hosts.iter().copied().find(|host| leads(w, *host)).expect("one leads")
+    w.expect(6 * SEC, "another node leads", |w| hosts.iter().any(|host| leads(w, *host)));
+    hosts.iter().copied().find(|host| leads(w, *host)).expect("one of the hosts leads")
 }
 
-/// Somebody moves the master between these two hosts. Returns where it is then.
+/// Moves the master from one of these two hosts to the other, and returns the new master.
 fn hand_over(w: &mut World, hosts: &[usize; 2]) -> usize {
     let from = expect_master_among(w, hosts);
     let to = hosts[0] + hosts[1] - from;
@@ -32,24 +33,25 @@ fn hand_over(w: &mut World, hosts: &[usize; 2]) -> usize {
     let ip = w.hosts[to].ip;
     let token = w.admin_request(from, AdminRequest::Switchover { to: Some(ip) });
     w.expect(5 * SEC, "the master moves", |w| w.admin_result(token) == Some(AdminResult::Done));
-    w.expect(5 * SEC, "the other one follows", |w| w.is_caught_up(from, to));
+    w.expect(5 * SEC, "the old master follows", |w| w.is_caught_up(from, to));
     to
 }
 
-/// A is cut off and gets the longer copy. Returns the new leader of the others, and its replica.
+/// Isolates A, which gets the longer copy, while the other side confirms fewer writes. Returns the
+/// leader of that side and its replica.
 fn a_writes_more_alone(w: &mut World) -> (usize, usize) {
     w.start_hive();
     w.isolate(A, Ports::Both);
     let leader = expect_master_among(w, &[B, C]);
     let other = B + C - leader;
     w.write_some(A, 300);
-    w.expect(4 * SEC, "it has a replica", |w| w.is_caught_up(other, leader));
+    w.expect(4 * SEC, "the new master has a replica", |w| w.is_caught_up(other, leader));
     w.run_for(SEC);
     write_confirmed(w, leader, &[other], 60);
     (leader, other)
 }
 
-/// Writes of this master that all these replicas confirm.
+/// Writes to a master, and waits until all these replicas have the writes.
 fn write_confirmed(w: &mut World, master: usize, replicas: &[usize], writes: usize) {
     w.write_some(master, writes);
     w.expect(SEC, "each write is confirmed", |w| {
@@ -57,13 +59,13 @@ fn write_confirmed(w: &mut World, master: usize, replicas: &[usize], writes: usi
     });
 }
 
-/// The master is cut off while its own clients write. Another one leads and takes fewer writes, each of which
-/// a replica has. The old master returns, and the new one dies while that one resyncs.
+/// The master is cut off and accepts many writes alone. A new master accepts fewer, which a replica
+/// confirms. The old master returns, and the new one dies during its resync.
 pub fn confirmed_writes(w: &mut World) {
     let with_quorum = w.config.quorum > 1;
     if with_quorum {
         w.start_hive_at_once();
-        // A tail that no other node has: alone it would not be let write any more.
+        // With a quorum an isolated master cannot write, so its replicas are cut off first.
         w.isolate(A, Ports::Redis);
         w.write_some(A, 300);
     } else {
@@ -75,7 +77,7 @@ pub fn confirmed_writes(w: &mut World) {
     if !with_quorum {
         w.write_some(A, 300);
     }
-    w.expect(4 * SEC, "it has a replica", |w| w.is_caught_up(other, leader));
+    w.expect(4 * SEC, "the new master has a replica", |w| w.is_caught_up(other, leader));
     w.run_for(SEC);
     write_confirmed(w, leader, &[other], 60);
     let expected = w.data(leader);
@@ -86,17 +88,22 @@ pub fn confirmed_writes(w: &mut World) {
     w.assert_converges_to(15 * SEC, expected);
 }
 
+/// The old master returns with a longer copy, and the new master dies. Ranked by offset alone, the
+/// longer copy would win, and writes that two nodes held would be lost.
 #[test]
 fn x51_confirmed_writes_survive_one_missing_node_at_a_time() {
     run_scenario(3, slow_transfers, confirmed_writes);
 }
 
+/// The old master has a longer copy despite a quorum, because its replicas were cut off before its
+/// peers. The confirmed writes of the newer term must still win.
 #[test]
 fn x51_also_with_a_quorum() {
     run_scenario(3, slow_transfers_with_quorum, confirmed_writes);
 }
 
-/// C leads alone and takes more bytes, while A and B confirm writes. A dies when C is back.
+/// C leads alone and accepts more bytes, while B confirms the writes of A. In some runs A dies when
+/// C is back.
 fn isolated_replica_leads(w: &mut World) {
     w.isolate(C, Ports::Both);
     w.expect(6 * SEC, "C leads alone", |w| w.leads(C));
@@ -112,6 +119,8 @@ fn isolated_replica_leads(w: &mut World) {
     w.assert_converges_to(15 * SEC, expected);
 }
 
+/// An isolated replica promotes itself, and returns with more bytes and a higher epoch. Neither may
+/// beat the writes that the two other nodes hold.
 #[test]
 fn x52_a_replica_that_was_cut_off_leads_itself_and_returns_with_more_bytes() {
     run_scenario(3, slow_transfers, |w| {
@@ -120,7 +129,9 @@ fn x52_a_replica_that_was_cut_off_leads_itself_and_returns_with_more_bytes() {
     });
 }
 
-/// Its copy takes part in the epoch of A, which has never heard that.
+/// A replica is cut off right after its first sync, before the leader has heard that its copy has
+/// the current term. The leader must begin a new epoch all the same, or that copy would later win
+/// by its offset.
 #[test]
 fn x87_a_replica_is_cut_off_right_after_its_first_sync() {
     run_scenario(3, slow_transfers, |w| {
@@ -132,7 +143,8 @@ fn x87_a_replica_is_cut_off_right_after_its_first_sync() {
     });
 }
 
-/// Both parts have replicas, so both have a new term: what more nodes hold counts before what is longer.
+/// Both sides of a partition have a replica, so both get a new term. The data that more nodes hold
+/// must win over the longer copy.
 #[test]
 fn x53_the_smaller_part_took_more_bytes() {
     run_scenario(5, slow_transfers, |w| {
@@ -141,7 +153,7 @@ fn x53_the_smaller_part_took_more_bytes() {
             [A, B, C].into_iter().for_each(|b| w.partition(a, b, Ports::Both));
         }
         let other = expect_master_among(w, &[D, E]);
-        w.expect(4 * SEC, "it has a replica", |w| w.is_caught_up(D + E - other, other));
+        w.expect(4 * SEC, "the new master has a replica", |w| w.is_caught_up(D + E - other, other));
         w.run_for(SEC);
         w.write_some(other, 300);
         write_confirmed(w, A, &[B, C], 60);
@@ -151,7 +163,7 @@ fn x53_the_smaller_part_took_more_bytes() {
     });
 }
 
-/// The term of a copy outlives the sidecar that knew it: else a long tail would be as new as any.
+/// A accepts more writes alone, and then all sidecars of one side restart before the sides meet.
 pub fn restarted_sidecars(w: &mut World) {
     let (leader, _) = a_writes_more_alone(w);
     let expected = w.data(leader);
@@ -168,13 +180,15 @@ pub fn restarted_sidecars(w: &mut World) {
     w.assert_converges_to(15 * SEC, expected);
 }
 
+/// All sidecars of one side restart. They must read the terms of their copies from Redis: a copy
+/// with an unknown term may be as new as any, so the longer one would win.
 #[test]
 fn x54_all_sidecars_of_one_side_restart() {
     run_scenario(3, slow_transfers, restarted_sidecars);
 }
 
-/// C is cut off while the master moves twice, so that no replication id shows any more that its copy is of the same
-/// lineage. Then sidecars restart, and C's old copy has more keys than the present one.
+/// C is cut off while the master moves twice, so that no replication id links its copy to the
+/// others any more. Then most keys expire on the master, and the sidecars of one side restart.
 pub fn old_copy_with_more_keys(w: &mut World) {
     if w.config.quorum > 1 {
         w.start_hive_at_once();
@@ -182,8 +196,8 @@ pub fn old_copy_with_more_keys(w: &mut World) {
         w.start_hive();
     }
     w.write_some(A, 300);
-    w.expect(SEC, "all have all", World::copies_equal);
-    // The first stream has the name of the lineage.
+    w.expect(SEC, "all copies are equal", World::copies_equal);
+    // The first replication id is also the id of the lineage, so C must get later ones.
     hand_over(w, &[A, B]);
     hand_over(w, &[A, B]);
     w.expect_in_sync(C);
@@ -207,17 +221,22 @@ pub fn old_copy_with_more_keys(w: &mut World) {
     w.assert_converges_to(15 * SEC, expected);
 }
 
+/// An old copy with more keys returns after sidecars have restarted. They must read its lineage
+/// from Redis, or it would count as another data set and win by its size.
 #[test]
 fn x95_an_old_copy_with_more_keys_returns() {
     run_scenario(3, slow_transfers, old_copy_with_more_keys);
 }
 
+/// An old copy with more keys returns to a hive with a quorum. It never led, but must not win by
+/// its size either.
 #[test]
 fn x95_also_with_a_quorum() {
     run_scenario(3, slow_transfers_with_quorum, old_copy_with_more_keys);
 }
 
-/// Every node is killed in turn, while some know no terms.
+/// Some nodes are of the first release, which ranks without terms, and each node in turn is killed
+/// and upgraded. All must use the same ranking, or they would refuse each other's votes.
 #[test]
 fn x55_two_versions_in_one_hive() {
     run_scenario(4, default_config, |w| {
@@ -225,12 +244,12 @@ fn x55_two_versions_in_one_hive() {
         w.start_hive();
         for host in A..=D {
             w.write_some(host, 20);
-            w.expect(SEC, "all have all", World::copies_equal);
+            w.expect(SEC, "all copies are equal", World::copies_equal);
             let before = w.highest_epoch();
             w.crash_node(host);
             w.expect(3 * SEC, "the others agree", |w| w.agreed_leader().is_some());
             w.write_some((host + 1) % 4, 20);
-            // It comes back as the newer version.
+            // The node returns with the current version.
             w.hosts[host].old_version = false;
             w.start_node(host);
             w.expect(6 * SEC, "all agree", World::copies_equal);
@@ -241,7 +260,9 @@ fn x55_two_versions_in_one_hive() {
     });
 }
 
-/// No node reports the term of the longer copy, but its Redis has it stored.
+/// The node with the newer term restarts, and only hears of A, which has the longer copy, through
+/// an empty peer. It must read A's term from A's Redis before it follows, or it would discard the
+/// confirmed writes.
 #[test]
 fn x121_the_leader_with_the_older_term_is_only_heard_through_a_peer() {
     run_scenario(3, slow_transfers, |w| {
@@ -254,7 +275,7 @@ fn x121_the_leader_with_the_older_term_is_only_heard_through_a_peer() {
         w.start_node(leader);
         w.start_sidecar(other);
         w.run_for(300 * MS);
-        // The restarted node still copies from A, so the term of A is as old as before.
+        // The restarted node is still copying from A, so A's term has not grown yet.
         w.heal_network();
         w.assert_converges_to(8 * SEC, expected);
     });

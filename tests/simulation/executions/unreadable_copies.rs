@@ -10,16 +10,16 @@ use hive_simulation::world::{MS, SEC, SimConfig, World};
 
 use crate::executions::quorum_of_two;
 
-/// C is 50 acknowledged writes behind B when A dies. Returns with C connected again.
+/// Gives B 50 acknowledged writes that C lacks, injects the fault, and kills A. Returns B's data.
 fn crash_master_with_b_ahead(w: &mut World, inject_fault: impl FnOnce(&mut World)) -> Dataset {
     w.start_hive();
-    // Replicas get a term one after the other, and until then a longer copy may have the older one.
+    // Replicas get their term one after the other. Until B has it, its longer copy may rank lower.
     let term = |w: &World| Some(w.hosts[B].redis.metadata?.copy?.term.to_number());
     w.expect(SEC, "B has stored the first term", |w| term(w) == Some(1));
     w.partition(A, C, Ports::Redis);
     w.partition(B, C, Ports::Redis);
     w.write_some(A, 50);
-    w.expect(SEC, "B has all", |w| w.is_caught_up(B, A));
+    w.expect(SEC, "B is caught up", |w| w.is_caught_up(B, A));
     let expected = w.data(B);
     inject_fault(w);
     w.crash_node(A);
@@ -27,6 +27,8 @@ fn crash_master_with_b_ahead(w: &mut World, inject_fault: impl FnOnce(&mut World
     expected
 }
 
+/// The Redis with the newest copy is frozen when the master dies, so C leads. When that Redis
+/// wakes, it must not be pointed at C unread, which would lose 50 acknowledged writes.
 #[test]
 fn x50_the_newest_copy_hangs_while_its_master_dies() {
     run_scenario(3, default_config, |w| {
@@ -39,6 +41,8 @@ fn x50_the_newest_copy_hangs_while_its_master_dies() {
     });
 }
 
+/// The Redis with the newest copy answers `-BUSY` when the master dies, so C leads. The newer copy
+/// must still win once the script has ended.
 #[test]
 fn x50_the_newest_copy_is_busy_while_its_master_dies() {
     run_scenario(3, default_config, newest_copy_is_busy);
@@ -53,6 +57,8 @@ pub fn newest_copy_is_busy(w: &mut World) {
     w.assert_converges_to(12 * SEC, expected);
 }
 
+/// The sidecar beside the frozen, newest copy restarts, and so never saw that copy. It must read
+/// the copy before it lets its Redis follow the new master.
 #[test]
 fn x50_the_sidecar_of_the_hanging_copy_restarts() {
     run_scenario(3, default_config, |w| {
@@ -65,6 +71,8 @@ fn x50_the_sidecar_of_the_hanging_copy_restarts() {
     });
 }
 
+/// The frozen Redis with the newest copy restarts empty. The hive must not keep waiting for a copy
+/// that no longer exists.
 #[test]
 fn x50_the_redis_of_the_newest_copy_restarts_empty() {
     run_scenario(3, default_config, |w| {
@@ -73,13 +81,13 @@ fn x50_the_redis_of_the_newest_copy_restarts_empty() {
         w.expect(3 * SEC, "C leads", |w| w.is_master(C));
         w.crash_redis(B);
         w.start_redis(B);
-        // What is gone is not waited for.
         w.assert_converges_to(5 * SEC, next);
         assert!(w.is_master(C));
     });
 }
 
-/// The old master hangs, is replaced and wakes: its copy is detached, then compared.
+/// The master hangs with writes that its replica lacks, is replaced, and wakes. Its copy must be
+/// detached and compared instead of being discarded.
 #[test]
 fn x50_the_master_itself_hangs_with_writes_that_nobody_else_has() {
     run_scenario(2, default_config, |w| {
@@ -100,6 +108,8 @@ fn slow_loads(config: &mut SimConfig) {
     config.load_time = (2 * SEC, 2 * SEC);
 }
 
+/// Freezes C with an old copy, and runs until the new node B loads the newest data. Returns that
+/// data.
 fn b_loads_while_c_is_frozen(w: &mut World) -> Dataset {
     w.start_hive_on(&[A, C]);
     w.freeze_sidecar(C, 3_600 * SEC);
@@ -112,6 +122,8 @@ fn b_loads_while_c_is_frozen(w: &mut World) -> Dataset {
     sync.data
 }
 
+/// The master dies while B loads its data, and C returns with an old, complete copy. C must not win
+/// just because B's copy is not complete yet.
 #[test]
 fn x38_an_old_copy_returns_while_the_newest_one_loads() {
     run_scenario(3, slow_loads, |w| {
@@ -125,7 +137,8 @@ fn x38_an_old_copy_returns_while_the_newest_one_loads() {
     });
 }
 
-/// As X38, and the hive beside the loading copy restarts: before the master dies, or after.
+/// As above, and B's sidecar restarts before or after the master dies, so that it no longer knows
+/// the offset of the copy that is loading. The old copy must still not win.
 #[test]
 fn x38_the_sidecar_of_the_loading_copy_restarts() {
     run_scenario(3, slow_loads, |w| {
@@ -147,13 +160,14 @@ fn x38_the_sidecar_of_the_loading_copy_restarts() {
     });
 }
 
-/// B restarts and reads an old file from its disk while the master dies.
+/// B's Redis restarts and loads an old file from its disk while the master dies. That load cannot
+/// give the best copy, so it must not delay the election.
 #[test]
 fn x93_no_election_waits_for_a_file_from_the_own_disk() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
         w.write_some(A, 30);
-        w.expect(SEC, "C has all", |w| w.is_caught_up(C, A));
+        w.expect(SEC, "C is caught up", |w| w.is_caught_up(C, A));
         let expected = w.data(C);
         w.restart_from_disk(B, 15 * SEC);
         w.run_up_to(SEC);
@@ -163,13 +177,14 @@ fn x93_no_election_waits_for_a_file_from_the_own_disk() {
     });
 }
 
-/// The master itself restarts that way.
+/// The master's Redis restarts and loads a file from its disk. The other nodes must not wait for
+/// that load.
 #[test]
 fn x93_nor_for_that_of_the_old_master() {
     run_scenario(3, quorum_of_two, |w| {
         w.start_hive_at_once();
         w.write_some(A, 30);
-        w.expect(SEC, "both have all", World::copies_equal);
+        w.expect(SEC, "all copies are equal", World::copies_equal);
         let expected = w.data(B);
         w.restart_from_disk(A, 15 * SEC);
         w.expect(3 * SEC, "another node leads", |w| [B, C].into_iter().any(|host| w.leads(host)));
@@ -177,7 +192,8 @@ fn x93_nor_for_that_of_the_old_master() {
     });
 }
 
-/// A reading of the master reaches the leader after the report of a replica that was read later.
+/// The leader gets an old reading of its own Redis after a newer report of a detached replica, so
+/// the replica seems to be ahead. The leader must not step down for a copy of its own stream.
 #[test]
 fn x116_a_detached_replica_is_not_ahead_of_its_master() {
     run_scenario(3, default_config, |w| {
@@ -186,7 +202,7 @@ fn x116_a_detached_replica_is_not_ahead_of_its_master() {
         let stale_input = Input::LocalRedis(w.probe(A, w.redis_addr(A)));
         w.schedule_input(80 * MS, A, w.running_sidecar(A).generation, stale_input);
         w.write_some(A, 3);
-        w.expect(10 * MS, "B has all", |w| w.is_caught_up(B, A));
+        w.expect(10 * MS, "B is caught up", |w| w.is_caught_up(B, A));
         w.partition(A, B, Ports::Redis);
         w.send_external_order(B, RedisOrder::Detach);
         w.assert_always(SEC, "A leads", |w| w.leads(A));

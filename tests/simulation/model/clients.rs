@@ -12,49 +12,51 @@ use crate::network::MAX_HOSTS;
 use crate::redis::{QueuedCommand, ReplicaLink};
 use crate::world::{MS, Micros, ProcessId, SimEvent, World};
 
-/// Writes a hung Redis keeps for one world; more would only repeat them.
+/// A frozen Redis queues no client requests beyond this many commands. More would add no new case.
 const MAX_QUEUED_COMMANDS: usize = 8;
 
-/// The same for requests and replies that wait before a hive that sleeps.
+/// A frozen sidecar queues this many client requests. More would add no new case.
 const MAX_QUEUED_REQUESTS: u32 = 2;
 
-/// The keys that a third of the writes delete: as many as the others set.
+/// A third of the writes delete this many keys, which balances the keys that the others set.
 const KEYS_PER_DELETE: u32 = 2;
 
-/// A data set without keys is no loss, so some always stay.
+/// Clients delete nothing from a data set this small, because the election does not protect a copy
+/// without keys.
 const MIN_KEYS: u64 = 5;
 
-/// How often a kernel sends again what did not get through.
+/// How often TCP resends data over a cut path.
 const RETRANSMIT_INTERVAL: Micros = 100 * MS;
 
-/// A marker that was not confirmed by then is sent again.
+/// How often a proxy sends another marker while replies are waiting.
 const MARKER_RESEND_INTERVAL: Micros = 20 * MS;
 
-/// How often something that cannot go on now is tried.
+/// How often a marker is retried while a Redis or a sidecar cannot process it.
 const MARKER_RETRY_DELAY: Micros = 10 * MS;
 
-/// A marker that no replica has read after so many tries is lost.
+/// A marker that a node has not read after this many tries is lost.
 const MAX_MARKER_TRIES: u32 = 400;
 
+/// What all clients together have experienced.
 #[derive(Debug, Default)]
 pub struct ClientStats {
-    /// Writes that found a route and failed.
+    /// Requests that a proxy forwarded, and that failed.
     pub errors: u64,
-    /// Those that a master refused for want of replicas.
+    /// The errors that `min-replicas-to-write` caused.
     pub refused: u64,
-    /// Writes that were kept waiting for want of a route.
+    /// Requests that a proxy did not forward, for lack of an open route.
     pub held: u64,
-    /// When a write was last acknowledged, by the host it went through.
+    /// When a client of each host last got a successful reply.
     pub last_ack_by_host: [u64; MAX_HOSTS],
-    /// The longest time between two acknowledged writes of anybody.
+    /// The longest time in which no client got a successful reply.
     pub longest_gap: u64,
     last_ack_at: u64,
-    /// The newest write that was acknowledged to a client, or seen by one.
+    /// The newest write that was acknowledged to a client, or that a client has read.
     pub newest_known: Option<WriteId>,
 }
 
-/// A client's request on its way: through which hive, and by which of its routes. Whoever cuts the
-/// client's connection takes the route's number away, and with it what was not executed yet.
+/// A client's request in flight. It names the sidecar that forwarded it, and the `route_no` that
+/// the sidecar had then. If either has changed, the client's connection is closed.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct ClientRequest {
     pub host: usize,
@@ -63,28 +65,27 @@ pub struct ClientRequest {
     pub kind: RequestKind,
 }
 
-/// What a client asks for.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum RequestKind {
     Write,
-    /// To see the data. `known`: the newest write that any client knew of before.
+    /// `known` is the newest write that any client knew of when the read was sent.
     Read {
         known: Option<WriteId>,
     },
 }
 
-/// What becomes of something that wants to pass a proxy.
+/// What a proxy does with a reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum GateState {
     Open,
-    /// It waits: the hive sleeps, its loop is silent, or its lease has ended.
+    /// The reply waits: the sidecar is frozen, its event loop is stalled, or its lease has ended.
     Closed,
-    /// The connection is gone.
+    /// The reply is dropped, because the client's connection is closed.
     Disconnected,
 }
 
 impl World {
-    /// Starts the writer of one host.
+    /// Starts a client that keeps writing through the proxy of this host.
     pub fn start_writer(&mut self, host: usize) {
         if !self.hosts[host].has_writer {
             self.hosts[host].has_writer = true;
@@ -92,6 +93,7 @@ impl World {
         }
     }
 
+    /// Starts a client on every host of the hive.
     pub fn start_writers(&mut self) {
         self.own_hosts().into_iter().for_each(|host| self.start_writer(host));
         self.clients.last_ack_at = self.now;
@@ -114,22 +116,22 @@ impl World {
         }
     }
 
-    /// One write through this host's route.
+    /// Sends one write through the proxy of this host.
     pub fn try_write(&mut self, host: usize) {
         self.try_request(host, RequestKind::Write);
     }
 
-    /// One read through this host's route.
     pub fn try_read(&mut self, host: usize) {
         self.try_request(host, RequestKind::Read { known: self.clients.newest_known });
     }
 
-    /// One request through this host's route, if that goes anywhere.
+    /// Sends one request through the proxy of this host. A request that finds no open route is only
+    /// counted, and is not sent later.
     pub fn try_request(&mut self, host: usize, kind: RequestKind) {
         let now = self.now;
         let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
         if sidecar.frozen {
-            // The kernel took it: it is read when the hive wakes.
+            // The kernel accepts the request, and the proxy reads it when the sidecar wakes.
             sidecar.queued_requests = (sidecar.queued_requests + 1).min(MAX_QUEUED_REQUESTS);
             return;
         }
@@ -161,7 +163,8 @@ impl World {
         }
     }
 
-    /// A request comes to the Redis it was sent to.
+    /// A request arrives at its Redis. `delayed` says that it has already waited for a slow
+    /// command.
     pub fn handle_request(
         &mut self,
         request: ClientRequest,
@@ -195,7 +198,7 @@ impl World {
         }
     }
 
-    /// Whether a client's connection through a hive is still the one of this request.
+    /// Whether the client that sent this request still has its connection.
     pub fn is_connected(&mut self, request: ClientRequest) -> bool {
         self.sidecar(request.host, request.generation)
             .is_some_and(|sidecar| sidecar.route_no == request.route_no)
@@ -233,7 +236,8 @@ impl World {
         self.schedule_in(delay, SimEvent::Reply { request, from: server, run_id, write });
     }
 
-    /// A read takes no notice of paused writes, nor of the role of the Redis.
+    /// Executes a read, which neither paused writes nor the role of the Redis prevent. The reply
+    /// names the newest write that the read saw.
     pub fn execute_read(&mut self, request: ClientRequest, server: usize) {
         let machine = &self.hosts[server];
         let is_serving = machine.foreign.is_none() && machine.redis.is_serving(self.now);
@@ -246,7 +250,7 @@ impl World {
         self.schedule_in(delay, SimEvent::Reply { request, from: server, run_id, write });
     }
 
-    /// Keys of a master expire, all at once.
+    /// Lets this many keys of a master expire at once.
     pub fn expire_keys(&mut self, server: usize, keys: u32) {
         let redis = &mut self.hosts[server].redis;
         self.history.delete(&mut redis.data, keys);
@@ -254,7 +258,7 @@ impl World {
         self.send_stream_to_all(server);
     }
 
-    /// The pause of a Redis has ended: what waited is executed, if its client still waits for it.
+    /// `CLIENT PAUSE` has ended: executes the waiting writes whose clients are still connected.
     pub fn handle_pause_expired(&mut self, server: usize, generation: u32) {
         let now = self.now;
         let redis = &mut self.hosts[server].redis;
@@ -271,7 +275,7 @@ impl World {
         }
     }
 
-    /// A reply comes back, unless the client's connection was cut meanwhile.
+    /// A reply of the Redis on the host `from` arrives at the proxy.
     pub fn handle_reply(
         &mut self,
         request: ClientRequest,
@@ -310,7 +314,7 @@ impl World {
         if forwards { GateState::Open } else { GateState::Closed }
     }
 
-    /// A reply that waited for copies goes out, unless the client's connection was cut meanwhile.
+    /// Passes a reply that replicas have confirmed to its client, if that is still connected.
     pub fn release_reply(&mut self, request: ClientRequest, run_id: HexId, write: WriteId) {
         match self.gate_state(request) {
             GateState::Disconnected => {}
@@ -327,6 +331,7 @@ impl World {
         }
     }
 
+    /// A client gets a successful reply, so from here on the write must not be lost.
     pub fn acknowledge(&mut self, host: usize, run_id: HexId, write: WriteId) {
         self.check_ack(host, run_id, write);
         self.record_session_ack(host, run_id, write);
@@ -338,7 +343,7 @@ impl World {
         self.clients.last_ack_at = self.now;
     }
 
-    /// A hive wakes: its proxies may run before its loop does. What waited before them passes, if they let it.
+    /// Lets the proxies of a thawed sidecar process the requests and replies that waited for them.
     pub fn resume_proxies(&mut self, host: usize) {
         let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
         let queued = std::mem::take(&mut sidecar.queued_requests);
@@ -349,44 +354,47 @@ impl World {
     }
 }
 
-/// What the proxies of a hive wait for.
+/// The replies that wait in the proxies of one sidecar for `--sync-replicas`.
 #[derive(Debug, Default)]
 pub struct SyncWaits {
-    /// Whose replies wait; `None`: the core has not said it yet, so all do.
+    /// The master whose replies must wait, from `Action::AwaitCopies`. `Some(None)` means that no
+    /// reply waits. Before the first such action all replies wait.
     master: Option<Option<(Epoch, Master)>>,
     /// The number of the newest marker.
     number: u64,
+    /// Each waiting reply, with the number of the first marker that confirms it.
     replies: Vec<(u64, PendingReply)>,
-    /// A marker is about to be sent.
     marker_scheduled: bool,
 }
 
 type PendingReply = (ClientRequest, HexId, WriteId);
 
-/// A marker on its way down the stream of a master.
+/// A marker on its way from a master to the node that is to read it.
 #[derive(Clone, Copy, Debug)]
 pub struct MarkerInFlight {
     pub marker: Marker,
-    /// The Redis that executed it: host and life.
+    /// The master that executed the marker.
     from: ProcessId,
-    /// What that had then.
+    /// The data of the master at that moment, which a replica must have before it sees the marker.
     data: Dataset,
     offset: u64,
-    /// The Redis at which it is read: its life, and whether it has passed it on to its subscribers.
+    /// The generation of the Redis at which the marker is to be read.
     generation: u32,
+    /// Whether that Redis has passed the marker to its subscriber, the sidecar.
     published: bool,
     tries: u32,
 }
 
 impl World {
-    /// A reply has come from the master.
+    /// Passes a reply to its client, or with `--sync-replicas` lets it wait for a marker.
     pub fn accept_reply(&mut self, request: ClientRequest, run: HexId, write: WriteId) {
         let host = request.host;
         let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
         if self.config.sync_replicas == 0 || sidecar.sync_waits.master == Some(None) {
             return self.acknowledge(host, run, write);
         }
-        // If the next master has it, the reply may still go out then (INV-45).
+        // The session has seen this write already: if it moves to a master that has the write, the
+        // reply may still be released (INV-45).
         self.record_session_ack(host, run, write);
         let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
         let number = sidecar.sync_waits.number + 1;
@@ -403,6 +411,7 @@ impl World {
         }
     }
 
+    /// Executes `Action::AwaitCopies`.
     pub fn await_copies(&mut self, host: usize, master: Option<(Epoch, Master)>) {
         let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
         sidecar.sync_waits.master = Some(master);
@@ -412,7 +421,7 @@ impl World {
         self.schedule_marker(host, MS);
     }
 
-    /// One marker for all replies that came before it.
+    /// Sends one marker to the master, which covers all replies that are waiting.
     pub fn send_marker(&mut self, host: usize, generation: u32) {
         let Some(sidecar) = self.sidecar(host, generation) else { return };
         sidecar.sync_waits.marker_scheduled = false;
@@ -435,7 +444,8 @@ impl World {
         self.schedule_in(delay, SimEvent::ExecuteMarker { host, server, generation, marker });
     }
 
-    /// The master executes a marker: its own subscribers read it, and its replicas behind what it wrote before.
+    /// The master publishes a marker: to its own sidecar, and to its replicas behind all earlier
+    /// writes.
     pub fn execute_marker(&mut self, host: usize, server: usize, generation: u32, marker: Marker) {
         let redis = &self.hosts[server].redis;
         let same_run =
@@ -464,7 +474,7 @@ impl World {
         }
     }
 
-    /// A replica comes to a marker in the stream, and its node reads it.
+    /// A sidecar reads a marker from its Redis, once the stream has brought the marker there.
     pub fn read_marker(&mut self, host: usize, mut in_flight: MarkerInFlight) {
         let redis = &self.hosts[host].redis;
         in_flight.tries += 1;
@@ -482,7 +492,7 @@ impl World {
             in_flight.published = has_data && redis.offset >= in_flight.offset;
         }
         let can_read = self.hosts[host].sidecar.as_ref().is_some_and(|sidecar| !sidecar.frozen);
-        // The replication id is asked for when the marker is read, however late that is.
+        // The sidecar reads the replication id when it reads the marker, however late that is.
         if !in_flight.published || !can_read || redis.frozen || redis.is_busy(self.now) {
             return self.schedule_in(MARKER_RETRY_DELAY, SimEvent::ReadMarker { host, in_flight });
         }
@@ -491,7 +501,7 @@ impl World {
         self.deliver(host, generation, Input::Marker { marker, replid });
     }
 
-    /// Replies that came before this marker go out, if their clients are still there.
+    /// Releases the replies that the marker with this number covers.
     pub fn release_confirmed(&mut self, host: usize, number: u64) {
         let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
         let (ready, waiting) = std::mem::take(&mut sidecar.sync_waits.replies)
@@ -499,7 +509,7 @@ impl World {
             .partition(|(before, _)| *before <= number);
         sidecar.sync_waits.replies = waiting;
         let ready: Vec<(u64, PendingReply)> = ready;
-        // With another master the connections of these clients are cut.
+        // Replies of an earlier master are dropped, because their clients were disconnected.
         let master = sidecar.sync_waits.master.flatten().map(|(_, master)| master.run_id);
         for (_, (request, run, write)) in ready {
             if master.is_none_or(|master| master == run) {

@@ -9,34 +9,49 @@ use crate::network::{DnsMode, NetworkConditions, PathState, Ports};
 use crate::rng::Rng;
 use crate::world::{MS, Micros, SEC, World, host_name};
 
+/// A kind of fault. [`FaultMix::pick`] depends on the order of the variants, so a new order changes
+/// what every seed does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fault {
     SidecarCrash,
     RedisCrash,
+    /// The sidecar and the Redis are killed together.
     NodeCrash,
     PowerLoss,
+    /// The pod is replaced by an empty one at another address.
     AddressChange,
+    /// The machine vanishes, and an unrelated Redis gets its address.
     ForeignRedis,
     SidecarFreeze,
     RedisFreeze,
     NodeFreeze,
     SlowScript,
+    /// The hosts are split into two groups.
     Partition,
+    /// The path between two hosts drops packets in one direction.
     OneWayCut,
+    /// One port drops or refuses packets between two hosts.
     PortCut,
     LossyNetwork,
     Throttle,
     ClockSkew,
     WrongDns,
+    /// An operator detaches a Redis with `REPLICAOF`.
     ExternalDetach,
     SlowOrders,
+    /// A Redis restarts so quickly that no sidecar sees it gone.
     RedisQuickRestart,
+    /// A sidecar gets SIGTERM, and is started again later.
     SidecarStop,
+    /// A new pod starts, and an old one is deleted.
     PodReplacement,
     Switchover,
+    /// An operator begins or ends pause mode.
     Pause,
     SlowCommands,
+    /// A node dies while another, stopping sidecar waits for its clients to leave.
     CrashDuringDrain,
+    /// An operator requests a switchover, and pause mode a moment later.
     PauseInSwitchover,
 }
 
@@ -55,6 +70,7 @@ impl Fault {
     }
 }
 
+/// The faults of a plan, each with a weight that says how often it strikes relative to the others.
 #[derive(Clone, Debug, Default)]
 pub struct FaultMix(BTreeMap<Fault, u64>);
 
@@ -63,6 +79,7 @@ impl FaultMix {
         FaultMix::default().with(weights)
     }
 
+    /// Adds faults, or replaces their weights.
     fn with(mut self, weights: &[(Fault, u64)]) -> FaultMix {
         self.0.extend(weights.iter().copied());
         self
@@ -100,6 +117,7 @@ impl FaultMix {
         ])
     }
 
+    /// The faults for `--quorum` without `--members`. Addresses count there, so they do not change.
     pub fn quorum() -> FaultMix {
         FaultMix::new(&[
             (Fault::SidecarCrash, 8),
@@ -126,10 +144,12 @@ impl FaultMix {
         ])
     }
 
+    /// The faults for `--members`. Names count there, so addresses change too, and DNS is wrong.
     pub fn members() -> FaultMix {
         FaultMix::quorum().with(&[(Fault::AddressChange, 6), (Fault::WrongDns, 6)])
     }
 
+    /// The faults for `--sync-replicas`, with more of the partitions and restarts that lose writes.
     pub fn sync() -> FaultMix {
         FaultMix::members().with(&[
             (Fault::SidecarCrash, 10),
@@ -141,6 +161,7 @@ impl FaultMix {
         ])
     }
 
+    /// Switchovers and rolling updates, with only such mild faults that no write may be lost.
     pub fn changes() -> FaultMix {
         FaultMix::new(&[
             (Fault::SidecarFreeze, 2),
@@ -154,6 +175,7 @@ impl FaultMix {
         ])
     }
 
+    /// Pause mode, in which sidecars restart and addresses are reused.
     pub fn pauses() -> FaultMix {
         FaultMix::new(&[
             (Fault::SidecarCrash, 14),
@@ -170,6 +192,7 @@ impl FaultMix {
         ])
     }
 
+    /// Draws one fault, by weight.
     pub fn pick(&self, rng: &mut Rng) -> Fault {
         let mut remaining = rng.between(0, self.0.values().sum());
         for (fault, weight) in &self.0 {
@@ -183,12 +206,13 @@ impl FaultMix {
 }
 
 impl World {
+    /// Lets a fault strike a random host. Some faults run the world until they have ended.
+    /// `lossless` keeps freezes and packet loss too mild to cause a failover.
     pub fn inject_fault(&mut self, fault: Fault, lossless: bool, rng: &mut Rng) {
         let own_hosts = self.own_hosts();
         let host = own_hosts[rng.below(own_hosts.len())];
         let downtime = rng.between(30 * MS, 3 * SEC);
         let freeze_time = rng.between(50, if lossless { 300 } else { 2_500 }) * MS;
-        // A copy is missing until it counts again: no more of them than replies wait for.
         if fault.destroys_copy() && !self.may_lose_copy(host) {
             return;
         }
@@ -319,7 +343,8 @@ impl World {
         }
     }
 
-    /// Whether one more copy may be lost.
+    /// Whether the copy of this host may be destroyed. `--sync-replicas K` only promises to keep
+    /// every write while at most K copies are missing at a time.
     pub fn may_lose_copy(&self, host: usize) -> bool {
         let redis = &self.hosts[host].redis;
         let gone = !redis.alive || !redis.counts_for_sync();
@@ -327,7 +352,8 @@ impl World {
         self.config.sync_replicas == 0 || gone || self.copies_missing() < max_missing
     }
 
-    /// Lets some time pass, or none, before a revival: other faults strike first then.
+    /// In two of three cases, runs the world for `downtime` and then ends the fault. Otherwise the
+    /// fault stays, and overlaps with the next ones.
     pub fn maybe_recover_after(
         &mut self,
         downtime: Micros,
@@ -396,6 +422,7 @@ impl World {
         }
     }
 
+    /// Makes a perfect network unreliable, or an unreliable one perfect.
     pub fn inject_lossy_network(&mut self, lossless: bool, rng: &mut Rng) {
         self.net.conditions = if self.net.conditions.loss + self.net.conditions.delayed > 0 {
             NetworkConditions::PERFECT
@@ -423,13 +450,13 @@ impl World {
         self.log(host, || format!("---- dns {mode:?} ----"));
     }
 
-    /// A hive may end because another node has the data. Then that one dies.
+    /// Stops a sidecar, which may exit because another node has the data, and then kills that node.
     pub fn inject_crash_during_drain(&mut self, host: usize, downtime: Micros, rng: &mut Rng) {
         self.stop_sidecar(host);
         self.run_until(3 * SEC, |w| w.is_draining(host) || w.hosts[host].sidecar.is_none());
         let others: Vec<usize> = self.own_hosts().into_iter().filter(|at| *at != host).collect();
         let master = self.agreed_master().filter(|master| *master != host);
-        // The last other one may have been stopping too.
+        // There may be no other host left, if the last one was being deleted too.
         let Some(victim) = master.or_else(|| (!others.is_empty()).then(|| rng.pick(&others)))
         else {
             return;
@@ -444,7 +471,8 @@ impl World {
         });
     }
 
-    /// Somebody pauses the hive while the master moves. The pause ends before the next fault.
+    /// Pauses the hive during a switchover, checks that no copy is left without a master (INV-50),
+    /// and resumes.
     pub fn inject_pause_in_switchover(&mut self, lossless: bool, host: usize, rng: &mut Rng) {
         self.admin_request(host, AdminRequest::Switchover { to: None });
         self.run_for(rng.between(0, 300 * MS));
@@ -462,6 +490,7 @@ impl World {
 }
 
 impl World {
+    /// Starts every process of the hive that is not running, except in pods that are being deleted.
     pub fn restart_all(&mut self) {
         for host in self.own_hosts() {
             if self.hosts[host].terminating && self.hosts[host].sidecar.is_none() {
@@ -475,7 +504,7 @@ impl World {
         }
     }
 
-    /// Ends all faults of the network and of DNS; hung processes wake.
+    /// Ends all faults of the network and of DNS, all scripts, freezes and throttling.
     pub fn clear_faults(&mut self) {
         self.net.open_all_paths(self.now);
         self.net.conditions = NetworkConditions::PERFECT;
@@ -493,7 +522,7 @@ impl World {
         self.log(0, || "---- all faults end ----".into());
     }
 
-    /// After the faults: pause mode ends, and who was told to stop ends. Hives that stopped start again.
+    /// Ends pause mode, waits for stopping sidecars to exit (INV-44), and starts them again.
     pub fn finish_admin_faults(&mut self) {
         for _ in 0..4 {
             let paused = |host: &usize| {
@@ -512,7 +541,7 @@ impl World {
                 machine.sidecar.as_ref().is_some_and(|sidecar| sidecar.stopping_since.is_some())
             });
             if let Some(host) = stuck.filter(|_| !ended && !self.invariants.is_violated()) {
-                self.record_violation("INV-44", host, || "a stopping hive does not end".into());
+                self.record_violation("INV-44", host, || "a stopping sidecar does not exit".into());
             }
         }
         self.restart_all();

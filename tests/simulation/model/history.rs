@@ -1,7 +1,7 @@
 //! The data of all Redis processes, as one tree of writes. A data set is a position in the tree, so
 //! it is cheap to copy, and the checks can tell exactly which acknowledged writes it lacks.
 
-/// A copy's content: the first `len` writes of the line that ends in segment `seg`.
+/// The content of a copy: the first `len` writes on the path that ends in `segment`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Dataset {
     segment: u32,
@@ -10,33 +10,36 @@ pub struct Dataset {
 }
 
 impl Dataset {
-    /// Nothing, and no history: a Redis as it starts.
+    /// The content of a newly started Redis, which belongs to no lineage.
     pub const EMPTY: Dataset = Dataset { segment: 0, len: 0, keys: 0 };
 
+    /// Whether the copy belongs to no lineage. A copy of a lineage may have no keys either.
     pub fn is_empty(self) -> bool {
         self.segment == 0
     }
 
-    /// How many keys it has. A write sets a key of its own or deletes some, so older data may have more.
+    /// The number of keys. A write sets a new key or deletes some, so older data may have more.
     pub fn keys(self) -> u64 {
         u64::from(self.keys)
     }
 }
 
-/// A write: an index into [`WriteHistory`].
+/// The index of a write in the [`WriteHistory`].
 pub type WriteId = u32;
 
+/// A branch of the tree: the writes after `parent`, up to the length `end`. Segment 0 is the root,
+/// and holds no writes.
 #[derive(Clone, Copy, Debug)]
 struct Segment {
     parent: Dataset,
     end: u32,
 }
 
-/// All writes ever executed, by whom they were followed, and which were acknowledged.
+/// All writes that any Redis has executed, and which of them were acknowledged to a client.
 #[derive(Debug)]
 pub struct WriteHistory {
     segments: Vec<Segment>,
-    /// Where each write stands: the copy right after it.
+    /// For each write, the content of the copy right after it.
     writes: Vec<Dataset>,
     acked: Vec<bool>,
     acknowledged: usize,
@@ -52,7 +55,7 @@ impl WriteHistory {
         }
     }
 
-    /// A new history without writes: a blank Redis was made master.
+    /// Begins a lineage without writes, as the promotion of an empty Redis does.
     pub fn new_lineage(&mut self) -> Dataset {
         self.fork(Dataset::EMPTY)
     }
@@ -62,17 +65,17 @@ impl WriteHistory {
         Dataset { segment: (self.segments.len() - 1) as u32, ..parent }
     }
 
-    /// Executes one write on a copy, which sets a key.
+    /// Executes a write that sets a new key.
     pub fn write(&mut self, data: &mut Dataset) -> WriteId {
         self.execute(data, data.keys + 1)
     }
 
-    /// Executes one write that deletes so many keys.
+    /// Executes a write that deletes `keys` keys.
     pub fn delete(&mut self, data: &mut Dataset, keys: u32) -> WriteId {
         self.execute(data, data.keys.saturating_sub(keys))
     }
 
-    /// Two copies that continue from the same place fork.
+    /// Appends a write. If another copy has already continued from this position, the tree forks.
     fn execute(&mut self, data: &mut Dataset, keys: u32) -> WriteId {
         if data.segment == 0 {
             *data = self.new_lineage();
@@ -92,7 +95,6 @@ impl WriteHistory {
         *acked = true;
     }
 
-    /// The copy right after a write.
     pub fn dataset_after(&self, write: WriteId) -> Dataset {
         self.writes[write as usize]
     }
@@ -102,12 +104,12 @@ impl WriteHistory {
         self.writes.iter().rposition(|dataset| *dataset == data).map(|write| write as WriteId)
     }
 
-    /// How many writes were acknowledged.
+    /// The number of acknowledged writes.
     pub fn acknowledged(&self) -> usize {
         self.acknowledged
     }
 
-    /// Whether `early` is where `late` came by.
+    /// Whether `data` equals `prefix` or continues it.
     pub fn is_prefix(&self, prefix: Dataset, data: Dataset) -> bool {
         let mut current = data;
         loop {
@@ -121,7 +123,7 @@ impl WriteHistory {
         }
     }
 
-    /// The history a copy belongs to; 0 for a blank one.
+    /// The number of the lineage that a copy belongs to, or 0 for an empty copy.
     pub fn lineage(&self, data: Dataset) -> u32 {
         let mut segment = data.segment;
         while segment != 0 && self.segments[segment as usize].parent.segment != 0 {
@@ -130,7 +132,7 @@ impl WriteHistory {
         segment
     }
 
-    /// How many acknowledged writes `have` holds that `other` does not.
+    /// How many acknowledged writes `data` holds and `other` lacks.
     pub fn acked_missing_from(&self, data: Dataset, other: Dataset) -> usize {
         if self.is_prefix(data, other) {
             return 0;
@@ -142,7 +144,7 @@ impl WriteHistory {
             .count()
     }
 
-    /// How many acknowledged writes of its own history a copy lacks.
+    /// How many acknowledged writes of its own lineage a copy lacks.
     pub fn lost_in_lineage(&self, data: Dataset) -> usize {
         let lineage = self.lineage(data);
         (0..self.writes.len())

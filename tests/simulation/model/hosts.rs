@@ -14,69 +14,69 @@ pub const PEER_PORT: u16 = 6390;
 
 pub const REDIS_PORT: u16 = 6379;
 
-/// New pods are started as long as there are no more hosts than this: larger worlds only take longer.
+/// No new pod is created in a world with this many hosts: larger worlds would only run longer.
 const MAX_PODS: usize = 12;
 
+/// One pod: its address, its sidecar and its Redis, their flags, and its lasting faults.
 pub struct Host {
     pub ip: IpAddr,
+    /// If false, the machine has vanished, and connections to it get no answer.
     pub powered: bool,
-    /// Whether DNS lists it.
+    /// Whether DNS lists its address.
     pub listed: bool,
     pub sidecar: Option<Sidecar>,
     pub sidecar_generation: u32,
     pub redis: SimRedis,
-    /// No hive of ours: an address that somebody else took.
+    /// Set if the host is no node of the hive, but runs an unrelated Redis on a reused address.
     pub foreign: Option<ForeignRedis>,
-    /// What the wall clock shows beyond virtual time, in milliseconds.
+    /// How far its wall clock is ahead of virtual time.
     pub clock_skew_ms: i64,
     pub priority: u32,
-    /// An ACL forbids `REPLICAOF NO ONE`.
+    /// An ACL of its Redis forbids `REPLICAOF NO ONE`.
     pub cannot_promote: bool,
-    /// Its grants never leave it (X26).
+    /// The votes of its sidecar are never sent (X26).
     pub drops_votes: bool,
-    /// Its claims never leave it and come to nothing (X26).
+    /// The vote requests of its sidecar are never sent, and its promotions hang (X26).
     pub drops_vote_requests: bool,
-    /// The CPU is throttled: the loop comes late by 110 to 190 ms, then runs for a little while.
+    /// Its CPU is throttled: the event loop wakes 110 to 190 ms late, and then runs briefly.
     pub throttled: bool,
-    /// Orders reach the Redis this much later, at most.
+    /// The longest time that an order takes to reach a Redis, and its reply to return.
     pub order_delay: Micros,
-    /// Commands take this much longer than usual here, at most.
+    /// A third of the client commands at its Redis are delayed by up to this time.
     pub command_delay: Micros,
-    /// A clients' writer runs here.
+    /// A client writes through its proxy.
     pub has_writer: bool,
-    /// Takes part without a Redis.
+    /// Its sidecar takes part in elections without a Redis.
     pub witness: bool,
-    /// Its pod was deleted: the Redis stops after the hive, then the address is gone.
+    /// The pod is being deleted: first its sidecar exits, then its Redis, then its address goes.
     pub terminating: bool,
-    /// It will not come back.
+    /// The deletion is complete, and the host never returns.
     pub deleted: bool,
-    /// Its hive has another name.
+    /// Its sidecar has another `--name` than the other nodes.
     pub other_hive_name: bool,
-    /// Its hive believes every epoch it hears of, as released ones do.
+    /// Its sidecar accepts any epoch that a frame mentions, as the first release does.
     pub accepts_any_epoch: bool,
-    /// Its `--peer-timeout`.
     pub peer_timeout: Duration,
-    /// Its `--quorum`, and how many hosts, from A on, are in its `--members`.
     pub quorum: u32,
+    /// How many hosts, counted from A, are listed in its `--members`.
     pub members: usize,
-    /// Its `--sync-replicas`.
     pub sync_replicas: u32,
-    /// Its Redis takes nothing that it shall keep for its node.
+    /// Its sidecar cannot store metadata, such as the term of the copy, in Redis.
     pub rejects_metadata: bool,
-    /// The host whose name its hive has: its own, or that of one whose place it takes.
+    /// The host whose letter is its member name: itself, or the host that it replaces.
     pub name_index: usize,
-    /// Its hive is of a version that knows no terms and no members.
+    /// Its sidecar is of the first release, which knows neither terms nor members.
     pub old_version: bool,
 }
 
-/// What a stranger's Redis says to our credentials.
+/// Whether an unrelated Redis accepts the credentials of the hive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ForeignRedis {
     Accepts,
     Rejects,
 }
 
-/// The address of a host as the world begins.
+/// The address `10.0.0.x`, where `x` is `first + number`.
 pub fn host_ip(first: u8, number: usize) -> IpAddr {
     IpAddr::V4(Ipv4Addr::new(10, 0, 0, first + number as u8))
 }
@@ -128,12 +128,12 @@ impl World {
         RedisAddr::new(self.hosts[host].ip, REDIS_PORT)
     }
 
-    /// The powered host that has this address.
+    /// The powered host with this address.
     pub fn host_at(&self, ip: IpAddr) -> Option<usize> {
         self.hosts.iter().position(|host| host.powered && host.ip == ip)
     }
 
-    /// The hosts that are ours.
+    /// The hosts that belong to the hive: neither foreign nor deleted.
     pub fn own_hosts(&self) -> Vec<usize> {
         let is_own =
             |host: &usize| self.hosts[*host].foreign.is_none() && !self.hosts[*host].deleted;
@@ -152,7 +152,7 @@ impl World {
         }
     }
 
-    /// Tells DNS what is listed now.
+    /// Updates the DNS records after `listed`, `deleted` or the address of a host has changed.
     pub fn update_dns(&mut self) {
         let is_own = |host: &&Host| host.listed && host.foreign.is_none() && !host.deleted;
         let listed = self.hosts.iter().filter(is_own);
@@ -163,6 +163,7 @@ impl World {
 }
 
 impl World {
+    /// Starts the Redis and the sidecar of a host, unless they are running.
     pub fn start_node(&mut self, host: usize) {
         self.start_redis(host);
         self.start_sidecar(host);
@@ -182,17 +183,17 @@ impl World {
         self.notify_redis_change(host, 2 * MS);
     }
 
-    /// The hive is killed; its host closes its connections.
+    /// Kills the sidecar. The kernel closes its connections, so its peers notice at once.
     pub fn crash_sidecar(&mut self, host: usize) {
         if self.hosts[host].sidecar.take().is_none() {
             return;
         }
         self.net.record_host_fault(self.now, host);
-        self.log(host, || "hive dies".into());
+        self.log(host, || "sidecar dies".into());
         self.reset_links_of_dead_sidecars();
     }
 
-    /// The Redis is killed: what it held is gone, and its host closes its connections.
+    /// Kills the Redis. Its data is lost, and the kernel closes its connections.
     pub fn crash_redis(&mut self, host: usize) {
         if !self.hosts[host].redis.alive {
             return;
@@ -212,7 +213,7 @@ impl World {
         self.crash_sidecar(host);
     }
 
-    /// The host vanishes: nobody gets an answer, not even a refusal.
+    /// Makes the machine vanish. No connection is closed or refused, so peers only notice silence.
     pub fn power_off(&mut self, host: usize) {
         self.log(host, || "host vanishes".into());
         self.net.record_host_fault(self.now, host);
@@ -222,14 +223,14 @@ impl World {
         self.hosts[host].redis.queued.clear();
     }
 
-    /// The host is back, with nothing running.
+    /// Brings the machine back, without starting any process.
     pub fn power_on(&mut self, host: usize) {
         self.hosts[host].powered = true;
         self.net.record_host_fault(self.now, host);
         self.reset_links_of_dead_sidecars();
     }
 
-    /// The pod comes back as another one: new address, both processes new.
+    /// Replaces the pod with an empty one at another address.
     pub fn move_to(&mut self, host: usize, ip: IpAddr) {
         self.power_off(host);
         self.hosts[host].ip = ip;
@@ -239,7 +240,7 @@ impl World {
         self.start_node(host);
     }
 
-    /// The Redis is killed and started again, and reads its old data from its own disk for so long.
+    /// Kills the Redis and restarts it. It then loads its old data from its disk for `duration`.
     pub fn restart_from_disk(&mut self, host: usize, duration: Micros) {
         let data = self.data(host);
         self.crash_redis(host);
@@ -259,14 +260,15 @@ impl World {
         self.schedule_at(until, SimEvent::FullSyncStep { host, generation, link_no });
     }
 
-    /// Hive and Redis start, and Redis has a copy from its own disk. The file also has its replication id and offset.
+    /// Starts a node whose Redis has loaded an RDB file, with the data, replication id and offset
+    /// that `file` had.
     pub fn start_from_file(&mut self, host: usize, file: &SimRedis) {
         self.start_node(host);
         let redis = &mut self.hosts[host].redis;
         (redis.data, redis.replid, redis.offset) = (file.data, file.replid, file.offset);
     }
 
-    /// Somebody else's Redis, a master with data of its own, takes this address. Its host number.
+    /// Adds a host with an unrelated Redis, a master with data of its own. Returns the new host.
     pub fn add_foreign_redis(&mut self, ip: IpAddr, foreign: ForeignRedis) -> usize {
         let host = self.hosts.len();
         self.add_host(host);
@@ -283,12 +285,13 @@ impl World {
         redis.open_backlog(&mut self.rng);
         redis.data = data;
         redis.offset += self.rng.between(100, 1 << 20);
-        self.log(host, || format!("a stranger's redis takes {ip} ({foreign:?})"));
+        self.log(host, || format!("a foreign redis takes {ip} ({foreign:?})"));
         host
     }
 }
 
 impl World {
+    /// Stops the process for `duration`, as SIGSTOP does. Its connections stay open.
     pub fn freeze_sidecar(&mut self, host: usize, duration: Micros) {
         let Some(sidecar) = self.hosts[host].sidecar.as_mut().filter(|sidecar| !sidecar.frozen)
         else {
@@ -296,10 +299,12 @@ impl World {
         };
         sidecar.frozen = true;
         self.net.record_host_fault(self.now, host);
-        self.log(host, || format!("hive is frozen for {} ms", duration / MS));
+        self.log(host, || format!("sidecar is frozen for {} ms", duration / MS));
         self.schedule_in(duration, SimEvent::ThawSidecar { host });
     }
 
+    /// Lets a frozen sidecar continue. Its proxies run before its event loop, which is the
+    /// dangerous order: they still have the route from before the freeze.
     pub fn thaw_sidecar(&mut self, host: usize) {
         self.net.record_host_fault(self.now, host);
         let Some(sidecar) = self.hosts[host].sidecar.as_mut().filter(|sidecar| sidecar.frozen)
@@ -308,12 +313,13 @@ impl World {
         };
         sidecar.frozen = false;
         let generation = sidecar.generation;
-        self.log(host, || "hive wakes".into());
+        self.log(host, || "sidecar wakes".into());
         self.restart_hold_timer(host);
         self.resume_proxies(host);
         self.handle_wake(host, generation);
     }
 
+    /// Stops the process for `duration`, as SIGSTOP does. Commands wait in its sockets.
     pub fn freeze_redis(&mut self, host: usize, duration: Micros) {
         if self.hosts[host].redis.alive && !self.hosts[host].redis.frozen {
             self.hosts[host].redis.frozen = true;
@@ -333,7 +339,7 @@ impl World {
         }
     }
 
-    /// A script runs: everything is answered with `-BUSY`.
+    /// Makes the Redis answer every command with `-BUSY` for `duration`.
     pub fn run_slow_script(&mut self, host: usize, duration: Micros) {
         self.net.record_host_fault(self.now, host);
         self.hosts[host].redis.busy_until = self.now + duration;
@@ -341,7 +347,8 @@ impl World {
         self.notify_redis_change(host, 500);
     }
 
-    /// `CLIENT KILL TYPE normal`: every connection of a hive to this Redis closes; new ones are taken.
+    /// `CLIENT KILL TYPE normal`: the Redis closes the connections of all sidecars, and accepts new
+    /// ones.
     pub fn kill_connections(&mut self, host: usize) {
         self.log(host, || "redis closes all connections of clients".into());
         let generation = self.hosts[host].redis.generation;
@@ -356,21 +363,22 @@ impl World {
 }
 
 impl World {
-    /// SIGTERM for the hive alone; a second one ends it at once.
+    /// Sends SIGTERM to the sidecar. A second signal ends it at once.
     pub fn stop_sidecar(&mut self, host: usize) {
         let now = self.now;
         let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
         let (generation, second_signal) =
             (sidecar.generation, sidecar.stopping_since.replace(now).is_some());
         if second_signal {
-            self.log(host, || "hive is told to stop once more".into());
+            self.log(host, || "sidecar gets a second SIGTERM".into());
             return self.exit_sidecar(host);
         }
-        self.log(host, || "hive is told to stop".into());
+        self.log(host, || "sidecar gets SIGTERM".into());
         self.deliver(host, generation, Input::Stop);
     }
 
-    /// The pod is deleted: its hive is told to stop, its Redis stops after it, its address goes.
+    /// Deletes the pod as Kubernetes does: the sidecar gets SIGTERM, and when it has exited, the
+    /// Redis ends and the address goes.
     pub fn delete_pod(&mut self, host: usize) {
         if self.hosts[host].terminating {
             return;
@@ -382,15 +390,16 @@ impl World {
         self.stop_sidecar(host);
     }
 
-    /// The hive gave up everything it held: it ends when its clients have gone.
+    /// Executes `Action::Exit`: the sidecar will exit when its clients have left.
     pub fn start_drain(&mut self, host: usize) {
         let (shortest, longest) = self.config.drain_time;
         let drain = self.rng.between(shortest, longest);
         let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
         sidecar.exits_at = Some(self.now + drain);
         let generation = sidecar.generation;
-        self.log(host, || format!("hive may end, in {} ms", drain / MS));
-        // It stays after all when it reads that the first key was written.
+        self.log(host, || format!("sidecar may exit, in {} ms", drain / MS));
+        // A master that last read no keys may not know of the first write yet. It cancels its exit
+        // when it does, and the end of the drain checks that.
         let copy = self.running_sidecar(host).election.local_copy().0.map(|copy| copy.info);
         if !copy.is_some_and(|it| it.upstream.is_none() && it.keys == 0) {
             self.check_last_copy(host);
@@ -398,16 +407,18 @@ impl World {
         self.schedule_in(drain, SimEvent::DrainEnd { host, generation });
     }
 
-    /// Other hives need it again.
+    /// Executes `Action::CancelExit`: the hive needs this node again, so the sidecar stays.
     pub fn cancel_drain(&mut self, host: usize) {
         let now = self.now;
         if let Some(sidecar) = self.hosts[host].sidecar.as_mut() {
             sidecar.exits_at = None;
             sidecar.stopping_since = Some(now);
-            self.log(host, || "hive must stay".into());
+            self.log(host, || "sidecar must stay".into());
         }
     }
 
+    /// The last client has left. The sidecar exits if the election, with all inputs processed,
+    /// still allows it.
     pub fn handle_drain_end(&mut self, host: usize, generation: u32) {
         let now = self.now;
         let Some(sidecar) = self.sidecar(host, generation) else { return };
@@ -424,36 +435,37 @@ impl World {
         self.exit_sidecar(host);
     }
 
+    /// Ends the sidecar, and the whole pod if that is being deleted.
     pub fn exit_sidecar(&mut self, host: usize) {
         self.crash_sidecar(host);
         if self.hosts[host].terminating && !self.hosts[host].deleted {
             self.crash_redis(host);
             self.hosts[host].deleted = true;
             self.hosts[host].has_writer = false;
-            // The network forgets the address; nobody answers there any more.
             self.power_off(host);
             self.update_dns();
         }
     }
 
-    /// A new, empty pod on an address of its own. `None` where the world has no room for it.
+    /// Starts an empty pod at a new address. Returns `None` if the world has `MAX_PODS` hosts.
     pub fn new_pod(&mut self) -> Option<usize> {
         let host = self.add_pod_host()?;
         self.start_node(host);
         Some(host)
     }
 
-    /// A new, empty pod on an address of its own, with the name of an older one.
+    /// Starts an empty pod at a new address, with the member name of the host `name_index`.
     pub fn new_pod_named(&mut self, name_index: usize) -> usize {
-        let host = self.add_pod_host().expect("the test left room");
+        let host = self.add_pod_host().expect("the world has fewer than MAX_PODS hosts");
         self.hosts[host].name_index = name_index;
         self.start_node(host);
         host
     }
 
-    /// A new pod whose hive has another name.
+    /// Starts an empty pod whose sidecar has another `--name`, but is listed in the same DNS
+    /// record.
     pub fn new_pod_of_other_hive(&mut self) -> usize {
-        let host = self.add_pod_host().expect("the test left room");
+        let host = self.add_pod_host().expect("the world has fewer than MAX_PODS hosts");
         self.hosts[host].other_hive_name = true;
         self.start_node(host);
         host
@@ -475,8 +487,8 @@ impl World {
         Some(host)
     }
 
-    /// One step of a rolling replacement: a new pod starts, is waited for or not, and the old one is
-    /// told to stop. The new one.
+    /// One step of a rolling update: starts a new pod, waits up to `wait` for its copy to be in
+    /// sync, and deletes the old pod. Returns the new host.
     pub fn replace_pod(&mut self, old: usize, wait: Micros) -> Option<usize> {
         let new = self.new_pod()?;
         if self.hosts[old].has_writer {

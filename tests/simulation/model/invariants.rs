@@ -16,75 +16,78 @@ use crate::redis::{FullSync, ReplicaLink, dataset_bytes};
 use crate::sidecar::ObservedState;
 use crate::world::{MS, Micros, ProcessId, SEC, SimEvent, World, host_name};
 
-/// Two hives between which all went well for this long know each other.
+/// Two nodes that no fault has separated for this long must know each other's state.
 pub const STABLE_PERIOD: Micros = 1_500 * MS;
 
-/// How long two masters may take clients in a group whose members all reach each other.
+/// How long two masters may accept clients among nodes that all reach each other (INV-24).
 const MAX_SPLIT_BRAIN: Micros = 3 * SEC;
 
-/// How long a leader may take to notice that its master is none.
+/// How long a leader may take to notice that its Redis is no longer its master (INV-32).
 const MAX_DETECTION_TIME: Micros = 1_500 * MS;
 
-/// How long a hold may last, with what a late loop and five looks a second add to a second.
+/// How long clients may be held (INV-39): one second, plus a margin for a late event loop and for
+/// the interval of the periodic checks.
 const MAX_HOLD: Micros = 1_400 * MS;
 
-/// When a question must have been answered.
+/// How long the answer to an operator's request may take (INV-41).
 const ADMIN_REQUEST_TIMEOUT: Micros = 10 * SEC + 300 * MS;
 
-/// A promotion this long after an order to lead is that order's.
+/// A promotion within this time of a leadership transfer counts as part of that switchover.
 const TRANSFER_WINDOW: Micros = 3 * SEC;
 
-/// `--peer-timeout`, and what it takes to notice.
+/// How long a node may take to notice that a peer died: `--peer-timeout` and a margin.
 const PEER_DETECTION_TIME: Micros = 1_100 * MS;
 
 /// `--last-copy-timeout`
 const LAST_COPY_TIMEOUT: Micros = 60 * SEC;
 
-/// Replies remembered for one hive.
+/// How many replies are remembered for the sessions of one sidecar.
 const MAX_TRACKED_REPLIES: usize = 256;
 
 const MIB: u64 = 1 << 20;
 
+/// The violations of a run, and the records from which checks and tests draw their conclusions.
 #[derive(Debug, Default)]
 pub struct Invariants {
-    /// What was violated: number and circumstances.
+    /// One line for each violation, which begins with the number of the invariant.
     pub violations: Vec<String>,
-    /// A Redis without a hive has copied a stranger: nothing can be demanded of this run any more.
+    /// Set when a Redis without a running sidecar has copied a foreign Redis. No node could prevent
+    /// that, and nothing can be demanded of the run afterwards.
     pub disabled: bool,
-    /// Full syncs begun.
+    /// How many full syncs have begun.
     pub full_syncs: u64,
-    /// How often each host has asked each Redis who it is.
+    /// How often each host has probed each Redis address.
     pub probes: BTreeMap<(usize, RedisAddr), u64>,
-    /// Questions of people, by token - 1.
+    /// The requests of operators. The token of a request is its index plus one.
     pub admin_requests: Vec<TrackedAdminRequest>,
-    /// Claims that were sent.
+    /// How many vote requests were sent.
     pub vote_requests: u64,
-    /// Each report of another master: the host, and whether it calls the change planned.
+    /// Each reported change of master: the reporting host, and whether it calls the change planned.
     pub master_changes: Vec<(usize, bool)>,
-    /// Confirmations of markers that were sent.
+    /// How many confirmations of markers were sent.
     pub confirmations: u64,
-    /// Orders to lead that were sent.
     pub transfers: Vec<SentTransfer>,
     pub newest_leadership: NewestLeadership,
-    /// Every hive there ever was: host, life, node, incarnation.
+    /// The address and incarnation of every sidecar that was ever started.
     pub identities: BTreeMap<ProcessId, (NodeId, Incarnation)>,
-    /// Every leadership announced: epoch, host, life, when, run of the master.
     pub announcements: Vec<Announcement>,
-    /// Those of them that are not the same leader and master in a later epoch.
+    /// The number of announcements, without those that only renew the epoch of a leader and its
+    /// master.
     pub leaderships_started: usize,
-    /// Every grant sent: host, life, epoch, to whom.
     votes: Vec<SentVote>,
-    /// The Redis whose leader stepped down for another one with less data: more holders (5) and more
-    /// reach (4.11) count before more bytes.
+    /// For each host, the run of its Redis whose data may rightly be replaced by less data. Its
+    /// leader stepped down for a leader with more replicas (ELECTION 5) or better reach (4.11), or
+    /// an operator sent it an order.
     pub discardable_runs: [Option<HexId>; MAX_HOSTS],
-    /// What the master of each such leader had then.
+    /// The data that each of these leaders had when it stepped down.
     pub discarded: Vec<Dataset>,
-    /// When the Redis of each host was started.
     pub redis_started_at: [Micros; MAX_HOSTS],
-    /// The history of a file that replaces the data of the hive.
+    /// The lineage of restored or imported data, which must replace the data of the hive.
     pub restored_lineage: Option<u32>,
     two_masters_since: Option<Micros>,
+    /// Since when each host has led with a local Redis that is not the master that it announced.
     false_leader_since: [Option<Micros>; MAX_HOSTS],
+    /// How often the periodic checks have run.
     rounds: u64,
 }
 
@@ -93,18 +96,19 @@ impl Invariants {
         !self.violations.is_empty()
     }
 
-    /// The grants a host has sent.
     pub fn votes_sent_by(&self, host: usize) -> usize {
         self.votes.iter().filter(|vote| vote.host == host).count()
     }
 }
 
+/// A node became leader, or continued in a new epoch or with another master.
 #[derive(Clone, Copy, Debug)]
 pub struct Announcement {
     pub epoch: Epoch,
     host: usize,
     generation: u32,
     at: Micros,
+    /// The run of its master.
     pub run_id: HexId,
 }
 
@@ -116,29 +120,30 @@ struct SentVote {
     candidate: NodeId,
 }
 
+/// The request of an operator, and its answer.
 #[derive(Debug)]
 pub struct TrackedAdminRequest {
     pub host: usize,
     pub generation: u32,
-    /// When it was asked; later where its hive slept.
+    /// When the request was sent, plus the time for which its sidecar was frozen or throttled.
     pub since: Micros,
     pub result: Option<AdminResult>,
     pub text: String,
-    /// The hive died: nobody waits any more.
+    /// No answer is expected any more: the sidecar died, or the timeout was already reported.
     pub abandoned: bool,
 }
 
-/// An order to lead that was sent.
+/// A `TransferLeadership` frame, by which a leader orders its successor to lead.
 #[derive(Clone, Copy, Debug)]
 pub struct SentTransfer {
     pub epoch: Epoch,
     pub to: usize,
     pub sent_at: Micros,
-    /// The run of the master before.
+    /// The run of the master before the switchover.
     pub old_master: HexId,
 }
 
-/// The leadership announced last of those to whose master a route was opened.
+/// The most recently announced leadership to whose master any node has opened a route.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NewestLeadership {
     announced_at: Micros,
@@ -146,15 +151,17 @@ pub struct NewestLeadership {
     run_id: HexId,
 }
 
-/// The sessions of one hive, each known by its last reply only.
+/// The writes that the client sessions of one sidecar have seen. Each acknowledged write stands for
+/// a session whose last reply it was.
 #[derive(Debug)]
 pub struct SessionTracker {
     master: Option<RunId>,
-    /// Sessions whose last reply came later, in the hive's own time, are cut.
+    /// Only sessions whose last reply came before this time, on the sidecar's clock, move to the
+    /// next master. The others are disconnected.
     moved_before: u64,
-    /// When a write was acknowledged to a session, and which.
+    /// Each acknowledged write, with the time of its reply on the sidecar's clock.
     acked: Vec<(u64, WriteId)>,
-    /// What the last change of master left.
+    /// The policy with which the sessions moved at the last change of master.
     pub move_policy: MovePolicy,
 }
 
@@ -184,7 +191,8 @@ impl World {
         self.invariants.violations.push(text);
     }
 
-    /// Five times a second: what may hold for a while only (INV-24, INV-32).
+    /// Runs five times a second, and checks the states that are only allowed for a limited time.
+    /// Every fifth call also does the work that Redis does once a second.
     pub fn run_periodic_checks(&mut self) {
         self.schedule_in(200 * MS, SimEvent::PeriodicChecks);
         self.invariants.rounds += 1;
@@ -199,7 +207,7 @@ impl World {
 }
 
 impl World {
-    /// Looks at the core after its turn (INV-21).
+    /// Records the role and leadership of a node after a turn, and checks a new announcement.
     pub fn observe_election(&mut self, host: usize) {
         let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
         let (role, epoch, leadership) = sidecar.election.role_summary();
@@ -238,6 +246,8 @@ impl World {
         self.check_announcement(host, generation, leadership.epoch, leadership.master.run_id);
     }
 
+    /// INV-21: two nodes that can know of each other never lead the same epoch, and no node
+    /// announces two masters in one epoch.
     pub fn check_announcement(&mut self, host: usize, generation: u32, epoch: Epoch, run: HexId) {
         let now = self.now;
         let other = self.invariants.announcements.iter().rev().find(|entry| {
@@ -261,7 +271,7 @@ impl World {
         });
     }
 
-    /// INV-22: the highest epoch a hive says it has seen never falls.
+    /// INV-22: the epoch in the heartbeats of a sidecar never falls.
     pub fn check_heartbeat(&mut self, host: usize, frame: &Frame) {
         let Some(epoch) = frame.heartbeat().map(|heartbeat| heartbeat.epoch) else { return };
         let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
@@ -272,7 +282,7 @@ impl World {
         }
     }
 
-    /// INV-36: an epoch is granted once.
+    /// INV-36: a sidecar votes for only one candidate in an epoch.
     pub fn check_vote(&mut self, host: usize, to: NodeId, frame: &Frame) {
         let Message::Vote(vote) = &frame.message else { return };
         let Some(generation) = self.hosts[host].sidecar.as_ref().map(|sidecar| sidecar.generation)
@@ -285,12 +295,12 @@ impl World {
                 && sent.candidate != to
         });
         if twice {
-            self.record_violation("INV-36", host, || format!("epoch {epoch} granted twice"));
+            self.record_violation("INV-36", host, || format!("voted twice in epoch {epoch}"));
         }
         self.invariants.votes.push(SentVote { host, generation, epoch, candidate: to });
     }
 
-    /// Notes an order to lead, and counts claims.
+    /// Counts vote requests and confirmations, and records leadership transfers.
     pub fn record_sent_frame(&mut self, to: NodeId, frame: &Frame) {
         self.invariants.vote_requests +=
             u64::from(matches!(frame.message, Message::VoteRequest(_)));
@@ -306,7 +316,7 @@ impl World {
         });
     }
 
-    /// INV-32: a leader's own master is the run it announced, and a master.
+    /// INV-32: a leader soon notices that its own Redis has restarted or was demoted.
     pub fn check_leader(&mut self, host: usize) {
         let machine = &self.hosts[host];
         let addr = self.redis_addr(host);
@@ -331,6 +341,7 @@ impl World {
         }
     }
 
+    /// Logs the events that an election reports, and records what checks and tests need of them.
     pub fn record_events(&mut self, host: usize, events: Vec<Event>) {
         self.trace.record(self.now, host, &events);
         for Event { epoch, kind, reason, .. } in events {
@@ -362,7 +373,8 @@ impl World {
         }
     }
 
-    /// Each report continues the last one. A leadership that began after another one has a cause.
+    /// INV-49: each report of a leadership names the master of the previous report, and gives a
+    /// cause for the change.
     pub fn check_new_leader(&mut self, host: usize, new: &NewLeader) {
         let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
         let last =
@@ -373,22 +385,24 @@ impl World {
         }
     }
 
-    /// The master that a node has now was reported.
+    /// INV-49: a node has reported the master that it currently has.
     pub fn check_master_reported(&mut self, host: usize) {
         let Some(sidecar) = self.hosts[host].sidecar.as_ref() else { return };
         let runs = [sidecar.observed.leadership, sidecar.reported_leadership]
             .map(|leadership| leadership.map(|leadership| leadership.master.run_id));
         if runs[0].is_some() && runs[0] != runs[1] {
-            self.record_violation("INV-49", host, || format!("it has and reported {runs:?}"));
+            self.record_violation("INV-49", host, || {
+                format!("its master and the reported one differ: {runs:?}")
+            });
         }
     }
 }
 
 impl World {
-    /// Before a Redis executes an order (INV-25, INV-27, INV-28, INV-31).
+    /// Checks an order before a Redis executes it. INV-27: a foreign Redis never gets one.
     pub fn check_order(&mut self, host: usize, order: RedisOrder) {
         if self.hosts[host].foreign.is_some() {
-            self.record_violation("INV-27", host, || format!("a stranger was told {order:?}"));
+            self.record_violation("INV-27", host, || format!("a foreign Redis got {order:?}"));
         }
         let redis = &self.hosts[host].redis;
         let promotable = redis.upstream.is_some() && !self.hosts[host].cannot_promote;
@@ -402,6 +416,9 @@ impl World {
         }
     }
 
+    /// Compares the Redis that is being promoted with another host in reach. That host must have no
+    /// copy if the winner is empty (INV-25), no better copy (INV-28), and no open route to another
+    /// master (INV-31).
     pub fn check_promotion(&mut self, host: usize, other: usize, planned: bool) {
         let (winner, machine) = (&self.hosts[host].redis, &self.hosts[other]);
         let stable = self.net.is_stable(self.now, host, other, STABLE_PERIOD);
@@ -416,7 +433,7 @@ impl World {
         let host_name = host_name(other);
         if !winner.is_complete() && has_copy && (awake || machine.listed) {
             return self.record_violation("INV-25", host, || {
-                format!("a blank made master, {host_name} has a copy")
+                format!("promoted while empty, but {host_name} has a copy")
             });
         }
         let eligible = redis.is_serving(self.now) && redis.is_complete() && !machine.cannot_promote;
@@ -427,25 +444,26 @@ impl World {
             && ahead
             && self.history.acked_missing_from(redis.data, winner.data) > 0
         {
-            return self
-                .record_violation("INV-28", host, || format!("made master, {host_name} has more"));
+            return self.record_violation("INV-28", host, || {
+                format!("promoted, but {host_name} has a better copy")
+            });
         }
         let route = machine.sidecar.as_ref().map(|sidecar| &sidecar.route);
-        // What goes to this very Redis is not lost: a switchover of an acting leader was undone.
+        // A route to the winner itself loses nothing. It remains when the switchover of an acting
+        // leader was undone.
         let open = matches!(route, Some(Route::Forward { run_id, .. }) if *run_id != winner.run_id);
-        // In a planned change the old master takes no writes any more, whoever still forwards to it.
+        // In a switchover the old master accepts no more writes, so routes to it are harmless.
         if consulted && open && !planned {
             self.record_violation("INV-31", host, || {
-                format!("made master, {host_name} has its route open")
+                format!("promoted, but {host_name} has its route open")
             });
         }
     }
 
-    /// The host of the master that the promotion of this Redis succeeds in a planned change: its
-    /// replica by now, or given up by an order.
+    /// If the promotion of this host's Redis is part of a switchover, the host of the old master.
     pub fn predecessor(&self, host: usize) -> Option<usize> {
         let addr = self.redis_addr(host);
-        // An order is void once somebody leads in its epoch or a later one.
+        // A transfer is void once any node leads in its epoch or a later one.
         let announced = &self.invariants.announcements;
         let open =
             |transfer: &SentTransfer| announced.iter().all(|entry| entry.epoch < transfer.epoch);
@@ -458,7 +476,8 @@ impl World {
         if let Some(run) = ordered {
             return at(run).filter(|old| *old != host);
         }
-        // A regent that makes its own Redis the master: the other one was made its replica first.
+        // An acting leader that promotes its own Redis sends no transfer. It demotes the old master
+        // first.
         let announcement = announced.last().filter(|entry| entry.host == host)?;
         let old = at(announcement.run_id).filter(|old| *old != host)?;
         let redis = &self.hosts[old].redis;
@@ -466,8 +485,8 @@ impl World {
         (redis.alive && demoted).then_some(old)
     }
 
-    /// INV-37: who takes over in a planned change holds every acknowledged write of the old master, unless its data is
-    /// to replace that of the master.
+    /// INV-37: the new master of a switchover holds every acknowledged write of the old one, unless
+    /// it holds restored data.
     pub fn check_handover(&mut self, host: usize, old: usize) {
         let (own_data, other_data) = (self.hosts[host].redis.data, self.hosts[old].redis.data);
         if self.invariants.restored_lineage == Some(self.history.lineage(own_data)) {
@@ -482,8 +501,9 @@ impl World {
         }
     }
 
-    /// Whether the copy of this host ranks before another one of its lineage: by term, then by offset. Where nodes
-    /// know no terms it must also be the longer one.
+    /// Whether the copy of this host ranks before `other`, a data set and offset of the same
+    /// lineage: by term, then by offset. If any node knows no terms, the copy must also have the
+    /// larger offset.
     pub fn ranks_first(&self, host: usize, other: (Dataset, u64)) -> bool {
         let machine = &self.hosts[host];
         let (data, offset) = (machine.redis.data, machine.redis.offset);
@@ -493,7 +513,8 @@ impl World {
         (term, offset) > (self.term_of(other.0), other.1) && !(older && offset <= other.1)
     }
 
-    /// The newest term of all copies that this one contains; one that is not known may be as new as any.
+    /// The newest term among the copies that `data` contains. If none of them has a known term, the
+    /// newest term of any copy, because an unknown term may be as new as any.
     pub fn term_of(&self, data: Dataset) -> Term {
         let known = self.hosts.iter().filter_map(|machine| {
             let copy = machine.sidecar.as_ref()?.election.local_copy().0?;
@@ -505,7 +526,7 @@ impl World {
         term.or_else(|| known.map(|(_, term)| term).max()).unwrap_or_default()
     }
 
-    /// INV-29: a partial resync continues the very data the replica has.
+    /// INV-29: a partial resync continues exactly the data that the replica has.
     pub fn check_partial_resync(&mut self, host: usize, source: usize) {
         let (own_data, other_data) = (self.hosts[host].redis.data, self.hosts[source].redis.data);
         if !self.history.is_prefix(own_data, other_data) {
@@ -516,17 +537,19 @@ impl World {
         }
     }
 
-    /// Before a replica flushes what it has for a file (INV-26, INV-27, INV-30).
+    /// Checks a replica that is about to flush its data for a full sync. The new data must not come
+    /// from a foreign Redis (INV-27), replace restored data (INV-48), be a smaller data set of
+    /// another lineage (INV-26), or rank lower in the same lineage (INV-30).
     pub fn check_flush(&mut self, host: usize, sync: FullSync) {
         let source = sync.from.0;
         if self.hosts[source].foreign.is_some() {
-            // A Redis whose hive is dead or frozen, or was a moment ago, goes on by itself to wherever
-            // it was pointed.
+            // If the sidecar is dead or frozen, or was a moment ago, nothing keeps its Redis from
+            // reconnecting to the reused address.
             let awake = self.hosts[host].sidecar.as_ref().is_some_and(|sidecar| !sidecar.frozen);
             if awake && !self.net.had_fault(self.now, host, host, STABLE_PERIOD) {
-                self.record_violation("INV-27", host, || "copies a stranger's data".into());
+                self.record_violation("INV-27", host, || "copies a foreign Redis".into());
             }
-            // From then on the stranger's data are data of this hive, for all anybody can tell.
+            // No node can tell the foreign data from the data of the hive afterwards.
             self.invariants.disabled = true;
             return;
         }
@@ -538,7 +561,6 @@ impl World {
         let (own_data, other_data) = (redis.data, sync.data);
         let host_name = host_name(source);
         let restored = |data| self.invariants.restored_lineage == Some(self.history.lineage(data));
-        // Its leader stepped down when the other copy was worth more.
         let discardable = self.invariants.discardable_runs[host] == Some(redis.run_id);
         match (restored(own_data), restored(other_data)) {
             (false, true) => return,
@@ -558,15 +580,17 @@ impl World {
             }
             return;
         }
-        // Without a hive beside it nobody keeps a Redis from going where it was pointed.
+        // Only a running sidecar can keep its Redis from syncing with its configured master.
         let supervised = self.hosts[host].sidecar.as_ref().is_some_and(|sidecar| !sidecar.frozen);
-        // A Redis whose master restarted goes back to that address by itself, before any hive can tell.
+        // A replica reconnects to a restarted master by itself, before any sidecar can react.
         let supervised =
             supervised && self.now - self.invariants.redis_started_at[source] > STABLE_PERIOD;
-        // The master has gone on since the file was begun: its node knows the term of what it has now.
+        // The master may have written more since the snapshot, and its node only knows the term of
+        // the current data.
         let now = self.hosts[source].redis.data;
         let master = if self.history.is_prefix(other_data, now) { now } else { other_data };
-        // The term of a replica of that side may only be known from the copy of its master, which is replaced too.
+        // A replica of a leader that stepped down may know no term of its own. Its data may be
+        // discarded like that of its master.
         let unknown = self.hosts[host]
             .sidecar
             .as_ref()
@@ -577,19 +601,20 @@ impl World {
         let discardable = discardable || (unknown && discarded);
         if self.ranks_first(host, (master, sync.offset)) && supervised && !discardable {
             self.record_violation("INV-30", host, || {
-                format!("{lost} writes given up for {host_name}")
+                format!("{lost} writes discarded for {host_name}")
             });
         }
     }
 
-    /// INV-42: a stopping hive with the last copy stays until another one holds it.
+    /// INV-42: a stopping node with the last copy stays until another node has the data, or until
+    /// `--last-copy-timeout` has passed without any node copying it.
     pub fn check_last_copy(&mut self, host: usize) {
         let machine = &self.hosts[host];
         let stopping = machine.sidecar.as_ref().and_then(|sidecar| sidecar.stopping_since);
         let redis = &machine.redis;
         let restores = redis.upstream.is_some_and(|from| from.ip == RedisAddr::LOADER_IP);
         let (complete, own_data) = match redis.link {
-            // It will be complete without its master.
+            // The load will give a complete copy even if the master is gone.
             ReplicaLink::Loading(sync) if sync.from.0 != host && !restores => (true, sync.data),
             _ => (redis.is_complete(), redis.data),
         };
@@ -614,7 +639,7 @@ impl World {
             _ => false,
         });
         let waited = stopping.is_some_and(|since| self.now - since >= LAST_COPY_TIMEOUT);
-        // Who died a moment ago counts as alive: nobody can know better.
+        // A node that died a moment ago counts as alive, because no peer can know better yet.
         let just_died = (0..self.hosts.len()).any(|at| {
             let machine = &self.hosts[at];
             let restarted = machine.redis.generation > 1 && !machine.redis.is_complete();
@@ -633,7 +658,7 @@ impl World {
 }
 
 impl World {
-    /// INV-23: a route never goes back to an older epoch.
+    /// INV-23: the route of a sidecar never returns to an older epoch.
     pub fn check_route(&mut self, host: usize, route: &Route) {
         let Route::Forward { epoch, .. } = route else { return };
         let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
@@ -644,12 +669,12 @@ impl World {
         }
     }
 
-    /// All proxies of a hive have a new route (INV-38, INV-40), or hold from now on (INV-39).
+    /// Records when the proxies of a sidecar began to hold clients, and checks their new route.
     pub fn handle_route_change(&mut self, host: usize) {
         let now = self.now;
         let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
         sidecar.held_since = match sidecar.route {
-            // The next leader may hold them again.
+            // The limit applies to each epoch, because the next leader may hold clients again.
             Route::Held { epoch, .. } => sidecar
                 .held_since
                 .filter(|(held_epoch, _)| *held_epoch == epoch)
@@ -659,7 +684,8 @@ impl World {
         self.check_leased_route(host);
     }
 
-    /// A route goes somewhere, and a lease, if one is needed, lets it.
+    /// Called when a route or a lease changes. Records the newest leadership with an open route for
+    /// INV-38, and checks INV-40.
     pub fn check_leased_route(&mut self, host: usize) {
         let now = self.now;
         let Some(sidecar) = self.hosts[host].sidecar.as_ref() else { return };
@@ -668,7 +694,8 @@ impl World {
             _ => None,
         };
         if let Some((epoch, run)) = route {
-            // Epochs begin anew where nobody is left to remember them: who was announced last is newer.
+            // Epochs restart if every node that knew them is gone, so the time of the announcement
+            // decides which leadership is newer.
             let announced = self.invariants.announcements.iter();
             let at = announced
                 .rev()
@@ -683,7 +710,7 @@ impl World {
         self.check_two_routes(host);
     }
 
-    /// INV-40: with a quorum no two masters can be written to through routes that have a lease.
+    /// INV-40: with a quorum, no two routes with a lease lead to different masters.
     pub fn check_two_routes(&mut self, host: usize) {
         if self.config.quorum < 2 {
             return;
@@ -705,6 +732,7 @@ impl World {
         }
     }
 
+    /// INV-24: among nodes that all reach each other, two masters accept clients only briefly.
     pub fn check_two_masters(&mut self) {
         let mut routes: Vec<(usize, HexId)> = Vec::new();
         for (host, machine) in self.hosts.iter().enumerate() {
@@ -727,12 +755,12 @@ impl World {
         if self.now - since > MAX_SPLIT_BRAIN {
             let text = format!("{routes:?}");
             self.record_violation("INV-24", routes[0].0, || {
-                format!("two masters take clients: {text}")
+                format!("two masters accept clients: {text}")
             });
         }
     }
 
-    /// Whether two hives and everybody either of them reaches all reach each other, undisturbed.
+    /// Whether two hosts reach each other and every other running sidecar, without a recent fault.
     pub fn fully_connected(&self, a: usize, b: usize) -> bool {
         let duration = 200 * MS;
         self.net.is_stable(self.now, a, b, duration)
@@ -744,8 +772,9 @@ impl World {
             })
     }
 
-    /// INV-38: with a quorum no write is acknowledged by an older master, unless the newer one holds it
-    /// because it took over in a planned change, or because copies confirmed the write before its reply went out.
+    /// INV-38: with a quorum, an old master acknowledges no write once a newer master accepts
+    /// clients. A switchover and `--sync-replicas` allow a late reply, but only for a write that
+    /// the newer master holds.
     pub fn check_ack(&mut self, host: usize, run: HexId, write: WriteId) {
         let NewestLeadership { epoch, run_id: newest, .. } = self.invariants.newest_leadership;
         if self.config.quorum < 2 || run == newest || newest.is_none() {
@@ -765,7 +794,8 @@ impl World {
         });
     }
 
-    /// A client reads the data as it was after this write.
+    /// INV-47: a read that saw the data after `write` must also have seen `known`, which a client
+    /// knew of before the read was sent.
     pub fn check_read(
         &mut self,
         host: usize,
@@ -778,12 +808,12 @@ impl World {
             .filter(|known| !self.history.is_prefix(self.history.dataset_after(*known), read_data))
         {
             self.record_violation("INV-47", host, || {
-                format!("a client reads write {write} of {run_id:?}, and not {known}, which was known before")
+                format!("a read sees write {write} of {run_id:?}, but not write {known}")
             });
         }
     }
 
-    /// A write of this master was acknowledged through this hive.
+    /// Records that a session of this sidecar has seen a write of the master `run_id`.
     pub fn record_session_ack(&mut self, host: usize, run_id: RunId, write: WriteId) {
         let now = self.now;
         let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
@@ -797,7 +827,7 @@ impl World {
         }
     }
 
-    /// INV-45: a session that goes on with another master has seen nothing that is not there.
+    /// INV-45: a session that moves to another master has seen no write that this master lacks.
     pub fn check_moved_sessions(&mut self, host: usize, route: &Route, move_policy: MovePolicy) {
         let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
         let sessions = &mut sidecar.sessions;
@@ -826,23 +856,21 @@ impl World {
             .find(|write| !self.history.is_prefix(self.history.dataset_after(**write), data));
         if let Some(write) = missing {
             self.record_violation("INV-45", host, || {
-                format!(
-                    "a session that saw write {write} goes on with {run_id:?}, by {move_policy:?}"
-                )
+                format!("a session that saw write {write} moves to {run_id:?}, by {move_policy:?}")
             });
         }
     }
 }
 
 impl World {
-    /// A hive wakes: what it slept does not count as holding.
+    /// Restarts the time limit for held clients, because a frozen sidecar could not release them.
     pub fn restart_hold_timer(&mut self, host: usize) {
         let now = self.now;
         let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
         sidecar.held_since = sidecar.held_since.map(|(epoch, _)| (epoch, now));
     }
 
-    /// Five times a second (INV-39, INV-41).
+    /// INV-39: clients are held only briefly. INV-41: requests of operators are answered in time.
     pub fn check_planned_changes(&mut self) {
         let now = self.now;
         for host in 0..self.hosts.len() {
@@ -851,7 +879,8 @@ impl World {
             else {
                 continue;
             };
-            // If the end of a switchover that was undone gets lost, the next one begins before the hold ends.
+            // If the message that ends an undone switchover is lost, the next switchover can begin
+            // while clients are still held.
             let lost =
                 (0..self.hosts.len()).any(|at| self.net.had_fault(now, host, at, 2 * MAX_HOLD));
             let longest = if lost { 2 * MAX_HOLD } else { MAX_HOLD };
@@ -867,7 +896,7 @@ impl World {
         }
     }
 
-    /// An answer to a person (INV-41).
+    /// Records the answer to an operator's request. INV-41: each request is answered only once.
     pub fn handle_admin_response(
         &mut self,
         host: usize,
@@ -881,7 +910,7 @@ impl World {
         let error = match request
             .filter(|request| request.host == host && Some(request.generation) == generation)
         {
-            None => Some("nobody asked"),
+            None => Some("answered without a request"),
             Some(request) => {
                 request.text = text.to_owned();
                 request.result.replace(result).map(|_| "answered twice")

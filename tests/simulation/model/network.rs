@@ -11,20 +11,21 @@ use crate::hosts::PEER_PORT;
 use crate::rng::Rng;
 use crate::world::{MS, Micros, SEC, SimEvent, World, host_name};
 
-/// No world has more hosts than this.
+/// The size of all tables that are indexed by host.
 pub const MAX_HOSTS: usize = 32;
 
 const DIAL_INTERVAL: Micros = 200 * MS;
 
-/// A dial that gets no answer ends after this.
+/// A dial without an answer fails after this time.
 const DIAL_TIMEOUT: Micros = 200 * MS;
 
-/// A link that was silent for this long is given up and dialled anew.
+/// A link that carried no frame in either direction for this long is closed.
 const LINK_TIMEOUT: Micros = 3 * SEC;
 
-/// A link that was silent for this long is doubted: the address is dialled beside it.
+/// If a sidecar received nothing over a link for this long, it dials the peer again.
 const REDIAL_AFTER: Micros = 1_200 * MS;
 
+/// The traffic that a fault hits: between sidecars, to Redis servers, or both.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ports {
     Peer,
@@ -37,24 +38,23 @@ pub enum Ports {
 pub enum PathState {
     #[default]
     Open,
-    /// It vanishes.
+    /// The packet is lost without notice.
     Dropped,
-    /// It is answered with RST.
+    /// The packet is answered with RST.
     Refused,
-    /// It is answered with "no route to host": nobody is known to be there, or to have gone.
+    /// The sender gets "no route to host" at once, which does not tell whether the host is alive.
     NoRoute,
 }
 
-/// The mood of the whole network.
+/// How unreliable all open paths are.
 #[derive(Clone, Copy, Debug)]
 pub struct NetworkConditions {
-    /// Frames lost, of a thousand.
+    /// How many of 1,000 frames are lost.
     pub loss: u64,
-    /// Frames that come twice, of a thousand.
+    /// How many of 1,000 frames arrive twice.
     pub duplicated: u64,
-    /// Frames that come late, of a thousand.
+    /// How many of 1,000 packets are delayed, by up to `max_delay`.
     pub delayed: u64,
-    /// How late, at most.
     pub max_delay: Micros,
 }
 
@@ -63,18 +63,21 @@ impl NetworkConditions {
         NetworkConditions { loss: 0, duplicated: 0, delayed: 0, max_delay: 0 };
 }
 
+/// The paths between all hosts. The tables are indexed by sender and then by receiver.
 #[derive(Debug)]
 pub struct Network {
     peer: [[PathState; MAX_HOSTS]; MAX_HOSTS],
     redis: [[PathState; MAX_HOSTS]; MAX_HOSTS],
-    /// What connections of one host to the Redis port of another one meet, beside what the paths do.
+    /// Rules for connections from a host to the Redis port of another. Unlike a cut path, a rule
+    /// leaves the connections in the other direction alone.
     redis_firewall: [[PathState; MAX_HOSTS]; MAX_HOSTS],
-    /// When something last went wrong between two hosts (both orders hold the same).
+    /// When a fault last affected a pair of hosts. The checks demand less of nodes that cannot have
+    /// recovered from it yet.
     last_fault_at: [[Micros; MAX_HOSTS]; MAX_HOSTS],
-    /// Links by (lower, higher) host.
+    /// The link of each pair of hosts, at `link_index`.
     links: Vec<Option<PeerLink>>,
     pub conditions: NetworkConditions,
-    /// How much longer every packet takes: all hosts are at sites of their own.
+    /// Added to the delay of every packet, as if each host were at a distant site.
     pub extra_latency: Micros,
 }
 
@@ -95,11 +98,12 @@ impl Network {
         if from == to { PathState::Open } else { self.peer[from][to] }
     }
 
+    /// Whether a connection between two sidecars works, which needs both directions.
     pub fn can_reach_peer(&self, a: usize, b: usize) -> bool {
         self.peer_path(a, b) == PathState::Open && self.peer_path(b, a) == PathState::Open
     }
 
-    /// What a connection from a client's host to the Redis of another host meets.
+    /// What a connection from the host `client` to the Redis of the host `server` meets.
     pub fn redis_path(&self, client: usize, server: usize) -> PathState {
         if client == server {
             return PathState::Open;
@@ -112,12 +116,10 @@ impl Network {
             .unwrap_or_default()
     }
 
-    /// Whether a connection to the Redis of another host can be used.
     pub fn can_reach_redis(&self, client: usize, server: usize) -> bool {
         self.redis_path(client, server) == PathState::Open
     }
 
-    /// Opens or shuts the Redis port of one host for another one.
     pub fn set_firewall(&mut self, now: Micros, client: usize, server: usize, path: PathState) {
         self.redis_firewall[client][server] = path;
         self.record_fault(now, client, server);
@@ -145,18 +147,17 @@ impl Network {
         }
     }
 
-    /// Notes that something went wrong between two hosts.
     pub fn record_fault(&mut self, now: Micros, a: usize, b: usize) {
         self.last_fault_at[a][b] = now;
         self.last_fault_at[b][a] = now;
     }
 
-    /// Notes that something went wrong at one host.
+    /// Records a fault between this host and every host, including itself.
     pub fn record_host_fault(&mut self, now: Micros, host: usize) {
         (0..MAX_HOSTS).for_each(|other| self.record_fault(now, host, other));
     }
 
-    /// Whether all went well between two hosts for this long.
+    /// Whether all paths between two hosts are open, and no fault affected them for `duration`.
     pub fn is_stable(&self, now: Micros, a: usize, b: usize, duration: Micros) -> bool {
         now - self.last_fault_at[a][b].min(now) >= duration
             && self.can_reach_peer(a, b)
@@ -164,7 +165,7 @@ impl Network {
             && self.can_reach_redis(b, a)
     }
 
-    /// Whether something went wrong between two hosts within this span.
+    /// Whether a fault affected two hosts within the last `duration`.
     pub fn had_fault(&self, now: Micros, a: usize, b: usize, duration: Micros) -> bool {
         now - self.last_fault_at[a][b].min(now) < duration
     }
@@ -177,7 +178,7 @@ impl Network {
         &mut self.links[link_index(a, b)]
     }
 
-    /// How long a small packet takes.
+    /// Draws the time that one small packet takes.
     pub fn delay(&self, rng: &mut Rng) -> Micros {
         let conditions = self.conditions;
         let base = rng.between(80, 600) + self.extra_latency;
@@ -188,7 +189,7 @@ impl Network {
         }
     }
 
-    /// The delays of the copies of one frame that arrive: none, one or two.
+    /// Draws the delays with which a frame arrives: not at all, once or twice.
     pub fn deliveries(&self, rng: &mut Rng) -> [Option<Micros>; 2] {
         let conditions = self.conditions;
         if conditions.loss > 0 && rng.chance(conditions.loss, 1_000) {
@@ -204,33 +205,35 @@ fn link_index(a: usize, b: usize) -> usize {
 }
 
 impl World {
+    /// Sets the path in one direction between two hosts.
     pub fn set_path(&mut self, from: usize, to: usize, ports: Ports, path: PathState) {
         self.net.set_path(self.now, from, to, ports, path);
         self.reset_refused_links();
     }
 
-    /// Traffic between two hosts is dropped, both ways.
+    /// Drops the traffic between two hosts, in both directions.
     pub fn partition(&mut self, a: usize, b: usize, ports: Ports) {
         self.set_path(a, b, ports, PathState::Dropped);
         self.set_path(b, a, ports, PathState::Dropped);
     }
 
+    /// Drops all traffic between two groups of hosts.
     pub fn partition_groups(&mut self, one: &[usize], other: &[usize]) {
         one.iter().for_each(|a| other.iter().for_each(|b| self.partition(*a, *b, Ports::Both)));
     }
 
-    /// One host is parted from all others.
+    /// Drops the traffic between one host and all others.
     pub fn isolate(&mut self, host: usize, ports: Ports) {
         (0..self.hosts.len()).filter(|b| *b != host).for_each(|b| self.partition(host, b, ports));
     }
 
-    /// What one host finds at the Redis port of another one.
+    /// Sets what connections from the host `client` meet at the Redis port of the host `server`.
     pub fn block_redis_port(&mut self, client: usize, server: usize, path: PathState) {
         self.net.set_firewall(self.now, client, server, path);
         self.notify_redis_change(server, 500);
     }
 
-    /// All paths are open again.
+    /// Opens all paths. Loss and delays stay as they are.
     pub fn heal_network(&mut self) {
         self.net.open_all_paths(self.now);
         self.log(0, || "---- all paths open ----".into());
@@ -238,29 +241,30 @@ impl World {
     }
 }
 
-/// A link between two hives: which processes hold it, and when each side heard the other one last.
+/// The connection between two sidecars. Each array has an entry for each end, at `side`.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct PeerLink {
-    /// The lives of the lower and the higher host's hive.
     generations: [u32; 2],
-    /// When the lower and the higher host last received over it.
+    /// When this end last received a frame.
     received_at: [Micros; 2],
-    /// Whether the lower and the higher host reported its own dial.
+    /// Whether a dial of this end has succeeded.
     dialled: [bool; 2],
-    /// When the newest frame to the lower and to the higher host arrives: none overtakes it.
+    /// When the newest frame to this end arrives. As in TCP, no later frame overtakes it.
     last_arrival: [Micros; 2],
 }
 
+/// The index of `host` in the arrays of its link with `other`.
 fn side(host: usize, other: usize) -> usize {
     usize::from(host > other)
 }
 
-/// A frame on its way, as all its receivers read it.
+/// A frame in flight, which all its receivers share.
 pub type SharedFrame = Arc<Frame>;
 
-/// What one core says the codec must be able to carry.
+/// Passes a frame through the real codec, so that the election cannot rely on a field that the wire
+/// does not carry.
 pub fn codec_round_trip(frame: &Frame) -> SharedFrame {
-    Arc::new(decode_frame(&encode(frame)).expect("the codec reads what it wrote"))
+    Arc::new(decode_frame(&encode(frame)).expect("the codec decodes its own output"))
 }
 
 impl World {
@@ -288,7 +292,7 @@ impl World {
         }
     }
 
-    /// Hives that are made to keep a kind of frame to themselves.
+    /// Whether a fault of this host keeps the frame from being sent.
     pub fn is_suppressed(&self, host: usize, frame: &Frame) -> bool {
         match frame.message {
             Message::Vote(_) => self.hosts[host].drops_votes,
@@ -330,7 +334,7 @@ impl World {
         }
     }
 
-    /// Frames of one hive to another one arrive no earlier than after this span.
+    /// Holds back the frames that one sidecar sends to another until `duration` from now.
     pub fn delay_frames(&mut self, from: usize, to: usize, duration: Micros) {
         let until = self.now + duration;
         if let Some(link) = self.net.link_mut(from, to) {
@@ -358,7 +362,8 @@ impl World {
         self.deliver(to, generations[receiver], Input::Frame(Box::new(Frame::clone(shared))));
     }
 
-    /// Every wanted address that is not linked by an own dial is dialled; dead links are noticed.
+    /// Closes the dead links of a sidecar, and dials each wanted address that has no working link.
+    /// With `repeat` it also schedules the next regular round.
     pub fn dial_round(&mut self, host: usize, generation: u32, repeat: bool) {
         if self.sidecar(host, generation).is_none() {
             return;
@@ -411,6 +416,7 @@ impl World {
         }
     }
 
+    /// Connects to the peer port at an address. Returns `None` if nothing answers.
     fn dial(&mut self, host: usize, ip: IpAddr) -> Option<DialResult> {
         let other = self.host_at(ip)?;
         if other == host {
@@ -432,7 +438,8 @@ impl World {
         Some(result)
     }
 
-    /// A link between two running hives, dialled by the first one.
+    /// Creates the link between two running sidecars, unless it exists, and notes that `host`
+    /// dialled.
     pub fn connect(&mut self, host: usize, other: usize) {
         let (low, high) = (host.min(other), host.max(other));
         let generations = [low, high].map(|end| self.running_sidecar(end).generation);
@@ -454,7 +461,7 @@ impl World {
     pub fn drop_dead_links(&mut self, host: usize, generation: u32) {
         for other in 0..self.hosts.len() {
             let Some(link) = self.net.link(host, other) else { continue };
-            // A link that carries one way only is kept: frames still come out of it.
+            // A link that works in one direction stays open, because frames still arrive over it.
             let received_at = link.received_at[0].max(link.received_at[1]);
             let (own, peer) =
                 (link.generations[side(host, other)], link.generations[side(other, host)]);
@@ -467,7 +474,7 @@ impl World {
         }
     }
 
-    /// Hives have died or hosts came back: their ends of links answer with RST where that gets through.
+    /// Closes the links of dead sidecars wherever the RST of their hosts gets through.
     pub fn reset_links_of_dead_sidecars(&mut self) {
         for low in 0..self.hosts.len() {
             for high in low + 1..self.hosts.len() {
@@ -485,7 +492,7 @@ impl World {
         }
     }
 
-    /// Links over a path that now answers with RST.
+    /// Closes the links over paths that answer with RST.
     pub fn reset_refused_links(&mut self) {
         for low in 0..self.hosts.len() {
             for high in low + 1..self.hosts.len() {
@@ -498,7 +505,7 @@ impl World {
         }
     }
 
-    /// Ends a link: the sides that still run hear of it and dial anew.
+    /// Closes a link. Each end that is still running is notified and dials again.
     pub fn drop_link(&mut self, a: usize, b: usize) {
         let (low, high) = (a.min(b), a.max(b));
         let Some(link) = self.net.link_mut(a, b).take() else { return };
@@ -517,26 +524,27 @@ impl World {
     }
 }
 
-/// How answers go wrong.
+/// How DNS answers a host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DnsMode {
-    /// What is listed now.
+    /// With the current records.
     Live,
-    /// What was listed this long ago.
+    /// With the records of this long ago.
     Stale(Micros),
-    /// SERVFAIL, timeouts, an empty answer.
+    /// Not at all, as with SERVFAIL or a timeout.
     Failing,
-    /// There is no such name.
+    /// The name does not exist.
     NxDomain,
-    /// One address family fails: a part of the list.
+    /// With half of the records, as if the query for one address family had failed.
     Partial,
-    /// A cache that shows this host only itself.
+    /// With the address of the asking host alone, as from an outdated cache.
     OnlySelf,
 }
 
+/// The DNS records of the headless Service.
 #[derive(Debug)]
 pub struct SimDns {
-    /// What was listed since when, oldest first.
+    /// Each set of records with the time at which it was published, oldest first.
     history: Vec<(Micros, Vec<NodeId>)>,
     modes: [DnsMode; MAX_HOSTS],
 }
@@ -546,7 +554,6 @@ impl SimDns {
         SimDns { history: vec![(0, Vec::new())], modes: [DnsMode::Live; MAX_HOSTS] }
     }
 
-    /// The list changed.
     pub fn set_records(&mut self, now: Micros, mut nodes: Vec<NodeId>) {
         nodes.sort_unstable();
         nodes.dedup();
@@ -563,7 +570,7 @@ impl SimDns {
         self.modes.fill(mode);
     }
 
-    /// What one host is told.
+    /// The answer that the node `me` on this host gets, as an input of the election.
     pub fn resolve(&self, now: Micros, host: usize, me: NodeId) -> Input {
         let records_at = |time: Micros| {
             let known = self.history.iter().rev().find(|(since, _)| *since <= time);

@@ -8,33 +8,35 @@ use hive_election::{
 use crate::redis::QueuedCommand;
 use crate::world::{MS, Micros, ProcessId, SEC, SimEvent, World};
 
-/// How long an order over the connection to the watched master may remain unanswered.
+/// How long a sidecar waits for the watched master to answer an order.
 const WATCHED_ORDER_TIMEOUT: Micros = SEC;
 
-/// The same for the local Redis.
+/// How long a sidecar waits for its own Redis to answer an order (`--redis-timeout`).
 const LOCAL_ORDER_TIMEOUT: Micros = 7 * SEC;
 
-/// A Redis that is told to save its copy lets no write in for so long.
+/// How long the writes of a master are paused, at most, while its data is rescued.
 const RESCUE_PAUSE: Micros = 10 * SEC;
 
-/// An order that has not ended.
+/// An order of the election that has not been answered yet.
 pub struct PendingOrder {
     pub id: u64,
     pub run_id: RunId,
     pub order: RedisOrder,
     pub order_no: u32,
-    /// Host and life of the Redis it goes to; `None`: there is no connection.
+    /// The Redis at the other end of the connection. `None` if there is no connection.
     pub process: Option<ProcessId>,
-    /// The copy to be rescued is saved.
+    /// For a rescue: the save has been started, and the Redis is detached next.
     pub saved: bool,
 }
 
+/// A `REPLICAOF` that was sent to a silent old master. It stays in the connection, so that the
+/// Redis executes it when it wakes (ELECTION 4.6a).
 pub struct PendingFence {
     pub to: RedisAddr,
     pub process: ProcessId,
 }
 
-/// Where an order that is out is kept: one for each Redis it may be for.
+/// The index of a target in `Sidecar::orders` and `Sidecar::pending_metadata`.
 pub fn order_slot(target: Target) -> usize {
     match target {
         Target::Local => 0,
@@ -43,7 +45,7 @@ pub fn order_slot(target: Target) -> usize {
 }
 
 impl World {
-    /// A hive gives an order: one that is still out at the same Redis is given up.
+    /// Executes `Action::Redis`. The new order cancels an unanswered one to the same target.
     pub fn send_order(
         &mut self,
         host: usize,
@@ -71,6 +73,7 @@ impl World {
         self.schedule_in(timeout, SimEvent::OrderTimeout { host, generation, order_no });
     }
 
+    /// An order arrives at its Redis, which executes it, or lets it wait if it is frozen or busy.
     pub fn handle_order(&mut self, host: usize, generation: u32, order_no: u32) {
         let (now, stuck) = (self.now, self.hosts[host].drops_vote_requests);
         let Some(order) = self.pending_order(host, generation, order_no) else { return };
@@ -82,7 +85,8 @@ impl World {
             return self.schedule_in(50 * MS, SimEvent::Order { host, generation, order_no });
         }
         let redis = &mut self.hosts[server].redis;
-        // The local Redis is asked for wherever it is; the other one has its connection.
+        // A sidecar reconnects to its own Redis after a restart. An order to the watched master is
+        // bound to its connection.
         if !redis.alive || (server != host && redis.generation != server_generation) {
             return self.send_order_reply(host, generation, order_no, Err(OrderError::Gone));
         }
@@ -105,7 +109,7 @@ impl World {
         }
     }
 
-    /// A rescue begins: a master's writes wait, and after a while the copy is saved.
+    /// Begins a rescue: pauses the writes of a master, and repeats the order when the save is done.
     pub fn start_rescue_save(
         &mut self,
         host: usize,
@@ -161,7 +165,7 @@ impl World {
         if let Some((server, _)) = process
             && !self.net.can_reach_redis(host, server)
         {
-            // The answer is stuck as well; the deadline ends this.
+            // The reply cannot get through. It is retried until the order times out.
             let outcome = Box::new(outcome);
             return self.schedule_in(
                 50 * MS,
@@ -186,7 +190,8 @@ impl World {
         self.deliver(host, generation, Input::OrderDone { id, result: outcome });
     }
 
-    /// The order's deadline: one that hangs is given up by reset; while Redis is busy it stands.
+    /// Resets the connection of an order whose Redis is frozen or unreachable, so that the order is
+    /// never executed. An order to a busy or loading Redis stays.
     pub fn handle_order_timeout(&mut self, host: usize, generation: u32, order_no: u32) {
         let Some(order) = self.pending_order(host, generation, order_no) else { return };
         let (id, process) = (order.id, order.process);
@@ -216,6 +221,8 @@ impl World {
         }
     }
 
+    /// A fence arrives at the old master, which executes it, or lets it wait if it is frozen or
+    /// busy.
     pub fn handle_fence(&mut self, host: usize, generation: u32, order_no: u32) {
         let now = self.now;
         let Some(sidecar) =
@@ -231,7 +238,7 @@ impl World {
             return;
         }
         if !open {
-            // What a kernel does not acknowledge is dropped by the one that sent it.
+            // The sender discards a fence that the other kernel does not acknowledge.
             if let Some(sidecar) = self.sidecar(host, generation) {
                 sidecar.fence = None;
             }
@@ -248,7 +255,8 @@ impl World {
         }
     }
 
-    /// `CONFIG SET min-replicas-to-write`, repeated until the run it is meant for has taken it.
+    /// Sends the pending metadata and `CONFIG SET min-replicas-to-write`. A setting stays pending,
+    /// and is retried at each poll, until its Redis accepts it or has been replaced.
     pub fn apply_settings(&mut self, host: usize, generation: u32) {
         let Some(sidecar) = self.sidecar(host, generation).filter(|sidecar| !sidecar.frozen) else {
             return;
@@ -271,14 +279,14 @@ impl World {
         let applied = redis.is_serving(now) && redis.run_id == run_id;
         if applied {
             redis.min_replicas = replicas;
-            self.log(server, || format!("redis asks for {replicas} replicas to write"));
+            self.log(server, || format!("redis has min-replicas-to-write {replicas}"));
         }
         if let Some(sidecar) = self.sidecar(host, generation).filter(|_| applied || other) {
             sidecar.pending_min_replicas = None;
         }
     }
 
-    /// `CONFIG SET cluster-announce-hostname`: what a run keeps for its node.
+    /// Stores the pending metadata in Redis, as `CONFIG SET cluster-announce-hostname` does.
     pub fn store_metadata(&mut self, host: usize, generation: u32) {
         let Some(sidecar) = self.sidecar(host, generation).filter(|sidecar| !sidecar.frozen) else {
             return;
@@ -313,10 +321,10 @@ impl World {
         }
     }
 
-    /// Somebody who is no hive tells a Redis something.
+    /// Executes an order that comes from an operator instead of a sidecar.
     pub fn send_external_order(&mut self, host: usize, order: RedisOrder) {
-        self.log(host, || format!("somebody tells this redis {order:?}"));
-        // No hive answers for the copy that is lost by it.
+        self.log(host, || format!("an operator sends {order:?}"));
+        // If the order costs this Redis its data, the election is not to blame.
         self.invariants.discardable_runs[host] = Some(self.hosts[host].redis.run_id);
         let _ = self.apply_order(host, order);
         self.notify_redis_change(host, 20 * MS);
@@ -324,7 +332,8 @@ impl World {
 }
 
 impl World {
-    /// A Redis wakes: it executes what it had received, in order, except what was reset.
+    /// A frozen Redis wakes and executes the commands that it has received, in their order.
+    /// Commands of connections that were reset meanwhile are dropped.
     pub fn execute_queued(&mut self, server: usize) {
         let queued = std::mem::take(&mut self.hosts[server].redis.queued);
         for command in queued {
@@ -349,7 +358,7 @@ impl World {
         }
     }
 
-    /// Executes an order on a Redis that takes commands; the passport read after it.
+    /// Executes an order on a responsive Redis. Returns what `INFO` shows afterwards.
     pub fn apply_order(
         &mut self,
         server: usize,
@@ -377,7 +386,7 @@ impl World {
         Ok(self.hosts[server].redis.replication_info(self.now, replicas))
     }
 
-    /// `CLIENT PAUSE ... WRITE`: an end that was set later stays.
+    /// `CLIENT PAUSE ... WRITE`. As in Redis, it never shortens a pause that is in force.
     pub fn pause_writes(&mut self, server: usize, duration: Micros) {
         let until = self.now + duration;
         let redis = &mut self.hosts[server].redis;

@@ -8,6 +8,7 @@ use crate::redis::{PsyncReply, ReplicaLink};
 use crate::world::{World, host_name};
 
 impl World {
+    /// The role of a node after its last turn. `None` if its sidecar is not running.
     pub fn role(&self, host: usize) -> Option<NodeRole> {
         self.hosts[host].sidecar.as_ref().map(|sidecar| sidecar.observed.role)
     }
@@ -24,24 +25,25 @@ impl World {
         self.hosts[host].redis.data
     }
 
-    /// Whether this host's proxies forward to the Redis of that one.
+    /// Whether the proxies of `host` forward to the Redis of `master`.
     pub fn routes_to(&self, host: usize, master: usize) -> bool {
         let expected_run = self.hosts[master].redis.run_id;
         let route = self.hosts[host].sidecar.as_ref().map(|sidecar| &sidecar.route);
         matches!(route, Some(Route::Forward { run_id, .. }) if *run_id == expected_run)
     }
 
-    /// Whether others can use this host's Redis, as far as its hive knows.
+    /// Whether this node believes that other nodes can use its Redis.
     pub fn is_usable(&self, host: usize) -> bool {
         self.hosts[host].sidecar.as_ref().is_some_and(|sidecar| sidecar.election.status().is_usable)
     }
 
-    /// Whether a hive that was told to stop may end as soon as its clients have gone.
+    /// Whether this sidecar is stopping, and will exit as soon as its clients have left.
     pub fn is_draining(&self, host: usize) -> bool {
         self.hosts[host].sidecar.as_ref().is_some_and(|sidecar| sidecar.exits_at.is_some())
     }
 
-    /// Whether a Redis has everything its master has, over a link that is up.
+    /// Whether the Redis of `host` has its link up, and the same data and offset as that of
+    /// `master`.
     pub fn is_caught_up(&self, host: usize, master: usize) -> bool {
         let (redis, source) = (&self.hosts[host].redis, &self.hosts[master].redis);
         host == master
@@ -51,7 +53,7 @@ impl World {
                 && redis.offset == source.offset)
     }
 
-    /// Whether this Redis holds what the master that its hive follows holds.
+    /// Whether this host's Redis is caught up with the master that its sidecar follows.
     pub fn is_in_sync(&self, host: usize) -> bool {
         let leadership =
             self.hosts[host].sidecar.as_ref().and_then(|sidecar| sidecar.observed.leadership);
@@ -64,7 +66,7 @@ impl World {
         self.running_sidecar(host).election.status().sync.unwrap_or_default()
     }
 
-    /// What a question was answered with.
+    /// The answer to the request with this token, once it has been given.
     pub fn admin_result(&self, token: u64) -> Option<AdminResult> {
         self.invariants.admin_requests.get(token as usize - 1).and_then(|tracked| tracked.result)
     }
@@ -76,7 +78,8 @@ impl World {
         all.filter(|host| self.leads(*host)).count()
     }
 
-    /// The leader all running hives agree on, with every route at its master and every Redis attached.
+    /// The leader, if there is exactly one, every running sidecar follows it and routes to its
+    /// master, and every running Redis beside a sidecar is attached to that master.
     pub fn agreed_leader(&self) -> Option<usize> {
         let mut leader: Option<(usize, Epoch, HexId)> = None;
         for (host, machine) in self.hosts.iter().enumerate() {
@@ -110,14 +113,14 @@ impl World {
         self.hosts.iter().all(attached).then_some(leader)
     }
 
-    /// The host of the master that all agree on.
+    /// The host of the master of [`World::agreed_leader`].
     pub fn agreed_master(&self) -> Option<usize> {
         let leader = self.agreed_leader()?;
         let leadership = self.hosts[leader].sidecar.as_ref()?.observed.leadership?;
         self.hosts.iter().position(|host| host.redis.run_id == leadership.master.run_id)
     }
 
-    /// Whether all copies equal the master's.
+    /// Whether all nodes agree on a leader, and all their copies are caught up with its master.
     pub fn copies_equal(&self) -> bool {
         self.agreed_master().is_some_and(|master| {
             (0..self.hosts.len()).all(|host| {
@@ -128,8 +131,8 @@ impl World {
         })
     }
 
-    /// Whether there is one master, and every copy beside a running hive replicates from it, if it only has to continue
-    /// the stream.
+    /// Whether there is exactly one master, and no copy beside a running sidecar is left detached
+    /// although a partial resync would attach it.
     pub fn all_copies_replicate(&self) -> bool {
         let mut masters = (0..self.hosts.len()).filter(|host| self.is_master(*host));
         let (Some(master), None) = (masters.next(), masters.next()) else { return false };
@@ -144,7 +147,7 @@ impl World {
         })
     }
 
-    /// Whether any Redis of ours still holds a copy, or is about to.
+    /// Whether any Redis of the hive holds or loads a copy.
     pub fn has_any_copy(&self) -> bool {
         let has_copy = |host: &usize| {
             let redis = &self.hosts[*host].redis;
@@ -153,7 +156,7 @@ impl World {
         self.own_hosts().iter().any(has_copy)
     }
 
-    /// Members whose copy is not there: nothing runs, it is empty or comes in, or it does not count yet.
+    /// How many members with a Redis have no complete copy that counts for `--sync-replicas`.
     pub fn copies_missing(&self) -> usize {
         let has_copy = |host: &usize| {
             let redis = &self.hosts[*host].redis;
@@ -164,7 +167,7 @@ impl World {
         members.filter(|host| !has_copy(host)).count()
     }
 
-    /// Whether a hive that was told to stop still runs.
+    /// Whether a sidecar that got SIGTERM is still running.
     pub fn any_stopping(&self) -> bool {
         let is_stopping = |host: &Host| {
             host.sidecar.as_ref().is_some_and(|sidecar| sidecar.stopping_since.is_some())
@@ -172,23 +175,24 @@ impl World {
         self.hosts.iter().any(is_stopping)
     }
 
-    /// Whether any hive is in pause mode.
     pub fn any_paused(&self) -> bool {
         self.hosts.iter().any(|machine| {
             machine.sidecar.as_ref().is_some_and(|sidecar| sidecar.election.status().paused)
         })
     }
 
+    /// The highest epoch that any leader has announced.
     pub fn highest_epoch(&self) -> Epoch {
         self.invariants.announcements.iter().map(|entry| entry.epoch).max().unwrap_or_default()
     }
 
-    /// How often a hive began to lead, or to lead another master. One that goes on in a new epoch did not.
+    /// How often a node began to lead, or to lead with another master. A leader that only continues
+    /// in a new epoch is not counted.
     pub fn leaderships_started(&self) -> usize {
         self.invariants.leaderships_started
     }
 
-    /// The runs that were ever announced as masters.
+    /// How many different runs of Redis were ever announced as master.
     pub fn masters_announced(&self) -> usize {
         let mut runs: Vec<_> =
             self.invariants.announcements.iter().map(|entry| entry.run_id).collect();
@@ -197,7 +201,7 @@ impl World {
         runs.len()
     }
 
-    /// What every host is and holds now.
+    /// The state of every host, for the message of a failed test.
     pub fn describe_hosts(&self) -> String {
         let mut text = String::new();
         for (host, machine) in self.hosts.iter().enumerate() {
@@ -214,7 +218,7 @@ impl World {
             });
             let (min_replicas, paused) = (redis.min_replicas, redis.paused_until > self.now);
             text.push_str(&format!(
-                "  {} hive {sidecar:?}\n    redis alive {} of {:?} link {:?} offset {} keys {} \
+                "  {} sidecar {sidecar:?}\n    redis alive {} of {:?} link {:?} offset {} keys {} \
                  min-replicas {min_replicas} paused {paused}\n",
                 host_name(host),
                 redis.alive,

@@ -12,75 +12,77 @@ use crate::hosts::{ForeignRedis, Host};
 use crate::rng::Rng;
 use crate::world::{MS, Micros, ProcessId, SEC, SimEvent, World, host_name};
 
-/// Bytes of the stream a backlog keeps.
+/// `repl-backlog-size`
 pub const BACKLOG_BYTES: u64 = 1 << 20;
 
-/// What a key of the model takes.
+/// The memory that one key takes.
 const KEY_BYTES: u64 = 1_000;
 
 /// `min-replicas-max-lag`
 const MAX_REPLICA_LAG: Micros = 10 * SEC;
 
+/// The state of one Redis process.
 #[derive(Clone, Debug)]
 pub struct SimRedis {
     pub alive: bool,
-    /// Counts the processes of this host: an event of an older one is void.
     pub generation: u32,
     pub frozen: bool,
+    /// Until when a script makes it answer `-BUSY`.
     pub busy_until: Micros,
     pub run_id: HexId,
-    /// `None`: a master.
+    /// The address that it replicates from. `None` for a master.
     pub upstream: Option<RedisAddr>,
     pub replid: HexId,
     pub replid2: HexId,
+    /// `second_repl_offset`: the first offset that does not belong to `replid2`.
     pub second_offset: u64,
     pub offset: u64,
-    /// The first byte the backlog still has.
+    /// The offset of the oldest byte in the backlog. `None` if there is no backlog.
     pub backlog_start: Option<u64>,
     /// Whether it may ask its next master for a partial resync.
     pub cached_master: bool,
     pub data: Dataset,
     pub link: ReplicaLink,
-    /// Grows with every change of the link: an event of an older one is void.
+    /// Grows whenever the link to the master is dropped, which cancels the events of that link.
     pub link_no: u32,
-    /// Its master closed the connection, which it cannot hear of before the path is open again.
+    /// The master has closed the link, but a cut path keeps this replica from noticing.
     pub close_pending: bool,
     pub queued: Vec<QueuedCommand>,
-    /// `CLIENT PAUSE ... WRITE`: until when, and what waits for its end.
+    /// The end of `CLIENT PAUSE ... WRITE`.
     pub paused_until: Micros,
+    /// The writes that wait for the end of that pause.
     pub paused_requests: Vec<ClientRequest>,
-    /// A save began that pause: the next order ends it.
+    /// The pause was begun by a rescue, so the next order ends it.
     pub paused_to_save: bool,
     /// `min-replicas-to-write`
     pub min_replicas: u32,
-    /// As a master: the replicas that it counts for that.
+    /// For a master: how many replicas count for `min-replicas-to-write`.
     pub good_replicas: u32,
-    /// As a replica: when its master last had an acknowledgement of it.
+    /// For a replica: when its master last received a `REPLCONF ACK` from it.
     pub acked_at: Micros,
-    /// As a replica: from when on its master sends it the stream.
+    /// For a replica: when its master begins to send the stream after a full sync.
     pub stream_starts_at: Micros,
     pub version: Version,
-    /// What its node lets it keep.
+    /// What a sidecar has stored in this Redis, such as the term of its copy.
     pub metadata: Option<StoredMetadata>,
 }
 
-/// Where a replica stands with its master.
+/// The state of a replica's link to its master.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum ReplicaLink {
-    /// Not connected.
     Down,
-    /// A full file is coming in; the old data are still there.
+    /// The file of a full sync is arriving. The replica still has its old data.
     Transfer(FullSync),
-    /// The old data are gone, the file is being loaded: goes on without the master.
+    /// The old data is flushed and the file is being loaded, which no longer needs the master.
     Loading(FullSync),
-    /// The stream flows from this process.
+    /// The replication stream flows from this master.
     Up {
-        /// Host and life of the master.
         from: ProcessId,
     },
 }
 
 impl ReplicaLink {
+    /// The master with which the link has an open connection that it depends on.
     fn source(self) -> Option<ProcessId> {
         match self {
             ReplicaLink::Up { from } => Some(from),
@@ -90,30 +92,26 @@ impl ReplicaLink {
     }
 }
 
+/// A full sync in progress: the snapshot of the master, and the time of the current phase.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct FullSync {
-    /// Host and life of the master.
+    /// The master. For a file from the replica's own disk, the replica itself.
     pub from: ProcessId,
     pub replid: HexId,
     pub offset: u64,
     pub data: Dataset,
-    /// When this phase began and when it ends.
     pub started_at: Micros,
     pub ends_at: Micros,
 }
 
-/// What waits inside a Redis that does not answer: executed in this order when it wakes, unless its connection was reset.
+/// A command that waits in the socket of a frozen Redis.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum QueuedCommand {
-    /// The order number `no` of the hive of that life on this host.
     Order { host: usize, generation: u32, order_no: u32 },
-    /// A standing fence.
     Fence { host: usize, generation: u32, order_no: u32 },
-    /// A client's write.
     Request(ClientRequest),
 }
 
-/// How a `PSYNC` is answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PsyncReply {
     /// `+CONTINUE`
@@ -125,7 +123,7 @@ pub enum PsyncReply {
 }
 
 impl SimRedis {
-    /// A process as it starts behind the boot fence.
+    /// A new process. It is empty and detached, as the boot fence on its command line demands.
     pub fn boot(generation: u32, rng: &mut Rng) -> SimRedis {
         SimRedis {
             alive: true,
@@ -169,24 +167,24 @@ impl SimRedis {
         now < self.busy_until
     }
 
-    /// Whether its node keeps there that its copy counts for `--sync-replicas`.
+    /// Whether its stored metadata says that the copy counts for `--sync-replicas`.
     pub fn counts_for_sync(&self) -> bool {
         self.metadata.and_then(|metadata| metadata.sync).is_some_and(|sync| !sync.lost)
     }
 
-    /// Whether a command is executed now.
+    /// Whether it would execute a command at once.
     pub fn is_serving(&self, now: Micros) -> bool {
         self.alive && !self.frozen && !self.is_busy(now) && !self.is_loading()
     }
 
-    /// ELECTION 2.2, from what the process holds.
+    /// Whether it holds a complete copy, as opposed to an empty or loading one (ELECTION 2.2).
     pub fn is_complete(&self) -> bool {
         self.alive
             && !self.is_loading()
             && (self.upstream.is_none() || self.backlog_start.is_some())
     }
 
-    /// What `INFO` prints.
+    /// What a sidecar reads from `INFO`.
     pub fn replication_info(&self, now: Micros, replicas: u32) -> ReplicationInfo {
         let loaded_bytes = match self.link {
             ReplicaLink::Loading(sync) => (now.max(sync.started_at) - sync.started_at) * 100 + 1,
@@ -215,14 +213,14 @@ impl SimRedis {
         }
     }
 
-    /// `REPLICAOF host port`. Returns whether anything changed. Its replicas stay attached: they are
-    /// fed on by whatever it replicates (6.2 and newer).
+    /// `REPLICAOF host port`. Returns whether anything changed. The replicas of this Redis stay
+    /// attached, as in Redis 6.2 and newer.
     pub fn follow(&mut self, to: RedisAddr) -> bool {
         if self.upstream == Some(to) {
             return false;
         }
         if self.upstream.is_none() {
-            // It continues its own stream: the next master may know the id.
+            // A demoted master caches its own stream, which its next master may know.
             self.cached_master = true;
             self.backlog_start = self.backlog_start.or(Some(self.offset + 1));
         }
@@ -231,7 +229,8 @@ impl SimRedis {
         true
     }
 
-    /// `REPLICAOF NO ONE`. Returns whether anything changed: then its replicas are cut off.
+    /// `REPLICAOF NO ONE`. Returns whether it was a replica: then the caller must disconnect its
+    /// own replicas.
     pub fn promote(&mut self, rng: &mut Rng) -> bool {
         if self.upstream.is_none() {
             return false;
@@ -245,8 +244,8 @@ impl SimRedis {
         true
     }
 
-    /// The first replica attaches to a master without a backlog (or somebody opens one `PSYNC ? -1`):
-    /// there is no valid past, so the id is made anew.
+    /// Creates the backlog, as the first `PSYNC` does. A master also gets a new replication id,
+    /// because its earlier writes are in no stream.
     pub fn open_backlog(&mut self, rng: &mut Rng) {
         if self.backlog_start.is_none() {
             self.backlog_start = Some(self.offset + 1);
@@ -258,7 +257,7 @@ impl SimRedis {
         }
     }
 
-    /// Gives up the connection to the master; the stream can be continued where it was up.
+    /// Closes the connection to the master. A load continues, and the cached master stays.
     pub fn drop_link(&mut self) {
         if !self.is_loading() {
             self.link = ReplicaLink::Down;
@@ -267,7 +266,7 @@ impl SimRedis {
         self.close_pending = false;
     }
 
-    /// How this Redis answers a replica's `PSYNC`.
+    /// How this Redis answers the `PSYNC` of a replica.
     pub fn psync_reply(&self, replica: &SimRedis) -> PsyncReply {
         let down = self.upstream.is_some() && !matches!(self.link, ReplicaLink::Up { .. });
         if self.is_loading() || down {
@@ -287,7 +286,8 @@ impl SimRedis {
         }
     }
 
-    /// `+CONTINUE`: takes over the master's id. Returns whether it changed: then its own replicas are cut off.
+    /// Handles `+CONTINUE` by taking over the master's replication id. Returns whether the id
+    /// changed: then the caller must disconnect the replicas of this Redis.
     pub fn continue_from(&mut self, from: ProcessId, replid: HexId) -> bool {
         let changed = self.replid != replid;
         if changed {
@@ -300,20 +300,19 @@ impl SimRedis {
         changed
     }
 
-    /// `+FULLRESYNC`: from here on no partial resync is possible, though the data are still there.
+    /// Handles `+FULLRESYNC`. The data stays for now, but no partial resync is possible any more.
     pub fn start_transfer(&mut self, sync: FullSync) {
         self.cached_master = false;
         self.link = ReplicaLink::Transfer(sync);
     }
 
-    /// The file is complete: the old data go.
+    /// The whole file has arrived, so the replica flushes its old data.
     pub fn start_load(&mut self, sync: FullSync) {
         self.backlog_start = None;
         self.data = Dataset::EMPTY;
         self.link = ReplicaLink::Loading(sync);
     }
 
-    /// The file is loaded. The link is up if the master is still the one it was loaded from.
     pub fn finish_load(&mut self, sync: FullSync, master_reachable: bool) {
         self.data = sync.data;
         self.replid = sync.replid;
@@ -326,19 +325,19 @@ impl SimRedis {
             if master_reachable { ReplicaLink::Up { from: sync.from } } else { ReplicaLink::Down };
     }
 
-    /// The file from its own disk is read. It brings keys, and no stream.
+    /// Ends the load of a file from its own disk, which brings keys, but no backlog.
     pub fn finish_disk_load(&mut self, data: Dataset) {
         (self.data, self.link) = (data, ReplicaLink::Down);
     }
 
-    /// Takes in the stream up to this point.
+    /// Applies the replication stream up to this offset.
     pub fn apply_stream(&mut self, offset: u64, data: Dataset) {
         self.offset = offset;
         self.data = data;
         self.trim_backlog();
     }
 
-    /// One executed write of `bytes`; they count only where a backlog is.
+    /// Counts the bytes of a write. As in Redis, the offset only grows if a backlog exists.
     pub fn advance_offset(&mut self, bytes: u64) {
         if self.backlog_start.is_some() {
             self.offset += bytes;
@@ -352,13 +351,13 @@ impl SimRedis {
     }
 }
 
-/// `used_memory_dataset` of a copy.
+/// `used_memory_dataset`
 pub fn dataset_bytes(data: Dataset) -> u64 {
     100_000 + data.keys() * KEY_BYTES
 }
 
 impl World {
-    /// A replica tries to connect to its master and asks for the stream.
+    /// A replica connects to its master and sends `PSYNC`. If that fails, it retries as Redis does.
     pub fn connect_replica(&mut self, host: usize, generation: u32, link_no: u32) {
         let redis = &self.hosts[host].redis;
         if !redis.alive || redis.generation != generation || redis.link_no != link_no {
@@ -380,7 +379,7 @@ impl World {
         let source = &self.hosts[master].redis;
         let open = self.net.can_reach_redis(host, master);
         if open && source.alive && (source.frozen || source.is_busy(self.now)) {
-            // Accepted by the kernel: answered when it wakes.
+            // The kernel accepts the connection, and the master answers when it wakes.
             return self.schedule_in(20 * MS, retry);
         }
         if !open || !source.alive || self.hosts[master].foreign == Some(ForeignRedis::Rejects) {
@@ -435,7 +434,8 @@ impl World {
         }
     }
 
-    /// A transfer or a load has come to its end.
+    /// Ends the transfer or the load of a full sync, or postpones that while a process is frozen or
+    /// the path is cut.
     pub fn advance_full_sync(&mut self, host: usize, generation: u32, link_no: u32) {
         let redis = &self.hosts[host].redis;
         if !redis.alive || redis.generation != generation {
@@ -509,8 +509,9 @@ impl World {
         });
         if link_up {
             self.put_online(host, master);
-            // The master sends nothing before an acknowledgement that came when it was ready for it. The
-            // replica sends one when it has loaded, which may be too early, and then one a second.
+            // The master starts the stream at the first acknowledgement that arrives when it is
+            // ready. The replica sends one after loading, which may be too early, and then one a
+            // second.
             let early = self.rng.chance(1, 3);
             let wait = if early { self.rng.between(0, SEC) } else { 0 };
             self.hosts[host].redis.stream_starts_at = self.now + wait;
@@ -521,7 +522,7 @@ impl World {
         self.notify_redis_change(host, 30 * MS);
     }
 
-    /// The replicas of this process lose it: they connect again at once.
+    /// This Redis closes the links of its replicas, which reconnect as soon as they notice.
     pub fn disconnect_replicas(&mut self, master: usize, generation: u32) {
         for host in 0..self.hosts.len() {
             let redis = &self.hosts[host].redis;
@@ -539,7 +540,7 @@ impl World {
         }
     }
 
-    /// A killed master's replicas hear of it after what its kernel still sends them.
+    /// Closes the links of a killed master, late enough for the data that its kernel still sends.
     pub fn notify_replicas_of_crash(&mut self, master: usize, master_generation: u32) {
         for host in 0..self.hosts.len() {
             let redis = &self.hosts[host].redis;
@@ -581,12 +582,12 @@ impl World {
         self.notify_redis_change(host, 30 * MS);
     }
 
-    /// Sends a replica what it lacks; the stream then feeds itself.
+    /// Sends a replica everything that its master has by now.
     pub fn send_stream(&mut self, host: usize) {
         let redis = &self.hosts[host].redis;
         let ReplicaLink::Up { from: (master, master_generation) } = redis.link else { return };
         let source = &self.hosts[master].redis;
-        // Another process may run on that host by now.
+        // The master may have been replaced by another process on the same host.
         if redis.close_pending
             || self.now < redis.stream_starts_at
             || source.generation != master_generation
@@ -599,7 +600,7 @@ impl World {
         self.schedule_in(delay, SimEvent::StreamData { host, generation, link_no, offset, data });
     }
 
-    /// The master begins to send the stream to a replica that has loaded its copy.
+    /// The master begins to send the stream to a replica that has loaded a full sync.
     pub fn start_stream(&mut self, host: usize, generation: u32, link_no: u32) {
         let redis = &self.hosts[host].redis;
         if redis.alive && (redis.generation, redis.link_no) == (generation, link_no) {
@@ -607,7 +608,7 @@ impl World {
         }
     }
 
-    /// A replica is attached: its master counts it at once.
+    /// A master counts a newly attached replica for `min-replicas-to-write` at once.
     pub fn put_online(&mut self, host: usize, master: usize) {
         self.hosts[host].redis.acked_at = self.now;
         self.count_good_replicas(master);
@@ -625,8 +626,8 @@ impl World {
         self.hosts[master].redis.good_replicas = good;
     }
 
-    /// Once a second a master counts the replicas whose last acknowledgement is young, and every replica
-    /// sends one.
+    /// Runs once a second: each master counts the replicas that acknowledged recently, and each
+    /// replica sends `REPLCONF ACK`.
     pub fn send_replica_acks(&mut self) {
         for host in 0..self.hosts.len() {
             if self.hosts[host].redis.alive && !self.hosts[host].redis.frozen {
@@ -646,7 +647,6 @@ impl World {
         }
     }
 
-    /// What a master wrote goes to all its replicas.
     pub fn send_stream_to_all(&mut self, master: usize) {
         let from = (master, self.hosts[master].redis.generation);
         for host in 0..self.hosts.len() {
@@ -672,7 +672,7 @@ impl World {
             return;
         }
         if redis.frozen || !self.net.can_reach_redis(host, master) {
-            // A kernel keeps it and sends it again, also for a sender that was killed.
+            // TCP retransmits the data, even if the sending process has been killed.
             let retry = SimEvent::StreamData { host, generation, link_no, offset, data };
             return self.schedule_in(100 * MS, retry);
         }
@@ -682,7 +682,8 @@ impl World {
         }
     }
 
-    /// Once a second Redis looks after its link: one whose other end is gone breaks when that can be told.
+    /// Runs once a second. A replica whose master vanished notices that only when some host has the
+    /// master's address again, and resets the connection.
     pub fn drop_links_to_dead_masters(&mut self) {
         for host in 0..self.hosts.len() {
             let redis = &self.hosts[host].redis;
@@ -704,6 +705,7 @@ impl World {
         }
     }
 
+    /// How many replicas of this Redis have their link up.
     pub fn replica_count(&self, master: usize) -> u32 {
         let from = (master, self.hosts[master].redis.generation);
         let attached = self.hosts.iter().filter(|host| host.redis.alive);

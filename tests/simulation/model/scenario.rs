@@ -17,12 +17,14 @@ pub const D: usize = 3;
 
 pub const E: usize = 4;
 
+/// The address from which a Redis loads restored or imported data.
 pub const LOADER_ADDR: RedisAddr = RedisAddr { ip: RedisAddr::LOADER_IP, port: REDIS_PORT };
 
-/// Timings each execution is tried with.
+/// How many seeds, and so how many different timings, each scenario is run with.
 const SEEDS_PER_SCENARIO: u64 = 12;
 
-/// Runs an execution over several timings; the first that fails is told.
+/// Runs `body` in a new world of `hosts` hosts, once for each seed, or only for `HIVE_SIM_SEED`.
+/// Panics with the log of the first seed that fails.
 pub fn run_scenario(hosts: usize, configure: fn(&mut SimConfig), body: fn(&mut World)) {
     let only: Option<u64> = std::env::var("HIVE_SIM_SEED").ok().and_then(|s| s.parse().ok());
     for seed in only.map_or(0..SEEDS_PER_SCENARIO, |seed| seed..seed + 1) {
@@ -36,6 +38,8 @@ pub fn run_scenario(hosts: usize, configure: fn(&mut SimConfig), body: fn(&mut W
     }
 }
 
+/// Runs `body` in one new world. If it panics or violates an invariant, returns the reason, after
+/// the log if the run keeps one.
 pub fn try_scenario(config: SimConfig, hosts: usize, body: fn(&mut World)) -> Result<(), String> {
     let mut world = World::new(config, hosts);
     let result = catch_panic(|| body(&mut world));
@@ -46,6 +50,7 @@ pub fn try_scenario(config: SimConfig, hosts: usize, body: fn(&mut World)) -> Re
     }
 }
 
+/// Runs a function, and returns the message of its panic as an error.
 pub fn catch_panic<T>(run: impl FnOnce() -> T) -> Result<T, String> {
     std::panic::catch_unwind(std::panic::AssertUnwindSafe(run)).map_err(|panic| {
         let text = panic.downcast_ref::<String>().cloned();
@@ -54,21 +59,21 @@ pub fn catch_panic<T>(run: impl FnOnce() -> T) -> Result<T, String> {
     })
 }
 
-/// Nothing to tune.
 pub fn default_config(_: &mut SimConfig) {}
 
 impl World {
-    /// A is started first and leads; then the others, until all are current.
+    /// Starts all hosts, A first, as [`World::start_hive_on`] does.
     pub fn start_hive(&mut self) {
         let all: Vec<usize> = (0..self.hosts.len()).collect();
         self.start_hive_on(&all);
     }
 
-    /// The first of these hosts is started and leads; then the others, until all are current.
+    /// Starts the first of these hosts, lets it lead and write a few keys, and then starts the
+    /// others. Returns a random time after all copies are equal.
     pub fn start_hive_on(&mut self, hosts: &[usize]) {
         let first = hosts[0];
         self.start_node(first);
-        self.expect(15 * SEC, "the first hive leads", |w| w.agreed_leader() == Some(first));
+        self.expect(15 * SEC, "the first node leads", |w| w.agreed_leader() == Some(first));
         self.write_some(first, 5);
         hosts[1..].iter().for_each(|host| self.start_node(*host));
         self.expect(30 * SEC, "all follow", |w| {
@@ -78,7 +83,8 @@ impl World {
         self.run_for(duration);
     }
 
-    /// All hosts start at once, A first; it leads.
+    /// Starts all hosts 300 ms apart, and waits until A leads and all copies are equal. A hive with
+    /// a quorum needs this start, because its first node cannot lead alone.
     pub fn start_hive_at_once(&mut self) {
         (0..self.hosts.len()).for_each(|host| {
             self.start_node(host);
@@ -88,7 +94,7 @@ impl World {
         self.run_for(2_500 * MS);
     }
 
-    /// All start at once, and writes are confirmed.
+    /// Starts all hosts at once, and waits until `--sync-replicas` is in force. Any node may lead.
     pub fn start_sync_hive(&mut self) {
         (0..self.hosts.len()).for_each(|host| self.start_node(host));
         self.expect(30 * SEC, "all follow", World::copies_equal);
@@ -98,7 +104,9 @@ impl World {
         self.run_for(1_500 * MS);
     }
 
-    /// A sidecar sends a file with so many keys. Returns its host and its content.
+    /// Adds a host that stands for the loader of a sidecar: a master with `keys` keys at
+    /// [`LOADER_ADDR`]. The checks then expect its data to replace the data of the hive. Returns
+    /// the host and its data.
     pub fn add_loader(&mut self, keys: usize) -> (usize, Dataset) {
         let at = self.hosts.len();
         self.add_host(at);
@@ -113,7 +121,7 @@ impl World {
         (at, data)
     }
 
-    /// The sidecar is stopped and starts again with other settings.
+    /// Stops a sidecar gracefully, and restarts it with another `--quorum` and `--members`.
     pub fn restart_with(&mut self, host: usize, quorum: u32, members: usize) {
         (self.hosts[host].quorum, self.hosts[host].members) = (quorum, members);
         if self.hosts[host].sidecar.is_some() {
@@ -123,7 +131,7 @@ impl World {
         self.start_node(host);
     }
 
-    /// Writes through one host's route, each awaited.
+    /// Sends writes through the proxy of a host, and waits up to 20 ms for the reply to each.
     pub fn write_some(&mut self, host: usize, writes: usize) {
         for _ in 0..writes {
             let before = self.history.acknowledged();
@@ -132,16 +140,17 @@ impl World {
         }
     }
 
-    /// A random moment passes.
+    /// Runs for a random time, so that the next step meets another phase with each seed.
     pub fn run_up_to(&mut self, longest: Micros) {
         let duration = self.rng.between(0, longest);
         self.run_for(duration);
     }
 
-    /// The leader's order to a follower arrives with the epoch that is led already.
+    /// Delivers a leadership transfer from `leader` to a follower, for the epoch that is already
+    /// led.
     pub fn send_stale_transfer(&mut self, leader: usize, to: usize) {
         let sidecar = self.running_sidecar(leader);
-        let from = sidecar.observed.leadership.expect("the test knows that it leads");
+        let from = sidecar.observed.leadership.expect("the sender is the leader");
         let redis = &self.hosts[to].redis;
         let (run_id, replid) = (redis.run_id, redis.replid);
         let master =
@@ -160,7 +169,7 @@ impl World {
 }
 
 impl World {
-    /// Runs until the condition holds; the test fails if it does not within `limit`.
+    /// Runs until the condition holds. Fails the test if that takes longer than `timeout`.
     pub fn expect(
         &mut self,
         timeout: Micros,
@@ -178,8 +187,9 @@ impl World {
         );
     }
 
+    /// Waits until the election of this host regards its copy as in sync.
     pub fn expect_in_sync(&mut self, host: usize) {
-        self.expect(5 * SEC, "its copy is in sync", |w| {
+        self.expect(5 * SEC, "the copy is in sync", |w| {
             let sidecar = w.hosts[host].sidecar.as_ref();
             sidecar
                 .and_then(|sidecar| sidecar.election.local_copy().0)
@@ -187,6 +197,7 @@ impl World {
         });
     }
 
+    /// Waits until all copies are equal and contain `data`.
     pub fn expect_restored(&mut self, data: Dataset) {
         self.expect(10 * SEC, "all have the data of the file", |w| {
             let has_data = |host: &Host| w.history.is_prefix(data, host.redis.data);
@@ -194,7 +205,7 @@ impl World {
         });
     }
 
-    /// The condition holds at every moment of this span.
+    /// Runs for `duration`. Fails the test if the condition is false after any event.
     pub fn assert_always(
         &mut self,
         duration: Micros,
@@ -209,26 +220,29 @@ impl World {
         );
     }
 
+    /// Stops the clients and waits until all copies are equal. Returns the host of the master.
     fn expect_convergence(&mut self, timeout: Micros) -> usize {
         self.stop_writers();
         self.expect(timeout, "all nodes agree and all copies are equal", World::copies_equal);
         self.agreed_master().expect("the nodes agree")
     }
 
+    /// Asserts that all nodes agree in time, with equal copies that contain `expected`.
     pub fn assert_converges_to(&mut self, timeout: Micros, expected: Dataset) {
         let master = self.expect_convergence(timeout);
         let contains = self.history.is_prefix(expected, self.data(master));
-        assert!(contains, "the copy that had to win has not: {} is master", host_name(master));
+        assert!(contains, "the master {} lacks the expected data", host_name(master));
     }
 
-    /// As [`World::assert_converges_to`], and no acknowledged write is missing.
+    /// Asserts that all nodes agree in time, with equal copies that hold every acknowledged write.
     pub fn assert_converges_without_loss(&mut self, timeout: Micros) {
         let master = self.expect_convergence(timeout);
         let lost = self.history.lost(self.data(master));
         assert_eq!(lost, 0, "acknowledged writes were lost");
     }
 
-    /// All copies are equal, and have every acknowledged write of their history: the old one or that of the file.
+    /// Like [`World::assert_converges_without_loss`], but only counts the writes of the lineage
+    /// that remains. A restore discards the writes of the old lineage on purpose.
     pub fn assert_no_loss_in_lineage(&mut self, timeout: Micros) {
         let master = self.expect_convergence(timeout);
         let lost = self.history.lost_in_lineage(self.data(master));

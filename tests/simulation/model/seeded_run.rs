@@ -11,40 +11,41 @@ use crate::rng::Rng;
 use crate::scenario::catch_panic;
 use crate::world::{MS, Micros, SEC, SimConfig, World};
 
-/// From the end of the faults to agreement.
+/// How long the nodes may take to agree on a leader after the faults have ended (INV-34).
 pub const CONVERGENCE_TIMEOUT: Micros = 15 * SEC;
 
 const THREADS: u64 = 2;
 
-/// A kind of random run.
+/// A kind of seeded run. Ranges are pairs of a lowest value and an exclusive upper limit.
 #[derive(Clone, Debug)]
 pub struct FaultPlan {
+    /// The number of hosts. It is ignored with `quorum`.
     pub hosts: (u64, u64),
     pub mix: FaultMix,
-    /// How long faults strike.
+    /// For how long faults strike.
     pub duration: (Micros, Micros),
-    /// Longest time between two of them.
     pub max_fault_interval: Micros,
-    /// Full syncs take seconds in every run, not only in some.
+    /// Full syncs may take seconds in every run, instead of in a quarter of the runs.
     pub slow_syncs: bool,
-    /// Packets are late all the time, and writes are many.
+    /// Half of all packets are late and writes are frequent, so that the copies usually differ.
     pub late_streams: bool,
-    /// `--quorum` of more than half, with or without a witness.
+    /// Three or five nodes, or two and a witness, run with a majority as `--quorum`.
     pub quorum: bool,
-    /// `--members` on all hosts.
+    /// All nodes have `--members`.
     pub members: bool,
-    /// `--sync-replicas` on all hosts, and no more copies missing at a time than it says.
+    /// All nodes have `--sync-replicas`, and no acknowledged write may be lost (INV-46).
     pub sync: bool,
-    /// Faults are such that nothing may be lost: nothing dies, sleep is short, weather is fair.
+    /// The faults are mild, and no acknowledged write may be lost (INV-43).
     pub lossless: bool,
-    /// Hives complain, each about something else.
+    /// See [`SimConfig::with_problems`].
     pub with_problems: bool,
-    /// Count all actions into one number.
+    /// See [`SimConfig::traced`].
     pub traced: bool,
     pub ablation: Ablation,
 }
 
 impl FaultPlan {
+    /// Every kind of fault, on one to nine nodes without a quorum.
     pub fn general() -> FaultPlan {
         FaultPlan {
             hosts: (1, 10),
@@ -63,7 +64,7 @@ impl FaultPlan {
         }
     }
 
-    /// Never two masters: ELECTION 8.
+    /// With `--quorum`, there must never be two masters (ELECTION 8).
     pub fn quorum() -> FaultPlan {
         FaultPlan {
             mix: FaultMix::quorum(),
@@ -73,17 +74,17 @@ impl FaultPlan {
         }
     }
 
-    /// The same with names that count: ELECTION 8.2.
+    /// With `--quorum` and `--members`, while addresses change (ELECTION 8.2).
     pub fn members() -> FaultPlan {
         FaultPlan { mix: FaultMix::members(), members: true, ..FaultPlan::quorum() }
     }
 
-    /// Nothing that was acknowledged is lost: ELECTION 8.3.
+    /// With `--sync-replicas`, no acknowledged write may be lost (ELECTION 8.3).
     pub fn sync() -> FaultPlan {
         FaultPlan { mix: FaultMix::sync(), sync: true, ..FaultPlan::members() }
     }
 
-    /// Planned changes under writers.
+    /// Switchovers and rolling updates under load, which must lose no write.
     pub fn changes() -> FaultPlan {
         let duration = (8 * SEC, 20 * SEC);
         FaultPlan {
@@ -95,7 +96,7 @@ impl FaultPlan {
         }
     }
 
-    /// Pause mode, restarts and reused addresses, in larger hives too.
+    /// Pause mode, restarts and reused addresses, also in larger hives.
     pub fn pauses() -> FaultPlan {
         FaultPlan {
             hosts: (2, 9),
@@ -105,36 +106,37 @@ impl FaultPlan {
         }
     }
 
-    /// A mix that isolates one rule.
+    /// A plan for an ablation, with only the faults that need the missing rule.
     pub fn with_mix(mix: FaultMix, ablation: Ablation) -> FaultPlan {
         FaultPlan { hosts: (2, 6), mix, ablation, ..FaultPlan::general() }
     }
 }
 
-/// How a run ended.
 #[derive(Debug, Default)]
 pub struct RunOutcome {
     pub violations: Vec<String>,
-    /// Acknowledged writes the final data lack.
+    /// How many acknowledged writes the final data lacks.
     pub lost: usize,
     pub acknowledged: usize,
-    /// Time from the end of the faults to agreement.
+    /// The time from the end of the faults until all nodes agreed.
     pub converged_after: Option<Micros>,
+    /// How many events the world handled.
     pub events: u64,
-    /// Everything that the nodes did, if the plan wants it.
+    /// The hash of all actions, or 0 if the plan is not traced.
     pub trace_hash: u64,
     pub log: String,
 }
 
-/// The sums of many runs.
+/// The totals of many runs.
 #[derive(Debug, Default)]
 pub struct SweepStats {
     pub runs: u64,
-    /// The seeds that broke an invariant, lowest first, with the first violation.
+    /// The seeds that failed, lowest first, each with its first violation.
     pub failures: Vec<(u64, String)>,
     pub lost: usize,
     pub acknowledged: usize,
     pub events: u64,
+    /// The hashes of all runs, combined so that the order in which they finish does not matter.
     pub trace_hash: u64,
     pub slowest_convergence_ms: u64,
 }
@@ -164,7 +166,7 @@ impl SweepStats {
     }
 }
 
-/// Runs these seeds on two threads; with `stop` a broken one ends it.
+/// Runs `seeds` seeds, beginning with `first`, on several threads.
 pub fn sweep(plan: &FaultPlan, first: u64, seeds: u64, stop_on_failure: bool) -> SweepStats {
     let next = AtomicU64::new(first);
     let end = first + seeds;
@@ -192,6 +194,7 @@ pub fn sweep(plan: &FaultPlan, first: u64, seeds: u64, stop_on_failure: bool) ->
     total
 }
 
+/// Runs one seed. A panic, such as a failed assertion of the election, counts as a violation.
 pub fn run_catching_panics(plan: &FaultPlan, seed: u64, logging: bool) -> RunOutcome {
     catch_panic(|| run_seed(plan, seed, logging)).unwrap_or_else(|text| RunOutcome {
         violations: vec![format!("assertion: {text}")],
@@ -199,7 +202,7 @@ pub fn run_catching_panics(plan: &FaultPlan, seed: u64, logging: bool) -> RunOut
     })
 }
 
-/// One seed of a plan, from the first start to the audit.
+/// Runs one seed: starts the hive, lets faults strike, ends them, and audits the result.
 pub fn run_seed(plan: &FaultPlan, seed: u64, logging: bool) -> RunOutcome {
     let mut rng = Rng::new(seed ^ 0x5eed);
     let mut world = build_world(plan, seed, logging, &mut rng);
@@ -207,7 +210,7 @@ pub fn run_seed(plan: &FaultPlan, seed: u64, logging: bool) -> RunOutcome {
     while world.now < end && !world.invariants.is_violated() {
         let fault = plan.mix.pick(&mut rng);
         world.inject_fault(fault, plan.lossless, &mut rng);
-        // Faults come alone or in a burst.
+        // A third of the faults follow the previous one in a burst.
         let pause = if rng.chance(1, 3) {
             rng.between(0, 300 * MS)
         } else {
@@ -218,7 +221,7 @@ pub fn run_seed(plan: &FaultPlan, seed: u64, logging: bool) -> RunOutcome {
     world.restart_all();
     world.clear_faults();
     world.finish_admin_faults();
-    // Where every copy is gone, the empty ones wait for addresses that stay silent.
+    // If every copy is gone, the empty nodes first wait `--bootstrap-timeout` for silent addresses.
     let timeout = CONVERGENCE_TIMEOUT + 10 * SEC * u64::from(!world.has_any_copy());
     let mut outcome = world.audit(timeout);
     if (plan.lossless || plan.sync) && outcome.lost > 0 {
@@ -230,7 +233,8 @@ pub fn run_seed(plan: &FaultPlan, seed: u64, logging: bool) -> RunOutcome {
     outcome
 }
 
-/// A world of this plan in which all hosts were started and, mostly, agree.
+/// Draws the hosts and their settings, and starts all nodes and clients. In most runs it also waits
+/// for a leader, and in the others the faults hit a hive that is still starting.
 fn build_world(plan: &FaultPlan, seed: u64, logging: bool, rng: &mut Rng) -> World {
     let (hosts, quorum, witness) = match [(3, 2, false), (5, 3, false), (3, 2, true)][rng.below(3)]
     {
@@ -262,14 +266,14 @@ fn build_world(plan: &FaultPlan, seed: u64, logging: bool, rng: &mut Rng) -> Wor
         world.hosts[rng.below(hosts)].priority = 0;
     }
     if plan.quorum && !plan.members && rng.chance(1, 3) {
-        // A list is being given to all, or taken away.
+        // Only some nodes have `--members`, as during the rollout of that flag.
         (0..hosts).for_each(|host| world.hosts[host].members = hosts * rng.below(2));
     }
     if !plan.members && rng.chance(1, 6) {
         (0..hosts).for_each(|host| world.hosts[host].old_version = rng.chance(1, 2));
     }
-    // Where a node of the released version runs, the copy with more keys can win. Takes no chance away, so that the
-    // other half of the seeds stays as it was.
+    // Beside a node of the first release the copy with more keys can win, so clients delete nothing
+    // there. The seed decides instead of a random draw, which would shift all later draws.
     world.config.deletes = seed % 2 == 1 && world.hosts.iter().all(|host| !host.old_version);
     for host in 0..hosts {
         let wait = if rng.chance(1, 3) { rng.between(0, 2 * SEC) } else { rng.between(0, 50 * MS) };
@@ -288,7 +292,7 @@ fn build_world(plan: &FaultPlan, seed: u64, logging: bool, rng: &mut Rng) -> Wor
     world
 }
 
-/// Small sets are the usual ones.
+/// Draws the number of hosts. Most runs get at most five, as most real hives have.
 fn pick_host_count(rng: &mut Rng, (low, high): (u64, u64)) -> usize {
     let size =
         if rng.chance(1, 5) { rng.between(low, high) } else { rng.between(low, high.min(6)) };
@@ -296,13 +300,14 @@ fn pick_host_count(rng: &mut Rng, (low, high): (u64, u64)) -> usize {
 }
 
 impl World {
-    /// Waits until all agree and all copies are equal.
+    /// Runs until all nodes agree on a leader. Returns whether they do.
     pub fn run_until_stable(&mut self, timeout: Micros) -> bool {
         self.run_until(timeout, |world| world.agreed_leader().is_some())
             && self.run_until(2 * SEC + 500 * MS, |world| world.agreed_leader().is_some())
     }
 
-    /// Demands agreement, equal copies and working routes, and takes stock.
+    /// Checks the end of a run: all nodes agree and all copies become equal (INV-34), and a write
+    /// succeeds through every node (INV-35).
     pub fn audit(mut self, timeout: Micros) -> RunOutcome {
         let converged = if self.invariants.is_violated() { None } else { self.converge(timeout) };
         RunOutcome {
@@ -316,7 +321,8 @@ impl World {
         }
     }
 
-    /// The time it took, and how many acknowledged writes the final data lack.
+    /// Returns the time until all nodes agreed, and how many acknowledged writes the final data
+    /// lacks. Returns `None` if the hive does not converge.
     pub fn converge(&mut self, timeout: Micros) -> Option<(Micros, usize)> {
         let started = self.now;
         if !self.run_until(timeout, |world| world.agreed_leader().is_some()) {

@@ -18,109 +18,114 @@ use crate::network::PathState;
 use crate::orders::{PendingFence, PendingOrder, order_slot};
 use crate::world::{MS, Micros, ProcessId, SimEvent, World, host_name};
 
+/// How often a sidecar reads `INFO` from its own Redis and from the master.
 const POLL_INTERVAL: Micros = 200 * MS;
 
 /// A Redis that has not answered for this long is reported as silent.
 pub const SILENCE_TIMEOUT: Micros = 250 * MS;
 
-/// How long proxies go on without a sign of life of their loop.
+/// Proxies stop forwarding if the event loop has not run a turn for this long.
 pub const LIVENESS_TIMEOUT: Micros = 800 * MS;
 
-/// A core that wants more ticks than this at one moment never sleeps again.
+/// An election that asks for this many ticks at one moment is taken to loop forever (INV-33).
 const MAX_TICKS: u32 = 64;
 
-/// A running hive process.
+/// A running sidecar: the real election, the modelled event loop and proxies, and what the checks
+/// remember about this process.
 pub struct Sidecar {
     pub election: Election,
     pub generation: u32,
     pub me: NodeId,
     pub incarnation: Incarnation,
+    /// Inputs that arrived while the event loop was frozen or throttled.
     pub inbox: VecDeque<Input>,
     pub frozen: bool,
-    /// A throttled loop: when it runs again.
+    /// When a throttled event loop runs next.
     pub wakes_at: Option<Micros>,
-    /// A throttled loop: until when it runs unhindered.
+    /// Until when a throttled event loop runs without delay.
     pub runs_until: Micros,
+    /// The time of the earliest scheduled tick, or `Micros::MAX` if there is none.
     pub tick_at: Micros,
-    /// What its monotonic clock shows beyond virtual time.
+    /// How far its monotonic clock is ahead of virtual time. The offset is random, so that the
+    /// election cannot rely on comparing the clocks of two nodes.
     pub clock_offset: u64,
     pub dial_targets: Vec<NodeId>,
-    /// What the proxies do, and how often that changed.
+    /// The route that the proxies use.
     pub route: Route,
+    /// Grows whenever a new route disconnects the clients.
     pub route_no: u32,
-    /// The newest route confirmed: an older one cannot overtake it.
+    /// The id of the newest applied route, which an older route must not overwrite.
     pub route_id: u64,
-    /// When proxies pass nothing on any more; `None`: there is no lease.
+    /// When the lease ends and the proxies stop forwarding. `None` if no lease is needed.
     pub lease_deadline: Option<Micros>,
-    /// Until when the proxies go on without a sign of life of the loop.
+    /// When the proxies stop forwarding, unless the event loop runs a turn before.
     pub liveness_deadline: Micros,
-    /// Requests of clients, and replies to them, that came while it slept.
+    /// The number of client requests that arrived while the sidecar was frozen.
     pub queued_requests: u32,
+    /// Replies that arrived while the sidecar was frozen, each with the host that sent it.
     pub queued_replies: Vec<(ClientRequest, usize, RunId, WriteId)>,
-    /// Replies that wait for copies.
     pub sync_waits: SyncWaits,
-    /// Orders to the local Redis and to the watched one that have not ended.
+    /// The unanswered orders to the local Redis and to the watched master (see `order_slot`).
     pub orders: [Option<PendingOrder>; 2],
+    /// The number of the newest order or fence.
     pub order_no: u32,
-    /// `min-replicas-to-write` as it shall be.
+    /// A value for `min-replicas-to-write` that a Redis has not accepted yet.
     pub pending_min_replicas: Option<(Target, RunId, u32)>,
-    /// What the local Redis and the watched one shall keep, and the run of which it was read.
+    /// Metadata that the local Redis and the watched master have not stored yet.
     pub pending_metadata: [Option<(RunId, StoredMetadata)>; 2],
+    /// The run of the local Redis whose stored metadata was read.
     pub known_run: Option<RunId>,
-    /// When it was told to stop.
+    /// When the sidecar got SIGTERM, or last cancelled its exit.
     pub stopping_since: Option<Micros>,
-    /// When it ends, if it may: unless it is needed again before that.
+    /// When its clients will have left. `None` while the election does not allow an exit.
     pub exits_at: Option<Micros>,
-    /// For which leadership clients are held for a planned change, and since when.
+    /// The epoch in which its clients are held for a switchover, and since when.
     pub held_since: Option<(Epoch, Micros)>,
-    /// The reason of its newest report.
+    /// The texts of the `SwitchoverStep` events that it reported.
     pub switchover_steps: Vec<String>,
-    /// The lost bytes that it last reported.
+    /// The number of lost bytes that it reported last.
     pub reported_lost_bytes: Option<u64>,
-    /// The newest leadership that it reported.
+    /// The leadership that it reported last.
     pub reported_leadership: Option<Leadership>,
-    /// What its proxies' sessions have seen.
     pub sessions: SessionTracker,
     pub watch: Option<MasterWatch>,
     pub fence: Option<PendingFence>,
     pub fence_no: u32,
     pub local_silent_since: Option<Micros>,
-    /// What was seen of the core after its last step.
     pub observed: ObservedState,
-    /// The highest epoch a route of this life went to.
+    /// The highest epoch of any of its routes.
     pub routed_epoch: Epoch,
-    /// The highest epoch its newest state stated.
+    /// The epoch in its newest heartbeat.
     pub heartbeat_epoch: Epoch,
-    /// The number of that frame.
+    /// The sequence number of its newest heartbeat.
     pub heartbeat_seq: u64,
 }
 
 impl Sidecar {
-    /// Whether its proxies pass anything on now.
+    /// Whether the proxies may forward requests and replies.
     pub fn can_forward(&self, now: Micros) -> bool {
         !self.frozen && now < self.liveness_deadline && self.has_lease(now)
     }
 
-    /// Whether it holds a lease, or needs none.
+    /// Whether the sidecar holds a lease, or needs none.
     pub fn has_lease(&self, now: Micros) -> bool {
         self.lease_deadline.is_none_or(|until| now < until)
     }
 
-    /// An order that is out and matches.
     pub fn has_pending_order(&self, predicate: impl Fn(&RedisOrder) -> bool) -> bool {
         self.orders.iter().flatten().any(|pending| predicate(&pending.order))
     }
 }
 
-/// The connection to the watched master.
+/// The connection over which a sidecar watches the master.
 pub struct MasterWatch {
     pub master: Master,
-    /// The process at its other end, once it was identified.
+    /// The Redis at the other end, once its run id has been read.
     pub process: Option<ProcessId>,
     pub silent_since: Option<Micros>,
 }
 
-/// The core's own account of itself.
+/// What the election said about itself after its last turn.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct ObservedState {
     pub role: NodeRole,
@@ -195,7 +200,7 @@ impl World {
         });
         self.invariants.identities.insert((host, generation), (me, incarnation));
         self.net.record_host_fault(self.now, host);
-        self.log(host, || format!("hive starts as {me} {:x}", incarnation.0 >> 48));
+        self.log(host, || format!("sidecar starts as {me} {:x}", incarnation.0 >> 48));
         let delay = self.rng.between(0, 30 * MS);
         self.schedule_in(delay / 3, SimEvent::PollTimer { host, generation });
         self.schedule_in(delay / 2 + 50, SimEvent::DialRound { host, generation, repeat: true });
@@ -245,19 +250,19 @@ impl World {
             .collect()
     }
 
-    /// The hive of this life, if it still runs.
+    /// The sidecar of this generation, if it is still running.
     pub fn sidecar(&mut self, host: usize, generation: u32) -> Option<&mut Sidecar> {
         self.hosts[host].sidecar.as_mut().filter(|sidecar| sidecar.generation == generation)
     }
 
-    /// The hive on a host, for tests that know it runs.
+    /// The sidecar of a host. Panics if none is running.
     pub fn running_sidecar(&self, host: usize) -> &Sidecar {
-        self.hosts[host].sidecar.as_ref().expect("the test started this hive")
+        self.hosts[host].sidecar.as_ref().expect("a sidecar runs on this host")
     }
 }
 
 impl World {
-    /// An input for a hive: handled now, or when its loop runs again.
+    /// Passes an input to the election, or queues it if the event loop is frozen or throttled.
     pub fn deliver(&mut self, host: usize, generation: u32, input: Input) {
         let (throttled, now) = (self.hosts[host].throttled, self.now);
         let Some(sidecar) = self.sidecar(host, generation) else { return };
@@ -276,7 +281,7 @@ impl World {
         }
     }
 
-    /// Schedules an input within about `within`.
+    /// Delivers an input after a random delay between half of `max_delay` and `max_delay`.
     pub fn schedule_input(
         &mut self,
         max_delay: Micros,
@@ -288,7 +293,8 @@ impl World {
         self.schedule_in(delay, SimEvent::Input { host, generation, input: Box::new(input) });
     }
 
-    /// A person asks a hive for something. The token of the question.
+    /// Sends the request of an operator to a sidecar. Returns the token for
+    /// [`World::admin_result`].
     pub fn admin_request(&mut self, host: usize, request: AdminRequest) -> u64 {
         let token = self.invariants.admin_requests.len() as u64 + 1;
         let Some(sidecar) = self.hosts[host].sidecar.as_ref() else { return token };
@@ -302,7 +308,7 @@ impl World {
             abandoned: false,
         };
         self.invariants.admin_requests.push(tracked);
-        self.log(host, || format!("is asked for {request:?}, token {token}"));
+        self.log(host, || format!("gets the request {request:?}, token {token}"));
         self.deliver(host, generation, Input::AdminRequest { token, request });
         token
     }
@@ -317,7 +323,8 @@ impl World {
         }
     }
 
-    /// The loop runs again: all that waits is read before the timer is judged.
+    /// A frozen or throttled event loop runs again. Like the real loop, it reads all waiting inputs
+    /// before it runs its timers, so that it does not take its own delay for the silence of a peer.
     pub fn handle_wake(&mut self, host: usize, generation: u32) {
         let until = self.now + self.rng.between(20 * MS, 60 * MS);
         let Some(sidecar) = self.sidecar(host, generation).filter(|sidecar| !sidecar.frozen) else {
@@ -332,7 +339,7 @@ impl World {
         self.arm_timer(host);
     }
 
-    /// Ticks that are due now, then an alarm for the next one.
+    /// Runs the ticks that are due, and schedules an event for the next one.
     pub fn arm_timer(&mut self, host: usize) {
         let (throttled, now) = (self.hosts[host].throttled, self.now);
         let runs_until = self.hosts[host].sidecar.as_ref().map_or(0, |sidecar| sidecar.runs_until);
@@ -344,7 +351,6 @@ impl World {
         let generation = sidecar.generation;
         let throttled = throttled && due > runs_until;
         if throttled {
-            // The loop asks for `due` and gets it late.
             if sidecar.wakes_at.is_none() {
                 let delay = self.rng.between(110 * MS, 190 * MS);
                 if let Some(sidecar) = self.sidecar(host, generation) {
@@ -358,7 +364,7 @@ impl World {
         }
     }
 
-    /// The loop is no longer throttled, or throttled from now on.
+    /// Wakes the event loop, so that a change of `Host::throttled` takes effect.
     pub fn rearm_timer(&mut self, host: usize) {
         let Some(sidecar) = self.hosts[host].sidecar.as_ref() else { return };
         let generation = sidecar.generation;
@@ -388,10 +394,11 @@ impl World {
         self.record_violation("INV-33", host, || format!("{MAX_TICKS} ticks in one moment"));
     }
 
+    /// Passes one input to the election, checks the result and executes the actions.
     pub fn step_election(&mut self, host: usize, input: Input) {
         let clocks = self.clocks(host);
         let mut actions = std::mem::take(&mut self.actions);
-        // Inputs only record facts: nothing is to be seen before the tick.
+        // Other inputs only record facts. The election decides in ticks.
         let is_tick = input == Input::Tick;
         if let Some(sidecar) = self.hosts[host].sidecar.as_mut() {
             sidecar.election.handle(clocks, input, &mut actions);
@@ -409,7 +416,8 @@ impl World {
         self.actions = actions;
         let now = self.now;
         if let Some(sidecar) = self.hosts[host].sidecar.as_mut().filter(|_| is_tick) {
-            // After the actions: a loop that slept has replaced its route before anything moves again.
+            // Renewed only after the actions, so that a loop that was frozen has replaced its route
+            // before the proxies forward again.
             sidecar.liveness_deadline = now + LIVENESS_TIMEOUT;
         }
     }
@@ -452,7 +460,8 @@ impl World {
             Action::LiftFence => sidecar.fence = None,
             Action::Probe(addr) => {
                 *self.invariants.probes.entry((host, addr)).or_default() += 1;
-                // It connects first, and then logs in and asks.
+                // A probe connects, logs in and sends `INFO`, so it crosses the network several
+                // times.
                 let delay = self.rng.between(300, 2 * MS) + 3 * self.net.extra_latency;
                 self.schedule_in(
                     delay,
@@ -483,15 +492,15 @@ impl World {
         }
     }
 
-    /// From this moment on the proxies judge by this lease.
+    /// Gives the proxies a new lease. It takes effect at once, unlike a route.
     pub fn set_lease(&mut self, host: usize, until: Option<Time>) {
         let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
-        // The boot-time clock of every host is virtual time: it runs through every sleep.
+        // Leases use the boot-time clock, which is virtual time on every host and never stops.
         sidecar.lease_deadline = until.map(|until| until.0);
         self.check_leased_route(host);
     }
 
-    /// A route that all proxy threads took over.
+    /// All proxy threads have applied a route, and confirm that to the election.
     pub fn confirm_route(&mut self, host: usize, generation: u32, id: u64, route: Route) {
         let Some(sidecar) = self.sidecar(host, generation) else { return };
         if sidecar.frozen {
@@ -501,7 +510,7 @@ impl World {
         if id < sidecar.route_id {
             return;
         }
-        // A connection stays where it is as long as the master does; only its epoch moves on.
+        // Clients stay connected as long as the master stays, even if the epoch changes.
         if route_run_id(&sidecar.route) != route_run_id(&route) {
             sidecar.route_no += 1;
         }
@@ -530,9 +539,9 @@ impl World {
         }
     }
 
-    /// One look at the local Redis and at the watched master.
+    /// Reads `INFO` from the local Redis and from the watched master, and retries pending settings.
     pub fn poll_redis(&mut self, host: usize, generation: u32) {
-        // A late loop sends its next question after it has read the last answer.
+        // A late event loop polls again only after it has read the last answer.
         let is_running = |sidecar: &&mut Sidecar| !sidecar.frozen && sidecar.inbox.is_empty();
         let Some(sidecar) = self.sidecar(host, generation).filter(is_running) else { return };
         let watched = sidecar.watch.as_ref().map(|watch| watch.master.addr);
@@ -569,7 +578,9 @@ impl World {
         }
     }
 
-    /// The hives beside this Redis and those that watch it look again soon.
+    /// Makes the sidecar beside this Redis, and all that watch it, poll within `max_delay`. This
+    /// stands for the closed connections and the faster polls by which real sidecars notice a
+    /// change.
     pub fn notify_redis_change(&mut self, host: usize, max_delay: Micros) {
         let generation = self.hosts[host].redis.generation;
         for other in 0..self.hosts.len() {
@@ -584,7 +595,7 @@ impl World {
         }
     }
 
-    /// What an `INFO` from one host to a Redis address yields.
+    /// The state that a sidecar on `host` finds if it sends `INFO` to this address.
     pub fn probe(&self, host: usize, addr: RedisAddr) -> RedisState {
         let Some(server) = self.host_at(addr.ip) else { return RedisState::Silent };
         let machine = &self.hosts[server];
@@ -607,6 +618,8 @@ impl World {
         }
     }
 
+    /// Delivers the result of `Action::Probe`. A probe that gets no answer first waits for its
+    /// timeout, unless the network reports that there is no route.
     pub fn finish_probe(&mut self, host: usize, generation: u32, addr: RedisAddr, waited: bool) {
         let state = self.probe(host, addr);
         let path = self.host_at(addr.ip).map(|server| self.net.redis_path(host, server));
@@ -629,7 +642,8 @@ impl World {
         }
     }
 
-    /// What a newly met run of the local Redis keeps is read first.
+    /// Reads the stored metadata of a local Redis that this sidecar sees for the first time. The
+    /// election needs the stored term before it reports the copy.
     pub fn read_metadata_of_new_run(&mut self, host: usize, generation: u32, state: RedisState) {
         let RedisState::Up(info) = state else { return };
         let Some(sidecar) = self.sidecar(host, generation) else { return };
@@ -656,7 +670,8 @@ impl World {
         self.deliver(host, generation, Input::MetadataRead { run_id, metadata, is_local });
     }
 
-    /// `CLIENT LIST` of the watched master: whether this hive has a connection there.
+    /// Executes `Action::CheckSidecar`: looks in `CLIENT LIST` of the watched master for a
+    /// connection of the sidecar `node`.
     pub fn check_for_sidecar(
         &mut self,
         host: usize,
@@ -677,7 +692,7 @@ impl World {
             return;
         }
         let run_id = redis.run_id;
-        // A process that is stopped keeps its connections; one that was killed has none.
+        // A frozen sidecar keeps its connections. A killed one has none.
         let connected = |other: &usize| {
             let sidecar = self.hosts[*other].sidecar.as_ref().filter(|sidecar| sidecar.me == node);
             sidecar.is_some_and(|sidecar| {
@@ -696,7 +711,6 @@ impl World {
     }
 }
 
-/// The run a route leads to.
 fn route_run_id(route: &Route) -> Option<RunId> {
     match route {
         Route::Forward { run_id, .. } | Route::Held { run_id, .. } => Some(*run_id),
@@ -704,7 +718,7 @@ fn route_run_id(route: &Route) -> Option<RunId> {
     }
 }
 
-/// A Redis is called silent only after a while; until then nothing is said.
+/// Returns the state to report. Silence is only reported once it has lasted `SILENCE_TIMEOUT`.
 fn debounce_silence(
     state: RedisState,
     silent_since: &mut Option<Micros>,

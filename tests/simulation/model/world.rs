@@ -17,55 +17,61 @@ use crate::invariants::Invariants;
 use crate::network::{Network, SharedFrame, SimDns};
 use crate::rng::Rng;
 
-/// Virtual microseconds since the world began.
+/// Virtual time, or a duration, in microseconds.
 pub type Micros = u64;
 
 pub const MS: Micros = 1_000;
 
 pub const SEC: Micros = 1_000_000;
 
+/// One start of a sidecar or of a Redis: its host and its generation.
 pub type ProcessId = (usize, u32);
 
-/// What may differ between two worlds besides chance.
+/// The settings of a world. Ranges are pairs of the shortest and the longest duration.
 #[derive(Clone, Debug)]
 pub struct SimConfig {
     pub seed: u64,
-    /// Write the story down.
+    /// Whether the run keeps a log. Logging is slow, so only a failed run is repeated with it.
     pub logging: bool,
-    /// The last number of host A's address; the others count on.
+    /// The last byte of the address of host A. The other hosts get the following addresses.
     pub first_ip: u8,
-    /// How long a full sync transfers and loads: shortest and longest.
+    /// How long a full sync takes to transfer its file.
     pub transfer_time: (Micros, Micros),
+    /// How long a replica then takes to load the file.
     pub load_time: (Micros, Micros),
-    /// How long a hive that may end goes on serving: shortest and longest.
+    /// How long the clients of a stopping sidecar take to leave.
     pub drain_time: (Micros, Micros),
-    /// How long after an input a hive may go on reading before its turn. A real one reads all that has arrived, so it
-    /// judges a vote request together with the state that was sent after it.
+    /// How long a sidecar collects further inputs before it runs a turn of the election. A real
+    /// sidecar reads all that has arrived, so it may see a vote request together with the heartbeat
+    /// that was sent after it. Half of the seeds have this delay.
     pub input_batch_delay: Micros,
-    /// Mean time between two writes of one client.
+    /// The mean time between two writes of one client.
     pub write_interval: Micros,
-    /// Clients delete as many keys as they set.
+    /// Whether clients delete as many keys as they set, so that a newer copy may have fewer keys.
     pub deletes: bool,
-    /// The wall clocks of all hosts stand still.
+    /// Whether all wall clocks stand still, which makes election timestamps equal.
     pub clock_frozen: bool,
-    /// `--quorum`, `--min-replicas-to-write`, and whether `--rescue-dir` is given.
+    /// `--quorum`
     pub quorum: u32,
-    /// So many hosts, from A on, are listed in `--members`; 0: there is no list.
+    /// How many hosts, counted from A, are listed in `--members`. 0 means no list.
     pub members: usize,
+    /// `--min-replicas-to-write`
     pub min_replicas: u32,
-    /// `--sync-replicas`, and whether `--sync-mode` is `preferred`.
+    /// `--sync-replicas`
     pub sync_replicas: u32,
+    /// `--sync-mode preferred`
     pub sync_preferred: bool,
-    /// Clients read too (`--sync-reads`).
+    /// `--sync-reads`. Clients then read as well as write.
     pub sync_reads: bool,
+    /// Whether `--rescue-dir` is set.
     pub rescue: bool,
-    /// Hives complain, each about something else.
+    /// Whether each node reports a different set of problems in its heartbeats.
     pub with_problems: bool,
-    /// Count all actions into one number.
+    /// Whether all actions and events are hashed into an [`ActionTrace`].
     pub traced: bool,
-    /// Each node has all of them as `--peer`.
+    /// Whether every node has the addresses of all hosts as `--peer`.
     pub fixed_peers: bool,
-    /// `--restore-from`
+    /// Whether `--restore-from` is set.
     pub restores: bool,
     pub ablation: Ablation,
 }
@@ -106,30 +112,31 @@ pub struct World {
     pub hosts: Vec<Host>,
     pub net: Network,
     pub dns: SimDns,
-    /// Addresses that DNS lists although nothing is there.
+    /// Addresses that DNS lists although no host has them.
     pub dns_extra: Vec<IpAddr>,
     pub history: WriteHistory,
     pub clients: ClientStats,
     pub invariants: Invariants,
     pub run_log: RunLog,
     pub trace: ActionTrace,
-    /// Lent to the core for its actions.
+    /// The buffer for the actions of one turn, kept to avoid an allocation for each input.
     pub actions: Vec<Action>,
     queue: BinaryHeap<Reverse<QueueEntry>>,
     events: Vec<Option<SimEvent>>,
-    /// The places in `events` that are free.
+    /// The indexes of the unused entries of `events`.
     free_slots: Vec<usize>,
     next_sequence: u64,
-    /// Events handled: what a run costs.
     pub events_handled: u64,
 }
 
-/// When an event happens, its number, which keeps events of one moment in the order they were made, and its place in
-/// `World::events`. Events are large, and the queue moves its entries often.
+/// The time of an event, a sequence number that keeps simultaneous events in the order in which
+/// they were scheduled, and its index in `World::events`. The events themselves are not in the
+/// heap, because they are large and the heap moves its entries often.
 type QueueEntry = (Micros, u64, usize);
 
 impl World {
-    /// A world of `hosts` powered hosts on which nothing runs yet; all are listed in DNS.
+    /// Creates a world with `hosts` hosts, which are powered and listed in DNS, but run nothing
+    /// yet.
     pub fn new(config: SimConfig, hosts: usize) -> World {
         let mut world = World {
             now: SEC,
@@ -159,7 +166,7 @@ impl World {
         world
     }
 
-    /// Schedules an event; one of the past happens now.
+    /// Schedules an event. If `at` is in the past, the event happens at the current time.
     pub fn schedule_at(&mut self, at: Micros, event: SimEvent) {
         self.next_sequence += 1;
         let slot = self.free_slots.pop().unwrap_or_else(|| {
@@ -178,8 +185,8 @@ impl World {
         self.run_until(duration, |_| false);
     }
 
-    /// Runs until the condition holds, looked at after every event, or the time is over or an
-    /// invariant broke. Whether it holds.
+    /// Handles events until the condition holds, the timeout has passed or an invariant is
+    /// violated. The condition is tested after every event. Returns whether it holds.
     pub fn run_until(
         &mut self,
         timeout: Micros,
@@ -202,12 +209,12 @@ impl World {
             self.now = at;
             self.events_handled += 1;
             self.free_slots.push(slot);
-            let event = self.events[slot].take().expect("it was scheduled");
+            let event = self.events[slot].take().expect("the queue only names occupied slots");
             self.handle_event(event);
         }
     }
 
-    /// Writes a line about one host.
+    /// Adds a line about a host to the log. `message` is only called if the run keeps a log.
     pub fn log(&mut self, host: usize, message: impl FnOnce() -> String) {
         self.run_log.record(self.now, host_name(host), message);
     }
@@ -294,7 +301,9 @@ impl World {
     }
 }
 
-/// What is going to happen. `life` tells the process it is for: a later one does not get it.
+/// Something that is scheduled to happen. `World::handle_event` names the method that handles each
+/// kind. `generation`, `order_no` and `link_no` identify the process, order or replication link
+/// that the event is meant for: if that has been replaced, the event is dropped.
 #[derive(Debug)]
 pub enum SimEvent {
     Tick {
@@ -461,17 +470,17 @@ pub enum SimEvent {
     },
 }
 
+/// The log of one run, which a person reads to understand a failure.
 #[derive(Debug, Default)]
 pub struct RunLog {
     enabled: bool,
     lines: Vec<String>,
 }
 
-/// Longer stories lose their middle: the end is what a reader wants.
+/// Later lines are dropped, so that a long run does not flood the output of a test.
 const MAX_LOG_LINES: usize = 4_000;
 
 impl RunLog {
-    /// A story that is written down only if `told`: most runs need none.
     pub fn new(enabled: bool) -> RunLog {
         RunLog { enabled, lines: Vec::new() }
     }
@@ -491,13 +500,13 @@ impl RunLog {
     }
 }
 
-/// Hosts are called A, B, C and so on.
+/// The letter of a host in logs and in `--members`. Hosts after the twelfth are all called "?".
 pub fn host_name(host: usize) -> &'static str {
     ["A", "B", "C", "D", "E", "F", "G", "H", "I", "J", "K", "L"].get(host).copied().unwrap_or("?")
 }
 
 impl Drop for RunLog {
-    /// A failed assertion ends the run in the middle: what was told until then is still wanted.
+    /// Prints the log if a panic ends the run, because no caller can get it then.
     fn drop(&mut self) {
         if std::thread::panicking() && self.enabled {
             println!("{}", self.text());
@@ -505,7 +514,9 @@ impl Drop for RunLog {
     }
 }
 
-/// The hash so far; `None` if the run is not traced.
+/// A hash of all actions and events of the elections in one run, or `None` if the run is not
+/// traced. Two versions of the program with the same hashes decide alike. The names of types and
+/// fields are not hashed, so the hash also checks a refactoring that renames them.
 pub struct ActionTrace(Option<DefaultHasher>);
 
 impl ActionTrace {
