@@ -1,164 +1,197 @@
-//! How long an election takes among 3, 10 and 50 hives on a virtual clock, and what their state
-//! frames weigh. `benches/README.md` says what the model leaves out.
+//! How long an election takes among 3, 10 and 50 nodes in the simulator, and what their heartbeats
+//! cost. `benches/README.md` describes the method.
 
 #[path = "../support/figures.rs"]
 #[allow(dead_code)]
 mod figures;
-mod model;
-mod world;
 
 use std::hint::black_box;
 use std::time::Instant;
 
-use clap::Parser;
+use bytes::Bytes;
 use figures::{Budget, Metric};
 use hive_election::frame::{HeardPeer, KnownLeader, LeaderSummary, StepDown};
-use hive_election::{Epoch, HexId, Incarnation, Leadership, Master, Message, RedisAddr, WallTime};
+use hive_election::{
+    Epoch, HexId, Incarnation, Leadership, Master, Message, NodeId, RedisAddr, Term, WallTime,
+};
 use hive_peer::codec::{HEADER_LEN, MAX_BODY, decode_frame, encode};
-use world::{MS, World};
+use hive_simulation::hosts::{PEER_PORT, REDIS_PORT, host_ip};
+use hive_simulation::network::MAX_HOSTS;
+use hive_simulation::world::{MS, SEC, SimConfig, World};
 
-/// The most items of one kind of news that a state frame passes on.
-const NEWS_MAX: usize = 32;
+/// A heartbeat lists at most this many leaders, step-downs and leader summaries.
+const MAX_LIST_LEN: usize = 32;
 
-/// Simulates elections after a leader's death.
-#[derive(Parser)]
-struct Arguments {
-    /// Elections of each kind
-    #[arg(long, default_value_t = 20)]
-    rounds: u64,
-    /// How many hives
-    #[arg(long, value_delimiter = ',', default_values_t = [3, 10, 50])]
-    hives: Vec<usize>,
-}
-
-/// What one election gave: milliseconds from a leader's death.
-struct Elected {
-    /// Before it: percent of a CPU that core and codec of one hive took.
-    idle: f64,
-    /// Another one says that it leads.
+/// The measurements of one failover.
+struct Failover {
+    /// The percentage of a CPU that election and codec of one node took before the failover.
+    idle_cpu: f64,
+    /// Milliseconds from the leader's death until another node leads.
     announced: f64,
-    /// Every proxy has its route.
+    /// Milliseconds from the leader's death until every proxy routes to the new master.
     routed: f64,
-    /// The longest frame that was said.
-    longest: bytes::Bytes,
+    longest_heartbeat: Bytes,
 }
 
 fn main() {
-    let command = std::iter::once("election".to_owned()).chain(figures::bench_args());
-    let arguments = Arguments::parse_from(command);
-    let mut table = Vec::new();
-    let mut frames = Vec::new();
-    for hives in &arguments.hives {
-        for cpu_counts in [false, true] {
-            let note = if cpu_counts { ", real CPU time of every turn" } else { "" };
-            let mut announced = Metric::new(format!("{hives} hives: announced{note}"), "ms", 1);
-            if *hives == 50 {
+    let Some((rounds, sizes)) = parse_arguments() else {
+        eprintln!("usage: election [--rounds N] [--hives N,...]; 2 to {MAX_HOSTS} nodes in a hive");
+        std::process::exit(2);
+    };
+    let (mut elections, mut frames) = (Vec::new(), Vec::new());
+    for nodes in sizes {
+        for charges_cpu_time in [false, true] {
+            let note = if charges_cpu_time { ", real CPU time of every turn" } else { "" };
+            let mut announced = Metric::new(format!("{nodes} nodes: announced{note}"), "ms", 1);
+            if nodes == 50 {
                 announced = announced.with_budget(Budget::median(300.0));
             }
-            let mut routed = Metric::new(format!("{hives} hives: all routed{note}"), "ms", 1);
-            let mut idle = Metric::new(format!("{hives} hives: CPU of one before it"), "%", 3);
-            let mut longest = bytes::Bytes::new();
-            for seed in 1..=arguments.rounds {
-                let one = elect(*hives, seed, cpu_counts);
-                announced.add(one.announced);
-                routed.add(one.routed);
-                idle.add(one.idle);
-                longest = if one.longest.len() > longest.len() { one.longest } else { longest };
+            let mut routed = Metric::new(format!("{nodes} nodes: all routed{note}"), "ms", 1);
+            let mut idle_cpu = Metric::new(format!("{nodes} nodes: CPU of an idle node"), "%", 3);
+            let mut longest = Bytes::new();
+            for seed in 1..=rounds {
+                let failover = run_failover(nodes, seed, charges_cpu_time);
+                announced.add(failover.announced);
+                routed.add(failover.routed);
+                idle_cpu.add(failover.idle_cpu);
+                longest = std::cmp::max_by_key(longest, failover.longest_heartbeat, Bytes::len);
             }
-            eprintln!("{hives} hives{note}: done");
-            table.extend([announced, routed]);
-            if cpu_counts {
-                table.push(idle);
-                frames.extend(weigh(&format!("{hives} hives"), &longest));
-                frames.extend(weigh(
-                    &format!("{hives} hives, every list full"),
-                    &fullest(&longest, *hives),
-                ));
+            eprintln!("{nodes} nodes{note}: done");
+            elections.extend([announced, routed]);
+            if charges_cpu_time {
+                elections.push(idle_cpu);
+                frames.extend(measure_codec(&format!("{nodes} nodes"), &longest));
+                let full = with_full_lists(&longest, nodes);
+                frames.extend(measure_codec(&format!("{nodes} nodes, every list full"), &full));
             }
         }
     }
-    figures::print_table("Simulated elections, from the leader's death", &table);
-    figures::print_table("The longest state frame of these elections", &frames);
+    figures::print_table("Simulated elections, from the leader's death", &elections);
+    figures::print_table("The longest heartbeat of these elections", &frames);
 }
 
-/// One hive is settled, then its leader's node dies at a random moment of its heartbeats.
-fn elect(hives: usize, seed: u64, cpu_counts: bool) -> Elected {
-    let mut world = World::new(hives, seed, cpu_counts);
-    let settled = |world: &World| {
-        world.leader().is_some_and(|it| world.all_forward_to(it) && world.all_current(it))
-    };
-    assert!(world.run_until(30_000 * MS, settled), "{hives} hives do not settle (seed {seed})");
-    let moment = 2_000 * MS + world.below(400 * MS);
-    let (cpu, quiet_since) = (world.cpu, world.now);
-    world.run_until(moment, |_| false);
-    let quiet = (world.now - quiet_since) as f64 / 1e6;
-    let idle = (world.cpu - cpu).as_secs_f64() / quiet / hives as f64 * 100.0;
-    let old = world.leader().expect("they have settled");
-    world.kill(old);
-    let died = world.now;
-    let since = |world: &World| (world.now - died) as f64 / MS as f64;
-    assert!(world.run_until(10_000 * MS, |w| w.leader().is_some()), "nobody leads (seed {seed})");
-    let (announced, new) = (since(&world), world.leader().expect("just seen"));
-    let routed = world.run_until(10_000 * MS, |world| world.all_forward_to(new));
-    assert!(routed, "not all follow (seed {seed})");
-    Elected { idle, announced, routed: since(&world), longest: world.longest.clone() }
-}
-
-/// What a frame costs: its length, and the time to pack and to read it.
-fn weigh(what: &str, bytes: &bytes::Bytes) -> [Metric; 3] {
-    let frame = decode_frame(bytes).expect("what the codec wrote");
-    let limit = (MAX_BODY + HEADER_LEN) as f64;
-    let mut length =
-        Metric::new(format!("{what}: length"), "bytes", 0).with_budget(Budget::max(limit));
-    length.add(bytes.len() as f64);
-    let mut packing = Metric::new(format!("{what}: encode"), "us", 2);
-    let mut reading = Metric::new(format!("{what}: decode"), "us", 2);
-    for _ in 0..100 {
-        packing.add(each(|| drop(black_box(encode(black_box(&frame))))));
-        reading.add(each(|| drop(black_box(decode_frame(black_box(bytes))))));
+/// The number of failovers of each kind, and the sizes of the hives. This does not use clap,
+/// because cargo would then build clap for the tests of the simulator too.
+fn parse_arguments() -> Option<(u64, Vec<usize>)> {
+    let (mut rounds, mut sizes) = (20, vec![3, 10, 50]);
+    for pair in figures::bench_args().chunks(2) {
+        let value = pair.get(1)?;
+        match pair[0].as_str() {
+            "--rounds" => rounds = value.parse().ok()?,
+            "--hives" => sizes = value.split(',').map(|n| n.parse().ok()).collect::<Option<_>>()?,
+            _ => return None,
+        }
     }
-    [length, packing, reading]
+    let valid = rounds > 0 && sizes.iter().all(|nodes| (2..=MAX_HOSTS).contains(nodes));
+    valid.then_some((rounds, sizes))
 }
 
-/// The frame with everything in it that hives of this number could ever say, as often as the core
-/// says it at most.
-fn fullest(bytes: &bytes::Bytes, hives: usize) -> bytes::Bytes {
-    let mut frame = decode_frame(bytes).expect("what the codec wrote");
-    let Message::Heartbeat(state) = &mut frame.message else {
-        panic!("the longest frame is a state")
+/// Starts a hive, and kills the leader's node at a random moment between two heartbeats.
+fn run_failover(nodes: usize, seed: u64, charges_cpu_time: bool) -> Failover {
+    let config = SimConfig {
+        charges_cpu_time,
+        input_batch_delay: 0,
+        write_interval: 200 * MS,
+        ..SimConfig::new(seed)
     };
-    let run = HexId([7; 20]);
-    let addr = RedisAddr::new(world::node(0).ip, 6379);
-    let master = Master { addr, run_id: run, replid: run, lineage: run };
-    let (leader, incarnation) = (world::node(0), Incarnation(1));
-    let leadership = Leadership { epoch: Epoch(1), leader, incarnation, master };
-    let all = || (0..hives).map(world::node);
-    state.heard_peers = all().map(|node| HeardPeer { node, incarnation, seq: 1 }).collect();
-    state.usable_peers = all().collect();
-    let news = hives.min(NEWS_MAX);
-    state.leaders = vec![KnownLeader { leadership, age_ms: 1 }; news];
-    let given_up = StepDown { epoch: Epoch(1), leader, incarnation, successor: Some(leader) };
-    state.step_downs = vec![given_up; news];
-    let sheet = LeaderSummary {
+    let mut w = World::new(config, nodes);
+    (0..nodes).for_each(|host| w.start_node(host));
+    w.expect(30 * SEC, "all nodes follow", World::copies_equal);
+    let old = w.agreed_leader().expect("the nodes agree");
+    w.start_writer(old);
+    (0..nodes).for_each(|host| w.expect_in_sync(host));
+
+    let (cpu_before, idle_since) = (w.cpu_time, w.now);
+    w.run_for(2 * SEC);
+    w.run_up_to(400 * MS);
+    let idle_seconds = (w.now - idle_since) as f64 / SEC as f64;
+    let idle_cpu = (w.cpu_time - cpu_before).as_secs_f64() / idle_seconds / nodes as f64 * 100.0;
+
+    w.stop_writers();
+    w.expect(SEC, "the leader stays", |w| w.copies_equal() && w.leads(old));
+    replicate_last_writes_unevenly(&mut w, old);
+    w.crash_node(old);
+    let died_at = w.now;
+    let elapsed_ms = |w: &World| (w.now - died_at) as f64 / MS as f64;
+    w.expect(10 * SEC, "another node leads", |w| w.leader_count() == 1);
+    let announced = elapsed_ms(&w);
+    let new = (0..nodes).find(|host| w.leads(*host)).expect("a node leads");
+    w.expect(10 * SEC, "all proxies route to the new master", |w| {
+        (0..nodes).all(|host| host == old || w.routes_to(host, new))
+    });
+    let routed = elapsed_ms(&w);
+    Failover { idle_cpu, announced, routed, longest_heartbeat: w.net.longest_broadcast.clone() }
+}
+
+/// The master executes four more writes, of which each replica gets up to three. So the
+/// election has to find the best copy, and no node has reported its final offset yet.
+fn replicate_last_writes_unevenly(w: &mut World, master: usize) {
+    let mut states = Vec::new();
+    let redis = &mut w.hosts[master].redis;
+    for _ in 0..4 {
+        states.push((redis.offset, redis.data));
+        w.history.write(&mut redis.data);
+        redis.advance_offset(100);
+    }
+    for host in (0..w.hosts.len()).filter(|host| *host != master) {
+        let (offset, data) = w.rng.pick(&states);
+        w.hosts[host].redis.apply_stream(offset, data);
+    }
+}
+
+/// The length of a frame, and the time to encode and to decode it.
+fn measure_codec(label: &str, bytes: &Bytes) -> [Metric; 3] {
+    let frame = decode_frame(bytes).expect("the codec decodes its own output");
+    let limit = Budget::max((MAX_BODY + HEADER_LEN) as f64);
+    let mut length = Metric::new(format!("{label}: length"), "bytes", 0).with_budget(limit);
+    length.add(bytes.len() as f64);
+    let mut encoding = Metric::new(format!("{label}: encode"), "us", 2);
+    let mut decoding = Metric::new(format!("{label}: decode"), "us", 2);
+    for _ in 0..100 {
+        encoding.add(micros_per_call(|| drop(black_box(encode(black_box(&frame))))));
+        decoding.add(micros_per_call(|| drop(black_box(decode_frame(black_box(bytes))))));
+    }
+    [length, encoding, decoding]
+}
+
+/// This heartbeat, with each list as long as it can be in a hive of this size.
+fn with_full_lists(bytes: &Bytes, nodes: usize) -> Bytes {
+    let mut frame = decode_frame(bytes).expect("the codec decodes its own output");
+    let Message::Heartbeat(heartbeat) = &mut frame.message else {
+        panic!("the longest broadcast is a heartbeat")
+    };
+    let node_id = |host| NodeId::new(host_ip(1, host), PEER_PORT);
+    let (leader, incarnation, epoch, id) = (node_id(0), Incarnation(1), Epoch(1), HexId([7; 20]));
+    let addr = RedisAddr::new(leader.ip, REDIS_PORT);
+    let master = Master { addr, run_id: id, replid: id, lineage: id };
+    let leadership = Leadership { epoch, leader, incarnation, master };
+    let step_down = StepDown { epoch, leader, incarnation, successor: Some(leader) };
+    let summary = LeaderSummary {
         leadership,
         rival: leader,
         rival_incarnation: incarnation,
-        rival_epoch: Epoch(1),
-        lineage: run,
+        rival_epoch: epoch,
+        lineage: id,
         dataset_bytes: 1,
         keys: 1,
         holders: 1,
         offset: 1,
         election_timestamp: WallTime(1),
-        term: Some(hive_election::Term::from_number(1)),
+        term: Some(Term::from_number(1)),
     };
-    state.summaries = vec![sheet; news];
+    let peers = (0..nodes).map(node_id);
+    let list_len = nodes.min(MAX_LIST_LEN);
+    heartbeat.usable_peers = peers.clone().collect();
+    heartbeat.heard_peers = peers.map(|node| HeardPeer { node, incarnation, seq: 1 }).collect();
+    heartbeat.leaders = vec![KnownLeader { leadership, age_ms: 1 }; list_len];
+    heartbeat.step_downs = vec![step_down; list_len];
+    heartbeat.summaries = vec![summary; list_len];
     encode(&frame)
 }
 
-/// Microseconds of one call, of a hundred.
-fn each(call: impl Fn()) -> f64 {
-    let began = Instant::now();
+/// The mean time of a hundred calls. One call is too short for the clock.
+fn micros_per_call(call: impl Fn()) -> f64 {
+    let started = Instant::now();
     (0..100).for_each(|_| call());
-    began.elapsed().as_secs_f64() * 1e6 / 100.0
+    started.elapsed().as_secs_f64() * 1e6 / 100.0
 }

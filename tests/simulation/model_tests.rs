@@ -56,7 +56,7 @@ fn a_boot_fenced_redis_is_empty_and_refuses_psync() {
 
 #[test]
 fn writes_count_only_once_a_backlog_exists_and_its_making_changes_the_replid() {
-    let (mut rng, mut history) = (Rng::new(2), WriteHistory::new());
+    let (mut rng, mut history) = (Rng::new(2), WriteHistory::default());
     let mut master = SimRedis::boot(1, &mut rng);
     master.promote(&mut rng);
     write(&mut master, &mut history);
@@ -71,7 +71,7 @@ fn writes_count_only_once_a_backlog_exists_and_its_making_changes_the_replid() {
 
 #[test]
 fn detaching_keeps_the_data_and_the_next_resync_is_partial() {
-    let (mut rng, mut history) = (Rng::new(3), WriteHistory::new());
+    let (mut rng, mut history) = (Rng::new(3), WriteHistory::default());
     let (mut master, mut replica) = master_and_replica(&mut rng, &mut history);
     let before = (replica.replid, replica.offset, replica.data);
     replica.follow(RedisAddr::DETACHED);
@@ -88,7 +88,7 @@ fn detaching_keeps_the_data_and_the_next_resync_is_partial() {
 
 #[test]
 fn the_second_id_holds_up_to_the_fork_and_not_beyond() {
-    let (mut rng, mut history) = (Rng::new(4), WriteHistory::new());
+    let (mut rng, mut history) = (Rng::new(4), WriteHistory::default());
     let (mut old, mut successor) = master_and_replica(&mut rng, &mut history);
     let mut sibling = successor.clone();
     sibling.drop_link();
@@ -115,7 +115,7 @@ fn the_second_id_holds_up_to_the_fork_and_not_beyond() {
 
 #[test]
 fn an_aborted_transfer_keeps_the_data_and_forgets_the_cached_master() {
-    let (mut rng, mut history) = (Rng::new(5), WriteHistory::new());
+    let (mut rng, mut history) = (Rng::new(5), WriteHistory::default());
     let (master, mut replica) = master_and_replica(&mut rng, &mut history);
     let expected = replica.data;
     let sync = FullSync {
@@ -135,7 +135,7 @@ fn an_aborted_transfer_keeps_the_data_and_forgets_the_cached_master() {
 
 #[test]
 fn a_load_outlives_its_master_and_a_backlog_has_an_end() {
-    let (mut rng, mut history) = (Rng::new(6), WriteHistory::new());
+    let (mut rng, mut history) = (Rng::new(6), WriteHistory::default());
     let (mut master, mut replica) = master_and_replica(&mut rng, &mut history);
     let sync = FullSync {
         from: (0, 1),
@@ -160,7 +160,7 @@ fn a_load_outlives_its_master_and_a_backlog_has_an_end() {
 
 #[test]
 fn older_data_may_have_more_keys() {
-    let mut history = WriteHistory::new();
+    let mut history = WriteHistory::default();
     let mut data = history.new_lineage();
     (0..3).for_each(|_| _ = history.write(&mut data));
     let old = data;
@@ -171,7 +171,7 @@ fn older_data_may_have_more_keys() {
 
 #[test]
 fn copies_that_continue_from_the_same_place_fork() {
-    let mut history = WriteHistory::new();
+    let mut history = WriteHistory::default();
     let mut a = history.new_lineage();
     let first = history.write(&mut a);
     let mut b = a;
@@ -192,7 +192,7 @@ fn copies_that_continue_from_the_same_place_fork() {
 
 #[test]
 fn a_cut_has_a_direction_and_a_port() {
-    let mut net = Network::new();
+    let mut net = Network::default();
     net.set_path(7, 0, 1, Ports::Peer, PathState::Dropped);
     assert_eq!(net.peer_path(0, 1), PathState::Dropped);
     assert_eq!(net.peer_path(1, 0), PathState::Open);
@@ -206,7 +206,7 @@ fn a_cut_has_a_direction_and_a_port() {
 
 #[test]
 fn bad_conditions_drop_duplicate_and_delay_frames() {
-    let (mut net, mut rng) = (Network::new(), Rng::new(3));
+    let (mut net, mut rng) = (Network::default(), Rng::new(3));
     let all_prompt = (0..500).all(|_| net.deliveries(&mut rng)[0].is_some_and(|d| d < MS));
     assert!(all_prompt);
     net.conditions =
@@ -220,7 +220,7 @@ fn bad_conditions_drop_duplicate_and_delay_frames() {
 #[test]
 fn answers_are_live_stale_partial_or_none() {
     let node = |last: u8| NodeId::new([10, 0, 0, last].into(), 6390);
-    let mut dns = SimDns::new();
+    let mut dns = SimDns::default();
     assert_eq!(dns.resolve(5, 0, node(1)), Input::DnsFailed, "an empty answer counts as a failure");
     dns.set_records(10, vec![node(2), node(1)]);
     dns.set_records(20, vec![node(3)]);

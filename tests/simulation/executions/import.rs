@@ -355,12 +355,7 @@ fn x85_a_hive_whose_data_is_taken_over_elects_no_master() {
             w.expect(10 * SEC, "a node leads with the data", |w| {
                 [A, B, C].iter().any(|at| w.is_master(*at) && w.data(*at) == expected)
             });
-            w.assert_always(3 * SEC, "the pause does not return", |w| {
-                !w.hosts
-                    .iter()
-                    .filter_map(|it| it.sidecar.as_ref())
-                    .any(|it| it.election.status().paused)
-            });
+            w.assert_always(3 * SEC, "the pause does not return", |w| !w.any_paused());
         });
     }
 }

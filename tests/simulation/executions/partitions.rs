@@ -188,7 +188,7 @@ fn assert_lost_bytes_reported(w: &mut World, twice: bool) {
     w.run_for(SEC);
     let before = w.hosts[A].redis.offset;
     w.isolate(A, Ports::Both);
-    let leads = |w: &World| [B, C, D].into_iter().find(|it| w.leads(*it));
+    let leads = |w: &World| [B, C, D].into_iter().find(|host| w.leads(*host));
     w.expect(6 * SEC, "two leaders", |w| leads(w).is_some());
     let mut winner = leads(w).expect("the test waited for it");
     if twice {

@@ -30,7 +30,7 @@ fn restart_leader_paused(w: &mut World, timeout: Micros) {
     w.start_sidecar(A);
     w.expect(timeout, "A leads again", |w| w.agreed_leader() == Some(A) && all_route_to(w, A));
     let started = w.now;
-    let served = |w: &World, host: usize| w.clients.last_ack_by_host[host] >= started;
+    let served = |w: &World, host: usize| w.hosts[host].last_ack_at >= started;
     for host in [A, B, C] {
         // With a quorum, a write only passes once the new lease has reached this node.
         let mut tries = 0..10;
@@ -329,11 +329,7 @@ fn leader_is_lost_in_pause(w: &mut World) {
     for host in [B, C] {
         let started = w.now;
         w.write_some(host, 20);
-        assert!(
-            w.clients.last_ack_by_host[host] >= started,
-            "no write through {}",
-            host_name(host)
-        );
+        assert!(w.hosts[host].last_ack_at >= started, "no write through {}", host_name(host));
     }
     w.assert_always(5 * SEC, "A stays master", |w| w.routes_to(B, A) && w.routes_to(C, A));
     w.start_sidecar(A);

@@ -104,7 +104,7 @@ pub fn isolated_leader(w: &mut World) {
     let cut = w.now;
     w.expect(5 * SEC, "another node leads", |w| w.leads(B) || w.leads(C));
     w.run_up_to(2 * SEC);
-    let last = w.clients.last_ack_by_host[A];
+    let last = w.hosts[A].last_ack_at;
     assert!(last < cut + SEC, "A acknowledged a write {} ms later", (last - cut) / MS);
     w.heal_network();
     w.stop_writers();
@@ -277,7 +277,7 @@ fn x117_a_master_that_returns_after_its_successor_died_votes_for_the_better_copy
         w.start_hive_at_once();
         w.isolate(A, Ports::Both);
         w.write_some(A, 3);
-        let successor = |w: &World| [B, C].into_iter().find(|it| w.leads(*it));
+        let successor = |w: &World| [B, C].into_iter().find(|host| w.leads(*host));
         w.expect(5 * SEC, "another node leads", |w| successor(w).is_some());
         let (dies, stays) = if successor(w) == Some(B) { (B, C) } else { (C, B) };
         w.run_for(SEC);

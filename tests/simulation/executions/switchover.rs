@@ -315,7 +315,7 @@ fn x16_the_holder_dies_while_it_holds() {
         w.start_writers();
         w.run_up_to(SEC);
         request_switchover(w, A, None);
-        w.expect(2 * SEC, "clients are held", |w| any_holds_clients(w));
+        w.expect(2 * SEC, "clients are held", any_holds_clients);
         w.run_up_to(8 * MS);
         let expected = w.data(B);
         let sidecar_only = w.rng.chance(1, 2);
@@ -367,7 +367,7 @@ fn x32_the_acting_leaders_switchover_is_interrupted_at_every_step() {
         w.expect(3 * SEC, "an acting leader leads", |w| w.leader_count() == 1);
         let acting_leader = if w.leads(B) { B } else { C };
         match w.rng.below(4) {
-            0 => w.expect(8 * SEC, "clients are held", |w| any_holds_clients(w)),
+            0 => w.expect(8 * SEC, "clients are held", any_holds_clients),
             1 => w.expect(8 * SEC, "writes wait", |w| w.hosts[A].redis.paused_until > w.now),
             2 => w.expect(8 * SEC, "the old master follows", |w| !w.is_master(A)),
             _ => w.expect(8 * SEC, "the new master", |w| w.is_master(B) || w.is_master(C)),

@@ -5,10 +5,9 @@
 //! frozen, its event loop is stalled, or its lease has ended. With `--sync-replicas` a reply also
 //! waits in the proxy until replicas have confirmed a marker that was sent behind the write.
 
-use hive_election::{Epoch, HexId, Input, Marker, Master, Route};
+use hive_election::{Epoch, Input, Marker, Master, Route, RunId};
 
 use crate::history::{Dataset, WriteId};
-use crate::network::MAX_HOSTS;
 use crate::redis::{QueuedCommand, ReplicaLink};
 use crate::world::{MS, Micros, ProcessId, SimEvent, World};
 
@@ -46,19 +45,17 @@ pub struct ClientStats {
     pub refused: u64,
     /// Requests that a proxy did not forward, for lack of an open route.
     pub held: u64,
-    /// When a client of each host last got a successful reply.
-    pub last_ack_by_host: [u64; MAX_HOSTS],
     /// The longest time in which no client got a successful reply.
     pub longest_gap: u64,
     last_ack_at: u64,
     /// The newest write that was acknowledged to a client, or that a client has read.
-    pub newest_known: Option<WriteId>,
+    newest_known: Option<WriteId>,
 }
 
 /// A client's request in flight. It names the sidecar that forwarded it, and the `route_no` that
 /// the sidecar had then. If either has changed, the client's connection is closed.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct ClientRequest {
+pub(crate) struct ClientRequest {
     pub host: usize,
     pub generation: u32,
     pub route_no: u32,
@@ -66,7 +63,7 @@ pub struct ClientRequest {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum RequestKind {
+pub(crate) enum RequestKind {
     Write,
     /// `known` is the newest write that any client knew of when the read was sent.
     Read {
@@ -84,6 +81,7 @@ enum GateState {
     Disconnected,
 }
 
+/// Requests and replies.
 impl World {
     /// Starts a client that keeps writing through the proxy of this host.
     pub fn start_writer(&mut self, host: usize) {
@@ -103,7 +101,7 @@ impl World {
         self.hosts.iter_mut().for_each(|host| host.has_writer = false);
     }
 
-    pub fn handle_client_tick(&mut self, host: usize) {
+    pub(crate) fn handle_client_tick(&mut self, host: usize) {
         if !self.hosts[host].has_writer {
             return;
         }
@@ -121,13 +119,13 @@ impl World {
         self.try_request(host, RequestKind::Write);
     }
 
-    pub fn try_read(&mut self, host: usize) {
+    fn try_read(&mut self, host: usize) {
         self.try_request(host, RequestKind::Read { known: self.clients.newest_known });
     }
 
     /// Sends one request through the proxy of this host. A request that finds no open route is only
     /// counted, and is not sent later.
-    pub fn try_request(&mut self, host: usize, kind: RequestKind) {
+    fn try_request(&mut self, host: usize, kind: RequestKind) {
         let now = self.now;
         let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
         if sidecar.frozen {
@@ -165,7 +163,7 @@ impl World {
 
     /// A request arrives at its Redis. `delayed` says that it has already waited for a slow
     /// command.
-    pub fn handle_request(
+    pub(crate) fn handle_request(
         &mut self,
         request: ClientRequest,
         server: usize,
@@ -199,12 +197,12 @@ impl World {
     }
 
     /// Whether the client that sent this request still has its connection.
-    pub fn is_connected(&mut self, request: ClientRequest) -> bool {
+    fn is_connected(&mut self, request: ClientRequest) -> bool {
         self.sidecar(request.host, request.generation)
             .is_some_and(|sidecar| sidecar.route_no == request.route_no)
     }
 
-    pub fn execute_request(&mut self, request: ClientRequest, server: usize) {
+    pub(crate) fn execute_request(&mut self, request: ClientRequest, server: usize) {
         if request.kind != RequestKind::Write {
             return self.execute_read(request, server);
         }
@@ -238,7 +236,7 @@ impl World {
 
     /// Executes a read, which neither paused writes nor the role of the Redis prevent. The reply
     /// names the newest write that the read saw.
-    pub fn execute_read(&mut self, request: ClientRequest, server: usize) {
+    fn execute_read(&mut self, request: ClientRequest, server: usize) {
         let machine = &self.hosts[server];
         let is_serving = machine.foreign.is_none() && machine.redis.is_serving(self.now);
         let (run_id, data) = (machine.redis.run_id, machine.redis.data);
@@ -259,7 +257,7 @@ impl World {
     }
 
     /// `CLIENT PAUSE` has ended: executes the waiting writes whose clients are still connected.
-    pub fn handle_pause_expired(&mut self, server: usize, generation: u32) {
+    pub(crate) fn handle_pause_expired(&mut self, server: usize, generation: u32) {
         let now = self.now;
         let redis = &mut self.hosts[server].redis;
         if !redis.alive || redis.generation != generation || redis.paused_until > now {
@@ -276,11 +274,11 @@ impl World {
     }
 
     /// A reply of the Redis on the host `from` arrives at the proxy.
-    pub fn handle_reply(
+    pub(crate) fn handle_reply(
         &mut self,
         request: ClientRequest,
         from: usize,
-        run_id: HexId,
+        run_id: RunId,
         write: WriteId,
     ) {
         let retry = SimEvent::Reply { request, from, run_id, write };
@@ -315,7 +313,7 @@ impl World {
     }
 
     /// Passes a reply that replicas have confirmed to its client, if that is still connected.
-    pub fn release_reply(&mut self, request: ClientRequest, run_id: HexId, write: WriteId) {
+    pub(crate) fn release_reply(&mut self, request: ClientRequest, run_id: RunId, write: WriteId) {
         match self.gate_state(request) {
             GateState::Disconnected => {}
             GateState::Open => {
@@ -332,19 +330,19 @@ impl World {
     }
 
     /// A client gets a successful reply, so from here on the write must not be lost.
-    pub fn acknowledge(&mut self, host: usize, run_id: HexId, write: WriteId) {
+    fn acknowledge(&mut self, host: usize, run_id: RunId, write: WriteId) {
         self.check_ack(host, run_id, write);
         self.record_session_ack(host, run_id, write);
         self.history.ack(write);
         self.clients.newest_known = self.clients.newest_known.max(Some(write));
-        self.clients.last_ack_by_host[host] = self.now;
+        self.hosts[host].last_ack_at = self.now;
         let gap = self.now - self.clients.last_ack_at.min(self.now);
         self.clients.longest_gap = self.clients.longest_gap.max(gap);
         self.clients.last_ack_at = self.now;
     }
 
     /// Lets the proxies of a thawed sidecar process the requests and replies that waited for them.
-    pub fn resume_proxies(&mut self, host: usize) {
+    pub(crate) fn resume_proxies(&mut self, host: usize) {
         let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
         let queued = std::mem::take(&mut sidecar.queued_requests);
         for (request, from, run_id, write) in std::mem::take(&mut sidecar.queued_replies) {
@@ -356,7 +354,7 @@ impl World {
 
 /// The replies that wait in the proxies of one sidecar for `--sync-replicas`.
 #[derive(Debug, Default)]
-pub struct SyncWaits {
+pub(crate) struct SyncWaits {
     /// The master whose replies must wait, from `Action::AwaitCopies`. `Some(None)` means that no
     /// reply waits. Before the first such action all replies wait.
     master: Option<Option<(Epoch, Master)>>,
@@ -367,11 +365,11 @@ pub struct SyncWaits {
     marker_scheduled: bool,
 }
 
-type PendingReply = (ClientRequest, HexId, WriteId);
+type PendingReply = (ClientRequest, RunId, WriteId);
 
 /// A marker on its way from a master to the node that is to read it.
 #[derive(Clone, Copy, Debug)]
-pub struct MarkerInFlight {
+pub(crate) struct MarkerInFlight {
     pub marker: Marker,
     /// The master that executed the marker.
     from: ProcessId,
@@ -385,9 +383,10 @@ pub struct MarkerInFlight {
     tries: u32,
 }
 
+/// Markers, by which replicas confirm writes for `--sync-replicas`.
 impl World {
     /// Passes a reply to its client, or with `--sync-replicas` lets it wait for a marker.
-    pub fn accept_reply(&mut self, request: ClientRequest, run: HexId, write: WriteId) {
+    fn accept_reply(&mut self, request: ClientRequest, run: RunId, write: WriteId) {
         let host = request.host;
         let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
         if self.config.sync_replicas == 0 || sidecar.sync_waits.master == Some(None) {
@@ -402,7 +401,7 @@ impl World {
         self.schedule_marker(host, 500);
     }
 
-    pub fn schedule_marker(&mut self, host: usize, max_delay: Micros) {
+    fn schedule_marker(&mut self, host: usize, max_delay: Micros) {
         let delay = self.rng.between(max_delay / 2, max_delay);
         let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
         if !std::mem::replace(&mut sidecar.sync_waits.marker_scheduled, true) {
@@ -412,7 +411,7 @@ impl World {
     }
 
     /// Executes `Action::AwaitCopies`.
-    pub fn await_copies(&mut self, host: usize, master: Option<(Epoch, Master)>) {
+    pub(crate) fn await_copies(&mut self, host: usize, master: Option<(Epoch, Master)>) {
         let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
         sidecar.sync_waits.master = Some(master);
         if master.is_none() {
@@ -422,7 +421,7 @@ impl World {
     }
 
     /// Sends one marker to the master, which covers all replies that are waiting.
-    pub fn send_marker(&mut self, host: usize, generation: u32) {
+    pub(crate) fn send_marker(&mut self, host: usize, generation: u32) {
         let Some(sidecar) = self.sidecar(host, generation) else { return };
         sidecar.sync_waits.marker_scheduled = false;
         if sidecar.frozen {
@@ -446,7 +445,13 @@ impl World {
 
     /// The master publishes a marker: to its own sidecar, and to its replicas behind all earlier
     /// writes.
-    pub fn execute_marker(&mut self, host: usize, server: usize, generation: u32, marker: Marker) {
+    pub(crate) fn execute_marker(
+        &mut self,
+        host: usize,
+        server: usize,
+        generation: u32,
+        marker: Marker,
+    ) {
         let redis = &self.hosts[server].redis;
         let same_run =
             redis.alive && redis.generation == generation && redis.run_id == marker.run_id;
@@ -475,7 +480,7 @@ impl World {
     }
 
     /// A sidecar reads a marker from its Redis, once the stream has brought the marker there.
-    pub fn read_marker(&mut self, host: usize, mut in_flight: MarkerInFlight) {
+    pub(crate) fn read_marker(&mut self, host: usize, mut in_flight: MarkerInFlight) {
         let redis = &self.hosts[host].redis;
         in_flight.tries += 1;
         if !redis.alive
@@ -491,7 +496,7 @@ impl World {
             let has_data = self.history.is_prefix(in_flight.data, redis.data);
             in_flight.published = has_data && redis.offset >= in_flight.offset;
         }
-        let can_read = self.hosts[host].sidecar.as_ref().is_some_and(|sidecar| !sidecar.frozen);
+        let can_read = self.is_awake(host);
         // The sidecar reads the replication id when it reads the marker, however late that is.
         if !in_flight.published || !can_read || redis.frozen || redis.is_busy(self.now) {
             return self.schedule_in(MARKER_RETRY_DELAY, SimEvent::ReadMarker { host, in_flight });
@@ -502,7 +507,7 @@ impl World {
     }
 
     /// Releases the replies that the marker with this number covers.
-    pub fn release_confirmed(&mut self, host: usize, number: u64) {
+    pub(crate) fn release_confirmed(&mut self, host: usize, number: u64) {
         let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
         let (ready, waiting) = std::mem::take(&mut sidecar.sync_waits.replies)
             .into_iter()

@@ -205,10 +205,11 @@ impl FaultMix {
     }
 }
 
+/// Injecting faults.
 impl World {
     /// Lets a fault strike a random host. Some faults run the world until they have ended.
     /// `lossless` keeps freezes and packet loss too mild to cause a failover.
-    pub fn inject_fault(&mut self, fault: Fault, lossless: bool, rng: &mut Rng) {
+    pub(crate) fn inject_fault(&mut self, fault: Fault, lossless: bool, rng: &mut Rng) {
         let own_hosts = self.own_hosts();
         let host = own_hosts[rng.below(own_hosts.len())];
         let downtime = rng.between(30 * MS, 3 * SEC);
@@ -227,17 +228,14 @@ impl World {
                 self.crash_sidecar(host);
                 self.maybe_recover_after(downtime, rng, |world| world.start_sidecar(host));
             }
-
             Fault::RedisCrash => {
                 self.crash_redis(host);
                 self.maybe_recover_after(downtime, rng, |world| world.start_redis(host));
             }
-
             Fault::NodeCrash => {
                 self.crash_node(host);
                 self.maybe_recover_after(downtime, rng, |world| world.start_node(host));
             }
-
             Fault::PowerLoss if self.hosts[host].powered => {
                 self.power_off(host);
                 self.maybe_recover_after(downtime, rng, |world| {
@@ -245,56 +243,41 @@ impl World {
                     world.start_node(host);
                 });
             }
-
             Fault::AddressChange => {
                 let free = host_ip(200, rng.below(40));
                 if self.hosts.iter().all(|machine| machine.ip != free) {
                     self.move_to(host, free);
                 }
             }
-
             Fault::ForeignRedis => self.inject_foreign_redis(host, rng),
-
             Fault::SidecarFreeze => self.freeze_sidecar(host, freeze_time),
-
             Fault::RedisFreeze => self.freeze_redis(host, freeze_time),
-
             Fault::NodeFreeze => {
                 self.freeze_sidecar(host, freeze_time);
                 self.freeze_redis(host, freeze_time);
             }
-
             Fault::SlowScript => self.run_slow_script(host, freeze_time),
-
             Fault::Partition => self.inject_partition(rng),
             Fault::OneWayCut | Fault::PortCut => {
                 self.inject_path_fault(fault == Fault::OneWayCut, rng)
             }
-
             Fault::LossyNetwork => self.inject_lossy_network(lossless, rng),
-
             Fault::Throttle => {
                 self.hosts[host].throttled = !self.hosts[host].throttled;
                 self.rearm_timer(host);
             }
-
             Fault::ClockSkew => {
                 self.hosts[host].clock_skew_ms = rng.between(0, 48 * 3_600_000) as i64 - 86_400_000
             }
-
             Fault::WrongDns => self.inject_dns_fault(host, rng),
-
             Fault::ExternalDetach if self.hosts[host].redis.is_serving(self.now) => {
                 self.send_external_order(host, RedisOrder::Follow(RedisAddr::DETACHED));
             }
-
             Fault::SlowOrders => self.hosts[host].order_delay = rng.between(1, 60) * MS,
-
             Fault::RedisQuickRestart => {
                 self.crash_redis(host);
                 self.start_redis(host);
             }
-
             Fault::SidecarStop if !is_stopping && !alone => {
                 self.stop_sidecar(host);
                 self.maybe_recover_after(downtime, rng, |world| {
@@ -302,18 +285,15 @@ impl World {
                     world.start_node(host);
                 });
             }
-
             Fault::PodReplacement if !is_stopping => {
                 let wait = if rng.chance(1, 3) { 0 } else { rng.between(0, 5 * SEC) };
                 self.replace_pod(host, wait);
             }
-
             Fault::Switchover => {
                 let to = host_ip(self.config.first_ip, rng.below(self.hosts.len()));
                 let to = rng.chance(1, 2).then_some(to);
                 self.admin_request(host, AdminRequest::Switchover { to });
             }
-
             Fault::Pause => {
                 let pause = !self.any_paused() || rng.chance(1, 3);
                 self.admin_request(
@@ -325,27 +305,23 @@ impl World {
                     },
                 );
             }
-
             Fault::SlowCommands => {
                 let slow = &mut self.hosts[host].command_delay;
                 *slow = if *slow > 0 { 0 } else { rng.between(5, 400) * MS };
                 let slow = *slow;
                 self.log(host, || format!("---- slow commands: {} ms ----", slow / MS));
             }
-
             Fault::CrashDuringDrain if !is_stopping && !alone => {
                 self.inject_crash_during_drain(host, downtime, rng)
             }
-
             Fault::PauseInSwitchover => self.inject_pause_in_switchover(lossless, host, rng),
-
             _ => {}
         }
     }
 
     /// Whether the copy of this host may be destroyed. `--sync-replicas K` only promises to keep
     /// every write while at most K copies are missing at a time.
-    pub fn may_lose_copy(&self, host: usize) -> bool {
+    fn may_lose_copy(&self, host: usize) -> bool {
         let redis = &self.hosts[host].redis;
         let gone = !redis.alive || !redis.counts_for_sync();
         let max_missing = self.config.sync_replicas as usize;
@@ -354,7 +330,7 @@ impl World {
 
     /// In two of three cases, runs the world for `downtime` and then ends the fault. Otherwise the
     /// fault stays, and overlaps with the next ones.
-    pub fn maybe_recover_after(
+    fn maybe_recover_after(
         &mut self,
         downtime: Micros,
         rng: &mut Rng,
@@ -366,7 +342,7 @@ impl World {
         }
     }
 
-    pub fn inject_foreign_redis(&mut self, host: usize, rng: &mut Rng) {
+    fn inject_foreign_redis(&mut self, host: usize, rng: &mut Rng) {
         if self.own_hosts().len() < 3 || self.hosts.len() > 10 {
             return;
         }
@@ -384,7 +360,7 @@ impl World {
         self.update_dns();
     }
 
-    pub fn inject_partition(&mut self, rng: &mut Rng) {
+    fn inject_partition(&mut self, rng: &mut Rng) {
         let side = rng.next_u64();
         let ports = rng.pick(&[Ports::Both, Ports::Both, Ports::Peer, Ports::Redis]);
         for a in 0..self.hosts.len() {
@@ -401,7 +377,7 @@ impl World {
         }
     }
 
-    pub fn inject_path_fault(&mut self, one_way: bool, rng: &mut Rng) {
+    fn inject_path_fault(&mut self, one_way: bool, rng: &mut Rng) {
         let (a, b) = (rng.below(self.hosts.len()), rng.below(self.hosts.len()));
         let ports = match (rng.chance(2, 3), one_way) {
             (true, true) => Ports::Both,
@@ -423,7 +399,7 @@ impl World {
     }
 
     /// Makes a perfect network unreliable, or an unreliable one perfect.
-    pub fn inject_lossy_network(&mut self, lossless: bool, rng: &mut Rng) {
+    fn inject_lossy_network(&mut self, lossless: bool, rng: &mut Rng) {
         self.net.conditions = if self.net.conditions.loss + self.net.conditions.delayed > 0 {
             NetworkConditions::PERFECT
         } else {
@@ -438,7 +414,7 @@ impl World {
         self.log(0, || format!("---- {conditions:?} ----"));
     }
 
-    pub fn inject_dns_fault(&mut self, host: usize, rng: &mut Rng) {
+    fn inject_dns_fault(&mut self, host: usize, rng: &mut Rng) {
         let stale = rng.between(0, 6 * SEC);
         let modes = [DnsMode::Live, DnsMode::Stale(stale), DnsMode::Failing, DnsMode::Partial];
         let mode = modes[rng.below(4)];
@@ -451,7 +427,7 @@ impl World {
     }
 
     /// Stops a sidecar, which may exit because another node has the data, and then kills that node.
-    pub fn inject_crash_during_drain(&mut self, host: usize, downtime: Micros, rng: &mut Rng) {
+    fn inject_crash_during_drain(&mut self, host: usize, downtime: Micros, rng: &mut Rng) {
         self.stop_sidecar(host);
         self.run_until(3 * SEC, |w| w.is_draining(host) || w.hosts[host].sidecar.is_none());
         let others: Vec<usize> = self.own_hosts().into_iter().filter(|at| *at != host).collect();
@@ -473,7 +449,7 @@ impl World {
 
     /// Pauses the hive during a switchover, checks that no copy is left without a master (INV-50),
     /// and resumes.
-    pub fn inject_pause_in_switchover(&mut self, lossless: bool, host: usize, rng: &mut Rng) {
+    fn inject_pause_in_switchover(&mut self, lossless: bool, host: usize, rng: &mut Rng) {
         self.admin_request(host, AdminRequest::Switchover { to: None });
         self.run_for(rng.between(0, 300 * MS));
         let own_hosts = self.own_hosts();
@@ -489,9 +465,10 @@ impl World {
     }
 }
 
+/// Ending the faults, before the audit of a run.
 impl World {
     /// Starts every process of the hive that is not running, except in pods that are being deleted.
-    pub fn restart_all(&mut self) {
+    pub(crate) fn restart_all(&mut self) {
         for host in self.own_hosts() {
             if self.hosts[host].terminating && self.hosts[host].sidecar.is_none() {
                 self.exit_sidecar(host);
@@ -505,7 +482,7 @@ impl World {
     }
 
     /// Ends all faults of the network and of DNS, all scripts, freezes and throttling.
-    pub fn clear_faults(&mut self) {
+    pub(crate) fn clear_faults(&mut self) {
         self.net.open_all_paths(self.now);
         self.net.conditions = NetworkConditions::PERFECT;
         self.dns.set_all_modes(DnsMode::Live);
@@ -523,14 +500,9 @@ impl World {
     }
 
     /// Ends pause mode, waits for stopping sidecars to exit (INV-44), and starts them again.
-    pub fn finish_admin_faults(&mut self) {
+    pub(crate) fn finish_admin_faults(&mut self) {
         for _ in 0..4 {
-            let paused = |host: &usize| {
-                self.hosts[*host]
-                    .sidecar
-                    .as_ref()
-                    .is_some_and(|sidecar| sidecar.election.status().paused)
-            };
+            let paused = |host: &usize| self.is_paused(*host);
             let Some(host) = self.own_hosts().into_iter().find(paused) else { break };
             self.admin_request(host, AdminRequest::Resume);
             self.run_for(SEC);

@@ -45,8 +45,8 @@ pub struct WriteHistory {
     acknowledged: usize,
 }
 
-impl WriteHistory {
-    pub fn new() -> WriteHistory {
+impl Default for WriteHistory {
+    fn default() -> WriteHistory {
         WriteHistory {
             segments: vec![Segment { parent: Dataset::EMPTY, end: 0 }],
             writes: Vec::new(),
@@ -54,7 +54,9 @@ impl WriteHistory {
             acknowledged: 0,
         }
     }
+}
 
+impl WriteHistory {
     /// Begins a lineage without writes, as the promotion of an empty Redis does.
     pub fn new_lineage(&mut self) -> Dataset {
         self.fork(Dataset::EMPTY)
@@ -95,12 +97,12 @@ impl WriteHistory {
         *acked = true;
     }
 
-    pub fn dataset_after(&self, write: WriteId) -> Dataset {
+    pub(crate) fn dataset_after(&self, write: WriteId) -> Dataset {
         self.writes[write as usize]
     }
 
     /// The last write that this copy holds.
-    pub fn newest_write(&self, data: Dataset) -> Option<WriteId> {
+    pub(crate) fn newest_write(&self, data: Dataset) -> Option<WriteId> {
         self.writes.iter().rposition(|dataset| *dataset == data).map(|write| write as WriteId)
     }
 
@@ -145,7 +147,7 @@ impl WriteHistory {
     }
 
     /// How many acknowledged writes of its own lineage a copy lacks.
-    pub fn lost_in_lineage(&self, data: Dataset) -> usize {
+    pub(crate) fn lost_in_lineage(&self, data: Dataset) -> usize {
         let lineage = self.lineage(data);
         (0..self.writes.len())
             .filter(|&i| self.acked[i] && self.lineage(self.writes[i]) == lineage)

@@ -4,7 +4,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
-use hive_election::{Clocks, Input, NodeId, RedisAddr, Time, WallTime};
+use hive_election::{Clocks, Input, NodeId, RedisAddr, RunId, Time, WallTime};
 
 use crate::redis::{FullSync, ReplicaLink, SimRedis};
 use crate::sidecar::Sidecar;
@@ -21,14 +21,14 @@ const MAX_PODS: usize = 12;
 pub struct Host {
     pub ip: IpAddr,
     /// If false, the machine has vanished, and connections to it get no answer.
-    pub powered: bool,
+    pub(crate) powered: bool,
     /// Whether DNS lists its address.
     pub listed: bool,
     pub sidecar: Option<Sidecar>,
-    pub sidecar_generation: u32,
+    pub(crate) sidecar_generation: u32,
     pub redis: SimRedis,
     /// Set if the host is no node of the hive, but runs an unrelated Redis on a reused address.
-    pub foreign: Option<ForeignRedis>,
+    pub(crate) foreign: Option<ForeignRedis>,
     /// How far its wall clock is ahead of virtual time.
     pub clock_skew_ms: i64,
     pub priority: u32,
@@ -49,11 +49,11 @@ pub struct Host {
     /// Its sidecar takes part in elections without a Redis.
     pub witness: bool,
     /// The pod is being deleted: first its sidecar exits, then its Redis, then its address goes.
-    pub terminating: bool,
+    pub(crate) terminating: bool,
     /// The deletion is complete, and the host never returns.
     pub deleted: bool,
     /// Its sidecar has another `--name` than the other nodes.
-    pub other_hive_name: bool,
+    pub(crate) other_hive_name: bool,
     /// Its sidecar accepts any epoch that a frame mentions, as the first release does.
     pub accepts_any_epoch: bool,
     pub peer_timeout: Duration,
@@ -67,6 +67,15 @@ pub struct Host {
     pub name_index: usize,
     /// Its sidecar is of the first release, which knows neither terms nor members.
     pub old_version: bool,
+    /// When a client of this host last got a successful reply.
+    pub last_ack_at: Micros,
+    pub(crate) redis_started_at: Micros,
+    /// The run of its Redis whose data may rightly be replaced by less data: this node stepped down
+    /// for a leader with more replicas (ELECTION 5) or better reach (4.11), or an operator sent the
+    /// Redis an order.
+    pub(crate) discardable_run: Option<RunId>,
+    /// Since when it has led with a local Redis that is not the master it announced (INV-32).
+    pub(crate) false_leader_since: Option<Micros>,
 }
 
 /// Whether an unrelated Redis accepts the credentials of the hive.
@@ -81,9 +90,11 @@ pub fn host_ip(first: u8, number: usize) -> IpAddr {
     IpAddr::V4(Ipv4Addr::new(10, 0, 0, first + number as u8))
 }
 
+/// Addresses, clocks and DNS records.
 impl World {
-    pub fn add_host(&mut self, number: usize) {
-        let redis = SimRedis { alive: false, ..SimRedis::boot(0, &mut self.rng) };
+    pub(crate) fn add_host(&mut self, number: usize) {
+        let mut redis = SimRedis::boot(0, &mut self.rng);
+        redis.alive = false;
         self.hosts.push(Host {
             ip: host_ip(self.config.first_ip, number),
             powered: true,
@@ -113,6 +124,10 @@ impl World {
             rejects_metadata: false,
             name_index: number,
             old_version: false,
+            last_ack_at: 0,
+            redis_started_at: 0,
+            discardable_run: None,
+            false_leader_since: None,
         });
     }
 
@@ -120,7 +135,7 @@ impl World {
         NodeId::new(self.hosts[host].ip, PEER_PORT)
     }
 
-    pub fn node_ids(&self) -> Vec<NodeId> {
+    pub(crate) fn node_ids(&self) -> Vec<NodeId> {
         (0..self.hosts.len()).map(|host| self.node_id(host)).collect()
     }
 
@@ -129,18 +144,18 @@ impl World {
     }
 
     /// The powered host with this address.
-    pub fn host_at(&self, ip: IpAddr) -> Option<usize> {
+    pub(crate) fn host_at(&self, ip: IpAddr) -> Option<usize> {
         self.hosts.iter().position(|host| host.powered && host.ip == ip)
     }
 
     /// The hosts that belong to the hive: neither foreign nor deleted.
-    pub fn own_hosts(&self) -> Vec<usize> {
+    pub(crate) fn own_hosts(&self) -> Vec<usize> {
         let is_own =
             |host: &usize| self.hosts[*host].foreign.is_none() && !self.hosts[*host].deleted;
         (0..self.hosts.len()).filter(is_own).collect()
     }
 
-    pub fn clocks(&self, host: usize) -> Clocks {
+    pub(crate) fn clocks(&self, host: usize) -> Clocks {
         let clock_offset =
             self.hosts[host].sidecar.as_ref().map_or(0, |sidecar| sidecar.clock_offset);
         let elapsed = if self.config.clock_frozen { 0 } else { (self.now / MS) as i64 };
@@ -162,6 +177,7 @@ impl World {
     }
 }
 
+/// Starts and crashes.
 impl World {
     /// Starts the Redis and the sidecar of a host, unless they are running.
     pub fn start_node(&mut self, host: usize) {
@@ -177,7 +193,7 @@ impl World {
         let generation = self.hosts[host].redis.generation + 1;
         self.hosts[host].redis = SimRedis::boot(generation, &mut self.rng);
         let run_id = self.hosts[host].redis.run_id;
-        self.invariants.redis_started_at[host] = self.now;
+        self.hosts[host].redis_started_at = self.now;
         self.net.record_host_fault(self.now, host);
         self.log(host, || format!("redis starts empty, run {run_id:?}"));
         self.notify_redis_change(host, 2 * MS);
@@ -231,7 +247,7 @@ impl World {
     }
 
     /// Replaces the pod with an empty one at another address.
-    pub fn move_to(&mut self, host: usize, ip: IpAddr) {
+    pub(crate) fn move_to(&mut self, host: usize, ip: IpAddr) {
         self.power_off(host);
         self.hosts[host].ip = ip;
         self.power_on(host);
@@ -290,6 +306,7 @@ impl World {
     }
 }
 
+/// Stalls and closed connections.
 impl World {
     /// Stops the process for `duration`, as SIGSTOP does. Its connections stay open.
     pub fn freeze_sidecar(&mut self, host: usize, duration: Micros) {
@@ -362,6 +379,7 @@ impl World {
     }
 }
 
+/// Graceful stops, and the replacement of pods.
 impl World {
     /// Sends SIGTERM to the sidecar. A second signal ends it at once.
     pub fn stop_sidecar(&mut self, host: usize) {
@@ -391,7 +409,7 @@ impl World {
     }
 
     /// Executes `Action::Exit`: the sidecar will exit when its clients have left.
-    pub fn start_drain(&mut self, host: usize) {
+    pub(crate) fn start_drain(&mut self, host: usize) {
         let (shortest, longest) = self.config.drain_time;
         let drain = self.rng.between(shortest, longest);
         let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
@@ -401,14 +419,14 @@ impl World {
         // A master that last read no keys may not know of the first write yet. It cancels its exit
         // when it does, and the end of the drain checks that.
         let copy = self.running_sidecar(host).election.local_copy().0.map(|copy| copy.info);
-        if !copy.is_some_and(|it| it.upstream.is_none() && it.keys == 0) {
+        if !copy.is_some_and(|info| info.upstream.is_none() && info.keys == 0) {
             self.check_last_copy(host);
         }
         self.schedule_in(drain, SimEvent::DrainEnd { host, generation });
     }
 
     /// Executes `Action::CancelExit`: the hive needs this node again, so the sidecar stays.
-    pub fn cancel_drain(&mut self, host: usize) {
+    pub(crate) fn cancel_drain(&mut self, host: usize) {
         let now = self.now;
         if let Some(sidecar) = self.hosts[host].sidecar.as_mut() {
             sidecar.exits_at = None;
@@ -419,7 +437,7 @@ impl World {
 
     /// The last client has left. The sidecar exits if the election, with all inputs processed,
     /// still allows it.
-    pub fn handle_drain_end(&mut self, host: usize, generation: u32) {
+    pub(crate) fn handle_drain_end(&mut self, host: usize, generation: u32) {
         let now = self.now;
         let Some(sidecar) = self.sidecar(host, generation) else { return };
         if sidecar.exits_at.is_none_or(|at| now < at) {
@@ -436,7 +454,7 @@ impl World {
     }
 
     /// Ends the sidecar, and the whole pod if that is being deleted.
-    pub fn exit_sidecar(&mut self, host: usize) {
+    pub(crate) fn exit_sidecar(&mut self, host: usize) {
         self.crash_sidecar(host);
         if self.hosts[host].terminating && !self.hosts[host].deleted {
             self.crash_redis(host);
@@ -471,7 +489,7 @@ impl World {
         host
     }
 
-    pub fn add_pod_host(&mut self) -> Option<usize> {
+    fn add_pod_host(&mut self) -> Option<usize> {
         let host = self.hosts.len();
         if host >= MAX_PODS {
             return None;

@@ -6,18 +6,17 @@ use std::collections::BTreeMap;
 
 use hive_election::events::{Event, EventKind, NewLeader};
 use hive_election::{
-    AdminResult, Cause, Epoch, Frame, HexId, Incarnation, Message, MovePolicy, NodeId, NodeRole,
+    AdminResult, Cause, Epoch, Frame, Incarnation, Message, MovePolicy, NodeId, NodeRole,
     RedisAddr, RedisOrder, Route, RunId, Term,
 };
 
 use crate::history::{Dataset, WriteId};
-use crate::network::MAX_HOSTS;
 use crate::redis::{FullSync, ReplicaLink, dataset_bytes};
 use crate::sidecar::ObservedState;
 use crate::world::{MS, Micros, ProcessId, SEC, SimEvent, World, host_name};
 
 /// Two nodes that no fault has separated for this long must know each other's state.
-pub const STABLE_PERIOD: Micros = 1_500 * MS;
+const STABLE_PERIOD: Micros = 1_500 * MS;
 
 /// How long two masters may accept clients among nodes that all reach each other (INV-24).
 const MAX_SPLIT_BRAIN: Micros = 3 * SEC;
@@ -53,7 +52,7 @@ pub struct Invariants {
     pub violations: Vec<String>,
     /// Set when a Redis without a running sidecar has copied a foreign Redis. No node could prevent
     /// that, and nothing can be demanded of the run afterwards.
-    pub disabled: bool,
+    disabled: bool,
     /// How many full syncs have begun.
     pub full_syncs: u64,
     /// How often each host has probed each Redis address.
@@ -67,32 +66,25 @@ pub struct Invariants {
     /// How many confirmations of markers were sent.
     pub confirmations: u64,
     pub transfers: Vec<SentTransfer>,
-    pub newest_leadership: NewestLeadership,
+    newest_leadership: NewestLeadership,
     /// The address and incarnation of every sidecar that was ever started.
-    pub identities: BTreeMap<ProcessId, (NodeId, Incarnation)>,
-    pub announcements: Vec<Announcement>,
+    pub(crate) identities: BTreeMap<ProcessId, (NodeId, Incarnation)>,
+    pub(crate) announcements: Vec<Announcement>,
     /// The number of announcements, without those that only renew the epoch of a leader and its
     /// master.
     pub leaderships_started: usize,
     votes: Vec<SentVote>,
-    /// For each host, the run of its Redis whose data may rightly be replaced by less data. Its
-    /// leader stepped down for a leader with more replicas (ELECTION 5) or better reach (4.11), or
-    /// an operator sent it an order.
-    pub discardable_runs: [Option<HexId>; MAX_HOSTS],
-    /// The data that each of these leaders had when it stepped down.
-    pub discarded: Vec<Dataset>,
-    pub redis_started_at: [Micros; MAX_HOSTS],
+    /// The data that each leader had when it stepped down for more replicas or better reach.
+    discarded: Vec<Dataset>,
     /// The lineage of restored or imported data, which must replace the data of the hive.
     pub restored_lineage: Option<u32>,
     two_masters_since: Option<Micros>,
-    /// Since when each host has led with a local Redis that is not the master that it announced.
-    false_leader_since: [Option<Micros>; MAX_HOSTS],
     /// How often the periodic checks have run.
     rounds: u64,
 }
 
 impl Invariants {
-    pub fn is_violated(&self) -> bool {
+    pub(crate) fn is_violated(&self) -> bool {
         !self.violations.is_empty()
     }
 
@@ -103,13 +95,13 @@ impl Invariants {
 
 /// A node became leader, or continued in a new epoch or with another master.
 #[derive(Clone, Copy, Debug)]
-pub struct Announcement {
+pub(crate) struct Announcement {
     pub epoch: Epoch,
     host: usize,
     generation: u32,
     at: Micros,
     /// The run of its master.
-    pub run_id: HexId,
+    pub run_id: RunId,
 }
 
 #[derive(Debug)]
@@ -126,11 +118,11 @@ pub struct TrackedAdminRequest {
     pub host: usize,
     pub generation: u32,
     /// When the request was sent, plus the time for which its sidecar was frozen or throttled.
-    pub since: Micros,
-    pub result: Option<AdminResult>,
+    pub(crate) since: Micros,
+    pub(crate) result: Option<AdminResult>,
     pub text: String,
     /// No answer is expected any more: the sidecar died, or the timeout was already reported.
-    pub abandoned: bool,
+    pub(crate) abandoned: bool,
 }
 
 /// A `TransferLeadership` frame, by which a leader orders its successor to lead.
@@ -138,17 +130,17 @@ pub struct TrackedAdminRequest {
 pub struct SentTransfer {
     pub epoch: Epoch,
     pub to: usize,
-    pub sent_at: Micros,
+    sent_at: Micros,
     /// The run of the master before the switchover.
-    pub old_master: HexId,
+    old_master: RunId,
 }
 
 /// The most recently announced leadership to whose master any node has opened a route.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct NewestLeadership {
+struct NewestLeadership {
     announced_at: Micros,
     epoch: Epoch,
-    run_id: HexId,
+    run_id: RunId,
 }
 
 /// The writes that the client sessions of one sidecar have seen. Each acknowledged write stands for
@@ -177,7 +169,7 @@ impl Default for SessionTracker {
 }
 
 impl World {
-    pub fn record_violation(
+    pub(crate) fn record_violation(
         &mut self,
         invariant: &str,
         host: usize,
@@ -193,7 +185,7 @@ impl World {
 
     /// Runs five times a second, and checks the states that are only allowed for a limited time.
     /// Every fifth call also does the work that Redis does once a second.
-    pub fn run_periodic_checks(&mut self) {
+    pub(crate) fn run_periodic_checks(&mut self) {
         self.schedule_in(200 * MS, SimEvent::PeriodicChecks);
         self.invariants.rounds += 1;
         if self.invariants.rounds.is_multiple_of(5) {
@@ -206,9 +198,10 @@ impl World {
     }
 }
 
+/// Checks of elections, and of what nodes report about them.
 impl World {
     /// Records the role and leadership of a node after a turn, and checks a new announcement.
-    pub fn observe_election(&mut self, host: usize) {
+    pub(crate) fn observe_election(&mut self, host: usize) {
         let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
         let (role, epoch, leadership) = sidecar.election.role_summary();
         let observed = ObservedState { role, epoch, leadership };
@@ -232,15 +225,13 @@ impl World {
         else {
             return;
         };
-        let leads_on = before.role == NodeRole::Leader
+        let same_epoch = before.role == NodeRole::Leader
             && before.leadership.is_some_and(|old| old.epoch == leadership.epoch);
-        if leads_on
-            && before.leadership.map(|old| old.master.run_id) == Some(leadership.master.run_id)
-        {
-            return;
-        }
         let same_master =
             before.leadership.map(|old| old.master.run_id) == Some(leadership.master.run_id);
+        if same_epoch && same_master {
+            return;
+        }
         self.invariants.leaderships_started +=
             usize::from(before.role != NodeRole::Leader || !same_master);
         self.check_announcement(host, generation, leadership.epoch, leadership.master.run_id);
@@ -248,7 +239,7 @@ impl World {
 
     /// INV-21: two nodes that can know of each other never lead the same epoch, and no node
     /// announces two masters in one epoch.
-    pub fn check_announcement(&mut self, host: usize, generation: u32, epoch: Epoch, run: HexId) {
+    fn check_announcement(&mut self, host: usize, generation: u32, epoch: Epoch, run: RunId) {
         let now = self.now;
         let other = self.invariants.announcements.iter().rev().find(|entry| {
             let same = (entry.host, entry.generation) == (host, generation);
@@ -272,7 +263,7 @@ impl World {
     }
 
     /// INV-22: the epoch in the heartbeats of a sidecar never falls.
-    pub fn check_heartbeat(&mut self, host: usize, frame: &Frame) {
+    pub(crate) fn check_heartbeat(&mut self, host: usize, frame: &Frame) {
         let Some(epoch) = frame.heartbeat().map(|heartbeat| heartbeat.epoch) else { return };
         let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
         let before = std::mem::replace(&mut sidecar.heartbeat_epoch, epoch);
@@ -283,7 +274,7 @@ impl World {
     }
 
     /// INV-36: a sidecar votes for only one candidate in an epoch.
-    pub fn check_vote(&mut self, host: usize, to: NodeId, frame: &Frame) {
+    pub(crate) fn check_vote(&mut self, host: usize, to: NodeId, frame: &Frame) {
         let Message::Vote(vote) = &frame.message else { return };
         let Some(generation) = self.hosts[host].sidecar.as_ref().map(|sidecar| sidecar.generation)
         else {
@@ -301,7 +292,7 @@ impl World {
     }
 
     /// Counts vote requests and confirmations, and records leadership transfers.
-    pub fn record_sent_frame(&mut self, to: NodeId, frame: &Frame) {
+    pub(crate) fn record_sent_frame(&mut self, to: NodeId, frame: &Frame) {
         self.invariants.vote_requests +=
             u64::from(matches!(frame.message, Message::VoteRequest(_)));
         self.invariants.confirmations += u64::from(matches!(frame.message, Message::MarkerAck(_)));
@@ -317,7 +308,7 @@ impl World {
     }
 
     /// INV-32: a leader soon notices that its own Redis has restarted or was demoted.
-    pub fn check_leader(&mut self, host: usize) {
+    fn check_leader(&mut self, host: usize) {
         let machine = &self.hosts[host];
         let addr = self.redis_addr(host);
         let invalid = machine.sidecar.as_ref().is_some_and(|sidecar| {
@@ -331,7 +322,7 @@ impl World {
                         && (!redis.is_master() || redis.run_id != leadership.master.run_id)
                 })
         });
-        let since = &mut self.invariants.false_leader_since[host];
+        let since = &mut self.hosts[host].false_leader_since;
         if !invalid {
             *since = None;
         } else if self.now - *since.get_or_insert(self.now) > MAX_DETECTION_TIME {
@@ -342,7 +333,7 @@ impl World {
     }
 
     /// Logs the events that an election reports, and records what checks and tests need of them.
-    pub fn record_events(&mut self, host: usize, events: Vec<Event>) {
+    pub(crate) fn record_events(&mut self, host: usize, events: Vec<Event>) {
         self.trace.record(self.now, host, &events);
         for Event { epoch, kind, reason, .. } in events {
             self.log(host, || format!("[{epoch}] {kind:?}: {reason}"));
@@ -362,9 +353,9 @@ impl World {
                     cause: Cause::SplitBrain | Cause::BetterReach,
                     lost_bytes,
                 } => {
-                    self.invariants.discardable_runs[host] = Some(run_id);
-                    self.invariants.discarded.push(data);
                     sidecar.reported_lost_bytes = lost_bytes;
+                    self.hosts[host].discardable_run = Some(run_id);
+                    self.invariants.discarded.push(data);
                 }
                 EventKind::SwitchoverStep => sidecar.switchover_steps.push(reason),
                 EventKind::BytesLost { bytes } => sidecar.reported_lost_bytes = Some(bytes),
@@ -375,7 +366,7 @@ impl World {
 
     /// INV-49: each report of a leadership names the master of the previous report, and gives a
     /// cause for the change.
-    pub fn check_new_leader(&mut self, host: usize, new: &NewLeader) {
+    fn check_new_leader(&mut self, host: usize, new: &NewLeader) {
         let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
         let last =
             sidecar.reported_leadership.replace(new.leadership).map(|last| last.master.run_id);
@@ -386,7 +377,7 @@ impl World {
     }
 
     /// INV-49: a node has reported the master that it currently has.
-    pub fn check_master_reported(&mut self, host: usize) {
+    pub(crate) fn check_master_reported(&mut self, host: usize) {
         let Some(sidecar) = self.hosts[host].sidecar.as_ref() else { return };
         let runs = [sidecar.observed.leadership, sidecar.reported_leadership]
             .map(|leadership| leadership.map(|leadership| leadership.master.run_id));
@@ -398,9 +389,10 @@ impl World {
     }
 }
 
+/// Checks of promotions, syncs and exits, which can lose data.
 impl World {
     /// Checks an order before a Redis executes it. INV-27: a foreign Redis never gets one.
-    pub fn check_order(&mut self, host: usize, order: RedisOrder) {
+    pub(crate) fn check_order(&mut self, host: usize, order: RedisOrder) {
         if self.hosts[host].foreign.is_some() {
             self.record_violation("INV-27", host, || format!("a foreign Redis got {order:?}"));
         }
@@ -419,14 +411,13 @@ impl World {
     /// Compares the Redis that is being promoted with another host in reach. That host must have no
     /// copy if the winner is empty (INV-25), no better copy (INV-28), and no open route to another
     /// master (INV-31).
-    pub fn check_promotion(&mut self, host: usize, other: usize, planned: bool) {
+    fn check_promotion(&mut self, host: usize, other: usize, planned: bool) {
         let (winner, machine) = (&self.hosts[host].redis, &self.hosts[other]);
         let stable = self.net.is_stable(self.now, host, other, STABLE_PERIOD);
         if other == host || machine.foreign.is_some() || !machine.powered || !stable {
             return;
         }
-        let awake =
-            machine.sidecar.as_ref().is_some_and(|sidecar| !sidecar.frozen) && !machine.throttled;
+        let awake = self.is_awake(other) && !machine.throttled;
         let consulted = awake && !machine.drops_votes && !self.hosts[host].throttled;
         let redis = &machine.redis;
         let has_copy = redis.alive && !redis.frozen && (redis.is_complete() || redis.is_loading());
@@ -461,7 +452,7 @@ impl World {
     }
 
     /// If the promotion of this host's Redis is part of a switchover, the host of the old master.
-    pub fn predecessor(&self, host: usize) -> Option<usize> {
+    fn predecessor(&self, host: usize) -> Option<usize> {
         let addr = self.redis_addr(host);
         // A transfer is void once any node leads in its epoch or a later one.
         let announced = &self.invariants.announcements;
@@ -472,14 +463,14 @@ impl World {
         };
         let ordered =
             self.invariants.transfers.iter().rev().find(recent).map(|transfer| transfer.old_master);
-        let at = |run: HexId| self.hosts.iter().position(|machine| machine.redis.run_id == run);
+
         if let Some(run) = ordered {
-            return at(run).filter(|old| *old != host);
+            return self.host_of_run(run).filter(|old| *old != host);
         }
         // An acting leader that promotes its own Redis sends no transfer. It demotes the old master
         // first.
         let announcement = announced.last().filter(|entry| entry.host == host)?;
-        let old = at(announcement.run_id).filter(|old| *old != host)?;
+        let old = self.host_of_run(announcement.run_id).filter(|old| *old != host)?;
         let redis = &self.hosts[old].redis;
         let demoted = [Some(addr), Some(RedisAddr::DETACHED)].contains(&redis.upstream);
         (redis.alive && demoted).then_some(old)
@@ -487,7 +478,7 @@ impl World {
 
     /// INV-37: the new master of a switchover holds every acknowledged write of the old one, unless
     /// it holds restored data.
-    pub fn check_handover(&mut self, host: usize, old: usize) {
+    fn check_handover(&mut self, host: usize, old: usize) {
         let (own_data, other_data) = (self.hosts[host].redis.data, self.hosts[old].redis.data);
         if self.invariants.restored_lineage == Some(self.history.lineage(own_data)) {
             return;
@@ -504,18 +495,18 @@ impl World {
     /// Whether the copy of this host ranks before `other`, a data set and offset of the same
     /// lineage: by term, then by offset. If any node knows no terms, the copy must also have the
     /// larger offset.
-    pub fn ranks_first(&self, host: usize, other: (Dataset, u64)) -> bool {
+    fn ranks_first(&self, host: usize, other: (Dataset, u64)) -> bool {
         let machine = &self.hosts[host];
         let (data, offset) = (machine.redis.data, machine.redis.offset);
         let copy = machine.sidecar.as_ref().and_then(|sidecar| sidecar.election.local_copy().0);
         let term = copy.and_then(|copy| copy.term).unwrap_or_else(|| self.term_of(data));
-        let older = self.hosts.iter().any(|machine| machine.old_version);
-        (term, offset) > (self.term_of(other.0), other.1) && !(older && offset <= other.1)
+        let any_old_version = self.hosts.iter().any(|machine| machine.old_version);
+        (term, offset) > (self.term_of(other.0), other.1) && !(any_old_version && offset <= other.1)
     }
 
     /// The newest term among the copies that `data` contains. If none of them has a known term, the
     /// newest term of any copy, because an unknown term may be as new as any.
-    pub fn term_of(&self, data: Dataset) -> Term {
+    fn term_of(&self, data: Dataset) -> Term {
         let known = self.hosts.iter().filter_map(|machine| {
             let copy = machine.sidecar.as_ref()?.election.local_copy().0?;
             let same = copy.info.replid == machine.redis.replid && machine.redis.is_complete();
@@ -527,7 +518,7 @@ impl World {
     }
 
     /// INV-29: a partial resync continues exactly the data that the replica has.
-    pub fn check_partial_resync(&mut self, host: usize, source: usize) {
+    pub(crate) fn check_partial_resync(&mut self, host: usize, source: usize) {
         let (own_data, other_data) = (self.hosts[host].redis.data, self.hosts[source].redis.data);
         if !self.history.is_prefix(own_data, other_data) {
             let host_name = host_name(source);
@@ -540,12 +531,12 @@ impl World {
     /// Checks a replica that is about to flush its data for a full sync. The new data must not come
     /// from a foreign Redis (INV-27), replace restored data (INV-48), be a smaller data set of
     /// another lineage (INV-26), or rank lower in the same lineage (INV-30).
-    pub fn check_flush(&mut self, host: usize, sync: FullSync) {
+    pub(crate) fn check_flush(&mut self, host: usize, sync: FullSync) {
         let source = sync.from.0;
         if self.hosts[source].foreign.is_some() {
             // If the sidecar is dead or frozen, or was a moment ago, nothing keeps its Redis from
             // reconnecting to the reused address.
-            let awake = self.hosts[host].sidecar.as_ref().is_some_and(|sidecar| !sidecar.frozen);
+            let awake = self.is_awake(host);
             if awake && !self.net.had_fault(self.now, host, host, STABLE_PERIOD) {
                 self.record_violation("INV-27", host, || "copies a foreign Redis".into());
             }
@@ -561,7 +552,7 @@ impl World {
         let (own_data, other_data) = (redis.data, sync.data);
         let host_name = host_name(source);
         let restored = |data| self.invariants.restored_lineage == Some(self.history.lineage(data));
-        let discardable = self.invariants.discardable_runs[host] == Some(redis.run_id);
+        let discardable = self.hosts[host].discardable_run == Some(redis.run_id);
         match (restored(own_data), restored(other_data)) {
             (false, true) => return,
             (true, false) => {
@@ -581,24 +572,24 @@ impl World {
             return;
         }
         // Only a running sidecar can keep its Redis from syncing with its configured master.
-        let supervised = self.hosts[host].sidecar.as_ref().is_some_and(|sidecar| !sidecar.frozen);
+        let supervised = self.is_awake(host);
         // A replica reconnects to a restarted master by itself, before any sidecar can react.
         let supervised =
-            supervised && self.now - self.invariants.redis_started_at[source] > STABLE_PERIOD;
+            supervised && self.now - self.hosts[source].redis_started_at > STABLE_PERIOD;
         // The master may have written more since the snapshot, and its node only knows the term of
         // the current data.
-        let now = self.hosts[source].redis.data;
-        let master = if self.history.is_prefix(other_data, now) { now } else { other_data };
+        let current = self.data(source);
+        let master = if self.history.is_prefix(other_data, current) { current } else { other_data };
         // A replica of a leader that stepped down may know no term of its own. Its data may be
         // discarded like that of its master.
-        let unknown = self.hosts[host]
+        let term_unknown = self.hosts[host]
             .sidecar
             .as_ref()
             .and_then(|sidecar| sidecar.election.local_copy().0?.term)
             .is_none();
         let discarded =
             self.invariants.discarded.iter().any(|data| self.history.is_prefix(own_data, *data));
-        let discardable = discardable || (unknown && discarded);
+        let discardable = discardable || (term_unknown && discarded);
         if self.ranks_first(host, (master, sync.offset)) && supervised && !discardable {
             self.record_violation("INV-30", host, || {
                 format!("{lost} writes discarded for {host_name}")
@@ -608,7 +599,7 @@ impl World {
 
     /// INV-42: a stopping node with the last copy stays until another node has the data, or until
     /// `--last-copy-timeout` has passed without any node copying it.
-    pub fn check_last_copy(&mut self, host: usize) {
+    pub(crate) fn check_last_copy(&mut self, host: usize) {
         let machine = &self.hosts[host];
         let stopping = machine.sidecar.as_ref().and_then(|sidecar| sidecar.stopping_since);
         let redis = &machine.redis;
@@ -657,9 +648,10 @@ impl World {
     }
 }
 
+/// Checks of routes, and of what clients see.
 impl World {
     /// INV-23: the route of a sidecar never returns to an older epoch.
-    pub fn check_route(&mut self, host: usize, route: &Route) {
+    pub(crate) fn check_route(&mut self, host: usize, route: &Route) {
         let Route::Forward { epoch, .. } = route else { return };
         let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
         let before = sidecar.routed_epoch;
@@ -670,7 +662,7 @@ impl World {
     }
 
     /// Records when the proxies of a sidecar began to hold clients, and checks their new route.
-    pub fn handle_route_change(&mut self, host: usize) {
+    pub(crate) fn handle_route_change(&mut self, host: usize) {
         let now = self.now;
         let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
         sidecar.held_since = match sidecar.route {
@@ -686,7 +678,7 @@ impl World {
 
     /// Called when a route or a lease changes. Records the newest leadership with an open route for
     /// INV-38, and checks INV-40.
-    pub fn check_leased_route(&mut self, host: usize) {
+    pub(crate) fn check_leased_route(&mut self, host: usize) {
         let now = self.now;
         let Some(sidecar) = self.hosts[host].sidecar.as_ref() else { return };
         let route = match sidecar.route {
@@ -711,7 +703,7 @@ impl World {
     }
 
     /// INV-40: with a quorum, no two routes with a lease lead to different masters.
-    pub fn check_two_routes(&mut self, host: usize) {
+    fn check_two_routes(&mut self, host: usize) {
         if self.config.quorum < 2 {
             return;
         }
@@ -733,8 +725,8 @@ impl World {
     }
 
     /// INV-24: among nodes that all reach each other, two masters accept clients only briefly.
-    pub fn check_two_masters(&mut self) {
-        let mut routes: Vec<(usize, HexId)> = Vec::new();
+    fn check_two_masters(&mut self) {
+        let mut routes: Vec<(usize, RunId)> = Vec::new();
         for (host, machine) in self.hosts.iter().enumerate() {
             let Some(sidecar) = machine.sidecar.as_ref().filter(|sidecar| !sidecar.frozen) else {
                 continue;
@@ -761,7 +753,7 @@ impl World {
     }
 
     /// Whether two hosts reach each other and every other running sidecar, without a recent fault.
-    pub fn fully_connected(&self, a: usize, b: usize) -> bool {
+    fn fully_connected(&self, a: usize, b: usize) -> bool {
         let duration = 200 * MS;
         self.net.is_stable(self.now, a, b, duration)
             && (0..self.hosts.len()).filter(|c| self.hosts[*c].sidecar.is_some()).all(|c| {
@@ -775,14 +767,14 @@ impl World {
     /// INV-38: with a quorum, an old master acknowledges no write once a newer master accepts
     /// clients. A switchover and `--sync-replicas` allow a late reply, but only for a write that
     /// the newer master holds.
-    pub fn check_ack(&mut self, host: usize, run: HexId, write: WriteId) {
+    pub(crate) fn check_ack(&mut self, host: usize, run: RunId, write: WriteId) {
         let NewestLeadership { epoch, run_id: newest, .. } = self.invariants.newest_leadership;
         if self.config.quorum < 2 || run == newest || newest.is_none() {
             return;
         }
         let ordered = self.invariants.transfers.iter().any(|transfer| transfer.epoch == epoch);
         let expected = ordered || self.config.sync_replicas > 0;
-        let master = self.hosts.iter().position(|machine| machine.redis.run_id == newest);
+        let master = self.host_of_run(newest);
         let held = |at: usize| {
             self.history.is_prefix(self.history.dataset_after(write), self.hosts[at].redis.data)
         };
@@ -796,10 +788,10 @@ impl World {
 
     /// INV-47: a read that saw the data after `write` must also have seen `known`, which a client
     /// knew of before the read was sent.
-    pub fn check_read(
+    pub(crate) fn check_read(
         &mut self,
         host: usize,
-        run_id: HexId,
+        run_id: RunId,
         write: WriteId,
         known: Option<WriteId>,
     ) {
@@ -814,7 +806,7 @@ impl World {
     }
 
     /// Records that a session of this sidecar has seen a write of the master `run_id`.
-    pub fn record_session_ack(&mut self, host: usize, run_id: RunId, write: WriteId) {
+    pub(crate) fn record_session_ack(&mut self, host: usize, run_id: RunId, write: WriteId) {
         let now = self.now;
         let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
         let at = now + sidecar.clock_offset;
@@ -828,18 +820,24 @@ impl World {
     }
 
     /// INV-45: a session that moves to another master has seen no write that this master lacks.
-    pub fn check_moved_sessions(&mut self, host: usize, route: &Route, move_policy: MovePolicy) {
+    pub(crate) fn check_moved_sessions(
+        &mut self,
+        host: usize,
+        route: &Route,
+        move_policy: MovePolicy,
+    ) {
         let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
         let sessions = &mut sidecar.sessions;
         let before = match move_policy {
             MovePolicy::None => 0,
             MovePolicy::Lossless => u64::MAX,
-            MovePolicy::Failover { replied_before: before }
-            | MovePolicy::Switchover { replied_before: before } => before.0,
+            MovePolicy::Failover { replied_before } | MovePolicy::Switchover { replied_before } => {
+                replied_before.0
+            }
         };
         sessions.moved_before = sessions.moved_before.min(before);
-        let (run_id, alive) = (route.run_id(), sessions.moved_before);
-        sessions.acked.retain(|(at, _)| *at < alive);
+        let (run_id, limit) = (route.run_id(), sessions.moved_before);
+        sessions.acked.retain(|(at, _)| *at < limit);
         let Some(run_id) = run_id else { return };
         sessions.moved_before = u64::MAX;
         if sessions.master.replace(run_id) == Some(run_id) {
@@ -847,10 +845,8 @@ impl World {
         }
         sessions.move_policy = move_policy;
         let acked: Vec<WriteId> = sessions.acked.iter().map(|(_, write)| *write).collect();
-        let Some(machine) = self.hosts.iter().find(|machine| machine.redis.run_id == run_id) else {
-            return;
-        };
-        let data = machine.redis.data;
+        let Some(master) = self.host_of_run(run_id) else { return };
+        let data = self.data(master);
         let missing = acked
             .iter()
             .find(|write| !self.history.is_prefix(self.history.dataset_after(**write), data));
@@ -862,16 +858,17 @@ impl World {
     }
 }
 
+/// Checks of held clients and of the requests of operators.
 impl World {
     /// Restarts the time limit for held clients, because a frozen sidecar could not release them.
-    pub fn restart_hold_timer(&mut self, host: usize) {
+    pub(crate) fn restart_hold_timer(&mut self, host: usize) {
         let now = self.now;
         let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
         sidecar.held_since = sidecar.held_since.map(|(epoch, _)| (epoch, now));
     }
 
     /// INV-39: clients are held only briefly. INV-41: requests of operators are answered in time.
-    pub fn check_planned_changes(&mut self) {
+    fn check_planned_changes(&mut self) {
         let now = self.now;
         for host in 0..self.hosts.len() {
             let throttled = self.hosts[host].throttled;
@@ -897,7 +894,7 @@ impl World {
     }
 
     /// Records the answer to an operator's request. INV-41: each request is answered only once.
-    pub fn handle_admin_response(
+    pub(crate) fn handle_admin_response(
         &mut self,
         host: usize,
         token: u64,
@@ -921,7 +918,7 @@ impl World {
         }
     }
 
-    pub fn check_admin_timeout(&mut self, token: usize, now: Micros) {
+    fn check_admin_timeout(&mut self, token: usize, now: Micros) {
         let request = &mut self.invariants.admin_requests[token];
         if request.abandoned || request.result.is_some() {
             return;

@@ -2,8 +2,9 @@
 //! dials and frames, and DNS.
 
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::rc::Rc;
 
+use bytes::Bytes;
 use hive_election::{DialResult, Frame, Input, Message, NodeId};
 use hive_peer::codec::{decode_frame, encode};
 
@@ -11,8 +12,8 @@ use crate::hosts::PEER_PORT;
 use crate::rng::Rng;
 use crate::world::{MS, Micros, SEC, SimEvent, World, host_name};
 
-/// The size of all tables that are indexed by host.
-pub const MAX_HOSTS: usize = 32;
+/// The size of all tables that are indexed by host. The bench of the election needs the most.
+pub const MAX_HOSTS: usize = 50;
 
 const DIAL_INTERVAL: Micros = 200 * MS;
 
@@ -79,10 +80,12 @@ pub struct Network {
     pub conditions: NetworkConditions,
     /// Added to the delay of every packet, as if each host were at a distant site.
     pub extra_latency: Micros,
+    /// The longest frame that any node has broadcast, as it is on the wire.
+    pub longest_broadcast: Bytes,
 }
 
-impl Network {
-    pub fn new() -> Network {
+impl Default for Network {
+    fn default() -> Network {
         Network {
             peer: [[PathState::Open; MAX_HOSTS]; MAX_HOSTS],
             redis: [[PathState::Open; MAX_HOSTS]; MAX_HOSTS],
@@ -91,9 +94,12 @@ impl Network {
             links: vec![None; MAX_HOSTS * MAX_HOSTS],
             conditions: NetworkConditions::PERFECT,
             extra_latency: 0,
+            longest_broadcast: Bytes::new(),
         }
     }
+}
 
+impl Network {
     pub fn peer_path(&self, from: usize, to: usize) -> PathState {
         if from == to { PathState::Open } else { self.peer[from][to] }
     }
@@ -135,7 +141,7 @@ impl Network {
         self.record_fault(now, from, to);
     }
 
-    pub fn open_all_paths(&mut self, now: Micros) {
+    pub(crate) fn open_all_paths(&mut self, now: Micros) {
         for from in 0..MAX_HOSTS {
             for to in (0..MAX_HOSTS).filter(|to| *to != from) {
                 let paths = [&mut self.peer, &mut self.redis, &mut self.redis_firewall]
@@ -147,13 +153,13 @@ impl Network {
         }
     }
 
-    pub fn record_fault(&mut self, now: Micros, a: usize, b: usize) {
+    fn record_fault(&mut self, now: Micros, a: usize, b: usize) {
         self.last_fault_at[a][b] = now;
         self.last_fault_at[b][a] = now;
     }
 
     /// Records a fault between this host and every host, including itself.
-    pub fn record_host_fault(&mut self, now: Micros, host: usize) {
+    pub(crate) fn record_host_fault(&mut self, now: Micros, host: usize) {
         (0..MAX_HOSTS).for_each(|other| self.record_fault(now, host, other));
     }
 
@@ -166,20 +172,20 @@ impl Network {
     }
 
     /// Whether a fault affected two hosts within the last `duration`.
-    pub fn had_fault(&self, now: Micros, a: usize, b: usize, duration: Micros) -> bool {
+    pub(crate) fn had_fault(&self, now: Micros, a: usize, b: usize, duration: Micros) -> bool {
         now - self.last_fault_at[a][b].min(now) < duration
     }
 
-    pub fn link(&self, a: usize, b: usize) -> Option<PeerLink> {
+    fn link(&self, a: usize, b: usize) -> Option<PeerLink> {
         self.links[link_index(a, b)]
     }
 
-    pub fn link_mut(&mut self, a: usize, b: usize) -> &mut Option<PeerLink> {
+    fn link_mut(&mut self, a: usize, b: usize) -> &mut Option<PeerLink> {
         &mut self.links[link_index(a, b)]
     }
 
     /// Draws the time that one small packet takes.
-    pub fn delay(&self, rng: &mut Rng) -> Micros {
+    pub(crate) fn delay(&self, rng: &mut Rng) -> Micros {
         let conditions = self.conditions;
         let base = rng.between(80, 600) + self.extra_latency;
         if conditions.delayed > 0 && rng.chance(conditions.delayed, 1_000) {
@@ -204,6 +210,7 @@ fn link_index(a: usize, b: usize) -> usize {
     a.min(b) * MAX_HOSTS + a.max(b)
 }
 
+/// Faults of paths.
 impl World {
     /// Sets the path in one direction between two hosts.
     pub fn set_path(&mut self, from: usize, to: usize, ports: Ports, path: PathState) {
@@ -243,7 +250,7 @@ impl World {
 
 /// The connection between two sidecars. Each array has an entry for each end, at `side`.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct PeerLink {
+struct PeerLink {
     generations: [u32; 2],
     /// When this end last received a frame.
     received_at: [Micros; 2],
@@ -259,41 +266,58 @@ fn side(host: usize, other: usize) -> usize {
 }
 
 /// A frame in flight, which all its receivers share.
-pub type SharedFrame = Arc<Frame>;
-
-/// Passes a frame through the real codec, so that the election cannot rely on a field that the wire
-/// does not carry.
-pub fn codec_round_trip(frame: &Frame) -> SharedFrame {
-    Arc::new(decode_frame(&encode(frame)).expect("the codec decodes its own output"))
+#[derive(Debug)]
+pub(crate) struct SentFrame {
+    bytes: Bytes,
+    /// Decoded once for all receivers, to save time.
+    decoded: Frame,
 }
 
+fn decode(bytes: &[u8]) -> Frame {
+    decode_frame(bytes).expect("the codec decodes its own output")
+}
+
+/// Frames, dials and the links between sidecars.
 impl World {
-    pub fn broadcast(&mut self, host: usize, frame: Frame) {
+    pub(crate) fn broadcast(&mut self, host: usize, frame: Frame) {
         if self.is_suppressed(host, &frame) {
             return;
         }
         self.check_heartbeat(host, &frame);
         self.log_frame(host, None, &frame);
-        let shared = codec_round_trip(&frame);
+        let sent = self.encode_frame(host, &frame);
+        if sent.bytes.len() > self.net.longest_broadcast.len() {
+            self.net.longest_broadcast = sent.bytes.clone();
+        }
         for other in 0..self.hosts.len() {
             if other != host {
-                self.transmit(host, other, &shared);
+                self.transmit(host, other, &sent);
             }
         }
     }
 
-    pub fn send(&mut self, host: usize, to: NodeId, frame: Frame) {
+    pub(crate) fn send(&mut self, host: usize, to: NodeId, frame: Frame) {
         let Some(other) = self.host_at(to.ip).filter(|other| *other != host) else { return };
         if !self.is_suppressed(host, &frame) {
             self.check_vote(host, to, &frame);
             self.record_sent_frame(to, &frame);
             self.log_frame(host, Some(other), &frame);
-            self.transmit(host, other, &codec_round_trip(&frame));
+            let sent = self.encode_frame(host, &frame);
+            self.transmit(host, other, &sent);
         }
     }
 
+    /// Passes a frame through the real codec, so that the election cannot rely on a field that the
+    /// wire does not carry.
+    fn encode_frame(&mut self, host: usize, frame: &Frame) -> Rc<SentFrame> {
+        let started = self.start_cpu_clock();
+        let bytes = encode(frame);
+        self.charge_cpu_time(host, started);
+        Rc::new(SentFrame { decoded: decode(&bytes), bytes })
+    }
+
     /// Whether a fault of this host keeps the frame from being sent.
-    pub fn is_suppressed(&self, host: usize, frame: &Frame) -> bool {
+    fn is_suppressed(&self, host: usize, frame: &Frame) -> bool {
         match frame.message {
             Message::Vote(_) => self.hosts[host].drops_votes,
             Message::VoteRequest(_) => self.hosts[host].drops_vote_requests,
@@ -301,7 +325,7 @@ impl World {
         }
     }
 
-    pub fn log_frame(&mut self, host: usize, to: Option<usize>, frame: &Frame) {
+    fn log_frame(&mut self, host: usize, to: Option<usize>, frame: &Frame) {
         if self.run_log.is_enabled() && frame.heartbeat().is_none() {
             let to = to.map_or("all", host_name);
             let mut text = format!("{:?}", frame.message);
@@ -310,7 +334,7 @@ impl World {
         }
     }
 
-    pub fn transmit(&mut self, from: usize, to: usize, shared: &SharedFrame) {
+    fn transmit(&mut self, from: usize, to: usize, sent: &Rc<SentFrame>) {
         let Some(link) = self.net.link(from, to) else { return };
         if self.net.peer_path(from, to) != PathState::Open || !self.hosts[to].powered {
             return;
@@ -330,7 +354,7 @@ impl World {
             if at > self.now + 15 * MS {
                 self.net.record_fault(self.now, from, to);
             }
-            self.schedule_at(at, SimEvent::Frame { from, to, generations, frame: shared.clone() });
+            self.schedule_at(at, SimEvent::Frame { from, to, generations, frame: sent.clone() });
         }
     }
 
@@ -342,12 +366,12 @@ impl World {
         }
     }
 
-    pub fn handle_frame(
+    pub(crate) fn handle_frame(
         &mut self,
         from: usize,
         to: usize,
         generations: [u32; 2],
-        shared: &SharedFrame,
+        sent: &SentFrame,
     ) {
         let now = self.now;
         if self.net.peer_path(from, to) != PathState::Open {
@@ -359,12 +383,16 @@ impl World {
         }
         let receiver = side(to, from);
         link.received_at[receiver] = now;
-        self.deliver(to, generations[receiver], Input::Frame(Box::new(Frame::clone(shared))));
+        let started = self.start_cpu_clock();
+        // If CPU time counts, each receiver pays for decoding the frame, as a real one does.
+        let frame = if started.is_some() { decode(&sent.bytes) } else { sent.decoded.clone() };
+        self.charge_cpu_time(to, started);
+        self.deliver(to, generations[receiver], Input::Frame(Box::new(frame)));
     }
 
     /// Closes the dead links of a sidecar, and dials each wanted address that has no working link.
     /// With `repeat` it also schedules the next regular round.
-    pub fn dial_round(&mut self, host: usize, generation: u32, repeat: bool) {
+    pub(crate) fn dial_round(&mut self, host: usize, generation: u32, repeat: bool) {
         if self.sidecar(host, generation).is_none() {
             return;
         }
@@ -389,7 +417,7 @@ impl World {
         }
     }
 
-    pub fn wants_dial(&self, host: usize, addr: NodeId) -> bool {
+    fn wants_dial(&self, host: usize, addr: NodeId) -> bool {
         let Some(other) = self.host_at(addr.ip) else { return true };
         if other == host {
             return false;
@@ -399,7 +427,13 @@ impl World {
         !link.dialled[own] || self.now - link.received_at[own] > REDIAL_AFTER
     }
 
-    pub fn finish_dial(&mut self, host: usize, generation: u32, ip: IpAddr, timed_out: bool) {
+    pub(crate) fn finish_dial(
+        &mut self,
+        host: usize,
+        generation: u32,
+        ip: IpAddr,
+        timed_out: bool,
+    ) {
         if self.sidecar(host, generation).is_none_or(|sidecar| sidecar.frozen) {
             return;
         }
@@ -440,7 +474,7 @@ impl World {
 
     /// Creates the link between two running sidecars, unless it exists, and notes that `host`
     /// dialled.
-    pub fn connect(&mut self, host: usize, other: usize) {
+    fn connect(&mut self, host: usize, other: usize) {
         let (low, high) = (host.min(other), host.max(other));
         let generations = [low, high].map(|end| self.running_sidecar(end).generation);
         let now = self.now;
@@ -458,7 +492,7 @@ impl World {
         }
     }
 
-    pub fn drop_dead_links(&mut self, host: usize, generation: u32) {
+    fn drop_dead_links(&mut self, host: usize, generation: u32) {
         for other in 0..self.hosts.len() {
             let Some(link) = self.net.link(host, other) else { continue };
             // A link that works in one direction stays open, because frames still arrive over it.
@@ -475,7 +509,7 @@ impl World {
     }
 
     /// Closes the links of dead sidecars wherever the RST of their hosts gets through.
-    pub fn reset_links_of_dead_sidecars(&mut self) {
+    pub(crate) fn reset_links_of_dead_sidecars(&mut self) {
         for low in 0..self.hosts.len() {
             for high in low + 1..self.hosts.len() {
                 let Some(link) = self.net.link(low, high) else { continue };
@@ -493,7 +527,7 @@ impl World {
     }
 
     /// Closes the links over paths that answer with RST.
-    pub fn reset_refused_links(&mut self) {
+    fn reset_refused_links(&mut self) {
         for low in 0..self.hosts.len() {
             for high in low + 1..self.hosts.len() {
                 let refused = self.net.peer_path(low, high) == PathState::Refused
@@ -506,7 +540,7 @@ impl World {
     }
 
     /// Closes a link. Each end that is still running is notified and dials again.
-    pub fn drop_link(&mut self, a: usize, b: usize) {
+    fn drop_link(&mut self, a: usize, b: usize) {
         let (low, high) = (a.min(b), a.max(b));
         let Some(link) = self.net.link_mut(a, b).take() else { return };
         self.net.record_fault(self.now, a, b);
@@ -514,7 +548,7 @@ impl World {
         self.link_down(high, link.generations[1], low, link.generations[0]);
     }
 
-    pub fn link_down(&mut self, host: usize, generation: u32, other: usize, other_generation: u32) {
+    fn link_down(&mut self, host: usize, generation: u32, other: usize, other_generation: u32) {
         if self.sidecar(host, generation).is_none() {
             return;
         }
@@ -549,11 +583,13 @@ pub struct SimDns {
     modes: [DnsMode; MAX_HOSTS],
 }
 
-impl SimDns {
-    pub fn new() -> SimDns {
+impl Default for SimDns {
+    fn default() -> SimDns {
         SimDns { history: vec![(0, Vec::new())], modes: [DnsMode::Live; MAX_HOSTS] }
     }
+}
 
+impl SimDns {
     pub fn set_records(&mut self, now: Micros, mut nodes: Vec<NodeId>) {
         nodes.sort_unstable();
         nodes.dedup();

@@ -18,35 +18,36 @@ const LOCAL_ORDER_TIMEOUT: Micros = 7 * SEC;
 const RESCUE_PAUSE: Micros = 10 * SEC;
 
 /// An order of the election that has not been answered yet.
-pub struct PendingOrder {
+pub(crate) struct PendingOrder {
     pub id: u64,
     pub run_id: RunId,
     pub order: RedisOrder,
-    pub order_no: u32,
+    pub(crate) order_no: u32,
     /// The Redis at the other end of the connection. `None` if there is no connection.
     pub process: Option<ProcessId>,
     /// For a rescue: the save has been started, and the Redis is detached next.
-    pub saved: bool,
+    saved: bool,
 }
 
 /// A `REPLICAOF` that was sent to a silent old master. It stays in the connection, so that the
 /// Redis executes it when it wakes (ELECTION 4.6a).
-pub struct PendingFence {
+pub(crate) struct PendingFence {
     pub to: RedisAddr,
     pub process: ProcessId,
 }
 
 /// The index of a target in `Sidecar::orders` and `Sidecar::pending_metadata`.
-pub fn order_slot(target: Target) -> usize {
+pub(crate) fn order_slot(target: Target) -> usize {
     match target {
         Target::Local => 0,
         Target::Watched => 1,
     }
 }
 
+/// The way of a command from a sidecar to a Redis, and of its reply.
 impl World {
     /// Executes `Action::Redis`. The new order cancels an unanswered one to the same target.
-    pub fn send_order(
+    pub(crate) fn send_order(
         &mut self,
         host: usize,
         id: u64,
@@ -74,7 +75,7 @@ impl World {
     }
 
     /// An order arrives at its Redis, which executes it, or lets it wait if it is frozen or busy.
-    pub fn handle_order(&mut self, host: usize, generation: u32, order_no: u32) {
+    pub(crate) fn handle_order(&mut self, host: usize, generation: u32, order_no: u32) {
         let (now, stuck) = (self.now, self.hosts[host].drops_vote_requests);
         let Some(order) = self.pending_order(host, generation, order_no) else { return };
         let (run_id, command, saved) = (order.run_id, order.order, order.saved);
@@ -110,13 +111,7 @@ impl World {
     }
 
     /// Begins a rescue: pauses the writes of a master, and repeats the order when the save is done.
-    pub fn start_rescue_save(
-        &mut self,
-        host: usize,
-        generation: u32,
-        order_no: u32,
-        server: usize,
-    ) {
+    fn start_rescue_save(&mut self, host: usize, generation: u32, order_no: u32, server: usize) {
         if self.hosts[server].redis.is_master() {
             self.pause_writes(server, RESCUE_PAUSE);
             self.hosts[server].redis.paused_to_save = true;
@@ -128,7 +123,7 @@ impl World {
         self.schedule_in(duration, SimEvent::Order { host, generation, order_no });
     }
 
-    pub fn pending_order(
+    fn pending_order(
         &mut self,
         host: usize,
         generation: u32,
@@ -138,7 +133,7 @@ impl World {
         sidecar.orders.iter_mut().flatten().find(|order| order.order_no == order_no)
     }
 
-    pub fn send_order_reply(
+    fn send_order_reply(
         &mut self,
         host: usize,
         generation: u32,
@@ -153,7 +148,7 @@ impl World {
         );
     }
 
-    pub fn handle_order_reply(
+    pub(crate) fn handle_order_reply(
         &mut self,
         host: usize,
         generation: u32,
@@ -175,7 +170,7 @@ impl World {
         self.finish_order(host, generation, order_no, id, outcome);
     }
 
-    pub fn finish_order(
+    fn finish_order(
         &mut self,
         host: usize,
         generation: u32,
@@ -192,7 +187,7 @@ impl World {
 
     /// Resets the connection of an order whose Redis is frozen or unreachable, so that the order is
     /// never executed. An order to a busy or loading Redis stays.
-    pub fn handle_order_timeout(&mut self, host: usize, generation: u32, order_no: u32) {
+    pub(crate) fn handle_order_timeout(&mut self, host: usize, generation: u32, order_no: u32) {
         let Some(order) = self.pending_order(host, generation, order_no) else { return };
         let (id, process) = (order.id, order.process);
         let Some((server, _)) = process else { return };
@@ -205,7 +200,7 @@ impl World {
         }
     }
 
-    pub fn send_fence(&mut self, host: usize, master: Master, to: RedisAddr) {
+    pub(crate) fn send_fence(&mut self, host: usize, master: Master, to: RedisAddr) {
         let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
         let watch = sidecar.watch.as_ref().filter(|watch| watch.master.run_id == master.run_id);
         let Some(process) = watch.and_then(|watch| watch.process) else { return };
@@ -223,7 +218,7 @@ impl World {
 
     /// A fence arrives at the old master, which executes it, or lets it wait if it is frozen or
     /// busy.
-    pub fn handle_fence(&mut self, host: usize, generation: u32, order_no: u32) {
+    pub(crate) fn handle_fence(&mut self, host: usize, generation: u32, order_no: u32) {
         let now = self.now;
         let Some(sidecar) =
             self.sidecar(host, generation).filter(|sidecar| sidecar.fence_no == order_no)
@@ -257,7 +252,7 @@ impl World {
 
     /// Sends the pending metadata and `CONFIG SET min-replicas-to-write`. A setting stays pending,
     /// and is retried at each poll, until its Redis accepts it or has been replaced.
-    pub fn apply_settings(&mut self, host: usize, generation: u32) {
+    pub(crate) fn apply_settings(&mut self, host: usize, generation: u32) {
         let Some(sidecar) = self.sidecar(host, generation).filter(|sidecar| !sidecar.frozen) else {
             return;
         };
@@ -287,7 +282,7 @@ impl World {
     }
 
     /// Stores the pending metadata in Redis, as `CONFIG SET cluster-announce-hostname` does.
-    pub fn store_metadata(&mut self, host: usize, generation: u32) {
+    fn store_metadata(&mut self, host: usize, generation: u32) {
         let Some(sidecar) = self.sidecar(host, generation).filter(|sidecar| !sidecar.frozen) else {
             return;
         };
@@ -325,16 +320,17 @@ impl World {
     pub fn send_external_order(&mut self, host: usize, order: RedisOrder) {
         self.log(host, || format!("an operator sends {order:?}"));
         // If the order costs this Redis its data, the election is not to blame.
-        self.invariants.discardable_runs[host] = Some(self.hosts[host].redis.run_id);
+        self.hosts[host].discardable_run = Some(self.hosts[host].redis.run_id);
         let _ = self.apply_order(host, order);
         self.notify_redis_change(host, 20 * MS);
     }
 }
 
+/// What a Redis does with an order.
 impl World {
     /// A frozen Redis wakes and executes the commands that it has received, in their order.
     /// Commands of connections that were reset meanwhile are dropped.
-    pub fn execute_queued(&mut self, server: usize) {
+    pub(crate) fn execute_queued(&mut self, server: usize) {
         let queued = std::mem::take(&mut self.hosts[server].redis.queued);
         for command in queued {
             match command {
@@ -359,7 +355,7 @@ impl World {
     }
 
     /// Executes an order on a responsive Redis. Returns what `INFO` shows afterwards.
-    pub fn apply_order(
+    fn apply_order(
         &mut self,
         server: usize,
         order: RedisOrder,
@@ -387,7 +383,7 @@ impl World {
     }
 
     /// `CLIENT PAUSE ... WRITE`. As in Redis, it never shortens a pause that is in force.
-    pub fn pause_writes(&mut self, server: usize, duration: Micros) {
+    fn pause_writes(&mut self, server: usize, duration: Micros) {
         let until = self.now + duration;
         let redis = &mut self.hosts[server].redis;
         redis.paused_until = redis.paused_until.max(until);
@@ -395,14 +391,14 @@ impl World {
         self.schedule_at(until, SimEvent::PauseExpired { host: server, generation });
     }
 
-    pub fn resume_writes(&mut self, server: usize) {
+    fn resume_writes(&mut self, server: usize) {
         let redis = &mut self.hosts[server].redis;
         redis.paused_until = 0;
         let generation = redis.generation;
         self.handle_pause_expired(server, generation);
     }
 
-    pub fn detach(&mut self, server: usize) {
+    fn detach(&mut self, server: usize) {
         let redis = &mut self.hosts[server].redis;
         if redis.is_master() && redis.data.keys() > 0 {
             redis.open_backlog(&mut self.rng);

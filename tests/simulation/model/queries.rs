@@ -1,12 +1,13 @@
 //! Read-only questions about the state of a world, for the conditions of tests and checks.
 
-use hive_election::{AdminResult, Epoch, HexId, NodeRole, Route, SyncStatus};
+use hive_election::{AdminResult, Epoch, HexId, NodeRole, Route, RunId, SyncStatus};
 
 use crate::history::Dataset;
 use crate::hosts::Host;
 use crate::redis::{PsyncReply, ReplicaLink};
 use crate::world::{World, host_name};
 
+/// Questions about one host.
 impl World {
     /// The role of a node after its last turn. `None` if its sidecar is not running.
     pub fn role(&self, host: usize) -> Option<NodeRole> {
@@ -15,6 +16,15 @@ impl World {
 
     pub fn leads(&self, host: usize) -> bool {
         self.role(host) == Some(NodeRole::Leader)
+    }
+
+    pub fn is_paused(&self, host: usize) -> bool {
+        self.hosts[host].sidecar.as_ref().is_some_and(|sidecar| sidecar.election.status().paused)
+    }
+
+    /// Whether the sidecar of this host is running, and not frozen.
+    pub(crate) fn is_awake(&self, host: usize) -> bool {
+        self.hosts[host].sidecar.as_ref().is_some_and(|sidecar| !sidecar.frozen)
     }
 
     pub fn is_master(&self, host: usize) -> bool {
@@ -54,11 +64,10 @@ impl World {
     }
 
     /// Whether this host's Redis is caught up with the master that its sidecar follows.
-    pub fn is_in_sync(&self, host: usize) -> bool {
+    pub(crate) fn is_in_sync(&self, host: usize) -> bool {
         let leadership =
             self.hosts[host].sidecar.as_ref().and_then(|sidecar| sidecar.observed.leadership);
-        let run_id = leadership.map(|leadership| leadership.master.run_id);
-        let master = self.hosts.iter().position(|machine| Some(machine.redis.run_id) == run_id);
+        let master = leadership.and_then(|leadership| self.host_of_run(leadership.master.run_id));
         master.is_some_and(|master| self.is_caught_up(host, master))
     }
 
@@ -72,7 +81,13 @@ impl World {
     }
 }
 
+/// Questions about the whole hive.
 impl World {
+    /// The host whose Redis has this run id, even if that process has died since.
+    pub fn host_of_run(&self, run_id: RunId) -> Option<usize> {
+        self.hosts.iter().position(|host| host.redis.run_id == run_id)
+    }
+
     pub fn leader_count(&self) -> usize {
         let all = 0..self.hosts.len();
         all.filter(|host| self.leads(*host)).count()
@@ -100,7 +115,7 @@ impl World {
                 return None;
             }
         }
-        let master = self.hosts.iter().position(|host| host.redis.run_id == master_run)?;
+        let master = self.host_of_run(master_run)?;
         if !self.hosts[master].redis.is_master() {
             return None;
         }
@@ -117,7 +132,7 @@ impl World {
     pub fn agreed_master(&self) -> Option<usize> {
         let leader = self.agreed_leader()?;
         let leadership = self.hosts[leader].sidecar.as_ref()?.observed.leadership?;
-        self.hosts.iter().position(|host| host.redis.run_id == leadership.master.run_id)
+        self.host_of_run(leadership.master.run_id)
     }
 
     /// Whether all nodes agree on a leader, and all their copies are caught up with its master.
@@ -133,7 +148,7 @@ impl World {
 
     /// Whether there is exactly one master, and no copy beside a running sidecar is left detached
     /// although a partial resync would attach it.
-    pub fn all_copies_replicate(&self) -> bool {
+    pub(crate) fn all_copies_replicate(&self) -> bool {
         let mut masters = (0..self.hosts.len()).filter(|host| self.is_master(*host));
         let (Some(master), None) = (masters.next(), masters.next()) else { return false };
         let source = &self.hosts[master].redis;
@@ -148,7 +163,7 @@ impl World {
     }
 
     /// Whether any Redis of the hive holds or loads a copy.
-    pub fn has_any_copy(&self) -> bool {
+    pub(crate) fn has_any_copy(&self) -> bool {
         let has_copy = |host: &usize| {
             let redis = &self.hosts[*host].redis;
             redis.is_complete() || redis.is_loading()
@@ -168,7 +183,7 @@ impl World {
     }
 
     /// Whether a sidecar that got SIGTERM is still running.
-    pub fn any_stopping(&self) -> bool {
+    pub(crate) fn any_stopping(&self) -> bool {
         let is_stopping = |host: &Host| {
             host.sidecar.as_ref().is_some_and(|sidecar| sidecar.stopping_since.is_some())
         };
@@ -176,9 +191,7 @@ impl World {
     }
 
     pub fn any_paused(&self) -> bool {
-        self.hosts.iter().any(|machine| {
-            machine.sidecar.as_ref().is_some_and(|sidecar| sidecar.election.status().paused)
-        })
+        (0..self.hosts.len()).any(|host| self.is_paused(host))
     }
 
     /// The highest epoch that any leader has announced.
@@ -202,7 +215,7 @@ impl World {
     }
 
     /// The state of every host, for the message of a failed test.
-    pub fn describe_hosts(&self) -> String {
+    pub(crate) fn describe_hosts(&self) -> String {
         let mut text = String::new();
         for (host, machine) in self.hosts.iter().enumerate() {
             let redis = &machine.redis;

@@ -26,42 +26,42 @@ const MAX_REPLICA_LAG: Micros = 10 * SEC;
 pub struct SimRedis {
     pub alive: bool,
     pub generation: u32,
-    pub frozen: bool,
+    pub(crate) frozen: bool,
     /// Until when a script makes it answer `-BUSY`.
-    pub busy_until: Micros,
+    pub(crate) busy_until: Micros,
     pub run_id: HexId,
     /// The address that it replicates from. `None` for a master.
-    pub upstream: Option<RedisAddr>,
+    pub(crate) upstream: Option<RedisAddr>,
     pub replid: HexId,
     pub replid2: HexId,
     /// `second_repl_offset`: the first offset that does not belong to `replid2`.
-    pub second_offset: u64,
+    second_offset: u64,
     pub offset: u64,
     /// The offset of the oldest byte in the backlog. `None` if there is no backlog.
-    pub backlog_start: Option<u64>,
+    backlog_start: Option<u64>,
     /// Whether it may ask its next master for a partial resync.
-    pub cached_master: bool,
+    cached_master: bool,
     pub data: Dataset,
     pub link: ReplicaLink,
     /// Grows whenever the link to the master is dropped, which cancels the events of that link.
-    pub link_no: u32,
+    pub(crate) link_no: u32,
     /// The master has closed the link, but a cut path keeps this replica from noticing.
-    pub close_pending: bool,
-    pub queued: Vec<QueuedCommand>,
+    close_pending: bool,
+    pub(crate) queued: Vec<QueuedCommand>,
     /// The end of `CLIENT PAUSE ... WRITE`.
     pub paused_until: Micros,
     /// The writes that wait for the end of that pause.
-    pub paused_requests: Vec<ClientRequest>,
+    pub(crate) paused_requests: Vec<ClientRequest>,
     /// The pause was begun by a rescue, so the next order ends it.
-    pub paused_to_save: bool,
+    pub(crate) paused_to_save: bool,
     /// `min-replicas-to-write`
     pub min_replicas: u32,
     /// For a master: how many replicas count for `min-replicas-to-write`.
-    pub good_replicas: u32,
+    pub(crate) good_replicas: u32,
     /// For a replica: when its master last received a `REPLCONF ACK` from it.
-    pub acked_at: Micros,
+    acked_at: Micros,
     /// For a replica: when its master begins to send the stream after a full sync.
-    pub stream_starts_at: Micros,
+    stream_starts_at: Micros,
     pub version: Version,
     /// What a sidecar has stored in this Redis, such as the term of its copy.
     pub metadata: Option<StoredMetadata>,
@@ -106,7 +106,7 @@ pub struct FullSync {
 
 /// A command that waits in the socket of a frozen Redis.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum QueuedCommand {
+pub(crate) enum QueuedCommand {
     Order { host: usize, generation: u32, order_no: u32 },
     Fence { host: usize, generation: u32, order_no: u32 },
     Request(ClientRequest),
@@ -163,17 +163,17 @@ impl SimRedis {
         matches!(self.link, ReplicaLink::Loading(_))
     }
 
-    pub fn is_busy(&self, now: Micros) -> bool {
+    pub(crate) fn is_busy(&self, now: Micros) -> bool {
         now < self.busy_until
     }
 
     /// Whether its stored metadata says that the copy counts for `--sync-replicas`.
-    pub fn counts_for_sync(&self) -> bool {
+    pub(crate) fn counts_for_sync(&self) -> bool {
         self.metadata.and_then(|metadata| metadata.sync).is_some_and(|sync| !sync.lost)
     }
 
     /// Whether it would execute a command at once.
-    pub fn is_serving(&self, now: Micros) -> bool {
+    pub(crate) fn is_serving(&self, now: Micros) -> bool {
         self.alive && !self.frozen && !self.is_busy(now) && !self.is_loading()
     }
 
@@ -288,7 +288,7 @@ impl SimRedis {
 
     /// Handles `+CONTINUE` by taking over the master's replication id. Returns whether the id
     /// changed: then the caller must disconnect the replicas of this Redis.
-    pub fn continue_from(&mut self, from: ProcessId, replid: HexId) -> bool {
+    fn continue_from(&mut self, from: ProcessId, replid: HexId) -> bool {
         let changed = self.replid != replid;
         if changed {
             self.replid2 = self.replid;
@@ -326,7 +326,7 @@ impl SimRedis {
     }
 
     /// Ends the load of a file from its own disk, which brings keys, but no backlog.
-    pub fn finish_disk_load(&mut self, data: Dataset) {
+    fn finish_disk_load(&mut self, data: Dataset) {
         (self.data, self.link) = (data, ReplicaLink::Down);
     }
 
@@ -356,9 +356,10 @@ pub fn dataset_bytes(data: Dataset) -> u64 {
     100_000 + data.keys() * KEY_BYTES
 }
 
+/// Replication between the Redis processes of the hosts.
 impl World {
     /// A replica connects to its master and sends `PSYNC`. If that fails, it retries as Redis does.
-    pub fn connect_replica(&mut self, host: usize, generation: u32, link_no: u32) {
+    pub(crate) fn connect_replica(&mut self, host: usize, generation: u32, link_no: u32) {
         let redis = &self.hosts[host].redis;
         if !redis.alive || redis.generation != generation || redis.link_no != link_no {
             return;
@@ -392,7 +393,7 @@ impl World {
         }
     }
 
-    pub fn partial_resync(&mut self, host: usize, master: usize) {
+    fn partial_resync(&mut self, host: usize, master: usize) {
         self.check_partial_resync(host, master);
         let from = (master, self.hosts[master].redis.generation);
         let replid = self.hosts[master].redis.replid;
@@ -409,7 +410,7 @@ impl World {
         self.send_stream(host);
     }
 
-    pub fn start_full_sync(&mut self, host: usize, master: usize) {
+    fn start_full_sync(&mut self, host: usize, master: usize) {
         self.invariants.full_syncs += 1;
         let source = &mut self.hosts[master].redis;
         let new_replid = source.backlog_start.is_none();
@@ -436,7 +437,7 @@ impl World {
 
     /// Ends the transfer or the load of a full sync, or postpones that while a process is frozen or
     /// the path is cut.
-    pub fn advance_full_sync(&mut self, host: usize, generation: u32, link_no: u32) {
+    pub(crate) fn advance_full_sync(&mut self, host: usize, generation: u32, link_no: u32) {
         let redis = &self.hosts[host].redis;
         if !redis.alive || redis.generation != generation {
             return;
@@ -523,7 +524,7 @@ impl World {
     }
 
     /// This Redis closes the links of its replicas, which reconnect as soon as they notice.
-    pub fn disconnect_replicas(&mut self, master: usize, generation: u32) {
+    pub(crate) fn disconnect_replicas(&mut self, master: usize, generation: u32) {
         for host in 0..self.hosts.len() {
             let redis = &self.hosts[host].redis;
             let Some(from) = redis.link.source() else { continue };
@@ -541,7 +542,7 @@ impl World {
     }
 
     /// Closes the links of a killed master, late enough for the data that its kernel still sends.
-    pub fn notify_replicas_of_crash(&mut self, master: usize, master_generation: u32) {
+    pub(crate) fn notify_replicas_of_crash(&mut self, master: usize, master_generation: u32) {
         for host in 0..self.hosts.len() {
             let redis = &self.hosts[host].redis;
             let Some(from) = redis.link.source() else { continue };
@@ -556,7 +557,7 @@ impl World {
         }
     }
 
-    pub fn handle_master_closed(&mut self, host: usize, generation: u32, link_no: u32) {
+    pub(crate) fn handle_master_closed(&mut self, host: usize, generation: u32, link_no: u32) {
         let redis = &self.hosts[host].redis;
         if !redis.alive || redis.generation != generation || redis.link_no != link_no {
             return;
@@ -573,7 +574,7 @@ impl World {
         }
     }
 
-    pub fn drop_master_link(&mut self, host: usize) {
+    fn drop_master_link(&mut self, host: usize) {
         let redis = &mut self.hosts[host].redis;
         redis.drop_link();
         let (generation, link_no) = (redis.generation, redis.link_no);
@@ -583,7 +584,7 @@ impl World {
     }
 
     /// Sends a replica everything that its master has by now.
-    pub fn send_stream(&mut self, host: usize) {
+    fn send_stream(&mut self, host: usize) {
         let redis = &self.hosts[host].redis;
         let ReplicaLink::Up { from: (master, master_generation) } = redis.link else { return };
         let source = &self.hosts[master].redis;
@@ -601,7 +602,7 @@ impl World {
     }
 
     /// The master begins to send the stream to a replica that has loaded a full sync.
-    pub fn start_stream(&mut self, host: usize, generation: u32, link_no: u32) {
+    pub(crate) fn start_stream(&mut self, host: usize, generation: u32, link_no: u32) {
         let redis = &self.hosts[host].redis;
         if redis.alive && (redis.generation, redis.link_no) == (generation, link_no) {
             self.send_stream(host);
@@ -609,12 +610,12 @@ impl World {
     }
 
     /// A master counts a newly attached replica for `min-replicas-to-write` at once.
-    pub fn put_online(&mut self, host: usize, master: usize) {
+    fn put_online(&mut self, host: usize, master: usize) {
         self.hosts[host].redis.acked_at = self.now;
         self.count_good_replicas(master);
     }
 
-    pub fn count_good_replicas(&mut self, master: usize) {
+    fn count_good_replicas(&mut self, master: usize) {
         let from = (master, self.hosts[master].redis.generation);
         let good = |host: &&Host| {
             let redis = &host.redis;
@@ -628,7 +629,7 @@ impl World {
 
     /// Runs once a second: each master counts the replicas that acknowledged recently, and each
     /// replica sends `REPLCONF ACK`.
-    pub fn send_replica_acks(&mut self) {
+    pub(crate) fn send_replica_acks(&mut self) {
         for host in 0..self.hosts.len() {
             if self.hosts[host].redis.alive && !self.hosts[host].redis.frozen {
                 self.count_good_replicas(host);
@@ -657,7 +658,7 @@ impl World {
         }
     }
 
-    pub fn handle_stream_data(
+    pub(crate) fn handle_stream_data(
         &mut self,
         host: usize,
         generation: u32,
@@ -684,7 +685,7 @@ impl World {
 
     /// Runs once a second. A replica whose master vanished notices that only when some host has the
     /// master's address again, and resets the connection.
-    pub fn drop_links_to_dead_masters(&mut self) {
+    pub(crate) fn drop_links_to_dead_masters(&mut self) {
         for host in 0..self.hosts.len() {
             let redis = &self.hosts[host].redis;
             let ReplicaLink::Up { from: (master, generation) } = redis.link else { continue };
@@ -706,7 +707,7 @@ impl World {
     }
 
     /// How many replicas of this Redis have their link up.
-    pub fn replica_count(&self, master: usize) -> u32 {
+    pub(crate) fn replica_count(&self, master: usize) -> u32 {
         let from = (master, self.hosts[master].redis.generation);
         let attached = self.hosts.iter().filter(|host| host.redis.alive);
         attached.filter(|host| host.redis.link == ReplicaLink::Up { from }).count() as u32

@@ -51,7 +51,7 @@ pub fn try_scenario(config: SimConfig, hosts: usize, body: fn(&mut World)) -> Re
 }
 
 /// Runs a function, and returns the message of its panic as an error.
-pub fn catch_panic<T>(run: impl FnOnce() -> T) -> Result<T, String> {
+pub(crate) fn catch_panic<T>(run: impl FnOnce() -> T) -> Result<T, String> {
     std::panic::catch_unwind(std::panic::AssertUnwindSafe(run)).map_err(|panic| {
         let text = panic.downcast_ref::<String>().cloned();
         let text = text.or_else(|| panic.downcast_ref::<&str>().map(|text| text.to_string()));
@@ -61,6 +61,7 @@ pub fn catch_panic<T>(run: impl FnOnce() -> T) -> Result<T, String> {
 
 pub fn default_config(_: &mut SimConfig) {}
 
+/// Steps.
 impl World {
     /// Starts all hosts, A first, as [`World::start_hive_on`] does.
     pub fn start_hive(&mut self) {
@@ -168,6 +169,7 @@ impl World {
     }
 }
 
+/// Waits and assertions.
 impl World {
     /// Runs until the condition holds. Fails the test if that takes longer than `timeout`.
     pub fn expect(

@@ -12,7 +12,7 @@ use crate::scenario::catch_panic;
 use crate::world::{MS, Micros, SEC, SimConfig, World};
 
 /// How long the nodes may take to agree on a leader after the faults have ended (INV-34).
-pub const CONVERGENCE_TIMEOUT: Micros = 15 * SEC;
+const CONVERGENCE_TIMEOUT: Micros = 15 * SEC;
 
 const THREADS: u64 = 2;
 
@@ -203,7 +203,7 @@ pub fn run_catching_panics(plan: &FaultPlan, seed: u64, logging: bool) -> RunOut
 }
 
 /// Runs one seed: starts the hive, lets faults strike, ends them, and audits the result.
-pub fn run_seed(plan: &FaultPlan, seed: u64, logging: bool) -> RunOutcome {
+fn run_seed(plan: &FaultPlan, seed: u64, logging: bool) -> RunOutcome {
     let mut rng = Rng::new(seed ^ 0x5eed);
     let mut world = build_world(plan, seed, logging, &mut rng);
     let end = world.now + rng.between(plan.duration.0, plan.duration.1);
@@ -301,14 +301,14 @@ fn pick_host_count(rng: &mut Rng, (low, high): (u64, u64)) -> usize {
 
 impl World {
     /// Runs until all nodes agree on a leader. Returns whether they do.
-    pub fn run_until_stable(&mut self, timeout: Micros) -> bool {
+    fn run_until_stable(&mut self, timeout: Micros) -> bool {
         self.run_until(timeout, |world| world.agreed_leader().is_some())
             && self.run_until(2 * SEC + 500 * MS, |world| world.agreed_leader().is_some())
     }
 
     /// Checks the end of a run: all nodes agree and all copies become equal (INV-34), and a write
     /// succeeds through every node (INV-35).
-    pub fn audit(mut self, timeout: Micros) -> RunOutcome {
+    fn audit(mut self, timeout: Micros) -> RunOutcome {
         let converged = if self.invariants.is_violated() { None } else { self.converge(timeout) };
         RunOutcome {
             lost: converged.map_or(0, |(_, lost)| lost),
@@ -323,7 +323,7 @@ impl World {
 
     /// Returns the time until all nodes agreed, and how many acknowledged writes the final data
     /// lacks. Returns `None` if the hive does not converge.
-    pub fn converge(&mut self, timeout: Micros) -> Option<(Micros, usize)> {
+    fn converge(&mut self, timeout: Micros) -> Option<(Micros, usize)> {
         let started = self.now;
         if !self.run_until(timeout, |world| world.agreed_leader().is_some()) {
             if !self.invariants.is_violated() {
@@ -349,7 +349,7 @@ impl World {
         Some((took, lost))
     }
 
-    pub fn check_writes_on_all_hosts(&mut self) {
+    fn check_writes_on_all_hosts(&mut self) {
         for host in 0..self.hosts.len() {
             if self.hosts[host].sidecar.is_none() {
                 continue;
@@ -358,7 +358,7 @@ impl World {
             let mut done = false;
             for _ in 0..20 {
                 self.try_write(host);
-                let acked = |world: &World| world.clients.last_ack_by_host[host] >= sent_at;
+                let acked = |world: &World| world.hosts[host].last_ack_at >= sent_at;
                 done = done || self.run_until(100 * MS, acked);
             }
             if !done && !self.invariants.is_violated() {

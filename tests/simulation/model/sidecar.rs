@@ -2,7 +2,7 @@
 //! to the election, executes its actions, runs its timer, and polls Redis.
 
 use std::collections::VecDeque;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use hive_election::{
     Action, AdminRequest, Clocks, Election, Epoch, Incarnation, Input, Leadership, Master, Member,
@@ -22,10 +22,10 @@ use crate::world::{MS, Micros, ProcessId, SimEvent, World, host_name};
 const POLL_INTERVAL: Micros = 200 * MS;
 
 /// A Redis that has not answered for this long is reported as silent.
-pub const SILENCE_TIMEOUT: Micros = 250 * MS;
+const SILENCE_TIMEOUT: Micros = 250 * MS;
 
 /// Proxies stop forwarding if the event loop has not run a turn for this long.
-pub const LIVENESS_TIMEOUT: Micros = 800 * MS;
+const LIVENESS_TIMEOUT: Micros = 800 * MS;
 
 /// An election that asks for this many ticks at one moment is taken to loop forever (INV-33).
 const MAX_TICKS: u32 = 64;
@@ -38,72 +38,74 @@ pub struct Sidecar {
     pub me: NodeId,
     pub incarnation: Incarnation,
     /// Inputs that arrived while the event loop was frozen or throttled.
-    pub inbox: VecDeque<Input>,
-    pub frozen: bool,
+    inbox: VecDeque<Input>,
+    pub(crate) frozen: bool,
     /// When a throttled event loop runs next.
-    pub wakes_at: Option<Micros>,
+    wakes_at: Option<Micros>,
     /// Until when a throttled event loop runs without delay.
-    pub runs_until: Micros,
+    runs_until: Micros,
+    /// Until when its CPU is busy with earlier inputs. See `World::charge_cpu_time`.
+    pub(crate) busy_until: Micros,
     /// The time of the earliest scheduled tick, or `Micros::MAX` if there is none.
-    pub tick_at: Micros,
+    tick_at: Micros,
     /// How far its monotonic clock is ahead of virtual time. The offset is random, so that the
     /// election cannot rely on comparing the clocks of two nodes.
     pub clock_offset: u64,
-    pub dial_targets: Vec<NodeId>,
+    pub(crate) dial_targets: Vec<NodeId>,
     /// The route that the proxies use.
     pub route: Route,
     /// Grows whenever a new route disconnects the clients.
     pub route_no: u32,
     /// The id of the newest applied route, which an older route must not overwrite.
-    pub route_id: u64,
+    route_id: u64,
     /// When the lease ends and the proxies stop forwarding. `None` if no lease is needed.
-    pub lease_deadline: Option<Micros>,
+    pub(crate) lease_deadline: Option<Micros>,
     /// When the proxies stop forwarding, unless the event loop runs a turn before.
-    pub liveness_deadline: Micros,
+    liveness_deadline: Micros,
     /// The number of client requests that arrived while the sidecar was frozen.
-    pub queued_requests: u32,
+    pub(crate) queued_requests: u32,
     /// Replies that arrived while the sidecar was frozen, each with the host that sent it.
-    pub queued_replies: Vec<(ClientRequest, usize, RunId, WriteId)>,
-    pub sync_waits: SyncWaits,
+    pub(crate) queued_replies: Vec<(ClientRequest, usize, RunId, WriteId)>,
+    pub(crate) sync_waits: SyncWaits,
     /// The unanswered orders to the local Redis and to the watched master (see `order_slot`).
-    pub orders: [Option<PendingOrder>; 2],
+    pub(crate) orders: [Option<PendingOrder>; 2],
     /// The number of the newest order or fence.
-    pub order_no: u32,
+    pub(crate) order_no: u32,
     /// A value for `min-replicas-to-write` that a Redis has not accepted yet.
-    pub pending_min_replicas: Option<(Target, RunId, u32)>,
+    pub(crate) pending_min_replicas: Option<(Target, RunId, u32)>,
     /// Metadata that the local Redis and the watched master have not stored yet.
-    pub pending_metadata: [Option<(RunId, StoredMetadata)>; 2],
+    pub(crate) pending_metadata: [Option<(RunId, StoredMetadata)>; 2],
     /// The run of the local Redis whose stored metadata was read.
-    pub known_run: Option<RunId>,
+    known_run: Option<RunId>,
     /// When the sidecar got SIGTERM, or last cancelled its exit.
-    pub stopping_since: Option<Micros>,
+    pub(crate) stopping_since: Option<Micros>,
     /// When its clients will have left. `None` while the election does not allow an exit.
-    pub exits_at: Option<Micros>,
+    pub(crate) exits_at: Option<Micros>,
     /// The epoch in which its clients are held for a switchover, and since when.
-    pub held_since: Option<(Epoch, Micros)>,
+    pub(crate) held_since: Option<(Epoch, Micros)>,
     /// The texts of the `SwitchoverStep` events that it reported.
     pub switchover_steps: Vec<String>,
     /// The number of lost bytes that it reported last.
     pub reported_lost_bytes: Option<u64>,
     /// The leadership that it reported last.
-    pub reported_leadership: Option<Leadership>,
+    pub(crate) reported_leadership: Option<Leadership>,
     pub sessions: SessionTracker,
-    pub watch: Option<MasterWatch>,
-    pub fence: Option<PendingFence>,
-    pub fence_no: u32,
-    pub local_silent_since: Option<Micros>,
+    pub(crate) watch: Option<MasterWatch>,
+    pub(crate) fence: Option<PendingFence>,
+    pub(crate) fence_no: u32,
+    local_silent_since: Option<Micros>,
     pub observed: ObservedState,
     /// The highest epoch of any of its routes.
-    pub routed_epoch: Epoch,
+    pub(crate) routed_epoch: Epoch,
     /// The epoch in its newest heartbeat.
-    pub heartbeat_epoch: Epoch,
+    pub(crate) heartbeat_epoch: Epoch,
     /// The sequence number of its newest heartbeat.
     pub heartbeat_seq: u64,
 }
 
 impl Sidecar {
     /// Whether the proxies may forward requests and replies.
-    pub fn can_forward(&self, now: Micros) -> bool {
+    pub(crate) fn can_forward(&self, now: Micros) -> bool {
         !self.frozen && now < self.liveness_deadline && self.has_lease(now)
     }
 
@@ -118,11 +120,11 @@ impl Sidecar {
 }
 
 /// The connection over which a sidecar watches the master.
-pub struct MasterWatch {
+pub(crate) struct MasterWatch {
     pub master: Master,
     /// The Redis at the other end, once its run id has been read.
     pub process: Option<ProcessId>,
-    pub silent_since: Option<Micros>,
+    silent_since: Option<Micros>,
 }
 
 /// What the election said about itself after its last turn.
@@ -133,6 +135,7 @@ pub struct ObservedState {
     pub leadership: Option<Leadership>,
 }
 
+/// Starting and finding a sidecar.
 impl World {
     pub fn start_sidecar(&mut self, host: usize) {
         let machine = &self.hosts[host];
@@ -162,6 +165,7 @@ impl World {
             frozen: false,
             wakes_at: None,
             runs_until: 0,
+            busy_until: 0,
             tick_at: Micros::MAX,
             clock_offset,
             dial_targets: Vec::new(),
@@ -208,7 +212,7 @@ impl World {
         self.arm_timer(host);
     }
 
-    pub fn settings(&mut self, host: usize) -> Settings {
+    fn settings(&mut self, host: usize) -> Settings {
         let old_version = self.hosts[host].old_version;
         Settings {
             me: self.node_id(host),
@@ -242,7 +246,7 @@ impl World {
         }
     }
 
-    pub fn listed_members(&self, host: usize) -> Vec<Member> {
+    fn listed_members(&self, host: usize) -> Vec<Member> {
         let witness = |index: usize| self.hosts.get(index).is_some_and(|machine| machine.witness);
         let listed = 0..self.hosts[host].members;
         listed
@@ -261,6 +265,7 @@ impl World {
     }
 }
 
+/// The event loop: inputs, timers and actions.
 impl World {
     /// Passes an input to the election, or queues it if the event loop is frozen or throttled.
     pub fn deliver(&mut self, host: usize, generation: u32, input: Input) {
@@ -275,7 +280,7 @@ impl World {
             return;
         }
         self.step_election(host, input);
-        match self.config.input_batch_delay {
+        match self.config.input_batch_delay.max(self.cpu_backlog(host)) {
             0 => self.arm_timer(host),
             time => self.schedule_in(time, SimEvent::Tick { host, generation }),
         }
@@ -313,7 +318,7 @@ impl World {
         token
     }
 
-    pub fn schedule_late_wake(&mut self, host: usize, generation: u32) {
+    fn schedule_late_wake(&mut self, host: usize, generation: u32) {
         let delay = self.rng.between(110 * MS, 190 * MS);
         let at = self.now + delay;
         let Some(sidecar) = self.sidecar(host, generation) else { return };
@@ -325,7 +330,7 @@ impl World {
 
     /// A frozen or throttled event loop runs again. Like the real loop, it reads all waiting inputs
     /// before it runs its timers, so that it does not take its own delay for the silence of a peer.
-    pub fn handle_wake(&mut self, host: usize, generation: u32) {
+    pub(crate) fn handle_wake(&mut self, host: usize, generation: u32) {
         let until = self.now + self.rng.between(20 * MS, 60 * MS);
         let Some(sidecar) = self.sidecar(host, generation).filter(|sidecar| !sidecar.frozen) else {
             return;
@@ -340,7 +345,7 @@ impl World {
     }
 
     /// Runs the ticks that are due, and schedules an event for the next one.
-    pub fn arm_timer(&mut self, host: usize) {
+    fn arm_timer(&mut self, host: usize) {
         let (throttled, now) = (self.hosts[host].throttled, self.now);
         let runs_until = self.hosts[host].sidecar.as_ref().map_or(0, |sidecar| sidecar.runs_until);
         if !throttled || now <= runs_until {
@@ -371,7 +376,7 @@ impl World {
         self.handle_wake(host, generation);
     }
 
-    pub fn handle_tick(&mut self, host: usize, generation: u32) {
+    pub(crate) fn handle_tick(&mut self, host: usize, generation: u32) {
         let now = self.now;
         let Some(sidecar) = self.sidecar(host, generation) else { return };
         if sidecar.tick_at == now {
@@ -382,7 +387,7 @@ impl World {
         }
     }
 
-    pub fn run_due_ticks(&mut self, host: usize) {
+    fn run_due_ticks(&mut self, host: usize) {
         for _ in 0..MAX_TICKS {
             let now = self.now;
             let Some(sidecar) = self.hosts[host].sidecar.as_ref() else { return };
@@ -395,14 +400,16 @@ impl World {
     }
 
     /// Passes one input to the election, checks the result and executes the actions.
-    pub fn step_election(&mut self, host: usize, input: Input) {
+    fn step_election(&mut self, host: usize, input: Input) {
         let clocks = self.clocks(host);
         let mut actions = std::mem::take(&mut self.actions);
         // Other inputs only record facts. The election decides in ticks.
         let is_tick = input == Input::Tick;
+        let started = self.start_cpu_clock();
         if let Some(sidecar) = self.hosts[host].sidecar.as_mut() {
             sidecar.election.handle(clocks, input, &mut actions);
             let events = sidecar.election.take_events();
+            self.charge_cpu_time(host, started);
             self.record_events(host, events);
         }
         if is_tick {
@@ -410,6 +417,12 @@ impl World {
             self.check_master_reported(host);
         }
         self.trace.record(self.now, host, &actions);
+        let backlog = self.cpu_backlog(host);
+        if backlog > 0 && !actions.is_empty() {
+            let (generation, actions) =
+                (self.running_sidecar(host).generation, std::mem::take(&mut actions));
+            self.schedule_in(backlog, SimEvent::Actions { host, generation, actions });
+        }
         for action in actions.drain(..) {
             self.execute_action(host, action);
         }
@@ -422,7 +435,42 @@ impl World {
         }
     }
 
-    pub fn execute_action(&mut self, host: usize, action: Action) {
+    pub(crate) fn start_cpu_clock(&self) -> Option<Instant> {
+        self.config.charges_cpu_time.then(Instant::now)
+    }
+
+    /// Keeps the sidecar's CPU busy, in virtual time, for the real time since `started`. Its next
+    /// turn and its actions wait for the CPU.
+    pub(crate) fn charge_cpu_time(&mut self, host: usize, started: Option<Instant>) {
+        let Some(used) = started.map(|started| started.elapsed()) else { return };
+        self.cpu_time += used;
+        if let Some(sidecar) = self.hosts[host].sidecar.as_mut() {
+            sidecar.busy_until =
+                sidecar.busy_until.max(self.now) + used.as_nanos().div_ceil(1_000) as Micros;
+        }
+    }
+
+    /// For how long the sidecar's CPU is still busy. Always 0 unless CPU time is charged.
+    fn cpu_backlog(&self, host: usize) -> Micros {
+        self.hosts[host]
+            .sidecar
+            .as_ref()
+            .map_or(0, |sidecar| sidecar.busy_until.saturating_sub(self.now))
+    }
+
+    /// Executes the actions of a turn that had to wait for the CPU.
+    pub(crate) fn execute_late_actions(
+        &mut self,
+        host: usize,
+        generation: u32,
+        actions: Vec<Action>,
+    ) {
+        if self.sidecar(host, generation).is_some() {
+            actions.into_iter().for_each(|action| self.execute_action(host, action));
+        }
+    }
+
+    fn execute_action(&mut self, host: usize, action: Action) {
         let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
         let generation = sidecar.generation;
         match action {
@@ -493,7 +541,7 @@ impl World {
     }
 
     /// Gives the proxies a new lease. It takes effect at once, unlike a route.
-    pub fn set_lease(&mut self, host: usize, until: Option<Time>) {
+    fn set_lease(&mut self, host: usize, until: Option<Time>) {
         let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
         // Leases use the boot-time clock, which is virtual time on every host and never stops.
         sidecar.lease_deadline = until.map(|until| until.0);
@@ -501,7 +549,7 @@ impl World {
     }
 
     /// All proxy threads have applied a route, and confirm that to the election.
-    pub fn confirm_route(&mut self, host: usize, generation: u32, id: u64, route: Route) {
+    pub(crate) fn confirm_route(&mut self, host: usize, generation: u32, id: u64, route: Route) {
         let Some(sidecar) = self.sidecar(host, generation) else { return };
         if sidecar.frozen {
             self.schedule_in(10 * MS, SimEvent::RouteConfirmed { host, generation, id, route });
@@ -520,7 +568,7 @@ impl World {
         self.deliver(host, generation, Input::RouteConfirmed { id });
     }
 
-    pub fn handle_resolve(&mut self, host: usize, generation: u32, repeat: bool) {
+    pub(crate) fn handle_resolve(&mut self, host: usize, generation: u32, repeat: bool) {
         let Some(sidecar) = self.sidecar(host, generation) else { return };
         let me = sidecar.me;
         let answer = self.dns.resolve(self.now, host, me);
@@ -531,8 +579,9 @@ impl World {
     }
 }
 
+/// Reading the state of Redis servers.
 impl World {
-    pub fn handle_poll_timer(&mut self, host: usize, generation: u32) {
+    pub(crate) fn handle_poll_timer(&mut self, host: usize, generation: u32) {
         if self.sidecar(host, generation).is_some() {
             self.poll_redis(host, generation);
             self.schedule_in(POLL_INTERVAL, SimEvent::PollTimer { host, generation });
@@ -540,7 +589,7 @@ impl World {
     }
 
     /// Reads `INFO` from the local Redis and from the watched master, and retries pending settings.
-    pub fn poll_redis(&mut self, host: usize, generation: u32) {
+    pub(crate) fn poll_redis(&mut self, host: usize, generation: u32) {
         // A late event loop polls again only after it has read the last answer.
         let is_running = |sidecar: &&mut Sidecar| !sidecar.frozen && sidecar.inbox.is_empty();
         let Some(sidecar) = self.sidecar(host, generation).filter(is_running) else { return };
@@ -581,7 +630,7 @@ impl World {
     /// Makes the sidecar beside this Redis, and all that watch it, poll within `max_delay`. This
     /// stands for the closed connections and the faster polls by which real sidecars notice a
     /// change.
-    pub fn notify_redis_change(&mut self, host: usize, max_delay: Micros) {
+    pub(crate) fn notify_redis_change(&mut self, host: usize, max_delay: Micros) {
         let generation = self.hosts[host].redis.generation;
         for other in 0..self.hosts.len() {
             let Some(sidecar) = self.hosts[other].sidecar.as_ref() else { continue };
@@ -620,7 +669,13 @@ impl World {
 
     /// Delivers the result of `Action::Probe`. A probe that gets no answer first waits for its
     /// timeout, unless the network reports that there is no route.
-    pub fn finish_probe(&mut self, host: usize, generation: u32, addr: RedisAddr, waited: bool) {
+    pub(crate) fn finish_probe(
+        &mut self,
+        host: usize,
+        generation: u32,
+        addr: RedisAddr,
+        waited: bool,
+    ) {
         let state = self.probe(host, addr);
         let path = self.host_at(addr.ip).map(|server| self.net.redis_path(host, server));
         let waited = waited || path == Some(PathState::NoRoute);
@@ -644,7 +699,7 @@ impl World {
 
     /// Reads the stored metadata of a local Redis that this sidecar sees for the first time. The
     /// election needs the stored term before it reports the copy.
-    pub fn read_metadata_of_new_run(&mut self, host: usize, generation: u32, state: RedisState) {
+    fn read_metadata_of_new_run(&mut self, host: usize, generation: u32, state: RedisState) {
         let RedisState::Up(info) = state else { return };
         let Some(sidecar) = self.sidecar(host, generation) else { return };
         if sidecar.known_run.replace(info.run_id) != Some(info.run_id) {
@@ -652,7 +707,7 @@ impl World {
         }
     }
 
-    pub fn deliver_metadata(
+    fn deliver_metadata(
         &mut self,
         host: usize,
         generation: u32,
@@ -672,7 +727,7 @@ impl World {
 
     /// Executes `Action::CheckSidecar`: looks in `CLIENT LIST` of the watched master for a
     /// connection of the sidecar `node`.
-    pub fn check_for_sidecar(
+    pub(crate) fn check_for_sidecar(
         &mut self,
         host: usize,
         generation: u32,

@@ -5,6 +5,8 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::IpAddr;
+use std::rc::Rc;
+use std::time::Duration;
 
 use hive_election::{
     Ablation, Action, HexId, Input, Marker, NodeId, OrderError, RedisAddr, ReplicationInfo, Route,
@@ -14,7 +16,7 @@ use crate::clients::{ClientRequest, ClientStats, MarkerInFlight};
 use crate::history::{Dataset, WriteHistory, WriteId};
 use crate::hosts::Host;
 use crate::invariants::Invariants;
-use crate::network::{Network, SharedFrame, SimDns};
+use crate::network::{Network, SentFrame, SimDns};
 use crate::rng::Rng;
 
 /// Virtual time, or a duration, in microseconds.
@@ -69,6 +71,9 @@ pub struct SimConfig {
     pub with_problems: bool,
     /// Whether all actions and events are hashed into an [`ActionTrace`].
     pub traced: bool,
+    /// Whether the real time that the election and the codec take passes on the virtual clock too,
+    /// as if each sidecar had a CPU of its own. Such a run is for benches: it cannot be replayed.
+    pub charges_cpu_time: bool,
     /// Whether every node has the addresses of all hosts as `--peer`.
     pub fixed_peers: bool,
     /// Whether `--restore-from` is set.
@@ -99,6 +104,7 @@ impl SimConfig {
             restores: false,
             with_problems: false,
             traced: false,
+            charges_cpu_time: false,
             fixed_peers: false,
             ablation: Default::default(),
         }
@@ -117,8 +123,8 @@ pub struct World {
     pub history: WriteHistory,
     pub clients: ClientStats,
     pub invariants: Invariants,
-    pub run_log: RunLog,
-    pub trace: ActionTrace,
+    pub(crate) run_log: RunLog,
+    pub(crate) trace: ActionTrace,
     /// The buffer for the actions of one turn, kept to avoid an allocation for each input.
     pub actions: Vec<Action>,
     queue: BinaryHeap<Reverse<QueueEntry>>,
@@ -126,7 +132,9 @@ pub struct World {
     /// The indexes of the unused entries of `events`.
     free_slots: Vec<usize>,
     next_sequence: u64,
-    pub events_handled: u64,
+    pub(crate) events_handled: u64,
+    /// The real time that all elections and codecs took, if `config.charges_cpu_time` is set.
+    pub cpu_time: Duration,
 }
 
 /// The time of an event, a sequence number that keeps simultaneous events in the order in which
@@ -142,10 +150,10 @@ impl World {
             now: SEC,
             rng: Rng::new(config.seed),
             hosts: Vec::with_capacity(hosts),
-            net: Network::new(),
-            dns: SimDns::new(),
+            net: Network::default(),
+            dns: SimDns::default(),
             dns_extra: Vec::new(),
-            history: WriteHistory::new(),
+            history: WriteHistory::default(),
             clients: ClientStats::default(),
             invariants: Invariants::default(),
             run_log: RunLog::new(config.logging),
@@ -156,6 +164,7 @@ impl World {
             free_slots: Vec::new(),
             next_sequence: 0,
             events_handled: 0,
+            cpu_time: Duration::ZERO,
             config,
         };
         for host in 0..hosts {
@@ -167,7 +176,7 @@ impl World {
     }
 
     /// Schedules an event. If `at` is in the past, the event happens at the current time.
-    pub fn schedule_at(&mut self, at: Micros, event: SimEvent) {
+    pub(crate) fn schedule_at(&mut self, at: Micros, event: SimEvent) {
         self.next_sequence += 1;
         let slot = self.free_slots.pop().unwrap_or_else(|| {
             self.events.push(None);
@@ -177,7 +186,7 @@ impl World {
         self.queue.push(Reverse((at.max(self.now), self.next_sequence, slot)));
     }
 
-    pub fn schedule_in(&mut self, duration: Micros, event: SimEvent) {
+    pub(crate) fn schedule_in(&mut self, duration: Micros, event: SimEvent) {
         self.schedule_at(self.now + duration, event);
     }
 
@@ -219,13 +228,16 @@ impl World {
         self.run_log.record(self.now, host_name(host), message);
     }
 
-    pub fn handle_event(&mut self, event: SimEvent) {
+    fn handle_event(&mut self, event: SimEvent) {
         match event {
             SimEvent::Tick { host, generation } => self.handle_tick(host, generation),
             SimEvent::Wake { host, generation } => self.handle_wake(host, generation),
             SimEvent::PollTimer { host, generation } => self.handle_poll_timer(host, generation),
             SimEvent::Poll { host, generation } => self.poll_redis(host, generation),
             SimEvent::Input { host, generation, input } => self.deliver(host, generation, *input),
+            SimEvent::Actions { host, generation, actions } => {
+                self.execute_late_actions(host, generation, actions)
+            }
             SimEvent::Frame { from, to, generations, frame } => {
                 self.handle_frame(from, to, generations, &frame)
             }
@@ -305,7 +317,7 @@ impl World {
 /// kind. `generation`, `order_no` and `link_no` identify the process, order or replication link
 /// that the event is meant for: if that has been replaced, the event is dropped.
 #[derive(Debug)]
-pub enum SimEvent {
+pub(crate) enum SimEvent {
     Tick {
         host: usize,
         generation: u32,
@@ -327,11 +339,16 @@ pub enum SimEvent {
         generation: u32,
         input: Box<Input>,
     },
+    Actions {
+        host: usize,
+        generation: u32,
+        actions: Vec<Action>,
+    },
     Frame {
         from: usize,
         to: usize,
         generations: [u32; 2],
-        frame: SharedFrame,
+        frame: Rc<SentFrame>,
     },
     DialRound {
         host: usize,
@@ -472,7 +489,7 @@ pub enum SimEvent {
 
 /// The log of one run, which a person reads to understand a failure.
 #[derive(Debug, Default)]
-pub struct RunLog {
+pub(crate) struct RunLog {
     enabled: bool,
     lines: Vec<String>,
 }
@@ -485,11 +502,16 @@ impl RunLog {
         RunLog { enabled, lines: Vec::new() }
     }
 
-    pub fn is_enabled(&self) -> bool {
+    pub(crate) fn is_enabled(&self) -> bool {
         self.enabled
     }
 
-    pub fn record(&mut self, now: Micros, host_name: &str, message: impl FnOnce() -> String) {
+    pub(crate) fn record(
+        &mut self,
+        now: Micros,
+        host_name: &str,
+        message: impl FnOnce() -> String,
+    ) {
         if self.enabled && self.lines.len() < MAX_LOG_LINES {
             self.lines.push(format!("{:>10.4}  {host_name:<9} {}", now as f64 / 1e6, message()));
         }
@@ -517,20 +539,20 @@ impl Drop for RunLog {
 /// A hash of all actions and events of the elections in one run, or `None` if the run is not
 /// traced. Two versions of the program with the same hashes decide alike. The names of types and
 /// fields are not hashed, so the hash also checks a refactoring that renames them.
-pub struct ActionTrace(Option<DefaultHasher>);
+pub(crate) struct ActionTrace(Option<DefaultHasher>);
 
 impl ActionTrace {
     pub fn new(enabled: bool) -> ActionTrace {
         ActionTrace(enabled.then(DefaultHasher::new))
     }
 
-    pub fn record(&mut self, now: Micros, host: usize, outputs: &[impl Hash]) {
+    pub(crate) fn record(&mut self, now: Micros, host: usize, outputs: &[impl Hash]) {
         if let Some(hasher) = &mut self.0 {
             (now, host, outputs).hash(hasher);
         }
     }
 
-    pub fn hash(&self) -> u64 {
+    pub(crate) fn hash(&self) -> u64 {
         self.0.as_ref().map_or(0, DefaultHasher::finish)
     }
 }
