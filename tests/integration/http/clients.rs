@@ -113,7 +113,7 @@ async fn a_node_without_a_list_says_so() {
     assert_eq!(server.status_code("/clients").await, 503);
 }
 
-const ROW_COUNT_SCRIPT: &str = "document.querySelectorAll('#crowd tbody tr').length";
+const ROW_COUNT_SCRIPT: &str = "document.querySelectorAll('#client-list tbody tr').length";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_page_has_a_table_of_clients() {
@@ -129,14 +129,14 @@ async fn the_page_has_a_table_of_clients() {
                 0,
                 "nothing is asked before the table is open"
             );
-            browser.eval("document.querySelector('#crowd').open = true");
+            browser.eval("document.querySelector('#client-list').open = true");
             browser.wait_until(&format!("{ROW_COUNT_SCRIPT} === 100"));
-            let text = browser.text("#crowd");
+            let text = browser.text("#client-list");
             assert!(text.contains("130 clients: shop 86, jobs 44. 30 are not listed"), "{text}");
             assert!(text.contains("cart <b>"), "a name stays text: {text}");
             let wide = browser.eval("document.documentElement.scrollWidth");
             assert!(wide.as_u64().is_some_and(|wide| wide <= u64::from(width)), "{wide}");
-            browser.eval("document.querySelector('#crowd').scrollIntoView()");
+            browser.eval("document.querySelector('#client-list').scrollIntoView()");
             browser.screenshot(&format!("clients-{width}"));
         }
         assert_eq!(browser.errors(), [] as [&str; 0]);
@@ -149,19 +149,20 @@ async fn the_page_asks_for_the_secret() {
     let secret = "the-secret-of-this-test";
     let (http, _status) = serve_with_clients(Some(secret), 3);
     let enter = |browser: &mut Browser, secret: &str| {
-        let field = "document.querySelector('#crowd input')";
-        browser.wait_until("!document.querySelector('#crowd form').hidden");
+        let field = "document.querySelector('#client-list input')";
+        browser.wait_until("!document.querySelector('#client-list form').hidden");
         browser.eval(&format!("{field}.value = '{secret}'"));
-        browser.eval("document.querySelector('#crowd form').requestSubmit()");
+        browser.eval("document.querySelector('#client-list form').requestSubmit()");
         assert_eq!(browser.eval(&format!("{field}.value")), "", "it does not stay on the page");
     };
     tokio::task::block_in_place(|| {
         browser.open(&format!("http://{}/", http.addr));
         browser.wait_until("document.querySelectorAll('#nodes tr').length === 3");
-        browser.eval("document.querySelector('#crowd').open = true");
-        browser
-            .wait_until("document.querySelector('#crowd').innerText.includes('enter the secret')");
-        browser.eval("document.querySelector('#crowd').scrollIntoView()");
+        browser.eval("document.querySelector('#client-list').open = true");
+        browser.wait_until(
+            "document.querySelector('#client-list').innerText.includes('enter the secret')",
+        );
+        browser.eval("document.querySelector('#client-list').scrollIntoView()");
         browser.screenshot("clients-locked");
         enter(&mut browser, "another-secret-of-this-test");
         enter(&mut browser, secret);
