@@ -39,7 +39,6 @@ const MAX_LOSS_WINDOW_US: u64 = 1_000_000;
 
 /// How much a sidecar may have grown since the start, measured after recovery.
 const MAX_GROWTH_MIB: u64 = 64;
-
 const MAX_GROWTH_FDS: u64 = 100;
 
 /// If the machine stalls for longer, a failed step says nothing about the hive: this time and one

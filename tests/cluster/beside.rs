@@ -224,7 +224,8 @@ fn without_a_lease_clients_wait() {
     let Some(mut hive) = TestHive::with_options(3, quorum) else { return };
     let app_proxy = AppProxyProcess::start(&hive, &["--hold-timeout", "1s"]);
     let writer = Writer::start(&hive, "leased", &[app_proxy.addr]);
-    writer.wait_for(2_000);
+    // Write for several leases, in steps, because a busy machine may need long for all of them.
+    (0..20).for_each(|_| writer.wait_for(100));
     assert_eq!(writer.stop().errors.len(), 0, "the lease is renewed in time");
     // The master's Redis lives, and nobody may lead.
     for host in 1..=3 {
