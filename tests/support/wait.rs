@@ -1,4 +1,4 @@
-//! Waiting for a condition. Tests and benches have no polling loops of their own.
+//! Waiting for a condition, in place of a polling loop or a fixed sleep.
 //!
 //! A test calls [`until`], whose limit is far longer than anything should take, so that the result
 //! does not depend on who gets the CPU. It calls [`within`] only if the limit is itself the
