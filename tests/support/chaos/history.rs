@@ -1,5 +1,5 @@
 //! The record of what the clients saw: which writes were acknowledged and when, which of them are
-//! missing, and which fault caused that. All times are those of [`now_us`].
+//! missing, and which fault caused that. All times are those of [`super::now_us`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
