@@ -1,9 +1,10 @@
-"""An application: writes new keys through a Service all the time, and reports over HTTP what happened to it.
+"""An application that keeps writing new keys through a Service, and reports over HTTP.
 
-GET /report  writes, errors by text, and the longest time without an acknowledged write, since the last report
-GET /check   how many acknowledged writes are missing, of all since the start
+Usage: `app.py HOST`, with the password in the variable REDIS_PASSWORD.
 
-Usage: app.py HOST   the password is in the variable REDIS_PASSWORD
+`GET /report` returns the number of writes, the errors by their text, and the longest time without
+an acknowledged write, all since the last report. `GET /check` returns how many of all acknowledged
+writes are missing.
 """
 
 import json
@@ -19,15 +20,17 @@ from redis.backoff import NoBackoff
 from redis.exceptions import RedisError
 from redis.retry import Retry
 
-# Seconds between two writes of a writer: little load, as nodes and clients share this machine.
-PAUSE = 0.01
+# In seconds. The load is low because the whole cluster shares this machine.
+WRITE_INTERVAL = 0.01
 WRITERS = 2
-# How many keys are read at once.
-PAGE = 1000
+# The number of keys in one EXISTS.
+BATCH_SIZE = 1000
 
 
 def connect() -> Redis:
-    """A client with the timeouts that docs/kubernetes.md advises. Errors are counted here, so it repeats nothing."""
+    """A client with the timeouts that docs/kubernetes.md advises. It retries no request, so that
+    every error is counted.
+    """
     return Redis(
         host=sys.argv[1],
         password=os.environ["REDIS_PASSWORD"],
@@ -45,8 +48,8 @@ class Writer(Thread):
         self.prefix = f"{os.environ['NODE']}:{number}:{time.time():.0f}:"
         self.lock = Lock()
         self.next = 0
-        self.unknown: set[int] = set()
-        self.since = time.monotonic()
+        self.unacknowledged: set[int] = set()
+        self.last_ack_at = time.monotonic()
         self.clear()
 
     def clear(self) -> None:
@@ -62,54 +65,52 @@ class Writer(Thread):
                 error = f"{type(raised).__name__}: {raised}"
             with self.lock:
                 now = time.monotonic()
-                self.gap = max(self.gap, now - self.since)
+                self.gap = max(self.gap, now - self.last_ack_at)
                 if error is None:
-                    self.since = now
+                    self.last_ack_at = now
                     self.writes += 1
                 else:
-                    self.unknown.add(self.next)
+                    self.unacknowledged.add(self.next)
                     self.errors[error] += 1
                 self.next += 1
-            time.sleep(PAUSE)
+            time.sleep(WRITE_INTERVAL)
 
     def report(self) -> tuple[int, float, Counter[str]]:
         with self.lock:
-            found = self.writes, max(self.gap, time.monotonic() - self.since), self.errors
+            found = self.writes, max(self.gap, time.monotonic() - self.last_ack_at), self.errors
             self.clear()
         return found
 
     def missing(self) -> int:
         with self.lock:
-            numbers = [number for number in range(self.next) if number not in self.unknown]
+            numbers = [number for number in range(self.next) if number not in self.unacknowledged]
         client, missing = connect(), 0
-        for start in range(0, len(numbers), PAGE):
-            page = [f"{self.prefix}{number}" for number in numbers[start : start + PAGE]]
-            missing += len(page) - client.exists(*page)
+        for start in range(0, len(numbers), BATCH_SIZE):
+            batch = [f"{self.prefix}{number}" for number in numbers[start : start + BATCH_SIZE]]
+            missing += len(batch) - client.exists(*batch)
         return missing
 
 
 class Handler(BaseHTTPRequestHandler):
-    """Answers as the top of this file describes."""
-
     def do_GET(self) -> None:
         if self.path == "/check":
-            answer: dict[str, object] = {"missing": sum(writer.missing() for writer in writers)}
+            response: dict[str, object] = {"missing": sum(writer.missing() for writer in writers)}
         else:
             reports = [writer.report() for writer in writers]
             errors = sum((errors for _, _, errors in reports), Counter[str]())
-            answer = {
+            response = {
                 "writes": sum(writes for writes, _, _ in reports),
                 "gap": max(gap for _, gap, _ in reports),
                 "errors": errors,
             }
-        body = json.dumps(answer).encode()
+        body = json.dumps(response).encode()
         self.send_response(200)
         self.send_header("Content-Length", str(len(body)))
         self.end_headers()
         self.wfile.write(body)
 
     def log_message(self, *_: object) -> None:
-        """Not a line for each request."""
+        """Turns off the log line for each request."""
 
 
 writers = [Writer(number) for number in range(WRITERS)]

@@ -1,4 +1,4 @@
-# The application on every node: a DaemonSet, as a drain leaves its pods alone.
+# Runs the application on every node. It is a DaemonSet because a drain does not evict its pods.
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:
@@ -13,7 +13,7 @@ spec:
       terminationGracePeriodSeconds: 0
       containers:
         - name: app
-          # It has links into /host only.
+          # The image only has links into /host, so Python and app.py come from this machine.
           image: localhost/app:1
           command: [$(PYTHON), $(SCRIPT), redis-hive-write.shop]
           env:
