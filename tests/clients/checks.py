@@ -1,52 +1,55 @@
-"""One line for each check, and how many passed."""
+"""Counting and printing checks, and waiting for conditions."""
 
 import contextlib
-import threading
 import time
+
+# The limit in seconds for anything that should take one or two. It is this long so that the result
+# does not depend on who gets the CPU.
+TIMEOUT = 30
+POLL_INTERVAL = 0.02
 
 
 class Checks:
+    """The checks of one part. A failed check does not end the part."""
+
     def __init__(self, part):
         self.part = part
         self.passed = 0
         self.failed = 0
 
-    def that(self, what, fits, why=""):
-        """Passed if `fits`; `why` is told if not."""
-        if fits:
+    def that(self, description, condition, details=""):
+        """Prints a line for the check, with `details` if it fails."""
+        if condition:
             self.passed += 1
-            print(f"ok {self.part}: {what}", flush=True)
+            print(f"ok {self.part}: {description}", flush=True)
         else:
             self.failed += 1
-            print(f"FAILED {self.part}: {what}: {why}", flush=True)
+            print(f"FAILED {self.part}: {description}: {details}", flush=True)
 
     @contextlib.contextmanager
-    def one(self, what):
-        """Passed if the block raises nothing."""
+    def no_exception(self, description):
+        """A check that passes if the `with` block raises nothing."""
         try:
             yield
         except Exception as error:
-            self.that(what, False, f"{type(error).__name__}: {error}")
+            self.that(description, False, f"{type(error).__name__}: {error}")
         else:
-            self.that(what, True)
+            self.that(description, True)
 
 
-class Metronome:
-    """Notes the longest time in which a thread that only sleeps was not run."""
+def try_wait(condition):
+    """Polls `condition` and returns its first true value, or None after `TIMEOUT`."""
+    deadline = time.monotonic() + TIMEOUT
+    while not (value := condition()):
+        if time.monotonic() > deadline:
+            return None
+        time.sleep(POLL_INTERVAL)
+    return value
 
-    PACE = 0.01
 
-    def __init__(self):
-        self.longest = 0
-        threading.Thread(target=self.run, daemon=True).start()
-
-    def run(self):
-        while True:
-            started = time.monotonic()
-            time.sleep(self.PACE)
-            self.longest = max(self.longest, time.monotonic() - started - self.PACE)
-
-    def take(self):
-        """The longest since the last call, in seconds."""
-        longest, self.longest = self.longest, 0
-        return longest
+def wait_until(description, condition):
+    """Like `try_wait`, but raises TimeoutError instead of returning None."""
+    value = try_wait(condition)
+    if value is None:
+        raise TimeoutError(f"waited {TIMEOUT} s in vain until {description}")
+    return value

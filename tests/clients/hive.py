@@ -1,8 +1,7 @@
-"""A hive of three nodes on this machine: started, changed, killed, and cleaned away."""
+"""A hive of three nodes on this machine, run by `redis-hive dev`."""
 
 import json
 import os
-import pathlib
 import queue
 import random
 import shutil
@@ -12,188 +11,183 @@ import threading
 import time
 import urllib.request
 
-from programs import guarded
+from checks import TIMEOUT, try_wait, wait_until
+from process import guarded, terminate
 
 NODES = (1, 2, 3)
-# The longest wait, in seconds, for anything that should take one or two.
-SOON = 30
-LOOK = 0.02
-
-
-def within(limit, condition):
-    """What `condition` gives as soon as it gives something; None if it does not in time."""
-    deadline = time.monotonic() + limit
-    while not (found := condition()):
-        if time.monotonic() > deadline:
-            return None
-        time.sleep(LOOK)
-    return found
+# On a busy machine, the defaults could replace a slow node or fail a held request. A killed node is
+# still noticed at once, because its connections close.
+SIDECAR_FLAGS = ["--peer-timeout=10s", f"--hold-timeout={2 * TIMEOUT}s"]
 
 
 class Hive:
-    """`redis-hive dev`, which ends with the `with` block, or with this process."""
+    """Starts the nodes and waits until they are stable. They end with the `with` block."""
 
-    def __init__(self, binary, server, directory, *hive_args):
-        self.binary = binary
-        self.shares = "--pool-mode=shared" in hive_args
-        self.port = free_ports()
-        # `dev` takes the server that comes first in PATH.
-        tools = pathlib.Path(directory) / "server"
-        shutil.rmtree(tools, ignore_errors=True)
-        tools.mkdir(parents=True)
-        (tools / "redis-server").symlink_to(server)
-        dev = [binary, "dev", "--nodes", str(len(NODES)), "--base-port", str(self.port)]
+    def __init__(self, config, *flags, pool_mode=None):
+        self.binary = config.binary
+        self.pool_mode = pool_mode or config.pool_mode
+        # Like a Service, this address leads to any running node.
+        self.endpoint = ("127.0.0.1", free_port_pair())
+        # `dev` runs the first `redis-server` in PATH.
+        server_dir = config.work_dir / "server"
+        shutil.rmtree(server_dir, ignore_errors=True)
+        server_dir.mkdir(parents=True)
+        (server_dir / "redis-server").symlink_to(config.server)
+        command = [self.binary, "dev", "--nodes", len(NODES), "--base-port", self.endpoint[1]]
+        flags = [*SIDECAR_FLAGS, f"--pool-mode={self.pool_mode}", *flags]
         self.dev = subprocess.Popen(
-            guarded([*dev, *(f"--hive-arg={arg}" for arg in hive_args)]),
-            env={**os.environ, "PATH": f"{tools}:{os.environ['PATH']}"},
+            guarded([*command, *(f"--hive-arg={flag}" for flag in flags)]),
+            env={**os.environ, "PATH": f"{server_dir}:{os.environ['PATH']}"},
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
             text=True,
         )
-        self.said = queue.Queue()
-        threading.Thread(target=self.listen, daemon=True).start()
+        self.lines = queue.Queue()
+        threading.Thread(target=self.read_output, daemon=True).start()
         try:
-            self.proxies = self.addresses("write ports of the nodes")
-            self.http = self.addresses("status ports of the nodes")
-            self.settle()
+            self.proxies = self.read_addresses("write ports of the nodes")
+            self.http = self.read_addresses("status ports of the nodes")
+            self.wait_until_stable()
         except BaseException:
-            self.end()
+            terminate(self.dev)
             raise
 
     def __enter__(self):
         return self
 
     def __exit__(self, *_):
-        self.end()
+        terminate(self.dev)
 
-    def end(self):
-        self.dev.terminate()
+    def ip(self, node):
+        return self.http[node - 1][0]
+
+    def wait_until_stable(self, nodes=NODES):
+        """Waits until `agreed_master` finds a master, and returns its node."""
+        master = try_wait(lambda: self.agreed_master(nodes))
+        if master is None:
+            raise TimeoutError(f"the nodes do not agree: {[self.status(node) for node in nodes]}")
+        return master
+
+    def agreed_master(self, nodes):
+        """The master's node, if `nodes` agree on it, one of them leads, and all are in sync."""
+        statuses = [self.status(node) for node in nodes]
+        if not all(status and status["master"] and status["redis"]["current"] for status in statuses):
+            return None
+        views = {(status["epoch"], status["leader"], status["master"]) for status in statuses}
+        roles = sorted(status["role"] for status in statuses)
+        if len(views) != 1 or roles != ["follower"] * (len(nodes) - 1) + ["leader"]:
+            return None
+        master_ip = views.pop()[2].rsplit(":", 1)[0]
+        return next((node for node in nodes if self.ip(node) == master_ip), None)
+
+    def switchover(self):
+        """Moves the master to another node, and waits until the hive is stable.
+
+        The leader refuses or undoes a switchover if the successor is too slow. Clients must not
+        notice that either, so the request is repeated until the master has moved.
+        """
+        before = self.wait_until_stable()
+        wait_until("a switchover succeeds", lambda: self.try_switchover(before))
+        if self.wait_until_stable() == before:
+            raise RuntimeError(f"node {before} still has the master after a switchover")
+
+    def slow_switchover(self):
+        """Requests a switchover between the first two nodes while the last sidecar is frozen.
+
+        The leader waits 150 ms for the frozen sidecar, and clients of the other nodes are held for
+        that long. Clients of the frozen sidecar are disconnected.
+        """
+        frozen = NODES[-1]
+        while (master := self.wait_until_stable()) == frozen:
+            self.switchover()
+        successor = next(node for node in NODES if node not in (master, frozen))
+        self.console(f"freeze hive {frozen}", f"frozen the hive of node {frozen}")
         try:
-            self.dev.wait(10)
-        except subprocess.TimeoutExpired:
-            self.dev.kill()
-            self.dev.wait()
+            self.cli(master, "switchover", "--to", self.ip(successor))
+        finally:
+            self.console(f"thaw hive {frozen}", f"thawed the hive of node {frozen}")
+        self.wait_until_stable()
 
-    @property
-    def endpoint(self):
-        """What a Service is in a cluster: leads to one of the hives that live."""
-        return ("127.0.0.1", self.port)
+    def try_switchover(self, master):
+        succeeded = self.cli(master, "switchover").returncode == 0
+        if not succeeded:
+            self.wait_until_stable()
+        return succeeded
 
-    def listen(self):
-        for line in self.dev.stdout:
-            self.said.put(line.strip())
-        self.said.put(None)
+    def kill(self, node):
+        """Sends SIGKILL to the node's sidecar and Redis at once. Returns the other nodes."""
+        self.console(f"kill {node}", f"killed node {node}")
+        return [other for other in NODES if other != node]
 
-    def hear(self, words):
-        """Waits until `dev` says a line with these words."""
-        deadline = time.monotonic() + SOON
-        while True:
-            try:
-                line = self.said.get(timeout=max(0, deadline - time.monotonic()))
-            except queue.Empty:
-                raise TimeoutError(f"dev never said: {words}") from None
-            if line is None:
-                raise RuntimeError(f"dev ended and never said: {words}")
-            if words in line:
-                return line
+    def restart(self, node):
+        """Starts a killed node again, without data."""
+        self.console(f"revive {node}", f"empty, node {node}")
 
-    def addresses(self, words):
-        pairs = self.hear(words).split(": ", 1)[1].split()
-        return [(host, int(port)) for host, port in (pair.rsplit(":", 1) for pair in pairs)]
-
-    def get(self, node, path, timeout):
+    def cli(self, node, command, *options):
+        """Runs a command of `redis-hive` against a node, and prints its output if it fails."""
         host, port = self.http[node - 1]
-        with urllib.request.urlopen(f"http://{host}:{port}{path}", timeout=timeout) as answer:
-            return json.load(answer)
+        words = [self.binary, command, "--http", f"{host}:{port}", *options]
+        result = subprocess.run(words, capture_output=True, text=True, timeout=TIMEOUT)
+        if result.returncode != 0:
+            print(f"# {result.stdout}{result.stderr}".strip(), flush=True)
+        return result
 
     def status(self, node):
+        """The node's `/status`, or None if it does not answer."""
         try:
-            return self.get(node, "/status", 1)
+            return json.loads(self.get(node, "/status"))
         except (OSError, ValueError):
             return None
 
-    def sharing_ports(self):
-        """The local ports of the clients that have no connection of their own to the master."""
-        clients = [client for node in NODES for client in self.get(node, "/clients", SOON)["clients"]]
+    def shared_client_ports(self):
+        """The local ports of the clients that share a connection to the master."""
+        clients = [client for node in NODES for client in json.loads(self.get(node, "/clients"))["clients"]]
         return {int(client["addr"].rsplit(":", 1)[1]) for client in clients if client["connection"] == "shared"}
 
-    def agreed(self, nodes=NODES):
-        """The master's node, if these hives agree on it, one leads, and all copies are current."""
-        found = [self.status(node) for node in nodes]
-        if not all(status and status["master"] and status["redis"]["current"] for status in found):
-            return None
-        views = {(status["epoch"], status["leader"], status["master"]) for status in found}
-        roles = sorted(status["role"] for status in found)
-        if len(views) != 1 or roles != ["follower"] * (len(nodes) - 1) + ["leader"]:
-            return None
-        master = views.pop()[2].rsplit(":", 1)[0]
-        hosts = [host for host, _ in self.http]
-        return hosts.index(master) + 1
+    def cut_session_metrics(self):
+        """The lines of `/metrics` that count why the nodes have closed sessions."""
+        lines = [line for node in NODES for line in self.get(node, "/metrics").splitlines()]
+        return [line for line in lines if line.startswith("redis_hive_proxy_sessions_cut") and line[-2:] != " 0"]
 
-    def settle(self, nodes=NODES):
-        """Waits until all is well, and names the master's node."""
-        master = within(SOON, lambda: self.agreed(nodes))
-        if master is None:
-            raise TimeoutError(f"the hives do not agree: {[self.status(n) for n in nodes]}")
-        return master
+    def get(self, node, path):
+        host, port = self.http[node - 1]
+        with urllib.request.urlopen(f"http://{host}:{port}{path}", timeout=TIMEOUT) as response:
+            return response.read().decode()
 
-    def switchover(self):
-        """A planned change of master, and what follows it; names the new master's node.
-
-        A change that the hives refuse or undo, as they do when a Redis does not answer in time, is
-        asked for again.
-        """
-        before = self.settle()
-        said = within(SOON, lambda: self.ask_for_another(before))
-        after = self.settle()
-        if after == before:
-            raise RuntimeError(f"node {before} is the master as before: {said}")
-        return after
-
-    def slow_switchover(self):
-        """A planned change of master between all nodes but the last one, whose sidecar does not answer meanwhile.
-
-        So clients of the other nodes wait for 150 ms. Its own clients are disconnected.
-        """
-        silent = NODES[-1]
-        while (master := self.settle()) == silent:
-            self.switchover()
-        to = next(node for node in NODES if node not in (master, silent))
-        self.order(f"freeze hive {silent}", f"frozen the hive of node {silent}")
-        try:
-            self.ask_for_another(master, "--to", self.http[to - 1][0])
-        finally:
-            self.order(f"thaw hive {silent}", f"thawed the hive of node {silent}")
-        self.settle()
-
-    def ask_for_another(self, master, *options):
-        host, port = self.http[master - 1]
-        asked = [self.binary, "switchover", "--http", f"{host}:{port}", *options]
-        done = subprocess.run(asked, capture_output=True, text=True, timeout=SOON)
-        if done.returncode != 0:
-            print(f"# {done.stdout}{done.stderr}".strip(), flush=True)
-            self.settle()
-        return done.returncode == 0
-
-    def kill(self, node):
-        """SIGKILL to the node's hive and Redis at once."""
-        self.order(f"kill {node}", f"killed node {node}")
-
-    def revive(self, node):
-        """Starts both again; the Redis is empty."""
-        self.order(f"revive {node}", f"empty, node {node}")
-
-    def order(self, line, answer):
-        self.dev.stdin.write(line + "\n")
+    def console(self, command, confirmation):
+        """Types a command into the console of `dev`, and waits for its confirmation."""
+        self.dev.stdin.write(command + "\n")
         self.dev.stdin.flush()
-        self.hear(answer)
+        self.wait_for_line(confirmation)
+
+    def read_output(self):
+        for line in self.dev.stdout:
+            self.lines.put(line.strip())
+        self.lines.put(None)
+
+    def wait_for_line(self, text):
+        """Returns the next line of `dev` that contains `text`."""
+        deadline = time.monotonic() + TIMEOUT
+        while True:
+            try:
+                line = self.lines.get(timeout=max(0, deadline - time.monotonic()))
+            except queue.Empty:
+                raise TimeoutError(f"dev did not print: {text}") from None
+            if line is None:
+                raise RuntimeError(f"dev exited before it printed: {text}")
+            if text in line:
+                return line
+
+    def read_addresses(self, label):
+        addresses = self.wait_for_line(label).split(": ", 1)[1].split()
+        return [(host, int(port)) for host, port in (address.rsplit(":", 1) for address in addresses)]
 
 
-def free_ports():
-    """The first of two neighbouring ports on which nothing listens.
+def free_port_pair():
+    """The first of two consecutive ports on which nothing listens.
 
-    They are below the range from which the kernel gives ports to clients, so none takes them before `dev` listens.
+    They are below the kernel's range for clients, so no client takes them before `dev` listens.
     """
     while True:
         port = random.randrange(10_000, 32_000)

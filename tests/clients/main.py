@@ -1,74 +1,52 @@
-"""Runs the parts that are asked for, counts their checks, and fails if one of them does."""
+"""Runs the selected parts, counts their checks, and fails if a check fails.
 
-import os
+A module in `parts/` starts a hive, changes its master and checks the results. The client libraries
+run in processes of their own, from the folder of `programs/` that the part names.
+"""
+
 import signal
 import sys
 import time
 
-import follow
-import functions
-import life
-import notices
-import patience
-import queues
-import sends
-import steady
-from checks import Checks, Metronome
-from hive import Hive
-from setting import Setting
+from checks import Checks
+from config import Config
+from parts import connect, failover, features, jobs, notifications, relaxed_timeout, sentinel, switchover
 
 PARTS = {
-    "connect": sends,
-    "features": functions,
-    "steady": steady,
-    "sharing": steady,
-    "life": life,
-    "patience": patience,
-    "notices": notices,
-    "jobs": queues,
-    "sentinel": follow,
+    "connect": connect.run,
+    "features": features.run,
+    "switchover": switchover.run,
+    "shared-pool": switchover.run_with_shared_pool,
+    "failover": failover.run,
+    "relaxed-timeout": relaxed_timeout.run,
+    "notifications": notifications.run,
+    "jobs": jobs.run,
+    "sentinel": sentinel.run,
 }
-# A machine that does not run a thread for this long, in seconds, proves nothing: a switchover does not wait for a node
-# that does not answer for 150 ms.
-STALL = 0.1
 
 
-def main(place, *names):
+def main(work_dir, *names):
     unknown = set(names) - set(PARTS)
     if unknown:
         sys.exit(f"tests/clients/run: no part {', '.join(unknown)}; there are: {' '.join(PARTS)}")
-    # An end from outside is one like any other: everything that was started ends too.
+    # The exception leaves all `with` blocks, which end the processes that they started.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("ended by SIGTERM"))
-    setting = Setting(place, int(os.environ.get("HIVE_CLIENTS_ROUNDS", "3")))
-    metronome = Metronome()
+    config = Config(work_dir)
     started = time.monotonic()
-    done = [run(name, setting, metronome) for name in names or PARTS]
-    passed, failed = (sum(getattr(checks, what) for checks in done) for what in ("passed", "failed"))
-    result = "FAILED" if failed else "ok"
+    results = [run_part(name, config) for name in names or PARTS]
+    passed = sum(checks.passed for checks in results)
+    failed = sum(checks.failed for checks in results)
     counts = f"{passed} passed; {failed} failed; finished in {time.monotonic() - started:.1f} s"
-    # tests/run counts by this line.
-    print(f"test result: {result}. {counts}", flush=True)
+    # tests/run reads its counts from this line.
+    print(f"test result: {'FAILED' if failed else 'ok'}. {counts}", flush=True)
     sys.exit(1 if failed else 0)
 
 
-def run(name, setting, metronome):
-    """A part with a hive of its own; once more if it failed while the machine stood still."""
-    metronome.take()
-    checks = run_once(name, setting)
-    stall = metronome.take()
-    if not checks.failed or stall < STALL:
-        return checks
-    print(f"# {name} again: THE MACHINE STOOD STILL FOR {stall:.1f} s", flush=True)
-    return run_once(name, setting)
-
-
-def run_once(name, setting):
+def run_part(name, config):
     checks = Checks(name)
     started = time.monotonic()
-    mode = "shared" if name == "sharing" else setting.pool_mode
-    start = (setting.binary, setting.server, setting.place, f"--pool-mode={mode}")
-    with checks.one("the part ran to its end"), Hive(*start) as hive:
-        PARTS[name].run(checks, hive, setting)
+    with checks.no_exception("the part ran to its end"):
+        PARTS[name](checks, config)
     print(f"# {name} took {time.monotonic() - started:.1f} s", flush=True)
     return checks
 
