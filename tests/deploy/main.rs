@@ -1,20 +1,11 @@
-//! What is in `deploy/`, held against schemas, rules and the programs that read it.
+//! Tests of `deploy/`, the Dockerfile and the commands in the documents.
+//!
+//! The tests are in three groups, which `tests/run` selects by their module names:
+//! [`manifests`] only render and compute, [`scripts`] run with real servers, and [`containers`]
+//! need podman and root. The other modules are what these groups share.
 
-mod alive;
-mod clone;
-mod compose;
-mod docs;
+mod containers;
 mod helm;
-mod monitoring;
-mod real;
-mod release;
-mod render;
-mod rollout;
-mod rotation;
-mod rules;
-mod schemas;
+mod kustomize;
+mod manifests;
 mod scripts;
-mod settings;
-mod start;
-mod statefulset;
-mod stop;

@@ -1,0 +1,148 @@
+//! `deploy/compose/compose.yaml`, started, robbed of a node, upgraded, and ended by podman-compose.
+
+use std::ffi::OsStr;
+use std::path::PathBuf;
+use std::process::Command;
+
+use hive_test_support::files::repo_root;
+use hive_test_support::keys::missing_keys;
+use hive_test_support::markdown::code_blocks;
+use hive_test_support::prerequisites::find_tool;
+use hive_test_support::process::{run_command, run_for_stdout};
+use hive_test_support::redis_server::send;
+use hive_test_support::wait;
+use serde_json::Value;
+
+use super::applications::{application_client, start_applications, stop_applications};
+use super::network::Endpoints;
+use super::podman::ContainerEngine;
+use super::{images, podman};
+
+const REDIS_IMAGE: &str = "localhost/redis:compose";
+const NEXT_REDIS_IMAGE: &str = "localhost/redis:next";
+const HIVE_IMAGE: &str = "localhost/redis-hive:compose";
+
+/// The nodes of a copy of the project's files, in their own network.
+struct ComposeProject<'a> {
+    engine: &'a ContainerEngine,
+    program: PathBuf,
+    dir: PathBuf,
+}
+
+impl ComposeProject<'_> {
+    fn run<W: AsRef<OsStr>>(&self, redis: &str, args: &[W]) {
+        let mut command = self.engine.command(&self.program);
+        command.current_dir(&self.dir).env("REDIS_IMAGE", redis).env("HIVE_IMAGE", HIVE_IMAGE);
+        run_for_stdout(command.args(args), b"");
+    }
+
+    /// Gives a node a new image, by the commands of the README.
+    fn upgrade(&self, node: u16) {
+        let readme = std::fs::read_to_string(self.dir.join("README.md")).expect("a README");
+        let blocks = code_blocks(&readme);
+        let block = blocks.iter().find(|block| block.text.contains("node=1")).expect("a block");
+        let commands = block.text.lines().filter_map(|line| line.strip_prefix("docker compose "));
+        // What it shows at the end is asked for by `status`.
+        for command in commands.filter(|command| !command.starts_with("exec")) {
+            let command = command.replace('"', "").replace("$node", &node.to_string());
+            self.run(NEXT_REDIS_IMAGE, &command.split(' ').collect::<Vec<_>>());
+        }
+    }
+
+    fn secret(&self, name: &str) -> String {
+        std::fs::read_to_string(self.dir.join("secret").join(name)).expect("a secret")
+    }
+
+    /// What the hive of a node says of itself, by its own command.
+    fn status(&self, node: u16) -> Option<Value> {
+        let container = format!("redis-hive_hive-{node}_1");
+        let mut command = self.engine.command("podman");
+        command.args(["exec", &container, "/redis-hive", "status", "--json"]);
+        let output = run_command(&mut command, b"");
+        serde_json::from_slice(&output.stdout).ok()
+    }
+
+    /// The node that all of these nodes follow.
+    fn wait_for_leader(&self, nodes: &[u16]) -> u16 {
+        wait::until("they agree on a leader, and hold a copy", || {
+            let statuses: Vec<Value> =
+                nodes.iter().map(|node| self.status(*node)).collect::<Option<_>>()?;
+            let leader = &statuses[0]["leader"];
+            let agree = statuses.iter().all(|status| status["leader"] == *leader);
+            let in_sync = statuses.iter().all(|status| status["redis"]["current"] == true);
+            let index = statuses.iter().position(|status| status["node"] == *leader)?;
+            (agree && in_sync).then(|| nodes[index])
+        })
+    }
+
+    fn kill(&self, node: u16) {
+        for part in ["hive", "redis", "pod"] {
+            self.engine.podman(&["kill", &format!("redis-hive_{part}-{node}_1")]);
+        }
+    }
+}
+
+/// Copies the files that compose reads, and makes the secrets.
+fn copy_files(engine: &ContainerEngine) -> PathBuf {
+    let deploy = engine.dir().join("deploy");
+    let dir = deploy.join("compose");
+    let config = deploy.join("kubernetes/base");
+    std::fs::create_dir_all(&config).expect("a folder");
+    for (from, to) in [("deploy/compose", &deploy), ("deploy/kubernetes/base/config", &config)] {
+        run_for_stdout(Command::new("cp").arg("-r").arg(repo_root().join(from)).arg(to), b"");
+    }
+    // It also asks Docker for containers, which has nothing to do with this engine.
+    let mut secrets = engine.command("sh");
+    run_for_stdout(secrets.arg(dir.join("secrets")).env("DOCKER_HOST", "unix:///nowhere"), b"");
+    dir
+}
+
+#[test]
+fn compose_starts_three_nodes_that_fail_over() {
+    let Some(program) = find_tool("podman-compose") else { return };
+    let Some(engine) = podman::enter_namespaces() else { return };
+    images::build_redis_image(&engine, REDIS_IMAGE);
+    images::build_hive_image(&engine, HIVE_IMAGE, images::BUILD_DIR);
+    let compose = ComposeProject { engine: &engine, program, dir: copy_files(&engine) };
+    compose.run(REDIS_IMAGE, &["up", "-d"]);
+    let lost = compose.wait_for_leader(&[1, 2, 3]);
+
+    // The published ports of the other nodes.
+    let others: Vec<u16> = (1..=3).filter(|node| *node != lost).collect();
+    let password = compose.secret("redis-password");
+    let at = |port: u16| (std::net::Ipv4Addr::LOCALHOST, port).into();
+    let client = application_client(&password);
+    let mut first = client.connect(at(7000 + others[0])).expect("a connection");
+    send(&mut first, &["SET", "before", "1"]).expect("it is written");
+    let copies = send(&mut first, &["WAIT", "2", "5000"]).expect("an answer");
+    assert_eq!(redis::from_redis_value::<u8>(copies).expect("a number"), 2);
+
+    let service = Endpoints::default();
+    service.add(std::net::Ipv4Addr::LOCALHOST);
+    let clients = start_applications(2, "compose", &service, 7000 + others[0], &password);
+    clients.wait_for(50);
+    compose.kill(lost);
+    assert_ne!(compose.wait_for_leader(&others), lost);
+    clients.wait_for(50);
+    let last = stop_applications("the leader was killed", clients).pop().expect("a client");
+    let expected_keys = ["before".to_owned(), last.acked.last().expect("a write").clone()];
+    for node in &others {
+        for port in [7000 + *node, 7100 + *node] {
+            assert_eq!(missing_keys(&client, at(port), &expected_keys), [""; 0], "port {port}");
+        }
+    }
+    // The lost node comes back by an upgrade, and the others follow: all copies are replaced.
+    engine.podman(&["tag", REDIS_IMAGE, NEXT_REDIS_IMAGE]);
+    for node in [lost, others[0], others[1]] {
+        compose.upgrade(node);
+        compose.wait_for_leader(&[1, 2, 3]);
+    }
+    for node in 1..=3 {
+        let image =
+            ["inspect", "--format", "{{.ImageName}}", &format!("redis-hive_redis-{node}_1")];
+        assert_eq!(engine.podman(&image), NEXT_REDIS_IMAGE, "node {node}");
+        assert_eq!(missing_keys(&client, at(7000 + node), &expected_keys), [""; 0], "node {node}");
+    }
+    compose.run(NEXT_REDIS_IMAGE, &["down"]);
+    assert_eq!(engine.podman(&["ps", "--all", "--quiet"]), "");
+}

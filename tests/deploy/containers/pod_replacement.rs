@@ -1,0 +1,240 @@
+//! Three pods of the base: one is lost, then all are replaced by pods for old clusters, and one of those
+//! is replaced.
+
+use std::cell::Cell;
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use hive_test_support::files::repo_root;
+use hive_test_support::keys::{missing_keys, write_replicated};
+use hive_test_support::wait;
+use hive_test_support::wait::TIMEOUT;
+use hive_test_support::writer::WriterGroup;
+use serde_json::Value;
+
+use super::applications::{application_client, start_applications, stop_applications};
+use super::network::ClusterNetwork;
+use super::pod::{Pod, PodTemplate, confinement};
+use super::podman::ContainerEngine;
+use super::{images, podman};
+use crate::kustomize;
+use crate::kustomize::{parse_yaml, workloads};
+
+/// What a crash may take of acknowledged writes: those of its last moment. More than a heartbeat,
+/// for a machine with other work.
+const LOSS_WINDOW: Duration = Duration::from_millis(500);
+const CLIENTS: usize = 4;
+
+/// The pods of a Deployment, in their network.
+struct Cluster<'a> {
+    engine: &'a ContainerEngine,
+    template: &'a PodTemplate<'a>,
+    site: ClusterNetwork,
+    password: String,
+    pods: Vec<Pod<'a>>,
+    pods_created: Cell<u32>,
+}
+
+impl<'a> Cluster<'a> {
+    fn new(engine: &'a ContainerEngine, template: &'a PodTemplate<'a>) -> Cluster<'a> {
+        let site = ClusterNetwork::new(engine, template.objects);
+        let password = template.secret["redis-password"].as_str().expect("a password").to_owned();
+        Cluster { engine, template, site, password, pods: Vec::new(), pods_created: Cell::new(0) }
+    }
+
+    /// A new pod that starts, and is found by the others from now on.
+    fn start_pod(&self) -> Pod<'a> {
+        self.pods_created.set(self.pods_created.get() + 1);
+        let pod =
+            Pod::create(self.engine, self.template, &format!("pod-{}", self.pods_created.get()));
+        self.site.publish(pod.ip);
+        pod.start();
+        pod
+    }
+
+    /// Waits until it is ready; then Services lead to it.
+    fn add_when_ready(&mut self, pod: Pod<'a>) {
+        let ready = wait::try_within("the pod is ready", 3 * TIMEOUT, || pod.is_ready());
+        ready.unwrap_or_else(|message| panic!("{message}: {:?}\n{}", pod.status(), pod.log()));
+        self.site.ready.add(pod.ip);
+        self.pods.push(pod);
+    }
+
+    /// The index of the leader that all pods agree on.
+    fn wait_for_leader(&self) -> usize {
+        wait::until("all agree on a leader, and hold a copy", || {
+            let statuses: Vec<Value> = self.pods.iter().map(Pod::status).collect::<Option<_>>()?;
+            let leader = statuses[0]["leader"].as_str()?;
+            let agree = statuses.iter().all(|status| {
+                status["leader"] == leader && status["epoch"] == statuses[0]["epoch"]
+            });
+            let in_sync = statuses.iter().all(|status| status["redis"]["current"] == true);
+            let index = self.pods.iter().position(|pod| pod.ip.to_string() == leader)?;
+            (agree && in_sync).then_some(index)
+        })
+    }
+
+    fn start_writers(&self, prefix: &str) -> WriterGroup {
+        let port = self.template.port("tcp-write");
+        let clients = start_applications(CLIENTS, prefix, &self.site.ready, port, &self.password);
+        clients.wait_for(100);
+        clients
+    }
+
+    fn redis_addr(&self, pod: &Pod) -> SocketAddr {
+        (pod.ip, self.template.port("tcp-redis")).into()
+    }
+
+    /// Writes keys, and waits until all replicas have them.
+    fn write_keys(&self, count: usize) -> Vec<String> {
+        let addr = self.site.ready.pick(0, self.template.port("tcp-write")).expect("a pod");
+        let mut connection =
+            application_client(&self.password).connect(addr).expect("a connection");
+        write_replicated(&mut connection, "kept", count, self.pods.len() - 1)
+    }
+
+    /// Fails unless every pod has all the keys.
+    fn assert_keys_present(&self, keys: &[String]) {
+        assert!(!keys.is_empty());
+        for pod in &self.pods {
+            wait::until(&format!("{} has all {} keys", pod.ip, keys.len()), || {
+                missing_keys(&application_client(&self.password), self.redis_addr(pod), keys)
+                    .is_empty()
+            });
+        }
+    }
+
+    /// The leader's pod is deleted without a grace period, and a new one comes for it.
+    fn lose_the_leader(&mut self) {
+        let clients = self.start_writers("crash");
+        let lost = self.pods.remove(self.wait_for_leader());
+        let started = Instant::now();
+        lost.remove();
+        let end = Instant::now();
+        self.site.unpublish(lost.ip);
+        clients.wait_for(200);
+        let next = self.wait_for_leader();
+        assert_ne!(self.pods[next].ip, lost.ip);
+        let new = self.start_pod();
+        self.add_when_ready(new);
+        clients.wait_for(200);
+        let histories = stop_applications("the leader's pod was removed", clients);
+        self.wait_for_leader();
+
+        let keys: Vec<String> =
+            histories.iter().flat_map(|history| history.acked.clone()).collect();
+        let master = self.redis_addr(&self.pods[self.wait_for_leader()]);
+        let lost_keys = missing_keys(&application_client(&self.password), master, &keys);
+        println!("{} of {} acknowledged writes went with it", lost_keys.len(), keys.len());
+        let acks =
+            histories.iter().flat_map(|history| history.acked.iter().zip(&history.ack_times));
+        for (key, &at) in acks.filter(|(key, _)| lost_keys.contains(key)) {
+            let in_time = at + LOSS_WINDOW >= started && at <= end;
+            assert!(in_time, "{key} was lost, {:?} before", started.checked_duration_since(at));
+        }
+        let surviving_keys: Vec<String> =
+            keys.into_iter().filter(|key| !lost_keys.contains(key)).collect();
+        self.assert_keys_present(&surviving_keys);
+    }
+
+    /// All pods are replaced, one after another: a new one starts in the moment in which an old one is
+    /// told to stop, as the Deployment's surge and unavailability allow.
+    fn replace_all(&mut self) {
+        let clients = self.start_writers("rollout");
+        for _ in 0..self.pods.len() {
+            self.replace(0);
+            clients.wait_for(100);
+        }
+        self.assert_no_write_lost("all pods were replaced", clients);
+    }
+
+    /// The same for the pod that leads.
+    fn replace_the_leader(&mut self) {
+        let clients = self.start_writers("leader");
+        self.replace(self.wait_for_leader());
+        clients.wait_for(100);
+        self.assert_no_write_lost("the leader's pod was replaced", clients);
+    }
+
+    fn replace(&mut self, index: usize) {
+        let old = self.pods.remove(index);
+        // Services know at once, connections that exist stay.
+        self.site.ready.remove(old.ip);
+        let new = std::thread::scope(|scope| {
+            let stopping = scope.spawn(|| old.terminate());
+            let new = self.start_pod();
+            let elapsed = stopping.join().expect("it stops");
+            println!("{} stopped within {elapsed:?}", old.ip);
+            new
+        });
+        self.site.unpublish(old.ip);
+        self.add_when_ready(new);
+        self.wait_for_leader();
+    }
+
+    fn assert_no_write_lost(&self, description: &str, clients: WriterGroup) {
+        let histories = stop_applications(description, clients);
+        let keys: Vec<String> = histories.into_iter().flat_map(|history| history.acked).collect();
+        self.assert_keys_present(&keys);
+    }
+
+    /// The kernel holds both containers to what the manifest says.
+    fn assert_confined(&self) {
+        for pod in &self.pods {
+            for container in ["redis", "hive"] {
+                let found = confinement(pod.pid(container));
+                let assert_field = |name: &str, value: &str| {
+                    assert_eq!(found[name], value, "{container}: {name}");
+                };
+                assert_field("Uid", "65532\t65532\t65532\t65532");
+                assert_field("Gid", "65532\t65532\t65532\t65532");
+                ["CapEff", "CapPrm", "CapBnd"]
+                    .iter()
+                    .for_each(|set| assert_field(set, "0000000000000000"));
+                assert_field("NoNewPrivs", "1");
+                assert_field("Seccomp", "2");
+                assert_field("memory", &self.template.memory_bytes(container).to_string());
+                assert!(found["root"].split(',').any(|option| option == "ro"), "{container}");
+            }
+        }
+    }
+}
+
+#[test]
+fn pods_of_the_base_fail_over_and_are_replaced() {
+    // Rendered outside: there the tools may be missing, which skips or fails the test.
+    let Some(base) = kustomize::overlay("base") else { return };
+    let Some(old) = kustomize::overlay("overlays/old-clusters") else { return };
+    let Some(engine) = podman::enter_namespaces() else {
+        return;
+    };
+    let example = repo_root().join("deploy/kubernetes/base/secret.example.yaml");
+    let example = std::fs::read_to_string(example).expect("the example");
+    let mut secret = parse_yaml(&example).expect("the tools are there");
+    // As it stands nobody can run with it: the hive refuses one that is so short.
+    secret[0]["stringData"]["hive-secret"] = "0123456789abcdef0123456789abcdef".into();
+    let secret = &secret[0]["stringData"];
+    let [template, without_sidecars] = [base, old].map(|rendered| {
+        let workload = workloads(&rendered.objects).next().expect("a Deployment");
+        PodTemplate { objects: &rendered.objects, workload, secret }
+    });
+    images::build_redis_image(&engine, template.image("redis"));
+    images::build_hive_image(&engine, template.image("hive"), images::BUILD_DIR);
+
+    let mut cluster = Cluster::new(&engine, &template);
+    let replicas = template.workload["spec"]["replicas"].as_u64().expect("a number");
+    let pods: Vec<Pod> = (0..replicas).map(|_| cluster.start_pod()).collect();
+    pods.into_iter().for_each(|pod| cluster.add_when_ready(pod));
+    cluster.wait_for_leader();
+    cluster.assert_confined();
+    let keys = cluster.write_keys(500);
+    cluster.assert_keys_present(&keys);
+    cluster.lose_the_leader();
+    cluster.assert_keys_present(&keys);
+    // Where there are no native sidecars Redis waits for the hive before it stops.
+    cluster.template = &without_sidecars;
+    cluster.replace_all();
+    cluster.assert_keys_present(&keys);
+    cluster.replace_the_leader();
+    cluster.assert_keys_present(&keys);
+}

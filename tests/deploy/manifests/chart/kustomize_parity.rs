@@ -1,0 +1,227 @@
+//! For the same choice the chart makes the same objects as kustomize.
+
+use std::collections::BTreeMap;
+
+use hive_test_support::files::repo_root;
+use hive_test_support::markdown::code_blocks;
+use serde_json::Value;
+
+use crate::helm::{
+    KUBE_VERSION, RELEASE, chart_file, chart_objects, example_values, helm_binaries, render_chart,
+    try_render_release,
+};
+use crate::kustomize;
+use crate::kustomize::{Rendered, config_map, of_kind, parse_yaml, without_hash};
+
+/// What Helm adds, and a hash that does for rollouts what kustomize does by names.
+const HELM_ONLY_KEYS: [&str; 5] = [
+    "app.kubernetes.io/managed-by",
+    "app.kubernetes.io/version",
+    "checksum/config",
+    "checksum/settings",
+    "helm.sh/chart",
+];
+
+/// The nodes of the overlay `multi-site`, in the order of its sites.
+const SITE_ADDRESSES: [&str; 3] = ["192.0.2.10", "198.51.100.10", "203.0.113.10"];
+
+/// The values of the chart for an overlay: the example of its name. That of several sites is for the
+/// first one; the others differ in addresses.
+fn values_for(overlay: &str) -> String {
+    let example = overlay.trim_start_matches("overlays/").split('/').next().expect("a first part");
+    let example = if example == "base" { "defaults" } else { example };
+    let found = example_values().into_iter().find(|(name, _)| name == example);
+    let (_, values) = found.unwrap_or_else(|| panic!("there is no example for {overlay}"));
+    let site = ["site-a", "site-b", "site-c"].iter().position(|site| overlay.ends_with(site));
+    let site = site.unwrap_or_default();
+    let own = SITE_ADDRESSES[site];
+    let others: Vec<&str> = SITE_ADDRESSES.into_iter().filter(|address| *address != own).collect();
+    let prefix = ["a-", "b-", "c-"][site];
+    let values = values.replace("prefix: a-", &format!("prefix: {prefix}"));
+    // Two steps, as an address may take the place of another one.
+    values
+        .replace(SITE_ADDRESSES[0], "OWN")
+        .replace(SITE_ADDRESSES[1], "OTHER")
+        .replace(SITE_ADDRESSES[2], others[1])
+        .replace("OWN", own)
+        .replace("OTHER", others[0])
+}
+
+/// The lines of a redis.conf that mean something, sizes in bytes.
+fn normalize_redis_conf(text: &str) -> Vec<String> {
+    let bytes = |token: &str| match token.strip_suffix("mb").and_then(|mb| mb.parse::<u64>().ok()) {
+        Some(mb) => (mb << 20).to_string(),
+        None => token.to_owned(),
+    };
+    let lines =
+        text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
+    lines.map(|line| line.split_whitespace().map(bytes).collect::<Vec<_>>().join(" ")).collect()
+}
+
+/// Writes every leaf below a value with the path to it, without what may differ.
+fn collect_leaves(value: &Value, path: &str, found: &mut BTreeMap<String, String>) {
+    match value {
+        Value::Object(inner) if !inner.is_empty() => {
+            for (key, value) in
+                inner.iter().filter(|(key, _)| !HELM_ONLY_KEYS.contains(&key.as_str()))
+            {
+                collect_leaves(value, &format!("{path}/{key}"), found);
+            }
+        }
+        Value::Array(inner) if !inner.is_empty() => {
+            for (index, value) in inner.iter().enumerate() {
+                collect_leaves(value, &format!("{path}/{index}"), found);
+            }
+        }
+        Value::String(text) if path.ends_with(".conf") => {
+            found.insert(path.to_owned(), normalize_redis_conf(text).join("\n"));
+        }
+        Value::String(text) => {
+            found.insert(path.to_owned(), without_hash(text).to_owned());
+        }
+        other => {
+            found.insert(path.to_owned(), other.to_string());
+        }
+    }
+}
+
+/// All leaves of all objects but their namespace.
+fn all_leaves(objects: &[Value]) -> BTreeMap<String, String> {
+    let mut found = BTreeMap::new();
+    for object in objects {
+        let name = object["metadata"]["name"].as_str().expect("an object has a name");
+        let path = format!("{}/{}", object["kind"].as_str().expect("a kind"), without_hash(name));
+        collect_leaves(object, &path, &mut found);
+        found.remove(&format!("{path}/metadata/namespace"));
+    }
+    found
+}
+
+/// The leaves that only one of two has, or that differ.
+fn diff_objects(one: &[Value], other: &[Value]) -> Vec<String> {
+    let (one, other) = (all_leaves(one), all_leaves(other));
+    let mut found = Vec::new();
+    for (path, value) in &one {
+        match other.get(path) {
+            Some(same) if same == value => {}
+            Some(differs) => found.push(format!("{path}: {value} | {differs}")),
+            None => found.push(format!("{path}: {value} | nothing")),
+        }
+    }
+    let only_in_other = other.iter().filter(|(path, _)| !one.contains_key(*path));
+    found.extend(only_in_other.map(|(path, value)| format!("{path}: nothing | {value}")));
+    found
+}
+
+/// What is applied: not what the sites of an overlay have in common.
+fn applied_overlays() -> Option<impl Iterator<Item = &'static Rendered>> {
+    Some(kustomize::all_overlays()?.iter().filter(|rendered| !rendered.name.ends_with("/common")))
+}
+
+/// The chart's objects for an overlay, without those of `helm test`.
+fn objects_for(helm: &std::path::Path, overlay: &str) -> Vec<Value> {
+    let kubernetes = if overlay.ends_with("old-clusters") { "1.25.0" } else { KUBE_VERSION };
+    chart_objects(helm, &(values_for(overlay) + "\ntest: {enabled: false}\n"), kubernetes)
+}
+
+#[test]
+fn the_chart_makes_what_kustomize_makes() {
+    let Some(helm) = helm_binaries().pop() else { return };
+    let Some(applied) = applied_overlays() else { return };
+    for Rendered { name, objects, .. } in applied {
+        let found = diff_objects(objects, &objects_for(&helm, name));
+        assert_eq!(found, [""; 0], "{name}");
+    }
+}
+
+/// The hive that the README describes shares nothing with the first one, as two releases of the chart.
+#[test]
+fn a_second_hive_is_a_second_release() {
+    let readme = std::fs::read_to_string(repo_root().join("deploy/kubernetes/README.md"));
+    let readme = readme.expect("the README");
+    let block = code_blocks(&readme).into_iter().find(|block| block.text.contains("namePrefix"));
+    let text = block.expect("a kustomization").text;
+    let text = text.replace(
+        "github.com/OWNER/redis-hive/deploy/kubernetes/base?ref=v0.1.0",
+        "kubernetes/base",
+    );
+    let secret = "{apiVersion: v1, kind: Secret, metadata: {name: redis-hive}}";
+    let Some(from_kustomize) = kustomize::render_custom(&text, &[("secret.yaml", secret)]) else {
+        return;
+    };
+    let mut from_kustomize = parse_yaml(&from_kustomize).expect("a parser");
+    from_kustomize.retain(|object| object["kind"] != "Secret");
+    for helm in helm_binaries() {
+        let from_helm = try_render_release(
+            ["sessions", "default"],
+            &helm,
+            "test: {enabled: false}",
+            KUBE_VERSION,
+        );
+        let from_helm = parse_yaml(&from_helm.expect("right values")).expect("a parser");
+        assert_eq!(diff_objects(&from_kustomize, &from_helm), [""; 0], "{}", helm.display());
+    }
+}
+
+/// With a witness, whose pods are others.
+#[test]
+fn components_reach_the_witness_too() {
+    let overlay = "overlays/two-and-witness";
+    let components = ["sentinel", "scrape-annotations", "application-proxies", "tls"];
+    let Some(from_kustomize) = kustomize::render_with_components(overlay, &components) else {
+        return;
+    };
+    let more = "\nsentinel: {enabled: true}\nmonitoring: {scrapeAnnotations: true}\ntls: {enabled: true}\n\
+                applicationProxies: {enabled: true, secret: redis-hive-client}\ntest: {enabled: false}\n";
+    for helm in helm_binaries() {
+        let from_helm = chart_objects(&helm, &(values_for(overlay) + more), KUBE_VERSION);
+        assert_eq!(diff_objects(&from_kustomize, &from_helm), [""; 0], "{}", helm.display());
+    }
+}
+
+/// The twin of the above: overlays differ from each other.
+#[test]
+fn differences_are_found() {
+    let Some(base) = kustomize::overlay("base") else { return };
+    let Some(applied) = applied_overlays() else { return };
+    for Rendered { name, objects, .. } in applied.filter(|rendered| rendered.name != "base") {
+        assert!(!diff_objects(&base.objects, objects).is_empty(), "{name} is like the base");
+    }
+}
+
+/// The scripts are copies, as a chart holds no file from outside of it; and what Helm makes of them in
+/// a ConfigMap is byte for byte the same.
+#[test]
+fn scripts_are_the_same_in_every_byte() {
+    let locations = [
+        ("overlays/old-clusters", "start-redis.sh"),
+        ("overlays/old-clusters", "wait-for-hive.sh"),
+        ("base", "start-redis.sh"),
+    ];
+    for (overlay, script) in locations {
+        let Some(rendered) = kustomize::overlay(overlay) else { return };
+        let original = &config_map(&rendered.objects, "redis-hive")[script];
+        assert_eq!(
+            original.as_str(),
+            Some(chart_file(&format!("files/{script}")).as_str()),
+            "{script}"
+        );
+        for helm in helm_binaries() {
+            let from_helm = objects_for(&helm, overlay);
+            assert_eq!(&config_map(&from_helm, "redis-hive")[script], original, "{script}");
+        }
+    }
+}
+
+/// The chart knows no secrets of its own.
+#[test]
+fn two_renderings_are_the_same() {
+    let Some(helm) = helm_binaries().pop() else { return };
+    for (name, values) in example_values() {
+        let second_rendering =
+            try_render_release([RELEASE, "default"], &helm, &values, KUBE_VERSION);
+        assert_eq!(second_rendering, Ok(render_chart(&helm, &values, KUBE_VERSION)), "{name}");
+        let objects = chart_objects(&helm, &values, KUBE_VERSION);
+        assert_eq!(of_kind(&objects, "Secret").count(), 0, "{name}");
+    }
+}

@@ -1,0 +1,424 @@
+//! What single values do: each with the places in the objects where it shows.
+
+use std::os::unix::fs::symlink;
+use std::path::Path;
+use std::process::Command;
+
+use hive_test_support::files::temp_dir;
+use hive_test_support::prerequisites::find_tool;
+use hive_test_support::process::run_for_stdout;
+use serde_json::{Value, json};
+
+use crate::helm::{
+    ALL_FEATURES_VALUES, KUBE_VERSION, RELEASE, chart_dir, chart_objects, helm_binaries,
+};
+use crate::kustomize::{of_kind, parse_yaml};
+
+const DATA_DEPLOYMENT_SPEC: &str = "Deployment/redis-hive/spec";
+const DATA_POD_SPEC: &str = "Deployment/redis-hive/spec/template/spec";
+
+/// Values, the version of Kubernetes, and what is then where. The first two parts of a place are kind
+/// and name of an object; `[NAME]` is the element of a list with that name. `null` is for nothing.
+type ValueEffect =
+    (&'static str, &'static str, &'static [(&'static str, &'static str, &'static str)]);
+
+#[rustfmt::skip]
+const VALUE_EFFECTS: &[ValueEffect] = &[
+    ("{}", KUBE_VERSION, &[
+        (DATA_POD_SPEC, "/initContainers/[redis]/restartPolicy", "\"Always\""),
+        (DATA_POD_SPEC, "/containers/[hive]/image", "\"redis-hive:0.1.0\""),
+        (DATA_DEPLOYMENT_SPEC, "/strategy/rollingUpdate/maxSurge", "1"),
+        ("StatefulSet/redis-hive-witness", "", "null"),
+        (DATA_POD_SPEC, "/topologySpreadConstraints/0/matchLabelKeys", r#"["pod-template-hash"]"#),
+        (DATA_POD_SPEC, "/topologySpreadConstraints/1/matchLabelKeys", r#"["pod-template-hash"]"#),
+        ("Secret/redis-hive", "", "null"),
+    ]),
+    // A distribution adds to the version.
+    ("{}", "1.29.1-gke.1575000", &[(DATA_POD_SPEC, "/initContainers/[redis]/restartPolicy", "\"Always\"")]),
+    ("{}", "1.28.9", &[
+        (DATA_POD_SPEC, "/topologySpreadConstraints/0/matchLabelKeys", "null"),
+        (DATA_POD_SPEC, "/initContainers", "null"),
+        (DATA_POD_SPEC, "/containers/[redis]/restartPolicy", "null"),
+        (DATA_POD_SPEC, "/containers/[redis]/lifecycle/preStop/exec/command/1", "\"/etc/redis-hive/wait-for-hive.sh\""),
+    ]),
+    ("nativeSidecar: never", KUBE_VERSION, &[(DATA_POD_SPEC, "/initContainers", "null")]),
+    ("nativeSidecar: always", "1.28.9", &[(DATA_POD_SPEC, "/initContainers/[redis]/restartPolicy", "\"Always\"")]),
+    ("{}", "1.26.0", &[("PodDisruptionBudget/redis-hive/spec", "/unhealthyPodEvictionPolicy", "null")]),
+    ("quorum: 2", KUBE_VERSION, &[
+        ("StatefulSet/redis-hive/spec", "/replicas", "3"),
+        ("StatefulSet/redis-hive/spec/template/spec", "/topologySpreadConstraints/0/matchLabelKeys", "null"),
+        ("Deployment/redis-hive", "", "null"),
+        ("ConfigMap/redis-hive-settings/data", "/HIVE_QUORUM", "\"2\""),
+        ("ConfigMap/redis-hive-settings/data", "/HIVE_MEMBERS", "\"redis-hive-0,redis-hive-1,redis-hive-2\""),
+    ]),
+    ("{quorum: 3, replicas: 4, witness: {enabled: true}, fullnameOverride: cache}", KUBE_VERSION, &[
+        ("ConfigMap/cache-settings/data", "/HIVE_MEMBERS", "\"cache-0,cache-1,cache-2,cache-3,cache-witness-0:witness\""),
+    ]),
+    ("{quorum: 2, syncReplicas: 1, hive: {settings: {sync-reads: on}}}", KUBE_VERSION, &[
+        ("ConfigMap/redis-hive-settings/data", "/HIVE_SYNC_REPLICAS", "\"1\""),
+        ("ConfigMap/redis-hive-settings/data", "/HIVE_SYNC_READS", "\"on\""),
+    ]),
+    ("auth: {keys: {viewSecret: look}}", KUBE_VERSION, &[
+        ("ConfigMap/redis-hive-settings/data", "/HIVE_VIEW_SECRET_FILE", "\"/etc/redis-hive-view/view-secret\""),
+        (DATA_POD_SPEC, "/volumes/[hive-secrets]/secret/items/2", "null"),
+        (DATA_POD_SPEC, "/volumes/[view-secrets]/secret/items/0", r#"{"key":"look","path":"view-secret"}"#),
+        (DATA_POD_SPEC, "/containers/[hive]/volumeMounts/[view-secrets]/mountPath", "\"/etc/redis-hive-view\""),
+    ]),
+    // Nobody here knows the names of the others.
+    ("{quorum: 2, sites: {peers: [192.0.2.10]}}", KUBE_VERSION, &[
+        ("ConfigMap/redis-hive-settings/data", "/HIVE_MEMBERS", "null"),
+    ]),
+    ("{quorum: 2, sites: {peers: [192.0.2.10], prefix: x-, members: [x-a, y-b, z:witness]}}", KUBE_VERSION, &[
+        ("ConfigMap/redis-hive-settings/data", "/HIVE_MEMBERS", "\"x-a,y-b,z:witness\""),
+        ("StatefulSet/redis-hive/spec/template/spec", "/containers/[hive]/env/[HIVE_MEMBER_NAME]/value", "\"x-$(HIVE_POD_NAME)\""),
+    ]),
+    ("{replicas: 2, witness: {enabled: true}}", KUBE_VERSION, &[
+        ("StatefulSet/redis-hive/spec", "/replicas", "2"),
+        ("StatefulSet/redis-hive-witness/spec", "/replicas", "1"),
+    ]),
+    // What was chosen is kept, and a machine that is not heard from keeps its pod. Its pods have no fixed names.
+    ("{quorum: 2, kind: Deployment, tolerations: [{key: mine, operator: Exists}]}", KUBE_VERSION, &[
+        (DATA_DEPLOYMENT_SPEC, "/strategy/rollingUpdate/maxSurge", "0"),
+        ("ConfigMap/redis-hive-settings/data", "/HIVE_MEMBERS", "null"),
+        (DATA_POD_SPEC, "/topologySpreadConstraints/0/matchLabelKeys", "null"),
+        (DATA_POD_SPEC, "/tolerations/0/key", "\"mine\""),
+        (DATA_POD_SPEC, "/tolerations/2", r#"{"key": "node.kubernetes.io/unreachable", "operator": "Exists", "effect": "NoExecute"}"#),
+    ]),
+    ("kind: StatefulSet", KUBE_VERSION, &[("StatefulSet/redis-hive/spec", "/serviceName", "\"redis-hive-peers\"")]),
+    ("auth: {existingSecret: mine, keys: {redisPassword: password, hiveSecret: hive}}", KUBE_VERSION, &[
+        (DATA_POD_SPEC, "/volumes/[redis-secrets]/secret/secretName", "\"mine\""),
+        (DATA_POD_SPEC, "/volumes/[hive-secrets]/secret/items/0/key", "\"password\""),
+        (DATA_POD_SPEC, "/volumes/[hive-secrets]/secret/items/0/path", "\"redis-password\""),
+        (DATA_POD_SPEC, "/volumes/[hive-secrets]/secret/items/1/key", "\"hive\""),
+    ]),
+    ("auth: {redisPassword: 'p\"w', hiveSecret: 0123456789abcdef}", KUBE_VERSION, &[
+        ("Secret/redis-hive", "/stringData/redis-password", r#""p\"w""#),
+        ("Secret/redis-hive", "/stringData/hive-secret", "\"0123456789abcdef\""),
+    ]),
+    // As a file ends that was made by `echo`.
+    ("{auth: {redisPassword: \"p \\r\\n\", hiveSecret: 0123456789abcdef}, exporter: {enabled: true}}", KUBE_VERSION, &[
+        ("Secret/redis-hive", "/stringData/redis-password", "\"p \""),
+        ("Secret/redis-hive", "/stringData/exporter-passwords.json", r#""{\"redis://127.0.0.1:6379\":\"p \"}""#),
+    ]),
+    ("{applicationProxies: {enabled: true, secret: mine, key: one}, auth: {enabled: false}, witness: {enabled: true}}", KUBE_VERSION, &[
+        ("StatefulSet/redis-hive/spec/template/spec", "/volumes/[client-secrets]/secret/secretName", "\"mine\""),
+        ("StatefulSet/redis-hive-witness/spec/template/spec", "/volumes/[client-secrets]/secret/items/0/key", "\"one\""),
+        ("ConfigMap/redis-hive-settings/data", "/HIVE_CLIENT_SECRET_FILE", "\"/etc/redis-hive-client/client-secret\""),
+    ]),
+    ("applicationProxies: {enabled: true}", KUBE_VERSION, &[
+        (DATA_POD_SPEC, "/volumes/[client-secrets]", "null"),
+        ("ConfigMap/redis-hive-settings/data", "/HIVE_CLIENT_SECRET_FILE", "null"),
+        ("NetworkPolicy/redis-hive/spec", "/ingress/3/ports/2/port", "6391"),
+    ]),
+    ("auth: {enabled: false}", KUBE_VERSION, &[
+        (DATA_POD_SPEC, "/volumes/[redis-secrets]", "null"),
+        (DATA_POD_SPEC, "/volumes/[hive-secrets]", "null"),
+        (DATA_POD_SPEC, "/initContainers/[redis]/env", "null"),
+        (DATA_POD_SPEC, "/containers/[hive]/env/[HIVE_REDIS_PASSWORD_FILE]", "null"),
+        ("ConfigMap/redis-hive-settings/data", "/HIVE_SECRET_FILE", "null"),
+    ]),
+    ("security: {runAsUser: null, runAsGroup: null, fsGroup: null}", KUBE_VERSION, &[
+        (DATA_POD_SPEC, "/securityContext", r#"{"runAsNonRoot": true, "seccompProfile": {"type": "RuntimeDefault"}}"#),
+    ]),
+    // With null, Helm 3 keeps the default of a dependency.
+    ("security: {runAsUser: 0, runAsGroup: 0, fsGroup: 0}", KUBE_VERSION, &[
+        (DATA_POD_SPEC, "/securityContext", r#"{"runAsNonRoot": true, "seccompProfile": {"type": "RuntimeDefault"}}"#),
+    ]),
+    ("security: {runAsUser: 1000680000}", KUBE_VERSION, &[(DATA_POD_SPEC, "/securityContext/runAsUser", "1000680000")]),
+    ("networkPolicy: {clients: [], metrics: []}", KUBE_VERSION, &[
+        ("NetworkPolicy/redis-hive/spec", "/ingress/1/from/0/podSelector/matchLabels/app.kubernetes.io~1component", "\"test\""),
+        ("NetworkPolicy/redis-hive/spec", "/ingress/2", "null"),
+    ]),
+    ("services: {read: {type: LoadBalancer, loadBalancerSourceRanges: [10.0.0.0/8]}}", KUBE_VERSION, &[
+        ("NetworkPolicy/redis-hive/spec", "/ingress/4/from/0/ipBlock/cidr", "\"10.0.0.0/8\""),
+        ("NetworkPolicy/redis-hive/spec", "/ingress/4/ports", r#"[{"protocol": "TCP", "port": 6379}]"#),
+    ]),
+    ("services: {read: {type: LoadBalancer, throughHive: true, loadBalancerSourceRanges: [10.0.0.0/8]}}", KUBE_VERSION, &[
+        ("NetworkPolicy/redis-hive/spec", "/ingress/4/ports", r#"[{"protocol": "TCP", "port": 6381}]"#),
+    ]),
+    ("networkPolicy: {enabled: false}", KUBE_VERSION, &[("NetworkPolicy/redis-hive", "", "null")]),
+    ("podDisruptionBudget: {enabled: false}", KUBE_VERSION, &[("PodDisruptionBudget/redis-hive", "", "null")]),
+    ("services: {read: {enabled: false}}", KUBE_VERSION, &[("Service/redis-hive-read", "", "null")]),
+    // Some namespaces admit no pod without a CPU limit.
+    ("test: {resources: {limits: {cpu: 100m}}}", KUBE_VERSION, &[
+        ("Pod/redis-hive-test/spec", "/containers/[test]/resources/limits", r#"{"cpu": "100m", "ephemeral-storage": "32Mi", "memory": "64Mi"}"#),
+    ]),
+    ("test: {enabled: false}", KUBE_VERSION, &[("Pod/redis-hive-test", "", "null")]),
+    ("sentinel: {enabled: true}", KUBE_VERSION, &[
+        ("ConfigMap/redis-hive-settings/data", "/HIVE_SENTINEL_PORT", "\"26379\""),
+        (DATA_POD_SPEC, "/containers/[hive]/ports/[tcp-sentinel]/containerPort", "26379"),
+        ("Service/redis-hive-sentinel/spec", "/ports/0/targetPort", "\"tcp-sentinel\""),
+        ("NetworkPolicy/redis-hive/spec", "/ingress/1/ports/3/port", "26379"),
+    ]),
+    ("monitoring: {scrapeAnnotations: true}", KUBE_VERSION, &[
+        ("Deployment/redis-hive/spec/template/metadata", "/annotations/prometheus.io~1port", "\"6391\""),
+        ("PodMonitor/redis-hive", "", "null"),
+        ("PrometheusRule/redis-hive", "", "null"),
+        ("ConfigMap/redis-hive-dashboard", "", "null"),
+    ]),
+    ("fullnameOverride: cache", KUBE_VERSION, &[
+        ("Deployment/cache/spec/template/spec", "/volumes/[redis-secrets]/secret/secretName", "\"cache\""),
+        ("ConfigMap/cache-settings/data", "/HIVE_SERVICE", "\"cache-peers\""),
+        ("Service/cache-peers/spec", "/clusterIP", "\"None\""),
+    ]),
+    ("redis: {maxmemoryPercent: 0}", KUBE_VERSION, &[
+        ("ConfigMap/redis-hive/data", "/redis.conf", "\"maxmemory-policy noeviction\\n\""),
+    ]),
+    ("redis: {config: 'MAXMEMORY 900mb'}", KUBE_VERSION, &[
+        ("ConfigMap/redis-hive/data", "/redis.conf", "\"MAXMEMORY 900mb\\n\""),
+    ]),
+    ("redis: {maxmemoryPercent: 75, config: '', resources: {requests: {ephemeral-storage: 3Gi}, limits: {memory: 1.5Gi, ephemeral-storage: 3Gi}}}", KUBE_VERSION, &[
+        ("ConfigMap/redis-hive/data", "/redis.conf", "\"maxmemory 1207959552\\n\""),
+    ]),
+    ("redis: {maxmemoryPercent: 50, config: '', resources: {limits: {memory: 1073741824}}}", KUBE_VERSION, &[
+        ("ConfigMap/redis-hive/data", "/redis.conf", "\"maxmemory 536870912\\n\""),
+    ]),
+    ("backup: {keep: 7}", KUBE_VERSION, &[
+        (DATA_POD_SPEC, "/volumes/[backup]", "null"),
+        (DATA_POD_SPEC, "/containers/[hive]/env/[HIVE_BACKUP_DIR]", "null"),
+    ]),
+    ("{witness: {enabled: true}, backup: {enabled: true, keep: 7, volume: {persistentVolumeClaim: {claimName: backups}}}}", KUBE_VERSION, &[
+        ("StatefulSet/redis-hive/spec/template/spec", "/volumes/[backup]/persistentVolumeClaim/claimName", "\"backups\""),
+        ("StatefulSet/redis-hive/spec/template/spec", "/containers/[hive]/env/[HIVE_BACKUP_KEEP]/value", "\"7\""),
+        ("StatefulSet/redis-hive-witness/spec/template/spec", "/containers/[hive]/env/[HIVE_BACKUP_DIR]", "null"),
+        ("StatefulSet/redis-hive-witness/spec/template/spec", "/volumes/[backup]", "null"),
+    ]),
+    ("hive: {settings: {max-clients: 1000000, splice: off}}", KUBE_VERSION, &[
+        ("ConfigMap/redis-hive-settings/data", "/HIVE_MAX_CLIENTS", "\"1000000\""),
+        ("ConfigMap/redis-hive-settings/data", "/HIVE_SPLICE", "\"off\""),
+    ]),
+    (ALL_FEATURES_VALUES, KUBE_VERSION, &[
+        ("StatefulSet/redis-hive-cache/metadata", "/labels/team", "\"a\""),
+        ("StatefulSet/redis-hive-cache/metadata", "/annotations/owner", "\"7\""),
+        ("StatefulSet/redis-hive-cache/spec/template/metadata", "/labels/team", "\"b\""),
+        ("StatefulSet/redis-hive-cache/spec", "/replicas", "4"),
+        ("StatefulSet/redis-hive-cache/spec/template/metadata", "/labels/cost", "\"1\""),
+        ("StatefulSet/redis-hive-cache/spec/template/metadata", "/annotations/config.linkerd.io~1opaque-ports", "\"6379\""),
+        ("StatefulSet/redis-hive-cache/spec/template/metadata", "/labels/helm.sh~1chart", "null"),
+        ("StatefulSet/redis-hive-cache-witness/spec/template/spec", "/nodeSelector/disk", "\"none\""),
+        ("StatefulSet/redis-hive-cache-witness/spec/template/spec", "/tolerations/0/key", "\"only\""),
+        ("StatefulSet/redis-hive-cache-witness/spec/template/spec", "/containers/[hive]/env/[HIVE_REDIS_CA]/value", "\"\""),
+        ("StatefulSet/redis-hive-cache-witness/spec/template/spec", "/volumes/[tls]", "null"),
+        ("ConfigMap/redis-hive-cache-settings/data", "/HIVE_SERVICE", "\"redis-hive-cache-peers,cache.other.example.com\""),
+        ("ConfigMap/redis-hive-cache-settings/data", "/HIVE_PEER", "\"192.0.2.10,2001:db8::10\""),
+        ("ConfigMap/redis-hive-cache-settings/data", "/HIVE_NAME", "\"cache\""),
+        ("ConfigMap/redis-hive-cache-settings/data", "/HIVE_REDIS_TLS_SERVER_NAME", "\"redis-hive-cache\""),
+        ("ConfigMap/redis-hive-cache/data", "/redis.conf", r#""maxmemory 1200000000\nmaxclients 20000\nrename-command DEBUG \"\"\n""#),
+        ("Secret/redis-hive-cache/stringData", "/redis-password", "\"first\\nsecond\""),
+        ("Secret/redis-hive-cache/stringData", "/exporter.json", r#""{\"rediss://127.0.0.1:6379\":\"first\"}""#),
+        ("Service/redis-hive-cache-write/spec", "/type", "\"LoadBalancer\""),
+        ("Service/redis-hive-cache-write/spec", "/ports/0/nodePort", "30479"),
+        ("Service/redis-hive-cache-write/spec", "/loadBalancerSourceRanges/0", "\"10.0.0.0/8\""),
+        ("Service/redis-hive-cache-write/spec", "/externalTrafficPolicy", "\"Local\""),
+        ("Service/redis-hive-cache-write/metadata", "/annotations/c", "\"d\""),
+        ("Service/redis-hive-cache-write/metadata", "/annotations/config.linkerd.io~1opaque-ports", "\"6479\""),
+        ("Service/redis-hive-cache-read/spec", "/ports/0/targetPort", "\"tcp-read\""),
+        ("Service/redis-hive-cache-sentinel/spec", "/ports/0/port", "26380"),
+        ("Service/redis-hive-cache-sentinel/metadata", "/annotations/g", "\"h\""),
+        ("PodMonitor/redis-hive-cache/metadata", "/labels/release", "\"prometheus\""),
+        ("PodMonitor/redis-hive-cache/spec", "/selector/matchLabels/app.kubernetes.io~1name", "\"cache\""),
+        ("PodMonitor/redis-hive-cache/spec", "/podMetricsEndpoints/1/port", "\"http-metrics\""),
+        ("PodMonitor/redis-hive-cache/spec", "/podMetricsEndpoints/1/interval", "\"30s\""),
+        ("PrometheusRule/redis-hive-cache/metadata", "/labels/release", "\"prometheus\""),
+        ("PrometheusRule/redis-hive-cache/spec", "/groups/0/rules/0/annotations/runbook_url", "\"https://wiki.example.com/hive#redishiveabsent\""),
+        ("ConfigMap/redis-hive-cache-dashboard/metadata", "/labels/dashboards", "\"yes\""),
+        ("ConfigMap/redis-hive-cache-dashboard/metadata", "/annotations/grafana_folder", "\"Data\""),
+        ("ConfigMap/redis-hive-cache-settings/data", "/HIVE_SENTINEL_NAME", "\"cache\""),
+        ("ConfigMap/redis-hive-cache-settings/data", "/HIVE_SENTINEL_ANNOUNCE", "\"master\""),
+        ("Service/redis-hive-cache-peers/spec", "/ipFamilies", r#"["IPv6", "IPv4"]"#),
+        ("Service/redis-hive-cache-peers/spec", "/ipFamilyPolicy", "\"RequireDualStack\""),
+        ("NetworkPolicy/redis-hive-cache/spec", "/ingress/1/from/0/namespaceSelector/matchLabels/team", "\"a\""),
+        ("NetworkPolicy/redis-hive-cache/spec", "/ingress/2/from/1/ipBlock/cidr", "\"2001:db8::10/128\""),
+        ("NetworkPolicy/redis-hive-cache/spec", "/ingress/4/from/1/ipBlock/cidr", "\"2001:db8::/32\""),
+        ("NetworkPolicy/redis-hive-cache/spec", "/ingress/4/ports", r#"[{"protocol": "TCP", "port": 6380}]"#),
+        ("NetworkPolicy/redis-hive-cache/spec", "/ingress/5/ports/0/port", "6380"),
+        ("NetworkPolicy/redis-hive-cache/spec", "/egress/3/to/0/ipBlock/cidr", "\"203.0.113.0/24\""),
+    ]),
+    (ALL_FEATURES_VALUES, KUBE_VERSION, &[
+        (CACHE_POD_SPEC, "/priorityClassName", "\"high\""),
+        (CACHE_POD_SPEC, "/runtimeClassName", "\"gvisor\""),
+        (CACHE_POD_SPEC, "/schedulerName", "\"other\""),
+        (CACHE_POD_SPEC, "/imagePullSecrets/0/name", "\"pull\""),
+        (CACHE_POD_SPEC, "/nodeSelector/disk", "\"fast\""),
+        (CACHE_POD_SPEC, "/tolerations/0/key", "\"only\""),
+        (CACHE_POD_SPEC, "/affinity/podAntiAffinity/requiredDuringSchedulingIgnoredDuringExecution/0/topologyKey", "\"kubernetes.io/hostname\""),
+        (CACHE_POD_SPEC, "/topologySpreadConstraints", "null"),
+        (CACHE_POD_SPEC, "/hostAliases/0/ip", "\"192.0.2.1\""),
+        (CACHE_POD_SPEC, "/dnsConfig/options/0/name", "\"ndots\""),
+        (CACHE_POD_SPEC, "/initContainers/0/name", "\"before\""),
+        (CACHE_POD_SPEC, "/initContainers/1/name", "\"redis\""),
+        (CACHE_POD_SPEC, "/initContainers/[redis]/image", "\"valkey/valkey:9-alpine\""),
+        (CACHE_POD_SPEC, "/initContainers/[redis]/env/[TZ]/value", "\"UTC\""),
+        (CACHE_POD_SPEC, "/initContainers/[redis]/env/[HIVE_REDIS_USERNAME]/value", "\"hive\""),
+        (CACHE_POD_SPEC, "/initContainers/[redis]/volumeMounts/[modules]/mountPath", "\"/modules\""),
+        (CACHE_POD_SPEC, "/containers/[hive]/image", "\"registry.example.com:5000/redis-hive@sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef\""),
+        (CACHE_POD_SPEC, "/containers/[hive]/imagePullPolicy", "\"Always\""),
+        (CACHE_POD_SPEC, "/containers/[hive]/env/[RUST_BACKTRACE]/value", "\"1\""),
+        (CACHE_POD_SPEC, "/containers/[hive]/env/[HIVE_REDIS_USERNAME]/value", "\"hive\""),
+        (CACHE_POD_SPEC, "/containers/[hive]/env/[HIVE_RESCUE_MAX_BYTES]/value", "\"2GiB\""),
+        (CACHE_POD_SPEC, "/containers/[hive]/env/[HIVE_BACKUP_DIR]/value", "\"/backup\""),
+        (CACHE_POD_SPEC, "/containers/[hive]/env/[HIVE_BACKUP_EVERY]/value", "\"1h\""),
+        (CACHE_POD_SPEC, "/containers/[hive]/volumeMounts/[backup]/mountPath", "\"/backup\""),
+        (CACHE_POD_SPEC, "/volumes/[backup]/emptyDir", "{}"),
+        (CACHE_POD_SPEC, "/containers/[hive]/envFrom/1/configMapRef/name", "\"more\""),
+        (CACHE_POD_SPEC, "/containers/[hive]/volumeMounts/[rescue]/mountPath", "\"/rescue\""),
+        (CACHE_POD_SPEC, "/containers/[exporter]/env/[REDIS_ADDR]/value", "\"rediss://127.0.0.1:6379\""),
+        (CACHE_POD_SPEC, "/containers/[exporter]/env/[REDIS_EXPORTER_LOG_FORMAT]/value", "\"json\""),
+        (CACHE_POD_SPEC, "/containers/[more]/image", "\"busybox:1\""),
+        (CACHE_POD_SPEC, "/volumes/[rescue]/emptyDir", "{}"),
+        (CACHE_POD_SPEC, "/volumes/[tls]/secret/secretName", "\"certificates\""),
+        (CACHE_POD_SPEC, "/volumes/[tls]/secret/items/0/key", "\"ca.pem\""),
+        (CACHE_POD_SPEC, "/volumes/[exporter-secrets]/secret/items/0/key", "\"exporter.json\""),
+        (CACHE_POD_SPEC, "/securityContext/runAsUser", "1001"),
+        (CACHE_POD_SPEC, "/securityContext/fsGroup", "null"),
+    ]),
+];
+
+/// The pods of [`ALL_FEATURES_VALUES`].
+const CACHE_POD_SPEC: &str = "StatefulSet/redis-hive-cache/spec/template/spec";
+
+/// What is at a place; a step `[NAME]` goes to the element of a list that has this name.
+fn lookup_path<'a>(objects: &'a [Value], object: &str, path: &str) -> Option<&'a Value> {
+    let mut parts = object.splitn(3, '/');
+    let (kind, name) = (parts.next().expect("a kind"), parts.next().expect("a name"));
+    let is_match = |object: &&Value| object["kind"] == kind && object["metadata"]["name"] == name;
+    let found = objects.iter().find(is_match)?;
+    let inner = parts.next().into_iter().flat_map(|inner| inner.split('/'));
+    inner.chain(path.split('/').skip(1)).try_fold(found, |value, segment| {
+        match segment.strip_prefix('[').and_then(|segment| segment.strip_suffix(']')) {
+            Some(name) => value.as_array()?.iter().find(|element| element["name"] == name),
+            None => value.pointer(&format!("/{segment}")),
+        }
+    })
+}
+
+#[test]
+fn values_do_what_they_say() {
+    let Some(helm) = helm_binaries().pop() else { return };
+    for (values, kube_version, expectations) in VALUE_EFFECTS {
+        let objects = chart_objects(&helm, values, kube_version);
+        for (object, path, expected) in *expectations {
+            let expected: Value = serde_json::from_str(expected).expect(expected);
+            let found = lookup_path(&objects, object, path).unwrap_or(&Value::Null);
+            assert_eq!(*found, expected, "{object}{path} with {values}");
+        }
+    }
+}
+
+/// The pod of `helm test` is locked like the others, and no Service leads to it.
+#[test]
+fn the_test_pod_is_locked() {
+    for helm in helm_binaries() {
+        let objects = chart_objects(&helm, "{}", KUBE_VERSION);
+        let value_at = |object: &str, path: &str| lookup_path(&objects, object, path).cloned();
+        let test = "Pod/redis-hive-test/spec";
+        for path in ["/securityContext", "/automountServiceAccountToken", "/enableServiceLinks"] {
+            assert!(value_at(test, path).is_some(), "{path}");
+            assert_eq!(value_at(test, path), value_at(DATA_POD_SPEC, path), "{path}");
+        }
+        let locked = "/containers/0/securityContext";
+        assert_eq!(value_at(test, locked), value_at(DATA_POD_SPEC, locked));
+        let name = "/metadata/labels/app.kubernetes.io~1name";
+        assert_eq!(value_at("Pod/redis-hive-test", name), Some("redis-hive-test".into()));
+    }
+}
+
+/// Values, what is said then, and what is not.
+const NOTES_CASES: &[(&str, &[&str], &[&str])] = &[
+    (
+        "{}",
+        &["redis://redis-hive-write.default:6379", "create secret generic redis-hive", "helm test"],
+        &["WARNING", "exporter-passwords.json", "TLS"],
+    ),
+    ("exporter: {enabled: true}", &["exporter-passwords.json=exporter-passwords"], &["WARNING"]),
+    ("auth: {existingSecret: mine}", &["create secret generic mine"], &["WARNING"]),
+    ("auth: {enabled: false}", &["WARNING: auth.enabled is false"], &["create secret"]),
+    ("networkPolicy: {enabled: false}", &["WARNING: networkPolicy.enabled is false"], &[]),
+    (
+        "services: {write: {type: LoadBalancer}}",
+        &["Service for writes is a LoadBalancer", "write.loadBalancerSourceRanges or", "Local"],
+        &["for reads"],
+    ),
+    (
+        "services: {read: {type: NodePort, externalTrafficPolicy: Local}}",
+        &["Service for reads is a NodePort", "\nthem in networkPolicy.clients"],
+        &["for writes", "SourceRanges", "Local"],
+    ),
+    (
+        "services: {write: {type: LoadBalancer, loadBalancerSourceRanges: [10.0.0.0/8], \
+         externalTrafficPolicy: Local}}",
+        &[],
+        &["WARNING"],
+    ),
+    ("{services: {write: {type: NodePort}}, networkPolicy: {enabled: false}}", &[], &["NodePort"]),
+    ("security: {fsGroup: null}", &["WARNING: security.fsGroup is null"], &[]),
+    ("quorum: 2", &["StatefulSet", "statefulset/redis-hive"], &["WARNING"]),
+    ("{quorum: 2, kind: Deployment}", &["WARNING: nodes vote", "deployment/redis-hive"], &[]),
+    ("replicas: 1", &["WARNING: there is one replica"], &[]),
+    ("witness: {enabled: true}", &["WARNING: the witness decides nothing"], &[]),
+    (
+        ALL_FEATURES_VALUES,
+        &[
+            "rediss://redis-hive-cache-write.default:6479",
+            "redis-hive-cache-sentinel.default:26380",
+            "WARNING: the password",
+            "ca.pem",
+        ],
+        &["create secret", "0123456789abcdef"],
+    ),
+];
+
+fn install_notes(helm: &Path, values: &str) -> String {
+    let mut command = Command::new(helm);
+    command.args(["install", RELEASE]).arg(chart_dir()).args(["--values", "-", "--dry-run=client"]);
+    let printed = run_for_stdout(command.args(["--namespace", "default"]), values.as_bytes());
+    printed.split_once("NOTES:").expect("there are notes").1.to_owned()
+}
+
+/// With Helm 4 only: 3 asks a cluster before it says anything.
+#[test]
+fn notes_say_what_is_to_be_done_and_what_is_odd() {
+    let Some(helm) = find_tool("helm-4") else { return };
+    for (values, expected, unexpected) in NOTES_CASES {
+        let notes = install_notes(&helm, values);
+        for phrase in *expected {
+            assert!(notes.contains(phrase), "{values}: no '{phrase}' in {notes}");
+        }
+        for phrase in *unexpected {
+            assert!(!notes.contains(phrase), "{values}: '{phrase}' in {notes}");
+        }
+    }
+}
+
+/// Prometheus tells the hives of one release apart: alerts count the masters of each `job`.
+#[test]
+fn two_hives_of_one_chart_are_two_jobs() {
+    let umbrella = temp_dir();
+    std::fs::create_dir_all(umbrella.join("charts")).expect("a folder");
+    symlink(chart_dir(), umbrella.join("charts/redis-hive")).expect("a link");
+    let hive = |alias| json!({"name": "redis-hive", "version": "0.1.0", "alias": alias});
+    let chart = json!({
+        "apiVersion": "v2", "name": "shop", "version": "0.1.0",
+        "dependencies": [hive("cache"), hive("sessions")],
+    });
+    std::fs::write(umbrella.join("Chart.yaml"), chart.to_string()).expect("a file");
+    let values = json!({"monitoring": {"podMonitor": {"enabled": true}}});
+    let values = json!({"cache": values, "sessions": values}).to_string();
+    for helm in helm_binaries() {
+        let mut command = Command::new(&helm);
+        command.args(["template", "shop"]).arg(&umbrella).args(["--values", "-"]);
+        let manifests =
+            parse_yaml(&run_for_stdout(&mut command, values.as_bytes())).expect("a parser");
+        let job = |monitor: &Value| {
+            let relabeling = &monitor["spec"]["podMetricsEndpoints"][0]["relabelings"][0];
+            assert_eq!(relabeling["targetLabel"], "job", "{monitor}");
+            relabeling["replacement"].clone()
+        };
+        let jobs: Vec<Value> = of_kind(&manifests, "PodMonitor").map(job).collect();
+        assert_eq!(jobs, ["shop-cache", "shop-sessions"], "{}", helm.display());
+        // The documented configuration of Prometheus goes by this label.
+        let part =
+            |object: &Value| object["metadata"]["labels"]["app.kubernetes.io/part-of"].clone();
+        assert!(manifests.iter().all(|object| part(object) == "redis-hive"), "{}", helm.display());
+    }
+}

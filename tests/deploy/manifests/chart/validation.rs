@@ -1,0 +1,334 @@
+//! Wrong values are refused, with words that lead to the mistake.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use serde_json::{Value, json};
+
+use super::values_file::schema;
+use crate::helm::{KUBE_VERSION, helm_binaries, try_render_chart, try_render_release};
+use crate::manifests::settings;
+
+/// Values that no schema may let pass, each with words that the refusal has. Both Helms name the
+/// place, each in its own way, so a path is given in parts.
+const SCHEMA_VIOLATIONS: &[(&str, &[&str])] = &[
+    ("replica: 3", &["replica", "not allowed"]),
+    ("replicas: '3'", &["replicas", "string", "integer"]),
+    ("replicas: 0", &["replicas", "1"]),
+    ("replicas: 2.5", &["replicas", "number", "integer"]),
+    ("kind: DaemonSet", &["kind", "Deployment", "StatefulSet"]),
+    ("quorum: 0", &["quorum", "1"]),
+    ("minReplicasToWrite: -1", &["minReplicasToWrite", "0"]),
+    ("nativeSidecar: true", &["nativeSidecar", "auto", "always", "never"]),
+    ("global: off", &["global", "boolean", "object"]),
+    ("fullnameOverride: Not_A_Name", &["fullnameOverride", "pattern"]),
+    ("fullnameOverride: my.cache", &["fullnameOverride", "pattern"]),
+    ("fullnameOverride: 7up", &["fullnameOverride", "pattern"]),
+    ("nameOverride: my.cache", &["nameOverride", "pattern"]),
+    ("commonLabels: {team: 7}", &["commonLabels", "team", "string"]),
+    ("podAnnotations: [a]", &["podAnnotations", "array", "object"]),
+    ("witness: {replicas: 2}", &["witness", "replicas", "not allowed"]),
+    ("witness: {enabled: 'yes'}", &["witness", "enabled", "boolean"]),
+    ("sites: {peers: [redis.example.com]}", &["sites", "peers", "0", "pattern"]),
+    ("sites: {members: ['a:standby']}", &["sites", "members", "0", "pattern"]),
+    ("sites: {peers: 10.0.0.7}", &["sites", "peers", "string", "array"]),
+    ("auth: {existingsecret: mine}", &["auth", "existingsecret", "not allowed"]),
+    ("auth: {keys: {password: p}}", &["auth", "keys", "password", "not allowed"]),
+    ("auth: {redisPassword: p, hiveSecret: too short}", &["hiveSecret", "pattern"]),
+    ("auth: {redisPassword: 12345}", &["redisPassword", "string"]),
+    ("tls: {clientCertificates: maybe}", &["clientCertificates", "required", "optional", "none"]),
+    ("sentinel: {port: 0}", &["sentinel", "port", "1"]),
+    ("sentinel: {name: my master}", &["sentinel", "name", "pattern"]),
+    ("sentinel: {announce: pod}", &["announce", "proxy", "master"]),
+    ("monitoring: {podMonitor: {interval: 15}}", &["interval", "string"]),
+    ("monitoring: {rules: {runbook: 'https://a/#b'}}", &["runbook", "pattern"]),
+    ("monitoring: {dashboards: true}", &["monitoring", "dashboards", "not allowed"]),
+    ("hive: {image: {tag: 1.0}}", &["hive", "image", "tag", "string"]),
+    ("hive: {image: {digest: 'sha256:123'}}", &["hive", "image", "digest", "pattern"]),
+    ("hive: {image: {pullPolicy: always}}", &["pullPolicy", "IfNotPresent"]),
+    ("hive: {settings: {peer-timeout: 2}}", &["peer-timeout", "string"]),
+    ("hive: {settings: {peer-timeout: 2 sec}}", &["peer-timeout", "pattern"]),
+    ("hive: {settings: {peerTimeout: 2s}}", &["settings", "peerTimeout", "not allowed"]),
+    ("hive: {settings: {quorum: 2}}", &["settings", "quorum", "not allowed"]),
+    ("hive: {settings: {priority: low}}", &["settings", "priority", "pattern"]),
+    ("hive: {extraEnv: {A: b}}", &["extraEnv", "object", "array"]),
+    ("hive: {extraEnv: [{name: A, valu: b}]}", &["extraEnv", "0", "valu", "not allowed"]),
+    ("redis: {image: 'redis:8'}", &["redis", "image", "string", "object"]),
+    ("redis: {image: {repository: 'redis:8'}}", &["repository", "pattern"]),
+    ("redis: {config: {maxmemory: 1gb}}", &["redis", "config", "object", "string"]),
+    ("redis: {maxmemoryPercent: 101}", &["maxmemoryPercent", "100"]),
+    ("redis: {resources: {limit: {memory: 1Gi}}}", &["resources", "limit", "not allowed"]),
+    ("redis: {resources: {limits: {memory: 1GB}}}", &["limits", "memory", "pattern"]),
+    ("services: {write: {type: Headless}}", &["write", "type", "ClusterIP"]),
+    ("services: {write: {port: 70000}}", &["write", "port", "535"]),
+    ("services: {read: {throughHive: hive}}", &["throughHive", "boolean"]),
+    ("services: {ipFamilies: [ipv6]}", &["ipFamilies", "0", "IPv6"]),
+    ("services: {write: {loadBalancerSourceRanges: [10.0.0.1]}}", &["SourceRanges", "pattern"]),
+    ("security: {runAsUser: -1}", &["runAsUser", "0"]),
+    ("security: {runAsUser: root}", &["runAsUser", "string", "integer"]),
+    ("security: {privileged: true}", &["security", "privileged", "not allowed"]),
+    ("imagePullSecrets: [mine]", &["imagePullSecrets", "0", "string", "object"]),
+    ("topologySpreadConstraints: [{maxSkew: 1}]", &["topologySpread", "topologyKey"]),
+    ("extraVolumes: [{emptyDir: {}}]", &["extraVolumes", "0", "name"]),
+    ("exporter: {enable: true}", &["exporter", "enable", "not allowed"]),
+];
+
+/// Values that do not go together, each with the reason that is given.
+const CONFLICTING_VALUES: &[(&str, &[&str])] = &[
+    (
+        "monitoring: {scrapeAnnotations: true, podMonitor: {enabled: true}}",
+        &["monitoring.scrapeAnnotations", "twice"],
+    ),
+    ("backup: {enabled: true}", &["backup.volume", "persistentVolumeClaim"]),
+    ("backup: {every: 9s}", &["backup.every: 9s", "10s to 744h"]),
+    ("sentinel: {enabled: true, port: 6380}", &["sentinel.port: 6380", "26379"]),
+    ("{replicas: 4, quorum: 2}", &["quorum: 2 is not more than half of 4 hives", "give 3"]),
+    ("{replicas: 3, quorum: 2, witness: {enabled: true}}", &["half of 4 hives"]),
+    ("{replicas: 3, quorum: 4}", &["quorum: 4 hives", "only 3"]),
+    ("{quorum: 2, sites: {members: [a, b, c, d]}}", &["half of 4 hives (sites.members)", "give 3"]),
+    (
+        "{kind: Deployment, quorum: 2, sites: {members: [a, b, c]}}",
+        &["sites.members", "StatefulSet"],
+    ),
+    ("syncReplicas: 1", &["syncReplicas", "quorum", "StatefulSet"]),
+    ("hive: {settings: {sync-reads: on}}", &["hive.settings.sync-reads", "syncReplicas"]),
+    ("{replicas: 3, quorum: 2, syncReplicas: 3}", &["syncReplicas: 3", "3 replicas"]),
+    ("{replicas: 2, minReplicasToWrite: 2}", &["minReplicasToWrite: 2", "2 replicas"]),
+    ("auth: {redisPassword: p}", &["give both", "invents no secrets"]),
+    ("auth: {enabled: false, hiveSecret: 0123456789abcdef}", &["auth.enabled is false"]),
+    (
+        "auth: {existingSecret: e, redisPassword: p, hiveSecret: 0123456789abcdef}",
+        &["auth.existingSecret"],
+    ),
+    ("auth: {enabled: false, username: hive}", &["auth.username", "password"]),
+    ("redis: {config: 'rename-command CONFIG \"\"'}", &["rename-command CONFIG", "steers"]),
+    ("redis: {config: \"maxclients 9\\n  Rename-Command  'replicaof' x\"}", &["steers", "ACL"]),
+    ("redis: {config: '\"rename-command\" \"slaveof\" x'}", &["steers"]),
+    ("redis: {config: 'include /more.conf'}", &["include /more.conf", "not checked"]),
+    ("redis: {config: \"maxclients 9\\n 'Include'  more.conf\"}", &["not checked"]),
+    ("redis: {config: \"port 6379\\n 'Port'  6380\"}", &["6380", "services.write.port"]),
+    ("redis: {config: port 0}", &["port 0", "use port 6379"]),
+    ("redis: {config: port 16379}", &["port 16379", "use port 6379"]),
+    ("networkPolicy: {clients: [{podSelector: }]}", &["networkPolicy.clients[0]", "braces"]),
+    ("networkPolicy: {metrics: [{podSelector: {}}, {}]}", &["networkPolicy.metrics[1]"]),
+    (
+        "networkPolicy: {extraIngress: [{from: [{namespaceSelector: }]}]}",
+        &["networkPolicy.extraIngress[0].from[0]"],
+    ),
+    (
+        "applicationProxies: {enabled: true, from: [{podSelector: }]}",
+        &["applicationProxies.from[0]", "podSelector: {}"],
+    ),
+    (
+        "redis: {maxmemoryPercent: 50, resources: {limits: {memory: null}}}",
+        &["maxmemoryPercent", "redis.resources.limits.memory"],
+    ),
+    (
+        "redis: {maxmemoryPercent: 50, resources: {limits: {memory: '1e9'}}}",
+        &["redis.resources.limits.memory", "cannot read '1e9'"],
+    ),
+    (
+        "redis: {resources: {requests: {ephemeral-storage: 32Gi}, limits: {memory: 16Gi}}}",
+        &["limits.ephemeral-storage: 2Gi", "maxmemory of 8589934592", "at least 16384Mi"],
+    ),
+    (
+        "redis: {resources: {requests: {ephemeral-storage: 1G}, limits: {ephemeral-storage: null}}}",
+        &["requests.ephemeral-storage: 1G", "at least 1024Mi"],
+    ),
+    (
+        "redis: {config: \"maxmemory 1mb\\n 'MaxMemory' 900mb\", resources: {limits: {ephemeral-storage: 1Gi}}}",
+        &["limits.ephemeral-storage: 1Gi", "maxmemory of 943718400", "at least 1800Mi"],
+    ),
+    (
+        "redis: {config: maxmemory 3gb, resources: {requests: {ephemeral-storage: 6Gi}, limits: {ephemeral-storage: 6Gi}}}",
+        &["limits.memory: 1Gi", "too little for the data", "at least 3072Mi"],
+    ),
+    ("redis: {config: maxmemory 1gib}", &["maxmemory 1gib", "no unit 'gib'"]),
+    ("hive: {extraEnv: [{name: HIVE_QUORUM, value: '2'}]}", &["HIVE_QUORUM", "hive.settings"]),
+    ("hive: {extraEnv: [{name: POD_IP, value: 10.0.0.1}]}", &["POD_IP", "set by the chart"]),
+    ("services: {write: {nodePort: 30000}}", &["services.write.nodePort", "NodePort or Load"]),
+    (
+        "services: {read: {externalTrafficPolicy: Local}}",
+        &["services.read.externalTrafficPolicy", "it is ClusterIP"],
+    ),
+    (
+        "services: {write: {type: NodePort, loadBalancerClass: internal}}",
+        &["services.write.loadBalancerClass", "LoadBalancer", "it is NodePort"],
+    ),
+    ("services: {read: {loadBalancerSourceRanges: [10.0.0.0/8]}}", &["read.loadBalancerSource"]),
+    ("commonLabels: {app.kubernetes.io/instance: mine}", &["commonLabels", "set by the chart"]),
+    ("podLabels: {app.kubernetes.io/component: data}", &["podLabels", "io/component"]),
+];
+
+/// The twins of some of the above: what differs from them only in the mistake passes.
+const VALID_VALUES: &[&str] = &[
+    "{}",
+    "global: {imageRegistry: registry.example.com}",
+    "enabled: true",
+    "{replicas: 5, quorum: 3}",
+    "{replicas: 4, quorum: 2, sites: {peers: [10.1.0.7, 'fd00::7', 'fd00::8']}}",
+    "auth: {redisPassword: p, hiveSecret: 0123456789abcdef}",
+    "auth: {existingSecret: mine, keys: {redisPassword: password}}",
+    "hive: {settings: {peer-timeout: 1.5s, splice: off, max-clients: 1000000}}",
+    "redis: {config: 'rename-command DEBUG \"\"'}",
+    "redis: {config: '# rename-command CONFIG \"\"'}",
+    "security: {runAsUser: null, runAsGroup: null, fsGroup: null}",
+    "redis: {maxmemoryPercent: 50, resources: {limits: {memory: 1073741824}}}",
+    "redis: {config: maxmemory 900mb}",
+    "redis: {config: \"port 6380\\nport 6379\"}",
+    "{redis: {config: port 6380}, tls: {enabled: true}}",
+    "networkPolicy: {clients: [{podSelector: null, namespaceSelector: {}}], metrics: [{podSelector: {}}]}",
+    "networkPolicy: {extraIngress: [{ports: [{port: 1}]}], extraEgress: [{to: [{podSelector: {}}]}]}",
+    "services: {write: {type: NodePort, nodePort: 30000, externalTrafficPolicy: Local}}",
+    "{commonLabels: {team: a}, podLabels: {app.kubernetes.io/other: b}}",
+    "redis: {maxmemoryPercent: 0, resources: {limits: {memory: 64Gi}}}",
+    "redis: {resources: {requests: {ephemeral-storage: 16Gi}, limits: {memory: 16Gi, ephemeral-storage: null}}}",
+];
+
+fn assert_all_refused(helms: &[PathBuf], cases: &[(&str, &[&str])]) {
+    for helm in helms {
+        for (values, fragments) in cases {
+            let Err(error) = try_render_chart(helm, values, KUBE_VERSION) else {
+                panic!("{}: passes: {values}", helm.display());
+            };
+            for fragment in *fragments {
+                assert!(
+                    error.contains(fragment),
+                    "{}: {values}: no '{fragment}' in {error}",
+                    helm.display()
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn the_schema_refuses_wrong_values() {
+    assert_all_refused(&helm_binaries(), SCHEMA_VIOLATIONS);
+}
+
+/// The reasons come from the templates, which both Helms read alike.
+#[test]
+fn values_that_do_not_go_together_are_refused_with_the_reason() {
+    let Some(helm) = helm_binaries().pop() else { return };
+    assert_all_refused(&[helm], CONFLICTING_VALUES);
+}
+
+/// Names that Helm and other objects may have, but no Service.
+#[test]
+fn names_of_releases_that_no_service_can_have_are_refused() {
+    for helm in helm_binaries() {
+        for release in ["7up", "my.cache"] {
+            let render_with =
+                |values| try_render_release([release, "default"], &helm, values, KUBE_VERSION);
+            let error = render_with("{}").expect_err("no Service can be called so");
+            assert!(error.contains("Set fullnameOverride"), "{}: {error}", helm.display());
+            assert!(
+                render_with("fullnameOverride: cache").is_ok(),
+                "{}: {release}",
+                helm.display()
+            );
+        }
+    }
+}
+
+#[test]
+fn right_values_pass() {
+    for helm in helm_binaries() {
+        for values in VALID_VALUES {
+            if let Err(error) = try_render_chart(&helm, values, KUBE_VERSION) {
+                panic!("{}: {values}: {error}", helm.display());
+            }
+        }
+    }
+}
+
+const DURATION_SAMPLES: &[&str] = &["9ms", "90ms", "600ms", "1.5s", "2 m", "61m", "25h", "2", "2S"];
+const SIZE_SAMPLES: &[&str] = &[
+    "1G",
+    "1.5G",
+    "2GB",
+    "2GiB",
+    "2gib",
+    "2Gi",
+    "512MB",
+    "1048576",
+    "1048575",
+    "1M",
+    "1m",
+    "1MB",
+    "2 GiB",
+    "1K",
+    "1k",
+    "1E",
+    "0.3MiB",
+    "1.0000001M",
+    "9999999B",
+    "1e9",
+    "cats",
+    "-1G",
+];
+const NUMBER_SAMPLES: &[&str] =
+    &["0", "1", "1024", "1025", "1000000", "1000001", "-1", "1.5", "0x10", "ten"];
+const KEYWORD_SAMPLES: &[&str] = &[
+    "on",
+    "off",
+    "auto",
+    "json",
+    "text",
+    "info",
+    "Info",
+    "trace",
+    "::",
+    "0.0.0.0",
+    "1.2.3.999",
+    "fd00::7",
+    "host",
+    "preferred",
+    "session",
+    "shared",
+];
+
+/// What people write for each setting, and what it is in a variable.
+fn sample_values(flag: &str) -> Vec<Value> {
+    let lists: &[&[&str]] = match flag {
+        "rescue-max-bytes" => &[SIZE_SAMPLES],
+        "priority" | "proxy-threads" | "max-clients" | "max-clients-per-user" => &[NUMBER_SAMPLES],
+        // Any absolute path; whether it is there shows in the pod. An address has many forms.
+        "rescue-dir" | "standby-of" | "standby-password-file" | "standby-ca-file" => &[],
+        "splice" | "pool-mode" | "move-sessions" | "sync-mode" | "sync-reads" | "log-format"
+        | "log-level" | "bind" => &[KEYWORD_SAMPLES],
+        _ => &[DURATION_SAMPLES],
+    };
+    let texts = lists.concat().into_iter().map(Value::from);
+    let numbers = lists.concat().into_iter().filter_map(|text| text.parse::<i64>().ok());
+    texts.chain(numbers.map(Value::from)).collect()
+}
+
+#[test]
+fn the_chart_takes_what_the_program_takes() {
+    let schema = schema();
+    let settings = schema.pointer("/properties/hive/properties/settings/properties");
+    let Some(helm) = helm_binaries().pop() else { return };
+    for flag in settings.and_then(Value::as_object).expect("the schema lists them").keys() {
+        let mut accepted_count = 0;
+        let tried = sample_values(flag);
+        for value in &tried {
+            let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+            let variable = format!("HIVE_{}", flag.replace('-', "_").to_uppercase());
+            let service = ("HIVE_SERVICE".to_owned(), "redis-hive-peers".to_owned());
+            let program = settings::config_warnings(&BTreeMap::from([service, (variable, text)]));
+            let chart = try_render_chart(
+                &helm,
+                &json!({"hive": {"settings": {flag: value}}}).to_string(),
+                KUBE_VERSION,
+            );
+            assert_eq!(chart.is_ok(), program.is_ok(), "{flag}: {value}: {program:?} {chart:?}");
+            accepted_count += usize::from(chart.is_ok());
+        }
+        assert!(
+            tried.is_empty() || (1..tried.len()).contains(&accepted_count),
+            "{flag}: {accepted_count}"
+        );
+    }
+}

@@ -1,0 +1,285 @@
+//! `values.yaml`, the schema and the table in the README say the same.
+
+use std::fmt::Write as _;
+
+use serde_json::{Value, json};
+
+use crate::helm::{KUBE_VERSION, chart_dir, chart_file, helm_binaries, render_chart};
+use crate::kustomize::parse_yaml;
+
+/// Between these lines of the README is the table.
+const TABLE_MARKERS: [&str; 2] = ["<!-- values: begin -->\n", "<!-- values: end -->\n"];
+
+/// With this variable set the test writes the table instead of comparing it.
+const WRITE_TABLE_ENV: &str = "HIVE_WRITE_TABLE";
+
+/// Properties that only the schema knows: what charts that use this one as a part may set in it.
+const SCHEMA_ONLY: &[&str] = &["/enabled"];
+
+/// A value with a description.
+struct DocumentedValue {
+    /// From the top, such as `["redis", "config"]`.
+    path: Vec<String>,
+    /// What the comment above it says.
+    description: String,
+}
+
+/// The described values of `values.yaml`, in its order.
+fn documented_values(text: &str) -> Vec<DocumentedValue> {
+    let mut rows = Vec::new();
+    // The keys that lead to the current line, each with its indentation.
+    let mut ancestors: Vec<(usize, String)> = Vec::new();
+    let mut description: Option<String> = None;
+    for line in text.lines() {
+        let trimmed = line.trim_start();
+        let indent = line.len() - trimmed.len();
+        if let Some(start) = trimmed.strip_prefix("# -- ") {
+            description = Some(start.to_owned());
+        } else if let Some(continuation) = trimmed.strip_prefix("# ") {
+            if let Some(description) = &mut description {
+                write!(description, " {continuation}").expect("a string takes it");
+            }
+        } else if let Some((key, _)) = trimmed.split_once(':') {
+            ancestors.retain(|(outer, _)| *outer < indent);
+            ancestors.push((indent, key.to_owned()));
+            if let Some(description) = description.take() {
+                let path = ancestors.iter().map(|(_, key)| key.clone()).collect();
+                rows.push(DocumentedValue { path, description });
+            }
+        }
+    }
+    rows
+}
+
+/// The values, or `None` where nothing can parse them.
+fn parse_values() -> Option<Value> {
+    parse_yaml(&chart_file("values.yaml")).map(|mut documents| documents.remove(0))
+}
+
+/// The schema of the values.
+pub fn schema() -> Value {
+    serde_json::from_str(&chart_file("values.schema.json")).expect("it is JSON")
+}
+
+fn json_pointer(path: &[String]) -> String {
+    path.iter().fold(String::new(), |all, key| all + "/" + key)
+}
+
+fn markdown_table(rows: &[DocumentedValue], values: &Value) -> String {
+    let mut table = "| value | meaning | default |\n|---|---|---|\n".to_owned();
+    for DocumentedValue { path, description } in rows {
+        let default = values.pointer(&json_pointer(path)).expect("a described value is there");
+        writeln!(table, "| `{}` | {description} | `{default}` |", path.join("."))
+            .expect("a string takes it");
+    }
+    table
+}
+
+#[test]
+fn the_readme_lists_all_values() {
+    let Some(values) = parse_values() else { return };
+    let table = markdown_table(&documented_values(&chart_file("values.yaml")), &values);
+    let readme = chart_file("README.md");
+    let (before, rest) = readme.split_once(TABLE_MARKERS[0]).expect("the table begins");
+    let (old, after) = rest.split_once(TABLE_MARKERS[1]).expect("the table ends");
+    if std::env::var_os(WRITE_TABLE_ENV).is_some() {
+        let new = [before, TABLE_MARKERS[0], &table, TABLE_MARKERS[1], after].concat();
+        std::fs::write(chart_dir().join("README.md"), new).expect("the README is written");
+    } else {
+        assert_eq!(old, table, "run with {WRITE_TABLE_ENV}=1 to write the table anew");
+    }
+}
+
+/// The values below this one that neither have a description nor are part of one that has.
+fn collect_undescribed(value: &Value, path: &str, described: &[String], found: &mut Vec<String>) {
+    if described.iter().any(|row| row == path) {
+        return;
+    }
+    match value {
+        Value::Object(inner) if !inner.is_empty() => {
+            for (key, value) in inner {
+                collect_undescribed(value, &format!("{path}/{key}"), described, found);
+            }
+        }
+        _ => found.push(path.to_owned()),
+    }
+}
+
+#[test]
+fn every_value_has_a_description() {
+    let Some(values) = parse_values() else { return };
+    let described: Vec<String> = documented_values(&chart_file("values.yaml"))
+        .iter()
+        .map(|row| json_pointer(&row.path))
+        .collect();
+    let mut found = Vec::new();
+    collect_undescribed(&values, "", &described, &mut found);
+    assert_eq!(found, [""; 0]);
+}
+
+/// The schema of a value, with what it refers to.
+fn resolve_ref<'a>(schema: &'a Value, root_schema: &'a Value) -> &'a Value {
+    match schema.get("$ref").and_then(Value::as_str) {
+        Some(name) => {
+            root_schema.pointer(name.trim_start_matches('#')).expect("the reference leads there")
+        }
+        None => schema,
+    }
+}
+
+/// Where the properties of the schema and the keys of `values.yaml` differ.
+fn collect_schema_differences(
+    value: &Value,
+    schema: &Value,
+    root_schema: &Value,
+    path: &str,
+    found: &mut Vec<String>,
+) {
+    let schema = resolve_ref(schema, root_schema);
+    let (Some(properties), Some(keys)) =
+        (schema.get("properties").and_then(Value::as_object), value.as_object())
+    else {
+        return;
+    };
+    if schema.get("additionalProperties") != Some(&Value::Bool(false)) {
+        found.push(format!("{path} takes anything"));
+    }
+    for (key, value) in keys {
+        let path = format!("{path}/{key}");
+        match properties.get(key) {
+            Some(schema) => collect_schema_differences(value, schema, root_schema, &path, found),
+            None => found.push(format!("{path} is not in the schema")),
+        }
+    }
+    for key in properties.keys().filter(|key| !keys.contains_key(*key)) {
+        found.push(format!("{path}/{key} is not in values.yaml"));
+    }
+}
+
+/// Values without a default of their own: each is one of a list that the schema gives.
+fn is_allowed_difference(difference: &str) -> bool {
+    let free = ["/hive/settings/", "/resources/", "/requests/", "/limits/"];
+    free.iter().any(|part| difference.contains(part))
+        || SCHEMA_ONLY.iter().any(|path| difference == format!("{path} is not in values.yaml"))
+}
+
+#[test]
+fn the_schema_knows_exactly_the_values() {
+    let Some(values) = parse_values() else { return };
+    let schema = schema();
+    let mut found = Vec::new();
+    collect_schema_differences(&values, &schema, &schema, "", &mut found);
+    found.retain(|difference| !is_allowed_difference(difference));
+    assert_eq!(found, [""; 0]);
+}
+
+/// Flags that other values of the chart are for, or that make no sense in a pod.
+#[rustfmt::skip]
+const EXCLUDED_FLAGS: &[&str] = &[
+    "advertise", "backup-dir", "backup-every", "backup-keep", "client-secret-file", "dns-server", "http-port", "machine-name", "member-name",
+    "members",
+    "min-replicas-to-write", "name", "peer", "peer-port", "pod-name",
+    "proxy-port", "quorum", "read-port", "redis", "redis-ca", "redis-cert", "redis-key",
+    "redis-memory-limit", "redis-password-file", "redis-tls", "redis-tls-server-name",
+    "redis-username", "restore-from", "secret-file", "sentinel-announce", "sentinel-name", "sentinel-port",
+    "service", "sync-replicas", "view-secret-file", "witness",
+];
+
+/// `hive.settings` has the names of all flags but those.
+#[test]
+fn the_settings_are_flags() {
+    use clap::Args as _;
+    let command = hive_config::Flags::augment_args(clap::Command::new("run"));
+    let flags: Vec<&str> = command.get_arguments().filter_map(|flag| flag.get_long()).collect();
+    let schema = schema();
+    let settings = schema
+        .pointer("/properties/hive/properties/settings/properties")
+        .and_then(Value::as_object)
+        .expect("the schema lists the settings");
+    for name in settings.keys() {
+        assert!(flags.contains(&name.as_str()), "there is no flag --{name}");
+    }
+    for flag in flags.into_iter().filter(|flag| !EXCLUDED_FLAGS.contains(flag)) {
+        assert!(settings.contains_key(flag), "hive.settings does not know --{flag}");
+    }
+}
+
+/// Where an empty value means none. Everywhere else it means the default.
+const NULLABLE_PATHS: &[&str] = &[
+    "/hive/resources",
+    "/redis/resources/requests",
+    "/networkPolicy/clients",
+    "/networkPolicy/metrics",
+    "/security/runAsUser",
+    "/security/runAsGroup",
+    "/security/fsGroup",
+];
+
+/// What Kubernetes takes as none below `resources`, but for what `maxmemory` is computed from, and what values of
+/// older releases lack.
+fn is_nullable(path: &str) -> bool {
+    let needed = ["/redis/resources", "/redis/resources/limits", "/test/resources"];
+    NULLABLE_PATHS.contains(&path) || path.contains("/resources") && !needed.contains(&path)
+}
+
+/// Empties every heading and value at this depth, and leaves out all others.
+fn nulled_at_depth(value: &Value, path: &str, depth: usize) -> Option<Value> {
+    if depth == 0 {
+        return (!is_nullable(path)).then_some(Value::Null);
+    }
+    let inner = value.as_object()?.iter().filter_map(|(key, value)| {
+        Some((key.clone(), nulled_at_depth(value, &format!("{path}/{key}"), depth - 1)?))
+    });
+    let inner: serde_json::Map<String, Value> = inner.collect();
+    (!inner.is_empty()).then_some(Value::Object(inner))
+}
+
+fn default_values() -> Option<Value> {
+    parse_yaml(&chart_file("values.yaml")).map(|mut documents| documents.remove(0))
+}
+
+/// A template reads the defaults from a copy, as Helm shows it no `values.yaml`.
+#[test]
+fn the_copy_of_the_defaults_is_one() {
+    let copy = "files/defaults.yaml";
+    if std::env::var_os("HIVE_WRITE_TABLE").is_some() {
+        std::fs::write(chart_dir().join(copy), chart_file("values.yaml"))
+            .expect("the copy is written");
+    }
+    assert!(
+        chart_file(copy) == chart_file("values.yaml"),
+        "run with HIVE_WRITE_TABLE=1 to copy values.yaml"
+    );
+}
+
+#[test]
+fn every_heading_and_value_may_be_empty() {
+    let Some(defaults) = default_values() else { return };
+    let depths: Vec<Value> =
+        (1..9).map_while(|depth| nulled_at_depth(&defaults, "", depth)).collect();
+    assert!(depths.len() >= 3, "{depths:?}");
+    for helm in helm_binaries() {
+        let default_manifests = render_chart(&helm, "{}", KUBE_VERSION);
+        for values in &depths {
+            let manifests = render_chart(&helm, &values.to_string(), KUBE_VERSION);
+            let other = manifests
+                .lines()
+                .zip(default_manifests.lines())
+                .find(|(manifests, default_manifests)| manifests != default_manifests);
+            assert!(manifests == default_manifests, "{}: {other:?} with {values}", helm.display());
+        }
+    }
+}
+
+#[test]
+fn an_empty_value_that_means_none_is_none() {
+    for helm in helm_binaries() {
+        let default_manifests = render_chart(&helm, "{}", KUBE_VERSION);
+        for path in NULLABLE_PATHS {
+            let keys = path.split('/').skip(1).collect::<Vec<_>>().into_iter().rev();
+            let values = keys.fold(Value::Null, |inner, key| json!({ key: inner }));
+            let manifests = render_chart(&helm, &values.to_string(), KUBE_VERSION);
+            assert!(manifests.len() < default_manifests.len(), "{}: {path}", helm.display());
+        }
+    }
+}

@@ -1,0 +1,14 @@
+//! The manifests, the chart and the Compose files, rendered and checked without running them.
+//!
+//! These tests start no Redis and wait for nothing, so `tests/run` gives them the lowest priority.
+
+mod chart;
+mod compose;
+pub mod lint;
+mod monitoring;
+mod overlays;
+mod release;
+mod rollout;
+mod rules;
+pub mod schemas;
+pub mod settings;

@@ -1,0 +1,84 @@
+//! What is rendered fits the schemas of Kubernetes, unknown fields refused.
+
+use std::collections::BTreeSet;
+use std::process::{Command, Output};
+
+use hive_test_support::files::{repo_root, temp_dir};
+use hive_test_support::markdown::code_blocks;
+use hive_test_support::prerequisites::find_tool;
+use hive_test_support::process::run_command;
+
+use crate::kustomize;
+
+/// The first with native sidecars, one of the middle, the newest there is a schema of.
+pub const KUBE_VERSIONS: [&str; 3] = ["1.29", "1.33", "1.37"];
+/// For clusters before native sidecars.
+pub const OLD_KUBE_VERSIONS: [&str; 2] = ["1.25", "1.28"];
+
+/// Holds manifests against the schemas of one version.
+pub fn validate(version: &str, manifests: &str) -> Option<Output> {
+    let program = find_tool("kubernetes-validate")?;
+    let dir = temp_dir();
+    let file = dir.write("manifests.yaml", manifests);
+    let output =
+        run_command(Command::new(program).args(["--strict", "-k", version]).arg(&file), b"");
+    Some(output)
+}
+
+/// The objects of all these texts, each once: most are the same in many, and looking at one takes long.
+pub fn distinct_documents<'a>(texts: impl IntoIterator<Item = &'a str>) -> String {
+    let documents: BTreeSet<&str> =
+        texts.into_iter().flat_map(|text| text.trim_end().split("\n---\n")).collect();
+    documents.into_iter().collect::<Vec<_>>().join("\n---\n")
+}
+
+#[test]
+fn everything_fits_three_versions_of_kubernetes() {
+    let Some(all) = kustomize::all_overlays() else { return };
+    let manifests = distinct_documents(all.iter().map(|rendered| rendered.text.as_str()));
+    for version in KUBE_VERSIONS {
+        let Some(output) = validate(version, &manifests) else { return };
+        assert!(output.status.success(), "{version}: {}", String::from_utf8_lossy(&output.stderr));
+    }
+}
+
+#[test]
+fn the_overlay_for_old_clusters_fits_old_versions() {
+    let Some(rendered) = kustomize::overlay("overlays/old-clusters") else { return };
+    for version in OLD_KUBE_VERSIONS {
+        let Some(output) = validate(version, &rendered.text) else { return };
+        assert!(output.status.success(), "{version}: {}", String::from_utf8_lossy(&output.stderr));
+    }
+    let Some(native) = kustomize::overlay("base") else { return };
+    let Some(output) = validate("1.25", &native.text) else { return };
+    assert!(!output.status.success(), "a native sidecar fits 1.25");
+}
+
+#[test]
+fn an_unknown_field_and_a_wrong_type_are_refused() {
+    let Some(base) = kustomize::overlay("base") else { return };
+    let faults =
+        [("enableServiceLinks:", "enableServiceLink:"), ("replicas: 3", "replicas: three")];
+    for (right, wrong) in faults {
+        assert!(base.text.contains(right), "{right}");
+        let Some(output) = validate(KUBE_VERSIONS[2], &base.text.replace(right, wrong)) else {
+            return;
+        };
+        assert!(!output.status.success(), "{wrong} passes");
+    }
+}
+
+/// The policy for service meshes, which the README adds to that of the hive.
+#[test]
+fn the_documented_policy_fits_and_selects_the_hive() {
+    let readme = std::fs::read_to_string(repo_root().join("deploy/kubernetes/README.md"));
+    let readme = readme.expect("the README");
+    let block = code_blocks(&readme).into_iter().find(|it| it.text.contains("kind: NetworkPolicy"));
+    let text = block.expect("a policy").text;
+    let Some(output) = validate(KUBE_VERSIONS[0], &text) else { return };
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
+    let Some(base) = kustomize::overlay("base") else { return };
+    let policy = kustomize::parse_yaml(&text).expect("a parser").remove(0);
+    let own = kustomize::of_kind(&base.objects, "NetworkPolicy").next().expect("a policy");
+    assert_eq!(policy["spec"]["podSelector"], own["spec"]["podSelector"]);
+}

@@ -1,0 +1,673 @@
+//! The script that starts Redis, with real servers.
+
+use std::ffi::OsString;
+use std::os::unix::fs::symlink;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output, Stdio};
+
+use hive_redis::client::PasswordList;
+use hive_test_support::files::{TempDir, repo_root, temp_dir, write_script};
+use hive_test_support::ports::free_ports;
+use hive_test_support::prerequisites::find_server;
+use hive_test_support::process::{ChildGuard, run_for_stdout};
+use hive_test_support::redis_server::{send, unused_address};
+use hive_test_support::wait;
+use redis_hive::cli::dev::nodes::BOOT_FENCE;
+use secrecy::ExposeSecret as _;
+
+const NEXT_PASSWORD: &str = "the-one-after";
+/// What somebody might write who does not know of the fence.
+const FENCE_BREAKING_CONF: &str = "save 60 1\nappendonly yes\nreplica-serve-stale-data yes\nrepl-backlog-ttl 3600\n\
+    dbfilename kept\nrepl-diskless-load swapdb\nrequirepass other\nmaxmemory 64mb";
+
+#[test]
+fn no_setting_undoes_the_boot_fence() {
+    let prepare =
+        |container: &mut FakeContainer| container.write("conf/redis.conf", FENCE_BREAKING_CONF);
+    for_each_server(prepare, |name, container| {
+        let role = container.query(&[PASSWORD], &["ROLE"]).expect("a role");
+        let role_text = format!("{role:?}");
+        assert!(
+            role_text.contains("slave")
+                && role_text.contains("127.0.0.1")
+                && role_text.contains("int(1)"),
+            "{role_text}"
+        );
+        let [_, ip, port, settings @ ..] = BOOT_FENCE;
+        assert_eq!((ip, port), ("127.0.0.1", "1"));
+        for pair in settings.chunks(2) {
+            let setting = pair[0].trim_start_matches("--");
+            assert_eq!(container.config_get(setting), pair[1], "{name}: {setting}");
+        }
+        for (setting, value) in [("repl-diskless-load", "disabled"), ("dbfilename", "dump.rdb")] {
+            assert_eq!(container.config_get(setting), value, "{name}: {setting}");
+        }
+        assert_eq!(
+            container.config_get("maxmemory"),
+            (64 << 20).to_string(),
+            "{name}: its own settings"
+        );
+    });
+}
+
+/// Also those whose names come before it.
+#[test]
+fn files_beside_redis_conf_win_over_it() {
+    let prepare = |container: &mut FakeContainer| {
+        container.write("conf/my.conf", "maxmemory 32mb\n");
+        container.write("conf/redis.conf", "maxmemory 64mb\nmaxclients 99\n");
+        container.write("conf/tls.conf", "maxclients 98\n");
+    };
+    for_each_server(prepare, |name, container| {
+        assert_eq!(container.config_get("maxmemory"), (32 << 20).to_string(), "{name}");
+        assert_eq!(container.config_get("maxclients"), "98", "{name}");
+    });
+}
+
+#[test]
+fn all_passwords_of_the_file_are_accepted_and_the_first_is_used() {
+    let both = format!("{PASSWORD}\n\n{NEXT_PASSWORD}\n");
+    for (file, second_works) in [(PASSWORD, false), (both.as_str(), true)] {
+        let prepare =
+            |container: &mut FakeContainer| container.write("secrets/redis-password", file);
+        for_each_server(prepare, |name, container| {
+            assert!(container.query(&[PASSWORD], &["ROLE"]).is_ok(), "{name}");
+            let second = container.query(&[NEXT_PASSWORD], &["ROLE"]);
+            assert_eq!(second.is_ok(), second_works, "{name}: {second:?}");
+            let anonymous_error =
+                container.query(&[], &["ROLE"]).expect_err("a password is asked for");
+            assert_eq!(anonymous_error.code(), Some("NOAUTH"), "{name}");
+            assert_eq!(container.config_get("masterauth"), PASSWORD, "{name}");
+        });
+    }
+}
+
+#[test]
+fn no_password_is_in_arguments_environment_or_files() {
+    for_each_server(
+        |_| {},
+        |name, container| {
+            assert!(container.query(&[PASSWORD], &["ROLE"]).is_ok(), "{name}");
+            for file in ["cmdline", "environ"] {
+                let text =
+                    std::fs::read(format!("/proc/{}/{file}", container.pid())).expect("it runs");
+                let text = String::from_utf8_lossy(&text);
+                assert!(!text.contains("quoted"), "{name}: {file}: {text}");
+            }
+            let left: Vec<OsString> = std::fs::read_dir(container.dir.join("data"))
+                .expect("a folder")
+                .map(|entry| entry.expect("an entry").file_name())
+                .collect();
+            assert!(left.is_empty(), "{name}: {left:?}");
+        },
+    );
+}
+
+/// The process that was started is the server: signals reach it, and no shell stays behind.
+#[test]
+fn the_server_takes_the_place_of_the_shell() {
+    for_each_server(
+        |_| {},
+        |name, container| {
+            assert!(container.query(&[PASSWORD], &["ROLE"]).is_ok(), "{name}");
+            let pid = container.pid().to_string();
+            let children = std::fs::read_to_string(format!("/proc/{pid}/task/{pid}/children"));
+            assert_eq!(children.expect("it runs").trim(), "", "{name}");
+            let info = container.query(&[PASSWORD], &["INFO", "server"]).expect("an answer");
+            let info: String = redis::from_redis_value(info).expect("text");
+            assert!(info.contains(&format!("process_id:{pid}\r\n")), "{name}: {info}");
+        },
+    );
+}
+
+#[test]
+fn files_of_a_former_run_are_removed() {
+    let prepare = |container: &mut FakeContainer| {
+        for file in ["dump.rdb", "temp-123.rdb", ".settings"] {
+            container.write(&format!("data/{file}"), "REDIS0009 what was once");
+        }
+    };
+    for_each_server(prepare, |name, container| {
+        assert!(container.query(&[PASSWORD], &["ROLE"]).is_ok(), "{name}");
+        let left = std::fs::read_dir(container.dir.join("data")).expect("a folder").count();
+        assert_eq!(left, 0, "{name}");
+    });
+}
+
+#[test]
+fn without_a_password_file_others_may_connect() {
+    let Some(path) = find_server("redis-system") else { return };
+    let mut container = FakeContainer::new(Some((&path, "redis-server")));
+    let mut command = container.command();
+    command.env_remove("REDIS_PASSWORD_FILE");
+    container.start_command(command);
+    let mode = container.query(&[], &["CONFIG", "GET", "protected-mode"]).expect("an answer");
+    assert_eq!(
+        redis::from_redis_value::<Vec<String>>(mode).expect("a pair"),
+        ["protected-mode", "no"]
+    );
+}
+
+#[test]
+fn what_cannot_work_is_refused_with_the_reason() {
+    let server = Some((Path::new("/bin/false"), "redis-server"));
+    for (prepare, expected) in [
+        ("rename-command CONFIG \"\"", "renames config"),
+        ("  Rename-Command \"replicaof\" x", "renames replicaof"),
+        ("maxmemory 1gb\nrename-command client hidden", "renames client"),
+        ("\"rename-command\" CONFIG \"\"", "renames config"),
+        ("'Rename-Command' 'Script' x\r\n", "renames script"),
+        ("maxmemory 1gb\ninclude \"/etc/other.conf\"", "includes /etc/other.conf"),
+    ] {
+        let container = FakeContainer::new(server);
+        container.write("conf/redis.conf", prepare);
+        assert_refused(&container, expected);
+    }
+    assert_refused(&FakeContainer::new(None), "neither redis-server nor valkey-server");
+}
+
+#[test]
+fn other_commands_may_be_renamed() {
+    let Some(path) = find_server("redis-system") else { return };
+    let mut container = FakeContainer::new(Some((&path, "redis-server")));
+    container
+        .write("conf/redis.conf", "rename-command FLUSHALL \"\"\n# rename-command CONFIG \"\"\n");
+    container.start();
+    assert!(container.query(&[PASSWORD], &["ROLE"]).is_ok());
+    let error = container.query(&[PASSWORD], &["FLUSHALL"]).expect_err("it is gone");
+    assert!(error.to_string().contains("unknown command"), "{error}");
+}
+
+/// It ends with the code for bad usage and says this.
+#[track_caller]
+fn assert_refused(container: &FakeContainer, expected: &str) {
+    let output = container.run_to_exit();
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(64), "{stderr}");
+    assert!(stderr.contains(expected), "{stderr}");
+}
+
+/// The line of the redis.conf that Redis and Debian ship.
+const DEBIAN_BIND_CONF: &str = "bind 127.0.0.1 -::1\nprotected-mode yes\n";
+/// The other lines of Debian's file that no container can follow.
+const DEBIAN_HOST_CONF: &str = "daemonize yes\npidfile /run/redis/redis-server.pid\n\
+    logfile /nowhere/redis-server.log\ndir /nowhere\n";
+/// Where Debian installs it.
+const INSTALLED_CONF_PATH: &str = "/etc/redis/redis.conf";
+const BYTE_ORDER_MARK: char = '\u{feff}';
+
+/// A program in the place of Redis that prints the configuration it is given.
+fn config_echo_container() -> FakeContainer {
+    let container = FakeContainer::new(None);
+    install_script(
+        &container,
+        "bin/redis-server",
+        "while IFS= read -r line; do echo \"$line\"; done",
+    );
+    container
+}
+
+fn install_script(container: &FakeContainer, file: &str, text: &str) {
+    write_script(&container.dir.join(file), &format!("#!/bin/sh\n{text}\n"));
+}
+
+/// What Redis would be started with.
+#[track_caller]
+fn effective_config(container: &FakeContainer) -> Vec<String> {
+    let output = container.run_to_exit();
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{stderr}");
+    String::from_utf8(output.stdout).expect("text").lines().map(str::to_owned).collect()
+}
+
+#[test]
+fn with_a_password_the_redis_conf_of_debian_lets_others_in() {
+    let prepare = |container: &mut FakeContainer| {
+        // On all addresses the usual port is another test's.
+        [container.port] = free_ports();
+        container.write("conf/a.conf", &format!("{DEBIAN_BIND_CONF}port {}\n", container.port));
+    };
+    for_each_server(prepare, |name, container| {
+        assert_eq!(container.config_get("bind"), "* -::*", "{name}");
+        assert_eq!(container.config_get("protected-mode"), "no", "{name}");
+    });
+}
+
+/// More than a pipe holds, and a mark that nobody sees.
+#[test]
+fn a_file_that_was_written_for_a_machine_starts_a_container() {
+    let comments = "# A comment of the file.\n".repeat(4_000);
+    let text =
+        format!("{BYTE_ORDER_MARK}{comments}{DEBIAN_BIND_CONF}{DEBIAN_HOST_CONF}maxclients 99");
+    let prepare = |container: &mut FakeContainer| container.write("conf/redis.conf", &text);
+    for_each_server(prepare, |name, container| {
+        assert_eq!(container.config_get("maxclients"), "99", "{name}");
+        assert_eq!(container.config_get("dir"), container.dir.join("data").to_string_lossy());
+        let log = std::fs::read_to_string(container.dir.join("log")).expect("a log");
+        assert!(log.contains("eady to accept connections"), "{name}: {log}");
+    });
+}
+
+#[test]
+fn the_installed_redis_conf_starts_a_container() {
+    let (Some(path), Ok(text)) =
+        (find_server("redis-system"), std::fs::read_to_string(INSTALLED_CONF_PATH))
+    else {
+        eprintln!("NOT TESTED: no {INSTALLED_CONF_PATH}");
+        return;
+    };
+    let mut container = FakeContainer::new(Some((&path, "redis-server")));
+    container.write("conf/redis.conf", &text);
+    container.start();
+    assert_eq!(container.config_get("logfile"), "");
+}
+
+/// Redis names the line of the file, although it does not read the file itself.
+#[test]
+fn an_error_in_a_file_is_found_by_its_line() {
+    let Some(path) = find_server("redis-system") else { return };
+    for before in ["maxclients 99\n", "dir /nowhere\n", "logfile /nowhere/log\n"] {
+        let container = FakeContainer::new(Some((&path, "redis-server")));
+        container.write("conf/redis.conf", &format!("# A comment.\n{before}\nmaxclient 98\n"));
+        let output = container.run_to_exit();
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert!(stderr.contains("at line 4\n>>> 'maxclient 98'"), "{before}: {stderr}");
+    }
+}
+
+#[test]
+fn a_long_file_is_read_by_redis_itself() {
+    let container = config_echo_container();
+    container.write("conf/redis.conf", &format!("dir ./\n{}", "maxclients 99\n".repeat(4_000)));
+    let config = effective_config(&container);
+    assert!(config.iter().any(|line| line.starts_with("include ")), "{config:?}");
+}
+
+#[test]
+fn only_a_bind_that_shuts_others_out_is_replaced() {
+    for (written, replaced) in [
+        ("bind 127.0.0.1 -::1", true),
+        ("  BIND \"127.0.0.1\"\r", true),
+        ("bind 10.0.0.7\nbind localhost", true),
+        ("bind localhost\nbind 10.0.0.7", false),
+        ("bind 127.0.0.1 10.0.0.7", false),
+        ("bind * -::*", false),
+        ("# bind 127.0.0.1", false),
+        ("maxmemory 1gb", false),
+    ] {
+        let container = config_echo_container();
+        container.write("conf/a.conf", written);
+        let config = effective_config(&container);
+        assert_eq!(config.iter().any(|line| line == "bind * -::*"), replaced, "{written:?}");
+        assert!(config.iter().any(|line| line == "protected-mode no"), "{written:?}");
+    }
+}
+
+/// Who shut it in and set no password may not want it open.
+#[test]
+fn without_a_password_a_bind_to_loopback_is_refused() {
+    let container = config_echo_container();
+    container.write("conf/a.conf", DEBIAN_BIND_CONF);
+    let output = container.command().env_remove("REDIS_PASSWORD_FILE").output().expect("a shell");
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(64), "{stderr}");
+    assert!(stderr.contains("has 'bind 127.0.0.1 -::1', so no other node could"), "{stderr}");
+}
+
+#[test]
+fn a_file_of_users_has_to_name_the_default_user_and_that_of_the_hive() {
+    let app = "user app on >of-the-app ~* +@all\n";
+    for (username, users, refusal) in [
+        ("", app.to_owned(), Some("no rule for the user default")),
+        ("hive", format!("{app}user default off\n"), Some("no rule for the user hive")),
+        ("hive", format!("user default off\n{app}user hive on >x +@all"), None),
+        ("", "user default on >x ~* &* +@all".to_owned(), None),
+    ] {
+        let mut container = config_echo_container();
+        container.username = username;
+        container.write("data/users.acl", &users);
+        for path in [container.dir.join("data/users.acl").as_path(), Path::new("users.acl")] {
+            container.write("conf/users.conf", &format!("aclfile '{}'", path.display()));
+            match refusal {
+                Some(expected) => assert_refused(&container, expected),
+                None => drop(effective_config(&container)),
+            }
+        }
+    }
+}
+
+/// As the entrypoint of the official image does, in whose place the script is started.
+#[test]
+fn modules_of_the_image_are_loaded_once() {
+    let container = config_echo_container();
+    for module in ["a.so", "rejson.so", "not-a-module.txt"] {
+        install_script(&container, &format!("data/{module}"), "");
+    }
+    container.write("data/empty.so", "");
+    container.write("data/not-executable.so", "x");
+    container.write("conf/modules.conf", "loadmodule /elsewhere/ReJSON.so\n");
+    let folder = container.dir.join("data");
+    // Each of the official images has its own folder.
+    let other = container.dir.join("other");
+    std::fs::create_dir(&other).expect("a folder");
+    install_script(&container, "other/libjson.so", "");
+    let folders = format!("/nowhere:{}:{}", folder.display(), other.display());
+    let output = container.command().env("REDIS_MODULES", folders).output().expect("a shell");
+    let config = String::from_utf8(output.stdout).expect("text");
+    let loaded: Vec<&str> = config.lines().filter(|line| line.starts_with("loadmodule")).collect();
+    let module =
+        |folder: &std::path::Path, name| format!("loadmodule \"{}/{name}\"", folder.display());
+    assert_eq!(loaded, [module(&folder, "a.so"), module(&other, "libjson.so")]);
+    for missing_dir in ["", "/nowhere"] {
+        let output =
+            container.command().env("REDIS_MODULES", missing_dir).output().expect("a shell");
+        assert!(output.status.success());
+        assert!(!String::from_utf8_lossy(&output.stdout).contains("loadmodule"));
+    }
+}
+
+/// What a file holds, and the passwords in it; none: it is refused.
+const PASSWORD_FILE_CASES: &[(&str, &[&str])] = &[
+    ("one", &["one"]),
+    ("one\n", &["one"]),
+    ("one\r\n", &["one"]),
+    ("one\ntwo", &["one", "two"]),
+    ("one\r\ntwo\r\n", &["one", "two"]),
+    ("one\n\n\r\ntwo\n\n", &["one", "two"]),
+    // No part of the end of a line.
+    ("one\r\r\ntwo\r", &["one\r", "two\r"]),
+    (" one \n\ttwo", &[" one ", "\ttwo"]),
+    ("one\ntwo\nthree\nfour\n", &["one", "two", "three", "four"]),
+    ("one\ntwo\nthree\nfour\nfive\n", &[]),
+    // What an editor puts in front is tried last, as earlier versions sent it.
+    ("\u{feff}one\r\ntwo\n", &["one", "two", "\u{feff}one"]),
+    ("one\n  \n\t\n", &["one"]),
+    ("  \n", &["  "]),
+    ("#one\n", &["#one"]),
+    ("\u{feff}\n", &[]),
+    ("\none\n", &[]),
+    ("\r\none\n", &[]),
+    ("\n\n", &[]),
+    ("", &[]),
+];
+
+/// The passwords that the script gives to Redis, or why it refuses the file.
+fn script_passwords(file: &[u8]) -> Result<Vec<String>, String> {
+    let container = FakeContainer::new(None);
+    // Its configuration comes on standard input.
+    let server = container.dir.join("bin/redis-server");
+    write_script(&server, "#!/bin/sh\nwhile IFS= read -r line; do echo \"$line\"; done\n");
+    std::fs::write(container.dir.join("secrets/redis-password"), file).expect("a file");
+    let output = container.run_to_exit();
+    if !output.status.success() {
+        let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+        assert!(stderr.contains("password"), "{file:?}: {stderr}");
+        return Err(stderr);
+    }
+    let config = String::from_utf8(output.stdout).expect("text");
+    // No password of the table has a quote in it.
+    let quoted = |line: &str| -> Vec<String> {
+        let fields = line.split('"').skip(1).step_by(2);
+        fields.map(|field| field.trim_start_matches('>').to_owned()).collect()
+    };
+    let line = |start: &str| config.lines().find(|line| line.starts_with(start)).map(quoted);
+    let used = line("masterauth").expect("Redis logs in to its master");
+    let accepted = line("user default").unwrap_or_else(|| used.clone());
+    assert_eq!(accepted.first(), used.first(), "{file:?}");
+    Ok(accepted)
+}
+
+fn hive_passwords(path: &Path) -> Vec<String> {
+    let all = PasswordList::read(path).map(|found| found.passwords).unwrap_or_default();
+    all.iter().map(|password| password.expose_secret().to_owned()).collect()
+}
+
+#[test]
+fn the_script_and_the_hive_read_the_same_passwords() {
+    for (file, passwords) in PASSWORD_FILE_CASES {
+        let from_script = script_passwords(file.as_bytes()).unwrap_or_default();
+        assert_eq!(from_script, *passwords, "the script: {file:?}");
+        let container = FakeContainer::new(None);
+        container.write("secrets/redis-password", file);
+        let used = hive_passwords(&container.dir.join("secrets/redis-password"));
+        assert_eq!(used, *passwords, "the hive: {file:?}");
+    }
+}
+
+/// As Notepad and PowerShell save it. A shell would drop every other byte and take the mark for a part of the password.
+#[test]
+fn the_script_refuses_utf_16_and_says_what_to_do() {
+    for text in ["\u{feff}one\r\n", "one", "\u{feff}пароль"] {
+        for bytes in [u16::to_le_bytes, u16::to_be_bytes] {
+            let file: Vec<u8> = text.encode_utf16().flat_map(bytes).collect();
+            let stderr = script_passwords(&file).expect_err("it is refused");
+            assert!(stderr.contains("save it as UTF-8"), "{text:?}: {stderr}");
+        }
+    }
+}
+
+const HIVE_USER: &str = "hive";
+
+/// Two passwords, as while they are rotated.
+fn use_two_passwords(container: &mut FakeContainer) {
+    container.username = HIVE_USER;
+    container.write("secrets/redis-password", &format!("{PASSWORD}\n{NEXT_PASSWORD}\n"));
+}
+
+/// What follows `ACL SETUSER hive on >PASSWORD` in the documentation.
+fn documented_rights() -> String {
+    let text = std::fs::read_to_string(repo_root().join("docs/security.md")).expect("the page");
+    let prefix = "ACL SETUSER hive on >PASSWORD ";
+    let rights = text.lines().find_map(|line| line.trim().strip_prefix(prefix));
+    rights.expect("the rights are told").to_owned()
+}
+
+/// May what the hive does, and touch no key.
+fn assert_hive_user(name: &str, container: &FakeContainer) {
+    for password in [PASSWORD, NEXT_PASSWORD] {
+        let login = [HIVE_USER, password];
+        let info = container.query(&login, &["INFO", "replication"]);
+        assert!(info.is_ok(), "{name}: {info:?}");
+        let error =
+            container.query(&login, &["GET", "key"]).expect_err("keys are not its business");
+        assert_eq!(error.code(), Some("NOPERM"), "{name}: {error}");
+    }
+    assert_eq!(container.config_get_as(&[HIVE_USER, PASSWORD], "masteruser"), HIVE_USER, "{name}");
+    assert_eq!(container.config_get_as(&[HIVE_USER, PASSWORD], "masterauth"), PASSWORD, "{name}");
+    let anonymous_error =
+        container.query(&[], &["GET", "key"]).expect_err("a password is asked for");
+    assert_eq!(anonymous_error.code(), Some("NOAUTH"), "{name}");
+}
+
+#[test]
+fn the_user_of_the_hive_has_all_passwords_and_the_documented_rights() {
+    let script = std::fs::read_to_string(start_script()).expect("the script");
+    assert!(script.contains(&format!("rights='{}'", documented_rights())), "others are written");
+    for_each_server(use_two_passwords, |name, container| {
+        assert_hive_user(name, container);
+        // As without such a user.
+        for password in [PASSWORD, NEXT_PASSWORD] {
+            assert!(container.query(&[password], &["ROLE"]).is_ok(), "{name}");
+        }
+    });
+}
+
+#[test]
+fn other_users_are_those_of_the_settings() {
+    let prepare = |container: &mut FakeContainer| {
+        use_two_passwords(container);
+        let users = "user default off\nuser app on >of-the-app ~app:* +get\n";
+        container.write("conf/users.conf", users);
+    };
+    for_each_server(prepare, |name, container| {
+        assert_hive_user(name, container);
+        assert!(container.query(&[PASSWORD], &["ROLE"]).is_err(), "{name}: default is off");
+        let app = ["app", "of-the-app"];
+        let denied = container.query(&app, &["GET", "other"]).expect_err("a key of others");
+        assert_eq!(denied.code(), Some("NOPERM"), "{name}: {denied}");
+    });
+}
+
+/// A password as a word of an ACL rule.
+fn acl_password_hash(password: &str) -> String {
+    let sum = run_for_stdout(&mut Command::new("sha256sum"), password.as_bytes());
+    format!("#{}", sum.split_whitespace().next().expect("a sum"))
+}
+
+/// Redis does not start with users from a file and from elsewhere.
+#[test]
+fn beside_an_acl_file_no_user_is_made() {
+    let prepare = |container: &mut FakeContainer| {
+        use_two_passwords(container);
+        let file = container.dir.join("users.acl");
+        // Words of such a file cannot be quoted, and a password with blanks is known by its hash.
+        let [one, two] = [PASSWORD, NEXT_PASSWORD].map(acl_password_hash);
+        let rights = documented_rights();
+        let users = format!("user default off\nuser {HIVE_USER} on {one} {two} {rights}\n");
+        std::fs::write(&file, users).expect("a file");
+        container.write("conf/users.conf", &format!("aclfile \"{}\"\n", file.display()));
+    };
+    for_each_server(prepare, assert_hive_user);
+}
+
+#[test]
+fn the_hives_user_comes_from_the_password_file_alone() {
+    for (username, setting, expected) in [
+        ("", "user default on nopass ~* +@all", "has the user default"),
+        ("Hive", "\"user\" 'Hive' on nopass", "has the user hive"),
+    ] {
+        let mut container = FakeContainer::new(Some((Path::new("/bin/false"), "redis-server")));
+        container.username = username;
+        container.write("conf/redis.conf", setting);
+        assert_refused(&container, expected);
+    }
+}
+
+const SERVERS: [(&str, &str); 4] = [
+    ("redis-6.2", "redis-server"),
+    ("redis-system", "redis-server"),
+    ("redis-8.8", "redis-server"),
+    ("valkey-9.1", "valkey-server"),
+];
+
+/// The first password, and all there is unless a test writes others.
+pub const PASSWORD: &str = r#"a "quoted" \x41 $word 'and' more"#;
+
+/// What a container has: folders for settings, secrets and data, and few programs.
+pub struct FakeContainer {
+    // The first field is dropped first: the server must end before its files are removed.
+    child: Option<ChildGuard>,
+    /// Where they are: `bin`, `conf`, `data`, `secrets`.
+    pub dir: TempDir,
+    /// The ACL user of the hive; empty: the default one.
+    pub username: &'static str,
+    ip: String,
+    /// Where the server listens.
+    pub port: u16,
+}
+
+impl FakeContainer {
+    /// With this server under this name, if any.
+    pub fn new(server: Option<(&Path, &str)>) -> FakeContainer {
+        let ip = unused_address().ip.to_string();
+        let dir = temp_dir();
+        for folder in ["bin", "conf", "data", "secrets"] {
+            std::fs::create_dir_all(dir.join(folder)).expect("a folder");
+        }
+        for program in ["rm", "mkfifo", "sed", "tr"] {
+            let candidates = ["/usr/bin", "/bin"].map(|bin_dir| Path::new(bin_dir).join(program));
+            let found = candidates.into_iter().find(|path| path.exists()).expect("a usual program");
+            symlink(found, dir.join("bin").join(program)).expect("a link");
+        }
+        if let Some((binary, name)) = server {
+            symlink(binary, dir.join("bin").join(name)).expect("a link");
+        }
+        let container = FakeContainer { dir, username: "", ip, port: 6379, child: None };
+        container.write("conf/a.conf", &format!("bind {}\n", container.ip));
+        container.write("secrets/redis-password", PASSWORD);
+        container
+    }
+
+    /// Makes a file below its folder.
+    pub fn write(&self, file: &str, text: &str) {
+        std::fs::write(self.dir.join(file), text).expect("a file");
+    }
+
+    /// The script, as the container starts it.
+    pub fn command(&self) -> Command {
+        let mut command = Command::new("/bin/sh");
+        command
+            .arg(start_script())
+            .env_clear()
+            .env("PATH", self.dir.join("bin"))
+            .env("REDIS_CONF_DIR", self.dir.join("conf"))
+            .env("REDIS_DATA", self.dir.join("data"))
+            .env("REDIS_PASSWORD_FILE", self.dir.join("secrets/redis-password"))
+            .env("HIVE_REDIS_USERNAME", self.username)
+            .stdin(Stdio::null());
+        command
+    }
+
+    /// Runs it to an end that comes by itself.
+    pub fn run_to_exit(&self) -> Output {
+        self.command().output().expect("a shell")
+    }
+
+    /// Starts it; what it says goes to a file `log`.
+    pub fn start(&mut self) {
+        self.start_command(self.command());
+    }
+
+    /// Starts this in its place.
+    pub fn start_command(&mut self, mut command: Command) {
+        let log = std::fs::File::create(self.dir.join("log")).expect("a log");
+        command.stdout(log.try_clone().expect("the log")).stderr(log);
+        self.child = Some(ChildGuard::spawn(&mut command));
+    }
+
+    /// The process that was started.
+    pub fn pid(&self) -> u32 {
+        self.child.as_ref().expect("it was started").id()
+    }
+
+    /// Sends a command once the server answers, after AUTH with these words, if any.
+    pub fn query(&self, login: &[&str], args: &[&str]) -> redis::RedisResult<redis::Value> {
+        let address = format!("redis://{}:{}/", self.ip, self.port);
+        let client = redis::Client::open(address).expect("an address");
+        let mut connection =
+            wait::until("the server takes a connection", || client.get_connection().ok());
+        if !login.is_empty() {
+            send(&mut connection, &[&["AUTH"], login].concat())?;
+        }
+        send(&mut connection, args)
+    }
+
+    /// What the server has for a setting.
+    pub fn config_get(&self, name: &str) -> String {
+        self.config_get_as(&[PASSWORD], name)
+    }
+
+    /// The same, after AUTH with these words.
+    pub fn config_get_as(&self, login: &[&str], name: &str) -> String {
+        let reply = self.query(login, &["CONFIG", "GET", name]).expect("an answer");
+        let (_, value): (String, String) = redis::from_redis_value(reply).expect("a pair");
+        value
+    }
+}
+
+/// A container of each server, started, with what it says where a check fails.
+pub fn for_each_server(prepare: impl Fn(&mut FakeContainer), check: impl Fn(&str, &FakeContainer)) {
+    for (name, program) in SERVERS {
+        let Some(path) = find_server(name) else { continue };
+        let path = std::fs::canonicalize(path).expect("a program");
+        let mut container = FakeContainer::new(Some((&path, program)));
+        prepare(&mut container);
+        container.start();
+        check(name, &container);
+    }
+}
+
+/// Where it is.
+pub fn start_script() -> PathBuf {
+    repo_root().join("deploy/kubernetes/base/config/start-redis.sh")
+}
