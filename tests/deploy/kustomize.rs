@@ -1,122 +1,66 @@
-//! Renders what is in `deploy/kubernetes` as `kubectl apply -k` would.
+//! Renders the kustomizations of `deploy/kubernetes` as `kubectl apply -k` would.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::{Mutex, OnceLock};
+use std::sync::OnceLock;
 
 use hive_test_support::files::{repo_root, temp_dir};
 use hive_test_support::prerequisites::find_tool;
 use hive_test_support::process::run_for_stdout;
 use serde_json::{Value, json};
 
-/// What one kustomization makes.
+use crate::objects::parse_yaml;
+
+/// The output of one kustomization.
 #[derive(Clone)]
 pub struct Rendered {
-    /// Its folder, below `deploy/kubernetes`.
+    /// The folder of the kustomization, relative to `deploy/kubernetes`.
     pub name: String,
-    /// As text, as it goes to the cluster.
     pub text: String,
-    /// The same, parsed, without workloads that make no pods.
+    /// The parsed `text`, without workloads that have zero replicas.
     pub objects: Vec<Value>,
 }
 
-/// Leaves out the workloads that only end pods of an older version: Helm deletes these by itself.
+/// A workload with zero replicas only ends the pods of an older version. The chart has no such
+/// workloads, because Helm deletes obsolete objects itself.
 fn without_zero_replicas(objects: Vec<Value>) -> Vec<Value> {
     objects.into_iter().filter(|object| object["spec"]["replicas"] != 0).collect()
 }
 
-/// Parses a stream of YAML documents as Kubernetes does: YAML 1.1, where `on` is no text. The loader in C
-/// reads the same and takes a third of the time. Several tests read the same text, for which Python starts once.
-pub fn parse_yaml(text: &str) -> Option<Vec<Value>> {
-    static YAML_CACHE: Mutex<BTreeMap<String, Vec<Value>>> = Mutex::new(BTreeMap::new());
-    if let Some(parsed) = YAML_CACHE.lock().expect("the other tests only read and insert").get(text)
-    {
-        return Some(parsed.clone());
-    }
-    const YAML_TO_JSON_SCRIPT: &str = "import json, sys, yaml\n\
-        loader = getattr(yaml, 'CSafeLoader', yaml.SafeLoader)\n\
-        found = yaml.load_all(sys.stdin, loader)\n\
-        json.dump([d for d in found if d is not None], sys.stdout)";
-    let python = find_tool("venv/bin/python")?;
-    let json =
-        run_for_stdout(Command::new(python).args(["-c", YAML_TO_JSON_SCRIPT]), text.as_bytes());
-    let parsed: Vec<Value> = serde_json::from_str(&json).expect("JSON");
-    let mut all = YAML_CACHE.lock().expect("the other tests only read and insert");
-    all.insert(text.to_owned(), parsed.clone());
-    Some(parsed)
-}
-
-/// The base and every overlay, or `None` where there is no kubectl.
+/// The base and every overlay, or `None` if kubectl is not installed.
 pub fn all_overlays() -> Option<&'static [Rendered]> {
     static ALL: OnceLock<Option<Vec<Rendered>>> = OnceLock::new();
     let render_all = || overlay_dirs().iter().map(|folder| render_overlay(folder)).collect();
     ALL.get_or_init(render_all).as_deref()
 }
 
-/// What the kustomization in this folder makes.
+/// Like [`all_overlays`], without the folder that only holds what the sites have in common.
+pub fn applied_overlays() -> Option<impl Iterator<Item = &'static Rendered>> {
+    Some(all_overlays()?.iter().filter(|rendered| !rendered.name.ends_with("/common")))
+}
+
+/// The output of the kustomization in this folder of `deploy/kubernetes`.
 pub fn overlay(name: &str) -> Option<&'static Rendered> {
     let all = all_overlays()?;
     Some(all.iter().find(|rendered| rendered.name == name).unwrap_or_else(|| panic!("no {name}")))
-}
-
-/// The objects of this kind.
-pub fn of_kind<'a>(objects: &'a [Value], kind: &str) -> impl Iterator<Item = &'a Value> {
-    objects.iter().filter(move |object| object["kind"] == kind)
-}
-
-/// The objects that make pods.
-pub fn workloads(objects: &[Value]) -> impl Iterator<Item = &Value> {
-    objects.iter().filter(|object| object["spec"]["template"].is_object())
-}
-
-/// All containers of a workload, those that start first included.
-pub fn containers(workload: &Value) -> impl Iterator<Item = &Value> {
-    let spec = &workload["spec"]["template"]["spec"];
-    ["initContainers", "containers"]
-        .into_iter()
-        .flat_map(|list| spec[list].as_array().map(Vec::as_slice).unwrap_or_default())
-}
-
-/// Takes the hash off a name that kustomize gave to a ConfigMap: ten of the characters it writes
-/// hashes with.
-pub fn without_hash(name: &str) -> &str {
-    match name.rsplit_once('-') {
-        Some((start, hash))
-            if hash.len() == 10 && hash.chars().all(|c| "bcdfghkmt2456789".contains(c)) =>
-        {
-            start
-        }
-        _ => name,
-    }
-}
-
-/// What the ConfigMap of this name holds; the name may lack its hash.
-pub fn config_map<'a>(objects: &'a [Value], name: &str) -> &'a Value {
-    let is_match = |map: &&Value| {
-        let full = map["metadata"]["name"].as_str().unwrap_or_default();
-        full == name || without_hash(full) == name
-    };
-    let found = of_kind(objects, "ConfigMap").find(is_match);
-    &found.unwrap_or_else(|| panic!("no ConfigMap {name}"))["data"]
 }
 
 pub fn kustomize(program: &str, folder: &Path) -> Option<String> {
     Some(run_for_stdout(Command::new(find_tool(program)?).arg("kustomize").arg(folder), b""))
 }
 
-/// What a kustomization makes that finds `deploy/kubernetes` in `kubernetes`, and these files beside it.
+/// Renders a kustomization beside `files`. It can refer to `deploy/kubernetes` as `kubernetes`.
 pub fn render_custom(kustomization: &str, files: &[(&str, &str)]) -> Option<String> {
     let dir = temp_dir();
-    // kustomize takes relative paths only.
+    // kustomize only accepts relative paths.
     std::os::unix::fs::symlink(kubernetes_dir(), dir.join("kubernetes")).expect("a link");
     for (file, text) in [("kustomization.yaml", kustomization)].iter().chain(files) {
-        std::fs::write(dir.join(file), text).expect("a file");
+        dir.write(file, text);
     }
     kustomize("kubectl-1.34", &dir)
 }
 
-/// What an overlay makes with further components, each a name.
+/// Renders an overlay with more components, given by their names.
 pub fn render_with_components(overlay: &str, components: &[&str]) -> Option<Vec<Value>> {
     let component_path = |name: &&str| format!("kubernetes/components/{name}");
     let text = json!({
@@ -137,7 +81,7 @@ pub fn kubernetes_dir() -> PathBuf {
     repo_root().join("deploy/kubernetes")
 }
 
-/// Every folder that is applied: the base and what is below `overlays`.
+/// The base, and every folder below `overlays` that has a kustomization.
 fn overlay_dirs() -> Vec<PathBuf> {
     let mut found = vec![kubernetes_dir().join("base")];
     let mut pending = vec![kubernetes_dir().join("overlays")];

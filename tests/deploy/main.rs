@@ -4,8 +4,10 @@
 //! [`manifests`] only render and compute, [`scripts`] run with real servers, and [`containers`]
 //! need podman and root. The other modules are what these groups share.
 
+mod checkout;
 mod containers;
 mod helm;
 mod kustomize;
 mod manifests;
+mod objects;
 mod scripts;

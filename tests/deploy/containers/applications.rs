@@ -1,22 +1,20 @@
-//! Applications: they write through the Service, and repeat a write that fails.
+//! Applications that write through a Service, and repeat a write that fails.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use hive_test_support::client::{Auth, ClientConfig};
+use hive_test_support::wait::TIMEOUT;
 use hive_test_support::writer::{WriteHistory, WriterGroup, WriterOptions};
 
 use super::network::Endpoints;
-
-/// An application repeats a write for this long before its user sees an error.
-const RETRY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The short timeout for connecting leaves time to try another pod if one has vanished.
 pub fn application_client(password: &str) -> ClientConfig {
     ClientConfig {
         auth: Auth::Password(password.to_owned()),
         connect_timeout: Duration::from_secs(1),
-        timeout: RETRY_TIMEOUT,
+        timeout: TIMEOUT,
         ..ClientConfig::default()
     }
 }
@@ -35,13 +33,14 @@ pub fn start_applications(
         client: application_client(password),
         write_interval: Duration::from_millis(2),
         reconnect_delay: Duration::from_millis(20),
-        retry_for: RETRY_TIMEOUT,
+        retry_for: TIMEOUT,
         ..WriterOptions::new(&[])
     };
     WriterGroup::spawn(name, &options, count)
 }
 
-/// Stops the applications, and fails the test if a user has seen an error.
+/// Stops the applications, and fails the test if a write has failed for all of [`TIMEOUT`].
+/// `benches/failover` measures how long the outages are.
 pub fn stop_applications(description: &str, writers: WriterGroup) -> Vec<WriteHistory> {
     let histories = writers.stop_each();
     for history in &histories {

@@ -1,15 +1,14 @@
-//! `deploy/compose/compose.yaml`, started, robbed of a node, upgraded, and ended by podman-compose.
+//! Runs `deploy/compose/compose.yaml` with podman-compose: start, failover, upgrade and shutdown.
 
 use std::ffi::OsStr;
 use std::path::PathBuf;
 use std::process::Command;
 
 use hive_test_support::files::repo_root;
-use hive_test_support::keys::missing_keys;
+use hive_test_support::keys::{missing_keys, write_replicated};
 use hive_test_support::markdown::code_blocks;
 use hive_test_support::prerequisites::find_tool;
 use hive_test_support::process::{run_command, run_for_stdout};
-use hive_test_support::redis_server::send;
 use hive_test_support::wait;
 use serde_json::Value;
 
@@ -22,7 +21,7 @@ const REDIS_IMAGE: &str = "localhost/redis:compose";
 const NEXT_REDIS_IMAGE: &str = "localhost/redis:next";
 const HIVE_IMAGE: &str = "localhost/redis-hive:compose";
 
-/// The nodes of a copy of the project's files, in their own network.
+/// A copy of `deploy/compose`, and the podman-compose that runs it.
 struct ComposeProject<'a> {
     engine: &'a ContainerEngine,
     program: PathBuf,
@@ -42,7 +41,7 @@ impl ComposeProject<'_> {
         let blocks = code_blocks(&readme);
         let block = blocks.iter().find(|block| block.text.contains("node=1")).expect("a block");
         let commands = block.text.lines().filter_map(|line| line.strip_prefix("docker compose "));
-        // What it shows at the end is asked for by `status`.
+        // The last command only shows the status, which the caller waits for.
         for command in commands.filter(|command| !command.starts_with("exec")) {
             let command = command.replace('"', "").replace("$node", &node.to_string());
             self.run(NEXT_REDIS_IMAGE, &command.split(' ').collect::<Vec<_>>());
@@ -53,7 +52,7 @@ impl ComposeProject<'_> {
         std::fs::read_to_string(self.dir.join("secret").join(name)).expect("a secret")
     }
 
-    /// What the hive of a node says of itself, by its own command.
+    /// The output of `redis-hive status --json` in the node's container.
     fn status(&self, node: u16) -> Option<Value> {
         let container = format!("redis-hive_hive-{node}_1");
         let mut command = self.engine.command("podman");
@@ -62,9 +61,9 @@ impl ComposeProject<'_> {
         serde_json::from_slice(&output.stdout).ok()
     }
 
-    /// The node that all of these nodes follow.
+    /// Waits until `nodes` agree on a leader and are in sync, and returns the leader.
     fn wait_for_leader(&self, nodes: &[u16]) -> u16 {
-        wait::until("they agree on a leader, and hold a copy", || {
+        wait::until("the nodes agree on a leader and are in sync", || {
             let statuses: Vec<Value> =
                 nodes.iter().map(|node| self.status(*node)).collect::<Option<_>>()?;
             let leader = &statuses[0]["leader"];
@@ -82,7 +81,7 @@ impl ComposeProject<'_> {
     }
 }
 
-/// Copies the files that compose reads, and makes the secrets.
+/// Copies the files that Compose reads, and creates the secrets.
 fn copy_files(engine: &ContainerEngine) -> PathBuf {
     let deploy = engine.dir().join("deploy");
     let dir = deploy.join("compose");
@@ -91,7 +90,7 @@ fn copy_files(engine: &ContainerEngine) -> PathBuf {
     for (from, to) in [("deploy/compose", &deploy), ("deploy/kubernetes/base/config", &config)] {
         run_for_stdout(Command::new("cp").arg("-r").arg(repo_root().join(from)).arg(to), b"");
     }
-    // It also asks Docker for containers, which has nothing to do with this engine.
+    // The script also asks Docker for containers, and must not find those of this machine.
     let mut secrets = engine.command("sh");
     run_for_stdout(secrets.arg(dir.join("secrets")).env("DOCKER_HOST", "unix:///nowhere"), b"");
     dir
@@ -107,15 +106,12 @@ fn compose_starts_three_nodes_that_fail_over() {
     compose.run(REDIS_IMAGE, &["up", "-d"]);
     let lost = compose.wait_for_leader(&[1, 2, 3]);
 
-    // The published ports of the other nodes.
     let others: Vec<u16> = (1..=3).filter(|node| *node != lost).collect();
     let password = compose.secret("redis-password");
     let at = |port: u16| (std::net::Ipv4Addr::LOCALHOST, port).into();
     let client = application_client(&password);
     let mut first = client.connect(at(7000 + others[0])).expect("a connection");
-    send(&mut first, &["SET", "before", "1"]).expect("it is written");
-    let copies = send(&mut first, &["WAIT", "2", "5000"]).expect("an answer");
-    assert_eq!(redis::from_redis_value::<u8>(copies).expect("a number"), 2);
+    let mut expected_keys = write_replicated(&mut first, "before", 1, 2);
 
     let service = Endpoints::default();
     service.add(std::net::Ipv4Addr::LOCALHOST);
@@ -125,13 +121,16 @@ fn compose_starts_three_nodes_that_fail_over() {
     assert_ne!(compose.wait_for_leader(&others), lost);
     clients.wait_for(50);
     let last = stop_applications("the leader was killed", clients).pop().expect("a client");
-    let expected_keys = ["before".to_owned(), last.acked.last().expect("a write").clone()];
+    expected_keys.push(last.acked.last().expect("a write").clone());
     for node in &others {
         for port in [7000 + *node, 7100 + *node] {
-            assert_eq!(missing_keys(&client, at(port), &expected_keys), [""; 0], "port {port}");
+            // The read port may lead to a replica, which lags for a moment.
+            wait::until(&format!("port {port} has the keys"), || {
+                missing_keys(&client, at(port), &expected_keys).is_empty()
+            });
         }
     }
-    // The lost node comes back by an upgrade, and the others follow: all copies are replaced.
+    // The upgrade restarts the killed node first, then the others. So every copy is replaced.
     engine.podman(&["tag", REDIS_IMAGE, NEXT_REDIS_IMAGE]);
     for node in [lost, others[0], others[1]] {
         compose.upgrade(node);

@@ -1,4 +1,4 @@
-//! The image: what is in it, who it runs as, and that anybody builds the same one.
+//! The image: its contents, its user, and that its build is reproducible.
 
 use std::path::{Path, PathBuf};
 
@@ -11,7 +11,6 @@ use super::podman::ContainerEngine;
 use super::{images, podman};
 
 const IMAGE_NAME: &str = "localhost/redis-hive:test";
-/// Bytes, the image's budget.
 const MAX_IMAGE_BYTES: u64 = 15_000_000;
 
 fn inspect(engine: &ContainerEngine, name: &str) -> Value {
@@ -37,16 +36,16 @@ fn image_files(engine: &ContainerEngine, name: &str) -> Vec<PathBuf> {
     found
 }
 
-/// Whether an executable names a loader of libraries (`PT_INTERP`), which a static one has not.
+/// Whether an ELF file names a dynamic loader (`PT_INTERP`).
 fn is_dynamic(program: &[u8]) -> bool {
     const PT_INTERP: u32 = 3;
     let number = |offset: usize, size: usize| {
         let bytes = program.get(offset..offset + size).expect("a whole header");
         bytes.iter().rev().fold(0_usize, |sum, byte| sum << 8 | usize::from(*byte))
     };
-    assert!(program.starts_with(b"\x7fELF\x02\x01"), "64 bits, little end first");
+    assert!(program.starts_with(b"\x7fELF\x02\x01"), "64 bits, little-endian");
     let (start, size, count) = (number(32, 8), number(54, 2), number(56, 2));
-    assert!(count > 0, "it can be loaded");
+    assert!(count > 0, "the file has program headers");
     (0..count).any(|header| number(start + header * size, 4) == PT_INTERP as usize)
 }
 
@@ -84,16 +83,19 @@ fn the_image_is_one_small_static_program() {
     assert_eq!(found[0].file_name().and_then(|name| name.to_str()), Some("redis-hive"));
     let program = std::fs::read(&found[0]).expect("the program");
     assert!(!is_dynamic(&program));
-    assert!(is_dynamic(&std::fs::read("/bin/sh").expect("a shell")), "a dynamic one is told apart");
+    assert!(
+        is_dynamic(&std::fs::read("/bin/sh").expect("a shell")),
+        "the shell is detected as dynamic"
+    );
     for build_path in ["/cargo/registry", "/src/src", "/rust/lib"] {
-        assert!(!contains_text(&program, build_path), "it names {build_path}");
+        assert!(!contains_text(&program, build_path), "the program contains {build_path}");
     }
     assert!(
         contains_text(&program, "src/main.rs") || contains_text(&program, "src/node"),
-        "paths are found"
+        "the search finds relative paths"
     );
 
-    // Nothing of the first build is left but what cargo keeps.
+    // The second build uses no cached layer, only what cargo has compiled.
     images::build_hive_image(&engine, "localhost/redis-hive:again", BUILD_DIR);
     assert_eq!(inspect(&engine, "localhost/redis-hive:again")["Id"], image["Id"]);
     assert_runs(&engine);
@@ -102,7 +104,7 @@ fn the_image_is_one_small_static_program() {
     }
 }
 
-/// It runs with nothing at all: no network, no rights, no file but its own.
+/// The image must run without a network, capabilities or writable files.
 fn assert_runs(engine: &ContainerEngine) {
     let mut command = engine.command("podman");
     command.args(["run", "--rm", "--pull=never", "--network=none", "--read-only"]);
@@ -113,14 +115,14 @@ fn assert_runs(engine: &ContainerEngine) {
     assert_eq!(printed.trim(), concat!("redis-hive ", env!("CARGO_PKG_VERSION")));
 }
 
-/// Everything is compiled once more, which takes minutes: only with `HIVE_IMAGE_TWICE`.
+/// Compiles everything again, which takes minutes.
 fn assert_reproducible(engine: &ContainerEngine, program: &[u8]) {
     let folder = "image-again";
-    // There is none after a good run.
+    // The folder only exists if an earlier run has failed.
     let _ = std::fs::remove_dir_all(repo_root().join("target").join(folder));
     images::build_hive_image(engine, "localhost/redis-hive:twice", folder);
     let rebuilt_files = image_files(engine, "localhost/redis-hive:twice");
     assert!(std::fs::read(&rebuilt_files[0]).expect("the program") == program, "two builds differ");
     std::fs::remove_dir_all(Path::new(repo_root()).join("target").join(folder))
-        .expect("it is there");
+        .expect("the build has created the folder");
 }

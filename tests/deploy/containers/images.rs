@@ -1,4 +1,4 @@
-//! Images out of what is on this machine: no registry is asked.
+//! Builds images from the programs of this machine, without a registry.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -11,11 +11,12 @@ use hive_test_support::process::run_for_stdout;
 
 use super::podman::ContainerEngine;
 
-/// Where cargo keeps what it built between two runs.
+/// The folder in `target/` in which the image's build is cached between runs.
 pub const BUILD_DIR: &str = "image";
 const BUILDER_IMAGE: &str = "localhost/redis-hive-builder:local";
-/// Paths, no network, and a faster compiler: the profile of a release keeps one core busy for five minutes. `tests/run` lets whole
-/// hives run this program, so it also checks for overflows. It is larger than a release all the same.
+/// The release profile would keep a core busy for five minutes, so the image is compiled with less
+/// optimisation, and is larger than a release. Overflow checks are on because `tests/run` also runs
+/// the cluster tests with this program.
 const BUILDER_INSTRUCTIONS: [&str; 7] = [
     "ENV PATH=/usr/bin:/bin",
     "ENV CARGO_NET_OFFLINE=true",
@@ -25,20 +26,20 @@ const BUILDER_INSTRUCTIONS: [&str; 7] = [
     "ENV CARGO_PROFILE_RELEASE_CODEGEN_UNITS=16",
     "ENV CARGO_PROFILE_RELEASE_OVERFLOW_CHECKS=true",
 ];
-/// What the scripts of pods and `compose.yaml` call, besides the server.
+/// The programs that the pods' scripts and `compose.yaml` call, besides the server.
 const PROGRAMS: [&str; 8] = ["sh", "rm", "mkfifo", "sed", "tr", "tail", "cat", "sleep"];
-/// Where programs and libraries are; on newer systems links into `/usr`.
+/// The folders of programs and libraries. On newer systems, most are links into `/usr`.
 const SYSTEM_DIRS: [&str; 5] = ["usr", "bin", "sbin", "lib", "lib64"];
 
-/// Builds `Dockerfile` under this name, without a network, by this machine's compiler and crates.
-/// What cargo builds stays in `target/FOLDER`.
+/// Builds the `Dockerfile` without a network, with this machine's compiler and crates. Cargo's
+/// output is cached in `target/FOLDER`.
 pub fn build_hive_image(engine: &ContainerEngine, name: &str, folder: &str) {
     build_builder_image(engine);
     let target = repo_root().join("target").join(folder);
     std::fs::create_dir_all(&target).expect("a folder");
     let sysroot = run_for_stdout(Command::new("rustc").args(["--print", "sysroot"]), b"");
     let mut command = engine.command("podman");
-    // `--timestamp` makes the same image out of the same files.
+    // With `--timestamp`, the same files give the same image id.
     command
         .args(["build", "--quiet", "--no-cache", "--network=none", "--timestamp=0"])
         .args(["--build-arg", &format!("BUILDER_IMAGE={BUILDER_IMAGE}"), "--tag", name])
@@ -53,23 +54,23 @@ pub fn build_hive_image(engine: &ContainerEngine, name: &str, folder: &str) {
     run_for_stdout(command.arg(repo_root()), b"");
 }
 
-/// A Redis image under this name: the server of this machine, a shell, and what that calls.
+/// Builds a Redis image from this machine's server, a shell and the [`PROGRAMS`].
 pub fn build_redis_image(engine: &ContainerEngine, name: &str) {
     let folder = engine.dir().join("redis-image");
     std::fs::create_dir_all(folder.join("data")).expect("a folder");
-    // As in the official images: a volume made of it belongs to their user.
-    chown(folder.join("data"), Some(999), Some(999)).expect("root may");
+    // As in the official images, `/data` belongs to user 999, and so does a volume created from it.
+    chown(folder.join("data"), Some(999), Some(999)).expect("the test runs as root");
     let server = find_program("redis-server");
     copy_with_libraries(&folder, &server, "redis-server");
     for program in PROGRAMS {
         copy_with_libraries(&folder, &find_program(program), program);
     }
     engine.import(&folder, name, &["ENV PATH=/usr/bin", "CMD redis-server"]);
-    std::fs::remove_dir_all(folder).expect("it is there");
+    std::fs::remove_dir_all(folder).expect("the folder exists");
     engine.skip_unless_runnable(name);
 }
 
-/// Nothing but the folders onto which this machine's are mounted.
+/// The builder image has little more than mount points for this machine's folders.
 fn build_builder_image(engine: &ContainerEngine) {
     let folder = engine.dir().join("builder-image");
     for name in ["etc", "tmp", "rust", "cargo/registry"] {
@@ -81,7 +82,7 @@ fn build_builder_image(engine: &ContainerEngine) {
             Err(_) => std::fs::create_dir_all(folder.join(name)).expect("a folder"),
         }
     }
-    // Where cc is a link to, and where libraries are.
+    // `cc` is a link into /etc/alternatives, and the loader finds libraries through ld.so.cache.
     run_for_stdout(
         Command::new("cp").args(["-a", "/etc/alternatives"]).arg(folder.join("etc")),
         b"",
@@ -91,7 +92,7 @@ fn build_builder_image(engine: &ContainerEngine) {
         b"",
     );
     engine.import(&folder, BUILDER_IMAGE, &BUILDER_INSTRUCTIONS);
-    std::fs::remove_dir_all(folder).expect("it is there");
+    std::fs::remove_dir_all(folder).expect("the folder exists");
 }
 
 fn volume_arg(from: &Path, to: &str) -> OsString {
@@ -113,7 +114,7 @@ fn find_program(program: &str) -> PathBuf {
     std::fs::canonicalize(found).expect("a program")
 }
 
-/// Puts the program there as `/usr/bin/NAME`, with the libraries it loads under their own paths.
+/// Copies a program to `/usr/bin/NAME` below `folder`, and its libraries to their usual paths.
 fn copy_with_libraries(folder: &Path, program: &Path, name: &str) {
     let copy_file = |from: &Path, to: &Path| {
         let to = folder.join(to.strip_prefix("/").expect("an absolute path"));

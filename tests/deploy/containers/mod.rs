@@ -1,8 +1,8 @@
-//! The image and the pods, really built and run: by podman, in namespaces of their own.
+//! Builds the image, and runs pods and Compose with podman.
 //!
-//! Every test here runs itself again in new namespaces for processes, mounts and networks. All that
-//! podman keeps is in their memory. When the test has ended, however it ended, the kernel takes
-//! containers, networks and images away.
+//! Each test runs itself again in new PID, mount and network namespaces, and podman keeps all its
+//! files in memory there. So however a test ends, the kernel removes its containers, networks and
+//! images.
 
 mod applications;
 mod compose;

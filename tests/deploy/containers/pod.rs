@@ -1,5 +1,5 @@
-//! A rendered pod as podman runs it. What it cannot translate fails the test: nothing is left out
-//! silently.
+//! Runs a rendered pod with podman, as a kubelet would. A field that this file cannot translate
+//! fails the test, so that no part of the manifest is ignored silently.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, TcpStream};
@@ -7,15 +7,14 @@ use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use hive_test_support::process::combined_output;
 use hive_test_support::{http, wait};
 use serde_json::Value;
 
-use super::network::NETWORK;
+use super::network::pod_network_flags;
 use super::podman::{CGROUP, ContainerEngine};
-use crate::kustomize::config_map;
-use crate::manifests::settings::container_env;
+use crate::objects::{as_slice, config_map, container_env, expect_str};
 
-/// What a pod is made of.
 pub struct PodTemplate<'a> {
     /// All rendered objects.
     pub objects: &'a [Value],
@@ -30,8 +29,8 @@ impl PodTemplate<'_> {
         &self.workload["spec"]["template"]["spec"]
     }
 
-    /// In the order in which they start: native sidecars, then the others.
-    fn sidecars(&self) -> &[Value] {
+    /// The native sidecars, in the order in which they start.
+    fn native_sidecars(&self) -> &[Value] {
         let found = as_slice(&self.spec()["initContainers"]);
         assert!(found.iter().all(|c| c["restartPolicy"] == "Always"), "only native sidecars");
         found
@@ -42,7 +41,7 @@ impl PodTemplate<'_> {
     }
 
     fn all_containers(&self) -> impl Iterator<Item = &Value> {
-        self.sidecars().iter().chain(self.main_containers())
+        self.native_sidecars().iter().chain(self.main_containers())
     }
 
     fn find_container(&self, container: &str) -> &Value {
@@ -50,17 +49,16 @@ impl PodTemplate<'_> {
         found.unwrap_or_else(|| panic!("no container {container}"))
     }
 
-    /// The image of a container.
     pub fn image(&self, container: &str) -> &str {
         expect_str(&self.find_container(container)["image"])
     }
 
-    /// The most memory of a container, in bytes.
+    /// The memory limit of a container.
     pub fn memory_bytes(&self, container: &str) -> u64 {
         parse_quantity(expect_str(&self.find_container(container)["resources"]["limits"]["memory"]))
     }
 
-    /// The number of a port with a name.
+    /// The number of a named container port.
     pub fn port(&self, name: &str) -> u16 {
         let mut ports = self.all_containers().flat_map(|container| as_slice(&container["ports"]));
         let port = ports.find(|port| port["name"] == name);
@@ -69,28 +67,29 @@ impl PodTemplate<'_> {
     }
 }
 
-/// A running pod.
 pub struct Pod<'a> {
     engine: &'a ContainerEngine,
     template: &'a PodTemplate<'a>,
     name: String,
-    /// Its address.
     pub ip: Ipv4Addr,
 }
 
 impl<'a> Pod<'a> {
-    /// Makes its network, and nothing that runs in it.
+    /// Creates the pod's network and volumes, but none of its containers.
     pub fn create(
         engine: &'a ContainerEngine,
         template: &'a PodTemplate<'a>,
         name: &str,
     ) -> Pod<'a> {
         let spec = template.spec();
-        assert!(spec["hostNetwork"].is_null() && spec["dnsPolicy"].is_null(), "the usual network");
+        assert!(
+            spec["hostNetwork"].is_null() && spec["dnsPolicy"].is_null(),
+            "only the default network is translated"
+        );
         let mut create = vec!["pod".to_owned(), "create".into(), format!("--name={name}")];
         create.extend(["--share=net,ipc,uts".to_owned(), format!("--hostname={name}")]);
         create.push(format!("--cgroup-parent={CGROUP}"));
-        create.extend(NETWORK.pod_flags());
+        create.extend(pod_network_flags());
         engine.podman(&create);
         engine.podman(&["pod", "start", name]);
         let infra = engine.podman(&["pod", "inspect", "--format={{.InfraContainerID}}", name]);
@@ -101,9 +100,9 @@ impl<'a> Pod<'a> {
         pod
     }
 
-    /// Starts the sidecars in their order, each when the one before is up, then the others.
+    /// Starts each native sidecar and waits for its startup probe, then starts the main containers.
     pub fn start(&self) {
-        for container in self.template.sidecars() {
+        for container in self.template.native_sidecars() {
             self.start_container(container);
             self.await_startup(container);
         }
@@ -113,26 +112,24 @@ impl<'a> Pod<'a> {
             .for_each(|container| self.start_container(container));
     }
 
-    /// Whether all its readiness probes say so now.
+    /// Whether all readiness probes succeed now.
     pub fn is_ready(&self) -> bool {
         let mut probes =
             self.template.all_containers().map(|container| &container["readinessProbe"]);
         probes.all(|probe| probe.is_null() || self.probe(probe))
     }
 
-    /// What the hive says of itself.
+    /// `/status` of redis-hive, if it answers.
     pub fn status(&self) -> Option<Value> {
         let at = (self.ip, self.template.port("http")).into();
         let (code, body) = http::get(at, "/status", Duration::from_secs(1)).ok()?;
         (code == 200).then(|| serde_json::from_str(&body).expect("JSON"))
     }
 
-    /// Ends it as the kubelet does: all main containers at once, then the sidecars in reverse order; each
-    /// has what is left of the grace period, its preStop included. Returns how long it took.
+    /// Stops the pod as the kubelet does: all main containers at once, then the native sidecars in
+    /// reverse order, all within the grace period. Returns how long that took.
     ///
-    /// # Panics
-    ///
-    /// Redis did not end last.
+    /// Panics unless Redis has ended last.
     pub fn terminate(&self) -> Duration {
         let grace = self.template.spec()["terminationGracePeriodSeconds"].as_u64();
         let grace = Duration::from_secs(grace.expect("a grace period"));
@@ -142,11 +139,11 @@ impl<'a> Pod<'a> {
                 scope.spawn(move || self.stop_container(container, grace));
             }
         });
-        for container in self.template.sidecars().iter().rev() {
+        for container in self.template.native_sidecars().iter().rev() {
             self.stop_container(container, grace.saturating_sub(started.elapsed()));
         }
         let [redis, hive] = ["redis", "hive"].map(|container| self.ended_at(container));
-        assert!(redis > hive, "{}: Redis ended {} ns before its hive", self.ip, hive - redis);
+        assert!(redis > hive, "{}: Redis ended {} ns before redis-hive", self.ip, hive - redis);
         self.remove();
         started.elapsed()
     }
@@ -165,12 +162,12 @@ impl<'a> Pod<'a> {
         self.engine.podman(&["stop", &format!("--time={remaining}"), &name]);
     }
 
-    /// Removes it without a word, as one that is deleted with no grace period.
+    /// Kills and removes the pod, like a deletion without a grace period.
     pub fn remove(&self) {
         self.engine.podman(&["pod", "rm", "--force", "--time=0", &self.name]);
     }
 
-    /// The number of a container's first process.
+    /// The id of a container's first process.
     pub fn pid(&self, container: &str) -> u32 {
         let name = format!("{}-{container}", self.name);
         self.engine.podman(&["inspect", "--format={{.State.Pid}}", &name]).parse().expect("a pid")
@@ -183,14 +180,12 @@ impl<'a> Pod<'a> {
         at.parse().expect("a number")
     }
 
-    /// Its containers' last words, for a test that failed.
+    /// The ends of the containers' logs, for the message of a failed test.
     pub fn log(&self) -> String {
         let names = self.template.all_containers().map(|container| self.container_name(container));
         let logs = names.map(|name| {
             let output = self.engine.command("podman").args(["logs", "--tail=40", &name]).output();
-            let output = output.expect("podman runs");
-            let printed = [output.stdout, output.stderr].concat();
-            format!("---- {name}\n{}", String::from_utf8_lossy(&printed))
+            format!("---- {name}\n{}", combined_output(&output.expect("podman runs")))
         });
         logs.collect()
     }
@@ -229,7 +224,7 @@ impl<'a> Pod<'a> {
             container_context,
             &["allowPrivilegeEscalation", "readOnlyRootFilesystem", "capabilities"],
         );
-        // podman's own default is a filter of the same kind.
+        // podman's default seccomp profile corresponds to `RuntimeDefault`.
         assert_eq!(pod_context["seccompProfile"]["type"], "RuntimeDefault");
         let mut flags = vec![
             format!("--user={}:{}", pod_context["runAsUser"], pod_context["runAsGroup"]),
@@ -258,7 +253,7 @@ impl<'a> Pod<'a> {
         found
     }
 
-    /// What a variable gets that is taken from the pod itself.
+    /// Resolves a `valueFrom` of the downward API.
     fn resolve_value_from(&self, from: &Value) -> String {
         assert_known_keys(from, &["fieldRef", "resourceFieldRef"]);
         let resource = &from["resourceFieldRef"];
@@ -286,20 +281,22 @@ impl<'a> Pod<'a> {
         format!("--volume={}:{}:{mode}", from.display(), expect_str(&mount["mountPath"]))
     }
 
-    /// Makes a volume as the kubelet does, for the group `fsGroup`.
+    /// Creates a volume as the kubelet does, owned by the group `fsGroup`.
     fn populate_volume(&self, volume: &Value) {
         let folder = self.volume_path(expect_str(&volume["name"]));
         std::fs::create_dir_all(&folder).expect("a folder");
         let group = self.template.spec()["securityContext"]["fsGroup"].as_u64().expect("a group");
         let group = u32::try_from(group).expect("a group");
-        chown(&folder, None, Some(group)).expect("root may");
+        chown(&folder, None, Some(group)).expect("the test runs as root");
         let mode = if volume["emptyDir"].is_object() { 0o2777 } else { 0o2755 };
-        std::fs::set_permissions(&folder, PermissionsExt::from_mode(mode)).expect("root may");
+        std::fs::set_permissions(&folder, PermissionsExt::from_mode(mode))
+            .expect("the test runs as root");
         for (name, content, mode) in self.volume_files(volume) {
             let path = folder.join(name);
             std::fs::write(&path, content).expect("a file");
-            chown(&path, None, Some(group)).expect("root may");
-            std::fs::set_permissions(&path, PermissionsExt::from_mode(mode)).expect("root may");
+            chown(&path, None, Some(group)).expect("the test runs as root");
+            std::fs::set_permissions(&path, PermissionsExt::from_mode(mode))
+                .expect("the test runs as root");
         }
     }
 
@@ -323,7 +320,7 @@ impl<'a> Pod<'a> {
         items.map(|item| (expect_str(&item["path"]), content(item), mode(source))).collect()
     }
 
-    /// Waits as long as the startup probe says.
+    /// Waits for the startup probe, for as long as its settings allow.
     fn await_startup(&self, container: &Value) {
         let probe = &container["startupProbe"];
         let number = |name: &str| probe[name].as_u64().expect("a number");
@@ -333,7 +330,7 @@ impl<'a> Pod<'a> {
         started.unwrap_or_else(|message| panic!("{message}\n{}", self.log()));
     }
 
-    /// Asks once.
+    /// Runs a probe once.
     fn probe(&self, probe: &Value) -> bool {
         let limit = Duration::from_secs(probe["timeoutSeconds"].as_u64().unwrap_or(1));
         let at = |action: &Value| (self.ip, self.template.port(expect_str(&action["port"]))).into();
@@ -346,16 +343,7 @@ impl<'a> Pod<'a> {
     }
 }
 
-fn as_slice(value: &Value) -> &[Value] {
-    value.as_array().map(Vec::as_slice).unwrap_or_default()
-}
-
-#[track_caller]
-fn expect_str(value: &Value) -> &str {
-    value.as_str().unwrap_or_else(|| panic!("{value} is no text"))
-}
-
-/// Fails if it has a key that is not translated.
+/// Fails the test if the object has a key that this file does not translate.
 #[track_caller]
 fn assert_known_keys(value: &Value, known: &[&str]) {
     for key in value.as_object().into_iter().flatten().map(|(key, _)| key.as_str()) {
@@ -363,20 +351,20 @@ fn assert_known_keys(value: &Value, known: &[&str]) {
     }
 }
 
-/// A quantity of memory.
+/// Parses a memory quantity of Kubernetes into bytes.
 fn parse_quantity(quantity: &str) -> u64 {
     let units = [("Gi", 1 << 30), ("Mi", 1 << 20), ("Ki", 1 << 10), ("", 1)];
     let split = units.iter().find_map(|(unit, size)| Some((quantity.strip_suffix(unit)?, size)));
-    let (number, size) = split.expect("every text ends in nothing");
+    let (number, size) = split.expect("the empty unit always matches");
     number.parse::<u64>().expect("a number") * size
 }
 
-/// What the kernel holds a container's first process to: uids, rights, the options of its root, and
-/// the most memory in bytes.
+/// The restrictions of a process: the fields of `/proc/PID/status`, the mount options of its root
+/// file system as `root`, and its memory limit in bytes as `memory`.
 pub fn confinement(pid: u32) -> BTreeMap<String, String> {
     let read = |file: &str| {
         std::fs::read_to_string(Path::new("/proc").join(pid.to_string()).join(file))
-            .expect("it runs")
+            .expect("the process runs")
     };
     let status = read("status");
     let lines = status.lines().filter_map(|line| line.split_once(':'));
@@ -389,7 +377,7 @@ pub fn confinement(pid: u32) -> BTreeMap<String, String> {
     found
 }
 
-/// Of the cgroups in `/proc/PID/cgroup`; those of version 1 name their controllers.
+/// Reads the limit for the contents of `/proc/PID/cgroup`, with cgroups of version 1 or 2.
 fn memory_limit(cgroups: &str) -> String {
     let find = |controller: &str, file: &str| {
         let mut lines = cgroups.lines().map(|line| line.splitn(3, ':').collect::<Vec<_>>());

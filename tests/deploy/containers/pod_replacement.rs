@@ -1,11 +1,9 @@
-//! Three pods of the base: one is lost, then all are replaced by pods for old clusters, and one of those
-//! is replaced.
+//! Runs three pods of the base under load. The leader's pod is lost, then all pods are replaced by
+//! those of the overlay `old-clusters`, then the leader's pod is replaced once more.
 
 use std::cell::Cell;
 use std::net::SocketAddr;
-use std::time::{Duration, Instant};
 
-use hive_test_support::files::repo_root;
 use hive_test_support::keys::{missing_keys, write_replicated};
 use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
@@ -17,19 +15,17 @@ use super::network::ClusterNetwork;
 use super::pod::{Pod, PodTemplate, confinement};
 use super::podman::ContainerEngine;
 use super::{images, podman};
+use crate::checkout::read_file;
 use crate::kustomize;
-use crate::kustomize::{parse_yaml, workloads};
+use crate::objects::{parse_yaml, workloads};
 
-/// What a crash may take of acknowledged writes: those of its last moment. More than a heartbeat,
-/// for a machine with other work.
-const LOSS_WINDOW: Duration = Duration::from_millis(500);
 const CLIENTS: usize = 4;
 
-/// The pods of a Deployment, in their network.
+/// The pods of a Deployment with their network.
 struct Cluster<'a> {
     engine: &'a ContainerEngine,
     template: &'a PodTemplate<'a>,
-    site: ClusterNetwork,
+    network: ClusterNetwork,
     password: String,
     pods: Vec<Pod<'a>>,
     pods_created: Cell<u32>,
@@ -37,32 +33,39 @@ struct Cluster<'a> {
 
 impl<'a> Cluster<'a> {
     fn new(engine: &'a ContainerEngine, template: &'a PodTemplate<'a>) -> Cluster<'a> {
-        let site = ClusterNetwork::new(engine, template.objects);
+        let network = ClusterNetwork::new(engine, template.objects);
         let password = template.secret["redis-password"].as_str().expect("a password").to_owned();
-        Cluster { engine, template, site, password, pods: Vec::new(), pods_created: Cell::new(0) }
+        Cluster {
+            engine,
+            template,
+            network,
+            password,
+            pods: Vec::new(),
+            pods_created: Cell::new(0),
+        }
     }
 
-    /// A new pod that starts, and is found by the others from now on.
+    /// Starts a pod and lists it in DNS.
     fn start_pod(&self) -> Pod<'a> {
         self.pods_created.set(self.pods_created.get() + 1);
         let pod =
             Pod::create(self.engine, self.template, &format!("pod-{}", self.pods_created.get()));
-        self.site.publish(pod.ip);
+        self.network.publish(pod.ip);
         pod.start();
         pod
     }
 
-    /// Waits until it is ready; then Services lead to it.
+    /// Waits until the pod is ready, and adds it to the Services.
     fn add_when_ready(&mut self, pod: Pod<'a>) {
         let ready = wait::try_within("the pod is ready", 3 * TIMEOUT, || pod.is_ready());
         ready.unwrap_or_else(|message| panic!("{message}: {:?}\n{}", pod.status(), pod.log()));
-        self.site.ready.add(pod.ip);
+        self.network.ready.add(pod.ip);
         self.pods.push(pod);
     }
 
-    /// The index of the leader that all pods agree on.
+    /// Waits until all pods agree on a leader and are in sync, and returns the leader's index.
     fn wait_for_leader(&self) -> usize {
-        wait::until("all agree on a leader, and hold a copy", || {
+        wait::until("the pods agree on a leader and are in sync", || {
             let statuses: Vec<Value> = self.pods.iter().map(Pod::status).collect::<Option<_>>()?;
             let leader = statuses[0]["leader"].as_str()?;
             let agree = statuses.iter().all(|status| {
@@ -76,7 +79,8 @@ impl<'a> Cluster<'a> {
 
     fn start_writers(&self, prefix: &str) -> WriterGroup {
         let port = self.template.port("tcp-write");
-        let clients = start_applications(CLIENTS, prefix, &self.site.ready, port, &self.password);
+        let clients =
+            start_applications(CLIENTS, prefix, &self.network.ready, port, &self.password);
         clients.wait_for(100);
         clients
     }
@@ -86,11 +90,11 @@ impl<'a> Cluster<'a> {
     }
 
     /// Writes keys, and waits until all replicas have them.
-    fn write_keys(&self, count: usize) -> Vec<String> {
-        let addr = self.site.ready.pick(0, self.template.port("tcp-write")).expect("a pod");
+    fn write_keys(&self, prefix: &str, count: usize) -> Vec<String> {
+        let addr = self.network.ready.pick(0, self.template.port("tcp-write")).expect("a pod");
         let mut connection =
             application_client(&self.password).connect(addr).expect("a connection");
-        write_replicated(&mut connection, "kept", count, self.pods.len() - 1)
+        write_replicated(&mut connection, prefix, count, self.pods.len() - 1)
     }
 
     /// Fails unless every pod has all the keys.
@@ -104,14 +108,21 @@ impl<'a> Cluster<'a> {
         }
     }
 
-    /// The leader's pod is deleted without a grace period, and a new one comes for it.
+    /// Deletes the leader's pod without a grace period, and starts a new pod.
+    ///
+    /// Replication is asynchronous, so the last writes before the crash may be lost. But no write
+    /// may be lost that the replicas had confirmed, or that was sent after the crash.
     fn lose_the_leader(&mut self) {
         let clients = self.start_writers("crash");
-        let lost = self.pods.remove(self.wait_for_leader());
-        let started = Instant::now();
+        let leader = self.wait_for_leader();
+        let acked_counts = || clients.0.iter().map(|it| it.acked() as usize).collect::<Vec<_>>();
+        let replicated_counts = acked_counts();
+        // Once the replicas have this key, they have all writes that were acknowledged before it.
+        self.write_keys("marker", 1);
+        let lost = self.pods.remove(leader);
         lost.remove();
-        let end = Instant::now();
-        self.site.unpublish(lost.ip);
+        let counts_after_crash = acked_counts();
+        self.network.unpublish(lost.ip);
         clients.wait_for(200);
         let next = self.wait_for_leader();
         assert_ne!(self.pods[next].ip, lost.ip);
@@ -125,20 +136,22 @@ impl<'a> Cluster<'a> {
             histories.iter().flat_map(|history| history.acked.clone()).collect();
         let master = self.redis_addr(&self.pods[self.wait_for_leader()]);
         let lost_keys = missing_keys(&application_client(&self.password), master, &keys);
-        println!("{} of {} acknowledged writes went with it", lost_keys.len(), keys.len());
-        let acks =
-            histories.iter().flat_map(|history| history.acked.iter().zip(&history.ack_times));
-        for (key, &at) in acks.filter(|(key, _)| lost_keys.contains(key)) {
-            let in_time = at + LOSS_WINDOW >= started && at <= end;
-            assert!(in_time, "{key} was lost, {:?} before", started.checked_duration_since(at));
+        println!("{} of {} acknowledged writes were lost", lost_keys.len(), keys.len());
+        for (writer, history) in histories.iter().enumerate() {
+            // The range includes the write that was under way when the second count was taken.
+            let at_risk = replicated_counts[writer]..=counts_after_crash[writer];
+            for (index, key) in history.acked.iter().enumerate() {
+                let is_safe = at_risk.contains(&index) || !lost_keys.contains(key);
+                assert!(is_safe, "{key} was lost, but only the writes {at_risk:?} may be");
+            }
         }
         let surviving_keys: Vec<String> =
             keys.into_iter().filter(|key| !lost_keys.contains(key)).collect();
         self.assert_keys_present(&surviving_keys);
     }
 
-    /// All pods are replaced, one after another: a new one starts in the moment in which an old one is
-    /// told to stop, as the Deployment's surge and unavailability allow.
+    /// Replaces the pods one by one. Each new pod starts while the old one stops, as the
+    /// Deployment's `maxSurge` and `maxUnavailable` allow.
     fn replace_all(&mut self) {
         let clients = self.start_writers("rollout");
         for _ in 0..self.pods.len() {
@@ -148,7 +161,6 @@ impl<'a> Cluster<'a> {
         self.assert_no_write_lost("all pods were replaced", clients);
     }
 
-    /// The same for the pod that leads.
     fn replace_the_leader(&mut self) {
         let clients = self.start_writers("leader");
         self.replace(self.wait_for_leader());
@@ -158,16 +170,16 @@ impl<'a> Cluster<'a> {
 
     fn replace(&mut self, index: usize) {
         let old = self.pods.remove(index);
-        // Services know at once, connections that exist stay.
-        self.site.ready.remove(old.ip);
+        // Services drop a terminating pod at once, but its open connections stay.
+        self.network.ready.remove(old.ip);
         let new = std::thread::scope(|scope| {
             let stopping = scope.spawn(|| old.terminate());
             let new = self.start_pod();
-            let elapsed = stopping.join().expect("it stops");
+            let elapsed = stopping.join().expect("the pod stops");
             println!("{} stopped within {elapsed:?}", old.ip);
             new
         });
-        self.site.unpublish(old.ip);
+        self.network.unpublish(old.ip);
         self.add_when_ready(new);
         self.wait_for_leader();
     }
@@ -178,7 +190,7 @@ impl<'a> Cluster<'a> {
         self.assert_keys_present(&keys);
     }
 
-    /// The kernel holds both containers to what the manifest says.
+    /// Checks that the kernel enforces the manifest's restrictions on both containers.
     fn assert_confined(&self) {
         for pod in &self.pods {
             for container in ["redis", "hive"] {
@@ -202,16 +214,15 @@ impl<'a> Cluster<'a> {
 
 #[test]
 fn pods_of_the_base_fail_over_and_are_replaced() {
-    // Rendered outside: there the tools may be missing, which skips or fails the test.
+    // Rendering comes first, so that a missing tool is reported before the namespaces are entered.
     let Some(base) = kustomize::overlay("base") else { return };
     let Some(old) = kustomize::overlay("overlays/old-clusters") else { return };
     let Some(engine) = podman::enter_namespaces() else {
         return;
     };
-    let example = repo_root().join("deploy/kubernetes/base/secret.example.yaml");
-    let example = std::fs::read_to_string(example).expect("the example");
+    let example = read_file("deploy/kubernetes/base/secret.example.yaml");
     let mut secret = parse_yaml(&example).expect("the tools are there");
-    // As it stands nobody can run with it: the hive refuses one that is so short.
+    // The example's secret is too short on purpose, so that nobody runs a hive with it.
     secret[0]["stringData"]["hive-secret"] = "0123456789abcdef0123456789abcdef".into();
     let secret = &secret[0]["stringData"];
     let [template, without_sidecars] = [base, old].map(|rendered| {
@@ -227,11 +238,11 @@ fn pods_of_the_base_fail_over_and_are_replaced() {
     pods.into_iter().for_each(|pod| cluster.add_when_ready(pod));
     cluster.wait_for_leader();
     cluster.assert_confined();
-    let keys = cluster.write_keys(500);
+    let keys = cluster.write_keys("initial", 500);
     cluster.assert_keys_present(&keys);
     cluster.lose_the_leader();
     cluster.assert_keys_present(&keys);
-    // Where there are no native sidecars Redis waits for the hive before it stops.
+    // Without native sidecars, a preStop hook makes Redis wait for redis-hive.
     cluster.template = &without_sidecars;
     cluster.replace_all();
     cluster.assert_keys_present(&keys);

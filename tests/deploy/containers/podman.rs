@@ -1,4 +1,4 @@
-//! podman, where it disturbs nobody.
+//! A podman that is isolated from this machine's containers, images and networks.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -7,19 +7,19 @@ use std::sync::{Mutex, PoisonError};
 use hive_test_support::prerequisites::{has_program, skip};
 use hive_test_support::process::{combined_output, rerun_this_test, run_command, run_for_stdout};
 
-/// Set in the process that already is where it belongs.
+/// Is set when a test runs itself again inside the namespaces.
 const IN_NAMESPACE_ENV: &str = "HIVE_DEPLOY_INSIDE";
-/// Everything of podman's, in memory.
+/// The folder of all podman's files. It is on a tmpfs of the mount namespace.
 const PODMAN_DIR: &str = "/run/redis-hive";
-/// Where the cgroups of pods are, below each controller, and where podman puts other containers.
+/// The parent cgroup of pods. podman puts other containers below [`OTHER_CGROUP`].
 pub const CGROUP: &str = "/redis-hive-deploy";
 const OTHER_CGROUP: &str = "/libpod_parent";
-/// After this many seconds a test is ended, with all it started.
+/// After this time, a test is killed with every process that it has started.
 const TIMEOUT_SECONDS: &str = "1200";
-/// The code of a test that found that no container runs here.
+/// The exit code with which the inner test reports that this machine cannot run containers.
 const NO_CONTAINERS_EXIT_CODE: i32 = 77;
-/// Namespaces that end with their first process, which takes in orphans. Every link of this chain
-/// ends with the one before it, so that nothing outlives the test runner.
+/// The arguments of `setpriv` that run a command in new namespaces, below an init process. Each
+/// program in this chain dies with its parent, so nothing outlives the test runner.
 const NAMESPACE_ARGS: [&str; 15] = [
     "--pdeathsig=KILL",
     "timeout",
@@ -37,7 +37,7 @@ const NAMESPACE_ARGS: [&str; 15] = [
     "catatonit",
     "--",
 ];
-/// Limits that no capability is needed for; cgroups without a systemd.
+/// The ulimits are low enough to need no capability, and cgroups are managed without systemd.
 const CONTAINERS_CONF: &str = "[containers]\n\
     default_ulimits = [\"nofile=1024:1024\", \"nproc=1024:1024\"]\n\
     [engine]\nruntime = \"runc\"\ncgroup_manager = \"cgroupfs\"\nevents_logger = \"file\"\n\
@@ -46,16 +46,16 @@ const CONTAINERS_CONF: &str = "[containers]\n\
 const STORAGE_CONF: &str = "[storage]\ndriver = \"overlay\"\n\
     graphroot = \"/run/redis-hive/images\"\nrunroot = \"/run/redis-hive/containers\"\n";
 
-/// A podman with no image, no container and no network but its own.
+/// A podman that starts without images, containers and networks.
 pub struct ContainerEngine(());
 
 impl ContainerEngine {
-    /// A folder for what tests need, gone with them.
+    /// A folder for the test's own files, which disappears with the namespaces.
     pub fn dir(&self) -> &'static Path {
         Path::new(PODMAN_DIR)
     }
 
-    /// A program that finds this podman.
+    /// A command whose environment makes it use this podman.
     pub fn command(&self, program: impl AsRef<std::ffi::OsStr>) -> Command {
         let mut command = Command::new(program);
         command
@@ -65,17 +65,13 @@ impl ContainerEngine {
         command
     }
 
-    /// What `podman ARGUMENTS` prints, without the last line's end.
-    ///
-    /// # Panics
-    ///
-    /// It failed.
+    /// Runs podman, and returns its output without the last line end. Panics if it fails.
     #[track_caller]
     pub fn podman<A: AsRef<std::ffi::OsStr>>(&self, arguments: &[A]) -> String {
         run_for_stdout(self.command("podman").args(arguments), b"").trim_end().to_owned()
     }
 
-    /// The folder's files as an image, with these instructions of a Dockerfile.
+    /// Imports a folder as an image. `changes` are instructions of a Dockerfile.
     pub fn import(&self, folder: &Path, name: &str, changes: &[&str]) {
         let archive = folder.with_extension("tar");
         run_for_stdout(
@@ -88,10 +84,10 @@ impl ContainerEngine {
             command.args(["--change", change]);
         }
         run_for_stdout(command.arg(&archive).arg(name), b"");
-        std::fs::remove_file(archive).expect("it is there");
+        std::fs::remove_file(archive).expect("tar has created the archive");
     }
 
-    /// Ends the test here, as one that is skipped, where this image cannot be run.
+    /// Exits, so that the test counts as skipped, if this machine cannot run the image.
     pub fn skip_unless_runnable(&self, image: &str) {
         let mut command = self.command("podman");
         command.args([
@@ -112,17 +108,15 @@ impl ContainerEngine {
     }
 }
 
-/// The engine, where the test already runs inside. Outside it runs the calling test there, and
-/// `None` is returned when it has passed, or cannot run here, which is said loudly.
+/// Runs the calling test again inside new namespaces, where this function returns the engine.
 ///
-/// # Panics
-///
-/// The test failed, or `CI` is `true` and a program is missing.
+/// Outside, it returns `None` after the inner test has passed or was skipped, and panics if the
+/// inner test has failed.
 pub fn enter_namespaces() -> Option<ContainerEngine> {
     if std::env::var_os(IN_NAMESPACE_ENV).is_some() {
         return Some(prepare_engine());
     }
-    // Two at once would take each other's time, and build in one folder.
+    // Two of these tests would compete for the CPU, and build in the same folder.
     static SERIAL_LOCK: Mutex<()> = Mutex::new(());
     let _serial_guard = SERIAL_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
     if !can_run_containers() {
@@ -173,7 +167,7 @@ fn prepare_engine() -> ContainerEngine {
     engine
 }
 
-/// Removes the cgroups that a killed test left: the only thing that is in no namespace.
+/// Removes the cgroups that a test has left. Unlike everything else, they outlive the namespaces.
 fn remove_stale_cgroups() {
     let mut all: Vec<PathBuf> = vec![PathBuf::from("/sys/fs/cgroup")];
     all.extend(subdirectories(Path::new("/sys/fs/cgroup")));
@@ -190,9 +184,9 @@ fn subdirectories(dir: &Path) -> Vec<PathBuf> {
     entries.filter(is_dir).map(|entry| entry.path()).collect()
 }
 
-/// Cgroups with processes in them, which are not ours, stay.
+/// The kernel refuses to remove a cgroup that has processes, so those of other programs stay.
 fn remove_empty_cgroups(cgroup: &Path) {
     subdirectories(cgroup).iter().for_each(|child| remove_empty_cgroups(child));
-    // Most are not there.
+    // Most of the paths do not exist.
     let _ = std::fs::remove_dir(cgroup);
 }

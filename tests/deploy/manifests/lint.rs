@@ -1,26 +1,20 @@
-//! Shell scripts pass shellcheck, Dockerfiles the checks of trivy.
+//! Static checks of the checkout: shellcheck for scripts, trivy for Dockerfiles, and line ends.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-use hive_test_support::files::repo_root;
+use hive_test_support::files::{repo_root, temp_dir};
 use hive_test_support::prerequisites::find_tool;
 use hive_test_support::process::run_command;
 
+use crate::checkout::tracked_files;
 use crate::kustomize;
+use crate::objects::of_kind;
 
-/// Functions that are called by a name put together are no dead code.
+/// shellcheck takes a function for dead code if it is only called by a computed name.
 const SHELLCHECK_EXCLUDES: &str = "--exclude=SC2317,SC2329";
 
-/// Every file of the project.
-pub fn tracked_files() -> Vec<PathBuf> {
-    let listed = Command::new("git").args(["ls-files", "-z"]).current_dir(repo_root()).output();
-    let listed = listed.expect("git lists the files").stdout;
-    let names = String::from_utf8(listed).expect("names are text");
-    names.split_terminator('\0').map(|name| repo_root().join(name)).collect()
-}
-
-/// Those that start with `#!` and name a shell.
+/// The tracked files whose `#!` line names a shell.
 fn shell_scripts() -> Vec<PathBuf> {
     let is_shell = |path: &PathBuf| {
         let text = std::fs::read(path).unwrap_or_default();
@@ -28,10 +22,6 @@ fn shell_scripts() -> Vec<PathBuf> {
         first.starts_with(b"#!") && first.ends_with(b"sh")
     };
     tracked_files().into_iter().filter(is_shell).collect()
-}
-
-fn shellcheck(program: &PathBuf, script: &[u8]) -> Output {
-    run_command(Command::new(program).args([SHELLCHECK_EXCLUDES, "-"]), script)
 }
 
 #[test]
@@ -47,28 +37,26 @@ fn all_scripts_pass_shellcheck() {
 }
 
 #[test]
-fn shellcheck_sees_a_fault() {
+fn shellcheck_detects_a_fault() {
     let Some(program) = find_tool("shellcheck") else { return };
-    let output = shellcheck(&program, b"#!/bin/sh\nrm -rf $1/*\n");
+    let script = b"#!/bin/sh\nrm -rf $1/*\n";
+    let output = run_command(Command::new(program).args([SHELLCHECK_EXCLUDES, "-"]), script);
     assert!(!output.status.success(), "an unquoted variable passes");
 }
 
-/// What stands in the ConfigMaps is what was checked as files.
+/// So [`all_scripts_pass_shellcheck`] covers the scripts in the ConfigMaps too.
 #[test]
 fn rendered_scripts_are_files_of_the_project() {
-    let Some(program) = find_tool("shellcheck") else { return };
     let Some(all) = kustomize::all_overlays() else { return };
     let files: Vec<String> =
         shell_scripts().into_iter().filter_map(|path| std::fs::read_to_string(path).ok()).collect();
     let mut checked_count = 0;
     for rendered in all {
-        let maps = kustomize::of_kind(&rendered.objects, "ConfigMap");
+        let maps = of_kind(&rendered.objects, "ConfigMap");
         let entries = maps.filter_map(|map| map["data"].as_object()).flatten();
         for (name, script) in entries.filter(|(name, _)| name.ends_with(".sh")) {
             let script = script.as_str().expect("text");
             assert!(files.iter().any(|file| file == script), "{}: {name}", rendered.name);
-            let output = shellcheck(&program, script.as_bytes());
-            assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
             checked_count += 1;
         }
     }
@@ -87,12 +75,12 @@ fn all_dockerfiles_pass_the_checks_of_trivy() {
         let output = run_trivy(&program, &path);
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
     }
-    let faulty = repo_root().join("target/tmp/Dockerfile.faulty");
-    std::fs::write(&faulty, "FROM debian\nUSER 1\n").expect("a file");
+    let dir = temp_dir();
+    let faulty = dir.write("Dockerfile", "FROM debian\nUSER 1\n");
     assert!(!run_trivy(&program, &faulty).status.success(), "a missing tag passes");
 }
 
-/// Uses the checks that the program contains, and asks nobody for newer ones.
+/// Runs trivy with its built-in checks, without downloading newer ones.
 fn run_trivy(trivy: &Path, dockerfile: &Path) -> Output {
     let mut command = Command::new(trivy);
     command.args(["config", "--quiet", "--exit-code=1", "--severity=MEDIUM,HIGH,CRITICAL"]);
@@ -100,14 +88,15 @@ fn run_trivy(trivy: &Path, dockerfile: &Path) -> Output {
     run_command(command.arg(dockerfile), b"")
 }
 
+/// On Windows, git writes CRLF unless `.gitattributes` forbids it. A script with CRLF does not run.
 #[test]
 fn a_clone_with_windows_line_ends_is_the_same() {
     let root = repo_root();
     if !root.join(".git").exists() {
-        return; // A source archive: nobody clones it.
+        return; // This is a source archive.
     }
-    let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join("clone");
-    let written = |autocrlf: &str| {
+    let dir = temp_dir();
+    let check_out = |autocrlf: &str| {
         let to = dir.join(autocrlf);
         let prefix = format!("--prefix={}/", to.display());
         let setting = format!("core.autocrlf={autocrlf}");
@@ -115,16 +104,15 @@ fn a_clone_with_windows_line_ends_is_the_same() {
             .args(["-c", &setting, "checkout-index", "--all", "--force", &prefix])
             .current_dir(root)
             .status()
-            .expect("git is here");
+            .expect("git is installed");
         assert!(git.success());
         to
     };
-    let differ = Command::new("diff")
+    let differences = Command::new("diff")
         .arg("-rq")
-        .args([written("false"), written("true")])
+        .args([check_out("false"), check_out("true")])
         .output()
-        .expect("diff is here");
-    std::fs::remove_dir_all(&dir).expect("the copies");
-    let differ = String::from_utf8_lossy(&differ.stdout).into_owned();
-    assert!(differ.is_empty(), "`.gitattributes` lets git change these:\n{differ}");
+        .expect("diff is installed");
+    let differences = String::from_utf8_lossy(&differences.stdout).into_owned();
+    assert!(differences.is_empty(), "`.gitattributes` lets git change these:\n{differences}");
 }

@@ -3,12 +3,12 @@
 //! These tests start no Redis and wait for nothing, so `tests/run` gives them the lowest priority.
 
 mod chart;
-mod compose;
-pub mod lint;
+pub mod compose;
+mod lint;
 mod monitoring;
 mod overlays;
 mod release;
 mod rollout;
 mod rules;
-pub mod schemas;
-pub mod settings;
+mod schemas;
+mod settings;

@@ -1,10 +1,11 @@
-//! `deploy/release/run` without its compilers: what it refuses, and what it relies on.
+//! `deploy/release/run`, without compiling: what it refuses, and what it relies on.
 
 use std::process::Command;
 
-use hive_test_support::files::repo_root;
+use hive_test_support::files::{repo_root, temp_dir};
 use hive_test_support::process::{run_command, run_for_stdout};
 
+use crate::checkout::read_file;
 use crate::helm;
 
 #[test]
@@ -17,21 +18,20 @@ fn a_tag_that_is_not_the_version_is_refused() {
     assert!(printed.contains("v9.9.9") && printed.contains(version), "{printed}");
 }
 
-/// The image of a release is the Dockerfile's last part around a program that was compiled before.
+/// A release builds only the last stage of the Dockerfile, around a program that it has compiled.
 #[test]
-fn only_the_program_comes_from_the_part_that_compiles() {
-    let text = std::fs::read_to_string(repo_root().join("Dockerfile")).expect("the Dockerfile");
-    let (_, last) = text.split_once("\nFROM ${FINAL_IMAGE}\n").expect("its last part");
+fn only_the_program_comes_from_the_build_stage() {
+    let text = read_file("Dockerfile");
+    let (_, last) = text.split_once("\nFROM ${FINAL_IMAGE}\n").expect("the last stage");
     let copied: Vec<&str> = last.lines().filter(|line| line.contains("--from=")).collect();
     assert_eq!(copied, ["COPY --from=build /redis-hive /redis-hive"]);
     assert!(!last.contains("\nFROM ") && !last.contains("\nRUN "), "{last}");
 }
 
 #[test]
-fn the_packed_chart_is_the_chart() {
-    let to = repo_root().join("target/tmp/packed");
+fn the_packed_chart_renders_the_same() {
     for helm in helm::helm_binaries() {
-        std::fs::create_dir_all(&to).expect("a folder");
+        let to = temp_dir();
         let mut pack = Command::new(&helm);
         run_for_stdout(
             pack.arg("package").arg(helm::chart_dir()).arg("--destination").arg(&to),
@@ -41,6 +41,5 @@ fn the_packed_chart_is_the_chart() {
         let render =
             |chart| run_for_stdout(Command::new(&helm).args(["template", "cache"]).arg(chart), b"");
         assert_eq!(render(packed), render(helm::chart_dir()), "{}", helm.display());
-        std::fs::remove_dir_all(&to).expect("it is there");
     }
 }

@@ -1,21 +1,23 @@
-//! What is rendered fits the schemas of Kubernetes, unknown fields refused.
+//! The overlays conform to the schemas of Kubernetes, and have no unknown fields.
 
 use std::collections::BTreeSet;
 use std::process::{Command, Output};
 
-use hive_test_support::files::{repo_root, temp_dir};
+use hive_test_support::files::temp_dir;
 use hive_test_support::markdown::code_blocks;
 use hive_test_support::prerequisites::find_tool;
 use hive_test_support::process::run_command;
 
+use crate::checkout::read_file;
 use crate::kustomize;
+use crate::objects::{of_kind, parse_yaml};
 
-/// The first with native sidecars, one of the middle, the newest there is a schema of.
+/// The first version with native sidecars, a later one, and the newest whose schema is installed.
 pub const KUBE_VERSIONS: [&str; 3] = ["1.29", "1.33", "1.37"];
-/// For clusters before native sidecars.
+/// Versions without native sidecars.
 pub const OLD_KUBE_VERSIONS: [&str; 2] = ["1.25", "1.28"];
 
-/// Holds manifests against the schemas of one version.
+/// Validates manifests against the schemas of one version of Kubernetes.
 pub fn validate(version: &str, manifests: &str) -> Option<Output> {
     let program = find_tool("kubernetes-validate")?;
     let dir = temp_dir();
@@ -25,7 +27,7 @@ pub fn validate(version: &str, manifests: &str) -> Option<Output> {
     Some(output)
 }
 
-/// The objects of all these texts, each once: most are the same in many, and looking at one takes long.
+/// Joins YAML streams without duplicates: validation is slow, and most overlays share objects.
 pub fn distinct_documents<'a>(texts: impl IntoIterator<Item = &'a str>) -> String {
     let documents: BTreeSet<&str> =
         texts.into_iter().flat_map(|text| text.trim_end().split("\n---\n")).collect();
@@ -51,7 +53,7 @@ fn the_overlay_for_old_clusters_fits_old_versions() {
     }
     let Some(native) = kustomize::overlay("base") else { return };
     let Some(output) = validate("1.25", &native.text) else { return };
-    assert!(!output.status.success(), "a native sidecar fits 1.25");
+    assert!(!output.status.success(), "1.25 accepts a native sidecar");
 }
 
 #[test]
@@ -68,17 +70,16 @@ fn an_unknown_field_and_a_wrong_type_are_refused() {
     }
 }
 
-/// The policy for service meshes, which the README adds to that of the hive.
+/// The README has a second NetworkPolicy for clusters with a service mesh.
 #[test]
 fn the_documented_policy_fits_and_selects_the_hive() {
-    let readme = std::fs::read_to_string(repo_root().join("deploy/kubernetes/README.md"));
-    let readme = readme.expect("the README");
+    let readme = read_file("deploy/kubernetes/README.md");
     let block = code_blocks(&readme).into_iter().find(|it| it.text.contains("kind: NetworkPolicy"));
     let text = block.expect("a policy").text;
     let Some(output) = validate(KUBE_VERSIONS[0], &text) else { return };
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
     let Some(base) = kustomize::overlay("base") else { return };
-    let policy = kustomize::parse_yaml(&text).expect("a parser").remove(0);
-    let own = kustomize::of_kind(&base.objects, "NetworkPolicy").next().expect("a policy");
+    let policy = parse_yaml(&text).expect("a parser").remove(0);
+    let own = of_kind(&base.objects, "NetworkPolicy").next().expect("a policy");
     assert_eq!(policy["spec"]["podSelector"], own["spec"]["podSelector"]);
 }

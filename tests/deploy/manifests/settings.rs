@@ -1,4 +1,4 @@
-//! The settings in manifests are settings of `redis-hive run`, with values it takes.
+//! `redis-hive run` accepts the variables that the manifests set, without a warning.
 
 use std::collections::BTreeMap;
 
@@ -10,9 +10,10 @@ use secrecy::SecretString;
 use serde_json::{Value, json};
 
 use crate::kustomize;
-use crate::kustomize::{Rendered, config_map, containers, workloads};
+use crate::kustomize::Rendered;
+use crate::objects::{as_slice, config_map, container_env, containers, workloads};
 
-/// Settings about files of the pod: their names are checked, what the files hold is not known here.
+/// These settings need files that exist only in a pod, so their values are not parsed here.
 const FILE_SETTINGS: [&str; 9] = [
     "HIVE_REDIS_PASSWORD_FILE",
     "HIVE_SECRET_FILE",
@@ -25,20 +26,20 @@ const FILE_SETTINGS: [&str; 9] = [
     "HIVE_REDIS_TLS_SERVER_NAME",
 ];
 
-/// What is wrong with the settings of the hives, one sentence each.
+/// The errors and warnings of `redis-hive run` for the variables of each pod.
 pub fn settings_violations(objects: &[Value]) -> Vec<String> {
     let mut found = Vec::new();
     for workload in workloads(objects) {
         for pod in pod_names(workload) {
-            for hive in containers(workload).filter(|c| c["name"] == "hive") {
-                found.extend(env_violations_in_pod(&pod, &hive_env(objects, hive)));
+            for sidecar in containers(workload).filter(|c| c["name"] == "hive") {
+                found.extend(env_violations_in_pod(&pod, &sidecar_env(objects, sidecar)));
             }
         }
     }
     found
 }
 
-/// The names of its pods. Those of a Deployment are not known before.
+/// The pods of a Deployment have random names, so one example stands for all of them.
 fn pod_names(workload: &Value) -> Vec<String> {
     let name = workload["metadata"]["name"].as_str().expect("a name");
     let replicas = workload["spec"]["replicas"].as_u64().expect("a number");
@@ -49,46 +50,25 @@ fn pod_names(workload: &Value) -> Vec<String> {
 }
 
 /// The `HIVE_*` variables of a container.
-fn hive_env(objects: &[Value], container: &Value) -> BTreeMap<String, String> {
+fn sidecar_env(objects: &[Value], container: &Value) -> BTreeMap<String, String> {
     let mut found = container_env(objects, container);
     found.retain(|name, _| name.starts_with("HIVE_"));
     found
 }
 
-/// The variables of a container that have a value: those of its ConfigMap, then its own.
-pub fn container_env(objects: &[Value], container: &Value) -> BTreeMap<String, String> {
-    let text = |value: &Value| value.as_str().expect("the value of a variable is text").to_owned();
-    let mut found = BTreeMap::new();
-    for source in container["envFrom"].as_array().into_iter().flatten() {
-        let name = source["configMapRef"]["name"].as_str().expect("a ConfigMap");
-        let data = config_map(objects, name).as_object().expect("data");
-        found.extend(data.iter().map(|(name, value)| (name.clone(), text(value))));
-    }
-    for variable in container["env"].as_array().into_iter().flatten() {
-        if let Some(value) = variable["value"].as_str() {
-            found.insert(text(&variable["name"]), value.to_owned());
-        }
-    }
-    found
-}
-
-/// What is wrong with these variables of a hive, one sentence each.
+/// The errors or warnings of `redis-hive run` for these variables.
 pub fn env_violations(environment: &BTreeMap<String, String>) -> Vec<String> {
     env_violations_in_pod("a-pod", environment)
 }
 
-/// The same in the pod of this name.
+/// Like [`env_violations`], in the pod with this name.
 fn env_violations_in_pod(pod: &str, environment: &BTreeMap<String, String>) -> Vec<String> {
     let mut environment = environment.clone();
     environment.values_mut().for_each(|value| *value = value.replace("$(HIVE_POD_NAME)", pod));
     config_warnings_in_pod(pod, &environment).unwrap_or_else(|errors| errors)
 }
 
-/// What `run` warns of with these variables of a hive.
-///
-/// # Errors
-///
-/// Why it does not start.
+/// The warnings of `redis-hive run` for these variables, or the errors with which it exits.
 pub fn config_warnings(environment: &BTreeMap<String, String>) -> Result<Vec<String>, Vec<String>> {
     config_warnings_in_pod("a-pod", environment)
 }
@@ -99,18 +79,18 @@ fn config_warnings_in_pod(
 ) -> Result<Vec<String>, Vec<String>> {
     let run = Flags::augment_args(clap::Command::new("run"));
     let known: Vec<_> = run.get_arguments().filter_map(|a| a.get_env()?.to_str()).collect();
-    let mut line = Vec::new();
+    let mut args = Vec::new();
     for (name, value) in environment {
         if FILE_SETTINGS.contains(&name.as_str()) {
             continue;
         }
         if !known.contains(&name.as_str()) {
-            return Err(vec![format!("{name} is no setting")]);
+            return Err(vec![format!("{name} is not a setting")]);
         }
         let flag = name.trim_start_matches("HIVE_").to_lowercase().replace('_', "-");
-        line.push(format!("--{flag}={value}"));
+        args.push(format!("--{flag}={value}"));
     }
-    let flags: Vec<&str> = line.iter().map(String::as_str).collect();
+    let flags: Vec<&str> = args.iter().map(String::as_str).collect();
     let password = environment.contains_key("HIVE_REDIS_PASSWORD_FILE");
     let outside = Outside {
         pod_ip: Some("10.0.0.1".to_owned()),
@@ -126,24 +106,24 @@ fn config_warnings_in_pod(
         .map_err(|errors| errors.0.iter().map(ToString::to_string).collect())
 }
 
-/// The files that settings of a hive name, and that no volume of its container has.
+/// The files that a sidecar's settings name, and that none of its volumes has.
 fn unmounted_files(objects: &[Value]) -> Vec<String> {
     let mut absent = Vec::new();
     for workload in workloads(objects) {
         let volumes = workload["spec"]["template"]["spec"]["volumes"].as_array();
-        for hive in containers(workload).filter(|container| container["name"] == "hive") {
-            let mounts = hive["volumeMounts"].as_array().map(Vec::as_slice).unwrap_or_default();
+        for sidecar in containers(workload).filter(|container| container["name"] == "hive") {
+            let mounts = as_slice(&sidecar["volumeMounts"]);
             let has = |path: &str| {
                 let (folder, file) = path.rsplit_once('/').expect("a path");
                 let mount = mounts.iter().find(|mount| mount["mountPath"] == folder)?;
                 let volume = volumes?.iter().find(|volume| volume["name"] == mount["name"])?;
-                // Without a list the volume has all keys of the Secret.
+                // Without `items`, the volume has all keys of the Secret.
                 let Some(items) = volume["secret"]["items"].as_array() else { return Some(()) };
                 items.iter().any(|item| item["path"] == file).then_some(())
             };
             let named = FILE_SETTINGS
                 .iter()
-                .filter_map(|name| Some((name, container_env(objects, hive).remove(*name)?)));
+                .filter_map(|name| Some((name, container_env(objects, sidecar).remove(*name)?)));
             let named = named.filter(|(_, value)| value.starts_with('/'));
             absent.extend(
                 named
@@ -156,7 +136,7 @@ fn unmounted_files(objects: &[Value]) -> Vec<String> {
 }
 
 #[test]
-fn all_settings_are_taken_without_a_warning() {
+fn the_settings_cause_no_warning() {
     let Some(all) = kustomize::all_overlays() else { return };
     for Rendered { name, objects, .. } in all {
         assert_eq!(
@@ -167,13 +147,13 @@ fn all_settings_are_taken_without_a_warning() {
     }
 }
 
-/// A witness has other volumes than the nodes with a Redis.
+/// A witness has other volumes than a node with a Redis, and a component may forget them.
 #[test]
 fn every_component_works_beside_a_witness() {
     let folder = repo_root().join("deploy/kubernetes/components");
     for component in std::fs::read_dir(folder).expect("a folder") {
         let name = component.expect("an entry").file_name().into_string().expect("a name");
-        // Of the overlay itself, or for applications.
+        // The overlay already has these components, or they are meant for applications.
         if ["proxy", "quorum", "statefulset", "witness"].contains(&&*name) {
             continue;
         }
@@ -188,10 +168,10 @@ fn every_component_works_beside_a_witness() {
 }
 
 #[test]
-fn a_wrong_setting_is_found() {
+fn a_wrong_setting_is_detected() {
     let Some(base) = kustomize::overlay("base") else { return };
     for (name, value, expected) in [
-        ("HIVE_QUORUMS", "2", "no setting"),
+        ("HIVE_QUORUMS", "2", "not a setting"),
         ("HIVE_QUORUM", "two", "--quorum"),
         ("HIVE_PEER_TIMEOUT", "100ms", "--peer-timeout"),
     ] {
@@ -211,19 +191,19 @@ fn a_wrong_setting_is_found() {
     }
 }
 
-/// Each pod finds its own name in the list, or is warned; and no name is there for nobody.
+/// A pod that `HIVE_MEMBERS` lacks causes a warning, and a name without a pod changes the count.
 #[test]
 fn the_members_are_the_pods() {
-    let Some(all) = kustomize::all_overlays() else { return };
+    let Some(applied) = kustomize::applied_overlays() else { return };
     let mut checked_count = 0;
-    for Rendered { name, objects, .. } in all.iter().filter(|it| !it.name.ends_with("/common")) {
+    for Rendered { name, objects, .. } in applied {
         let settings = config_map(objects, "redis-hive-settings");
         let Some(members) = settings["HIVE_MEMBERS"].as_str() else {
             assert!(settings["HIVE_QUORUM"].is_null(), "{name} has a quorum and no members");
             continue;
         };
         checked_count += 1;
-        assert_eq!(settings_violations(objects), Vec::<String>::new(), "{name}");
+        assert_eq!(settings_violations(objects), [""; 0], "{name}");
         let pods: usize = workloads(objects).map(|workload| pod_names(workload).len()).sum();
         let sites = if name.contains("multi-site") { 3 } else { 1 };
         assert_eq!(members.split(',').count(), pods * sites, "{name}");
@@ -231,9 +211,9 @@ fn the_members_are_the_pods() {
     assert_eq!(checked_count, 6, "strict, durable, two-and-witness and three sites");
 }
 
-/// With a quorum a fourth hive for a moment is one too many.
+/// The quorum must be a majority even while a rollout runs an extra pod.
 #[test]
-fn two_hives_are_more_than_half_wherever_two_are_asked_for() {
+fn the_quorum_stays_a_majority_during_a_rollout() {
     let Some(all) = kustomize::all_overlays() else { return };
     for Rendered { name, objects, .. } in all {
         let quorum = config_map(objects, "redis-hive-settings")["HIVE_QUORUM"].as_str();

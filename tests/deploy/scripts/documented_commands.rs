@@ -1,4 +1,5 @@
-//! Commands in documents: those that need no cluster are run, all others say what they need.
+//! The shell commands in the documents. Blocks that are tagged `sh run` are executed, and all
+//! blocks are checked for syntax errors and dangerous commands.
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::symlink;
@@ -8,20 +9,21 @@ use std::process::Command;
 use hive_test_support::files::{TempDir, repo_root, temp_dir};
 use hive_test_support::markdown::{CodeBlock, Document, code_blocks, documents};
 use hive_test_support::prerequisites::{find_server, find_tool};
-use hive_test_support::process::{built_exe, run_command, run_for_stdout};
+use hive_test_support::process::{built_exe, combined_output, run_command, run_for_stdout};
 use hive_test_support::redis_server::RedisServer;
 
-use crate::manifests::lint::tracked_files;
+use super::path_with;
+use crate::checkout::tracked_files;
 
-/// What a block of commands may say behind `sh`: it is run by this test, needs a cluster, or starts or
-/// changes something on the reader's machine.
+/// The tags that may follow `sh`: this test runs the block, or it needs a cluster, or it changes
+/// something on the reader's machine.
 const BLOCK_TAGS: [&str; 3] = ["run", "cluster", "machine"];
 
-/// Keys in the server whose data the documents move.
+/// The number of keys in the server from which the documents migrate data.
 const KEY_COUNT: usize = 450;
-/// What that server and the new one ask for.
+/// The passwords of the old and the new server. They have characters that need quoting.
 const PASSWORDS: [&str; 2] = [r#"the "old" \n one"#, r#"the\\ "new" $one"#];
-/// Commands that work only in some hives, or may do harm: the words of each, and the reason.
+/// Commands that documents must not suggest, each as its fragments and the reason.
 const FORBIDDEN_COMMANDS: [(&[&str], &str); 2] = [
     (&["kubectl exec ", " deploy"], "a hive with a quorum has no Deployment: svc/redis-hive-write"),
     (
@@ -29,11 +31,10 @@ const FORBIDDEN_COMMANDS: [(&[&str], &str); 2] = [
         "the pod may still run, and vote beside its successor: docs/upgrade.md#a-machine-that-died",
     ),
 ];
-/// What makes an argument of a secret: everybody on the machine can read those.
+/// Fragments that put a secret into a program's arguments, which every local user can read.
 const SECRET_ARGUMENT_PATTERNS: [&str; 4] =
     ["--from-literal", "AUTH \"$", "--pass ", "requirepass \"$"];
 
-/// The blocks of commands in a document.
 fn shell_blocks(document: &Document) -> Vec<CodeBlock<'_>> {
     let shell = |block: &CodeBlock<'_>| {
         matches!(block.info.split(' ').next(), Some("sh" | "bash" | "shell" | "console"))
@@ -41,7 +42,7 @@ fn shell_blocks(document: &Document) -> Vec<CodeBlock<'_>> {
     code_blocks(&document.text).into_iter().filter(shell).collect()
 }
 
-/// What is wrong with a block, without running it.
+/// Checks the tag, the syntax and the paths of a block, without running it.
 fn block_violation(block: &CodeBlock<'_>) -> Option<String> {
     let tag = block.info.strip_prefix("sh ").unwrap_or_default();
     if !BLOCK_TAGS.contains(&tag) {
@@ -57,18 +58,18 @@ fn block_violation(block: &CodeBlock<'_>) -> Option<String> {
     missing.map(|path| format!("there is no {path}"))
 }
 
-/// Whether this path exists, as far as it names no variable.
+/// Whether the part of the path before the first variable exists.
 fn repo_path_exists(path: &str) -> bool {
     repo_root().join(path.split('$').next().unwrap_or_default()).exists()
 }
 
-/// Why a line should not have its command, in a block, a table or a sentence.
+/// The reason, if the line has one of the [`FORBIDDEN_COMMANDS`].
 fn forbidden_reason(line: &str) -> Option<&'static str> {
     let has = |words: &[&str]| words.iter().all(|word| line.contains(word));
     FORBIDDEN_COMMANDS.iter().find(|(words, _)| has(words)).map(|(_, reason)| *reason)
 }
 
-/// A folder as a reader has it who has cloned the project, with nothing but its `deploy` in it.
+/// The reader's working directory, with a link to `deploy/`, and two servers for the commands.
 struct Sandbox {
     dir: TempDir,
     path: String,
@@ -77,30 +78,30 @@ struct Sandbox {
 }
 
 impl Sandbox {
-    /// `None` where a program is missing, which is said loudly.
+    /// Returns `None` if a program is not installed.
     fn new() -> Option<Sandbox> {
         let redis = find_server("redis-system")?;
         let (kubectl, helm) = (find_tool("kubectl-1.34")?, find_tool("helm-4")?);
         let dir = temp_dir();
         std::fs::create_dir_all(dir.join("bin")).expect("a folder");
         symlink(repo_root().join("deploy"), dir.join("deploy")).expect("a link");
-        // Pages about a running hive use the files that its installation made.
+        // Pages about a running hive use the files that its installation has created.
         for (file, text) in [("redis-password", PASSWORDS[1]), ("hive-secret", "0123456789abcdef")]
         {
-            std::fs::write(dir.join(file), text).expect("a file");
+            dir.write(file, text);
         }
         let hive = built_exe();
         for (program, path) in [("kubectl", kubectl), ("helm", helm), ("redis-hive", hive)] {
             symlink(path, dir.join("bin").join(program)).expect("a link");
         }
-        let system_path = std::env::var("PATH").unwrap_or_default();
-        let path = format!("{}:{system_path}", dir.join("bin").display());
+        let path = path_with(&dir.join("bin"));
         let (old, new) = (RedisServer::master(&redis), RedisServer::master(&redis));
+        let mut keys = redis::pipe();
         for key in 0..KEY_COUNT {
-            old.query(&["SET", &format!(r#"a "key" \ with blanks {key}"#), "1"]);
+            keys.set(format!(r#"a "key" \ with blanks {key}"#), 1);
         }
-        old.query(&["SET", "order:1", "1"]);
-        // The file from which a page restores keys.
+        keys.set("order:1", 1).exec(&mut old.client()).expect("the server accepts the keys");
+        // One page restores keys from this file.
         let mut copy = Command::new("redis-cli");
         copy.args(["-h", &old.addr.ip.to_string(), "--rdb"]).arg(dir.join("rescued.rdb"));
         run_for_stdout(&mut copy, b"");
@@ -110,7 +111,7 @@ impl Sandbox {
         Some(Sandbox { dir, path, old, new })
     }
 
-    /// Runs a block as a reader would; what it printed if it failed.
+    /// Runs a block in bash. If it fails, the error is its output.
     fn run_block(&self, block: &CodeBlock<'_>) -> Result<(), String> {
         let mut bash = Command::new("bash");
         bash.args(["-euo", "pipefail", "-s"])
@@ -123,13 +124,12 @@ impl Sandbox {
             .env("OLD_PASSWORD", PASSWORDS[0])
             .env("NEW_PASSWORD", PASSWORDS[1]);
         let output = run_command(&mut bash, block.text.as_bytes());
-        let printed = [output.stdout, output.stderr].concat();
-        output.status.success().then_some(()).ok_or(String::from_utf8_lossy(&printed).into_owned())
+        output.status.success().then_some(()).ok_or_else(|| combined_output(&output))
     }
 }
 
 #[test]
-fn all_commands_say_what_they_need() {
+fn all_blocks_have_a_tag_and_valid_syntax() {
     let mut violations = Vec::new();
     for document in documents() {
         for block in shell_blocks(&document) {
@@ -143,7 +143,7 @@ fn all_commands_say_what_they_need() {
 }
 
 #[test]
-fn no_command_is_for_some_hives_only_or_does_harm() {
+fn no_document_has_a_forbidden_command() {
     let mut found = Vec::new();
     for document in documents() {
         for (at, line) in document.text.lines().enumerate() {
@@ -159,14 +159,14 @@ fn no_command_is_for_some_hives_only_or_does_harm() {
     assert!(forbidden_reason("delete it: `kubectl delete pod POD --force`").is_some());
 }
 
-/// Also in the notes of the chart and in comments.
+/// This covers all files outside `tests/`, so also the chart's notes and comments.
 #[test]
 fn no_secret_is_an_argument() {
     let mut found = Vec::new();
     let documented_files =
         tracked_files().into_iter().filter(|path| !path.starts_with(repo_root().join("tests")));
     for path in documented_files {
-        // Pictures and the like tell nothing.
+        // Skips binary files.
         let Ok(text) = std::fs::read_to_string(&path) else { continue };
         for word in SECRET_ARGUMENT_PATTERNS.iter().filter(|word| text.contains(**word)) {
             found.push(format!("{}: {word}", path.display()));
@@ -175,7 +175,7 @@ fn no_secret_is_an_argument() {
     assert_eq!(found, [""; 0]);
 }
 
-/// Applications get the whole file as a variable.
+/// An application gets the whole file as a variable, so a line end would be part of its password.
 #[test]
 fn no_documented_command_ends_a_secret_with_a_line_end() {
     let written =
@@ -195,7 +195,7 @@ fn no_documented_command_ends_a_secret_with_a_line_end() {
     }
 }
 
-/// Block after block of a document in one folder, as somebody does who reads it from the top.
+/// The blocks of one document run in order in one sandbox, because they build on each other.
 #[test]
 fn commands_that_need_no_cluster_work() {
     let mut block_count = 0;
@@ -217,7 +217,7 @@ fn commands_that_need_no_cluster_work() {
     assert!(block_count > 5, "commands are found: {block_count}");
     let Some(sandbox) = Sandbox::new() else { return };
     let faulty = CodeBlock { info: "sh run", line: 1, text: "false | true\n".to_owned() };
-    assert!(sandbox.run_block(&faulty).is_err(), "a command that fails is seen");
+    assert!(sandbox.run_block(&faulty).is_err(), "a failure in a pipeline is not detected");
 }
 
 #[test]

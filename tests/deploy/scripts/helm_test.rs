@@ -1,4 +1,4 @@
-//! The script of `helm test`, with a real server.
+//! `files/test.sh` of the chart, which `helm test` runs.
 
 use std::process::{Command, Output};
 
@@ -10,7 +10,7 @@ use crate::helm::chart_dir;
 
 const PASSWORD: &str = "a-password";
 
-/// Runs the script against this server, with a file that says this; `None` where there is no client.
+/// Runs the script against a server. Returns `None` if redis-cli is not installed.
 fn run_test_script(server: &RedisServer, password_file: &str) -> Option<Output> {
     if !has_program("redis-cli") {
         return None;
@@ -30,9 +30,9 @@ fn start_server(flags: &[&str]) -> Option<RedisServer> {
 }
 
 #[test]
-fn the_test_of_the_chart_writes_and_reads() {
+fn the_script_writes_and_reads() {
     let Some(server) = start_server(&[]) else { return };
-    // With and without an end of its line, and while the next password is there already.
+    // The password file may lack its line end, and has two passwords during a rotation.
     for end in ["", "\n", "\r\n", "\nnext\n"] {
         let file = format!("{PASSWORD}{end}");
         let Some(output) = run_test_script(&server, &file) else { return };
@@ -46,7 +46,7 @@ fn the_test_of_the_chart_writes_and_reads() {
 }
 
 #[test]
-fn the_test_of_the_chart_finds_a_fault() {
+fn the_script_fails_with_the_error_of_redis() {
     let Some(master) = start_server(&[]) else { return };
     let Some(detached) = start_server(&["--replicaof", "127.0.0.1", "1"]) else { return };
     for (server, password, expected) in

@@ -1,4 +1,4 @@
-//! The liveness probe of Redis: any answer is life, also an error.
+//! The liveness probe of Redis succeeds on any reply, even on an error.
 
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -10,13 +10,14 @@ use hive_test_support::process::ChildGuard;
 use hive_test_support::redis_server::RedisServer;
 use hive_test_support::wait;
 
+use super::path_with;
 use crate::kustomize;
-use crate::kustomize::{containers, workloads};
+use crate::objects::{containers, workloads};
 
-/// The kubelet waits longer than this; an answer comes at once.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long the probe is watched while its server is frozen.
+const FREEZE_DURATION: Duration = Duration::from_secs(3);
 
-/// The command of the manifests, as the kubelet runs it in the container of a server.
+/// The probe's command from the manifests.
 struct LivenessProbe {
     command: Vec<String>,
     dir: TempDir,
@@ -34,7 +35,7 @@ impl LivenessProbe {
     }
 
     fn start(&self, server: &RedisServer) -> ChildGuard {
-        // In its container the server is at the usual address.
+        // The probe connects to the default address, so a wrapper directs it to this server.
         let client = self.dir.join("redis-cli");
         let system_path = std::env::var("PATH").unwrap_or_default();
         let script = format!(
@@ -43,19 +44,26 @@ impl LivenessProbe {
         );
         write_script(&client, &script);
         let mut command = Command::new(&self.command[0]);
-        command
-            .args(&self.command[1..])
-            .env("PATH", format!("{}:{system_path}", self.dir.display()));
+        command.args(&self.command[1..]).env("PATH", path_with(&self.dir));
         ChildGuard::spawn(command.stdin(Stdio::null()).stdout(Stdio::null()))
     }
 
-    /// Whether the command ends well, before the server would count as silent.
     fn succeeds(&self, server: &RedisServer) -> bool {
-        let mut child = self.start(server);
-        let exited = || child.try_wait().expect("it can be asked");
-        let status = wait::try_within("the probe exits", PROBE_TIMEOUT, exited);
-        status.is_ok_and(|status| status.success())
+        exits_successfully(self.start(server))
     }
+
+    /// The probe must not end while the server is frozen, so that the kubelet's timeout fails it.
+    fn assert_hangs_while_frozen(&self, server: &RedisServer) {
+        server.freeze();
+        let mut probe = self.start(server);
+        wait::holds_for("the probe waits for a reply", FREEZE_DURATION, || !probe.has_exited());
+        server.thaw();
+        assert!(exits_successfully(probe), "the probe fails after the server has continued");
+    }
+}
+
+fn exits_successfully(mut probe: ChildGuard) -> bool {
+    wait::until("the probe exits", || probe.try_wait().expect("the probe is our child")).success()
 }
 
 #[test]
@@ -73,28 +81,25 @@ fn only_a_silent_server_fails_the_probe() {
     busy.query(&["CONFIG", "SET", "lua-time-limit", "100"]);
     std::thread::scope(|scope| {
         scope.spawn(|| busy.try_query(&["EVAL", "while true do end", "0"]));
-        wait::until("it is busy", || busy.try_query(&["PING"]).err());
+        let is_busy = || busy.try_query(&["PING"]).is_err_and(|error| error.code() == Some("BUSY"));
+        wait::until("the server replies BUSY", is_busy);
         assert!(probe.succeeds(&busy), "BUSY");
         busy.query(&["SCRIPT", "KILL"]);
     });
 
-    busy.freeze();
-    assert!(!probe.succeeds(&busy), "a server that hangs answers nothing");
-    busy.thaw();
-    assert!(probe.succeeds(&busy), "it goes on");
+    probe.assert_hangs_while_frozen(&busy);
 }
 
-/// The same command, without certificates.
+/// The probe has no certificates, but a TLS server reacts to its plain text by closing.
 #[test]
 fn a_server_with_tls_is_alive_too() {
     let Some(redis) = find_server("redis-system") else { return };
     let Some(probe) = LivenessProbe::new() else { return };
     let authority = CertificateAuthority::new("alive");
     for (name, text) in cert_file_contents(&authority.pem, &authority.identity(&[])) {
-        std::fs::write(probe.dir.join(name), text).expect("a file");
+        probe.dir.write(name, text);
     }
     let server = RedisServer::with_tls(&redis, &CertFiles::in_dir(&probe.dir).redis_flags(6379));
     assert!(probe.succeeds(&server));
-    server.freeze();
-    assert!(!probe.succeeds(&server), "a server that hangs answers nothing");
+    probe.assert_hangs_while_frozen(&server);
 }

@@ -1,6 +1,7 @@
 //! The shell scripts of `deploy/` and the commands in the documents, run with real Redis servers.
 //! Programs that need a cluster, such as `kubectl`, are replaced by scripts.
 
+mod compose_secrets;
 mod documented_commands;
 mod helm_test;
 mod liveness_probe;
@@ -8,3 +9,10 @@ mod secret_rotation;
 mod start_redis;
 mod stop_order;
 mod to_statefulset;
+
+use std::path::Path;
+
+/// A value for `PATH` in which the programs in `dir` hide those of the machine.
+fn path_with(dir: &Path) -> String {
+    format!("{}:{}", dir.display(), std::env::var("PATH").unwrap_or_default())
+}

@@ -1,19 +1,21 @@
-//! Secrets are changed as the document says, with a cluster that is played.
+//! The commands in docs/security.md that rotate the password and the hive secret.
 
-use std::path::Path;
 use std::process::Command;
 
 use hive_test_support::certificates::{CertFiles, CertificateAuthority, cert_file_contents};
 use hive_test_support::files::{TempDir, temp_dir, write_script};
-use hive_test_support::markdown::{code_blocks, documents};
+use hive_test_support::markdown::code_blocks;
 use hive_test_support::prerequisites::find_server;
 use hive_test_support::process::run_for_stdout;
 use hive_test_support::redis_server::RedisServer;
 
+use crate::checkout::read_file;
+
 const OLD_SECRET: &str = r#"the "old" \n one"#;
 const NEW_SECRET: &str = r#"a \\ "new" $one 'too'"#;
 
-/// One pod, whose files are below this folder, and a Secret that arrives in it at once.
+/// Plays a cluster with one pod. The pod's mounts are the folders `pod-*`, and a change of the
+/// Secret appears there at once.
 const FAKE_KUBECTL: &str = r#"#!/bin/sh
 case $1 in
 get) echo pod/one ;;
@@ -31,14 +33,14 @@ create)
     done
     ;;
 patch) sh "$5" ;;
-# The Secret that is applied lacks keys, and Kubernetes removes them.
+# Kubernetes would remove every key that the applied Secret lacks.
 apply) rm pod-secrets/* ;;
 esac
 "#;
 const REDIS_CLI_WRAPPER: &str = "#!/bin/sh\nexec /usr/bin/redis-cli -h \"$SERVER\" \"$@\"\n";
 const FAKE_OPENSSL: &str = "#!/bin/sh\ncat next\n";
 
-/// Somebody's folder, with the programs that the document calls.
+/// An operator's working directory, with fakes of the programs that the document calls.
 struct OperatorShell {
     dir: TempDir,
 }
@@ -68,7 +70,7 @@ impl OperatorShell {
         std::fs::write(path, text).expect("a file");
     }
 
-    /// Runs commands of the document as a person would. Returns what they print.
+    /// Runs commands of the document in bash, and returns their output.
     fn run(&self, script: &str, server: &str) -> String {
         let path = format!("{}:/usr/bin:/bin", self.dir.join("bin").display());
         let mut bash = Command::new("bash");
@@ -76,13 +78,13 @@ impl OperatorShell {
         run_for_stdout(bash.env("PATH", path).env("SERVER", server), script.as_bytes())
     }
 
-    /// A key of the Secret, as the pod has it.
+    /// The contents of a key of the Secret, as mounted in the pod.
     fn mounted_secret(&self, key: &str) -> String {
         let path = self.dir.join("pod-secrets").join(key);
         std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{key}: {error}"))
     }
 
-    /// A server in the pod, which asks for the old password.
+    /// Starts the pod's Redis with the old password.
     fn start_server(&self, tls: bool) -> Option<RedisServer> {
         let redis = find_server("redis-system")?;
         let server = if tls {
@@ -91,7 +93,7 @@ impl OperatorShell {
             for (file, text) in cert_file_contents(&authority.pem, &identity) {
                 let mounted =
                     [("ca.pem", "ca.crt"), ("cert.pem", "tls.crt"), ("key.pem", "tls.key")];
-                let name = mounted.iter().find(|(from, _)| *from == file).expect("one of them").1;
+                let name = mounted.iter().find(|(from, _)| *from == file).expect("a known file").1;
                 self.write(&format!("pod-tls/{file}"), text);
                 self.write(&format!("pod-tls/{name}"), text);
             }
@@ -106,16 +108,16 @@ impl OperatorShell {
     }
 }
 
-/// The commands below this heading, each block by itself.
+/// The code blocks below this heading.
 fn section_commands(heading: &str) -> Vec<String> {
-    let document = documents().into_iter().find(|it| it.path == Path::new("docs/security.md"));
-    let text = document.expect("the document").text;
+    let text = read_file("docs/security.md");
     let rest = text.split_once(heading).expect("the heading is there").1;
     let section_text = rest.split("\n### ").next().expect("a first part");
     code_blocks(section_text).into_iter().map(|block| block.text).collect()
 }
 
-/// The commands of somebody whose redis-hive logs in as the user `hive`: each `change` is for that user too.
+/// Repeats each `change default` for the user `hive`, as an operator must if the sidecar has its
+/// own ACL user.
 fn with_own_user(script: &str) -> String {
     let mut commands = String::new();
     for line in script.lines() {
@@ -141,10 +143,10 @@ fn the_password_is_rotated_as_documented() {
         assert_eq!(printed.trim(), "OK\nOK\nOK\nOK", "TLS {tls}");
         for user in ["default", "hive"] {
             let login = |password| server.try_query(&["AUTH", user, password]);
-            assert!(login(NEW_SECRET).is_ok(), "TLS {tls}, {user}: the new one is taken");
-            assert!(login(OLD_SECRET).is_err(), "TLS {tls}, {user}: the old one is not");
+            assert!(login(NEW_SECRET).is_ok(), "TLS {tls}, {user}: the new password is refused");
+            assert!(login(OLD_SECRET).is_err(), "TLS {tls}, {user}: the old password is accepted");
         }
-        // Applications take every byte of it.
+        // Applications use the whole file as their password, so it must have no line end.
         assert_eq!(shell.mounted_secret("redis-password"), NEW_SECRET, "TLS {tls}");
         assert!(shell.mounted_secret("exporter-passwords.json").contains(NEW_SECRET), "TLS {tls}");
         assert_eq!(shell.mounted_secret("view-secret"), OLD_SECRET, "other keys stay");

@@ -1,4 +1,5 @@
-//! The script that starts Redis, with real servers.
+//! `start-redis.sh`, which starts Redis in a container: the boot fence, passwords and ACL users,
+//! and configuration files that were written for a whole machine.
 
 use std::ffi::OsString;
 use std::os::unix::fs::symlink;
@@ -15,8 +16,167 @@ use hive_test_support::wait;
 use redis_hive::cli::dev::nodes::BOOT_FENCE;
 use secrecy::ExposeSecret as _;
 
+use crate::checkout::read_file;
+
+const SERVERS: [(&str, &str); 4] = [
+    ("redis-6.2", "redis-server"),
+    ("redis-system", "redis-server"),
+    ("redis-8.8", "redis-server"),
+    ("valkey-9.1", "valkey-server"),
+];
+
+/// The password in the file, unless a test writes others. It has characters that need quoting.
+const PASSWORD: &str = r#"a "quoted" \x41 $word 'and' more"#;
+
+/// What the script sees of a container: folders for settings, secrets and data, and few programs.
+struct FakeContainer {
+    // Fields are dropped in order, and the server must end before its files are removed.
+    child: Option<ChildGuard>,
+    /// Has the folders `bin`, `conf`, `data` and `secrets`.
+    dir: TempDir,
+    /// The sidecar's ACL user, or empty for the default user.
+    username: &'static str,
+    ip: String,
+    port: u16,
+}
+
+impl FakeContainer {
+    /// `server` is the path of a server's binary, and the name under which the script finds it.
+    fn new(server: Option<(&Path, &str)>) -> FakeContainer {
+        let ip = unused_address().ip.to_string();
+        let dir = temp_dir();
+        for folder in ["bin", "conf", "data", "secrets"] {
+            std::fs::create_dir_all(dir.join(folder)).expect("a folder");
+        }
+        for program in ["rm", "mkfifo", "sed", "tr"] {
+            let candidates = ["/usr/bin", "/bin"].map(|bin_dir| Path::new(bin_dir).join(program));
+            let found = candidates.into_iter().find(|path| path.exists()).expect("a usual program");
+            symlink(found, dir.join("bin").join(program)).expect("a link");
+        }
+        if let Some((binary, name)) = server {
+            symlink(binary, dir.join("bin").join(name)).expect("a link");
+        }
+        let container = FakeContainer { dir, username: "", ip, port: 6379, child: None };
+        container.write("conf/a.conf", &format!("bind {}\n", container.ip));
+        container.write("secrets/redis-password", PASSWORD);
+        container
+    }
+
+    fn write(&self, file: &str, text: &str) {
+        self.dir.write(file, text);
+    }
+
+    /// The script with the environment of the container.
+    fn command(&self) -> Command {
+        let mut command = Command::new("/bin/sh");
+        command
+            .arg(start_script())
+            .env_clear()
+            .env("PATH", self.dir.join("bin"))
+            .env("REDIS_CONF_DIR", self.dir.join("conf"))
+            .env("REDIS_DATA", self.dir.join("data"))
+            .env("REDIS_PASSWORD_FILE", self.dir.join("secrets/redis-password"))
+            .env("HIVE_REDIS_USERNAME", self.username)
+            .stdin(Stdio::null());
+        command
+    }
+
+    /// For cases in which the script or the server exits by itself.
+    fn run_to_exit(&self) -> Output {
+        self.command().output().expect("a shell")
+    }
+
+    /// Starts the script in the background. Its output goes to the file `log`.
+    fn start(&mut self) {
+        self.start_command(self.command());
+    }
+
+    /// Like [`Self::start`], with a changed [`Self::command`].
+    fn start_command(&mut self, mut command: Command) {
+        let log = std::fs::File::create(self.dir.join("log")).expect("a log");
+        command.stdout(log.try_clone().expect("the log")).stderr(log);
+        self.child = Some(ChildGuard::spawn(&mut command));
+    }
+
+    fn pid(&self) -> u32 {
+        self.child.as_ref().expect("the script was started").id()
+    }
+
+    /// Waits for the server, sends `AUTH` with the arguments `login` if there are any, then `args`.
+    fn query(&self, login: &[&str], args: &[&str]) -> redis::RedisResult<redis::Value> {
+        let address = format!("redis://{}:{}/", self.ip, self.port);
+        let client = redis::Client::open(address).expect("an address");
+        let mut connection =
+            wait::until("the server accepts a connection", || client.get_connection().ok());
+        if !login.is_empty() {
+            send(&mut connection, &[&["AUTH"], login].concat())?;
+        }
+        send(&mut connection, args)
+    }
+
+    fn config_get(&self, name: &str) -> String {
+        self.config_get_as(&[PASSWORD], name)
+    }
+
+    fn config_get_as(&self, login: &[&str], name: &str) -> String {
+        let reply = self.query(login, &["CONFIG", "GET", name]).expect("an answer");
+        let (_, value): (String, String) = redis::from_redis_value(reply).expect("a pair");
+        value
+    }
+}
+
+/// For each installed server, prepares and starts a container, and calls `check` with the server's
+/// name.
+fn for_each_server(prepare: impl Fn(&mut FakeContainer), check: impl Fn(&str, &FakeContainer)) {
+    for (name, program) in SERVERS {
+        let Some(path) = find_server(name) else { continue };
+        let path = std::fs::canonicalize(path).expect("a program");
+        let mut container = FakeContainer::new(Some((&path, program)));
+        prepare(&mut container);
+        container.start();
+        check(name, &container);
+    }
+}
+
+fn start_script() -> PathBuf {
+    repo_root().join("deploy/kubernetes/base/config/start-redis.sh")
+}
+
+/// A container whose `redis-server` only prints the configuration that it gets.
+fn config_echo_container() -> FakeContainer {
+    let container = FakeContainer::new(None);
+    install_script(
+        &container,
+        "bin/redis-server",
+        "while IFS= read -r line; do echo \"$line\"; done",
+    );
+    container
+}
+
+fn install_script(container: &FakeContainer, file: &str, text: &str) {
+    write_script(&container.dir.join(file), &format!("#!/bin/sh\n{text}\n"));
+}
+
+/// Runs a [`config_echo_container`], and returns the lines of the configuration.
+#[track_caller]
+fn effective_config(container: &FakeContainer) -> Vec<String> {
+    let output = container.run_to_exit();
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{stderr}");
+    String::from_utf8(output.stdout).expect("text").lines().map(str::to_owned).collect()
+}
+
+/// The script must exit with 64 (bad usage) and print `expected`.
+#[track_caller]
+fn assert_refused(container: &FakeContainer, expected: &str) {
+    let output = container.run_to_exit();
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(64), "{stderr}");
+    assert!(stderr.contains(expected), "{stderr}");
+}
+
 const NEXT_PASSWORD: &str = "the-one-after";
-/// What somebody might write who does not know of the fence.
+/// Settings that would undo the boot fence if the script let them win.
 const FENCE_BREAKING_CONF: &str = "save 60 1\nappendonly yes\nreplica-serve-stale-data yes\nrepl-backlog-ttl 3600\n\
     dbfilename kept\nrepl-diskless-load swapdb\nrequirepass other\nmaxmemory 64mb";
 
@@ -45,12 +205,12 @@ fn no_setting_undoes_the_boot_fence() {
         assert_eq!(
             container.config_get("maxmemory"),
             (64 << 20).to_string(),
-            "{name}: its own settings"
+            "{name}: other settings are kept"
         );
     });
 }
 
-/// Also those whose names come before it.
+/// This includes files whose names sort before `redis.conf`.
 #[test]
 fn files_beside_redis_conf_win_over_it() {
     let prepare = |container: &mut FakeContainer| {
@@ -75,7 +235,7 @@ fn all_passwords_of_the_file_are_accepted_and_the_first_is_used() {
             let second = container.query(&[NEXT_PASSWORD], &["ROLE"]);
             assert_eq!(second.is_ok(), second_works, "{name}: {second:?}");
             let anonymous_error =
-                container.query(&[], &["ROLE"]).expect_err("a password is asked for");
+                container.query(&[], &["ROLE"]).expect_err("a password is required");
             assert_eq!(anonymous_error.code(), Some("NOAUTH"), "{name}");
             assert_eq!(container.config_get("masterauth"), PASSWORD, "{name}");
         });
@@ -89,8 +249,8 @@ fn no_password_is_in_arguments_environment_or_files() {
         |name, container| {
             assert!(container.query(&[PASSWORD], &["ROLE"]).is_ok(), "{name}");
             for file in ["cmdline", "environ"] {
-                let text =
-                    std::fs::read(format!("/proc/{}/{file}", container.pid())).expect("it runs");
+                let text = std::fs::read(format!("/proc/{}/{file}", container.pid()))
+                    .expect("the server runs");
                 let text = String::from_utf8_lossy(&text);
                 assert!(!text.contains("quoted"), "{name}: {file}: {text}");
             }
@@ -103,7 +263,7 @@ fn no_password_is_in_arguments_environment_or_files() {
     );
 }
 
-/// The process that was started is the server: signals reach it, and no shell stays behind.
+/// Otherwise signals would reach a shell instead of the server.
 #[test]
 fn the_server_takes_the_place_of_the_shell() {
     for_each_server(
@@ -112,7 +272,7 @@ fn the_server_takes_the_place_of_the_shell() {
             assert!(container.query(&[PASSWORD], &["ROLE"]).is_ok(), "{name}");
             let pid = container.pid().to_string();
             let children = std::fs::read_to_string(format!("/proc/{pid}/task/{pid}/children"));
-            assert_eq!(children.expect("it runs").trim(), "", "{name}");
+            assert_eq!(children.expect("the server runs").trim(), "", "{name}");
             let info = container.query(&[PASSWORD], &["INFO", "server"]).expect("an answer");
             let info: String = redis::from_redis_value(info).expect("text");
             assert!(info.contains(&format!("process_id:{pid}\r\n")), "{name}: {info}");
@@ -174,56 +334,23 @@ fn other_commands_may_be_renamed() {
         .write("conf/redis.conf", "rename-command FLUSHALL \"\"\n# rename-command CONFIG \"\"\n");
     container.start();
     assert!(container.query(&[PASSWORD], &["ROLE"]).is_ok());
-    let error = container.query(&[PASSWORD], &["FLUSHALL"]).expect_err("it is gone");
+    let error = container.query(&[PASSWORD], &["FLUSHALL"]).expect_err("FLUSHALL is renamed");
     assert!(error.to_string().contains("unknown command"), "{error}");
 }
 
-/// It ends with the code for bad usage and says this.
-#[track_caller]
-fn assert_refused(container: &FakeContainer, expected: &str) {
-    let output = container.run_to_exit();
-    let stderr = String::from_utf8_lossy(&output.stderr);
-    assert_eq!(output.status.code(), Some(64), "{stderr}");
-    assert!(stderr.contains(expected), "{stderr}");
-}
-
-/// The line of the redis.conf that Redis and Debian ship.
+/// Lines of the redis.conf that Redis and Debian ship.
 const DEBIAN_BIND_CONF: &str = "bind 127.0.0.1 -::1\nprotected-mode yes\n";
-/// The other lines of Debian's file that no container can follow.
+/// The lines of Debian's redis.conf that cannot work in a container.
 const DEBIAN_HOST_CONF: &str = "daemonize yes\npidfile /run/redis/redis-server.pid\n\
     logfile /nowhere/redis-server.log\ndir /nowhere\n";
-/// Where Debian installs it.
+/// Where Debian installs its redis.conf.
 const INSTALLED_CONF_PATH: &str = "/etc/redis/redis.conf";
 const BYTE_ORDER_MARK: char = '\u{feff}';
-
-/// A program in the place of Redis that prints the configuration it is given.
-fn config_echo_container() -> FakeContainer {
-    let container = FakeContainer::new(None);
-    install_script(
-        &container,
-        "bin/redis-server",
-        "while IFS= read -r line; do echo \"$line\"; done",
-    );
-    container
-}
-
-fn install_script(container: &FakeContainer, file: &str, text: &str) {
-    write_script(&container.dir.join(file), &format!("#!/bin/sh\n{text}\n"));
-}
-
-/// What Redis would be started with.
-#[track_caller]
-fn effective_config(container: &FakeContainer) -> Vec<String> {
-    let output = container.run_to_exit();
-    let stderr = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{stderr}");
-    String::from_utf8(output.stdout).expect("text").lines().map(str::to_owned).collect()
-}
 
 #[test]
 fn with_a_password_the_redis_conf_of_debian_lets_others_in() {
     let prepare = |container: &mut FakeContainer| {
-        // On all addresses the usual port is another test's.
+        // This server listens on all addresses, where other tests already use the default port.
         [container.port] = free_ports();
         container.write("conf/a.conf", &format!("{DEBIAN_BIND_CONF}port {}\n", container.port));
     };
@@ -233,7 +360,7 @@ fn with_a_password_the_redis_conf_of_debian_lets_others_in() {
     });
 }
 
-/// More than a pipe holds, and a mark that nobody sees.
+/// The file is larger than the buffer of a pipe, and begins with a byte order mark.
 #[test]
 fn a_file_that_was_written_for_a_machine_starts_a_container() {
     let comments = "# A comment of the file.\n".repeat(4_000);
@@ -253,7 +380,7 @@ fn the_installed_redis_conf_starts_a_container() {
     let (Some(path), Ok(text)) =
         (find_server("redis-system"), std::fs::read_to_string(INSTALLED_CONF_PATH))
     else {
-        eprintln!("NOT TESTED: no {INSTALLED_CONF_PATH}");
+        eprintln!("NOT TESTED: no readable {INSTALLED_CONF_PATH}");
         return;
     };
     let mut container = FakeContainer::new(Some((&path, "redis-server")));
@@ -262,7 +389,7 @@ fn the_installed_redis_conf_starts_a_container() {
     assert_eq!(container.config_get("logfile"), "");
 }
 
-/// Redis names the line of the file, although it does not read the file itself.
+/// Redis must report the right line, even if the script passes the file on through a pipe.
 #[test]
 fn an_error_in_a_file_is_found_by_its_line() {
     let Some(path) = find_server("redis-system") else { return };
@@ -303,7 +430,7 @@ fn only_a_bind_that_shuts_others_out_is_replaced() {
     }
 }
 
-/// Who shut it in and set no password may not want it open.
+/// Without a password, replacing the `bind` would open Redis to everybody.
 #[test]
 fn without_a_password_a_bind_to_loopback_is_refused() {
     let container = config_echo_container();
@@ -315,7 +442,7 @@ fn without_a_password_a_bind_to_loopback_is_refused() {
 }
 
 #[test]
-fn a_file_of_users_has_to_name_the_default_user_and_that_of_the_hive() {
+fn an_acl_file_must_define_the_default_user_and_the_sidecars_user() {
     let app = "user app on >of-the-app ~* +@all\n";
     for (username, users, refusal) in [
         ("", app.to_owned(), Some("no rule for the user default")),
@@ -336,7 +463,7 @@ fn a_file_of_users_has_to_name_the_default_user_and_that_of_the_hive() {
     }
 }
 
-/// As the entrypoint of the official image does, in whose place the script is started.
+/// The script replaces the entrypoint of the official image, which loads these modules.
 #[test]
 fn modules_of_the_image_are_loaded_once() {
     let container = config_echo_container();
@@ -347,7 +474,7 @@ fn modules_of_the_image_are_loaded_once() {
     container.write("data/not-executable.so", "x");
     container.write("conf/modules.conf", "loadmodule /elsewhere/ReJSON.so\n");
     let folder = container.dir.join("data");
-    // Each of the official images has its own folder.
+    // The official images keep their modules in different folders.
     let other = container.dir.join("other");
     std::fs::create_dir(&other).expect("a folder");
     install_script(&container, "other/libjson.so", "");
@@ -366,7 +493,7 @@ fn modules_of_the_image_are_loaded_once() {
     }
 }
 
-/// What a file holds, and the passwords in it; none: it is refused.
+/// The contents of a password file, and its passwords. An empty list means that it is refused.
 const PASSWORD_FILE_CASES: &[(&str, &[&str])] = &[
     ("one", &["one"]),
     ("one\n", &["one"]),
@@ -374,12 +501,13 @@ const PASSWORD_FILE_CASES: &[(&str, &[&str])] = &[
     ("one\ntwo", &["one", "two"]),
     ("one\r\ntwo\r\n", &["one", "two"]),
     ("one\n\n\r\ntwo\n\n", &["one", "two"]),
-    // No part of the end of a line.
+    // A CR belongs to the password unless it is directly before an LF.
     ("one\r\r\ntwo\r", &["one\r", "two\r"]),
     (" one \n\ttwo", &[" one ", "\ttwo"]),
     ("one\ntwo\nthree\nfour\n", &["one", "two", "three", "four"]),
     ("one\ntwo\nthree\nfour\nfive\n", &[]),
-    // What an editor puts in front is tried last, as earlier versions sent it.
+    // A byte order mark is removed. The password with the mark is accepted too, because released
+    // versions send it.
     ("\u{feff}one\r\ntwo\n", &["one", "two", "\u{feff}one"]),
     ("one\n  \n\t\n", &["one"]),
     ("  \n", &["  "]),
@@ -391,13 +519,10 @@ const PASSWORD_FILE_CASES: &[(&str, &[&str])] = &[
     ("", &[]),
 ];
 
-/// The passwords that the script gives to Redis, or why it refuses the file.
+/// The passwords that the script gives to Redis, or its error if it refuses the file.
 fn script_passwords(file: &[u8]) -> Result<Vec<String>, String> {
-    let container = FakeContainer::new(None);
-    // Its configuration comes on standard input.
-    let server = container.dir.join("bin/redis-server");
-    write_script(&server, "#!/bin/sh\nwhile IFS= read -r line; do echo \"$line\"; done\n");
-    std::fs::write(container.dir.join("secrets/redis-password"), file).expect("a file");
+    let container = config_echo_container();
+    container.dir.write("secrets/redis-password", file);
     let output = container.run_to_exit();
     if !output.status.success() {
         let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -405,7 +530,7 @@ fn script_passwords(file: &[u8]) -> Result<Vec<String>, String> {
         return Err(stderr);
     }
     let config = String::from_utf8(output.stdout).expect("text");
-    // No password of the table has a quote in it.
+    // This works because no password of the test cases contains a quote.
     let quoted = |line: &str| -> Vec<String> {
         let fields = line.split('"').skip(1).step_by(2);
         fields.map(|field| field.trim_start_matches('>').to_owned()).collect()
@@ -417,75 +542,88 @@ fn script_passwords(file: &[u8]) -> Result<Vec<String>, String> {
     Ok(accepted)
 }
 
-fn hive_passwords(path: &Path) -> Vec<String> {
+fn sidecar_passwords(path: &Path) -> Vec<String> {
     let all = PasswordList::read(path).map(|found| found.passwords).unwrap_or_default();
     all.iter().map(|password| password.expose_secret().to_owned()).collect()
 }
 
 #[test]
-fn the_script_and_the_hive_read_the_same_passwords() {
+fn the_script_and_the_sidecar_read_the_same_passwords() {
     for (file, passwords) in PASSWORD_FILE_CASES {
         let from_script = script_passwords(file.as_bytes()).unwrap_or_default();
         assert_eq!(from_script, *passwords, "the script: {file:?}");
         let container = FakeContainer::new(None);
         container.write("secrets/redis-password", file);
-        let used = hive_passwords(&container.dir.join("secrets/redis-password"));
-        assert_eq!(used, *passwords, "the hive: {file:?}");
+        let used = sidecar_passwords(&container.dir.join("secrets/redis-password"));
+        assert_eq!(used, *passwords, "the sidecar: {file:?}");
     }
 }
 
-/// As Notepad and PowerShell save it. A shell would drop every other byte and take the mark for a part of the password.
+/// Notepad and PowerShell can save UTF-16. A shell would drop its zero bytes, and take the byte
+/// order mark for a part of the password.
 #[test]
 fn the_script_refuses_utf_16_and_says_what_to_do() {
     for text in ["\u{feff}one\r\n", "one", "\u{feff}пароль"] {
         for bytes in [u16::to_le_bytes, u16::to_be_bytes] {
             let file: Vec<u8> = text.encode_utf16().flat_map(bytes).collect();
-            let stderr = script_passwords(&file).expect_err("it is refused");
+            let stderr = script_passwords(&file).expect_err("UTF-16 is refused");
             assert!(stderr.contains("save it as UTF-8"), "{text:?}: {stderr}");
         }
     }
 }
 
-const HIVE_USER: &str = "hive";
+const SIDECAR_USER: &str = "hive";
 
-/// Two passwords, as while they are rotated.
+/// Gives the sidecar an ACL user with two passwords, as during a rotation.
 fn use_two_passwords(container: &mut FakeContainer) {
-    container.username = HIVE_USER;
+    container.username = SIDECAR_USER;
     container.write("secrets/redis-password", &format!("{PASSWORD}\n{NEXT_PASSWORD}\n"));
 }
 
 /// What follows `ACL SETUSER hive on >PASSWORD` in the documentation.
 fn documented_rights() -> String {
-    let text = std::fs::read_to_string(repo_root().join("docs/security.md")).expect("the page");
+    let text = read_file("docs/security.md");
     let prefix = "ACL SETUSER hive on >PASSWORD ";
     let rights = text.lines().find_map(|line| line.trim().strip_prefix(prefix));
-    rights.expect("the rights are told").to_owned()
+    rights.expect("the page lists the rights").to_owned()
 }
 
-/// May what the hive does, and touch no key.
-fn assert_hive_user(name: &str, container: &FakeContainer) {
+/// The sidecar's user must be able to manage replication with both passwords, but not read keys.
+fn assert_sidecar_user(name: &str, container: &FakeContainer) {
     for password in [PASSWORD, NEXT_PASSWORD] {
-        let login = [HIVE_USER, password];
+        let login = [SIDECAR_USER, password];
         let info = container.query(&login, &["INFO", "replication"]);
         assert!(info.is_ok(), "{name}: {info:?}");
-        let error =
-            container.query(&login, &["GET", "key"]).expect_err("keys are not its business");
+        let error = container
+            .query(&login, &["GET", "key"])
+            .expect_err("the sidecar's user may not read keys");
         assert_eq!(error.code(), Some("NOPERM"), "{name}: {error}");
     }
-    assert_eq!(container.config_get_as(&[HIVE_USER, PASSWORD], "masteruser"), HIVE_USER, "{name}");
-    assert_eq!(container.config_get_as(&[HIVE_USER, PASSWORD], "masterauth"), PASSWORD, "{name}");
+    assert_eq!(
+        container.config_get_as(&[SIDECAR_USER, PASSWORD], "masteruser"),
+        SIDECAR_USER,
+        "{name}"
+    );
+    assert_eq!(
+        container.config_get_as(&[SIDECAR_USER, PASSWORD], "masterauth"),
+        PASSWORD,
+        "{name}"
+    );
     let anonymous_error =
-        container.query(&[], &["GET", "key"]).expect_err("a password is asked for");
+        container.query(&[], &["GET", "key"]).expect_err("a password is required");
     assert_eq!(anonymous_error.code(), Some("NOAUTH"), "{name}");
 }
 
 #[test]
-fn the_user_of_the_hive_has_all_passwords_and_the_documented_rights() {
+fn the_sidecars_user_has_all_passwords_and_the_documented_rights() {
     let script = std::fs::read_to_string(start_script()).expect("the script");
-    assert!(script.contains(&format!("rights='{}'", documented_rights())), "others are written");
+    assert!(
+        script.contains(&format!("rights='{}'", documented_rights())),
+        "the script grants other rights"
+    );
     for_each_server(use_two_passwords, |name, container| {
-        assert_hive_user(name, container);
-        // As without such a user.
+        assert_sidecar_user(name, container);
+        // The default user accepts both passwords too.
         for password in [PASSWORD, NEXT_PASSWORD] {
             assert!(container.query(&[password], &["ROLE"]).is_ok(), "{name}");
         }
@@ -500,38 +638,40 @@ fn other_users_are_those_of_the_settings() {
         container.write("conf/users.conf", users);
     };
     for_each_server(prepare, |name, container| {
-        assert_hive_user(name, container);
+        assert_sidecar_user(name, container);
         assert!(container.query(&[PASSWORD], &["ROLE"]).is_err(), "{name}: default is off");
         let app = ["app", "of-the-app"];
-        let denied = container.query(&app, &["GET", "other"]).expect_err("a key of others");
+        let denied = container
+            .query(&app, &["GET", "other"])
+            .expect_err("the key is outside the user's pattern");
         assert_eq!(denied.code(), Some("NOPERM"), "{name}: {denied}");
     });
 }
 
-/// A password as a word of an ACL rule.
+/// The SHA-256 of a password, in the syntax of an ACL rule.
 fn acl_password_hash(password: &str) -> String {
     let sum = run_for_stdout(&mut Command::new("sha256sum"), password.as_bytes());
     format!("#{}", sum.split_whitespace().next().expect("a sum"))
 }
 
-/// Redis does not start with users from a file and from elsewhere.
+/// Redis refuses to start if users are defined both in an ACL file and in its configuration.
 #[test]
 fn beside_an_acl_file_no_user_is_made() {
     let prepare = |container: &mut FakeContainer| {
         use_two_passwords(container);
         let file = container.dir.join("users.acl");
-        // Words of such a file cannot be quoted, and a password with blanks is known by its hash.
+        // An ACL file has no quoting, so a password with spaces is given by its hash.
         let [one, two] = [PASSWORD, NEXT_PASSWORD].map(acl_password_hash);
         let rights = documented_rights();
-        let users = format!("user default off\nuser {HIVE_USER} on {one} {two} {rights}\n");
+        let users = format!("user default off\nuser {SIDECAR_USER} on {one} {two} {rights}\n");
         std::fs::write(&file, users).expect("a file");
         container.write("conf/users.conf", &format!("aclfile \"{}\"\n", file.display()));
     };
-    for_each_server(prepare, assert_hive_user);
+    for_each_server(prepare, assert_sidecar_user);
 }
 
 #[test]
-fn the_hives_user_comes_from_the_password_file_alone() {
+fn the_settings_must_not_define_the_sidecars_user() {
     for (username, setting, expected) in [
         ("", "user default on nopass ~* +@all", "has the user default"),
         ("Hive", "\"user\" 'Hive' on nopass", "has the user hive"),
@@ -541,133 +681,4 @@ fn the_hives_user_comes_from_the_password_file_alone() {
         container.write("conf/redis.conf", setting);
         assert_refused(&container, expected);
     }
-}
-
-const SERVERS: [(&str, &str); 4] = [
-    ("redis-6.2", "redis-server"),
-    ("redis-system", "redis-server"),
-    ("redis-8.8", "redis-server"),
-    ("valkey-9.1", "valkey-server"),
-];
-
-/// The first password, and all there is unless a test writes others.
-pub const PASSWORD: &str = r#"a "quoted" \x41 $word 'and' more"#;
-
-/// What a container has: folders for settings, secrets and data, and few programs.
-pub struct FakeContainer {
-    // The first field is dropped first: the server must end before its files are removed.
-    child: Option<ChildGuard>,
-    /// Where they are: `bin`, `conf`, `data`, `secrets`.
-    pub dir: TempDir,
-    /// The ACL user of the hive; empty: the default one.
-    pub username: &'static str,
-    ip: String,
-    /// Where the server listens.
-    pub port: u16,
-}
-
-impl FakeContainer {
-    /// With this server under this name, if any.
-    pub fn new(server: Option<(&Path, &str)>) -> FakeContainer {
-        let ip = unused_address().ip.to_string();
-        let dir = temp_dir();
-        for folder in ["bin", "conf", "data", "secrets"] {
-            std::fs::create_dir_all(dir.join(folder)).expect("a folder");
-        }
-        for program in ["rm", "mkfifo", "sed", "tr"] {
-            let candidates = ["/usr/bin", "/bin"].map(|bin_dir| Path::new(bin_dir).join(program));
-            let found = candidates.into_iter().find(|path| path.exists()).expect("a usual program");
-            symlink(found, dir.join("bin").join(program)).expect("a link");
-        }
-        if let Some((binary, name)) = server {
-            symlink(binary, dir.join("bin").join(name)).expect("a link");
-        }
-        let container = FakeContainer { dir, username: "", ip, port: 6379, child: None };
-        container.write("conf/a.conf", &format!("bind {}\n", container.ip));
-        container.write("secrets/redis-password", PASSWORD);
-        container
-    }
-
-    /// Makes a file below its folder.
-    pub fn write(&self, file: &str, text: &str) {
-        std::fs::write(self.dir.join(file), text).expect("a file");
-    }
-
-    /// The script, as the container starts it.
-    pub fn command(&self) -> Command {
-        let mut command = Command::new("/bin/sh");
-        command
-            .arg(start_script())
-            .env_clear()
-            .env("PATH", self.dir.join("bin"))
-            .env("REDIS_CONF_DIR", self.dir.join("conf"))
-            .env("REDIS_DATA", self.dir.join("data"))
-            .env("REDIS_PASSWORD_FILE", self.dir.join("secrets/redis-password"))
-            .env("HIVE_REDIS_USERNAME", self.username)
-            .stdin(Stdio::null());
-        command
-    }
-
-    /// Runs it to an end that comes by itself.
-    pub fn run_to_exit(&self) -> Output {
-        self.command().output().expect("a shell")
-    }
-
-    /// Starts it; what it says goes to a file `log`.
-    pub fn start(&mut self) {
-        self.start_command(self.command());
-    }
-
-    /// Starts this in its place.
-    pub fn start_command(&mut self, mut command: Command) {
-        let log = std::fs::File::create(self.dir.join("log")).expect("a log");
-        command.stdout(log.try_clone().expect("the log")).stderr(log);
-        self.child = Some(ChildGuard::spawn(&mut command));
-    }
-
-    /// The process that was started.
-    pub fn pid(&self) -> u32 {
-        self.child.as_ref().expect("it was started").id()
-    }
-
-    /// Sends a command once the server answers, after AUTH with these words, if any.
-    pub fn query(&self, login: &[&str], args: &[&str]) -> redis::RedisResult<redis::Value> {
-        let address = format!("redis://{}:{}/", self.ip, self.port);
-        let client = redis::Client::open(address).expect("an address");
-        let mut connection =
-            wait::until("the server takes a connection", || client.get_connection().ok());
-        if !login.is_empty() {
-            send(&mut connection, &[&["AUTH"], login].concat())?;
-        }
-        send(&mut connection, args)
-    }
-
-    /// What the server has for a setting.
-    pub fn config_get(&self, name: &str) -> String {
-        self.config_get_as(&[PASSWORD], name)
-    }
-
-    /// The same, after AUTH with these words.
-    pub fn config_get_as(&self, login: &[&str], name: &str) -> String {
-        let reply = self.query(login, &["CONFIG", "GET", name]).expect("an answer");
-        let (_, value): (String, String) = redis::from_redis_value(reply).expect("a pair");
-        value
-    }
-}
-
-/// A container of each server, started, with what it says where a check fails.
-pub fn for_each_server(prepare: impl Fn(&mut FakeContainer), check: impl Fn(&str, &FakeContainer)) {
-    for (name, program) in SERVERS {
-        let Some(path) = find_server(name) else { continue };
-        let path = std::fs::canonicalize(path).expect("a program");
-        let mut container = FakeContainer::new(Some((&path, program)));
-        prepare(&mut container);
-        container.start();
-        check(name, &container);
-    }
-}
-
-/// Where it is.
-pub fn start_script() -> PathBuf {
-    repo_root().join("deploy/kubernetes/base/config/start-redis.sh")
 }

@@ -1,13 +1,16 @@
-//! `deploy/kubernetes/to-statefulset` beside Helm and Argo CD. `tests/cluster` runs it with real nodes.
+//! `deploy/kubernetes/to-statefulset` together with Helm and Argo CD. `tests/cluster` runs the
+//! script with real nodes.
 
 use std::process::{Command, Output};
 
 use hive_test_support::files::{repo_root, temp_dir, write_script};
 use hive_test_support::process::run_command;
 
-/// Keeps replicas in files and writes down its arguments. `sleep` is the time in which others act.
+use super::path_with;
+
+/// Stores the number of replicas of each workload in a file, and logs its calls to `calls`.
 const FAKE_KUBECTL: &str = r#"#!/bin/sh
-echo "$*" >>asked
+echo "$*" >>calls
 case "$*" in
     "get deployment/hive"*release-name*) echo shop ;;
     "get "*/hive*replicas*) cat "$(basename "${2%/hive}")" ;;
@@ -17,7 +20,8 @@ case "$*" in
 esac
 "#;
 
-/// Runs the script for a Deployment of three pods; what it asked for, and how it ended.
+/// Migrates a Deployment of three pods, and returns the calls of kubectl and the script's output.
+/// The shell command `concurrent_action` runs whenever the script sleeps.
 fn run_migration(concurrent_action: &str) -> (String, Output) {
     let dir = temp_dir();
     for (program, text) in
@@ -25,16 +29,17 @@ fn run_migration(concurrent_action: &str) -> (String, Output) {
     {
         write_script(&dir.join(program), text);
     }
-    std::fs::write(dir.join("deployment"), "3\n").expect("a file");
-    let path = format!("{}:{}", dir.display(), std::env::var("PATH").unwrap_or_default());
+    dir.write("deployment", "3\n");
+    let path = path_with(&dir);
     let mut script = Command::new(repo_root().join("deploy/kubernetes/to-statefulset"));
     script.arg("hive").current_dir(&dir).env("PATH", path);
     let output = run_command(&mut script, b"kind: StatefulSet\nspec:\n  replicas: 3\n");
-    let kubectl_calls = std::fs::read_to_string(dir.join("asked")).expect("it asked");
+    let kubectl_calls =
+        std::fs::read_to_string(dir.join("calls")).expect("the script calls kubectl");
     (kubectl_calls, output)
 }
 
-/// Before it deletes an object, Helm reads this annotation.
+/// Helm does not delete an object that has the annotation `resource-policy=keep`.
 #[test]
 fn helm_rollback_keeps_the_statefulset() {
     let (kubectl_calls, output) = run_migration(":");
@@ -45,7 +50,7 @@ fn helm_rollback_keeps_the_statefulset() {
     assert!(kubectl_calls.contains("scale statefulset/hive --replicas 3"), "{kubectl_calls}");
 }
 
-/// Four nodes, of which two are no majority.
+/// Another pod would make four nodes, of which a quorum of two is not a majority.
 #[test]
 fn no_pod_is_added_while_argo_cd_restores_the_deployment() {
     let (kubectl_calls, output) = run_migration("echo 3 >deployment");

@@ -1,5 +1,5 @@
-//! What the chart makes passes lint, fits the schemas of Kubernetes, and obeys the rules that hold for
-//! the manifests.
+//! The chart passes `helm lint`, conforms to the schemas of Kubernetes, and obeys the same rules as
+//! the overlays.
 
 use std::path::Path;
 use std::process::{Command, Output};
@@ -9,7 +9,7 @@ use serde_json::json;
 
 use crate::helm::{
     ALL_FEATURES_VALUES, KUBE_VERSION, chart_dir, chart_objects, example_values, helm_binaries,
-    render_chart, try_render_release,
+    newest_helm, render_chart, try_render_release,
 };
 use crate::manifests::schemas::{KUBE_VERSIONS, OLD_KUBE_VERSIONS, distinct_documents, validate};
 use crate::manifests::{rules, settings};
@@ -20,7 +20,7 @@ fn lint(helm: &Path, values: &str) -> Output {
     run_command(&mut command, values.as_bytes())
 }
 
-/// The examples, and values with all that the chart can do.
+/// The examples, and the values that turn on every feature.
 fn all_values() -> Vec<(String, String)> {
     let everything = ("everything".to_owned(), ALL_FEATURES_VALUES.to_owned());
     example_values().into_iter().chain([everything]).collect()
@@ -37,19 +37,19 @@ fn lint_passes() {
                 "{name}: {stdout_text}"
             );
         }
-        assert!(!lint(&helm, "replicas: three").status.success(), "lint sees nothing");
+        assert!(!lint(&helm, "replicas: three").status.success(), "lint accepts a wrong type");
     }
 }
 
-/// What holds for what one Helm makes, holds for the other.
+/// Because of this, most other tests need only one version of Helm.
 #[test]
 fn both_helm_versions_render_the_same() {
     let helms = helm_binaries();
     let [old, new] = helms.as_slice() else { return };
     for (name, values) in all_values() {
-        let result = |helm: &Path| chart_objects(helm, &values, KUBE_VERSION);
-        let mut pair = [result(old), result(new)];
-        // They differ in the order in which they print objects of a kind.
+        let render = |helm: &Path| chart_objects(helm, &values, KUBE_VERSION);
+        let mut pair = [render(old), render(new)];
+        // The two versions print objects of the same kind in a different order.
         for objects in &mut pair {
             objects
                 .sort_by_key(|object| format!("{} {}", object["kind"], object["metadata"]["name"]));
@@ -60,7 +60,7 @@ fn both_helm_versions_render_the_same() {
 
 #[test]
 fn everything_fits_the_schemas_of_kubernetes() {
-    let Some(helm) = helm_binaries().pop() else { return };
+    let Some(helm) = newest_helm() else { return };
     for version in KUBE_VERSIONS.iter().chain(&OLD_KUBE_VERSIONS) {
         let text: Vec<String> = all_values()
             .iter()
@@ -72,7 +72,7 @@ fn everything_fits_the_schemas_of_kubernetes() {
     }
 }
 
-/// Names that YAML reads as numbers or truth values unless they are quoted.
+/// YAML reads these names as numbers or booleans unless the templates quote them.
 #[test]
 fn names_stay_text_whatever_they_look_like() {
     let ambiguous_values = "
@@ -88,10 +88,10 @@ schedulerName: '12'
 ";
     let secret = "{fullnameOverride: 'on', auth: {redisPassword: '1', hiveSecret: '0123456789012345', keys: {hiveSecret: '2'}}}";
     for helm in helm_binaries() {
-        let result = |values| {
-            try_render_release(["7", "12345"], &helm, values, KUBE_VERSION).expect("right values")
+        let render = |values| {
+            try_render_release(["7", "12345"], &helm, values, KUBE_VERSION).expect("valid values")
         };
-        let text = [result(ambiguous_values), result(secret)].join("\n---\n");
+        let text = [render(ambiguous_values), render(secret)].join("\n---\n");
         let Some(output) = validate(KUBE_VERSIONS[1], &text) else { return };
         let stderr = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success(), "{}: {stderr}", helm.display());
@@ -99,10 +99,10 @@ schedulerName: '12'
 }
 
 #[test]
-fn the_hives_take_all_settings() {
-    // A ConfigMap of somebody else, which the values name.
+fn the_settings_cause_no_warning() {
+    // [`ALL_FEATURES_VALUES`] refers to this ConfigMap, which the chart does not render.
     let foreign = json!({"kind": "ConfigMap", "metadata": {"name": "more"}, "data": {}});
-    let Some(helm) = helm_binaries().pop() else { return };
+    let Some(helm) = newest_helm() else { return };
     for (name, values) in all_values() {
         let mut objects = chart_objects(&helm, &values, KUBE_VERSION);
         objects.push(foreign.clone());
@@ -110,28 +110,28 @@ fn the_hives_take_all_settings() {
     }
 }
 
-/// What [`ALL_FEATURES_VALUES`] asks for against the rules: each is part of a fault.
+/// The rules that [`ALL_FEATURES_VALUES`] breaks on purpose, each as a part of the message.
 const EXPECTED_VIOLATIONS: &[&str] = &[
     "/securityContext/fsGroup is null",
     "/topologySpreadConstraints is null",
     "Service redis-hive-cache-write: /spec/type is \"LoadBalancer\"",
     "Service redis-hive-cache-read: /spec/type is \"NodePort\"",
-    // `networkPolicy.extraEgress` without ports, and `networkPolicy.metrics` that lets nobody in.
+    // `networkPolicy.extraEgress` has no ports, and `networkPolicy.metrics` is empty.
     "NetworkPolicy redis-hive-cache: /spec/egress is",
     "nobody may reach port 9121",
-    // 60 per cent of the memory.
+    // `maxmemory` is 60 % of the limit, and the rule allows 50 %.
     "/resources/limits/memory is Some(2000000000) for 1200000000 bytes",
 ];
 
 #[test]
-fn everything_breaks_no_rules_but_those_it_is_told_to() {
-    let Some(helm) = helm_binaries().pop() else { return };
+fn all_features_break_only_the_expected_rules() {
+    let Some(helm) = newest_helm() else { return };
     let mut found =
         rules::manifest_violations(&chart_objects(&helm, ALL_FEATURES_VALUES, KUBE_VERSION));
     for expected in EXPECTED_VIOLATIONS {
         assert!(
             found.iter().any(|violation| violation.contains(expected)),
-            "not asked for: {expected}"
+            "not violated: {expected}"
         );
     }
     found.retain(|violation| {
@@ -140,10 +140,9 @@ fn everything_breaks_no_rules_but_those_it_is_told_to() {
     assert_eq!(found, [""; 0]);
 }
 
-/// The pod of `helm test` is one of the objects, and under the same rules as all others.
 #[test]
-fn the_rules_are_about_the_test_pod_too() {
-    let Some(helm) = helm_binaries().pop() else { return };
+fn the_rules_apply_to_the_test_pod_too() {
+    let Some(helm) = newest_helm() else { return };
     let mut objects = chart_objects(&helm, "{}", KUBE_VERSION);
     let pod = objects.iter_mut().find(|object| object["kind"] == "Pod").expect("the test pod");
     pod["spec"]["containers"][0]["securityContext"]["privileged"] = json!(true);
@@ -151,11 +150,10 @@ fn the_rules_are_about_the_test_pod_too() {
     assert!(found.iter().any(|violation| violation.contains("privileged is true")), "{found:?}");
 }
 
-/// As for the manifests, also with a redis_exporter beside Redis.
 #[test]
-fn the_rules_are_kept() {
+fn the_examples_obey_the_rules() {
     let exporter = ("exporter".to_owned(), "exporter: {enabled: true}".to_owned());
-    let Some(helm) = helm_binaries().pop() else { return };
+    let Some(helm) = newest_helm() else { return };
     for (name, values) in example_values().into_iter().chain([exporter]) {
         let found = rules::manifest_violations(&chart_objects(&helm, &values, KUBE_VERSION));
         assert_eq!(found, [""; 0], "{name}");

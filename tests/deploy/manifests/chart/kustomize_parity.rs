@@ -1,19 +1,21 @@
-//! For the same choice the chart makes the same objects as kustomize.
+//! For each overlay, the chart renders the same objects from the example of the same name.
 
 use std::collections::BTreeMap;
 
-use hive_test_support::files::repo_root;
 use hive_test_support::markdown::code_blocks;
 use serde_json::Value;
 
+use crate::checkout::read_file;
 use crate::helm::{
-    KUBE_VERSION, RELEASE, chart_file, chart_objects, example_values, helm_binaries, render_chart,
-    try_render_release,
+    KUBE_VERSION, RELEASE, chart_file, chart_objects, example_values, helm_binaries, newest_helm,
+    render_chart, try_render_release,
 };
 use crate::kustomize;
-use crate::kustomize::{Rendered, config_map, of_kind, parse_yaml, without_hash};
+use crate::kustomize::{Rendered, applied_overlays};
+use crate::objects::{config_map, of_kind, parse_yaml, without_hash};
 
-/// What Helm adds, and a hash that does for rollouts what kustomize does by names.
+/// Labels and annotations that only the chart sets. The checksums restart the pods when a ConfigMap
+/// changes, which kustomize does with a hash in the ConfigMap's name.
 const HELM_ONLY_KEYS: [&str; 5] = [
     "app.kubernetes.io/managed-by",
     "app.kubernetes.io/version",
@@ -25,8 +27,8 @@ const HELM_ONLY_KEYS: [&str; 5] = [
 /// The nodes of the overlay `multi-site`, in the order of its sites.
 const SITE_ADDRESSES: [&str; 3] = ["192.0.2.10", "198.51.100.10", "203.0.113.10"];
 
-/// The values of the chart for an overlay: the example of its name. That of several sites is for the
-/// first one; the others differ in addresses.
+/// The chart's example for an overlay. The example `multi-site` describes the first site, so its
+/// addresses and prefix are replaced for the other sites.
 fn values_for(overlay: &str) -> String {
     let example = overlay.trim_start_matches("overlays/").split('/').next().expect("a first part");
     let example = if example == "base" { "defaults" } else { example };
@@ -38,7 +40,7 @@ fn values_for(overlay: &str) -> String {
     let others: Vec<&str> = SITE_ADDRESSES.into_iter().filter(|address| *address != own).collect();
     let prefix = ["a-", "b-", "c-"][site];
     let values = values.replace("prefix: a-", &format!("prefix: {prefix}"));
-    // Two steps, as an address may take the place of another one.
+    // Placeholders keep an address that was just inserted from being replaced again.
     values
         .replace(SITE_ADDRESSES[0], "OWN")
         .replace(SITE_ADDRESSES[1], "OTHER")
@@ -47,7 +49,7 @@ fn values_for(overlay: &str) -> String {
         .replace("OTHER", others[0])
 }
 
-/// The lines of a redis.conf that mean something, sizes in bytes.
+/// The directives of a redis.conf without comments, with sizes in bytes.
 fn normalize_redis_conf(text: &str) -> Vec<String> {
     let bytes = |token: &str| match token.strip_suffix("mb").and_then(|mb| mb.parse::<u64>().ok()) {
         Some(mb) => (mb << 20).to_string(),
@@ -58,7 +60,7 @@ fn normalize_redis_conf(text: &str) -> Vec<String> {
     lines.map(|line| line.split_whitespace().map(bytes).collect::<Vec<_>>().join(" ")).collect()
 }
 
-/// Writes every leaf below a value with the path to it, without what may differ.
+/// Collects the path and value of every leaf, and normalizes what may differ between the tools.
 fn collect_leaves(value: &Value, path: &str, found: &mut BTreeMap<String, String>) {
     match value {
         Value::Object(inner) if !inner.is_empty() => {
@@ -97,7 +99,7 @@ fn all_leaves(objects: &[Value]) -> BTreeMap<String, String> {
     found
 }
 
-/// The leaves that only one of two has, or that differ.
+/// A line for each leaf that differs, or that only one side has.
 fn diff_objects(one: &[Value], other: &[Value]) -> Vec<String> {
     let (one, other) = (all_leaves(one), all_leaves(other));
     let mut found = Vec::new();
@@ -113,11 +115,6 @@ fn diff_objects(one: &[Value], other: &[Value]) -> Vec<String> {
     found
 }
 
-/// What is applied: not what the sites of an overlay have in common.
-fn applied_overlays() -> Option<impl Iterator<Item = &'static Rendered>> {
-    Some(kustomize::all_overlays()?.iter().filter(|rendered| !rendered.name.ends_with("/common")))
-}
-
 /// The chart's objects for an overlay, without those of `helm test`.
 fn objects_for(helm: &std::path::Path, overlay: &str) -> Vec<Value> {
     let kubernetes = if overlay.ends_with("old-clusters") { "1.25.0" } else { KUBE_VERSION };
@@ -125,8 +122,8 @@ fn objects_for(helm: &std::path::Path, overlay: &str) -> Vec<Value> {
 }
 
 #[test]
-fn the_chart_makes_what_kustomize_makes() {
-    let Some(helm) = helm_binaries().pop() else { return };
+fn the_chart_renders_what_kustomize_renders() {
+    let Some(helm) = newest_helm() else { return };
     let Some(applied) = applied_overlays() else { return };
     for Rendered { name, objects, .. } in applied {
         let found = diff_objects(objects, &objects_for(&helm, name));
@@ -134,11 +131,10 @@ fn the_chart_makes_what_kustomize_makes() {
     }
 }
 
-/// The hive that the README describes shares nothing with the first one, as two releases of the chart.
+/// The README's kustomization for a second hive must equal a second release of the chart.
 #[test]
 fn a_second_hive_is_a_second_release() {
-    let readme = std::fs::read_to_string(repo_root().join("deploy/kubernetes/README.md"));
-    let readme = readme.expect("the README");
+    let readme = read_file("deploy/kubernetes/README.md");
     let block = code_blocks(&readme).into_iter().find(|block| block.text.contains("namePrefix"));
     let text = block.expect("a kustomization").text;
     let text = text.replace(
@@ -158,12 +154,12 @@ fn a_second_hive_is_a_second_release() {
             "test: {enabled: false}",
             KUBE_VERSION,
         );
-        let from_helm = parse_yaml(&from_helm.expect("right values")).expect("a parser");
+        let from_helm = parse_yaml(&from_helm.expect("valid values")).expect("a parser");
         assert_eq!(diff_objects(&from_kustomize, &from_helm), [""; 0], "{}", helm.display());
     }
 }
 
-/// With a witness, whose pods are others.
+/// A witness has a workload of its own, which a component may forget.
 #[test]
 fn components_reach_the_witness_too() {
     let overlay = "overlays/two-and-witness";
@@ -179,9 +175,9 @@ fn components_reach_the_witness_too() {
     }
 }
 
-/// The twin of the above: overlays differ from each other.
+/// If the comparison missed differences, the tests above would prove nothing.
 #[test]
-fn differences_are_found() {
+fn differences_are_detected() {
     let Some(base) = kustomize::overlay("base") else { return };
     let Some(applied) = applied_overlays() else { return };
     for Rendered { name, objects, .. } in applied.filter(|rendered| rendered.name != "base") {
@@ -189,10 +185,9 @@ fn differences_are_found() {
     }
 }
 
-/// The scripts are copies, as a chart holds no file from outside of it; and what Helm makes of them in
-/// a ConfigMap is byte for byte the same.
+/// A chart cannot include files from outside its folder, so it has copies of the scripts.
 #[test]
-fn scripts_are_the_same_in_every_byte() {
+fn the_chart_has_exact_copies_of_the_scripts() {
     let locations = [
         ("overlays/old-clusters", "start-redis.sh"),
         ("overlays/old-clusters", "wait-for-hive.sh"),
@@ -213,10 +208,10 @@ fn scripts_are_the_same_in_every_byte() {
     }
 }
 
-/// The chart knows no secrets of its own.
+/// The chart must not generate anything at random, such as a password.
 #[test]
 fn two_renderings_are_the_same() {
-    let Some(helm) = helm_binaries().pop() else { return };
+    let Some(helm) = newest_helm() else { return };
     for (name, values) in example_values() {
         let second_rendering =
             try_render_release([RELEASE, "default"], &helm, &values, KUBE_VERSION);

@@ -1,4 +1,4 @@
-//! The Helm chart, held against its own words, against kustomize, schemas and rules.
+//! The Helm chart.
 
 mod conformance;
 mod kustomize_parity;

@@ -1,4 +1,4 @@
-//! What single values do: each with the places in the objects where it shows.
+//! What the values change in the rendered objects and in the installation notes.
 
 use std::os::unix::fs::symlink;
 use std::path::Path;
@@ -11,14 +11,15 @@ use serde_json::{Value, json};
 
 use crate::helm::{
     ALL_FEATURES_VALUES, KUBE_VERSION, RELEASE, chart_dir, chart_objects, helm_binaries,
+    newest_helm,
 };
-use crate::kustomize::{of_kind, parse_yaml};
+use crate::objects::{of_kind, parse_yaml};
 
 const DATA_DEPLOYMENT_SPEC: &str = "Deployment/redis-hive/spec";
 const DATA_POD_SPEC: &str = "Deployment/redis-hive/spec/template/spec";
 
-/// Values, the version of Kubernetes, and what is then where. The first two parts of a place are kind
-/// and name of an object; `[NAME]` is the element of a list with that name. `null` is for nothing.
+/// Values, a version of Kubernetes, and the expectations: each an object, a path in it (see
+/// [`lookup_path`]), and the JSON that must be there. `null` means that nothing is there.
 type ValueEffect =
     (&'static str, &'static str, &'static [(&'static str, &'static str, &'static str)]);
 
@@ -33,7 +34,7 @@ const VALUE_EFFECTS: &[ValueEffect] = &[
         (DATA_POD_SPEC, "/topologySpreadConstraints/1/matchLabelKeys", r#"["pod-template-hash"]"#),
         ("Secret/redis-hive", "", "null"),
     ]),
-    // A distribution adds to the version.
+    // Distributions append a suffix to the version.
     ("{}", "1.29.1-gke.1575000", &[(DATA_POD_SPEC, "/initContainers/[redis]/restartPolicy", "\"Always\"")]),
     ("{}", "1.28.9", &[
         (DATA_POD_SPEC, "/topologySpreadConstraints/0/matchLabelKeys", "null"),
@@ -64,7 +65,7 @@ const VALUE_EFFECTS: &[ValueEffect] = &[
         (DATA_POD_SPEC, "/volumes/[view-secrets]/secret/items/0", r#"{"key":"look","path":"view-secret"}"#),
         (DATA_POD_SPEC, "/containers/[hive]/volumeMounts/[view-secrets]/mountPath", "\"/etc/redis-hive-view\""),
     ]),
-    // Nobody here knows the names of the others.
+    // The chart cannot derive the member names of other sites.
     ("{quorum: 2, sites: {peers: [192.0.2.10]}}", KUBE_VERSION, &[
         ("ConfigMap/redis-hive-settings/data", "/HIVE_MEMBERS", "null"),
     ]),
@@ -76,7 +77,8 @@ const VALUE_EFFECTS: &[ValueEffect] = &[
         ("StatefulSet/redis-hive/spec", "/replicas", "2"),
         ("StatefulSet/redis-hive-witness/spec", "/replicas", "1"),
     ]),
-    // What was chosen is kept, and a machine that is not heard from keeps its pod. Its pods have no fixed names.
+    // An explicit `kind` wins. The pods of a Deployment have no fixed names to list as members, and
+    // must stay on an unreachable machine, because a replacement would break the quorum.
     ("{quorum: 2, kind: Deployment, tolerations: [{key: mine, operator: Exists}]}", KUBE_VERSION, &[
         (DATA_DEPLOYMENT_SPEC, "/strategy/rollingUpdate/maxSurge", "0"),
         ("ConfigMap/redis-hive-settings/data", "/HIVE_MEMBERS", "null"),
@@ -95,7 +97,7 @@ const VALUE_EFFECTS: &[ValueEffect] = &[
         ("Secret/redis-hive", "/stringData/redis-password", r#""p\"w""#),
         ("Secret/redis-hive", "/stringData/hive-secret", "\"0123456789abcdef\""),
     ]),
-    // As a file ends that was made by `echo`.
+    // The line end of a password file that was written by `echo` is removed.
     ("{auth: {redisPassword: \"p \\r\\n\", hiveSecret: 0123456789abcdef}, exporter: {enabled: true}}", KUBE_VERSION, &[
         ("Secret/redis-hive", "/stringData/redis-password", "\"p \""),
         ("Secret/redis-hive", "/stringData/exporter-passwords.json", r#""{\"redis://127.0.0.1:6379\":\"p \"}""#),
@@ -120,7 +122,7 @@ const VALUE_EFFECTS: &[ValueEffect] = &[
     ("security: {runAsUser: null, runAsGroup: null, fsGroup: null}", KUBE_VERSION, &[
         (DATA_POD_SPEC, "/securityContext", r#"{"runAsNonRoot": true, "seccompProfile": {"type": "RuntimeDefault"}}"#),
     ]),
-    // With null, Helm 3 keeps the default of a dependency.
+    // 0 removes a field too, because Helm 3 ignores null in the values of a dependency.
     ("security: {runAsUser: 0, runAsGroup: 0, fsGroup: 0}", KUBE_VERSION, &[
         (DATA_POD_SPEC, "/securityContext", r#"{"runAsNonRoot": true, "seccompProfile": {"type": "RuntimeDefault"}}"#),
     ]),
@@ -274,10 +276,11 @@ const VALUE_EFFECTS: &[ValueEffect] = &[
     ]),
 ];
 
-/// The pods of [`ALL_FEATURES_VALUES`].
+/// The pod spec that [`ALL_FEATURES_VALUES`] renders.
 const CACHE_POD_SPEC: &str = "StatefulSet/redis-hive-cache/spec/template/spec";
 
-/// What is at a place; a step `[NAME]` goes to the element of a list that has this name.
+/// Looks up a value. `object` begins with `KIND/NAME`, and `path` continues it. A segment `[NAME]`
+/// selects the element of a list that has this name.
 fn lookup_path<'a>(objects: &'a [Value], object: &str, path: &str) -> Option<&'a Value> {
     let mut parts = object.splitn(3, '/');
     let (kind, name) = (parts.next().expect("a kind"), parts.next().expect("a name"));
@@ -293,8 +296,8 @@ fn lookup_path<'a>(objects: &'a [Value], object: &str, path: &str) -> Option<&'a
 }
 
 #[test]
-fn values_do_what_they_say() {
-    let Some(helm) = helm_binaries().pop() else { return };
+fn values_have_their_effects() {
+    let Some(helm) = newest_helm() else { return };
     for (values, kube_version, expectations) in VALUE_EFFECTS {
         let objects = chart_objects(&helm, values, kube_version);
         for (object, path, expected) in *expectations {
@@ -305,9 +308,9 @@ fn values_do_what_they_say() {
     }
 }
 
-/// The pod of `helm test` is locked like the others, and no Service leads to it.
+/// The pod of `helm test` has another name label, so that no Service selects it.
 #[test]
-fn the_test_pod_is_locked() {
+fn the_test_pod_is_hardened() {
     for helm in helm_binaries() {
         let objects = chart_objects(&helm, "{}", KUBE_VERSION);
         let value_at = |object: &str, path: &str| lookup_path(&objects, object, path).cloned();
@@ -316,14 +319,14 @@ fn the_test_pod_is_locked() {
             assert!(value_at(test, path).is_some(), "{path}");
             assert_eq!(value_at(test, path), value_at(DATA_POD_SPEC, path), "{path}");
         }
-        let locked = "/containers/0/securityContext";
-        assert_eq!(value_at(test, locked), value_at(DATA_POD_SPEC, locked));
+        let hardening = "/containers/0/securityContext";
+        assert_eq!(value_at(test, hardening), value_at(DATA_POD_SPEC, hardening));
         let name = "/metadata/labels/app.kubernetes.io~1name";
         assert_eq!(value_at("Pod/redis-hive-test", name), Some("redis-hive-test".into()));
     }
 }
 
-/// Values, what is said then, and what is not.
+/// Values, the phrases that the notes must have, and the phrases that they must not have.
 const NOTES_CASES: &[(&str, &[&str], &[&str])] = &[
     (
         "{}",
@@ -375,9 +378,9 @@ fn install_notes(helm: &Path, values: &str) -> String {
     printed.split_once("NOTES:").expect("there are notes").1.to_owned()
 }
 
-/// With Helm 4 only: 3 asks a cluster before it says anything.
+/// Helm 3 prints no notes without a cluster.
 #[test]
-fn notes_say_what_is_to_be_done_and_what_is_odd() {
+fn the_notes_give_next_steps_and_warnings() {
     let Some(helm) = find_tool("helm-4") else { return };
     for (values, expected, unexpected) in NOTES_CASES {
         let notes = install_notes(&helm, values);
@@ -390,7 +393,8 @@ fn notes_say_what_is_to_be_done_and_what_is_odd() {
     }
 }
 
-/// Prometheus tells the hives of one release apart: alerts count the masters of each `job`.
+/// An umbrella chart depends on this chart twice. The alerts count the masters of each `job`, so
+/// each of the two hives needs a job of its own.
 #[test]
 fn two_hives_of_one_chart_are_two_jobs() {
     let umbrella = temp_dir();
@@ -416,7 +420,7 @@ fn two_hives_of_one_chart_are_two_jobs() {
         };
         let jobs: Vec<Value> = of_kind(&manifests, "PodMonitor").map(job).collect();
         assert_eq!(jobs, ["shop-cache", "shop-sessions"], "{}", helm.display());
-        // The documented configuration of Prometheus goes by this label.
+        // The documented configuration of Prometheus selects pods by this label.
         let part =
             |object: &Value| object["metadata"]["labels"]["app.kubernetes.io/part-of"].clone();
         assert!(manifests.iter().all(|object| part(object) == "redis-hive"), "{}", helm.display());

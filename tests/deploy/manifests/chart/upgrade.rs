@@ -1,4 +1,5 @@
-//! An upgrade keeps the kind of workload that a release has: Helm would stop all pods of the other kind at once.
+//! An upgrade keeps the kind of the existing workload. If the kind changed, Helm would stop all
+//! pods at once.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -11,7 +12,7 @@ use serde_json::{Value, json};
 
 use crate::helm::{RELEASE, chart_dir, helm_binaries};
 
-/// The kinds that the chart makes by default, each with its group and its name in paths.
+/// The kinds that the chart can render here, each with its API version and its resource name.
 const KINDS: [(&str, &str, &str); 8] = [
     ("v1", "ConfigMap", "configmaps"),
     ("v1", "Pod", "pods"),
@@ -23,10 +24,11 @@ const KINDS: [(&str, &str, &str); 8] = [
     ("policy/v1", "PodDisruptionBudget", "poddisruptionbudgets"),
 ];
 
-/// Answers as an API server in which one workload exists, named by its kind in paths. It ends with the process.
+/// Starts an API server that has one workload, whose resource name is `existing_kind`. The server
+/// runs until the test program exits.
 fn start_fake_api_server(existing_kind: &'static str) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-    let address = listener.local_addr().expect("it has one");
+    let address = listener.local_addr().expect("a local address");
     std::thread::spawn(move || {
         for stream in listener.incoming().flatten() {
             // Helm may close a connection that it does not need.
@@ -76,7 +78,7 @@ fn api_object(path: &str, existing_kind: &str) -> Option<Value> {
         _ => {
             let (_, kind, name) = KINDS.iter().find(|(.., name)| *name == existing_kind)?;
             let release_path = format!("/apis/apps/v1/namespaces/default/{name}/{RELEASE}");
-            // Helm takes over only what belongs to the release.
+            // Helm only adopts an object that is marked as part of the release.
             let annotations = json!({"meta.helm.sh/release-name": RELEASE, "meta.helm.sh/release-namespace": "default"});
             let labels = json!({"app.kubernetes.io/managed-by": "Helm"});
             let metadata = json!({"name": RELEASE, "namespace": "default", "labels": labels, "annotations": annotations});
@@ -118,7 +120,7 @@ fn rendered_workload_kind(helm: &Path, server: SocketAddr, values: &str) -> Stri
 }
 
 #[test]
-fn an_upgrade_keeps_the_kind_there_is() {
+fn an_upgrade_keeps_the_existing_kind() {
     for helm in helm_binaries() {
         for (existing_kind, values, expected) in [
             ("nothing", "quorum: 2", "StatefulSet"),

@@ -1,4 +1,4 @@
-//! Wrong values are refused, with words that lead to the mistake.
+//! The chart refuses wrong values, with an error that leads to the mistake.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -6,11 +6,11 @@ use std::path::PathBuf;
 use serde_json::{Value, json};
 
 use super::values_file::schema;
-use crate::helm::{KUBE_VERSION, helm_binaries, try_render_chart, try_render_release};
+use crate::helm::{KUBE_VERSION, helm_binaries, newest_helm, try_render_chart, try_render_release};
 use crate::manifests::settings;
 
-/// Values that no schema may let pass, each with words that the refusal has. Both Helms name the
-/// place, each in its own way, so a path is given in parts.
+/// Values that the schema must refuse, with fragments of the error. Helm 3 and 4 print paths
+/// differently, so each segment of a path is a fragment of its own.
 const SCHEMA_VIOLATIONS: &[(&str, &[&str])] = &[
     ("replica: 3", &["replica", "not allowed"]),
     ("replicas: '3'", &["replicas", "string", "integer"]),
@@ -73,7 +73,7 @@ const SCHEMA_VIOLATIONS: &[(&str, &[&str])] = &[
     ("exporter: {enable: true}", &["exporter", "enable", "not allowed"]),
 ];
 
-/// Values that do not go together, each with the reason that is given.
+/// Values that the templates must refuse, with fragments of the error.
 const CONFLICTING_VALUES: &[(&str, &[&str])] = &[
     (
         "monitoring: {scrapeAnnotations: true, podMonitor: {enabled: true}}",
@@ -160,7 +160,7 @@ const CONFLICTING_VALUES: &[(&str, &[&str])] = &[
     ("podLabels: {app.kubernetes.io/component: data}", &["podLabels", "io/component"]),
 ];
 
-/// The twins of some of the above: what differs from them only in the mistake passes.
+/// Values that resemble the refused ones, but are valid.
 const VALID_VALUES: &[&str] = &[
     "{}",
     "global: {imageRegistry: registry.example.com}",
@@ -207,21 +207,21 @@ fn the_schema_refuses_wrong_values() {
     assert_all_refused(&helm_binaries(), SCHEMA_VIOLATIONS);
 }
 
-/// The reasons come from the templates, which both Helms read alike.
+/// These errors come from the templates, so they are the same with both versions of Helm.
 #[test]
-fn values_that_do_not_go_together_are_refused_with_the_reason() {
-    let Some(helm) = helm_binaries().pop() else { return };
+fn conflicting_values_are_refused_with_the_reason() {
+    let Some(helm) = newest_helm() else { return };
     assert_all_refused(&[helm], CONFLICTING_VALUES);
 }
 
-/// Names that Helm and other objects may have, but no Service.
+/// Helm accepts these release names, but they are not valid in the name of a Service.
 #[test]
-fn names_of_releases_that_no_service_can_have_are_refused() {
+fn release_names_that_are_invalid_for_a_service_are_refused() {
     for helm in helm_binaries() {
         for release in ["7up", "my.cache"] {
             let render_with =
                 |values| try_render_release([release, "default"], &helm, values, KUBE_VERSION);
-            let error = render_with("{}").expect_err("no Service can be called so");
+            let error = render_with("{}").expect_err("the name is invalid for a Service");
             assert!(error.contains("Set fullnameOverride"), "{}: {error}", helm.display());
             assert!(
                 render_with("fullnameOverride: cache").is_ok(),
@@ -233,7 +233,7 @@ fn names_of_releases_that_no_service_can_have_are_refused() {
 }
 
 #[test]
-fn right_values_pass() {
+fn valid_values_are_accepted() {
     for helm in helm_binaries() {
         for values in VALID_VALUES {
             if let Err(error) = try_render_chart(&helm, values, KUBE_VERSION) {
@@ -244,57 +244,25 @@ fn right_values_pass() {
 }
 
 const DURATION_SAMPLES: &[&str] = &["9ms", "90ms", "600ms", "1.5s", "2 m", "61m", "25h", "2", "2S"];
+#[rustfmt::skip]
 const SIZE_SAMPLES: &[&str] = &[
-    "1G",
-    "1.5G",
-    "2GB",
-    "2GiB",
-    "2gib",
-    "2Gi",
-    "512MB",
-    "1048576",
-    "1048575",
-    "1M",
-    "1m",
-    "1MB",
-    "2 GiB",
-    "1K",
-    "1k",
-    "1E",
-    "0.3MiB",
-    "1.0000001M",
-    "9999999B",
-    "1e9",
-    "cats",
-    "-1G",
+    "1G", "1.5G", "2GB", "2GiB", "2gib", "2Gi", "512MB", "1048576", "1048575", "1M", "1m", "1MB",
+    "2 GiB", "1K", "1k", "1E", "0.3MiB", "1.0000001M", "9999999B", "1e9", "cats", "-1G",
 ];
 const NUMBER_SAMPLES: &[&str] =
     &["0", "1", "1024", "1025", "1000000", "1000001", "-1", "1.5", "0x10", "ten"];
+#[rustfmt::skip]
 const KEYWORD_SAMPLES: &[&str] = &[
-    "on",
-    "off",
-    "auto",
-    "json",
-    "text",
-    "info",
-    "Info",
-    "trace",
-    "::",
-    "0.0.0.0",
-    "1.2.3.999",
-    "fd00::7",
-    "host",
-    "preferred",
-    "session",
-    "shared",
+    "on", "off", "auto", "json", "text", "info", "Info", "trace", "::", "0.0.0.0", "1.2.3.999",
+    "fd00::7", "host", "preferred", "session", "shared",
 ];
 
-/// What people write for each setting, and what it is in a variable.
+/// Valid and invalid values for a setting, as strings and, where possible, as numbers.
 fn sample_values(flag: &str) -> Vec<Value> {
     let lists: &[&[&str]] = match flag {
         "rescue-max-bytes" => &[SIZE_SAMPLES],
         "priority" | "proxy-threads" | "max-clients" | "max-clients-per-user" => &[NUMBER_SAMPLES],
-        // Any absolute path; whether it is there shows in the pod. An address has many forms.
+        // Paths and addresses can only be checked in the pod.
         "rescue-dir" | "standby-of" | "standby-password-file" | "standby-ca-file" => &[],
         "splice" | "pool-mode" | "move-sessions" | "sync-mode" | "sync-reads" | "log-format"
         | "log-level" | "bind" => &[KEYWORD_SAMPLES],
@@ -305,12 +273,13 @@ fn sample_values(flag: &str) -> Vec<Value> {
     texts.chain(numbers.map(Value::from)).collect()
 }
 
+/// `hive.settings` must accept exactly the values that `redis-hive run` accepts.
 #[test]
-fn the_chart_takes_what_the_program_takes() {
+fn the_chart_accepts_what_the_program_accepts() {
     let schema = schema();
     let settings = schema.pointer("/properties/hive/properties/settings/properties");
-    let Some(helm) = helm_binaries().pop() else { return };
-    for flag in settings.and_then(Value::as_object).expect("the schema lists them").keys() {
+    let Some(helm) = newest_helm() else { return };
+    for flag in settings.and_then(Value::as_object).expect("the schema lists the settings").keys() {
         let mut accepted_count = 0;
         let tried = sample_values(flag);
         for value in &tried {

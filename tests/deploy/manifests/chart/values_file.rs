@@ -1,26 +1,26 @@
-//! `values.yaml`, the schema and the table in the README say the same.
+//! `values.yaml` agrees with the schema, the README and the flags, and any value in it may be left
+//! empty.
 
 use std::fmt::Write as _;
 
 use serde_json::{Value, json};
 
 use crate::helm::{KUBE_VERSION, chart_dir, chart_file, helm_binaries, render_chart};
-use crate::kustomize::parse_yaml;
+use crate::objects::parse_yaml;
 
-/// Between these lines of the README is the table.
+/// The lines of the README that enclose the table of values.
 const TABLE_MARKERS: [&str; 2] = ["<!-- values: begin -->\n", "<!-- values: end -->\n"];
 
-/// With this variable set the test writes the table instead of comparing it.
+/// If this variable is set, the tests write the generated files instead of comparing them.
 const WRITE_TABLE_ENV: &str = "HIVE_WRITE_TABLE";
 
-/// Properties that only the schema knows: what charts that use this one as a part may set in it.
+/// Properties that only the schema has. An umbrella chart may set them for its dependency.
 const SCHEMA_ONLY: &[&str] = &["/enabled"];
 
-/// A value with a description.
+/// A value that has a comment `# -- DESCRIPTION` above it.
 struct DocumentedValue {
-    /// From the top, such as `["redis", "config"]`.
+    /// The keys from the top level down, such as `["redis", "config"]`.
     path: Vec<String>,
-    /// What the comment above it says.
     description: String,
 }
 
@@ -37,7 +37,7 @@ fn documented_values(text: &str) -> Vec<DocumentedValue> {
             description = Some(start.to_owned());
         } else if let Some(continuation) = trimmed.strip_prefix("# ") {
             if let Some(description) = &mut description {
-                write!(description, " {continuation}").expect("a string takes it");
+                write!(description, " {continuation}").expect("writing to a string");
             }
         } else if let Some((key, _)) = trimmed.split_once(':') {
             ancestors.retain(|(outer, _)| *outer < indent);
@@ -51,14 +51,13 @@ fn documented_values(text: &str) -> Vec<DocumentedValue> {
     rows
 }
 
-/// The values, or `None` where nothing can parse them.
+/// Returns `None` if PyYAML is not installed.
 fn parse_values() -> Option<Value> {
     parse_yaml(&chart_file("values.yaml")).map(|mut documents| documents.remove(0))
 }
 
-/// The schema of the values.
 pub fn schema() -> Value {
-    serde_json::from_str(&chart_file("values.schema.json")).expect("it is JSON")
+    serde_json::from_str(&chart_file("values.schema.json")).expect("JSON")
 }
 
 fn json_pointer(path: &[String]) -> String {
@@ -70,7 +69,7 @@ fn markdown_table(rows: &[DocumentedValue], values: &Value) -> String {
     for DocumentedValue { path, description } in rows {
         let default = values.pointer(&json_pointer(path)).expect("a described value is there");
         writeln!(table, "| `{}` | {description} | `{default}` |", path.join("."))
-            .expect("a string takes it");
+            .expect("writing to a string");
     }
     table
 }
@@ -90,7 +89,7 @@ fn the_readme_lists_all_values() {
     }
 }
 
-/// The values below this one that neither have a description nor are part of one that has.
+/// Collects the values that have no description, and no ancestor that has one.
 fn collect_undescribed(value: &Value, path: &str, described: &[String], found: &mut Vec<String>) {
     if described.iter().any(|row| row == path) {
         return;
@@ -117,17 +116,17 @@ fn every_value_has_a_description() {
     assert_eq!(found, [""; 0]);
 }
 
-/// The schema of a value, with what it refers to.
+/// Follows a `$ref`, if the schema is one.
 fn resolve_ref<'a>(schema: &'a Value, root_schema: &'a Value) -> &'a Value {
     match schema.get("$ref").and_then(Value::as_str) {
         Some(name) => {
-            root_schema.pointer(name.trim_start_matches('#')).expect("the reference leads there")
+            root_schema.pointer(name.trim_start_matches('#')).expect("the reference has a target")
         }
         None => schema,
     }
 }
 
-/// Where the properties of the schema and the keys of `values.yaml` differ.
+/// Collects the differences between the schema's properties and the keys of `values.yaml`.
 fn collect_schema_differences(
     value: &Value,
     schema: &Value,
@@ -142,7 +141,7 @@ fn collect_schema_differences(
         return;
     };
     if schema.get("additionalProperties") != Some(&Value::Bool(false)) {
-        found.push(format!("{path} takes anything"));
+        found.push(format!("{path} accepts unknown keys"));
     }
     for (key, value) in keys {
         let path = format!("{path}/{key}");
@@ -156,7 +155,7 @@ fn collect_schema_differences(
     }
 }
 
-/// Values without a default of their own: each is one of a list that the schema gives.
+/// Settings and resources are optional keys that only the schema lists.
 fn is_allowed_difference(difference: &str) -> bool {
     let free = ["/hive/settings/", "/resources/", "/requests/", "/limits/"];
     free.iter().any(|part| difference.contains(part))
@@ -173,7 +172,7 @@ fn the_schema_knows_exactly_the_values() {
     assert_eq!(found, [""; 0]);
 }
 
-/// Flags that other values of the chart are for, or that make no sense in a pod.
+/// Flags that other values of the chart set, or that make no sense in a pod.
 #[rustfmt::skip]
 const EXCLUDED_FLAGS: &[&str] = &[
     "advertise", "backup-dir", "backup-every", "backup-keep", "client-secret-file", "dns-server", "http-port", "machine-name", "member-name",
@@ -185,7 +184,7 @@ const EXCLUDED_FLAGS: &[&str] = &[
     "service", "sync-replicas", "view-secret-file", "witness",
 ];
 
-/// `hive.settings` has the names of all flags but those.
+/// `hive.settings` must have every flag except the [`EXCLUDED_FLAGS`].
 #[test]
 fn the_settings_are_flags() {
     use clap::Args as _;
@@ -204,7 +203,7 @@ fn the_settings_are_flags() {
     }
 }
 
-/// Where an empty value means none. Everywhere else it means the default.
+/// The paths at which an empty value means "none". Everywhere else it means the default.
 const NULLABLE_PATHS: &[&str] = &[
     "/hive/resources",
     "/redis/resources/requests",
@@ -215,14 +214,14 @@ const NULLABLE_PATHS: &[&str] = &[
     "/security/fsGroup",
 ];
 
-/// What Kubernetes takes as none below `resources`, but for what `maxmemory` is computed from, and what values of
-/// older releases lack.
+/// Below `resources`, an empty value also means "none". The exceptions are the limits from which
+/// `maxmemory` is computed, and `test.resources`, which the values of older releases lack.
 fn is_nullable(path: &str) -> bool {
     let needed = ["/redis/resources", "/redis/resources/limits", "/test/resources"];
     NULLABLE_PATHS.contains(&path) || path.contains("/resources") && !needed.contains(&path)
 }
 
-/// Empties every heading and value at this depth, and leaves out all others.
+/// Values in which every key at this depth is null. All other keys are left out.
 fn nulled_at_depth(value: &Value, path: &str, depth: usize) -> Option<Value> {
     if depth == 0 {
         return (!is_nullable(path)).then_some(Value::Null);
@@ -234,15 +233,11 @@ fn nulled_at_depth(value: &Value, path: &str, depth: usize) -> Option<Value> {
     (!inner.is_empty()).then_some(Value::Object(inner))
 }
 
-fn default_values() -> Option<Value> {
-    parse_yaml(&chart_file("values.yaml")).map(|mut documents| documents.remove(0))
-}
-
-/// A template reads the defaults from a copy, as Helm shows it no `values.yaml`.
+/// Templates cannot read `values.yaml`, so they read the defaults from a copy.
 #[test]
-fn the_copy_of_the_defaults_is_one() {
+fn the_copy_of_the_defaults_is_up_to_date() {
     let copy = "files/defaults.yaml";
-    if std::env::var_os("HIVE_WRITE_TABLE").is_some() {
+    if std::env::var_os(WRITE_TABLE_ENV).is_some() {
         std::fs::write(chart_dir().join(copy), chart_file("values.yaml"))
             .expect("the copy is written");
     }
@@ -252,9 +247,11 @@ fn the_copy_of_the_defaults_is_one() {
     );
 }
 
+/// YAML reads a key without a value as null, and Helm then drops the default. The templates must
+/// restore it.
 #[test]
-fn every_heading_and_value_may_be_empty() {
-    let Some(defaults) = default_values() else { return };
+fn every_key_may_be_empty() {
+    let Some(defaults) = parse_values() else { return };
     let depths: Vec<Value> =
         (1..9).map_while(|depth| nulled_at_depth(&defaults, "", depth)).collect();
     assert!(depths.len() >= 3, "{depths:?}");

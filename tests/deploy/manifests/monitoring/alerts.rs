@@ -2,26 +2,27 @@
 
 use std::collections::BTreeSet;
 
-use hive_test_support::files::{repo_root, temp_dir};
+use hive_test_support::files::temp_dir;
 use hive_test_support::process::combined_output;
 use hive_test_support::promql::{ALERT_RULES, alert_queries, parse_references};
 use serde_json::Value;
 
 use super::{monitoring_file, promtool};
-use crate::kustomize::parse_yaml;
+use crate::checkout::read_file;
+use crate::objects::parse_yaml;
 
 const SEVERITIES: [&str; 3] = ["critical", "warning", "info"];
 const RUNBOOK_URL: &str = "https://github.com/OWNER/redis-hive/blob/main/docs/runbook.md";
-/// What every entry says.
+/// The parts that every entry of the runbook must have.
 const RUNBOOK_SECTIONS: [&str; 3] = ["- **Means**: ", "- **Look at**: ", "- **Do**: "];
 
-/// The rules as a file of Prometheus, as deploy/monitoring/README.md makes it.
+/// The rules as a file for Prometheus, extracted as deploy/monitoring/README.md describes.
 fn plain_rules_file() -> String {
     let (_, spec) = ALERT_RULES.split_once("\nspec:\n").expect("a specification");
     spec.lines().map(|line| format!("{}\n", line.strip_prefix("  ").unwrap_or(line))).collect()
 }
 
-/// The alerts; `None` where nothing can parse them.
+/// Returns `None` if PyYAML is not installed.
 fn alerts() -> Option<Vec<Value>> {
     let rules = parse_yaml(ALERT_RULES)?.remove(0);
     let groups = rules["spec"]["groups"].as_array().expect("groups").clone();
@@ -33,7 +34,7 @@ fn text_at<'a>(alert: &'a Value, pointer: &str) -> &'a str {
     alert.pointer(pointer).and_then(Value::as_str).unwrap_or_default()
 }
 
-/// What promtool says of these unit tests with these rules.
+/// Returns whether the unit tests pass with these rules, and what promtool printed.
 fn run_rule_tests(rules: &str, tests: &str) -> Option<(bool, String)> {
     let folder = temp_dir();
     folder.write("rules.yaml", rules);
@@ -53,9 +54,10 @@ fn the_unit_tests_of_the_alerts_pass() {
 }
 
 #[test]
-fn the_unit_tests_of_the_alerts_find_a_fault() {
+fn the_unit_tests_of_the_alerts_detect_a_fault() {
     let tests = monitoring_file("rules.test.yaml");
-    let (first_tests, _) = tests.split_once("\n  - name: two leaders").expect("the first ones");
+    let (first_tests, _) =
+        tests.split_once("\n  - name: two leaders").expect("a test `two leaders`");
     let (right, wrong) = ("(redis_hive_route{route=\"forward\"}) == 0", "(up) == 7");
     assert!(plain_rules_file().contains(right));
     let rules = plain_rules_file().replace(right, wrong);
@@ -63,12 +65,14 @@ fn the_unit_tests_of_the_alerts_find_a_fault() {
     assert!(!passed && printed.contains("RedisHiveNoWriteRoute"), "{printed}");
 }
 
-/// Each alert fires in one of them, and all that alerts look at is there in the one without alerts.
+/// Each alert must fire in a unit test. The test of a healthy hive must have every metric that an
+/// alert uses, or it would prove nothing about that alert.
 #[test]
-fn the_unit_tests_are_about_every_alert() {
+fn the_unit_tests_cover_every_alert() {
     let tests = monitoring_file("rules.test.yaml");
-    let (healthy, faulty) =
-        tests.split_once("\n  - name: all pods have gone").expect("the healthy one is the first");
+    let (healthy, faulty) = tests
+        .split_once("\n  - name: all pods have gone")
+        .expect("the test of a healthy hive comes first");
     for alert in alert_queries() {
         let name = &alert.location;
         let fires = faulty.contains(&format!("{{alertname=\"{name}\""))
@@ -82,7 +86,7 @@ fn the_unit_tests_are_about_every_alert() {
 }
 
 #[test]
-fn every_alert_says_how_grave_it_is_and_what_to_do() {
+fn every_alert_has_a_severity_and_a_runbook_link() {
     let Some(alerts) = alerts() else { return };
     let names: BTreeSet<&str> = alerts.iter().map(|alert| text_at(alert, "/alert")).collect();
     assert_eq!(names.len(), alerts.len(), "a name is used twice");
@@ -99,20 +103,16 @@ fn every_alert_says_how_grave_it_is_and_what_to_do() {
     }
 }
 
-/// Entries of the runbook: title and text.
+/// The title and the text of each entry.
 fn runbook_entries(runbook: &str) -> Vec<(&str, &str)> {
     let entries = runbook.split("\n## ").skip(1);
     entries.map(|entry| entry.split_once('\n').expect("a title")).collect()
 }
 
-fn read_runbook() -> String {
-    std::fs::read_to_string(repo_root().join("docs/runbook.md")).expect("the runbook")
-}
-
 #[test]
 fn every_alert_has_an_entry_in_the_runbook_and_the_other_way_round() {
     let Some(alerts) = alerts() else { return };
-    let runbook = read_runbook();
+    let runbook = read_file("docs/runbook.md");
     let names: BTreeSet<&str> = alerts.iter().map(|alert| text_at(alert, "/alert")).collect();
     let titles: BTreeSet<&str> =
         runbook_entries(&runbook).into_iter().map(|(title, _)| title).collect();
@@ -129,9 +129,9 @@ fn every_alert_has_an_entry_in_the_runbook_and_the_other_way_round() {
     }
 }
 
-/// What reads the rules line by line in tests without a parser finds what a parser finds.
+/// [`alert_queries`] reads the rules line by line, for tests that have no YAML parser.
 #[test]
-fn queries_are_read_as_they_are() {
+fn the_line_based_reader_agrees_with_a_yaml_parser() {
     let Some(alerts) = alerts() else { return };
     let parsed: Vec<(&str, &str)> =
         alerts.iter().map(|alert| (text_at(alert, "/alert"), text_at(alert, "/expr"))).collect();

@@ -1,4 +1,4 @@
-//! The dashboard: JSON as Grafana takes it, and queries that Prometheus can read.
+//! The Grafana dashboard: its layout, and its queries.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -10,19 +10,16 @@ use serde_json::{Value, json};
 
 use super::promtool;
 use crate::kustomize;
+use crate::objects::{as_slice, config_map};
 
-/// Grafana divides the width into so many columns.
+/// The width of Grafana's grid.
 const GRID_COLUMNS: u64 = 24;
 
 fn dashboard() -> Value {
     serde_json::from_str(DASHBOARD).expect("JSON")
 }
 
-fn as_slice(value: &Value) -> &[Value] {
-    value.as_array().map(Vec::as_slice).unwrap_or_default()
-}
-
-/// Those that show something.
+/// The panels, without the rows that group them.
 fn panels(dashboard: &Value) -> impl Iterator<Item = &Value> {
     as_slice(&dashboard["panels"]).iter().filter(|panel| panel["type"] != "row")
 }
@@ -36,7 +33,7 @@ fn grid_cells(panel: &Value) -> Vec<(u64, u64)> {
 }
 
 #[test]
-fn panels_have_their_place_and_say_what_they_show() {
+fn panels_do_not_overlap_and_have_descriptions() {
     let dashboard = dashboard();
     let (mut ids, mut covered) = (BTreeSet::new(), BTreeSet::new());
     for panel in as_slice(&dashboard["panels"]) {
@@ -59,12 +56,12 @@ fn panels_have_their_place_and_say_what_they_show() {
     }
 }
 
-/// The table of all hives leads to the others.
+/// The only panel that shows all hives.
 const OVERVIEW_PANEL: &str = "All hives";
 
-/// Every other query is about the hive that was chosen.
+/// All queries except those of the overview must filter by the selected hive.
 #[test]
-fn queries_are_about_one_hive() {
+fn queries_filter_by_the_selected_hive() {
     let dashboard = dashboard();
     let variables = as_slice(&dashboard["templating"]["list"]);
     let names: Vec<&str> = variables.iter().filter_map(|it| it["name"].as_str()).collect();
@@ -98,11 +95,11 @@ fn prometheus_can_read_the_queries() {
     assert!(output.status.success(), "{}", combined_output(&output));
     folder.write("wrong.yaml", as_recording_rules(texts().map(|text| text.replacen(')', "", 1))));
     let Some(output) = promtool(&folder, &["check", "rules", "wrong.yaml"]) else { return };
-    assert!(!output.status.success(), "a parenthesis is missing, and nobody sees it");
+    assert!(!output.status.success(), "promtool accepts a missing parenthesis");
 }
 
-/// Two hives: the master's stream grows by 100 bytes a second; the other Redis restarts and copies the
-/// data again, and its hive has not heard the other one for a minute.
+/// Two nodes. The master's offset grows by 100 bytes a second. The replica restarts and syncs
+/// again, and its sidecar has not heard from the master's for a minute.
 const INPUT_SERIES: [(&str, &str, &str); 6] = [
     ("redis_hive_replication_offset_bytes", "pod=\"a\", instance=\"a\"", "5000000+1500x80"),
     (
@@ -150,21 +147,21 @@ fn panel_tests(change: impl Fn(String) -> String) -> String {
 }
 
 #[test]
-fn a_redis_that_restarts_is_no_burst_of_writes_and_who_is_silent_is_named() {
+fn panels_ignore_a_resync_and_name_the_silent_peer() {
     let folder = temp_dir();
     folder.write("panels.yaml", panel_tests(|query| query));
     let Some(output) = promtool(&folder, &["test", "rules", "panels.yaml"]) else { return };
     assert!(output.status.success(), "{}", combined_output(&output));
-    let is_overview =
+    let count_replicas_too =
         |query: String| query.replace("role=\"master\"} == 1", "role=\"master\"} >= 0");
-    folder.write("wrong.yaml", panel_tests(is_overview));
+    folder.write("wrong.yaml", panel_tests(count_replicas_too));
     let Some(output) = promtool(&folder, &["test", "rules", "wrong.yaml"]) else { return };
-    assert!(!output.status.success(), "the replica's restart is not seen");
+    assert!(!output.status.success(), "the test passes although the query counts replicas");
 }
 
 #[test]
 fn the_config_map_holds_the_dashboard() {
     let Some(rendered) = kustomize::overlay("overlays/monitoring") else { return };
-    let map = kustomize::config_map(&rendered.objects, "redis-hive-dashboard");
+    let map = config_map(&rendered.objects, "redis-hive-dashboard");
     assert_eq!(map["redis-hive.json"], DASHBOARD);
 }

@@ -1,4 +1,5 @@
-//! Alerts, dashboard and PodMonitor: they parse, name only what hives tell, and are explained.
+//! The alerts, the dashboard and the PodMonitor. This file checks that their queries only use
+//! metrics and labels that a node exports.
 
 mod alerts;
 mod dashboard;
@@ -6,17 +7,18 @@ mod operator;
 use std::path::Path;
 use std::process::{Command, Output};
 
-use hive_test_support::files::repo_root;
 use hive_test_support::metrics::documented_metrics;
 use hive_test_support::prerequisites::find_tool;
 use hive_test_support::process::run_command;
 use hive_test_support::promql;
 use hive_test_support::promql::PromQuery;
 
+use crate::checkout::read_file;
+use crate::helm::chart_file;
+
 /// A file of `deploy/monitoring`.
 fn monitoring_file(name: &str) -> String {
-    let path = repo_root().join("deploy/monitoring").join(name);
-    std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
+    read_file(&format!("deploy/monitoring/{name}"))
 }
 
 /// Runs promtool in `dir`. Returns `None` if there is no promtool.
@@ -25,7 +27,7 @@ fn promtool(dir: &Path, arguments: &[&str]) -> Option<Output> {
     Some(run_command(Command::new(promtool).args(arguments).current_dir(dir), b""))
 }
 
-/// What is wrong with these queries by docs/metrics.md, which a test compares with a running hive.
+/// Checks queries against docs/metrics.md, which another test compares with a running node.
 fn query_violations(queries: &[PromQuery]) -> Vec<String> {
     let documented = documented_metrics();
     let labels_of = |name: &str| documented.get(name)?.labels.clone();
@@ -39,7 +41,7 @@ fn queries_name_only_exported_metrics() {
 }
 
 #[test]
-fn queries_that_name_something_else_are_found() {
+fn unknown_metrics_and_labels_are_detected() {
     let query = |text: &str, legend_labels: &[&str]| PromQuery {
         location: "a panel".to_owned(),
         text: text.to_owned(),
@@ -49,15 +51,13 @@ fn queries_that_name_something_else_are_found() {
         ("redis_hive_rol == 1", &[][..], "no hive tells redis_hive_rol"),
         ("sum(rate(redis_hive_epoch_total[5m]))", &[], "redis_hive_epoch_total"),
         ("redis_hive_role{rolle=\"leader\"}", &[], "redis_hive_role has no rolle"),
-        ("sum by (reason) (redis_hive_peers)", &[], "no label reason"),
+        ("sum by (reason) (redis_hive_peers)", &[], "reason"),
         ("redis_hive_epoch", &["state"], "a label state"),
         ("redis_hive_epoch{le=\"1\"}", &[], "has no le"),
         ("1 + 2", &[], "names nothing"),
     ] {
         let found = query_violations(&[query(text, legend_labels)]);
-        let is_detected = found
-            .iter()
-            .any(|violation| violation.contains(expected.trim_start_matches("no label ")));
+        let is_detected = found.iter().any(|violation| violation.contains(expected));
         assert!(is_detected, "{text}: {found:?}");
     }
     let good = "histogram_quantile(0.5, sum by (le, pod) (rate(redis_hive_failover_duration_seconds_bucket{job=\"a\"}[1d])))";
@@ -78,12 +78,11 @@ fn values_of_labels_are_looked_up() {
     assert_eq!(unknown("redis_hive_route{route=\"x\"}"), [""; 0], "no series to compare with");
 }
 
-/// The chart holds no file from outside of it.
+/// A chart cannot include files from outside its folder, so it has copies.
 #[test]
-fn the_charts_copies_are_the_same_in_every_byte() {
+fn the_chart_has_exact_copies() {
     for name in ["prometheusrule.yaml", "dashboard.json"] {
-        let copy = repo_root().join("deploy/helm/redis-hive/files/monitoring").join(name);
-        let copy = std::fs::read_to_string(copy).expect("a copy");
+        let copy = chart_file(&format!("files/monitoring/{name}"));
         assert!(
             copy == monitoring_file(name),
             "copy deploy/monitoring/{name} to the chart's files/monitoring"

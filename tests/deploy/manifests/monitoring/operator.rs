@@ -1,4 +1,5 @@
-//! PodMonitor and PrometheusRule: no schema of theirs can be had offline, so their fields are listed here.
+//! The PodMonitor and the PrometheusRule. No schema of these objects is available offline, so their
+//! fields are listed here.
 
 use hive_test_support::files::temp_dir;
 use hive_test_support::markdown::code_blocks;
@@ -8,15 +9,14 @@ use serde_json::Value;
 use super::{monitoring_file, promtool};
 use crate::helm::{ALL_FEATURES_VALUES, KUBE_VERSION, chart_objects, helm_binaries};
 use crate::kustomize;
-use crate::kustomize::of_kind;
+use crate::objects::of_kind;
 
-/// The fields that are used, of those that monitoring.coreos.com/v1 knows.
+/// The fields of monitoring.coreos.com/v1 that the manifests use.
 const POD_MONITOR_FIELDS: [&str; 3] = ["jobLabel", "selector", "podMetricsEndpoints"];
 const ENDPOINT_FIELDS: [&str; 4] = ["port", "path", "interval", "relabelings"];
 const GROUP_FIELDS: [&str; 2] = ["name", "rules"];
 const RULE_FIELDS: [&str; 5] = ["alert", "expr", "for", "labels", "annotations"];
 
-/// Fields of an object that are not in the list.
 fn unknown_fields(object: &Value, known: &[&str]) -> Vec<String> {
     let fields = object.as_object().into_iter().flat_map(|fields| fields.keys());
     fields.filter(|field| !known.contains(&field.as_str())).cloned().collect()
@@ -32,7 +32,7 @@ fn is_duration(value: &Value) -> bool {
     text.len() > unit.len() && ["ms", "s", "m", "h", "d"].contains(&unit)
 }
 
-/// What is wrong with the objects of the operator, one sentence each.
+/// A line for each unknown field, invalid duration or wrong API version.
 fn operator_violations(objects: &[Value]) -> Vec<String> {
     let mut found = Vec::new();
     for monitor in of_kind(objects, "PodMonitor") {
@@ -77,7 +77,7 @@ fn the_operator_knows_all_fields() {
 }
 
 #[test]
-fn a_field_that_the_operator_does_not_know_is_found() {
+fn an_unknown_field_is_detected() {
     let Some(rendered) = kustomize::overlay("overlays/monitoring") else { return };
     for (kind, pointer, value) in [
         ("PodMonitor", "/spec/podMetricEndpoints", Value::Null),
@@ -89,18 +89,18 @@ fn a_field_that_the_operator_does_not_know_is_found() {
         let mut objects = rendered.objects.clone();
         let object = objects.iter_mut().find(|it| it["kind"] == kind).expect(kind);
         let (parent, field) = pointer.rsplit_once('/').expect("a pointer");
-        object.pointer_mut(parent).expect("it is there")[field] = value;
+        object.pointer_mut(parent).expect("the parent exists")[field] = value;
         assert!(!operator_violations(&objects).is_empty(), "{kind} {pointer}");
     }
 }
 
-/// For those without the operator.
+/// The README has a scrape configuration for clusters without the Prometheus operator.
 #[test]
-fn prometheus_takes_the_configuration_of_the_readme() {
+fn prometheus_accepts_the_configuration_of_the_readme() {
     let readme = monitoring_file("README.md");
     let block =
         code_blocks(&readme).into_iter().find(|block| block.info == "yaml").expect("a block");
-    // A promtool of a distribution may know no Kubernetes.
+    // A distribution's promtool may be built without Kubernetes discovery.
     let pods = "kubernetes_sd_configs: [{role: pod}]";
     assert!(block.text.contains(pods));
     let config = block.text.replace(pods, "static_configs: [{targets: [\"10.0.0.1:6391\"]}]");
@@ -110,5 +110,5 @@ fn prometheus_takes_the_configuration_of_the_readme() {
     assert!(output.status.success(), "{}", combined_output(&output));
     folder.write("wrong.yaml", config.replace("action: keep", "action: hold"));
     let Some(output) = promtool(&folder, &["check", "config", "wrong.yaml"]) else { return };
-    assert!(!output.status.success(), "promtool takes anything");
+    assert!(!output.status.success(), "promtool accepts an unknown action");
 }

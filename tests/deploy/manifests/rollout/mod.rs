@@ -1,21 +1,24 @@
-//! Three rollouts from two states, for everything that is rendered.
+//! Rollouts, drains and dead machines, simulated with the numbers of the manifests.
+//!
+//! No rollout may take away more than one copy at a time, or hang while it could continue. [`plan`]
+//! reads the numbers, and [`model`] plays the controllers of Kubernetes and the nodes.
 
 mod model;
 mod plan;
 use std::sync::OnceLock;
 
-use model::{PodKind, PodModel, RolloutModel};
+use model::{MACHINES, PodKind, PodModel, RolloutModel};
 use plan::{ExternalNodes, RolloutPlan, RolloutStrategy, Spread};
 use serde_json::Value;
 
-use crate::helm::{KUBE_VERSION, chart_objects, helm_binaries};
+use crate::helm::{KUBE_VERSION, chart_objects, helm_binaries, newest_helm};
 use crate::kustomize;
-use crate::kustomize::of_kind;
+use crate::objects::of_kind;
 
 const GOOD: PodKind = PodKind::Good { secret: 0 };
 const OTHER_SECRET: PodKind = PodKind::Good { secret: 1 };
 
-/// Values of the chart whose workloads no overlay has.
+/// Values for which the chart renders workloads that no overlay has.
 const CHART_ONLY_VALUES: [&str; 5] = [
     "quorum: 2",
     "{replicas: 2, quorum: 2, witness: {enabled: true}}",
@@ -24,15 +27,13 @@ const CHART_ONLY_VALUES: [&str; 5] = [
     "{replicas: 2, quorum: 2, witness: {enabled: true}, kind: Deployment}",
 ];
 
-/// The plans of all workloads, each with its overlay's name or the chart's values.
-pub fn plans() -> &'static [(&'static str, RolloutPlan)] {
+/// The plan of every workload, with the name of its overlay or with the chart's values.
+fn plans() -> &'static [(&'static str, RolloutPlan)] {
     static PLANS: OnceLock<Vec<(&str, RolloutPlan)>> = OnceLock::new();
     PLANS.get_or_init(|| {
-        // What the sites of an overlay have in common is not applied.
-        let applied = |rendered: &&kustomize::Rendered| !rendered.name.ends_with("/common");
-        let overlays = kustomize::all_overlays().unwrap_or_default().iter().filter(applied);
+        let overlays = kustomize::applied_overlays().into_iter().flatten();
         let overlays = overlays.map(|rendered| (rendered.name.as_str(), rendered.objects.clone()));
-        let helm = helm_binaries().pop();
+        let helm = newest_helm();
         let charts = helm.iter().flat_map(|helm| {
             CHART_ONLY_VALUES.map(|values| (values, chart_objects(helm, values, KUBE_VERSION)))
         });
@@ -43,7 +44,6 @@ pub fn plans() -> &'static [(&'static str, RolloutPlan)] {
     })
 }
 
-/// More than one copy of the workload was missing at once.
 fn lost_more_than_one_copy(model: &RolloutModel) -> bool {
     model.min_copies + 1 < model.plan.replicas
 }
@@ -56,7 +56,7 @@ fn all_kinds_of_workloads_are_rolled_out() {
     let deployed = |plan: &RolloutPlan| matches!(plan.strategy, RolloutStrategy::Deployment { .. });
     let kinds: [fn(&RolloutPlan) -> bool; 3] = [
         |plan: &RolloutPlan| plan.replicas == 3 && plan.external.nodes == 0,
-        // Beside a witness, the witness itself, and a site beside others.
+        // Two pods beside a witness. The next kind is the witness itself, or one of three sites.
         |plan: &RolloutPlan| {
             plan.replicas == 2 && plan.external.nodes == 1 && plan.external.copies == 0
         },
@@ -70,7 +70,7 @@ fn all_kinds_of_workloads_are_rolled_out() {
     assert!(strict || helm_binaries().is_empty(), "{plans:?}");
 }
 
-/// A plan, and the same in a cluster without room for a fourth pod.
+/// The plan, and the same plan in a cluster that has no capacity for an extra pod.
 fn with_and_without_spare_capacity(plan: RolloutPlan) -> [RolloutPlan; 2] {
     [plan, RolloutPlan { capacity: plan.replicas, ..plan }]
 }
@@ -92,7 +92,7 @@ fn a_good_rollout_keeps_all_copies_but_one() {
 }
 
 #[test]
-fn a_broken_rollout_stops_in_time_and_can_be_taken_back() {
+fn a_broken_rollout_stops_and_can_be_rolled_back() {
     for (name, plan) in plans() {
         for plan in with_and_without_spare_capacity(*plan) {
             for fault in [PodKind::BrokenImage, OTHER_SECRET] {
@@ -113,7 +113,7 @@ fn a_broken_rollout_stops_in_time_and_can_be_taken_back() {
 }
 
 #[test]
-fn a_rollout_out_of_all_unready_moves() {
+fn a_rollout_replaces_pods_that_are_all_unready() {
     for (name, plan) in plans().iter().filter(|(_, plan)| plan.quorum == 1) {
         for plan in with_and_without_spare_capacity(*plan) {
             for kind in [GOOD, OTHER_SECRET] {
@@ -130,8 +130,8 @@ fn a_rollout_out_of_all_unready_moves() {
     }
 }
 
-/// One good hive among broken ones is no quorum, unless others are elsewhere: the rollout replaces a
-/// pod, and a person deletes the others.
+/// If all pods are broken, the rollout replaces one of them, which has no quorum on its own. Unless
+/// there are external nodes, an operator must delete the other pods.
 #[test]
 fn with_a_quorum_an_all_unready_rollout_needs_manual_deletion() {
     let mut covered = false;
@@ -150,7 +150,7 @@ fn with_a_quorum_an_all_unready_rollout_needs_manual_deletion() {
     assert!(covered || kustomize::all_overlays().is_none(), "there is an overlay with a quorum");
 }
 
-/// Kubernetes 1.35.0 to 1.35.3 (issue 137409 of Kubernetes).
+/// Kubernetes 1.35.0 to 1.35.3 replace no pod while another is unavailable (kubernetes#137409).
 #[test]
 fn a_set_that_waits_for_all_needs_manual_deletion_too() {
     for (name, plan) in plans() {
@@ -184,13 +184,13 @@ fn unsafe_rollout_parameters_are_detected() {
         model.min_copies
     };
     assert_eq!(copies(deployment(1, 1)), 2);
-    assert!(copies(deployment(1, 2)) < 2, "two may be missing");
-    assert!(copies(deployment(0, 3)) < 2, "all may be missing");
+    assert!(copies(deployment(1, 2)) < 2, "maxUnavailable 2 loses two copies");
+    assert!(copies(deployment(0, 3)) < 2, "maxUnavailable 3 loses more than one copy");
 
     let tight = RolloutPlan { capacity: 3, ..deployment(1, 0) };
     for mut model in [RolloutModel::healthy(tight), RolloutModel::unready(tight)] {
         model.roll_out(GOOD);
-        assert!(!model.is_done(), "no pod makes way for the one that finds no room: {model:?}");
+        assert!(!model.is_done(), "without spare capacity, maxUnavailable 0 must hang: {model:?}");
     }
 }
 
@@ -201,26 +201,29 @@ fn an_ordered_set_hangs_after_a_fault() {
     let mut model = RolloutModel::healthy(ordered);
     model.roll_out(PodKind::BrokenImage);
     model.roll_out(GOOD);
-    assert!(!model.is_done(), "it waits for the broken pod: {model:?}");
+    assert!(!model.is_done(), "the rollout must wait for the broken pod: {model:?}");
 }
 
-/// Two of three hives hear each other while a fourth is listed: no leader.
+/// While a fourth pod is listed, two nodes are not a majority and cannot elect a leader.
 #[test]
-fn a_quorum_does_not_bear_a_surge() {
+fn a_surge_breaks_the_quorum() {
     let plan = RolloutPlan {
         quorum: 2,
         ..three_pod_plan(RolloutStrategy::Deployment { surge: 1, unavailable: 0 })
     };
     let mut model = RolloutModel::healthy(plan);
     model.roll_out(PodKind::BrokenImage);
-    assert!(model.pods.iter().all(|pod| !pod.is_available()), "two of four lead: {model:?}");
+    assert!(
+        model.pods.iter().all(|pod| !pod.is_available()),
+        "two of four nodes elected a leader: {model:?}"
+    );
 }
 
-/// A budget, as the eviction API reads it.
+/// A PodDisruptionBudget, as the eviction API applies it.
 #[derive(Clone, Copy)]
 struct DisruptionBudget {
     max_unavailable: usize,
-    /// Pods that are not ready go whatever the budget says.
+    /// Whether unready pods are evicted even if the budget is used up.
     always_evicts_unready: bool,
 }
 
@@ -234,7 +237,6 @@ impl DisruptionBudget {
         }
     }
 
-    /// Whether this pod may be evicted now.
     fn allows_eviction(self, model: &RolloutModel, index: usize) -> bool {
         let ready = |pod: &PodModel| pod.stopping_ticks.is_none() && pod.ready_ticks.is_some();
         let healthy = model.pods.iter().filter(|pod| ready(pod)).count();
@@ -247,7 +249,7 @@ impl DisruptionBudget {
     }
 }
 
-/// Drains the nodes of all pods at once, as long as it takes; whether all of them went.
+/// Drains the machines of all pods at once. Returns whether every pod was evicted in the end.
 fn drain(model: &mut RolloutModel, budget: DisruptionBudget) -> bool {
     const MAX_TICKS: u32 = 200;
     model.pods.iter_mut().for_each(|pod| pod.drained = true);
@@ -264,7 +266,7 @@ fn drain(model: &mut RolloutModel, budget: DisruptionBudget) -> bool {
     model.pods.iter().all(|pod| !pod.drained)
 }
 
-/// The budget of an overlay with all of its hives, witnesses included, as one workload.
+/// The budget of each overlay, with a plan that treats its data pods and witnesses as one workload.
 fn overlay_budgets() -> impl Iterator<Item = (&'static str, DisruptionBudget, RolloutPlan)> {
     kustomize::all_overlays().unwrap_or_default().iter().filter_map(|rendered| {
         let budget = of_kind(&rendered.objects, "PodDisruptionBudget").next().expect("a budget");
@@ -272,14 +274,14 @@ fn overlay_budgets() -> impl Iterator<Item = (&'static str, DisruptionBudget, Ro
         let replicas = plans.iter().map(|plan| plan.replicas).sum();
         let external = ExternalNodes::default();
         let plan = RolloutPlan { replicas, external, ..*plans.first().expect("a workload") };
-        // A site of several has one pod here and the others elsewhere.
+        // Each of several sites has only one pod, so its budget protects nothing.
         (replicas > 1)
             .then(|| (rendered.name.as_str(), DisruptionBudget::from_manifest(budget), plan))
     })
 }
 
 #[test]
-fn draining_all_nodes_at_once_keeps_two_hives() {
+fn draining_all_machines_at_once_keeps_two_copies() {
     for (name, budget, plan) in overlay_budgets() {
         let mut model = RolloutModel::healthy(plan);
         assert!(drain(&mut model, budget), "{name} hangs: {model:?}");
@@ -288,9 +290,9 @@ fn draining_all_nodes_at_once_keeps_two_hives() {
     }
 }
 
-/// An outage of the network or of DNS makes all pods unready: their copies are all there is.
+/// If the network or DNS fails, all pods become unready, but they still hold the only copies.
 #[test]
-fn pods_that_are_all_unready_stay() {
+fn a_drain_evicts_no_pod_while_all_are_unready() {
     for (name, budget, plan) in overlay_budgets() {
         let mut model = RolloutModel::healthy(plan);
         model.outage = true;
@@ -305,55 +307,13 @@ fn unsafe_budgets_are_detected() {
     for (name, budget, plan) in overlay_budgets() {
         let mut model = RolloutModel::healthy(plan);
         drain(&mut model, DisruptionBudget { max_unavailable: 2, ..budget });
-        assert!(model.min_copies < 2, "{name}: two may go at once");
+        assert!(model.min_copies < 2, "{name}: maxUnavailable 2 must lose two copies");
 
         let mut model = RolloutModel::healthy(plan);
         model.outage = true;
         model.run_until_stable();
         drain(&mut model, DisruptionBudget { always_evicts_unready: true, ..budget });
-        assert!(model.min_copies < plan.replicas, "{name}: what is not ready goes");
-    }
-}
-
-/// As many as there are pods in most of the manifests.
-const MACHINES: usize = 3;
-const GOOD: PodKind = PodKind::Good { secret: 0 };
-
-impl RolloutModel {
-    /// Where the scheduler puts the next pod: where the fewest of those run that it counts. Pods that stop are not
-    /// counted. Hives of other workloads are on the last machines.
-    pub fn schedule_machine(&mut self) -> usize {
-        let others = self.plan.external.nodes;
-        let pod_count = |machine: usize| {
-            let pods = self.pods.iter().filter(|pod| pod.stopping_ticks.is_none());
-            let same = |revision| self.plan.spread == Spread::All || revision == self.revision;
-            let own = pods.filter(|pod| pod.machine == machine && same(pod.revision)).count();
-            own + usize::from(self.plan.spread == Spread::All && machine + others >= MACHINES)
-        };
-        let min_count = (0..MACHINES).map(pod_count).min().unwrap_or_default();
-        let best: Vec<usize> =
-            (0..MACHINES).filter(|machine| pod_count(*machine) == min_count).collect();
-        let choice = best[self.tie_break_seed % best.len()];
-        self.tie_break_seed /= best.len();
-        choice
-    }
-
-    /// The machine of a pod dies. After some minutes Kubernetes evicts the pod, which then stays listed as one that
-    /// stops, and lets the controller do what it does.
-    fn lose_machine(&mut self, index: usize) {
-        self.pods[index].dead = true;
-        if !self.plan.tolerates_unreachable {
-            self.pods[index].stopping_ticks = Some(0);
-        }
-        self.run_until_stable();
-    }
-
-    /// Whether the living nodes may elect a leader: enough for the quorum, which is more than half of all listed.
-    fn can_elect(&self) -> bool {
-        let others = self.plan.external.nodes;
-        let alive = self.pods.iter().filter(|pod| !pod.dead).count() + others;
-        let listed = self.pods.len() + others;
-        alive >= self.plan.quorum && 2 * self.plan.quorum > listed
+        assert!(model.min_copies < plan.replicas, "{name}: AlwaysAllow must evict unready pods");
     }
 }
 
@@ -371,9 +331,9 @@ fn a_dead_machine_stops_no_writes() {
     assert!(checked_count > 0 || plans().is_empty(), "there are manifests with a quorum");
 }
 
-/// The twin of the above: what a Deployment does by itself.
+/// By default, a Deployment adds a pod while the dead one is still listed, which breaks the quorum.
 #[test]
-fn one_more_pod_beside_a_dead_one_is_found() {
+fn a_replacement_for_a_dead_pod_breaks_the_quorum() {
     let strategy = RolloutStrategy::Deployment { surge: 0, unavailable: 1 };
     let plan = RolloutPlan { quorum: 2, strategy, ..RolloutPlan::default() };
     let mut model = RolloutModel::healthy(plan);
@@ -384,7 +344,7 @@ fn one_more_pod_beside_a_dead_one_is_found() {
     assert!(model.pods.len() == 3 && model.can_elect(), "{model:?}");
 }
 
-/// The most pods on one machine after two rollouts, over what the scheduler may choose.
+/// The most pods on one machine after two rollouts, over all choices of the scheduler.
 fn max_pods_per_machine(plan: RolloutPlan) -> usize {
     let after = |tie_break_seed| {
         let mut model = RolloutModel::healthy(plan);
@@ -404,11 +364,14 @@ fn max_pods_per_machine(plan: RolloutPlan) -> usize {
 fn rollouts_leave_one_node_on_each_machine() {
     let three = |plan: &RolloutPlan| plan.replicas + plan.external.nodes == MACHINES;
     for (name, plan) in plans().iter().filter(|(_, plan)| three(plan)) {
-        // Where Kubernetes may not know the field, the spread is left to luck.
+        // Old clusters may not know `matchLabelKeys`, so that overlay does not set it.
         if !name.ends_with("old-clusters") {
             assert_eq!(max_pods_per_machine(*plan), 1, "{name} {plan:?}");
         }
     }
-    let by_luck = RolloutPlan { spread: Spread::All, ..RolloutPlan::default() };
-    assert!(max_pods_per_machine(by_luck) > 1, "old pods push new ones together");
+    let counts_all_pods = RolloutPlan { spread: Spread::All, ..RolloutPlan::default() };
+    assert!(
+        max_pods_per_machine(counts_all_pods) > 1,
+        "counting old pods can put two new ones together"
+    );
 }

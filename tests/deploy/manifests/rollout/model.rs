@@ -1,52 +1,51 @@
-//! Pods of a hive as far as a rollout is about them: who holds a copy, who is ready.
+//! A model of a workload's pods: which of them hold a copy and are ready, and what the scheduler
+//! and the controllers of Kubernetes do with them.
 
-use super::plan::{ExternalNodes, RolloutPlan, RolloutStrategy};
+use super::plan::{ExternalNodes, RolloutPlan, RolloutStrategy, Spread};
 
-/// A second or so of each: only the order of events matters.
+/// The number of machines, which is also the number of pods in most manifests.
+pub const MACHINES: usize = 3;
+/// How long a full sync and a shutdown take, and `minReadySeconds`. A tick stands for about a
+/// second, but only the order of events matters.
 const SYNC_TICKS: u32 = 4;
 const STOP_TICKS: u32 = 2;
 const MIN_READY_TICKS: u32 = 1;
-/// A rollout that has not moved for so long hangs.
+/// If nothing changes for this many ticks, the rollout is complete or hangs.
 const STALL_TICKS: u32 = 60;
 
-/// What a pod's template has.
+/// What a revision of the pod template runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PodKind {
-    /// The hive runs, and knows this secret.
     Good {
-        /// Hives with another one exchange nothing.
+        /// Nodes with different secrets cannot talk to each other.
         secret: u32,
     },
-    /// The hive never runs; Redis does, and stays empty.
+    /// The sidecar never starts, so its Redis stays empty.
     BrokenImage,
 }
 
-/// One pod.
 #[derive(Clone, Debug)]
 pub struct PodModel {
-    /// Which template.
     pub revision: usize,
-    /// Its place in a StatefulSet; the order of making in a Deployment.
+    /// The ordinal in a StatefulSet, or the order of creation in a Deployment.
     pub ordinal: usize,
-    /// What it runs.
     pub kind: PodKind,
-    /// Its Redis holds a current copy.
+    /// Whether the pod's Redis has a copy that is in sync.
     pub has_copy: bool,
-    /// `/readyz` says yes, for so many ticks.
+    /// For how many ticks the pod has been ready, if it is.
     pub ready_ticks: Option<u32>,
-    /// It was told to stop so long ago.
+    /// For how many ticks the pod has been terminating, if it is.
     pub stopping_ticks: Option<u32>,
-    /// Its node is being drained.
+    /// Whether the pod's machine is being drained.
     pub drained: bool,
-    /// Which machine it is on.
     pub machine: usize,
-    /// That machine has died: the pod stays listed, and nobody hears it.
+    /// The pod's machine has died. DNS still lists the pod, but no node can reach it.
     pub dead: bool,
     sync_ticks: u32,
 }
 
 impl PodModel {
-    /// Whether controllers count on it.
+    /// Whether the controllers count the pod as available.
     pub fn is_available(&self) -> bool {
         !self.dead
             && self.stopping_ticks.is_none()
@@ -57,23 +56,21 @@ impl PodModel {
 /// All pods of one workload.
 #[derive(Clone, Debug)]
 pub struct RolloutModel {
-    /// How it replaces them.
     pub plan: RolloutPlan,
-    /// Those that exist.
     pub pods: Vec<PodModel>,
-    /// The template that is wanted.
+    /// The revision that the controller rolls out. It is an index into `kinds`.
     pub revision: usize,
-    /// Nobody reaches anybody: nothing is ready, no copy is made.
+    /// The network is down: no pod is ready, and no copy is synced.
     pub outage: bool,
-    /// The fewest current copies there were in pods that stay, since this was reset.
+    /// The lowest value of [`Self::copies`] since the hive was healthy.
     pub min_copies: usize,
-    /// Decides between machines that the scheduler likes equally.
+    /// Chooses between machines that are equally good for the scheduler.
     pub tie_break_seed: usize,
     kinds: Vec<PodKind>,
 }
 
 impl RolloutModel {
-    /// Every pod holds a copy and is ready.
+    /// A hive in which every pod holds a copy and is ready.
     pub fn healthy(plan: RolloutPlan) -> RolloutModel {
         let mut model = RolloutModel::new(plan, PodKind::Good { secret: 0 });
         model.run_until_stable();
@@ -82,7 +79,7 @@ impl RolloutModel {
         model
     }
 
-    /// No pod is ready, and none will be.
+    /// A hive whose pods are all broken.
     pub fn unready(plan: RolloutPlan) -> RolloutModel {
         let mut model = RolloutModel::new(plan, PodKind::BrokenImage);
         model.run_until_stable();
@@ -106,32 +103,31 @@ impl RolloutModel {
         model
     }
 
-    /// Wants pods of this kind from now on, and lets the controller do what it does.
+    /// Changes the template, and runs until the rollout is complete or hangs.
     pub fn roll_out(&mut self, kind: PodKind) {
         self.kinds.push(kind);
         self.revision = self.kinds.len() - 1;
         self.run_until_stable();
     }
 
-    /// What a person does when a rollout hangs: deletes the pods of older templates.
+    /// Deletes the pods of older revisions, as an operator does when a rollout hangs.
     pub fn delete_old_pods(&mut self) {
         let target_revision = self.revision;
         self.pods.retain(|pod| pod.revision == target_revision);
         self.run_until_stable();
     }
 
-    /// Whether all pods are of the wanted template and available.
+    /// Whether all pods have the newest revision and are available.
     pub fn is_done(&self) -> bool {
         let is_updated = |pod: &PodModel| pod.revision == self.revision && pod.is_available();
         self.pods.len() == self.plan.replicas && self.pods.iter().all(is_updated)
     }
 
-    /// Pods of the wanted template.
     pub fn updated_pods(&self) -> usize {
         self.pods.iter().filter(|pod| pod.revision == self.revision).count()
     }
 
-    /// Current copies in pods that were not told to stop.
+    /// The number of copies in pods that are alive and not terminating.
     pub fn copies(&self) -> usize {
         self.pods
             .iter()
@@ -139,7 +135,7 @@ impl RolloutModel {
             .count()
     }
 
-    /// Goes on until nothing has changed for long.
+    /// Runs until nothing has changed for [`STALL_TICKS`].
     pub fn run_until_stable(&mut self) {
         let mut unchanged_ticks = 0;
         while unchanged_ticks < STALL_TICKS {
@@ -156,8 +152,8 @@ impl RolloutModel {
         self.min_copies = self.min_copies.min(self.copies());
     }
 
-    /// Makes a pod of the wanted template.
-    pub fn create_pod(&mut self, ordinal: usize) {
+    /// Creates a pod of the newest revision.
+    fn create_pod(&mut self, ordinal: usize) {
         let kind = self.kinds[self.revision];
         let revision = self.revision;
         let machine = self.schedule_machine();
@@ -175,6 +171,43 @@ impl RolloutModel {
         });
     }
 
+    /// Chooses a machine with the fewest pods that the [`Spread`] counts. Terminating pods are not
+    /// counted. External nodes run on the last machines.
+    fn schedule_machine(&mut self) -> usize {
+        let others = self.plan.external.nodes;
+        let pod_count = |machine: usize| {
+            let pods = self.pods.iter().filter(|pod| pod.stopping_ticks.is_none());
+            let same = |revision| self.plan.spread == Spread::All || revision == self.revision;
+            let own = pods.filter(|pod| pod.machine == machine && same(pod.revision)).count();
+            own + usize::from(self.plan.spread == Spread::All && machine + others >= MACHINES)
+        };
+        let min_count = (0..MACHINES).map(pod_count).min().unwrap_or_default();
+        let best: Vec<usize> =
+            (0..MACHINES).filter(|machine| pod_count(*machine) == min_count).collect();
+        let choice = best[self.tie_break_seed % best.len()];
+        self.tie_break_seed /= best.len();
+        choice
+    }
+
+    /// Lets the machine of a pod die. Unless the pod tolerates that, Kubernetes evicts it, and it
+    /// stays listed as terminating.
+    pub fn lose_machine(&mut self, index: usize) {
+        self.pods[index].dead = true;
+        if !self.plan.tolerates_unreachable {
+            self.pods[index].stopping_ticks = Some(0);
+        }
+        self.run_until_stable();
+    }
+
+    /// Whether the surviving nodes reach the quorum, and the quorum is a majority of all listed
+    /// nodes.
+    pub fn can_elect(&self) -> bool {
+        let others = self.plan.external.nodes;
+        let alive = self.pods.iter().filter(|pod| !pod.dead).count() + others;
+        let listed = self.pods.len() + others;
+        alive >= self.plan.quorum && 2 * self.plan.quorum > listed
+    }
+
     fn snapshot(&self) -> Vec<(usize, usize, bool, bool, bool)> {
         let summarize = |pod: &PodModel| {
             (
@@ -188,31 +221,31 @@ impl RolloutModel {
         self.pods.iter().map(summarize).collect()
     }
 
-    /// What the hives and their Redis do.
+    /// Lets the nodes sync, lead and become ready.
     fn advance_pods(&mut self) {
         for index in 0..self.pods.len() {
             let (copies, can_lead) = (self.has_master(index), self.may_lead(index));
-            // Pods beyond the room wait for a node.
+            // Pods beyond the cluster's capacity stay pending.
             let is_scheduled = index < self.plan.capacity;
             let pod = &mut self.pods[index];
             if !is_scheduled || pod.dead || pod.kind == PodKind::BrokenImage {
                 continue;
             }
-            let route = can_lead && (pod.has_copy || copies) && !self.outage;
-            if route && pod.stopping_ticks.is_none() {
+            let has_route = can_lead && (pod.has_copy || copies) && !self.outage;
+            if has_route && pod.stopping_ticks.is_none() {
                 pod.sync_ticks += 1;
                 pod.has_copy |= pod.sync_ticks >= SYNC_TICKS;
-            } else if can_lead && !copies && self.may_start(index) {
+            } else if can_lead && !copies && self.may_lead_empty(index) {
                 self.pods[index].has_copy = true;
             }
             let pod = &mut self.pods[index];
             pod.ready_ticks =
-                (route && pod.has_copy).then(|| pod.ready_ticks.map_or(0, |ticks| ticks + 1));
+                (has_route && pod.has_copy).then(|| pod.ready_ticks.map_or(0, |ticks| ticks + 1));
         }
         self.advance_stopping_pods();
     }
 
-    /// Those that were told to stop go, the one with the last copy when another has it.
+    /// Terminating pods end. A pod with the last copy stays until another pod has synced.
     fn advance_stopping_pods(&mut self) {
         let is_last_copy = self.copies() + self.plan.external.copies == 0;
         for pod in &mut self.pods {
@@ -228,7 +261,7 @@ impl RolloutModel {
         self.pods.iter().take(self.plan.capacity).filter(move |pod| pod.kind == kind && !pod.dead)
     }
 
-    /// The hives of other workloads that this pod hears, with their copies.
+    /// The external nodes that this pod can talk to.
     fn external_nodes(&self, index: usize) -> ExternalNodes {
         match self.pods[index].kind {
             PodKind::Good { secret: 0 } => self.plan.external,
@@ -240,7 +273,7 @@ impl RolloutModel {
         self.external_nodes(index).copies > 0 || self.same_hive(index).any(|pod| pod.has_copy)
     }
 
-    /// ELECTION 8: enough hives of its own, and these more than half of all that are listed.
+    /// Whether the pod reaches a quorum that is a majority of all listed nodes (ELECTION 8).
     fn may_lead(&self, index: usize) -> bool {
         let quorum = self.plan.quorum;
         let reachable = self.same_hive(index).count() + self.external_nodes(index).nodes;
@@ -248,8 +281,9 @@ impl RolloutModel {
         quorum == 1 || reachable >= quorum && 2 * quorum > listed
     }
 
-    /// ELECTION 2.7: an empty hive does not lead beside hives it cannot hear.
-    fn may_start(&self, index: usize) -> bool {
+    /// An empty node does not lead beside nodes that it cannot talk to: they may have data
+    /// (ELECTION 2.7).
+    fn may_lead_empty(&self, index: usize) -> bool {
         let kind = self.pods[index].kind;
         self.pods.iter().all(|pod| pod.kind == kind || pod.kind == PodKind::BrokenImage)
             && !self.outage
@@ -257,7 +291,7 @@ impl RolloutModel {
 }
 
 /// One pass of the workload's controller.
-pub fn run_controller(model: &mut RolloutModel) {
+fn run_controller(model: &mut RolloutModel) {
     match model.plan.strategy {
         RolloutStrategy::Deployment { surge, unavailable } => {
             reconcile_deployment(model, surge, unavailable)
@@ -268,8 +302,8 @@ pub fn run_controller(model: &mut RolloutModel) {
     }
 }
 
-/// Scales the new ReplicaSet up as far as the surge allows, else the old ones down as far as enough
-/// pods stay available: first those of their pods that are not. Pods that stop count no more.
+/// Scales the new ReplicaSet up as far as the surge allows. Otherwise scales the old ones down
+/// while enough pods stay available, unavailable pods first. Terminating pods are not counted.
 fn reconcile_deployment(model: &mut RolloutModel, surge: usize, unavailable: usize) {
     let replicas = model.plan.replicas;
     let active: Vec<&PodModel> =
@@ -295,7 +329,7 @@ fn reconcile_deployment(model: &mut RolloutModel, surge: usize, unavailable: usi
     scale_down(model, spare, |_| true);
 }
 
-/// Stops at most so many old pods of which this says yes; how many it were.
+/// Terminates up to `max_removed` old pods that match `filter`, and returns their number.
 fn scale_down(
     model: &mut RolloutModel,
     max_removed: usize,
@@ -314,7 +348,7 @@ fn scale_down(
         .count()
 }
 
-/// Makes the pods that are missing, then replaces from the highest ordinal down, one at a time.
+/// Creates missing pods, then replaces one pod at a time from the highest ordinal down.
 fn reconcile_stateful_set(model: &mut RolloutModel, parallel: bool, waits_for_all: bool) {
     for ordinal in 0..model.plan.replicas {
         if find_pod(model, ordinal).is_none() {

@@ -1,69 +1,61 @@
-//! The arithmetic of the controllers that replace pods, with the numbers of the manifests: no rollout
-//! thins the copies out, and none hangs where it could go on.
+//! Reads from the manifests how a workload replaces its pods.
 
 use serde_json::{Value, json};
 
-use crate::kustomize::{of_kind, workloads};
+use crate::objects::{as_slice, of_kind, workloads};
 
 /// How a workload replaces its pods.
 #[derive(Clone, Copy, Debug)]
 pub struct RolloutPlan {
-    /// Pods there should be.
     pub replicas: usize,
-    /// How they are replaced.
     pub strategy: RolloutStrategy,
-    /// Hives that must follow a leader; 1 = none.
+    /// `--quorum`; 1 means no quorum.
     pub quorum: usize,
-    /// Hives of other workloads and sites, which stay as they are.
     pub external: ExternalNodes,
-    /// The pods that fit into the cluster at once.
+    /// The number of pods that fit into the cluster at once.
     pub capacity: usize,
-    /// Pods stay on a machine that is not heard from; else they are evicted after a while.
+    /// Whether pods stay on an unreachable machine, instead of being evicted after some minutes.
     pub tolerates_unreachable: bool,
-    /// Which pods the scheduler counts where it spreads them.
     pub spread: Spread,
 }
 
-/// Hives that are no pods of the workload. All of them have the secret 0.
+/// The hive's nodes in other workloads and sites. The rollout does not change them, and they all
+/// have secret 0.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ExternalNodes {
-    /// How many there are.
     pub nodes: usize,
-    /// Those of them with a current copy; the others are witnesses.
+    /// How many of the nodes have a copy that is in sync. The others are witnesses.
     pub copies: usize,
 }
 
-/// The pods that a new one keeps away from.
+/// The pods that the scheduler counts when it spreads a new pod over the machines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Spread {
-    /// All of the release.
+    /// All pods of the hive.
     All,
-    /// Those with the same template, `matchLabelKeys: [pod-template-hash]`.
+    /// The pods with the same template: `matchLabelKeys: [pod-template-hash]`.
     SameRevision,
 }
 
-/// Which controller, and its numbers.
 #[derive(Clone, Copy, Debug)]
 pub enum RolloutStrategy {
-    /// A Deployment's rolling update.
     Deployment {
-        /// More than `replicas`.
+        /// `maxSurge`.
         surge: usize,
-        /// Fewer available ones than `replicas`.
+        /// `maxUnavailable`.
         unavailable: usize,
     },
-    /// A StatefulSet's rolling update.
     StatefulSet {
         /// `podManagementPolicy: Parallel`.
         parallel: bool,
-        /// As Kubernetes 1.35.0 to 1.35.3 do it (`MaxUnavailableStatefulSet` is on): nothing is
-        /// replaced while another pod is not available.
+        /// No pod is replaced while another is unavailable, as in Kubernetes 1.35.0 to 1.35.3,
+        /// where the feature `MaxUnavailableStatefulSet` is on.
         waits_for_all: bool,
     },
 }
 
 impl Default for RolloutPlan {
-    /// Three pods that a Deployment replaces.
+    /// A Deployment of three pods without a quorum.
     fn default() -> RolloutPlan {
         RolloutPlan {
             replicas: 3,
@@ -78,11 +70,10 @@ impl Default for RolloutPlan {
 }
 
 impl RolloutPlan {
-    /// The plan of a workload whose hives have this quorum.
     fn from_workload(workload: &Value, quorum: usize) -> RolloutPlan {
         let spec = &workload["spec"];
         let number = |value: &Value| {
-            usize::try_from(value.as_u64().unwrap_or_else(|| panic!("{value} is no number")))
+            usize::try_from(value.as_u64().unwrap_or_else(|| panic!("{value} is not a number")))
                 .expect("small")
         };
         let strategy = match workload["kind"].as_str() {
@@ -104,9 +95,8 @@ impl RolloutPlan {
             toleration["key"] == "node.kubernetes.io/unreachable"
                 && toleration["tolerationSeconds"].is_null()
         };
-        let tolerates_unreachable =
-            pod["tolerations"].as_array().into_iter().flatten().any(unreachable);
-        let constraints = pod["topologySpreadConstraints"].as_array().into_iter().flatten();
+        let tolerates_unreachable = as_slice(&pod["tolerations"]).iter().any(unreachable);
+        let constraints = as_slice(&pod["topologySpreadConstraints"]).iter();
         let keys: Vec<&Value> =
             constraints.map(|constraint| &constraint["matchLabelKeys"]).collect();
         let by_hash = |keys: &&Value| **keys == json!(["pod-template-hash"]);
@@ -116,7 +106,7 @@ impl RolloutPlan {
                 assert!(count == keys.len(), "both constraints count the same pods");
                 assert!(
                     matches!(strategy, RolloutStrategy::Deployment { .. }),
-                    "only its pods have this label"
+                    "only pods of a Deployment have this label"
                 );
                 Spread::SameRevision
             }
@@ -133,14 +123,14 @@ impl RolloutPlan {
         }
     }
 
-    /// The plans of all workloads among these objects, each with the others around it.
+    /// A plan for each workload among `objects`, with the other workloads as its external nodes.
     pub fn from_manifests(objects: &[Value]) -> Vec<RolloutPlan> {
-        let mut settings = of_kind(objects, "ConfigMap").map(|map| &map["data"]);
-        let hives = settings.find(|data| data["HIVE_SERVICE"].is_string());
-        let hives = hives.expect("settings of hives");
-        let quorum = hives["HIVE_QUORUM"].as_str();
+        let mut config_maps = of_kind(objects, "ConfigMap").map(|map| &map["data"]);
+        let settings = config_maps.find(|data| data["HIVE_SERVICE"].is_string());
+        let settings = settings.expect("a ConfigMap with the settings");
+        let quorum = settings["HIVE_QUORUM"].as_str();
         let quorum = quorum.map_or(1, |text| text.parse().expect("a number"));
-        let sites = hives["HIVE_PEER"].as_str().map_or(0, |peers| peers.split(',').count());
+        let sites = settings["HIVE_PEER"].as_str().map_or(0, |peers| peers.split(',').count());
         let plans = workloads(objects).map(|workload| {
             let labels = &workload["spec"]["template"]["metadata"]["labels"];
             (

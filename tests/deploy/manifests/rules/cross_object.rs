@@ -1,12 +1,12 @@
-//! Rules between objects.
+//! Rules about how several objects fit together: selectors, ports and sizes.
 
 use hive_config::parse_size;
 use serde_json::{Value, json};
 
 use super::CrossObjectRule;
-use crate::kustomize::{containers, of_kind, workloads};
+use crate::objects::{as_slice, containers, of_kind, workloads};
 
-/// A kind of object that is about pods, and where it says about which.
+/// A kind of object that selects pods, and the JSON pointer to its selector.
 type SelectorLocation = (&'static str, &'static str);
 
 const BUDGET_SELECTOR: SelectorLocation = ("PodDisruptionBudget", "/spec/selector/matchLabels");
@@ -42,14 +42,14 @@ pub const CROSS_OBJECT_RULES: &[CrossObjectRule] = &[
         inject_violation: |objects| select_other_pods(objects, POLICY_SELECTOR),
     },
     CrossObjectRule {
-        reason: "every port of a pod may be reached by somebody, and no other",
+        reason: "the policy opens exactly the ports of the pods",
         violations: policy_port_mismatches,
         inject_violation: |objects| {
             set_in_first(objects, "NetworkPolicy", "/spec/ingress/1/ports/1/port", json!(6399))
         },
     },
     CrossObjectRule {
-        reason: "nodes reach each other at every port on which they talk",
+        reason: "nodes reach each other on every port that they use",
         violations: blocked_node_ports,
         inject_violation: |objects| {
             set_in_first(objects, "NetworkPolicy", "/spec/egress/0/ports/2/port", json!(6399))
@@ -75,7 +75,7 @@ pub const CROSS_OBJECT_RULES: &[CrossObjectRule] = &[
         },
     },
     CrossObjectRule {
-        reason: "annotations for scraping name the port and the path that tell metrics",
+        reason: "annotations for scraping name the port and the path of the metrics",
         violations: |objects| workloads(objects).filter_map(scrape_annotation_violation).collect(),
         inject_violation: |objects| {
             let pointer = "/spec/template/metadata/annotations/prometheus.io~1port";
@@ -83,7 +83,7 @@ pub const CROSS_OBJECT_RULES: &[CrossObjectRule] = &[
         },
     },
     CrossObjectRule {
-        reason: "pods are kept by what made them",
+        reason: "a workload selects its own pods",
         violations: |objects| workloads(objects).filter_map(selector_mismatch).collect(),
         inject_violation: |objects| {
             let labels = json!({"app.kubernetes.io/name": "other"});
@@ -92,7 +92,7 @@ pub const CROSS_OBJECT_RULES: &[CrossObjectRule] = &[
     },
 ];
 
-/// Puts a value into the first object of a kind; `false` where there is none.
+/// Sets a value in the first object of a kind. Returns `false` if there is no such value.
 fn set_in_first(objects: &mut [Value], kind: &str, pointer: &str, value: Value) -> bool {
     let found = objects.iter_mut().find(|object| object["kind"] == kind);
     found.and_then(|object| object.pointer_mut(pointer)).is_some_and(|slot| {
@@ -113,7 +113,7 @@ fn selects(selector: &Value, labels: &Value) -> bool {
     selector.as_object().is_some_and(|pairs| pairs.iter().all(|(key, value)| labels[key] == *value))
 }
 
-/// Services that lead nowhere.
+/// Services that select no pod, or whose target port no selected pod has.
 fn dangling_services(objects: &[Value]) -> Vec<String> {
     of_kind(objects, "Service").flat_map(|service| service_violations(objects, service)).collect()
 }
@@ -128,13 +128,13 @@ fn service_violations(objects: &[Value], service: &Value) -> Vec<String> {
     let open = |target: &Value| {
         selected.iter().any(|workload| {
             let main = &workload["spec"]["template"]["spec"]["containers"];
-            let mut named = main.as_array().into_iter().flatten().flat_map(ports);
+            let mut named = as_slice(main).iter().flat_map(ports);
             let mut all = containers(workload).flat_map(ports);
             named.any(|port| port["name"] == *target)
                 || all.any(|port| port["containerPort"] == *target)
         })
     };
-    let targets = service["spec"]["ports"].as_array().into_iter().flatten();
+    let targets = as_slice(&service["spec"]["ports"]).iter();
     targets
         .map(|port| &port["targetPort"])
         .filter(|target| !open(target))
@@ -145,7 +145,7 @@ fn service_violations(objects: &[Value], service: &Value) -> Vec<String> {
 }
 
 fn ports(container: &Value) -> &[Value] {
-    container["ports"].as_array().map(Vec::as_slice).unwrap_or_default()
+    as_slice(&container["ports"])
 }
 
 fn monitor_violations(objects: &[Value]) -> Vec<String> {
@@ -153,9 +153,9 @@ fn monitor_violations(objects: &[Value]) -> Vec<String> {
     let mut found = unselected_workloads(objects, MONITOR_SELECTOR);
     let open: Vec<&Value> =
         workloads(objects).flat_map(containers).flat_map(ports).map(|port| &port["name"]).collect();
-    let endpoints = monitor["spec"]["podMetricsEndpoints"].as_array().into_iter().flatten();
+    let endpoints = as_slice(&monitor["spec"]["podMetricsEndpoints"]).iter();
     let unknown = endpoints.map(|it| &it["port"]).filter(|port| !open.contains(port));
-    found.extend(unknown.map(|port| format!("the PodMonitor asks at {port}, which no pod has")));
+    found.extend(unknown.map(|port| format!("the PodMonitor scrapes {port}, which no pod has")));
     found
 }
 
@@ -167,7 +167,7 @@ fn scrape_annotation_violation(workload: &Value) -> Option<String> {
         .then(|| format!("{} is scraped elsewhere", object_name(workload)))
 }
 
-/// Makes it be about other pods.
+/// Changes a selector so that it matches none of the pods.
 fn select_other_pods(objects: &mut [Value], (kind, pointer): SelectorLocation) -> bool {
     set_in_first(objects, kind, pointer, json!({"app.kubernetes.io/component": "other"}))
 }
@@ -199,16 +199,16 @@ fn policy_port_mismatches(objects: &[Value]) -> Vec<String> {
         .collect()
 }
 
-/// Where nodes connect to each other: replication, the peer protocol, and HTTP, with which they agree on backups and
-/// imports.
+/// The ports on which nodes connect to each other: replication, the peer protocol, and HTTP for
+/// backups and imports.
 const NODE_PORTS: [u64; 3] = [6379, 6390, 6391];
 
-/// Rules for nodes, here or at other sites, are those with the peer protocol.
+/// A policy rule that opens the peer port is meant for nodes, so it must open all [`NODE_PORTS`].
 fn blocked_node_ports(objects: &[Value]) -> Vec<String> {
     let mut found = Vec::new();
     for policy in of_kind(objects, "NetworkPolicy") {
         for direction in ["ingress", "egress"] {
-            let rules = policy["spec"][direction].as_array().into_iter().flatten();
+            let rules = as_slice(&policy["spec"][direction]).iter();
             let opens = |rule: &Value, port: u64| ports(rule).iter().any(|it| it["port"] == port);
             let nodes: Vec<&Value> = rules.filter(|rule| opens(rule, 6390)).collect();
             if nodes.is_empty() {
@@ -223,14 +223,14 @@ fn blocked_node_ports(objects: &[Value]) -> Vec<String> {
     found
 }
 
-/// Copying to a new replica may take as much memory again; a replica has the file beside the data.
+/// A full sync can double the master's memory, and writes the data to the replica's disk.
 fn insufficient_resources(objects: &[Value]) -> Vec<String> {
     let mut maps = of_kind(objects, "ConfigMap");
     let Some(conf) = maps.find_map(|map| map["data"]["redis.conf"].as_str()) else {
         return vec!["there is no redis.conf".to_owned()];
     };
     let maxmemory = conf.lines().find_map(|line| line.strip_prefix("maxmemory "));
-    // Redis counts `mb` and `gb` by 1024.
+    // In Redis, `mb` and `gb` are powers of 1024.
     let as_redis = |text: &str| parse_size(&text.trim().replace("mb", "MiB").replace("gb", "GiB"));
     let Some(data_bytes) = maxmemory.and_then(as_redis) else {
         return vec!["redis.conf has no maxmemory".to_owned()];
@@ -242,7 +242,7 @@ fn insufficient_resources(objects: &[Value]) -> Vec<String> {
             "/resources/requests/ephemeral-storage",
             "/resources/limits/ephemeral-storage",
         ] {
-            // Kubernetes writes `2G` for what is `2GB` elsewhere.
+            // `parse_size` wants `2GB` where Kubernetes writes `2G`.
             let bytes = |text: &str| parse_size(text).or_else(|| parse_size(&format!("{text}B")));
             let limit = redis.pointer(pointer).and_then(Value::as_str).and_then(bytes);
             if limit.is_none_or(|bytes| bytes < 2 * data_bytes) {

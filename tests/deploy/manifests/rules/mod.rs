@@ -1,5 +1,7 @@
-//! What must hold of every object that is rendered: each rule is data, and each comes with a change
-//! that it must find.
+//! Rules that every rendered object must obey.
+//!
+//! The rules are tables. Each rule comes with a change that violates it, and a test checks that the
+//! rule detects this change.
 
 mod cross_object;
 mod pods;
@@ -10,60 +12,50 @@ use serde_json::Value;
 use crate::kustomize;
 use crate::kustomize::Rendered;
 
-/// What a rule is about: each such part of each object.
+/// The objects, or parts of objects, to which a rule applies.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum RuleScope {
-    /// An object of this kind.
     Kind(&'static str),
-    /// An object of this kind whose name ends so.
+    /// Objects of this kind whose name has this suffix.
     Named(&'static str, &'static str),
-    /// What makes pods.
+    /// Deployments and StatefulSets.
     Workload,
-    /// What makes the pods that hold data.
+    /// The workloads whose pods have a Redis.
     DataWorkload,
-    /// The specification of a pod, whether a workload makes it or not.
+    /// The `spec` of a Pod, or of a workload's pod template.
     Pod,
-    /// Any container.
     Container,
-    /// The containers of this name.
     NamedContainer(&'static str),
 }
 
-/// What must be at a place.
+/// What a rule expects at its pointer.
 #[derive(Clone, Copy, Debug)]
 pub enum Expectation {
-    /// This, as JSON.
+    /// The value is equal to this JSON text.
     Equals(&'static str),
-    /// Nothing.
     Absent,
-    /// Something of which this says yes.
+    /// The value exists and satisfies the predicate.
     Satisfies(fn(&Value) -> bool),
-    /// The same, or nothing.
     SatisfiesIfPresent(fn(&Value) -> bool),
 }
 
-/// One thing that must hold.
+/// A rule about one value.
 #[derive(Clone, Copy, Debug)]
 pub struct Rule {
-    /// What it is about.
     pub scope: RuleScope,
-    /// Where in it, as a JSON pointer.
+    /// A JSON pointer, relative to the scope.
     pub pointer: &'static str,
-    /// What must be there.
     pub expect: Expectation,
-    /// What the rule must find there, as JSON; `null` removes it.
+    /// JSON text that violates the rule when it is put at the pointer. `null` removes the value.
     pub bad_value: &'static str,
-    /// Why.
     pub reason: &'static str,
 }
 
-/// Something that must hold between objects.
+/// A rule about how several objects fit together.
 pub struct CrossObjectRule {
-    /// Why.
     pub reason: &'static str,
-    /// What is wrong, one sentence each.
     pub violations: fn(&[Value]) -> Vec<String>,
-    /// A change that it must find; `false` where there is nothing to change.
+    /// Makes a change that violates the rule. Returns `false` if there is nothing to change.
     pub inject_violation: fn(&mut Vec<Value>) -> bool,
 }
 
@@ -71,7 +63,7 @@ fn all_rules() -> impl Iterator<Item = &'static Rule> {
     pods::POD_RULES.iter().chain(services::SERVICE_RULES)
 }
 
-/// All that is wrong with these objects, one sentence each.
+/// Checks all rules, and returns a line for each violation.
 pub fn manifest_violations(objects: &[Value]) -> Vec<String> {
     let single = all_rules().flat_map(|rule| rule.violations(objects));
     let cross_object =
@@ -96,7 +88,7 @@ impl Rule {
         scope_targets(self.scope, &mut objects).into_iter().filter_map(violation).collect()
     }
 
-    /// Puts the fault into the first part that the rule is about.
+    /// Puts the bad value into the first part in scope. Returns `false` if there is no such part.
     fn inject_violation(&self, objects: &mut [Value]) -> bool {
         let Some((_, part)) = scope_targets(self.scope, objects).into_iter().next() else {
             return false;
@@ -113,7 +105,7 @@ fn parse_json(json: &str) -> Value {
     serde_json::from_str(json).unwrap_or_else(|error| panic!("{json}: {error}"))
 }
 
-/// Puts a value at a place, making the objects on the way to it; `null` removes what is there.
+/// Sets the value at a JSON pointer, and creates missing parents. `null` removes the value.
 fn set_at_pointer(part: &mut Value, pointer: &str, value: Value) {
     let (parent, last) = pointer.rsplit_once('/').expect("a pointer");
     let mut cursor = part;
@@ -132,7 +124,7 @@ fn set_at_pointer(part: &mut Value, pointer: &str, value: Value) {
     }
 }
 
-/// The parts that a rule is about, each with a name for people.
+/// The parts of `objects` that are in scope, each with a label for messages.
 fn scope_targets(scope: RuleScope, objects: &mut [Value]) -> Vec<(String, &mut Value)> {
     let in_scope = |object: &Value| {
         let name = object["metadata"]["name"].as_str().unwrap_or_default();
@@ -163,7 +155,6 @@ fn object_label(object: &Value) -> String {
     format!("{} {}", text(&object["kind"]), text(&object["metadata"]["name"]))
 }
 
-/// Where the specification of an object's pods is: a pod by itself is one too.
 fn pod_spec_pointer(object: &Value) -> &'static str {
     if object["kind"] == "Pod" { "/spec" } else { "/spec/template/spec" }
 }
@@ -174,7 +165,7 @@ fn labeled_pod_spec(object: &mut Value) -> (String, &mut Value) {
 }
 
 fn labeled_part<'a>(object: &'a mut Value, pointer: &str) -> (String, &'a mut Value) {
-    (object_label(object), object.pointer_mut(pointer).expect("it is there"))
+    (object_label(object), object.pointer_mut(pointer).expect("the object has a spec"))
 }
 
 fn labeled_containers<'a>(
@@ -199,15 +190,15 @@ fn labeled_containers<'a>(
 }
 
 #[test]
-fn everything_that_is_rendered_keeps_the_rules() {
+fn every_overlay_obeys_the_rules() {
     let Some(all) = kustomize::all_overlays() else { return };
     for Rendered { name, objects, .. } in all {
-        assert_eq!(manifest_violations(objects), Vec::<String>::new(), "{name}");
+        assert_eq!(manifest_violations(objects), [""; 0], "{name}");
     }
 }
 
 #[test]
-fn every_rule_finds_its_fault() {
+fn every_rule_detects_its_violation() {
     let Some(all) = kustomize::all_overlays() else { return };
     for rule in all_rules() {
         let mut applied = false;
@@ -215,15 +206,15 @@ fn every_rule_finds_its_fault() {
             let mut broken = objects.clone();
             if rule.inject_violation(&mut broken) {
                 applied = true;
-                assert!(!rule.violations(&broken).is_empty(), "{name}: not found: {rule:?}");
+                assert!(!rule.violations(&broken).is_empty(), "{name}: not detected: {rule:?}");
             }
         }
-        assert!(applied, "nothing is rendered that this is about: {rule:?}");
+        assert!(applied, "no overlay has an object for this rule: {rule:?}");
     }
 }
 
 #[test]
-fn every_rule_between_objects_finds_its_fault() {
+fn every_cross_object_rule_detects_its_violation() {
     let Some(all) = kustomize::all_overlays() else { return };
     for rule in cross_object::CROSS_OBJECT_RULES {
         let mut applied = false;
@@ -233,11 +224,11 @@ fn every_rule_between_objects_finds_its_fault() {
                 applied = true;
                 assert!(
                     !(rule.violations)(&broken).is_empty(),
-                    "{name}: not found: {}",
+                    "{name}: not detected: {}",
                     rule.reason
                 );
             }
         }
-        assert!(applied, "nothing is rendered that this is about: {}", rule.reason);
+        assert!(applied, "no overlay has an object for this rule: {}", rule.reason);
     }
 }

@@ -1,81 +1,81 @@
-//! Pods: locked as the restricted profile asks, and started and stopped in the order that keeps data.
+//! Rules for pods: they are hardened, and start and stop in an order that loses no data.
 
 use serde_json::Value;
 
 use super::Expectation::{Absent, Equals, Satisfies, SatisfiesIfPresent};
 use super::Rule;
 use super::RuleScope::{Container, DataWorkload, Kind, NamedContainer, Pod, Workload};
+use crate::objects::as_slice;
 
-const HIVE_CONTAINER: super::RuleScope = NamedContainer("hive");
+const SIDECAR_CONTAINER: super::RuleScope = NamedContainer("hive");
 const REDIS_CONTAINER: super::RuleScope = NamedContainer("redis");
-/// The mode 0440.
 const OWNER_AND_GROUP_READ: u64 = 0o440;
 
 #[rustfmt::skip]
 pub const POD_RULES: &[Rule] = &[
-    // The restricted profile of pod security, and what a review asks besides it.
-    Rule { scope: Pod, pointer: "/automountServiceAccountToken", expect: Equals("false"), bad_value: "null", reason: "nothing here asks the API server" },
-    Rule { scope: Pod, pointer: "/serviceAccountName", expect: Absent, bad_value: "\"admin\"", reason: "nothing here asks the API server" },
-    Rule { scope: Pod, pointer: "/enableServiceLinks", expect: Equals("false"), bad_value: "null", reason: "HIVE_*_PORT variables would come from Services" },
-    Rule { scope: Pod, pointer: "/securityContext/runAsNonRoot", expect: Equals("true"), bad_value: "null", reason: "no root" },
-    Rule { scope: Pod, pointer: "/securityContext/runAsUser", expect: Satisfies(is_non_root), bad_value: "0", reason: "no root" },
-    Rule { scope: Pod, pointer: "/securityContext/fsGroup", expect: Satisfies(is_non_root), bad_value: "0", reason: "secrets are readable for a group" },
-    Rule { scope: Pod, pointer: "/securityContext/seccompProfile/type", expect: Equals("\"RuntimeDefault\""), bad_value: "\"Unconfined\"", reason: "fewer system calls" },
-    Rule { scope: Pod, pointer: "/hostNetwork", expect: Absent, bad_value: "true", reason: "a network of its own" },
-    Rule { scope: Pod, pointer: "/hostPID", expect: Absent, bad_value: "true", reason: "processes of its own" },
-    Rule { scope: Pod, pointer: "/hostIPC", expect: Absent, bad_value: "true", reason: "shared memory of its own" },
-    Rule { scope: Pod, pointer: "/shareProcessNamespace", expect: Absent, bad_value: "true", reason: "Redis sees nothing of the hive" },
-    Rule { scope: Pod, pointer: "/volumes", expect: Satisfies(only_harmless_volumes), bad_value: r#"[{"name": "x", "hostPath": {"path": "/"}}]"#, reason: "nothing of the node" },
+    // The pod security standard "restricted", and what security reviews ask for beyond it.
+    Rule { scope: Pod, pointer: "/automountServiceAccountToken", expect: Equals("false"), bad_value: "null", reason: "no container uses the API server" },
+    Rule { scope: Pod, pointer: "/serviceAccountName", expect: Absent, bad_value: "\"admin\"", reason: "no container uses the API server" },
+    Rule { scope: Pod, pointer: "/enableServiceLinks", expect: Equals("false"), bad_value: "null", reason: "Services would set HIVE_*_PORT variables" },
+    Rule { scope: Pod, pointer: "/securityContext/runAsNonRoot", expect: Equals("true"), bad_value: "null", reason: "no process needs root" },
+    Rule { scope: Pod, pointer: "/securityContext/runAsUser", expect: Satisfies(is_non_root), bad_value: "0", reason: "no process needs root" },
+    Rule { scope: Pod, pointer: "/securityContext/fsGroup", expect: Satisfies(is_non_root), bad_value: "0", reason: "secret files are readable through this group" },
+    Rule { scope: Pod, pointer: "/securityContext/seccompProfile/type", expect: Equals("\"RuntimeDefault\""), bad_value: "\"Unconfined\"", reason: "the default profile blocks dangerous system calls" },
+    Rule { scope: Pod, pointer: "/hostNetwork", expect: Absent, bad_value: "true", reason: "the pod is isolated from the machine's network" },
+    Rule { scope: Pod, pointer: "/hostPID", expect: Absent, bad_value: "true", reason: "the pod is isolated from the machine's processes" },
+    Rule { scope: Pod, pointer: "/hostIPC", expect: Absent, bad_value: "true", reason: "the pod is isolated from the machine's shared memory" },
+    Rule { scope: Pod, pointer: "/shareProcessNamespace", expect: Absent, bad_value: "true", reason: "Redis must not see the sidecar's process" },
+    Rule { scope: Pod, pointer: "/volumes", expect: Satisfies(only_harmless_volumes), bad_value: r#"[{"name": "x", "hostPath": {"path": "/"}}]"#, reason: "the pod uses no file or port of the machine" },
     Rule { scope: Pod, pointer: "/volumes", expect: Satisfies(secrets_are_private), bad_value: r#"[{"name": "x", "secret": {"secretName": "x", "defaultMode": 420}}]"#, reason: "secrets are readable for their group only" },
     Rule { scope: Pod, pointer: "/volumes", expect: Satisfies(no_size_limit), bad_value: r#"[{"name": "x", "emptyDir": {"sizeLimit": "1Gi"}}]"#, reason: "a pod over its limit is evicted, and its copy with it" },
-    Rule { scope: Container, pointer: "/securityContext/allowPrivilegeEscalation", expect: Equals("false"), bad_value: "null", reason: "no new privileges" },
-    Rule { scope: Container, pointer: "/securityContext/readOnlyRootFilesystem", expect: Equals("true"), bad_value: "false", reason: "nothing to leave behind" },
-    Rule { scope: Container, pointer: "/securityContext/capabilities", expect: Equals(r#"{"drop": ["ALL"]}"#), bad_value: r#"{"drop": ["ALL"], "add": ["SYS_PTRACE"]}"#, reason: "no capability" },
-    Rule { scope: Container, pointer: "/securityContext/privileged", expect: Absent, bad_value: "true", reason: "no capability" },
-    Rule { scope: Container, pointer: "/securityContext/runAsUser", expect: Absent, bad_value: "0", reason: "the pod says who" },
-    Rule { scope: Container, pointer: "/securityContext/seccompProfile", expect: Absent, bad_value: r#"{"type": "Unconfined"}"#, reason: "the pod says which" },
+    Rule { scope: Container, pointer: "/securityContext/allowPrivilegeEscalation", expect: Equals("false"), bad_value: "null", reason: "no process needs more privileges" },
+    Rule { scope: Container, pointer: "/securityContext/readOnlyRootFilesystem", expect: Equals("true"), bad_value: "false", reason: "an intruder cannot change the container's files" },
+    Rule { scope: Container, pointer: "/securityContext/capabilities", expect: Equals(r#"{"drop": ["ALL"]}"#), bad_value: r#"{"drop": ["ALL"], "add": ["SYS_PTRACE"]}"#, reason: "no process needs a capability" },
+    Rule { scope: Container, pointer: "/securityContext/privileged", expect: Absent, bad_value: "true", reason: "no process needs a capability" },
+    Rule { scope: Container, pointer: "/securityContext/runAsUser", expect: Absent, bad_value: "0", reason: "a container must not override the pod's user" },
+    Rule { scope: Container, pointer: "/securityContext/seccompProfile", expect: Absent, bad_value: r#"{"type": "Unconfined"}"#, reason: "a container must not override the pod's profile" },
     Rule { scope: Container, pointer: "/image", expect: Satisfies(is_pinned_image), bad_value: "\"redis:latest\"", reason: "a restart runs what was tested" },
-    Rule { scope: Container, pointer: "/ports", expect: SatisfiesIfPresent(container_ports_are_named), bad_value: r#"[{"name": "redis", "containerPort": 6379}]"#, reason: "meshes go by tcp- and http" },
-    Rule { scope: Container, pointer: "/ports", expect: SatisfiesIfPresent(no_host_ports), bad_value: r#"[{"name": "tcp-redis", "containerPort": 6379, "hostPort": 6379}]"#, reason: "nothing of the node" },
+    Rule { scope: Container, pointer: "/ports", expect: SatisfiesIfPresent(container_ports_are_named), bad_value: r#"[{"name": "redis", "containerPort": 6379}]"#, reason: "service meshes choose the protocol by the prefix tcp- or http" },
+    Rule { scope: Container, pointer: "/ports", expect: SatisfiesIfPresent(no_host_ports), bad_value: r#"[{"name": "tcp-redis", "containerPort": 6379, "hostPort": 6379}]"#, reason: "the pod uses no file or port of the machine" },
     // Secrets come in files, never as variables or arguments.
-    Rule { scope: Container, pointer: "", expect: Satisfies(no_secret_in_environment), bad_value: r#"{"env": [{"name": "HIVE_SECRET", "value": "x"}]}"#, reason: "a secret is a file" },
-    Rule { scope: Container, pointer: "", expect: Satisfies(no_secret_in_environment), bad_value: r#"{"env": [{"name": "X", "valueFrom": {"secretKeyRef": {"name": "x", "key": "x"}}}]}"#, reason: "a secret is a file" },
-    Rule { scope: Container, pointer: "", expect: Satisfies(no_secret_in_environment), bad_value: r#"{"envFrom": [{"secretRef": {"name": "x"}}]}"#, reason: "a secret is a file" },
-    Rule { scope: Container, pointer: "", expect: Satisfies(no_secret_in_arguments), bad_value: r#"{"command": ["redis-server", "--requirepass", "x"]}"#, reason: "everybody on the node can read arguments" },
-    Rule { scope: Container, pointer: "/volumeMounts", expect: SatisfiesIfPresent(no_sub_path), bad_value: r#"[{"name": "x", "mountPath": "/x", "subPath": "x"}]"#, reason: "a rotated secret must arrive" },
+    Rule { scope: Container, pointer: "", expect: Satisfies(no_secret_in_environment), bad_value: r#"{"env": [{"name": "HIVE_SECRET", "value": "x"}]}"#, reason: "secrets are mounted as files" },
+    Rule { scope: Container, pointer: "", expect: Satisfies(no_secret_in_environment), bad_value: r#"{"env": [{"name": "X", "valueFrom": {"secretKeyRef": {"name": "x", "key": "x"}}}]}"#, reason: "secrets are mounted as files" },
+    Rule { scope: Container, pointer: "", expect: Satisfies(no_secret_in_environment), bad_value: r#"{"envFrom": [{"secretRef": {"name": "x"}}]}"#, reason: "secrets are mounted as files" },
+    Rule { scope: Container, pointer: "", expect: Satisfies(no_secret_in_arguments), bad_value: r#"{"command": ["redis-server", "--requirepass", "x"]}"#, reason: "every process on the machine can read arguments" },
+    Rule { scope: Container, pointer: "/volumeMounts", expect: SatisfiesIfPresent(no_sub_path), bad_value: r#"[{"name": "x", "mountPath": "/x", "subPath": "x"}]"#, reason: "a subPath mount misses a rotated secret" },
     Rule { scope: Container, pointer: "/env", expect: SatisfiesIfPresent(references_have_defaults), bad_value: r#"[{"name": "X", "valueFrom": {"fieldRef": {"fieldPath": "status.podIP"}}}]"#, reason: "kubectl apply --server-side finds a conflict where Kubernetes filled in a default" },
     Rule { scope: Container, pointer: "/env", expect: SatisfiesIfPresent(references_have_defaults), bad_value: r#"[{"name": "X", "valueFrom": {"resourceFieldRef": {"resource": "limits.memory"}}}]"#, reason: "kubectl apply --server-side finds a conflict where Kubernetes filled in a default" },
-    // Room.
-    Rule { scope: Container, pointer: "/resources/requests/cpu", expect: Satisfies(is_set), bad_value: "null", reason: "a place on a node" },
-    Rule { scope: Container, pointer: "/resources/requests/memory", expect: Satisfies(is_set), bad_value: "null", reason: "a place on a node" },
-    Rule { scope: Container, pointer: "/resources/limits/memory", expect: Satisfies(is_set), bad_value: "null", reason: "one pod cannot starve a node" },
-    Rule { scope: Container, pointer: "/resources/limits/cpu", expect: Absent, bad_value: "\"1\"", reason: "a throttled hive answers late" },
-    Rule { scope: Container, pointer: "/resources/requests/ephemeral-storage", expect: Satisfies(is_set), bad_value: "null", reason: "a copy goes through the disk" },
-    // Order of start and stop, and life.
-    Rule { scope: Pod, pointer: "/terminationGracePeriodSeconds", expect: Equals("600"), bad_value: "30", reason: "the last copy lives while it is being copied" },
-    Rule { scope: Pod, pointer: "", expect: Satisfies(redis_stops_last), bad_value: r#"{"containers": [{"name": "redis"}]}"#, reason: "without Redis there is nothing to hand over" },
-    Rule { scope: Pod, pointer: "", expect: Satisfies(hive_knows_the_limit_of_redis), bad_value: r#"{"containers": [{"name": "redis"}, {"name": "hive"}]}"#, reason: "Redis knows the memory of its machine only" },
-    Rule { scope: REDIS_CONTAINER, pointer: "/startupProbe", expect: Satisfies(is_tcp_probe), bad_value: r#"{"exec": {"command": ["redis-cli", "ping"]}}"#, reason: "the hive that makes Redis current starts after it" },
+    // Resources.
+    Rule { scope: Container, pointer: "/resources/requests/cpu", expect: Satisfies(is_set), bad_value: "null", reason: "the scheduler needs the request" },
+    Rule { scope: Container, pointer: "/resources/requests/memory", expect: Satisfies(is_set), bad_value: "null", reason: "the scheduler needs the request" },
+    Rule { scope: Container, pointer: "/resources/limits/memory", expect: Satisfies(is_set), bad_value: "null", reason: "one pod must not exhaust its machine" },
+    Rule { scope: Container, pointer: "/resources/limits/cpu", expect: Absent, bad_value: "\"1\"", reason: "a throttled sidecar misses heartbeats" },
+    Rule { scope: Container, pointer: "/resources/requests/ephemeral-storage", expect: Satisfies(is_set), bad_value: "null", reason: "a full sync writes the data to disk" },
+    // Probes, and the order of starting and stopping.
+    Rule { scope: Pod, pointer: "/terminationGracePeriodSeconds", expect: Equals("600"), bad_value: "30", reason: "the last copy must survive until another node has synced" },
+    Rule { scope: Pod, pointer: "", expect: Satisfies(redis_stops_last), bad_value: r#"{"containers": [{"name": "redis"}]}"#, reason: "the sidecar needs its Redis for the switchover" },
+    Rule { scope: Pod, pointer: "", expect: Satisfies(sidecar_knows_the_limit_of_redis), bad_value: r#"{"containers": [{"name": "redis"}, {"name": "sidecar"}]}"#, reason: "Redis reports the machine's memory, not its limit" },
+    Rule { scope: REDIS_CONTAINER, pointer: "/startupProbe", expect: Satisfies(is_tcp_probe), bad_value: r#"{"exec": {"command": ["redis-cli", "ping"]}}"#, reason: "Redis refuses PING until the sidecar, which starts later, has synced it" },
     Rule { scope: REDIS_CONTAINER, pointer: "/livenessProbe", expect: Satisfies(tolerates_five_minutes), bad_value: r#"{"exec": {"command": ["redis-cli", "ping"]}, "periodSeconds": 30, "failureThreshold": 3}"#, reason: "a Redis that is busy or loads for minutes holds a copy" },
-    Rule { scope: REDIS_CONTAINER, pointer: "/livenessProbe/terminationGracePeriodSeconds", expect: Equals("5"), bad_value: "null", reason: "a Redis that hangs does not hear the signal" },
-    Rule { scope: REDIS_CONTAINER, pointer: "/readinessProbe", expect: Absent, bad_value: r#"{"tcpSocket": {"port": 6379}}"#, reason: "the hive says when a copy is current" },
-    Rule { scope: HIVE_CONTAINER, pointer: "/readinessProbe/httpGet/path", expect: Equals("\"/readyz\""), bad_value: "\"/livez\"", reason: "traffic goes to pods with a copy" },
-    Rule { scope: HIVE_CONTAINER, pointer: "/readinessProbe/periodSeconds", expect: Equals("2"), bad_value: "10", reason: "a pod that is current is used soon" },
-    Rule { scope: HIVE_CONTAINER, pointer: "/livenessProbe/httpGet/path", expect: Equals("\"/livez\""), bad_value: "\"/readyz\"", reason: "an election is no reason to restart" },
-    Rule { scope: HIVE_CONTAINER, pointer: "/livenessProbe/terminationGracePeriodSeconds", expect: Equals("5"), bad_value: "null", reason: "a hive that hangs has nothing to hand over" },
-    Rule { scope: HIVE_CONTAINER, pointer: "/lifecycle", expect: Absent, bad_value: r#"{"preStop": {"sleep": {"seconds": 5}}}"#, reason: "a hive stops at once, and slowly, by itself" },
-    Rule { scope: HIVE_CONTAINER, pointer: "/env", expect: Satisfies(has_pod_ip), bad_value: "[]", reason: "peers know a hive by its pod's address" },
-    Rule { scope: HIVE_CONTAINER, pointer: "/env", expect: Satisfies(has_pod_and_machine_names), bad_value: "[]", reason: "people know pods and machines by their names" },
+    Rule { scope: REDIS_CONTAINER, pointer: "/livenessProbe/terminationGracePeriodSeconds", expect: Equals("5"), bad_value: "null", reason: "a hung Redis ignores SIGTERM" },
+    Rule { scope: REDIS_CONTAINER, pointer: "/readinessProbe", expect: Absent, bad_value: r#"{"tcpSocket": {"port": 6379}}"#, reason: "only the sidecar knows whether the copy is in sync" },
+    Rule { scope: SIDECAR_CONTAINER, pointer: "/readinessProbe/httpGet/path", expect: Equals("\"/readyz\""), bad_value: "\"/livez\"", reason: "traffic goes to pods with a copy" },
+    Rule { scope: SIDECAR_CONTAINER, pointer: "/readinessProbe/periodSeconds", expect: Equals("2"), bad_value: "10", reason: "a pod gets traffic soon after it is in sync" },
+    Rule { scope: SIDECAR_CONTAINER, pointer: "/livenessProbe/httpGet/path", expect: Equals("\"/livez\""), bad_value: "\"/readyz\"", reason: "an election is no reason to restart" },
+    Rule { scope: SIDECAR_CONTAINER, pointer: "/livenessProbe/terminationGracePeriodSeconds", expect: Equals("5"), bad_value: "null", reason: "a hung sidecar cannot do a switchover" },
+    Rule { scope: SIDECAR_CONTAINER, pointer: "/lifecycle", expect: Absent, bad_value: r#"{"preStop": {"sleep": {"seconds": 5}}}"#, reason: "the sidecar needs SIGTERM at once, and drains its clients itself" },
+    Rule { scope: SIDECAR_CONTAINER, pointer: "/env", expect: Satisfies(has_pod_ip), bad_value: "[]", reason: "peers identify a node by its pod's address" },
+    Rule { scope: SIDECAR_CONTAINER, pointer: "/env", expect: Satisfies(has_pod_and_machine_names), bad_value: "[]", reason: "people know pods and machines by their names" },
     // Placement and rollout.
-    Rule { scope: Pod, pointer: "/topologySpreadConstraints", expect: Satisfies(is_soft_spread), bad_value: r#"[{"whenUnsatisfiable": "DoNotSchedule"}]"#, reason: "apart where possible, on one node where not" },
-    Rule { scope: Kind("Deployment"), pointer: "/spec/progressDeadlineSeconds", expect: Equals("3600"), bad_value: "600", reason: "a big copy takes its time" },
-    Rule { scope: Kind("Deployment"), pointer: "/spec/strategy/type", expect: Equals("\"RollingUpdate\""), bad_value: "\"Recreate\"", reason: "data live in memory" },
-    Rule { scope: Kind("Deployment"), pointer: "/spec/strategy/rollingUpdate/maxUnavailable", expect: Equals("1"), bad_value: "0", reason: "pods that are not ready make way" },
-    Rule { scope: Kind("StatefulSet"), pointer: "/spec/podManagementPolicy", expect: Equals("\"Parallel\""), bad_value: "null", reason: "a rollout that hangs gives way to the next one" },
-    Rule { scope: Kind("StatefulSet"), pointer: "/spec/updateStrategy/type", expect: Equals("\"RollingUpdate\""), bad_value: "\"OnDelete\"", reason: "a change arrives" },
+    Rule { scope: Pod, pointer: "/topologySpreadConstraints", expect: Satisfies(is_soft_spread), bad_value: r#"[{"whenUnsatisfiable": "DoNotSchedule"}]"#, reason: "pods must also start in a cluster with few machines" },
+    Rule { scope: Kind("Deployment"), pointer: "/spec/progressDeadlineSeconds", expect: Equals("3600"), bad_value: "600", reason: "a full sync of much data is slow" },
+    Rule { scope: Kind("Deployment"), pointer: "/spec/strategy/type", expect: Equals("\"RollingUpdate\""), bad_value: "\"Recreate\"", reason: "stopping all pods loses the data" },
+    Rule { scope: Kind("Deployment"), pointer: "/spec/strategy/rollingUpdate/maxUnavailable", expect: Equals("1"), bad_value: "0", reason: "a rollout must be able to replace unready pods" },
+    Rule { scope: Kind("StatefulSet"), pointer: "/spec/podManagementPolicy", expect: Equals("\"Parallel\""), bad_value: "null", reason: "an ordered StatefulSet cannot recover from a broken rollout" },
+    Rule { scope: Kind("StatefulSet"), pointer: "/spec/updateStrategy/type", expect: Equals("\"RollingUpdate\""), bad_value: "\"OnDelete\"", reason: "a changed template must reach the pods" },
     Rule { scope: Kind("StatefulSet"), pointer: "/spec/volumeClaimTemplates", expect: Absent, bad_value: "[]", reason: "an old disk holds an old copy" },
-    Rule { scope: DataWorkload, pointer: "/spec/template/metadata/annotations/kubectl.kubernetes.io~1default-container", expect: Equals("\"redis\""), bad_value: "null", reason: "kubectl exec means Redis" },
-    Rule { scope: Workload, pointer: "/spec/template/metadata/annotations/config.linkerd.io~1opaque-ports", expect: Satisfies(is_set), bad_value: "null", reason: "Linkerd waits for bytes of a client otherwise" },
+    Rule { scope: DataWorkload, pointer: "/spec/template/metadata/annotations/kubectl.kubernetes.io~1default-container", expect: Equals("\"redis\""), bad_value: "null", reason: "kubectl exec needs the container that has a shell" },
+    Rule { scope: Workload, pointer: "/spec/template/metadata/annotations/config.linkerd.io~1opaque-ports", expect: Satisfies(is_set), bad_value: "null", reason: "otherwise Linkerd waits for the client to send first" },
 ];
 
 fn is_set(value: &Value) -> bool {
@@ -86,11 +86,7 @@ fn is_non_root(value: &Value) -> bool {
     value.as_u64().is_some_and(|id| id > 0)
 }
 
-fn as_slice(value: &Value) -> &[Value] {
-    value.as_array().map(Vec::as_slice).unwrap_or_default()
-}
-
-/// Only backups are on a disk: the data of a Redis would be an old copy.
+/// Only backups may be on a persistent volume. A Redis would load outdated data from one.
 fn only_harmless_volumes(volumes: &Value) -> bool {
     let harmless = ["name", "emptyDir", "configMap", "secret", "projected"];
     as_slice(volumes).iter().filter_map(Value::as_object).all(|volume| {
@@ -113,7 +109,7 @@ fn no_size_limit(volumes: &Value) -> bool {
     as_slice(volumes).iter().all(|volume| volume["emptyDir"]["sizeLimit"].is_null())
 }
 
-/// A digest, or a tag that names a version.
+/// Whether the image has a digest, or a tag with a version number.
 fn is_pinned_image(image: &Value) -> bool {
     let image = image.as_str().unwrap_or_default();
     let file = image.rsplit('/').next().unwrap_or_default();
@@ -150,7 +146,8 @@ fn no_secret_in_arguments(container: &Value) -> bool {
     })
 }
 
-/// Kubernetes compares such a reference as one value, with its defaults.
+/// Server-side apply compares `fieldRef` and `resourceFieldRef` as a whole, including the fields
+/// that Kubernetes has filled in with defaults.
 fn references_have_defaults(environment: &Value) -> bool {
     let is_complete = |variable: &Value| {
         let (field, resource) =
@@ -167,7 +164,7 @@ fn no_sub_path(mounts: &Value) -> bool {
         .all(|mount| mount["subPath"].is_null() && mount["subPathExpr"].is_null())
 }
 
-/// Redis, where there is one, is a native sidecar, or waits for the hive before it stops.
+/// Whether Redis is a native sidecar, or has a preStop hook that waits for redis-hive.
 fn redis_stops_last(pod: &Value) -> bool {
     let redis =
         |key: &str| as_slice(&pod[key]).iter().find(|container| container["name"] == "redis");
@@ -179,11 +176,11 @@ fn redis_stops_last(pod: &Value) -> bool {
     native && waits
 }
 
-/// A witness has no Redis. Kubernetes finds init containers by their name too.
-fn hive_knows_the_limit_of_redis(pod: &Value) -> bool {
+/// Whether the sidecar gets the memory limit of the Redis container, if the pod has one.
+fn sidecar_knows_the_limit_of_redis(pod: &Value) -> bool {
     let all = || ["initContainers", "containers"].into_iter().flat_map(|key| as_slice(&pod[key]));
-    let hive = all().filter(|container| container["name"] == "hive");
-    let has_limit = hive.flat_map(|hive| as_slice(&hive["env"])).any(|variable| {
+    let sidecar = all().filter(|container| container["name"] == "hive");
+    let has_limit = sidecar.flat_map(|sidecar| as_slice(&sidecar["env"])).any(|variable| {
         let source = &variable["valueFrom"]["resourceFieldRef"];
         variable["name"] == "HIVE_REDIS_MEMORY_LIMIT"
             && (&source["containerName"], &source["resource"])
@@ -192,7 +189,7 @@ fn hive_knows_the_limit_of_redis(pod: &Value) -> bool {
     has_limit || !all().any(|container| container["name"] == "redis")
 }
 
-/// It fails no sooner than five minutes after the last reply.
+/// Whether the probe fails five minutes after the last reply at the earliest.
 fn tolerates_five_minutes(probe: &Value) -> bool {
     let number = |key: &str| probe[key].as_u64().unwrap_or_default();
     probe["exec"].is_object()
