@@ -1,42 +1,36 @@
-//! `redis-hive proxy` beside an application, when the master's machine vanishes, and what a thousand of them cost a
-//! node. `benches/README.md` says how to run it and how to read it.
+//! `redis-hive proxy` beside an application: its outage when the master's machine vanishes, its
+//! latency, and what a thousand such proxies cost a node. See `benches/README.md`.
 
-#[path = "../failover/client.rs"]
-mod client;
-#[path = "../support/figures.rs"]
-#[allow(dead_code)]
-mod figures;
-use client::writer_options;
+#[path = "../support/mod.rs"]
+mod support;
+
+use std::io;
+use std::io::{Read as _, Write as _};
+use std::net::{Ipv4Addr, SocketAddr, TcpStream};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use clap::Parser;
+use hive_app_proxy::route_protocol::{PING_INTERVAL, ROUTE_PATH, ROUTE_PROTOCOL, RoutePing};
+use hive_net::boot_time_us;
+use hive_test_support::chaos::hive::{ChaosHive, HiveSettings};
 use hive_test_support::chaos::network;
+use hive_test_support::dns::SERVICE;
 use hive_test_support::files::temp_dir;
 use hive_test_support::prerequisites::redis_binary;
 use hive_test_support::wait::TIMEOUT;
 use hive_test_support::writer::{Writer, wait_for_writes};
 use hive_test_support::{process, wait};
-#[path = "../proxy/load.rs"]
-#[allow(dead_code)]
-mod requests;
-#[path = "../proxy/talk.rs"]
-#[allow(dead_code)]
-mod talk;
-mod thousand;
-#[path = "../support/usage.rs"]
-#[allow(dead_code)]
-mod usage;
-mod ways;
-
-use std::net::{Ipv4Addr, SocketAddr, TcpStream};
-use std::path::{Path, PathBuf};
-use std::time::Instant;
-
-use clap::Parser;
-use figures::{Budget, Metric};
-use hive_test_support::chaos::hive::{ChaosHive, HiveSettings};
-use hive_test_support::dns::SERVICE;
-use redis_hive::cli::dev::nodes::{NodePart, PROXY_PORT};
+use redis_hive::cli::dev::nodes::{HTTP_PORT, NodePart, PROXY_PORT, REDIS_PORT};
 use redis_hive::cli::dev::process::ChildProcess;
 
-/// Writes of a client before its machine vanishes, and after it.
+use crate::support::exchange::{Exchange, SMALL_VALUE_BYTES};
+use crate::support::load::LoadGenerator;
+use crate::support::table::{Budget, Metric, print_table};
+use crate::support::usage::{cpu_seconds, resident_mib};
+use crate::support::writer::writer_options;
+
+/// How many writes each client completes before the fault, and again after it.
 const WRITES_PER_PHASE: u64 = 100;
 
 /// Measures a proxy beside an application.
@@ -45,18 +39,17 @@ struct Arguments {
     /// How often the master's machine vanishes
     #[arg(long, default_value_t = 20)]
     rounds: usize,
-    /// How many proxies listen to one node at once; 0: that is not measured
+    /// How many proxies subscribe to one node's routes; 0 skips this measurement
     #[arg(long, default_value_t = 1000)]
     proxies: usize,
 }
 
 fn main() -> Result<(), String> {
-    let command = std::iter::once("beside".to_owned()).chain(figures::bench_args());
-    let arguments = Arguments::parse_from(command);
+    let arguments: Arguments = support::parse_arguments("beside");
     let server = redis_binary()?;
     network::enter_namespaces()?;
     let result = measure(&arguments, server, &temp_dir());
-    figures::print_table("A proxy beside the application, three nodes in namespaces", &result?);
+    print_table("A proxy beside the application, three nodes in namespaces", &result?);
     Ok(())
 }
 
@@ -73,10 +66,10 @@ fn measure(arguments: &Arguments, server: PathBuf, dir: &Path) -> Result<Vec<Met
     hive.wait_until_stable(TIMEOUT)?;
     let mut table = Vec::new();
     if arguments.proxies > 0 {
-        table.extend(thousand::measure_node_cost(&mut hive, arguments.proxies)?);
+        table.extend(measure_node_cost(&mut hive, arguments.proxies)?);
     }
     let (_proxy, addr) = start_proxy(&hive, dir)?;
-    table.extend(ways::measure_paths(&mut hive, addr, TIMEOUT)?);
+    table.extend(measure_paths(&mut hive, addr, TIMEOUT)?);
     let budget = Budget::median_and_max(1300.0, 1600.0);
     let mut via_app_proxy =
         Metric::new("master's machine vanishes: outage beside a proxy", "ms", 0)
@@ -95,7 +88,7 @@ fn measure(arguments: &Arguments, server: PathBuf, dir: &Path) -> Result<Vec<Met
     Ok(table)
 }
 
-/// The proxy is where the clients are: on a machine that never vanishes.
+/// Starts the proxy in the clients' namespace, which never vanishes.
 fn start_proxy(hive: &ChaosHive, dir: &Path) -> Result<(ChildProcess, SocketAddr), String> {
     let exe = &process::exe();
     let addr = SocketAddr::from((Ipv4Addr::LOCALHOST, 6379));
@@ -107,7 +100,8 @@ fn start_proxy(hive: &ChaosHive, dir: &Path) -> Result<(ChildProcess, SocketAddr
     Ok((process, addr))
 }
 
-/// Outages of a client of the proxy, and of one whose node vanishes, in milliseconds.
+/// Lets the master's machine vanish. Returns the outages, in milliseconds, of a client of the proxy
+/// and of a client of the vanished node.
 fn measure_round(hive: &mut ChaosHive, proxy: SocketAddr) -> Result<[f64; 2], String> {
     let (before, _) = hive.wait_until_stable(TIMEOUT)?;
     let node = |host: u8| SocketAddr::from((network::node_ip(host), PROXY_PORT));
@@ -124,9 +118,120 @@ fn measure_round(hive: &mut ChaosHive, proxy: SocketAddr) -> Result<[f64; 2], St
     hive.network.update(vanish).map_err(|e| e.to_string())?;
     wait_for_writes(&clients, WRITES_PER_PHASE);
     let outages = clients.map(|client| client.stop().outage_after(fault_at).1);
-    // It comes back as another pod would: empty.
+    // The node comes back empty, like a new pod.
     hive.kill(before.master, NodePart::Both).map_err(|e| e.to_string())?;
     hive.network.update(network::NetworkFaults::heal).map_err(|e| e.to_string())?;
     hive.restart(before.master, NodePart::Both).map_err(|e| e.to_string())?;
-    Ok(outages.map(|outage| outage.as_secs_f64() * 1e3))
+    Ok(outages.map(support::millis))
+}
+
+/// The number of clients with which the throughput is measured.
+const CONCURRENT_CLIENTS: usize = 50;
+/// The duration of one sample of latency or throughput.
+const SAMPLE_DURATION: Duration = Duration::from_millis(300);
+/// The number of samples for each path. The paths alternate, so that other load on the machine
+/// affects them equally.
+const SAMPLES: usize = 15;
+
+/// Measures the latency of one client and the throughput of many: directly to Redis, through the
+/// proxy, and through a node without the master, which most clients of a Service get.
+pub fn measure_paths(
+    hive: &mut ChaosHive,
+    proxy: SocketAddr,
+    timeout: Duration,
+) -> Result<Vec<Metric>, String> {
+    let master = hive.wait_until_stable(timeout)?.0.master;
+    let other = hive.hosts().into_iter().find(|host| *host != master).ok_or("a second node")?;
+    let paths = [
+        ("directly", SocketAddr::from((network::node_ip(master), REDIS_PORT))),
+        ("through the proxy beside the application", proxy),
+        (
+            "through another node, as behind a Service",
+            SocketAddr::from((network::node_ip(other), PROXY_PORT)),
+        ),
+    ];
+    let mut latencies = paths.map(|(path, _)| Metric::new(format!("SET {path}"), "us", 0));
+    let mut rates = paths
+        .map(|(path, _)| Metric::new(format!("{CONCURRENT_CLIENTS} clients, SET {path}"), "/s", 0));
+    for _ in 0..SAMPLES {
+        for (index, (_, addr)) in paths.iter().enumerate() {
+            let rate = |clients| {
+                requests_per_second(*addr, clients).map_err(|error| format!("{addr}: {error}"))
+            };
+            latencies[index].add(1e6 / rate(1)?);
+            rates[index].add(rate(CONCURRENT_CLIENTS)?);
+        }
+    }
+    Ok(latencies.into_iter().chain(rates).collect())
+}
+
+fn requests_per_second(addr: SocketAddr, clients: usize) -> io::Result<f64> {
+    let (mut load, set) =
+        (LoadGenerator::connect(addr, clients)?, Exchange::set(SMALL_VALUE_BYTES));
+    load.run_for(&set, SAMPLE_DURATION / 8)?;
+    let result = load.run_for(&set, SAMPLE_DURATION)?;
+    Ok(result.exchanges as f64 / result.seconds)
+}
+
+/// How long the node's CPU time is measured, without the proxies and with them.
+const CPU_SAMPLE_DURATION: Duration = Duration::from_secs(10);
+/// Real proxies do not ping at the same moment, so the pings are spread over this many batches.
+const PING_BATCHES: usize = 30;
+
+/// The additional CPU time and memory of a node to which `count` proxies are connected.
+pub fn measure_node_cost(hive: &mut ChaosHive, count: usize) -> Result<[Metric; 2], String> {
+    let host = hive.hosts()[0];
+    let pid = hive.sidecar_pid(host).ok_or("the node runs")?;
+    let (idle_cpu, resident) = (cpu_percent_during(pid, || {}), resident_mib(pid));
+    let addr = SocketAddr::from((network::node_ip(host), HTTP_PORT));
+    let mut proxies = Vec::new();
+    for _ in 0..count {
+        proxies
+            .push(connect_as_proxy(addr).map_err(|error| format!("a proxy at {addr}: {error}"))?);
+    }
+    let mut batch_index = 0;
+    let busy_cpu = cpu_percent_during(pid, || {
+        batch_index += 1;
+        let batch = proxies.iter_mut().skip(batch_index % PING_BATCHES).step_by(PING_BATCHES);
+        batch.for_each(|proxy| drain_and_ping(proxy).expect("the node keeps the connection"));
+        std::thread::sleep(PING_INTERVAL / PING_BATCHES as u32);
+    });
+    let mut table = [
+        Metric::new(format!("{count} proxies at one node: its CPU for them"), "%", 2)
+            .with_budget(Budget::max(5.0)),
+        Metric::new(format!("{count} proxies at one node: its memory for them"), "MiB", 1)
+            .with_budget(Budget::max(10.0)),
+    ];
+    table[0].add(busy_cpu - idle_cpu);
+    table[1].add(resident_mib(pid) - resident);
+    Ok(table)
+}
+
+/// Calls `work` repeatedly, and returns the percentage of one CPU that the process used meanwhile.
+fn cpu_percent_during(pid: u32, mut work: impl FnMut()) -> f64 {
+    let (started, before) = (Instant::now(), cpu_seconds(&[pid]));
+    while started.elapsed() < CPU_SAMPLE_DURATION {
+        work();
+        std::thread::sleep(Duration::from_millis(1));
+    }
+    (cpu_seconds(&[pid]) - before) / started.elapsed().as_secs_f64() * 100.0
+}
+
+fn connect_as_proxy(addr: SocketAddr) -> std::io::Result<TcpStream> {
+    let mut stream = TcpStream::connect(addr)?;
+    stream.set_nodelay(true)?;
+    let head = format!(
+        "GET {ROUTE_PATH} HTTP/1.1\r\nHost: {addr}\r\nUpgrade: {ROUTE_PROTOCOL}\r\nConnection: upgrade\r\n\r\n"
+    );
+    stream.write_all(head.as_bytes())?;
+    stream.read_exact(&mut [0; 12])?;
+    stream.set_nonblocking(true)?;
+    Ok(stream)
+}
+
+fn drain_and_ping(stream: &mut TcpStream) -> std::io::Result<()> {
+    let mut buffer = [0; 4096];
+    while stream.read(&mut buffer).is_ok_and(|count| count == buffer.len()) {}
+    let ping = RoutePing { sent_at: boot_time_us(), acked_route: 0 };
+    stream.write_all(ping.to_string().as_bytes())
 }

@@ -1,15 +1,14 @@
 //! How long an election takes among 3, 10 and 50 nodes in the simulator, and what their heartbeats
 //! cost. `benches/README.md` describes the method.
 
-#[path = "../support/figures.rs"]
+#[path = "../support/table.rs"]
 #[allow(dead_code)]
-mod figures;
+mod table;
 
 use std::hint::black_box;
 use std::time::Instant;
 
 use bytes::Bytes;
-use figures::{Budget, Metric};
 use hive_election::frame::{HeardPeer, KnownLeader, LeaderSummary, StepDown};
 use hive_election::{
     Epoch, HexId, Incarnation, Leadership, Master, Message, NodeId, RedisAddr, Term, WallTime,
@@ -18,6 +17,7 @@ use hive_peer::codec::{HEADER_LEN, MAX_BODY, decode_frame, encode};
 use hive_simulation::hosts::{PEER_PORT, REDIS_PORT, host_ip};
 use hive_simulation::network::MAX_HOSTS;
 use hive_simulation::world::{MS, SEC, SimConfig, World};
+use table::{Budget, Metric};
 
 /// A heartbeat lists at most this many leaders, step-downs and leader summaries.
 const MAX_LIST_LEN: usize = 32;
@@ -66,15 +66,15 @@ fn main() {
             }
         }
     }
-    figures::print_table("Simulated elections, from the leader's death", &elections);
-    figures::print_table("The longest heartbeat of these elections", &frames);
+    table::print_table("Simulated elections, from the leader's death", &elections);
+    table::print_table("The longest heartbeat of these elections", &frames);
 }
 
 /// The number of failovers of each kind, and the sizes of the hives. This does not use clap,
 /// because cargo would then build clap for the tests of the simulator too.
 fn parse_arguments() -> Option<(u64, Vec<usize>)> {
     let (mut rounds, mut sizes) = (20, vec![3, 10, 50]);
-    for pair in figures::bench_args().chunks(2) {
+    for pair in table::bench_args().chunks(2) {
         let value = pair.get(1)?;
         match pair[0].as_str() {
             "--rounds" => rounds = value.parse().ok()?,

@@ -1,32 +1,30 @@
-//! What clients of a real hive see of faults, how soon it takes writes, what it costs idle.
-//! `benches/README.md` says how to run it and how to read it.
+//! A real hive of three nodes: what clients see of faults and switchovers, how soon a new hive
+//! accepts writes, and what an idle one costs. See `benches/README.md`.
 
-mod client;
-mod faults;
-#[path = "../support/figures.rs"]
-#[allow(dead_code)]
-mod figures;
 mod outage;
-mod planned;
-mod quiet;
-#[path = "../support/usage.rs"]
-#[allow(dead_code)]
-mod usage;
+mod round;
+mod startup_and_idle;
+#[path = "../support/mod.rs"]
+mod support;
+mod switchover;
 
 use std::path::PathBuf;
 
 use clap::Parser;
-use faults::{FAULTS, Fault};
-use figures::{Budget, Metric};
 use hive_test_support::hive::{HiveOptions, TestHive};
+use outage::{FAULTS, Fault};
 
-/// A stopping hive keeps its clients for so long; the default of 15 s would only make rounds long.
+use crate::support::millis;
+use crate::support::table::{Budget, Metric, print_table};
+
+/// How long a stopping sidecar keeps its clients. The default of 15 s would only prolong the
+/// rounds.
 const DRAIN_TIMEOUT: &str = "1s";
 
 /// Measures real hives of three nodes.
 #[derive(Parser)]
 struct Arguments {
-    /// Rounds of each fault, starts, and at least so many idle samples
+    /// Number of rounds of each fault and of starts, and minimum number of idle samples
     #[arg(long, default_value_t = 20)]
     rounds: usize,
     /// Only these: node-killed, redis-killed, hive-killed, hive-terminated, hive-frozen,
@@ -42,23 +40,7 @@ struct Arguments {
 }
 
 impl Arguments {
-    fn is_selected(&self, name: &str) -> bool {
-        self.only.is_empty() || self.only.iter().any(|only| only == name)
-    }
-
-    fn validate(&self) -> Result<(), String> {
-        let mut known =
-            FAULTS.iter().map(|fault| fault.name).chain(["switchover", "start", "idle"]);
-        match self.only.iter().find(|only| !known.clone().any(|name| name == only.as_str())) {
-            Some(unknown) => {
-                let known = known.by_ref().collect::<Vec<_>>().join(", ");
-                Err(format!("--only {unknown}: there are {known}"))
-            }
-            None => Ok(()),
-        }
-    }
-
-    /// Sidecars at their defaults.
+    /// Default settings, except for `--hive-arg`.
     fn default_options(&self) -> impl Fn(&mut HiveOptions) {
         let extra = self.hive_arg.clone();
         move |options: &mut HiveOptions| options.sidecar_args.extend(extra.iter().cloned())
@@ -74,31 +56,28 @@ impl Arguments {
 }
 
 fn main() {
-    let command = std::iter::once("failover".to_owned()).chain(figures::bench_args());
-    let arguments = Arguments::parse_from(command);
-    if let Err(reason) = arguments.validate() {
-        eprintln!("{reason}");
-        std::process::exit(64);
-    }
+    let arguments: Arguments = support::parse_arguments("failover");
+    let known = FAULTS.iter().map(|fault| fault.name).chain(["switchover", "start", "idle"]);
+    support::check_selection("--only", &arguments.only, &known.collect::<Vec<_>>());
+    let is_selected = |name: &str| support::is_selected(&arguments.only, name);
     let mut table = Vec::new();
-    let faults: Vec<&Fault> =
-        FAULTS.iter().filter(|fault| arguments.is_selected(fault.name)).collect();
+    let faults: Vec<&Fault> = FAULTS.iter().filter(|fault| is_selected(fault.name)).collect();
     if !faults.is_empty() {
         table.extend(measure_outages(&arguments, &faults));
     }
-    if arguments.is_selected("switchover") {
+    if is_selected("switchover") {
         table.extend(measure_switchovers(&arguments));
     }
-    if arguments.is_selected("start") {
+    if is_selected("start") {
         table.extend(measure_startup(&arguments));
     }
-    if arguments.is_selected("idle") {
+    if is_selected("idle") {
         table.extend(measure_idle(&arguments));
     }
-    figures::print_table("Real servers, three nodes on one machine", &table);
+    print_table("Real servers, three nodes on one machine", &table);
 }
 
-/// Faults take turns, so that what else happens on the machine hits them alike.
+/// The faults alternate, so that other load on the machine affects them equally.
 fn measure_outages(arguments: &Arguments, faults: &[&Fault]) -> Vec<Metric> {
     let mut hive =
         TestHive::with_options(3, arguments.short_drain_options()).expect("a Redis server");
@@ -106,8 +85,8 @@ fn measure_outages(arguments: &Arguments, faults: &[&Fault]) -> Vec<Metric> {
     for number in 1..=arguments.rounds {
         for (fault, metrics) in faults.iter().zip(&mut table) {
             let round = outage::measure_outage(&mut hive, fault, number);
-            let others = round.other_client_outage.as_secs_f64() * 1e3;
-            let own = round.own_client_outage.map(|own| own.as_secs_f64() * 1e3);
+            let others = millis(round.other_client_outage);
+            let own = round.own_client_outage.map(millis);
             let own_text = own.map_or(String::new(), |own| format!(", its own {own:.1} ms"));
             let name = fault.name;
             eprintln!(
@@ -134,13 +113,13 @@ fn measure_outages(arguments: &Arguments, faults: &[&Fault]) -> Vec<Metric> {
     table.into_iter().flatten().filter(has_samples).collect()
 }
 
-/// The two ways to reconnect take turns.
+/// The two ways to reconnect alternate.
 fn measure_switchovers(arguments: &Arguments) -> Vec<Metric> {
     let mut hive = TestHive::with_options(3, arguments.default_options()).expect("a Redis server");
-    let mut table = planned::SwitchoverMetrics::new();
+    let mut table = switchover::SwitchoverMetrics::new();
     for number in 1..=arguments.rounds {
-        for (mode, (label, reconnect)) in planned::RECONNECT_MODES.into_iter().enumerate() {
-            let round = planned::measure_switchover(&mut hive, number, reconnect);
+        for (mode, (label, reconnect)) in switchover::RECONNECT_MODES.into_iter().enumerate() {
+            let round = switchover::measure_switchover(&mut hive, number, reconnect);
             eprintln!(
                 "{number:3} switchover       {label}: worst {:.1} ms, nobody {:.1} ms, before {:.1} \
                  ms, asked {:.1} ms, errors {}, lost {}, copies {}, \"{}\"",
@@ -201,10 +180,10 @@ fn measure_startup(arguments: &Arguments) -> [Metric; 2] {
         Metric::new("three empty nodes started: a write through every proxy", "ms", 0),
     ];
     for number in 1..=arguments.rounds {
-        let (first, all) = quiet::measure_first_write(&arguments.short_drain_options());
+        let (first, all) = startup_and_idle::measure_first_write(&arguments.short_drain_options());
         eprintln!("{number:3} start            first {first:?}, every proxy {all:?}");
-        table[0].add(first.as_secs_f64() * 1e3);
-        table[1].add(all.as_secs_f64() * 1e3);
+        table[0].add(millis(first));
+        table[1].add(millis(all));
     }
     table
 }
@@ -217,9 +196,9 @@ fn measure_idle(arguments: &Arguments) -> [Metric; 3] {
         Metric::new("idle: the same by utime + stime", "%", 2).with_budget(Budget::median(0.5)),
         Metric::new("idle: VmRSS of one sidecar", "MiB", 2).with_budget(Budget::max(10.0)),
     ];
-    // Three sidecars at a time.
+    // Each pass gives three samples, one for each sidecar.
     for number in 1..=arguments.rounds.div_ceil(3) {
-        for sample in quiet::sample_idle(&mut hive) {
+        for sample in startup_and_idle::sample_idle(&mut hive) {
             eprintln!(
                 "{number:3} idle             {:.3} % ({:.2} %), {:.2} MiB",
                 sample.scheduler_cpu_percent, sample.tick_cpu_percent, sample.resident_mib

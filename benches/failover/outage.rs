@@ -1,47 +1,140 @@
-//! One round of one fault: from a healthy hive, through the outage, back to a healthy hive.
+//! The faults of the leader's node, and one round of a fault: from a healthy hive through the
+//! outage back to a healthy hive.
 
 use std::fmt::Write as _;
-use std::path::PathBuf;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime};
 
-use hive_test_support::hive::{Agreement, TestHive};
+use hive_test_support::hive::TestHive;
 use hive_test_support::keys::missing_keys_at;
 use hive_test_support::wait;
 use hive_test_support::writer::{WriteHistory, Writer, wait_for_writes};
 use redis_hive::cli::dev::nodes::NodePart;
 
-use crate::client::writer_options;
-use crate::faults::Fault;
+use crate::round::{
+    HOSTS, RoundLogs, WRITES_PER_PHASE, format_time_of_day, log_lengths, reset_hive,
+    wait_until_healthy,
+};
+use crate::support::millis;
+use crate::support::table::Budget;
+use crate::support::writer::writer_options;
 
-/// Writes that a client has done before the fault, and after it.
-pub const WRITES_PER_PHASE: u64 = 100;
-/// All nodes of the hive.
-pub const HOSTS: [u8; 3] = [1, 2, 3];
+pub struct Fault {
+    /// The name for `--only`.
+    pub name: &'static str,
+    pub description: &'static str,
+    action: FaultAction,
+    pub part: NodePart,
+    /// The limits in milliseconds for the outage of a client of another node.
+    pub other_client_budget: Budget,
+    /// The limits for a client of the faulty node, which then reconnects to another one. `None` if
+    /// the outage would only be the client's own timeout.
+    pub own_client_budget: Option<Budget>,
+}
 
-/// What one round gave.
+enum FaultAction {
+    Kill,
+    Terminate,
+    Freeze,
+}
+
+/// A gap of up to 10 ms is two round trips on a busy machine, and not an interruption.
+const NO_INTERRUPTION_BUDGET: Budget = Budget::median(10.0);
+pub const SWITCHOVER_BUDGET: Budget = Budget::median(20.0);
+
+pub const FAULTS: [Fault; 6] = [
+    Fault {
+        name: "node-killed",
+        description: "node killed (both SIGKILL)",
+        action: FaultAction::Kill,
+        part: NodePart::Both,
+        other_client_budget: Budget::median_and_max(100.0, 500.0),
+        own_client_budget: Some(Budget::median_and_max(100.0, 500.0)),
+    },
+    Fault {
+        name: "redis-killed",
+        description: "Redis killed",
+        action: FaultAction::Kill,
+        part: NodePart::Redis,
+        other_client_budget: Budget::median(100.0),
+        own_client_budget: Some(Budget::median(100.0)),
+    },
+    Fault {
+        name: "hive-killed",
+        description: "hive killed",
+        action: FaultAction::Kill,
+        part: NodePart::Sidecar,
+        other_client_budget: NO_INTERRUPTION_BUDGET,
+        own_client_budget: Some(Budget::median(100.0)),
+    },
+    Fault {
+        name: "hive-terminated",
+        description: "leader's hive stopped by SIGTERM, hands over",
+        action: FaultAction::Terminate,
+        part: NodePart::Sidecar,
+        other_client_budget: SWITCHOVER_BUDGET,
+        own_client_budget: Some(SWITCHOVER_BUDGET),
+    },
+    Fault {
+        name: "hive-frozen",
+        description: "hive frozen (SIGSTOP)",
+        action: FaultAction::Freeze,
+        part: NodePart::Sidecar,
+        other_client_budget: NO_INTERRUPTION_BUDGET,
+        own_client_budget: None,
+    },
+    Fault {
+        name: "node-vanished",
+        description: "node vanishes (both SIGSTOP)",
+        action: FaultAction::Freeze,
+        part: NodePart::Both,
+        other_client_budget: Budget::max(1300.0),
+        own_client_budget: None,
+    },
+];
+
+impl Fault {
+    /// A killed process has ended when this returns.
+    pub fn inject(&self, hive: &mut TestHive, host: u8) {
+        let result = match self.action {
+            FaultAction::Kill => hive.kill(host, self.part),
+            FaultAction::Terminate => hive.stop(host, self.part, Duration::ZERO).map(|_| ()),
+            FaultAction::Freeze => hive.freeze(host, self.part),
+        };
+        result.expect("the node exists");
+    }
+
+    /// Whether the sidecar serves its clients for `--drain-timeout` before it exits.
+    pub fn exits_after_drain(&self) -> bool {
+        matches!(self.action, FaultAction::Terminate)
+    }
+
+    /// Whether another Redis is the master afterwards.
+    pub fn changes_master(&self) -> bool {
+        self.part != NodePart::Sidecar || self.hands_over()
+    }
+
+    /// Whether the leader does a switchover, which must lose no write.
+    pub fn hands_over(&self) -> bool {
+        matches!(self.action, FaultAction::Terminate)
+    }
+}
+
 pub struct OutageResult {
-    /// Of the client of another node's proxy.
+    /// The outage of a client of another node.
     pub other_client_outage: Duration,
-    /// Of the client of the node's own proxy, which then goes to another one.
+    /// The outage of a client of the faulty node, which reconnects to another one.
     pub own_client_outage: Option<Duration>,
-    /// Errors that the client of another node's proxy saw.
+    /// The number of errors that the client of another node saw.
     pub errors: usize,
     /// Acknowledged writes that the hive does not have afterwards.
     pub lost_writes: usize,
-    /// What there is to read about it.
     pub logs: RoundLogs,
-}
-
-/// What a reader needs to find out where the time went.
-pub struct RoundLogs {
-    summary: String,
-    log_offsets: Vec<(PathBuf, usize)>,
 }
 
 /// Runs one round. The hive is healthy before and afterwards.
 ///
-/// `number` decides which of the two other nodes the client uses: the one that wins the election,
-/// or the other one.
+/// The round's `number` alternates the client between the two other nodes: the one that wins the
+/// election, and the one that does not.
 pub fn measure_outage(hive: &mut TestHive, fault: &Fault, number: usize) -> OutageResult {
     let before = reset_hive(hive);
     let log_offsets = log_lengths(hive);
@@ -65,7 +158,7 @@ pub fn measure_outage(hive: &mut TestHive, fault: &Fault, number: usize) -> Outa
     });
     assert_eq!(after.master == before.master, !fault.changes_master(), "{}", fault.description);
     if fault.exits_after_drain() {
-        wait::until("the stopping hive has ended", || {
+        wait::until("the stopping sidecar has ended", || {
             let node = hive.node(host).expect("the node exists");
             !node.is_running(NodePart::Sidecar)
         });
@@ -90,36 +183,9 @@ pub fn measure_outage(hive: &mut TestHive, fault: &Fault, number: usize) -> Outa
         logs: RoundLogs::new(summary, log_offsets),
     };
     hive.kill(host, fault.part).expect("kill what is frozen or stopping");
-    hive.restart(host, NodePart::Both).expect("revive");
+    hive.restart(host, NodePart::Both).expect("restart the node");
     wait_until_healthy(hive);
     round
-}
-
-/// A healthy hive without keys.
-pub fn reset_hive(hive: &mut TestHive) -> Agreement {
-    let agreed = wait_until_healthy(hive);
-    flush_all(hive, agreed);
-    agreed
-}
-
-/// Waits until all agree, all copies are current, and the leader is beside its master.
-pub fn wait_until_healthy(hive: &mut TestHive) -> Agreement {
-    wait::until("a leader beside its master", || {
-        let agreed = hive.wait_until_stable();
-        (agreed.leader == agreed.master).then_some(agreed)
-    })
-}
-
-/// The keys of earlier rounds would only make copies slow.
-fn flush_all(hive: &TestHive, agreed: Agreement) {
-    let mut connection =
-        hive.connect(hive.redis_addr(agreed.master)).expect("connect to the master");
-    redis::cmd("FLUSHALL").exec(&mut connection).expect("FLUSHALL");
-    wait::until("both replicas are empty", || {
-        let replica_count =
-            redis::cmd("WAIT").arg(2).arg(500).query::<usize>(&mut connection).ok()?;
-        (replica_count == 2).then_some(())
-    });
 }
 
 fn describe_outage(
@@ -130,8 +196,7 @@ fn describe_outage(
     wall: SystemTime,
 ) {
     let since = |time: Instant| {
-        let ms = |duration: Duration| duration.as_secs_f64() * 1e3;
-        if time >= fault_at { ms(time - fault_at) } else { -ms(fault_at - time) }
+        if time >= fault_at { millis(time - fault_at) } else { -millis(fault_at - time) }
     };
     let (start, length) = history.outage_after(fault_at);
     let end = wall + (start + length).saturating_duration_since(fault_at);
@@ -144,36 +209,5 @@ fn describe_outage(
     );
     for error in history.errors.iter().take(20) {
         let _ = writeln!(summary, "  {:9.1} ms: {}", since(error.at), error.text);
-    }
-}
-
-/// The time of day (UTC) as in the logs.
-pub fn format_time_of_day(at: SystemTime) -> String {
-    let since = at.duration_since(UNIX_EPOCH).unwrap_or_default();
-    let (seconds, micros) = (since.as_secs() % 86_400, since.subsec_micros());
-    format!("{:02}:{:02}:{:02}.{micros:06}Z", seconds / 3600, seconds / 60 % 60, seconds % 60)
-}
-
-/// How long every log is now.
-pub fn log_lengths(hive: &TestHive) -> Vec<(PathBuf, usize)> {
-    let log_offsets = hive.nodes().iter().flat_map(|node| [node.sidecar_log(), node.redis_log()]);
-    log_offsets.map(|log| (log.clone(), std::fs::read(&log).map_or(0, |text| text.len()))).collect()
-}
-
-impl RoundLogs {
-    /// What a round has to say itself, and the logs with their lengths when it began.
-    pub fn new(summary: String, log_offsets: Vec<(PathBuf, usize)>) -> RoundLogs {
-        RoundLogs { summary, log_offsets }
-    }
-
-    /// The head and what every log got since the round began.
-    pub fn render(&self) -> String {
-        let mut text = self.summary.clone();
-        for (log, from) in &self.log_offsets {
-            let all = std::fs::read(log).unwrap_or_default();
-            let new = String::from_utf8_lossy(all.get(*from..).unwrap_or_default());
-            let _ = write!(text, "\n---- {}\n{new}", log.display());
-        }
-        text
     }
 }

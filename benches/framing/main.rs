@@ -1,13 +1,14 @@
-//! What it costs to find the ends of requests and replies, in nanoseconds each.
+//! What it costs to find the ends of requests and replies, and to track a session's state, in
+//! nanoseconds each. See `benches/README.md`.
 
-mod proxy;
-// Not the library's, so that the compiler optimises it together with the account, as in the program.
+use std::cell::RefCell;
 use std::hint::black_box;
 use std::time::{Duration, Instant};
 
-use hive_resp as resp;
+use hive_proxy::protocol::{CloseReason, MasterChangeKind, SessionState};
+use hive_resp::{Replies, Reply, Request, Requests};
 
-/// A round is so short that most are not interrupted: then a busy machine does no harm.
+/// A round is so short that the scheduler interrupts few of them, even on a busy machine.
 const ROUND_DURATION: Duration = Duration::from_micros(50);
 const ROUNDS: usize = 4000;
 
@@ -19,15 +20,15 @@ fn main() {
         ("inline PING", "PING\r\n"),
         ("*1 PING", "*1\r\n$4\r\nPING\r\n"),
     ] {
-        bench_case(name, request.repeat(64).as_bytes(), 64, proxy::count_requests);
+        bench_case(name, request.repeat(64).as_bytes(), 64, count_requests);
     }
-    bench_case("*3 SET, 100 bytes", &set_request(100).repeat(64), 64, proxy::count_requests);
-    bench_case("*3 SET, 64 KiB, one", &set_request(64 * 1024), 1, proxy::count_requests);
+    bench_case("*3 SET, 100 bytes", &set_request(100).repeat(64), 64, count_requests);
+    bench_case("*3 SET, 64 KiB, one", &set_request(64 * 1024), 1, count_requests);
     let mset = format!("*201\r\n$4\r\nMSET\r\n{}", "$8\r\nkey:0000\r\n$3\r\nxxx\r\n".repeat(100));
-    bench_case("*201 MSET, one", mset.as_bytes(), 1, proxy::count_requests);
+    bench_case("*201 MSET, one", mset.as_bytes(), 1, count_requests);
     let mixed = ["*2\r\n$3\r\nGET\r\n$5\r\nkey:1\r\n", "*2\r\n$4\r\nINCR\r\n$7\r\ncounter\r\n"];
     let mixed = [&mixed.concat().into_bytes()[..], &set_request(30), &set_request(1000)].concat();
-    bench_case("GET, INCR, SET 30, SET 1000", &mixed.repeat(16), 64, proxy::count_requests);
+    bench_case("GET, INCR, SET 30, SET 1000", &mixed.repeat(16), 64, count_requests);
 
     println!("{:<44}{:>10}{:>10}", "replies, pipelines of 64", "ns each", "median");
     let bulk = format!("$100\r\n{}\r\n", "x".repeat(100));
@@ -42,18 +43,18 @@ fn main() {
         ("*3 of bulks", "*3\r\n$3\r\nfoo\r\n$3\r\nbar\r\n$3\r\nbaz\r\n"),
         ("_", "_\r\n"),
     ] {
-        bench_case(name, reply.repeat(64).as_bytes(), 64, proxy::count_replies);
+        bench_case(name, reply.repeat(64).as_bytes(), 64, count_replies);
     }
     let mixed = ["+OK\r\n", ":12345\r\n", &bulk, "$-1\r\n"].concat();
-    bench_case("+OK, :12345, $100, $-1", mixed.repeat(16).as_bytes(), 64, proxy::count_replies);
+    bench_case("+OK, :12345, $100, $-1", mixed.repeat(16).as_bytes(), 64, count_replies);
     let array = format!("*1000\r\n{}", "$3\r\nfoo\r\n".repeat(1000));
-    bench_case("*1000 of $3, one", array.as_bytes(), 1, proxy::count_replies);
+    bench_case("*1000 of $3, one", array.as_bytes(), 1, count_replies);
     bench_session_state();
     bench_pubsub_messages();
 }
 
 fn bench_session_state() {
-    println!("{:<44}{:>10}{:>10}", "accounts, 64 requests and replies", "ns a pair", "median");
+    println!("{:<44}{:>10}{:>10}", "session state, 64 requests and replies", "ns a pair", "median");
     let sha = "0123456789abcdef0123456789abcdef01234567";
     for (name, request, reply) in [
         ("GET, $3", "*2\r\n$3\r\nGET\r\n$16\r\nkey:000000012345\r\n", "$3\r\nxxx\r\n"),
@@ -71,24 +72,24 @@ fn bench_session_state() {
 }
 
 fn bench_session_state_case(name: &str, requests: &str, replies: &str) {
-    let scan = |input: &[u8]| proxy::track_session(input, replies.as_bytes());
+    let scan = |input: &[u8]| track_session(input, replies.as_bytes());
     bench_case(name, requests.as_bytes(), 64, scan);
 }
 
-/// The request of these words.
+/// Encodes a command whose arguments are separated by spaces.
 fn encode_request(args: &str) -> String {
     let bulk = |arg: &str| format!("${}\r\n{arg}\r\n", arg.len());
     let bulks: Vec<String> = args.split(' ').map(bulk).collect();
     format!("*{}\r\n{}", bulks.len(), bulks.concat())
 }
 
-/// What subscribers get, who have asked for nothing else.
+/// Messages to a session that has only subscribed.
 fn bench_pubsub_messages() {
-    println!("{:<44}{:>10}{:>10}", "accounts, 32 messages", "ns each", "median");
+    println!("{:<44}{:>10}{:>10}", "session state, 32 messages", "ns each", "median");
     for (name, protocol, kind) in [("RESP2", "2", "*"), ("RESP3", "3", ">")] {
         let elements = "$7\r\nmessage\r\n$10\r\nbench:news\r\n$20\r\n0123456789abcdefghij\r\n";
         let input = format!("{kind}3\r\n{elements}").repeat(32);
-        bench_case(name, input.as_bytes(), 32, proxy::subscribed_session(protocol));
+        bench_case(name, input.as_bytes(), 32, subscribed_session(protocol));
     }
 }
 
@@ -97,7 +98,8 @@ fn set_request(bytes: usize) -> Vec<u8> {
     format!("*3\r\n$3\r\nSET\r\n$16\r\nkey:000000012345\r\n${bytes}\r\n{value}\r\n").into_bytes()
 }
 
-/// `scan` says how many frames it found in `input`; there are `frames` of them.
+/// Prints the 5th percentile and the median of the time per frame. `scan` returns how many frames
+/// it has found in `input`, which must be `frames`.
 fn bench_case(name: &str, input: &[u8], frames: usize, scan: impl Fn(&[u8]) -> usize) {
     assert_eq!(scan(input), frames, "{name}");
     let mut rounds: Vec<f64> = (0..ROUNDS).map(|_| nanos_per_frame(input, &scan)).collect();
@@ -111,4 +113,53 @@ fn nanos_per_frame(input: &[u8], scan: &impl Fn(&[u8]) -> usize) -> f64 {
         frame_count += black_box(scan(black_box(input)));
     }
     started.elapsed().as_nanos() as f64 / frame_count as f64
+}
+
+pub fn count_requests(input: &[u8]) -> usize {
+    let (mut scanner, mut rest, mut count) = (Requests::default(), input, 0);
+    while let Request::Complete { end } = scanner.next(rest) {
+        rest = &rest[end..];
+        count += 1;
+    }
+    count
+}
+
+/// Counts the replies, and reads the first byte of each, as the proxy does.
+pub fn count_replies(input: &[u8]) -> usize {
+    let (mut scanner, mut rest, mut count) = (Replies::default(), input, 0);
+    while let Reply::Complete { end, frame } = scanner.next(rest) {
+        black_box((frame, scanner.prefix(&rest[..end]).first()));
+        rest = &rest[end..];
+        count += 1;
+    }
+    count
+}
+
+/// Passes 64 requests and their replies through a new session state. Returns 64 if the session can
+/// be moved afterwards.
+pub fn track_session(input: &[u8], replies: &[u8]) -> usize {
+    let mut state = SessionState::default();
+    let up = state.inspect_requests(black_box(input), 0);
+    let down = state.inspect_replies(black_box(replies), false);
+    assert!((up.released, down.released) == (input.len(), replies.len()));
+    usize::from(state.check_move(MasterChangeKind::Switchover).is_ok()) * 64
+}
+
+/// Returns a function that passes 32 messages through the state of a subscribed session.
+pub fn subscribed_session(protocol: &str) -> impl Fn(&[u8]) -> usize {
+    let mut state = SessionState::default();
+    let (map, kind) = if protocol == "3" { ("%", ">") } else { ("*", "*") };
+    let hello = format!("*2\r\n$5\r\nHELLO\r\n$1\r\n{protocol}\r\n");
+    state.inspect_requests(hello.as_bytes(), 0);
+    state.inspect_replies(format!("{map}0\r\n").as_bytes(), false);
+    state.inspect_requests(b"SUBSCRIBE bench:news\r\n", 0);
+    let confirmation = format!("{kind}3\r\n$9\r\nsubscribe\r\n$10\r\nbench:news\r\n:1\r\n");
+    state.inspect_replies(confirmation.as_bytes(), false);
+    assert_eq!(state.check_move(MasterChangeKind::Switchover), Err(CloseReason::Subscribed));
+    let state = RefCell::new(state);
+    move |input| {
+        let down = state.borrow_mut().inspect_replies(black_box(input), false);
+        assert_eq!(down.released, input.len());
+        32
+    }
 }

@@ -1,27 +1,26 @@
-//! A hundred people look at the page while something happens every second.
+//! The CPU time of `/events` with a hundred viewers and one transition per second.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
-use crate::fifty::{self, JOURNAL_RUN_ID};
-use crate::figures::{Budget, Metric};
-use crate::pages::{HTTP_THREAD_NAME, Server};
-use crate::usage::thread_cpu_seconds;
+use crate::http::{HTTP_THREAD_NAME, Server};
+use crate::large_hive;
+use crate::large_hive::JOURNAL_RUN_ID;
+use crate::support::table::{Budget, Metric};
+use crate::support::usage::thread_cpu_seconds;
 
 const VIEWERS: u64 = 100;
-/// A stream ends after 55 s, and the next one begins with everything that is kept.
+/// The server ends a stream after 55 s, and the viewers here do not reconnect.
 const MAX_DURATION: Duration = Duration::from_secs(45);
-/// What ends a line; a piece of a stream may end anywhere.
-const LINE_END: u8 = b'\n';
 
-/// The CPU share of the serving thread, a sample a second: as the page listens, and with everything that
-/// there is.
+/// Samples the CPU share of the serving thread once a second: for `?brief`, which the web page
+/// uses, and for complete events.
 pub fn measure_events(duration: Duration) -> anyhow::Result<[Metric; 2]> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let duration = duration.min(MAX_DURATION);
@@ -44,7 +43,7 @@ async fn measure_viewers(path: &'static str, duration: Duration) -> anyhow::Resu
     while started.elapsed() < duration {
         let (before, sent_at) = (thread_cpu_seconds(HTTP_THREAD_NAME), Instant::now());
         let events_before = events.load(Ordering::Relaxed);
-        server.journal.push(fifty::transition(fifty::TRANSITIONS + 1));
+        server.journal.push(large_hive::transition(large_hive::TRANSITIONS + 1));
         wait_for_events(&events, events_before + VIEWERS).await?;
         tokio::time::sleep_until((sent_at + Duration::from_secs(1)).into()).await;
         let cpu_used = thread_cpu_seconds(HTTP_THREAD_NAME) - before;
@@ -54,7 +53,7 @@ async fn measure_viewers(path: &'static str, duration: Duration) -> anyhow::Resu
     Ok(metric)
 }
 
-/// Waits until all viewers together have so many events.
+/// Waits until the viewers together have received `count` events.
 async fn wait_for_events(events: &AtomicU64, count: u64) -> anyhow::Result<()> {
     let all = async {
         while events.load(Ordering::Relaxed) < count {
@@ -64,10 +63,10 @@ async fn wait_for_events(events: &AtomicU64, count: u64) -> anyhow::Result<()> {
     Ok(tokio::time::timeout(Duration::from_secs(30), all).await?)
 }
 
-/// Listens for what is new, and counts the greeting and transitions.
+/// Subscribes to new events, and counts the stream's first line (`retry:`) and each transition.
 async fn run_viewer(addr: SocketAddr, path: &str, events: Arc<AtomicU64>) -> anyhow::Result<()> {
     let mut stream = TcpStream::connect(addr).await?;
-    let last = fifty::TRANSITIONS;
+    let last = large_hive::TRANSITIONS;
     let request = format!("GET {path}last={JOURNAL_RUN_ID}-{last} HTTP/1.1\r\nHost: x\r\n\r\n");
     stream.write_all(request.as_bytes()).await?;
     let (mut buffer, mut line) = (vec![0; 64 * 1024], Vec::new());
@@ -75,7 +74,7 @@ async fn run_viewer(addr: SocketAddr, path: &str, events: Arc<AtomicU64>) -> any
         let count = stream.read(&mut buffer).await?;
         anyhow::ensure!(count > 0, "the stream ended");
         for byte in &buffer[..count] {
-            if *byte != LINE_END {
+            if *byte != b'\n' {
                 line.push(*byte);
                 continue;
             }

@@ -1,26 +1,23 @@
-//! What it takes to be told by a hive: its pages, its events, its Sentinel port, and what the process is
-//! with all of that on. `benches/README.md` says how to run it and how to read it.
+//! What it costs to observe a node: its HTTP pages, its events, its Sentinel port, and its memory
+//! with all of them in use. See `benches/README.md`.
 
 mod events;
-mod fifty;
-#[path = "../support/figures.rs"]
-#[allow(dead_code)]
-mod figures;
-mod pages;
+mod footprint;
+mod http;
+mod large_hive;
 mod sentinel;
-#[path = "../support/usage.rs"]
-#[allow(dead_code)]
-mod usage;
-mod whole;
+#[path = "../support/mod.rs"]
+mod support;
 
 use std::time::Duration;
 
 use clap::Parser;
-use figures::Metric;
+
+use crate::support::table::{Metric, print_table};
 
 const PARTS: [&str; 4] = ["pages", "events", "sentinel", "whole"];
 
-/// Measures what a hive tells
+/// Measures the pages, events and Sentinel port of a node.
 #[derive(Parser)]
 struct Arguments {
     /// Only these: pages, events, sentinel, whole
@@ -31,33 +28,24 @@ struct Arguments {
     seconds: u64,
 }
 
-impl Arguments {
-    fn is_selected(&self, part: &str) -> bool {
-        self.only.is_empty() || self.only.iter().any(|only| only == part)
-    }
-}
-
 fn main() -> anyhow::Result<()> {
-    let command = std::iter::once("pages".to_owned()).chain(figures::bench_args());
-    let arguments = Arguments::parse_from(command);
-    if let Some(unknown) = arguments.only.iter().find(|only| !PARTS.contains(&only.as_str())) {
-        eprintln!("--only {unknown}: there are {}", PARTS.join(", "));
-        std::process::exit(64);
-    }
+    let arguments: Arguments = support::parse_arguments("pages");
+    support::check_selection("--only", &arguments.only, &PARTS);
+    let is_selected = |part: &str| support::is_selected(&arguments.only, part);
     let duration = Duration::from_secs(arguments.seconds.max(1));
     let mut table: Vec<Metric> = Vec::new();
-    if arguments.is_selected("pages") {
-        table.extend(pages::measure_pages(duration)?);
+    if is_selected("pages") {
+        table.extend(http::measure_pages(duration)?);
     }
-    if arguments.is_selected("events") {
+    if is_selected("events") {
         table.extend(events::measure_events(duration)?);
     }
-    if arguments.is_selected("sentinel") {
+    if is_selected("sentinel") {
         table.extend(sentinel::measure_sentinel(duration)?);
     }
-    if arguments.is_selected("whole") {
-        table.extend(whole::measure_footprint(duration)?);
+    if is_selected("whole") {
+        table.extend(footprint::measure_footprint(duration)?);
     }
-    figures::print_table("What a hive tells", &table);
+    print_table("Pages, events and the Sentinel port", &table);
     Ok(())
 }

@@ -1,29 +1,27 @@
-//! How many clients a second the Sentinel port tells where the master is: fifty connections, each with one
-//! question at a time.
+//! The throughput of the Sentinel port: 50 connections, each with one request at a time.
 
 use std::net::{SocketAddr, TcpListener};
 use std::time::{Duration, Instant};
 
 use hive_sentinel::{SentinelServer, SentinelSettings};
 use hive_test_support::settings::sentinel_settings;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
-use crate::fifty;
-use crate::figures::{Budget, Metric};
-use crate::usage::thread_cpu_seconds;
+use crate::large_hive;
+use crate::support::table::{Budget, Metric};
+use crate::support::usage::thread_cpu_seconds;
 
 const CONNECTIONS: usize = 50;
-/// The name of the port's thread.
+/// The name that `hive_sentinel` gives its thread.
 const SENTINEL_THREAD_NAME: &str = "hive-sentinel";
 const REQUEST: &[u8] =
     b"*3\r\n$8\r\nSENTINEL\r\n$23\r\nGET-MASTER-ADDR-BY-NAME\r\n$8\r\nmymaster\r\n";
 const EXPECTED_REPLY: &[u8] = b"*2\r\n$8\r\n10.0.1.1\r\n$4\r\n6379\r\n";
-/// One sample.
 const SAMPLE_DURATION: Duration = Duration::from_secs(1);
 
-/// Answers a second, and what they would be if the thread had a CPU of its own.
+/// Measures the replies per second, and per second of the port's CPU time.
 pub fn measure_sentinel(duration: Duration) -> anyhow::Result<[Metric; 2]> {
     let port = start_sentinel()?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -46,11 +44,11 @@ fn start_sentinel() -> anyhow::Result<SentinelServer> {
     listener.set_nonblocking(true)?;
     let settings = SentinelSettings { quorum: 1, ..sentinel_settings() };
     let port = hive_sentinel::start(listener, settings)?;
-    port.publish(fifty::topology());
+    port.publish(large_hive::topology());
     Ok(port)
 }
 
-/// How many answers all get within a sample.
+/// Returns the number of replies to all clients in one sample.
 async fn run_clients(addr: SocketAddr) -> anyhow::Result<u64> {
     let deadline = Instant::now() + SAMPLE_DURATION;
     let mut clients = JoinSet::new();
@@ -69,7 +67,11 @@ async fn run_client(addr: SocketAddr, deadline: Instant) -> anyhow::Result<u64> 
     while Instant::now() < deadline {
         stream.write_all(REQUEST).await?;
         stream.read_exact(&mut reply).await?;
-        anyhow::ensure!(reply == EXPECTED_REPLY, "it says {}", String::from_utf8_lossy(&reply));
+        anyhow::ensure!(
+            reply == EXPECTED_REPLY,
+            "wrong reply: {}",
+            String::from_utf8_lossy(&reply)
+        );
         replies += 1;
     }
     Ok(replies)

@@ -1,5 +1,7 @@
-//! The least that a proxy with shared connections can do, to show what the machine allows: one `recv` and one `send` for each
-//! request, and one of each for a batch. It knows no commands, sessions or errors, and takes each read for one request.
+//! The least that a proxy with shared connections can do, which shows what the machine allows.
+//!
+//! It makes one `recv` and one `send` for each request, and one of each for a batch to Redis. It
+//! knows no commands, sessions or errors, and assumes that each read is one whole request.
 
 use std::collections::VecDeque;
 use std::io::{self, Read as _, Write as _};
@@ -10,7 +12,7 @@ use hive_resp::{Replies, Reply};
 use rustix::event::epoll::{self, CreateFlags, Event, EventData, EventFlags};
 use socket2::SockRef;
 
-/// Starts this program as that proxy; the addresses of the proxy and of Redis follow.
+/// With `--bare LISTEN REDIS`, the bench's own program runs as this proxy.
 pub const BARE_FLAG: &str = "--bare";
 
 /// Serves clients until an error.
@@ -64,7 +66,7 @@ pub fn serve(listen: SocketAddr, redis: SocketAddr) -> io::Result<()> {
     }
 }
 
-/// Reports when the socket has data. Returns the number in these events.
+/// Adds the socket to the epoll, and returns the number by which events identify it.
 fn register(epoll: &OwnedFd, socket: SockRef<'_>, flags: EventFlags) -> io::Result<usize> {
     let fd = socket.as_raw_fd() as usize;
     epoll::add(epoll, &*socket, EventData::new_u64(fd as u64), EventFlags::IN | flags)?;

@@ -1,5 +1,5 @@
-//! What it costs when a reply waits until a replica has the write: hives with and without `--sync-replicas`, beside
-//! clients that ask Redis for the same themselves.
+//! What it costs that a reply waits for a replica: hives with and without `--sync-replicas`,
+//! compared with clients that send `WAIT` themselves.
 
 use std::io;
 use std::net::SocketAddr;
@@ -9,24 +9,25 @@ use hive_test_support::prerequisites::redis_binary;
 use hive_test_support::wait;
 use redis_hive::cli::dev::nodes::{LocalHive, LocalHiveOptions, PROXY_PORT, REDIS_PORT};
 
-use crate::load::LoadGenerator;
-use crate::meter;
 use crate::report::{CPU_REPLICATED, Measurement, P50_HEADLINE, P99, REQUESTS, Report, Sample};
+use crate::support::exchange::{self, Exchange, SMALL_VALUE_BYTES};
+use crate::support::load::LoadGenerator;
+use crate::support::usage;
 use crate::systems::Setup;
-use crate::talk::{self, Exchange, SMALL_VALUE_BYTES};
 
 /// The name in `--rows`.
 pub const DURABLE_SCENARIO: &str = "durable";
-/// What the others are compared with: a client that gets nearly the same promise without a hive.
+/// The column with which the others are compared. It gives nearly the same guarantee without a
+/// proxy.
 pub const BASELINE: &str = "WAIT 1";
 
-/// Three nodes with a quorum, as `--sync-replicas` needs it.
+/// `--sync-replicas` requires a quorum and a list of members.
 const HOSTS: [u8; 3] = [1, 2, 3];
 const MEMBER_FLAGS: &str = "--quorum=2 --members=n1,n2,n3";
 /// How long a hive may take until its master has both replicas.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A load: its name, connections, requests at a time on each, and whether they write.
+/// Each load's name, connections, pipeline depth, and whether it writes.
 const LOADS: [(&str, usize, usize, bool); 6] = [
     ("1 connection, GET", 1, 1, false),
     ("1 connection, SET", 1, 1, true),
@@ -36,7 +37,7 @@ const LOADS: [(&str, usize, usize, bool); 6] = [
     ("50 connections, pipeline 16, SET", 50, 16, true),
 ];
 
-/// The hives, what their nodes are started with, and the names of their ways.
+/// The flags of each hive, and the paths through which it is measured.
 const HIVES: [(&str, &[AccessPath]); 3] = [
     (
         "--min-replicas-to-write=1",
@@ -75,38 +76,31 @@ const HIVES: [(&str, &[AccessPath]); 3] = [
     ),
 ];
 
-/// How clients reach the master.
+/// How clients reach the master. Each path is a column of the table.
 struct AccessPath {
     name: &'static str,
     endpoint: Endpoint,
-    /// The client sends `WAIT 1 0` behind its writes.
+    /// Whether the client sends `WAIT 1 0` after its writes.
     sends_wait: bool,
 }
 
 #[derive(Clone, Copy)]
 enum Endpoint {
-    /// Its Redis, without a proxy.
+    /// The master's Redis, without a proxy.
     Redis,
-    /// The sidecar beside it.
     MasterSidecar,
-    /// The sidecar beside a replica.
     ReplicaSidecar,
 }
 
-/// A running hive.
 struct RunningHive {
     paths: &'static [AccessPath],
     hive: LocalHive,
-    /// The node of the master, and another one.
+    /// The hosts of the master and of one replica.
     master: u8,
     replica: u8,
 }
 
-/// Measures all ways in each round, in turns.
-///
-/// # Errors
-///
-/// A hive does not start, or a load fails.
+/// Measures every path once in each round. Another hive goes first in each round.
 pub fn measure(setup: &Setup, rounds: usize, duration: Duration) -> io::Result<Report> {
     let mut hives = Vec::new();
     for (flags, paths) in HIVES {
@@ -138,7 +132,8 @@ pub fn measure(setup: &Setup, rounds: usize, duration: Duration) -> io::Result<R
 }
 
 impl RunningHive {
-    /// Starts the nodes and waits until the master has both replicas; the inner error says why this sidecar cannot.
+    /// Starts the nodes, and waits until the master has both replicas. The inner error means that
+    /// this version of the sidecar lacks one of the flags.
     fn start(
         flags: &str,
         paths: &'static [AccessPath],
@@ -163,7 +158,8 @@ impl RunningHive {
         }
         let is_master = |host: &u8| {
             let addr = |port| std::net::SocketAddr::from((hive.ip(*host), port));
-            talk::info_number(addr(REDIS_PORT), "connected_slaves").is_ok_and(|count| count == 2)
+            exchange::info_number(addr(REDIS_PORT), "connected_slaves")
+                .is_ok_and(|count| count == 2)
                 && Exchange::set(SMALL_VALUE_BYTES).run_once(addr(PROXY_PORT)).is_ok()
         };
         let description = format!("{flags}: a master with two replicas");
@@ -174,7 +170,6 @@ impl RunningHive {
         Ok(Ok(RunningHive { paths, hive, master, replica }))
     }
 
-    /// All loads on this way.
     fn measure_path(
         &mut self,
         path: &AccessPath,
@@ -219,7 +214,7 @@ impl RunningHive {
         Ok(self.hive.node(host)?.addr(port))
     }
 
-    /// CPU seconds so far: of the master's Redis, of a replica's, of all sidecars.
+    /// The CPU time so far of the master's Redis, of one replica's Redis, and of all sidecars.
     fn cpu_seconds(&mut self) -> io::Result<[f64; 3]> {
         let mut sidecars = Vec::new();
         let mut redis = [0.0; 2];
@@ -228,13 +223,13 @@ impl RunningHive {
             let [server, sidecar] = node.pids()[..] else {
                 return Err(io::Error::other(format!("a process of node {host} has ended")));
             };
-            sidecars.extend(meter::process_tree(sidecar));
+            sidecars.extend(usage::process_tree(sidecar));
             if host == self.master {
-                redis[0] = meter::cpu_seconds(&[server]);
+                redis[0] = usage::cpu_seconds(&[server]);
             } else if host == self.replica {
-                redis[1] = meter::cpu_seconds(&[server]);
+                redis[1] = usage::cpu_seconds(&[server]);
             }
         }
-        Ok([redis[0], redis[1], meter::cpu_seconds(&sidecars)])
+        Ok([redis[0], redis[1], usage::cpu_seconds(&sidecars)])
     }
 }

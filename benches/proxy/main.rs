@@ -1,36 +1,33 @@
-//! What the data plane costs beside other proxies: Redis without any, HAProxy, nginx, twemproxy and
-//! the hive take turns under the same loads. `benches/README.md` says how to run it and how to read
-//! it; `benches/proxy/run` is what starts it.
+//! The proxy of redis-hive compared with HAProxy, nginx, twemproxy and Redis without a proxy, under
+//! the same loads. `benches/proxy/run` starts it; see `benches/README.md`.
+//!
+//! On the command line, a scenario is called a row, and a system a peer.
 
 mod bare;
+mod competitors;
 mod durable;
-#[path = "../support/figures.rs"]
-#[allow(dead_code)]
-mod figures;
-mod load;
-mod meter;
-mod peers;
 mod report;
-mod rows;
+mod scenarios;
+#[path = "../support/mod.rs"]
+mod support;
 mod systems;
-mod talk;
 
 use std::io;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::Parser;
+use competitors::COMPETITORS;
 use hive_test_support::process::exe;
-use peers::COMPETITORS;
 use report::{Report, Sample};
-use rows::{LEASE_SCENARIO, RunParams, SCENARIOS, Scenario};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use scenarios::{LEASE_SCENARIO, RunParams, SCENARIOS, Scenario};
 use systems::{BARE, DIRECT, HIVE, LEASED, SHARED, Setup, System};
 
-/// A load of a quick run, in milliseconds, and its rounds and idle connections.
+/// The values of `--span`, `--rounds` and `--idle` for `--quick`.
 const QUICK_PRESET: (u64, usize, usize) = (200, 2, 2000);
 
-/// The systems that are no peers.
+/// The systems that need no installed program.
 const BUILTIN_SYSTEMS: [&str; 4] = [DIRECT, BARE, HIVE, SHARED];
 
 /// Measures proxies in front of one Redis.
@@ -39,7 +36,8 @@ struct Arguments {
     /// How often each row is measured at each system
     #[arg(long, default_value_t = 8)]
     rounds: usize,
-    /// Only these: latency, many, pipeline, bulk, connect, pubsub, fair, beside, idle, unread, calls, instructions, lease, durable
+    /// Only these: latency, many, pipeline, bulk, connect, pubsub, fair, beside, idle, unread,
+    /// calls, instructions, lease, durable
     #[arg(long, value_delimiter = ',')]
     rows: Vec<String>,
     /// Only these: direct, haproxy, nginx, envoy, twemproxy, bare, hive, hive-shared
@@ -54,13 +52,13 @@ struct Arguments {
     /// Idle connections
     #[arg(long, default_value_t = 10_000)]
     idle: usize,
-    /// A short look: 2 rounds, short loads, few idle connections
+    /// Only show that the bench works: 2 rounds, short loads, few idle connections
     #[arg(long)]
     quick: bool,
     /// One more argument for every sidecar, for example --hive-arg=--splice=off
     #[arg(long, allow_hyphen_values = true)]
     hive_arg: Vec<String>,
-    /// One more hive with a Redis of its own, at another binary or with more arguments
+    /// One more hive with its own Redis, and with another binary or more arguments
     #[arg(long, value_name = "NAME=[BINARY][,ARGUMENT...]")]
     also: Vec<String>,
     /// Where the samples and the files of strace and callgrind go
@@ -70,8 +68,7 @@ struct Arguments {
 
 impl Arguments {
     fn parse_and_validate() -> Result<Arguments, String> {
-        let command = std::iter::once("proxy".to_owned()).chain(figures::bench_args());
-        let mut arguments = Arguments::parse_from(command);
+        let mut arguments: Arguments = support::parse_arguments("proxy");
         if arguments.quick {
             (arguments.span, arguments.rounds, arguments.idle) = QUICK_PRESET;
         }
@@ -82,8 +79,8 @@ impl Arguments {
             .collect();
         let competitors = COMPETITORS.iter().map(|competitor| competitor.name);
         let systems: Vec<&str> = competitors.chain(BUILTIN_SYSTEMS).collect();
-        validate_names("--rows", &arguments.rows, &scenarios)?;
-        validate_names("--peers", &arguments.peers, &systems)?;
+        support::check_selection("--rows", &arguments.rows, &scenarios);
+        support::check_selection("--peers", &arguments.peers, &systems);
         if arguments.also.iter().any(|also| !also.contains('=')) {
             return Err("--also: NAME=[BINARY][,ARGUMENT...]".to_owned());
         }
@@ -91,14 +88,14 @@ impl Arguments {
     }
 
     fn is_selected(&self, scenario: &str) -> bool {
-        self.rows.is_empty() || self.rows.iter().any(|only| only == scenario)
+        support::is_selected(&self.rows, scenario)
     }
 
-    /// `--also` and the hive with a lease are compared whenever they are there.
+    /// `--peers` cannot exclude the hives of `--also`, or the hive with a lease.
     fn is_compared(&self, system: &str) -> bool {
         let is_selectable = COMPETITORS.iter().any(|competitor| competitor.name == system)
             || BUILTIN_SYSTEMS.contains(&system);
-        self.peers.is_empty() || !is_selectable || self.peers.iter().any(|only| only == system)
+        !is_selectable || support::is_selected(&self.peers, system)
     }
 
     fn setup(&self, threads: usize, descriptors: u64) -> Setup {
@@ -109,13 +106,6 @@ impl Arguments {
             idle_connections: self.idle.min(Setup::max_idle_connections(descriptors)),
             descriptors,
         }
-    }
-}
-
-fn validate_names(flag: &str, names: &[String], known: &[&str]) -> Result<(), String> {
-    match names.iter().find(|name| !known.contains(&name.as_str())) {
-        Some(unknown) => Err(format!("{flag} {unknown}: there are {}", known.join(", "))),
-        None => Ok(()),
     }
 }
 
@@ -159,7 +149,8 @@ fn main() {
     std::process::exit(i32::from(!failures.is_empty()));
 }
 
-/// Raises the limit of descriptors to what so many idle connections take, or as far as it goes.
+/// Raises the limit on open files as far as `idle` connections need and the machine allows. Returns
+/// the new limit.
 fn raise_descriptor_limit(idle: usize) -> u64 {
     let needed = 2 * idle as u64 + 1000;
     let hard = getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX);
@@ -172,7 +163,7 @@ fn raise_descriptor_limit(idle: usize) -> u64 {
     limit
 }
 
-/// Starts what is compared: the hive first, whose Redis is behind the others as well.
+/// Starts the systems. The hive starts first, because the other proxies forward to its Redis.
 fn start_systems(arguments: &Arguments, setup: &Setup) -> io::Result<Vec<System>> {
     let hive = System::start_hive(HIVE, &[], setup)?;
     let mut systems = vec![System::direct(&hive)];
@@ -204,7 +195,7 @@ fn start_systems(arguments: &Arguments, setup: &Setup) -> io::Result<Vec<System>
     Ok(systems)
 }
 
-/// All rounds: in each, every row once at every system, which take turns in being the first.
+/// In each round, runs every scenario once on every system. The order of the systems rotates.
 fn measure(arguments: &Arguments, setup: &Setup, failures: &mut Vec<String>) -> io::Result<Report> {
     let mut systems = start_systems(arguments, setup)?;
     let mut report = Report { threads: setup.threads, ..Report::default() };
@@ -221,7 +212,8 @@ fn measure(arguments: &Arguments, setup: &Setup, failures: &mut Vec<String>) -> 
         for (index, scenario) in
             scenarios.iter().enumerate().filter(|(_, scenario)| round < scenario.max_rounds)
         {
-            // It is there only while it is measured.
+            // The hive with a lease runs only for its own scenario, so that it takes no CPU from
+            // the others.
             let uses_lease = scenario.name == LEASE_SCENARIO;
             if uses_lease {
                 systems.push(System::start_hive(LEASED, &[], setup)?);
@@ -243,8 +235,7 @@ fn measure(arguments: &Arguments, setup: &Setup, failures: &mut Vec<String>) -> 
     Ok(report)
 }
 
-/// One row at one system. If it fails, the proxy is started anew: what is broken must not spoil
-/// the rows that follow.
+/// If the scenario fails, the proxy is restarted, so that the failure does not spoil later results.
 fn run_scenario(
     round: usize,
     scenario: &Scenario,
@@ -281,7 +272,7 @@ fn run_scenario(
     }
 }
 
-/// What there is so far, so that a run that is ended early was not for nothing.
+/// Saves the samples after each round, so that an interrupted run still has results.
 fn save_report(arguments: &Arguments, report: &Report) {
     let path = arguments.out.join(format!("threads-{}.json", report.threads));
     let written = std::fs::create_dir_all(&arguments.out)

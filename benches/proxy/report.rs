@@ -1,42 +1,39 @@
-//! Samples to tables: for a terminal, for a README, and as they are.
+//! The metrics of the proxy bench, and its reports: text for a terminal, Markdown, and JSON.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use serde_json::json;
 
+use crate::competitors::{COMPETITORS, TWEMPROXY};
 use crate::durable;
-use crate::peers::{COMPETITORS, TWEMPROXY};
+use crate::support::table::median;
 use crate::systems::{BARE, DIRECT, HIVE, LEASED, SHARED};
 
-/// What a number says.
 pub struct Metric {
     pub name: &'static str,
-    /// Whether more of it is better.
     higher_is_better: bool,
-    /// Digits after the point.
+    /// The number of decimal places.
     digits: usize,
     goal: Goal,
     visibility: Visibility,
 }
 
-/// What the hive has to reach.
+/// The value that redis-hive must reach.
 #[derive(Clone, Copy)]
 enum Goal {
     None,
-    /// Not worse than the best peer.
+    /// At least as good as the best competitor.
     BestCompetitor,
     AtMost(f64),
 }
 
-/// Where a measure is shown.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Visibility {
-    /// In both tables.
     AllTables,
-    /// Not in the one for a README.
+    /// Not in the Markdown table.
     TerminalOnly,
-    /// Only among the samples.
+    /// Only in the JSON file.
     SamplesOnly,
 }
 
@@ -60,7 +57,7 @@ impl Metric {
     }
 }
 
-/// CPU of the proxy, of Redis, and of what makes the load.
+/// The metrics for the CPU time of the proxy, of Redis, and of the load generator.
 macro_rules! cpu {
     ($each:literal) => {
         [
@@ -79,7 +76,7 @@ pub static CONNECTIONS: Metric = Metric::higher_better("connections/s");
 pub static MESSAGES: Metric = Metric::higher_better("messages/s");
 pub static P50: Metric =
     Metric::lower_better("p50 us", 0, Goal::None).shown_in(Visibility::TerminalOnly);
-/// The same where it is what matters.
+/// Like [`P50`], but also shown in the Markdown table.
 pub static P50_HEADLINE: Metric = Metric::lower_better("p50 us", 0, Goal::None);
 pub static P99: Metric = Metric::lower_better("p99 us", 0, Goal::BestCompetitor);
 pub static P999: Metric = Metric::lower_better("p99.9 us", 0, Goal::BestCompetitor);
@@ -88,7 +85,7 @@ pub static CPU_REQUESTS: [Metric; 3] = cpu!("M requests");
 pub static CPU_BYTES: [Metric; 3] = cpu!("GB");
 pub static CPU_CONNECTIONS: [Metric; 3] = cpu!("M connections");
 pub static CPU_MESSAGES: [Metric; 3] = cpu!("M messages");
-/// Of the master's Redis, of a replica's, and of all sidecars together.
+/// The CPU time of the master's Redis, of one replica's Redis, and of all sidecars together.
 pub static CPU_REPLICATED: [Metric; 3] = [
     Metric::lower_better("master: CPU s/M requests", 2, Goal::None),
     Metric::lower_better("replica: CPU s/M requests", 2, Goal::None),
@@ -103,21 +100,21 @@ pub static MEMORY_GROWTH: Metric = Metric::lower_better("MiB grown", 2, Goal::At
 pub static INSTRUCTIONS: Metric = Metric::lower_better("instructions/request", 0, Goal::None);
 pub static SYSCALLS: Metric = Metric::lower_better("calls/request", 2, Goal::None);
 
-/// A number, and what it is of.
+/// The value of one metric under one load.
 pub struct Measurement {
     pub load: String,
     pub metric: &'static Metric,
     pub value: f64,
 }
 
-/// One that was found at a system in a round.
+/// A measurement of one system in one round.
 pub struct Sample {
     pub round: usize,
     pub system: String,
     pub measurement: Measurement,
 }
 
-/// The samples of one number of proxy threads.
+/// All samples for one value of `--threads`.
 #[derive(Default)]
 pub struct Report {
     pub threads: usize,
@@ -126,11 +123,11 @@ pub struct Report {
     pub samples: Vec<Sample>,
 }
 
-/// A load and one of its measures.
+/// The name of a load, and one of its metrics.
 type MetricKey<'a> = (&'a str, &'static Metric);
 
 impl Report {
-    /// Everything, as it was measured.
+    /// All samples, without any aggregation.
     pub fn json(&self) -> serde_json::Value {
         let samples = self.samples.iter().map(|Sample { round, system, measurement }| {
             let Measurement { load, metric, value } = measurement;
@@ -139,8 +136,8 @@ impl Report {
         json!({ "threads": self.threads, "samples": samples.collect::<Vec<_>>() })
     }
 
-    /// A block for each load: median, least and most, the ratio to the direct way, and how the
-    /// hive stands to the best peer.
+    /// A block for each load, with median, range and ratio to the baseline for each system, and a
+    /// comparison of each hive with the best competitor.
     pub fn text(&self) -> String {
         let mut out = String::new();
         for load in self.loads() {
@@ -173,7 +170,7 @@ impl Report {
         out
     }
 
-    /// A line for each load and measure, GET and SET in one cell; medians only.
+    /// A row of medians for each load and metric. GET and SET share a cell.
     pub fn markdown(&self) -> String {
         let columns: Vec<&String> = self.systems.iter().collect();
         let format_row = |cells: Vec<&str>| format!("| {} |\n", cells.join(" | "));
@@ -228,7 +225,7 @@ impl Report {
             .collect()
     }
 
-    /// The keys of the short table; those that differ only in GET and SET are together.
+    /// The rows of the Markdown table. Keys that differ only in GET and SET are one group.
     fn grouped_keys(&self) -> Vec<Vec<MetricKey<'_>>> {
         let mut groups: Vec<Vec<MetricKey>> = Vec::new();
         for load in self.loads() {
@@ -250,7 +247,6 @@ impl Report {
         groups
     }
 
-    /// Rounds and values.
     fn values_by_round(&self, system: &str, (load, metric): MetricKey) -> Vec<(usize, f64)> {
         let matches = |sample: &&Sample| {
             let Measurement { load: sample_load, metric: sample_metric, .. } = &sample.measurement;
@@ -267,8 +263,8 @@ impl Report {
         self.values_by_round(system, key).into_iter().map(|(_, value)| value).collect()
     }
 
-    /// The median of the ratios of the same rounds: what changes from round to round on the
-    /// machine does not count.
+    /// The median of the ratios within each round, which cancels out changes of the machine's
+    /// speed.
     fn ratio(&self, system: &str, baseline: &str, key: MetricKey) -> Option<f64> {
         let others = self.values_by_round(baseline, key);
         let ratios = self.values_by_round(system, key).into_iter().filter_map(|(round, value)| {
@@ -280,7 +276,8 @@ impl Report {
         median(ratios.filter(|ratio| ratio.is_finite()).collect())
     }
 
-    /// Among the proxies that have one connection to Redis for each client, like the hive in its default mode.
+    /// twemproxy is left out: unlike redis-hive in its default mode, it shares its connection to
+    /// Redis.
     fn best_competitor(&self, key: MetricKey) -> Option<&'static str> {
         let names =
             COMPETITORS.iter().map(|competitor| competitor.name).filter(|name| *name != TWEMPROXY);
@@ -290,7 +287,7 @@ impl Report {
         best.map(|(name, _)| name)
     }
 
-    /// Median, least and most, and the ratio to what the load is compared with.
+    /// Formats the median, the range, and the ratio to the baseline.
     fn cell(&self, system: &str, key: MetricKey) -> String {
         let values = self.values(system, key);
         let digits = key.1.digits;
@@ -308,8 +305,8 @@ impl Report {
         format!("{median_value:.digits$} ({min:.digits$}-{max:.digits$}){ratio}")
     }
 
-    /// How a hive stands to the best peer, and whether it reaches its goal; with shared connections, to a hive
-    /// without them.
+    /// Formats a hive's ratio to the best competitor, and whether it reaches the goal. The hive
+    /// with shared connections is compared with the default hive instead.
     fn format_comparison(&self, system: &str, key: MetricKey) -> String {
         let best = if system == SHARED { Some(HIVE) } else { self.best_competitor(key) };
         let ratio = best.and_then(|best| self.ratio(system, best, key));
@@ -346,16 +343,7 @@ fn format_value(value: Option<f64>, digits: usize) -> String {
     value.map_or("-".to_owned(), |value| format!("{value:.digits$}"))
 }
 
-fn median(mut values: Vec<f64>) -> Option<f64> {
-    values.sort_unstable_by(f64::total_cmp);
-    let half = values.len() / 2;
-    if values.len() % 2 == 1 {
-        return values.get(half).copied();
-    }
-    Some((values.get(half.checked_sub(1)?)? + values.get(half)?) / 2.0)
-}
-
-/// Columns of equal width, the first to the left.
+/// Pads the cells. The first column is aligned left, and the others right.
 fn align_columns(lines: &[Vec<String>]) -> String {
     let columns = lines.iter().map(Vec::len).max().unwrap_or(0);
     let width = |column: usize| {

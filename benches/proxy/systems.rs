@@ -1,4 +1,4 @@
-//! What is compared: Redis itself, the peers and the hive in front of it, started and stopped.
+//! Starts and restarts the systems that are compared: Redis itself, and each proxy in front of it.
 
 use std::ffi::OsString;
 use std::io;
@@ -11,27 +11,28 @@ use hive_test_support::wait;
 use redis_hive::cli::dev::nodes::{LocalHive, LocalHiveOptions, NodePart, PROXY_PORT, REDIS_PORT};
 use redis_hive::cli::dev::process::ChildProcess;
 
-use crate::peers::{COMPETITORS, Competitor, LaunchParams};
-use crate::talk::{self, Exchange};
-use crate::{bare, meter};
+use crate::bare;
+use crate::competitors::{COMPETITORS, Competitor, LaunchParams};
+use crate::support::exchange::{self, Exchange};
+use crate::support::usage;
 
-/// The hive that is compared with the peers.
+/// redis-hive with its default settings.
 pub const HIVE: &str = "hive";
 /// The hive whose clients share connections to Redis.
 pub const SHARED: &str = "hive-shared";
-/// Redis without anything in front of it.
+/// Redis without a proxy.
 pub const DIRECT: &str = "direct";
-/// The least that a proxy with shared connections can do.
+/// The proxy in [`crate::bare`].
 pub const BARE: &str = "bare";
 /// The hive with a lease, and a witness beside it.
 pub const LEASED: &str = "hive-quorum";
 
-/// Where the first peer listens; each has the next port.
+/// The port of the first competitor. The others use the following ports.
 const FIRST_PORT: u16 = 7001;
-/// Connections beside the idle ones.
+/// The number of clients that a system must accept besides the idle connections.
 const SPARE_CLIENTS: usize = 100;
-/// Descriptors that none of the idle connections takes: a hive keeps 1,024 for other things, and those
-/// of the other clients.
+/// The file descriptors that idle connections cannot use: a sidecar reserves 1,024, and each other
+/// client takes two.
 const SPARE_DESCRIPTORS: u64 = 1024 + 2 * SPARE_CLIENTS as u64;
 
 /// What the systems are started with.
@@ -41,14 +42,14 @@ pub struct Setup {
     /// More arguments for every sidecar.
     pub hive_args: Vec<String>,
     pub threads: usize,
-    /// Idle connections that each has to bear.
+    /// The number of idle connections that each system must accept.
     pub idle_connections: usize,
-    /// Descriptors that a process may open.
+    /// The limit on open files of each process.
     pub descriptors: u64,
 }
 
 impl Setup {
-    /// The most idle connections that leave each proxy two descriptors for each of them.
+    /// A proxy needs two file descriptors for each connection.
     pub fn max_idle_connections(descriptors: u64) -> usize {
         (descriptors.saturating_sub(SPARE_DESCRIPTORS) / 2) as usize
     }
@@ -58,14 +59,12 @@ impl Setup {
     }
 }
 
-/// One of the systems, running.
 pub struct System {
     pub name: String,
-    /// Where its clients connect to.
+    /// The address for clients.
     pub addr: SocketAddr,
-    /// The Redis behind it.
+    /// The address of the Redis to which the system forwards.
     pub redis: SocketAddr,
-    /// The process of that.
     pub redis_pid: u32,
     kind: SystemKind,
 }
@@ -82,8 +81,8 @@ enum SystemKind {
 }
 
 impl System {
-    /// A sidecar in front of a Redis of its own, with a witness if it is to have a lease. `words`:
-    /// another binary, or nothing, and more arguments.
+    /// Starts a sidecar with a Redis of its own, and for [`LEASED`] also a witness. The first of
+    /// `args` is another binary, or empty. The others are arguments for the sidecar.
     pub fn start_hive(name: &str, args: &[String], setup: &Setup) -> io::Result<System> {
         let exe = args.first().filter(|arg| !arg.is_empty());
         let exe = exe.map_or_else(|| setup.binary.clone(), PathBuf::from);
@@ -115,17 +114,17 @@ impl System {
             return Err(io::Error::other(format!("{}: Redis does not start\n{log}", system.name)));
         }
         system.wait_until_serving()?;
-        talk::store_values(redis)?;
+        exchange::store_values(redis)?;
         Ok(system)
     }
 
-    /// The Redis of a hive.
+    /// The Redis of `hive`, without its proxy.
     pub fn direct(hive: &System) -> System {
         let System { redis, redis_pid, .. } = *hive;
         System { name: DIRECT.to_owned(), addr: redis, redis, redis_pid, kind: SystemKind::Direct }
     }
 
-    /// A peer in front of the Redis of a hive; its files are in a new directory below `room`.
+    /// Starts a competitor in front of the Redis of `hive`.
     pub fn start_competitor(
         competitor: &Competitor,
         hive: &System,
@@ -154,7 +153,7 @@ impl System {
         )
     }
 
-    /// The proxy of [`start_bare`] in front of the Redis of a hive.
+    /// Starts the [`BARE`] proxy in front of the Redis of `hive`.
     pub fn start_bare(hive: &System, temp_dir: &Path) -> io::Result<System> {
         let addr = SocketAddr::new(hive.redis.ip(), FIRST_PORT + COMPETITORS.len() as u16);
         let arguments = [bare::BARE_FLAG.to_owned(), addr.to_string(), hive.redis.to_string()];
@@ -162,7 +161,7 @@ impl System {
         System::start_program(BARE, command, addr, hive, temp_dir.join("bare.log"))
     }
 
-    /// A program with these arguments, which listens at `addr`.
+    /// Starts a program that listens at `addr`.
     fn start_program(
         name: &str,
         (program, arguments): (PathBuf, Vec<OsString>),
@@ -177,12 +176,12 @@ impl System {
         Ok(system)
     }
 
-    /// Whether it is a sidecar.
     pub fn is_hive(&self) -> bool {
         matches!(self.kind, SystemKind::Hive(_))
     }
 
-    /// Sets the program with which [`System::restart`] starts the sidecar. Returns the one before.
+    /// Sets the program with which [`System::restart`] starts the sidecar, and returns the previous
+    /// one.
     pub fn replace_program(&mut self, program: PathBuf) -> io::Result<PathBuf> {
         let SystemKind::Hive(hive) = &mut self.kind else {
             return Err(io::ErrorKind::Unsupported.into());
@@ -190,12 +189,11 @@ impl System {
         Ok(std::mem::replace(&mut hive.options_mut().exe, program))
     }
 
-    /// Whether anything stands before Redis.
     pub fn is_proxy(&self) -> bool {
         !matches!(self.kind, SystemKind::Direct)
     }
 
-    /// The processes of the proxy; none if there is none.
+    /// The ids of all processes of the proxy. Empty for [`DIRECT`].
     pub fn processes(&mut self) -> Vec<u32> {
         let root_pid = match &mut self.kind {
             SystemKind::Direct => None,
@@ -204,14 +202,11 @@ impl System {
                 hive.node(1).ok().and_then(|node| node.pids().get(1).copied())
             }
         };
-        root_pid.map(meter::process_tree).unwrap_or_default()
+        root_pid.map(usage::process_tree).unwrap_or_default()
     }
 
-    /// Starts the proxy anew and waits until it serves; Redis stays as it is.
-    ///
-    /// # Errors
-    ///
-    /// It does not serve; with the end of its log.
+    /// Restarts the proxy, but not Redis, and waits until the proxy serves. An error includes the
+    /// end of its log.
     pub fn restart(&mut self) -> io::Result<()> {
         match &mut self.kind {
             SystemKind::Direct => {}
@@ -234,7 +229,6 @@ impl System {
             .map_err(|message| io::Error::other(format!("{message}\n{}", self.log_tail())))
     }
 
-    /// The end of its log.
     pub fn log_tail(&mut self) -> String {
         let path = match &mut self.kind {
             SystemKind::Direct => return String::new(),

@@ -1,32 +1,31 @@
-//! All CPUs busy with clients for minutes, at the default timings: nobody may be taken for dead.
-//! `benches/README.md` says how to run it and how to read it.
+//! Clients keep all CPUs busy for minutes, and no node may be considered dead at the default
+//! timeouts. See `benches/README.md`.
 
-#[path = "../support/figures.rs"]
-#[allow(dead_code)]
-mod figures;
-
-mod load;
+mod clients;
+#[path = "../support/mod.rs"]
+mod support;
 
 use std::process::ExitCode;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use clap::Parser;
-use figures::{Budget, Metric};
+use clients::{BusyClients, Endpoint};
 use hive_test_support::hive::{Agreement, TestHive};
-use load::{Endpoint, LoadGenerator};
 
-/// How often all hives are asked.
+use crate::support::table::{Budget, Metric, print_table};
+
+/// How often the status of every node is read.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// What is said between two lines of progress.
+
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(15);
-/// With more idle CPU than this in percent nothing is shown.
+/// If the CPUs were idle for longer, they were not saturated, and the run proves nothing.
 const MAX_IDLE_PERCENT: f64 = 10.0;
 
 /// Saturates a hive of three nodes.
 #[derive(Parser)]
 struct Arguments {
-    /// How long
+    /// Duration of the load
     #[arg(long, default_value_t = 10.0)]
     minutes: f64,
     /// Client threads for each CPU, each with a connection to every endpoint
@@ -38,8 +37,7 @@ struct Arguments {
 }
 
 fn main() -> ExitCode {
-    let command = std::iter::once("saturation".to_owned()).chain(figures::bench_args());
-    let arguments = Arguments::parse_from(command);
+    let arguments: Arguments = support::parse_arguments("saturation");
     let hive = TestHive::with_options(3, |options| {
         options.sidecar_args.extend(arguments.hive_arg.iter().cloned())
     });
@@ -53,7 +51,7 @@ fn main() -> ExitCode {
     };
     let endpoints: Vec<Endpoint> = (1..=3).flat_map(endpoints).collect();
     let cpus = std::thread::available_parallelism().map_or(1, usize::from);
-    let load = LoadGenerator::start(arguments.threads * cpus, &endpoints);
+    let load = BusyClients::start(arguments.threads * cpus, &endpoints);
     let mut observations = Observations::new();
     let minutes = Duration::from_secs_f64(arguments.minutes * 60.0);
     observations.watch(&hive, before, &load, minutes);
@@ -71,28 +69,27 @@ fn main() -> ExitCode {
     let idle = observations.idle_percent;
     observations.print(minutes, requests, errors, new_transitions);
     if idle > MAX_IDLE_PERCENT {
-        eprintln!("NOT SATURATED: {idle:.1} % of the CPUs were idle, nothing is shown");
+        eprintln!("NOT SATURATED: {idle:.1} % of the CPUs were idle, so the run proves nothing");
         return ExitCode::FAILURE;
     }
     if is_stable { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// What a hive has in its journal.
+/// The number of transitions in a node's journal.
 fn count_transitions(hive: &TestHive, host: u8) -> usize {
     let status = hive.status(host);
     status.and_then(|status| Some(status["transitions"].as_array()?.len())).unwrap_or_default()
 }
 
-/// What was seen of the hives meanwhile.
+/// What the statuses have shown during the load.
 struct Observations {
     polls: u64,
-    /// Looks at which another leader, master or epoch was stated than at the beginning.
+    /// The number of statuses with another leader, master or epoch than at the start.
     elections: u64,
-    /// Statuses that did not come in time.
+    /// The number of statuses that did not arrive in time.
     timeouts: u64,
-    /// The longest times, each in 15 s, since a peer had been heard, ms.
+    /// The longest silence of any peer in each [`PROGRESS_INTERVAL`], in milliseconds.
     peer_silence: Metric,
-    /// CPU time nobody used, percent.
     idle_percent: f64,
 }
 
@@ -113,7 +110,7 @@ impl Observations {
         &mut self,
         hive: &TestHive,
         before: Agreement,
-        load: &LoadGenerator,
+        load: &BusyClients,
         duration: Duration,
     ) {
         let (started, cpu) = (Instant::now(), CpuTime::now());
@@ -128,7 +125,7 @@ impl Observations {
                 let rate = (done - requests) as f64 / reported_at.elapsed().as_secs_f64();
                 eprintln!(
                     "{:4} s: {rate:.0} requests/s, peers heard within {worst} ms, {} elections, {} \
-                     silent of {} looks",
+                     of {} statuses late",
                     started.elapsed().as_secs(),
                     self.elections,
                     self.timeouts,
@@ -144,7 +141,7 @@ impl Observations {
         self.idle_percent = cpu.idle_percent_since();
     }
 
-    /// How long ago the peer was heard that was not heard for the longest time, ms.
+    /// Reads a node's status, and returns the longest silence of its peers in milliseconds.
     fn poll_status(&mut self, hive: &TestHive, host: u8, before: Agreement) -> u64 {
         self.polls += 1;
         let Some(status) = hive.status(host) else {
@@ -171,26 +168,20 @@ impl Observations {
         };
         let rate = requests as f64 / duration.as_secs_f64();
         let table = [
-            must_be_zero(
-                "looks at which a hive stated another leader, master or epoch",
-                self.elections as f64,
-            ),
-            must_be_zero("transitions in the journals of all hives", new_transitions as f64),
+            must_be_zero("statuses with another leader, master or epoch", self.elections as f64),
+            must_be_zero("transitions in the journals of all nodes", new_transitions as f64),
             self.peer_silence,
-            single_sample("statuses that took more than 500 ms", "", 0, self.timeouts as f64),
+            single_sample("statuses that took more than 5 s", "", 0, self.timeouts as f64),
             must_be_zero("connections that clients lost", errors as f64),
             single_sample("requests a second", "", 0, rate),
             single_sample("idle CPU", "%", 1, self.idle_percent),
         ];
         let minutes = duration.as_secs_f64() / 60.0;
-        figures::print_table(
-            &format!("All CPUs busy with clients for {minutes:.1} minutes"),
-            &table,
-        );
+        print_table(&format!("All CPUs busy with clients for {minutes:.1} minutes"), &table);
     }
 }
 
-/// The ticks of all CPUs: idle ones, and all.
+/// The idle ticks and the total ticks of all CPUs.
 struct CpuTime(u64, u64);
 
 impl CpuTime {
@@ -198,12 +189,11 @@ impl CpuTime {
         let stat = std::fs::read_to_string("/proc/stat").unwrap_or_default();
         let line = stat.lines().next().unwrap_or_default();
         let ticks: Vec<u64> = line.split_whitespace().filter_map(|n| n.parse().ok()).collect();
-        // user nice system idle iowait ...
+        // The columns are user, nice, system, idle, iowait, and so on.
         let idle = ticks.iter().skip(3).take(2).sum();
         CpuTime(idle, ticks.iter().take(8).sum())
     }
 
-    /// Percent.
     fn idle_percent_since(&self) -> f64 {
         let CpuTime(idle, all) = CpuTime::now();
         100.0 * (idle - self.0) as f64 / (all - self.1).max(1) as f64

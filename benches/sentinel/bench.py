@@ -1,4 +1,4 @@
-"""redis-hive beside Redis Sentinel. `benches/README.md` tells how to run it and how to read it."""
+"""Compares redis-hive with Redis Sentinel under the same faults. See `benches/README.md`."""
 
 import argparse
 import json
@@ -12,87 +12,87 @@ import time
 import hiredis
 import redis
 
-from lab import NODES, Lab, Room
-from systems import SYSTEMS, direct, replicates
+from network import NODES, Network, RoundDir
+from systems import SYSTEMS, connect, replicates
 
 HERE = pathlib.Path(__file__).parent
-BASE = 20_000
+BASE_KEYS = 20_000
 WRITERS = 6
 CUT_OFF_WRITERS = 2
-WARM_UP = 1.5
-LONG_ENOUGH = 4.0
-PARTITION = 6.0
-NEW_POD = 3.0
-LIMIT = 60.0
+WARM_UP_SECONDS = 1.5
+MIN_ROUND_SECONDS = 4.0
+PARTITION_SECONDS = 6.0
+POD_START_SECONDS = 3.0
+TIMEOUT = 60.0
 
 
 class Failed(Exception):
-    """Something that had to happen did not."""
+    """A system did not reach an expected state in time."""
 
 
-def wait(what, done, limit=LIMIT):
+def wait_until(description, condition, limit=TIMEOUT):
     end = time.monotonic() + limit
-    while not done():
+    while not condition():
         if time.monotonic() > end:
-            raise Failed(f"{what}: not within {limit:.0f} s")
+            raise Failed(f"{description}: not within {limit:.0f} s")
         time.sleep(0.05)
 
 
 class Writers:
-    """A process of clients, beside all nodes or on one, where they prefer what is there."""
+    """A running `writer.py`. If it runs on a `node`, it tries that node's server first."""
 
     def __init__(self, system, prefix, node=0):
-        spread = [number % len(NODES) for number in range(WRITERS)]
-        starts = [NODES.index(node)] * CUT_OFF_WRITERS if node else spread
-        order = {"prefix": prefix, "starts": starts, **system.client()}
+        indexes = [number % len(NODES) for number in range(WRITERS)]
+        starts = [NODES.index(node)] * CUT_OFF_WRITERS if node else indexes
+        params = {"prefix": prefix, "starts": starts, **system.writer_params()}
         self.prefix = prefix
-        self.log = system.room.log(f"{prefix}-writer")
-        self.seen_at = system.room.path / f"{prefix}.json"
-        inside = ["ip", "netns", "exec", f"n{node}"] if node else []
-        with open(self.log, "ab") as log, open(self.seen_at, "wb") as out:
+        self.log = system.round_dir.log(f"{prefix}-writer")
+        self.history_file = system.round_dir.path / f"{prefix}.json"
+        in_namespace = ["ip", "netns", "exec", f"n{node}"] if node else []
+        with open(self.log, "ab") as log, open(self.history_file, "wb") as out:
             self.child = subprocess.Popen(
-                [*inside, sys.executable, str(HERE / "writer.py")],
+                [*in_namespace, sys.executable, str(HERE / "writer.py")],
                 stdin=subprocess.PIPE, stdout=out, stderr=log, start_new_session=True,
             )  # fmt: skip
-        self.child.stdin.write(json.dumps(order).encode() + b"\n")
+        self.child.stdin.write(json.dumps(params).encode() + b"\n")
         self.child.stdin.flush()
 
     def stop(self):
-        """What each of them saw; the moment of this call is the end."""
+        """Ends the measurement now, and collects the history of each thread."""
         self.ended = time.monotonic()
         self.child.stdin.close()
         try:
             self.child.wait(20)
         except subprocess.TimeoutExpired:
             raise Failed("the writers do not end") from None
-        self.seen = json.loads(self.seen_at.read_text())
+        self.histories = json.loads(self.history_file.read_text())
 
     def kill(self):
         self.child.kill()
         self.child.wait()
 
     def outage(self, fault):
-        """The longest gap between two acknowledgements of any writer that was not over then."""
+        """The longest gap between two acknowledgements of any thread that ended after `fault`."""
         worst = 0.0
-        for one in self.seen:
-            times = [at for at, _ in one["acked"] if at <= self.ended]
+        for history in self.histories:
+            times = [at for at, _ in history["acked"] if at <= self.ended]
             times = [times[0] if times else fault, *times, self.ended]
             gaps = (end - start for start, end in zip(times, times[1:]) if end > fault)
             worst = max(worst, *gaps)
         return worst
 
     def errors(self):
-        return sum(len(one["errors"]) for one in self.seen)
+        return sum(len(history["errors"]) for history in self.histories)
 
     def keys(self):
         return [
             f"{self.prefix}:{number}:{count}"
-            for number, one in enumerate(self.seen)
-            for _, count in one["acked"]
+            for number, history in enumerate(self.histories)
+            for _, count in history["acked"]
         ]
 
 
-def missing(client, keys):
+def count_missing(client, keys):
     absent = 0
     for start in range(0, len(keys), 1000):
         with client.pipeline(transaction=False) as pipe:
@@ -106,54 +106,54 @@ def others(node):
     return [other for other in NODES if other != node]
 
 
-def taken_over(system, struck):
-    """The two others have a master and a copy of it."""
-    left = others(struck)
-    master = system.master(left)
-    return master in left and all(replicates(node, master) for node in left if node != master)
+def has_failed_over(system, failed_node):
+    """Whether one of the two other nodes is the master, and the other one replicates from it."""
+    survivors = others(failed_node)
+    master = system.master(survivors)
+    return master in survivors and all(replicates(node, master) for node in survivors if node != master)
 
 
-def node_kill(system, lab, master):
+def node_kill(system, network, master):
     system.kill_node(master)
-    wait("another master", lambda: taken_over(system, master))
+    wait_until("another master", lambda: has_failed_over(system, master))
 
 
-def redis_kill(system, lab, master):
+def redis_kill(system, network, master):
     system.kill_redis(master)
-    wait("another master", lambda: taken_over(system, master))
+    wait_until("another master", lambda: has_failed_over(system, master))
 
 
-def restart_empty(system, lab, master):
+def restart_empty(system, network, master):
     system.kill_redis(master)
     system.start_redis(master)
-    time.sleep(LONG_ENOUGH)
-    wait("a healthy set", system.healthy)
+    time.sleep(MIN_ROUND_SECONDS)
+    wait_until("all nodes healthy", system.healthy)
 
 
-def partition(system, lab, master):
-    lab.cut(master)
+def partition(system, network, master):
+    network.cut(master)
     try:
-        time.sleep(PARTITION)
-        wait("another master", lambda: taken_over(system, master))
+        time.sleep(PARTITION_SECONDS)
+        wait_until("another master", lambda: has_failed_over(system, master))
     finally:
-        lab.heal(master)
-    wait("a healthy set", system.healthy)
+        network.heal(master)
+    wait_until("all nodes healthy", system.healthy)
 
 
-def rolling(system, lab, master, pause=NEW_POD):
+def rolling(system, network, master, pause=POD_START_SECONDS):
     for node in [*others(master), master]:
-        end = time.monotonic() + LIMIT
+        end = time.monotonic() + TIMEOUT
         for _ in system.stop_steps(node):
             if time.monotonic() > end:
                 raise Failed(f"node {node} does not stop")
             time.sleep(0.02)
         time.sleep(pause)
         system.start_node(node)
-        wait(f"node {node} in a healthy set", system.healthy)
+        wait_until(f"all nodes healthy after the restart of node {node}", system.healthy)
 
 
-def rolling_quick(system, lab, master):
-    rolling(system, lab, master, pause=0)
+def rolling_quick(system, network, master):
+    rolling(system, network, master, pause=0)
 
 
 FAULTS = {
@@ -166,77 +166,77 @@ FAULTS = {
 }
 
 
-def play(kind, fault, lab, keep):
-    """One round with a set of its own: figures by name, and a note."""
-    room = Room()
-    system = kind(room)
+def run_round(kind, fault, network, save_to):
+    """Runs one round with three new nodes. Returns its metrics, and a note if something failed."""
+    round_dir = RoundDir()
+    system = kind(round_dir)
     running, good, note = [], False, ""
-    figures = {}
+    metrics = {}
     try:
         system.start()
-        wait("a healthy set at the start", system.healthy)
+        wait_until("all nodes healthy at the start", system.healthy)
         master = system.master(NODES)
-        fill(master)
+        write_base_keys(master)
         running.append(Writers(system, "far"))
         if fault == "partition":
             running.append(Writers(system, "near", master))
-        time.sleep(WARM_UP)
-        begun = time.monotonic()
+        time.sleep(WARM_UP_SECONDS)
+        fault_at = time.monotonic()
         try:
-            FAULTS[fault][1](system, lab, master)
+            FAULTS[fault][1](system, network, master)
         except Failed as failure:
             note = str(failure)
-        time.sleep(max(1.0, LONG_ENOUGH - (time.monotonic() - begun)))
+        time.sleep(max(1.0, MIN_ROUND_SECONDS - (time.monotonic() - fault_at)))
         for writers in running:
             writers.stop()
-        living = [node for node in NODES if not system.companions[node].ended()]
-        wait("one master in the end", lambda: system.master(living) is not None)
-        figures = judge(running, begun, system.master(living))
-        good = not note and figures["lost"] == 0
+        running_nodes = [node for node in NODES if not system.companions[node].ended()]
+        wait_until("one master in the end", lambda: system.master(running_nodes) is not None)
+        metrics = collect_metrics(running, fault_at, system.master(running_nodes))
+        good = not note and metrics["lost"] == 0
     except (Failed, redis.RedisError, OSError, ValueError, IndexError) as failure:
         note = f"{note} {type(failure).__name__}: {failure}".strip()
     finally:
         for writers in running:
             writers.kill()
-        system.end()
-        room.remove(None if good else keep)
-    return figures, note
+        system.kill_all()
+        round_dir.remove(None if good else save_to)
+    return metrics, note
 
 
-def fill(master):
-    with direct(master, patience=10) as client:
+def write_base_keys(master):
+    with connect(master, timeout=10) as client:
         with client.pipeline(transaction=False) as pipe:
-            for number in range(BASE):
+            for number in range(BASE_KEYS):
                 pipe.set(f"base:{number}", "x" * 100)
             pipe.execute()
         if client.wait(len(NODES) - 1, 10_000) != len(NODES) - 1:
-            raise Failed("the copies do not follow")
+            raise Failed("the replicas do not catch up")
 
 
-def judge(running, begun, master):
-    figures = {}
-    with direct(master, patience=10) as client:
+def collect_metrics(running, fault_at, master):
+    metrics = {}
+    with connect(master, timeout=10) as client:
         for writers in running:
             part = "" if writers.prefix == "far" else "near "
             keys = writers.keys()
-            figures[f"{part}outage"] = writers.outage(begun) * 1e3
-            figures[f"{part}errors"] = writers.errors()
-            figures[f"{part}lost"] = missing(client, keys)
-            figures[f"{part}acked"] = len(keys)
-        gone = missing(client, [f"base:{number}" for number in range(BASE)])
-    figures["wiped"] = int(gone > BASE / 2)
-    figures["base"] = gone
-    return figures
+            metrics[f"{part}outage"] = writers.outage(fault_at) * 1e3
+            metrics[f"{part}errors"] = writers.errors()
+            metrics[f"{part}lost"] = count_missing(client, keys)
+            metrics[f"{part}acked"] = len(keys)
+        lost_base_keys = count_missing(client, [f"base:{number}" for number in range(BASE_KEYS)])
+    metrics["wiped"] = int(lost_base_keys > BASE_KEYS / 2)
+    metrics["base"] = lost_base_keys
+    return metrics
 
 
-def spread(samples):
+def format_spread(samples):
     if not samples:
         return "-"
     low, high = min(samples), max(samples)
     return f"{statistics.median(samples):.0f} ({low:.0f}-{high:.0f})"
 
 
-def table(results, faults, systems):
+def print_table(results, faults, systems):
     print("\n### Side by side: median (min-max)\n")
     print("| fault | system | rounds | write outage, ms | errors | acknowledged | of these lost | data set wiped |")
     print("|---|---|---:|---:|---:|---:|---:|---:|")
@@ -244,16 +244,16 @@ def table(results, faults, systems):
         parts = [("", FAULTS[fault][0])]
         if fault == "partition":
             parts.append(("near ", "the same, clients on the cut-off side"))
-        for part, what in parts:
+        for part, description in parts:
             for system in systems:
                 rounds = results[fault, system]
 
                 def of(name):
-                    return spread([one[part + name] for one in rounds if part + name in one])
+                    return format_spread([metrics[part + name] for metrics in rounds if part + name in metrics])
 
-                wiped = sum(one["wiped"] for one in rounds)
+                wiped = sum(metrics["wiped"] for metrics in rounds)
                 print(
-                    f"| {what} | {SYSTEMS[system].name} | {len(rounds)} | {of('outage')} | "
+                    f"| {description} | {SYSTEMS[system].name} | {len(rounds)} | {of('outage')} | "
                     f"{of('errors')} | {of('acked')} | {of('lost')} | {wiped} of {len(rounds)} |"
                 )
     print()
@@ -261,11 +261,11 @@ def table(results, faults, systems):
 
 def names(known):
     def parse(text):
-        chosen = text.split(",")
-        for name in chosen:
+        selected = text.split(",")
+        for name in selected:
             if name not in known:
                 raise argparse.ArgumentTypeError(f"{name}: there are {', '.join(known)}")
-        return chosen
+        return selected
 
     return parse
 
@@ -282,29 +282,29 @@ def arguments():
 
 
 def main():
-    chosen = arguments()
-    # The first process of its namespace: without a handler nothing would end it.
+    selected = arguments()
+    # This is the first process of its PID namespace, which ignores signals that have no handler.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
-    lab = Lab()
+    network = Network()
     python = sys.version.split()[0]
     print(f"- redis-py {redis.__version__}, hiredis {hiredis.__version__}, Python {python}", flush=True)
-    results = {(fault, system): [] for fault in chosen.only for system in chosen.systems}
-    trouble = []
-    for number in range(1, chosen.rounds + 1):
-        for fault in chosen.only:
-            for system in chosen.systems:
-                keep = chosen.out / f"sentinel-{fault}-{system}-{number}"
-                figures, note = play(SYSTEMS[system], fault, lab, keep)
-                said = ", ".join(f"{name} {value:.0f}" for name, value in figures.items())
-                print(f"{number:3} {fault:14} {system:12} {said} {note}", file=sys.stderr, flush=True)
-                if figures:
-                    results[fault, system].append(figures)
+    results = {(fault, system): [] for fault in selected.only for system in selected.systems}
+    problems = []
+    for number in range(1, selected.rounds + 1):
+        for fault in selected.only:
+            for system in selected.systems:
+                save_to = selected.out / f"sentinel-{fault}-{system}-{number}"
+                metrics, note = run_round(SYSTEMS[system], fault, network, save_to)
+                summary = ", ".join(f"{name} {value:.0f}" for name, value in metrics.items())
+                print(f"{number:3} {fault:14} {system:12} {summary} {note}", file=sys.stderr, flush=True)
+                if metrics:
+                    results[fault, system].append(metrics)
                 if note:
-                    trouble.append(f"- {fault}, {SYSTEMS[system].name}, round {number}: {note}")
-    table(results, chosen.only, chosen.systems)
-    if trouble:
+                    problems.append(f"- {fault}, {SYSTEMS[system].name}, round {number}: {note}")
+    print_table(results, selected.only, selected.systems)
+    if problems:
         print("Rounds with trouble:\n")
-        print("\n".join(trouble))
+        print("\n".join(problems))
         print()
 
 

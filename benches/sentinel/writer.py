@@ -1,7 +1,8 @@
-"""Clients as an application has them: each writes new keys one after the other, with redis-py.
+"""Client threads that keep writing new keys with redis-py.
 
-Reads one line of JSON (`prefix`, `starts`: where each begins to look for a server, and `proxies` or
-`sentinels`), writes until its input ends, then prints what was acknowledged and when, and every error.
+The program reads one line of JSON: the `prefix` of the keys, `starts` with the index of each
+thread's first server, and either `proxies` or `sentinels`. It writes until its input ends. Then it
+prints each thread's acknowledgements and errors, with their times.
 """
 
 import json
@@ -14,33 +15,33 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 from redis.sentinel import Sentinel
 
-PAUSE = 0.002
-AFTER_ERROR = 0.010
-# For both: how long a client waits for a connection and for an answer.
-LIMITS = {
+WRITE_INTERVAL = 0.002
+RECONNECT_DELAY = 0.010
+# Both systems get the same timeouts.
+CLIENT_OPTIONS = {
     "socket_connect_timeout": 0.5,
     "socket_timeout": 1.0,
-    # An error is to be seen, not hidden by a second try.
+    # A retry would hide errors.
     "retry": Retry(NoBackoff(), 0),
 }
 
 
 class ThroughProxies:
-    """One connection to one of the proxies; after an error to the next, as behind a Service."""
+    """Connects to one proxy, and after an error to the next one, as behind a Service."""
 
-    def __init__(self, order, start):
-        self.addresses = order["proxies"]
-        self.turn = start
+    def __init__(self, params, start):
+        self.addresses = params["proxies"]
+        self.next_index = start
         self.client = None
 
     def set(self, key, value):
         if self.client is None:
-            host = self.addresses[self.turn % len(self.addresses)]
-            self.turn += 1
-            self.client = redis.Redis(host, 6380, **LIMITS)
+            host = self.addresses[self.next_index % len(self.addresses)]
+            self.next_index += 1
+            self.client = redis.Redis(host, 6380, **CLIENT_OPTIONS)
         self.client.set(key, value)
 
-    def failed(self):
+    def on_error(self):
         self.client.close()
         self.client = None
 
@@ -48,44 +49,44 @@ class ThroughProxies:
 class ThroughSentinels:
     """redis-py asks the Sentinels whenever it connects."""
 
-    def __init__(self, order, start):
-        at = order["sentinels"]
-        at = [tuple(each) for each in at[start:] + at[:start]]
-        sentinels = Sentinel(at, sentinel_kwargs=LIMITS, **LIMITS)
+    def __init__(self, params, start):
+        addresses = params["sentinels"]
+        addresses = [tuple(each) for each in addresses[start:] + addresses[:start]]
+        sentinels = Sentinel(addresses, sentinel_kwargs=CLIENT_OPTIONS, **CLIENT_OPTIONS)
         self.client = sentinels.master_for("mymaster")
 
     def set(self, key, value):
         self.client.set(key, value)
 
-    def failed(self):
-        # What is broken redis-py has closed already.
+    def on_error(self):
+        # redis-py has already closed the failed connection.
         pass
 
 
 def write(client, prefix, number, stop, acked, errors):
     count = 0
     while not stop.is_set():
-        # A key is tried once: only so is it known whether it was acknowledged.
+        # Each key is tried only once, so that it is known whether its write was acknowledged.
         count += 1
         try:
             client.set(f"{prefix}:{number}:{count}", count)
             acked.append((time.monotonic(), count))
-            time.sleep(PAUSE)
+            time.sleep(WRITE_INTERVAL)
         except (redis.RedisError, OSError) as error:
             errors.append((time.monotonic(), f"{type(error).__name__}: {error}"))
-            client.failed()
-            time.sleep(AFTER_ERROR)
+            client.on_error()
+            time.sleep(RECONNECT_DELAY)
 
 
 def main():
-    order = json.loads(sys.stdin.readline())
-    kind = ThroughProxies if "proxies" in order else ThroughSentinels
+    params = json.loads(sys.stdin.readline())
+    kind = ThroughProxies if "proxies" in params else ThroughSentinels
     stop = threading.Event()
-    seen, threads = [], []
-    for number, start in enumerate(order["starts"]):
-        client, acked, errors = kind(order, start), [], []
-        seen.append({"acked": acked, "errors": errors})
-        arguments = (client, order["prefix"], number, stop, acked, errors)
+    histories, threads = [], []
+    for number, start in enumerate(params["starts"]):
+        client, acked, errors = kind(params, start), [], []
+        histories.append({"acked": acked, "errors": errors})
+        arguments = (client, params["prefix"], number, stop, acked, errors)
         threads.append(threading.Thread(target=write, args=arguments))
     for thread in threads:
         thread.start()
@@ -93,7 +94,7 @@ def main():
     stop.set()
     for thread in threads:
         thread.join()
-    json.dump(seen, sys.stdout)
+    json.dump(histories, sys.stdout)
 
 
 if __name__ == "__main__":

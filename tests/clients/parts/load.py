@@ -25,7 +25,7 @@ def start_loads(stack, config, addresses, sessions, retries):
 
 
 def stalled_programs(programs):
-    """Waits until every session has finished a new request. Names the programs where one has not."""
+    """Waits until every session has finished a new request, and names the stalled programs."""
 
     def counts(program):
         return program.request("progress")["done"]

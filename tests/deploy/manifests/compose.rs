@@ -1,7 +1,6 @@
 //! The files for Compose and Swarm: containers are hardened like pods, and nodes find each other.
 
 use std::collections::BTreeMap;
-use std::os::unix::fs::PermissionsExt as _;
 
 use serde_json::Value;
 

@@ -20,8 +20,8 @@ use crate::checkout::read_file;
 /// after other tests have opened thousands of connections.
 const PRE_STOP_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Starts the preStop hook of Redis. Its `sleep` prints a line and waits for a line of input, so the
-/// test decides when the hook looks at the ports again.
+/// Starts the preStop hook of Redis. Its `sleep` prints a line and waits for a line of input, so
+/// the test decides when the hook looks at the ports again.
 fn start_pre_stop(dir: &Path, ports: &str) -> ChildGuard {
     write_script(&dir.join("sleep"), "#!/bin/sh\necho sleeping\nread -r _ || true\n");
     let script = repo_root().join("deploy/kubernetes/components/old-clusters/wait-for-hive.sh");

@@ -29,7 +29,7 @@ def feature(coroutine):
 
 
 async def unblock(blocked, write):
-    """Awaits `write` as soon as the server has a blocked client. Returns the result of `blocked`."""
+    """Awaits `write` once the server has a blocked client. Returns the result of `blocked`."""
 
     async def write_when_blocked():
         async with connect() as other:

@@ -1,6 +1,7 @@
-//! The proxies that redis-hive is measured beside, and how they are set: as TCP proxies in front
-//! of one Redis, with their defaults but for what so many connections need. twemproxy is no TCP proxy: it
-//! parses requests, and its clients share one connection to Redis.
+//! The other proxies and their configurations.
+//!
+//! Each is a TCP proxy in front of one Redis, with its defaults except for what many connections
+//! need. Only twemproxy parses requests, and its clients share one connection to Redis.
 
 use std::ffi::OsString;
 use std::net::SocketAddr;
@@ -8,7 +9,6 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{fs, io};
 
-/// One of them.
 pub struct Competitor {
     pub name: &'static str,
     program: &'static str,
@@ -17,20 +17,18 @@ pub struct Competitor {
     version_flag: &'static str,
 }
 
-/// It has one thread, and no pub/sub.
+/// twemproxy always has one thread, and does not support pub/sub.
 pub const TWEMPROXY: &str = "twemproxy";
 
-/// What one is started for.
 pub struct LaunchParams<'a> {
-    /// Where it listens.
     pub listen: SocketAddr,
     pub redis: SocketAddr,
-    /// An empty directory of its own.
+    /// An empty directory for the proxy's files.
     pub dir: &'a Path,
     pub threads: usize,
-    /// Clients at a time.
+    /// The maximum number of clients.
     pub clients: usize,
-    /// Descriptors that it may open.
+    /// The limit on open files.
     pub descriptors: u64,
 }
 
@@ -83,11 +81,7 @@ pub const COMPETITORS: [Competitor; 4] = [
 ];
 
 impl Competitor {
-    /// Writes its configuration; the program and its arguments.
-    ///
-    /// # Errors
-    ///
-    /// It is not installed, or the file cannot be written.
+    /// Writes the configuration, and returns the program and its arguments.
     pub fn command(&self, params: &LaunchParams) -> io::Result<(PathBuf, Vec<OsString>)> {
         let program = self.find_program()?;
         let (name, text) = &self.config;
@@ -96,7 +90,7 @@ impl Competitor {
         Ok((program, (self.arguments)(params, &config)))
     }
 
-    /// The first number like 1.22.1 that it tells.
+    /// The first number of the form 1.22.1 that the program prints as its version.
     pub fn version(&self) -> io::Result<String> {
         let output = Command::new(self.find_program()?).arg(self.version_flag).output()?;
         let text = [output.stdout, output.stderr].concat();
@@ -108,11 +102,7 @@ impl Competitor {
         Ok(tokens.into_iter().find(is_number).unwrap_or("of unknown version").to_owned())
     }
 
-    /// Its program in PATH.
-    ///
-    /// # Errors
-    ///
-    /// It is not installed.
+    /// Looks for the program in `PATH` and in `/usr/sbin`.
     pub fn find_program(&self) -> io::Result<PathBuf> {
         let path = std::env::var_os("PATH").unwrap_or_default();
         let dirs = std::env::split_paths(&path).chain(["/usr/sbin".into()]);
@@ -125,8 +115,8 @@ impl Competitor {
     }
 }
 
-/// The pipes are fewer than the default of a quarter of `maxconn`, which would not leave enough
-/// descriptors; there are more than connections with bulk.
+/// By default, `maxpipes` is a quarter of `maxconn`, which would leave too few file descriptors. 64
+/// is still more than the connections that transfer large values.
 fn haproxy_config(params: &LaunchParams) -> String {
     let LaunchParams { listen, redis, threads, clients, .. } = params;
     format!(
@@ -153,8 +143,8 @@ backend redis
     )
 }
 
-/// Every worker may get all connections: the kernel does not share them out evenly. Of two workers
-/// each has a listener of its own.
+/// The kernel does not spread connections evenly, so each worker must be able to take all of them.
+/// With several workers, each has a listener of its own.
 fn nginx_config(params: &LaunchParams) -> String {
     let LaunchParams { listen, redis, dir, threads, clients, descriptors } = params;
     let dir = dir.display();
@@ -184,7 +174,7 @@ stream {{
     )
 }
 
-/// By default there are at most 1024 connections to a cluster.
+/// By default, Envoy opens at most 1024 connections to a cluster.
 fn envoy_config(params: &LaunchParams) -> String {
     let LaunchParams { listen, redis, clients, .. } = params;
     format!(

@@ -1,7 +1,7 @@
-//! One request at a time over loopback, on a connection that stays open, from the first byte sent to the
-//! last byte read.
+//! The latency of the HTTP pages: one request at a time on an open loopback connection, from the
+//! first byte sent to the last byte read.
 
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::sync::Arc;
 use std::sync::mpsc::sync_channel;
@@ -14,17 +14,17 @@ use hive_test_support::settings::status_only_sources;
 use redis_hive::node::api::HttpSources;
 use tokio::sync::{mpsc, oneshot, watch};
 
-use crate::fifty;
-use crate::figures::{Budget, Metric};
+use crate::large_hive;
+use crate::support::millis;
+use crate::support::table::{Budget, Metric};
 
-/// The name of the thread that serves.
 pub const HTTP_THREAD_NAME: &str = "bench-http";
-/// Between two requests: who asks does so now and then.
+/// Real clients pause between requests, so the server's thread has to wake up for each.
 const REQUEST_INTERVAL: Duration = Duration::from_millis(2);
 /// The server closes connections after a minute.
 const MAX_CONNECTION_AGE: Duration = Duration::from_secs(20);
 
-/// A hive's HTTP server on a thread of its own, as the control plane is; ends with the value.
+/// A node's HTTP server, on a thread of its own as in the sidecar. Dropping it stops the server.
 pub struct Server {
     pub addr: SocketAddr,
     pub journal: Journal,
@@ -35,12 +35,12 @@ impl Server {
     pub fn start() -> anyhow::Result<Server> {
         let (shutdown_tx, shutdown_rx) = oneshot::channel();
         let (addr_tx, addr_rx) = sync_channel(1);
-        let journal = fifty::journal();
+        let journal = large_hive::journal();
         let server_journal = journal.clone();
         std::thread::Builder::new().name(HTTP_THREAD_NAME.to_owned()).spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
             if let Ok(runtime) = runtime {
-                // Whoever waits for the address hears of an error by its absence.
+                // An error drops `addr_tx`, which makes the `recv` below fail.
                 let _ = runtime.block_on(serve(server_journal, addr_tx, shutdown_rx));
             }
         })?;
@@ -53,8 +53,8 @@ async fn serve(
     addr_tx: std::sync::mpsc::SyncSender<SocketAddr>,
     shutdown_rx: oneshot::Receiver<()>,
 ) -> anyhow::Result<()> {
-    let (_status, status) = watch::channel(Arc::new(fifty::status()?));
-    let measurements: Arc<dyn MetricsSource> = Arc::new(fifty::SampleMetrics);
+    let (_status, status) = watch::channel(Arc::new(large_hive::status()?));
+    let measurements: Arc<dyn MetricsSource> = Arc::new(large_hive::SampleMetrics);
     let (_measurements, measured) = watch::channel(measurements);
     let sources = HttpSources { metrics: measured, journal, ..status_only_sources(status) };
     let (admin_tx, _admin_rx) = mpsc::channel(1);
@@ -62,12 +62,11 @@ async fn serve(
     let http =
         redis_hive::node::api::start(Ipv4Addr::LOCALHOST.into(), 0, sources, admin_tx, keyring)?;
     addr_tx.send(http.addr)?;
-    // It ends when the other half is dropped.
+    // Waits until the `Server` is dropped.
     let _ = shutdown_rx.await;
     Ok(())
 }
 
-/// Every page for so long.
 pub fn measure_pages(duration: Duration) -> anyhow::Result<Vec<Metric>> {
     let server = Server::start()?;
     let rows = [("/metrics", true), ("/status", true), ("/transitions", false), ("/livez", false)];
@@ -80,13 +79,13 @@ pub fn measure_pages(duration: Duration) -> anyhow::Result<Vec<Metric>> {
             } else {
                 metric
             };
-            latencies.iter().for_each(|latencies| metric.add(latencies.as_secs_f64() * 1e3));
+            latencies.iter().for_each(|latency| metric.add(millis(*latency)));
             Ok(metric)
         })
         .collect()
 }
 
-/// The size of the page, and how long each answer took.
+/// Returns the size of the page and the latency of each request.
 fn measure_path(
     addr: SocketAddr,
     path: &str,
@@ -96,7 +95,7 @@ fn measure_path(
     let (mut bytes, mut latencies) = (0, Vec::new());
     let started = Instant::now();
     let mut connected_at = started;
-    // The first answer warms up what every further one finds warm.
+    // The first request only warms up caches and buffers.
     get(&mut connection, path)?;
     while latencies.is_empty() || started.elapsed() < duration {
         if connected_at.elapsed() > MAX_CONNECTION_AGE {
@@ -118,14 +117,14 @@ fn connect(addr: SocketAddr) -> anyhow::Result<BufReader<TcpStream>> {
     Ok(BufReader::new(stream))
 }
 
-/// The length of the body of one answer.
+/// Requests a page, and returns the length of its body.
 fn get(connection: &mut BufReader<TcpStream>, path: &str) -> anyhow::Result<usize> {
     let request = format!("GET {path} HTTP/1.1\r\nHost: x\r\n\r\n");
     connection.get_mut().write_all(request.as_bytes())?;
     let (mut line, mut length) = (String::new(), 0);
     loop {
         line.clear();
-        anyhow::ensure!(connection.read_line(&mut line)? > 0, "it closed the connection");
+        anyhow::ensure!(connection.read_line(&mut line)? > 0, "the server closed the connection");
         let line = line.trim_end().to_ascii_lowercase();
         if let Some(text) = line.strip_prefix("content-length: ") {
             length = text.parse()?;

@@ -1,21 +1,23 @@
-//! Samples to figures, and figures to a table.
+//! Summarizes samples as a Markdown table, and compares them with their budgets.
+//!
+//! `benches/election` includes only this file, so it must not use other crates.
 
-/// All samples of one thing that was measured.
+/// The samples of one row of the table.
 pub struct Metric {
     label: String,
     unit: &'static str,
-    /// Digits after the point.
+    /// The number of decimal places.
     digits: usize,
     budget: Option<Budget>,
     samples: Vec<f64>,
 }
 
-/// The budget of a figure: the limits that the tables show beside it.
+/// The limits that the table shows beside a metric.
 #[derive(Clone, Copy)]
 pub struct Budget {
     pub median: Option<f64>,
     pub max: Option<f64>,
-    /// The median has to be at least this.
+    /// A lower limit, for metrics in which more is better.
     pub min_median: Option<f64>,
 }
 
@@ -38,7 +40,8 @@ impl Budget {
         Budget { min_median: Some(min_median), ..Budget::NONE }
     }
 
-    /// Whether one sample is above what is allowed in the median, or else at all.
+    /// Whether a sample is above the limit for the median, or without one, above that for the
+    /// maximum.
     pub fn is_exceeded_by(self, sample: f64) -> bool {
         self.median.or(self.max).is_some_and(|limit| sample > limit)
     }
@@ -62,21 +65,13 @@ impl Metric {
         self.samples.is_empty()
     }
 
-    /// Median, smallest, largest; `None` without a sample.
+    /// The median, minimum and maximum, or `None` without samples.
     fn summary(&self) -> Option<(f64, f64, f64)> {
-        let mut sorted = self.samples.clone();
-        sorted.sort_unstable_by(f64::total_cmp);
-        let (min, max) = (*sorted.first()?, *sorted.last()?);
-        let half = sorted.len() / 2;
-        let median = if sorted.len() % 2 == 1 {
-            sorted[half]
-        } else {
-            (sorted[half - 1] + sorted[half]) / 2.0
-        };
-        Some((median, min, max))
+        let samples = || self.samples.iter().copied();
+        let (min, max) = (samples().reduce(f64::min)?, samples().reduce(f64::max)?);
+        Some((median(self.samples.clone())?, min, max))
     }
 
-    /// A line of the table.
     fn format_row(&self) -> String {
         let Metric { label, unit, digits, .. } = self;
         let Some((median, min, max)) = self.summary() else {
@@ -108,7 +103,6 @@ impl Metric {
     }
 }
 
-/// Prints the figures as a markdown table.
 pub fn print_table(title: &str, metrics: &[Metric]) {
     println!("\n### {title}\n");
     println!("| what | runs | median | min | max | budget | |");
@@ -117,7 +111,17 @@ pub fn print_table(title: &str, metrics: &[Metric]) {
     println!();
 }
 
-/// The arguments of a program without those that cargo adds.
+/// The command line without the `--bench` that cargo adds.
 pub fn bench_args() -> Vec<String> {
     std::env::args().skip(1).filter(|arg| arg != "--bench").collect()
+}
+
+/// Returns `None` if there are no values.
+pub fn median(mut values: Vec<f64>) -> Option<f64> {
+    values.sort_unstable_by(f64::total_cmp);
+    let half = values.len() / 2;
+    if values.len() % 2 == 1 {
+        return values.get(half).copied();
+    }
+    Some((values.get(half.checked_sub(1)?)? + values.get(half)?) / 2.0)
 }

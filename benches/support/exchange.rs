@@ -1,27 +1,25 @@
-//! What is said to Redis, and what has to come back.
+//! Requests to Redis, each with the exact reply that must come back.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-/// Silence after which a system counts as broken.
+/// A system that does not reply for this long counts as broken.
 pub const TIMEOUT: Duration = Duration::from_secs(10);
-/// How much of each end of a received piece is compared with what is expected there: enough to
-/// notice lost, doubled or swapped bytes, little enough to cost nothing beside the read.
+/// How many bytes are compared at each end of a received chunk. That detects lost, repeated and
+/// swapped data, and costs little compared with the read.
 const COMPARED_BYTES: usize = 64;
-/// Bytes of a small value.
 pub const SMALL_VALUE_BYTES: usize = 32;
-/// Bytes of the values that [`Exchange::get`] may ask for once [`store_values`] has set them.
-pub const PREPARED_SIZES: [usize; 3] = [SMALL_VALUE_BYTES, 64 * 1024, 1024 * 1024];
+/// The sizes of the values that [`store_values`] writes for [`Exchange::get`].
+const PREPARED_SIZES: [usize; 3] = [SMALL_VALUE_BYTES, 64 * 1024, 1024 * 1024];
 
-/// In an expected reply: any byte.
-pub const ANY_BYTE: u8 = 0;
+/// In an expected reply, this byte matches any byte.
+const ANY_BYTE: u8 = 0;
 
-/// One or more requests sent at once, and the bytes of all replies.
+/// One or more requests that are sent at once, and all their replies.
 pub struct Exchange {
     pub request: Vec<u8>,
     pub reply: Vec<u8>,
-    /// How many requests it is.
     pub request_count: u64,
 }
 
@@ -34,7 +32,7 @@ impl Exchange {
         }
     }
 
-    /// GET of a value of so many bytes.
+    /// A GET of the value with this size.
     pub fn get(bytes: usize) -> Exchange {
         let mut reply = Vec::new();
         append_bulk(&value(bytes), &mut reply);
@@ -45,13 +43,13 @@ impl Exchange {
         }
     }
 
-    /// SET of a value of so many bytes.
+    /// A SET of the value with this size.
     pub fn set(bytes: usize) -> Exchange {
         let request = encode_request(&[b"SET", key(bytes).as_bytes(), &value(bytes)]);
         Exchange { request, reply: b"+OK\r\n".to_vec(), request_count: 1 }
     }
 
-    /// The same so many times at once.
+    /// Repeats the requests `depth` times as one pipeline.
     pub fn pipelined(self, depth: usize) -> Exchange {
         Exchange {
             request: self.request.repeat(depth),
@@ -60,30 +58,25 @@ impl Exchange {
         }
     }
 
-    /// Asks behind it that a replica has all of it; how many have it may differ.
+    /// Appends `WAIT 1 0`, whose reply may be any number of replicas.
     pub fn with_wait(mut self) -> Exchange {
         self.request.extend(encode_request(&[b"WAIT", b"1", b"0"]));
         self.reply.extend([b':', ANY_BYTE, b'\r', b'\n']);
         self
     }
 
-    /// Says it over a connection of its own, which it waits on.
-    ///
-    /// # Errors
-    ///
-    /// Also if the reply is another one.
+    /// Runs the exchange on a new, blocking connection. A wrong reply is an error.
     pub fn run_once(&self, addr: SocketAddr) -> io::Result<()> {
         let mut stream = open_connection(addr)?;
         self.run_on(&mut stream)
     }
 
-    /// The same over an open connection.
     pub fn run_on(&self, stream: &mut TcpStream) -> io::Result<()> {
         stream.write_all(&self.request)?;
         self.read_reply(stream)
     }
 
-    /// Reads the whole reply.
+    /// Reads and verifies the whole reply.
     pub fn read_reply(&self, stream: &mut TcpStream) -> io::Result<()> {
         let mut buffer = [0_u8; 64 * 1024];
         let mut received = 0;
@@ -100,7 +93,7 @@ impl Exchange {
     }
 }
 
-/// A connection whose calls wait, at most for [`TIMEOUT`].
+/// A blocking connection on which no call takes longer than [`TIMEOUT`].
 pub fn open_connection(addr: SocketAddr) -> io::Result<TcpStream> {
     let stream = TcpStream::connect_timeout(&addr, TIMEOUT)?;
     stream.set_nodelay(true)?;
@@ -109,12 +102,12 @@ pub fn open_connection(addr: SocketAddr) -> io::Result<TcpStream> {
     Ok(stream)
 }
 
-/// Sets the values.
+/// Writes a value of each of the [`PREPARED_SIZES`].
 pub fn store_values(redis: SocketAddr) -> io::Result<()> {
     PREPARED_SIZES.iter().try_for_each(|bytes| Exchange::set(*bytes).run_once(redis))
 }
 
-/// Bytes of the value that [`Exchange::get`] would get; 0 if there is none.
+/// The length of the value that [`Exchange::get`] would read, or 0 if it does not exist.
 pub fn value_length(redis: SocketAddr, bytes: usize) -> io::Result<u64> {
     let mut stream = open_connection(redis)?;
     stream.write_all(&encode_request(&[b"STRLEN", key(bytes).as_bytes()]))?;
@@ -125,7 +118,7 @@ pub fn value_length(redis: SocketAddr, bytes: usize) -> io::Result<u64> {
     number.ok_or_else(|| io::Error::other(text))
 }
 
-/// A line of `INFO` as a number.
+/// A numeric field of `INFO`.
 pub fn info_number(redis: SocketAddr, field: &str) -> io::Result<u64> {
     let mut stream = open_connection(redis)?;
     stream.write_all(b"INFO\r\nQUIT\r\n")?;
@@ -136,14 +129,12 @@ pub fn info_number(redis: SocketAddr, field: &str) -> io::Result<u64> {
     number.ok_or_else(|| io::Error::other(format!("INFO has no number {field}")))
 }
 
-/// A request of these words.
 pub fn encode_request(args: &[&[u8]]) -> Vec<u8> {
     let mut out = format!("*{}\r\n", args.len()).into_bytes();
     args.iter().for_each(|arg| append_bulk(arg, &mut out));
     out
 }
 
-/// Appends a bulk string.
 pub fn append_bulk(body: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(format!("${}\r\n", body.len()).as_bytes());
     out.extend_from_slice(body);
@@ -154,7 +145,7 @@ fn key(bytes: usize) -> String {
     format!("bench:{bytes:09}")
 }
 
-/// Always the same, and nowhere like another place of it.
+/// The same pseudo-random bytes on every call, so that a chunk only matches at its own offset.
 fn value(bytes: usize) -> Vec<u8> {
     let mut state = 0x9e37_79b9_7f4a_7c15_u64;
     let mut next = || {
@@ -168,7 +159,7 @@ fn value(bytes: usize) -> Vec<u8> {
     value
 }
 
-/// Compares both ends of a piece that was received at this place of the reply.
+/// Compares both ends of a chunk with the expected reply at `offset`.
 pub fn verify_chunk(chunk: &[u8], reply: &[u8], offset: usize) -> io::Result<()> {
     let mismatch = || {
         let preview = String::from_utf8_lossy(&chunk[..chunk.len().min(COMPARED_BYTES)]);

@@ -1,4 +1,4 @@
-//! What a hive of fifty has to tell: every peer with a copy, a full journal, both endpoints in use.
+//! The status, metrics, journal and topology of a node with 50 peers, as input for the servers.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Instant;
@@ -10,16 +10,14 @@ use hive_status::metrics::{MetricFamily, MetricsPage, MetricsSource, by_label, t
 use hive_status::{PeerStatus, Status};
 
 const PEERS: u8 = 50;
-/// The run of its journal.
 pub const JOURNAL_RUN_ID: &str = "run";
-/// So many are kept.
+/// The capacity of the journal.
 pub const TRANSITIONS: u64 = 256;
 
 fn ip(host: u8) -> IpAddr {
     IpAddr::from([10, 0, 1, host])
 }
 
-/// For `/status`.
 pub fn status() -> anyhow::Result<Status> {
     let mut status: Status = serde_json::from_str(include_str!("../../tests/support/status.json"))?;
     let peer = status.peers[0].clone();
@@ -29,7 +27,7 @@ pub fn status() -> anyhow::Result<Status> {
     Ok(status)
 }
 
-/// For `/metrics`: as many series as a node with clients at both endpoints has.
+/// As many series as a node has whose two endpoints have clients.
 #[derive(Debug)]
 pub struct SampleMetrics;
 
@@ -53,7 +51,7 @@ impl MetricsSource for SampleMetrics {
     }
 }
 
-/// One that everybody had a part in.
+/// A failover in which every peer was a candidate and has voted.
 pub fn transition(epoch: u64) -> Transition {
     let state = Some("complete".to_owned());
     let offer = |host| CandidateCopy {
@@ -75,14 +73,14 @@ pub fn transition(epoch: u64) -> Transition {
     }
 }
 
-/// For `/transitions` and `/events`: as much as is kept.
+/// A full journal.
 pub fn journal() -> Journal {
     let journal = Journal::new(JOURNAL_RUN_ID.to_owned());
     (1..=TRANSITIONS).for_each(|epoch| _ = journal.push(transition(epoch)));
     journal
 }
 
-/// For the Sentinel port: the master beside host 1.
+/// Host 1 has the master.
 pub fn topology() -> Topology {
     let now = Instant::now();
     let node = |host, port| TopologyInstance {

@@ -1,5 +1,5 @@
-//! The load: connections that each send, wait for the whole reply and send again, all served by
-//! the calling thread through one epoll.
+//! A load generator. Each connection sends a request, waits for the whole reply, and sends again.
+//! The calling thread serves all connections through one epoll.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
@@ -9,14 +9,12 @@ use std::time::{Duration, Instant};
 use rustix::event::Timespec;
 use rustix::event::epoll::{self, CreateFlags, Event, EventData, EventFlags};
 
-use crate::talk::{Exchange, TIMEOUT, verify_chunk};
+use super::exchange::{Exchange, TIMEOUT, verify_chunk};
 
-/// Large enough that the reads of bulk replies are few.
+/// Large enough to read a large reply with few system calls.
 const BUFFER_BYTES: usize = 256 * 1024;
-/// Events of one wait.
 const MAX_EVENTS: usize = 256;
 
-/// Open connections.
 pub struct LoadGenerator {
     epoll: OwnedFd,
     connections: Vec<Connection>,
@@ -31,19 +29,18 @@ struct Connection {
     is_busy: bool,
 }
 
-/// What a run came to.
 #[derive(Default)]
 pub struct RunResult {
-    /// Whole exchanges.
+    /// The number of completed exchanges.
     pub exchanges: u64,
     /// From the first byte sent to the last one received.
     pub seconds: f64,
-    /// Of each exchange, in nanoseconds.
+    /// The latency of each exchange, in nanoseconds.
     pub latencies: Vec<u32>,
 }
 
 impl RunResult {
-    /// The latency that this share of all exchanges did not exceed, in microseconds.
+    /// The latency that this fraction of the exchanges did not exceed, in microseconds.
     pub fn quantile(&mut self, fraction: f64) -> f64 {
         let last = self.latencies.len().saturating_sub(1);
         let index = ((self.latencies.len() as f64 * fraction).ceil() as usize).saturating_sub(1);
@@ -56,7 +53,6 @@ impl RunResult {
 }
 
 impl LoadGenerator {
-    /// Opens so many connections.
     pub fn connect(addr: SocketAddr, count: usize) -> io::Result<LoadGenerator> {
         let epoll = epoll::create(CreateFlags::CLOEXEC)?;
         let mut load = LoadGenerator {
@@ -68,8 +64,7 @@ impl LoadGenerator {
         Ok(load)
     }
 
-    /// Opens one more.
-    pub fn open(&mut self, addr: SocketAddr) -> io::Result<()> {
+    fn open(&mut self, addr: SocketAddr) -> io::Result<()> {
         let stream = TcpStream::connect_timeout(&addr, TIMEOUT)?;
         stream.set_nodelay(true)?;
         stream.set_nonblocking(true)?;
@@ -86,13 +81,12 @@ impl LoadGenerator {
         Ok(())
     }
 
-    /// Begins one exchange on every connection, and another one after each that ended while
-    /// `more` says so; returns when all have ended. `more` gets the number of those that were
-    /// begun, and the time.
+    /// Starts an exchange on every connection, and after each reply another one for as long as
+    /// `should_continue` returns true. It gets the number of started exchanges and the time.
     ///
     /// # Errors
     ///
-    /// A connection ends, a reply is not the expected one, or nothing comes for [`TIMEOUT`].
+    /// A connection ends, a reply is wrong, or nothing arrives for [`TIMEOUT`].
     pub fn run(
         &mut self,
         exchange: &Exchange,
@@ -131,13 +125,12 @@ impl LoadGenerator {
         Ok(result)
     }
 
-    /// As [`LoadGenerator::run`], for a span.
     pub fn run_for(&mut self, exchange: &Exchange, duration: Duration) -> io::Result<RunResult> {
         let end = Instant::now() + duration;
         self.run(exchange, |_, now| now < end)
     }
 
-    /// As [`LoadGenerator::run`], so many times; at least once on every connection.
+    /// Runs `times` exchanges in all, but at least one on every connection.
     pub fn run_times(&mut self, exchange: &Exchange, times: u64) -> io::Result<RunResult> {
         self.run(exchange, |started, _| started < times)
     }
@@ -149,7 +142,7 @@ impl Connection {
         self.send(exchange)
     }
 
-    /// Whether the exchange has ended with this.
+    /// Sends and reads what the socket allows. Returns whether the reply is complete.
     fn advance(&mut self, exchange: &Exchange, buffer: &mut [u8]) -> io::Result<bool> {
         self.send(exchange)?;
         loop {
@@ -165,7 +158,8 @@ impl Connection {
                 self.is_busy = false;
                 return Ok(true);
             }
-            // A short read means that nothing is left; with edges, what comes next is told anew.
+            // A short read has emptied the socket, so epoll will report the next data as a new
+            // edge.
             if len < buffer.len() {
                 return Ok(false);
             }

@@ -1,82 +1,72 @@
-//! What is measured, one row after the other, each at one system at a time.
+//! The scenarios of the proxy bench. Each applies some loads to one system and returns
+//! measurements.
 
-mod beside;
-mod bulk;
-mod calls;
-mod connect;
-mod fair;
-mod idle;
-mod instructions;
-mod pubsub;
-mod small;
-mod unread;
-
+mod fairness;
+mod memory;
+mod profiling;
+mod throughput;
 use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::load::{LoadGenerator, RunResult};
-use crate::meter;
-use crate::peers::TWEMPROXY;
-use crate::report::{Measurement, Metric};
+use crate::competitors::TWEMPROXY;
+use crate::report::{Measurement, Metric, P50, P99};
+use crate::support::exchange::Exchange;
+use crate::support::load::{LoadGenerator, RunResult};
+use crate::support::usage;
 use crate::systems::{BARE, HIVE, LEASED, System};
-use crate::talk::Exchange;
 
-/// Several loads that are measured together.
 pub struct Scenario {
-    /// For `--rows`.
+    /// The name for `--rows`.
     pub name: &'static str,
-    /// In how many rounds at most.
+    /// Scenarios whose results do not vary run only in the first rounds.
     pub max_rounds: usize,
-    /// Whether it says anything about this system.
+    /// Whether the scenario can measure this system.
     pub applies_to: fn(&System) -> bool,
     pub run: ScenarioFn,
 }
 
 type ScenarioFn = fn(&RunParams, &mut System) -> io::Result<Vec<Measurement>>;
 
-/// How much of everything.
 pub struct RunParams {
     /// How long each load lasts.
     pub duration: Duration,
-    /// Idle connections.
     pub idle_connections: usize,
     /// Where the files of strace and callgrind go.
     pub out_dir: PathBuf,
 }
 
-/// All rows, in the order of the tables.
+/// In the order of the tables.
 pub const SCENARIOS: [Scenario; 13] = [
-    scenario("latency", small::latency),
-    Scenario { applies_to: is_without_lease, ..scenario("many", small::many_connections) },
-    scenario("pipeline", small::pipeline),
-    scenario("bulk", bulk::large_values),
-    Scenario { applies_to: is_without_lease, ..scenario("connect", connect::short_connections) },
+    scenario("latency", throughput::latency),
+    Scenario { applies_to: is_without_lease, ..scenario("many", throughput::many_connections) },
+    scenario("pipeline", throughput::pipeline),
+    scenario("bulk", throughput::large_values),
+    Scenario { applies_to: is_without_lease, ..scenario("connect", throughput::short_connections) },
     Scenario {
         applies_to: |system| is_full_featured(system) && system.name != TWEMPROXY,
-        ..scenario("pubsub", pubsub::pubsub)
+        ..scenario("pubsub", throughput::pubsub)
     },
-    scenario("fair", fair::fairness),
-    scenario("beside", beside::noisy_neighbor),
-    scenario("idle", idle::idle_connections),
+    scenario("fair", fairness::fairness),
+    scenario("beside", fairness::noisy_neighbor),
+    scenario("idle", memory::idle_connections),
     Scenario {
         applies_to: |system| is_full_featured(system) && system.is_proxy(),
-        ..scenario("unread", unread::unread_reply)
+        ..scenario("unread", memory::unread_reply)
     },
-    // The calls are the same in each round.
-    Scenario { max_rounds: 2, ..scenario("calls", calls::syscalls) },
+    Scenario { max_rounds: 2, ..scenario("calls", profiling::syscalls) },
     Scenario {
         max_rounds: 2,
         applies_to: |system| is_full_featured(system) && system.is_hive(),
-        ..scenario("instructions", instructions::instructions)
+        ..scenario("instructions", profiling::instructions)
     },
     Scenario {
         applies_to: |system| [HIVE, LEASED].contains(&&*system.name),
-        ..scenario(LEASE_SCENARIO, small::lease)
+        ..scenario(LEASE_SCENARIO, throughput::lease)
     },
 ];
 
-/// The row that the hive with a lease is started for.
+/// The only scenario for which the hive with a lease is started.
 pub const LEASE_SCENARIO: &str = "lease";
 
 const fn scenario(name: &'static str, run: ScenarioFn) -> Scenario {
@@ -87,22 +77,22 @@ fn is_full_featured(system: &System) -> bool {
     is_without_lease(system) && system.name != BARE
 }
 
-/// For rows in which a client sends one small request at a time.
+/// Includes [`BARE`], so only for scenarios in which a client sends one small request at a time.
 fn is_without_lease(system: &System) -> bool {
     system.name != LEASED
 }
 
-/// A load and the CPU seconds that it took.
+/// The result of a load, and the CPU seconds that each process has used for it.
 struct MeteredRun {
     result: RunResult,
-    /// `None` where nothing stands before Redis.
+    /// `None` for Redis without a proxy.
     proxy_cpu: Option<f64>,
     redis_cpu: f64,
-    /// Of this process.
+    /// The load generator, which is this process.
     client_cpu: f64,
 }
 
-/// One exchange after the other on each of `count` connections, warm from the start.
+/// Warms up `count` connections, then repeats the exchange on each for the duration of a load.
 fn run_steady_load(
     params: &RunParams,
     system: &mut System,
@@ -120,9 +110,9 @@ fn run_metered(
 ) -> io::Result<MeteredRun> {
     let proxy = system.processes();
     let groups = [&proxy[..], &[system.redis_pid], &[std::process::id()]];
-    let before = groups.map(meter::cpu_seconds);
+    let before = groups.map(usage::cpu_seconds);
     let result = run()?;
-    let after = groups.map(meter::cpu_seconds);
+    let after = groups.map(usage::cpu_seconds);
     let [proxy, redis, client] = [0, 1, 2].map(|group| after[group] - before[group]);
     if redis <= 0.0 {
         return Err(io::Error::other(
@@ -137,7 +127,6 @@ fn run_metered(
     })
 }
 
-/// What was found about one load.
 struct LoadResults {
     load: String,
     measurements: Vec<Measurement>,
@@ -148,12 +137,16 @@ impl LoadResults {
         LoadResults { load: load.into(), measurements: Vec::new() }
     }
 
+    fn add_latency(self, result: &mut RunResult) -> LoadResults {
+        self.add(&P50, result.quantile(0.5)).add(&P99, result.quantile(0.99))
+    }
+
     fn add(mut self, metric: &'static Metric, value: f64) -> LoadResults {
         self.measurements.push(Measurement { load: self.load.clone(), metric, value });
         self
     }
 
-    /// CPU seconds for each `count`: of the proxy, if there is one, of Redis, of this process.
+    /// Adds the CPU seconds of the proxy, of Redis and of the load generator, divided by `count`.
     fn add_cpu(
         self,
         run: &MeteredRun,

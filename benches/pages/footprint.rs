@@ -1,7 +1,7 @@
-//! The process with everything on: three real nodes with a read endpoint, a Sentinel port and a secret,
-//! after a change of the master, while they are asked for their metrics and followed.
+//! The size of the binary, and the memory of a sidecar with every feature in use: three real nodes
+//! with a read endpoint, a Sentinel port and a secret, after a failover.
 
-use std::io::{Read, Write};
+use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
@@ -10,15 +10,15 @@ use hive_test_support::http;
 use hive_test_support::process::exe;
 use redis_hive::cli::dev::nodes::{HTTP_PORT, NodePart};
 
-use crate::figures::{Budget, Metric};
-use crate::usage::resident_mib;
+use crate::support::sidecar_pid;
+use crate::support::table::{Budget, Metric};
+use crate::support::usage::resident_mib;
 
 const HOSTS: [u8; 3] = [1, 2, 3];
 const SENTINEL_PORT: u16 = 26379;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The size of the binary, and the memory of each process.
 pub fn measure_footprint(duration: Duration) -> anyhow::Result<Vec<Metric>> {
     let mut size = Metric::new("size of the binary", "MB", 2).with_budget(Budget::max(15.0));
     size.add(std::fs::metadata(exe())?.len() as f64 / 1e6);
@@ -37,7 +37,7 @@ pub fn measure_footprint(duration: Duration) -> anyhow::Result<Vec<Metric>> {
     while resident.is_empty() || started.elapsed() < duration {
         for host in HOSTS {
             poll_endpoints(&hive, host)?;
-            resident.add(resident_mib(sidecar_pid(&mut hive, host)?));
+            resident.add(resident_mib(sidecar_pid(&mut hive, host)));
         }
         std::thread::sleep(POLL_INTERVAL);
     }
@@ -46,7 +46,7 @@ pub fn measure_footprint(duration: Duration) -> anyhow::Result<Vec<Metric>> {
     Ok(table)
 }
 
-/// `None`, said loudly: there is no Redis server.
+/// Returns `None` if no Redis server is installed.
 fn start_full_featured_hive() -> anyhow::Result<Option<TestHive>> {
     let Some(mut hive) = TestHive::empty(|_| {}) else { return Ok(None) };
     let secret = hive.dir().join("secret");
@@ -57,7 +57,7 @@ fn start_full_featured_hive() -> anyhow::Result<Option<TestHive>> {
     Ok(Some(hive))
 }
 
-/// One who follows the events, and one who follows the master.
+/// Subscribes to `/events`, and to changes of the master on the Sentinel port.
 fn subscribe(hive: &TestHive, host: u8) -> anyhow::Result<[TcpStream; 2]> {
     let open_stream = |port, request: &str| {
         let mut stream = TcpStream::connect(SocketAddr::from((hive.ip(host), port)))?;
@@ -72,7 +72,7 @@ fn subscribe(hive: &TestHive, host: u8) -> anyhow::Result<[TcpStream; 2]> {
     ])
 }
 
-/// All pages once, and where the master is.
+/// Requests every page once, and asks the Sentinel port for the master.
 fn poll_endpoints(hive: &TestHive, host: u8) -> anyhow::Result<()> {
     for path in ["/metrics", "/status", "/transitions"] {
         let reply = http::get(SocketAddr::from((hive.ip(host), HTTP_PORT)), path, TIMEOUT);
@@ -86,11 +86,4 @@ fn poll_endpoints(hive: &TestHive, host: u8) -> anyhow::Result<()> {
     stream.read_exact(&mut reply)?;
     anyhow::ensure!(&reply == b"*2\r\n", "the Sentinel port knows no master");
     Ok(())
-}
-
-fn sidecar_pid(hive: &mut TestHive, host: u8) -> anyhow::Result<u32> {
-    let node = hive.node(host)?;
-    anyhow::ensure!(node.is_running(NodePart::Both), "{host} has ended");
-    // Redis comes first.
-    Ok(node.pids()[1])
 }

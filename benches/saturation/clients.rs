@@ -1,5 +1,4 @@
-//! Clients that never rest: pipelines of small requests on many connections, as fast as they are
-//! answered.
+//! Client threads that send pipelines of small requests as fast as they are answered.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
@@ -8,47 +7,44 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-/// Requests that are out on one connection at a time.
 const PIPELINE_DEPTH: usize = 16;
-/// A connection without an answer for so long counts as broken.
+/// A connection without a reply for this long counts as lost.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// An endpoint.
 #[derive(Clone, Copy)]
 pub struct Endpoint {
     pub addr: SocketAddr,
-    /// Else it is only read from.
+    /// Whether the clients send SET instead of GET.
     pub is_writable: bool,
 }
 
-/// What all clients did so far.
+/// The totals of all clients so far.
 #[derive(Default)]
 pub struct LoadCounters {
     pub requests: AtomicU64,
     pub errors: AtomicU64,
 }
 
-/// Running clients.
-pub struct LoadGenerator {
+pub struct BusyClients {
     pub counters: Arc<LoadCounters>,
     stop: Arc<AtomicBool>,
     threads: Vec<JoinHandle<()>>,
 }
 
-impl LoadGenerator {
-    /// So many threads, each with one connection to each of these.
-    pub fn start(threads: usize, endpoints: &[Endpoint]) -> LoadGenerator {
+impl BusyClients {
+    /// Starts the threads, each with one connection to every endpoint.
+    pub fn start(threads: usize, endpoints: &[Endpoint]) -> BusyClients {
         let (counters, stop) = (Arc::<LoadCounters>::default(), Arc::<AtomicBool>::default());
         let client = |number: usize| {
             let (counters, stop, endpoints) = (counters.clone(), stop.clone(), endpoints.to_vec());
             std::thread::spawn(move || run_client(number, &endpoints, &counters, &stop))
         };
         let threads = (0..threads).map(client).collect();
-        LoadGenerator { counters, stop, threads }
+        BusyClients { counters, stop, threads }
     }
 }
 
-impl Drop for LoadGenerator {
+impl Drop for BusyClients {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Relaxed);
         for thread in self.threads.drain(..) {

@@ -1,4 +1,4 @@
-"""A small network: three nodes with an address of their own, a switch, and this process beside it."""
+"""The bench's network and processes: three nodes in network namespaces, a switch, and DNS."""
 
 import os
 import pathlib
@@ -11,7 +11,7 @@ import tempfile
 import threading
 
 NODES = (1, 2, 3)
-HERE = "10.77.0.254"
+BENCH_ADDRESS = "10.77.0.254"
 SERVICE = "redis-peers.bench.svc.cluster.local"
 
 
@@ -23,17 +23,17 @@ def ip(*words):
     subprocess.run(["ip", *words], check=True)
 
 
-class Lab:
-    """Lives in the namespaces that `run` made, and goes with them."""
+class Network:
+    """Creates the network inside the namespaces of `run`, with which it disappears."""
 
     def __init__(self):
-        # For the names of network namespaces, which are mounts, and for the rooms: none of the
-        # machine's are seen here, and nothing stays behind however this ends.
+        # Named network namespaces and the rounds' files live in /run. A tmpfs of our own hides
+        # those of the machine, and leaves nothing behind.
         subprocess.run(["mount", "-t", "tmpfs", "none", "/run"], check=True)
         ip("link", "set", "lo", "up")
-        # A fixed address: that of a bridge changes with its ports otherwise.
+        # Without a fixed MAC address, a bridge changes its address when a port is removed.
         ip("link", "add", "br0", "address", "02:00:00:00:00:fe", "type", "bridge")
-        ip("address", "add", f"{HERE}/24", "dev", "br0")
+        ip("address", "add", f"{BENCH_ADDRESS}/24", "dev", "br0")
         ip("link", "set", "br0", "up")
         for node in NODES:
             ip("netns", "add", f"n{node}")
@@ -45,7 +45,7 @@ class Lab:
         threading.Thread(target=Dns().serve_forever, daemon=True).start()
 
     def cut(self, node):
-        """Nothing reaches the node or leaves it any more, and nobody is told."""
+        """Unplugs a node from the switch. No packet passes, and no connection is reset."""
         ip("link", "set", f"p{node}", "nomaster")
 
     def heal(self, node):
@@ -53,10 +53,10 @@ class Lab:
 
 
 class Dns(socketserver.UDPServer):
-    """Lists all three nodes under the name of the headless Service, whether they live or not."""
+    """Answers with the addresses of all three nodes, whether they are alive or not."""
 
     def __init__(self):
-        super().__init__((HERE, 53), DnsAnswer)
+        super().__init__((BENCH_ADDRESS, 53), DnsAnswer)
 
 
 class DnsAnswer(socketserver.BaseRequestHandler):
@@ -74,13 +74,13 @@ class DnsAnswer(socketserver.BaseRequestHandler):
 
 
 class Process:
-    """A child on a node, or beside them with node 0; its output goes to a file."""
+    """A child process in a node's namespace, or in the bench's for node 0, that logs to a file."""
 
     def __init__(self, node, command, log):
-        inside = ["ip", "netns", "exec", f"n{node}"] if node else []
+        in_namespace = ["ip", "netns", "exec", f"n{node}"] if node else []
         with open(log, "ab") as out:
             self.child = subprocess.Popen(
-                [*inside, *command], stdout=out, stderr=out, start_new_session=True
+                [*in_namespace, *command], stdout=out, stderr=out, start_new_session=True
             )
 
     def signal(self, number):
@@ -95,14 +95,14 @@ class Process:
         return self.child.poll() is not None
 
 
-class Room:
-    """A directory for one round; its logs are kept when told so."""
+class RoundDir:
+    """The directory of one round. `remove` can save its logs elsewhere."""
 
     def __init__(self):
         self.path = pathlib.Path(tempfile.mkdtemp(prefix="hive-bench-", dir="/run"))
 
-    def node(self, node, what, fresh=False):
-        path = self.path / f"{what}{node}"
+    def subdir(self, node, name, fresh=False):
+        path = self.path / f"{name}{node}"
         if fresh:
             shutil.rmtree(path, ignore_errors=True)
         path.mkdir(exist_ok=True)
@@ -111,10 +111,10 @@ class Room:
     def log(self, name):
         return self.path / f"{name}.log"
 
-    def remove(self, keep=None):
-        if keep:
-            shutil.rmtree(keep, ignore_errors=True)
-            keep.mkdir(parents=True)
+    def remove(self, save_to=None):
+        if save_to:
+            shutil.rmtree(save_to, ignore_errors=True)
+            save_to.mkdir(parents=True)
             for log in [*self.path.glob("*.log"), *self.path.glob("*.json")]:
-                shutil.copy(log, keep)
+                shutil.copy(log, save_to)
         shutil.rmtree(self.path, ignore_errors=True)

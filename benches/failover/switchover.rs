@@ -1,7 +1,7 @@
-//! One planned change of the master under ten writers: how long they wait, and what it costs.
+//! Switchovers under ten writers: how long the writers wait, and whether a write is lost.
 
 use std::fmt::Write as _;
-use std::io::{self};
+use std::io;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant, SystemTime};
 
@@ -11,48 +11,48 @@ use hive_test_support::keys::missing_keys_at;
 use hive_test_support::writer::{WriterGroup, WriterOptions, longest_gap};
 use redis_hive::cli::dev::nodes::HTTP_PORT;
 
-use crate::client::{RECONNECT_DELAY, writer_options};
-use crate::faults::SWITCHOVER_BUDGET;
-use crate::figures::{Budget, Metric};
-use crate::outage::{
+use crate::outage::SWITCHOVER_BUDGET;
+use crate::round::{
     HOSTS, RoundLogs, WRITES_PER_PHASE, format_time_of_day, log_lengths, reset_hive,
     wait_until_healthy,
 };
+use crate::support::millis;
+use crate::support::table::{Budget, Metric};
+use crate::support::writer::{RECONNECT_DELAY, writer_options};
 
-/// Spread over the proxies of all nodes.
+/// The writers are spread over all nodes.
 const WRITERS: usize = 10;
-/// Ten of them at the usual pace would measure how two CPUs are shared.
+/// At the usual pace, ten writers would only measure how two CPUs are shared.
 const WRITE_INTERVAL: Duration = Duration::from_millis(1);
-/// Writers are watched for so long before the change, for comparison.
+/// For comparison, the writers' gaps are also measured for this long before the switchover.
 const BASELINE_DURATION: Duration = Duration::from_millis(100);
-/// Longer than any answer may take.
+/// Longer than a node may take to answer the request for a switchover.
 const TIMEOUT: Duration = Duration::from_secs(12);
 
-/// What one change gave, times in milliseconds.
+/// The results of one switchover. Times are in milliseconds.
 pub struct SwitchoverResult {
-    /// The longest gap of the writer that fared worst.
+    /// The longest gap between two acknowledgements of any one writer.
     pub worst_pause: f64,
     /// The longest time in which no writer had an acknowledgement.
     pub total_pause: f64,
-    /// The longest gap of any writer while nothing happened, in [`BASELINE_DURATION`].
+    /// The longest gap of any one writer in the [`BASELINE_DURATION`] before the switchover.
     pub baseline_gap: f64,
-    /// From the request to the answer, as the asker sees it.
+    /// The duration of the HTTP request.
     pub request_time: f64,
-    /// What the answer says that it took; `None` where it does not say that it is done.
+    /// The duration that the response states, or `None` if it reports no success.
     pub reported_time: Option<f64>,
-    /// The answer.
     pub response: String,
-    /// Errors of all writers.
+    /// The number of errors of all writers.
     pub errors: usize,
     /// Acknowledged writes that the hive does not have afterwards.
     pub lost_writes: usize,
-    /// Whole copies that any Redis has given away meanwhile.
+    /// The number of full syncs during the round.
     pub full_syncs: u64,
-    /// What there is to read about it.
     pub logs: RoundLogs,
 }
 
-/// Runs one. The hive is healthy before and afterwards; `number` decides which hive is asked.
+/// Runs one switchover. The hive is healthy before and afterwards. The round's `number` selects the
+/// node that gets the request.
 pub fn measure_switchover(
     hive: &mut TestHive,
     number: usize,
@@ -129,12 +129,11 @@ pub fn measure_switchover(
     }
 }
 
-/// How many whole copies all of them have given away.
 fn count_full_syncs(hive: &TestHive) -> u64 {
     hive.full_sync_counts(&HOSTS).into_iter().sum()
 }
 
-/// Asks a hive: the text of its answer.
+/// Returns the text of the response.
 fn request_switchover(addr: SocketAddr) -> io::Result<String> {
     let (_, body) = http::post(addr, "/switchover", TIMEOUT)?;
     Ok(body["text"].as_str().unwrap_or_default().to_owned())
@@ -146,11 +145,6 @@ fn parse_reported_millis(text: &str) -> Option<f64> {
     elapsed.split_once(" ms")?.0.parse().ok()
 }
 
-fn millis(duration: Duration) -> f64 {
-    duration.as_secs_f64() * 1e3
-}
-
-/// The figures of all changes.
 pub struct SwitchoverMetrics {
     pauses: Vec<Metric>,
     total_pause: Metric,
@@ -163,7 +157,7 @@ pub struct SwitchoverMetrics {
     full_syncs: Metric,
 }
 
-/// How the writers of a round reconnect, and how that is called.
+/// The label and the delay of each way in which the writers reconnect.
 pub const RECONNECT_MODES: [(&str, Duration); 2] =
     [("reconnecting after 10 ms", RECONNECT_DELAY), ("reconnecting at once", Duration::ZERO)];
 
@@ -190,8 +184,8 @@ impl SwitchoverMetrics {
         }
     }
 
-    /// Takes a round in which the writers reconnected in that of the [`RECONNECT_MODES`]; `true`: its story is
-    /// worth keeping.
+    /// Adds a round; `mode` is an index into [`RECONNECT_MODES`]. Returns whether the round has
+    /// missed a budget, so that its logs should be saved.
     pub fn add(&mut self, mode: usize, round: &SwitchoverResult) -> bool {
         self.refused.add(f64::from(u8::from(round.reported_time.is_none())));
         if let Some(reported_time) = round.reported_time {
