@@ -1,165 +1,161 @@
-//! DNS fails, is stale, and says nothing about who shall lead.
+//! DNS fails, answers only in part, or lists dead addresses. A hive that has a leader does not need
+//! it.
 
-use std::net::Ipv6Addr;
-use std::time::{Duration, Instant};
+use std::fs;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddrV4};
+use std::process::Command;
+use std::time::Duration;
 
-use hive_test_support::dns::DnsFault;
-use hive_test_support::hive::TestHive;
+use hive_status::ReportedRole;
+use hive_status::problem::Code;
+use hive_test_support::dns::{DnsFault, SERVICE, ServiceDns};
+use hive_test_support::files::temp_dir;
+use hive_test_support::hive::http_code;
 use hive_test_support::keys::{assert_all_have_keys, write_keys};
+use hive_test_support::process::exe;
 use hive_test_support::wait;
-use hive_test_support::wait::TIMEOUT;
 use hive_test_support::writer::Writer;
-use redis_hive::cli::dev::nodes::NodePart;
+use redis_hive::cli::dev::nodes::{NodePart, PEER_PORT};
+use serde_json::Value;
 
-use super::health::wait_for_cause;
+use crate::helpers::checks::{assert_failover_works, assert_warns_without_flooding};
+use crate::helpers::hive::{
+    Hive, LONG_TIMEOUT, QUORUM_FLAGS, SHORT_PEER_TIMEOUT, SHORT_PEER_TIMEOUT_FLAG,
+};
+use crate::helpers::namespaces::enter_namespaces;
+use crate::helpers::problems::{read_status, wait_for_first_problem, wait_for_problem};
 
-/// The time to the first leader. It is shorter than the five seconds for which glibc waits for a missing answer.
-const FIRST_LEADER_TIMEOUT: Duration = Duration::from_secs(4);
-
-/// Half a minute of SERVFAIL, half a minute of silence: leader, master and copies stay. Then the leader dies, and its
-/// successor needs no DNS either.
+/// DNS answers SERVFAIL for half a minute, and then nothing for half a minute. Nodes forget an
+/// unlisted peer after 30 s and an old answer after 60 s, so a shorter fault would prove less.
+/// Afterwards a failover needs no DNS either.
 #[test]
 fn dns_fails_for_a_minute_with_no_effect() {
-    let Some(mut hive) = TestHive::with_nodes(3) else { return };
+    let Some(mut hive) = Hive::with_nodes(3) else { return };
     let before = hive.wait_until_stable();
     let keys = write_keys(&hive, before.leader, "kept", 100, 2);
     let full_syncs = hive.full_sync_counts(&[1, 2, 3]);
-    let unchanged = |hive: &TestHive| hive.still_agrees(&[1, 2, 3], before);
-    wait::holds_for("nothing happens", Duration::from_secs(5), || unchanged(&hive));
-    let writers: Vec<Writer> = (1..=3)
-        .map(|host| Writer::start_slow(&hive, &format!("by{host}"), &[hive.write_addr(host)]))
-        .collect();
+    let writers = [1, 2, 3]
+        .map(|host| Writer::start_slow(&hive, &format!("through{host}"), &[hive.write_addr(host)]));
     for fault in [DnsFault::ServFail, DnsFault::Drop] {
         hive.dns().set_fault(fault);
-        let queries_before = hive.dns().query_count();
-        wait::holds_for("nobody notices", Duration::from_secs(30), || unchanged(&hive));
-        assert!(hive.dns().query_count() > queries_before, "nobody even asked");
+        let queries = hive.dns().query_count();
+        wait::holds_for("the leader stays", Duration::from_secs(31), || {
+            hive.still_agrees(&[1, 2, 3], before)
+        });
+        assert!(hive.dns().query_count() > queries, "no node has asked DNS");
     }
     hive.assert_stable_as(before);
-    for writer in writers {
-        let written = writer.stop();
-        written.assert_no_errors();
-    }
-    assert_eq!(hive.full_sync_counts(&[1, 2, 3]), full_syncs, "a Redis was copied again");
-    hive.kill(before.leader, NodePart::Both).expect("kill");
+    writers.into_iter().for_each(|writer| writer.stop().assert_no_errors());
+    assert_eq!(hive.full_sync_counts(&[1, 2, 3]), full_syncs);
+    hive.kill(before.leader, NodePart::Both);
     let after = hive.wait_until_stable();
     assert_ne!(after.master, before.master);
     assert_all_have_keys(&mut hive, after.leader, &keys);
 }
 
-/// Three empty hives start while DNS is dead: they wait, and elect one leader when it returns.
+/// Without DNS an empty node cannot know whether another node has data.
 #[test]
 fn empty_nodes_wait_for_dns() {
-    let Some(mut hive) = TestHive::empty(|_| {}) else { return };
+    let Some(mut hive) = Hive::with_flags(0, &[SHORT_PEER_TIMEOUT_FLAG]) else { return };
     hive.dns().set_fault(DnsFault::ServFail);
-    (1..=3).for_each(|host| hive.start(host).expect("start"));
-    wait::until("all answer", || (1..=3).all(|host| hive.status(host).is_some()));
-    wait::holds_for("nobody leads", Duration::from_secs(2), || {
-        (1..=3).all(|host| hive.status_text(host, "/role") != "leader")
+    (1..=3).for_each(|host| hive.start(host));
+    wait_for_first_problem(&hive, 1, Code::DnsFailing);
+    wait::holds_for("no node leads", SHORT_PEER_TIMEOUT + Duration::from_secs(1), || {
+        (1..=3).all(|host| read_status(&hive, host).role != ReportedRole::Leader)
     });
-    wait_for_cause(&hive, 1, "DNS: the last lookup");
     hive.dns().set_fault(DnsFault::None);
     hive.wait_until_stable();
 }
 
-/// Some resolvers cannot do AAAA. Three empty nodes have a leader behind them all the same.
+/// The sidecar keeps running, is not ready, and names the service.
 #[test]
-fn a_resolver_without_aaaa_delays_no_leader() {
-    let silent = DnsFault::NoAaaa { silent: true };
-    for fault in [DnsFault::AaaaNxDomain, DnsFault::NoAaaa { silent: false }, silent] {
-        let mut times = Vec::new();
-        // A busy machine may delay a start, but hardly three.
-        while times.last().is_none_or(|took| *took >= FIRST_LEADER_TIMEOUT) {
-            assert!(times.len() < 3, "{fault:?}: a leader after {times:?}");
-            let Some(mut hive) = TestHive::empty(|_| {}) else { return };
-            hive.dns().set_fault(fault);
-            (1..=3).for_each(|host| hive.start(host).expect("start"));
-            let started = Instant::now();
-            wait::until("a leader", || hive.agreement(&[1, 2, 3]));
-            times.push(started.elapsed());
-            hive.wait_until_stable();
-        }
-        println!("{fault:?}: a leader after {times:?}");
+fn a_service_that_never_resolves_is_named() {
+    let Some(hive) = Hive::with_nodes(0) else { return };
+    // This is the second `--service`, and the first one has no address either.
+    let mut sidecar = hive.start_lone_sidecar(1, &["--service=nowhere.example."]);
+    assert_warns_without_flooding(&sidecar, "nowhere.example");
+    assert_eq!(http_code(hive.ip(1), "/livez"), 200);
+    assert_eq!(http_code(hive.ip(1), "/readyz"), 503);
+    assert_eq!(sidecar.exit_status(), None);
+}
+
+/// `tests/integration/discovery` checks that such a resolver does not delay a lookup.
+#[test]
+fn empty_nodes_elect_a_leader_behind_a_resolver_without_aaaa() {
+    let [failing, silent] = [false, true].map(|silent| DnsFault::NoAaaa { silent });
+    for fault in [DnsFault::AaaaNxDomain, failing, silent] {
+        let Some(mut hive) = Hive::with_nodes(0) else { return };
+        hive.dns().set_fault(fault);
+        hive.start_nodes(3, &[]);
     }
 }
 
-/// A resolver with DNS64 invents an IPv6 address for every node. Three nodes do not count as six.
+/// A resolver with DNS64 invents an IPv6 address for every node. Three nodes must not count as six,
+/// for which a quorum of two would be too small.
 #[test]
 fn ipv6_addresses_that_lead_nowhere_are_no_nodes() {
-    let Some(mut hive) =
-        TestHive::empty(|o| o.sidecar_args = ["--quorum", "2"].map(String::from).into())
-    else {
-        return;
-    };
-    // Nothing is ever sent to such an address without a network interface.
+    // Empty nodes wait for `--bootstrap-timeout` if a listed address is silent.
+    let flags = [&QUORUM_FLAGS[..], &["--bootstrap-timeout=3s"]].concat();
+    let Some(mut hive) = Hive::with_flags(0, &flags) else { return };
+    // Nothing is ever sent to a link-local address without a network interface.
     (1..=3).for_each(|host| hive.dns().list(Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, host)));
-    (1..=3).for_each(|host| hive.start(host).expect("start"));
-    hive.wait_until_stable_for(2 * TIMEOUT);
+    (1..=3).for_each(|host| hive.start(host));
+    hive.wait_until_stable_for(LONG_TIMEOUT);
 }
 
-/// An address without anybody behind it delays neither the start nor a failover.
+/// Neither the start nor a failover waits for a timeout, and the address is reported.
 #[test]
 fn dns_lists_a_dead_address() {
-    let Some(mut hive) = TestHive::empty(|_| {}) else { return };
+    let Some(mut hive) = Hive::with_nodes(0) else { return };
     let dead = hive.ip(200);
     hive.dns().list(dead);
-    (1..=3).for_each(|host| hive.start(host).expect("start"));
-    let before = hive.wait_until_stable();
-    let keys = write_keys(&hive, before.leader, "kept", 100, 2);
-    hive.kill(before.leader, NodePart::Both).expect("kill");
-    let after = hive.wait_until_stable();
-    assert_ne!(after.master, before.master);
-    assert_all_have_keys(&mut hive, after.leader, &keys);
-    let silent = format!("{dead}:6390 has been silent");
-    wait::until("the dead address is named", || {
-        hive.status(after.leader)?.to_string().contains(&silent).then_some(())
-    });
+    hive.start_nodes(3, &[]);
+    assert_failover_works(&mut hive, "kept");
+    let leader = hive.wait_until_stable().leader;
+    wait_for_problem(&hive, leader, Code::NodeSilent, &format!("{dead}:{PEER_PORT}"));
 }
 
-/// Of two equal copies the earlier election timestamp wins, and of equal timestamps the lower
-/// address as a number: 127.x.y.9 before 127.x.y.10. Both lose their leader in the same instant,
-/// so equal timestamps are common where the machine is not busy; rounds go on until there was one, but
-/// not for ever: whichever comes first leads in each of them. The core's own tests have equal ones.
+/// `redis-hive check` reads a real `/etc/resolv.conf`, as people and other programs write it.
 #[test]
-fn of_equal_timestamps_9_beats_10() {
-    let Some(mut hive) = TestHive::empty(|_| {}) else { return };
-    hive.start(11).expect("start");
-    hive.wait_until_stable();
-    hive.start(9).expect("start");
-    hive.start(10).expect("start");
-    let mut others_first = 0;
-    for _ in 0..20 {
-        let before = hive.wait_until_stable();
-        if before.leader != 11 {
-            // Only a crash moves the leadership yet: take both others away for a moment.
-            others_first += 1;
-            for host in [9, 10] {
-                hive.kill(host, NodePart::Both).expect("kill");
-            }
-            hive.wait_until_stable();
-            for host in [9, 10] {
-                hive.restart(host, NodePart::Both).expect("revive");
-            }
-            continue;
-        }
-        wait::until("both copies are equal", || {
-            let offset = |host| hive.info_field(host, "master_repl_offset");
-            (offset(9)? == offset(11)? && offset(10)? == offset(11)?).then_some(())
-        });
-        hive.kill(11, NodePart::Both).expect("kill");
-        let after = hive.wait_until_stable();
-        let election_timestamp = |host: u8| {
-            let status = hive.status(host).expect("status");
-            status["election_timestamp"].as_u64().expect("election_timestamp in /status")
-        };
-        let (nine, ten) = (election_timestamp(9), election_timestamp(10));
-        let winner = if nine <= ten { 9 } else { 10 };
-        assert_eq!(after.leader, winner, "timestamps of .9 {nine}, of .10 {ten}");
-        if nine == ten {
-            return;
-        }
-        hive.restart(11, NodePart::Both).expect("revive");
+fn an_invalid_line_of_resolv_conf_is_named_and_the_others_are_used() {
+    const FILE_VAR: &str = "HIVE_TEST_RESOLV_CONF";
+    const SERVER: &str = "nameserver 127.0.0.53";
+    const SEARCH: &str = "search dev.svc.cluster.local";
+    let dir = temp_dir();
+    let file = dir.write("resolv.conf", "").display().to_string();
+    let prepare = format!("mount --bind \"${FILE_VAR}\" /etc/resolv.conf");
+    if !enter_namespaces(&prepare, &[(FILE_VAR, &file)]) {
+        return;
     }
-    assert!(others_first < 20, "11 has never led");
-    eprintln!("NOT SEEN: equal timestamps, in {} rounds", 20 - others_first);
+    let file = std::env::var(FILE_VAR).expect("the outer process has set it");
+    let addr = SocketAddrV4::new(Ipv4Addr::new(127, 0, 0, 53), 53);
+    let dns = ServiceDns::start_at(addr, SERVICE).expect("the port is free in the namespace");
+    (1..=2).for_each(|host| dns.list(Ipv4Addr::new(127, 0, 0, host)));
+    // Each text, and the number of the line that `check` must name.
+    for (text, bad_line) in [
+        (format!("{SERVER}\n{SEARCH}\n"), None),
+        (format!("{SERVER}\nsearch a..b dev.svc.cluster.local\n"), Some(2)),
+        (format!("nameserver ns.example\n{SERVER}\n{SEARCH}\n"), Some(1)),
+        (format!("{SERVER}\n{SEARCH}\noptions ndots:many\n"), Some(3)),
+        (format!("nameserver 127.0.0.54\n{SERVER}\n{SEARCH}"), None),
+        (format!("{SERVER}\nsearch other.example\ndomain dev.svc.cluster.local.\n"), None),
+        (format!("{SERVER}\n{SEARCH}\noptions use-vc no-aaaa trust-ad\nlookup file bind\n"), None),
+        (format!("\u{feff}{SERVER} # here\r\n; a comment\r\n\t{SEARCH} \r\n"), None),
+    ] {
+        fs::write(&file, &text).expect("the file is writable");
+        let mut check = Command::new(exe());
+        check.args(["check", "--json", "--witness", "--quorum=2", "--service=redis-peers"]);
+        check.args(["--advertise=127.0.0.1", "--bind=127.0.0.1"]);
+        let output = check.output().expect("the program exists");
+        let findings: Vec<Value> = serde_json::from_slice(&output.stdout).expect("a JSON list");
+        let assert_finding = |id: &str, expected: &str| {
+            let seen =
+                findings.iter().filter(|it| it["id"] == id).filter_map(|it| it["seen"].as_str());
+            assert!(seen.collect::<String>().contains(expected), "{text:?}: {findings:?}");
+        };
+        assert_finding("dns", "127.0.0.1, 127.0.0.2");
+        if let Some(line) = bad_line {
+            assert_finding("dns.skipped", &format!("line {line}:"));
+        }
+    }
 }

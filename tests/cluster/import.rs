@@ -1,473 +1,666 @@
-//! Taking over the data of a server outside of the hive, while it works.
+//! `redis-hive import`: the hive takes over the data of an old server while that server works, also
+//! if a process dies or the old server changes meanwhile.
 
-use std::fs::File;
-use std::net::SocketAddr;
+use std::io::Write as _;
+use std::net::TcpStream;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::process::Command;
+use std::sync::mpsc;
+use std::time::Duration;
+use std::{fs, thread};
 
 use hive_test_support::certificates::{CertificateAuthority, cert_file_contents};
-use hive_test_support::client::{Auth, connect};
 use hive_test_support::files::repo_root;
-use hive_test_support::keys::{assert_has_keys, missing_keys_at, write_keys};
-use hive_test_support::prerequisites::{find_server, skip};
+use hive_test_support::keys::{assert_all_have_keys, assert_has_keys, missing_keys_at, write_keys};
+use hive_test_support::prerequisites::{find_redis, find_server, skip};
+use hive_test_support::process::exe;
+use hive_test_support::redis_server::info_value;
 use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
 use hive_test_support::writer::Writer;
 use redis_hive::cli::dev::nodes::{NodePart, REDIS_PORT};
 use redis_hive::cli::dev::process::ChildProcess;
 
-use super::access::supports_tls;
-use super::old_server::{
-    SOURCE_HOST, SourceServer, SwitchableRelay, assert_refused, import_command, importing_node,
+use crate::helpers::checks::assert_secret_not_leaked;
+use crate::helpers::commands::{
+    assert_refused, assert_succeeds, hive_with_rescue_dir, import_command, pause_failovers,
+    rescue_dir, resume_failovers, run_to_end, sorted_files, start_with_rescue_dir,
+    wait_for_explanation, write_file,
 };
-use super::restore::{assert_succeeds, cli_command, hive_with_rescue_dir, output_text};
+use crate::helpers::hive::{Hive, LONG_TIMEOUT, all_but};
+use crate::helpers::old_server::{
+    OLD_HOST, OldServer, Relay, assert_cutover_succeeds, wait_for_import_text, wait_until_following,
+};
+use crate::helpers::problems::wait_for_status;
+use crate::helpers::servers::{
+    SILENT_LOAD_REASON, config_get, config_set, open, query, slow_down_loading, supports_tls,
+    wait_for_loading_redis, write_keys_at_once,
+};
+use crate::helpers::switchover::switch_over_to;
 
-const SOURCE_PASSWORD: &str = "sesame-of-the-old-server";
+const OLD_PASSWORD: &str = "sesame-of-the-old-server";
+/// This version cannot pause writes, and is too old for a node of a hive.
+const REDIS_6_0: &str = "redis-6.0";
 
-/// Clients of the old server write until the cutover and continue at the hive. Nothing acknowledged is missing.
+fn start_command(hive: &Hive, url: &str, more_args: &[&str]) -> Command {
+    import_command(hive, 1, &[&["start", url], more_args].concat())
+}
+
+/// A hive of two nodes that follows an old server, and the 500 keys of that server.
+#[track_caller]
+fn start_import(old_args: &[&str]) -> Option<(Hive, OldServer, Vec<String>)> {
+    let hive = hive_with_rescue_dir(2)?;
+    let old = OldServer::start(&hive, old_args);
+    let keys = old.fill(500);
+    assert_succeeds(start_command(&hive, &old.url(), &[]));
+    Some((hive, old, keys))
+}
+
+// --- The cutover ---
+
+/// Clients write to the old server until the cutover, and continue at the hive.
 #[test]
 fn the_hive_takes_over_while_clients_write() {
-    let Some((mut hive, _)) = hive_with_rescue_dir(3) else { return };
+    let Some(mut hive) = hive_with_rescue_dir(3) else { return };
     let before = hive.wait_until_stable();
-    let (old, keys) = SourceServer::start_default(&hive, &[], 3_000);
-    let address = SwitchableRelay::start(hive.ip(SOURCE_HOST + 1), old.addr);
-    let writer = Writer::start(&hive, "while", &[address.addr]);
-    let started = assert_succeeds(import_command(&hive, before.master, &["start", &old.url()]));
-    assert!(started.contains("follows its writes") && !started.contains("log in"), "{started}");
-    // The connection breaks, and the local Redis continues where it was.
-    redis::cmd("CLIENT")
-        .arg("KILL")
-        .arg("TYPE")
-        .arg("replica")
-        .exec(&mut old.connect())
-        .expect("cut");
-    writer.wait_for(200);
-    wait::until("it follows again", || {
-        assert_succeeds(import_command(&hive, 1, &["status"])).contains("follows its writes")
+    let old = OldServer::start(&hive, &[]);
+    let keys = old.fill(3_000);
+    let service = Relay::start(&hive, old.addr);
+    let writer = Writer::start(&hive, "meanwhile", &[service.addr]);
+    let output = assert_succeeds(import_command(&hive, before.master, &["start", &old.url()]));
+    assert!(output.contains("follows its writes") && !output.contains("log in"), "{output}");
+    query::<()>(&mut old.connect(), "CLIENT KILL TYPE replica").expect("the old server answers");
+    wait::until("the import continues", || {
+        old.info_field("connected_slaves").as_deref() == Some("1")
     });
-    assert!(hive.still_agrees(&[1, 2, 3], before), "the hive works as before");
+    writer.wait_for(200);
+    wait_for_import_text(&hive, 1, "follows its writes");
+    assert!(hive.still_agrees(&[1, 2, 3], before), "the import has changed the leader");
 
-    let by = ["cutover", "--by", "ada", "--reason", "the move"];
-    let ended = assert_succeeds(import_command(&hive, 1, &by));
-    address.set_target(hive.write_addr(2));
-    assert!(ended.contains("ada at") && ended.contains("Writes waited for"), "{ended}");
-    // Its clients are just being disconnected.
-    wait::until("the old server refuses writes", || {
-        let mut client = connect(old.addr, &old.auth).ok()?;
-        let written = redis::cmd("SET").arg("late").arg("late").exec(&mut client);
-        let refusal = written.expect_err("it accepts no write");
-        refusal.to_string().contains("read only").then_some(())
-    });
-    let read: Option<String> =
-        redis::cmd("GET").arg("old:1").query(&mut old.connect()).expect("a read");
-    assert_eq!(read.as_deref(), Some("old:1"), "it still answers reads");
+    let output =
+        assert_succeeds(import_command(&hive, 1, &["cutover", "--by", "ada", "--reason", "move"]));
+    assert!(output.contains("ada at") && output.contains("Writes waited for"), "{output}");
+    service.set_target(hive.write_addr(2));
+    old.assert_read_only();
+    assert_eq!(old.query("EXISTS old:1"), Ok(true), "the old server still answers reads");
     writer.wait_for(200);
-    let written = writer.stop();
-    let after = hive.wait_until_stable_for(2 * TIMEOUT);
+    let keys = [keys, writer.stop().acked].concat();
+    let after = hive.wait_until_stable_for(LONG_TIMEOUT);
     assert_ne!(after.master, before.master);
-    let all: Vec<String> = keys.into_iter().chain(written.acked).collect();
-    assert_has_keys(&hive, 1, &[1, 2, 3], &all);
-    eprintln!(
-        "{} writes; the longest pause of the writer: {:?}; {ended}",
-        all.len(),
-        written.longest_outage
-    );
-    assert!(written.longest_outage < Duration::from_secs(3), "{:?}", written.longest_outage);
-    let explained = assert_succeeds(cli_command(&hive, after.leader, &["explain"]));
-    eprintln!("{explained}");
-    assert!(explained.contains("Imported: ada"), "{explained}");
+    assert_all_have_keys(&mut hive, 1, &keys);
+    wait_for_explanation(&hive, after.leader, &[], &["Imported: ada"]);
 }
 
-/// The password is read from a file, and appears nowhere else.
+/// Writers get errors for a moment instead of waiting. After a failed cutover the server has its
+/// earlier settings.
 #[test]
-fn a_server_with_a_password_is_imported_and_the_password_stays_secret() {
-    let Some((mut hive, _)) = hive_with_rescue_dir(2) else { return };
-    hive.wait_until_stable();
-    let (old, keys) = SourceServer::start_default(&hive, &["--requirepass", SOURCE_PASSWORD], 100);
-    assert_refused(import_command(&hive, 1, &["start", &old.url()]), "NOAUTH");
-    let file = hive.dir().join("old-password");
-    let start = ["start", &old.url(), "--password-file", file.to_str().expect("a path")];
-    std::fs::write(&file, "wrong\n").expect("a file");
-    assert_refused(import_command(&hive, 1, &start), "WRONGPASS");
-    std::fs::write(&file, format!("{SOURCE_PASSWORD}\n")).expect("a file");
-    let started = assert_succeeds(import_command(&hive, 1, &start));
-    assert!(started.contains("clients cannot log in at the hive"), "{started}");
-    assert_succeeds(import_command(&hive, 1, &["cutover"]));
-    hive.wait_until_stable_for(2 * TIMEOUT);
-    assert_has_keys(&hive, 1, &[1, 2], &keys);
-    let journal = [1, 2].map(|host| hive.status(host).expect("a status").to_string());
-    let texts = [hive.sidecar_log(1), hive.sidecar_log(2), journal.concat()];
-    assert!(texts.iter().all(|text| !text.contains(SOURCE_PASSWORD)));
-    assert!(texts[..2].concat().contains("imported the data of another server"));
+fn redis_6_0_is_imported_while_clients_write() {
+    let Some(program) = find_server(REDIS_6_0) else { return };
+    let Some(mut hive) = hive_with_rescue_dir(2) else { return };
+    let old = OldServer::start_program(&hive, &program, OLD_HOST, &["--min-replicas-max-lag", "7"]);
+    let keys = old.fill(300);
+    let assert_setting_is_reset = |hive: &Hive| {
+        assert_eq!(config_get(hive, old.addr, "min-replicas-to-write").as_deref(), Some("0"));
+    };
+    let writer = Writer::start(&hive, "meanwhile", &[old.addr]);
+    assert_succeeds(start_command(&hive, &old.url(), &[]));
+    writer.wait_for(100);
+    assert_refused(import_command(&hive, 1, &["cutover", "--hold", "2"]), "leave out --hold");
+    assert_cutover_fails_with_frozen_redis(&mut hive, &old);
+    writer.wait_for(100);
+    assert_setting_is_reset(&hive);
+
+    let output = assert_cutover_succeeds(&mut hive, &[], &keys);
+    assert!(output.contains("Writes were refused for"), "{output}");
+    assert_all_have_keys(&mut hive, 1, &writer.stop().acked);
+    write_keys(&hive, 1, "new", 10, 1);
+    old.assert_read_only();
+    assert_setting_is_reset(&hive);
 }
 
-/// An ACL user with exactly the rights that docs/migrate.md names. The old server has never denied it anything.
+/// The importing Redis cannot receive the last writes, so the old server has to keep its clients.
+#[track_caller]
+fn assert_cutover_fails_with_frozen_redis(hive: &mut Hive, old: &OldServer) {
+    let importing_host = wait_until_following(hive);
+    hive.freeze(importing_host, NodePart::Redis);
+    assert_refused(import_command(hive, 1, &["cutover"]), "has not taken over");
+    hive.thaw(importing_host, NodePart::Redis);
+    old.write("later");
+    wait_for_status(hive, importing_host, "Redis answers again", |status| status.redis.up);
+}
+
+/// With `--hold`, writers of the old server wait until they are disconnected, so they get no error
+/// reply.
 #[test]
-fn the_documented_acl_rules_suffice_for_an_import() {
-    let Some((mut hive, _)) = hive_with_rescue_dir(2) else { return };
-    hive.wait_until_stable();
-    let page = std::fs::read_to_string(repo_root().join("docs/migrate.md"));
-    let page = page.expect("the page");
-    let permissions = page.split('`').find(|code| code.starts_with("+psync ")).expect("the rights");
-    let password = format!(">{SOURCE_PASSWORD}");
-    let user = ["--user", "mover", "on", &password];
-    let args: Vec<&str> = user.into_iter().chain(permissions.split(' ')).collect();
-    let (old, keys) = SourceServer::start_default(&hive, &args, 100);
-    let from = old.url().replace("://", "://mover@");
-    let mut start = import_command(&hive, 1, &["start", &from]);
-    start.env("HIVE_IMPORT_PASSWORD", SOURCE_PASSWORD);
-    assert_succeeds(start);
-    assert_succeeds(import_command(&hive, 1, &["cutover"]));
-    let denied: redis::Value =
-        redis::cmd("ACL").arg("LOG").query(&mut old.connect()).expect("the log");
-    assert_eq!(denied, redis::Value::Array(Vec::new()));
-    hive.wait_until_stable_for(2 * TIMEOUT);
-    assert_has_keys(&hive, 1, &[1, 2], &keys);
+fn writers_of_the_old_server_can_be_held_after_the_cutover() {
+    let Some((hive, old, _)) = start_import(&[]) else { return };
+    let mut client = old.connect();
+    assert_succeeds(import_command(&hive, 1, &["cutover", "--hold", "2"]));
+    let error = query::<()>(&mut client, "SET late 1").expect_err("the old server took a write");
+    assert!(error.is_io_error() && !error.is_timeout(), "{error}");
+    old.assert_read_only();
 }
 
-/// The hive has data of its own: it is replaced only on purpose, and kept if the import is aborted.
+/// Clients keep their address, which leads to the hive after the cutover. The commands with which
+/// the nodes end the hold at the old server must not reach the hive through that address.
+#[test]
+fn the_address_of_the_old_server_may_lead_to_the_hive_while_clients_are_held() {
+    let Some(hive) = hive_with_rescue_dir(2) else { return };
+    let old = OldServer::start(&hive, &[]);
+    old.fill(10);
+    let service = Relay::start(&hive, old.addr);
+    assert_succeeds(start_command(&hive, &service.url(), &[]));
+    assert_succeeds(import_command(&hive, 1, &["cutover", "--hold", "2"]));
+    service.set_target(hive.write_addr(1));
+    let mut client = open(&hive, service.addr);
+    query::<()>(&mut client, "SET moved 1").expect("the hive accepts writes");
+    // Both the importing and the watching node end the hold in this time.
+    wait::holds_for("the client stays connected", Duration::from_secs(10), || {
+        query::<()>(&mut client, "PING").is_ok()
+    });
+    old.assert_read_only();
+}
+
 #[test]
 fn an_aborted_import_leaves_both_sides_as_they_were() {
-    let Some((mut hive, saved)) = hive_with_rescue_dir(3) else { return };
-    let own = write_keys(&hive, 1, "own", 250, 2);
+    let Some(mut hive) = hive_with_rescue_dir(3) else { return };
+    let own_keys = write_keys(&hive, 1, "own", 250, 2);
     let before = hive.wait_until_stable();
-    let (old, keys) = SourceServer::start_default(&hive, &[], 500);
-    assert_refused(import_command(&hive, 1, &["start", &old.url()]), "250 keys");
-    let by = ["--by", "ada", "--reason", "the move"];
-    assert_succeeds(import_command(
+    let old = OldServer::start(&hive, &[]);
+    let old_keys = old.fill(500);
+    assert_refused(start_command(&hive, &old.url(), &[]), "250 keys");
+    assert_succeeds(start_command(
         &hive,
-        1,
-        &[&["start", &old.url(), "--replace"][..], &by].concat(),
+        &old.url(),
+        &["--replace", "--by", "ada", "--reason", "move"],
     ));
-    assert_eq!(std::fs::read_dir(&saved).expect("the folder").count(), 1, "the data is saved");
-    assert_refused(import_command(&hive, 1, &["start", "redis://other", "--replace"]), "already");
-    // The first command may have been interrupted.
-    let restarted = assert_succeeds(import_command(&hive, 1, &["start", &old.url(), "--replace"]));
-    assert!(
-        restarted.contains("runs already") && restarted.contains("follows its writes"),
-        "{restarted}"
-    );
-    assert_has_keys(&hive, 1, &[], &own);
-    let text = assert_succeeds(import_command(
-        &hive,
-        1,
-        &["abort", "--by", "bob", "--reason", "not today"],
-    ));
-    assert!(text.contains("keep their data"), "{text}");
-    let explained = assert_succeeds(cli_command(&hive, 1, &["explain"])).replace('\n', " ");
-    for (by, description) in [("ada", "(the move) began to import"), ("bob", "(not today) aborted")]
-    {
-        let reported = explained.split(&format!("{by} at ")).nth(1).unwrap_or_default();
-        assert!(reported.contains(description), "{by}: {explained}");
-    }
-    let after = hive.wait_until_stable();
-    assert!(after.is_unchanged_from(before));
-    assert_has_keys(&hive, 1, &[1, 2, 3], &own);
-    old.set("new").expect("the old server accepts writes");
-    assert_eq!(missing_keys_at(&hive, old.addr, &keys), [""; 0]);
+    assert_eq!(sorted_files(&rescue_dir(&hive)).len(), 1, "the hive's own data is saved");
+    assert_refused(start_command(&hive, "redis://other", &["--replace"]), "already");
+    // The same command may be repeated, because the first one may have been interrupted.
+    let output = assert_succeeds(start_command(&hive, &old.url(), &["--replace"]));
+    assert!(output.contains("runs already") && output.contains("follows its writes"), "{output}");
+    assert_has_keys(&hive, 1, &[], &own_keys);
+
+    let output =
+        assert_succeeds(import_command(&hive, 1, &["abort", "--by", "bob", "--reason", "late"]));
+    assert!(output.contains("keep their data"), "{output}");
+    let expected = ["ada at 127.0.0.1 (move) began to import", "bob at 127.0.0.1 (late) aborted"];
+    wait_for_explanation(&hive, 1, &[], &expected);
+    hive.assert_stable_as(before);
+    assert_all_have_keys(&mut hive, 1, &own_keys);
+    old.write("later");
+    assert_eq!(missing_keys_at(&hive, old.addr, &old_keys), [""; 0]);
     assert_refused(import_command(&hive, 1, &["cutover"]), "no import runs");
 }
 
-/// The old server, the importing Redis or the master dies while the data is followed.
-#[test]
-fn deaths_before_the_cutover_lose_nothing() {
-    let Some((mut hive, _)) = hive_with_rescue_dir(3) else { return };
-    let before = hive.wait_until_stable();
-    let (mut old, keys) = SourceServer::start_default(&hive, &[], 500);
-    assert_succeeds(import_command(&hive, 1, &["start", &old.url()]));
-    let importing_host = importing_node(&hive);
-    hive.kill(importing_host, NodePart::Redis).expect("kill");
-    wait::until("the import has ended", || {
-        let output =
-            import_command(&hive, importing_host, &["status"]).output().expect("the command");
-        output_text(&output).contains("nothing was imported")
-    });
-    hive.restart(importing_host, NodePart::Redis).expect("start");
-    assert!(hive.wait_until_stable().is_unchanged_from(before));
-
-    assert_succeeds(import_command(&hive, 1, &["start", &old.url()]));
-    hive.kill(before.master, NodePart::Both).expect("kill");
-    let survivors: Vec<u8> = (1..=3).filter(|host| *host != before.master).collect();
-    wait::until("another node leads", || hive.agreement(&survivors));
-    old.set("later").expect("the old server works");
-    assert_succeeds(import_command(&hive, survivors[0], &["cutover"]));
-    let after = hive.wait_until_stable_for(2 * TIMEOUT);
-    let all: Vec<String> = keys.into_iter().chain(["later".to_owned()]).collect();
-    assert_has_keys(&hive, after.master, &survivors, &all);
-    old.process.kill();
-}
+// --- Refusals ---
 
 #[test]
-fn the_importing_node_dies_in_the_cutover() {
-    run_importer_crash_in_cutover(None);
-}
-
-/// The importing node dies when the old server has just ended its writes, and no other node has the data: another node lets
-/// the old server accept writes again. `program`: the old server; `None`: the one of the hive.
-pub fn run_importer_crash_in_cutover(program: Option<&Path>) {
-    let Some((mut hive, _)) = hive_with_rescue_dir(3) else { return };
-    let own = write_keys(&hive, 1, "own", 250, 2);
+fn a_refused_start_names_its_reason_and_changes_nothing() {
+    let Some(mut hive) = hive_with_rescue_dir(2) else { return };
     let before = hive.wait_until_stable();
-    let program = program.unwrap_or(&hive.options().redis_server).to_owned();
-    let (old, keys) = SourceServer::start(&hive, &program, SOURCE_HOST, &[], 500);
-    assert_succeeds(import_command(&hive, 1, &["start", &old.url(), "--replace"]));
-    let importing_host = importing_node(&hive);
-    let mut watch = old.connect();
-    let mut cutover = import_command(&hive, before.master, &["cutover"]);
-    let cutover = std::thread::spawn(move || cutover.output().expect("the command"));
-    // No pause between the questions: the hive takes over within milliseconds.
-    let started = Instant::now();
-    while !redis::cmd("INFO")
-        .arg("replication")
-        .query::<String>(&mut watch)
-        .is_ok_and(|info| info.contains("role:slave"))
-    {
-        assert!(started.elapsed() < TIMEOUT, "the old server ends its writes");
+    let server = &hive.options().redis_server;
+    let old = OldServer::start(&hive, &[]);
+    let replica_args = ["--replicaof", &old.addr.ip().to_string(), &REDIS_PORT.to_string()];
+    let replica = OldServer::start_program(&hive, server, OLD_HOST + 1, &replica_args);
+    let large = OldServer::start_program(&hive, server, OLD_HOST + 2, &["--databases", "32"]);
+    let mut client = large.connect();
+    for command in ["SELECT 20", "SET key 1"] {
+        query::<()>(&mut client, command).expect(command);
     }
-    hive.kill(importing_host, NodePart::Both).expect("kill");
-    let ended = cutover.join().expect("it ends");
-    assert!(
-        !ended.status.success() && output_text(&ended).contains("import status"),
-        "{}",
-        output_text(&ended)
-    );
-    wait::within("the old server accepts writes again", 2 * TIMEOUT, || old.set("later").ok());
-    let survivors: Vec<u8> = (1..=3).filter(|host| *host != importing_host).collect();
-    wait::until("the others lead", || hive.agreement(&survivors));
-    assert_has_keys(&hive, survivors[0], &survivors, &own);
-    assert_eq!(missing_keys_at(&hive, old.addr, &keys), [""; 0]);
-    let output = import_command(&hive, survivors[0], &["status"]).output().expect("the command");
-    assert!(output_text(&output).contains("accepts writes again"), "{}", output_text(&output));
-}
-
-/// With `--hold` the clients of the old server wait with their writes until they are disconnected, so they get no error
-/// for a write.
-#[test]
-fn writers_of_the_old_server_can_be_held_after_the_cutover() {
-    let Some((mut hive, _)) = hive_with_rescue_dir(2) else { return };
-    hive.wait_until_stable();
-    let (old, _) = SourceServer::start_default(&hive, &[], 10);
-    assert_succeeds(import_command(&hive, 1, &["start", &old.url()]));
-    let mut waiting = old.connect();
-    redis::cmd("PING").exec(&mut waiting).expect("connected");
-    assert_succeeds(import_command(&hive, 1, &["cutover", "--hold", "2"]));
-    let lost = redis::cmd("SET").arg("late").arg(1).exec(&mut waiting).expect_err("no reply");
-    assert!(lost.is_connection_dropped() || lost.is_io_error(), "{lost}");
-    let refused = old.set("late").expect_err("it accepts no write");
-    assert!(refused.to_string().contains("read only"), "{refused}");
-}
-
-/// Clients keep their address, which leads to the hive after the cutover. What the nodes order the old server to do must not reach
-/// the hive there.
-#[test]
-fn the_address_of_the_old_server_may_lead_to_the_hive_while_clients_wait() {
-    let Some((mut hive, _)) = hive_with_rescue_dir(2) else { return };
-    hive.wait_until_stable();
-    let (old, _) = SourceServer::start_default(&hive, &[], 10);
-    let address = SwitchableRelay::start(hive.ip(SOURCE_HOST + 1), old.addr);
-    assert_succeeds(import_command(&hive, 1, &["start", &format!("redis://{}", address.addr)]));
-    assert_succeeds(import_command(&hive, 1, &["cutover", "--hold", "2"]));
-    address.set_target(hive.write_addr(1));
-    let mut moved = connect(address.addr, &old.auth).expect("connect to the hive");
-    let written = redis::cmd("SET").arg("moved").arg(1).exec(&mut moved);
-    written.expect("the hive accepts writes");
-    // Both nodes end the wait of the old clients meanwhile.
-    wait::holds_for("the client stays connected", Duration::from_secs(10), || {
-        redis::cmd("PING").exec(&mut moved).is_ok()
-    });
-    let refused = old.set("late").expect_err("it accepts no write");
-    assert!(refused.to_string().contains("read only"), "{refused}");
-}
-
-#[test]
-fn a_refused_command_does_not_stop_the_writers_of_the_old_server() {
-    run_source_revokes_permission(None, &["--hold", "2"]);
-}
-
-/// The old server takes a right away after the import has begun: the cutover fails, and its clients write as before. Without that
-/// right no import begins. `program`: the old server; `None`: the one of the hive.
-pub fn run_source_revokes_permission(program: Option<&Path>, more: &[&str]) {
-    let Some((mut hive, _)) = hive_with_rescue_dir(2) else { return };
-    hive.wait_until_stable();
-    let program = program.unwrap_or(&hive.options().redis_server).to_owned();
-    let (old, _) = SourceServer::start(&hive, &program, SOURCE_HOST, &[], 10);
-    let allow = |permissions: &[&str]| {
-        let mut user = redis::cmd("ACL");
-        user.arg("SETUSER").arg("mover").arg(permissions).exec(&mut old.connect()).expect("a user");
-    };
-    allow(&["on", &format!(">{SOURCE_PASSWORD}"), "~*", "+@all"]);
-    let start = || {
-        let mut start =
-            import_command(&hive, 1, &["start", &old.url().replace("://", "://mover@")]);
-        start.env("HIVE_IMPORT_PASSWORD", SOURCE_PASSWORD);
-        start
-    };
-    assert_succeeds(start());
-    allow(&["-replicaof"]);
-    assert_refused(import_command(&hive, 1, &[&["cutover"], more].concat()), "replicaof");
-    old.set("later").expect("the old server accepts writes");
-    assert_succeeds(import_command(&hive, 1, &["abort"]));
-    assert_refused(start(), "replicaof");
-}
-
-/// During a pause of failovers, and without the last writes, there is no cutover, and the old server works on. Without its
-/// old server the hive keeps its data.
-#[test]
-fn a_refused_cutover_is_explained_and_the_old_server_keeps_working() {
-    let Some((mut hive, _)) = hive_with_rescue_dir(2) else { return };
-    let before = hive.wait_until_stable();
-    let (mut old, _) = SourceServer::start_default(&hive, &[], 100);
-    assert_succeeds(import_command(&hive, 1, &["start", &old.url()]));
-    assert_succeeds(cli_command(&hive, 1, &["pause"]));
-    assert_refused(import_command(&hive, 1, &["cutover"]), "failovers are paused");
-    assert_succeeds(cli_command(&hive, 1, &["resume"]));
-    let importing_host = importing_node(&hive);
-    hive.freeze(importing_host, NodePart::Redis).expect("freeze");
-    assert_refused(import_command(&hive, 1, &["cutover"]), "has not taken over");
-    hive.thaw(importing_host, NodePart::Redis).expect("thaw");
-    old.set("later").expect("the old server accepts writes");
-    old.process.kill();
-    assert_refused(import_command(&hive, 1, &["cutover"]), "has not taken over");
-    assert_succeeds(import_command(&hive, 1, &["abort"]));
-    assert!(hive.wait_until_stable().is_unchanged_from(before));
-}
-
-/// A Sentinel names the server. It must forget it before the cutover, because it would make a replica the master.
-#[test]
-fn a_server_is_found_through_its_sentinel() {
-    let Some((mut hive, _)) = hive_with_rescue_dir(2) else { return };
-    hive.wait_until_stable();
-    let (old, keys) = SourceServer::start_default(&hive, &[], 100);
-    let file = hive.dir().join("sentinel.conf");
-    let (ip, port) = (hive.ip(SOURCE_HOST + 1), 26379);
-    let watch = format!("sentinel monitor mymaster {} {REDIS_PORT} 1", old.addr.ip());
-    std::fs::write(&file, format!("port {port}\nbind {ip}\n{watch}\n")).expect("a file");
-    let options = hive.options();
-    let args = [file.to_str().expect("a path"), "--sentinel"];
-    let log = hive.dir().join("sentinel.log");
-    let _sentinel =
-        ChildProcess::start(&options.exe, &options.redis_server, args, log).expect("start");
-    let sentinel = SocketAddr::from((ip, port));
-    wait::until("the Sentinel watches the server", || {
-        let mut query = redis::cmd("PUBSUB");
-        let query = query.arg("CHANNELS").arg("__sentinel__:*");
-        let found: Vec<String> = query.query(&mut old.connect()).ok()?;
-        (!found.is_empty()).then_some(())
-    });
-    let at = |name: &str| format!("redis+sentinel://{sentinel}/{name}");
-    assert_refused(import_command(&hive, 1, &["start", &at("other")]), "knows no master 'other'");
-    assert_succeeds(import_command(&hive, 1, &["start", &at("mymaster")]));
-    assert_refused(import_command(&hive, 1, &["cutover"]), "SENTINEL REMOVE");
-    let mut sentinel_client = connect(sentinel, &Auth::None).expect("connect to the Sentinel");
-    redis::cmd("SENTINEL")
-        .arg("REMOVE")
-        .arg("mymaster")
-        .exec(&mut sentinel_client)
-        .expect("removed");
-    wait::until("nothing watches the old server", || {
-        import_command(&hive, 1, &["cutover"]).status().expect("the command").success()
-    });
-    hive.wait_until_stable_for(2 * TIMEOUT);
-    assert_has_keys(&hive, 1, &[1, 2], &keys);
-}
-
-#[test]
-fn a_server_with_tls_is_imported() {
-    let Some((mut hive, _)) = hive_with_rescue_dir(2) else { return };
-    if !supports_tls(&hive.options().redis_server) {
-        skip("this server has no TLS");
-        return;
+    let url_of = |host| format!("redis://{}", hive.redis_addr(host));
+    for (url, reason) in [
+        // The refusal of a replica names its master.
+        (replica.url(), &*old.url()),
+        (url_of(before.master), "belongs to this hive"),
+        (url_of(OLD_HOST + 3), "nothing listens there"),
+        (large.url(), "keys in database 20"),
+    ] {
+        assert_refused(start_command(&hive, &url, &[]), reason);
     }
-    hive.wait_until_stable();
-    let (authority, port) = (CertificateAuthority::new("old"), 6400);
-    let identity = authority.identity(&[hive.ip(SOURCE_HOST).into()]);
-    let path = |name: &str| hive.dir().join(name).to_string_lossy().into_owned();
-    for (name, text) in cert_file_contents(&authority.pem, &identity) {
-        std::fs::write(path(name), text).expect("a file");
-    }
-    let (ca, cert, key) = (path("ca.pem"), path("cert.pem"), path("key.pem"));
-    let args = ["--tls-port", "6400", "--tls-cert-file", &cert, "--tls-key-file", &key];
-    let more =
-        ["--tls-ca-cert-file", &*ca, "--tls-auth-clients", "no", "--requirepass", SOURCE_PASSWORD];
-    let (_old, keys) = SourceServer::start_default(&hive, &[&args[..], &more].concat(), 100);
-    let from = format!("rediss://{}:{port}", hive.ip(SOURCE_HOST));
-    assert_refused(import_command(&hive, 1, &["start", &from]), "--ca-file");
-    let other = path("other.pem");
-    std::fs::write(&other, CertificateAuthority::new("other").pem).expect("a file");
-    assert_refused(
-        import_command(&hive, 1, &["start", &from, "--ca-file", &other]),
-        "signed by no CA of --ca-file",
-    );
-    // In a container without a shell there are no files: `cat old-password ca.pem | kubectl exec -i …`
-    let input = path("input");
-    std::fs::write(&input, SOURCE_PASSWORD.to_owned() + &authority.pem).expect("a file");
-    let mut start =
-        import_command(&hive, 1, &["start", &from, "--password-file", "-", "--ca-file", "-"]);
-    start.stdin(File::open(input).expect("the file"));
-    assert_succeeds(start);
-    assert_succeeds(import_command(&hive, 1, &["cutover"]));
-    hive.wait_until_stable_for(2 * TIMEOUT);
-    assert_has_keys(&hive, 1, &[1, 2], &keys);
-}
-
-/// Every refusal names its reason and the cure, and changes nothing.
-#[test]
-fn what_cannot_be_imported_is_refused_at_once() {
-    let Some((mut hive, _)) = hive_with_rescue_dir(2) else { return };
-    let before = hive.wait_until_stable();
-    let (old, _) = SourceServer::start_default(&hive, &[], 10);
-    let upstream = old.addr.ip().to_string();
-    let port = REDIS_PORT.to_string();
-    let replica = ["--replicaof", &upstream, &port];
-    let (replica, _) =
-        SourceServer::start(&hive, &hive.options().redis_server, SOURCE_HOST + 1, &replica, 0);
-    assert_refused(
-        import_command(&hive, 1, &["start", &replica.url()]),
-        &format!("redis://{}", old.addr),
-    );
-    let own = format!("redis://{}", hive.redis_addr(before.master));
-    assert_refused(import_command(&hive, 1, &["start", &own]), "belongs to this hive");
-    let absent = format!("redis://{}", hive.redis_addr(SOURCE_HOST + 2));
-    assert_refused(import_command(&hive, 1, &["start", &absent]), "nothing listens there");
-    let server = hive.options().redis_server.clone();
-    let (large, _) =
-        SourceServer::start(&hive, &server, SOURCE_HOST + 3, &["--databases", "32"], 0);
-    let mut pipe = redis::pipe();
-    pipe.cmd("SELECT").arg(20).cmd("SET").arg("key").arg(1);
-    pipe.exec(&mut large.connect()).expect("a write");
-    assert_refused(import_command(&hive, 1, &["start", &large.url()]), "keys in database 20");
-    let usage =
-        import_command(&hive, 1, &["start", "redis://:sesame@old"]).output().expect("the command");
-    assert!(usage.status.code() == Some(64) && output_text(&usage).contains("--password-file"));
+    let output = run_to_end(start_command(&hive, "redis://:sesame@old", &[]));
+    assert!(output.code == Some(64) && output.text.contains("--password-file"), "{output:?}");
     assert_refused(import_command(&hive, 1, &["status"]), "no import runs");
-    assert!(hive.wait_until_stable().is_unchanged_from(before));
-    wait::holds_for("nothing changes", Duration::from_millis(500), || {
+    hive.assert_stable_as(before);
+    wait::holds_for("the leader stays", Duration::from_millis(500), || {
         hive.still_agrees(&[1, 2], before)
     });
 }
 
-/// Every installed server: the ones that are not newer than that of the hive are imported, the others refused.
+/// A cutover is refused in a pause of failovers, without the last writes, and without the old
+/// server. Both sides keep their data.
+#[test]
+fn a_refused_cutover_names_its_reason_and_the_old_server_keeps_working() {
+    let Some((mut hive, mut old, _)) = start_import(&[]) else { return };
+    let before = wait::until("the nodes agree", || hive.agreement(&[1, 2]));
+    pause_failovers(&mut hive, 1);
+    assert_refused(import_command(&hive, 1, &["cutover"]), "failovers are paused");
+    resume_failovers(&mut hive, 1);
+    assert_cutover_fails_with_frozen_redis(&mut hive, &old);
+    old.process.kill();
+    assert_refused(import_command(&hive, 1, &["cutover"]), "has not taken over");
+    assert_succeeds(import_command(&hive, 1, &["abort"]));
+    hive.assert_stable_as(before);
+}
+
+#[test]
+fn a_denied_command_does_not_stop_the_writers_of_the_old_server() {
+    let Some(program) = find_redis() else { return };
+    assert_denied_replicaof_is_harmless(&program, &["--hold", "2"]);
+}
+
+#[test]
+fn a_denied_command_does_not_stop_the_writers_of_redis_6_0() {
+    let Some(program) = find_server(REDIS_6_0) else { return };
+    assert_denied_replicaof_is_harmless(&program, &[]);
+}
+
+/// The old server, which runs `program`, denies `REPLICAOF` after the import has begun. The cutover
+/// fails, the server accepts writes as before, and no new import begins.
+fn assert_denied_replicaof_is_harmless(program: &Path, cutover_args: &[&str]) {
+    let Some(hive) = hive_with_rescue_dir(2) else { return };
+    let old = OldServer::start_program(&hive, program, OLD_HOST, &[]);
+    old.fill(10);
+    let set_rules =
+        |rules: &str| old.query::<()>(&format!("ACL SETUSER mover {rules}")).expect(rules);
+    set_rules(&format!("on >{OLD_PASSWORD} ~* +@all"));
+    assert_succeeds(start_as_mover(&hive, &old));
+    set_rules("-replicaof");
+    assert_refused(import_command(&hive, 1, &[&["cutover"], cutover_args].concat()), "replicaof");
+    old.write("later");
+    assert_succeeds(import_command(&hive, 1, &["abort"]));
+    assert_refused(start_as_mover(&hive, &old), "replicaof");
+}
+
+// --- Kinds of old servers ---
+
+/// Starts an import as the ACL user `mover`.
+fn start_as_mover(hive: &Hive, old: &OldServer) -> Command {
+    let mut command = start_command(hive, &format!("redis://mover@{}", old.addr), &[]);
+    command.env("HIVE_IMPORT_PASSWORD", OLD_PASSWORD);
+    command
+}
+
+#[test]
+fn a_server_with_a_password_is_imported_and_the_password_stays_secret() {
+    let Some(mut hive) = hive_with_rescue_dir(2) else { return };
+    let old = OldServer::start(&hive, &["--requirepass", OLD_PASSWORD]);
+    let keys = old.fill(100);
+    let start_with_password = |password: &str| {
+        let file = write_file(&hive, "old-password", format!("{password}\n"));
+        start_command(&hive, &old.url(), &["--password-file", &file])
+    };
+    assert_refused(start_command(&hive, &old.url(), &[]), "NOAUTH");
+    assert_refused(start_with_password("wrong"), "WRONGPASS");
+    let output = assert_succeeds(start_with_password(OLD_PASSWORD));
+    assert!(output.contains("clients cannot log in at the hive"), "{output}");
+    assert_cutover_succeeds(&mut hive, &[], &keys);
+    wait::until("the import is logged", || {
+        (1..=2).any(|host| hive.sidecar_log(host).contains("imported the data of another server"))
+    });
+    assert_secret_not_leaked(&mut hive, OLD_PASSWORD);
+}
+
+/// The old server never denies anything to a user with exactly the rules of `docs/migrate.md`.
+#[test]
+fn the_documented_acl_rules_suffice_for_an_import() {
+    let Some(mut hive) = hive_with_rescue_dir(2) else { return };
+    let page = fs::read_to_string(repo_root().join("docs/migrate.md")).expect("the page exists");
+    let rules = page.split('`').find(|code| code.starts_with("+psync "));
+    let user =
+        format!("--user mover on >{OLD_PASSWORD} {}", rules.expect("the page has the rules"));
+    let old = OldServer::start(&hive, &user.split(' ').collect::<Vec<_>>());
+    let keys = old.fill(100);
+    assert_succeeds(start_as_mover(&hive, &old));
+    assert_cutover_succeeds(&mut hive, &[], &keys);
+    assert_eq!(
+        wait::until("the old server answers", || old.query::<Vec<redis::Value>>("ACL LOG")),
+        []
+    );
+}
+
+#[test]
+fn a_server_with_tls_is_imported() {
+    let Some(mut hive) = hive_with_rescue_dir(2) else { return };
+    if !supports_tls(&hive.options().redis_server) {
+        return skip("this server was built without TLS");
+    }
+    let authority = CertificateAuthority::new("old");
+    let identity = authority.identity(&[hive.ip(OLD_HOST).into()]);
+    let [ca, cert, key] = cert_file_contents(&authority.pem, &identity)
+        .map(|(name, text)| write_file(&hive, name, text));
+    let args = format!(
+        "--tls-port 6400 --tls-cert-file {cert} --tls-key-file {key} --tls-ca-cert-file {ca} \
+         --tls-auth-clients no --requirepass {OLD_PASSWORD}"
+    );
+    let old = OldServer::start(&hive, &args.split(' ').collect::<Vec<_>>());
+    let keys = old.fill(100);
+    let url = format!("rediss://{}:6400", hive.ip(OLD_HOST));
+    assert_refused(start_command(&hive, &url, &[]), "--ca-file");
+    let other_ca = write_file(&hive, "other.pem", CertificateAuthority::new("other").pem);
+    assert_refused(
+        start_command(&hive, &url, &["--ca-file", &other_ca]),
+        "signed by no CA of --ca-file",
+    );
+    // No file can be put into a container without a shell, so both come from the standard input:
+    // `cat old-password ca.pem | kubectl exec -i ...`
+    let input = write_file(&hive, "input", OLD_PASSWORD.to_owned() + &authority.pem);
+    let mut start = start_command(&hive, &url, &["--password-file", "-", "--ca-file", "-"]);
+    start.stdin(fs::File::open(input).expect("the file exists"));
+    assert_succeeds(start);
+    assert_cutover_succeeds(&mut hive, &[], &keys);
+}
+
+/// The Sentinel must forget the server before the cutover, or it would promote a replica.
+#[test]
+fn a_server_is_found_through_its_sentinel() {
+    let Some(mut hive) = hive_with_rescue_dir(2) else { return };
+    let old = OldServer::start(&hive, &[]);
+    let keys = old.fill(100);
+    let (ip, port) = (hive.ip(OLD_HOST + 1), 26379);
+    let monitor = format!("sentinel monitor mymaster {} {REDIS_PORT} 1", old.addr.ip());
+    let config = write_file(&hive, "sentinel.conf", format!("port {port}\nbind {ip}\n{monitor}\n"));
+    let (server, log) = (&hive.options().redis_server, hive.dir().join("sentinel.log"));
+    let _sentinel =
+        ChildProcess::start(&exe(), server, [&config, "--sentinel"], log).expect("it starts");
+    let is_watched = || {
+        old.query::<Vec<String>>("PUBSUB CHANNELS __sentinel__:*").is_ok_and(|it| !it.is_empty())
+    };
+    wait::until("the Sentinel watches the server", is_watched);
+    let url_of = |name: &str| format!("redis+sentinel://{ip}:{port}/{name}");
+    assert_refused(start_command(&hive, &url_of("other"), &[]), "knows no master 'other'");
+    assert_succeeds(start_command(&hive, &url_of("mymaster"), &[]));
+    assert_refused(import_command(&hive, 1, &["cutover"]), "SENTINEL REMOVE");
+    query::<()>(&mut open(&hive, (ip, port).into()), "SENTINEL REMOVE mymaster")
+        .expect("it is known");
+    wait::until("the Sentinel has left", || !is_watched());
+    assert_cutover_succeeds(&mut hive, &[], &keys);
+}
+
+/// A server is imported if the hive's Redis can read its format, and otherwise refused.
 #[test]
 fn other_versions_are_imported_or_refused() {
-    for (host, name) in (SOURCE_HOST..).zip(["redis-6.2", "redis-8.8", "valkey-9.1"]) {
+    for name in ["redis-6.2", "redis-8.8", "valkey-9.1"] {
         let Some(program) = find_server(name) else { continue };
-        let Some((mut hive, _)) = hive_with_rescue_dir(2) else { return };
-        hive.wait_until_stable();
-        let (old, keys) = SourceServer::start(&hive, &program, host, &[], 300);
-        let done = import_command(&hive, 1, &["start", &old.url()]).output().expect("the command");
-        if !done.status.success() {
+        let Some(mut hive) = hive_with_rescue_dir(2) else { return };
+        let old = OldServer::start_program(&hive, &program, OLD_HOST, &[]);
+        let mut keys = old.fill(300);
+        let output = run_to_end(start_command(&hive, &old.url(), &[]));
+        if output.code == Some(0) {
+            keys.push(old.write("later"));
+            assert_cutover_succeeds(&mut hive, &[], &keys);
+        } else {
             assert!(
-                output_text(&done).contains("use the same version in the hive"),
-                "{name}: {}",
-                output_text(&done)
+                output.unwrapped().contains("use the same version in the hive"),
+                "{name}: {output:?}"
             );
-            eprintln!("{name}: refused");
-            continue;
         }
-        old.set("last").expect("a write");
-        let text = assert_succeeds(import_command(&hive, 1, &["cutover"]));
-        hive.wait_until_stable_for(2 * TIMEOUT);
-        assert_has_keys(&hive, 1, &[1, 2], &keys);
-        eprintln!("{name}: {text}");
     }
+}
+
+/// The old server is the write endpoint of another hive, whose master moves and then dies.
+#[test]
+fn the_old_server_is_a_hive_that_changes_its_master() {
+    let Some(mut hive) = hive_with_rescue_dir(2) else { return };
+    let mut first = hive.second_hive();
+    let before = first.start_nodes(3, &[]);
+    let [endpoint, successor] = all_but(before.master);
+    let writer = Writer::start(&first, "meanwhile", &[first.write_addr(endpoint)]);
+    writer.wait_for(200);
+    assert_succeeds(start_command(&hive, &format!("redis://{}", first.write_addr(endpoint)), &[]));
+    switch_over_to(&mut first, successor);
+    writer.wait_for(200);
+    wait_until_following(&mut hive);
+    // Writes that only the dead master had would be lost without any fault of the import.
+    let mut keys = writer.stop().acked;
+    assert_all_have_keys(&mut first, endpoint, &keys);
+    first.kill(successor, NodePart::Both);
+    first.wait_until_stable();
+    keys.extend(write_keys(&first, endpoint, "later", 200, 0));
+    let importing_host = wait_until_following(&mut hive);
+    wait_until_copy_has(&hive, importing_host, &keys);
+    assert_succeeds(import_command(&hive, 1, &["abort"]));
+}
+
+#[track_caller]
+fn wait_until_copy_has(hive: &Hive, importing_host: u8, keys: &[String]) {
+    wait::until("the importing Redis has all writes", || {
+        missing_keys_at(hive, hive.redis_addr(importing_host), keys).is_empty()
+    });
+}
+
+// --- Memory ---
+
+/// Two nodes whose servers have these arguments.
+fn hive_with_redis_args(args: &[&str]) -> Option<Hive> {
+    let mut hive = Hive::with_options(0, |options| options.add_redis_args(args))?;
+    start_with_rescue_dir(&mut hive, 2, &[]);
+    hive.wait_until_stable();
+    Some(hive)
+}
+
+/// Writes 15 MB in separate commands, between which Redis can evict keys.
+fn write_15_megabytes(old: &OldServer) {
+    let (mut pipe, value) = (redis::pipe(), "x".repeat(10_000));
+    (0..1_500).for_each(|key| _ = pipe.cmd("SET").arg(key).arg(&value).ignore());
+    pipe.exec(&mut old.connect()).expect("the old server accepts writes");
+}
+
+/// A full cache uses more than `maxmemory`, because the output buffer of a slow replica does not
+/// count towards that limit.
+#[test]
+fn a_full_cache_is_imported_by_servers_of_its_size() {
+    let cache_args = ["--maxmemory", "12mb", "--maxmemory-policy", "allkeys-lru"];
+    let Some(hive) = hive_with_redis_args(&cache_args) else { return };
+    let old = OldServer::start(&hive, &[&cache_args[..], &["--repl-diskless-sync", "no"]].concat());
+    let info = |field: &str| old.info_field(field).and_then(|value| value.parse::<u64>().ok());
+    write_15_megabytes(&old);
+    let mut slow_replica = TcpStream::connect(old.addr).expect("the old server listens");
+    slow_replica.write_all(b"SYNC\r\n").expect("the old server reads");
+    wait::until("the file for the slow replica is saved", || {
+        info("connected_slaves") == Some(1) && info("rdb_bgsave_in_progress") == Some(0)
+    });
+    write_15_megabytes(&old);
+    assert!(info("used_memory") > info("maxmemory"), "the buffer is too small for this test");
+    assert_succeeds(start_command(&hive, &old.url(), &[]));
+}
+
+/// The old server grows during the import. The importing replica ignores `maxmemory`, but as the
+/// master it would refuse all writes.
+#[test]
+fn data_that_has_outgrown_the_hive_is_not_taken_over() {
+    let Some(mut hive) = hive_with_redis_args(&["--maxmemory", "12mb"]) else { return };
+    let old = OldServer::start(&hive, &[]);
+    let mut keys = old.fill(10);
+    assert_succeeds(start_command(&hive, &old.url(), &[]));
+    write_15_megabytes(&old);
+    wait_for_import_text(&hive, 1, "raise it on all nodes");
+    assert_refused(import_command(&hive, 1, &["cutover"]), "maxmemory");
+    keys.push(old.write("later"));
+    for host in 1..=2 {
+        config_set(&hive, hive.redis_addr(host), "maxmemory", "64mb");
+        wait_for_status(&hive, host, "the limit is known", |status| {
+            status.redis.memory.is_some_and(|memory| memory.max == 64 << 20)
+        });
+    }
+    assert_cutover_succeeds(&mut hive, &[], &keys);
+}
+
+// --- A part of the hive dies ---
+
+/// The importing Redis dies in a first import, and the master in a second one.
+#[test]
+fn deaths_before_the_cutover_lose_nothing() {
+    let Some(mut hive) = hive_with_rescue_dir(3) else { return };
+    let before = hive.wait_until_stable();
+    let old = OldServer::start(&hive, &[]);
+    let mut keys = old.fill(500);
+    assert_succeeds(start_command(&hive, &old.url(), &[]));
+    let importing_host = wait_until_following(&mut hive);
+    hive.kill(importing_host, NodePart::Redis);
+    wait_for_import_text(&hive, importing_host, "nothing was imported");
+    hive.restart(importing_host, NodePart::Redis);
+    hive.assert_stable_as(before);
+
+    assert_succeeds(start_command(&hive, &old.url(), &[]));
+    hive.kill(before.master, NodePart::Both);
+    let survivors = all_but(before.master);
+    wait::until("another node leads", || hive.agreement(&survivors));
+    keys.push(old.write("later"));
+    assert_succeeds(import_command(&hive, survivors[0], &["cutover"]));
+    let after = hive.wait_until_stable_for(LONG_TIMEOUT);
+    assert_all_have_keys(&mut hive, after.master, &keys);
+}
+
+#[test]
+fn the_old_server_accepts_writes_again_if_the_importing_node_dies() {
+    let Some(program) = find_redis() else { return };
+    assert_death_in_cutover_is_undone(&program);
+}
+
+#[test]
+fn redis_6_0_accepts_writes_again_if_the_importing_node_dies() {
+    let Some(program) = find_server(REDIS_6_0) else { return };
+    assert_death_in_cutover_is_undone(&program);
+}
+
+/// The importing node dies just after it has ended the writes of the old server, which runs
+/// `program`. No other node has the data, so another node must let the old server accept writes
+/// again.
+fn assert_death_in_cutover_is_undone(program: &Path) {
+    let Some(mut hive) = hive_with_rescue_dir(3) else { return };
+    let own_keys = write_keys(&hive, 1, "own", 250, 2);
+    let before = hive.wait_until_stable();
+    let old = OldServer::start_program(&hive, program, OLD_HOST, &[]);
+    let old_keys = old.fill(500);
+    let relay = Relay::start(&hive, old.addr);
+    assert_succeeds(start_command(&hive, &relay.url(), &["--replace"]));
+    let importing_host = wait_until_following(&mut hive);
+
+    // The node would take over within milliseconds. So the relay withholds the reply that tells it
+    // that the old server has become a replica, until the node is dead.
+    let (detached, is_detached) = mpsc::channel();
+    let (killed, is_killed) = mpsc::channel::<()>();
+    let (login, addr) = (hive.login(), old.addr);
+    let mut pending = Some((detached, is_killed));
+    relay.before_each_reply(move || {
+        let info = || login.connect(addr).and_then(|mut it| query::<String>(&mut it, "INFO"));
+        let is_replica =
+            |_: &mut _| info().is_ok_and(|it| info_value(&it, "role") == Some("slave"));
+        if let Some((detached, is_killed)) = pending.take_if(is_replica) {
+            let _ = (detached.send(()), is_killed.recv());
+        }
+    });
+    let cutover = import_command(&hive, before.master, &["cutover"]);
+    let cutover = thread::spawn(move || run_to_end(cutover));
+    is_detached.recv_timeout(TIMEOUT).expect("the old server becomes a replica");
+    hive.kill(importing_host, NodePart::Both);
+    drop(killed);
+
+    let output = cutover.join().expect("no panic");
+    assert!(output.code != Some(0) && output.unwrapped().contains("import status"), "{output:?}");
+    wait::within("the old server accepts writes again", LONG_TIMEOUT, || {
+        old.query::<()>("SET later 1")
+    });
+    let survivors = all_but(importing_host);
+    wait::until("the other nodes agree", || hive.agreement(&survivors));
+    assert_all_have_keys(&mut hive, survivors[0], &own_keys);
+    assert_eq!(missing_keys_at(&hive, old.addr, &old_keys), [""; 0]);
+    wait_for_import_text(&hive, survivors[0], "accepts writes again");
+}
+
+// --- The old server dies ---
+
+/// The server returns with the data of its last `SAVE`, and is imported with that.
+#[test]
+fn the_old_server_restarts() {
+    let Some((mut hive, mut old, mut keys)) = start_import(&[]) else { return };
+    old.query::<()>("SAVE").expect("the old server saves");
+    old.process.kill();
+    let status = wait_for_import_text(&hive, 1, "has been away since");
+    assert!(status.contains("a copy of its data"), "{status}");
+    assert_refused(import_command(&hive, 1, &["cutover"]), "--force");
+    old.restart();
+    wait_until_following(&mut hive);
+    keys.push(old.write("later"));
+    assert_cutover_succeeds(&mut hive, &[], &keys);
+}
+
+/// The empty server does not replace the copy, even when its clients fill it again. With `--force`
+/// the hive takes over that copy.
+#[test]
+fn the_old_server_returns_without_its_data() {
+    let Some((mut hive, mut old, keys)) = start_import(&[]) else { return };
+    old.restart();
+    wait_for_import_text(&hive, 1, "it returned with 0 keys, and the copy has 500");
+    let new_keys = write_keys_at_once(&mut old.connect(), "new", 600, 8);
+    assert_refused(import_command(&hive, 1, &["cutover"]), "has lost data");
+    let output = assert_cutover_succeeds(&mut hive, &["--force", "--by", "ada"], &keys);
+    assert!(output.contains("took no part"), "{output}");
+    assert_eq!(missing_keys_at(&hive, old.addr, &new_keys), [""; 0]);
+}
+
+/// The load takes 12 s, which is longer than a first connection to the old server may take. The
+/// copy is complete all the same.
+#[test]
+fn the_old_server_dies_while_its_copy_is_loaded() {
+    let Some(mut hive) = hive_with_rescue_dir(2) else { return };
+    if hive.is_too_old(SILENT_LOAD_REASON) {
+        return;
+    }
+    let importing_host = 3 - hive.wait_until_stable().master;
+    slow_down_loading(&hive, importing_host);
+    let mut old = OldServer::start(&hive, &[]);
+    let keys = old.fill(6_000);
+    let start = start_command(&hive, &old.url(), &[]);
+    let start = thread::spawn(move || assert_succeeds(start));
+    wait_for_loading_redis(&hive, &[importing_host]);
+    old.process.kill();
+    start.join().expect("the import has begun");
+    wait_for_import_text(&hive, 1, "has a copy of its data");
+    assert_cutover_succeeds(&mut hive, &["--force"], &keys);
+}
+
+/// The server restarts with older data, dies during the full sync of that data, and returns empty.
+/// The importing Redis must still have the first copy.
+#[test]
+fn the_old_server_returns_without_its_data_after_a_full_sync_that_broke_off() {
+    let Some((mut hive, mut old, mut keys)) = start_import(&[]) else { return };
+    if hive.is_too_old("a full sync that breaks off makes Redis forget its earlier offset") {
+        return;
+    }
+    let importing_host = wait_until_following(&mut hive);
+    old.query::<()>("SAVE").expect("the old server saves");
+    keys.push(old.write("later"));
+    wait_until_copy_has(&hive, importing_host, &keys);
+    // This full sync would take 50 s.
+    old.args
+        .extend(["--repl-diskless-sync", "no", "--rdb-key-save-delay", "100000"].map(String::from));
+    old.restart();
+    wait::until("a new full sync begins", || {
+        hive.info_counter(importing_host, "master_sync_in_progress") == 1
+    });
+    fs::remove_file(old.dump_file()).expect("the file exists");
+    old.restart();
+    wait_for_import_text(&hive, 1, "it returned with 0 keys, and the copy has 501");
+    assert_cutover_succeeds(&mut hive, &["--force"], &keys);
+}
+
+/// Redis would discard its copy before it notices that it cannot read the new one.
+#[test]
+fn an_old_server_that_returns_in_a_newer_version_does_not_destroy_the_copy() {
+    let Some(newer_program) = find_server("redis-8.8") else { return };
+    let Some((mut hive, mut old, keys)) = start_import(&[]) else { return };
+    if !hive.info_field(1, "redis_version").is_some_and(|version| version.starts_with("7.0")) {
+        return skip("this needs Redis 7.0 in the hive");
+    }
+    old.process.kill();
+    let newer = OldServer::start_program(&hive, &newer_program, OLD_HOST, &[]);
+    newer.fill(600);
+    wait_for_import_text(&hive, 1, "use the same version in the hive");
+    // A replica asks for data once a second.
+    wait::holds_for("no full sync is requested", Duration::from_secs(3), || {
+        newer.info_field("sync_full").as_deref() == Some("0")
+    });
+    assert_cutover_succeeds(&mut hive, &["--force"], &keys);
 }

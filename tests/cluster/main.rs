@@ -1,57 +1,53 @@
 //! Whole hives on real Redis servers, as processes on loopback addresses.
 //!
-//! `HIVE_TEST_REDIS_SERVER` names another server binary than the one in PATH. Where none is
-//! installed every test here is skipped loudly, and fails if `CI=true`. With `HIVE_TEST_POOL_MODE=shared`, clients share
+//! `HIVE_TEST_REDIS_SERVER` names another server than the one in `PATH`. Without a server every
+//! test is skipped, or fails if `CI=true`. With `HIVE_TEST_POOL_MODE=shared`, clients share
 //! connections to the master.
+//!
+//! # Time
+//!
+//! A result must not depend on who gets the CPU, so no test limits how long something takes.
+//! `benches/failover` measures outages.
+//!
+//! - Sidecars run with timeouts of a minute ([`helpers::hive`]), which is longer than a test waits
+//!   for anything. A busy machine cannot trigger them, and a failover that a test sees was not
+//!   caused by one of them.
+//! - Tests with frozen nodes or with a quorum need `--peer-timeout` to expire. They set
+//!   `SHORT_PEER_TIMEOUT_FLAG`.
+//! - No flag sets the time limits of a switchover. A node on a busy machine may miss them, and then
+//!   undoes the switchover or disconnects clients. [`helpers::switchover`] allows for both.
 
-mod access;
-mod application;
-mod asks;
+mod helpers;
+
+mod acting_leader;
+mod app_proxy;
 mod backup;
 mod bad_input;
-mod basics;
-mod beside;
-mod crowd;
-mod data;
+mod client_limits;
 mod dev;
 mod dns;
-mod frozen;
-mod health;
-mod history;
+mod failover;
+mod frozen_nodes;
 mod import;
-mod import_breaks;
-mod import_older;
-mod import_size;
-mod load;
 mod logs;
-mod look;
-mod loss;
-mod members;
-mod names;
-mod namespace;
-mod old_server;
-mod outside;
-mod page;
+mod passwords;
 mod pause;
-mod planned;
 mod quorum;
-mod reads;
-mod repair;
-mod rescue;
-mod resolv_conf;
+mod read_endpoint;
+mod replication;
 mod restore;
-mod restore_from;
-mod rolling;
 mod secret;
-mod secured;
 mod sentinel;
 mod sessions;
-mod settings;
-mod standby;
+mod shutdown;
+mod split_brain;
+mod standby_site;
+mod startup;
 mod statefulset;
-mod story;
-mod strangers;
-mod sync;
-mod sync_changes;
-mod users;
+mod status;
+mod switchover;
+mod sync_replicas;
+mod tls;
+mod unusable_redis;
 mod versions;
+mod web_page;

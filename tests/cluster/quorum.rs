@@ -1,208 +1,228 @@
-//! `--quorum 2`: without enough hives nobody writes; and a witness that makes enough of two.
+//! `--quorum`, witnesses, `--members` and `--min-replicas-to-write`: without enough nodes or
+//! replicas the hive accepts no writes.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use hive_test_support::hive::{QUORUM_TIMEOUT, TestHive};
-use hive_test_support::keys::{assert_has_keys, put, put_with_retry};
+use hive_status::ReportedRole;
+use hive_status::problem::Code;
+use hive_test_support::keys::{assert_all_have_keys, assert_has_keys, put_with_retry, write_keys};
+use hive_test_support::process::exe;
 use hive_test_support::wait;
-use hive_test_support::writer::Writer;
+use hive_test_support::writer::{Writer, WriterGroup};
 use redis_hive::cli::dev::nodes::NodePart;
 
-use super::asks::{run_cli, switch_over};
+use crate::helpers::commands::run_cli;
+use crate::helpers::hive::{
+    Hive, LONG_TIMEOUT, QUORUM_FLAGS, SHORT_LEASE, SHORT_PEER_TIMEOUT_FLAG, all_but,
+};
+use crate::helpers::problems::{problems_with, read_status, wait_for_status, wait_until_healthy};
+use crate::helpers::releases::first_release_exe;
+use crate::helpers::servers::config_get;
+use crate::helpers::switchover::switch_over;
 
-/// The lease is 0.6 s; whatever was on its way had its time too.
-const LEASE_EXPIRY: Duration = Duration::from_secs(2);
-
-fn hive_with_quorum_two(hosts: u8) -> Option<TestHive> {
-    TestHive::with_options(hosts, |o| o.sidecar_args = ["--quorum", "2"].map(String::from).into())
-}
-
-/// No write is acknowledged any more, after a time for the lease to end.
-#[track_caller]
-fn assert_writes_stop(description: &str, writer: &Writer) {
-    let lost = Instant::now();
-    let mut last = (writer.acked(), Duration::ZERO);
-    wait::holds_for("time passes", LEASE_EXPIRY, || {
-        let now = writer.acked();
-        if now != last.0 {
-            last = (now, lost.elapsed());
-        }
-        true
-    });
-    println!("{description}: the last write {:?} after the loss", last.1);
-    let acked = writer.acked();
-    wait::holds_for("no write is acknowledged", Duration::from_secs(2), || writer.acked() == acked);
-}
-
+/// The followers are frozen, and in a second round killed.
 #[test]
-fn a_leader_without_its_quorum_takes_no_writes() {
-    let Some(mut hive) = hive_with_quorum_two(3) else { return };
-    for frozen in [true, false] {
-        let before = hive.wait_until_stable_for(QUORUM_TIMEOUT);
-        let lease = hive.status(before.leader).expect("status")["lease_ms"].as_u64();
-        assert!(lease.is_some_and(|remaining| remaining <= 600), "{lease:?} ms");
+fn a_leader_without_its_quorum_accepts_no_writes() {
+    let Some(mut hive) = Hive::with_flags(3, &QUORUM_FLAGS) else { return };
+    for (name, lose) in [("frozen", Hive::freeze as fn(&mut _, _, _)), ("killed", Hive::kill)] {
+        let before = hive.wait_until_stable();
+        let lease_ms = wait::until("a lease", || read_status(&hive, before.leader).lease_ms);
+        assert!(Duration::from_millis(lease_ms) <= SHORT_LEASE, "the lease has {lease_ms} ms");
         let status = run_cli(&hive, before.leader, &["status", "--all"]);
         assert!(status.text.contains("quorum  2, lease"), "{status:?}");
-        let followers: Vec<u8> = (1..=3).filter(|h| *h != before.leader).collect();
-        let name = if frozen { "frozen" } else { "killed" };
+        let followers = all_but(before.leader);
         let writer = Writer::start(&hive, name, &[hive.write_addr(before.leader)]);
         writer.wait_for(20);
-        for host in &followers {
-            match frozen {
-                true => hive.freeze(*host, NodePart::Both).expect("freeze"),
-                false => hive.kill(*host, NodePart::Both).expect("kill"),
-            }
+        followers.into_iter().for_each(|host| lose(&mut hive, host, NodePart::Both));
+        assert_writes_end_with_lease(&hive, before.leader, &writer);
+        for host in followers {
+            hive.thaw(host, NodePart::Both);
+            hive.restart(host, NodePart::Both);
         }
-        assert_writes_stop(name, &writer);
-        assert_ne!(hive.status_text(before.leader, "/role"), "leader");
-        for host in &followers {
-            hive.thaw(*host, NodePart::Both).expect("thaw");
-            hive.restart(*host, NodePart::Both).expect("revive");
-        }
-        let after = hive.wait_until_stable_for(QUORUM_TIMEOUT);
+        let after = hive.wait_until_stable_for(LONG_TIMEOUT);
         writer.wait_for(20);
-        let written = writer.stop();
-        assert_has_keys(&hive, after.leader, &[1, 2, 3], &written.acked);
+        assert_all_have_keys(&mut hive, after.leader, &writer.stop().acked);
     }
 }
 
-/// Two data nodes and a witness go on after the loss of any one, and not after that of two.
+/// The leader, which has just lost its quorum, steps down at the end of its lease and acknowledges
+/// no write from then on.
+#[track_caller]
+fn assert_writes_end_with_lease(hive: &Hive, leader: u8, writer: &Writer) {
+    wait_for_status(hive, leader, "the leader steps down", |status| {
+        let mut step_downs = status.transitions.iter().filter(|entry| entry.kind == "resigned");
+        status.role != ReportedRole::Leader
+            && step_downs.next_back().is_some_and(|entry| entry.cause == "lease_ended")
+    });
+    // The writer may not have read the reply to its last write yet.
+    let limit = writer.acked() + 1;
+    // This is longer than the pause of writes that follows the end of a lease.
+    let duration = Duration::from_secs(3);
+    wait::holds_for("no write is acknowledged", duration, || writer.acked() <= limit);
+}
+
 #[test]
-fn two_and_a_witness() {
-    let Some(mut hive) = hive_with_quorum_two(0) else { return };
-    hive.start(1).expect("start");
-    hive.start(2).expect("start");
-    hive.start_with(3, &["--witness"], &[]).expect("start");
-    hive.kill(3, NodePart::Redis).expect("a witness has none");
-    let before = hive.wait_until_stable_for(QUORUM_TIMEOUT);
-    assert_eq!(hive.status_text(3, "/role"), "witness");
-    let status = run_cli(&hive, 3, &["status", "--all"]);
+fn two_nodes_and_a_witness_survive_the_loss_of_one_but_not_of_two() {
+    const WITNESS: u8 = 3;
+    let Some(mut hive) = Hive::with_flags(0, &QUORUM_FLAGS) else { return };
+    (1..=2).for_each(|host| hive.start(host));
+    hive.start_witness(WITNESS);
+    let before = hive.wait_until_stable();
+    assert_eq!(read_status(&hive, WITNESS).role, ReportedRole::Witness);
+    let status = run_cli(&hive, WITNESS, &["status", "--all"]);
     assert!(status.text.contains("none: a witness"), "{status:?}");
-    put(&hive, hive.write_addr(3), "by the witness", "yes").expect("a witness has a proxy");
-    let mut keys = vec!["by the witness".to_owned()];
-    for lost in [before.leader, 3, 3 - before.leader] {
-        let survivor = if lost == 1 { 2 } else { 1 };
-        let leads = hive.wait_until_stable_for(QUORUM_TIMEOUT).leader == lost;
-        // Replication is asynchronous, and Redis feeds a fresh replica only after up to a second.
-        let both = || {
-            let offset = |host| hive.info_field(host, "master_repl_offset");
-            (offset(1)? == offset(2)?).then_some(())
-        };
-        wait::within("both have every write", QUORUM_TIMEOUT, both);
-        hive.kill(lost, NodePart::Both).expect("kill");
-        let since = Instant::now();
-        let key = format!("without {lost}");
-        put_with_retry(&hive, survivor, &key, "yes");
-        let role = if leads { "the leader" } else { "another" };
-        println!("without {role}: a write after {:?}", since.elapsed());
-        keys.push(key);
-        hive.wait_until_stable_for(QUORUM_TIMEOUT);
-        let part = if lost == 3 { NodePart::Sidecar } else { NodePart::Both };
-        hive.restart(lost, part).expect("revive");
+    // Replication is asynchronous, so only writes that the replica has confirmed must survive.
+    let mut keys = write_keys(&hive, WITNESS, "through-witness", 1, 1);
+    for lost in [before.leader, WITNESS, 3 - before.leader] {
+        hive.kill(lost, NodePart::Both);
+        keys.push(format!("without{lost}"));
+        put_with_retry(&hive, all_but(lost)[0], &format!("without{lost}"), "yes");
+        hive.wait_until_stable_for(LONG_TIMEOUT);
+        hive.restart(lost, if lost == WITNESS { NodePart::Sidecar } else { NodePart::Both });
+        hive.wait_until_stable_for(LONG_TIMEOUT);
+        assert_has_keys(&hive, WITNESS, &[1, 2], &keys);
     }
-    let now = hive.wait_until_stable_for(QUORUM_TIMEOUT);
-    assert_has_keys(&hive, 3, &[1, 2], &keys);
-    let writer = Writer::start(&hive, "alone", &[hive.write_addr(now.leader)]);
-    hive.kill(3, NodePart::Sidecar).expect("kill");
-    hive.kill(3 - now.leader, NodePart::Both).expect("kill");
-    assert_writes_stop("alone", &writer);
-    hive.restart(3, NodePart::Sidecar).expect("revive");
+    let leader = wait::until("a data node leads", || {
+        Some(hive.wait_until_stable().leader).filter(|leader| *leader != WITNESS)
+    });
+    let writer = Writer::start(&hive, "alone", &[hive.write_addr(leader)]);
+    hive.kill(WITNESS, NodePart::Sidecar);
+    hive.kill(3 - leader, NodePart::Both);
+    assert_writes_end_with_lease(&hive, leader, &writer);
+    hive.restart(WITNESS, NodePart::Sidecar);
     writer.wait_for(20);
     keys.extend(writer.stop().acked);
-    hive.restart(3 - now.leader, NodePart::Both).expect("revive");
-    let now = hive.wait_until_stable_for(QUORUM_TIMEOUT);
-    assert_has_keys(&hive, now.leader, &[1, 2], &keys);
+    hive.restart(3 - leader, NodePart::Both);
+    let after = hive.wait_until_stable_for(LONG_TIMEOUT);
+    assert_has_keys(&hive, after.leader, &[1, 2], &keys);
 }
 
-/// `--min-replicas-to-write`: set on the master's Redis while enough follow, lowered to what does.
+/// A rollout adds `--members` to nodes of the first release. From then on names count for the
+/// quorum, so a dead address that stays in DNS does not.
 #[test]
-fn min_replicas_follow_those_who_follow() {
-    let Some(mut hive) = TestHive::with_options(2, |o| {
-        o.sidecar_args = ["--min-replicas-to-write", "1"].map(String::from).into();
+fn a_running_hive_gets_members_and_survives_an_address_that_stays() {
+    let Some(mut hive) = Hive::with_options(3, |options| {
+        options.exe = first_release_exe().unwrap_or_else(exe);
+        options.add_flags(&QUORUM_FLAGS);
     }) else {
         return;
     };
+    hive.set_sidecar_exe(exe());
+    let start_member = |hive: &mut Hive, host: u8, number: u8| {
+        hive.start_with(host, &["--members=n1,n2,n3", &format!("--member-name=n{number}")], &[]);
+    };
+    let wait_for_three_members = |hive: &Hive, host: u8, in_force: bool| {
+        wait_for_status(hive, host, &format!("3 members count, in force: {in_force}"), |status| {
+            status.members.as_ref().is_some_and(|it| (it.in_force, it.counted) == (in_force, 3))
+        });
+    };
+    let writers = WriterGroup::start(&hive, "meanwhile", &[1, 2, 3, 11, 12, 13], 4);
+    for old in 1..=3 {
+        // As in a StatefulSet, the old pod is gone before the new one starts.
+        hive.delete_pod(old);
+        start_member(&mut hive, old + 10, old);
+        hive.wait_until_stable_for(LONG_TIMEOUT);
+        wait_for_three_members(&hive, old + 10, old == 3);
+        writers.wait_for(10);
+    }
+    let written = writers.stop();
+    let before = hive.wait_until_stable();
+    assert_all_have_keys(&mut hive, before.leader, &written.acked);
+
+    // The leader's machine hangs, its address stays in DNS, and its pod is started elsewhere.
+    hive.freeze(before.leader, NodePart::Both);
+    start_member(&mut hive, 14, before.leader - 10);
+    let survivor = if before.leader == 11 { 12 } else { 11 };
+    let after = hive.wait_until_stable_for(LONG_TIMEOUT);
+    assert_ne!(after.leader, before.leader);
+    put_with_retry(&hive, survivor, "after", "written");
+    wait_for_three_members(&hive, after.leader, true);
+    let status = run_cli(&hive, after.leader, &["status", "--all"]);
+    assert!(status.text.contains("members 3 of 3 count: n1, n2, n3"), "{status:?}");
+    wait_until_healthy(&hive, &[survivor]);
+
+    hive.thaw(before.leader, NodePart::Both);
+    wait_for_status(&hive, after.leader, "both nodes with one name are reported", |status| {
+        problems_with(status, Code::MemberTwice).count() == 2
+    });
+}
+
+#[test]
+fn min_replicas_is_lowered_while_the_replica_is_gone() {
+    let Some(mut hive) = Hive::with_flags(2, &["--min-replicas-to-write=1"]) else { return };
     let before = hive.wait_until_stable();
     let follower = hive.follower(before);
     wait_for_min_replicas(&hive, before.master, "1");
-    hive.kill(follower, NodePart::Both).expect("kill");
+    hive.kill(follower, NodePart::Both);
     wait_for_min_replicas(&hive, before.master, "0");
     put_with_retry(&hive, before.leader, "alone", "yes");
-    hive.restart(follower, NodePart::Both).expect("revive");
+    hive.restart(follower, NodePart::Both);
     wait_for_min_replicas(&hive, before.master, "1");
-    assert!(hive.wait_until_stable().is_unchanged_from(before));
-    assert_has_keys(&hive, follower, &[1, 2], &["alone".to_owned()]);
+    hive.assert_stable_as(before);
+    assert_all_have_keys(&mut hive, follower, &["alone".to_owned()]);
 }
 
-/// The master counts a replica that has slept only when that replica has acknowledged data again.
+/// The master counts a woken replica only after its next acknowledgement, so the sidecar must not
+/// raise `min-replicas-to-write` before that.
 #[test]
 fn no_write_is_refused_when_the_only_replica_wakes() {
-    let Some(mut hive) = TestHive::with_options(2, |o| {
-        o.sidecar_args = ["--min-replicas-to-write", "1"].map(String::from).into();
-        o.redis_args = ["--min-replicas-max-lag", "3"].map(String::from).into();
+    const MAX_LAG_SECONDS: u32 = 3;
+    let Some(mut hive) = Hive::with_options(2, |options| {
+        options.add_flags(&["--min-replicas-to-write=1", SHORT_PEER_TIMEOUT_FLAG]);
+        options.add_redis_args(&["--min-replicas-max-lag", &MAX_LAG_SECONDS.to_string()]);
     }) else {
         return;
     };
     let before = hive.wait_until_stable();
     let follower = hive.follower(before);
     wait_for_min_replicas(&hive, before.master, "1");
-    hive.freeze(follower, NodePart::Both).expect("freeze");
+    hive.freeze(follower, NodePart::Both);
     wait_for_min_replicas(&hive, before.master, "0");
-    wait::within("the master does not count the replica", QUORUM_TIMEOUT, || {
-        let lag: u32 = hive
-            .info_field(before.master, "slave0")?
-            .split("lag=")
-            .nth(1)?
-            .split(',')
-            .next()?
-            .parse()
-            .ok()?;
-        (lag > 3).then_some(())
+    wait::until("the master no longer counts the replica", || {
+        let replica = hive.info_field(before.master, "slave0")?;
+        let lag = replica.split(',').find_map(|field| field.strip_prefix("lag="))?;
+        lag.parse::<u32>().ok().filter(|lag| *lag > MAX_LAG_SECONDS)
     });
-    let writer = Writer::start(&hive, "w", &[hive.write_addr(before.leader)]);
-    hive.thaw(follower, NodePart::Both).expect("thaw");
+    let writer = Writer::start(&hive, "meanwhile", &[hive.write_addr(before.leader)]);
+    hive.thaw(follower, NodePart::Both);
     wait_for_min_replicas(&hive, before.master, "1");
     writer.wait_for(100);
     assert_eq!(writer.stop().errors_by_kind().get("NOREPLICAS"), None, "writes were refused");
 }
 
-/// A new master refuses writes until a replica is connected. Clients wait for that instead.
+/// A new master refuses writes until a replica is connected. Clients are held for that instead,
+/// after five switchovers and two failovers.
 #[test]
-fn a_new_master_refuses_no_write() {
-    let Some(mut hive) = TestHive::with_options(3, |o| {
-        o.sidecar_args = ["--quorum", "2", "--min-replicas-to-write", "1"].map(String::from).into();
-    }) else {
-        return;
-    };
-    let start = |host: u8| {
-        let others = [host, host % 3 + 1, (host + 1) % 3 + 1].map(|host| hive.write_addr(host));
-        Writer::start(&hive, &format!("by{host}"), &others)
-    };
-    let writers = [1, 2, 3].map(start);
+fn clients_wait_for_the_replicas_of_a_new_master() {
+    /// A node holds its clients at most for this long, which a busy machine may exceed.
+    const REPLICA_ATTACH_TIMEOUT: Duration = Duration::from_secs(1);
+    let flags = [&QUORUM_FLAGS[..], &["--min-replicas-to-write=1"]].concat();
+    let Some(mut hive) = Hive::with_flags(3, &flags) else { return };
+    let writers = WriterGroup::start(&hive, "meanwhile", &[1, 2, 3], 3);
     for round in 0..7 {
-        let before = hive.wait_until_stable_for(QUORUM_TIMEOUT);
+        let before = hive.wait_until_stable_for(LONG_TIMEOUT);
         if round < 5 {
             switch_over(&mut hive, before);
         } else {
-            hive.kill(before.leader, NodePart::Both).expect("kill");
-            writers.iter().for_each(|writer| writer.wait_for(100));
-            hive.restart(before.leader, NodePart::Both).expect("revive");
+            hive.kill(before.leader, NodePart::Both);
+            writers.wait_for(100);
+            hive.restart(before.leader, NodePart::Both);
         }
     }
-    for writer in writers {
-        writer.wait_for(100);
-        let written = writer.stop();
-        println!("{} errors, longest pause {:?}", written.errors.len(), written.longest_outage);
-        assert_eq!(written.errors_by_kind().get("NOREPLICAS"), None, "writes were refused");
+    writers.wait_for(100);
+    for history in writers.stop_each() {
+        for error in history.errors.iter().filter(|error| error.kind == "NOREPLICAS") {
+            let last_ack = history.ack_times.iter().rfind(|acked_at| **acked_at < error.at);
+            let waited = error.at - *last_ack.expect("every writer began with a success");
+            assert!(waited >= REPLICA_ATTACH_TIMEOUT, "a write was refused after {waited:?}");
+        }
     }
 }
 
 #[track_caller]
-fn wait_for_min_replicas(hive: &TestHive, host: u8, minimum: &str) {
-    wait::within(&format!("a write needs {minimum} replicas"), QUORUM_TIMEOUT, || {
-        let mut connection = hive.connect(hive.redis_addr(host)).ok()?;
-        let get = redis::cmd("CONFIG").arg("GET").arg("min-replicas-to-write").to_owned();
-        let pair: Vec<String> = get.query(&mut connection).ok()?;
-        (pair.last().map(String::as_str) == Some(minimum)).then_some(())
+fn wait_for_min_replicas(hive: &Hive, host: u8, expected: &str) {
+    wait::within(&format!("a write needs {expected} replicas"), LONG_TIMEOUT, || {
+        config_get(hive, hive.redis_addr(host), "min-replicas-to-write").as_deref()
+            == Some(expected)
     });
 }

@@ -1,265 +1,322 @@
-//! Restoring a file into a running hive: all nodes take it or none does.
+//! `redis-hive restore` replaces the data of a running hive, on all nodes or on none. With
+//! `--restore-from`, an empty hive begins with the newest good backup of any node.
 
-use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output, Stdio};
-use std::time::Duration;
+use std::thread::JoinHandle;
+use std::{fs, thread};
 
-use hive_test_support::hive::{Agreement, SILENT_LOAD_REASON, TestHive};
-use hive_test_support::keys::{assert_has_keys, missing_keys_at, write_keys};
-use hive_test_support::process::exe;
+use hive_status::problem::Code;
+use hive_test_support::dns::DnsFault;
+use hive_test_support::hive::Agreement;
+use hive_test_support::keys::{assert_all_have_keys, missing_keys_at, write_keys};
 use hive_test_support::wait;
-use hive_test_support::wait::TIMEOUT;
 use hive_test_support::writer::Writer;
 use redis_hive::cli::dev::nodes::NodePart;
 
-const RESTORE_SECRET: &str = "a-secret-for-restores";
+use crate::helpers::checks::assert_lacks_keys;
+use crate::helpers::commands::{
+    CliOutput, assert_refused, assert_succeeds, cli_command, create_dir, hive_with_rescue_dir,
+    rescue_dir, restore_command, run_to_end, sorted_files, start_with_rescue_dir, take_backup,
+    wait_for_explanation, write_file,
+};
+use crate::helpers::hive::{Hive, LONG_TIMEOUT, SHORT_PEER_TIMEOUT_FLAG, all_but};
+use crate::helpers::old_server::OldServer;
+use crate::helpers::problems::{wait_for_first_problem, wait_for_problem, wait_for_status};
+use crate::helpers::servers::{
+    SILENT_LOAD_REASON, SLOW_KEY_COUNT, config_set, query, query_redis, slow_down_loading,
+    speed_up_loading, wait_for_loading_redis,
+};
 
-/// Nodes with a secret and a common directory for saved copies.
-pub fn hive_with_rescue_dir(nodes: u8) -> Option<(TestHive, PathBuf)> {
-    let mut hive = TestHive::empty(|_| {})?;
-    let dir = start_with_rescue_dir(&mut hive, nodes, &[]);
-    hive.wait_until_stable();
-    Some((hive, dir))
-}
-
-/// Starts such nodes, with more arguments. Returns the directory.
-pub fn start_with_rescue_dir(hive: &mut TestHive, nodes: u8, more: &[&str]) -> PathBuf {
-    let (secret, dir) = (hive.dir().join("secret"), hive.dir().join("saved"));
-    std::fs::write(&secret, RESTORE_SECRET).expect("a file");
-    std::fs::create_dir(&dir).expect("a folder");
-    let text = |path: &Path| path.to_str().expect("a path").to_owned();
-    let (secret, saved) = (text(&secret), text(&dir));
-    let args = [&["--secret-file", &secret, "--rescue-dir", &saved], more].concat();
-    (1..=nodes).for_each(|host| hive.start_with(host, &args, &[]).expect("start"));
-    dir
-}
-
-pub fn cli_command(hive: &TestHive, host: u8, args: &[&str]) -> Command {
-    let mut command = Command::new(exe());
-    command.args(args).args(["--http", &hive.ip(host).to_string()]);
-    command.env("HIVE_SECRET", RESTORE_SECRET).stdin(Stdio::null());
-    command
-}
-
-/// Writes a copy of the present data.
-fn take_backup(hive: &TestHive) -> PathBuf {
-    let file = hive.dir().join("dump.rdb");
-    let done = cli_command(hive, 1, &["backup", file.to_str().expect("a path")]).output();
-    let done = done.expect("the command");
-    assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
-    file
-}
-
-fn restore_command(hive: &TestHive, host: u8, file: &Path, more: &[&str]) -> Command {
-    let name = hive.status_text(host, "/name");
-    let file = file.to_str().expect("a path");
-    cli_command(hive, host, &[&["restore", file, "--hive", &name], more].concat())
-}
-
-pub fn output_text(done: &Output) -> String {
-    [&done.stdout[..], &done.stderr].map(String::from_utf8_lossy).concat().replace('\n', " ")
-}
-
-#[track_caller]
-pub fn assert_succeeds(mut command: Command) -> String {
-    let done = command.output().expect("the command");
-    assert!(done.status.success(), "{}", output_text(&done));
-    output_text(&done)
-}
-
-fn flush_all(hive: &TestHive) {
-    let mut connection = hive.connect(hive.write_addr(1)).expect("connect");
-    redis::cmd("FLUSHALL").exec(&mut connection).expect("flushed");
-}
-
-fn config_set(hive: &TestHive, host: u8, name: &str, value: u32) {
-    let mut connection = hive.connect(hive.redis_addr(host)).expect("connect");
-    let set = redis::cmd("CONFIG").arg("SET").arg(name).arg(value).clone();
-    set.exec(&mut connection).expect("a setting");
-}
-
-/// Redis pauses after each key that it loads, and answers between them, so that the test can interfere.
-pub fn slow_down_loading(hive: &TestHive, hosts: &[u8]) {
-    for host in hosts {
-        config_set(hive, *host, "key-load-delay", 2_000);
-        config_set(hive, *host, "loading-process-events-interval-bytes", 1_024);
-    }
-}
-
-/// The replica that loads the file.
-#[track_caller]
-pub fn wait_for_loading_replica(hive: &TestHive, hosts: &[u8]) -> u8 {
-    wait::until("a replica loads the file", || {
-        hosts.iter().copied().find(|host| hive.info_field(*host, "loading").as_deref() == Some("1"))
-    })
-}
-
-/// Old data is gone, the data of the file is everywhere, and what clients wrote before is in a file.
+/// Every write that the restore replaces is in a file of `--rescue-dir`.
 #[test]
 fn all_nodes_take_the_file_while_clients_write_and_the_old_data_is_saved() {
-    let Some((mut hive, saved)) = hive_with_rescue_dir(3) else { return };
+    let Some(mut hive) = hive_with_rescue_dir(3) else { return };
     let before = hive.wait_until_stable();
-    let keys = write_keys(&hive, 1, "kept", 500, 2);
+    let restored_keys = write_keys(&hive, 1, "restored", 500, 2);
     let file = take_backup(&hive);
-    flush_all(&hive);
-    let old = write_keys(&hive, 1, "old", 300, 2);
-    let addrs = [hive.write_addr(1), hive.write_addr(2), hive.write_addr(3)];
-    let writer = Writer::start(&hive, "while", &addrs);
-    let text = assert_succeeds(restore_command(&hive, before.master, &file, &[]));
-    assert!(
-        text.contains("restored dump.rdb") && text.contains("data from before is in"),
-        "{text}"
-    );
+    query_redis::<()>(&hive, before.master, "FLUSHALL");
+    let old_keys = write_keys(&hive, 1, "old", 300, 2);
+    let writer = Writer::start(&hive, "meanwhile", &[1, 2, 3].map(|host| hive.write_addr(host)));
+    let output = assert_succeeds(restore_command(&hive, before.master, &file, &[]));
+    assert!(output.contains("restored dump.rdb"), "{output}");
+    assert!(output.contains("data from before is in"), "{output}");
+    assert_ne!(hive.wait_until_stable_for(LONG_TIMEOUT).master, before.master);
     writer.wait_for(50);
-    let after = hive.wait_until_stable_for(2 * TIMEOUT);
-    assert_ne!(after.master, before.master);
-    let written = writer.stop();
-    assert_has_keys(&hive, 1, &[1, 2, 3], &keys);
-    for host in 1..=3 {
-        assert_eq!(
-            missing_keys_at(&hive, hive.redis_addr(host), &old).len(),
-            old.len(),
-            "old data on {host}"
-        );
-    }
-    let lost_keys = missing_keys_at(&hive, hive.write_addr(1), &written.acked);
-    assert!(lost_keys.len() < written.acked.len(), "clients continue");
-    assert!(written.longest_outage < Duration::from_secs(3), "{:?}", written.longest_outage);
-    // Also a node that did not load the file.
-    let explained = assert_succeeds(cli_command(&hive, before.master, &["explain"]));
-    assert!(explained.contains("restored dump.rdb"), "{explained}");
+    let acked = writer.stop().acked;
+    assert_all_have_keys(&mut hive, 1, &restored_keys);
+    assert_lacks_keys(&hive, &[1, 2, 3], &old_keys);
+    let replaced_writes = missing_keys_at(&hive, hive.write_addr(1), &acked);
+    assert!(replaced_writes.len() < acked.len(), "no write after the restore has arrived");
+    // This node has not loaded the file itself.
+    wait_for_explanation(&hive, before.master, &[], &["restored dump.rdb"]);
 
-    // The replica saved its copy first. The old master saved the last writes too.
-    let mut lost: BTreeSet<String> = old.into_iter().chain(lost_keys).collect();
-    let files = std::fs::read_dir(&saved).expect("the folder").flatten().map(|entry| entry.path());
-    let files: Vec<PathBuf> = files.collect();
+    // The replica has saved its copy first, and the old master the last writes.
+    let mut unsaved = [old_keys, replaced_writes].concat();
+    let files = sorted_files(&rescue_dir(&hive));
     for (host, file) in (200..).zip(&files) {
         let _server = hive.start_server_from_file(file, host);
-        let all: Vec<String> = lost.iter().cloned().collect();
-        lost = missing_keys_at(&hive, hive.redis_addr(host), &all).into_iter().collect();
+        unsaved = missing_keys_at(&hive, hive.redis_addr(host), &unsaved);
     }
-    assert!(lost.is_empty(), "{} acknowledged writes are in no file of {files:?}", lost.len());
+    assert!(unsaved.is_empty(), "{} acknowledged writes are in none of {files:?}", unsaved.len());
 }
 
-/// Every refusal names its reason, and nothing changes.
 #[test]
-fn what_cannot_be_restored_changes_nothing() {
-    let Some((mut hive, _)) = hive_with_rescue_dir(2) else { return };
+fn a_refused_restore_names_its_reason_and_changes_nothing() {
+    let Some(mut hive) = hive_with_rescue_dir(2) else { return };
     let keys = write_keys(&hive, 1, "kept", 2_000, 1);
     let file = take_backup(&hive);
     let before = hive.wait_until_stable();
-    let refused = |mut command: Command, reason: &str| {
-        let done = command.output().expect("the command");
-        let text = output_text(&done);
-        assert!(done.status.code() == Some(1) && text.contains(reason), "{reason}: {text}");
-    };
-    let name = file.to_str().expect("a path");
-    refused(cli_command(&hive, 1, &["restore", name, "--hive", "another"]), "not 'another'");
+    assert_refused(
+        cli_command(&hive, 1, &["restore", &file, "--hive", "another"]),
+        "not 'another'",
+    );
     let mut unauthorized = restore_command(&hive, 1, &file, &[]);
     unauthorized.env("HIVE_SECRET", "another-secret-that-is-wrong");
-    refused(unauthorized, "needs the secret");
+    assert_refused(unauthorized, "needs the secret");
 
-    let valid_content = std::fs::read(&file).expect("the file");
-    let bad_file = hive.dir().join("odd.rdb");
-    let mut damaged = valid_content.clone();
-    damaged[valid_content.len() / 2] ^= 1;
-    for (content, reason) in [
+    let valid = fs::read(&file).expect("the backup is readable");
+    let mut damaged = valid.clone();
+    damaged[valid.len() / 2] ^= 1;
+    for (contents, reason) in [
         (&damaged[..], "checksum"),
-        (&valid_content[..valid_content.len() - 20], "end is missing"),
+        (&valid[..valid.len() - 20], "end is missing"),
         (b"GIF89a, and more", "not an RDB file"),
     ] {
-        std::fs::write(&bad_file, content).expect("a file");
-        refused(restore_command(&hive, 1, &bad_file, &[]), reason);
-        // Without a first look at the whole file, the node notices it.
-        let mut piped = restore_command(&hive, 1, Path::new("-"), &[]);
-        piped.stdin(std::fs::File::open(&bad_file).expect("the file"));
-        refused(piped, reason);
+        let bad_file = write_file(&hive, "bad.rdb", contents);
+        assert_refused(restore_command(&hive, 1, &bad_file, &[]), reason);
+        // The command cannot check its standard input in advance, so the node has to notice.
+        let mut piped = restore_command(&hive, 1, "-", &[]);
+        piped.stdin(fs::File::open(&bad_file).expect("the file exists"));
+        assert_refused(piped, reason);
         hive.wait_until_stable();
     }
 
     for host in [1, 2] {
-        config_set(&hive, host, "maxmemory", 500_000);
-        wait::until("its node knows the limit", || {
-            (hive.status(host)?["redis"]["memory"]["max"] == 500_000).then_some(())
+        config_set(&hive, hive.redis_addr(host), "maxmemory", "500000");
+        wait_for_status(&hive, host, "the limit is known", |status| {
+            status.redis.memory.is_some_and(|memory| memory.max == 500_000)
         });
     }
-    refused(restore_command(&hive, 1, &file, &[]), "maxmemory");
-    let after = hive.wait_until_stable();
-    assert_eq!((after.leader, after.master), (before.leader, before.master));
-    for host in [1, 2] {
-        assert_eq!(missing_keys_at(&hive, hive.redis_addr(host), &keys), [""; 0]);
-    }
+    assert_refused(restore_command(&hive, 1, &file, &[]), "maxmemory");
+    hive.assert_stable_as(before);
+    assert_all_have_keys(&mut hive, 1, &keys);
 }
 
-/// Begins to restore 1,500 keys, which takes three seconds, into a hive with other data.
-fn start_slow_restore(hive: &mut TestHive) -> (Agreement, Vec<String>, Vec<String>, Child, u8) {
-    let keys = write_keys(hive, 1, "kept", 1_500, 2);
-    let file = take_backup(hive);
-    flush_all(hive);
-    let old = write_keys(hive, 1, "old", 100, 2);
+/// A restore whose file a replica is loading, until the test calls [`speed_up_loading`].
+struct SlowRestore {
+    hive: Hive,
+    before: Agreement,
+    loading_host: u8,
+    restored_keys: Vec<String>,
+    old_keys: Vec<String>,
+    command: JoinHandle<CliOutput>,
+}
+
+fn start_slow_restore() -> Option<SlowRestore> {
+    let mut hive = hive_with_rescue_dir(3).filter(|hive| !hive.is_too_old(SILENT_LOAD_REASON))?;
     let before = hive.wait_until_stable();
-    let replicas: Vec<u8> = (1..=3).filter(|host| *host != before.master).collect();
-    slow_down_loading(hive, &replicas);
-    let mut command = restore_command(hive, replicas[0], &file, &[]);
-    let running =
-        command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("the command");
-    let loading_host = wait_for_loading_replica(hive, &replicas);
-    (before, keys, old, running, loading_host)
+    let restored_keys = write_keys(&hive, 1, "restored", SLOW_KEY_COUNT, 2);
+    let file = take_backup(&hive);
+    query_redis::<()>(&hive, before.master, "FLUSHALL");
+    let old_keys = write_keys(&hive, 1, "old", 100, 2);
+    let replicas = all_but(before.master);
+    replicas.into_iter().for_each(|host| slow_down_loading(&hive, host));
+    let command = restore_command(&hive, replicas[0], &file, &[]);
+    let command = thread::spawn(move || run_to_end(command));
+    let loading_host = wait_for_loading_redis(&hive, &replicas);
+    Some(SlowRestore { hive, before, loading_host, restored_keys, old_keys, command })
 }
 
 #[test]
 fn a_replica_that_dies_while_it_loads_the_file_changes_nothing() {
-    let Some((mut hive, _)) = hive_with_rescue_dir(3) else { return };
-    if hive.is_too_old(SILENT_LOAD_REASON) {
+    let Some(SlowRestore { mut hive, before, loading_host, old_keys, command, .. }) =
+        start_slow_restore()
+    else {
         return;
-    }
-    let (before, _, old, running, loading_host) = start_slow_restore(&mut hive);
-    hive.kill(loading_host, NodePart::Both).expect("kill");
-    let done = running.wait_with_output().expect("the command");
-    assert_eq!(done.status.code(), Some(1), "{}", output_text(&done));
-    let after = hive.wait_until_stable();
-    assert_eq!((after.leader, after.master), (before.leader, before.master));
-    let others: Vec<u8> = (1..=3).filter(|host| *host != loading_host).collect();
-    assert_has_keys(&hive, others[0], &others, &old);
+    };
+    hive.kill(loading_host, NodePart::Both);
+    let output = command.join().expect("no panic");
+    assert_eq!(output.code, Some(1), "{output:?}");
+    hive.assert_stable_as(before);
+    assert_all_have_keys(&mut hive, before.leader, &old_keys);
 }
 
-/// The third node leads for a moment, and then takes the file too.
+/// The third node leads until the file is loaded, and then takes the restored data too.
 #[test]
 fn the_master_dies_while_a_replica_loads_the_file() {
-    let Some((mut hive, _)) = hive_with_rescue_dir(3) else { return };
-    if hive.is_too_old(SILENT_LOAD_REASON) {
+    let Some(SlowRestore { mut hive, before, loading_host, restored_keys, command, .. }) =
+        start_slow_restore()
+    else {
         return;
-    }
-    let (before, keys, _, running, loading_host) = start_slow_restore(&mut hive);
-    hive.kill(before.master, NodePart::Both).expect("kill");
-    let done = running.wait_with_output().expect("the command");
-    assert!(done.status.success(), "{}", output_text(&done));
-    let after = hive.wait_until_stable_for(3 * TIMEOUT);
-    assert_eq!(after.master, loading_host);
-    let others: Vec<u8> = (1..=3).filter(|host| *host != before.master).collect();
-    assert_has_keys(&hive, others[0], &others, &keys);
+    };
+    hive.kill(before.master, NodePart::Both);
+    let others = all_but(before.master);
+    wait::until("the third node leads", || hive.agreement(&others));
+    others.into_iter().for_each(|host| speed_up_loading(&hive, host));
+    let output = command.join().expect("no panic");
+    assert_eq!(output.code, Some(0), "{output:?}");
+    assert_eq!(hive.wait_until_stable_for(LONG_TIMEOUT).master, loading_host);
+    assert_all_have_keys(&mut hive, loading_host, &restored_keys);
 }
 
-/// It has led alone meanwhile, and its clients wrote more than the file has.
+/// The old master is frozen during the restore, and has more data than the file.
 #[test]
 fn a_node_that_was_away_takes_the_restored_data() {
-    let Some((mut hive, _)) = hive_with_rescue_dir(3) else { return };
-    let keys = write_keys(&hive, 1, "kept", 100, 2);
-    let file = take_backup(&hive);
-    let old = write_keys(&hive, 1, "old", 2_000, 2);
+    let Some(mut hive) = Hive::with_flags(0, &[SHORT_PEER_TIMEOUT_FLAG]) else { return };
+    start_with_rescue_dir(&mut hive, 3, &[]);
     let before = hive.wait_until_stable();
-    hive.freeze(before.master, NodePart::Both).expect("freeze");
-    let now = hive.wait_until_stable();
-    assert_succeeds(restore_command(&hive, now.master, &file, &[]));
-    hive.thaw(before.master, NodePart::Both).expect("thaw");
-    hive.wait_until_stable_for(2 * TIMEOUT);
-    assert_has_keys(&hive, now.master, &[1, 2, 3], &keys);
-    for host in 1..=3 {
-        assert_eq!(
-            missing_keys_at(&hive, hive.redis_addr(host), &old).len(),
-            old.len(),
-            "old data on {host}"
-        );
+    let restored_keys = write_keys(&hive, 1, "restored", 100, 2);
+    let file = take_backup(&hive);
+    let old_keys = write_keys(&hive, 1, "old", 2_000, 2);
+    hive.freeze(before.master, NodePart::Both);
+    let master = hive.wait_until_stable().master;
+    assert_succeeds(restore_command(&hive, master, &file, &[]));
+    hive.thaw(before.master, NodePart::Both);
+    hive.wait_until_stable_for(LONG_TIMEOUT);
+    assert_all_have_keys(&mut hive, master, &restored_keys);
+    assert_lacks_keys(&hive, &[1, 2, 3], &old_keys);
+}
+
+// --- `--restore-from` ---
+
+/// The `--name` of the hive, which the names of its backups contain.
+const HIVE_NAME: &str = "drill";
+
+/// Starts a node that looks for backups in a directory of its own.
+fn start_restoring_node(hive: &mut Hive, host: u8, redis_args: &[&str]) {
+    let dir = create_dir(hive, &format!("from-{host}"));
+    let flags = ["--name", HIVE_NAME, "--restore-from", &dir.to_string_lossy()];
+    hive.start_with(host, &flags, redis_args);
+}
+
+/// Gives a node a backup that the hive `name` made on this day of January 2026. Returns its path.
+fn add_backup(hive: &Hive, host: u8, name: &str, day: u8, contents: &[u8]) -> String {
+    create_dir(hive, &format!("from-{host}"));
+    write_file(hive, &format!("from-{host}/backup_{name}_202601{day:02}T000000Z_1.rdb"), contents)
+}
+
+fn backup_bytes(hive: &Hive) -> Vec<u8> {
+    fs::read(take_backup(hive)).expect("the backup is readable")
+}
+
+#[test]
+fn an_empty_hive_begins_with_the_newest_good_backup_of_any_node() {
+    let Some(mut hive) = Hive::with_nodes(0) else { return };
+    // Without any backup the hive begins empty.
+    start_restoring_node(&mut hive, 1, &[]);
+    hive.wait_until_stable();
+    let mut keys = write_keys(&hive, 1, "old", 10, 0);
+    let older = backup_bytes(&hive);
+    keys.extend(write_keys(&hive, 1, "new", 300, 0));
+    let newer = backup_bytes(&hive);
+    hive.kill(1, NodePart::Both);
+
+    // With only backups of another name the hive waits, because it may have been renamed. Node 1
+    // must not find itself alone, so the node with the backup starts first.
+    add_backup(&hive, 2, "earlier.name", 2, &newer);
+    start_restoring_node(&mut hive, 2, &[]);
+    wait_for_first_problem(&hive, 2, Code::OtherBackups);
+    hive.restart(1, NodePart::Both);
+    wait_for_first_problem(&hive, 1, Code::OtherBackups);
+    assert_eq!(hive.agreement(&[1, 2]), None, "the hive has begun empty");
+    (1..=2).for_each(|host| hive.kill(host, NodePart::Both));
+
+    // The newest file is damaged, and the one before it is at another node.
+    add_backup(&hive, 1, HIVE_NAME, 1, &older);
+    add_backup(&hive, 2, HIVE_NAME, 2, &newer);
+    add_backup(&hive, 3, HIVE_NAME, 3, &newer[..newer.len() / 2]);
+    start_together(&mut hive, |hive| {
+        (1..=2).for_each(|host| hive.restart(host, NodePart::Both));
+        start_restoring_node(hive, 3, &[]);
+    });
+    let agreed = hive.wait_until_stable_for(LONG_TIMEOUT);
+    assert_all_have_keys(&mut hive, 1, &keys);
+    wait_for_explanation(&hive, agreed.leader, &[], &["20260102T000000Z"]);
+
+    // A backup never replaces the data of a running hive.
+    keys.extend(write_keys(&hive, 1, "later", 5, 2));
+    add_backup(&hive, agreed.master, HIVE_NAME, 4, &older);
+    hive.kill(agreed.master, NodePart::Both);
+    hive.wait_until_stable();
+    hive.restart(agreed.master, NodePart::Both);
+    hive.wait_until_stable_for(LONG_TIMEOUT);
+    assert_all_have_keys(&mut hive, 1, &keys);
+
+    // All servers are lost, and the sidecars must read their directories again.
+    add_backup(&hive, 3, HIVE_NAME, 5, &backup_bytes(&hive));
+    (1..=3).for_each(|host| hive.kill(host, NodePart::Redis));
+    (1..=3).for_each(|host| hive.restart(host, NodePart::Redis));
+    hive.wait_until_stable_for(LONG_TIMEOUT);
+    assert_all_have_keys(&mut hive, 1, &keys);
+}
+
+/// Withholds DNS until all nodes that `start` starts are running. Otherwise the first node might
+/// find the ports of the others closed, and begin without them.
+fn start_together(hive: &mut Hive, start: impl FnOnce(&mut Hive)) {
+    hive.dns().set_fault(DnsFault::ServFail);
+    start(hive);
+    for host in hive.running_hosts() {
+        wait_for_status(hive, host, "Redis answers", |status| status.redis.up);
     }
+    hive.dns().set_fault(DnsFault::None);
+}
+
+/// The newest backup is valid, but Redis exits each time it loads it. An older one would lack
+/// writes, so an operator has to decide.
+#[test]
+fn a_valid_backup_that_ends_redis_is_not_passed_over() {
+    let Some(mut hive) = Hive::with_nodes(0) else { return };
+    start_restoring_node(&mut hive, 1, &[]);
+    hive.wait_until_stable();
+    let keys = write_keys(&hive, 1, "old", 10, 0);
+    let older = backup_bytes(&hive);
+    hive.kill(1, NodePart::Both);
+    add_backup(&hive, 1, HIVE_NAME, 1, &older);
+    // The servers of the hive have no database 20.
+    let other = OldServer::start(&hive, &["--databases", "32"]);
+    let mut client = other.connect();
+    for command in ["SELECT 20", "SET new value", "SAVE"] {
+        query::<()>(&mut client, command).expect(command);
+    }
+    let unloadable = fs::read(other.dump_file()).expect("Redis has saved");
+    let newest = add_backup(&hive, 1, HIVE_NAME, 2, &unloadable);
+
+    hive.restart(1, NodePart::Both);
+    for _ in 0..3 {
+        wait::within("Redis exits", LONG_TIMEOUT, || {
+            hive.node(1).is_ok_and(|node| !node.is_running(NodePart::Redis))
+        });
+        hive.restart(1, NodePart::Redis);
+    }
+    wait_for_problem(&hive, 1, Code::BackupAwaited, "20260102T000000Z");
+    assert_eq!(hive.agreement(&[1]), None, "the hive has begun");
+
+    fs::remove_file(newest).expect("the file exists");
+    wait::within("the hive begins with the older backup", LONG_TIMEOUT, || {
+        // Another attempt may have ended Redis before the file was removed.
+        hive.restart(1, NodePart::Redis);
+        hive.agreement(&[1])
+    });
+    assert_all_have_keys(&mut hive, 1, &keys);
+}
+
+/// Both nodes restart. One has its data on a disk, and the other is empty and has an older backup.
+#[test]
+fn data_on_a_disk_is_preferred_to_a_backup() {
+    let Some(mut hive) = Hive::with_nodes(0) else { return };
+    let disk = create_dir(&hive, "disk");
+    let redis_args =
+        ["--appendonly", "yes", "--appendfsync", "always", "--dir", &disk.to_string_lossy()];
+    start_restoring_node(&mut hive, 2, &redis_args);
+    hive.wait_until_stable();
+    start_restoring_node(&mut hive, 1, &[]);
+    hive.wait_until_stable();
+    let mut keys = write_keys(&hive, 1, "old", 10, 1);
+    let backup = backup_bytes(&hive);
+    keys.extend(write_keys(&hive, 1, "new", 10, 1));
+    add_backup(&hive, 1, HIVE_NAME, 1, &backup);
+    (1..=2).for_each(|host| hive.kill(host, NodePart::Both));
+
+    start_together(&mut hive, |hive| (1..=2).for_each(|host| hive.restart(host, NodePart::Both)));
+    hive.wait_until_stable_for(LONG_TIMEOUT);
+    assert_all_have_keys(&mut hive, 1, &keys);
 }

@@ -1,216 +1,183 @@
-//! Client sessions that continue when the master changes (docs/endpoints.md, sessions). These clients never reconnect.
+//! Clients keep their connections when the master changes (`docs/endpoints.md`, "Sessions").
 
-use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::thread;
 use std::time::Duration;
 
-use hive_test_support::client::{Auth, connect};
-use hive_test_support::hive::{IDLE_SESSION_AGE, TestHive};
 use hive_test_support::process::StopOnDrop;
 use hive_test_support::wait;
-use hive_test_support::wait::TIMEOUT;
-use redis::Connection;
+use redis::{Connection, RedisResult};
 use redis_hive::cli::dev::nodes::NodePart;
 
-use super::asks::{run_cli, switch_over};
+use crate::helpers::hive::{Hive, all_but};
+use crate::helpers::problems::{read_status, wait_for_status};
+use crate::helpers::servers::{open, query, query_redis, wait_until_sessions_are_idle};
+use crate::helpers::switchover::{repeat_until_unnoticed, switch_over};
 
-const HOSTS: [u8; 3] = [1, 2, 3];
-/// Changes that nobody has to notice, and how many there may be until there were so many: on a
-/// machine without time to spare a hive gives a change up, or cuts whom it is not sure of.
-const UNNOTICED_CHANGES: usize = 4;
-const MAX_CHANGES: usize = 20;
+/// The debug log shows why a session was closed, if a test fails.
+const DEBUG_LOG_FLAG: &str = "--log-level=debug";
 
-fn query<T: redis::FromRedisValue>(to: &mut Connection, args: &[&str]) -> redis::RedisResult<T> {
-    redis::cmd(args[0]).arg(&args[1..]).query(to)
+#[test]
+fn busy_clients_do_not_notice_switchovers() {
+    assert_switchovers_are_unnoticed(false);
 }
 
-/// The log tells then why a session was cut.
-fn hive_with_debug_log() -> Option<TestHive> {
-    TestHive::with_options(3, |o| {
-        o.sidecar_args = ["--log-level", "debug"].map(String::from).into()
-    })
+#[test]
+fn busy_clients_on_shared_connections_do_not_notice_switchovers() {
+    assert_switchovers_are_unnoticed(true);
 }
 
-/// Between two requests of a client: many clients without a pause would leave no time for the hive.
-const REQUEST_INTERVAL: Duration = Duration::from_millis(1);
-
-/// What the clients of a test have come to.
+/// What the clients of [`assert_switchovers_are_unnoticed`] have done so far.
 #[derive(Default)]
-struct SessionCounters {
-    done: AtomicBool,
+struct Progress {
+    stop: AtomicBool,
     increments: AtomicU64,
     jobs: AtomicU64,
     errors: AtomicU64,
 }
 
-impl SessionCounters {
-    fn increments(&self) -> u64 {
-        self.increments.load(Ordering::SeqCst)
+impl Progress {
+    /// Runs `session` until the test stops. Each end before that counts as an error.
+    fn repeat_session(&self, session: impl Fn() -> RedisResult<()>) {
+        while self.is_running() {
+            if let Err(error) = session() {
+                println!("a session ended: {error}");
+                self.errors.fetch_add(1, Ordering::SeqCst);
+            }
+        }
     }
 
-    /// Works with one connection after the other; each is worth an error, but for the first.
-    fn run_client(
-        &self,
-        connect: impl Fn() -> Connection,
-        work: impl Fn(&mut Connection) -> Option<()>,
-    ) {
-        while !self.done.load(Ordering::SeqCst) {
-            let mut client = connect();
-            while work(&mut client).is_some() {
-                if self.done.load(Ordering::SeqCst) {
-                    return;
+    fn is_running(&self) -> bool {
+        !self.stop.load(Ordering::SeqCst)
+    }
+
+    /// Increments a key of its own. An `INCR` that was executed twice or was lost shows at once.
+    fn increment(&self, client: &mut Connection, key: &str) -> RedisResult<()> {
+        let mut last = None;
+        while self.is_running() {
+            let value: u64 = query(client, &format!("INCR {key}"))?;
+            assert!(last.is_none_or(|last| value == last + 1), "{value} follows {last:?}");
+            last = Some(value);
+            self.increments.fetch_add(1, Ordering::SeqCst);
+            // Without a pause, the clients would take all CPU time from the hive.
+            thread::sleep(Duration::from_millis(1));
+        }
+        Ok(())
+    }
+
+    /// Takes jobs from a queue with a blocking command.
+    fn work(&self, client: &mut Connection) -> RedisResult<()> {
+        while self.is_running() {
+            let job: Option<(String, String)> = query(client, "BLPOP queue 9")?;
+            self.jobs.fetch_add(u64::from(job.is_some()), Ordering::SeqCst);
+        }
+        Ok(())
+    }
+}
+
+/// At each node two clients increment counters, and a worker blocks on a queue.
+fn assert_switchovers_are_unnoticed(shares_connections: bool) {
+    const SWITCHOVERS: usize = 4;
+    const COUNTERS: usize = 6;
+    let pool_flags = if shares_connections { &["--pool-mode", "shared"][..] } else { &[] };
+    let flags = [&[DEBUG_LOG_FLAG], pool_flags].concat();
+    let Some(mut hive) = Hive::with_flags(3, &flags) else { return };
+    let (progress, login) = (&Progress::default(), &hive.login());
+    let addrs = [1, 2, 3].map(|host| hive.write_addr(host));
+    thread::scope(|scope| {
+        let stop = StopOnDrop(&progress.stop);
+        for (number, addr) in addrs.into_iter().cycle().take(COUNTERS).enumerate() {
+            let session = move || {
+                let mut client = login.connect(addr)?;
+                if !shares_connections {
+                    query::<()>(&mut client, &format!("SELECT {number}"))?;
                 }
-            }
-            self.errors.fetch_add(u64::from(!self.done.load(Ordering::SeqCst)), Ordering::SeqCst);
+                progress.increment(&mut client, &format!("counter{number}"))
+            };
+            scope.spawn(move || progress.repeat_session(session));
         }
-    }
-}
-
-/// Counters are the checker: an INCR that was done twice, or not at all, shows at once. Workers
-/// that block on a queue get every job once.
-#[test]
-fn nobody_notices_planned_changes() {
-    hive_with_debug_log().into_iter().for_each(|hive| assert_changes_unnoticed(hive, false));
-}
-
-/// The same where those that count share connections.
-#[test]
-fn nobody_notices_planned_changes_on_shared_connections() {
-    let args = ["--log-level", "debug", "--pool-mode", "shared"].map(String::from);
-    let hive = TestHive::with_options(3, |options| options.sidecar_args = args.into());
-    hive.into_iter().for_each(|hive| assert_changes_unnoticed(hive, true));
-}
-
-fn assert_changes_unnoticed(mut hive: TestHive, shared: bool) {
-    let counters = SessionCounters::default();
-    let proxies = HOSTS.map(|host| hive.write_addr(host));
-    let mut unnoticed = 0;
-    std::thread::scope(|scope| {
-        let _end = StopOnDrop(&counters.done);
-        for (n, proxy) in proxies.iter().cycle().take(6).enumerate() {
-            let (counters, last) = (&counters, std::cell::Cell::new(None));
+        for addr in addrs {
             scope.spawn(move || {
-                let open = || {
-                    last.set(None);
-                    let mut client = open_session(*proxy);
-                    if !shared {
-                        query::<()>(&mut client, &["SELECT", &n.to_string()]).expect("SELECT");
-                    }
-                    client
-                };
-                let count = format!("count{n}");
-                counters.run_client(open, |client| {
-                    let got: u64 = query(client, &["INCR", &count]).ok()?;
-                    assert!(last.replace(Some(got)).is_none_or(|last| got == last + 1), "{got}");
-                    counters.increments.fetch_add(1, Ordering::SeqCst);
-                    std::thread::sleep(REQUEST_INTERVAL);
-                    Some(())
-                });
+                progress.repeat_session(|| progress.work(&mut login.connect(addr)?))
             });
         }
-        for proxy in proxies {
-            let counters = &counters;
-            scope.spawn(move || {
-                counters.run_client(
-                    || open_session(proxy),
-                    |client| {
-                        let job: Option<(String, u64)> =
-                            query(client, &["BLPOP", "queue", "9"]).ok()?;
-                        counters.jobs.fetch_add(u64::from(job.is_some()), Ordering::SeqCst);
-                        Some(())
-                    },
-                );
+        let wait_for_increments = || {
+            let target = progress.increments.load(Ordering::SeqCst) + 200;
+            wait::until("the counters grow", || {
+                progress.increments.load(Ordering::SeqCst) > target
             });
-        }
-        for change in 0.. {
+        };
+        repeat_until_unnoticed(SWITCHOVERS, |round| {
             let before = hive.wait_until_stable();
-            let (errors, target) =
-                (counters.errors.load(Ordering::SeqCst), counters.increments() + 200);
-            let output = run_cli(&hive, before.leader, &["switchover"]);
-            wait::until("they go on", || counters.increments() > target);
-            let job = change.to_string();
-            let mut pushed = open_session(hive.write_addr(before.leader));
-            query::<()>(&mut pushed, &["RPUSH", "queue", &job]).expect("RPUSH");
-            wait::until("every job is done once", || {
-                counters.jobs.load(Ordering::SeqCst) == change + 1
+            wait::until("all workers block", || {
+                hive.info_counter(before.master, "blocked_clients") == 3
             });
-            let errors = counters.errors.load(Ordering::SeqCst) - errors;
-            println!("{errors} errors: {}", output.text.trim_end());
-            unnoticed += usize::from(errors == 0 && output.code == Some(0));
-            if unnoticed == UNNOTICED_CHANGES {
-                break;
-            }
-            assert!(change < MAX_CHANGES as u64, "{unnoticed} clean changes");
-        }
+            wait_for_increments();
+            let errors = progress.errors.load(Ordering::SeqCst);
+            let after = switch_over(&mut hive, before);
+            wait_for_increments();
+            query_redis::<()>(&hive, after.master, "RPUSH queue job");
+            wait::until("every job is done once", || {
+                progress.jobs.load(Ordering::SeqCst) == round as u64 + 1
+            });
+            progress.errors.load(Ordering::SeqCst) == errors
+        });
+        drop(stop);
+        // These jobs end the blocking commands of the workers.
+        query::<()>(&mut open(&hive, addrs[0]), "RPUSH queue end end end").expect("a write");
     });
-    println!("{} INCR", counters.increments());
-    wait::until("every one of them was moved every time", || {
-        let moved = |host| hive.status(host)?["proxy"]["migrated"].as_u64();
-        let all: u64 = HOSTS.into_iter().filter_map(moved).sum();
-        all >= UNNOTICED_CHANGES as u64 * 6
+    wait::until("every counter was moved every time", || {
+        let moved: u64 = (1..=3).map(|host| read_status(&hive, host).proxy.migrated).sum();
+        moved >= (SWITCHOVERS * COUNTERS) as u64
     });
 }
 
-/// A connection that does not wait for ever, but longer than a blocking command. While there is no master, clients wait for
-/// it longer than one try to connect takes.
-fn open_session(proxy: SocketAddr) -> Connection {
-    let connection = wait::until("a connection", || connect(proxy, &Auth::None).ok());
-    connection.set_read_timeout(Some(TIMEOUT)).expect("a deadline");
-    connection
-}
-
-/// Clients of the other hives that have asked nothing for a while.
+/// The whole node of the master dies, or only its Redis. The clients are those of the other nodes.
 #[test]
 fn idle_sessions_outlive_the_death_of_the_master() {
+    let Some(mut hive) = Hive::with_flags(3, &[DEBUG_LOG_FLAG]) else { return };
     for part in [NodePart::Both, NodePart::Redis] {
-        let Some(mut hive) = hive_with_debug_log() else { return };
         let before = hive.wait_until_stable();
-        let others = HOSTS.into_iter().filter(|host| *host != before.leader);
-        let mut idle: Vec<_> = others
-            .map(|host| {
-                let mut client = hive.connect(hive.write_addr(host)).expect("connect");
-                query::<()>(&mut client, &["SELECT", "3"]).expect("SELECT");
-                query::<()>(&mut client, &["SET", &format!("of{host}"), "mine"]).expect("SET");
-                (host, client)
-            })
-            .collect();
-        std::thread::sleep(IDLE_SESSION_AGE);
-        hive.kill(before.leader, part).expect("kill");
-        let after = hive.wait_until_stable();
-        assert_ne!(after.master, before.master);
-        for (host, client) in &mut idle {
-            let value: String = query(client, &["GET", &format!("of{host}")]).expect("GET");
-            assert_eq!(value, "mine");
-            wait::until("it is shown", || {
-                (hive.status(*host)?["proxy"]["migrated"] == 1).then_some(())
+        let sessions = all_but(before.master).map(|host| {
+            let mut client = open(&hive, hive.write_addr(host));
+            for command in ["SELECT 3", &format!("SET of{host} {part:?}")] {
+                query::<()>(&mut client, command).expect(command);
+            }
+            (host, client, read_status(&hive, host).proxy.migrated)
+        });
+        wait_until_sessions_are_idle(&hive, before.master);
+        hive.kill(before.master, part);
+        assert_ne!(hive.wait_until_stable().master, before.master);
+        for (host, mut client, moved) in sessions {
+            assert_eq!(query(&mut client, &format!("GET of{host}")), Ok(format!("{part:?}")));
+            wait_for_status(&hive, host, "the move is counted", |it| {
+                it.proxy.migrated == moved + 1
             });
         }
+        hive.restart(before.master, part);
     }
 }
 
-/// Every Redis has the scripts that are run before it can be the master; so a session whose hive has
-/// never seen the text goes on, too.
+/// A script is loaded into every Redis before it is needed there. So a session also continues at a
+/// node that has never seen the text of the script.
 #[test]
 fn scripts_are_everywhere_before_the_master_changes() {
-    let Some(mut hive) = hive_with_debug_log() else { return };
+    let Some(mut hive) = Hive::with_flags(3, &[DEBUG_LOG_FLAG]) else { return };
     let before = hive.wait_until_stable();
-    let [first, second] = [hive.follower(before), before.leader];
-    let mut loader = open_session(hive.write_addr(first));
-    let text = "return redis.call('INCR', KEYS[1])";
-    let sha: String = query(&mut loader, &["SCRIPT", "LOAD", text]).expect("SCRIPT LOAD");
-    let count = |client: &mut Connection| query::<u64>(client, &["EVALSHA", &sha, "1", "scripted"]);
-    assert_eq!(count(&mut loader).expect("EVALSHA"), 1);
-    let mut runner = open_session(hive.write_addr(second));
-    assert_eq!(count(&mut runner).expect("EVALSHA"), 2);
-    for host in HOSTS {
-        let mut direct = open_session(hive.redis_addr(host));
-        wait::until("it is there", || {
-            let known: Vec<bool> = query(&mut direct, &["SCRIPT", "EXISTS", &sha]).ok()?;
-            (known == [true]).then_some(())
+    let [mut loader, mut runner] =
+        [hive.follower(before), before.leader].map(|host| open(&hive, hive.write_addr(host)));
+    let sha: String = query(&mut loader, "SCRIPT LOAD return(redis.call('INCR',KEYS[1]))")
+        .expect("a valid script");
+    let run_script = format!("EVALSHA {sha} 1 counter");
+    assert_eq!(query(&mut loader, &run_script), Ok(1));
+    assert_eq!(query(&mut runner, &run_script), Ok(2));
+    for host in 1..=3 {
+        wait::until(&format!("the Redis of node {host} has the script"), || {
+            query_redis::<Vec<bool>>(&hive, host, &format!("SCRIPT EXISTS {sha}")) == [true]
         });
     }
-    std::thread::sleep(IDLE_SESSION_AGE);
+    wait_until_sessions_are_idle(&hive, before.master);
     switch_over(&mut hive, before);
-    assert_eq!(count(&mut loader).expect("it was moved"), 3);
-    assert_eq!(count(&mut runner).expect("it was moved"), 4);
+    assert_eq!(query(&mut loader, &run_script), Ok(3));
+    assert_eq!(query(&mut runner, &run_script), Ok(4));
 }

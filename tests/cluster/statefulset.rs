@@ -1,19 +1,20 @@
-//! `deploy/kubernetes/to-statefulset`: a quorum holds while pods move from a Deployment to a StatefulSet.
+//! `deploy/kubernetes/to-statefulset` moves the pods of a hive from a Deployment to a StatefulSet.
+//! The hive keeps its quorum and loses no write.
 
-use std::fs::OpenOptions;
+use std::fs;
 use std::io::Write as _;
-use std::process::{Child, Command, Stdio};
-use std::time::Duration;
+use std::process::{Command, Stdio};
 
 use hive_test_support::files::{TempDir, repo_root, temp_dir, write_script};
-use hive_test_support::hive::TestHive;
-use hive_test_support::keys::{assert_has_keys, write_keys};
+use hive_test_support::keys::{assert_all_have_keys, write_keys};
+use hive_test_support::process::ChildGuard;
 use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
 use hive_test_support::writer::WriterGroup;
-use redis_hive::cli::dev::nodes::NodePart;
 
-/// Sends its arguments to the test and prints what the test answers.
+use crate::helpers::hive::{Hive, QUORUM_FLAGS};
+
+/// Passes its arguments to the test in a file. The test answers with an exit code and the output.
 const FAKE_KUBECTL: &str = r#"#!/bin/sh
 case $1 in apply) cat >"$CLUSTER/applied" ;; esac
 echo "$*" >"$CLUSTER/asked.new"
@@ -25,56 +26,54 @@ echo "$words"
 exit "$code"
 "#;
 const MANIFESTS: &str = "kind: StatefulSet\nspec:\n  replicas: 3\n";
-/// The pause of one write: two elections under quorum, on a busy machine.
-const MAX_WRITE_OUTAGE: Duration = Duration::from_secs(8);
 
-/// What the API server and the controllers do, with real nodes for pods.
+/// Plays the API server and the controllers of Kubernetes, with real nodes as pods.
 struct FakeCluster {
-    hive: TestHive,
+    hive: Hive,
     dir: TempDir,
     deployment: Vec<u8>,
     stateful_set: Option<Vec<u8>>,
-    /// Nodes that were told to stop.
+    /// The nodes that have received SIGTERM and are not removed yet.
     stopping: Vec<u8>,
-    /// The most nodes that were there and not told to stop.
+    /// The highest number of pods at any time, without stopping ones.
     max_pods: usize,
 }
 
 impl FakeCluster {
-    fn new(hive: TestHive) -> FakeCluster {
+    fn new(hive: Hive) -> FakeCluster {
         let dir = temp_dir();
         write_script(&dir.join("kubectl"), FAKE_KUBECTL);
-        // What would set the replicas back has no time to.
-        std::os::unix::fs::symlink("/bin/true", dir.join("sleep")).expect("a link");
+        // The script sleeps to see whether a controller resets the replicas. None does here.
+        std::os::unix::fs::symlink("/bin/true", dir.join("sleep"))
+            .expect("the directory is writable");
         let deployment = vec![1, 2, 3];
         FakeCluster { hive, dir, deployment, stateful_set: None, stopping: Vec::new(), max_pods: 3 }
     }
 
-    fn start_script(&self) -> Child {
+    fn start_script(&self) -> ChildGuard {
         let script = repo_root().join("deploy/kubernetes/to-statefulset");
         let path = format!("{}:{}", self.dir.display(), std::env::var("PATH").unwrap_or_default());
         let mut command = Command::new(script);
         command.arg("redis-hive").env("PATH", path).env("CLUSTER", &self.dir);
-        let mut child = command.stdin(Stdio::piped()).spawn().expect("the script runs");
-        let mut input = child.stdin.take().expect("it is piped");
-        input.write_all(MANIFESTS.as_bytes()).expect("it reads the manifests");
+        let mut child = ChildGuard::spawn(command.stdin(Stdio::piped()));
+        let mut input = child.stdin.take().expect("the input is piped");
+        input.write_all(MANIFESTS.as_bytes()).expect("the script reads the manifests");
         child
     }
 
-    /// Answers one question, if there is one.
+    /// Answers the pending call of `kubectl`, if there is one.
     fn serve_request(&mut self) {
         let request_file = self.dir.join("asked");
-        let Ok(request) = std::fs::read_to_string(&request_file) else { return };
-        std::fs::remove_file(&request_file).expect("it is there");
+        let Ok(request) = fs::read_to_string(&request_file) else { return };
+        fs::remove_file(&request_file).expect("the file exists");
         let response = self.handle_kubectl(request.trim());
         println!("kubectl {} => {response}", request.trim());
-        // Whole or not at all.
-        let new = self.dir.join("answer.new");
-        let mut file = OpenOptions::new().create(true).truncate(true).write(true).open(&new);
-        writeln!(file.as_mut().expect("a file"), "{response}").expect("it is written");
-        std::fs::rename(new, self.dir.join("answer")).expect("it is renamed");
+        // The rename keeps the script from reading half an answer.
+        let answer = self.dir.write("answer.new", response + "\n");
+        fs::rename(answer, self.dir.join("answer")).expect("the directory is writable");
     }
 
+    /// Returns the exit code and the output, separated by a space.
     fn handle_kubectl(&mut self, request: &str) -> String {
         let args: Vec<&str> = request.split(' ').collect();
         match (args[0], args.get(1).copied().unwrap_or_default()) {
@@ -88,7 +87,8 @@ impl FakeCluster {
             },
             ("apply", _) if request.contains("!app.kubernetes.io/component") => "0".to_owned(),
             ("apply", _) => {
-                let applied = std::fs::read_to_string(self.dir.join("applied")).expect("manifests");
+                let applied =
+                    fs::read_to_string(self.dir.join("applied")).expect("kubectl saved its input");
                 assert!(applied.contains("  replicas: 0\n"), "{applied}");
                 assert!(request.contains("app.kubernetes.io/component=data"), "{request}");
                 self.stateful_set = Some(Vec::new());
@@ -104,7 +104,7 @@ impl FakeCluster {
                 "0".to_owned()
             }
             ("delete", "deployment/redis-hive") => {
-                assert!(self.deployment.is_empty(), "its pods have moved");
+                assert!(self.deployment.is_empty(), "the Deployment still has pods");
                 "0".to_owned()
             }
             _ => panic!("kubectl {request}"),
@@ -115,61 +115,48 @@ impl FakeCluster {
         if is_deployment {
             while self.deployment.len() > replicas {
                 let host = self.deployment.remove(0);
-                self.hive
-                    .stop(host, NodePart::Sidecar, Duration::ZERO)
-                    .expect("it is told to stop");
+                self.hive.send_sigterm(host);
                 self.stopping.push(host);
             }
         }
-        let stateful_set = self.stateful_set.as_mut().expect("it was applied");
+        let stateful_set = self.stateful_set.as_mut().expect("the StatefulSet was applied");
         while !is_deployment && stateful_set.len() < replicas {
-            let host = 14 + u8::try_from(stateful_set.len()).expect("few");
-            self.hive.start(host).expect("start");
+            let host = 14 + stateful_set.len() as u8;
+            self.hive.start(host);
             stateful_set.push(host);
         }
         self.max_pods = self.max_pods.max(self.deployment.len() + stateful_set.len());
     }
 
-    /// Until all pods of the StatefulSet are ready, and those that stop have ended and left DNS.
+    /// Waits until all pods of the StatefulSet are ready, and the stopping pods have left DNS.
     fn wait_for_stateful_set(&mut self) {
-        for host in self.stateful_set.clone().expect("it was applied") {
-            let hive = &self.hive;
-            wait::until("a copy is in sync", || hive.is_in_sync(host));
+        for host in self.stateful_set.clone().expect("the StatefulSet was applied") {
+            self.hive.wait_until_in_sync(host);
         }
         for host in std::mem::take(&mut self.stopping) {
-            let hive = &mut self.hive;
-            wait::until("it ends", || !hive.running_hosts().contains(&host));
-            assert!(hive.stop(host, NodePart::Redis, TIMEOUT).expect("stop"), "its Redis stays");
-            hive.remove(host).expect("remove");
+            wait::until("the sidecar ends", || !self.hive.running_hosts().contains(&host));
+            self.hive.delete_pod(host);
         }
     }
 }
 
 #[test]
-fn pods_move_to_a_statefulset_under_load() {
-    let Some(hive) = TestHive::with_options(3, |options| {
-        options.sidecar_args = ["--quorum", "2", "--drain-timeout", "1s"].map(String::from).into();
-    }) else {
-        return;
-    };
+fn pods_move_to_a_statefulset_while_clients_write() {
+    let Some(hive) = Hive::with_flags(3, &QUORUM_FLAGS) else { return };
     let keys = write_keys(&hive, 1, "kept", 500, 2);
     let writers = WriterGroup::start(&hive, "meanwhile", &[1, 2, 3, 14, 15, 16], 6);
     let mut cluster = FakeCluster::new(hive);
     let mut script = cluster.start_script();
-    let status = loop {
+    let status = wait::within("the script ends", 6 * TIMEOUT, || {
         cluster.serve_request();
-        if let Some(status) = script.try_wait().expect("it can be asked") {
-            break status;
-        }
-        std::thread::sleep(Duration::from_millis(10));
-    };
+        script.try_wait().expect("the script is our child")
+    });
     assert!(status.success(), "{status}");
     assert_eq!((cluster.max_pods, cluster.stateful_set.as_ref().map(Vec::len)), (3, Some(3)));
     writers.wait_for(20);
     let after = cluster.hive.wait_until_stable();
-    let (acked, errors, pauses) = writers.stop();
-    println!("{} writes, {errors} errors, worst pause {:?}", acked.len(), pauses.last());
-    assert!(pauses.last().is_none_or(|pause| *pause < MAX_WRITE_OUTAGE), "{pauses:?}");
-    assert_has_keys(&cluster.hive, after.leader, &[14, 15, 16], &keys);
-    assert_has_keys(&cluster.hive, after.leader, &[14, 15, 16], &acked);
+    let written = writers.stop();
+    // A client is held without a quorum, until it gives up.
+    assert_eq!(written.errors_by_kind().get("timeout"), None, "the hive had no quorum");
+    assert_all_have_keys(&mut cluster.hive, after.leader, &[keys, written.acked].concat());
 }

@@ -29,18 +29,6 @@ use crate::settings::forced_pool_mode;
 use crate::wait::TIMEOUT;
 use crate::{http, wait};
 
-/// The limit for waits in a hive with `--quorum`, whose nodes wait for leases and for each other.
-pub const QUORUM_TIMEOUT: Duration = Duration::from_secs(40);
-/// The longest outage that a change of leader or master may cause. It is below the 3 s after which
-/// a client gives up.
-pub const MAX_OUTAGE: Duration = Duration::from_millis(2_500);
-/// A session that has been idle for this long is moved to the next master even if the old master
-/// crashes. The node needs two heartbeats for that; the rest allows for a busy machine.
-pub const IDLE_SESSION_AGE: Duration = Duration::from_secs(2);
-
-/// The reason for [`TestHive::is_too_old`] in tests that watch a Redis while it loads.
-pub const SILENT_LOAD_REASON: &str = "a server does not answer while it loads little data";
-
 /// The leadership that all running nodes report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Agreement {
@@ -63,7 +51,26 @@ impl Agreement {
 pub struct HiveOptions {
     /// The credentials of all nodes and clients.
     pub auth: Auth,
+    /// How long clients wait for a connection or a reply.
+    pub client_timeout: Duration,
     nodes: LocalHiveOptions,
+}
+
+impl HiveOptions {
+    fn new(redis_server: PathBuf) -> Self {
+        let nodes = LocalHiveOptions::new(exe(), redis_server);
+        Self { auth: Auth::None, client_timeout: ClientConfig::default().timeout, nodes }
+    }
+
+    /// Adds arguments for every sidecar.
+    pub fn add_flags(&mut self, flags: &[&str]) {
+        self.sidecar_args.extend(flags.iter().map(ToString::to_string));
+    }
+
+    /// Adds arguments for every Redis.
+    pub fn add_redis_args(&mut self, args: &[&str]) {
+        self.redis_args.extend(args.iter().map(ToString::to_string));
+    }
 }
 
 impl Deref for HiveOptions {
@@ -91,13 +98,8 @@ pub struct TestHive {
 }
 
 impl TestHive {
-    /// Starts the nodes 1 to `nodes` and waits until they are stable. Returns `None` if the test is
-    /// skipped because there is no Redis.
-    pub fn with_nodes(nodes: u8) -> Option<Self> {
-        Self::with_options(nodes, |_| {})
-    }
-
-    /// Like [`Self::with_nodes`], with options that `configure` changes.
+    /// Starts the nodes 1 to `nodes` with options that `configure` changes, and waits until they
+    /// are stable. Returns `None` if the test is skipped because there is no Redis.
     pub fn with_options(nodes: u8, configure: impl FnOnce(&mut HiveOptions)) -> Option<Self> {
         let mut hive = Self::empty(configure)?;
         (1..=nodes).for_each(|host| hive.start(host).expect("start a node"));
@@ -109,16 +111,18 @@ impl TestHive {
 
     /// Like [`Self::with_options`], but starts no node.
     pub fn empty(configure: impl FnOnce(&mut HiveOptions)) -> Option<Self> {
-        let nodes = LocalHiveOptions::new(exe(), find_redis()?);
-        let mut options = HiveOptions { auth: Auth::None, nodes };
+        let mut options = HiveOptions::new(find_redis()?);
         configure(&mut options);
         let permit = Some(HivePermit::acquire());
         Some(Self::prepare(options, permit))
     }
 
-    fn prepare(HiveOptions { auth, mut nodes }: HiveOptions, permit: Option<HivePermit>) -> Self {
+    fn prepare(options: HiveOptions, permit: Option<HivePermit>) -> Self {
+        let HiveOptions { auth, client_timeout, mut nodes } = options;
         let dns = ServiceDns::start(SERVICE).expect("a DNS server");
-        nodes.sidecar_args.extend(discovery_args(&dns));
+        nodes
+            .sidecar_args
+            .extend([format!("--service={SERVICE}"), format!("--dns-server={}", dns.addr())]);
         choose_pool_mode(&nodes.exe, &mut nodes.sidecar_args);
         nodes.redis_args.extend(auth.redis_args());
         let mut local = LocalHive::new(nodes).expect("prepare a hive");
@@ -127,16 +131,17 @@ impl TestHive {
         Self {
             local,
             dns,
-            login: ClientConfig { auth, ..ClientConfig::default() },
+            login: ClientConfig { auth, ..ClientConfig::default() }.with_timeout(client_timeout),
             _permit: permit,
         }
     }
 
     /// Prepares another empty hive for the same test. It needs no permit: tests that hold one
     /// permit and wait for a second one would deadlock.
-    pub fn second_hive(&self) -> Self {
-        let nodes = LocalHiveOptions::new(exe(), self.options().redis_server.clone());
-        Self::prepare(HiveOptions { auth: Auth::None, nodes }, None)
+    pub fn second_hive(&self, configure: impl FnOnce(&mut HiveOptions)) -> Self {
+        let mut options = HiveOptions::new(self.options().redis_server.clone());
+        configure(&mut options);
+        Self::prepare(options, None)
     }
 
     /// Starts an empty node and lists it in DNS.
@@ -176,20 +181,13 @@ impl TestHive {
 
     /// The arguments for a sidecar at `ip` that the test starts itself.
     pub fn sidecar_args(&self, ip: Ipv4Addr) -> Vec<OsString> {
-        let more = discovery_args(&self.dns).map(OsString::from);
+        let more = self.options().sidecar_args.iter().map(OsString::from);
         base_sidecar_args(ip).into_iter().chain(more).collect()
     }
 
     /// `/status` of a node, if it answers.
     pub fn status(&self, host: u8) -> Option<Value> {
-        fetch_status(self.ip(host), Duration::from_secs(5))
-    }
-
-    /// The string at a JSON pointer in a node's `/status`, or an empty string.
-    pub fn status_text(&self, host: u8, pointer: &str) -> String {
-        let found = self.status(host);
-        let text = found.as_ref().and_then(|s| s.pointer(pointer)).and_then(Value::as_str);
-        text.unwrap_or_default().to_owned()
+        fetch_status(self.ip(host), self.login.timeout.max(Duration::from_secs(5)))
     }
 
     /// The nodes whose sidecar runs and is not frozen.
@@ -319,6 +317,10 @@ impl TestHive {
         SocketAddr::from((self.ip(host), READ_PORT))
     }
 
+    pub fn http_addr(&self, host: u8) -> SocketAddr {
+        SocketAddr::from((self.ip(host), HTTP_PORT))
+    }
+
     /// The address of a node's Redis, which bypasses the sidecar.
     pub fn redis_addr(&self, host: u8) -> SocketAddr {
         SocketAddr::from((self.ip(host), REDIS_PORT))
@@ -344,9 +346,9 @@ impl TestHive {
         *hosts.iter().find(|h| **h != agreed.leader).expect("a follower")
     }
 
-    pub fn sidecar_log(&mut self, host: u8) -> String {
-        let log = self.node(host).expect("node").sidecar_log();
-        std::fs::read_to_string(log).unwrap_or_default()
+    pub fn sidecar_log(&self, host: u8) -> String {
+        let node = self.nodes().iter().find(|node| node.host() == host).expect("the node exists");
+        std::fs::read_to_string(node.sidecar_log()).unwrap_or_default()
     }
 
     /// Whether the first node's Redis is older than 7.0. If so, reports the test as skipped.
@@ -425,11 +427,6 @@ pub fn choose_pool_mode(program: &Path, args: &mut Vec<String>) {
     }
 }
 
-/// The arguments with which sidecars find each other.
-fn discovery_args(dns: &ServiceDns) -> [String; 2] {
-    [format!("--service={SERVICE}"), format!("--dns-server={}", dns.addr())]
-}
-
 /// `/status` at an address, if it answers.
 pub(crate) fn fetch_status(ip: Ipv4Addr, timeout: Duration) -> Option<Value> {
     let addr = SocketAddr::from((ip, HTTP_PORT));
@@ -440,7 +437,7 @@ pub(crate) fn fetch_status(ip: Ipv4Addr, timeout: Duration) -> Option<Value> {
 /// The HTTP status code of a path, or 0 if the node does not answer.
 pub fn http_code(ip: Ipv4Addr, path: &str) -> u16 {
     let addr = SocketAddr::from((ip, HTTP_PORT));
-    http::get(addr, path, Duration::from_secs(2)).map_or(0, |(code, _)| code)
+    http::get(addr, path, TIMEOUT).map_or(0, |(code, _)| code)
 }
 
 /// The logs in `dir` and its subdirectories, including those of processes that a test started

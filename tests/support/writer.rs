@@ -195,14 +195,18 @@ impl WriterGroup {
         wait_for_writes(&self.0, more);
     }
 
-    /// Returns all acknowledged keys, the number of errors, and the longest outage of each writer
-    /// in ascending order.
-    pub fn stop(self) -> (Vec<String>, usize, Vec<Duration>) {
-        let histories = self.stop_each();
-        let errors = histories.iter().map(|history| history.errors.len()).sum();
-        let mut outages: Vec<_> = histories.iter().map(|history| history.longest_outage).collect();
-        outages.sort_unstable();
-        (histories.into_iter().flat_map(|history| history.acked).collect(), errors, outages)
+    /// Returns the histories of all writers as one, in the order of the writers. Its longest outage
+    /// is the longest of any writer.
+    pub fn stop(self) -> WriteHistory {
+        let mut all = WriteHistory::default();
+        for history in self.stop_each() {
+            all.acked.extend(history.acked);
+            all.ack_times.extend(history.ack_times);
+            all.errors.extend(history.errors);
+            all.abandoned.extend(history.abandoned);
+            all.longest_outage = all.longest_outage.max(history.longest_outage);
+        }
+        all
     }
 
     /// Returns the history of each writer.

@@ -1,0 +1,236 @@
+//! A Redis outside the hive, as the source of an import, and the state of that import.
+
+use std::io::{Read as _, Write as _};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+use std::thread;
+
+use hive_test_support::client::{Auth, ClientConfig};
+use hive_test_support::keys::assert_all_have_keys;
+use hive_test_support::process::exe;
+use hive_test_support::redis_server::info_value;
+use hive_test_support::wait::TIMEOUT;
+use hive_test_support::{http, wait};
+use redis::{Connection, FromRedisValue, RedisResult};
+use redis_hive::cli::dev::process::ChildProcess;
+use serde_json::Value;
+
+use crate::helpers::commands::{SECRET, assert_succeeds, create_dir, import_command, run_to_end};
+use crate::helpers::hive::{Hive, LONG_TIMEOUT};
+use crate::helpers::servers::{query, write_keys_at_once};
+
+/// The last byte of the old server's address.
+pub const OLD_HOST: u8 = 200;
+
+/// A Redis without a sidecar, which starts as a master.
+pub struct OldServer {
+    pub process: ChildProcess,
+    pub addr: SocketAddr,
+    client: ClientConfig,
+    program: PathBuf,
+    /// The arguments for the next [`Self::restart`].
+    pub args: Vec<String>,
+    dir: PathBuf,
+}
+
+impl OldServer {
+    /// Starts the same kind of server as the hive has, at [`OLD_HOST`].
+    #[track_caller]
+    pub fn start(hive: &Hive, args: &[&str]) -> OldServer {
+        OldServer::start_program(hive, &hive.options().redis_server, OLD_HOST, args)
+    }
+
+    /// Starts `program` at the address of `host`, and waits until it answers.
+    #[track_caller]
+    pub fn start_program(hive: &Hive, program: &Path, host: u8, args: &[&str]) -> OldServer {
+        let (addr, dir) = (hive.redis_addr(host), create_dir(hive, &format!("old-{host}")));
+        let base_args = [
+            ["--port", &addr.port().to_string()],
+            ["--bind", &addr.ip().to_string()],
+            ["--dir", &dir.to_string_lossy()],
+            ["--save", ""],
+            // Redis 6.2 would keep the file of a full sync, and load it when it restarts.
+            ["--repl-diskless-sync", "yes"],
+            // By default every full sync begins five seconds late.
+            ["--repl-diskless-sync-delay", "0"],
+        ]
+        .map(|pair| pair.map(str::to_owned));
+        let password = args.windows(2).find(|pair| pair[0] == "--requirepass");
+        let auth = password.map_or(Auth::None, |pair| Auth::Password(pair[1].to_owned()));
+        let client = ClientConfig { auth, ..ClientConfig::default() }.with_timeout(TIMEOUT);
+        let more_args = args.iter().map(ToString::to_string);
+        let args: Vec<String> = base_args.into_iter().flatten().chain(more_args).collect();
+        let process = spawn_server(program, &args, &dir);
+        let server = OldServer { process, addr, client, program: program.to_owned(), args, dir };
+        server.wait_until_up();
+        server
+    }
+
+    /// Kills the server and starts it again, with the data of its last `SAVE`.
+    #[track_caller]
+    pub fn restart(&mut self) {
+        self.process.kill();
+        self.process = spawn_server(&self.program, &self.args, &self.dir);
+        self.wait_until_up();
+    }
+
+    #[track_caller]
+    fn wait_until_up(&self) {
+        wait::until("the old server answers", || self.query::<String>("INFO"));
+        wait::until("the old server has loaded its file", || {
+            self.info_field("loading").as_deref() == Some("0")
+        });
+    }
+
+    /// The file that `SAVE` writes.
+    pub fn dump_file(&self) -> PathBuf {
+        self.dir.join("dump.rdb")
+    }
+
+    pub fn url(&self) -> String {
+        format!("redis://{}", self.addr)
+    }
+
+    #[track_caller]
+    pub fn connect(&self) -> Connection {
+        self.client.connect(self.addr).expect("the old server accepts a client")
+    }
+
+    /// Sends a command, whose arguments are separated by spaces, on a new connection.
+    pub fn query<T: FromRedisValue>(&self, command: &str) -> RedisResult<T> {
+        query(&mut self.client.connect(self.addr)?, command)
+    }
+
+    pub fn info_field(&self, field: &str) -> Option<String> {
+        info_value(&self.query::<String>("INFO").ok()?, field).map(str::to_owned)
+    }
+
+    /// Writes the keys `old:0` to `old:{count - 1}`, and returns them.
+    #[track_caller]
+    pub fn fill(&self, count: usize) -> Vec<String> {
+        write_keys_at_once(&mut self.connect(), "old", count, 8)
+    }
+
+    /// Writes one key, which must succeed, and returns it.
+    #[track_caller]
+    pub fn write(&self, key: &str) -> String {
+        self.query::<()>(&format!("SET {key} 1")).expect("the old server accepts writes");
+        key.to_owned()
+    }
+
+    /// Waits until the server refuses writes, as after a cutover. Until then it may disconnect
+    /// clients, but must not acknowledge a write.
+    #[track_caller]
+    pub fn assert_read_only(&self) {
+        wait::until("the old server is read-only", || {
+            let error = self.query::<()>("SET late 1").expect_err("the old server took a write");
+            error.code() == Some("READONLY")
+        });
+    }
+}
+
+fn spawn_server(program: &Path, args: &[String], dir: &Path) -> ChildProcess {
+    ChildProcess::start(&exe(), program, args, dir.join("redis.log")).expect("the server starts")
+}
+
+/// Waits until `redis-hive import status` at a node prints `expected`, and returns its output.
+#[track_caller]
+pub fn wait_for_import_text(hive: &Hive, host: u8, expected: &str) -> String {
+    wait::within(&format!("the status of the import has {expected:?}"), LONG_TIMEOUT, || {
+        let text = run_to_end(import_command(hive, host, &["status"])).unwrapped();
+        if text.contains(expected) { Ok(text) } else { Err(text) }
+    })
+}
+
+/// Waits until the Redis of a node has the copy and receives the writes of the old server. Returns
+/// that node.
+#[track_caller]
+pub fn wait_until_following(hive: &mut Hive) -> u8 {
+    let hosts = hive.running_hosts();
+    let follows = |host: &u8| {
+        let response =
+            http::request(hive.http_addr(*host), "GET", "/import", &[&bearer(SECRET)], TIMEOUT);
+        let status = response.ok().and_then(|it| serde_json::from_slice::<Value>(&it.body).ok());
+        status.is_some_and(|it| it["state"] == "following" && it["away_since"].is_null())
+    };
+    wait::within("a node follows the old server", LONG_TIMEOUT, || {
+        hosts.iter().copied().find(follows)
+    })
+}
+
+/// The HTTP header that proves a secret.
+pub fn bearer(secret: &str) -> String {
+    format!("Authorization: Bearer {secret}")
+}
+
+/// Runs `redis-hive import cutover` at node 1, and waits until all nodes have these keys of the old
+/// server. Returns the output of the command.
+#[track_caller]
+pub fn assert_cutover_succeeds(hive: &mut Hive, more_args: &[&str], keys: &[String]) -> String {
+    let output = assert_succeeds(import_command(hive, 1, &[&["cutover"], more_args].concat()));
+    hive.wait_until_stable_for(LONG_TIMEOUT);
+    assert_all_have_keys(hive, 1, keys);
+    output
+}
+
+/// An address that can lead to another server later, like a Kubernetes Service.
+pub struct Relay {
+    pub addr: SocketAddr,
+    state: Arc<Mutex<RelayState>>,
+}
+
+struct RelayState {
+    target: SocketAddr,
+    reply_hook: Box<dyn FnMut() + Send>,
+}
+
+impl Relay {
+    /// Listens at the address after [`OLD_HOST`] until the process ends.
+    pub fn start(hive: &Hive, target: SocketAddr) -> Relay {
+        let listener = TcpListener::bind((hive.ip(OLD_HOST + 1), 0)).expect("a port is free");
+        let addr = listener.local_addr().expect("the socket is bound");
+        let state = Arc::new(Mutex::new(RelayState { target, reply_hook: Box::new(|| ()) }));
+        let relay = Relay { addr, state: Arc::clone(&state) };
+        thread::spawn(move || {
+            for client in listener.incoming().flatten() {
+                let target = state.lock().expect("no panic").target;
+                let Ok(server) = TcpStream::connect(target) else { continue };
+                let clones = (client.try_clone(), server.try_clone());
+                let (Ok(client_clone), Ok(server_clone)) = clones else { continue };
+                let state = Arc::clone(&state);
+                let hook = move || (state.lock().expect("no panic").reply_hook)();
+                thread::spawn(move || forward(client, server, || ()));
+                thread::spawn(move || forward(server_clone, client_clone, hook));
+            }
+        });
+        relay
+    }
+
+    pub fn url(&self) -> String {
+        format!("redis://{}", self.addr)
+    }
+
+    /// Sends new connections to `target`. Open connections stay where they are.
+    pub fn set_target(&self, target: SocketAddr) {
+        self.state.lock().expect("no panic").target = target;
+    }
+
+    /// Calls `hook` whenever the server has sent something, before the client receives it.
+    pub fn before_each_reply(&self, hook: impl FnMut() + Send + 'static) {
+        self.state.lock().expect("no panic").reply_hook = Box::new(hook);
+    }
+}
+
+/// Copies one direction of a connection. Its end closes both directions.
+fn forward(mut from: TcpStream, mut to: TcpStream, before_write: impl Fn()) {
+    let mut chunk = [0; 16 * 1024];
+    let _ = to.set_nodelay(true);
+    while let Ok(len @ 1..) = from.read(&mut chunk) {
+        before_write();
+        if to.write_all(&chunk[..len]).is_err() {
+            break;
+        }
+    }
+    let _ = (from.shutdown(Shutdown::Both), to.shutdown(Shutdown::Both));
+}

@@ -1,0 +1,83 @@
+//! Reads the status of a node, and waits for the problems that it reports.
+
+use hive_status::problem::Code;
+use hive_status::{Diagnosis, Status};
+use hive_test_support::wait;
+
+use crate::helpers::commands::run_cli;
+use crate::helpers::hive::Hive;
+
+/// `/status` of a node. Waits until the node answers.
+#[track_caller]
+pub fn read_status(hive: &Hive, host: u8) -> Status {
+    let json = wait::until(&format!("node {host} answers"), || hive.status(host));
+    serde_json::from_value(json).expect("the status is valid")
+}
+
+/// Waits until the status of a node fulfils a condition, and returns that status.
+#[track_caller]
+pub fn wait_for_status(
+    hive: &Hive,
+    host: u8,
+    description: &str,
+    condition: impl Fn(&Status) -> bool,
+) -> Status {
+    wait::until(&format!("node {host}: {description}"), || {
+        Some(read_status(hive, host)).filter(&condition)
+    })
+}
+
+/// The problems with this code in a status.
+pub fn problems_with(status: &Status, code: Code) -> impl Iterator<Item = &Diagnosis> {
+    status.diagnosis.iter().filter(move |problem| problem.code == code.entry().id)
+}
+
+pub fn has_problem(status: &Status, code: Code) -> bool {
+    problems_with(status, code).next().is_some()
+}
+
+/// Waits until a node reports a problem whose sentence contains `detail`, which may be empty.
+#[track_caller]
+pub fn wait_for_problem(hive: &Hive, host: u8, code: Code, detail: &str) {
+    wait_for_status(hive, host, &format!("{code:?} is reported with {detail:?}"), |status| {
+        problems_with(status, code).any(|problem| problem.text.contains(detail))
+    });
+}
+
+/// Waits until a node reports this problem before all others, in `/status` and in the output of
+/// `redis-hive status`.
+#[track_caller]
+pub fn wait_for_first_problem(hive: &Hive, host: u8, code: Code) {
+    wait::until(&format!("node {host} reports {code:?} first"), || {
+        let (status, output) = (read_status(hive, host), run_cli(hive, host, &["status"]));
+        let is_first = status.diagnosis.first().is_some_and(|first| {
+            // Later words may be durations, which change between the two requests.
+            let start: Vec<&str> = first.text.split_whitespace().take(4).collect();
+            first.code == code.entry().id
+                && output.unwrapped().starts_with(&format!("! {}", start.join(" ")))
+        });
+        if is_first && output.code == Some(1) { Ok(()) } else { Err(output.text) }
+    });
+}
+
+/// Waits until `redis-hive status` finds no problem at each of these nodes.
+#[track_caller]
+pub fn wait_until_healthy(hive: &Hive, hosts: &[u8]) {
+    for host in hosts {
+        wait::until(&format!("node {host} is healthy"), || {
+            let output = run_cli(hive, *host, &["status"]);
+            if output.code == Some(0) { Ok(()) } else { Err(output.text) }
+        });
+    }
+}
+
+/// Whether the read endpoint of a node connects new clients to the local Redis.
+#[track_caller]
+pub fn reads_are_local(hive: &Hive, host: u8) -> bool {
+    read_status(hive, host).proxy.read.expect("the node has a read endpoint").local
+}
+
+#[track_caller]
+pub fn wait_until_reads_are_local(hive: &Hive, host: u8) {
+    wait::until(&format!("node {host} reads from its own Redis"), || reads_are_local(hive, host));
+}

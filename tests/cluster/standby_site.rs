@@ -1,0 +1,170 @@
+//! `--standby-of`: a second hive copies the first site until `redis-hive import cutover` promotes
+//! it.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use hive_status::RouteKind;
+use hive_status::problem::Code;
+use hive_test_support::keys::{assert_all_have_keys, write_keys};
+use hive_test_support::wait;
+use hive_test_support::writer::Writer;
+use redis_hive::cli::dev::nodes::NodePart;
+
+use crate::helpers::commands::{
+    assert_refused, assert_succeeds, cli_command, hive_with_rescue_dir, import_command,
+    pause_failovers, rescue_dir, resume_failovers, sorted_files, start_with_rescue_dir,
+    wait_for_explanation,
+};
+use crate::helpers::hive::{Hive, LONG_TIMEOUT, all_but};
+use crate::helpers::old_server::{
+    OLD_HOST, assert_cutover_succeeds, wait_for_import_text, wait_until_following,
+};
+use crate::helpers::problems::{
+    has_problem, read_status, wait_for_first_problem, wait_for_status, wait_until_healthy,
+};
+use crate::helpers::releases::first_release_exe;
+use crate::helpers::servers::{first_reply_line, query_redis};
+
+/// Starts a hive that copies the first site through the write endpoint of its node 1.
+fn start_standby_site(first: &Hive, nodes: u8) -> Hive {
+    let mut site = first.second_hive();
+    start_with_rescue_dir(&mut site, nodes, &[&standby_flag(first.write_addr(1))]);
+    wait_until_following(&mut site);
+    site
+}
+
+fn standby_flag(first_site: SocketAddr) -> String {
+    format!("--standby-of=redis://{first_site}")
+}
+
+/// The first line of the reply to a write; `None` if the client is held for a second.
+fn reply_to_write(hive: &Hive, host: u8) -> Option<String> {
+    first_reply_line(hive.write_addr(host), "SET late 1", Duration::from_secs(1))
+}
+
+/// Waits until a node answers a write with a line that contains `expected`. It must not acknowledge
+/// a write before that.
+#[track_caller]
+fn wait_for_reply_to_write(hive: &Hive, host: u8, expected: &str) {
+    wait::until(&format!("node {host} answers a write with {expected:?}"), || {
+        let reply = reply_to_write(hive, host).unwrap_or_default();
+        assert!(reply != "+OK" || expected == "+OK", "node {host} has accepted a write");
+        reply.contains(expected)
+    });
+}
+
+/// Another node continues the copy when one dies. The promotion loses no write, the first site
+/// refuses its clients from then on, and `--standby-of` has no effect any more.
+#[test]
+fn a_standby_site_takes_over_from_a_running_hive() {
+    let Some(mut first) = hive_with_rescue_dir(3) else { return };
+    let before = first.wait_until_stable();
+    let mut site = start_standby_site(&first, 3);
+    wait_until_healthy(&site, &[1, 2, 3]);
+    wait_for_reply_to_write(&site, 1, "standby site");
+    assert_eq!(read_status(&site, 1).route, RouteKind::Refuse);
+    let killed = wait_until_following(&mut site);
+    site.kill(killed, NodePart::Both);
+    wait_until_following(&mut site);
+
+    let survivor = all_but(killed)[0];
+    let addrs = [first.write_addr(1), first.write_addr(2), site.write_addr(survivor)];
+    let writer = Writer::start(&first, "meanwhile", &addrs);
+    writer.wait_for(200);
+    assert_succeeds(import_command(&site, survivor, &["cutover", "--by", "ada"]));
+    writer.wait_for(200);
+    let keys = writer.stop().acked;
+    wait_for_reply_to_write(&first, 2, "another hive has taken over");
+    wait_for_status(&first, 2, "the refusal is reported", |status| {
+        status.route == RouteKind::Refuse && has_problem(status, Code::ClientsRefused)
+    });
+    first.kill(before.master, NodePart::Both);
+
+    site.restart(killed, NodePart::Both);
+    let promoted = site.wait_until_stable_for(LONG_TIMEOUT);
+    assert_all_have_keys(&mut site, killed, &keys);
+    // This node was dead during the promotion, so it has to ask the others.
+    wait_for_explanation(&site, killed, &[], &["Imported at ", ": ada"]);
+    // Even without keys, and after a failover, the site does not become a standby site again.
+    query_redis::<()>(&site, promoted.master, "FLUSHALL");
+    site.kill(promoted.master, NodePart::Both);
+    site.restart(promoted.master, NodePart::Both);
+    site.wait_until_stable_for(LONG_TIMEOUT);
+    write_keys(&site, promoted.master, "new", 10, 2);
+
+    let other = all_but(before.master)[0];
+    assert_ne!(
+        reply_to_write(&first, other).as_deref(),
+        Some("+OK"),
+        "the first site has a master"
+    );
+    assert_refused(cli_command(&first, other, &["resume"]), "another hive has taken over the data");
+    assert_succeeds(cli_command(&first, other, &["resume", "--take-back"]));
+    wait_for_reply_to_write(&first, other, "+OK");
+}
+
+#[test]
+fn a_standby_site_takes_over_from_a_dead_hive_only_with_force() {
+    let Some(mut first) = hive_with_rescue_dir(2) else { return };
+    let keys = write_keys(&first, 1, "kept", 300, 1);
+    let mut site = start_standby_site(&first, 2);
+    wait_until_healthy(&site, &[1, 2]);
+    (1..=2).for_each(|host| first.kill(host, NodePart::Both));
+    (1..=2).for_each(|host| wait_for_first_problem(&site, host, Code::StandbyBehind));
+    assert_refused(import_command(&site, 1, &["cutover"]), "has been away since");
+    assert_cutover_succeeds(&mut site, &["--force"], &keys);
+}
+
+#[test]
+fn a_standby_site_reports_what_it_waits_for() {
+    let Some(mut site) = Hive::with_nodes(0) else { return };
+    let first_site = site.redis_addr(OLD_HOST);
+    for (host, reason) in [(1, "needs at least two nodes"), (2, "nothing listens there")] {
+        site.start_with(host, &[&standby_flag(first_site)], &[]);
+        let status = wait_for_import_text(&site, 1, reason);
+        assert!(status.contains(&format!("redis://{first_site}")), "{status}");
+        wait_for_first_problem(&site, 1, Code::StandbyBehind);
+    }
+}
+
+/// Nodes of the first release do not understand the handover, and elect another master. The
+/// promotion is then refused, and nothing is lost.
+#[test]
+fn a_first_site_of_the_first_release_keeps_its_clients() {
+    let Some(released) = first_release_exe() else { return };
+    let Some(mut first) = Hive::with_options(0, |options| options.exe = released) else { return };
+    start_with_rescue_dir(&mut first, 2, &[]);
+    first.wait_until_stable();
+    let keys = write_keys(&first, 1, "kept", 100, 1);
+    let mut site = start_standby_site(&first, 2);
+    assert_refused(import_command(&site, 1, &["cutover"]), "update its nodes");
+    first.wait_until_stable();
+    assert_all_have_keys(&mut first, 1, &keys);
+    wait_until_following(&mut site);
+    wait_for_reply_to_write(&site, 1, "standby site");
+}
+
+/// Each full sync costs the first site a fork, so a site that could not use one requests none.
+#[test]
+fn a_paused_standby_site_requests_no_full_sync() {
+    let Some(mut site) = Hive::with_nodes(0) else { return };
+    // The first site starts only when the standby site is paused.
+    let mut first = site.second_hive();
+    start_with_rescue_dir(&mut site, 2, &[&standby_flag(first.write_addr(1))]);
+    site.wait_until_stable();
+    pause_failovers(&mut site, 1);
+    wait::until("the pause is reported as the obstacle", || {
+        let mut problems = (1..=2).flat_map(|host| read_status(&site, host).problems);
+        problems.any(|problem| problem.contains("nothing is imported: failovers are paused"))
+    });
+    first.start_nodes(2, &[]);
+    let full_syncs = first.full_sync_counts(&[1, 2]);
+    // The standby site tries every two seconds.
+    wait::holds_for("the first site sends no copy", Duration::from_secs(5), || {
+        first.full_sync_counts(&[1, 2]) == full_syncs
+    });
+    resume_failovers(&mut site, 1);
+    wait_until_following(&mut site);
+    assert!(sorted_files(&rescue_dir(&site)).is_empty(), "a data set without keys was saved");
+}
