@@ -25,7 +25,7 @@ use hive_discovery::{Discovery, DiscoverySettings, DnsSearch, LookupOutcome, Ser
 use hive_election::{Epoch, Input, MovePolicy, Time};
 use hive_http::server::HttpServer;
 use hive_net::{boot_time_us, yield_to_readers};
-use hive_proxy::{Proxy, ProxyError, ProxySettings};
+use hive_proxy::{Proxy, ProxyError, ProxySettings, ProxyTimers};
 use hive_secrets::{Keyring, SecretKind};
 use hive_status::Liveness;
 use links::{LinkError, LinkEvent, NodeLinks, RouteLinkSettings};
@@ -132,6 +132,7 @@ impl AppProxy {
             needs_refresh: true,
             sync_replicas: false,
             sync_reads: false,
+            timers: ProxyTimers::default(),
         };
         let on_applied: hive_proxy::RouteCallback = Arc::new(move |id| {
             // Sending cannot fail: the receiver lives as long as the process.

@@ -14,7 +14,7 @@ use hive_discovery::{DiscoverySettings, DnsSearch};
 use hive_election::{Election, Incarnation, NodeId, RedisAddr, Settings};
 use hive_net::DeadlineTimer;
 use hive_peer::PeerSettings;
-use hive_proxy::{Proxy, ProxyError, ProxySettings};
+use hive_proxy::{Proxy, ProxyError, ProxySettings, ProxyTimers};
 use hive_redis::RedisSettings;
 use hive_redis::client::{AccessSettings, PasswordSource, RedisAccess};
 use hive_secrets::{Keyring, SecretKind};
@@ -359,6 +359,7 @@ fn start_proxies(
         needs_refresh: true,
         sync_replicas: config.sync_replicas > 0,
         sync_reads: config.sync_reads,
+        timers: ProxyTimers::default(),
     };
     let write = start_with_ipv4_fallback(settings.clone(), |settings| {
         hive_proxy::start(settings, on_applied(ClientEndpoint::Write))

@@ -70,7 +70,7 @@ pub use protocol::CloseReason;
 pub use route::RouteCallback;
 use route::{Gate, RouteTable};
 use server::spawn_worker;
-pub use settings::ProxySettings;
+pub use settings::{ProxySettings, ProxyTimers};
 use socket::{AcceptorHandle, ListenerSet};
 pub use sync::MarkerTracker;
 use tokio::sync::oneshot;

@@ -33,4 +33,40 @@ pub struct ProxySettings {
     pub sync_replicas: bool,
     /// `--sync-reads`: all other replies and messages that may show data wait for replicas too.
     pub sync_reads: bool,
+    pub timers: ProxyTimers,
+}
+
+/// Short time limits that no flag changes. A test extends the limit that it would otherwise race
+/// against on a busy machine.
+#[derive(Clone, Copy, Debug)]
+pub struct ProxyTimers {
+    /// A hold is acknowledged after this time even if replies are outstanding, because all clients
+    /// wait in the meantime (ELECTION 6.2).
+    pub hold_ack_timeout: Duration,
+    /// How long the old master has for outstanding replies after a switchover.
+    ///
+    /// Also how long the proxy waits after a client has closed before it forwards the end of file.
+    /// In that time the master can send the last replies, or close by itself as it does at the end
+    /// of TLS.
+    pub late_reply_timeout: Duration,
+    /// How long the pool counts as busy after a batch. A client that sends one request after the
+    /// other needs less for a round trip, even to a master in another data centre.
+    pub pool_busy_window: Duration,
+    /// Time limit for loading one user's scripts into one replica.
+    pub preload_timeout: Duration,
+    /// How long the master may take to answer the requests that prepare a connection. With `None`
+    /// the limit follows from [`ProxySettings::hold_timeout`].
+    pub setup_timeout: Option<Duration>,
+}
+
+impl Default for ProxyTimers {
+    fn default() -> ProxyTimers {
+        ProxyTimers {
+            hold_ack_timeout: Duration::from_millis(50),
+            late_reply_timeout: Duration::from_millis(500),
+            pool_busy_window: Duration::from_millis(5),
+            preload_timeout: Duration::from_secs(1),
+            setup_timeout: None,
+        }
+    }
 }

@@ -27,7 +27,7 @@ use crate::protocol;
 use crate::protocol::{RetrySpan, SessionState};
 use crate::route::{ActiveRoute, Gate, RouteTable};
 use crate::scripts::ScriptCache;
-use crate::settings::ProxySettings;
+use crate::settings::{ProxySettings, ProxyTimers};
 use crate::socket::ListenerSet;
 use crate::splice::PipePool;
 use crate::sync::{MarkerTracker, MarkerWait, UnconfirmedBytes};
@@ -37,20 +37,12 @@ const IO_BUFFER_BYTES: usize = 64 * 1024;
 /// Limit on the incomplete requests that the sessions of a worker buffer. Above it they forward
 /// what they have, so that clients that never finish a request cannot exhaust the memory.
 const MAX_PARTIAL_BYTES_PER_WORKER: usize = 4 * 1024 * 1024;
-/// How long the old master has for outstanding replies after a switchover.
-///
-/// Also how long the proxy waits after a client has closed before it forwards the end of file. In
-/// that time the master can send the last replies, or close by itself as it does at the end of TLS.
-pub(crate) const LATE_REPLY_TIMEOUT: Duration = Duration::from_millis(500);
 /// How often half-closed sessions are checked for progress.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
 /// Number of tasks that are woken at a time, for example after a change of master. If ten thousand
 /// idle sessions woke at once, a session with a request would wait until all of them had left the
 /// old master.
 const WAKE_BATCH_SIZE: usize = 32;
-/// A hold is acknowledged after this time even if replies are outstanding, because all clients wait
-/// in the meantime (ELECTION 6.2).
-const HOLD_ACK_TIMEOUT: Duration = Duration::from_millis(50);
 /// Clients that asked for notifications get one if their requests are held for longer than this.
 /// Most switchovers are faster, and no client has so short a timeout.
 const LONG_HOLD_THRESHOLD: Duration = Duration::from_millis(50);
@@ -380,6 +372,10 @@ impl Worker {
         &self.handle().counters
     }
 
+    pub(crate) fn timers(&self) -> &ProxyTimers {
+        &self.shared.settings.timers
+    }
+
     /// The time since [`crate::ProxySettings::origin`].
     pub(crate) fn now(&self) -> Time {
         Time(self.shared.settings.origin.elapsed().as_micros() as u64)
@@ -474,13 +470,13 @@ impl Worker {
     }
 
     /// Postpones the acknowledgement of a hold until no session is busy, or until
-    /// [`HOLD_ACK_TIMEOUT`].
+    /// [`ProxyTimers::hold_ack_timeout`].
     fn defer_hold_ack(&self, sequence: u64) {
         // The routes before the hold need not wait for the replies.
         self.shared.routes.acks.ack(self.index, sequence - 1);
         let deadline = match self.hold.pending_ack.get() {
             Some(pending) => pending.deadline,
-            None => Instant::now() + HOLD_ACK_TIMEOUT,
+            None => Instant::now() + self.timers().hold_ack_timeout,
         };
         self.hold.pending_ack.set(Some(PendingHoldAck { sequence, deadline }));
     }
@@ -669,11 +665,12 @@ impl Worker {
         }
     }
 
-    /// Sets [`TaskFlag::LateReplyTimeout`] and wakes the task after [`LATE_REPLY_TIMEOUT`].
+    /// Sets [`TaskFlag::LateReplyTimeout`] and wakes the task after
+    /// [`ProxyTimers::late_reply_timeout`].
     pub(crate) fn start_late_reply_timer(self: &Rc<Worker>, task_id: u32) {
         let worker = self.clone();
         spawn_local(async move {
-            tokio::time::sleep(LATE_REPLY_TIMEOUT).await;
+            tokio::time::sleep(worker.timers().late_reply_timeout).await;
             worker.tasks.borrow_mut().set_flag_and_wake(task_id, TaskFlag::LateReplyTimeout, true);
         });
     }
@@ -737,8 +734,8 @@ pub(crate) enum TaskFlag {
     HalfClosed,
     /// The session waits for the last replies of an old master.
     AwaitsLateReplies,
-    /// [`LATE_REPLY_TIMEOUT`] has passed. The timer is never cancelled, so a later session with the
-    /// same task id may see this flag early.
+    /// [`ProxyTimers::late_reply_timeout`] has passed. The timer is never cancelled, so a later
+    /// session with the same task id may see this flag early.
     LateReplyTimeout,
     /// The session is in the list of [`MarkerWaiters`].
     AwaitsMarker,

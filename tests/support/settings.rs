@@ -17,7 +17,7 @@ use hive_discovery::{DiscoverySettings, DnsSearch};
 use hive_election::{Incarnation, NodeId, RedisAddr};
 use hive_http::admin::ClientsEndpoint;
 use hive_peer::PeerSettings;
-use hive_proxy::ProxySettings;
+use hive_proxy::{ProxySettings, ProxyTimers};
 use hive_redis::RedisSettings;
 use hive_redis::client::{Endpoint, RedisAccess};
 use hive_secrets::{Keyring, Secrets};
@@ -76,6 +76,7 @@ pub fn proxy_settings() -> ProxySettings {
         needs_refresh: false,
         sync_replicas: false,
         sync_reads: false,
+        timers: ProxyTimers::default(),
     }
 }
 

@@ -447,7 +447,7 @@ impl MovingSession {
             return Err(ConnectFailure::Retry);
         }
         let (worker, session) = (self.worker().clone(), &self.waiting.session);
-        let timeout = self.hold.prepare_timeout(worker.shared.settings.hold_timeout);
+        let timeout = self.hold.prepare_timeout(&worker.shared.settings);
         let master = session.slot.intake.upstream.master(generation);
         let prepare = master.prepare(upstream, &session.state, self.moved, timeout);
         let prepared = self.hold.unless_disconnected(session, pin!(prepare)).await?;

@@ -38,6 +38,7 @@ use crate::clients::{ClientInfo, ClientState, DedicatedReason, truncate_lossy};
 use crate::limits::UserPermit;
 use crate::metrics::ClientStats;
 use crate::protocol::{CloseReason, SessionState};
+use crate::settings::ProxySettings;
 use crate::socket;
 use crate::upstream::{ConnectionPool, PoolHandle, Upstream, UpstreamState};
 use crate::worker::{RouteSnapshot, TaskFlag, Worker};
@@ -509,9 +510,10 @@ impl ClientHold {
 
     /// How long the master may take to prepare a connection: the rest of `--hold-timeout`. A master
     /// can pause for a while when it forks for a full sync.
-    fn prepare_timeout(&self, hold_timeout: Duration) -> Duration {
+    fn prepare_timeout(&self, settings: &ProxySettings) -> Duration {
         let elapsed = self.since.map_or(Duration::ZERO, |since| since.elapsed());
-        hold_timeout.saturating_sub(elapsed).max(MIN_PREPARE_TIMEOUT)
+        let rest = settings.hold_timeout.saturating_sub(elapsed).max(MIN_PREPARE_TIMEOUT);
+        settings.timers.setup_timeout.unwrap_or(rest)
     }
 
     /// Runs `future`, which gets a master for the client. Meanwhile the client appears in lists.

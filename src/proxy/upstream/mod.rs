@@ -35,9 +35,6 @@ use crate::worker::{RouteSnapshot, Worker};
 /// clients connected at once, the accept queue of the master would overflow.
 const MAX_CONCURRENT_CONNECTS: usize = 32;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long the pool counts as busy after a batch. A client that sends one request after the other
-/// needs less for a round trip, even to a master in another data centre.
-const POOL_BUSY_WINDOW: Duration = Duration::from_millis(5);
 
 /// How the requests of a session reach the master.
 pub(crate) enum Upstream {
@@ -124,7 +121,7 @@ impl UpstreamState {
 
     /// Whether clients are using the pooled connections.
     pub(crate) fn is_pool_busy(&self) -> bool {
-        self.worker.now().since(self.last_batch_at.get()) < POOL_BUSY_WINDOW
+        self.worker.now().since(self.last_batch_at.get()) < self.worker.timers().pool_busy_window
     }
 }
 

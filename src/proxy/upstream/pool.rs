@@ -28,7 +28,6 @@ use crate::clients::DedicatedReason;
 use crate::commands::PoolableKind;
 use crate::protocol::{SessionState, SetupRequests, WAIT_BARRIER_REQUEST};
 use crate::socket;
-use crate::worker::LATE_REPLY_TIMEOUT;
 
 /// Limit on the pooled connections of a worker, which has two for each login, database and protocol
 /// version.
@@ -581,12 +580,12 @@ impl<'a, C: PooledClient> Multiplexer<'a, C> {
     }
 
     /// Serves clients until the connection is lost, or its master was replaced and has had
-    /// [`LATE_REPLY_TIMEOUT`] for the last replies.
+    /// [`crate::ProxyTimers::late_reply_timeout`] for the last replies.
     async fn run(mut self) {
         let master = self.master;
         let late_reply_timeout = async {
             master.wait_until_replaced().await;
-            tokio::time::sleep(LATE_REPLY_TIMEOUT).await;
+            tokio::time::sleep(master.upstream.worker.timers().late_reply_timeout).await;
         };
         let serving = poll_fn(|cx| match self.poll_io(cx) {
             Err(ConnectionLost) => Poll::Ready(()),

@@ -23,8 +23,6 @@ use crate::worker::{SuccessorRedis, Worker};
 
 /// Scripts that sessions report within this time are loaded together.
 const PRELOAD_BATCH_DELAY: Duration = Duration::from_millis(20);
-/// Time limit for loading one user's scripts into one replica.
-const PRELOAD_TIMEOUT: Duration = Duration::from_secs(1);
 /// A failed load is retried, because a replica may refuse scripts while its link is down.
 const PRELOAD_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const MAX_PRELOAD_RETRIES: u8 = 4;
@@ -199,9 +197,8 @@ async fn run_preload_job(upstream: &UpstreamState, mut job: PreloadJob) -> bool 
     let successors = preloader.successors.borrow().clone();
     let mut succeeded = true;
     for (addr, _) in successors.iter() {
-        let loaded =
-            tokio::time::timeout(PRELOAD_TIMEOUT, preload_into(worker, *addr, &job.login, &cached))
-                .await;
+        let preload = preload_into(worker, *addr, &job.login, &cached);
+        let loaded = tokio::time::timeout(worker.timers().preload_timeout, preload).await;
         let loaded = loaded == Ok(Some(()));
         tracing::debug!(to = %addr, scripts = cached.len(), brought = loaded, "scripts for the next master");
         succeeded &= loaded;

@@ -64,8 +64,8 @@ impl<'a> UpstreamMaster<'a> {
     /// Sends requests, all of which must succeed, and waits at most `--hold-timeout` for the
     /// replies.
     async fn query(self, stream: &TcpStream, requests: Pipeline<'_>) -> Result<(), UpstreamError> {
-        let (client, timeout) =
-            (self.setup_client(stream), self.upstream.worker.shared.settings.hold_timeout);
+        let (client, settings) = (self.setup_client(stream), &self.upstream.worker.shared.settings);
+        let timeout = settings.timers.setup_timeout.unwrap_or(settings.hold_timeout);
         let result =
             self.unless_replaced(tokio::time::timeout(timeout, client.query(requests))).await?;
         result.unwrap_or(Err(UpstreamError::Busy)).map(drop)
