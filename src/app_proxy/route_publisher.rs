@@ -617,18 +617,18 @@ mod tests {
         let (node, _) = listener.accept().expect("connected");
         node.set_nonblocking(true).expect("a socket option");
         assert!(commands.send(PublisherCommand::AddConnection(node, Bytes::new())).is_ok());
-        proxy.set_read_timeout(Some(Duration::from_secs(10))).expect("a socket option");
+        proxy.set_read_timeout(Some(Duration::from_secs(20))).expect("a socket option");
         proxy
     }
 
-    fn start_publisher() -> mpsc::UnboundedSender<PublisherCommand> {
-        let intervals = KeepaliveIntervals::from_peer_timeout(Duration::from_secs(1));
+    fn start_publisher(peer_timeout: Duration) -> mpsc::UnboundedSender<PublisherCommand> {
+        let intervals = KeepaliveIntervals::from_peer_timeout(peer_timeout);
         spawn_publisher_thread(notice(), intervals, Arc::new(|_| {})).expect("a thread")
     }
 
     #[test]
     fn a_proxy_receives_the_route_and_a_pong() {
-        let commands = start_publisher();
+        let commands = start_publisher(Duration::from_secs(1));
         let mut proxy = connect(&commands);
         let mut lines = BufReader::new(proxy.try_clone().expect("a clone")).lines();
         let mut next = || loop {
@@ -648,10 +648,12 @@ mod tests {
 
     #[test]
     fn a_proxy_that_floods_is_closed_and_others_stay() {
-        let commands = start_publisher();
+        // Each keepalive restarts the count of reads, so none may be sent during the test.
+        let commands = start_publisher(Duration::from_secs(3_600));
         let (mut flooding, quiet) = (connect(&commands), connect(&commands));
-        let closed = (0..1_000_000).any(|_| flooding.write_all(b"1 0\n").is_err());
-        assert!(closed, "a million pings were accepted");
+        // These pings exceed all socket buffers, so the publisher has to run before the last one.
+        let closed = (0..16_000_000).any(|_| flooding.write_all(b"1 0\n").is_err());
+        assert!(closed, "all pings were accepted");
         let mut line = String::new();
         BufReader::new(quiet).read_line(&mut line).expect("the quiet proxy is served");
         assert!(line.starts_with("{\"route\":"), "{line}");

@@ -945,7 +945,94 @@ fn ring_offset(position: u64) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use std::pin::{Pin, pin};
+    use std::task::{Context, Wake};
+
+    use hive_election::MovePolicy;
+
     use super::*;
+    use crate::route::RouteCallback;
+
+    /// The number of sessions that [`worker_with_sessions`] registers.
+    const SESSIONS: u32 = 3 * WAKE_BATCH_SIZE as u32 + 1;
+
+    /// The ids of the woken tasks, in the order in which they were woken.
+    type WakeLog = Arc<Mutex<Vec<u32>>>;
+
+    struct LoggingWaker(u32, WakeLog);
+
+    impl Wake for LoggingWaker {
+        fn wake(self: Arc<Self>) {
+            lock(&self.1).push(self.0);
+        }
+    }
+
+    /// A worker that runs only when the test polls it, with sessions that only log their wake-ups.
+    fn worker_with_sessions(on_applied: RouteCallback) -> (Rc<Worker>, WakeLog) {
+        let settings = ProxySettings {
+            listen: Vec::new(),
+            threads: 1,
+            hold_timeout: Duration::ZERO,
+            max_clients: 0,
+            max_clients_per_user: 0,
+            splice: false,
+            shared_pool: false,
+            move_sessions: true,
+            origin: std::time::Instant::now(),
+            needs_refresh: false,
+            sync_replicas: false,
+            sync_reads: false,
+            timers: ProxyTimers::default(),
+        };
+        // The proxy is dropped at once, which ends its own thread.
+        let shared = crate::start(settings, on_applied).expect("the proxy starts").shared.clone();
+        let (worker, log) = (Worker::new(shared, 0), WakeLog::default());
+        for task_id in 0..SESSIONS {
+            let waker = Arc::new(LoggingWaker(task_id, log.clone()));
+            assert_eq!(worker.tasks.borrow_mut().register(waker.into(), false), task_id);
+        }
+        (Rc::new(worker), log)
+    }
+
+    /// Polls `task` once, and returns the sessions that it has woken. Between two polls the runtime
+    /// would run these sessions, and all sessions whose sockets are ready.
+    fn poll_once(task: Pin<&mut impl Future>, log: &WakeLog) -> Vec<u32> {
+        let _ = task.poll(&mut Context::from_waker(Waker::noop()));
+        std::mem::take(&mut lock(log))
+    }
+
+    fn assert_wakes_all_in_batches(mut task: Pin<&mut impl Future>, log: &WakeLog) {
+        for batch in Vec::from_iter(0..SESSIONS).chunks(WAKE_BATCH_SIZE) {
+            assert_eq!(poll_once(task.as_mut(), log), batch);
+        }
+    }
+
+    /// Neither the control plane nor a client with a request may have to wait until thousands of
+    /// idle sessions have left the old master.
+    #[tokio::test]
+    async fn a_change_of_master_is_acknowledged_and_wakes_held_sessions_before_idle_ones() {
+        let applied = Arc::new(AtomicU64::new(0));
+        let last_id = applied.clone();
+        let (worker, log) =
+            worker_with_sessions(Arc::new(move |id| last_id.store(id, Ordering::SeqCst)));
+        let held = SESSIONS - 1;
+        worker.tasks.borrow_mut().block_on(held, BlockedOn::Hold);
+        worker.shared.routes.set(7, Route::Refuse { reason: String::new() }, MovePolicy::None);
+        worker.shared.wake_workers();
+
+        let mut events = pin!(worker.run_events(|_| {}));
+        assert_eq!(poll_once(events.as_mut(), &log), [held]);
+        assert_eq!(applied.load(Ordering::SeqCst), 7);
+        assert_wakes_all_in_batches(events, &log);
+    }
+
+    /// Requests are forwarded between the batches, so a long list delays no client.
+    #[tokio::test]
+    async fn a_listing_wakes_the_sessions_in_batches() {
+        let (worker, log) = worker_with_sessions(Arc::new(|_| {}));
+        let request = ListRequest { limit: 1, reply_to: tokio::sync::oneshot::channel().0 };
+        assert_wakes_all_in_batches(pin!(worker.list_clients(request)), &log);
+    }
 
     #[test]
     fn a_chunk_stays_until_newer_ones_fill_the_ring() {

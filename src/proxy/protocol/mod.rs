@@ -920,6 +920,37 @@ impl RetrySpan {
 mod tests {
     use super::*;
 
+    fn round_trip(state: &mut SessionState, request: &str, reply: &str) {
+        assert_eq!(state.inspect_requests(request.as_bytes(), 0).released, request.len());
+        assert_eq!(state.inspect_replies(reply.as_bytes(), false).released, reply.len());
+    }
+
+    /// Every idle session has this state, so each byte is paid ten thousand times.
+    #[test]
+    fn a_session_without_settings_is_small_and_uses_no_heap() {
+        assert!(size_of::<SessionState>() <= 192, "{} bytes", size_of::<SessionState>());
+        let mut state = SessionState::default();
+        round_trip(&mut state, "GET key\r\n", "$-1\r\n");
+        round_trip(&mut state, "EVAL script 0\r\n", "$-1\r\n");
+        round_trip(&mut state, "SCAN 17\r\n", "*2\r\n$1\r\n0\r\n*0\r\n");
+        round_trip(&mut state, "XREAD STREAMS key 0\r\n", "*-1\r\n");
+        let get = "*2\r\n$3\r\nGET\r\n$3\r\nkey\r\n";
+        assert_eq!(state.inspect_requests(&get.as_bytes()[..18], 0).released, 0);
+        assert!(state.protocol.extended.is_none(), "{state:?}");
+        round_trip(&mut state, get, "$-1\r\n");
+        round_trip(&mut state, "SELECT 1\r\n", "+OK\r\n");
+        assert!(state.protocol.extended.is_some(), "a setting needs the heap");
+    }
+
+    /// The copy would be repeated after a refusal, and may have 64 KiB.
+    #[test]
+    fn the_copy_of_a_blocking_command_is_freed_by_its_reply() {
+        let mut state = SessionState::default();
+        round_trip(&mut state, "BLPOP key 0\r\n", "*2\r\n$3\r\nkey\r\n$1\r\nv\r\n");
+        let is_empty = |it: &ExtendedState| it.tracked.is_empty() && it.retry.is_none();
+        assert!(state.protocol.extended().is_none_or(is_empty), "{state:?}");
+    }
+
     #[test]
     fn only_requests_that_cannot_block_are_plain() {
         let mut state = SessionState::default();
