@@ -1,19 +1,20 @@
 //! The data plane against small servers of our own, and against a real Redis.
 
 mod blocked;
-mod bytes;
 mod checker;
-mod clients;
 pub(crate) mod commands;
-mod drain;
 mod fake;
-mod held;
-mod lease;
+mod forwarding;
+mod gate;
+mod hold;
+mod lifecycle;
 mod limits;
+mod monitoring;
 mod moving;
 mod notices;
 mod pair;
 mod planned;
+mod read_endpoint;
 mod real;
 mod refused;
 mod resp;
@@ -28,4 +29,3 @@ mod support;
 mod syscalls;
 mod tls;
 mod users;
-mod visit;
