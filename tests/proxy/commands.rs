@@ -1,22 +1,27 @@
-//! Stands for the room that the table belongs to.
+//! The table of commands in `src/proxy/commands.rs`, checked against itself and against the
+//! commands of real servers.
 
 use std::borrow::Cow;
-use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::collections::BTreeSet;
 
-use commands::{COMMAND_EFFECTS, ChannelKind, CommandEffect, SessionSetting, is_read_only};
 use hive_proxy::commands;
+use hive_proxy::commands::{
+    COMMAND_EFFECTS, ChannelKind, CommandEffect, SessionSetting, is_read_only,
+};
 use hive_test_support::prerequisites::{SERVER_NAMES, installed_servers};
 use hive_test_support::redis_server::RedisServer;
 
-/// Commands that somebody has looked at, and that leave nothing behind in the connection.
-const REVIEWED: &str = include_str!("reviewed.txt");
-/// Lines for what none of the servers here has: of modules, of Redis Enterprise, since Redis 8.10.
+use crate::support::server_commands;
+
+/// Commands that were checked and leave nothing behind in a connection, so the table omits them.
+const REVIEWED: &str = include_str!("commands_without_effect.txt");
+/// Entries for commands of modules, of Redis Enterprise, and of Redis 8.10 and later.
 const NOT_ON_TEST_SERVERS: [&str; 6] =
     ["BLMOVEM", "BZMOVE", "CLIENT MAINT_NOTIFICATIONS", "FT.CURSOR", "HIMPORT", "HIMPORT PREPARE"];
+
 fn command_effect(args: &str) -> CommandEffect {
     let mut args = args.split(' ').map(|arg| Cow::from(arg.as_bytes()));
-    let first = args.next().expect("a word");
+    let first = args.next().unwrap();
     commands::command_effect(&first, || args.next())
 }
 
@@ -44,7 +49,7 @@ fn commands_without_a_table_entry_have_no_effect() {
     {
         assert_eq!(command_effect(name), CommandEffect::NoEffect, "{name}");
     }
-    // An underscore is no upper case.
+    // This byte differs from an underscore only in the bit that distinguishes the cases.
     assert_eq!(command_effect("EVAL\u{7f}RO"), CommandEffect::NoEffect);
     assert_eq!(command_effect("CLIENT SOMETHING"), CommandEffect::Pin);
     assert_eq!(command_effect("CLIENT"), CommandEffect::Pin);
@@ -52,7 +57,7 @@ fn commands_without_a_table_entry_have_no_effect() {
 }
 
 #[test]
-fn the_lists_are_sorted_and_without_doubles() {
+fn the_lists_are_sorted_and_have_no_duplicates() {
     let lines: Vec<&str> = COMMAND_EFFECTS.iter().map(|(name, _)| *name).collect();
     let reviewed: Vec<&str> = REVIEWED.lines().collect();
     for list in [&lines, &reviewed] {
@@ -63,7 +68,7 @@ fn the_lists_are_sorted_and_without_doubles() {
 }
 
 #[test]
-fn settings_are_in_order() {
+fn settings_and_channel_kinds_are_numbered_in_order() {
     assert!(SessionSetting::ALL.is_sorted());
     for (number, setting) in SessionSetting::ALL.into_iter().enumerate() {
         assert_eq!(setting as usize, number);
@@ -82,15 +87,15 @@ fn settings_are_in_order() {
     );
 }
 
-/// A command that a new server has may set something in the connection: read what it does, and give
-/// it a line in `src/proxy/commands.rs` or in `tests/commands/reviewed.txt`.
+/// A command of a new server may leave state in the connection. If this test fails, read what the
+/// command does, and add it to `src/proxy/commands.rs` or to `commands_without_effect.txt`.
 #[test]
 fn every_command_of_every_server_was_reviewed() {
     let (mut unknown, mut server_command_names) = (BTreeSet::new(), BTreeSet::new());
     let mut servers = 0;
     for (name, binary) in installed_servers() {
         servers += 1;
-        for (command, flags) in server_commands(&binary) {
+        for (command, flags) in server_commands(&RedisServer::master(&binary)) {
             let has_entry = COMMAND_EFFECTS.iter().any(|(line, _)| *line == command);
             if !has_entry && !REVIEWED.lines().any(|line| line == command) {
                 unknown.insert(format!("{command} ({name}, {flags:?})"));
@@ -99,15 +104,15 @@ fn every_command_of_every_server_was_reviewed() {
             server_command_names.insert(command);
         }
     }
-    assert!(unknown.is_empty(), "nobody has looked at {unknown:#?}");
+    assert!(unknown.is_empty(), "these commands are not reviewed: {unknown:#?}");
     if servers == SERVER_NAMES.len() {
         let lines = COMMAND_EFFECTS.iter().map(|(name, _)| *name).chain(REVIEWED.lines());
         let gone: Vec<_> = lines.filter(|name| !server_command_names.contains(*name)).collect();
-        assert_eq!(gone, NOT_ON_TEST_SERVERS, "no server has these");
+        assert_eq!(gone, NOT_ON_TEST_SERVERS, "entries that no server knows");
     }
 }
 
-/// What a server says of a command in general terms is what the table says.
+/// Compares the table with the flags that a server reports for a command.
 fn assert_flags_match(command: &str, flags: &[String]) {
     let has_flag = |flag: &str| flags.iter().any(|it| it == flag);
     let effect = command_effect(command);
@@ -128,25 +133,4 @@ fn assert_flags_match(command: &str, flags: &[String]) {
             "{command}"
         );
     }
-}
-
-/// All commands and subcommands by their names in upper case, with their flags.
-fn server_commands(binary: &Path) -> BTreeMap<String, Vec<String>> {
-    fn collect_commands(commands: &redis::Value, found: &mut BTreeMap<String, Vec<String>>) {
-        let redis::Value::Array(commands) = commands else { return };
-        for command in commands {
-            let redis::Value::Array(fields) = command else { continue };
-            let name: String = redis::from_redis_value_ref(&fields[0]).expect("a name");
-            let flags = redis::from_redis_value_ref(&fields[2]).expect("flags");
-            found.insert(name.replace('|', " ").to_uppercase(), flags);
-            if let Some(subcommands) = fields.get(9) {
-                collect_commands(subcommands, found);
-            }
-        }
-    }
-    let server = RedisServer::master(binary);
-    let mut found = BTreeMap::new();
-    collect_commands(&server.query(&["COMMAND"]), &mut found);
-    assert!(found.len() > 200, "{} commands", found.len());
-    found
 }

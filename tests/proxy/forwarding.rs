@@ -1,170 +1,158 @@
-//! What the relay does with bytes, ends of file and resets.
+//! Forwarding to one master: bytes, ends of file, resets and backpressure, and what that costs in
+//! ports and system calls. `splice.rs` has the same for large values.
 
-use std::io::{Read, Write};
-use std::net::{Shutdown, TcpStream};
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, mpsc};
-use std::time::Duration;
+use std::collections::BTreeMap;
+use std::io::{ErrorKind, Read, Write};
+use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpStream};
+use std::process::Command;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock, mpsc};
 
+use hive_test_support::files::temp_dir;
+use hive_test_support::prerequisites::{has_program, skip_unless_ci};
+use hive_test_support::process::rerun_this_test;
 use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
 
-use crate::fake::encode_request;
 use crate::support::*;
-
-const BULK_BYTES: usize = 50_000_000;
-
-/// A proxy that forwards to this server.
-fn proxy_to(server: &TestServer) -> TestProxy {
-    let hive = TestProxy::start();
-    hive.set_route(forward_route(1, server.addr));
-    hive
-}
 
 #[test]
 fn bytes_arrive_unchanged_both_ways_at_once() {
     let server = TestServer::echo();
-    let hive = proxy_to(&server);
-    let clients: Vec<_> = (0..4).map(|seed| (seed, hive.client())).collect();
+    let proxy = TestProxy::forwarding_to(server.addr);
+    let clients: Vec<_> = (0..4).map(|seed| (seed, proxy.client())).collect();
     std::thread::scope(|scope| {
         for (seed, client) in &clients {
-            scope.spawn(|| BytePattern::new(*seed).write(client, 5_000_000).expect("write"));
+            scope.spawn(|| BytePattern::new(*seed).write(client, 5_000_000).unwrap());
             scope.spawn(|| BytePattern::new(*seed).read_and_verify(client, 5_000_000));
         }
     });
-    // A chunk is counted just after it was sent: its receiver may be faster.
-    hive.wait_for("all is counted", |c| (c.bytes_up, c.bytes_down) == (20_000_000, 20_000_000));
-    let counters = hive.proxy.counters();
+    // Bytes are counted after they are sent, so the receiver may be ahead of the counters.
+    proxy.wait_for("all bytes are counted", |c| {
+        (c.bytes_up, c.bytes_down) == (20_000_000, 20_000_000)
+    });
+    let counters = proxy.counters();
     assert_eq!((counters.clients, counters.held, counters.accepted_total), (4, 0, 4));
     drop(clients);
-    hive.wait_for("all have left", |c| c.clients == 0);
+    proxy.wait_for("all clients have left", |c| c.clients == 0);
 }
 
 #[test]
 fn many_small_round_trips() {
     let server = TestServer::echo();
-    let hive = proxy_to(&server);
-    let client = hive.client();
+    let proxy = TestProxy::forwarding_to(server.addr);
+    let client = proxy.client();
     (0..2_000).for_each(|_| ping(&client));
 }
 
-/// The client ends first: the server gets all, then answers with more than any buffer holds.
 #[test]
-fn a_client_that_closes_its_half_still_gets_its_reply() {
-    let server = TestServer::start(|stream| {
-        BytePattern::new(1).read_and_verify(&stream, BULK_BYTES);
-        expect_eof(&stream);
-        BytePattern::new(2).write(&stream, BULK_BYTES).unwrap();
+fn silent_clients_and_random_bytes_do_not_disturb_other_clients() {
+    let server = TestServer::echo();
+    let proxy = TestProxy::forwarding_to(server.addr);
+    let served = proxy.client();
+    ping(&served);
+    let silent: Vec<_> = (0..100).map(|_| proxy.client()).collect();
+    let noise = proxy.client();
+    std::thread::scope(|scope| {
+        scope.spawn(|| BytePattern::new(7).write(&noise, 10_000_000).unwrap());
+        scope.spawn(|| BytePattern::new(7).read_and_verify(&noise, 10_000_000));
+        (0..500).for_each(|_| ping(&served));
     });
-    let hive = proxy_to(&server);
-    let client = hive.client();
-    BytePattern::new(1).write(&client, BULK_BYTES).unwrap();
-    client.shutdown(Shutdown::Write).unwrap();
-    BytePattern::new(2).read_and_verify(&client, BULK_BYTES);
-    expect_eof(&client);
-    hive.wait_for("the session is over", |c| c.clients == 0);
+    silent.iter().for_each(ping);
 }
 
-/// The server ends first; the client's tail still arrives.
 #[test]
-fn a_server_that_closes_its_half_still_gets_the_rest() {
+fn a_half_closed_client_still_gets_its_reply() {
+    let server = TestServer::start(|stream| {
+        BytePattern::new(1).read_and_verify(&stream, FLOOD_BYTES);
+        expect_eof(&stream);
+        BytePattern::new(2).write(&stream, FLOOD_BYTES).unwrap();
+    });
+    let proxy = TestProxy::forwarding_to(server.addr);
+    let client = proxy.client();
+    BytePattern::new(1).write(&client, FLOOD_BYTES).unwrap();
+    client.shutdown(Shutdown::Write).unwrap();
+    BytePattern::new(2).read_and_verify(&client, FLOOD_BYTES);
+    expect_eof(&client);
+    proxy.wait_for("the session is over", |c| c.clients == 0);
+}
+
+#[test]
+fn a_half_closed_master_still_gets_the_rest() {
     let (tx, rx) = mpsc::channel();
     let server = TestServer::start(move |stream| {
-        BytePattern::new(3).write(&stream, BULK_BYTES).unwrap();
+        BytePattern::new(3).write(&stream, FLOOD_BYTES).unwrap();
         stream.shutdown(Shutdown::Write).unwrap();
-        BytePattern::new(4).read_and_verify(&stream, BULK_BYTES);
+        BytePattern::new(4).read_and_verify(&stream, FLOOD_BYTES);
         expect_eof(&stream);
         tx.send(()).unwrap();
     });
-    let hive = TestProxy::start_with(disable_sharing);
-    hive.set_route(forward_route(1, server.addr));
-    let client = hive.client();
-    BytePattern::new(3).read_and_verify(&client, BULK_BYTES);
+    let proxy = TestProxy::forwarding_with(server.addr, disable_sharing);
+    let client = proxy.client();
+    BytePattern::new(3).read_and_verify(&client, FLOOD_BYTES);
     expect_eof(&client);
-    BytePattern::new(4).write(&client, BULK_BYTES).unwrap();
+    BytePattern::new(4).write(&client, FLOOD_BYTES).unwrap();
     client.shutdown(Shutdown::Write).unwrap();
-    rx.recv_timeout(TIMEOUT).expect("the server got the tail");
+    rx.recv_timeout(TIMEOUT).expect("the master has received all bytes");
 }
 
-/// `printf PING | nc`: the end of file is often there before the master is connected.
+/// With `printf PING | nc`, the end of file often arrives before the master is connected.
 #[test]
 fn a_request_sent_with_its_end_of_file_is_answered() {
     let server = TestServer::echo();
-    let hive = proxy_to(&server);
+    let proxy = TestProxy::forwarding_to(server.addr);
     for _ in 0..200 {
-        let mut client = hive.client();
-        // A line that is a reply too.
+        let mut client = proxy.client();
+        // This line is a valid request, and its echo is a valid reply.
         client.write_all(b"+PING\r\n").unwrap();
         client.shutdown(Shutdown::Write).unwrap();
         assert_eq!(read_all(&client), "+PING\r\n");
     }
 }
 
-/// A client that does not read only stops its own sender, and finally receives all data.
 #[test]
-fn a_slow_reader_stops_its_own_sender_only() {
-    const SIZE: usize = 64_000_000;
-    let sent: Arc<AtomicU64> = Arc::default();
-    let count = sent.clone();
+fn a_client_that_does_not_read_stops_only_its_own_master_connection() {
+    let (sender, flooding) = mpsc::channel();
     let server = TestServer::start(move |mut stream| {
         let mut first = [0; 6];
         if stream.read_exact(&mut first).is_ok() && first == *b"send\r\n" {
-            let mut pattern = BytePattern::new(5);
-            for _ in 0..SIZE / 100_000 {
-                pattern.write(&stream, 100_000).unwrap();
-                count.fetch_add(100_000, Ordering::SeqCst);
-            }
-            return;
+            sender.send(stream.try_clone().unwrap()).unwrap();
+            return BytePattern::new(5).write(&stream, FLOOD_BYTES).unwrap();
         }
         stream.write_all(&first).unwrap();
         echo(stream);
     });
-    let hive = TestProxy::start_with(|settings| settings.threads = 1);
-    hive.set_route(forward_route(1, server.addr));
-    let (mut slow, other) = (hive.client(), hive.client());
+    let proxy = TestProxy::forwarding_with(server.addr, |settings| settings.threads = 1);
+    let (mut slow, other) = (proxy.client(), proxy.client());
     slow.write_all(b"send\r\n").unwrap();
-    let mut last = 0;
-    wait::until("the sender stands still", || {
-        (0..100).for_each(|_| ping(&other));
-        let now = sent.load(Ordering::SeqCst);
-        now > 0 && now == std::mem::replace(&mut last, now)
-    });
-    assert!(last < SIZE as u64, "nothing held the sender back");
-    BytePattern::new(5).read_and_verify(&slow, SIZE);
+    proxy.wait_for_backpressure(&flooding.recv_timeout(TIMEOUT).unwrap());
+    (0..100).for_each(|_| ping(&other));
+    BytePattern::new(5).read_and_verify(&slow, FLOOD_BYTES);
     expect_eof(&slow);
 }
 
-/// A server that does not read only stops its own client.
 #[test]
-fn a_stuck_master_connection_blocks_nobody_else() {
-    let (release, wait) = mpsc::channel::<()>();
-    let wait = Arc::new(std::sync::Mutex::new(wait));
+fn a_master_connection_that_does_not_read_stops_only_its_own_client() {
+    let resumed = Arc::new(OnceLock::<()>::new());
+    let may_read = resumed.clone();
     let server = TestServer::start(move |mut stream| {
         let mut first = [0; 6];
         if stream.read_exact(&mut first).is_ok() && first == *b"stop\r\n" {
-            let _ = wait.lock().unwrap().recv_timeout(TIMEOUT);
-            BytePattern::new(6).read_and_verify(&stream, 10_000_000);
-            stream.write_all(b"done").unwrap();
-            return;
+            may_read.wait();
+            BytePattern::new(6).read_and_verify(&stream, FLOOD_BYTES);
+            return stream.write_all(b"done").unwrap();
         }
         stream.write_all(&first).unwrap();
         echo(stream);
     });
-    let hive = TestProxy::start_with(|settings| settings.threads = 1);
-    hive.set_route(forward_route(1, server.addr));
-    let (mut stuck, other) = (hive.client(), hive.client());
+    let proxy = TestProxy::forwarding_with(server.addr, |settings| settings.threads = 1);
+    let (mut stuck, other) = (proxy.client(), proxy.client());
     stuck.write_all(b"stop\r\n").unwrap();
     std::thread::scope(|scope| {
-        scope.spawn(|| BytePattern::new(6).write(&stuck, 10_000_000).expect("write"));
-        let mut up = 0;
-        wait::until("nothing moves any more", || {
-            (0..100).for_each(|_| ping(&other));
-            let now = hive.proxy.counters().bytes_up - 600;
-            let stalled = now == up;
-            up = hive.proxy.counters().bytes_up;
-            stalled
-        });
-        release.send(()).unwrap();
+        scope.spawn(|| BytePattern::new(6).write(&stuck, FLOOD_BYTES).unwrap());
+        proxy.wait_for_backpressure(&stuck);
+        (0..100).for_each(|_| ping(&other));
+        resumed.set(()).unwrap();
     });
     expect_bytes(&stuck, b"done");
 }
@@ -173,80 +161,258 @@ fn a_stuck_master_connection_blocks_nobody_else() {
 fn a_reset_on_either_side_ends_the_other() {
     let (observed, observed_rx) = mpsc::channel();
     let server = TestServer::start(move |mut stream: TcpStream| {
-        let mut order = [0; 6];
-        stream.read_exact(&mut order).unwrap();
-        stream.write_all(&order).unwrap();
-        if &order == b"kill\r\n" {
-            // The byte that follows is unread: the close is a reset.
+        let mut line = [0; 6];
+        stream.read_exact(&mut line).unwrap();
+        stream.write_all(&line).unwrap();
+        if &line == b"kill\r\n" {
+            // Waits until the next line has arrived, and leaves it unread.
             let _ = stream.peek(&mut [0]);
             return close_with_reset(stream);
         }
-        observed.send(stream.read(&mut [0; 16]).map_err(|error| error.kind())).unwrap();
+        observed.send(read_once(&stream)).unwrap();
     });
-    let hive = proxy_to(&server);
+    let proxy = TestProxy::forwarding_to(server.addr);
 
-    let mut client = hive.client();
+    let mut client = proxy.client();
     client.write_all(b"stay\r\n").unwrap();
     expect_bytes(&client, b"stay\r\n");
     close_with_reset(client);
     let observed = observed_rx.recv_timeout(TIMEOUT).unwrap();
     assert!(!matches!(observed, Ok(1..)), "{observed:?}");
 
-    let mut client = hive.client();
+    let mut client = proxy.client();
     client.write_all(b"kill\r\nx\r\n").unwrap();
     expect_bytes(&client, b"kill\r\n");
-    assert!(!matches!(client.read(&mut [0; 16]), Ok(1..)), "the client's connection ends too");
-    hive.wait_for("both sessions are over", |c| c.clients == 0);
+    expect_closed(&client);
+    proxy.wait_for("both sessions are over", |c| c.clients == 0);
 }
 
-/// Redis answers with an error and closes without reading the rest, which makes a reset.
+/// Redis sends an error and closes without reading the request, which causes a reset.
 #[test]
 fn the_last_bytes_of_a_master_are_delivered() {
     let server = TestServer::start(|mut stream: TcpStream| {
         let _ = stream.peek(&mut [0]);
-        stream.write_all(b"-ERR max number of clients reached\r\n").unwrap();
+        stream.write_all(MAX_CLIENTS_ERROR.as_bytes()).unwrap();
     });
-    let hive = proxy_to(&server);
+    let proxy = TestProxy::forwarding_to(server.addr);
     for _ in 0..50 {
-        let mut client = hive.client();
+        let mut client = proxy.client();
         client.write_all(b"HELLO 3\r\n").unwrap();
-        expect_bytes(&client, b"-ERR max number of clients reached\r\n");
+        expect_bytes(&client, MAX_CLIENTS_ERROR.as_bytes());
     }
 }
 
-/// A client that has gone is noticed while the master has nothing to say.
 #[test]
-fn a_client_that_closes_frees_the_master() {
-    let (observed, observed_rx) = mpsc::channel();
-    let server = TestServer::start(move |mut stream: TcpStream| {
-        observed.send(stream.read(&mut [0; 16]).ok()).unwrap();
-    });
-    let hive = TestProxy::start_with(disable_sharing);
-    hive.set_route(forward_route(1, server.addr));
-    drop(hive.client());
-    let observed = observed_rx.recv_timeout(Duration::from_secs(5));
-    assert!(matches!(observed, Ok(None | Some(0))), "{observed:?}");
-    hive.wait_for("the session is over", |c| c.clients == 0);
+fn the_close_of_a_client_reaches_a_silent_master() {
+    let (sender, observed) = mpsc::channel();
+    let server = TestServer::start(move |stream| sender.send(read_once(&stream)).unwrap());
+    let proxy = TestProxy::forwarding_with(server.addr, disable_sharing);
+    drop(proxy.client());
+    let observed = observed.recv_timeout(TIMEOUT).unwrap();
+    assert!(matches!(observed, Ok(0) | Err(ErrorKind::ConnectionReset)), "{observed:?}");
+    proxy.wait_for("the session is over", |c| c.clients == 0);
 }
 
-/// The first byte alone may begin the news that the master changes.
+/// The first byte is held back, because it could begin the `-UNBLOCKED` of a demoted master.
 #[test]
-fn an_error_in_two_chunks_is_answered() {
-    let (tx, rx) = mpsc::channel::<()>();
-    let rx = Arc::new(Mutex::new(rx));
-    let server = TestServer::start(move |mut stream| {
-        let mut request = [0; 100];
-        let _ = stream.read(&mut request);
-        let _ = stream.write_all(b"-");
-        rx.lock().unwrap().recv().unwrap();
-        let _ = stream.write_all(b"ERR no\r\n");
-        let _ = stream.read(&mut request);
+fn an_error_in_two_chunks_is_delivered() {
+    let master = FakeMaster::never_answering("BLPOP");
+    let (proxy, mut client) = proxy_with_client_using(&master, disable_sharing);
+    client.send(&["BLPOP", "key", "0"]);
+    master.await_request("BLPOP key 0");
+    master.push("-");
+    proxy.settle();
+    client.expect_silence("the rest of the error is missing");
+    master.push("ERR no\r\n");
+    assert_eq!(client.reply(), "-ERR no");
+}
+
+/// PHP applications connect for every request. The side that closes first keeps its port in
+/// TIME_WAIT for a minute, so a proxy that closed first would run out of ports.
+#[test]
+fn short_connections_use_up_no_ports() {
+    const IN_NAMESPACE: &str = "HIVE_TEST_FEW_PORTS";
+    const PORTS: usize = 500;
+    const CONNECTIONS: usize = 4 * PORTS;
+    /// The clients connect to several addresses, so that their own ports do not run out.
+    const ADDRESSES: usize = 8;
+    const THREADS: usize = 4;
+
+    if std::env::var_os(IN_NAMESPACE).is_none() {
+        let script = format!(
+            "ip link set lo up && sysctl -qw net.ipv4.ip_local_port_range='20001 {}' \
+             net.ipv4.tcp_tw_reuse=0 && exec \"$@\"",
+            20_000 + PORTS
+        );
+        let namespace = || {
+            let mut unshare = Command::new("unshare");
+            unshare.args(["-rn", "sh", "-ec", &script, "sh"]).env(IN_NAMESPACE, "1");
+            unshare
+        };
+        if !namespace().arg("true").output().is_ok_and(|output| output.status.success()) {
+            return skip_unless_ci("this needs user namespaces, ip and sysctl");
+        }
+        return assert_eq!(rerun_this_test(&mut namespace()).0, Some(0));
+    }
+
+    let request_count = Arc::new(AtomicUsize::new(0));
+    let counted = request_count.clone();
+    let master = TestServer::start(move |stream| serve_counting(stream, &counted));
+    // Without ports, a client gets an error after `--hold-timeout`, long before TIME_WAIT ends.
+    let proxy = TestProxy::forwarding_with(master.addr, |settings| {
+        settings.listen = vec![SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0))];
+        settings.timers.late_reply_timeout = HOUR;
     });
-    let hive = TestProxy::start_with(disable_sharing);
-    hive.set_route(forward_route(1, server.addr));
-    let mut client = hive.client();
-    client.write_all(&encode_request(&["BLPOP", "key", "0"])).unwrap();
-    expect_silence(&client, "the rest is missing");
-    tx.send(()).unwrap();
-    expect_bytes(&client, b"-ERR no\r\n");
+    let port = proxy.addr().port();
+    std::thread::scope(|scope| {
+        for thread in 0..THREADS {
+            scope.spawn(move || {
+                for n in (thread..CONNECTIONS).step_by(THREADS) {
+                    let host = 1 + (n / THREADS % ADDRESSES) as u8;
+                    one_shot_request(SocketAddr::from(([127, 0, 0, host], port)), n);
+                }
+            });
+        }
+    });
+    wait::until("all requests are executed, also those of clients that did not wait", || {
+        request_count.load(Ordering::SeqCst) == CONNECTIONS
+    });
+}
+
+/// Sends one request on a new connection, and leaves in a way that depends on `n`.
+fn one_shot_request(addr: SocketAddr, n: usize) {
+    let mut client = dial(addr);
+    match n % 5 {
+        // The client sends QUIT and waits for the end of file.
+        0 => {
+            client.write_all(b"SET a 1\r\nQUIT\r\n").unwrap();
+            assert_eq!(read_all(&client), "+OK\r\n+OK\r\n", "connection {n}");
+        }
+        // The client closes its sending side first.
+        1 => {
+            client.write_all(b"SET a 1\r\n").unwrap();
+            client.shutdown(Shutdown::Write).unwrap();
+            assert_eq!(read_all(&client), "+OK\r\n", "connection {n}");
+        }
+        // The client does not wait for the reply.
+        2 => client.write_all(b"SET a 1\r\n").unwrap(),
+        _ => {
+            client.write_all(b"SET a 1\r\n").unwrap();
+            expect_bytes(&client, b"+OK\r\n");
+        }
+    }
+}
+
+/// Answers inline requests with `OK`, counts the SETs, and closes after QUIT.
+fn serve_counting(mut stream: TcpStream, request_count: &AtomicUsize) {
+    let (mut received, mut buffer) = (Vec::new(), [0; 256]);
+    while let Ok(count @ 1..) = stream.read(&mut buffer) {
+        received.extend_from_slice(&buffer[..count]);
+        while let Some(end) = received.iter().position(|byte| *byte == b'\n') {
+            let line: Vec<u8> = received.drain(..=end).collect();
+            request_count.fetch_add(usize::from(line.starts_with(b"SET")), Ordering::SeqCst);
+            if stream.write_all(b"+OK\r\n").is_err() || line.starts_with(b"QUIT") {
+                return;
+            }
+        }
+    }
+}
+
+/// A TLS server closes by itself after the client's last record. If the proxy forwarded the
+/// client's end of file at once, it would close first, and its port would stay in TIME_WAIT.
+#[test]
+fn the_end_of_tls_is_left_to_the_master() {
+    for master_closes in [true, false] {
+        let master = TestServer::start(|mut stream| {
+            let mut record = [0; 4];
+            while stream.read_exact(&mut record).is_ok() && record != *b"\x15end" {}
+        });
+        let proxy = TestProxy::forwarding_with(master.addr, |settings| {
+            if master_closes {
+                settings.timers.late_reply_timeout = HOUR;
+            }
+        });
+        let mut client = proxy.client();
+        client.write_all(b"\x16hel").unwrap();
+        client.write_all(if master_closes { b"\x15end" } else { b"more" }).unwrap();
+        drop(client);
+        proxy.wait_for("the session is over", |c| (c.accepted_total, c.clients) == (1, 0));
+        // TIME_WAIT lasts a minute, so this wait cannot outlast it.
+        wait::until("the side that closed first is in TIME_WAIT", || {
+            is_in_time_wait(master.addr) != master_closes
+        });
+    }
+}
+
+/// Whether a connection to this address is in TIME_WAIT on the side that opened it.
+fn is_in_time_wait(addr: SocketAddr) -> bool {
+    let SocketAddr::V4(addr) = addr else { panic!("{addr} is not IPv4") };
+    let remote = format!("{:08X}:{:04X}", u32::from_ne_bytes(addr.ip().octets()), addr.port());
+    std::fs::read_to_string("/proc/net/tcp").unwrap().lines().any(|line| {
+        let fields: Vec<&str> = line.split_whitespace().collect();
+        matches!(fields[..], [_, _, to, "06", ..] if to == remote)
+    })
+}
+
+/// Each direction needs one wait, one receive and one send. No call may find nothing to do, or wake
+/// another thread.
+#[test]
+fn a_small_round_trip_takes_six_system_calls() {
+    const ROUND_TRIPS: u32 = 400;
+    /// Calls for the start and the end of the worker and of the session, and for timers.
+    const OVERHEAD_SYSCALLS: u32 = 40;
+    if !has_program("strace") {
+        return;
+    }
+    let server = TestServer::start(|mut stream| {
+        let mut buffer = [0; 64];
+        while matches!(stream.read(&mut buffer), Ok(1..)) {
+            if stream.write_all(b"+PONG\r\n").is_err() {
+                return;
+            }
+        }
+    });
+    let dir = temp_dir();
+    let trace = dir.join("trace");
+    let mut strace = Command::new("strace");
+    strace.args(["-f", "-qq", "-e", "signal=none", "-o"]).arg(&trace);
+    let mut child = ChildProxy::start(&mut strace, true);
+    child.forward_to(server.addr);
+    let worker: u32 = child.run("worker-thread").parse().unwrap();
+    let mut client = dial(child.addr);
+    for _ in 0..ROUND_TRIPS {
+        client.write_all(b"PING\r\n").unwrap();
+        expect_bytes(&client, b"+PONG\r\n");
+    }
+    child.stop();
+    let text = std::fs::read_to_string(&trace).unwrap();
+
+    let calls = count_syscalls(&text, worker);
+    let count = |name: &str| calls.get(name).copied().unwrap_or_default();
+    for name in ["epoll_wait", "recvfrom", "sendto"] {
+        let expected = 2 * ROUND_TRIPS..=2 * ROUND_TRIPS + OVERHEAD_SYSCALLS;
+        assert!(expected.contains(&count(name)), "{name}: {calls:?}");
+    }
+    let all: u32 = calls.values().sum();
+    assert!(all <= 6 * ROUND_TRIPS + 4 * OVERHEAD_SYSCALLS, "{calls:?}");
+    assert!(count("futex") <= OVERHEAD_SYSCALLS, "{calls:?}");
+    let would_block =
+        text.lines().filter(|line| is_from_thread(line, worker) && line.contains("EAGAIN")).count();
+    assert!(would_block <= 4, "{would_block} calls found nothing to do");
+}
+
+/// How often this thread made each system call, according to the output of `strace -f`.
+fn count_syscalls(trace: &str, thread: u32) -> BTreeMap<&str, u32> {
+    let mut calls = BTreeMap::new();
+    for line in
+        trace.lines().filter(|line| is_from_thread(line, thread) && !line.contains(" resumed>"))
+    {
+        let call = line.split_whitespace().nth(1).and_then(|rest| rest.split('(').next());
+        *calls.entry(call.unwrap_or_default()).or_default() += 1;
+    }
+    calls
+}
+
+fn is_from_thread(line: &str, thread: u32) -> bool {
+    line.split_whitespace().next().is_some_and(|first| first.parse() == Ok(thread))
 }

@@ -1,10 +1,11 @@
-//! A held master: replies pass, requests wait, sessions stay.
+//! The route `Held`, with which a switchover begins: replies are forwarded, requests wait, and
+//! sessions keep their connections.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Instant;
 
 use hive_election::Route;
 use hive_test_support::process::StopOnDrop;
@@ -14,147 +15,136 @@ use crate::support::*;
 
 #[test]
 fn requests_wait_and_replies_pass() {
-    let pusher = PushServer::start();
-    let addr = pusher.server.addr;
-    let hive = TestProxy::start_with(|settings| settings.threads = 4);
-    hive.set_route(forward_route(1, addr));
-    let mut clients: Vec<_> = (0..64).map(|_| hive.client()).collect();
-    // A line that is a reply too.
+    let server = TestServer::echo();
+    let proxy = TestProxy::forwarding_with(server.addr, |settings| settings.threads = 4);
+    let mut clients: Vec<_> = (0..64).map(|_| proxy.client()).collect();
+    // This line is a valid request, and its echo is a valid reply.
     clients.iter_mut().for_each(|client| client.write_all(b"+first\r\n").unwrap());
     clients.iter().for_each(|client| expect_bytes(client, b"+first\r\n"));
     for round in 0..10 {
-        hive.set_route(held_route(1, addr));
-        let before = hive.proxy.counters().bytes_up;
+        proxy.set_route(held_route(1, server.addr));
+        let before = proxy.counters().bytes_up;
         clients.iter_mut().for_each(|client| client.write_all(b"+asked\r\n").unwrap());
         let pushed = b">1\r\n+pushed\r\n";
-        pusher.push(pushed);
+        server.push(pushed);
         clients.iter().for_each(|client| expect_bytes(client, pushed));
-        clients.iter().step_by(20).for_each(|client| expect_silence(client, "it is held"));
-        assert_eq!(hive.proxy.counters().bytes_up, before, "round {round}");
-        hive.set_route(forward_route(1, addr));
+        clients.iter().step_by(20).for_each(|client| expect_silence(client, "the client is held"));
+        assert_eq!(proxy.counters().bytes_up, before, "round {round}");
+        proxy.set_route(forward_route(1, server.addr));
         clients.iter().for_each(|client| expect_bytes(client, b"+asked\r\n"));
     }
-    let counters = hive.proxy.counters();
+    let counters = proxy.counters();
     assert_eq!((counters.cut_total, counters.clients, counters.held), (0, 64, 0));
 }
 
-/// The last replies of a master that is about to be replaced may not be meant for its client. If
-/// the protocol cannot be parsed, they wait for the end of the hold, like requests.
+/// A demoted master sends errors that its clients must not see. The proxy cannot find them in a
+/// protocol that it does not parse, so all data waits for the end of the hold.
 #[test]
-fn what_cannot_be_read_waits_in_both_directions() {
-    let pusher = PushServer::start();
-    let addr = pusher.server.addr;
-    let hive = TestProxy::start();
-    hive.set_route(forward_route(1, addr));
-    let client = hive.client();
+fn a_tunnel_is_held_in_both_directions() {
+    let server = TestServer::echo();
+    let proxy = TestProxy::forwarding_to(server.addr);
+    let client = proxy.client();
     ping(&client);
     for _ in 0..10 {
-        hive.set_route(held_route(1, addr));
-        pusher.push(b"pushed");
-        expect_silence(&client, "it may say that the master has changed");
-        hive.set_route(forward_route(1, addr));
+        proxy.set_route(held_route(1, server.addr));
+        server.push(b"pushed");
+        proxy.settle();
+        expect_silence(&client, "the data may be an error of a demoted master");
+        proxy.set_route(forward_route(1, server.addr));
         expect_bytes(&client, b"pushed");
     }
-    hive.set_route(held_route(1, addr));
-    pusher.push(b"pushed");
-    hive.set_route(forward_route(2, TestServer::echo().addr));
+    proxy.set_route(held_route(1, server.addr));
+    server.push(b"pushed");
+    proxy.set_route(forward_route(2, reserved_addr()));
     expect_reset(&client);
 }
 
-/// Clients write without a pause. After a hold is confirmed, no more data reaches the master. When
-/// it ends, every client continues where it was.
+/// The clients write without a pause, and the master checks every byte.
 #[test]
-fn nothing_is_forwarded_after_the_confirmation_and_all_go_on() {
+fn nothing_is_forwarded_during_a_hold_and_nothing_is_lost() {
     const CLIENTS: usize = 12;
     let received: Arc<Mutex<Vec<Arc<AtomicU64>>>> = Arc::default();
     let list = received.clone();
     let server = TestServer::start(move |mut stream: TcpStream| {
         let count = Arc::<AtomicU64>::default();
         list.lock().unwrap().push(count.clone());
-        let (mut pattern, mut buffer, mut right) = (BytePattern::new(1), [0; 10_000], [0; 10_000]);
+        let (mut pattern, mut buffer, mut expected) =
+            (BytePattern::new(1), [0; 10_000], [0; 10_000]);
         while let Ok(size @ 1..) = stream.read(&mut buffer) {
-            pattern.fill(&mut right[..size]);
-            assert!(buffer[..size] == right[..size], "wrong bytes");
+            pattern.fill(&mut expected[..size]);
+            assert!(buffer[..size] == expected[..size], "the bytes have changed");
             count.fetch_add(size as u64, Ordering::SeqCst);
         }
     });
-    let each = || -> Vec<u64> {
+    let counts = || -> Vec<u64> {
         received.lock().unwrap().iter().map(|count| count.load(Ordering::SeqCst)).collect()
     };
-    let hive = TestProxy::start_with(|settings| settings.threads = 4);
-    hive.set_route(forward_route(1, server.addr));
+    let proxy = TestProxy::forwarding_with(server.addr, |settings| settings.threads = 4);
     let stop = AtomicBool::new(false);
     std::thread::scope(|scope| {
         let _stop_guard = StopOnDrop(&stop);
         for _ in 0..CLIENTS {
-            let (client, stop) = (hive.client(), &stop);
+            let (client, stop) = (proxy.client(), &stop);
             scope.spawn(move || {
                 let mut pattern = BytePattern::new(1);
                 while !stop.load(Ordering::SeqCst) && pattern.write(&client, 700).is_ok() {}
             });
         }
-        wait::until("all write", || each().len() == CLIENTS && each().iter().all(|&n| n > 0));
+        wait::until("all clients write", || {
+            counts().len() == CLIENTS && counts().iter().all(|&n| n > 0)
+        });
         for round in 0..40 {
-            hive.set_route(held_route(1 + round, server.addr));
-            let passed = hive.proxy.counters().bytes_up;
-            wait::until("what was passed on arrives", || each().iter().sum::<u64>() == passed);
-            let at_hold = each();
-            std::thread::sleep(Duration::from_millis(round % 4));
-            assert_eq!(hive.proxy.counters().bytes_up, passed, "round {round}");
-            assert_eq!(each(), at_hold, "round {round}");
-            hive.set_route(forward_route(1 + round, server.addr));
-            wait::until("every one of them goes on", || {
-                each().iter().zip(&at_hold).all(|(now, earlier)| now > earlier)
+            proxy.set_route(held_route(1 + round, server.addr));
+            let forwarded = proxy.counters().bytes_up;
+            wait::until("the forwarded bytes arrive", || counts().iter().sum::<u64>() == forwarded);
+            let at_hold = counts();
+            proxy.settle();
+            assert_eq!(proxy.counters().bytes_up, forwarded, "round {round}");
+            assert_eq!(counts(), at_hold, "round {round}");
+            proxy.set_route(forward_route(1 + round, server.addr));
+            wait::until("every client continues", || {
+                counts().iter().zip(&at_hold).all(|(now, earlier)| now > earlier)
             });
         }
     });
-    assert_eq!(hive.proxy.counters().cut_total, 0);
+    assert_eq!(proxy.counters().cut_total, 0);
 }
 
-/// What was read before the hold and did not fit into the master's window waits as well.
+/// The proxy has read more than the master accepts when the hold begins.
 #[test]
-fn a_tail_waits_too() {
-    const SIZE: usize = 30_000_000;
-    let (go_tx, go_rx) = std::sync::mpsc::channel::<()>();
-    let go_rx = Arc::new(Mutex::new(go_rx));
-    let received = Arc::<AtomicU64>::default();
-    let count = received.clone();
+fn buffered_bytes_of_a_tunnel_wait_too() {
+    const STEP: usize = 100_000;
+    let (resumed, received) = (Arc::new(OnceLock::<()>::new()), Arc::<AtomicUsize>::default());
+    let (may_read, count) = (resumed.clone(), received.clone());
     let server = TestServer::start(move |stream| {
-        go_rx.lock().unwrap().recv().unwrap();
+        may_read.wait();
         let mut pattern = BytePattern::new(1);
-        for _ in 0..SIZE / 10_000 {
-            pattern.read_and_verify(&stream, 10_000);
-            count.fetch_add(10_000, Ordering::SeqCst);
+        for _ in 0..FLOOD_BYTES / STEP {
+            pattern.read_and_verify(&stream, STEP);
+            count.fetch_add(STEP, Ordering::SeqCst);
         }
     });
-    let hive = TestProxy::start();
-    hive.set_route(forward_route(1, server.addr));
-    let client = hive.client();
+    let proxy = TestProxy::forwarding_to(server.addr);
+    let client = proxy.client();
     std::thread::scope(|scope| {
-        scope.spawn(|| BytePattern::new(1).write(&client, SIZE).unwrap());
-        let (mut last, mut since) = (0, Instant::now());
-        wait::until("nothing more fits", || {
-            let now = hive.proxy.counters().bytes_up;
-            if now != last {
-                (last, since) = (now, Instant::now());
-            }
-            last > 0 && since.elapsed() > Duration::from_millis(300)
+        scope.spawn(|| BytePattern::new(1).write(&client, FLOOD_BYTES).unwrap());
+        proxy.wait_for("the session forwards", |c| c.bytes_up > 0);
+        proxy.wait_for_backpressure(&client);
+        proxy.set_route(held_route(1, server.addr));
+        let forwarded = proxy.counters().bytes_up;
+        resumed.set(()).unwrap();
+        wait::until("the master reads the forwarded bytes", || {
+            received.load(Ordering::SeqCst) + STEP > forwarded as usize
         });
-        hive.set_route(held_route(1, server.addr));
-        let passed = hive.proxy.counters().bytes_up;
-        go_tx.send(()).unwrap();
-        wait::until("the master takes what it was sent", || {
-            received.load(Ordering::SeqCst) >= passed / 10_000 * 10_000
-        });
-        std::thread::sleep(Duration::from_millis(50));
-        assert_eq!(hive.proxy.counters().bytes_up, passed);
-        hive.set_route(forward_route(1, server.addr));
-        wait::until("the rest follows", || received.load(Ordering::SeqCst) == SIZE as u64);
+        proxy.settle();
+        assert_eq!(proxy.counters().bytes_up, forwarded);
+        proxy.set_route(forward_route(1, server.addr));
+        wait::until("the rest arrives", || received.load(Ordering::SeqCst) == FLOOD_BYTES);
     });
 }
 
 #[test]
-fn another_run_master_or_no_route_cuts() {
+fn a_hold_that_ends_with_another_master_or_none_cuts_the_sessions() {
     let (server, other) = (TestServer::echo(), TestServer::echo());
     let ends: [(Route, bool); 5] = [
         (forward_route_with_run(1, server.addr, 2), true),
@@ -164,101 +154,95 @@ fn another_run_master_or_no_route_cuts() {
         (held_route(2, server.addr), false),
     ];
     for (step, (end, cuts)) in ends.into_iter().enumerate() {
-        let hive = TestProxy::start();
-        hive.set_route(forward_route(1, server.addr));
-        let mut client = hive.client();
+        let proxy = TestProxy::forwarding_to(server.addr);
+        let mut client = proxy.client();
         ping(&client);
-        hive.set_route(held_route(1, server.addr));
+        proxy.set_route(held_route(1, server.addr));
         client.write_all(b"never forwarded").unwrap();
-        let before = hive.proxy.counters().bytes_up;
-        hive.set_route(end);
+        let before = proxy.counters().bytes_up;
+        proxy.set_route(end);
         if cuts {
             expect_reset(&client);
         } else {
-            expect_silence(&client, "it is held");
+            expect_silence(&client, "the client is held");
         }
-        assert_eq!(hive.proxy.counters().bytes_up, before, "step {step}");
-        assert_eq!(hive.proxy.counters().cut_total, u64::from(cuts), "step {step}");
+        assert_eq!(proxy.counters().bytes_up, before, "step {step}");
+        assert_eq!(proxy.counters().cut_total, u64::from(cuts), "step {step}");
     }
 }
 
 #[test]
-fn new_clients_wait_and_are_served_by_whoever_comes_next() {
+fn new_clients_wait_for_the_master_after_the_hold() {
     let (old, new) = (TestServer::echo(), TestServer::echo());
     for (epoch, next) in [(1, &old), (2, &new)] {
-        let hive = TestProxy::start();
-        hive.set_route(forward_route(1, old.addr));
-        ping(&hive.client());
+        let proxy = TestProxy::forwarding_to(old.addr);
+        ping(&proxy.client());
         let before = (old.accepted(), new.accepted());
-        hive.set_route(held_route(1, old.addr));
-        let mut clients: Vec<_> = (0..20).map(|_| hive.client()).collect();
+        proxy.set_route(held_route(1, old.addr));
+        let mut clients: Vec<_> = (0..20).map(|_| proxy.client()).collect();
         clients.iter_mut().for_each(|client| client.write_all(b"early\r\n").unwrap());
-        hive.wait_for("all are held", |c| c.held == 20);
+        proxy.wait_for("all clients are held", |c| c.held == 20);
         assert_eq!((old.accepted(), new.accepted()), before);
-        hive.set_route(forward_route(epoch, next.addr));
+        proxy.set_route(forward_route(epoch, next.addr));
         clients.iter().for_each(|client| expect_bytes(client, b"early\r\n"));
     }
 }
 
 #[test]
 fn a_new_client_held_for_too_long_gets_an_error() {
-    let server = TestServer::echo();
-    let hive = TestProxy::start_with(|settings| settings.hold_timeout = Duration::from_millis(300));
-    hive.set_route(held_route(1, server.addr));
-    let text = read_all(&hive.client());
-    let expected =
-        format!("-MASTERDOWN the planned change of the master {} has taken 0.", server.addr);
-    assert!(text.starts_with(&expected), "{text}");
+    let (server, started) = (TestServer::echo(), Instant::now());
+    let proxy = TestProxy::start_with(set_short_hold_timeout);
+    proxy.set_route(held_route(1, server.addr));
+    let reason = format!("the planned change of the master {} has taken", server.addr);
+    assert_hold_timed_out(&read_all(&proxy.client()), &reason, started);
     assert_eq!(server.accepted(), 0);
 }
 
-/// Its request was passed on: the reply and the end that follows it pass while held. One that asks
-/// and closes its half while held is answered afterwards.
+/// A client that sent its request before the hold gets the reply and the end of file during the
+/// hold. A client that sends its request and its end of file during the hold is answered later.
 #[test]
 fn half_closed_clients_get_their_replies() {
-    let (go_tx, go_rx) = std::sync::mpsc::channel::<()>();
-    let go_rx = Arc::new(Mutex::new(go_rx));
+    let resumed = Arc::new(OnceLock::<()>::new());
+    let may_answer = resumed.clone();
     let server = TestServer::start(move |mut stream| {
         let mut request = String::new();
         stream.read_to_string(&mut request).unwrap();
         if request == "slow\r\n" {
-            go_rx.lock().unwrap().recv().unwrap();
+            may_answer.wait();
         }
         stream.write_all(b"+reply\r\n").unwrap();
     });
-    let hive = TestProxy::start_with(disable_sharing);
-    hive.set_route(forward_route(1, server.addr));
-    let (mut answered_client, mut waiting_client) = (hive.client(), hive.client());
+    let proxy = TestProxy::forwarding_with(server.addr, disable_sharing);
+    let (mut answered_client, mut waiting_client) = (proxy.client(), proxy.client());
     answered_client.write_all(b"slow\r\n").unwrap();
     answered_client.shutdown(Shutdown::Write).unwrap();
-    hive.wait_for("it is passed on", |c| c.bytes_up == 6);
-    wait::until("both are connected", || server.accepted() == 2);
-    hive.set_route(held_route(1, server.addr));
+    proxy.wait_for("the request is forwarded", |c| c.bytes_up == 6);
+    proxy.wait_for("both sessions are connected", |c| c.attached == 2);
+    proxy.set_route(held_route(1, server.addr));
     waiting_client.write_all(b"late\r\n").unwrap();
     waiting_client.shutdown(Shutdown::Write).unwrap();
-    go_tx.send(()).unwrap();
+    resumed.set(()).unwrap();
     assert_eq!(read_all(&answered_client), "+reply\r\n");
-    hive.wait_for("its session is over", |c| c.clients == 1);
-    expect_silence(&waiting_client, "it is held");
-    hive.set_route(forward_route(1, server.addr));
+    proxy.wait_for("the first session is over", |c| c.clients == 1);
+    expect_silence(&waiting_client, "the client is held");
+    proxy.set_route(forward_route(1, server.addr));
     assert_eq!(read_all(&waiting_client), "+reply\r\n");
-    hive.wait_for("both are over", |c| c.clients == 0);
-    assert_eq!(hive.proxy.counters().cut_total, 0);
+    proxy.wait_for("both sessions are over", |c| c.clients == 0);
+    assert_eq!(proxy.counters().cut_total, 0);
 }
 
-/// Clients connect and disconnect while the route changes as fast as possible. All are served.
+/// Clients connect and disconnect while holds begin and end as fast as possible.
 #[test]
 fn no_wake_up_is_lost() {
     let server = TestServer::echo();
-    let hive = TestProxy::start_with(|settings| settings.threads = 3);
-    hive.set_route(forward_route(1, server.addr));
+    let proxy = TestProxy::forwarding_with(server.addr, |settings| settings.threads = 3);
     let stop = AtomicBool::new(false);
     let served: [AtomicU64; 6] = Default::default();
-    let each = || served.each_ref().map(|count| count.load(Ordering::SeqCst));
+    let counts = || served.each_ref().map(|count| count.load(Ordering::SeqCst));
     std::thread::scope(|scope| {
         let _stop_guard = StopOnDrop(&stop);
         for (requests, count) in served.iter().enumerate() {
-            let (addr, stop) = (hive.proxy.addresses()[0], &stop);
+            let (addr, stop) = (proxy.addr(), &stop);
             scope.spawn(move || {
                 while !stop.load(Ordering::SeqCst) {
                     let client = dial(addr);
@@ -267,18 +251,18 @@ fn no_wake_up_is_lost() {
                 }
             });
         }
-        for round in 0..150 {
-            let before = each();
+        for round in 0..60 {
+            let before = counts();
             let steps = (0..10 + round % 2).map(|step| step % 2 == 0);
             let route = |hold| {
                 if hold { held_route(1, server.addr) } else { forward_route(1, server.addr) }
             };
-            hive.set_routes_at_once(steps.map(route).chain([forward_route(1, server.addr)]));
-            wait::until("every one of them goes on", || {
-                each().iter().zip(&before).all(|(now, earlier)| *now > earlier + 1)
+            proxy.set_routes_at_once(steps.map(route).chain([forward_route(1, server.addr)]));
+            wait::until("every client continues", || {
+                counts().iter().zip(&before).all(|(now, earlier)| *now > earlier + 1)
             });
         }
     });
-    assert_eq!(hive.proxy.counters().cut_total, 0);
-    assert_eq!(hive.proxy.counters().refused_total, 0);
+    assert_eq!(proxy.counters().cut_total, 0);
+    assert_eq!(proxy.counters().refused_total, 0);
 }

@@ -1,278 +1,194 @@
-//! Too many clients, useless clients, a taken port, the end.
+//! Limits on clients: `--max-clients`, `--max-clients-per-user`, and the limit on open files.
 
-use std::io::{Read, Write};
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream};
-use std::process::Command;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::io::Write;
+use std::path::Path;
 
-use hive_election::Route;
-use hive_proxy::ProxySettings;
-use hive_test_support::process::StopOnDrop;
-use hive_test_support::settings::proxy_settings;
-use hive_test_support::wait::TIMEOUT;
+use hive_test_support::wait;
 
 use crate::support::*;
+
+/// Clients recognize the first part as the error of Redis, and the rest names the flag.
+const USER_LIMIT_ERROR: &str =
+    "-ERR max number of clients reached for this user (redis-hive --max-clients-per-user)";
 
 #[test]
 fn one_client_too_many_gets_an_error() {
     let server = TestServer::echo();
-    let hive = TestProxy::start_with(|settings| settings.max_clients = 3);
-    hive.set_route(forward_route(1, server.addr));
-    let clients: Vec<_> = (0..3).map(|_| hive.client()).collect();
+    let proxy = TestProxy::forwarding_with(server.addr, |settings| settings.max_clients = 3);
+    let clients: Vec<_> = (0..3).map(|_| proxy.client()).collect();
     clients.iter().for_each(ping);
-    let mut fourth = hive.client();
+    let mut fourth = proxy.client();
     fourth.write_all(b"PING\r\n").unwrap();
-    assert_eq!(read_all(&fourth), "-ERR max number of clients reached\r\n");
+    assert_eq!(read_all(&fourth), MAX_CLIENTS_ERROR);
     clients.iter().for_each(ping);
     drop(clients);
-    hive.wait_for("there is room", |c| c.clients == 0);
-    ping(&hive.client());
-    let counters = hive.proxy.counters();
+    proxy.wait_for("a slot is free", |c| c.clients == 0);
+    ping(&proxy.client());
+    let counters = proxy.counters();
     assert_eq!((counters.accepted_total, counters.refused_total), (5, 1));
 }
 
-/// When the limit changes, connected clients stay, and the lower limit applies.
+/// The lower of the two limits applies, and connected clients stay.
 #[test]
-fn another_limit_can_be_set_at_any_time() {
+fn a_second_limit_can_be_set_at_any_time() {
     let server = TestServer::echo();
-    let hive = TestProxy::start_with(|settings| settings.max_clients = 3);
-    hive.set_route(forward_route(1, server.addr));
-    let clients = [hive.client(), hive.client()];
+    let proxy = TestProxy::forwarding_with(server.addr, |settings| settings.max_clients = 3);
+    let clients = [proxy.client(), proxy.client()];
     clients.iter().for_each(ping);
-    let too_many =
-        || assert_eq!(read_all(&hive.client()), "-ERR max number of clients reached\r\n");
-    hive.proxy.set_client_limit(Some(1));
-    too_many();
+    let assert_next_is_refused = || assert_eq!(read_all(&proxy.client()), MAX_CLIENTS_ERROR);
+    proxy.set_client_limit(Some(1));
+    assert_next_is_refused();
     clients.iter().for_each(ping);
-    hive.proxy.set_client_limit(Some(10));
-    ping(&hive.client());
-    hive.wait_for("it has gone", |c| c.clients == 2);
-    hive.proxy.set_client_limit(None);
-    let third = hive.client();
+    proxy.set_client_limit(Some(10));
+    ping(&proxy.client());
+    proxy.wait_for("the client has left", |c| c.clients == 2);
+    proxy.settle();
+    proxy.set_client_limit(None);
+    let third = proxy.client();
     ping(&third);
-    too_many();
-    assert_eq!(hive.proxy.counters().attached, 3);
+    assert_next_is_refused();
+    assert_eq!(proxy.counters().attached, 3);
     drop((clients, third));
-    hive.wait_for("all are gone", |c| (c.clients, c.attached) == (0, 0));
-}
-
-/// Held ones count: they cost a connection too.
-#[test]
-fn held_clients_are_limited() {
-    let hive = TestProxy::start_with(|settings| settings.max_clients = 2);
-    let _held = (hive.client(), hive.client());
-    hive.wait_for("both are held", |c| c.held == 2);
-    assert_eq!(read_all(&hive.client()), "-ERR max number of clients reached\r\n");
+    proxy.wait_for("all clients have left", |c| (c.clients, c.attached) == (0, 0));
 }
 
 #[test]
-fn silent_clients_and_random_bytes_disturb_nobody() {
-    let server = TestServer::echo();
-    let hive = TestProxy::start();
-    hive.set_route(forward_route(1, server.addr));
-    let served = hive.client();
-    ping(&served);
-    let silent: Vec<_> = (0..100).map(|_| hive.client()).collect();
-    let noise = hive.client();
-    std::thread::scope(|scope| {
-        scope.spawn(|| BytePattern::new(7).write(&noise, 10_000_000).expect("write"));
-        scope.spawn(|| BytePattern::new(7).read_and_verify(&noise, 10_000_000));
-        (0..500).for_each(|_| ping(&served));
-    });
-    silent.iter().for_each(ping);
+fn held_clients_count_towards_the_limit() {
+    let proxy = TestProxy::start_with(|settings| settings.max_clients = 2);
+    let _held = (proxy.client(), proxy.client());
+    proxy.wait_for("both clients are held", |c| c.held == 2);
+    assert_eq!(read_all(&proxy.client()), MAX_CLIENTS_ERROR);
 }
 
-/// Random data to a proxy that holds or refuses all clients.
-#[test]
-fn random_bytes_without_a_master_are_not_read_for_ever() {
-    let hive = TestProxy::start();
-    let noise = hive.client();
-    hive.wait_for("held", |c| c.held == 1);
-    std::thread::scope(|scope| {
-        scope.spawn(|| {
-            // Ends when the proxy closes, after an error that may be lost in the noise.
-            assert!(BytePattern::new(8).write(&noise, usize::MAX).is_err());
-        });
-        hive.set_route(Route::Refuse { reason: "no".into() });
-        hive.wait_for("it is closed", |c| c.clients == 0);
-    });
-}
-
-fn small_proxy_settings(listen: Vec<SocketAddr>) -> ProxySettings {
-    ProxySettings { listen, threads: 1, max_clients: 10, ..proxy_settings() }
+/// Connects a client, and returns it with the reply to its first request.
+fn connect_and_call(proxy: &TestProxy, args: &[&str]) -> (RespClient, String) {
+    let mut client = proxy.resp_client();
+    let reply = client.call(args);
+    (client, reply)
 }
 
 #[test]
-fn a_taken_port_is_named() {
-    let taken = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
-    let addr = taken.local_addr().unwrap();
-    let error = hive_proxy::start(small_proxy_settings(vec![addr]), Arc::new(|_| {}))
-        .err()
-        .expect("an error");
-    let text = error.to_string();
-    assert!(text.contains(&addr.to_string()) && text.contains("--proxy-port"), "{text}");
+fn one_user_cannot_take_the_slots_of_another() {
+    let master = FakeMaster::start();
+    let (proxy, first) =
+        proxy_with_client_using(&master, |settings| settings.max_clients_per_user = 2);
+    let log_in = |name: &str| connect_and_call(&proxy, &["AUTH", name, "a-password"]);
+    let both = [log_in("shop"), log_in("shop")];
+    assert!(both.iter().all(|(_, reply)| reply == "OK"));
+    let (third, reply) = log_in("shop");
+    assert_eq!(reply, USER_LIMIT_ERROR);
+    third.expect_closed();
+    let (mut jobs, reply) = log_in("jobs");
+    assert_eq!(reply, "OK", "each user has its own slots");
+    assert_eq!(jobs.call(&["PING"]), "PONG");
+    let (second, reply) = connect_and_call(&proxy, &["PING"]);
+    assert_eq!(reply, "PONG");
+    assert_eq!(
+        connect_and_call(&proxy, &["SET", "a", "1"]).1,
+        USER_LIMIT_ERROR,
+        "the user `default` has two clients"
+    );
+    assert_eq!(master.request_count("SET"), 0, "a refused request is not executed");
+    let counters = proxy.counters();
+    assert_eq!((counters.over_user_limit_total, counters.refused_total), (2, 0));
+    drop((both, first, second, third));
+    proxy.wait_for("the clients have left", |c| c.clients == 1);
+    proxy.settle();
+    assert_eq!(log_in("shop").1, "OK");
 }
 
-/// The usual address takes both families.
+/// Libraries send several requests at once to set up a connection, and expect a reply to each.
 #[test]
-fn a_dual_stack_address_takes_both_families() {
-    let hive =
-        TestProxy::start_with(|settings| settings.listen = vec![(Ipv6Addr::UNSPECIFIED, 0).into()]);
-    let server = TestServer::echo();
-    hive.set_route(forward_route(1, server.addr));
-    let port = hive.proxy.addresses()[0].port();
-    ping(&dial((Ipv4Addr::LOCALHOST, port).into()));
-    ping(&dial((Ipv6Addr::LOCALHOST, port).into()));
-}
-
-#[test]
-fn no_new_clients_while_the_old_ones_go_on() {
-    let (hive, server) = (TestProxy::start(), TestServer::echo());
-    hive.set_route(forward_route(1, server.addr));
-    let client = hive.client();
-    ping(&client);
-    hive.proxy.stop_accepting();
-    assert!(TcpStream::connect(hive.proxy.addresses()[0]).is_err());
-    ping(&client);
-}
-
-/// A node that was about to end is needed again.
-#[test]
-fn the_same_port_accepts_clients_again_after_a_drain() {
-    let (hive, server) = (TestProxy::start(), TestServer::echo());
-    hive.set_route(forward_route(1, server.addr));
-    for _ in 0..2 {
-        hive.proxy.stop_accepting();
-        hive.proxy.drain();
-        hive.wait_for("nobody is left", |c| c.clients == 0);
-        assert!(TcpStream::connect(hive.proxy.addresses()[0]).is_err());
-        hive.proxy.reopen().expect("the port is free");
-        hive.proxy.reopen().expect("it is open already");
-        let client = hive.client();
-        ping(&client);
-        ping(&client);
+fn every_request_of_a_refused_client_gets_the_error() {
+    let master = FakeMaster::start();
+    let (proxy, _first) =
+        proxy_with_client_using(&master, |settings| settings.max_clients_per_user = 1);
+    let mut refused = proxy.resp_client();
+    let setup = [
+        &["AUTH", "default", "a-password"][..],
+        &["CLIENT", "SETINFO", "LIB-NAME", "x"],
+        &["SELECT", "1"],
+    ];
+    refused.send_pipeline(&setup);
+    for _ in setup {
+        assert_eq!(refused.reply(), USER_LIMIT_ERROR);
     }
-    hive.proxy.stop_accepting();
-    let other = TcpListener::bind(hive.proxy.addresses()[0]).expect("the port is free");
-    assert!(hive.proxy.reopen().is_err(), "another program listens there");
-    drop(other);
+    refused.expect_closed();
 }
 
 #[test]
-fn the_end_cuts_everybody_and_leaves_the_port() {
-    let (hive, server) = (TestProxy::start(), TestServer::echo());
-    let held = hive.client();
-    hive.wait_for("held", |c| c.held == 1);
-    hive.set_route(forward_route(1, server.addr));
-    ping(&held);
-    let client = hive.client();
-    ping(&client);
-    hive.proxy.shutdown();
-    expect_reset(&client);
-    expect_reset(&held);
-    let counters = hive.proxy.counters();
-    assert_eq!((counters.clients, counters.held), (0, 0));
-    assert!(TcpStream::connect(hive.proxy.addresses()[0]).is_err());
+fn another_login_takes_a_slot_of_the_new_user_and_frees_the_old_one() {
+    let master = FakeMaster::start();
+    let (proxy, _first) =
+        proxy_with_client_using(&master, |settings| settings.max_clients_per_user = 1);
+    let (mut one, reply) = connect_and_call(&proxy, &["HELLO", "3", "AUTH", "shop", "a-password"]);
+    assert!(reply.starts_with('['), "{reply}");
+    assert_eq!(connect_and_call(&proxy, &["AUTH", "shop", "a-password"]).1, USER_LIMIT_ERROR);
+    one.call_ok(&["AUTH", "jobs", "a-password"]);
+    let (mut two, reply) = connect_and_call(&proxy, &["AUTH", "shop", "a-password"]);
+    assert_eq!(reply, "OK");
+    assert_eq!(two.call(&["AUTH", "jobs", "a-password"]), USER_LIMIT_ERROR);
+    assert_eq!(one.call(&["PING"]), "PONG");
 }
 
-/// A proxy in a process of its own with few descriptors; killed with this value.
-struct LowFdProxy {
-    child: ChildTest,
-    addr: SocketAddr,
+#[test]
+fn a_moved_session_keeps_its_slot() {
+    let [one, two] = [FakeMaster::start(), FakeMaster::start()];
+    let (proxy, _first) =
+        proxy_with_client_using(&one, |settings| settings.max_clients_per_user = 1);
+    let (mut shop, _) = connect_and_call(&proxy, &["AUTH", "shop", "a-password"]);
+    proxy.switch_to(2, two.addr);
+    assert_eq!(connect_and_call(&proxy, &["AUTH", "shop", "a-password"]).1, USER_LIMIT_ERROR);
+    assert_eq!(shop.call(&["PING"]), "PONG");
+    assert_eq!(connect_and_call(&proxy, &["AUTH", "shop", "a-password"]).1, USER_LIMIT_ERROR);
 }
 
-impl LowFdProxy {
-    fn start() -> LowFdProxy {
-        let mut sh = Command::new("sh");
-        sh.args(["-c", "ulimit -n 64; exec \"$0\" \"$@\""]);
-        let unused_addr = SocketAddr::from((Ipv4Addr::LOCALHOST, 9));
-        let mut child = ChildTest::start(&mut sh, "limits::child_with_few", unused_addr);
-        let port = child.read_number("port=") as u16;
-        LowFdProxy { child, addr: SocketAddr::from((Ipv4Addr::LOCALHOST, port)) }
-    }
-
-    /// CPU time used, in clock ticks (usually 100 a second).
-    fn cpu_ticks(&self) -> u64 {
-        let stat = std::fs::read_to_string(format!("/proc/{}/stat", self.child.id())).unwrap();
-        let fields = stat.rsplit(')').next().unwrap_or_default().split_whitespace();
-        fields.skip(11).take(2).map(|field| field.parse::<u64>().unwrap()).sum()
-    }
-
-    /// Nothing arrives for half a second, and almost no CPU is used.
-    fn expect_idle(&self, client: &TcpStream) {
-        let (started, before) = (Instant::now(), self.cpu_ticks());
-        client.set_read_timeout(Some(Duration::from_millis(500))).unwrap();
-        assert!((&*client).read(&mut [0]).is_err(), "nobody is answered yet");
-        let (wall, ticks) = (started.elapsed(), self.cpu_ticks() - before);
-        assert!(ticks < 15, "{ticks} ticks of CPU in {wall:?}: it spins");
-        client.set_read_timeout(Some(TIMEOUT)).unwrap();
+/// Waits until the child has used up its descriptors and all of its threads sleep. A thread that
+/// retried without a pause would never sleep.
+fn await_sleep_without_descriptors(child: &ChildProxy) {
+    let dir = format!("/proc/{}", child.process.id());
+    let threads = || std::fs::read_dir(format!("{dir}/task")).unwrap().flatten();
+    let is_sleeping = |task: std::fs::DirEntry| {
+        let stat = std::fs::read_to_string(task.path().join("stat")).unwrap();
+        stat.rsplit(") ").next().is_some_and(|rest| rest.starts_with('S'))
+    };
+    // The limit applies to the numbers of descriptors. The child may have inherited higher ones.
+    let is_open = |fd| Path::new(&format!("{dir}/fd/{fd}")).is_symlink();
+    wait::until("the proxy has no free descriptor", || (0..FEW_FILES).all(is_open));
+    // Each check is one sample. Several of them also notice a proxy that sleeps only rarely.
+    for _ in 0..10 {
+        wait::until("the proxy sleeps", || threads().all(is_sleeping));
     }
 }
 
-/// Without free descriptors the proxy waits instead of spinning, and continues when there are some.
-#[cfg(target_os = "linux")]
 #[test]
-fn out_of_descriptors_it_waits() {
-    let mut low_fd = LowFdProxy::start();
-    let mut clients: Vec<_> = (0..100).map(|_| dial(low_fd.addr)).collect();
-    // The last one is beyond the limit: the error it is to get in the end is all that it gets.
-    low_fd.expect_idle(clients.last().unwrap());
+fn without_descriptors_new_clients_wait_and_the_proxy_does_not_spin() {
+    let mut child = ChildProxy::with_few_files(false);
+    let mut clients: Vec<_> = (0..100).map(|_| dial(child.addr)).collect();
+    await_sleep_without_descriptors(&child);
+    expect_silence(&clients[99], "the client waits in the queue of the listener");
     drop(clients.drain(..70));
-    low_fd.child.send_line("refuse");
+    child.run("refuse told to");
     for client in &clients {
         assert_eq!(read_all(client), "-MASTERDOWN told to\r\n");
     }
 }
 
-/// Connected clients do not notice a lack of descriptors, whether new clients or connections to the
-/// master need them. Waiting clients are served when there are some again.
-#[cfg(target_os = "linux")]
+/// The descriptors are lacking both for new clients and for their connections to the master.
 #[test]
-fn out_of_descriptors_it_serves_whom_it_has() {
-    const ROUNDS: usize = 5;
-    let server = TestServer::echo();
-    let mut low_fd = LowFdProxy::start();
-    low_fd.child.send_line(&format!("forward {}", server.addr));
-    let served: Vec<_> = (0..10).map(|_| dial(low_fd.addr)).collect();
+fn without_descriptors_connected_clients_are_served() {
+    let (server, mut child) = (TestServer::echo(), ChildProxy::with_few_files(false));
+    child.forward_to(server.addr);
+    let served: Vec<_> = (0..10).map(|_| dial(child.addr)).collect();
     served.iter().for_each(ping);
-    for round in 0..ROUNDS {
-        let mut many_clients: Vec<_> = (0..60).map(|_| dial(low_fd.addr)).collect();
-        let stop = AtomicBool::new(false);
-        std::thread::scope(|scope| {
-            let _stop_guard = StopOnDrop(&stop);
-            scope.spawn(|| {
-                while !stop.load(Ordering::SeqCst) {
-                    served.iter().for_each(ping);
-                    std::thread::sleep(Duration::from_millis(20));
-                }
-            });
-            low_fd.expect_idle(many_clients.last().unwrap());
-        });
-        drop(many_clients.drain(..55));
-        for client in &many_clients {
-            ping(client);
-        }
-        assert!(server.accepted() >= 10 + 5 * (round + 1), "{} served", server.accepted());
+    for round in 1..=5 {
+        let mut waiting: Vec<_> = (0..60).map(|_| dial(child.addr)).collect();
+        await_sleep_without_descriptors(&child);
+        served.iter().for_each(ping);
+        expect_silence(&waiting[59], "the client waits in the queue of the listener");
+        drop(waiting.drain(..55));
+        waiting.iter().for_each(ping);
+        assert!(server.accepted() >= 10 + 5 * round, "{} connections", server.accepted());
     }
     served.iter().for_each(ping);
-}
-
-/// The other side of the tests above; does nothing by itself.
-#[test]
-#[ignore = "a part of other tests"]
-fn child_with_few() {
-    if std::env::var_os("HIVE_TEST_MASTER").is_none() {
-        return;
-    }
-    let hive = TestProxy::start();
-    println!("\nport={}", hive.proxy.addresses()[0].port());
-    // Ends with its input, or when it is killed.
-    for line in std::io::stdin().lines().map_while(Result::ok) {
-        match line.strip_prefix("forward ") {
-            Some(addr) => drop(hive.set_route(forward_route(1, addr.parse().unwrap()))),
-            None => drop(hive.set_route(Route::Refuse { reason: "told to".into() })),
-        }
-    }
 }

@@ -1,31 +1,22 @@
-//! The data plane against small servers of our own, and against a real Redis.
+//! Tests of the proxy alone, without a hive: the test sets the routes, and the masters are fake
+//! servers or real ones. `HIVE_TEST_POOL_MODE=shared` runs them with `--pool-mode shared`.
+//!
+//! No result may depend on who gets the CPU. So a test never limits how long something takes.
+//! Instead it extends the proxy's own limit to [`support::HOUR`], and shows that the event still
+//! comes. Before it checks that something has not happened, it calls `TestProxy::settle`.
 
-mod blocked;
-mod checker;
-pub(crate) mod commands;
-mod fake;
+mod commands;
 mod forwarding;
 mod gate;
 mod hold;
 mod lifecycle;
 mod limits;
+mod master_change;
 mod monitoring;
-mod moving;
-mod notices;
-mod pair;
-mod planned;
+mod pool;
 mod read_endpoint;
-mod real;
-mod refused;
-mod resp;
 mod routes;
-mod rows;
-pub(crate) mod session_state;
-mod shared;
-mod short;
+mod session_state;
 mod splice;
-mod supply;
 mod support;
-mod syscalls;
 mod tls;
-mod users;

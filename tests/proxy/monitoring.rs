@@ -1,147 +1,158 @@
-//! The list of clients.
+//! What the proxy reports about its clients: the list of clients, and the metrics of requests.
 
-use std::net::SocketAddr;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use hive_election::Route;
-use hive_proxy::{ClientInfo as Listed, ClientListing, ClientState, Proxy};
+use hive_proxy::{ClientInfo, ClientState, ERROR_CODES, LATENCY_BUCKETS};
 use hive_test_support::wait;
-use hive_test_support::wait::TIMEOUT;
 
-use crate::fake::*;
 use crate::support::*;
 
-fn list_clients(proxy: &Proxy, limit: usize) -> ClientListing {
-    let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-    runtime.block_on(proxy.lister().list(limit))
-}
-
-/// The list entry of this client. A new client is listed when the proxy has accepted it.
-fn find_entry(hive: &TestProxy, client: &RespClient) -> Option<Listed> {
+/// Waits until the list has this client in this state, and returns its entry.
+#[track_caller]
+fn await_entry(proxy: &TestProxy, client: &RespClient, state: ClientState) -> ClientInfo {
     let addr = client.stream.local_addr().unwrap();
-    list_clients(&hive.proxy, 100).clients.into_iter().find(|it| it.addr == addr)
-}
-
-#[track_caller]
-fn entry_of(hive: &TestProxy, client: &RespClient) -> Listed {
-    find_entry(hive, client).expect("the client is listed")
-}
-
-/// Waits until this client has this state.
-#[track_caller]
-fn await_state(hive: &TestProxy, client: &RespClient, state: ClientState) {
-    wait::until(&format!("{state:?}"), || {
-        find_entry(hive, client).is_some_and(|it| it.state == state)
-    });
+    wait::until(&format!("the client is {state:?}"), || {
+        let mut clients = proxy.list_clients(100).clients.into_iter();
+        clients.find(|it| (it.addr, it.state) == (addr, state))
+    })
 }
 
 #[test]
-fn every_client_is_listed_with_what_it_has_told_of_itself() {
+fn every_client_is_listed_with_its_names_but_without_secrets() {
     let master = FakeMaster::start();
-    let (hive, mut client) = proxy_with_client(&master);
+    let (proxy, mut client) = proxy_with_client(&master);
     client.call_ok(&["AUTH", "shop", "a-password"]);
     client.call_ok(&["CLIENT", "SETNAME", "cart"]);
     client.call_ok(&["CLIENT", "SETINFO", "LIB-NAME", "redis-py"]);
     client.call_ok(&["CLIENT", "SETINFO", "LIB-VER", "5.0.1"]);
     client.call_ok(&["SELECT", "3"]);
     client.call_ok(&["SET", "a-key", "a-value"]);
-    let other = pinged_client(&hive);
-    let found = entry_of(&hive, &client);
+    let other = proxy.pinged_client();
+    let found = await_entry(&proxy, &client, ClientState::Forwarded);
     let fields = (&*found.user, &*found.name, &*found.library, &*found.version, found.db);
     assert_eq!(fields, ("shop", "cart", "redis-py", "5.0.1", 3));
-    assert_eq!((found.state, found.via_read_port), (ClientState::Forwarded, false));
+    assert!(!found.via_read_port);
     assert!(found.bytes_up > 150 && found.bytes_down > 30, "{found:?}");
-    assert_eq!(entry_of(&hive, &other).user, "default");
-    let all = list_clients(&hive.proxy, 100);
+    assert_eq!(await_entry(&proxy, &other, ClientState::Forwarded).user, "default");
+    let all = proxy.list_clients(100);
     assert_eq!((all.total, all.clients.len()), (2, 2));
     assert_eq!(
         all.users.into_iter().collect::<Vec<_>>(),
         [("default".into(), 1), ("shop".into(), 1)]
     );
-    let text = format!("{:?}", list_clients(&hive.proxy, 100));
+    // The debug output has all fields, including those that are added later.
+    let text = format!("{:?}", proxy.list_clients(100));
     for secret in ["a-password", "a-key", "a-value"] {
         assert!(!text.contains(secret), "{text}");
     }
 }
 
 #[test]
-fn the_state_says_what_a_client_does() {
-    let never_answers_blpop = |args: &[String]| (args[0] == "BLPOP").then_some(FakeAction::NoReply);
-    let master = FakeMaster::start_with(Keyspace::default(), never_answers_blpop);
-    let (hive, mut client) = proxy_with_client(&master);
+fn the_listed_state_follows_the_session() {
+    let master = FakeMaster::never_answering("BLPOP");
+    let (proxy, mut client) = proxy_with_client(&master);
     client.call_ok(&["MULTI"]);
-    assert_eq!(entry_of(&hive, &client).state, ClientState::Transaction);
+    await_entry(&proxy, &client, ClientState::Transaction);
     client.call_ok(&["EXEC"]);
     client.send(&["BLPOP", "queue", "0"]);
-    await_state(&hive, &client, ClientState::Blocked);
-    let idle = pinged_client(&hive);
-    let mut busy = pinged_client(&hive);
-    hive.set_route(held_route(1, master.server.addr));
+    await_entry(&proxy, &client, ClientState::Blocked);
+    let idle = proxy.pinged_client();
+    let mut busy = proxy.pinged_client();
+    proxy.set_route(held_route(1, master.addr));
     busy.send(&["PING"]);
-    await_state(&hive, &busy, ClientState::Held);
+    await_entry(&proxy, &busy, ClientState::Held);
     // Without a master new clients are held, and idle sessions wait for their next request.
-    hive.set_route_with_policy(Route::Hold, switchover_policy(&hive));
-    let new = RespClient::new(hive.client());
-    await_state(&hive, &new, ClientState::Held);
-    await_state(&hive, &idle, ClientState::Waiting);
-    assert!(entry_of(&hive, &idle).bytes_up > 0, "its bytes are still known");
+    proxy.set_route_with_policy(Route::Hold, proxy.switchover_policy());
+    let new = proxy.resp_client();
+    await_entry(&proxy, &new, ClientState::Held);
+    let entry = await_entry(&proxy, &idle, ClientState::Waiting);
+    assert!(entry.bytes_up > 0, "a session without a master keeps its counters");
 }
 
-/// A session keeps its entry when it continues on another master.
 #[test]
-fn a_moved_session_keeps_its_name() {
+fn a_moved_session_keeps_its_entry() {
     let [one, two] = [FakeMaster::start(), FakeMaster::start()];
-    let (hive, mut client) = proxy_with_client(&one);
+    let (proxy, mut client) = proxy_with_client(&one);
     client.call_ok(&["CLIENT", "SETNAME", "cart"]);
-    let before = entry_of(&hive, &client);
-    hive.set_route_with_policy(forward_route(2, two.server.addr), switchover_policy(&hive));
-    await_state(&hive, &client, ClientState::Waiting);
-    assert_eq!(entry_of(&hive, &client).name, "cart");
+    let before = await_entry(&proxy, &client, ClientState::Forwarded);
+    proxy.switch_to(2, two.addr);
+    assert_eq!(await_entry(&proxy, &client, ClientState::Waiting).name, "cart");
     assert_eq!(client.call(&["PING"]), "PONG");
-    let after = entry_of(&hive, &client);
-    assert_eq!((after.state, &*after.name), (ClientState::Forwarded, "cart"));
+    let after = await_entry(&proxy, &client, ClientState::Forwarded);
+    assert_eq!(after.name, "cart");
     assert!(
         after.bytes_up > before.bytes_up && after.bytes_down > before.bytes_down,
         "{before:?} {after:?}"
     );
 }
 
-/// The limit keeps the first clients by address. While a list is made, other clients are served.
 #[test]
-fn many_clients_are_counted_but_not_all_listed() {
+fn all_clients_are_counted_and_the_first_by_address_are_listed() {
     let master = FakeMaster::start();
-    let (hive, mut client) = proxy_with_client(&master);
-    let many_clients: Vec<_> = (0..max_clients_for_fds(8)).map(|_| pinged_client(&hive)).collect();
-    let all = many_clients.len() as u64 + 1;
-    let mut addresses: Vec<SocketAddr> =
-        many_clients.iter().chain([&client]).map(|it| it.stream.local_addr().unwrap()).collect();
+    let proxy = TestProxy::forwarding_to(master.addr);
+    let clients: Vec<_> = (0..MANY_CLIENTS).map(|_| proxy.pinged_client()).collect();
+    let mut addresses: Vec<_> = clients.iter().map(|it| it.stream.local_addr().unwrap()).collect();
     addresses.sort();
-    let listing = std::thread::scope(|scope| {
-        let listing = scope.spawn(|| list_clients(&hive.proxy, 10));
-        while !listing.is_finished() {
-            let (_, elapsed) = timed(|| client.call(&["PING"]));
-            assert!(elapsed < Duration::from_secs(1), "{elapsed:?}");
-        }
-        listing.join().unwrap()
-    });
-    let found: Vec<SocketAddr> = listing.clients.iter().map(|it| it.addr).collect();
-    assert_eq!(found, addresses[..10]);
+    let listing = proxy.list_clients(10);
+    assert_eq!(Vec::from_iter(listing.clients.iter().map(|it| it.addr)), addresses[..10]);
+    let all = clients.len() as u64;
     assert_eq!((listing.total, listing.users["default"]), (all, all));
 }
 
 #[test]
-fn lists_are_made_one_after_the_other() {
+fn concurrent_lists_are_complete_and_a_stopped_proxy_lists_nothing() {
     let master = FakeMaster::start();
-    let (hive, _client) = proxy_with_client(&master);
-    let started = Instant::now();
+    let (proxy, _client) = proxy_with_client(&master);
     std::thread::scope(|scope| {
-        let lists: Vec<_> =
-            (0..8).map(|_| scope.spawn(|| list_clients(&hive.proxy, 5).clients.len())).collect();
-        lists.into_iter().for_each(|list| assert_eq!(list.join().unwrap(), 1));
+        for _ in 0..8 {
+            scope.spawn(|| assert_eq!(proxy.list_clients(5).clients.len(), 1));
+        }
     });
-    assert!(started.elapsed() < TIMEOUT);
-    let lister = hive.proxy.lister();
-    drop(hive);
-    let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-    assert!(runtime.block_on(lister.list(5)).clients.is_empty(), "a proxy that has ended");
+    let lister = proxy.lister();
+    drop(proxy);
+    assert!(block_on(lister.list(5)).clients.is_empty());
+}
+
+#[test]
+fn requests_and_errors_are_counted_and_some_are_timed() {
+    let slow = Duration::from_millis(3);
+    let master = FakeMaster::with_rule(move |args| match args[0].as_str() {
+        "BAD" => Some(FakeAction::Reply("-WRONGTYPE no\r\n".to_owned())),
+        "SLOW" => Some(FakeAction::Delay(slow)),
+        _ => None,
+    });
+    let (proxy, mut client) = proxy_with_client(&master);
+    for _ in 0..10 {
+        client.call(&["BAD"]);
+    }
+    for _ in 0..200 {
+        client.call(&["SLOW"]);
+    }
+    let all = 1 + 10 + 200;
+    proxy.wait_for("all replies are counted", |c| c.answered_total == all);
+    let counters = proxy.counters();
+    let wrong = ERROR_CODES.iter().position(|code| *code == "WRONGTYPE").unwrap();
+    assert_eq!((counters.errors[wrong], counters.errors.iter().sum::<u64>()), (10, 10));
+    let timed: u64 = counters.latency_buckets.iter().sum();
+    assert!((2..=4).contains(&timed), "{timed} of {all}");
+    let below = LATENCY_BUCKETS.iter().take_while(|bound| **bound < slow.as_secs_f64()).count();
+    assert_eq!(
+        counters.latency_buckets[..below].iter().sum::<u64>(),
+        0,
+        "{:?}",
+        counters.latency_buckets
+    );
+    assert!(counters.latency_sum_micros >= timed * 3_000);
+}
+
+/// How long such a command waits depends on the application, and is no latency of Redis.
+#[test]
+fn blocking_commands_are_not_timed() {
+    let master = FakeMaster::start();
+    let (proxy, mut client) = proxy_with_client(&master);
+    for _ in 0..200 {
+        client.call(&["BLPOP", "queue", "1"]);
+    }
+    assert_eq!(proxy.counters().latency_buckets.iter().sum::<u64>(), 0);
 }

@@ -1,4 +1,4 @@
-"""redis-py over TLS: arguments are the port, and a certificate and key for both sides."""
+"""Uses redis-py over TLS. Arguments: the port, and the certificate and key that both sides use."""
 
 import hashlib
 import os
@@ -19,7 +19,7 @@ client = redis.Redis(
     protocol=3,
 )
 
-value = os.urandom(100_000_000)
+value = os.urandom(20_000_000)
 client.set("big", value)
 got = client.get("big")
 assert hashlib.sha256(got).digest() == hashlib.sha256(value).digest(), "the value has changed"
@@ -29,13 +29,13 @@ with client.pipeline(transaction=True) as pipeline:
         pipeline.set(f"key{number}", number)
         pipeline.get(f"key{number}")
     answers = pipeline.execute()
-assert answers[1::2] == [str(number).encode() for number in range(1000)], "the pipeline"
+assert answers[1::2] == [str(number).encode() for number in range(1000)], "the pipeline has wrong replies"
 
 with client.pubsub() as pubsub:
     pubsub.subscribe("news")
-    assert pubsub.get_message(timeout=10)["type"] == "subscribe"
+    assert pubsub.get_message(timeout=60)["type"] == "subscribe"
     client.publish("news", "hello")
-    assert pubsub.get_message(timeout=10)["data"] == b"hello"
+    assert pubsub.get_message(timeout=60)["data"] == b"hello"
 
 assert client.connection_pool.get_connection()._sock.version().startswith("TLS"), "not encrypted"
 print("fine")

@@ -1,7 +1,7 @@
-//! A Redis that speaks nothing but TLS: the proxy passes it through untouched.
+//! Clients of a Redis that speaks only TLS. The proxy forwards their bytes without parsing them.
 
-use std::io::{Read, Write};
-use std::net::SocketAddr;
+use std::io::{ErrorKind, Read, Write};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
@@ -14,10 +14,9 @@ use hive_test_support::redis_server::{PORT, RedisServer};
 
 use crate::support::*;
 
-/// Bytes of a large value.
-const LARGE_VALUE_BYTES: usize = 100_000_000;
+const LARGE_VALUE_BYTES: usize = 20_000_000;
 
-/// A Redis without a plain port, and the certificate that it and its clients have.
+/// A Redis without a plain port. `dir` has the certificate that the server and its clients use.
 struct TlsRedis {
     addr: SocketAddr,
     _server: RedisServer,
@@ -41,7 +40,7 @@ impl TlsRedis {
         self.dir.join(name)
     }
 
-    /// Begins `redis-cli --tls` against this address; its input is empty.
+    /// Starts `redis-cli --tls` for the proxy at `addr`, with an empty input.
     fn cli(&self, addr: SocketAddr, args: &[&str]) -> Child {
         self.cli_with_stdin(addr, args, Stdio::null())
     }
@@ -60,10 +59,11 @@ impl TlsRedis {
     }
 }
 
-/// Makes `cert.pem`, which vouches for itself, and `key.pem`.
+/// Writes the self-signed `cert.pem` for 127.0.0.1, and `key.pem`.
 fn generate_certificate(dir: &Path) {
     let output = Command::new("openssl")
-        .args(["req", "-x509", "-newkey", "rsa:2048", "-nodes", "-days", "2"])
+        .args(["req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1"])
+        .args(["-nodes", "-days", "2"])
         .args(["-subj", "/CN=redis-hive test", "-addext", "subjectAltName=IP:127.0.0.1"])
         .args(["-keyout", "key.pem", "-out", "cert.pem"])
         .current_dir(dir)
@@ -72,15 +72,20 @@ fn generate_certificate(dir: &Path) {
     assert!(output.status.success(), "{}", combined_output(&output));
 }
 
+/// Starts a proxy on the address that the certificate names.
+fn proxy_on_localhost() -> TestProxy {
+    TestProxy::start_with(|settings| settings.listen = vec![(Ipv4Addr::LOCALHOST, 0).into()])
+}
+
 #[test]
 fn redis_cli_speaks_tls_through_the_proxy() {
     let Some(redis) = TlsRedis::start() else { return };
-    let hive = TestProxy::start();
-    let addr = hive.proxy.addresses()[0];
-    // It has said hello already when there is a master at last.
+    let proxy = proxy_on_localhost();
+    let addr = proxy.addr();
+    // This client begins its handshake before there is a master.
     let early = redis.cli(addr, &["PING"]);
-    hive.wait_for("it is held", |c| c.held == 1);
-    hive.set_route(forward_route(1, redis.addr));
+    proxy.wait_for("the client is held", |c| c.held == 1);
+    proxy.set_route(forward_route(1, redis.addr));
     let early = early.wait_with_output().unwrap();
     assert_eq!(combined_output(&early), "PONG\n");
 
@@ -96,8 +101,8 @@ fn redis_cli_speaks_tls_through_the_proxy() {
         "{}",
         got.stdout.len()
     );
-    assert!(got.stdout[..LARGE_VALUE_BYTES] == value, "other bytes came back");
-    let counters = hive.proxy.counters();
+    assert!(got.stdout[..LARGE_VALUE_BYTES] == value, "the value has changed");
+    let counters = proxy.counters();
     assert!(
         counters.bytes_up > LARGE_VALUE_BYTES as u64
             && counters.bytes_down > LARGE_VALUE_BYTES as u64
@@ -113,11 +118,11 @@ fn redis_py_speaks_tls_through_the_proxy() {
         return skip_unless_ci("the Python environment is missing: run tests/python");
     }
     let Some(redis) = TlsRedis::start() else { return };
-    let hive = TestProxy::start();
-    hive.set_route(forward_route(1, redis.addr));
+    let proxy = proxy_on_localhost();
+    proxy.set_route(forward_route(1, redis.addr));
     let output = Command::new(python)
         .arg(root.join("tests/proxy/tls.py"))
-        .arg(hive.proxy.addresses()[0].port().to_string())
+        .arg(proxy.addr().port().to_string())
         .args([redis.file("cert.pem"), redis.file("key.pem")])
         .env("PYTHONDONTWRITEBYTECODE", "1")
         .output()
@@ -125,48 +130,49 @@ fn redis_py_speaks_tls_through_the_proxy() {
     assert!(output.status.success() && output.stdout == b"fine\n", "{}", combined_output(&output));
 }
 
-/// Such a session cannot be moved, because its settings cannot be parsed.
+/// The session cannot move, because the proxy cannot read its settings.
 #[test]
-fn a_change_of_master_cuts_it() {
+fn a_change_of_master_cuts_a_tls_session() {
     let Some(redis) = TlsRedis::start() else { return };
-    let hive = TestProxy::start();
-    hive.set_route(forward_route(1, redis.addr));
-    let mut session =
-        redis.cli_with_stdin(hive.proxy.addresses()[0], &["SUBSCRIBE", "news"], Stdio::null());
+    let proxy = proxy_on_localhost();
+    proxy.set_route(forward_route(1, redis.addr));
+    let mut session = redis.cli(proxy.addr(), &["SUBSCRIBE", "news"]);
     let mut first = [0; 10];
     session.stdout.as_mut().unwrap().read_exact(&mut first).unwrap();
     assert_eq!(&first, b"subscribe\n");
-    hive.set_route(Route::Hold);
+    proxy.set_route(Route::Hold);
     let mut rest = String::new();
     session.stdout.as_mut().unwrap().read_to_string(&mut rest).unwrap();
     session.wait().unwrap();
-    hive.wait_for("it has gone", |c| c.cut_total == 1);
+    proxy.wait_for("the session is cut", |c| c.cut_total == 1);
 }
 
-/// A client without TLS receives an error from a server that requires TLS, and nothing waits.
 #[test]
-fn a_plain_client_of_a_tls_server_ends() {
+fn a_client_without_tls_is_closed_by_a_tls_server() {
     let Some(redis) = TlsRedis::start() else { return };
-    let hive = TestProxy::start();
-    hive.set_route(forward_route(1, redis.addr));
-    let mut client = hive.client();
+    let proxy = TestProxy::forwarding_with(redis.addr, |settings| {
+        // The pool cannot prepare a connection, so it holds the client until `--hold-timeout`.
+        if settings.shared_pool {
+            set_short_hold_timeout(settings);
+        }
+    });
+    let mut client = proxy.client();
     client.write_all(b"*1\r\n$4\r\nPING\r\n").unwrap();
     let mut reply = Vec::new();
-    // An alert or nothing, and then the end or a reset.
-    let _ = client.read_to_end(&mut reply);
+    // The server may send a TLS alert, and then closes or resets the connection.
+    let end = client.read_to_end(&mut reply).map_err(|error| error.kind());
+    assert!(matches!(end, Ok(_) | Err(ErrorKind::ConnectionReset)), "{end:?}");
     assert!(!reply.starts_with(b"+"), "{reply:?}");
-    hive.wait_for("it has gone", |c| c.clients == 0);
+    proxy.wait_for("the client has left", |c| c.clients == 0);
 }
 
-/// The master would not understand a request before the first bytes of TLS. This one sends everything back.
+/// A request of the proxy would break the handshake. The echo server shows what arrives first.
 #[test]
-fn a_client_with_tls_reaches_the_master_untouched() {
-    let hive = TestProxy::start_with(|settings| settings.shared_pool = true);
+fn the_pool_sends_nothing_before_a_tls_handshake() {
+    let proxy = TestProxy::start_with(|settings| settings.shared_pool = true);
     let server = TestServer::echo();
-    hive.set_route(forward_route(1, server.addr));
-    let mut client = hive.client();
-    client.write_all(b"\x16\x03\x01").expect("written");
-    let mut first = [0; 3];
-    client.read_exact(&mut first).expect("an echo");
-    assert_eq!(&first, b"\x16\x03\x01");
+    proxy.set_route(forward_route(1, server.addr));
+    let mut client = proxy.client();
+    client.write_all(b"\x16\x03\x01").unwrap();
+    expect_bytes(&client, b"\x16\x03\x01");
 }

@@ -1,0 +1,117 @@
+//! `CLIENT MAINT_NOTIFICATIONS`: the proxy notifies a client whose request has to wait for a
+//! master.
+
+use std::time::Duration;
+
+use hive_election::Route;
+
+use crate::support::*;
+
+/// The number 20 is `--hold-timeout` in seconds.
+const FAILING_OVER: &str = "[FAILING_OVER 1 20 [\"0\"]]";
+const FAILED_OVER: &str = "[FAILED_OVER 1 [\"0\"]]";
+/// A client that asked for notifications gets one in a hold of this length.
+const LONG_SWITCHOVER: Duration = Duration::from_millis(100);
+
+/// A master that refuses `CLIENT MAINT_NOTIFICATIONS`, as Redis and Valkey do.
+fn master_without_notifications(data: &Keyspace) -> FakeMaster {
+    FakeMaster::with_data(data.clone(), |args| {
+        let is_opt_in = args.get(1).is_some_and(|arg| arg == "MAINT_NOTIFICATIONS");
+        is_opt_in.then(|| FakeAction::Reply("-ERR unknown subcommand\r\n".into()))
+    })
+}
+
+/// Two masters with the same data, and a client of the first one that has asked for notifications.
+fn opted_in_client(share: bool) -> ([FakeMaster; 2], TestProxy, RespClient) {
+    let data = Keyspace::default();
+    let masters = [(); 2].map(|()| master_without_notifications(&data));
+    let (proxy, mut client) =
+        proxy_with_client_using(&masters[0], |settings| settings.shared_pool = share);
+    client.call(&["HELLO", "3"]);
+    client.call_ok(&["CLIENT", "MAINT_NOTIFICATIONS", "ON", "moving-endpoint-type", "none"]);
+    (masters, proxy, client)
+}
+
+#[test]
+fn a_client_is_notified_when_its_request_waits_for_a_master() {
+    for share in [false, true] {
+        let ([_old, new], proxy, mut client) = opted_in_client(share);
+        proxy.set_route_with_policy(Route::Hold, proxy.failover_policy());
+        proxy.settle();
+        client.expect_silence("an idle client gets no notification");
+        client.send(&["INCR", "count"]);
+        assert_eq!(client.reply(), FAILING_OVER);
+        // A second route without a master causes no second notification.
+        proxy.set_route_with_policy(Route::Hold, proxy.failover_policy());
+        client.expect_silence("the client waits for a master");
+        proxy.set_route_with_policy(forward_route(2, new.addr), proxy.failover_policy());
+        assert_eq!(client.reply(), FAILED_OVER);
+        assert_eq!(client.reply(), "1");
+        assert_eq!(client.call(&["INCR", "count"]), "2");
+    }
+}
+
+/// The first switchover is rolled back, and the second one succeeds.
+#[test]
+fn a_client_is_notified_when_a_switchover_takes_long() {
+    for share in [false, true] {
+        let ([old, new], proxy, mut client) = opted_in_client(share);
+        let next = [forward_route(1, old.addr), forward_route(2, new.addr)];
+        for (count, next) in (1..).zip(next) {
+            proxy.set_route(held_route(1, old.addr));
+            client.send(&["INCR", "count"]);
+            assert_eq!(client.reply(), FAILING_OVER);
+            client.expect_silence("the client waits for a master");
+            proxy.set_route_with_policy(next, proxy.switchover_policy());
+            assert_eq!(client.reply(), FAILED_OVER);
+            assert_eq!(client.reply(), count.to_string());
+        }
+        assert_eq!(client.call(&["INCR", "count"]), "3");
+    }
+}
+
+#[test]
+fn a_client_needs_resp3_and_an_opt_in_to_be_notified() {
+    let on = &["CLIENT", "MAINT_NOTIFICATIONS", "ON"][..];
+    let off = &["CLIENT", "MAINT_NOTIFICATIONS", "OFF"][..];
+    for requests in [&[&["HELLO", "3"][..]][..], &[on], &[&["HELLO", "3"], on, off]] {
+        let old = master_without_notifications(&Keyspace::default());
+        let (proxy, mut client) = proxy_with_client(&old);
+        for request in requests {
+            client.call(request);
+        }
+        proxy.set_route_with_policy(Route::Hold, proxy.failover_policy());
+        client.send(&["INCR", "count"]);
+        proxy.wait_for("the request is held", |c| c.held == 1);
+        proxy.set_route_with_policy(forward_route(2, old.addr), proxy.failover_policy());
+        assert_eq!(client.reply(), "1", "{requests:?}");
+        proxy.set_route(held_route(2, old.addr));
+        client.send(&["INCR", "count"]);
+        client.expect_silence("the client waits for a master");
+        std::thread::sleep(LONG_SWITCHOVER);
+        proxy.set_route(forward_route(2, old.addr));
+        assert_eq!(client.reply(), "2", "{requests:?}");
+    }
+}
+
+/// A node of the first release refuses the command, and the client may connect to that node next.
+#[test]
+fn notifications_are_refused_while_the_hive_has_a_legacy_node() {
+    for share in [false, true] {
+        let old = master_without_notifications(&Keyspace::default());
+        let (proxy, mut client) =
+            proxy_with_client_using(&old, |settings| settings.shared_pool = share);
+        proxy.set_has_legacy_node(true);
+        client.call(&["HELLO", "3"]);
+        let on = &["CLIENT", "MAINT_NOTIFICATIONS", "ON"];
+        assert!(client.call(on).starts_with("-ERR"), "shared: {share}");
+        proxy.set_has_legacy_node(false);
+        proxy.set_route(held_route(1, old.addr));
+        client.send(&["INCR", "count"]);
+        client.expect_silence("the opt-in was refused");
+        std::thread::sleep(LONG_SWITCHOVER);
+        proxy.set_route(forward_route(1, old.addr));
+        assert_eq!(client.reply(), "1", "shared: {share}");
+        client.call_ok(on);
+    }
+}
