@@ -1,5 +1,19 @@
-//! `hive-redis` against real servers, and the facts about Redis on which the election relies.
+//! The Redis driver (`hive-redis`) against real servers, and the facts about Redis on which the
+//! election relies.
 
-pub(crate) mod access;
-pub(crate) mod driver;
-pub(crate) mod facts;
+mod check;
+mod facts;
+mod fences;
+mod harness;
+mod import;
+mod metadata;
+mod orders;
+mod permissions;
+mod rescue;
+mod resync;
+mod rotation;
+mod settings;
+mod settings_sync;
+mod sidecar_check;
+mod states;
+mod tls;

@@ -1,34 +1,62 @@
 //! Servers and relays that misbehave in ways that a real Redis cannot be made to.
 
-use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
-use std::sync::{Arc, Mutex};
+use std::io::{self, Read, Write};
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::sync::{Arc, Condvar, Mutex};
 
 use hive_election::RedisAddr;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use crate::redis_server::{FreezeHandle, RedisServer, unused_address};
+use crate::redis_server::{RedisServer, unused_address};
 use crate::wait::TIMEOUT;
 
-/// Starts a server that answers every command with `reply`.
-pub fn start_canned_server(reply: &'static [u8]) -> RedisAddr {
+/// Starts a server that answers each command with the result of `reply`, which gets the command as
+/// RESP text.
+pub fn start_scripted_server(reply: impl Fn(&str) -> Vec<u8> + Send + Sync + 'static) -> RedisAddr {
     serve(move |mut stream| {
-        let mut received = [0; 512];
+        let mut received = [0; 4096];
         while let Ok(count @ 1..) = stream.read(&mut received) {
             // A client may send several commands at once, each of them an array.
-            let commands = received[..count].iter().filter(|byte| **byte == b'*').count();
-            if stream.write_all(&reply.repeat(commands.max(1))).is_err() {
+            let commands = String::from_utf8_lossy(&received[..count]);
+            let replies: Vec<u8> = commands.split("\r\n*").flat_map(&reply).collect();
+            if stream.write_all(&replies).is_err() {
                 return;
             }
         }
     })
 }
 
+/// Starts a server that answers every command with `reply`.
+pub fn start_canned_server(reply: &'static [u8]) -> RedisAddr {
+    start_scripted_server(|_| reply.to_vec())
+}
+
 /// Starts a server that sends `reply` without a request and closes, as Redis does when it refuses a
 /// connection.
 pub fn start_refusing_server(reply: &'static [u8]) -> RedisAddr {
     serve(move |mut stream| _ = stream.write_all(reply))
+}
+
+/// Starts a relay in front of a server. The two functions get the bytes of each read, and have to
+/// write them to the given stream.
+pub fn start_relay(
+    server: &RedisServer,
+    forward_request: impl Fn(&mut [u8], &mut TcpStream) -> io::Result<()> + Send + Sync + 'static,
+    forward_reply: impl Fn(&mut [u8], &mut TcpStream) -> io::Result<()> + Send + Sync + 'static,
+) -> RedisAddr {
+    let target = server.socket_addr();
+    serve(move |client| {
+        let Ok(server) = TcpStream::connect(target) else { return };
+        std::thread::scope(|scope| {
+            scope.spawn(|| forward_all(&server, &client, &forward_reply));
+            forward_all(&client, &server, &forward_request);
+        });
+    })
+}
+
+pub fn is_replicaof(request: &[u8]) -> bool {
+    request.windows(9).any(|window| window == b"REPLICAOF")
 }
 
 /// A relay that freezes its server just before it forwards the first `REPLICAOF`. The command then
@@ -38,23 +66,17 @@ pub struct FreezingRelay {
     frozen: oneshot::Receiver<()>,
 }
 
-/// Is taken by the connection that sees the first `REPLICAOF`.
-type FreezeTrigger = Mutex<Option<(FreezeHandle, oneshot::Sender<()>)>>;
-
 impl FreezingRelay {
     pub fn in_front_of(server: &RedisServer) -> FreezingRelay {
         let (sender, frozen) = oneshot::channel();
-        let (target, trigger) =
-            (server.socket_addr(), Mutex::new(Some((server.freeze_handle(), sender))));
-        let addr = serve(move |client| {
-            let Ok(server) = TcpStream::connect(target) else { return };
-            client.set_nodelay(true).expect("a live socket");
-            server.set_nodelay(true).expect("a live socket");
-            let mut from_server = server.try_clone().expect("a free descriptor");
-            let mut to_client = client.try_clone().expect("a free descriptor");
-            std::thread::spawn(move || std::io::copy(&mut from_server, &mut to_client));
-            forward_and_freeze(client, server, &trigger);
-        });
+        let trigger = Mutex::new(Some((server.freeze_handle(), sender)));
+        let forward_request = move |request: &mut [u8], server: &mut TcpStream| {
+            let fired = trigger.lock().expect("no panic").take_if(|_| is_replicaof(request));
+            let Some((freezer, sender)) = fired else { return server.write_all(request) };
+            freezer.freeze();
+            server.write_all(request).inspect(|()| _ = sender.send(()))
+        };
+        let addr = start_relay(server, forward_request, |reply, client| client.write_all(reply));
         FreezingRelay { addr, frozen }
     }
 
@@ -64,26 +86,59 @@ impl FreezingRelay {
     }
 }
 
-fn forward_and_freeze(mut client: TcpStream, mut server: TcpStream, trigger: &FreezeTrigger) {
-    let mut bytes = [0; 4096];
-    loop {
-        let Ok(count) = client.read(&mut bytes) else { return };
-        if count == 0 {
-            return;
-        }
-        let received = &bytes[..count];
-        let is_order = received.windows(9).any(|window| window == b"REPLICAOF");
-        let fired = if is_order { trigger.lock().expect("no panic").take() } else { None };
-        if let Some((freezer, _)) = &fired {
-            freezer.freeze();
-        }
-        if server.write_all(received).is_err() {
-            return;
-        }
-        if let Some((_, triggered)) = fired {
-            let _ = triggered.send(());
-        }
+/// A relay that forwards only as many bytes from its server as the test allows. So a replica behind
+/// it stays at a chosen point of its sync for any length of time.
+pub struct MeteredRelay {
+    pub addr: RedisAddr,
+    allowance: Arc<(Mutex<usize>, Condvar)>,
+}
+
+impl MeteredRelay {
+    /// The relay starts without a limit.
+    pub fn in_front_of(server: &RedisServer) -> MeteredRelay {
+        let allowance = Arc::new((Mutex::new(usize::MAX), Condvar::new()));
+        let shared = Arc::clone(&allowance);
+        let forward_reply = move |reply: &mut [u8], client: &mut TcpStream| {
+            let (mut rest, (allowance, changed)) = (&*reply, &*shared);
+            while !rest.is_empty() {
+                let allowance = allowance.lock().expect("no panic");
+                let mut allowance = changed.wait_while(allowance, |it| *it == 0).expect("no panic");
+                let part;
+                (part, rest) = rest.split_at(rest.len().min(*allowance));
+                *allowance -= part.len();
+                drop(allowance);
+                client.write_all(part)?;
+            }
+            Ok(())
+        };
+        let addr = start_relay(server, |request, server| server.write_all(request), forward_reply);
+        MeteredRelay { addr, allowance }
     }
+
+    /// Forwards this many bytes from now on, and holds back the rest.
+    pub fn allow(&self, bytes: usize) {
+        *self.allowance.0.lock().expect("no panic") = bytes;
+        self.allowance.1.notify_all();
+    }
+
+    pub fn allow_all(&self) {
+        self.allow(usize::MAX);
+    }
+}
+
+/// Forwards one direction of a connection, and then closes the receiving side.
+fn forward_all(
+    mut from: &TcpStream,
+    to: &TcpStream,
+    forward: impl Fn(&mut [u8], &mut TcpStream) -> io::Result<()>,
+) {
+    let (mut to, mut bytes) = (to.try_clone().expect("a free descriptor"), vec![0; 64 << 10]);
+    // The connection may have been reset already.
+    let _ = to.set_nodelay(true);
+    while let Ok(count @ 1..) = from.read(&mut bytes)
+        && forward(&mut bytes[..count], &mut to).is_ok()
+    {}
+    let _ = to.shutdown(Shutdown::Write);
 }
 
 /// Listens on a new address until the process ends, with a thread for each connection.

@@ -1,10 +1,10 @@
 //! What tests and benches share. Look here before writing a helper.
 //!
-//! - Waiting: [`wait`].
+//! - Time: [`wait`], [`clock`].
 //! - Settings of every part of a node: [`settings`].
 //! - Whole hives as processes: [`hive`], and [`chaos`] in network namespaces.
 //! - Clients: [`client`], [`keys`], [`writer`], [`http`], [`browser`].
-//! - Single servers: [`redis_server`], [`redis_driver`], [`fake_redis`], [`dns`].
+//! - Single servers: [`redis_server`], [`fake_redis`], [`dns`].
 //! - The machine: [`files`], [`process`], [`ports`], [`certificates`], [`prerequisites`].
 //! - What the documents promise: [`markdown`], [`log_events`], [`metrics`], [`promql`].
 //! - Second implementations and random input: [`peer_decoder`], [`resp_reference`],
@@ -14,6 +14,7 @@ pub mod browser;
 pub mod certificates;
 pub mod chaos;
 pub mod client;
+pub mod clock;
 pub mod dns;
 pub mod fake_redis;
 pub mod files;
@@ -29,7 +30,6 @@ pub mod ports;
 pub mod prerequisites;
 pub mod process;
 pub mod promql;
-pub mod redis_driver;
 pub mod redis_server;
 pub mod resp_reference;
 pub mod rng;

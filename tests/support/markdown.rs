@@ -36,6 +36,13 @@ pub fn documents() -> Vec<Document> {
     found
 }
 
+/// The ACL rules that docs/security.md gives the Redis user of the nodes.
+pub fn documented_acl_rules() -> Vec<&'static str> {
+    let mut lines = include_str!("../../docs/security.md").lines();
+    let rules = lines.find_map(|line| line.trim().strip_prefix("ACL SETUSER hive on >PASSWORD "));
+    rules.expect("the page has the command").split(' ').collect()
+}
+
 pub fn code_blocks(text: &str) -> Vec<CodeBlock<'_>> {
     let mut found = Vec::new();
     let mut open: Option<CodeBlock<'_>> = None;

@@ -5,7 +5,6 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::Duration;
 
 use hive_election::{RedisAddr, ReplicationInfo};
 use hive_redis::RedisInfo;
@@ -150,9 +149,9 @@ impl RedisServer {
     pub fn client(&self) -> redis::Connection {
         let client = self.redis_client();
         let connection = wait::until("the server accepts a connection", || {
-            client.get_connection_with_timeout(Duration::from_secs(5)).ok()
+            client.get_connection_with_timeout(TIMEOUT).ok()
         });
-        connection.set_read_timeout(Some(Duration::from_secs(10))).expect("a timeout");
+        connection.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
         connection
     }
 
@@ -191,10 +190,28 @@ impl RedisServer {
         RedisInfo::parse(&self.info()).expect("INFO of a real server is readable").replication
     }
 
+    pub fn client_list(&self) -> String {
+        self.query_text(&["CLIENT", "LIST"])
+    }
+
+    pub fn config_get(&self, name: &str) -> String {
+        let pair =
+            redis::from_redis_value::<(String, String)>(self.query(&["CONFIG", "GET", name]));
+        pair.expect("the server has this setting").1
+    }
+
+    pub fn config_set(&self, name: &str, value: &str) {
+        self.query(&["CONFIG", "SET", name, value]);
+    }
+
+    /// Sends `REPLICAOF` and returns at once.
+    pub fn replicate_from(&self, master: RedisAddr) {
+        self.query(&["REPLICAOF", &master.ip.to_string(), &master.port.to_string()]);
+    }
+
     /// Makes this server a replica of `master`, and waits until the link is up.
     pub fn follow(&self, master: &RedisServer) {
-        let (ip, port) = (master.addr.ip.to_string(), master.addr.port.to_string());
-        self.query(&["REPLICAOF", &ip, &port]);
+        self.replicate_from(master.addr);
         wait::until("the link is up", || self.replication_info().link_up);
     }
 
@@ -264,21 +281,6 @@ pub fn unused_address() -> RedisAddr {
             return RedisAddr::new(ip.into(), PORT);
         }
     }
-}
-
-/// Makes the replica's next full sync take a second or two, so that a test can watch it load. Adds
-/// a hundred keys to the master.
-pub fn slow_down_full_sync(master: &RedisServer, replica: &RedisServer) {
-    // A loading server answers requests only once per 2 MiB, so the file must be large.
-    master.query(&["CONFIG", "SET", "rdbcompression", "no"]);
-    let big = "x".repeat(200_000);
-    let mut client = master.client();
-    for key in 0..100 {
-        send(&mut client, &["SET", &format!("big{key}"), &big])
-            .expect("the master accepts the write");
-    }
-    // The delay is in microseconds per key.
-    replica.query(&["CONFIG", "SET", "key-load-delay", "10000"]);
 }
 
 /// Freezes a server from another thread.

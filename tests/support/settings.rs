@@ -86,7 +86,7 @@ pub fn redis_settings(addr: RedisAddr) -> RedisSettings {
         local: Some(Endpoint::from(addr)),
         access: RedisAccess::none(),
         redis_timeout: Duration::from_secs(7),
-        election_timeout: Duration::from_millis(250),
+        election_timeout: TIMEOUT,
         heartbeat: Duration::from_millis(200),
         node_name: "test".to_owned(),
         rescue: None,

@@ -7,13 +7,13 @@ use hive_test_support::certificates::{
     CertFiles, CertificateAuthority, SERVER_NAME, cert_file_contents,
 };
 use hive_test_support::files::SecretMount;
+use hive_test_support::markdown::documented_acl_rules;
 use hive_test_support::prerequisites::installed_servers;
 use hive_test_support::process;
 use hive_test_support::redis_server::{PORT, RedisServer, send};
 use redis_hive::cli::dev::nodes::BOOT_FENCE;
 
-use crate::access::acl::documented_rights;
-use crate::access::system_redis;
+use crate::harness::system_redis;
 
 /// What `check` says of the Redis at this place, with its lines joined.
 fn run_check(server: &RedisServer, flags: &[String]) -> String {
@@ -96,7 +96,7 @@ fn missing_rights_to_replicate_are_found_without_a_copy() {
     let mount = SecretMount::new(&[("password", "sesame")]);
     let file = format!("--redis-password-file={}", mount.path("password").display());
     let flags = ["--redis-username=hive".to_owned(), file];
-    let rule = documented_rights();
+    let rule = documented_acl_rules();
     for (name, binary) in installed_servers() {
         // With threads, a server reads and executes the commands of one write in other steps.
         let server = RedisServer::start(&binary, &["--io-threads", "2"]);
@@ -105,7 +105,7 @@ fn missing_rights_to_replicate_are_found_without_a_copy() {
         assert_eq!(needs_sync, name.starts_with("valkey"));
         let with = |change: &str| {
             let mut args = vec!["ACL", "SETUSER", "hive", "reset", "on", ">sesame"];
-            args.extend(rule.iter().map(String::as_str).chain([change]));
+            args.extend(rule.iter().copied().chain([change]));
             server.query(&args);
             run_check(&server, &flags)
         };

@@ -1,0 +1,283 @@
+//! The rescue: the data of a Redis is saved to `--rescue-dir` before it is discarded.
+
+use std::path::Path;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use hive_election::{Input, OrderError, RedisOrder, RedisRole, RedisState, RunId, Target};
+use hive_redis::RedisSettings;
+use hive_redis::rdb::Rescue;
+use hive_status::problem::Code;
+use hive_test_support::client::ClientConfig;
+use hive_test_support::files::{TempDir, temp_dir};
+use hive_test_support::keys::missing_keys;
+use hive_test_support::prerequisites::{find_server, skip};
+use hive_test_support::process::run_command;
+use hive_test_support::redis_server::RedisServer;
+use hive_test_support::settings::redis_settings;
+use hive_test_support::wait;
+use hive_test_support::wait::TIMEOUT;
+use hive_test_support::writer::{Reconnect, Writer, WriterOptions};
+
+use crate::harness::{Driver, find, system_redis, write_keys};
+
+const NO_LIMIT: u64 = 1 << 30;
+
+/// A temporary directory that is a file system of its own.
+struct SmallDisk(TempDir);
+
+impl SmallDisk {
+    /// Returns `None` after skipping the test, if this user cannot mount.
+    fn new(bytes: u64) -> Option<SmallDisk> {
+        let (dir, mut mount) = (temp_dir(), Command::new("mount"));
+        mount.args(["-t", "tmpfs", "-o", &format!("size={bytes}"), "tmpfs"]).arg(&dir);
+        if !run_command(&mut mount, b"").status.success() {
+            skip("no permission to mount a small disk");
+            return None;
+        }
+        Some(SmallDisk(dir))
+    }
+}
+
+impl Drop for SmallDisk {
+    fn drop(&mut self) {
+        let _ = Command::new("umount").arg("-l").arg(&self.0).status();
+    }
+}
+
+/// The sorted names of the files in a directory.
+fn file_names(dir: &Path) -> Vec<String> {
+    let entries = std::fs::read_dir(dir).expect("the directory exists").flatten();
+    let mut names: Vec<_> = entries.map(|it| it.file_name().to_string_lossy().into()).collect();
+    names.sort();
+    names
+}
+
+/// The name of a copy that was rescued on this day of January.
+fn old_copy(day: u32) -> String {
+    format!("redis-hive_10.0.0.{day}_{}_7_202601{day:02}T000000Z.rdb", "a".repeat(40))
+}
+
+/// A master whose RDB file has a kilobyte for each key.
+fn master_with_keys(binary: &Path, keys: usize) -> RedisServer {
+    let server = RedisServer::master(binary);
+    server.config_set("rdbcompression", "no");
+    write_keys(&server, keys, 1_000);
+    server
+}
+
+/// A master that sends its RDB file steadily, but for longer than any test waits.
+fn master_with_endless_save(binary: &Path) -> RedisServer {
+    let server = master_with_keys(binary, 5_000);
+    // In microseconds per key.
+    server.config_set("rdb-key-save-delay", "20000");
+    server
+}
+
+/// Starts a plain server from a rescued copy.
+fn server_from_file(binary: &Path, dir: &Path, file: &str) -> RedisServer {
+    let dir = dir.to_str().expect("the path is text");
+    let server = RedisServer::start(binary, &["--dbfilename", file, "--dir", dir, "--save", ""]);
+    wait::until("the file is loaded", || !server.replication_info().loading);
+    server
+}
+
+fn rescue_settings(server: &RedisServer, dir: &Path, max_bytes: u64) -> RedisSettings {
+    let rescue = Some(Rescue { dir: dir.to_owned(), max_bytes });
+    RedisSettings { rescue, node_name: "10.0.0.1:6390".to_owned(), ..redis_settings(server.addr) }
+}
+
+async fn start_driver(server: &RedisServer, dir: &Path, max_bytes: u64) -> (Driver, RunId) {
+    let mut driver = Driver::start(rescue_settings(server, dir, max_bytes));
+    let run_id = driver.expect_run().await;
+    driver.expect_settings_checked().await;
+    (driver, run_id)
+}
+
+/// Orders a rescue, which detaches the server whether or not its data could be saved.
+async fn rescue(driver: &mut Driver, run_id: RunId) {
+    let result = driver.order(run_id, RedisOrder::Rescue).await;
+    assert!(result.expect("the order succeeds").is_detached());
+}
+
+#[track_caller]
+fn assert_rescue_failed(driver: &Driver, reason: &str) {
+    let warnings = driver.status().warnings;
+    let warning = find(&warnings, Code::RescueFails);
+    assert!(warning.is_some_and(|it| it.contains(reason)), "{reason}: {warnings:?}");
+}
+
+/// Starts a client that writes until its first error.
+fn start_writer(server: &RedisServer) -> Writer {
+    let options = WriterOptions {
+        client: ClientConfig::default().with_timeout(TIMEOUT * 2),
+        reconnect: Reconnect::Never,
+        write_interval: Duration::ZERO,
+        ..WriterOptions::new(&[server.socket_addr()])
+    };
+    Writer::start_with("w", options)
+}
+
+#[tokio::test]
+async fn a_master_is_saved_with_all_acknowledged_writes_and_a_plain_server_loads_it() {
+    for (name, diskless) in [
+        ("redis-6.2", "yes"),
+        ("redis-system", "yes"),
+        ("redis-system", "no"),
+        ("redis-8.8", "yes"),
+        ("valkey-9.1", "yes"),
+        ("valkey-9.1", "no"),
+    ] {
+        let Some(binary) = find_server(name) else { continue };
+        let (dir, server) = (temp_dir(), master_with_keys(&binary, 200));
+        server.config_set("rdbcompression", "yes");
+        let (mut driver, run_id) = start_driver(&server, &dir, NO_LIMIT).await;
+        server.config_set("repl-diskless-sync", diskless);
+        let writer = start_writer(&server);
+        wait::until_async("100 writes are acknowledged", async || writer.acked() > 100).await;
+
+        let detached = driver.order(run_id, RedisOrder::Rescue).await.expect("the order succeeds");
+        assert!(detached.is_detached(), "{name}");
+        wait::until_async("the blocked write is refused", async || writer.has_ended()).await;
+        let files = file_names(&dir);
+        let [file] = &files[..] else { panic!("{name}: not one file: {files:?}") };
+        assert!(file.starts_with("redis-hive_10.0.0.1_") && file.ends_with("Z.rdb"), "{file}");
+        assert_eq!(file.split('_').nth(2), Some(detached.replid.to_string().as_str()));
+        assert_eq!(driver.status().rescue_files, files, "{name}");
+
+        let plain = server_from_file(&binary, &dir, file);
+        assert_eq!(plain.replication_info().keys, detached.keys, "{name}, diskless: {diskless}");
+        let lost =
+            missing_keys(&ClientConfig::default(), plain.socket_addr(), &writer.stop().acked);
+        assert_eq!(lost, [""; 0], "{name}: acknowledged writes were not saved");
+    }
+}
+
+#[tokio::test]
+async fn polling_continues_during_a_save_and_a_newer_order_cancels_the_save() {
+    let Some(binary) = system_redis() else { return };
+    let (dir, server) = (temp_dir(), master_with_endless_save(&binary));
+    let (mut driver, run_id) = start_driver(&server, &dir, NO_LIMIT).await;
+    let writer = start_writer(&server);
+    driver.send(Target::Local, run_id, RedisOrder::Rescue);
+    wait::until_async("an unfinished file exists", async || {
+        file_names(&dir).iter().any(|it| it.ends_with(".part"))
+    })
+    .await;
+    driver.drain_inputs();
+    // These polls take longer than an order is valid.
+    for _ in 0..8 {
+        driver.expect_up("the master that is saved", |it| it.role == RedisRole::Master).await;
+    }
+    let detached = driver.order(run_id, RedisOrder::Detach).await;
+    assert!(detached.expect("Redis is detached").is_detached());
+    wait::until_async("the unfinished file is removed", async || file_names(&dir).is_empty()).await;
+    wait::until_async("the blocked write is refused", async || writer.has_ended()).await;
+    assert!(driver.status().rescue_files.is_empty());
+}
+
+#[tokio::test]
+async fn a_save_is_cancelled_after_ten_seconds_without_progress() {
+    let Some(binary) = system_redis() else { return };
+    let (dir, server) = (temp_dir(), master_with_endless_save(&binary));
+    let (mut driver, run_id) = start_driver(&server, &dir, NO_LIMIT).await;
+    let ordered_at = Instant::now();
+    let id = driver.send(Target::Local, run_id, RedisOrder::Rescue);
+    wait::until_async("an unfinished file exists", async || !file_names(&dir).is_empty()).await;
+    server.freeze();
+    let mut silent_reports = 0;
+    let result = driver.expect("the result of the order", |input| {
+        silent_reports += u32::from(*input == Input::LocalRedis(RedisState::Silent));
+        match input {
+            Input::OrderDone { id: done, result } if *done == id => Some(result.clone()),
+            _ => None,
+        }
+    });
+    assert_eq!(result.await, Err(OrderError::Silent));
+    assert!(ordered_at.elapsed() >= Duration::from_secs(10), "{:?}", ordered_at.elapsed());
+    assert!(silent_reports > 1, "the reports stopped during the save");
+    wait::until_async("the unfinished file is removed", async || file_names(&dir).is_empty()).await;
+    assert_rescue_failed(&driver, "no byte came");
+    server.thaw();
+    let detached = driver.order(run_id, RedisOrder::Detach).await;
+    assert!(detached.expect("Redis is detached").is_detached());
+}
+
+#[tokio::test]
+async fn a_failed_save_is_reported_and_the_server_is_still_detached() {
+    let Some(binary) = system_redis() else { return };
+    let (dir, disk) = (temp_dir(), SmallDisk::new(65_536));
+    let missing = dir.join("missing/too");
+    let cases = [(&*missing, NO_LIMIT, "No such file"), (&*dir, 20_000, "larger")];
+    let full_disk = disk.as_ref().map(|disk| (&*disk.0, NO_LIMIT, "No space"));
+    for (dir, max_bytes, reason) in cases.into_iter().chain(full_disk) {
+        let server = master_with_keys(&binary, 300);
+        let (mut driver, run_id) = start_driver(&server, dir, max_bytes).await;
+        rescue(&mut driver, run_id).await;
+        assert_rescue_failed(&driver, reason);
+        assert!(!dir.exists() || file_names(dir).is_empty(), "{reason}: {:?}", file_names(dir));
+    }
+}
+
+#[tokio::test]
+async fn a_replica_is_saved_while_its_link_is_up_and_not_afterwards() {
+    let Some(binary) = system_redis() else { return };
+    let (master, replica) = (RedisServer::master(&binary), RedisServer::fenced(&binary));
+    replica.follow(&master);
+    master.query(&["SET", "key", "value"]);
+    replica.wait_for_sync_with(&master);
+    let dir = temp_dir();
+    let (mut driver, run_id) = start_driver(&replica, &dir, NO_LIMIT).await;
+    rescue(&mut driver, run_id).await;
+    assert_eq!(file_names(&dir).len(), 1);
+    rescue(&mut driver, run_id).await;
+    assert_eq!(file_names(&dir).len(), 1);
+    assert_rescue_failed(&driver, "sends no copies");
+}
+
+#[tokio::test]
+async fn only_the_oldest_copies_and_own_unfinished_files_are_deleted() {
+    let Some(binary) = system_redis() else { return };
+    let (dir, server) = (temp_dir(), master_with_keys(&binary, 10));
+    for day in [13, 11, 12] {
+        dir.write(&old_copy(day), vec![0; 100_000]);
+    }
+    dir.write("dump.rdb", vec![0; 300_000]);
+    dir.write("redis-hive_10.0.0.1-6390.9.part", [0; 10]);
+    dir.write("redis-hive_10.0.0.2.9.part", [0; 10]);
+    let (mut driver, run_id) = start_driver(&server, &dir, 250_000).await;
+    rescue(&mut driver, run_id).await;
+    let mut expected = vec!["dump.rdb".to_owned(), "redis-hive_10.0.0.2.9.part".to_owned()];
+    expected.extend([old_copy(12), old_copy(13), driver.status().rescue_files.remove(0)]);
+    expected.sort();
+    assert_eq!(file_names(&dir), expected);
+}
+
+/// The disk has exactly the size that all copies together may take.
+#[tokio::test]
+async fn on_a_full_disk_the_oldest_copy_makes_space_for_the_newest() {
+    const SIZE: u64 = 1 << 20;
+    let Some(binary) = system_redis() else { return };
+    let Some(SmallDisk(dir)) = &SmallDisk::new(SIZE) else { return };
+    for day in [11, 12] {
+        dir.write(&old_copy(day), vec![0; 500_000]);
+    }
+    let server = master_with_keys(&binary, 200);
+    let (mut driver, run_id) = start_driver(&server, dir, SIZE).await;
+    rescue(&mut driver, run_id).await;
+    let rescued = driver.status().rescue_files.remove(0);
+    assert_eq!(file_names(dir), [old_copy(12), rescued.clone()]);
+    assert_eq!(server_from_file(&binary, dir, &rescued).replication_info().keys, 200);
+}
+
+#[tokio::test]
+async fn the_watched_master_is_saved_too() {
+    let Some(binary) = system_redis() else { return };
+    let (dir, server) = (temp_dir(), master_with_keys(&binary, 1));
+    let mut driver =
+        Driver::start(RedisSettings { local: None, ..rescue_settings(&server, &dir, NO_LIMIT) });
+    let run_id = driver.watch(&server).await.run_id;
+    let result = driver.order_watched(run_id, RedisOrder::Rescue).await;
+    assert!(result.expect("the order succeeds").is_detached());
+    assert_eq!(file_names(&dir).len(), 1);
+}

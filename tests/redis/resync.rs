@@ -1,0 +1,262 @@
+//! Full syncs that fail again and again. Both sidecars report them, and the master's sidecar raises
+//! the settings that make them fail.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use hive_election::{RedisOrder, RedisState, ReplicationInfo, Target};
+use hive_redis::{LocalRedisStatus, RedisSettings};
+use hive_status::problem::Code;
+use hive_test_support::fake_redis::MeteredRelay;
+use hive_test_support::prerequisites::{find_server, installed_servers};
+use hive_test_support::process::StopOnDrop;
+use hive_test_support::redis_server::{RedisServer, boot_flags, send};
+use hive_test_support::settings::redis_settings;
+use hive_test_support::wait;
+use hive_test_support::wait::TIMEOUT;
+
+use crate::harness::{Driver, find, finish_load, prepare_slow_load, system_redis, write_keys};
+
+fn full_syncs(server: &RedisServer) -> u32 {
+    server.info_field("sync_full").parse().expect("a number")
+}
+
+/// A driver that polls often, so that it hardly misses a short attempt.
+fn attentive_driver(server: &RedisServer) -> Driver {
+    let heartbeat = Duration::from_millis(50);
+    Driver::start(RedisSettings { heartbeat, ..redis_settings(server.addr) })
+}
+
+#[track_caller]
+fn assert_no_limit_raised(driver: &Driver) {
+    let changed = driver.status().changed_settings;
+    assert!(!changed.iter().any(|it| it.contains("limit")), "{changed:?}");
+}
+
+// Redis 8 is missing here: its replicas read the stream while they load, so the limit on the output
+// buffer does not end their full sync.
+
+#[tokio::test]
+async fn redis_6_2_is_tuned_when_its_output_buffer_ends_every_full_sync() {
+    assert_small_output_buffer_is_reported_and_raised("redis-6.2").await;
+}
+
+#[tokio::test]
+async fn redis_system_is_tuned_when_its_output_buffer_ends_every_full_sync() {
+    assert_small_output_buffer_is_reported_and_raised("redis-system").await;
+}
+
+#[tokio::test]
+async fn valkey_9_1_is_tuned_when_its_output_buffer_ends_every_full_sync() {
+    assert_small_output_buffer_is_reported_and_raised("valkey-9.1").await;
+}
+
+async fn assert_small_output_buffer_is_reported_and_raised(name: &str) {
+    let Some(binary) = find_server(name) else { return };
+    let (master, replica) = (RedisServer::master(&binary), RedisServer::fenced(&binary));
+    master.config_set("rdbcompression", "no");
+    master.config_set("repl-backlog-size", "16384");
+    master.config_set("client-output-buffer-limit", "replica 1mb 1mb 1");
+    write_keys(&master, 100, 100_000);
+    // In microseconds per key: the load takes a second.
+    replica.config_set("key-load-delay", "10000");
+    let stop = Arc::new(AtomicBool::new(false));
+    let stop_on_drop = StopOnDrop(&stop);
+    let writer = overflow_every_full_sync(&master, Arc::clone(&stop));
+
+    // The master has no sidecar, so the full sync fails until the replica is detached for a while.
+    let mut replica_driver = attentive_driver(&replica);
+    replica_driver.expect_run().await;
+    replica.replicate_from(master.addr);
+    let problem = replica_driver.expect_problem(Code::ResyncFails).await;
+    assert!(problem.contains("its master's client-output-buffer-limit"), "{problem}");
+    let backs_off = |status: &LocalRedisStatus| {
+        find(&status.problems, Code::ResyncFails).is_some_and(|it| it.contains("after 1 min"))
+    };
+    // Four more attempts have to fail first.
+    let status = replica_driver.expect_status_within("the backoff", TIMEOUT * 4, backs_off).await;
+    assert!(status.changed_settings.is_empty(), "no setting of the replica helps: {status:?}");
+    wait::until_async("the replica is detached", async || replica.replication_info().is_detached())
+        .await;
+
+    drop(replica_driver);
+    let (mut master_driver, mut replica_driver) =
+        (attentive_driver(&master), attentive_driver(&replica));
+    master_driver.expect_run().await;
+    replica.replicate_from(master.addr);
+    let problem = master_driver.expect_problem(Code::ResyncFails).await;
+    assert!(problem.contains("2 times"), "{problem}");
+    assert!(
+        problem.contains("client-output-buffer-limit replica (1048576 1048576 1)"),
+        "{problem}"
+    );
+    let changed = master_driver.status().changed_settings;
+    let raised = "client-output-buffer-limit replica: 1048576 1048576 1 -> 268435456";
+    assert!(changed.iter().any(|it| it.starts_with(raised)), "{changed:?}");
+
+    // An attempt that the master lists from now on has the raised limit, so it is the last one.
+    master_driver.drain_inputs();
+    master_driver.expect_up("the next attempt", |it| it.replicas == 1).await;
+    let attempts = full_syncs(&master);
+    replica_driver.drain_inputs();
+    replica_driver.expect_up("the link is up", |it| it.link_up).await;
+    // Both sidecars forget the failures when the link has lasted for five seconds.
+    replica_driver.expect_no_problems().await;
+    master_driver.expect_no_problems().await;
+    assert_eq!(full_syncs(&master), attempts);
+    drop(stop_on_drop);
+    writer.join().expect("the writer does not panic");
+    replica.wait_for_sync_with(&master);
+}
+
+/// Whenever a replica has received its RDB file, writes a value that alone overflows an output
+/// buffer of 1 MiB. So the link fails however slowly this thread runs.
+fn overflow_every_full_sync(
+    master: &RedisServer,
+    stop: Arc<AtomicBool>,
+) -> std::thread::JoinHandle<()> {
+    let (mut client, value) = (master.client(), "x".repeat(1_200_000));
+    std::thread::spawn(move || {
+        while !stop.load(Ordering::Relaxed) {
+            let info: String = redis::cmd("INFO").query(&mut client).expect("the master answers");
+            // Give the drivers time to see the attempt.
+            std::thread::sleep(Duration::from_millis(300));
+            if info.contains("state=online") {
+                send(&mut client, &["SET", "large", &value]).expect("the master accepts writes");
+            }
+        }
+    })
+}
+
+/// An older Redis discards its data, fails to load the RDB file of a newer one, and asks again at
+/// once.
+#[tokio::test]
+async fn an_unreadable_rdb_format_is_reported_and_the_replica_backs_off() {
+    let (Some(newer), Some(older)) = (find_server("redis-8.8"), find_server("redis-6.2")) else {
+        return;
+    };
+    let (master, replica) = (RedisServer::master(&newer), RedisServer::fenced(&older));
+    master.query(&["SET", "key", "value"]);
+    let (master_driver, mut driver) =
+        (Driver::for_addr(master.addr), Driver::for_addr(replica.addr));
+    let (run_id, follow) = (driver.expect_run().await, RedisOrder::Follow(master.addr));
+    driver.order(run_id, follow).await.expect("Redis follows");
+    let problem = driver.expect_problem(Code::CopyFormat).await;
+    assert!(problem.contains("Redis 6.2.6 cannot load a copy of Redis 8.8.0"), "{problem}");
+    let attempts = full_syncs(&master);
+    driver.order(run_id, follow).await.expect_err("the next attempt has to wait");
+    driver.expect_problem(Code::CopyFormat).await;
+    for status in [driver.status(), master_driver.expect_settings_checked().await] {
+        assert!(status.changed_settings.is_empty(), "no setting is the cause: {status:?}");
+    }
+    // One attempt may have been under way when the replica was detached.
+    assert!(full_syncs(&master) <= attempts + 1);
+    assert!(replica.replication_info().is_detached());
+
+    // The backoff only applies to that master.
+    let other_master = RedisServer::master(&older);
+    driver.order(run_id, RedisOrder::Follow(other_master.addr)).await.expect("Redis follows");
+    driver.expect_up("the link is up", |it| it.link_up).await;
+    driver.expect_no_problems().await;
+}
+
+/// The master has keys in a database that the replica lacks. That ends the replica's process, as a
+/// key of a missing module does.
+#[tokio::test]
+async fn a_replica_that_dies_during_its_load_is_reported_and_no_limit_is_raised() {
+    let Some(binary) = system_redis() else { return };
+    let flags = [&boot_flags(&binary)[..], &["--databases", "32"]].concat();
+    let (master, mut replica) = (RedisServer::start(&binary, &flags), RedisServer::fenced(&binary));
+    master.query(&["REPLICAOF", "NO", "ONE"]);
+    write_keys(&master, 200, 10);
+    master.query(&["SWAPDB", "0", "20"]);
+    let relay = MeteredRelay::in_front_of(&master);
+    let (mut master_driver, mut driver) =
+        (Driver::for_addr(master.addr), Driver::for_addr(replica.addr));
+    master_driver.expect_run().await;
+    for attempt in 1..=2 {
+        let run_id = driver.expect_up("the replica", ReplicationInfo::is_detached).await.run_id;
+        // Otherwise the master would list the replica as 127.0.0.1.
+        replica.config_set("replica-announce-ip", &replica.addr.ip.to_string());
+        // The relay holds back the end of the RDB file until both drivers have seen the attempt.
+        relay.allow(500);
+        driver.send(Target::Local, run_id, RedisOrder::Follow(relay.addr));
+        driver.expect_up("the transfer", |it| it.syncing).await;
+        driver.expect_polls(2).await;
+        master_driver.expect_up("the replica is listed", |it| it.replicas == 1).await;
+        relay.allow_all();
+        driver.expect_state(RedisState::Gone).await;
+        master_driver.expect_up("the replica is gone", |it| it.replicas == 0).await;
+        if attempt == 1 {
+            // The master's sidecar recognises a restart by an uptime that is shorter than the
+            // absence. Redis reports whole seconds, so the absence has to be long.
+            tokio::time::sleep(Duration::from_millis(2_500)).await;
+        }
+        replica.kill();
+        replica.restart();
+    }
+    let problem = driver.expect_problem(Code::CopyEnds).await;
+    assert!(problem.starts_with("The local Redis"), "{problem}");
+    let problem = master_driver.expect_problem(Code::CopyEnds).await;
+    assert!(problem.contains(&replica.addr.to_string()), "{problem}");
+    assert_no_limit_raised(&master_driver);
+
+    master.query(&["FLUSHALL"]);
+    let run_id = driver.expect_up("the replica", ReplicationInfo::is_detached).await.run_id;
+    driver.send(Target::Local, run_id, RedisOrder::Follow(relay.addr));
+    driver.expect_no_problems().await;
+}
+
+#[tokio::test]
+async fn a_full_sync_that_succeeds_is_no_problem_and_changes_nothing() {
+    for (name, binary) in installed_servers() {
+        let (master, replica) = (RedisServer::master(&binary), RedisServer::fenced(&binary));
+        prepare_slow_load(&master, &replica);
+        let (mut master_driver, mut driver) =
+            (attentive_driver(&master), attentive_driver(&replica));
+        driver.expect_run().await;
+        master_driver.expect_settings_checked().await;
+        replica.replicate_from(master.addr);
+        driver.expect_up("the load", |it| it.loading).await;
+        driver.expect_polls(2).await;
+        master_driver.expect_up("the replica is listed", |it| it.replicas == 1).await;
+        finish_load(&replica);
+        driver.expect_up("the link is up", |it| it.link_up).await;
+        master_driver.drain_inputs();
+        master_driver.expect_up("the replica is still listed", |it| it.replicas == 1).await;
+        for driver in [master_driver, driver] {
+            assert_eq!(driver.status().problems, [""; 0], "{name}");
+            assert_no_limit_raised(&driver);
+        }
+    }
+}
+
+/// The backlog counts towards `maxmemory`. A replica that never completes its full sync must not
+/// make the backlog so large that the master refuses writes.
+#[tokio::test]
+async fn a_raised_backlog_leaves_the_master_memory_for_its_data() {
+    let Some(binary) = system_redis() else { return };
+    let (master, replica) = (RedisServer::master(&binary), RedisServer::fenced(&binary));
+    write_keys(&master, 20, 20_000);
+    let used: u64 = master.info_field("used_memory").parse().expect("a number");
+    master.config_set("maxmemory", &(used + 12_000_000).to_string());
+    // In microseconds per key: the RDB file takes 20 s.
+    master.config_set("rdb-key-save-delay", "1000000");
+    let mut driver = Driver::for_addr(master.addr);
+    for _ in 0..3 {
+        replica.replicate_from(master.addr);
+        driver.expect_up("the replica is listed", |it| it.replicas == 1).await;
+        // The replica ends the attempt. If the master did, the replica could be back before the
+        // next poll, or notice nothing until the master's child process has ended.
+        replica.query(&["REPLICAOF", "127.0.0.1", "1"]);
+        driver.expect_up("the replica is gone", |it| it.replicas == 0).await;
+    }
+    let is_raised = |it: &String| it.starts_with("repl-backlog-size");
+    driver.expect_status("a larger backlog", |it| it.changed_settings.iter().any(is_raised)).await;
+    drop(replica);
+    // 30 MB of writes fill the backlog.
+    for _ in 0..75 {
+        write_keys(&master, 20, 20_000);
+    }
+}
