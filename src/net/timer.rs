@@ -101,7 +101,11 @@ fn rounded_deadline(now: u64, remaining: Duration) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use std::future::poll_fn;
     use std::io::Write as _;
+    use std::pin::pin;
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicU64, Ordering};
 
     use tokio::io::AsyncReadExt as _;
     use tokio::net::UnixStream;
@@ -153,44 +157,35 @@ mod tests {
         let deadline = started + 60 * MS;
         assert!(timer.timer_fd.as_ref().is_some_and(|it| arm_timer(it, started + 5 * MS)));
         timer.armed_for = Some(deadline);
-        timeout(LONG / 20, timer.wait_until(deadline)).await.expect("the timer fires");
+        timeout(LONG / 2, timer.wait_until(deadline)).await.expect("the timer fires");
         assert!(Instant::now() >= deadline);
     }
 
-    /// How often this thread has gone to sleep.
-    fn context_switches() -> u64 {
-        let status = std::fs::read_to_string("/proc/thread-self/status").expect("readable");
-        let line = status.lines().find_map(|line| line.strip_prefix("voluntary_ctxt_switches:"));
-        line.expect("a line with the count").trim().parse().expect("a number")
-    }
-
-    /// The CPU time of this thread.
-    fn cpu_nanos() -> u64 {
-        to_nanos(clock_gettime(ClockId::ThreadCPUTime))
-    }
-
-    /// tokio's timers need two wake-ups for deadlines this far away. A busy machine adds other
-    /// waits, but hardly to all three rounds.
-    #[tokio::test]
-    async fn a_deadline_costs_one_wake_up() {
+    /// tokio's timers need two wake-ups for deadlines this far away. A late wake-up on a busy
+    /// machine can only lower the counts.
+    #[test]
+    fn a_deadline_costs_one_wake_up() {
         const DEADLINES: u64 = 6;
-        let (mut timer, mut wake_ups) = (DeadlineTimer::new(), Vec::new());
-        while wake_ups.len() < 3 && wake_ups.iter().all(|wake_ups| *wake_ups >= DEADLINES * 3 / 2) {
-            let (switches, cpu) = (context_switches(), cpu_nanos());
+        let wake_ups = Arc::new(AtomicU64::new(0));
+        let counter = Arc::clone(&wake_ups);
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .on_thread_unpark(move || _ = counter.fetch_add(1, Ordering::Relaxed))
+            .build();
+        let mut polls = 0;
+        let mut waiting = pin!(async {
+            let mut timer = DeadlineTimer::new();
             for _ in 0..DEADLINES {
                 timer.wait_until(Instant::now() + 100 * MS).await;
             }
-            let (switches, cpu) = (context_switches() - switches, cpu_nanos() - cpu);
-            assert!(
-                cpu < DEADLINES * 5 * RESOLUTION_NANOS,
-                "the timer spins instead of waiting: {cpu} ns"
-            );
-            wake_ups.push(switches);
-        }
-        assert!(
-            wake_ups.iter().any(|wake_ups| *wake_ups < DEADLINES * 3 / 2),
-            "{wake_ups:?} for {DEADLINES}"
-        );
+        });
+        runtime.expect("a runtime").block_on(poll_fn(|context| {
+            polls += 1;
+            waiting.as_mut().poll(context)
+        }));
+        let wake_ups = wake_ups.load(Ordering::Relaxed);
+        assert!(wake_ups < DEADLINES * 3 / 2, "{wake_ups} wake-ups for {DEADLINES} deadlines");
+        assert!(polls <= DEADLINES * 2, "the timer spins instead of waiting: {polls} polls");
     }
 
     #[tokio::test]

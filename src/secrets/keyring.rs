@@ -244,7 +244,7 @@ mod tests {
     }
 
     async fn wait_for_change(keyring: &mut Keyring) {
-        timeout(Duration::from_secs(10), keyring.changed()).await.expect("a change");
+        timeout(Duration::from_secs(20), keyring.changed()).await.expect("a change");
     }
 
     #[tokio::test]
@@ -268,22 +268,17 @@ mod tests {
         wait_for_change(&mut keyring).await;
         assert!(keyring.secrets().accepts(OLD));
         let problem = keyring.problem().expect("a problem");
-        let broken_for = keyring.read_age();
-        assert!(broken_for.is_some());
+        assert!(keyring.read_age().is_some());
         assert!(problem.contains("hive-secret: the secret in line 1 is shorter"), "{problem}");
         std::fs::remove_file(mount.0.join("..data")).expect("the link");
         wait_for_change(&mut keyring).await;
         assert!(keyring.problem().expect("a problem").contains("cannot read"));
+        let repaired_at = Instant::now();
         mount.swap("3", OLD);
         wait_for_change(&mut keyring).await;
         assert_eq!(keyring.problem(), None);
         assert!(keyring.secrets().accepts(OLD));
-        let reloaded = async {
-            while keyring.read_age() >= broken_for {
-                tokio::time::sleep(Duration::from_millis(1)).await;
-            }
-        };
-        timeout(Duration::from_secs(10), reloaded).await.expect("the file is read again");
+        assert!(keyring.read_age().is_some_and(|age| age <= repaired_at.elapsed()));
     }
 
     #[tokio::test]

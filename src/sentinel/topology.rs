@@ -305,10 +305,11 @@ mod tests {
     fn a_lost_master_stays_as_the_last_one_known() {
         let before = three_nodes(1, 5_000).with_history(&Topology::default());
         assert_eq!(before.replicas.len(), 2, "the master is no replica");
+        let lost_at = Instant::now();
         let lost = Topology { master: None, ..three_nodes(1, 0) }.with_history(&before);
         let master = lost.master.as_ref().expect("the last known master");
         assert_eq!((master.redis, master.instance.up), (redis(1), false));
-        assert!(master.instance.changed_at.elapsed().as_secs() < 5, "down since now");
+        assert!(master.instance.changed_at >= lost_at);
         assert_eq!(lost.reachable_master(), None);
         let later = Topology { master: None, ..three_nodes(1, 0) }.with_history(&lost);
         assert_eq!(later.master, lost.master, "the time of the loss is kept");
@@ -317,19 +318,18 @@ mod tests {
     #[test]
     fn unchanged_states_keep_their_time() {
         let before = three_nodes(1, 5_000).with_history(&Topology::default());
+        let now = Instant::now();
         let mut current = three_nodes(1, 0);
         current.replicas[2].link_up = false;
         current.sentinels[1].up = false;
         let after = current.with_history(&before);
-        assert!(
-            after.master.as_ref().is_some_and(|m| m.instance.changed_at.elapsed().as_secs() >= 5)
-        );
+        assert!(after.master.as_ref().is_some_and(|m| m.instance.changed_at < now));
         let [same, other] = &after.replicas[..] else { panic!("{after:?}") };
-        assert!(same.link_changed_at.elapsed().as_secs() >= 5);
-        assert!(other.link_changed_at.elapsed().as_secs() < 5, "down since now");
-        assert!(other.instance.changed_at.elapsed().as_secs() >= 5);
-        assert!(after.sentinels[0].changed_at.elapsed().as_secs() >= 5);
-        assert!(after.sentinels[1].changed_at.elapsed().as_secs() < 5);
+        assert!(same.link_changed_at < now);
+        assert!(other.link_changed_at >= now);
+        assert!(other.instance.changed_at < now);
+        assert!(after.sentinels[0].changed_at < now);
+        assert!(after.sentinels[1].changed_at >= now);
         assert_eq!(after.reachable_sentinels(), 2);
     }
 

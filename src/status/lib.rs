@@ -14,7 +14,7 @@ mod time;
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use hive_election::string_enum;
 pub use journal::Transition;
@@ -24,6 +24,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 pub use time::{format_compact_utc, format_timestamp, parse_compact_utc, timestamp_now};
+use tokio::time::Instant;
 
 /// How long a pod stays ready without a route to a master. An election is no reason to remove pods
 /// from a Service.

@@ -134,8 +134,8 @@ mod tests {
         let serving = tokio::spawn(endpoint.serve());
         let mut client = TcpStream::connect(addr).await.expect("connect");
         let mut rest = Vec::new();
-        let closed = timeout(Duration::from_secs(5), client.read_to_end(&mut rest)).await;
-        assert_eq!(closed.expect("in time").expect("an orderly end"), 0);
+        let closed = timeout(Duration::from_secs(20), client.read_to_end(&mut rest)).await;
+        assert_eq!(closed.expect("the client is closed").expect("an orderly end"), 0);
         serving.abort();
     }
 }

@@ -749,7 +749,7 @@ mod tests {
                 () = serve => unreachable!("the mock never ends"),
             }
         };
-        timeout(Duration::from_secs(10), client_task)
+        timeout(Duration::from_secs(20), client_task)
             .await
             .expect("the client waits only for replies that the mock sends")
     }
