@@ -1,4 +1,4 @@
-//! `docs/json.md` lists what programs get, and nothing else.
+//! `docs/json.md` lists exactly the fields and ids of the JSON that the commands print.
 
 use std::collections::BTreeSet;
 
@@ -23,7 +23,7 @@ fn listed_names(document: &str, heading: &str) -> BTreeSet<String> {
     names.map(str::to_owned).collect()
 }
 
-/// Every field, as `peers[].redis.up`.
+/// Collects the path of every field, such as `peers[].redis.up`.
 fn collect_field_paths(value: &Value, path: &str, found: &mut BTreeSet<String>) {
     match value {
         Value::Object(fields) => {
@@ -40,7 +40,7 @@ fn collect_field_paths(value: &Value, path: &str, found: &mut BTreeSet<String>) 
     }
 }
 
-/// Those of the journal have a document of their own, and the Redis of a peer is like the local one.
+/// Transitions have a document of their own, and `peers[].redis` has the same fields as `redis`.
 fn is_documented_elsewhere(path: &str) -> bool {
     path.starts_with("transitions[].") || path.starts_with("peers[].redis.")
 }
@@ -69,7 +69,8 @@ fn every_node_problem_is_listed_and_no_other() {
     assert_eq!(listed_names(&json_document(), "### Troubles"), names.collect());
 }
 
-/// The ids of findings in a source: lower-case words with a point between them.
+/// The string literals in `source` that look like the id of a fault: two words with a dot between
+/// them.
 fn finding_ids(source: &str) -> impl Iterator<Item = String> {
     let is_word =
         |text: &str| !text.is_empty() && text.chars().all(|c| c.is_ascii_lowercase() || c == '-');

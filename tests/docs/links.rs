@@ -6,7 +6,7 @@ use std::path::Path;
 use hive_test_support::files::repo_root;
 use hive_test_support::markdown::{Document, documents, prose_lines};
 
-/// The targets of the links in a line, those to other sites left out.
+/// The targets of the links in a line, without the links to other sites.
 fn link_targets(line: &str) -> Vec<&str> {
     let rest = line.split("](").skip(1);
     let targets = rest.filter_map(|rest| rest.split([')', ' ']).next());
@@ -14,7 +14,7 @@ fn link_targets(line: &str) -> Vec<&str> {
     targets.filter(|target| !is_external(target)).collect()
 }
 
-/// A line without what stands between backticks.
+/// The line without its inline code.
 fn without_code(line: &str) -> String {
     line.split('`').step_by(2).collect::<Vec<_>>().join("`")
 }
@@ -36,13 +36,13 @@ fn anchors(text: &str) -> BTreeSet<String> {
         .collect()
 }
 
-/// The anchor of a heading: letters and digits, `-` for a blank.
+/// The anchor that GitHub makes of a heading.
 fn heading_anchor(title: &str) -> String {
     let slug = title.to_lowercase().replace(' ', "-");
     slug.chars().filter(|c| c.is_alphanumeric() || matches!(c, '-' | '_')).collect()
 }
 
-/// Why a link in this document leads nowhere.
+/// Why this link of the document is broken, if it is.
 fn link_error(document: &Document, target: &str) -> Option<String> {
     let (path, anchor) = target.split_once('#').map_or((target, None), |(p, a)| (p, Some(a)));
     let folder = document.path.parent().unwrap_or(Path::new(""));
@@ -70,13 +70,12 @@ fn all_links_lead_somewhere() {
             }
         }
     }
-    assert!(link_count > 50, "links are found: {link_count}");
+    assert!(link_count > 50, "only {link_count} links were found");
     assert!(errors.is_empty(), "{}", errors.join("\n"));
 }
 
-/// Who reads the README finds every other document.
 #[test]
-fn the_readme_names_every_document() {
+fn the_readme_links_to_every_document() {
     let documents = documents();
     let readme = documents.iter().find(|it| it.path == Path::new("README.md")).expect("a README");
     let missing: Vec<String> = documents

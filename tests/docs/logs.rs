@@ -6,7 +6,7 @@ use std::path::Path;
 use hive_test_support::files::repo_root;
 use hive_test_support::log_events::{LogEvent, LogEvents, documented_events};
 
-/// Collects the lines that the sources log, from the arguments of their macros.
+/// Collects the log events of all sources in `folder`, from the arguments of the logging macros.
 fn collect_log_calls(folder: &Path, kinds: &mut LogEvents) {
     for path in std::fs::read_dir(folder).expect("a folder").map(|it| it.expect("an entry").path())
     {
@@ -25,14 +25,15 @@ fn collect_log_calls(folder: &Path, kinds: &mut LogEvents) {
                 let first = LogEvent { message: message.clone(), levels, fields: fields.clone() };
                 let kind = kinds.entry(event).or_insert(first);
                 let same = (&kind.message, &kind.fields) == (&message, &fields);
-                assert!(same, "{}: differs from another line with its event", path.display());
+                assert!(same, "{}: two calls with one event differ", path.display());
                 kind.levels.insert(level.to_owned());
             }
         }
     }
 }
 
-/// The event, the message and the names of the other fields of a call. `call` starts after the parenthesis.
+/// The event, the message and the names of the other fields of a call. `call` starts after the
+/// opening parenthesis.
 fn parse_log_call(call: &str, path: &Path) -> (String, String, Vec<String>) {
     let mut arguments = split_arguments(call);
     let last = arguments.pop().unwrap_or_default();
@@ -79,7 +80,7 @@ fn split_arguments(call: &str) -> Vec<String> {
 fn every_line_is_documented_and_every_documented_line_is_written() {
     let (documented, mut written) = (documented_events(), LogEvents::new());
     collect_log_calls(&repo_root().join("src"), &mut written);
-    assert!(written.len() > 40, "lines are found: {written:?}");
+    assert!(written.len() > 40, "too few events were found: {written:?}");
     for (event, kind) in &written {
         assert_eq!(documented.get(event), Some(kind), "docs/logs.md lacks: {event}");
     }
@@ -88,7 +89,7 @@ fn every_line_is_documented_and_every_documented_line_is_written() {
 }
 
 #[test]
-fn calls_are_read_as_they_are_written() {
+fn the_arguments_of_a_log_call_are_parsed() {
     let call = "event = \"one\", %run_id, count = f(a, \"b)\"), reason = ?x, \"it, (so) \\\n        is\"); rest";
     let (event, message, fields) = parse_log_call(call, Path::new("here"));
     assert_eq!((&*event, &*message), ("one", "it, (so) is"));

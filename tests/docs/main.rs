@@ -1,8 +1,6 @@
-//! The documents: links lead somewhere, what the program could write itself is as it would write it,
-//! and what it says is explained.
+//! The documents match the program, and their links lead somewhere.
 
+mod generated_tables;
 mod json;
 mod links;
 mod logs;
-mod problems;
-mod settings;

@@ -1,30 +1,42 @@
-//! `docs/configuration.md` lists the flags that the program takes.
+//! The tables that are generated from the program: its flags in `docs/configuration.md`, and its
+//! problems in `docs/operations.md`.
 
 use std::fmt::Write as _;
-use std::path::PathBuf;
 
 use clap::{Arg, Command, CommandFactory as _};
+use hive_status::problem::{Code, ProblemInfo, Severity};
 use hive_test_support::files::repo_root;
 use redis_hive::cli::args::Cli;
 
-/// With this variable set the test writes the tables instead of comparing them.
+/// With this variable, the tests write the tables instead of comparing them.
 const WRITE_TABLE_ENV: &str = "HIVE_WRITE_TABLE";
 
-/// Between these lines are the tables.
-const SETTINGS_MARKERS: [&str; 2] = ["<!-- settings: begin -->\n", "<!-- settings: end -->\n"];
-
-fn settings_document_path() -> PathBuf {
-    repo_root().join("docs/configuration.md")
+/// Compares `tables` with the text between the two markers with this name in a document.
+#[track_caller]
+fn assert_up_to_date(document: &str, marker: &str, tables: &str) {
+    let file = repo_root().join(document);
+    let text = std::fs::read_to_string(&file).expect("the document exists");
+    let [begin, end] = ["begin", "end"].map(|side| format!("<!-- {marker}: {side} -->\n"));
+    let (before, rest) = text.split_once(&begin).expect("the first marker");
+    let (documented, after) = rest.split_once(&end).expect("the second marker");
+    if std::env::var_os(WRITE_TABLE_ENV).is_some() {
+        let text = [before, &begin, tables, &end, after].concat();
+        std::fs::write(file, text).expect("the document is writable");
+    } else {
+        assert_eq!(documented, tables, "`{WRITE_TABLE_ENV}=1 cargo test --test docs` updates them");
+    }
 }
 
-/// What a person may give to a command.
+// Flags
+
+/// The flags that `--help` shows, without `--help` and `--version`.
 fn visible_flags(command: &Command) -> impl Iterator<Item = &Arg> {
     command.get_arguments().filter(|arg| {
         !arg.is_hide_set() && arg.get_long().is_some_and(|long| !matches!(long, "help" | "version"))
     })
 }
 
-/// The help text on one line, and the default that it tells at its end, if any.
+/// The help text on one line, and the default if the text ends with one.
 fn help_and_default(arg: &Arg) -> (String, Option<String>) {
     let text = arg.get_help().map(ToString::to_string).unwrap_or_default();
     let text = text.split_whitespace().collect::<Vec<_>>().join(" ").replace('|', "\\|");
@@ -34,7 +46,7 @@ fn help_and_default(arg: &Arg) -> (String, Option<String>) {
     }
 }
 
-/// Whether the flag is enough, and a value may follow.
+/// Whether the flag may be given with or without a value.
 fn has_optional_value(arg: &Arg) -> bool {
     arg.get_num_args().is_some_and(|count| count.min_values() == 0)
 }
@@ -76,7 +88,7 @@ fn flag_tables() -> String {
         if command.get_name() == "check" || visible_flags(command).next().is_none() {
             continue;
         }
-        write!(tables, "\n## `redis-hive {}`\n\n", command.get_name()).expect("a string takes it");
+        write!(tables, "\n## `redis-hive {}`\n\n", command.get_name()).expect("a string has space");
         tables.push_str("| flag | variable | default | |\n|---|---|---|---|\n");
         tables.extend(visible_flags(command).map(flag_row));
     }
@@ -84,24 +96,12 @@ fn flag_tables() -> String {
 }
 
 #[test]
-fn the_document_lists_all_flags() {
-    let old = std::fs::read_to_string(settings_document_path()).expect("the document");
-    let (before, rest) = old.split_once(SETTINGS_MARKERS[0]).expect("the tables begin");
-    let (documented, after) = rest.split_once(SETTINGS_MARKERS[1]).expect("the tables end");
-    let tables = flag_tables();
-    if std::env::var_os(WRITE_TABLE_ENV).is_some() {
-        let new = [before, SETTINGS_MARKERS[0], &tables, SETTINGS_MARKERS[1], after].concat();
-        std::fs::write(settings_document_path(), new).expect("the document is written");
-    } else {
-        assert_eq!(
-            documented, tables,
-            "{WRITE_TABLE_ENV}=1 cargo test --test docs writes the tables anew"
-        );
-    }
+fn the_tables_of_flags_are_up_to_date() {
+    assert_up_to_date("docs/configuration.md", "settings", &flag_tables());
 }
 
 #[test]
-fn a_row_tells_flag_variable_default_and_meaning() {
+fn a_row_has_flag_variable_default_and_meaning() {
     let tables = flag_tables();
     for row in [
         "| `--heartbeat TIME` | `HIVE_HEARTBEAT` | `200ms` | Interval between messages to each other node |",
@@ -112,5 +112,44 @@ fn a_row_tells_flag_variable_default_and_meaning() {
         assert!(tables.contains(row), "{row} is missing in\n{tables}");
     }
     assert!(tables.contains("| POD_IP, else the local address that DNS lists"), "{tables}");
-    assert!(!tables.contains("--dns-server"), "what is hidden stays hidden");
+    assert!(!tables.contains("--dns-server"), "a hidden flag is listed");
+}
+
+// Problems
+
+fn problem_row(entry: &ProblemInfo) -> String {
+    let ProblemInfo {
+        id: code, template: message, meaning, advice, docs_link: link, causes, ..
+    } = entry;
+    let message = message.replace("{}", "…");
+    let link = match *link {
+        "" => String::new(),
+        link => format!("; [more]({})", link.strip_prefix("operations.md").unwrap_or(link)),
+    };
+    let cause_codes: Vec<String> = causes.iter().map(|it| format!("`{}`", it.entry().id)).collect();
+    let cause_list = cause_codes.join(", ");
+    format!("| `{code}` | {message} | {meaning} | {advice}{link} | {cause_list} |\n")
+}
+
+fn problem_tables() -> String {
+    let mut tables = String::new();
+    for (level, heading) in [
+        (Severity::Outage, "Outages: clients cannot write"),
+        (Severity::Risk, "Risks: one more failure may cost data or service"),
+        (Severity::Notice, "Care: no risk yet"),
+    ] {
+        write!(tables, "\n### {heading}\n\n").expect("a string has space");
+        tables.push_str(
+            "| code | message | meaning | what to do | possible causes |\n|---|---|---|---|---|\n",
+        );
+        tables.extend(
+            Code::entries().iter().filter(|entry| entry.severity == level).map(problem_row),
+        );
+    }
+    tables
+}
+
+#[test]
+fn the_tables_of_problems_are_up_to_date() {
+    assert_up_to_date("docs/operations.md", "problems", &problem_tables());
 }
