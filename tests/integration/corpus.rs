@@ -1,8 +1,7 @@
-//! The fuzz targets (`tests/fuzz`) on stable: over the inputs in `tests/corpus`, and over damaged ones.
-//! The damage is the same in every run.
+//! Runs the fuzz targets of `tests/fuzz` over the inputs in `tests/corpus`, and over damaged copies
+//! of them. The damage is the same in every run.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
 
 use hive_test_support::files::repo_root;
 use hive_test_support::fuzz_targets;
@@ -10,7 +9,7 @@ use hive_test_support::rng::Rng;
 
 type FuzzTarget = fn(&[u8]);
 
-/// All targets, and how many damaged inputs each gets: fewer where each one is a connection.
+/// Each target with its number of damaged inputs, which is lower if an input needs a connection.
 const TARGETS: [(&str, FuzzTarget, usize); 7] = [
     ("config", fuzz_targets::config, 1_000),
     ("frames", fuzz_targets::frames, 20_000),
@@ -20,10 +19,10 @@ const TARGETS: [(&str, FuzzTarget, usize); 7] = [
     ("replies", fuzz_targets::replies, 20_000),
     ("requests", fuzz_targets::requests, 20_000),
 ];
-/// Values that numbers of formats turn over at.
+/// Bytes at which numbers overflow, or lines end.
 const BOUNDARY_BYTES: [u8; 8] = [0, 1, 0x10, 0x7f, 0x80, 0xff, b'\r', b'\n'];
 
-macro_rules! replayed {
+macro_rules! replay_tests {
     ($($name:ident),*) => {
         $(#[test]
         fn $name() {
@@ -32,7 +31,6 @@ macro_rules! replayed {
             replay(wanted, *target, *damaged);
         })*
 
-        /// Nothing is left out, neither here nor for fuzzing.
         #[test]
         fn every_target_has_inputs_and_every_input_a_target() {
             let known: BTreeSet<String> = TARGETS.iter().map(|it| it.0.to_owned()).collect();
@@ -43,29 +41,25 @@ macro_rules! replayed {
     };
 }
 
-replayed!(config, frames, handshake, http, info, replies, requests);
+replay_tests!(config, frames, handshake, http, info, replies, requests);
 
-fn repo_path(path: &str) -> PathBuf {
-    repo_root().join(path)
-}
-
-/// The names in a directory, without endings; hidden ones do not count.
+/// The names of the files in a directory, without extensions and without hidden files.
 fn file_stems(directory: &str) -> BTreeSet<String> {
     let name = |entry: std::io::Result<std::fs::DirEntry>| {
         let path = entry.unwrap().path();
         path.file_stem().unwrap().to_str().unwrap().to_owned()
     };
-    let all = std::fs::read_dir(repo_path(directory)).unwrap().map(name);
+    let all = std::fs::read_dir(repo_root().join(directory)).unwrap().map(name);
     all.filter(|name| !name.starts_with('.')).collect()
 }
 
-/// Every input whole, then damaged ones.
+/// Runs the target over each input, and then over this many damaged ones.
 fn replay(name: &str, target: FuzzTarget, mutation_count: usize) {
     let directory = format!("tests/corpus/{name}");
     let inputs: Vec<(String, Vec<u8>)> = file_stems(&directory)
         .into_iter()
         .map(|file| {
-            let bytes = std::fs::read(repo_path(&directory).join(&file)).unwrap();
+            let bytes = std::fs::read(repo_root().join(&directory).join(&file)).unwrap();
             (file, bytes)
         })
         .collect();
@@ -80,7 +74,7 @@ fn replay(name: &str, target: FuzzTarget, mutation_count: usize) {
     }
 }
 
-/// Tells the input if the target panics.
+/// Prints the input if the target panics.
 fn run_target(target: FuzzTarget, description: &str, input: &[u8]) {
     struct PrintInputOnPanic<'a>(&'a str, &'a [u8]);
     impl Drop for PrintInputOnPanic<'_> {
@@ -94,8 +88,8 @@ fn run_target(target: FuzzTarget, description: &str, input: &[u8]) {
     target(input);
 }
 
-/// One to four changes: bytes that are other ones, that are gone, that are there twice, or that
-/// come from another input.
+/// Makes one to four changes: replaces, inserts, removes or repeats bytes, cuts off the end, or
+/// inserts a part of `other`.
 fn mutate(mut bytes: Vec<u8>, other: &[u8], rng: &mut Rng) -> Vec<u8> {
     for _ in 0..rng.between(1, 5) {
         let at = rng.below(bytes.len() + 1);

@@ -1,12 +1,13 @@
 //! Single parts of a node over real sockets, and the commands as processes.
 
-pub(crate) mod cli;
-pub(crate) mod config;
-pub(crate) mod corpus;
-pub(crate) mod discovery;
-pub(crate) mod http;
-pub(crate) mod linear;
-pub(crate) mod peer;
-pub(crate) mod released_api;
-pub(crate) mod resp;
-pub(crate) mod sentinel;
+mod cli;
+mod config;
+mod corpus;
+mod discovery;
+mod fake_node;
+mod http;
+mod linearizability;
+mod peer;
+mod released_api;
+mod resp;
+mod sentinel;

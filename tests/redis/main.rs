@@ -1,7 +1,6 @@
 //! The Redis driver (`hive-redis`) against real servers, and the facts about Redis on which the
 //! election relies.
 
-mod check;
 mod facts;
 mod fences;
 mod harness;

@@ -1,220 +1,218 @@
-//! `/transitions` and `/events`: complete, in order, continued after a given event, and with a
-//! limited number of listeners.
+//! `/transitions` and `/events`: the journal arrives complete and in order, a client can continue
+//! after a given event, and the number of subscribers is limited.
 
+use std::time::Duration;
+
+use hive_status::Status;
 use hive_status::journal::{CandidateCopy, Transition};
-use hive_test_support::process::built_exe;
+use hive_test_support::clock::{run_ready_tasks, with_stopped_clock};
 use hive_test_support::settings::follower_status;
 use hive_test_support::wait;
+use hive_test_support::wait::TIMEOUT;
 use tokio::io::{AsyncBufReadExt, BufReader};
+use tokio::net::TcpStream;
+use tokio::time::{advance, timeout};
 
-use super::*;
+use super::{get, read_to_end, send};
+use crate::fake_node::{FakeNode, LOCALHOST};
 
-fn sample_transition(epoch: u64) -> Transition {
-    let copy = CandidateCopy {
-        node: LOCALHOST,
-        state: Some("complete".to_owned()),
-        offset: 1,
-        keys: 1,
-        priority: 100,
-    };
-    let kind = "failover".to_owned();
-    Transition { epoch, kind, offers: vec![copy], ..Transition::default() }
+/// The maximum number of subscribers.
+pub const MAX_STREAMS: usize = 128;
+
+fn failover(epoch: u64) -> Transition {
+    let state = Some("complete".to_owned());
+    let copy = CandidateCopy { node: LOCALHOST, state, offset: 1, keys: 1, priority: 100 };
+    Transition { epoch, kind: "failover".to_owned(), offers: vec![copy], ..Transition::default() }
 }
 
-/// A listener, behind the head of its answer.
-struct EventStream(BufReader<TcpStream>);
+/// A node whose journal has failovers to the epochs from 1 to `count`.
+fn node_with_failovers(count: u64) -> FakeNode {
+    let node = FakeNode::start();
+    (1..=count).for_each(|epoch| _ = node.journal.push(failover(epoch)));
+    node
+}
+
+/// A subscriber that has read the head of its response.
+pub struct EventStream(BufReader<TcpStream>);
 
 impl EventStream {
-    async fn open(server: &TestServer, path: &str, head: &str) -> EventStream {
-        let mut stream = TcpStream::connect(server.http.addr).await.expect("it listens");
-        let request = format!("GET {path} HTTP/1.1\r\nHost: x\r\n{head}\r\n");
-        stream.write_all(request.as_bytes()).await.expect("it reads");
-        let mut events = EventStream(BufReader::new(stream));
-        let line = events.read_line().await;
-        assert!(line.starts_with("HTTP/1.1 200"), "{line}");
-        events.read_until("retry: 1000").await;
+    pub async fn open(node: &FakeNode, query: &str, headers: &str) -> EventStream {
+        let request = format!("GET /events{query} HTTP/1.1\r\nHost: x\r\n{headers}\r\n");
+        let mut events = EventStream(BufReader::new(send(node.addr, request).await));
+        assert_eq!(events.read_line().await, "HTTP/1.1 200 OK");
+        assert_eq!(events.read_field("retry").await, "1000");
         events
     }
 
     async fn read_line(&mut self) -> String {
         let mut line = String::new();
-        let read = self.0.read_line(&mut line);
-        timeout(Duration::from_secs(15), read).await.expect("in time").expect("it goes on");
+        let read = timeout(TIMEOUT, self.0.read_line(&mut line)).await.expect("a line arrives");
+        assert!(read.is_ok_and(|len| len > 0), "the stream has ended");
         line.trim_end().to_owned()
     }
 
-    async fn read_until(&mut self, prefix: &str) -> String {
+    /// Skips to the next field with this name, and returns its value.
+    async fn read_field(&mut self, name: &str) -> String {
         loop {
-            let line = self.read_line().await;
-            if line.starts_with(prefix) {
-                return line;
+            if let Some(value) = self.read_line().await.strip_prefix(&format!("{name}: ")) {
+                return value.to_owned();
             }
         }
     }
 
-    /// The next event: its id and its transition.
-    async fn next_event(&mut self) -> (String, Transition) {
-        let id = self.read_until("id: ").await;
+    /// Skips to the next transition, and returns it with the id of its event.
+    async fn next_transition(&mut self) -> (String, Transition) {
+        let id = self.read_field("id").await;
         assert_eq!(self.read_line().await, "event: transition");
-        let data = self.read_line().await;
-        let data = data.strip_prefix("data: ").expect("data");
-        (id["id: ".len()..].to_owned(), serde_json::from_str(data).expect("a transition"))
+        (id, serde_json::from_str(&self.read_field("data").await).expect("a transition"))
+    }
+
+    async fn next_epoch(&mut self) -> u64 {
+        self.next_transition().await.1.epoch
+    }
+
+    /// The next event, which must be a status.
+    async fn next_status(&mut self) -> Status {
+        assert_eq!(self.read_field("event").await, "status");
+        serde_json::from_str(&self.read_field("data").await).expect("a status")
     }
 }
 
 #[tokio::test]
 async fn transitions_are_served_with_all_fields() {
-    let server = TestServer::start();
-    (1..=3).for_each(|epoch| _ = server.journal.push(sample_transition(epoch)));
-    let parsed = |body: String| -> Vec<Transition> { serde_json::from_str(&body).expect("JSON") };
-    let all = parsed(server.get("/transitions").await.1);
+    let node = node_with_failovers(3);
+    let all: Vec<Transition> = get(node.addr, "/transitions").await.json();
     assert_eq!(all.iter().map(|it| it.seq).collect::<Vec<_>>(), [1, 2, 3]);
     assert_eq!(all[0].offers.len(), 1);
-    assert_eq!(parsed(server.get("/transitions?since=2").await.1), all[2..]);
-    assert_eq!(parsed(server.get("/transitions?since=99").await.1), []);
-    assert_eq!(server.status_code("/transitions?since=last").await, 400);
+    assert_eq!(get(node.addr, "/transitions?since=2").await.json::<Vec<Transition>>(), all[2..]);
+    assert_eq!(get(node.addr, "/transitions?since=99").await.json::<Vec<Transition>>(), []);
+    assert_eq!(get(node.addr, "/transitions?since=last").await.code, 400);
 }
 
-/// A journal of megabytes is sent in several answers, and a client that continues gets all of it.
 #[tokio::test]
-async fn a_large_journal_is_served_in_pages() {
-    let server = TestServer::start();
-    let large = |epoch| Transition { why: "x".repeat(10_000), ..sample_transition(epoch) };
-    (1..=256).for_each(|epoch| _ = server.journal.push(large(epoch)));
-    let (mut all, mut batches) = (Vec::new(), 0);
+async fn a_journal_of_megabytes_is_served_in_pages() {
+    let node = FakeNode::start();
+    for epoch in 1..=256 {
+        node.journal.push(Transition { why: "x".repeat(10_000), ..failover(epoch) });
+    }
+    let mut numbers: Vec<u64> = Vec::new();
     loop {
-        let since = all.last().map_or(0, |last: &Transition| last.seq);
-        let (_, body) = server.get(&format!("/transitions?since={since}")).await;
-        assert!(body.len() < 64 * 1024 + 12_000, "{} bytes", body.len());
-        let mut batch: Vec<Transition> = serde_json::from_str(&body).expect("JSON");
-        if batch.is_empty() {
+        let since = numbers.last().unwrap_or(&0);
+        let response = get(node.addr, &format!("/transitions?since={since}")).await;
+        // The last entry may exceed the limit.
+        assert!(response.body.len() < 64 * 1024 + 12_000, "{} bytes", response.body.len());
+        let page: Vec<Transition> = response.json();
+        if page.is_empty() {
             break;
         }
-        all.append(&mut batch);
-        batches += 1;
+        numbers.extend(page.iter().map(|it| it.seq));
     }
-    assert_eq!(all.iter().map(|it| it.seq).collect::<Vec<_>>(), (1..=256).collect::<Vec<_>>());
-    assert!(batches > 20, "{batches}");
+    assert_eq!(numbers, (1..=256).collect::<Vec<_>>());
 }
 
 #[tokio::test]
-async fn events_come_as_they_happen_and_when_they_are_completed() {
-    let server = TestServer::start();
-    let first = server.journal.push(sample_transition(1));
-    let mut events = EventStream::open(&server, "/events", "").await;
-    let (id, parsed) = events.next_event().await;
-    assert_eq!((id.as_str(), parsed.epoch), ("00000000000000ab-1", 1));
-    server.journal.push(sample_transition(2));
-    assert_eq!(events.next_event().await.1.epoch, 2);
-    server.journal.amend(first, |entry| entry.bytes_given_up = Some(5));
-    let (id, parsed) = events.next_event().await;
-    assert_eq!((id.as_str(), parsed.seq), ("00000000000000ab-3", first));
-    assert_eq!(parsed.bytes_given_up, Some(5));
+async fn a_transition_is_sent_when_it_happens_and_again_when_it_is_amended() {
+    let node = node_with_failovers(1);
+    with_stopped_clock(async {
+        let mut events = EventStream::open(&node, "", "").await;
+        let (id, first) = events.next_transition().await;
+        assert_eq!((id.as_str(), first.epoch), ("00000000000000ab-1", 1));
+        node.journal.push(failover(2));
+        assert_eq!(events.next_epoch().await, 2);
+        node.journal.amend(first.seq, |entry| entry.bytes_given_up = Some(5));
+        let (id, amended) = events.next_transition().await;
+        assert_eq!(id, "00000000000000ab-3");
+        assert_eq!((amended.seq, amended.bytes_given_up), (first.seq, Some(5)));
+    })
+    .await;
 }
 
 #[tokio::test]
 async fn a_reconnecting_client_resumes_after_its_last_event() {
-    let server = TestServer::start();
-    (1..=3).for_each(|epoch| _ = server.journal.push(sample_transition(epoch)));
-    let head = "Last-Event-ID: 00000000000000ab-2\r\n";
-    assert_eq!(EventStream::open(&server, "/events", head).await.next_event().await.1.epoch, 3);
-    let query = "/events?last=00000000000000ab-1";
-    assert_eq!(EventStream::open(&server, query, "").await.next_event().await.1.epoch, 2);
-    // Of another run, of the future, or nonsense: everything.
+    let node = node_with_failovers(3);
+    let first_epoch_after = async |id: &str| {
+        EventStream::open(&node, "", &format!("Last-Event-ID: {id}\r\n")).await.next_epoch().await
+    };
+    assert_eq!(first_epoch_after("00000000000000ab-2").await, 3);
+    // With an id of another run, of the future, or an invalid one, the client gets everything.
     for id in ["00000000000000ac-2", "00000000000000ab-99", "2", "-", ""] {
-        let mut reopened =
-            EventStream::open(&server, "/events", &format!("Last-Event-ID: {id}\r\n")).await;
-        assert_eq!(reopened.next_event().await.1.epoch, 1, "{id}");
+        assert_eq!(first_epoch_after(id).await, 1, "{id}");
+    }
+    for query in ["?last=00000000000000ab-1", "?last=00000000000000ab-1&brief=1"] {
+        assert_eq!(EventStream::open(&node, query, "").await.next_epoch().await, 2, "{query}");
     }
 }
 
 #[tokio::test]
-async fn a_quiet_stream_shows_that_it_lives() {
-    let server = TestServer::start();
-    let mut events = EventStream::open(&server, "/events", "").await;
-    assert_eq!(events.read_until(":").await, ": still here");
-}
-
-/// When a listener disconnects, another one can connect. Listeners do not block probes.
-#[tokio::test]
-async fn event_streams_are_limited() {
-    let server = TestServer::start();
-    let mut streams = Vec::new();
-    for _ in 0..128 {
-        streams.push(EventStream::open(&server, "/events", "").await);
-    }
-    assert_eq!(server.get("/events").await, (503, "too many listen already\n".to_owned()));
-    assert_eq!(server.status_code("/livez").await, 200);
-    let (_, page) = server.get("/metrics").await;
-    assert!(page.contains("redis_hive_event_listeners 128\n"), "{page}");
-    streams.pop();
-    wait::within_async("a listener has left", Duration::from_secs(5), async || {
-        server.get("/metrics").await.1.contains("redis_hive_event_listeners 127\n")
+async fn an_idle_stream_gets_a_comment_every_ten_seconds() {
+    let node = FakeNode::start();
+    with_stopped_clock(async {
+        let mut events = EventStream::open(&node, "", "").await;
+        advance(Duration::from_millis(10_001)).await;
+        assert_eq!(events.read_field("").await, "still here");
     })
     .await;
-    EventStream::open(&server, "/events", "").await;
 }
 
-/// What the page lives on: the status at once, every second and after a transition, and transitions
-/// without their bulk.
 #[tokio::test]
-async fn a_brief_stream_tells_the_status_too() {
-    let server = TestServer::start();
-    server.journal.push(sample_transition(1));
-    let mut events = EventStream::open(&server, "/events?brief", "").await;
-    assert_eq!(events.read_until("event: ").await, "event: status");
-    let data = events.read_line().await;
-    let data = data.strip_prefix("data: ").expect("data");
-    let parsed: Status = serde_json::from_str(data).expect("a status");
-    assert_eq!(parsed, Status { transitions: Vec::new(), ..follower_status() });
-    let (id, parsed) = events.next_event().await;
-    assert_eq!((id.as_str(), parsed.epoch, parsed.offers.len()), ("00000000000000ab-1", 1, 0));
-    server.set_status(|status| status.epoch = 8);
-    let started = std::time::Instant::now();
-    for _ in 0..3 {
-        events.read_until("event: status").await;
-        assert!(events.read_line().await.contains("\"epoch\":8"));
+async fn the_number_of_streams_is_limited_and_probes_still_get_through() {
+    let node = FakeNode::start();
+    let mut streams = Vec::new();
+    for _ in 0..MAX_STREAMS {
+        streams.push(EventStream::open(&node, "", "").await);
     }
-    let elapsed = started.elapsed().as_millis();
-    assert!((1200..4000).contains(&elapsed), "{elapsed} ms for the next three");
-    server.journal.push(sample_transition(2));
-    assert_eq!(events.next_event().await.1.epoch, 2);
-    let brief = "/events?last=00000000000000ab-1&brief=1";
-    assert_eq!(EventStream::open(&server, brief, "").await.next_event().await.1.epoch, 2);
+    assert_eq!(get(node.addr, "/events").await.code, 503);
+    node.liveness.record_turn();
+    assert_eq!(get(node.addr, "/livez").await.code, 200);
+    let has_streams = async |count: usize| {
+        let line = format!("\nredis_hive_event_listeners {count}\n");
+        get(node.addr, "/metrics").await.body.contains(&line)
+    };
+    assert!(has_streams(MAX_STREAMS).await);
+    streams.pop();
+    // This is shorter than the interval of the comments, whose failure would end the stream too.
+    let limit = Duration::from_secs(5);
+    wait::within_async("a stream has ended", limit, async || has_streams(MAX_STREAMS - 1).await)
+        .await;
+    EventStream::open(&node, "", "").await;
 }
 
-/// Sixty megabytes happen while it does not read: none of it is kept for it.
+/// The web page uses this stream.
 #[tokio::test]
-async fn nothing_is_buffered_for_a_client_that_does_not_read() {
-    let server = TestServer::start();
-    let mut non_reader = EventStream::open(&server, "/events", "Connection: close\r\n").await;
+async fn a_brief_stream_has_the_status_every_second_and_transitions_without_details() {
+    let node = node_with_failovers(1);
+    with_stopped_clock(async {
+        let mut events = EventStream::open(&node, "?brief", "").await;
+        assert_eq!(events.next_status().await, Status { transitions: vec![], ..follower_status() });
+        let (id, first) = events.next_transition().await;
+        assert_eq!((id.as_str(), first.epoch, first.offers.len()), ("00000000000000ab-1", 1, 0));
+
+        // The status follows a transition after a quarter of a second, and then comes every second.
+        // A status that came too early would have the epoch 0.
+        for (epoch, interval_ms) in [(8, 250), (9, 1_000), (10, 1_000)] {
+            node.set_status(|status| status.epoch = 0);
+            advance(Duration::from_millis(interval_ms - 10)).await;
+            run_ready_tasks().await;
+            node.set_status(|status| status.epoch = epoch);
+            advance(Duration::from_millis(11)).await;
+            assert_eq!(events.next_status().await.epoch, epoch);
+        }
+        node.journal.push(failover(2));
+        assert_eq!(events.next_epoch().await, 2);
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_subscriber_that_does_not_read_is_disconnected_instead_of_buffered_for() {
+    let node = FakeNode::start();
+    let mut subscriber = EventStream::open(&node, "", "Connection: close\r\n").await;
+    // 60 MB in all.
     for epoch in 0..2000 {
-        server.journal.push(Transition { why: "x".repeat(30_000), ..sample_transition(epoch) });
+        node.journal.push(Transition { why: "x".repeat(30_000), ..failover(epoch) });
         tokio::task::yield_now().await;
     }
-    let mut read = Vec::new();
-    let end = non_reader.0.read_to_end(&mut read);
-    let _ = timeout(Duration::from_secs(15), end).await.expect("its stream is closed");
-    // Only as much as the kernel buffered.
-    assert!((30_000..20_000_000).contains(&read.len()), "{} bytes", read.len());
-}
-
-/// `redis-hive explain` reads the whole journal, from the oldest to the newest entry.
-#[tokio::test(flavor = "multi_thread")]
-async fn explain_reads_all_of_a_large_journal() {
-    let server = TestServer::start();
-    let large = |epoch| Transition { why: "x".repeat(10_000), ..sample_transition(epoch) };
-    (1..=256).for_each(|epoch| _ = server.journal.push(large(epoch)));
-    for (request, parsed) in
-        [("1", "Epoch 1 began"), ("256", "Epoch 256 began"), ("999", "epochs 1 to 256")]
-    {
-        let addr = server.http.addr.to_string();
-        let printed = tokio::task::block_in_place(|| {
-            let mut explain = std::process::Command::new(built_exe());
-            explain.args(["explain", request, "--http", &addr]).output().expect("it runs")
-        });
-        let text = [printed.stdout, printed.stderr].concat();
-        let text = String::from_utf8_lossy(&text).replace('\n', " ");
-        assert!(text.contains(parsed), "{}", &text[..text.len().min(500)]);
-    }
+    // The subscriber gets only what the kernel has buffered.
+    let received = read_to_end(&mut subscriber.0).await.len();
+    assert!((30_000..20_000_000).contains(&received), "{received} bytes");
 }

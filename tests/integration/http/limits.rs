@@ -1,143 +1,160 @@
-//! What a connection may cost: slow, endless, silent and crowding clients.
+//! What a client can cost the HTTP server: slow, silent and oversized requests, and many
+//! connections.
 
-use std::time::Instant;
+use std::io::ErrorKind;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
-use hive_test_support::wait::TIMEOUT;
+use hive_status::metrics::{MetricsPage, MetricsSource};
+use hive_test_support::clock::{run_ready_tasks, with_stopped_clock};
+use hive_test_support::rng::Rng;
+use tokio::io::AsyncWriteExt;
+use tokio::net::TcpStream;
+use tokio::time::advance;
 
-use super::asks::post;
-use super::*;
+use super::{Response, get, read_to_end, request, send};
+use crate::fake_node::FakeNode;
 
-/// The status line of an answer, and nothing where there was none.
-fn status_line(response: &str) -> &str {
-    response.lines().next().unwrap_or_default()
+/// Whether the server has neither sent anything nor closed the connection.
+fn is_waiting(stream: &TcpStream) -> bool {
+    stream.try_read(&mut [0]).is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
 }
 
-/// If a head stops in the middle, the client receives an error. Without a head there is no answer,
-/// which could otherwise be mistaken for the answer to the next request.
-#[tokio::test]
-async fn a_head_that_never_ends_is_cut() {
-    let server = TestServer::start();
-    let started = Instant::now();
-    let part = "GET /livez HTTP/1.1\r\nHost: x\r\n";
-    let complete = format!("{part}\r\n");
-    let (silent, partial, idle) = tokio::join!(
-        exchange(server.http.addr, b""),
-        exchange(server.http.addr, part.as_bytes()),
-        exchange(server.http.addr, complete.as_bytes()),
-    );
-    assert_eq!(silent, "");
-    assert!(partial.starts_with("HTTP/1.1 408 Request Timeout\r\nconnection: close\r\n"));
-    assert!(idle.starts_with("HTTP/1.1 200 OK") && idle.ends_with("ok\n"), "{idle}");
-    let elapsed = started.elapsed();
-    assert!((5..10).contains(&elapsed.as_secs()), "{elapsed:?}");
+/// Advances the stopped clock, and lets the server work before and after.
+async fn pass_time(ms: u64) {
+    run_ready_tasks().await;
+    advance(Duration::from_millis(ms)).await;
+    run_ready_tasks().await;
 }
 
-/// The deadline is of the whole head, not of a pause in it.
+async fn response_to(node: &FakeNode, bytes: impl AsRef<[u8]>) -> Response {
+    Response::parse(&read_to_end(&mut send(node.addr, bytes).await).await)
+}
+
 #[tokio::test]
-async fn a_head_that_drips_is_cut() {
-    let server = TestServer::start();
-    let mut stream = TcpStream::connect(server.http.addr).await.expect("it listens");
-    let started = Instant::now();
-    let dripping = async {
-        let head = b"GET /livez HTTP/1.1\r\nX: ".iter().copied().chain(std::iter::repeat(b'x'));
-        for byte in head {
-            if stream.write_all(&[byte]).await.is_err() || started.elapsed().as_secs() > 15 {
-                break;
-            }
-            tokio::time::sleep(Duration::from_millis(50)).await;
+async fn a_head_or_a_body_that_takes_five_seconds_ends_its_connection() {
+    const PARTIAL_HEAD: &str = "GET /status HTTP/1.1\r\nHost: x\r\nX: ";
+    const PARTIAL_BODY: &str =
+        "POST /switchover HTTP/1.1\r\nHost: x\r\nContent-Length: 10\r\n\r\n{";
+    let node = FakeNode::start();
+    with_stopped_clock(async {
+        let mut silent = send(node.addr, "").await;
+        let mut idle = send(node.addr, "GET /livez HTTP/1.1\r\nHost: x\r\n\r\n").await;
+        let mut stalled = send(node.addr, PARTIAL_HEAD).await;
+        let mut dripping = send(node.addr, PARTIAL_HEAD).await;
+        let mut without_body = send(node.addr, PARTIAL_BODY).await;
+        dripping.set_nodelay(true).expect("a live socket");
+        // The time limit is for the whole head, so further bytes do not extend it.
+        for _ in 0..7 {
+            pass_time(700).await;
+            dripping.write_all(b"x").await.expect("the connection is open");
         }
-    };
-    dripping.await;
-    let elapsed = started.elapsed();
-    assert!((4..10).contains(&elapsed.as_secs()), "{elapsed:?}");
+        assert!([&silent, &stalled, &dripping, &without_body].into_iter().all(is_waiting));
+        pass_time(110).await;
+
+        // A client without a request gets no error, which it could take for the response to a
+        // request that it sends at this moment.
+        assert_eq!(read_to_end(&mut silent).await, "");
+        let response = Response::parse(&read_to_end(&mut idle).await);
+        assert_eq!((response.code, response.body.as_str()), (200, "ok\n"));
+        for stream in [&mut stalled, &mut dripping] {
+            let response = Response::parse(&read_to_end(stream).await);
+            assert!(response.code == 408 && response.head.contains("connection: close\r\n"));
+        }
+        assert_eq!(Response::parse(&read_to_end(&mut without_body).await).code, 408);
+    })
+    .await;
+    assert!(node.admin_calls.is_empty(), "the node has received half a request");
 }
 
 #[tokio::test]
-async fn a_body_that_never_comes_is_given_up() {
-    let mut server = TestServer::start();
-    let head = "POST /switchover HTTP/1.1\r\nHost: x\r\nContent-Length: 10\r\n\r\n{";
-    let started = Instant::now();
-    let response = exchange(server.http.addr, head.as_bytes()).await;
-    assert_eq!(status_line(&response), "HTTP/1.1 408 Request Timeout", "{response}");
-    assert!((5..10).contains(&started.elapsed().as_secs()), "{:?}", started.elapsed());
-    assert!(server.admin_rx.try_recv().is_err(), "half a question reached the hive");
-}
-
-#[tokio::test]
-async fn a_body_that_is_too_long_is_not_read() {
-    let mut server = TestServer::start();
-    let addr = server.http.addr;
-    let sent = post(addr, "/switchover", "", &"x".repeat(4097)).await;
-    assert_eq!(sent.0, 413);
+async fn a_body_that_is_too_long_is_refused_without_waiting_for_its_end() {
+    let node = FakeNode::start();
     let head = "POST /switchover HTTP/1.1\r\nHost: x\r\n";
     let announced = format!("{head}Content-Length: 1099511627776\r\n\r\n");
     let chunk = format!("400\r\n{}\r\n", " ".repeat(1024));
-    let chunks = format!("{head}Transfer-Encoding: chunked\r\n\r\n{}", chunk.repeat(5));
-    let started = Instant::now();
-    for request in [announced, chunks] {
-        let response = exchange(addr, request.as_bytes()).await;
-        assert_eq!(status_line(&response), "HTTP/1.1 413 Payload Too Large", "{response}");
-    }
-    assert!(started.elapsed() < Duration::from_secs(4), "nothing was waited for");
-    assert!(server.admin_rx.try_recv().is_err());
+    let chunked = format!("{head}Transfer-Encoding: chunked\r\n\r\n{}", chunk.repeat(5));
+    with_stopped_clock(async {
+        assert_eq!(request(node.addr, "POST /switchover", "", &"x".repeat(4097)).await.code, 413);
+        assert_eq!(response_to(&node, announced).await.code, 413);
+        assert_eq!(response_to(&node, chunked).await.code, 413);
+    })
+    .await;
+    assert!(node.admin_calls.is_empty());
 }
 
 #[tokio::test]
-async fn nonsense_and_excess_are_refused() {
-    let server = TestServer::start();
-    let long = format!("GET /livez HTTP/1.1\r\nX: {}\r\n\r\n", "x".repeat(100_000));
-    let path = format!("GET /{} HTTP/1.1\r\n\r\n", "x".repeat(60_000));
-    let many = format!("GET /livez HTTP/1.1\r\n{}\r\n", "X: y\r\n".repeat(1000));
-    for excess in [&long, &path, &many] {
-        let response = exchange(server.http.addr, excess.as_bytes()).await;
-        assert_eq!(
-            status_line(&response),
-            "HTTP/1.1 431 Request Header Fields Too Large",
-            "{response}"
-        );
+async fn oversized_heads_and_random_bytes_are_refused() {
+    let node = FakeNode::start();
+    let long_header = format!("GET /livez HTTP/1.1\r\nX: {}\r\n\r\n", "x".repeat(100_000));
+    let long_path = format!("GET /{} HTTP/1.1\r\n\r\n", "x".repeat(60_000));
+    let many_headers = format!("GET /livez HTTP/1.1\r\n{}\r\n", "X: y\r\n".repeat(1000));
+    for head in [long_header, long_path, many_headers] {
+        assert_eq!(response_to(&node, head).await.code, 431);
     }
-    let mut seed = 1_u32;
-    let noise: Vec<u8> = (0..1_000_000)
-        .map(|_| {
-            seed = seed.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
-            (seed >> 24) as u8
-        })
-        .collect();
-    let response = exchange(server.http.addr, &noise).await;
-    assert_eq!(status_line(&response), "HTTP/1.1 400 Bad Request", "{response}");
-    assert_eq!(server.status_code("/livez").await, 200);
+    let mut rng = Rng::new(1);
+    let random: Vec<u8> = (0..125_000).flat_map(|_| rng.next_u64().to_be_bytes()).collect();
+    assert_eq!(response_to(&node, random).await.code, 400);
+    node.liveness.record_turn();
+    assert_eq!(get(node.addr, "/livez").await.code, 200);
 }
 
-/// With a thousand silent connections, probes still get through, and so do requests that wait for
-/// the node.
 #[tokio::test]
-async fn silent_connections_keep_nobody_out() {
-    let mut server = TestServer::start();
-    let addr = server.http.addr;
-    let pending_request = tokio::spawn(post(addr, "/pause", "", ""));
-    let request = timeout(TIMEOUT, server.admin_rx.recv()).await.expect("in time");
-    let mut silent = Vec::new();
-    for _ in 0..1000 {
-        silent.push(TcpStream::connect(addr).await.expect("it listens"));
-    }
-    assert_eq!(server.status_code("/livez").await, 200);
-    assert_eq!(server.status_code("/readyz").await, 200);
-    // The oldest of them has been cut to make room.
-    let mut byte = [0];
-    let cut = timeout(Duration::from_secs(2), silent[0].read(&mut byte)).await.expect("in time");
-    assert!(matches!(cut, Ok(0) | Err(_)), "{cut:?}");
-    request.expect("the site lives").reply.send(Ok(String::new())).expect("it was not cut");
-    assert_eq!(pending_request.await.expect("it ends").0, 200);
+async fn silent_connections_are_evicted_so_that_probes_and_admin_requests_get_through() {
+    let mut node = FakeNode::start();
+    with_stopped_clock(async {
+        let pause = tokio::spawn(request(node.addr, "POST /pause", "", ""));
+        let call = node.next_admin_call().await;
+        let mut silent = Vec::new();
+        for _ in 0..1000 {
+            silent.push(send(node.addr, "").await);
+        }
+        assert_eq!(get(node.addr, "/livez").await.code, 200);
+        assert_eq!(get(node.addr, "/readyz").await.code, 200);
+        // The server keeps 256 connections, and closes the oldest ones.
+        for stream in &mut silent[..1000 - 256] {
+            assert_eq!(read_to_end(stream).await, "");
+        }
+        call.reply.send(Ok(String::new())).expect("the admin request was not evicted");
+        assert_eq!(pause.await.expect("the client does not panic").code, 200);
+    })
+    .await;
 }
 
-/// A client that never reads delays no other client.
+/// Counts the requests for `/metrics` that the server has handled.
+#[derive(Debug, Default)]
+struct ScrapeCounter(AtomicUsize);
+
+impl MetricsSource for ScrapeCounter {
+    fn write(&self, _: &mut MetricsPage) {
+        self.0.fetch_add(1, Ordering::Relaxed);
+    }
+}
+
 #[tokio::test]
-async fn a_client_that_does_not_read_blocks_no_other() {
-    let server = TestServer::start();
-    let mut non_reader = TcpStream::connect(server.http.addr).await.expect("it listens");
-    let requests = "GET /status HTTP/1.1\r\nHost: x\r\n\r\n".repeat(1000);
-    // Ends when all buffers between are full.
-    let full = async { while non_reader.write_all(requests.as_bytes()).await.is_ok() {} };
-    assert!(timeout(Duration::from_secs(2), full).await.is_err(), "it never stopped reading");
-    assert_eq!(server.status_code("/livez").await, 200);
+async fn a_client_that_does_not_read_is_not_served_and_blocks_no_other() {
+    let (node, counter) = (FakeNode::start(), Arc::new(ScrapeCounter::default()));
+    node.metrics.send_replace(counter.clone());
+    let handled = || counter.0.load(Ordering::Relaxed);
+    with_stopped_clock(async {
+        // The responses to these requests are several times what the kernel can buffer.
+        let count = 40_000_000 / get(node.addr, "/metrics").await.body.len();
+        let requests = "GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n".repeat(count);
+        let mut client = send(node.addr, "").await;
+        let _sending = tokio::spawn(async move {
+            let _ = client.write_all(requests.as_bytes()).await;
+            // The result keeps the connection open.
+            client
+        });
+        // The server runs on this thread. If it handles no request during several turns, it waits.
+        let mut before = 0;
+        while handled() == 1 || handled() > before {
+            before = handled();
+            run_ready_tasks().await;
+        }
+        assert!(handled() < count / 2, "{} of {count} requests were handled", handled());
+        assert_eq!(get(node.addr, "/livez").await.code, 200);
+    })
+    .await;
 }

@@ -1,16 +1,24 @@
-//! The page at `/`: what it comes with, and what a browser makes of it.
+//! The web page at `/`: its files and their security headers, and what a browser shows.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
 
 use hive_status::journal::Transition;
 use hive_status::problem::{Code, Problem, sort_by_cause};
 use hive_status::{
-    Diagnosis, MembersStatus, PeerStatus, ReportedCopyState, RouteKind, StandbyStatus,
+    Diagnosis, MembersStatus, PeerStatus, ReportedCopyState, ReportedRole, RouteKind,
+    StandbyStatus, Status,
 };
 use hive_test_support::browser::Browser;
 use hive_test_support::settings::follower_status;
 
-use super::*;
+use super::admin::node_with_clients;
+use super::events::{EventStream, MAX_STREAMS};
+use super::{Response, get, request};
+use crate::fake_node::{FakeNode, SECRET};
 
-/// What must not come to life, wherever it stands.
+/// HTML that changes the title if the page ever interprets it.
 const XSS_PAYLOAD: &str =
     "<img src=x onerror=\"document.title='owned'\"><script>document.title='owned'</script>";
 
@@ -19,32 +27,26 @@ pub fn diagnoses(problems: &[Problem]) -> Vec<Diagnosis> {
     sort_by_cause(problems.to_vec()).iter().map(Diagnosis::from).collect()
 }
 
-pub fn page_url(server: &TestServer) -> String {
-    format!("http://{}/", server.http.addr)
-}
-
-async fn get_head_and_body(server: &TestServer, path: &str) -> (String, String) {
-    let request = format!("GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
-    let response = exchange(server.http.addr, request.as_bytes()).await;
-    let (head, body) = response.split_once("\r\n\r\n").expect("a head");
-    (head.to_ascii_lowercase(), body.to_owned())
+fn page_url(node: &FakeNode) -> String {
+    format!("http://{}/", node.addr)
 }
 
 #[tokio::test]
-async fn every_file_comes_with_the_policy() {
-    let server = TestServer::start();
-    let (_, html) = get_head_and_body(&server, "/").await;
+async fn every_file_has_the_security_headers() {
+    let node = FakeNode::start();
+    let html = get(node.addr, "/").await.body;
     let mut paths = vec!["/".to_owned()];
     for part in html.split(['"']).filter(|part| part.starts_with("page/")) {
         paths.push(format!("/{part}"));
     }
-    let (_, script) = get_head_and_body(&server, "/page/main.js").await;
+    let script = get(node.addr, "/page/main.js").await.body;
     for part in script.split('\'').filter(|part| part.starts_with("./")) {
         paths.push(format!("/page/{}", &part[2..]));
     }
     assert_eq!(paths.len(), 11, "{paths:?}");
     for path in paths {
-        let (head, body) = get_head_and_body(&server, &path).await;
+        let Response { head, body, .. } = get(node.addr, &path).await;
+        let head = head.to_ascii_lowercase();
         assert!(head.starts_with("http/1.1 200"), "{path}: {head}");
         assert!(!body.is_empty(), "{path}");
         let kind = match path.rsplit_once('.') {
@@ -64,24 +66,20 @@ async fn every_file_comes_with_the_policy() {
             assert!(head.contains(line), "{path}: no {line} in {head}");
         }
         assert!(!head.contains("unsafe"), "{path}: {head}");
-        assert_eq!(http_request(server.http.addr, "POST", &path).await.0, 405, "{path}");
-        assert_eq!(
-            http_request(server.http.addr, "HEAD", &path).await,
-            (200, String::new()),
-            "{path}"
-        );
+        assert_eq!(request(node.addr, &format!("POST {path}"), "", "").await.code, 405, "{path}");
+        let response = request(node.addr, &format!("HEAD {path}"), "", "").await;
+        assert_eq!((response.code, response.body.as_str()), (200, ""), "{path}");
     }
     for path in ["/page", "/page/", "/page/none.js", "/page/../status", "/index.html"] {
-        assert_eq!(server.status_code(path).await, 404, "{path}");
+        assert_eq!(get(node.addr, path).await.code, 404, "{path}");
     }
 }
 
-/// Text from the network stays text on the page, whatever it contains.
 #[tokio::test(flavor = "multi_thread")]
-async fn what_comes_from_the_network_stays_text() {
+async fn text_from_the_network_is_never_interpreted_as_html() {
     let Some(mut browser) = Browser::start() else { return };
-    let server = TestServer::start();
-    server.set_status(|status| {
+    let node = FakeNode::start();
+    node.set_status(|status| {
         status.peers.clear();
         status.diagnosis = diagnoses(&[Problem::new(Code::MissingFlag, &[&XSS_PAYLOAD])]);
         status.name = XSS_PAYLOAD.to_owned();
@@ -89,7 +87,7 @@ async fn what_comes_from_the_network_stays_text() {
         status.version = XSS_PAYLOAD.to_owned();
     });
     let text = || XSS_PAYLOAD.to_owned();
-    server.journal.push(Transition {
+    node.journal.push(Transition {
         kind: "failover".to_owned(),
         reason: text(),
         why: text(),
@@ -97,10 +95,10 @@ async fn what_comes_from_the_network_stays_text() {
         ..Transition::default()
     });
     tokio::task::block_in_place(|| {
-        browser.open(&page_url(&server));
+        browser.open(&page_url(&node));
         browser.wait_until("document.querySelectorAll('#timeline li').length === 1");
         browser.wait_until("document.querySelector('#problems').innerText.includes('<img')");
-        // All of it is there to be read, and opened, and nothing of it is more than text.
+        // Every part shows the payload as text, also after its details are opened.
         for selector in ["#name", "#where", "#problem-list", "#why", "#timeline .what", "#timeline"]
         {
             let found = browser.text(selector);
@@ -113,8 +111,8 @@ async fn what_comes_from_the_network_stays_text() {
         browser.press_key("Enter");
         browser.eval("document.querySelector('#timeline details').open = true");
         browser.wait_until("document.querySelector('.more').innerText.includes('leader')");
-        let alive = "document.querySelectorAll('img, iframe, [onerror], body script').length";
-        assert_eq!(browser.eval(alive), 0);
+        let injected = "document.querySelectorAll('img, iframe, [onerror], body script').length";
+        assert_eq!(browser.eval(injected), 0);
         let title = browser.eval("document.title").to_string();
         assert!(title.contains("1 problem · <img"), "{title}");
         assert_eq!(browser.errors(), [] as [&str; 0]);
@@ -133,8 +131,8 @@ fn sample_peer(status: &Status, host: u8) -> PeerStatus {
 #[tokio::test(flavor = "multi_thread")]
 async fn fifty_nodes_fit_a_desktop_and_a_phone() {
     let Some(mut browser) = Browser::start() else { return };
-    let server = TestServer::start();
-    server.set_status(|status| {
+    let node = FakeNode::start();
+    node.set_status(|status| {
         let peers = (1..=50).map(|host| sample_peer(status, host)).collect();
         status.peers = peers;
         for (host, peer) in status.peers.iter_mut().enumerate() {
@@ -150,10 +148,10 @@ async fn fifty_nodes_fit_a_desktop_and_a_phone() {
     tokio::task::block_in_place(|| {
         for (width, scheme) in [(1200, "light"), (320, "dark")] {
             browser.set_screen(width, 800, scheme);
-            browser.open(&page_url(&server));
+            browser.open(&page_url(&node));
             browser.wait_until("document.querySelectorAll('#nodes tr').length === 52");
-            let wide = browser.eval("document.documentElement.scrollWidth");
-            assert!(wide.as_u64().is_some_and(|wide| wide <= u64::from(width)), "{wide}");
+            let page_width = browser.eval("document.documentElement.scrollWidth");
+            assert!(page_width.as_u64().is_some_and(|it| it <= width.into()), "{page_width}");
             // A master whose sidecar is unreachable is also drawn.
             assert_eq!(browser.eval("document.querySelectorAll('#drawing .node').length"), 52);
             assert_eq!(
@@ -164,29 +162,28 @@ async fn fifty_nodes_fit_a_desktop_and_a_phone() {
                 .map((it) => it.getBoundingClientRect()); \
                 return boxes.some((a, i) => boxes.some((b, j) => i < j && a.left < b.right \
                 && b.left < a.right && a.top < b.bottom && b.top < a.bottom)); })()";
-            assert_eq!(browser.eval(overlap), false, "boxes lie on each other");
+            assert_eq!(browser.eval(overlap), false, "boxes overlap");
             browser.screenshot(&format!("fifty-{width}"));
         }
         assert_eq!(browser.errors(), [] as [&str; 0]);
     });
 }
 
-/// The charts start with the data of the last minutes.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_charts_begin_with_the_last_minutes() {
     let Some(mut browser) = Browser::start() else { return };
-    let server = TestServer::start();
-    let mut status = server.status.borrow().as_ref().clone();
+    let node = FakeNode::start();
+    let mut status = node.status.borrow().as_ref().clone();
     let opened = std::time::Instant::now();
     for ago in (1..=60).rev().map(|step| Duration::from_secs(2 * step)) {
         status.redis.offset += 4_000;
         status.proxy.bytes_down += 20_000;
-        let sample_time = opened.checked_sub(ago).expect("the machine runs for two minutes");
-        server.history.record(&status, sample_time);
+        let sample_time = opened.checked_sub(ago).expect("the machine has run for two minutes");
+        node.history.record(&status, sample_time);
     }
-    server.status.send_replace(Arc::new(status));
+    node.status.send_replace(Arc::new(status));
     tokio::task::block_in_place(|| {
-        browser.open(&page_url(&server));
+        browser.open(&page_url(&node));
         let points = |key: &str, line: u8| {
             format!(
                 "document.querySelector('[data-key={key}] path.line-{line}')\
@@ -206,40 +203,34 @@ async fn the_charts_begin_with_the_last_minutes() {
     });
 }
 
-/// Without a seat for its events the page asks, and takes a seat when there is one again.
+/// While all event streams are taken, the page polls. It opens a stream as soon as one is free.
 #[tokio::test(flavor = "multi_thread")]
 async fn without_events_the_page_polls() {
     let Some(mut browser) = Browser::start() else { return };
-    let server = TestServer::start();
-    server.set_status(|status| {
+    let node = FakeNode::start();
+    let no_leader = Problem::new(Code::NoLeader, &[]);
+    let paused = Problem::new(Code::Paused, &[&"`redis-hive resume`"]);
+    node.set_status(|status| {
         (status.master, status.route) = (None, RouteKind::Hold);
-        let paused = Problem::new(Code::Paused, &[&"`redis-hive resume`"]);
-        status.diagnosis = diagnoses(&[Problem::new(Code::NoLeader, &[]), paused]);
+        status.diagnosis = diagnoses(&[no_leader.clone(), paused.clone()]);
     });
     let mut streams = Vec::new();
-    for _ in 0..128 {
-        let mut stream = TcpStream::connect(server.http.addr).await.expect("it listens");
-        stream.write_all(b"GET /events HTTP/1.1\r\nHost: x\r\n\r\n").await.expect("it reads");
-        stream.read_u8().await.expect("an answer");
-        streams.push(stream);
+    for _ in 0..MAX_STREAMS {
+        streams.push(EventStream::open(&node, "", "").await);
     }
     tokio::task::block_in_place(|| {
-        browser.open(&page_url(&server));
+        browser.open(&page_url(&node));
         browser.wait_until("document.querySelector('#live').dataset.state === 'polling'");
-        let cause = "paused: no failover until `redis-hive resume`";
+        let (cause, meaning) = (paused.to_string(), Code::Paused.entry().meaning);
         let shown_text = browser.text("#problems");
-        let meaning = "if the master dies during a pause, no other Redis takes its place";
         let shown_text = shown_text.split_whitespace().collect::<Vec<_>>().join(" ");
-        assert!(
-            shown_text.contains(&format!("{cause} {meaning} there is no leader")),
-            "{shown_text}"
-        );
+        assert!(shown_text.contains(&format!("{cause} {meaning} {no_leader}")), "{shown_text}");
         let more = browser.eval("document.querySelector('#problem-list a').getAttribute('href')");
         assert_eq!(more, "help?problem=paused");
         assert_eq!(browser.text("#why"), cause);
         assert_eq!(browser.text("#master"), "none");
         assert!(browser.eval("document.title").to_string().contains('✕'));
-        server.set_status(|_| {});
+        node.set_status(|_| {});
         browser.wait_until("document.querySelector('#master').innerText === '10.0.0.1:6379'");
         assert_eq!(browser.eval("document.querySelectorAll('#timeline li').length"), 1);
         drop(streams);
@@ -248,24 +239,24 @@ async fn without_events_the_page_polls() {
     });
 }
 
-/// What the page would say of drains for this status.
+/// The page's answer to whether a machine can be drained, for this status.
 fn drain_advice(browser: &mut Browser, modify: impl FnOnce(&mut Status)) -> String {
     let mut status = follower_status();
     modify(&mut status);
-    let status = serde_json::to_string(&status).expect("JSON");
+    let status = serde_json::to_string(&status).expect("valid JSON");
     let script = format!(
         "import('/page/model.js').then((it) => it.drainWords(it.nodes({status}), {status}))"
     );
-    browser.eval(&script).as_str().expect("words").to_owned()
+    browser.eval(&script).as_str().expect("the result is text").to_owned()
 }
 
 /// 10.0.0.1 leads beside the master, 10.0.0.2 and 10.0.0.3 follow.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_drain_is_called_safe_only_where_it_is() {
     let Some(mut browser) = Browser::start() else { return };
-    let server = TestServer::start();
+    let node = FakeNode::start();
     tokio::task::block_in_place(|| {
-        browser.open(&page_url(&server));
+        browser.open(&page_url(&node));
         browser.wait_until("document.querySelectorAll('#nodes tr').length === 3");
         let mut advice_for = |modify: fn(&mut Status)| drain_advice(&mut browser, modify);
         assert_eq!(advice_for(|_| {}), "yes, any one node at a time");
@@ -296,7 +287,7 @@ async fn a_drain_is_called_safe_only_where_it_is() {
         assert_eq!(
             advice_for(|status| {
                 status.standby = Some(StandbyStatus::default());
-                let redis = status.peers[1].redis.as_mut().expect("its Redis");
+                let redis = status.peers[1].redis.as_mut().expect("the peer has a Redis");
                 (redis.imports, redis.current) = (true, false);
                 redis.state = Some(ReportedCopyState::Empty);
             }),
@@ -305,7 +296,11 @@ async fn a_drain_is_called_safe_only_where_it_is() {
         let third = "yes, except 10.0.0.1 (wait: 10.0.0.3 has no copy in sync), \
                      10.0.0.2 (wait: 10.0.0.3 has no copy in sync)";
         assert_eq!(
-            advice_for(|status| status.peers[1].redis.as_mut().expect("its Redis").current = false),
+            advice_for(|status| status.peers[1]
+                .redis
+                .as_mut()
+                .expect("the peer has a Redis")
+                .current = false),
             third
         );
         let one_left = "yes, any one node at a time; then only one copy is left";
@@ -314,7 +309,7 @@ async fn a_drain_is_called_safe_only_where_it_is() {
                 |status| (status.peers[1].reachable, status.peers[1].listed) = (false, false)
             ),
             one_left,
-            "it was replaced"
+            "10.0.0.3 was replaced"
         );
         assert_eq!(
             advice_for(|status| {
@@ -366,17 +361,17 @@ async fn a_drain_is_called_safe_only_where_it_is() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_loss_is_described_correctly() {
     let Some(mut browser) = Browser::start() else { return };
-    let server = TestServer::start();
+    let node = FakeNode::start();
     tokio::task::block_in_place(|| {
-        browser.open(&page_url(&server));
+        browser.open(&page_url(&node));
         browser.wait_until("document.querySelectorAll('#nodes tr').length === 3");
         let mut loss_text = |kind: &str, lost_bytes| {
             let from = "10.0.0.1:6379".parse().ok();
             let kind = kind.to_owned();
             let it = Transition { kind, from, bytes_given_up: lost_bytes, ..Transition::default() };
-            let it = serde_json::to_string(&it).expect("JSON");
+            let it = serde_json::to_string(&it).expect("valid JSON");
             let script = format!("import('/page/model.js').then((it) => it.loss({it}).words)");
-            browser.eval(&script).as_str().expect("words").to_owned()
+            browser.eval(&script).as_str().expect("the result is text").to_owned()
         };
         assert_eq!(loss_text("switchover", Some(0)), "none");
         assert_eq!(loss_text("failover", Some(0)), "none that the old master had reported");
@@ -389,12 +384,93 @@ async fn a_loss_is_described_correctly() {
     });
 }
 
-/// The documentation of a problem comes from the node too.
 #[tokio::test]
-async fn every_problem_has_its_documentation() {
-    let server = TestServer::start();
-    let (head, body) = get_head_and_body(&server, "/help?problem=paused").await;
+async fn the_node_serves_the_documentation_of_a_problem() {
+    let node = FakeNode::start();
+    let Response { head, body, .. } = get(node.addr, "/help?problem=paused").await;
     assert!(head.contains("content-type: text/plain"), "{head}");
     assert!(body.starts_with("paused: no failover until") && body.contains("## Maintenance"));
-    assert_eq!(server.status_code("/help?problem=none").await, 404);
+    assert_eq!(get(node.addr, "/help?problem=none").await.code, 404);
+}
+
+/// Without a quorum no election can succeed, so the page must not let people wait for one.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_missing_quorum_is_not_called_an_election() {
+    let Some(mut browser) = Browser::start() else { return };
+    let node = FakeNode::start();
+    let without_master = |problems: &[Problem]| {
+        node.set_status(|status| {
+            (status.master, status.route) = (None, RouteKind::Hold);
+            status.diagnosis = diagnoses(problems);
+        });
+    };
+    let no_leader = Problem::new(Code::NoLeader, &[]);
+    let no_quorum = Problem::new(Code::NoQuorum, &[&"10.0.0.2", &"only 1 node is reachable"]);
+    without_master(&[no_leader.clone(), no_quorum.clone()]);
+    tokio::task::block_in_place(|| {
+        browser.open(&page_url(&node));
+        browser.wait_until("document.querySelector('#master')?.innerText === 'none'");
+        assert_eq!(browser.text("#why"), no_quorum.to_string());
+        without_master(&[no_leader]);
+        browser.wait_until("document.querySelector('#why').innerText.includes('an election')");
+        assert_eq!(browser.errors(), [] as [&str; 0]);
+    });
+}
+
+// The table of clients
+
+const ROW_COUNT_SCRIPT: &str = "document.querySelectorAll('#client-list tbody tr').length";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_page_has_a_table_of_clients() {
+    let Some(mut browser) = Browser::start() else { return };
+    let node = node_with_clients(None, 130);
+    tokio::task::block_in_place(|| {
+        for (width, scheme) in [(1200, "light"), (320, "dark")] {
+            browser.set_screen(width, 900, scheme);
+            browser.open(&page_url(&node));
+            browser.wait_until("document.querySelectorAll('#nodes tr').length === 3");
+            assert_eq!(
+                browser.eval(ROW_COUNT_SCRIPT),
+                0,
+                "the list was fetched before the table was opened"
+            );
+            browser.eval("document.querySelector('#client-list').open = true");
+            browser.wait_until(&format!("{ROW_COUNT_SCRIPT} === 100"));
+            let text = browser.text("#client-list");
+            assert!(text.contains("130 clients: shop 86, jobs 44. 30 are not listed"), "{text}");
+            assert!(text.contains("cart <b>"), "a name was interpreted as HTML: {text}");
+            let page_width = browser.eval("document.documentElement.scrollWidth");
+            assert!(page_width.as_u64().is_some_and(|it| it <= width.into()), "{page_width}");
+            browser.eval("document.querySelector('#client-list').scrollIntoView()");
+            browser.screenshot(&format!("clients-{width}"));
+        }
+        assert_eq!(browser.errors(), [] as [&str; 0]);
+    });
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_page_asks_for_the_secret() {
+    let Some(mut browser) = Browser::start() else { return };
+    let node = node_with_clients(Some(SECRET), 3);
+    let enter = |browser: &mut Browser, secret: &str| {
+        let field = "document.querySelector('#client-list input')";
+        browser.wait_until("!document.querySelector('#client-list form').hidden");
+        browser.eval(&format!("{field}.value = '{secret}'"));
+        browser.eval("document.querySelector('#client-list form').requestSubmit()");
+        assert_eq!(browser.eval(&format!("{field}.value")), "", "the secret stays in the field");
+    };
+    tokio::task::block_in_place(|| {
+        browser.open(&page_url(&node));
+        browser.wait_until("document.querySelectorAll('#nodes tr').length === 3");
+        browser.eval("document.querySelector('#client-list').open = true");
+        browser.wait_until(
+            "document.querySelector('#client-list').innerText.includes('enter the secret')",
+        );
+        browser.eval("document.querySelector('#client-list').scrollIntoView()");
+        browser.screenshot("clients-locked");
+        enter(&mut browser, "another-secret-of-this-test");
+        enter(&mut browser, SECRET);
+        browser.wait_until(&format!("{ROW_COUNT_SCRIPT} === 3"));
+    });
 }

@@ -1,4 +1,4 @@
-//! The codec against random frames and random bytes, and against the second decoder.
+//! The codec with random frames and random bytes, compared with a second decoder.
 
 use hive_election::frame::{Heartbeat, Held, SwitchoverResponse};
 use hive_election::*;
@@ -8,8 +8,8 @@ use hive_test_support::peer_decoder;
 use hive_test_support::peer_decoder::Decoded;
 use proptest::prelude::*;
 
-use crate::peer::frames;
-use crate::peer::random::FrameGenerator;
+use crate::peer::examples;
+use crate::peer::random_frames::FrameGenerator;
 
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
@@ -35,7 +35,7 @@ proptest! {
         let _ = codec::decode_hello(&bytes);
     }
 
-    /// Bytes near real frames reach deeper than random ones.
+    /// Damaged frames reach deeper into the decoders than random bytes do.
     #[test]
     fn both_decoders_agree_on_damaged_frames(seed: u64, hits in 1..4_u8) {
         let mut random = FrameGenerator(seed);
@@ -52,7 +52,7 @@ proptest! {
     #[test]
     fn every_truncation_is_an_error(seed: u64) {
         let bytes = codec::encode(&FrameGenerator(seed).frame());
-        // Every length of short frames; of long ones a spread that meets every offset over time.
+        // A long frame is cut only at some positions, which differ from seed to seed.
         let step = 1 + bytes.len() / 512;
         for len in (seed as usize % step..bytes.len()).step_by(step) {
             prop_assert!(codec::decode_frame(&bytes[..len]).is_err());
@@ -68,7 +68,7 @@ proptest! {
     }
 
     #[test]
-    fn trailing_bytes_are_taken_from_a_newer_minor_only(seed: u64, extra in 1..40_usize) {
+    fn trailing_bytes_are_accepted_from_a_newer_minor_only(seed: u64, extra in 1..40_usize) {
         let frame = FrameGenerator(seed).frame();
         let bytes = codec::encode(&frame);
         let mut body = bytes[HEADER_LEN..].to_vec();
@@ -79,8 +79,8 @@ proptest! {
     }
 }
 
-/// The body that grew most since: what an older version did not say is taken as 0, and nothing else
-/// may be missing.
+/// The heartbeat has grown in most minor versions. The fields that an older version lacks are read
+/// as 0, and no other field may be missing.
 #[test]
 fn an_older_heartbeat_lacks_the_newer_fields() {
     for frame in (0..200).map(|seed| FrameGenerator(seed).frame()) {
@@ -139,7 +139,8 @@ fn an_older_heartbeat_lacks_the_newer_fields() {
             );
             for missing in 1..=old.len().min(60) {
                 let cut = codec::decode_body(bytes[3], &old[..old.len() - missing], minor);
-                // Inside a text the zeros for what is not said may come into it.
+                // The decoder pads the body with zeros for the newer fields, which may end up in a
+                // string.
                 let refused = matches!(cut, Err(CodecError::Truncated | CodecError::Malformed(_)));
                 assert!(refused, "{missing} bytes less: {cut:?}");
             }
@@ -160,9 +161,9 @@ fn unknown_kinds_are_skipped_from_a_newer_minor_only() {
 }
 
 #[test]
-fn a_newer_minors_new_tag_skips_the_frame() {
+fn a_frame_with_an_unknown_tag_is_skipped_from_a_newer_minor_only() {
     let (_, frame) =
-        frames::golden_frames().into_iter().find(|it| it.0 == "denial-not-ready").unwrap();
+        examples::golden_frames().into_iter().find(|it| it.0 == "denial-not-ready").unwrap();
     let mut bytes = codec::encode(&frame).to_vec();
     bytes[HEADER_LEN + 34 + 8] = 7;
     let error = CodecError::UnknownTag { field: "denial reason", tag: 7 };
@@ -174,7 +175,7 @@ fn a_newer_minors_new_tag_skips_the_frame() {
 fn epochs_above_the_highest_are_refused() {
     let frame = |epoch| Frame {
         message: Message::Held(Held { epoch }),
-        ..frames::golden_frames().swap_remove(0).1
+        ..examples::golden_frames().swap_remove(0).1
     };
     assert!(codec::decode_frame(&codec::encode(&frame(Epoch::MAX))).is_ok());
     let above = Epoch(Epoch::MAX.0 + 1);
@@ -184,7 +185,7 @@ fn epochs_above_the_highest_are_refused() {
 
 #[test]
 fn the_largest_heartbeat_fits_into_a_frame() {
-    let frame = frames::largest_heartbeat();
+    let frame = examples::largest_heartbeat();
     let bytes = codec::encode(&frame);
     assert!(bytes.len() > 30_000 && bytes.len() <= HEADER_LEN + MAX_BODY, "{}", bytes.len());
     assert_eq!(codec::decode_frame(&bytes), Ok(frame));
@@ -192,7 +193,7 @@ fn the_largest_heartbeat_fits_into_a_frame() {
 
 #[test]
 fn lists_beyond_their_limit_are_cut_when_written() {
-    let mut frame = frames::largest_heartbeat();
+    let mut frame = examples::largest_heartbeat();
     let Message::Heartbeat(heartbeat) = &mut frame.message else { unreachable!() };
     let one_more = heartbeat.heard_peers[0];
     heartbeat.heard_peers.push(one_more);
@@ -208,11 +209,11 @@ fn a_reason_beyond_its_limit_is_cut_when_written_and_refused_when_read() {
             result: AdminResult::Failed,
             reason: reason.to_owned(),
         }),
-        ..frames::golden_frames().swap_remove(0).1
+        ..examples::golden_frames().swap_remove(0).1
     };
     let fits = "x".repeat(255);
     assert_eq!(codec::decode_frame(&codec::encode(&frame(&fits))), Ok(frame(&fits)));
-    // Two bytes a character: the cut is before the one that does not fit.
+    // Each character has two bytes, and the cut must not split one.
     let cut = codec::decode_frame(&codec::encode(&frame(&"\u{e9}".repeat(200))));
     assert_eq!(cut, Ok(frame(&"\u{e9}".repeat(127))));
 
@@ -225,21 +226,21 @@ fn a_reason_beyond_its_limit_is_cut_when_written_and_refused_when_read() {
     assert_eq!(codec::decode_frame(&long), Err(CodecError::Malformed("a text is too long")));
     assert!(peer_decoder::decode(&long).is_err());
     long[at + 8..].fill(0xff);
-    assert!(codec::decode_frame(&long).is_err(), "no UTF-8");
+    assert!(codec::decode_frame(&long).is_err(), "invalid UTF-8 was accepted");
 }
 
-/// 9 bytes once made a decoder reserve all memory: a length is judged before it is believed.
+/// A decoder that believes a length would reserve all memory for a frame of a few bytes.
 #[test]
 fn giant_lengths_are_refused_without_allocation() {
-    let hello = codec::encode_hello(&frames::golden_hello());
+    let hello = codec::encode_hello(&examples::golden_hello());
     for length in [256, 1 << 20, 1 << 40, u64::MAX] {
         let mut body = hello[HEADER_LEN..].to_vec();
         body[6..14].copy_from_slice(&length.to_be_bytes());
         assert!(codec::decode_hello(&body).is_err(), "a name of {length} bytes");
     }
-    let (_, frame) = frames::golden_frames().swap_remove(0);
+    let (_, frame) = examples::golden_frames().swap_remove(0);
     let heartbeat = codec::encode(&frame);
-    // The five list lengths stand before the last 97 bytes of this state.
+    // The lengths of the five lists come right before the last 97 bytes of this heartbeat.
     let lists = heartbeat.len() - 97 - 5 * 8;
     for (list, length) in (0..5).flat_map(|list| [65, 257, 1 << 32, u64::MAX].map(|l| (list, l))) {
         let mut bytes = heartbeat.to_vec();
@@ -249,8 +250,8 @@ fn giant_lengths_are_refused_without_allocation() {
 }
 
 #[test]
-fn addresses_have_one_form() {
-    let (_, mut frame) = frames::golden_frames().swap_remove(0);
+fn an_ipv4_mapped_address_is_read_as_ipv4() {
+    let (_, mut frame) = examples::golden_frames().swap_remove(0);
     frame.node = NodeId { ip: "::ffff:10.0.0.1".parse().unwrap(), port: 6390 };
     let read = codec::decode_frame(&codec::encode(&frame)).expect("a valid frame");
     assert_eq!(read.node, NodeId::new("10.0.0.1".parse().unwrap(), 6390));

@@ -1,15 +1,16 @@
-//! The peer protocol from outside: golden frames, a second decoder, and links over loopback.
+//! The peer protocol from outside: its frames, and links over loopback.
+//!
+//! Tests with a `TestPeer` run on the stepped clock, so their times do not depend on the CPU.
 
-mod attacks;
+mod bad_peers;
 mod codec;
-pub mod frames;
-mod frozen;
-mod hostile;
+mod encryption;
+pub mod examples;
+pub mod harness;
 mod links;
-mod net;
 mod noise;
-pub mod random;
+mod random_frames;
 mod rotation;
-mod sealed;
+mod validator_1_0;
 mod vectors;
 mod versions;

@@ -1,4 +1,5 @@
-//! The seal as `proto/peer.md` tells it, over a Noise library and without the code under test.
+//! The encryption of links, written from `proto/peer.md` with a Noise library and without the code
+//! under test.
 
 use blake2::{Blake2s256, Digest};
 use hive_election::NodeId;
@@ -10,19 +11,19 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::peer::net::connect;
+use crate::peer::harness::connect;
 
 pub const HANDSHAKE_INIT: u8 = 0x02;
 pub const HANDSHAKE_RESPONSE: u8 = 0x03;
 const TAG_LEN: usize = 16;
 
-/// What a connection is made with.
+/// The inputs of a handshake.
 #[derive(Clone, Copy)]
 pub struct NoiseParams<'a> {
     pub name: &'a str,
     pub major: u8,
     pub secret: &'a str,
-    /// Always the same key, for golden frames.
+    /// A fixed ephemeral key, for the golden vectors.
     pub ephemeral: Option<&'a [u8; 32]>,
 }
 
@@ -46,51 +47,50 @@ impl<'a> NoiseParams<'a> {
     }
 }
 
-/// The next frame of a handshake.
 pub fn next_handshake_frame(noise: &mut HandshakeState, kind: u8) -> Vec<u8> {
     let mut body = [0; 64];
     let len = noise.write_message(&[], &mut body).expect("a message");
     [&[0x52, 0x48, 1, kind, 0, 0, 0, len as u8], &body[..len]].concat()
 }
 
-/// The records of some bytes.
+/// Encrypts `content` as one record, with its length in front.
 pub fn encrypt_record(noise: &mut TransportState, content: &[u8]) -> Vec<u8> {
     let mut record = vec![0; content.len() + TAG_LEN];
     let len = noise.write_message(content, &mut record).expect("a record");
     [&(len as u16).to_be_bytes(), record.as_slice()].concat()
 }
 
-/// What a record without its length holds.
+/// Decrypts a record that is given without its length.
 pub fn decrypt_record(noise: &mut TransportState, record: &[u8]) -> Vec<u8> {
     let mut content = vec![0; record.len() - TAG_LEN];
-    noise.read_message(record, &mut content).expect("a good record");
+    noise.read_message(record, &mut content).expect("a valid record");
     content
 }
 
-/// A raw connection to a hive, sealed.
+/// A raw encrypted connection to a node.
 pub struct NoiseConnection {
     pub stream: TcpStream,
     pub noise: TransportState,
-    /// What was said so far, from the first byte.
+    /// All bytes that were sent, including the handshake.
     pub sent: Vec<u8>,
 }
 
 impl NoiseConnection {
-    /// Both handshake frames, and no hello yet.
+    /// Connects and exchanges the handshake frames, but no hello.
     pub async fn handshake(to: NodeId, secret: &str) -> NoiseConnection {
         let mut handshake = NoiseParams::with_secret(secret).handshake(true);
         let sent = next_handshake_frame(&mut handshake, HANDSHAKE_INIT);
         let mut stream = connect(to).await;
-        stream.write_all(&sent).await.expect("written");
+        stream.write_all(&sent).await.expect("the socket is open");
         let mut reply = [0; 56];
         let reading = timeout(TIMEOUT, stream.read_exact(&mut reply)).await;
-        reading.expect("an answer in time").expect("an answer");
+        reading.expect("the node answers").expect("an answer");
         assert_eq!(reply[..8], [0x52, 0x48, 1, HANDSHAKE_RESPONSE, 0, 0, 0, 48]);
         handshake.read_message(&reply[8..], &mut []).expect("the same secret");
         NoiseConnection { stream, noise: handshake.into_transport_mode().expect("keys"), sent }
     }
 
-    /// Both hellos too.
+    /// Like [`Self::handshake`], and also exchanges the hellos.
     pub async fn connect_with_hello(to: NodeId, hello: &Hello, secret: &str) -> NoiseConnection {
         let mut connection = NoiseConnection::handshake(to, secret).await;
         connection.send(&codec::encode_hello(hello)).await;
@@ -105,16 +105,16 @@ impl NoiseConnection {
     pub async fn send(&mut self, content: &[u8]) {
         let record = self.encrypt(content);
         self.sent.extend_from_slice(&record);
-        self.stream.write_all(&record).await.expect("written");
+        self.stream.write_all(&record).await.expect("the socket is open");
     }
 
-    /// The content of the next record.
+    /// The plaintext of the next record.
     pub async fn receive(&mut self) -> Vec<u8> {
         let record = self.receive_encrypted().await;
         decrypt_record(&mut self.noise, &record[2..])
     }
 
-    /// The next record as it came.
+    /// The next record with its length, still encrypted.
     pub async fn receive_encrypted(&mut self) -> Vec<u8> {
         let reading = async {
             let mut record = vec![0; 2];
@@ -124,6 +124,6 @@ impl NoiseConnection {
             self.stream.read_exact(&mut record[2..]).await.expect("a record");
             record
         };
-        timeout(TIMEOUT, reading).await.expect("a record in time")
+        timeout(TIMEOUT, reading).await.expect("a record arrives")
     }
 }

@@ -1,5 +1,5 @@
-//! A new secret is brought in while the hives run: add it everywhere, use it everywhere, take the
-//! old one out.
+//! The secret changes while the nodes run. Every node first accepts the new secret, then uses it,
+//! and finally drops the old one.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,13 +11,13 @@ use hive_test_support::files::SecretMount;
 use hive_test_support::settings::peer_settings;
 use hive_test_support::wait;
 
-use crate::peer::net::{TestPeer, exchange_heartbeats, free_node_id};
-use crate::peer::sealed::settings_with_secrets;
+use crate::peer::encryption::settings_with_secrets;
+use crate::peer::harness::{TestPeer, exchange_heartbeats, free_node_id};
 
 const OLD_SECRET: &str = "old-secret-of-these-tests";
 const NEW_SECRET: &str = "new-secret-of-these-tests";
 
-/// What the file holds before, in the steps of, and after a rotation.
+/// The contents of the secret file from the start of a rotation to its end.
 fn rotation_steps() -> [String; 4] {
     [
         OLD_SECRET.into(),
@@ -27,7 +27,7 @@ fn rotation_steps() -> [String; 4] {
     ]
 }
 
-/// A hive that reads its secret from a file.
+/// A node that reads its secrets from a file.
 struct RotatingPeer {
     peer: TestPeer,
     mount: SecretMount,
@@ -39,7 +39,7 @@ impl RotatingPeer {
         let mount = SecretMount::new(&[("secret", secrets)]);
         let file = mount.path("secret");
         let source = SecretSource {
-            secrets: Arc::new(Secrets::read(&file).expect("secrets")),
+            secrets: Arc::new(Secrets::read(&file).expect("valid secrets")),
             file: Some(file),
         };
         let keyring =
@@ -48,21 +48,21 @@ impl RotatingPeer {
         RotatingPeer { peer: TestPeer::start_with(settings).await, mount, keyring }
     }
 
-    /// The file has other secrets from now on, and the hive has noticed.
+    /// Replaces the file, and waits until the node has read it.
     async fn change_secrets(&self, secrets: &str) {
         self.mount.swap(&[("secret", secrets)]);
-        let expected = Secrets::parse(secrets).expect("secrets");
-        wait::until_async("change", async || *self.keyring.secrets() == expected).await;
+        let expected = Secrets::parse(secrets).expect("valid secrets");
+        wait::until_async("the file is read", async || *self.keyring.secrets() == expected).await;
     }
 }
 
-/// How many links were made anew with the secret that is used now.
+/// How many links were replaced by links with the current secret.
 fn renewed_links(nodes: &[RotatingPeer]) -> u64 {
     nodes.iter().map(|node| node.peer.peers.counters().renewed).sum()
 }
 
 #[tokio::test]
-async fn no_link_is_lost_while_three_hives_change_their_secret() {
+async fn no_link_is_lost_while_three_nodes_change_their_secret() {
     for (round, order) in [[0, 1, 2], [2, 1, 0], [1, 2, 0]].into_iter().enumerate() {
         let ids = [1, 2, 3].map(|host| free_node_id([127, 73, 1 + round as u8, host]));
         let mut nodes = Vec::new();
@@ -70,9 +70,9 @@ async fn no_link_is_lost_while_three_hives_change_their_secret() {
             nodes.push(RotatingPeer::start(id, incarnation, OLD_SECRET).await);
         }
         nodes.iter().for_each(|node| node.peer.peers.set_dial_targets(ids.to_vec()));
-        let everybody =
+        let all_are_linked =
             |nodes: &[RotatingPeer]| nodes.iter().all(|it| it.peer.peers.linked_nodes().len() == 2);
-        wait::until_async("all links", async || everybody(&nodes)).await;
+        wait::until_async("all links", async || all_are_linked(&nodes)).await;
 
         for (step, secrets) in rotation_steps().iter().enumerate().skip(1) {
             for at in order {
@@ -99,27 +99,16 @@ fn is_link_down(input: Input) -> bool {
     matches!(input, Input::LinkDown { .. })
 }
 
-/// A frame each way, and no loss meanwhile.
+/// Sends a heartbeat in each direction. Neither node may lose a link meanwhile.
 async fn exchange_without_loss(a: &mut RotatingPeer, b: &mut RotatingPeer) {
-    deliver_without_loss(&mut a.peer, &mut b.peer).await;
-    deliver_without_loss(&mut b.peer, &mut a.peer).await;
+    a.peer.deliver_heartbeat(&mut b.peer).await;
+    b.peer.deliver_heartbeat(&mut a.peer).await;
 }
 
-async fn deliver_without_loss(from: &mut TestPeer, to: &mut TestPeer) {
-    let frame = from.next_heartbeat();
-    from.peers.broadcast(&frame);
-    to.next_matching("frame", |input| match input {
-        Input::Frame(received) => (**received == frame).then_some(()),
-        Input::LinkDown { .. } => panic!("a link was lost"),
-        _ => None,
-    })
-    .await;
-}
-
-/// Whoever restarts, and in whatever order: neighbouring steps always find each other, each by its
-/// own dial; of steps that are two apart one finds the other.
+/// A node may restart during any step. Nodes in neighbouring steps can both dial each other. If
+/// they are two steps apart, one of them can dial the other.
 #[tokio::test]
-async fn hives_of_neighbouring_steps_find_each_other() {
+async fn nodes_of_neighbouring_steps_find_each_other() {
     let steps = rotation_steps();
     for (dialler, first) in steps.iter().enumerate() {
         for (dialled, second) in steps.iter().enumerate() {
@@ -147,10 +136,10 @@ async fn hives_of_neighbouring_steps_find_each_other() {
     }
 }
 
-/// The old secret is taken out before anybody used the new one: what was made with it is closed,
-/// and comes back when the other side has the new one too.
+/// A node drops the old secret too early. Its links come back when the other node has the new
+/// secret too.
 #[tokio::test]
-async fn links_with_a_secret_that_was_taken_out_are_closed() {
+async fn links_with_a_secret_that_was_removed_are_closed() {
     let mut a = RotatingPeer::start(free_node_id([127, 73, 12, 1]), 1, OLD_SECRET).await;
     let mut b = RotatingPeer::start(free_node_id([127, 73, 12, 2]), 2, OLD_SECRET).await;
     a.peer.peers.set_dial_targets(vec![b.peer.id]);
@@ -165,15 +154,14 @@ async fn links_with_a_secret_that_was_taken_out_are_closed() {
     exchange_heartbeats(&mut a.peer, &mut b.peer).await;
 }
 
-/// A file that breaks while the hive runs costs no link.
 #[tokio::test]
-async fn a_broken_file_costs_no_link() {
+async fn an_invalid_secret_file_closes_no_link() {
     let mut a = RotatingPeer::start(free_node_id([127, 73, 13, 1]), 1, OLD_SECRET).await;
     let mut b = RotatingPeer::start(free_node_id([127, 73, 13, 2]), 2, OLD_SECRET).await;
     a.peer.peers.set_dial_targets(vec![b.peer.id]);
     exchange_heartbeats(&mut a.peer, &mut b.peer).await;
     a.mount.swap(&[("secret", "short")]);
-    wait::until_async("problem", async || a.keyring.problem().is_some()).await;
+    wait::until_async("the file is reported", async || a.keyring.problem().is_some()).await;
     exchange_without_loss(&mut a, &mut b).await;
     assert_eq!(a.peer.peers.counters().old_secret, 0);
 }

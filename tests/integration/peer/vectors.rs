@@ -9,18 +9,18 @@ use hive_test_support::files::repo_root;
 use hive_test_support::peer_decoder;
 use hive_test_support::peer_decoder::Decoded;
 
-use crate::peer::frames;
+use crate::peer::examples;
 use crate::peer::noise::{
     HANDSHAKE_INIT, HANDSHAKE_RESPONSE, NoiseParams, encrypt_record, next_handshake_frame,
 };
 
-/// Set, the files are written anew from the frames in this test: for a new version of the
-/// protocol, and never to make a failing test pass.
+/// With this variable, the tests write the files instead of only comparing them. That is for a new
+/// version of the protocol, never for making a failing test pass.
 const WRITE_VECTORS_ENV: &str = "HIVE_WRITE_VECTORS";
 
 #[test]
 fn golden_frames_are_the_same_bytes_in_both_directions() {
-    for (name, frame) in frames::golden_frames() {
+    for (name, frame) in examples::golden_frames() {
         let (bytes, text) = golden_vector(name, &codec::encode(&frame));
         assert_eq!(codec::encode(&frame), bytes, "{name}: encoding");
         assert_eq!(codec::decode_frame(&bytes), Ok(frame.clone()), "{name}: decoding");
@@ -32,7 +32,7 @@ fn golden_frames_are_the_same_bytes_in_both_directions() {
 
 #[test]
 fn the_golden_hello_is_the_same_bytes_in_both_directions() {
-    let hello = frames::golden_hello();
+    let hello = examples::golden_hello();
     let (bytes, text) = golden_vector("hello", &codec::encode_hello(&hello));
     assert_eq!(codec::encode_hello(&hello), bytes);
     assert_eq!(codec::decode_hello(&bytes[HEADER_LEN..]), Ok(hello.clone()));
@@ -41,10 +41,10 @@ fn the_golden_hello_is_the_same_bytes_in_both_directions() {
     assert_eq!(dump, text);
 }
 
-/// The seal: fixed ephemeral keys, the golden hello, and the end.
+/// A handshake with fixed ephemeral keys, then the golden hello and the end record.
 #[test]
-fn the_golden_seal_is_the_same_bytes_from_the_specification() {
-    let hello = codec::encode_hello(&frames::golden_hello());
+fn the_golden_handshake_follows_from_the_specification() {
+    let hello = codec::encode_hello(&examples::golden_hello());
     let golden = |name: &str, parts: &[(&[u8], &str)]| {
         let mut at = 0;
         let mut lines = String::new();
@@ -55,7 +55,7 @@ fn the_golden_seal_is_the_same_bytes_from_the_specification() {
         }
         assert_eq!(golden_file(name, &lines), lines, "{name}");
     };
-    let name = frames::golden_hello().name;
+    let name = examples::golden_hello().name;
     let example =
         NoiseParams { name: &name, ..NoiseParams::with_secret("an-example-and-no-secret") };
     let params = |key| NoiseParams { ephemeral: Some(key), ..example };
@@ -98,25 +98,24 @@ fn the_golden_seal_is_the_same_bytes_from_the_specification() {
     record("record-end", "", &encrypt_record(&mut initiator, &[]));
 }
 
-/// A file nobody checks is worse than none.
+/// A file that no test checks could be wrong unnoticed.
 #[test]
 fn every_file_belongs_to_a_golden_frame() {
     let files: BTreeSet<String> = std::fs::read_dir(vectors_dir())
         .expect("proto/vectors")
         .map(|entry| entry.expect("an entry").path())
-        // Those of older versions have tests of their own.
+        // The directories of older versions have tests of their own.
         .filter(|path| path.is_file())
         .filter_map(|path| Some(path.file_name()?.to_str()?.to_owned()))
         .collect();
     let mut names: BTreeSet<String> =
-        frames::golden_frames().iter().map(|(name, _)| format!("{name}.txt")).collect();
+        examples::golden_frames().iter().map(|(name, _)| format!("{name}.txt")).collect();
     names.insert("hello.txt".into());
     names.insert("refused.txt".into());
     names.extend(["seal", "sealed", "record-hello", "record-end"].map(|it| format!("{it}.txt")));
     assert_eq!(files, names);
 }
 
-/// `refused.txt`: a name, the bytes, and nothing that may be accepted.
 #[test]
 fn refused_vectors_are_refused_by_both_decoders() {
     let cases = refused_vectors(&vectors_dir());
@@ -133,14 +132,14 @@ fn refused_vectors_are_refused_by_both_decoders() {
     }
 }
 
-/// The bytes and the text of a golden file, which is written first where that is asked for.
+/// Like [`golden_file`] for an encoded frame, and also returns the bytes that the file shows.
 fn golden_vector(name: &str, encoded: &[u8]) -> (Vec<u8>, String) {
-    let (_, dump) = peer_decoder::decode(encoded).expect("own frame");
+    let (_, dump) = peer_decoder::decode(encoded).expect("the second decoder accepts the frame");
     let text = golden_file(name, &dump);
     (parse_dump(&text), text)
 }
 
-/// The text of a golden file, which is written first where that is asked for.
+/// Reads a golden file. With [`WRITE_VECTORS_ENV`], writes `expected` to it first.
 fn golden_file(name: &str, expected: &str) -> String {
     let file = vectors_dir().join(format!("{name}.txt"));
     if std::env::var_os(WRITE_VECTORS_ENV).is_some() {
@@ -149,12 +148,12 @@ fn golden_file(name: &str, expected: &str) -> String {
     std::fs::read_to_string(&file).unwrap_or_else(|_| panic!("{name}.txt is missing"))
 }
 
-/// The frame that a golden file shows.
+/// The bytes in the hex dump of a golden file.
 pub fn parse_dump(text: &str) -> Vec<u8> {
     text.lines().filter_map(|line| line.split_whitespace().nth(1)).flat_map(parse_hex).collect()
 }
 
-/// What `refused.txt` of a folder holds: what is wrong, and the bytes.
+/// The cases in `refused.txt` of this directory: a description of the fault, and the bytes.
 pub fn refused_vectors(folder: &Path) -> Vec<(String, Vec<u8>)> {
     let text = std::fs::read_to_string(folder.join("refused.txt")).expect("refused.txt");
     text.lines()
@@ -172,7 +171,6 @@ fn parse_hex(digits: &str) -> Vec<u8> {
         .collect()
 }
 
-/// Where the golden frames are.
 pub fn vectors_dir() -> PathBuf {
     repo_root().join("proto/vectors")
 }

@@ -1,5 +1,5 @@
-//! Hives of 1.0 and of today together: the frames of 1.0 as they were, read by today's hive, and
-//! today's frames before a reader of 1.0.
+//! Compatibility with older versions of the protocol: this version reads their frames, and a node
+//! of 1.0 accepts the frames of this version.
 
 use std::path::PathBuf;
 
@@ -10,15 +10,15 @@ use hive_peer::{PeerSettings, codec};
 use hive_test_support::settings::peer_settings;
 use hive_test_support::wait::TIMEOUT;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::peer::frozen::FrameOutcome;
-use crate::peer::net::{TestPeer, connect, free_node_id};
-use crate::peer::random::FrameGenerator;
-use crate::peer::{frames, frozen, vectors};
+use crate::peer::harness::{TestPeer, connect, free_node_id, raw_listener};
+use crate::peer::random_frames::FrameGenerator;
+use crate::peer::validator_1_0::FrameOutcome;
+use crate::peer::{examples, validator_1_0, vectors};
 
-/// The golden frames of 1.0 but its hello, in the order of their numbers.
+/// The golden frames of 1.0 without the hello, ordered by their sequence numbers.
 fn frames_of_1_0() -> Vec<(String, Vec<u8>)> {
     let mut frames: Vec<(String, Vec<u8>)> = std::fs::read_dir(vectors_1_0_dir())
         .expect("proto/vectors/1.0")
@@ -29,7 +29,7 @@ fn frames_of_1_0() -> Vec<(String, Vec<u8>)> {
             (name, vectors::parse_dump(&std::fs::read_to_string(path).expect("text")))
         })
         .collect();
-    // Behind the header and the speaker's address and incarnation.
+    // The sequence number follows the header and the sender's address and incarnation.
     frames.sort_by_key(|(_, bytes)| bytes[HEADER_LEN + 26..HEADER_LEN + 34].to_vec());
     frames
 }
@@ -44,7 +44,7 @@ fn vectors_1_0_dir() -> PathBuf {
     vectors::vectors_dir().join("1.0")
 }
 
-/// What today's hive makes of each: the same as ever, and nothing of what came later.
+/// The golden frame with this name, without the fields that were added after 1.0.
 fn expected_from_1_0(name: &str) -> Frame {
     let mut frame = expected_from_1_3(name);
     if let Message::Heartbeat(heartbeat) = &mut frame.message {
@@ -56,10 +56,11 @@ fn expected_from_1_0(name: &str) -> Frame {
     frame
 }
 
-/// The same for the first release.
+/// The golden frame with this name, without the fields that were added after 1.3, the first
+/// release.
 fn expected_from_1_3(name: &str) -> Frame {
-    let found = frames::golden_frames().into_iter().find(|(known, _)| *known == name);
-    let mut frame = found.unwrap_or_else(|| panic!("{name} was a frame and is none today")).1;
+    let found = examples::golden_frames().into_iter().find(|(known, _)| *known == name);
+    let mut frame = found.unwrap_or_else(|| panic!("there is no golden frame {name}")).1;
     if let Message::Heartbeat(heartbeat) = &mut frame.message {
         (heartbeat.supports_terms, heartbeat.peers_support_terms) = (false, false);
         (heartbeat.term, heartbeat.master_term, heartbeat.summary_terms) = (None, None, vec![]);
@@ -85,18 +86,21 @@ fn every_frame_of_1_0_is_read_as_it_was_meant() {
         let read = codec::decode_body(bytes[3], &bytes[HEADER_LEN..], 0);
         assert_eq!(read, Ok(Some(expected_from_1_0(&name))), "{name}");
         assert_eq!(
-            frozen::validate_frame(&bytes, 0),
+            validator_1_0::validate_frame(&bytes, 0),
             Ok(FrameOutcome::Understood(bytes[3])),
             "{name}"
         );
     }
     let bytes = hello_of_1_0();
     let hello = codec::decode_hello(&bytes[HEADER_LEN..]).expect("a hello");
-    assert_eq!(hello, codec::Hello { minor: 0, ..frames::golden_hello() });
-    assert_eq!(frozen::validate_frame(&bytes, 0), Ok(FrameOutcome::Understood(frozen::HELLO)));
+    assert_eq!(hello, codec::Hello { minor: 0, ..examples::golden_hello() });
+    assert_eq!(
+        validator_1_0::validate_frame(&bytes, 0),
+        Ok(FrameOutcome::Understood(validator_1_0::HELLO))
+    );
 }
 
-/// Those that have grown since the first release, as it writes them.
+/// Only the frames that have grown since 1.3 have vectors of that version.
 #[test]
 fn every_frame_of_1_3_is_read_as_it_was_meant() {
     let folder = vectors::vectors_dir().join("1.3");
@@ -121,11 +125,14 @@ fn every_frame_of_1_3_is_read_as_it_was_meant() {
     }
 }
 
-/// The frozen reader is no rubber stamp, and neither is today's towards an old sender.
+/// This shows that the validator can fail, and that an old sender gets no leniency from the codec.
 #[test]
 fn what_1_0_refused_is_refused_by_both() {
     for (name, bytes) in vectors::refused_vectors(&vectors_1_0_dir()) {
-        assert!(frozen::validate_frame(&bytes, 0).is_err(), "{name}: 1.0 took it");
+        assert!(
+            validator_1_0::validate_frame(&bytes, 0).is_err(),
+            "{name}: the validator accepted it"
+        );
         if let Some((header, body)) = bytes.split_first_chunk() {
             let is_complete =
                 codec::FrameHeader::parse(header).is_ok_and(|header| header.len == body.len());
@@ -133,25 +140,29 @@ fn what_1_0_refused_is_refused_by_both() {
                 codec::kind::HELLO => codec::decode_hello(body).is_ok(),
                 kind => codec::decode_body(kind, body, 0).is_ok(),
             };
-            assert!(!(is_complete && read), "{name}: taken from a hive of 1.0");
+            assert!(!(is_complete && read), "{name}: the codec accepted it from a node of 1.0");
         }
     }
 }
 
 #[test]
-fn a_reader_of_1_0_takes_todays_frames_and_skips_what_it_does_not_know() {
+fn a_node_of_1_0_accepts_current_frames_and_skips_unknown_ones() {
     let random = (0..500).map(|seed| FrameGenerator(seed).frame());
-    let golden = frames::golden_frames().into_iter().map(|(_, frame)| frame);
+    let golden = examples::golden_frames().into_iter().map(|(_, frame)| frame);
     let mut skipped = 0;
-    for frame in golden.chain(random).chain([frames::largest_heartbeat()]) {
+    for frame in golden.chain(random).chain([examples::largest_heartbeat()]) {
         let bytes = codec::encode(&frame);
         let expected = match frame.message {
             Message::SwitchoverResponse(_) | Message::MarkerAck(_) => FrameOutcome::Skipped,
             _ => FrameOutcome::Understood(bytes[3]),
         };
-        assert_eq!(frozen::validate_frame(&bytes, PROTOCOL_MINOR), Ok(expected), "{frame:?}");
+        assert_eq!(
+            validator_1_0::validate_frame(&bytes, PROTOCOL_MINOR),
+            Ok(expected),
+            "{frame:?}"
+        );
         skipped += usize::from(expected == FrameOutcome::Skipped);
-        // A hive of its own age would have no right to say more than it understands.
+        // From a sender of 1.0, the newer fields and kinds would be an error.
         let grown = matches!(
             frame.message,
             Message::SwitchoverResponse(_)
@@ -160,30 +171,33 @@ fn a_reader_of_1_0_takes_todays_frames_and_skips_what_it_does_not_know() {
                 | Message::VoteRequest(_)
                 | Message::Vote(_)
         );
-        assert_eq!(frozen::validate_frame(&bytes, 0).is_err(), grown);
+        assert_eq!(validator_1_0::validate_frame(&bytes, 0).is_err(), grown);
 
         let mut longer = bytes.to_vec();
         longer.extend([0xaa; 5]);
         let len = (longer.len() - HEADER_LEN) as u32;
         longer[4..HEADER_LEN].copy_from_slice(&len.to_be_bytes());
         assert_eq!(
-            frozen::validate_frame(&longer, PROTOCOL_MINOR),
+            validator_1_0::validate_frame(&longer, PROTOCOL_MINOR),
             Ok(expected),
-            "with bytes behind it"
+            "with trailing bytes"
         );
     }
-    assert!(skipped > 10, "{skipped} answers");
-    let hello = codec::encode_hello(&frames::golden_hello());
-    assert_eq!(frozen::validate_frame(&hello, 0), Ok(FrameOutcome::Understood(frozen::HELLO)));
+    assert!(skipped > 10, "only {skipped} frames were skipped");
+    let hello = codec::encode_hello(&examples::golden_hello());
+    assert_eq!(
+        validator_1_0::validate_frame(&hello, 0),
+        Ok(FrameOutcome::Understood(validator_1_0::HELLO))
+    );
 }
 
-/// A hive of today for one of 1.0, whose hello has this name.
+/// Starts a node in the hive that the golden hello names.
 async fn start_current_peer(ip: [u8; 4]) -> TestPeer {
-    let name = frames::golden_hello().name;
+    let name = examples::golden_hello().name;
     TestPeer::start_with(PeerSettings { name, ..peer_settings(free_node_id(ip), 1) }).await
 }
 
-/// The next whole frame from a hive of today, as a hive of 1.0 takes it.
+/// Reads the next frame and validates it as a node of 1.0 would.
 async fn read_as_1_0(stream: &mut TcpStream) -> FrameOutcome {
     let reading = async {
         let mut frame = vec![0; HEADER_LEN];
@@ -191,16 +205,17 @@ async fn read_as_1_0(stream: &mut TcpStream) -> FrameOutcome {
         let len = u32::from_be_bytes([frame[4], frame[5], frame[6], frame[7]]) as usize;
         frame.resize(HEADER_LEN + len, 0);
         stream.read_exact(&mut frame[HEADER_LEN..]).await.expect("a body");
-        frozen::validate_frame(&frame, PROTOCOL_MINOR).expect("1.0 goes on")
+        validator_1_0::validate_frame(&frame, PROTOCOL_MINOR)
+            .expect("a node of 1.0 keeps the connection")
     };
-    timeout(TIMEOUT, reading).await.expect("a frame in time")
+    timeout(TIMEOUT, reading).await.expect("a frame arrives")
 }
 
-/// Both say all they can, and the link stays.
+/// Sends every frame of 1.0 one way and newer frames the other way. The link must stay open.
 async fn exchange_with_1_0(current: &mut TestPeer, old: &mut TcpStream) {
-    let peer = (frames::golden_hello().node, frames::golden_hello().incarnation);
+    let peer = (examples::golden_hello().node, examples::golden_hello().incarnation);
     for (name, bytes) in frames_of_1_0() {
-        old.write_all(&bytes).await.expect("written");
+        old.write_all(&bytes).await.expect("the socket is open");
         assert_eq!(current.next_frame().await, expected_from_1_0(&name), "{name}");
     }
     assert_eq!(current.peers.linked_nodes(), [peer]);
@@ -222,30 +237,28 @@ async fn exchange_with_1_0(current: &mut TestPeer, old: &mut TcpStream) {
 }
 
 #[tokio::test]
-async fn a_hive_of_1_0_that_dials_is_a_peer() {
+async fn a_node_of_1_0_that_dials_is_a_peer() {
     let mut current = start_current_peer([127, 70, 15, 1]).await;
     let mut old = connect(current.id).await;
-    old.write_all(&hello_of_1_0()).await.expect("written");
-    assert_eq!(read_as_1_0(&mut old).await, FrameOutcome::Understood(frozen::HELLO));
+    old.write_all(&hello_of_1_0()).await.expect("the socket is open");
+    assert_eq!(read_as_1_0(&mut old).await, FrameOutcome::Understood(validator_1_0::HELLO));
     exchange_with_1_0(&mut current, &mut old).await;
 }
 
 #[tokio::test]
-async fn a_hive_of_1_0_that_is_dialled_is_a_peer() {
+async fn a_node_of_1_0_that_is_dialled_is_a_peer() {
     let mut current = start_current_peer([127, 70, 16, 1]).await;
-    let listener = TcpListener::bind("127.70.16.2:0").await.expect("a free port");
-    let addr = listener.local_addr().expect("bound");
-    let addr = NodeId::new(addr.ip(), addr.port());
+    let (listener, addr) = raw_listener([127, 70, 16, 2]).await;
     current.peers.set_dial_targets(vec![addr]);
     let (mut old, _) =
-        timeout(TIMEOUT, listener.accept()).await.expect("in time").expect("dialled");
-    assert_eq!(read_as_1_0(&mut old).await, FrameOutcome::Understood(frozen::HELLO));
+        timeout(TIMEOUT, listener.accept()).await.expect("the node dials").expect("a connection");
+    assert_eq!(read_as_1_0(&mut old).await, FrameOutcome::Understood(validator_1_0::HELLO));
     let mut hello = hello_of_1_0();
-    // Who was dialled says 0 here.
+    // The node that was dialled sends 0 as the number of the connection.
     let dial = hello.len() - 8;
     hello[dial..].fill(0);
-    old.write_all(&hello).await.expect("written");
-    let (node, incarnation) = (frames::golden_hello().node, frames::golden_hello().incarnation);
+    old.write_all(&hello).await.expect("the socket is open");
+    let (node, incarnation) = (examples::golden_hello().node, examples::golden_hello().incarnation);
     current.expect_dial_result(addr, DialResult::Node { node, incarnation }).await;
     exchange_with_1_0(&mut current, &mut old).await;
 }

@@ -1,7 +1,7 @@
-//! Where requests and replies end.
+//! The scanners of `hive-resp`, which find where requests and replies end.
 
 mod random;
+mod real_server;
 mod replies;
 mod requests;
-mod server;
 mod traffic;

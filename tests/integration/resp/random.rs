@@ -1,4 +1,5 @@
-//! Random traffic, whole and damaged, in random pieces: what the simple reader finds is found.
+//! Random traffic, intact and damaged, in random chunks. The scanners must agree with the simple
+//! reference parser.
 
 use hive_test_support::resp_reference;
 use hive_test_support::resp_reference::Chunk;
@@ -6,7 +7,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::{Index, select};
 
-/// Lines that are always the same.
+/// Replies of one line without a random part.
 const FIXED_LINES: &[&str] = &[
     "$-1",
     "*-1",
@@ -20,7 +21,6 @@ const FIXED_LINES: &[&str] = &[
     "+\r",
     "-E \n",
 ];
-/// Inline requests, and empty ones.
 const INLINE_REQUESTS: &[&str] = &[
     "PING\r\n",
     "\r\n",
@@ -32,7 +32,7 @@ const INLINE_REQUESTS: &[&str] = &[
     "*-1\r\n",
     "*-10\r\n",
 ];
-/// Bytes that mean something to one of the scanners.
+/// Bytes that have a meaning for one of the scanners.
 const SYNTAX_BYTES: &[u8] = b"\r\n\r\n\r\n+-:$*_,#(!=%~>|?.;0123456789\"'\\ \0tfx";
 
 fn header(kind: char, count: usize) -> Vec<u8> {
@@ -107,7 +107,8 @@ fn chunk_plans() -> impl Strategy<Value = Vec<Chunk>> {
     vec((bytes, any::<bool>()).prop_map(|(bytes, skip_body)| Chunk { bytes, skip_body }), 1..12)
 }
 
-/// Bytes overwritten with what means something in RESP, and the end cut off.
+/// The bytes to overwrite, mostly with [`SYNTAX_BYTES`], and the place at which the input is cut
+/// off.
 fn damage() -> impl Strategy<Value = (Vec<(Index, u8)>, Index)> {
     let byte = prop_oneof![4 => select(SYNTAX_BYTES), 1 => any::<u8>()];
     (vec((any::<Index>(), byte), 0..4), any::<Index>())
@@ -141,22 +142,22 @@ proptest! {
     }
 
     #[test]
-    fn damaged_replies_are_lost_where_they_have_to_be(
+    fn damaged_replies_are_scanned_as_the_reference_does(
         frames in vec(reply(), 1..8), damage in damage(), chunks in chunk_plans(),
     ) {
         resp_reference::compare_replies(&apply_damage(frames.concat(), damage), &chunks);
     }
 
     #[test]
-    fn damaged_requests_are_lost_where_they_have_to_be(
+    fn damaged_requests_are_scanned_as_the_reference_does(
         requests in vec(request(), 1..8), damage in damage(), chunks in chunk_plans(),
     ) {
         resp_reference::compare_requests(&apply_damage(requests.concat(), damage), &chunks);
     }
 
-    /// Of bytes that mean something, so that more than the first of them is read.
+    /// Entirely random input would be invalid at its first byte.
     #[test]
-    fn any_bytes_are_followed_or_lost(
+    fn random_syntax_is_scanned_as_the_reference_does(
         input in vec(select(SYNTAX_BYTES), 0..60),
         chunks in chunk_plans(),
     ) {

@@ -1,8 +1,9 @@
-//! Replies: what ends where, what it is, and what is refused.
+//! The scanner of replies: where a reply ends, what type it has, and what is invalid.
 
 use hive_resp::{Replies, Reply, ReplyFrame};
 
-/// All frames in `input` with their ends and leads, and how it ends; in pieces of `piece` bytes.
+/// Scans `input` in chunks. Returns the end, the frame and the prefix of each reply, and the final
+/// state.
 fn scan_replies(input: &[u8], chunk_len: usize) -> (Vec<(usize, ReplyFrame, Vec<u8>)>, Reply) {
     let (mut scanner, mut found, mut consumed) = (Replies::default(), Vec::new(), 0);
     for mut part in input.chunks(chunk_len) {
@@ -62,8 +63,8 @@ fn every_type_is_found_in_any_split() {
     for (attribute, frame, last) in replies {
         all.extend_from_slice(attribute);
         all.extend_from_slice(frame);
-        let lead = frame[..frame.len().min(48)].to_vec();
-        expected.push((all.len(), ReplyFrame { kind: frame[0], last_integer: *last }, lead));
+        let prefix = frame[..frame.len().min(48)].to_vec();
+        expected.push((all.len(), ReplyFrame { kind: frame[0], last_integer: *last }, prefix));
     }
     for chunk_len in 1..=all.len() {
         let (found, end) = scan_replies(&all, chunk_len);
@@ -73,7 +74,7 @@ fn every_type_is_found_in_any_split() {
 }
 
 #[test]
-fn what_is_no_reply_is_lost() {
+fn invalid_replies_are_detected_in_any_split() {
     let refused: &[&[u8]] = &[
         b"x",
         b"\r\n",
@@ -111,7 +112,7 @@ fn what_is_no_reply_is_lost() {
 
 /// Long lines are forwarded as they arrive, but a line without an end is not accepted as a reply.
 #[test]
-fn a_line_has_an_end() {
+fn the_length_of_a_line_is_limited() {
     for length in [65535, 65536, 65537] {
         for kind in ["+", "-", "(", ",", "*2\r\n+"] {
             let line = format!("{kind}{}\r\n", "x".repeat(length));
@@ -129,9 +130,9 @@ fn a_line_has_an_end() {
     }
 }
 
-/// However much is announced, nothing is set aside for it.
+/// The scanner allocates nothing, whatever length a reply announces.
 #[test]
-fn announcements_are_followed_by_arithmetic() {
+fn announced_lengths_are_only_counted() {
     let bytes = size_of::<Replies>();
     assert!(bytes <= 40, "{bytes}");
     let mut scanner = Replies::default();
@@ -150,7 +151,7 @@ fn announcements_are_followed_by_arithmetic() {
 }
 
 #[test]
-fn skipped_bytes_are_not_in_the_lead() {
+fn skipped_bytes_are_not_in_the_prefix() {
     let mut scanner = Replies::default();
     assert_eq!(scanner.next(b"*2\r\n$1000\r\nab"), Reply::Partial { body_remaining: 1000 });
     assert_eq!(scanner.skip_body(998), None);

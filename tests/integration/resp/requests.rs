@@ -1,8 +1,8 @@
-//! Requests: what ends where, and what is refused.
+//! The scanner of requests: where a request ends, what arguments it has, and what is invalid.
 
 use hive_resp::{Request, Requests, args};
 
-/// The ends of all requests in `input`, and how it ends; given in pieces of `piece` bytes.
+/// Scans `input` in chunks. Returns the end of each request, and the final state.
 fn scan_request_ends(input: &[u8], chunk_len: usize) -> (Vec<usize>, Request) {
     let (mut scanner, mut ends, mut consumed) = (Requests::default(), Vec::new(), 0);
     for mut part in input.chunks(chunk_len) {
@@ -32,7 +32,7 @@ fn parse_args(request: &[u8]) -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn they_are_found_in_any_split() {
+fn requests_are_found_in_any_split() {
     let requests: &[&[u8]] = &[
         b"*1\r\n$4\r\nPING\r\n",
         b"PING\r\n",
@@ -79,7 +79,7 @@ pub const REFUSED_REQUESTS: &[&[u8]] = &[
     b"get 'a b\n",
 ];
 
-/// Some servers take these, but not all in the same way.
+/// Some servers accept these, but not all of them with the same meaning.
 const AMBIGUOUS_REQUESTS: &[&[u8]] = &[
     b"*1\rx$4\r\nPING\r\n",
     b"*1\r\n$4\r\nPINGxx",
@@ -91,7 +91,7 @@ const AMBIGUOUS_REQUESTS: &[&[u8]] = &[
 ];
 
 #[test]
-fn what_redis_refuses_is_lost() {
+fn refused_and_ambiguous_requests_are_invalid() {
     for request in [REFUSED_REQUESTS, AMBIGUOUS_REQUESTS].concat() {
         for chunk_len in 1..=request.len() {
             let text = request.escape_ascii();
@@ -104,9 +104,9 @@ fn what_redis_refuses_is_lost() {
     }
 }
 
-/// Redis's own limit for a line without an end.
+/// The limit is that of Redis.
 #[test]
-fn an_inline_request_has_an_end() {
+fn the_length_of_an_inline_request_is_limited() {
     for (length, found) in [(65535, 1), (65536, 1), (65537, 0)] {
         let line = format!("{}\n", "x".repeat(length));
         for chunk_len in [1, 1000, line.len()] {
@@ -116,9 +116,9 @@ fn an_inline_request_has_an_end() {
     }
 }
 
-/// However much is announced, nothing is set aside for it.
+/// The scanner allocates nothing, whatever length a request announces.
 #[test]
-fn announcements_are_followed_by_arithmetic() {
+fn announced_lengths_are_only_counted() {
     assert_copy_of_at_most::<Requests>(24);
     let mut scanner = Requests::default();
     assert_eq!(scanner.next(b"*2147483647\r\n"), Request::Partial { body_remaining: 0 });
@@ -136,6 +136,7 @@ fn announcements_are_followed_by_arithmetic() {
     assert!(scanner.skip_body(1) && scanner.is_at_boundary());
 }
 
+/// A type that is `Copy` owns no memory on the heap.
 fn assert_copy_of_at_most<T: Copy>(bytes: usize) {
     assert!(size_of::<T>() <= bytes, "{}", size_of::<T>());
 }
@@ -152,7 +153,7 @@ fn args_are_parsed() {
     }
 }
 
-/// Inline requests and their words.
+/// Inline requests with their arguments.
 pub const QUOTED_REQUESTS: &[(&str, &[&[u8]])] = &[
     ("  get\tk \r\n", &[b"get", b"k"]),
     ("get a\x0bb \x0bc\r d\n", &[b"get", b"a\x0bb", b"c", b"d"]),

@@ -1,4 +1,4 @@
-//! Real traffic (`traffic/README.md`), cut at every place.
+//! Recorded traffic (`traffic/README.md`), split at every position.
 
 use std::path::{Path, PathBuf};
 
@@ -6,9 +6,7 @@ use hive_test_support::files::repo_root;
 use hive_test_support::resp_reference;
 use hive_test_support::resp_reference::{Chunk, StopReason};
 
-const SKIP_BODY: bool = false;
-
-/// The files of the corpus whose names end like this.
+/// The paths and contents of the recordings with this suffix.
 fn traffic_files(suffix: &str) -> Vec<(PathBuf, Vec<u8>)> {
     let directory = repo_root().join("tests/integration/resp/traffic");
     let mut found = Vec::new();
@@ -26,16 +24,16 @@ fn file_name(path: &Path) -> &str {
     path.file_name().unwrap().to_str().unwrap()
 }
 
-/// All ways to cut these bytes in two, and all equal pieces that are short.
+/// All ways to split this many bytes in two, and into equal chunks of up to 64 bytes.
 fn all_splits(bytes: usize) -> impl Iterator<Item = Vec<Chunk>> {
-    let chunk = |bytes| Chunk { bytes, skip_body: SKIP_BODY };
+    let chunk = |bytes| Chunk { bytes, skip_body: false };
     (1..=bytes)
         .map(move |first| vec![chunk(first), chunk(bytes)])
         .chain((1..=64).map(move |bytes| vec![chunk(bytes)]))
 }
 
 #[test]
-fn replies_are_found_wherever_it_is_cut() {
+fn replies_are_found_in_any_split() {
     for (path, replies) in traffic_files(".replies") {
         let expected = resp_reference::parse_replies(&replies);
         for chunks in all_splits(replies.len()) {
@@ -48,7 +46,7 @@ fn replies_are_found_wherever_it_is_cut() {
 }
 
 #[test]
-fn requests_are_found_wherever_it_is_cut() {
+fn requests_are_found_in_any_split() {
     for (path, requests) in traffic_files(".requests") {
         let expected = resp_reference::parse_requests(&requests);
         for chunks in all_splits(requests.len()) {
@@ -58,10 +56,10 @@ fn requests_are_found_wherever_it_is_cut() {
     }
 }
 
-/// The account that the data plane keeps: what has words gets a reply, and nothing else does.
+/// The proxy matches replies with requests by counting them, and relies on this.
 #[test]
 fn every_non_empty_request_has_a_reply() {
-    let single_chunk = [Chunk { bytes: usize::MAX / 2, skip_body: SKIP_BODY }];
+    let single_chunk = [Chunk { bytes: usize::MAX / 2, skip_body: false }];
     for (path, replies) in traffic_files(".replies") {
         if !file_name(&path).starts_with("all-") {
             continue;
@@ -75,7 +73,7 @@ fn every_non_empty_request_has_a_reply() {
     }
 }
 
-/// Another reader than ours: a frame is a value for it, and without its last byte it is none.
+/// For the `redis` crate, each of our frames is a value, and is incomplete without its last byte.
 #[test]
 fn the_redis_crate_ends_replies_at_the_same_places() {
     for (path, replies) in traffic_files(".replies") {

@@ -1,5 +1,4 @@
-//! What a real Redis makes of requests. `HIVE_TEST_REDIS_SERVER` names another server binary than
-//! the one in PATH.
+//! A real Redis parses requests as the scanner does.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -21,7 +20,7 @@ fn start_redis() -> Option<RedisServer> {
     Some(RedisServer::start(&find_redis()?, &["--save", ""]))
 }
 
-/// The replies to these bytes: this many, or fewer if the server closes the connection.
+/// Sends the bytes and reads this many replies, or fewer if the server closes the connection.
 fn replies_to(redis: &RedisServer, bytes: &[u8], replies: usize) -> Vec<Vec<u8>> {
     let mut stream = TcpStream::connect(redis.socket_addr()).unwrap();
     stream.set_read_timeout(Some(TIMEOUT)).unwrap();
@@ -50,8 +49,8 @@ fn redis_refuses_invalid_requests_and_skips_empty_ones() {
     assert_eq!(replies_to(&redis, empty, 1), [b"+PONG\r\n"]);
 }
 
-/// Known and random quotes, escapes and spaces: Redis stores the same arguments in a list that
-/// `args` returns.
+/// The requests have known and random quotes, escapes and spaces. Redis stores their arguments in a
+/// list, which must equal the result of `args`.
 #[test]
 fn redis_parses_the_same_args_in_inline_requests() {
     let Some(redis) = start_redis() else { return };
@@ -69,7 +68,7 @@ fn redis_parses_the_same_args_in_inline_requests() {
                 refused += 1;
                 assert!(refusal.starts_with(b"-ERR Protocol error"), "{request:?}");
             }
-            // More than Redis refuses is lost: what Valkey reads in another way.
+            // The scanner also refuses what Redis and Valkey parse differently.
             (Request::Invalid, [_, _, _]) => {}
             (Request::Complete { end }, [_, _, list]) => {
                 same += 1;

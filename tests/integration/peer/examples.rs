@@ -1,4 +1,4 @@
-//! Frames to test with: an example of each kind.
+//! An example of each kind of frame. The golden ones are those of `proto/vectors/`.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
@@ -7,9 +7,8 @@ use hive_election::frame::*;
 use hive_election::*;
 use hive_peer::codec::{Hello, PROTOCOL_MINOR};
 
-use crate::peer::random::FrameGenerator;
+use crate::peer::random_frames::FrameGenerator;
 
-/// The golden hello.
 pub fn golden_hello() -> Hello {
     Hello {
         minor: PROTOCOL_MINOR,
@@ -118,7 +117,7 @@ pub fn golden_frames() -> Vec<(&'static str, Frame)> {
     numbered.map(|(number, (name, message))| (name, frame(number, message))).collect()
 }
 
-/// A short frame that this hive would send.
+/// A short heartbeat of this node.
 pub fn heartbeat_frame(node: NodeId, incarnation: Incarnation, number: u64) -> Frame {
     Frame {
         node,
@@ -128,11 +127,11 @@ pub fn heartbeat_frame(node: NodeId, incarnation: Incarnation, number: u64) -> F
     }
 }
 
-/// The largest state that can be written.
+/// The largest heartbeat that can be encoded. A real node may connect to the addresses in it, so
+/// all of them are on loopback.
 pub fn largest_heartbeat() -> Frame {
     let mut random = FrameGenerator(7);
     let mut full = leader_heartbeat();
-    full.redis = Some(RedisAddr::new(Ipv4Addr::LOCALHOST.into(), 1));
     full.election_timestamp = Some(WallTime(1));
     full.voted_for = Some(voted_for());
     full.surviving_master = Some(surviving_master());
@@ -147,12 +146,42 @@ pub fn largest_heartbeat() -> Frame {
     full.place = Arc::new(Place { pod: name(), machine: name() });
     full.heard_peers = (0..256).map(|_| random.heard_peer()).collect();
     full.usable_peers = (0..256).map(|_| random.node()).collect();
+    move_to_loopback(&mut full);
     Frame {
         node: node(1),
         incarnation: Incarnation(1),
         seq: u64::MAX,
         message: Message::Heartbeat(Box::new(full)),
     }
+}
+
+/// Replaces every address by one of 127.78.0.0/16, with a port at which nothing listens.
+fn move_to_loopback(heartbeat: &mut Heartbeat) {
+    let mut leaderships: Vec<&mut Leadership> = Vec::new();
+    let mut nodes: Vec<&mut NodeId> = heartbeat.usable_peers.iter_mut().collect();
+    let mut servers: Vec<&mut RedisAddr> = heartbeat.redis.iter_mut().collect();
+    nodes.extend(heartbeat.heard_peers.iter_mut().map(|it| &mut it.node));
+    nodes.extend(heartbeat.voted_for.iter_mut().map(|it| &mut it.candidate));
+    nodes.extend(heartbeat.pause.iter_mut().map(|it| &mut it.node));
+    for step_down in &mut heartbeat.step_downs {
+        nodes.push(&mut step_down.leader);
+        nodes.extend(&mut step_down.successor);
+    }
+    for summary in &mut heartbeat.summaries {
+        nodes.push(&mut summary.rival);
+        leaderships.push(&mut summary.leadership);
+    }
+    leaderships.extend(heartbeat.leaders.iter_mut().map(|it| &mut it.leadership));
+    leaderships.extend(heartbeat.following.iter_mut().map(|it| &mut it.leadership));
+    for leadership in leaderships {
+        nodes.push(&mut leadership.leader);
+        servers.push(&mut leadership.master.addr);
+    }
+    servers.extend(heartbeat.surviving_master.iter_mut().map(|it| &mut it.master.addr));
+
+    let ips = || (0x7f4e_0001..).map(|bits| IpAddr::from(Ipv4Addr::from_bits(bits)));
+    nodes.into_iter().zip(ips()).for_each(|(node, ip)| *node = NodeId::new(ip, 1));
+    servers.into_iter().zip(ips()).for_each(|(server, ip)| *server = RedisAddr::new(ip, 1));
 }
 
 fn node(n: u8) -> NodeId {
@@ -309,7 +338,7 @@ fn leader_heartbeat() -> Heartbeat {
         reach: 258,
         wall_time: WallTime(1_790_000_000_456),
         version: Version { major: 1, minor: 20, patch: 300 },
-        // The highest bit is one that no version knows yet.
+        // No version knows the highest bit yet.
         problems: NodeProblems(0x8000_0005),
         supports_terms: true,
         peers_support_terms: true,

@@ -1,4 +1,5 @@
-//! The judge of the registers in the chaos run, on short histories and beside a search through all orders.
+//! The linearizability checker of the chaos run, on short histories and compared with a search
+//! through all orders.
 
 use hive_test_support::chaos::registers::{
     EMPTY, RegisterOp, UNFINISHED, linearizability_conflicts,
@@ -32,7 +33,7 @@ fn a_write_without_a_result_may_be_executed_late_or_never() {
     assert!(is_linearizable(&written));
     let late = [&written[..], &[read(8, 7, 8)]].concat();
     assert!(is_linearizable(&late));
-    // It happened, so it cannot be undone.
+    // A read has seen the write, so the write cannot be undone.
     assert!(!is_linearizable(&[&late[..], &[read(7, 9, 10)]].concat()));
 }
 
@@ -50,7 +51,7 @@ fn a_stale_read_is_noticed() {
 
 #[test]
 fn a_read_that_goes_back_is_noticed() {
-    // Both writes run all the time: only the reads show that the register went back.
+    // Both writes span all reads, so only the reads show that the register went back.
     let writes = [write(7, 1, 20), write(8, 1, 20)];
     let reads = [read(7, 2, 3), read(8, 4, 5), read(7, 6, 7)];
     assert!(is_linearizable(&[&writes[..], &reads[..2]].concat()));
@@ -63,7 +64,8 @@ fn a_value_from_nowhere_is_noticed() {
     assert!(!is_linearizable(&[read(7, 1, 2), write(7, 3, 4)]));
 }
 
-/// Tries all orders: the next request is one that began before any other one of the rest had ended.
+/// Tries all orders. A request can be the next one if it began before any of the remaining requests
+/// ended.
 fn has_valid_order(rest: &[RegisterOp], value: u64) -> bool {
     let first_end = rest.iter().map(|request| request.end).min().unwrap_or(UNFINISHED);
     rest.iter().all(|request| request.end == UNFINISHED)

@@ -1,11 +1,11 @@
-//! Any number of random frames to test with.
+//! Random frames of every kind, with values of all sizes and lists up to their limits.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use hive_election::frame::*;
 use hive_election::*;
 
-/// Random frames from a seed (splitmix64). Values of all sizes, lists of all allowed lengths.
+/// The number is the seed, and then the state of SplitMix64.
 pub struct FrameGenerator(pub u64);
 
 impl FrameGenerator {
@@ -306,7 +306,7 @@ impl FrameGenerator {
         if self.bool() { Some(value(self)) } else { None }
     }
 
-    /// Mostly short, now and then as long as allowed.
+    /// Most lists are short, and some have the maximum length.
     fn list<T>(&mut self, max: u64, mut entry: impl FnMut(&mut Self) -> T) -> Vec<T> {
         let len = if self.below(16) == 0 { max } else { self.below(4) };
         (0..len).map(|_| entry(self)).collect()

@@ -1,4 +1,4 @@
-//! A port of one's own, and clients that speak and read bytes.
+//! A Sentinel port without a node, clients that send and read raw bytes, and example topologies.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -21,25 +21,26 @@ impl TestSentinel {
         TestSentinel::start_with(|_| {})
     }
 
-    /// The same with other settings.
     pub fn start_with(configure: impl FnOnce(&mut SentinelSettings)) -> TestSentinel {
         let mut settings = sentinel_settings();
         configure(&mut settings);
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-        listener.set_nonblocking(true).expect("a socket");
-        TestSentinel { sentinel: hive_sentinel::start(listener, settings).expect("it starts") }
+        listener.set_nonblocking(true).expect("a live socket");
+        TestSentinel {
+            sentinel: hive_sentinel::start(listener, settings).expect("the thread starts"),
+        }
     }
 
     pub fn client(&self) -> RawClient {
-        let stream = TcpStream::connect(self.sentinel.addr).expect("it listens");
-        stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
-        stream.set_write_timeout(Some(TIMEOUT)).expect("a timeout");
-        stream.set_nodelay(true).expect("a socket");
+        let stream = TcpStream::connect(self.sentinel.addr).expect("the port listens");
+        stream.set_read_timeout(Some(TIMEOUT)).expect("a live socket");
+        stream.set_write_timeout(Some(TIMEOUT)).expect("a live socket");
+        stream.set_nodelay(true).expect("a live socket");
         RawClient { stream, buffer: Vec::new() }
     }
 }
 
-/// A connection, and what was read from it and not looked at.
+/// A connection, with the bytes that were received but not consumed yet.
 pub struct RawClient {
     pub stream: TcpStream,
     buffer: Vec<u8>,
@@ -47,11 +48,16 @@ pub struct RawClient {
 
 impl RawClient {
     #[track_caller]
-    pub fn send(&mut self, bytes: &[u8]) {
-        self.stream.write_all(bytes).expect("it reads");
+    pub fn ping(&mut self) {
+        assert_eq!(self.send_and_read_until(b"PING\r\n", "\r\n"), "+PONG\r\n");
     }
 
-    /// The next `len` bytes.
+    #[track_caller]
+    pub fn send(&mut self, bytes: &[u8]) {
+        self.stream.write_all(bytes).expect("the connection is open");
+    }
+
+    /// The next `len` bytes, or fewer if the connection ends.
     #[track_caller]
     pub fn read(&mut self, len: usize) -> String {
         while self.buffer.len() < len && self.read_more() {}
@@ -59,7 +65,7 @@ impl RawClient {
         String::from_utf8_lossy(&self.buffer.drain(..len).collect::<Vec<_>>()).into_owned()
     }
 
-    /// All up to and with this text.
+    /// Returns everything up to and including `text`.
     #[track_caller]
     pub fn read_until(&mut self, text: &str) -> String {
         loop {
@@ -71,14 +77,13 @@ impl RawClient {
         }
     }
 
-    /// Sends, and reads up to and with this text.
     #[track_caller]
     pub fn send_and_read_until(&mut self, bytes: &[u8], text: &str) -> String {
         self.send(bytes);
         self.read_until(text)
     }
 
-    /// The next line without its end; what there is of it if that is all.
+    /// Returns the next line without consuming it. The line is incomplete if the connection ends.
     #[track_caller]
     pub fn first_line(&mut self) -> String {
         while !self.buffer.contains(&b'\n') && self.read_more() {}
@@ -86,20 +91,20 @@ impl RawClient {
         received.lines().next().unwrap_or_default().to_owned()
     }
 
-    /// All until the other side closes.
+    /// Returns everything until the server closes the connection.
     #[track_caller]
     pub fn read_to_end(&mut self) -> String {
         while self.read_more() {}
         String::from_utf8_lossy(&std::mem::take(&mut self.buffer)).into_owned()
     }
 
-    /// Whether the other side closes within this time, whatever it says before.
+    /// Whether the server closes the connection within this time. Its replies are discarded.
     pub fn closes_within(&mut self, timeout: Duration) -> bool {
         let deadline = Instant::now() + timeout;
         while let Some(remaining) = deadline.checked_duration_since(Instant::now()) {
             self.stream
                 .set_read_timeout(Some(remaining.max(Duration::from_millis(1))))
-                .expect("timeout");
+                .expect("a live socket");
             let mut bytes = [0; 4096];
             match self.stream.read(&mut bytes) {
                 Ok(0) => return true,
@@ -110,7 +115,7 @@ impl RawClient {
         false
     }
 
-    /// Reads something; `false`: the other side has closed.
+    /// Returns `false` if the server has closed the connection.
     #[track_caller]
     fn read_more(&mut self) -> bool {
         let mut bytes = [0; 4096];
@@ -120,15 +125,15 @@ impl RawClient {
                 len > 0
             }
             Err(error) if is_timeout(&error) => {
-                panic!("nothing more after {:?}", String::from_utf8_lossy(&self.buffer))
+                panic!("nothing arrives after {:?}", String::from_utf8_lossy(&self.buffer))
             }
-            // Closed while bytes of ours were unread.
+            // The server has closed the connection with unread requests, which resets it.
             Err(_) => false,
         }
     }
 }
 
-fn is_timeout(error: &std::io::Error) -> bool {
+pub fn is_timeout(error: &std::io::Error) -> bool {
     matches!(error.kind(), std::io::ErrorKind::WouldBlock | std::io::ErrorKind::TimedOut)
 }
 
@@ -139,7 +144,7 @@ pub fn healthy_topology(leader: u8) -> Topology {
     Topology { master: Some(master), ..topology_without_master() }
 }
 
-/// The same three while they have no master.
+/// The nodes of [`healthy_topology`] while they have no master.
 pub fn topology_without_master() -> Topology {
     Topology {
         master: None,

@@ -1,12 +1,11 @@
-//! A reader of version 1.0 as its page described it, frozen: later versions must get along with it.
-//! It checks a frame field by field and keeps nothing but what kind it was.
+//! Validates frames as version 1.0 of `proto/peer.md` prescribes, and with the names that it used.
+//! Later versions must stay compatible with it, so this file must not follow their changes.
 
-/// Magic "RH", major version 1.
+/// The magic "RH" and the major version 1.
 const MAGIC_AND_MAJOR: [u8; 3] = [0x52, 0x48, 1];
-/// The kind of a hello.
 pub const HELLO: u8 = 0x01;
 const HELLO_FIELDS: &str = "u16 u32 string addr u64 u64";
-/// The head of every other body.
+/// The first fields of every body but that of a hello.
 const HEAD_FIELDS: &str = "addr u64 u64";
 
 /// The kinds of 1.0 and the fields of their messages.
@@ -46,28 +45,28 @@ const STRUCTURES: [(&str, &str); 13] = [
     ("addr", "ip u16"),
 ];
 
-/// What a denial may hold beside its epoch and its reason: one for each reason from 1.
+/// The optional fields of a vote refusal: one for each reason, starting with reason 1.
 const REFUSAL_FIELDS: [&str; 5] = ["Leadership?", "addr?", "epoch?", "Promise?", "Living?"];
 
-/// Numbers that have a list of values, and the highest value of 1.0.
+/// The enumerations, each with its highest value in 1.0.
 const TAGS: [(&str, u8); 4] = [("role", 4), ("reason", 6), ("redisrole", 2), ("state", 3)];
 
-/// What a hive of 1.0 does with a frame that breaks no rule.
+/// What a node of 1.0 does with a frame that breaks no rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FrameOutcome {
-    /// It understands it.
+    /// The node decodes the frame, which has this kind.
     Understood(u8),
-    /// It goes on with the next one.
+    /// The node ignores the frame and keeps the connection.
     Skipped,
 }
 
-/// Why it closes the connection, or skips the frame if its sender is newer.
+/// Both errors close the connection, but `Unknown` only skips the frame if its sender is newer.
 enum FrameError {
     Malformed(String),
     Unknown(String),
 }
 
-/// Judges a whole frame from a sender of this minor version.
+/// Validates a whole frame from a sender with this minor version.
 pub fn validate_frame(frame: &[u8], minor: u16) -> Result<FrameOutcome, String> {
     let (header, body) = frame.split_at_checked(8).ok_or("no header")?;
     let len = u32::from_be_bytes([header[4], header[5], header[6], header[7]]) as usize;
@@ -77,7 +76,7 @@ pub fn validate_frame(frame: &[u8], minor: u16) -> Result<FrameOutcome, String> 
     }
     let is_newer = minor > 0;
     if kind == HELLO {
-        // Its own words say how new it is.
+        // A hello begins with the minor version of its sender.
         let is_newer = body.len() >= 2 && body[..2] != [0, 0];
         return validate_body(body, HELLO_FIELDS, is_newer, len <= 1024)
             .map(|()| FrameOutcome::Understood(HELLO));
@@ -120,7 +119,7 @@ fn read_field(cursor: &mut &[u8], field: &str) -> Result<(), FrameError> {
         return match read_number(cursor, 1)? {
             0 => Ok(()),
             1 => read_field(cursor, inner),
-            _ => Err(FrameError::Malformed(format!("{field} is neither there nor not"))),
+            _ => Err(FrameError::Malformed(format!("{field} has an invalid presence byte"))),
         };
     }
     if let Some((max, entry)) = field.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
@@ -144,13 +143,13 @@ fn read_field(cursor: &mut &[u8], field: &str) -> Result<(), FrameError> {
             Err(FrameError::Malformed("a bool above 1".into()))
         }
         "epoch" if read_number(cursor, 8)? > 1 << 48 => {
-            Err(FrameError::Malformed("an epoch".into()))
+            Err(FrameError::Malformed("an epoch above the maximum".into()))
         }
         "bool" | "epoch" => Ok(()),
         "string" => {
             let len = read_number(cursor, 8)?;
             if len > 255 || std::str::from_utf8(take(cursor, len as usize)?).is_err() {
-                return Err(FrameError::Malformed("a string".into()));
+                return Err(FrameError::Malformed("an invalid string".into()));
             }
             Ok(())
         }
@@ -168,7 +167,7 @@ fn read_field(cursor: &mut &[u8], field: &str) -> Result<(), FrameError> {
     }
 }
 
-/// The field of its reason is there and no other.
+/// A refusal must have the field of its reason, and none of the other optional fields.
 fn read_refusal(cursor: &mut &[u8]) -> Result<(), FrameError> {
     read_field(cursor, "epoch")?;
     let reason = cursor.first().copied().unwrap_or_default();
@@ -179,7 +178,7 @@ fn read_refusal(cursor: &mut &[u8]) -> Result<(), FrameError> {
         if is_present == (field_reason == reason) {
             Ok(())
         } else {
-            Err(FrameError::Malformed(format!("{field} in it")))
+            Err(FrameError::Malformed(format!("{field} does not match the reason")))
         }
     })
 }

@@ -1,84 +1,62 @@
-//! The names of all fields, compared with a real Sentinel.
+//! The replies of the Sentinel port have the same fields as those of a real Sentinel.
 
-use std::fs;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use hive_test_support::client::connect_with_timeout;
 use hive_test_support::files::{TempDir, temp_dir};
 use hive_test_support::ports::free_ports;
 use hive_test_support::prerequisites::find_redis;
 use hive_test_support::process::ChildGuard;
+use hive_test_support::redis_server::{RedisServer, send};
 use hive_test_support::wait;
+use hive_test_support::wait::TIMEOUT;
 use redis::Value;
 
-use super::talk::{TestSentinel, healthy_topology, topology_without_master};
+use super::harness::{TestSentinel, healthy_topology, topology_without_master};
 
-/// A master, its replica, and two Sentinels, in a folder of their own.
+/// A master, its replica, and two Sentinels.
 struct RealSentinel {
-    _servers: Vec<ChildGuard>,
-    ports: [u16; 4],
+    master: RedisServer,
+    _replica: RedisServer,
+    sentinels: [ChildGuard; 2],
+    /// The port of the first Sentinel.
+    port: u16,
     _dir: TempDir,
 }
 
 impl RealSentinel {
-    /// `None`, with a message, if there is no server.
-    fn start() -> Option<RealSentinel> {
-        let binary = find_redis()?;
-        let ports: [u16; 4] = free_ports();
-        let [master, replica, ..] = ports;
-        let dir = temp_dir();
-        let mut servers = vec![
-            spawn_server(&binary, &dir, &format!("port {master}\n"), &[]),
-            spawn_server(
-                &binary,
-                &dir,
-                &format!("port {replica}\nreplicaof 127.0.0.1 {master}\n"),
-                &[],
-            ),
-        ];
-        // A Sentinel that asks the master before the replica is there asks again after 10 s.
-        wait::until("the replica has its copy", || {
-            let replication = query(master, &["INFO", "replication"]);
-            let text: String = redis::from_redis_value(replication).unwrap_or_default();
-            text.contains("state=online")
-        });
-        for port in &ports[2..] {
+    fn start(binary: &Path) -> RealSentinel {
+        let flags = ["--save", "", "--repl-diskless-sync-delay", "0"];
+        let [master, replica] = [(); 2].map(|()| RedisServer::on_localhost(binary, &flags));
+        // A Sentinel that finds no replica asks the master again only after 10 s.
+        replica.follow(&master);
+        wait::until("the replica is online", || master.info().contains("state=online"));
+        let (dir, ports) = (temp_dir(), free_ports());
+        let sentinels = ports.map(|port| {
+            // A slow server must not count as down, which would change its fields.
             let config = format!(
-                "port {port}\nsentinel monitor mymaster 127.0.0.1 {master} 1\n\
-                 sentinel down-after-milliseconds mymaster 1000\n"
+                "port {port}\nbind 127.0.0.1\ndir {}\nsentinel monitor mymaster 127.0.0.1 {} 1\n\
+                 sentinel down-after-milliseconds mymaster 3600000\n",
+                dir.display(),
+                master.addr.port,
             );
-            servers.push(spawn_server(&binary, &dir, &config, &["--sentinel"]));
-        }
-        Some(RealSentinel { _servers: servers, ports, _dir: dir })
+            let mut command = Command::new(binary);
+            command.arg(dir.write(&format!("{port}.conf"), config)).arg("--sentinel");
+            ChildGuard::spawn(command.stdin(Stdio::null()).stdout(Stdio::null()))
+        });
+        RealSentinel { master, _replica: replica, sentinels, port: ports[0], _dir: dir }
     }
 
     fn query(&self, args: &[&str]) -> Value {
-        query(self.ports[2], args)
+        query(self.port, args)
     }
 }
 
-fn spawn_server(binary: &Path, dir: &Path, config: &str, flags: &[&str]) -> ChildGuard {
-    // The port is in its first line.
-    let file = dir.join(config.lines().next().expect("a line").replace(' ', "-") + ".conf");
-    let config = format!("{config}bind 127.0.0.1\nsave \"\"\ndir {}\n", dir.display());
-    let config = if flags.is_empty() { config } else { config.replace("save \"\"\n", "") };
-    fs::write(&file, config).expect("a configuration");
-    let mut command = Command::new(binary);
-    let null = || Stdio::null();
-    command.arg(&file).args(flags).stdin(null()).stdout(null()).stderr(null());
-    ChildGuard::spawn(&mut command)
-}
-
+/// Returns `Nil` if the server is not up yet, or replies with an error.
 fn query(port: u16, args: &[&str]) -> Value {
-    let reply = || -> redis::RedisResult<Value> {
-        let client = redis::Client::open(("127.0.0.1", port))?;
-        let mut command = redis::Cmd::new();
-        args.iter().for_each(|arg| {
-            command.arg(arg);
-        });
-        command.query(&mut client.get_connection()?)
-    };
-    reply().unwrap_or(Value::Nil)
+    let connection = connect_with_timeout(([127, 0, 0, 1], port).into(), TIMEOUT);
+    connection.and_then(|mut connection| send(&mut connection, args)).unwrap_or(Value::Nil)
 }
 
 /// The names in a flat list of names and values.
@@ -91,7 +69,7 @@ fn field_names(fields: &Value) -> Vec<String> {
     }
 }
 
-/// The value of a name in such a list.
+/// The value for this name in a flat list of names and values.
 fn field_value(fields: &Value, name: &str) -> Option<String> {
     let Value::Array(all) = fields else { return None };
     let index = field_names(fields).iter().position(|found| found == name)?;
@@ -121,7 +99,8 @@ fn info_sections(port: u16) -> Vec<(String, Vec<String>)> {
 
 #[test]
 fn the_fields_are_those_of_a_real_sentinel() {
-    let Some(real) = RealSentinel::start() else { return };
+    let Some(binary) = find_redis() else { return };
+    let mut real = RealSentinel::start(&binary);
     let port = TestSentinel::start();
     port.sentinel.publish(healthy_topology(1));
     let our_port = port.sentinel.addr.port();
@@ -149,21 +128,25 @@ fn the_fields_are_those_of_a_real_sentinel() {
         assert_eq!(field_value(&ours, "flags"), field_value(&theirs, "flags"), "{request:?}");
     }
     let hello = |port| field_names(&query(port, &["HELLO"]));
-    assert_eq!(hello(our_port), hello(real.ports[2]));
+    assert_eq!(hello(our_port), hello(real.port));
     for request in [&["ROLE"][..], &["SENTINEL", "CKQUORUM", "x"], &["SENTINEL", "MASTER", "x"]] {
         assert_eq!(query(our_port, request), real.query(request), "{request:?}");
     }
-    assert_same_info(our_port, real.ports[2]);
-    assert_same_fields_when_down(&real, &port);
+    assert_same_info(our_port, real.port);
+    assert_same_fields_when_down(&mut real, &port);
 }
 
-/// Every line of ours is one of theirs but our version, and of `# Sentinel` all are there.
+/// A real Sentinel has every line of our `INFO` but `redis_hive_version`, and our section
+/// `Sentinel` is complete.
 #[track_caller]
 fn assert_same_info(ours: u16, theirs: u16) {
     let (ours, theirs) = (info_sections(ours), info_sections(theirs));
     assert!(ours.len() >= 4, "{ours:?}");
     for (section, lines) in ours {
-        let (_, known) = theirs.iter().find(|(name, _)| *name == section).expect("a section");
+        let (_, known) = theirs
+            .iter()
+            .find(|(name, _)| *name == section)
+            .expect("a real Sentinel has this section");
         if section == "Sentinel" {
             assert_eq!(lines, *known);
         }
@@ -174,20 +157,21 @@ fn assert_same_info(ours: u16, theirs: u16) {
 
 /// A master that is down has more fields.
 #[track_caller]
-fn assert_same_fields_when_down(real: &RealSentinel, port: &TestSentinel) {
-    // Both Sentinels would be needed for a failover.
-    query(real.ports[3], &["SHUTDOWN", "NOSAVE"]);
-    query(real.ports[0], &["SHUTDOWN", "NOSAVE"]);
+fn assert_same_fields_when_down(real: &mut RealSentinel, port: &TestSentinel) {
+    // A failover needs both Sentinels, so the master stays down.
+    real.sentinels[1].stop();
+    real.master.kill();
+    real.query(&["SENTINEL", "SET", "mymaster", "down-after-milliseconds", "100"]);
     port.sentinel.publish(topology_without_master());
     let request = ["SENTINEL", "MASTER", "mymaster"];
-    wait::until("the real one is down", || {
+    wait::until("the real Sentinel finds its master down", || {
         field_value(&real.query(&request), "o-down-time").is_some()
     });
     let (mut theirs, ours) = (
         field_names(&real.query(&request)),
         field_names(&query(port.sentinel.addr.port(), &request)),
     );
-    // While it tries a failover, which it cannot finish.
+    // The real Sentinel has this field while it attempts a failover.
     theirs.retain(|name| name != "failover-state");
     assert_eq!(ours, theirs);
 }

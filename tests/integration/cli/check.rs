@@ -1,0 +1,399 @@
+//! `redis-hive check`: its findings about DNS, ports, and a real Redis with passwords, ACL users
+//! and TLS. The tests read `--json`, whose ids docs/json.md lists.
+
+use std::fmt::Display;
+use std::net::SocketAddr;
+use std::path::Path;
+
+use hive_test_support::certificates::{
+    CertFiles, CertificateAuthority, SERVER_NAME, cert_file_contents,
+};
+use hive_test_support::dns::{FakeDns, Zone};
+use hive_test_support::files::{SecretMount, temp_dir};
+use hive_test_support::markdown::documented_acl_rules;
+use hive_test_support::ports::free_ports;
+use hive_test_support::prerequisites::{find_redis, installed_servers};
+use hive_test_support::redis_server::{PORT, RedisServer, send, unused_address};
+use hive_test_support::settings::port_flags;
+use redis_hive::cli::dev::nodes::BOOT_FENCE;
+
+use super::{CliOutput, run_cli, silent_server, start_foreign_server};
+use crate::fake_node::FakeNode;
+
+const PASSWORD: [(&str, &str); 1] = [("HIVE_REDIS_PASSWORD", "sesame")];
+
+#[derive(Debug, serde::Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Finding {
+    id: String,
+    level: String,
+    seen: String,
+    why: String,
+    mend: String,
+}
+
+#[derive(Debug)]
+struct Report(Vec<Finding>);
+
+impl Report {
+    /// Also checks what holds for every report.
+    fn parse(output: &CliOutput) -> Report {
+        let findings: Vec<Finding> = serde_json::from_str(&output.stdout)
+            .unwrap_or_else(|error| panic!("{error}: {output:?}"));
+        assert!(findings.len() > 5, "{findings:?}");
+        for it in &findings {
+            assert!(["ok", "warn", "bad"].contains(&it.level.as_str()), "{it:?}");
+            assert!(!it.seen.is_empty() && !it.id.is_empty(), "{it:?}");
+            assert_eq!([it.why.is_empty(), it.mend.is_empty()], [it.level == "ok"; 2], "{it:?}");
+        }
+        let report = Report(findings);
+        assert_eq!(output.code, Some(i32::from(!report.passed())), "{output:?}");
+        report
+    }
+
+    fn passed(&self) -> bool {
+        self.0.iter().all(|finding| finding.level != "bad")
+    }
+
+    /// Whether a finding has this level and id, and `text` in what it has seen or advises.
+    fn has(&self, level: &str, id: &str, text: &str) -> bool {
+        let mut findings = self.0.iter().filter(|it| it.level == level && it.id == id);
+        findings.any(|it| it.seen.contains(text) || it.mend.contains(text))
+    }
+
+    #[track_caller]
+    fn assert_has(&self, level: &str, id: &str, text: &str) {
+        assert!(self.has(level, id, text), "no {level} {id} with \"{text}\": {self:#?}");
+    }
+}
+
+/// Runs `check` for a node beside this Redis. Its DNS lists two other nodes.
+async fn run_check(redis: impl Display, flags: &[&str], env: &[(&str, &str)]) -> CliOutput {
+    let dns = FakeDns::start().await;
+    dns.set("peers.test.", Zone::with_addresses(&["127.0.0.2", "127.0.0.3"]));
+    let redis: SocketAddr = redis.to_string().parse().expect("an address");
+    let (ip, dns) = (redis.ip(), dns.addr);
+    let line = format!(
+        "check --service=peers.test. --dns-server={dns} --bind=127.0.0.1 --advertise={ip} \
+         --redis={redis}"
+    );
+    let mut args: Vec<&str> = line.split(' ').chain(flags.iter().copied()).collect();
+    // A free port for each port that the test does not set itself.
+    let ports = port_flags(free_ports());
+    let is_set = |flag: &str| {
+        let name = flag.split('=').next().expect("a flag");
+        let variable = format!("HIVE_{}", name[2..].replace('-', "_").to_uppercase());
+        flags.iter().any(|it| it.starts_with(name)) || env.iter().any(|(it, _)| *it == variable)
+    };
+    args.extend(ports.iter().map(String::as_str).filter(|flag| !is_set(flag)));
+    run_cli(&args, env).await
+}
+
+async fn check(redis: impl Display, flags: &[&str], env: &[(&str, &str)]) -> Report {
+    Report::parse(&run_check(redis, &[flags, &["--json"]].concat(), env).await)
+}
+
+/// A Redis with the boot fence and these further flags.
+fn fenced_redis(flags: &[&str]) -> Option<RedisServer> {
+    Some(RedisServer::start(&find_redis()?, &[&BOOT_FENCE, flags].concat()))
+}
+
+#[tokio::test]
+async fn nothing_is_wrong_with_a_fenced_redis() {
+    let Some(redis) = fenced_redis(&[]) else { return };
+    let report = check(redis.addr, &[], &[]).await;
+    assert!(report.passed(), "{report:#?}");
+    report.assert_has("ok", "dns", "peers.test. lists 2 addresses");
+    report.assert_has("ok", "fence", "detached");
+}
+
+#[tokio::test]
+async fn the_text_has_each_finding_with_its_reason_and_fix_and_a_summary() {
+    let Some(redis) = fenced_redis(&[]) else { return };
+    for (addr, code, finding, summary) in [
+        (redis.addr, 0, "ok redis ", " 0 to fix, "),
+        (unused_address(), 1, "BAD redis Nothing listens on 127.", " 1 to fix, "),
+    ] {
+        let output = run_check(addr, &[], &[]).await;
+        // The lines are wrapped for a terminal.
+        let text = output.stdout.split_whitespace().collect::<Vec<_>>().join(" ");
+        assert_eq!(output.code, Some(code), "{output:?}");
+        assert!(text.contains(finding) && text.contains(summary), "{text}");
+        assert!(code == 0 || (text.contains(" why: ") && text.contains(" fix: ")), "{text}");
+    }
+}
+
+#[tokio::test]
+async fn a_missing_boot_fence_and_missing_settings_are_reported() {
+    let Some(binary) = find_redis() else { return };
+    let redis = RedisServer::start(&binary, &[]);
+    let report = check(redis.addr, &[], &[]).await;
+    report.assert_has("bad", "fence.missing", "");
+    report.assert_has("warn", "setting.repl-backlog-ttl", "--repl-backlog-ttl 0");
+    report.assert_has("warn", "setting.save", "");
+}
+
+#[tokio::test]
+async fn a_server_that_cannot_be_used_is_reported() {
+    let Some(binary) = find_redis() else { return };
+    let cluster_node = RedisServer::start(&binary, &["--cluster-enabled", "yes"]);
+    check(cluster_node.addr, &[], &[]).await.assert_has("bad", "redis.cluster", "");
+    let nobody = unused_address().to_string();
+    check(&nobody, &[], &[]).await.assert_has("bad", "redis.refused", &nobody);
+    let http = start_foreign_server(b"HTTP/1.1 400 Bad Request\r\n\r\n").await;
+    let report = check(http, &[], &[]).await;
+    // The server may close the connection before its reply is read.
+    let is_reported = ["redis.foreign", "redis.broken"].iter().any(|id| report.has("bad", id, ""));
+    assert!(is_reported, "{report:#?}");
+    let (_listener, silent) = silent_server();
+    check(&silent, &[], &[]).await.assert_has("bad", "redis.silent", &silent);
+}
+
+#[tokio::test]
+async fn a_witness_needs_no_redis_but_dns_and_a_quorum() {
+    let flags = ["--witness", "--quorum=2"];
+    let report = check(unused_address(), &flags, &[]).await;
+    assert!(report.passed(), "{report:#?}");
+    report.assert_has("ok", "redis.none", "");
+    report.assert_has("ok", "quorum", "--quorum 2, and 3 nodes are listed");
+    report.assert_has("warn", "config.warning", "--redis is not used");
+    let report =
+        check(unused_address(), &[&flags[..], &["--service=gone.test."]].concat(), &[]).await;
+    report.assert_has("bad", "dns.failed", "NXDOMAIN");
+}
+
+#[tokio::test]
+async fn a_taken_port_is_reported_with_its_flag_unless_a_node_runs_there() {
+    let (listener, _) = silent_server();
+    let port = listener.local_addr().expect("a bound socket").port();
+    let taken = format!("--proxy-port={port}");
+    let report = check(unused_address(), &["--witness", &taken], &[]).await;
+    report.assert_has("bad", "ports.taken", &format!("--proxy-port {port} on 127.0.0.1"));
+
+    let node = FakeNode::start();
+    let http_port = format!("--http-port={}", node.addr.port());
+    let report = check(unused_address(), &["--witness", &taken, &http_port], &[]).await;
+    assert!(report.passed(), "{report:#?}");
+    report.assert_has("ok", "ports", "a node runs here already");
+
+    let twice = run_check(unused_address(), &[&taken, &taken], &[]).await;
+    assert_eq!(twice.code, Some(64), "{twice:?}");
+}
+
+#[tokio::test]
+async fn suspicious_variables_are_reported() {
+    let env =
+        [("HIVE_PEER_PORT", "tcp://10.0.0.1:6390"), ("HIVE_QUORUN", "2"), ("HIVE_NAME", "'shop'")];
+    let report = check(unused_address(), &[], &env).await;
+    for warning in [
+        "HIVE_PEER_PORT=tcp://10.0.0.1:6390",
+        "did you mean HIVE_QUORUM?",
+        "the quotes in HIVE_NAME are part of the value",
+    ] {
+        report.assert_has("warn", "config.warning", warning);
+    }
+}
+
+// Passwords and permissions
+
+/// Checks with a password file that has this content, and also returns the path of the file.
+async fn check_with_password_file(redis: &RedisServer, content: &str) -> (Report, String) {
+    let dir = temp_dir();
+    let path = dir.write("password", content).display().to_string();
+    (check(redis.addr, &["--redis-password-file", &path], &[]).await, path)
+}
+
+#[tokio::test]
+async fn a_missing_and_a_wrong_password_are_reported() {
+    let Some(redis) = fenced_redis(&["--requirepass", "sesame"]) else { return };
+    check(redis.addr, &[], &[]).await.assert_has("bad", "redis.auth", "NOAUTH");
+    let wrong = run_check(redis.addr, &["--json"], &[("HIVE_REDIS_PASSWORD", "wr0ng")]).await;
+    Report::parse(&wrong).assert_has("bad", "redis.auth", "WRONGPASS");
+    assert!(!format!("{wrong:?}").contains("wr0ng"), "{wrong:?}");
+}
+
+/// Editors save a file in different ways, and during a rotation it has several passwords.
+#[tokio::test]
+async fn every_way_to_save_the_password_is_accepted() {
+    let Some(redis) = fenced_redis(&["--requirepass", "sesame"]) else { return };
+    for content in ["sesame\n", "\u{feff}sesame\r\n", "sesame\r", "new\nsesame"] {
+        let (report, _) = check_with_password_file(&redis, content).await;
+        assert!(report.passed(), "{content:?}: {report:#?}");
+        let warns = report.has("warn", "config.warning", "refuses the first password");
+        assert_eq!(warns, content.starts_with("new"), "{content:?}: {report:#?}");
+    }
+}
+
+/// They are part of the password, as in Redis, but often a mistake.
+#[tokio::test]
+async fn a_hash_and_outer_blanks_in_a_password_are_accepted_with_a_warning() {
+    for (password, warning) in [
+        ("#abc", "begins with `#`"),
+        (" abc", "begins or ends with a blank"),
+        ("abc ", "begins or ends with a blank"),
+    ] {
+        let Some(redis) = fenced_redis(&[]) else { return };
+        redis.config_set("requirepass", password);
+        let (report, path) = check_with_password_file(&redis, &format!("{password}\n")).await;
+        report.assert_has("ok", "redis", "");
+        report.assert_has("warn", "config.warning", &format!("line 1 of {path} {warning}"));
+    }
+}
+
+/// An ACL file that does not list the user `default` leaves that user without a password.
+#[tokio::test]
+async fn a_redis_that_is_open_to_everybody_is_reported() {
+    let dir = temp_dir();
+    let users = dir.write("users", "user hive on >sesame ~* &* +@all").display().to_string();
+    let Some(redis) = fenced_redis(&["--aclfile", &users]) else { return };
+    redis.config_set("replica-serve-stale-data", "yes");
+    let flags = ["--redis-username=hive"];
+    check(redis.addr, &flags, &PASSWORD).await.assert_has("warn", "outside.open", "");
+    let mut client = redis.client();
+    send(&mut client, &["AUTH", "hive", "sesame"]).expect("the login is accepted");
+    // The first rule still allows a probe of Kubernetes.
+    for rule in [&["resetkeys", "-@all", "+ping"][..], &["off"]] {
+        send(&mut client, &[&["ACL", "SETUSER", "default"], rule].concat()).expect("a valid rule");
+        check(redis.addr, &flags, &PASSWORD).await.assert_has("ok", "outside", "");
+    }
+}
+
+/// The documented user may not run `ACL DRYRUN`, and Redis 6.2 does not have it. So the commands of
+/// a replica are really sent.
+#[tokio::test]
+async fn missing_permissions_are_found_without_a_full_sync() {
+    for (name, binary) in installed_servers() {
+        // With threads, a server reads and executes the commands of one write in separate steps.
+        let redis = RedisServer::start(&binary, &["--io-threads", "2"]);
+        let dual_channel = ["CONFIG", "SET", "dual-channel-replication-enabled", "yes"];
+        let needs_sync = redis.try_query(&dual_channel).is_ok();
+        assert_eq!(needs_sync, name.starts_with("valkey"));
+        let check_with = async |rules: &[&str]| {
+            let user = ["ACL", "SETUSER", "hive", "reset", "on", ">sesame"];
+            redis.query(&[&user[..], &documented_acl_rules(), rules].concat());
+            check(redis.addr, &["--redis-username=hive"], &PASSWORD).await
+        };
+        for (rule, command) in [("-sync", "SYNC"), ("-psync", "PSYNC"), ("-replconf", "REPLCONF")] {
+            let report = check_with(&[rule]).await;
+            let mut findings = report.0.iter().filter(|it| it.id == "user.rights");
+            let found = findings
+                .any(|it| it.level == "bad" && it.seen.ends_with(&format!("run {command}")));
+            assert_eq!(found, needs_sync || rule != "-sync", "{name} {rule}: {report:#?}");
+        }
+        check_with(&[]).await.assert_has("ok", "user", "Its other rights were not checked");
+        let has_dryrun = name != "redis-6.2";
+        let report = check_with(&["+acl|dryrun"]).await;
+        assert_eq!(report.has("ok", "user", "has the rights"), has_dryrun, "{name}: {report:#?}");
+        if has_dryrun {
+            let report = check_with(&["+acl|dryrun", "-replicaof"]).await;
+            report.assert_has("bad", "user.rights", "hive may not: REPLICAOF NO ONE");
+        }
+        assert_eq!(redis.info_field("sync_full"), "0", "{name} has begun a full sync");
+    }
+}
+
+// TLS
+
+fn tls_redis(binary: &Path, files: &SecretMount) -> RedisServer {
+    RedisServer::with_tls(binary, &CertFiles::in_dir(files.dir()).redis_flags(PORT))
+}
+
+/// Runs `check --json` with the TLS flags for these files. `edit` changes or removes each flag.
+async fn run_tls_check(
+    redis: &RedisServer,
+    files: &SecretMount,
+    edit: impl Fn(String) -> Option<String>,
+) -> CliOutput {
+    let flags = CertFiles::in_dir(files.dir()).sidecar_flags();
+    let flags: Vec<String> = flags.into_iter().filter_map(edit).collect();
+    let flags: Vec<&str> = flags.iter().map(String::as_str).chain(["--json"]).collect();
+    run_check(redis.addr, &flags, &[]).await
+}
+
+async fn check_tls(redis: &RedisServer, files: &SecretMount) -> Report {
+    Report::parse(&run_tls_check(redis, files, Some).await)
+}
+
+#[tokio::test]
+async fn every_mistake_with_tls_is_reported_with_its_fix() {
+    let Some(binary) = find_redis() else { return };
+    let authority = CertificateAuthority::new("test CA");
+    let identity = authority.identity(&[]);
+    let files = SecretMount::new(&cert_file_contents(&authority.pem, &identity));
+    let redis = tls_redis(&binary, &files);
+    let replaced = async |from: &str, to: &str| {
+        run_tls_check(&redis, &files, |flag| Some(flag.replace(from, to))).await
+    };
+
+    let report = check_tls(&redis, &files).await;
+    report.assert_has("ok", "tls", "expires in 24 days");
+    report.assert_has("warn", "tls.replication", "--tls-replication yes");
+    redis.config_set("tls-replication", "yes");
+    assert!(check_tls(&redis, &files).await.0.iter().all(|it| it.id != "tls.replication"));
+
+    let other_ca = CertificateAuthority::new("another CA");
+    let report =
+        check_tls(&redis, &SecretMount::new(&cert_file_contents(&other_ca.pem, &identity))).await;
+    report.assert_has("bad", "tls.refused", "signed by no CA of --redis-ca");
+    report.assert_has("bad", "tls.refused", "give the CA");
+
+    let report = Report::parse(&replaced(SERVER_NAME, "other.test").await);
+    report.assert_has("bad", "tls.refused", "is not for other.test, but for");
+    report.assert_has("bad", "tls.refused", SERVER_NAME);
+
+    let is_of_pair =
+        |flag: &str| flag.starts_with("--redis-cert") || flag.starts_with("--redis-key");
+    let without_pair = run_tls_check(&redis, &files, |it| (!is_of_pair(&it)).then_some(it)).await;
+    let report = Report::parse(&without_pair);
+    report.assert_has("bad", "tls.refused", "demands a certificate");
+    report.assert_has("bad", "tls.refused", "--redis-cert");
+
+    let without_tls = check(redis.addr, &[], &[]).await;
+    let names_flag = |it: &Finding| it.level == "bad" && it.mend.contains("--redis-tls");
+    assert!(without_tls.0.iter().any(names_flag), "{without_tls:#?}");
+
+    // Unusable files are bad usage, so there are no findings.
+    let [ca, cert, key] = ["ca.pem", "cert.pem", "key.pem"].map(|name| files.path(name));
+    let (ca, cert, key) = (ca.display(), cert.display(), key.display());
+    for (from, to, error) in [
+        ("ca.pem", "missing.pem", "--redis-ca: cannot read".to_owned()),
+        (
+            "key.pem",
+            "cert.pem",
+            format!("--redis-key: there is no unencrypted private key in {cert}"),
+        ),
+        ("cert.pem", "ca.pem", format!("{key} does not belong to the certificate in {ca}")),
+    ] {
+        let output = replaced(from, to).await;
+        assert!(output.code == Some(64) && output.stderr.contains(&error), "{error}: {output:?}");
+    }
+}
+
+#[tokio::test]
+async fn expiring_and_expired_certificates_are_reported() {
+    let Some(binary) = find_redis() else { return };
+    let authority = CertificateAuthority::new("test CA");
+    let expiring = authority.identity_valid_for(&[], 3);
+    let files = SecretMount::new(&cert_file_contents(&authority.pem, &expiring));
+    let redis = tls_redis(&binary, &files);
+    let report = check_tls(&redis, &files).await;
+    report.assert_has("warn", "tls.certificate", "--redis-cert expires in 3 days");
+    report.assert_has("warn", "tls.certificate", "renew it");
+
+    files.swap(&cert_file_contents(&authority.pem, &authority.identity_valid_for(&[], -2)));
+    // This makes Redis reload its files.
+    redis.config_set("tls-cert-file", &files.path("cert.pem").to_string_lossy());
+    let report = check_tls(&redis, &files).await;
+    report.assert_has("bad", "tls.refused", "its certificate has expired");
+    report.assert_has("bad", "tls.refused", "renew it");
+}
+
+#[tokio::test]
+async fn a_server_without_tls_is_reported() {
+    let Some(redis) = fenced_redis(&[]) else { return };
+    let authority = CertificateAuthority::new("test CA");
+    let files = SecretMount::new(&cert_file_contents(&authority.pem, &authority.identity(&[])));
+    let report = check_tls(&redis, &files).await;
+    let cause = "`--redis-tls` is set and the port does not use TLS";
+    assert!(report.0.iter().any(|it| it.level == "bad" && it.why.contains(cause)), "{report:#?}");
+}
