@@ -16,6 +16,7 @@ use hive_election::{
 use hive_peer::codec::{HEADER_LEN, MAX_BODY, decode_frame, encode};
 use hive_simulation::hosts::{PEER_PORT, REDIS_PORT, host_ip};
 use hive_simulation::network::MAX_HOSTS;
+use hive_simulation::scenario::A;
 use hive_simulation::world::{MS, SEC, SimConfig, World};
 use table::{Budget, Metric};
 
@@ -88,18 +89,14 @@ fn parse_arguments() -> Option<(u64, Vec<usize>)> {
 
 /// Starts a hive, and kills the leader's node at a random moment between two heartbeats.
 fn run_failover(nodes: usize, seed: u64, charges_cpu_time: bool) -> Failover {
-    let config = SimConfig {
-        charges_cpu_time,
-        input_batch_delay: 0,
-        write_interval: 200 * MS,
-        ..SimConfig::new(seed)
-    };
+    // The start is not measured. Few turns with many inputs each make it cheap to simulate.
+    let config =
+        SimConfig { input_batch_delay: 5 * MS, write_interval: 200 * MS, ..SimConfig::new(seed) };
     let mut w = World::new(config, nodes);
-    (0..nodes).for_each(|host| w.start_node(host));
-    w.expect(30 * SEC, "all nodes follow", World::copies_equal);
-    let old = w.agreed_leader().expect("the nodes agree");
-    w.start_writer(old);
+    w.start_hive();
+    w.start_writer(A);
     (0..nodes).for_each(|host| w.expect_in_sync(host));
+    (w.config.input_batch_delay, w.config.charges_cpu_time) = (0, charges_cpu_time);
 
     let (cpu_before, idle_since) = (w.cpu_time, w.now);
     w.run_for(2 * SEC);
@@ -108,16 +105,16 @@ fn run_failover(nodes: usize, seed: u64, charges_cpu_time: bool) -> Failover {
     let idle_cpu = (w.cpu_time - cpu_before).as_secs_f64() / idle_seconds / nodes as f64 * 100.0;
 
     w.stop_writers();
-    w.expect(SEC, "the leader stays", |w| w.copies_equal() && w.leads(old));
-    replicate_last_writes_unevenly(&mut w, old);
-    w.crash_node(old);
+    w.expect(SEC, "the leader stays", |w| w.copies_equal() && w.leads(A));
+    replicate_last_writes_unevenly(&mut w, A);
+    w.crash_node(A);
     let died_at = w.now;
     let elapsed_ms = |w: &World| (w.now - died_at) as f64 / MS as f64;
     w.expect(10 * SEC, "another node leads", |w| w.leader_count() == 1);
     let announced = elapsed_ms(&w);
     let new = (0..nodes).find(|host| w.leads(*host)).expect("a node leads");
     w.expect(10 * SEC, "all proxies route to the new master", |w| {
-        (0..nodes).all(|host| host == old || w.routes_to(host, new))
+        (0..nodes).all(|host| host == A || w.routes_to(host, new))
     });
     let routed = elapsed_ms(&w);
     Failover { idle_cpu, announced, routed, longest_heartbeat: w.net.longest_broadcast.clone() }

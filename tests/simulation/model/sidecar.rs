@@ -280,7 +280,11 @@ impl World {
             return;
         }
         self.step_election(host, input);
-        match self.config.input_batch_delay.max(self.cpu_backlog(host)) {
+        let backlog = self.cpu_backlog(host);
+        if backlog > 0 {
+            return self.schedule_turn(host, now + backlog);
+        }
+        match self.config.input_batch_delay {
             0 => self.arm_timer(host),
             time => self.schedule_in(time, SimEvent::Tick { host, generation }),
         }
@@ -456,6 +460,18 @@ impl World {
             .sidecar
             .as_ref()
             .map_or(0, |sidecar| sidecar.busy_until.saturating_sub(self.now))
+    }
+
+    /// Schedules a turn for a busy sidecar, unless an earlier one is scheduled. One turn serves all
+    /// inputs that have arrived by then, as in a real sidecar: with a turn for each input, a large
+    /// hive would fall further and further behind.
+    fn schedule_turn(&mut self, host: usize, at: Micros) {
+        let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
+        if at < sidecar.tick_at {
+            sidecar.tick_at = at;
+            let generation = sidecar.generation;
+            self.schedule_at(at, SimEvent::Tick { host, generation });
+        }
     }
 
     /// Executes the actions of a turn that had to wait for the CPU.
