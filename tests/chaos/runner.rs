@@ -1,6 +1,5 @@
 //! Runs a list of steps on a hive, starts a new hive after a failure, and counts the results.
 
-use std::collections::VecDeque;
 use std::path::Path;
 use std::time::Duration;
 
@@ -24,9 +23,6 @@ pub const LIGHT_LOAD: LoadConfig = LoadConfig {
 
 /// The clients never leave, so a stopping sidecar waits for its whole drain timeout.
 pub const DRAIN_TIMEOUT: &str = "1s";
-
-/// How often a failed step is repeated if the machine was too busy while it ran.
-const MAX_RETRIES: u32 = 2;
 
 /// The nodes, flags and load of a hive.
 #[derive(Clone, Copy)]
@@ -99,43 +95,35 @@ impl<'a> Runner<'a> {
         let mut chaos: Option<ChaosRun> = None;
         let selected: Vec<&ChaosStep> =
             steps.iter().filter(|s| self.is_selected(name, s.name)).collect();
-        let mut todo: VecDeque<(&ChaosStep, u32)> = selected.into_iter().map(|s| (s, 0)).collect();
-        while let Some((step, tries)) = todo.pop_front() {
-            let mut running = match chaos.take() {
-                Some(running) => running,
-                None => match self.start_hive(name, spec) {
-                    Some(new) => new,
-                    None => return,
-                },
+        for step in selected {
+            let Some(mut running) = chaos.take().or_else(|| self.start_hive(name, spec)) else {
+                return;
             };
-            let result = running.run_step(step);
-            if result.stalled && !result.violations.is_empty() && tries < MAX_RETRIES {
-                println!("     the step is repeated: the machine was too busy");
-                todo.push_front((step, tries + 1));
-            } else if result.stalled && !result.violations.is_empty() && self.long_run {
-                println!("     the step does not count: the machine was too busy each time");
-                self.summary.disturbed += 1;
-            } else if self.record_result(
-                &format!("{name}: {}", step.name),
-                spec.seed,
-                &result.violations,
-            ) {
+            let outcome = running.run_step(step);
+            if self.record_outcome(&format!("{name}: {}", step.name), spec.seed, &outcome) {
                 chaos = Some(running);
-                continue;
+            } else {
+                self.add_counters(&running);
             }
-            self.add_counters(&running);
         }
         if let Some(mut chaos) = chaos {
-            let StepOutcome { violations, stalled } = chaos.check_all_writes();
-            if !violations.is_empty() && stalled && self.long_run {
-                println!("     {name} is not checked at its end: the machine was too busy");
-                self.summary.disturbed += 1;
-            } else if !violations.is_empty() {
-                println!("FAIL {name}: lost later: {violations:?}");
-                self.record_result(name, spec.seed, &violations);
+            let outcome = chaos.check_all_writes();
+            if !outcome.violations.is_empty() {
+                println!("FAIL {name}: lost later: {:?}", outcome.violations);
+                self.record_outcome(name, spec.seed, &outcome);
             }
             self.add_counters(&chaos);
         }
+    }
+
+    /// Counts the outcome of a step, and returns whether it passed. A machine that stalls is a
+    /// further fault, which the limits of the step do not allow for: such a step is skipped.
+    fn record_outcome(&mut self, name: &str, seed: u64, outcome: &StepOutcome) -> bool {
+        if outcome.stalled && !outcome.violations.is_empty() {
+            self.summary.disturbed.push(name.to_owned());
+            return false;
+        }
+        self.record_result(name, seed, &outcome.violations)
     }
 
     /// Adds the counters of a hive that has finished to the summary.

@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 pub struct RunSummary {
     pub passed: u32,
     pub failed: u32,
-    /// The steps of a long run that failed on a busy machine in every attempt, and do not count.
-    pub disturbed: u32,
+    /// The names of the steps that failed while the machine was too busy for a fair result.
+    pub disturbed: Vec<String>,
     /// Hives without `--sync-replicas`, which may lose the last writes before a crash.
     pub available: Counters,
     /// `--sync-replicas 1` with at most one copy missing at a time: nothing may be lost.
@@ -55,7 +55,7 @@ impl AddAssign for RunSummary {
     fn add_assign(&mut self, other: Self) {
         self.passed += other.passed;
         self.failed += other.failed;
-        self.disturbed += other.disturbed;
+        self.disturbed.extend(other.disturbed);
         self.available += other.available;
         self.durable += other.durable;
         self.uncovered += other.uncovered;
