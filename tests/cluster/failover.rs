@@ -44,7 +44,8 @@ macro_rules! loss_tests {
         $(
             #[test]
             fn $name() {
-                assert_loss_is_survived(Victim::$victim, NodePart::$part, Termination::$termination);
+                let termination = Termination::$termination;
+                assert_loss_is_survived(Victim::$victim, NodePart::$part, termination);
             }
         )*
     };

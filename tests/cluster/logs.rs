@@ -161,7 +161,8 @@ fn assert_failover_is_logged(hive: &Hive, before: Agreement, now: Agreement, len
         let lines = wait_for_change(hive, host, lengths, "bytes_lost");
         let role_line = if host == now.leader {
             let lost = assert_event_order(&lines, &["leader_lost"]);
-            assert!(lost["cause"] != "" && lost["reason"] != "", "{lost}");
+            let has_text = |field: &str| lost[field].as_str().is_some_and(|text| !text.is_empty());
+            assert!(has_text("cause") && has_text("reason"), "{lost}");
             assert_event_order(&lines, &["vote_requested", "redis_promoted", "leads"])
         } else if host == before.leader {
             assert_event_order(&lines, &["redis_problem"]);

@@ -238,7 +238,7 @@ fn reads_leave_a_dead_redis_at_once_and_return_gradually() {
         let remaining = reader_count(&hive, follower);
         let window_used =
             (restarted_at.elapsed() - MIN_STABLE_TIME).div_duration_f64(RETURN_WINDOW);
-        // Readers are chosen at random. Chance exceeds this margin less than once in a million runs.
+        // Readers are chosen at random. The odds of exceeding this margin are below 1 in a million.
         let limit = (window_used * READERS as f64) as u64 + 20;
         assert!(READERS - remaining <= limit, "only {remaining} readers are left");
         counts_seen.insert(remaining);

@@ -35,23 +35,25 @@ fn switchovers_lose_nothing() {
         let (target, target_ip) = (followers[0], hive.ip(followers[0]).to_string());
         let to_target = ["switchover", "--to", &target_ip];
         writers.wait_for(50);
-        match round {
+        let response = match round {
             0 => run_switchover(|| cli_command(&hive, before.leader, &["switchover"])),
             1 => wait::within("a switchover is not undone", LONG_TIMEOUT, || {
                 let (code, body) = post(hive.http_addr(followers[1]), "/switchover");
                 let is_done = code == 200 && body.verdict == "done";
                 assert!(is_done || was_too_slow(&body.text), "{code} {body:?}");
-                is_done
+                is_done.then_some(body.text)
             }),
             2 => run_switchover(|| cli_command(&hive, before.leader, &to_target)),
             _ => run_switchover(|| cli_command(&hive, target, &to_target)),
-        }
+        };
         writers.wait_for(50);
         let after = hive.wait_until_stable();
         assert_ne!(after.master, before.master);
         assert_eq!(after.leader, after.master);
         assert!(after.epoch > before.epoch);
         assert!(round < 2 || after.master == target, "node {target} was requested: {after:?}");
+        let names_master = response.starts_with(&hive.ip(after.master).to_string());
+        assert!(names_master && response.contains("leads since epoch"), "{response}");
         assert_writes_were_resumed(&hive, before.master);
     }
     assert_all_have_keys(&mut hive, 1, &writers.stop().acked);

@@ -214,9 +214,12 @@ fn switchovers_lose_nothing_and_move_most_clients() {
                 WriterGroup::start(&hive, &format!("node:{round}"), &[1, 2, 3], 6),
                 WriterGroup::spawn(&format!("app:{round}"), &options, 2),
             ];
-            groups.iter().for_each(|group| group.wait_for(20));
+            // A confirmed write passes through up to six processes, so it can take a second on a
+            // busy machine. The second write of each client has begun after the call.
+            let wait_for_all_clients = || groups.iter().for_each(|group| group.wait_for(2));
+            wait_for_all_clients();
             let after = switch_over(&mut hive, before);
-            groups.iter().for_each(|group| group.wait_for(20));
+            wait_for_all_clients();
             let [at_nodes, at_proxy] = groups.map(WriterGroup::stop);
             assert_all_have_keys(
                 &mut hive,

@@ -159,7 +159,7 @@ fn a_redis_that_only_its_own_pod_can_use_is_not_ready_and_no_master() {
     let acl_file = write_file(&hive, "users.acl", "user app on >of-the-app ~* +@all\n");
     let with_acl_file =
         format!("--bind 127.0.0.5 10.77.0.5 --protected-mode yes --aclfile {acl_file}");
-    // The arguments of each Redis, the problem, and the setting that the problem must name.
+    // The arguments of each Redis, the problem, and the setting that commands must name.
     let restricted = [
         (3, "--bind 127.0.0.3", Code::RedisBound, "bind 127.0.0.3"),
         (
@@ -177,7 +177,9 @@ fn a_redis_that_only_its_own_pod_can_use_is_not_ready_and_no_master() {
     }
     for (host, _, code, setting) in restricted {
         hive.wait_until_in_sync(host);
-        wait_for_problem(&hive, host, code, setting);
+        wait_for_problem(&hive, host, code, "");
+        let status = run_cli(&hive, host, &["status"]).unwrapped();
+        assert!(status.contains(setting), "{setting}: {status}");
         let mut check = Command::new(exe());
         check.args(["check", "--peer", "10.77.0.1", "--redis", &local_addr(host)]);
         check.args(["--advertise", &hive.ip(host).to_string()]);
@@ -206,8 +208,14 @@ fn a_redis_that_only_its_own_pod_can_use_is_not_ready_and_no_master() {
 /// The sidecar and the replicas stay logged in, but new connections are refused.
 #[test]
 fn a_master_whose_password_was_changed_by_hand_is_replaced() {
-    let hive = Hive::with_options(3, |options| options.auth = password_auth());
-    let Some(mut hive) = hive else { return };
+    let Some(mut hive) = Hive::with_options(3, |options| {
+        options.auth = password_auth();
+        // If a busy machine undoes the switchover, the sidecar may lose its connection and cannot
+        // log in again. The master is then replaced after this time.
+        options.add_flags(&["--redis-timeout=10s"]);
+    }) else {
+        return;
+    };
     let before = hive.wait_until_stable();
     let mut connection = open(&hive, hive.redis_addr(before.master));
     let mut set_password = |password: &str| {
@@ -215,13 +223,13 @@ fn a_master_whose_password_was_changed_by_hand_is_replaced() {
             .expect(password);
     };
     set_password("changed-by-hand");
+    wait_for_problem(&hive, before.master, Code::RedisRelogin, "");
+    let status = run_cli(&hive, before.master, &["status"]).unwrapped();
+    assert!(status.contains("requirepass"), "the cure is not named: {status}");
     // The node tests its Redis every 5 s, and tolerates failures for 10 s.
     wait::within("another Redis is the master", 3 * TIMEOUT, || {
         hive.agreement(&[1, 2, 3]).filter(|now| now.master != before.master)
     });
-    wait_for_problem(&hive, before.master, Code::RedisRelogin, "");
-    let status = run_cli(&hive, before.master, &["status"]).unwrapped();
-    assert!(status.contains("requirepass"), "the cure is not named: {status}");
     wait::until("only the old master's node is not ready", || {
         (1..=3).all(|host| is_ready(&hive, host) == (host != before.master))
     });

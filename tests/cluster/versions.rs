@@ -2,7 +2,7 @@
 //! directions, with switchovers, killed sidecars and killed masters in between.
 //!
 //! `HIVE_RELEASED_BIN` names the released program; the default is the one that `tests/released`
-//! builds. `HIVE_VERSIONS_ROUNDS` is the number of upgrades with a downgrade after each (default 1).
+//! builds. `HIVE_VERSIONS_ROUNDS` is the number of upgrades, each with a downgrade (default 1).
 
 use hive_test_support::keys::{assert_all_have_keys, write_keys};
 use hive_test_support::process::exe;

@@ -24,13 +24,14 @@ pub fn was_too_slow(response: &str) -> bool {
 }
 
 /// Runs a command for a switchover, again if it [`was_too_slow`]. Any other refusal fails the test.
+/// Returns the output of the command that succeeded.
 #[track_caller]
-pub fn run_switchover(mut command: impl FnMut() -> Command) {
+pub fn run_switchover(mut command: impl FnMut() -> Command) -> String {
     wait::within("a switchover is not undone", LONG_TIMEOUT, || {
         let output = run_to_end(command());
         assert!(output.code == Some(0) || was_too_slow(&output.text), "{output:?}");
-        if output.code == Some(0) { Ok(()) } else { Err(output.text) }
-    });
+        if output.code == Some(0) { Ok(output.text) } else { Err(output.text) }
+    })
 }
 
 /// Requests switchovers until the master has moved, and returns the new stable leadership.
