@@ -11,7 +11,7 @@ use hive_status::journal::{CandidateCopy, Journal, Transition, TransitionPhase, 
 use hive_status::metrics::{
     HistogramBuckets, MetricFamily, MetricsPage, by_label, to_labels, unlabelled,
 };
-use hive_status::names::{NodeDirectory, NodeNames};
+use hive_status::node_names::{NodeDirectory, NodeNames};
 
 use super::admin::PendingRequest;
 use super::status::{peer_names, redis_socket_addr};

@@ -11,7 +11,7 @@ use hive_election::{
 };
 use hive_proxy::ProxyCounters;
 use hive_redis::{LocalRedisStatus, MemoryInfo};
-use hive_status::names::{NodeDirectory, NodeNames};
+use hive_status::node_names::{NodeDirectory, NodeNames};
 use hive_status::problem::{Code, sort_by_cause};
 use hive_status::{
     Diagnosis, DnsStatus, MembersStatus, MemoryStatus, PeerStatus, ProxyStatus, ReadEndpointStatus,

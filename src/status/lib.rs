@@ -8,7 +8,7 @@ pub mod admin;
 pub mod history;
 pub mod journal;
 pub mod metrics;
-pub mod names;
+pub mod node_names;
 pub mod problem;
 mod time;
 
@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use hive_election::string_enum;
 pub use journal::Transition;
-use names::{NodeDirectory, NodeNames};
+use node_names::{NodeDirectory, NodeNames};
 pub use problem::Diagnosis;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};

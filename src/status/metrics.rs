@@ -10,7 +10,7 @@ use std::fmt::Write;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use crate::names::NodeNames;
+use crate::node_names::NodeNames;
 use crate::problem::Code;
 use crate::{
     PeerStatus, Reachability, RedisStatus, ReportedCopyState, ReportedRedisRole, ReportedRole,

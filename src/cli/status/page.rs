@@ -7,7 +7,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 use hive_status::journal::Transition;
-use hive_status::names::{NodeDirectory, NodeNames};
+use hive_status::node_names::{NodeDirectory, NodeNames};
 use hive_status::problem::{Code, Problem, sort_by_cause};
 use hive_status::{
     Diagnosis, Reachability, RedisStatus, ReportedCopyState, ReportedRedisRole, ReportedRole,
@@ -575,7 +575,7 @@ pub(in crate::cli) fn master_since(
 
 #[cfg(test)]
 mod tests {
-    use hive_status::names::NodeNames;
+    use hive_status::node_names::NodeNames;
     use hive_status::problem::{Code, Problem, sort_by_cause};
     use hive_status::{
         Diagnosis, MembersStatus, PeerStatus, RedisStatus, ReportedCopyState, ReportedRole,
