@@ -49,12 +49,14 @@ fn reader_count(hive: &Hive, host: u8) -> u64 {
     read_status(hive, host).proxy.read.expect("the node has a read endpoint").clients
 }
 
+/// How a [`Reader`] has ended: without an error, or with its first error and the time of it.
+type ReaderResult = Result<(), (Instant, RedisError)>;
+
 /// A thread that reads the key `kept:0` again and again from a node's own Redis, on one connection.
 struct Reader {
     stop: Arc<AtomicBool>,
     reads: Arc<AtomicU64>,
-    /// Returns the first error with its time.
-    thread: JoinHandle<Result<(), (Instant, RedisError)>>,
+    thread: JoinHandle<ReaderResult>,
 }
 
 impl Reader {
@@ -87,7 +89,7 @@ impl Reader {
     }
 
     /// Reads a little longer, and returns the first error with its time.
-    fn stop(self) -> Result<(), (Instant, RedisError)> {
+    fn stop(self) -> ReaderResult {
         self.wait_for(100);
         self.stop.store(true, Ordering::Relaxed);
         self.thread.join().expect("no panic")
@@ -143,7 +145,7 @@ fn no_reader_of_a_replica_is_disconnected_by_a_failover_with_a_quorum() {
 /// Kills the leader while clients read from the two replicas, and checks that they are served while
 /// there is no master. Returns the time of the kill, and how each reader ended.
 #[track_caller]
-fn read_through_failover(hive: &mut Hive) -> (Instant, [Result<(), (Instant, RedisError)>; 2]) {
+fn read_through_failover(hive: &mut Hive) -> (Instant, [ReaderResult; 2]) {
     let before = hive.wait_until_stable();
     let others = all_but(before.leader);
     let readers = others.map(|host| Reader::start(hive, host));
