@@ -16,7 +16,7 @@ pub(super) struct PendingRequests {
     last_token: u64,
 }
 
-/// What the journal needs to know about a request once it is answered.
+/// The details of a waiting request, kept so that the journal can record it with its answer.
 pub(super) struct PendingRequest {
     pub request: AdminRequest,
     pub requester: Requester,

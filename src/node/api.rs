@@ -32,10 +32,10 @@ use hyper::{Method, Request, StatusCode};
 use tokio::net::TcpStream;
 use tokio::sync::{mpsc, watch};
 
-/// An answer of `/transitions` takes no further entry once it has this size. The journal of a large
-/// hive has megabytes, and encoding all of it would block the event loop.
+/// A response to `/transitions` gets no further journal entry once it has this size. The journal of
+/// a large hive has megabytes, and encoding all of it would block the event loop.
 const MAX_TRANSITIONS_BYTES: usize = 64 * 1024;
-/// The methods of the paths that only read.
+/// The HTTP methods that are allowed on read-only paths.
 const READ_METHODS: &str = "GET, HEAD";
 
 /// The HTTP port cannot be opened.
@@ -57,7 +57,7 @@ pub struct HttpSources {
     pub journal: Journal,
     /// For the charts of the web page.
     pub history: ChartHistory,
-    /// The event loop's sign of life, for `/livez` and `/readyz`.
+    /// When the event loop last ran. `/livez` and `/readyz` fail if the loop hangs.
     pub liveness: Arc<Liveness>,
     /// Serves routes to application proxies (`redis-hive proxy`).
     pub routes: RouteEndpoint,

@@ -12,26 +12,26 @@ use hive_redis::RedisClientCounts;
 
 /// How many connections of a Redis the proxies leave free, but at most half of `maxclients`.
 const RESERVED_CONNECTIONS: u64 = 64;
-/// How many past client counts of the proxy are kept. At several counts a second, they reach back
-/// further than the slowest `INFO` takes.
+/// How many past client counts of the proxy are kept. The proxy is counted several times a second,
+/// so the oldest sample is older than the slowest `INFO` request.
 const MAX_SAMPLES: usize = 32;
 
 /// Computes the client limit of one proxy.
 #[derive(Debug, Default)]
 pub(super) struct ConnectionBudget {
-    /// The newest reading.
+    /// The client counts from the newest `INFO` reply of Redis.
     last_counts: Option<RedisClientCounts>,
-    /// The limit that follows from the newest reading.
+    /// The proxy's client limit, computed from `last_counts`.
     limit: Option<usize>,
-    /// Past client counts of this proxy with their times, oldest first. The first sample is older
-    /// than the newest reading.
+    /// Past client counts of this proxy with their times, oldest first. They show how many clients
+    /// the proxy had when an `INFO` request was sent.
     samples: VecDeque<(Instant, ProxyClients)>,
 }
 
 /// The connections of a Redis, and how many proxies share them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct SharedConnections {
-    /// The newest reading; `None` if this Redis has not been read yet.
+    /// The client counts from the newest `INFO` reply; `None` before this Redis's first reply.
     pub client_counts: Option<RedisClientCounts>,
     pub proxy_count: u64,
 }
@@ -66,12 +66,13 @@ impl ConnectionBudget {
         proxy.set_client_limit(self.update_limit(Instant::now(), clients, shared));
     }
 
-    /// Returns the current limit; `None` if there is no reading.
+    /// Returns the proxy's client limit; `None` if the client counts of Redis are not known yet.
     ///
-    /// At each reading the free connections are divided among the proxies, and each adds its share
-    /// to the number of clients that it had when the reading was requested. After a few readings
-    /// all free connections can be used, wherever the clients are. Only clients that connect to
-    /// several nodes at once between two readings can briefly use reserved connections.
+    /// After each `INFO` reply the free connections are divided among the proxies, and each proxy
+    /// adds its share to the number of clients that it had when it sent the `INFO`. After a few
+    /// replies all free connections can be used, even if all clients use one proxy. Only clients
+    /// that connect to several nodes at once between two replies can briefly use reserved
+    /// connections.
     ///
     /// A connection stays reserved for each client that has none yet, because it is held or has
     /// been idle since the master changed. Redis does not count these clients.
@@ -94,22 +95,22 @@ impl ConnectionBudget {
         self.limit
     }
 
-    /// The limit that follows from a new reading.
+    /// Computes the proxy's client limit from the client counts in a new `INFO` reply.
     fn compute_limit(
         &mut self,
         client_counts: &RedisClientCounts,
         current: ProxyClients,
         proxy_count: u64,
     ) -> usize {
-        // Clients that connected after Redis counted must not raise the limit. Redis counted at
-        // some time after the request, so use the last sample before the request.
+        // Clients that connected after Redis counted its clients must not raise the limit. Redis
+        // counted at some time after `INFO` was sent, so use the proxy's last sample before that.
         while self.samples.get(1).is_some_and(|(at, _)| *at <= client_counts.queried_at) {
             self.samples.pop_front();
         }
         let before = self.samples.front().filter(|(at, _)| *at <= client_counts.queried_at);
         let before = before.map_or_else(ProxyClients::default, |(_, sample)| *sample);
-        // A client that got its connection since that sample may be in Redis's count already, and
-        // must not count twice.
+        // Reserve a connection for each client that has none. A client that got its connection
+        // since the sample `before` may be in Redis's count already, so take the smaller number.
         let taken = client_counts.clients.connected + before.unattached().min(current.unattached());
         let allowance =
             usable_connections(client_counts).saturating_sub(taken) / proxy_count.max(1);
@@ -123,7 +124,7 @@ pub(super) fn free_connections(client_counts: &RedisClientCounts) -> u64 {
     usable_connections(client_counts).saturating_sub(client_counts.clients.connected)
 }
 
-/// The `maxclients` of a Redis without the reserve.
+/// The connections that proxies may use: `maxclients` minus [`RESERVED_CONNECTIONS`].
 fn usable_connections(client_counts: &RedisClientCounts) -> u64 {
     let max = client_counts.clients.max;
     max.saturating_sub(RESERVED_CONNECTIONS.min(max / 2))
@@ -139,7 +140,7 @@ mod tests {
 
     use super::*;
 
-    /// A reading that was requested `queried_at_ms` after `start`.
+    /// The client counts from an `INFO` that was sent `queried_at_ms` after `start`.
     fn reading(
         start: Instant,
         queried_at_ms: u64,
@@ -155,7 +156,7 @@ mod tests {
         SharedConnections { client_counts: Some(client_counts), proxy_count }
     }
 
-    /// Clients that all have a connection.
+    /// A proxy whose clients all have a connection to Redis.
     fn attached_clients(clients: u64) -> ProxyClients {
         ProxyClients { clients, attached: clients }
     }
@@ -204,7 +205,8 @@ mod tests {
         let mut budget = ConnectionBudget::default();
         assert_eq!(budget.update_limit(at(0), attached_clients(0), first), Some(936));
         assert_eq!(budget.update_limit(at(100), attached_clients(100), first), Some(936));
-        // A reading is requested here and counts 150 clients. More connect before it arrives.
+        // At 200 ms an `INFO` is sent and counts 150 clients. More connect before its reply
+        // arrives.
         assert_eq!(budget.update_limit(at(300), attached_clients(400), first), Some(936));
         assert_eq!(budget.update_limit(at(400), attached_clients(500), first), Some(936));
         let late = reading(start, 200, 150, 1_000, 1);
@@ -238,8 +240,9 @@ mod tests {
         assert_eq!(other, None, "the new master has not been read");
     }
 
-    /// Lets the proxies take readings in turn, while clients fill each proxy for which `is_flooded`
-    /// is true up to its limit. Returns the final number of clients.
+    /// Simulates proxies that read Redis's client counts in turn. Each proxy whose index
+    /// `is_flooded` accepts is filled with clients up to its limit. Returns the final number of
+    /// clients.
     fn simulate_fill(proxy_count: usize, is_flooded: impl Fn(usize) -> bool) -> u64 {
         const MAX_CLIENTS: u64 = 1_000;
         let start = Instant::now();
@@ -251,7 +254,7 @@ mod tests {
             let index = round % proxy_count;
             let millis = round as u64 * 100;
             let now = start + Duration::from_millis(millis);
-            // Like the event loop, update each limit between two readings too.
+            // The event loop also updates the limits while there are no new counts, so do the same.
             for (budget, current) in budgets.iter_mut().zip(&clients) {
                 let _ = budget.update_limit(now, attached_clients(*current), last);
             }
@@ -284,7 +287,8 @@ mod tests {
         let mut budget = ConnectionBudget::default();
         assert_eq!(budget.update_limit(start, idle, reading(start, 0, 6, 400, 3)), Some(200 + 43));
         let now = start + Duration::from_millis(200);
-        // All clients have got a connection since. Each counts once, whether or not Redis saw it.
+        // Meanwhile all 200 clients have got a connection. They must count only once, whether or
+        // not Redis has counted them.
         let late = reading(start, 100, 206, 400, 3);
         assert_eq!(budget.update_limit(now, attached_clients(200), late), Some(200 + 43));
     }
@@ -326,7 +330,7 @@ mod tests {
         (0..4_usize, event)
     }
 
-    /// Several proxies of one master, which all get every reading.
+    /// Several proxies of one master. All of them see the same client counts of that master.
     struct ProxyFleet {
         start: Instant,
         round: u64,
@@ -404,7 +408,8 @@ mod tests {
             fleet.take_reading();
             for (at, event) in events {
                 fleet.apply(at, event);
-                // Only the second reading is certain to be requested after the event.
+                // Read the counts twice: a limit is based on the proxy's clients before the `INFO`
+                // request, so only the second reading is certain to include the event.
                 fleet.take_reading();
                 fleet.take_reading();
                 let free = ProxyFleet::USABLE.saturating_sub(fleet.clients());

@@ -42,7 +42,8 @@ use super::status::StatusBuilder;
 /// The length of the input queue. While it is full, peer links and Redis connections are not read.
 pub(super) const INPUT_QUEUE_SIZE: usize = 1024;
 
-/// How many replicas are prepared as the next master. The lowest addresses are chosen.
+/// How many replicas get the master's scripts and settings in advance, in case they become the next
+/// master. If there are more, those with the lowest addresses are chosen.
 const MAX_SUCCESSORS: usize = 8;
 /// The minimum time between two published statuses, unless the election reports an event.
 const STATUS_INTERVAL: Duration = Duration::from_millis(100);
@@ -59,7 +60,7 @@ pub(super) struct Node {
 
     // What the loop waits for
     pub inputs: mpsc::Receiver<Input>,
-    /// The number of each route that an endpoint has begun to use.
+    /// Each endpoint reports here the number of a route as soon as it uses that route.
     pub applied_routes: mpsc::UnboundedReceiver<(ClientEndpoint, u64)>,
     pub admin_calls: mpsc::Receiver<AdminCall>,
     pub app_proxy_connections: mpsc::Receiver<UpgradedConnection>,
@@ -71,7 +72,8 @@ pub(super) struct Node {
     pub redis: RedisController,
     /// The address of the local Redis as other nodes and routes name it.
     pub local_redis: RedisAddr,
-    /// The latest run of the local Redis whose copy has been in sync.
+    /// The run id that the local Redis had when its copy was last in sync. A restarted Redis has
+    /// another run id.
     pub synced_run_id: Option<RunId>,
     pub discovery: Discovery,
     pub pending_requests: PendingRequests,
@@ -87,7 +89,7 @@ pub(super) struct Node {
     pub route_publisher: RoutePublisher,
     pub route_acks: RouteAcks,
     pub standby: StandbyGate,
-    /// How long the proxies forward after the last turn of this loop. A loop that hangs for longer
+    /// How long the proxies keep forwarding after this loop last ran. A loop that hangs for longer
     /// may have missed a change of the master.
     pub freshness_timeout: Duration,
     /// `None` without `--sync-replicas`.
@@ -106,7 +108,8 @@ pub(super) struct Node {
     pub journal: JournalRecorder,
     pub status_builder: StatusBuilder,
     pub status_tx: watch::Sender<Arc<Status>>,
-    /// `None`: the next tick publishes a status without waiting for [`STATUS_INTERVAL`].
+    /// When the status was last published. `None` makes the next tick publish a status without
+    /// waiting for [`STATUS_INTERVAL`].
     pub status_published_at: Option<Instant>,
     pub history: ChartHistory,
     pub metrics: MetricsCollector,
@@ -146,8 +149,9 @@ impl Node {
 
     /// Handles all waiting inputs, and then the election's timers if they are due.
     async fn process_pending(&mut self) {
-        // Read the clock before the inputs. If this process is suspended below, old inputs must
-        // not count as fresh, or the proxies would keep forwarding to an outdated master.
+        // Read the clock before the inputs, because `tick` lets the proxies forward for a fixed
+        // time from `read_at`. If this process is suspended below, a later time would let them
+        // forward to an outdated master.
         let read_at = Time(boot_time_us());
         yield_to_readers().await;
         while let Ok((endpoint, id)) = self.applied_routes.try_recv() {
@@ -176,8 +180,8 @@ impl Node {
     fn tick(&mut self, read_at: Time) {
         self.handle_input(Input::Tick);
         self.liveness.record_turn();
-        // This comes after the election's actions, so that after a suspension the proxies get the
-        // new route before they continue.
+        // Let the proxies forward for another `freshness_timeout`. This comes after the election's
+        // actions, so that a process that was suspended has the new route before it forwards again.
         let fresh_until = read_at + self.freshness_timeout;
         self.proxy.refresh_gate(fresh_until);
         let local = self.local_copy();
@@ -279,7 +283,9 @@ impl Node {
         }
     }
 
-    /// Sends a new route of the election to all endpoints, unless the standby gate replaces it.
+    /// Sends a new route of the election to all endpoints. `self.standby` replaces the route by one
+    /// that serves no clients if this hive is a standby site, or another hive has taken over its
+    /// data.
     fn handle_route(&mut self, id: u64, route: Route, move_policy: MovePolicy) {
         self.status_builder.record_route(&route);
         let update = self.standby.handle_route((id, route, move_policy), &self.election.status());
@@ -353,7 +359,8 @@ impl Node {
         let view = self.election.status();
         let now = Instant::now();
         self.status_published_at = Some(now);
-        // A standby site can be promoted without a new route from the election.
+        // Promoting a standby site opens it for clients although the election's route stays the
+        // same, so check here whether the endpoints need another route.
         if let Some(update) = self.standby.reevaluate(&view) {
             self.send_route(update);
         }
@@ -436,7 +443,8 @@ impl Node {
                 proxy.drain();
             }
         }
-        // A due tick comes first: after a suspension, other nodes may need this node again.
+        // If a tick is due, do not exit before it has run: this process may have been suspended,
+        // and other nodes may need this node again.
         phase == ShutdownPhase::Exit
             && (self.shutdown.is_forced() || (!self.is_tick_due() && self.election.confirm_exit()))
     }

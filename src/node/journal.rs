@@ -21,8 +21,8 @@ const CHANGE_KINDS: [&str; 4] = ["leads", "follows", "failover", "switchover"];
 /// How many copies and how many votes an entry lists at most. A real hive has a few dozen nodes at
 /// most.
 const MAX_RECORDED: usize = 64;
-/// The released names of the phases, in the order of [`Phase`]. `prepare` to `handover` belong to a
-/// switchover, `ask` to `promote` to an election, and `open` to both.
+/// The names of the phases in JSON and metrics, in the order of [`Phase`]. `prepare` to `handover`
+/// belong to a switchover, `ask` to `promote` to an election, and `open` to both.
 const PHASE_NAMES: [&str; 8] =
     ["prepare", "hold", "handover", "ask", "consent", "freeze", "promote", "open"];
 /// Upper bounds of the buckets of every histogram, in seconds.
@@ -40,7 +40,8 @@ pub(super) struct JournalRecorder {
     logger: EventLogger,
     /// The change of the leader that is in progress.
     pending: PendingChange,
-    /// The number of the newest entry about a new leader, which later events amend.
+    /// The number of the newest journal entry about a new leader. Later events add the lost bytes
+    /// and the last phase to that entry.
     last_leader_entry: Option<u64>,
     master: Option<SocketAddr>,
 }
@@ -154,8 +155,8 @@ impl JournalRecorder {
         self.pending.enter_phase(Phase::Open, now);
     }
 
-    /// Adds the lost bytes to the newest change of the leader. A later figure replaces an earlier
-    /// estimate.
+    /// Writes the number of lost bytes into the newest journal entry about a new leader. If the
+    /// entry has an estimate already, the new number replaces it.
     fn record_lost_bytes(&mut self, bytes: u64) {
         let mut previous_bytes = 0;
         if let Some(newest) = self.last_leader_entry {
@@ -278,7 +279,8 @@ impl PendingChange {
         matches!(self.current_phase, Some((Phase::Open, _)))
     }
 
-    /// Starts afresh if another change begins before clients were served after the previous one.
+    /// Discards the recorded change if it only waits for clients to be served. Called when another
+    /// change begins, so that the two are not mixed in one journal entry.
     fn reset_if_opening(&mut self) {
         if self.is_opening() {
             *self = PendingChange::default();
@@ -523,7 +525,8 @@ pub(super) struct ElectionCounters {
     holds: DurationHistogram,
     /// The phases of all changes, in the order of [`PHASE_NAMES`].
     phases: [DurationHistogram; PHASE_NAMES.len()],
-    /// Writes that old masters had reported and new masters lack, in bytes.
+    /// Bytes of writes lost in changes of the master: the old master had reported them, and the new
+    /// master does not have them.
     lost_bytes: u64,
 }
 
@@ -698,7 +701,7 @@ mod tests {
         assert_eq!(kinds, expected);
     }
 
-    /// The events are those of an election as the new leader sees it.
+    /// Replays the events that the winner of an election sees.
     #[test]
     fn a_failover_is_recorded_with_its_phases_votes_and_cost() {
         let copy = |host, offset| CopySummary {
@@ -766,7 +769,8 @@ mod tests {
         );
     }
 
-    /// The estimate at the time of the election lacks the writes that no node knew of.
+    /// The election first estimates the lost bytes, without the writes that no node knew of. The
+    /// true number is known when the split brain is resolved.
     #[test]
     fn lost_bytes_of_a_split_brain_replace_the_estimate() {
         let journal = journal_with([

@@ -18,7 +18,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
 /// If a marker is not confirmed within this time, another marker is sent. A replica may have missed
-/// the first one, or may have joined the epoch only after it.
+/// the first one, or may have begun to follow the current leader only afterwards.
 const MARKER_TIMEOUT: Duration = Duration::from_millis(10);
 /// While markers stay unconfirmed, the timeout doubles up to this limit, because more markers would
 /// only slow down a busy machine.
@@ -110,8 +110,8 @@ impl MarkerTask {
     /// Publishes markers on the master with this run id. Returns `true` when that Redis is no
     /// longer the target, and `false` if the connection has failed.
     async fn send_markers(&mut self, connection: &MarkerConnection, run_id: RunId) -> bool {
-        // Publish a marker at once, even without writes: replicas join an epoch through its first
-        // marker.
+        // Publish a marker at once, even without writes. It proves to each replica that its copy is
+        // in sync in this epoch, sooner than the offsets in heartbeats would.
         let (mut due, mut timeout) = (true, MARKER_TIMEOUT);
         loop {
             let target = *self.target.borrow_and_update();

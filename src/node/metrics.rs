@@ -21,7 +21,8 @@ use tokio::sync::watch;
 use super::journal::ElectionCounters;
 use super::snapshot::NodeSnapshot;
 
-/// Copies the measurements with each status, so that `/metrics` never has to ask the event loop.
+/// Publishes a copy of the measurements whenever the node publishes its status, so that `/metrics`
+/// never has to ask the event loop.
 pub(super) struct MetricsCollector {
     started_at: f64,
     keyring: Keyring,
@@ -96,8 +97,8 @@ struct Measurements {
     dns: LookupCounts,
     write: ProxyCounters,
     read: Option<ProxyCounters>,
-    /// Time since the secrets of the hive were loaded, and since their file was last read
-    /// successfully.
+    /// Two ages: the time since the secrets of the hive last changed, and the time since their file
+    /// was last read successfully.
     secret_ages: [Option<Duration>; 2],
     credentials: CredentialMetrics,
     backup: Option<BackupMetrics>,
@@ -229,8 +230,8 @@ impl Measurements {
     }
 }
 
-/// The age of each replica's last acknowledgement. A master may list a replica twice until the
-/// replica's old connection times out.
+/// The time since each replica's last acknowledgement. A master lists a reconnected replica twice
+/// until the old connection times out; the smaller age is used then.
 fn newest_ack_ages(ages: &[(String, Duration)]) -> impl Iterator<Item = (&str, Duration)> {
     let mut newest = BTreeMap::new();
     for (name, age) in ages {
@@ -359,7 +360,8 @@ mod tests {
         }
     }
 
-    /// After a 0, Prometheus would count all syncs of a Redis again at each start of its sidecar.
+    /// If a restarted sidecar reported 0 before Redis has answered, Prometheus would see a counter
+    /// reset and count all syncs of that Redis a second time.
     #[test]
     fn syncs_that_are_not_known_yet_are_not_0() {
         let page =

@@ -30,7 +30,8 @@ const MAX_CLOCK_SKEW_MS: i64 = 1_000;
 const MAX_LAG_MIB: u64 = 64;
 const MIB: u64 = 1 << 20;
 
-/// With fewer copies in sync than this, a silent node is reported even if it was replaced.
+/// A dead node that another node has replaced is normally not reported. It is reported anyway while
+/// fewer than this many copies are in sync.
 const MIN_COPIES_IN_SYNC: usize = 3;
 
 /// How many nodes a problem's sentence names before it says "and N more".
@@ -149,8 +150,8 @@ impl ProblemDetector {
     }
 }
 
-/// Problems that clients notice, and states that an operator has requested. A standby site refuses
-/// clients on purpose, so that is not reported there.
+/// Finds the problems that clients notice, such as a missing leader, and the states that an
+/// operator has requested, such as a pause. Refused clients are no problem on a standby site.
 fn service_problems(
     view: &ElectionStatus,
     me: IpAddr,
@@ -175,8 +176,8 @@ fn service_problems(
         problems.push(Problem::new(Code::Stopping, &[&view.activity]));
     }
     if view.handed_over {
-        // A handover includes a pause. That pause is not reported, or an operator might end it by
-        // mistake.
+        // A hive whose data another hive has taken over is also paused. That pause is not reported,
+        // or an operator might end it by mistake.
         problems.push(Problem::new(Code::HandedOver, &[]));
     } else if view.paused {
         let until = match view.pause_ends_at {
@@ -190,7 +191,7 @@ fn service_problems(
     problems
 }
 
-/// What this node waits for while it has no leader.
+/// Reports what this node is waiting for while it has no leader, such as DNS or a quorum.
 fn waiting_problem(view: &ElectionStatus, me: IpAddr) -> Option<Problem> {
     let reason = &view.wait_reason.text;
     let code = match view.wait_reason.kind {
@@ -239,7 +240,7 @@ fn local_redis_problems(redis_status: &LocalRedisStatus) -> impl Iterator<Item =
 }
 
 /// Reports that other nodes cannot reach the local Redis or replicate from it. This node is then
-/// not ready, and its Redis becomes master only if no other can.
+/// not ready, and its Redis becomes master only if no other Redis can.
 fn isolation_problem(
     view: &ElectionStatus,
     redis_status: &LocalRedisStatus,
@@ -317,9 +318,10 @@ fn redis_instances(view: &ElectionStatus, me: IpAddr) -> Vec<RedisInstance> {
     instances
 }
 
-/// Reports each Redis that is silent, out of sync or lagging, and too few copies in sync. Without a
-/// leader no copy can be in sync, so only silence is reported. A standby site has no data of its
-/// own to lose, and its importing replica is out of sync on purpose.
+/// Reports each Redis that is silent, out of sync or lagging, and reports if too few copies are in
+/// sync. Without a leader no copy can be in sync, so only silence is reported. On a standby site
+/// the number of copies is not checked, because the first site has the data, and the replica that
+/// imports from there is out of sync on purpose.
 fn copy_problems(
     instances: &[RedisInstance],
     view: &ElectionStatus,
@@ -369,8 +371,8 @@ fn out_of_sync_reason(copy: &DataCopy) -> &'static str {
     }
 }
 
-/// Why a standby site lacks data of the first site. `reason` is the explanation of this node's own
-/// import task.
+/// Reports that a standby site is behind the first site, whose data it copies. `reason` is the
+/// cause that this node's own import task gives, if any.
 fn standby_problem(
     standby: &StandbyStatus,
     reason: Option<&str>,
@@ -418,7 +420,8 @@ fn silent_node_problems(
     missing.chain(unheard)
 }
 
-/// Nodes that should answer but do not. A node that is no longer listed has left on purpose.
+/// The nodes that should answer but do not. A node that DNS or `--peer` no longer lists has left on
+/// purpose, and is not included.
 fn missing_peers(view: &ElectionStatus) -> impl Iterator<Item = &PeerState> {
     view.peers.iter().filter(|peer| !peer.reachable && peer.listed && !is_stopping(peer))
 }
@@ -427,21 +430,22 @@ fn silent_peers(view: &ElectionStatus) -> impl Iterator<Item = &PeerState> {
     missing_peers(view).filter(|peer| !peer.heard)
 }
 
-/// Whether a node has announced its shutdown and is not expected back yet. The time limit is needed
-/// because `--peer` lists a node forever.
+/// Whether a node has announced its shutdown, so that its silence is expected. For a node that is
+/// still listed this ends after [`NODE_RETURN_TIMEOUT`], because `--peer` lists a node forever.
 pub(crate) fn is_stopping(peer: &PeerState) -> bool {
     peer.stopping && (!peer.listed || peer.silent_for < NODE_RETURN_TIMEOUT)
 }
 
-/// The silent addresses whose node another node has replaced, so that they need not be reported.
-/// DNS lists the pod of a dead machine until that machine is removed, which can take days.
+/// The dead nodes that a new node has replaced, and that therefore need not be reported. DNS lists
+/// the pod of a dead machine until that machine is removed, which can take days.
 fn replaced_nodes(view: &ElectionStatus, requirements: HiveRequirements) -> Vec<NodeId> {
     let unheard = view.unheard_addresses.iter().map(|(node, _)| *node);
     if view.members.as_ref().is_some_and(|it| it.in_force && it.counted == requirements.members) {
         return silent_peers(view).map(|peer| peer.node).chain(unheard).collect();
     }
     let mut replaced = locally_seen_replaced(view, requirements);
-    // The new node has never heard the dead node, so it relies on a peer that has seen both.
+    // A node that started as the replacement has never heard from the dead node. It relies on a
+    // peer that has seen both nodes and reports the replacement in its heartbeats.
     let confirmed = view.peers.iter().any(|peer| peer.reachable && peer.problems.all_replaced());
     replaced.extend(unheard.filter(|_| confirmed));
     replaced
@@ -463,7 +467,8 @@ fn locally_seen_replaced(view: &ElectionStatus, requirements: HiveRequirements) 
     };
     let in_sync = || view.peers.iter().filter(is_in_sync);
     let local_in_sync = view.redis_responsive && view.copy.is_some_and(|copy| copy.in_sync);
-    // With a quorum, a silent address still counts or is a missing member, so it stays reported.
+    // With a quorum, a dead node either still counts towards the quorum or is missing from
+    // `--members`, so it never counts as replaced.
     if requirements.quorum > 1
         || in_sync().count() + usize::from(local_in_sync) < MIN_COPIES_IN_SYNC
     {
@@ -496,9 +501,9 @@ impl ReportedProblems {
         ReportedProblems { me, nodes }
     }
 
-    /// One problem for each flag, naming the nodes that have set it. Two cases are left out,
-    /// because other problems describe them better: flags of this node for which it has details,
-    /// and the Redis flag of a node whose Redis does not answer.
+    /// Builds one problem for each flag, naming the nodes that have set it. Two cases are left out,
+    /// because other problems describe them better: a flag of this node if its status has a more
+    /// detailed problem about it, and `NodeProblem::Redis` of a node whose Redis does not answer.
     fn problems(&self) -> impl Iterator<Item = Problem> {
         NodeProblem::ALL.into_iter().filter_map(|problem| {
             let is_affected = |(ip, problems, redis_answers): &(IpAddr, NodeProblems, bool)| {
@@ -643,7 +648,7 @@ mod tests {
         );
     }
 
-    /// The machine of a node in `--peer` does not come back from a restart.
+    /// A node that `--peer` lists announces its shutdown, and its machine never comes back.
     #[test]
     fn a_fixed_node_that_does_not_return_is_named() {
         let mut view = healthy();

@@ -15,13 +15,14 @@ use hive_proxy::Proxy;
 
 use super::budget::{ConnectionBudget, SharedConnections};
 
-/// A copy is still read for `--peer-timeout` plus this time after it was last in sync. A failover
-/// takes less, so readers can stay while the replica switches to the new master.
+/// Clients still read from the local Redis for `--peer-timeout` plus this time after its copy was
+/// last in sync. A failover takes less, so they stay connected while the replica switches to the
+/// new master.
 const READ_GRACE: Duration = Duration::from_secs(1);
 /// A copy must be in sync for this long without interruption before readers return to it.
 const MIN_STABLE_TIME: Duration = Duration::from_secs(5);
-/// Redirected readers are disconnected gradually over this time, so that they do not all reconnect
-/// to the local Redis at once.
+/// Clients that were redirected to the master are disconnected gradually over this time, so that
+/// they do not all reconnect to the local Redis at once.
 const READER_RETURN_WINDOW: Duration = Duration::from_secs(10);
 /// How often a batch of redirected readers is disconnected.
 const READER_RETURN_INTERVAL: Duration = Duration::from_millis(200);
@@ -35,7 +36,7 @@ pub(super) struct ReadEndpoint {
     write_route: Route,
     lease: Option<Time>,
     target: ReadTarget,
-    /// The route that the proxy of the read endpoint has.
+    /// The route that was last given to `proxy`.
     route: Route,
     epoch: Epoch,
     next_batch_at: Instant,
@@ -87,8 +88,9 @@ impl ReadEndpoint {
         self.update_target(None, local_copy);
     }
 
-    /// Updates the target, lets the proxy forward until `fresh_until` ([`Proxy::refresh_gate`]),
-    /// and disconnects a batch of the redirected readers from `write_proxy` if they should return.
+    /// Updates the target, and lets the proxy forward until `fresh_until`. If the local copy has
+    /// recovered, also disconnects some of the readers that `write_proxy` forwards to the master,
+    /// so that they reconnect to the local Redis.
     pub fn tick(
         &mut self,
         fresh_until: Time,
@@ -132,8 +134,8 @@ impl ReadEndpoint {
             local_copy.map(|local_copy| (self.epoch, self.local_redis, local_copy.run_id));
         let route = match (target, local_target) {
             (ReadTarget::LocalMaster, _) => self.write_route.clone(),
-            // Without a route, new clients go to the write endpoint, which refuses them with the
-            // reason.
+            // While the write endpoint refuses clients, use `Hold`: new readers are then passed to
+            // the write endpoint, which sends them the reason for the refusal.
             _ if matches!(self.write_route, Route::Refuse { .. }) => Route::Hold,
             (ReadTarget::LocalReplica, Some((epoch, master, run_id))) => {
                 Route::Forward { epoch, master, run_id }
@@ -158,7 +160,8 @@ impl ReadEndpoint {
         }
         if route != self.route || id.is_some() {
             self.route = route.clone();
-            // Route numbers begin with 1, so 0 confirms no route.
+            // Without a new route of the election, pass the number 0. Real route numbers begin with
+            // 1, so the proxy's confirmation of 0 has no effect.
             self.proxy.set_route(id.unwrap_or(0), route, MovePolicy::None);
         }
         if target == ReadTarget::LocalReplica {
@@ -224,14 +227,15 @@ impl ReadTarget {
     }
 }
 
-/// Chooses the target, without I/O or a clock. Reads leave a lost copy at once, and a copy that is
-/// out of sync after a grace period. They return only to a copy that has been in sync for a while.
+/// Chooses between the local Redis and the master, without I/O or a clock. Reads move to the master
+/// at once if the local copy is lost, and after a grace period if it is out of sync. They move back
+/// only after the copy has been in sync for [`MIN_STABLE_TIME`].
 struct ReadTargetSelector {
     grace: Duration,
     run_id: Option<RunId>,
     uses_local: bool,
-    /// Readers have had to leave the local Redis before. From then on a copy has to be stable
-    /// before they return; the first copy is read at once.
+    /// Reads have been moved away from the local Redis before. If so, its copy must be in sync for
+    /// [`MIN_STABLE_TIME`] before it is read again; otherwise it is read as soon as it is in sync.
     has_left_local: bool,
     /// The local Redis was ordered to become master.
     promoting: bool,
@@ -281,8 +285,8 @@ impl ReadTargetSelector {
             self.unusable_since = None;
         } else {
             self.usable_since = None;
-            // The time counts from the last answer, not from the moment at which the silence was
-            // detected.
+            // If Redis is silent, the grace period counts from its last answer, not from the moment
+            // at which the silence was detected.
             self.unusable_since.get_or_insert(local.silent_since.unwrap_or(now));
         }
         let has_lasted =
@@ -299,8 +303,9 @@ impl ReadTargetSelector {
         }
     }
 
-    /// Returns N if each redirected reader should be disconnected now with a chance of 1 in N. N is
-    /// the number of remaining batches, which spreads the readers evenly.
+    /// Returns N if each reader that was redirected to the master should be disconnected now with a
+    /// chance of 1 in N. N is the number of batches left in [`READER_RETURN_WINDOW`], which spreads
+    /// the disconnections evenly.
     fn reader_return_odds(&self, now: Instant) -> Option<u32> {
         let starts_at = self.usable_since.filter(|_| self.uses_local)? + MIN_STABLE_TIME;
         let remaining = (starts_at + READER_RETURN_WINDOW).saturating_duration_since(now);
@@ -417,7 +422,7 @@ mod tests {
         assert_eq!(selector.select_at(30, Some(silent), forward_to(2)), ReadTarget::WriteEndpoint);
     }
 
-    /// Otherwise Redis would answer with data from before the suspension.
+    /// If readers did not wait, the local Redis would answer with data from before the suspension.
     #[test]
     fn after_a_suspension_readers_wait_until_the_copy_is_in_sync_again() {
         for in_time in [true, false] {
@@ -506,7 +511,8 @@ mod tests {
         assert_eq!(selector.select_at(150, Some(REPLICA), forward_to(2)), ReadTarget::LocalReplica);
     }
 
-    /// The odds start at 1 in 50 once the copy is stable, and reach 1 in 1 ten seconds later.
+    /// A redirected reader's chance of being disconnected starts at 1 in 50, five seconds after the
+    /// copy is in sync, and reaches 1 in 1 ten seconds later.
     #[test]
     fn redirected_readers_return_gradually() {
         let mut selector = TestSelector::new();

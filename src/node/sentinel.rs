@@ -25,8 +25,8 @@ use super::status::redis_socket_addr;
 
 /// The length of the Sentinel port's accept queue.
 const SENTINEL_BACKLOG: i32 = 1024;
-/// How long after a change of the master its direct clients are disconnected. Proxies may wait half
-/// a second for late replies of the old master, and must not be cut off.
+/// How long after a change of the master the clients that are connected directly to the old master
+/// are disconnected. Proxies may wait half a second for its late replies, and must not be cut off.
 const DIRECT_CLOSE_DELAY: Duration = Duration::from_millis(700);
 /// Pause before a Redis that does not answer is asked for its clients again.
 const DIRECT_CLOSE_RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -274,7 +274,7 @@ impl DirectClientCloser {
     }
 }
 
-/// Detects the end of the local Redis's time as the master.
+/// Detects when the local Redis has stopped being the master and another Redis has replaced it.
 #[derive(Default)]
 struct MasterTenure {
     /// The local Redis is a master, or was one and still has the clients from that time.
@@ -284,7 +284,8 @@ struct MasterTenure {
 }
 
 impl MasterTenure {
-    /// Whether the clients must be disconnected now. Returns `true` once after each time as master.
+    /// Whether the direct clients of the local Redis must be disconnected now. Returns `true` once
+    /// each time that this Redis has been replaced as the master.
     fn should_disconnect(&mut self, role: RedisRole) -> bool {
         match role {
             RedisRole::Master => {
@@ -296,8 +297,8 @@ impl MasterTenure {
     }
 }
 
-/// Disconnects all clients of the local Redis except those of the read endpoint. Other proxies have
-/// closed their connections by the end of the delay.
+/// Waits for [`DIRECT_CLOSE_DELAY`], by which time other proxies have closed their connections.
+/// Then disconnects all clients of the local Redis except those of the read endpoint.
 async fn disconnect_direct_clients(clients: DirectClients, readers: Option<ClientLister>) {
     sleep(DIRECT_CLOSE_DELAY).await;
     loop {
@@ -333,7 +334,8 @@ async fn try_disconnect(
     readers: Option<&ClientLister>,
 ) -> Result<usize, StreamingError> {
     let connected = clients.list().await?;
-    // The readers are listed after Redis's clients, so that every reader in Redis's list is known.
+    // List the clients of the read endpoint after those of Redis. In the other order, a reader that
+    // connects in between would look like a direct client and be disconnected.
     let sessions = match readers {
         Some(readers) => readers.list(usize::MAX).await.clients,
         None => Vec::new(),
@@ -419,7 +421,8 @@ mod tests {
         assert_eq!(builder.sentinel_ids.len(), 2, "a removed node is forgotten");
     }
 
-    /// In a switchover the role changes first. After a partition the route changes first.
+    /// The order of the two events varies: in a switchover the old master becomes a replica before
+    /// the route names the new master, and after a partition the route changes first.
     #[test]
     fn clients_leave_once_when_their_master_is_a_replica_and_another_one_is_known() {
         use RedisRole::{Master, Replica};

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 /// How often a stopping node checks whether its clients have left.
 pub(super) const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// How long a released node still accepts clients, because a Kubernetes Service needs some time to
-/// stop sending them.
+/// How long a stopping node still accepts clients once no other node needs it, because a Kubernetes
+/// Service takes some time to stop sending clients to it.
 const ACCEPT_GRACE: Duration = Duration::from_secs(5);
 /// How often the node logs why it cannot stop yet.
 const STOP_LOG_INTERVAL: Duration = Duration::from_secs(1);
@@ -15,7 +15,7 @@ pub(super) struct Shutdown {
     drain_timeout: Duration,
     /// The number of stop signals received.
     signals: u32,
-    /// When the election released this node. `--drain-timeout` counts from here.
+    /// Since when no other node has needed this node. `--drain-timeout` counts from here.
     released_at: Option<Instant>,
     logged_at: Option<Instant>,
 }
@@ -25,9 +25,9 @@ pub(super) struct Shutdown {
 pub(super) enum ShutdownPhase {
     /// Serve clients normally: there was no signal, or other nodes still need this node.
     Serve,
-    /// The node is released, but still accepts new clients.
+    /// No other node needs this node any more, but it still accepts new clients.
     Accept,
-    /// Accept no new clients, and close the others as soon as they have no open requests.
+    /// Accept no new clients, and close each connected client as soon as it has no open request.
     Drain,
     Exit,
 }
@@ -58,7 +58,8 @@ impl Shutdown {
         self.signals > 1
     }
 
-    /// Whether the node is released, so that the event loop has to poll for the exit.
+    /// Whether no other node needs this stopping node any more. The event loop then checks
+    /// regularly whether it may exit.
     pub fn is_draining(&self) -> bool {
         self.released_at.is_some()
     }
@@ -119,7 +120,7 @@ mod tests {
         assert_eq!(shutdown.phase(released_at + 15 * SECOND, 1), ShutdownPhase::Exit);
     }
 
-    /// The node with the other copy dies while this node drains its clients.
+    /// A stopping node is needed again because the only other node with a copy dies.
     #[test]
     fn a_node_that_is_needed_again_serves_and_later_drains_anew() {
         let start = Instant::now();

@@ -14,7 +14,8 @@ use hive_status::journal::Transition;
 use hive_status::problem::Problem;
 
 pub(super) struct NodeSnapshot {
-    /// The election's state, with the route that clients really get.
+    /// The election's state. Its `route` is the one that the proxies use, which can differ from the
+    /// election's: a standby site, for example, refuses clients.
     pub view: ElectionStatus,
     pub redis: Arc<LocalRedisStatus>,
     /// Problems with passwords and certificates for Redis.
@@ -28,7 +29,7 @@ pub(super) struct NodeSnapshot {
     pub refused_peers: Vec<(IpAddr, String)>,
     /// Why the current content of the secret file is not used.
     pub secret_problem: Option<Problem>,
-    /// The latest run of the local Redis whose copy has been in sync.
+    /// The run id that the local Redis had when its copy was last in sync.
     pub synced_run_id: Option<RunId>,
     pub dataset: DatasetReport,
     /// With `--sync-replicas`: how long the newest marker took to be confirmed.

@@ -46,9 +46,9 @@ const APP_PROXY_QUEUE_SIZE: usize = 256;
 /// File descriptors that clients cannot use. They are left for peer links, HTTP, Redis, DNS, pipes,
 /// and for refusing clients above the limit.
 const RESERVED_FDS: u64 = 1024;
-/// How long a node with several addresses waits for DNS to list one of them. The fallback, the
-/// address of the default route, is the same on all machines of a Docker Swarm, and nodes with the
-/// same address ignore each other.
+/// How long a node with several addresses waits for DNS to list one of them. After that it uses the
+/// address of the default route. In a Docker Swarm that address is the same on all machines, and
+/// nodes with the same address would ignore each other.
 const DNS_LISTING_TIMEOUT: Duration = Duration::from_secs(10);
 /// The threads of the read endpoint. Readers that use the master of another node are served by the
 /// threads of the write endpoint.
@@ -57,7 +57,8 @@ const READ_THREADS: usize = 1;
 impl Node {
     /// Returns `None` if a stop signal arrives while the node is still looking for its own address.
     pub(super) async fn start(config: Config) -> anyhow::Result<Option<Node>> {
-        // This comes first, because the first process of a container ignores unhandled signals.
+        // Install the signal handlers first: the first process of a container ignores a signal for
+        // which it has no handler.
         let mut terminate = signal(SignalKind::terminate())?;
         let mut interrupt = signal(SignalKind::interrupt())?;
         let search = DnsSearch::system();
@@ -398,7 +399,7 @@ fn route_callback(
 ) -> hive_proxy::RouteCallback {
     let applied_routes = applied_routes.clone();
     Arc::new(move |id| {
-        // The receiver lives as long as the node.
+        // Sending cannot fail while the node runs, because the event loop holds the receiver.
         let _ = applied_routes.send((endpoint, id));
     })
 }

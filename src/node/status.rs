@@ -22,7 +22,8 @@ use hive_status::{
 use super::problems::{ProblemDetector, is_stopping};
 use super::snapshot::NodeSnapshot;
 
-/// Holds the parts of the status that come from flags, and the little history that it reports.
+/// Builds the status. It holds the values that come from flags, and remembers the few past events
+/// that a status reports.
 pub(super) struct StatusBuilder {
     me: NodeId,
     incarnation: Incarnation,
@@ -217,8 +218,8 @@ fn status_role(role: NodeRole) -> ReportedRole {
     }
 }
 
-/// Redirected readers count as clients of the read endpoint, although the threads of the write
-/// endpoint serve them.
+/// The counters of both endpoints for `/status`. A reader that was redirected to the master counts
+/// as a client of the read endpoint, although the write endpoint's proxy serves it.
 fn proxy_status(write: &ProxyCounters, reads: Option<(ProxyCounters, bool)>) -> ProxyStatus {
     let redirected_readers = write.redirected_readers;
     let total = |field: fn(&ProxyCounters) -> u64| {
@@ -341,7 +342,8 @@ fn dns_status(services: &[ServiceState]) -> DnsStatus {
 struct SyncWaitTracker(Option<SyncWait>);
 
 impl SyncWaitTracker {
-    /// Updates that period from the problems in a new status, and adds the period to the status.
+    /// Starts or ends the remembered period of waiting writes, depending on the problems in
+    /// `status`, and stores that period in `status.sync.last_wait`.
     fn update(&mut self, status: &mut Status) {
         let Some(sync) = &mut status.sync else { return };
         let problems = &status.diagnosis;
