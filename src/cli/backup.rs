@@ -34,7 +34,8 @@ pub(super) async fn run(args: BackupArgs) -> Result<(), CommandError> {
         let reason = "the copy is binary: redirect standard output to a file, or name a file";
         return Err((EXIT_USAGE, reason.to_owned()));
     }
-    // Create the file first, so that a wrong path is noticed before Redis has to fork.
+    // Create the file before requesting the backup, so that a wrong path is noticed before Redis
+    // has to fork.
     let output = if to_stdout {
         BackupOutput::Stdout(RdbValidator::default())
     } else {

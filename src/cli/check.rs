@@ -212,8 +212,8 @@ fn format_finding(finding: &Finding, colours: bool) -> String {
     format!("{tag} {:8} {lines}\n", finding.subject())
 }
 
-/// Warns only about a clock that is obviously wrong, because nodes use their clocks only to break
-/// ties.
+/// Warns only about a clock that is obviously wrong, because the election uses the time of day only
+/// to choose between equal copies.
 fn check_clock(now: SystemTime) -> Finding {
     let ms = now.duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO).as_millis();
     let ms = u64::try_from(ms).unwrap_or(u64::MAX);
@@ -286,8 +286,8 @@ async fn check_dns(config: &Config) -> (Vec<Finding>, Vec<IpAddr>) {
     (findings, listed)
 }
 
-/// Reports the invalid parts of `resolv.conf`, and a file that names no server. The latter is no
-/// fault if there were answers, which then came from a server on this machine.
+/// Reports the invalid parts of `resolv.conf`. A file that names no server is reported only if DNS
+/// gave no answers (`has_answers`), because a server on this machine is asked in that case.
 fn check_resolv_conf(conf: &ResolvConf, has_answers: bool) -> Vec<Finding> {
     let skipped = conf.warnings.iter().map(|warning| {
         Finding::warn(
@@ -582,7 +582,7 @@ fn has_sidecar_connection(clients: &str) -> bool {
 }
 
 /// Checks that Redis was started with the boot fence: as a detached replica, so that an empty Redis
-/// never starts as a master. That is only visible until a sidecar reconfigures the Redis.
+/// never starts as a master. Once a sidecar has reconfigured the Redis, this can no longer be seen.
 fn check_boot_fence(config: &Config, info: &RedisInfo, has_sidecar: bool) -> Finding {
     if info.replication.is_detached() {
         return Finding::ok("fence", "the boot fence is there: it is detached");

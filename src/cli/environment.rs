@@ -14,8 +14,8 @@ use hive_redis::client::{AccessSettings, PasswordList, RedisAccess, TlsFiles};
 use hive_secrets::Secrets;
 use secrecy::SecretString;
 
-/// The variables that have no flag, because other users of the machine can read the arguments of a
-/// process.
+/// The variables that hold secrets. They have no flag, because other users of the machine can read
+/// the arguments of a process.
 const SECRET_VARIABLES: [&str; 5] = [
     "HIVE_REDIS_PASSWORD",
     "HIVE_SECRET",
@@ -53,7 +53,7 @@ pub(super) fn for_proxy(flags: &BesideFlags, matches: &ArgMatches, cli: &Command
     common_environment(matches, cli, &flags.client_secret_file)
 }
 
-/// The part that `run` and `proxy` both need.
+/// Collects the variables and facts about the machine that both `run` and `proxy` need.
 fn common_environment(
     matches: &ArgMatches,
     cli: &Command,

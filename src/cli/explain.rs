@@ -15,8 +15,8 @@ use super::node_api;
 use super::status::{leader_changes, master_since, primary_cause};
 use super::terminal::{DEFAULT_WIDTH, print_line, sanitize, wrap};
 
-/// More entries than a node's journal holds. The limit only stops a server that sends entries
-/// endlessly.
+/// The most journal entries that are fetched from a node. No journal is this long; the limit only
+/// stops a server that sends entries endlessly.
 const MAX_TRANSITIONS: usize = 1024;
 /// How long the command waits for the journal of each peer. The explanation is printed without the
 /// peers that take longer.
@@ -248,9 +248,9 @@ fn describe_requester(transitions: &[Transition], transition: &Transition) -> Op
     Some(format!("{}.", request.reason))
 }
 
-/// Names the user whose restore or import caused this change. Without an `epoch`, falls back to the
-/// last restore or import, because a node that started later does not have that change in its
-/// journal.
+/// Names the user whose restore or import caused `transition`. If none matches and no `epoch` was
+/// asked for, describes the last restore or import instead: a node that started afterwards does not
+/// have the matching change of the master in its journal.
 fn describe_data_replacement(
     transition: &Transition,
     transitions: &[Transition],
@@ -262,7 +262,8 @@ fn describe_data_replacement(
         _ => None,
     };
     let replacements = || transitions.iter().filter(|it| label(it).is_some());
-    // The entry may have a later epoch, because another election can follow the change at once.
+    // The entry about the restore or import may have a later epoch than `transition`, because
+    // another election can follow at once.
     let matching = replacements().filter(|it| {
         it.epoch >= transition.epoch && (it.from, it.to) == (transition.from, transition.to)
     });
@@ -552,8 +553,8 @@ mod tests {
         assert!(started.is_some() && started < aborted, "{both}");
     }
 
-    /// Only the node that loaded the data has the entry, and its sequence number is unrelated to
-    /// those of the asked node.
+    /// Only the node that loaded the data has the "restored" entry in its journal, so the entry's
+    /// sequence number cannot be compared with those of the node that `explain` asks.
     #[test]
     fn every_node_names_the_requester_of_a_restore() {
         let restored = Transition {

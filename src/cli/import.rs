@@ -24,8 +24,8 @@ const IMPORT_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The timeout of a POST request. A cutover takes about a second, but up to half a minute if an
 /// election fails.
 const IMPORT_REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
-/// A node redirects the request to the replica that will import. Further redirects only happen if
-/// the master changes meanwhile.
+/// How many nodes a request is sent to at most. The first node redirects it to the replica that
+/// will import. Further redirects only happen if the master changes meanwhile.
 const MAX_IMPORT_REDIRECTS: usize = 3;
 /// Completes the error "ADDR runs a version that ...".
 const IMPORT_UNSUPPORTED: &str = "imports nothing";
@@ -234,8 +234,8 @@ async fn end_import(
     }
 }
 
-/// Asks the node at `start_addr` and then its peers for their imports, and returns the most
-/// relevant: only the importing node knows the state.
+/// Finds the node that runs or last ran an import, because only that node knows the import's state.
+/// Asks the node at `start_addr`, then its peers, and chooses by `import_relevance`.
 async fn find_importing_node(
     start_addr: &str,
     secret: Option<&SecretString>,

@@ -111,7 +111,8 @@ impl<S: Subscriber> Layer<S> for LogDeduplicator {
 struct RecentLines {
     hasher: RandomState,
     lines: HashMap<u64, RepeatedLine>,
-    /// Lines that recurred after their window ended, and whose summary is not written yet.
+    /// Lines with suppressed repetitions whose [`DEDUP_WINDOW`] is over and whose summary is not
+    /// written yet. They move here when the same line occurs again and starts a new window.
     expired: Vec<RepeatedLine>,
 }
 

@@ -16,7 +16,7 @@ pub(super) fn print_completions(args: &CompletionsArgs) {
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut Cli::command(), PROGRAM_NAME, &mut script);
     // clap_complete encodes the dash in the program name in two different ways, so its bash script
-    // completes nothing after a command (clap issue 6421). Make the two agree.
+    // completes nothing after a command. Make the two agree.
     let script = String::from_utf8_lossy(&script).replace("redis__subcmd__hive", "redis__hive");
     write_stdout(script);
 }

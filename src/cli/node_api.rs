@@ -21,8 +21,8 @@ use super::terminal::{ProgressReporter, sanitize};
 /// The default of `--http-port`.
 pub(super) const DEFAULT_HTTP_PORT: u16 = 6391;
 const GET_TIMEOUT: Duration = Duration::from_secs(3);
-/// Longer than the node's own limit for a switchover, so that the node's explanation of a failure
-/// still arrives.
+/// The timeout of a POST request. It is longer than the node's own limit for a switchover, so that
+/// the node's explanation of a failure still arrives.
 const POST_TIMEOUT: Duration = Duration::from_secs(20);
 /// The interval between two status requests while a command shows its progress.
 pub(super) const STATUS_POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -62,7 +62,7 @@ pub(super) fn not_a_node_message(addr: &str) -> String {
 ///
 /// # Errors
 ///
-/// As [`with_timeout`].
+/// The node cannot be reached, does not answer within 3 s, or is no redis-hive node.
 pub(super) async fn get(
     addr: &str,
     path: &str,
@@ -87,8 +87,8 @@ pub(super) fn parse_json<T: DeserializeOwned>(
     })
 }
 
-/// Parses the JSON of a successful response. A 404 comes from an older node, and `unsupported`
-/// completes its error message "ADDR runs a version that ...".
+/// Parses the JSON of a successful response. A node that is too old to know the path answers 404;
+/// the error is then "ADDR runs a version that " followed by `unsupported`.
 ///
 /// # Errors
 ///
@@ -104,8 +104,9 @@ pub(super) fn parse_success_json<T: DeserializeOwned>(
     }
 }
 
-/// Returns the sentence in which a node reports the success of a change. `unsupported` is as in
-/// [`parse_success_json`].
+/// Returns the sentence in which a node reports the success of a change. A node that is too old to
+/// know the path answers 404; the error is then "ADDR runs a version that " followed by
+/// `unsupported`.
 ///
 /// # Errors
 ///
@@ -136,11 +137,12 @@ pub(super) async fn fetch_status(addr: &str) -> Option<Status> {
     parse_json(addr, &get(addr, "/status", None).await.ok()?).ok()
 }
 
-/// Sends `POST path` without a body. `addr` is as in [`get`].
+/// Sends `POST path` without a body to `addr`, which is `HOST:PORT`, `HOST` (port 6391), or either
+/// as an `http://` URL.
 ///
 /// # Errors
 ///
-/// As [`with_timeout`].
+/// The node cannot be reached, does not answer within 20 s, or is no redis-hive node.
 async fn post(
     addr: &str,
     path: &str,
@@ -159,8 +161,8 @@ pub(super) fn peer_http_addrs(addr: &str, status: &Status) -> Vec<SocketAddr> {
     peers.map(|peer| SocketAddr::new(peer.addr.ip(), port)).collect()
 }
 
-/// Asks the node at `HIVE_HTTP`, or else on this machine, for the address of the node with this
-/// name or pod. `None` if the name is not found, in which case it may be a DNS name.
+/// Finds the HTTP address of the node with this node name or pod name, by asking the node at
+/// `HIVE_HTTP` or on this machine. `None` if no node has the name, which may then be a DNS name.
 pub(super) async fn resolve_node_name(name: &str) -> Option<String> {
     let default_addr =
         std::env::var("HIVE_HTTP").ok().filter(|default_addr| !default_addr.is_empty());
@@ -230,8 +232,8 @@ pub(super) fn request_path(
     if query.is_empty() { path.to_owned() } else { format!("{path}?{query}") }
 }
 
-/// Sends a POST request and returns the node's sentence about the result. Meanwhile it polls the
-/// node's status and shows what `describe_progress` makes of it.
+/// Sends a POST request and returns the node's sentence about the result. While waiting, polls the
+/// node's status and shows the progress text that `describe_progress` builds from it.
 pub(super) async fn post_with_progress(
     args: &AskArgs,
     path: &str,

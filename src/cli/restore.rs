@@ -27,8 +27,8 @@ const UPLOAD_CHUNK_BYTES: usize = 64 << 10;
 const READ_AHEAD_CHUNKS: usize = 4;
 /// How often the progress is shown.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
-/// A node redirects the request to the replica that will load the file. Further redirects only
-/// happen if the master changes meanwhile.
+/// How many nodes a request is sent to at most. The first node redirects it to the replica that
+/// will load the file. Further redirects only happen if the master changes meanwhile.
 const MAX_RESTORE_REDIRECTS: usize = 3;
 /// Completes the error "ADDR runs a version that ...".
 const RESTORE_UNSUPPORTED: &str = "restores no files";
@@ -76,7 +76,8 @@ async fn send_restore(
                 addr = node;
                 progress.show_step(&format!("sending the file to {addr}"));
             }
-            // The file is only sent now: standard input could not be read again after a redirect.
+            // Send the file only after `100 Continue`, which means that this node will not
+            // redirect: standard input could not be read a second time.
             Some(FetchedResponse { code: 100, .. }) => {
                 return upload(&args.file, &addr, request, body, progress).await;
             }
@@ -141,12 +142,13 @@ async fn upload(
     let reply = match early_reply {
         Some(reply) => reply.map_err(|error| (EXIT_FAILED, error.to_string()))?,
         None => {
-            // After a read error, return without the final chunk, so that the node discards the
-            // partial file.
+            // After an error in reading the file, return without sending the empty chunk that ends
+            // the body. The node then discards the partial file.
             let read_result =
                 read_result.await.map_err(io::Error::other).and_then(|read_result| read_result);
             read_result.map_err(|error| (EXIT_FAILED, format!("{}: {error}", file.display())))?;
-            // The final chunk has its own task: it waits forever if the node has stopped reading.
+            // An empty chunk ends the body. A separate task sends it, because sending blocks
+            // forever if the node has stopped reading.
             tokio::spawn(async move { body.send(Bytes::new()).await });
             read_response(addr, &mut request, progress, "Redis loads the file").await?
         }

@@ -18,14 +18,12 @@ pub(super) fn print_line(line: &str) {
     let _ = writeln!(io::stdout(), "{line}");
 }
 
-/// Prints a line to standard error, behind the name of the program. Errors are ignored as in
-/// [`print_line`].
+/// Prints a line to standard error, behind the name of the program. A closed pipe is ignored.
 pub(super) fn print_error(line: &str) {
     let _ = writeln!(io::stderr(), "redis-hive: {line}");
 }
 
-/// Writes output that has its own line ends to standard output. Errors are ignored as in
-/// [`print_line`].
+/// Writes output that has its own line ends to standard output. A closed pipe is ignored.
 pub(super) fn write_stdout(bytes: impl AsRef<[u8]>) {
     let _ = io::stdout().lock().write_all(bytes.as_ref());
 }
@@ -282,8 +280,8 @@ impl ProgressReporter {
     }
 }
 
-/// Rounds a size so that a log gets few progress lines: without a terminal down to a power of two.
-/// Sizes below 1 MiB become 0.
+/// Rounds a byte count for the progress line. Without a terminal it is rounded down to a power of
+/// two, so that a log gets few lines. Counts below 1 MiB become 0.
 fn round_for_display(count: u64, is_terminal: bool) -> u64 {
     let rounded = if is_terminal || count == 0 { count } else { 1 << count.ilog2() };
     if rounded < 1 << 20 { 0 } else { rounded }

@@ -194,7 +194,8 @@ impl KeyDecoder {
         let is_new_input =
             self.last_input_at.replace(now).is_none_or(|last| now - last > KEY_SEQUENCE_TIMEOUT);
         if is_new_input {
-            // After a pause, an unfinished sequence was just the Esc key, and a paste has ended.
+            // After a pause in the input, start afresh: an unfinished escape sequence was only the
+            // Esc key, and pasted text has ended.
             (self.state, self.pasting) = (EscapeState::Plain, false);
         }
         let typed: Vec<char> = bytes
@@ -225,7 +226,8 @@ impl KeyDecoder {
             // The Linux console has `ESC [ [ A` for F1.
             (EscapeState::Csi { at_start: true }, b'[')
             | (EscapeState::Ss3, b'0'..=b'9' | b';') => EscapeState::Ss3,
-            // `$` is the last byte of a sequence only in rxvt, after a number.
+            // A parameter or intermediate byte continues the sequence. `$` (0x24) is left out,
+            // because rxvt ends some sequences with it.
             (EscapeState::Csi { .. }, 0x20..=0x23 | 0x25..=0x3f) => {
                 EscapeState::Csi { at_start: false }
             }

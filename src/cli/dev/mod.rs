@@ -35,7 +35,8 @@ use super::node_api;
 const MAX_NETWORK_ATTEMPTS: u8 = 20;
 /// The interval between two status requests to a node, and between two redraws.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(250);
-/// Short, so that the table soon shows that a node has stopped answering.
+/// The timeout of a status request. It is short, so that the table soon shows that a node has
+/// stopped answering.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(400);
 
 /// Runs `dev` until the user quits. Returns the exit codes described in `redis-hive --help`.

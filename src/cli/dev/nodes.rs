@@ -51,8 +51,8 @@ pub struct LocalHiveOptions {
     pub exe: PathBuf,
     /// The `redis-server` or `valkey-server` binary.
     pub redis_server: PathBuf,
-    /// The first three bytes of all addresses, or `None` for a free network in 127.0.0.0/8, in
-    /// which the addresses 1 to 3 are known to be free.
+    /// The first three bytes of all addresses. `None` chooses a random network in 127.0.0.0/8 whose
+    /// addresses ending in 1, 2 and 3 are free.
     pub network: Option<[u8; 3]>,
     /// Additional arguments for every sidecar.
     pub sidecar_args: Vec<String>,
@@ -144,7 +144,7 @@ impl LocalHive {
     ///
     /// # Errors
     ///
-    /// As [`LocalHive::start_with`].
+    /// A port is in use, the node exists, or a process does not start.
     pub fn start(&mut self, host: u8) -> io::Result<()> {
         self.start_with(host, &[], &[])
     }
@@ -452,8 +452,8 @@ pub(super) fn ensure_ports_free(ip: Ipv4Addr) -> io::Result<()> {
 #[derive(Debug)]
 struct LoopbackNetwork {
     prefix: [u8; 3],
-    /// The lock: two processes that start together both see free TCP ports, but only one can bind
-    /// this socket.
+    /// A bound socket that serves as a lock on the network. Two processes that start together both
+    /// see free TCP ports, but only one of them can bind this socket.
     _reservation: UdpSocket,
 }
 

@@ -25,11 +25,12 @@ const MAX_SHOWN_TRANSITIONS: usize = 5;
 const DETAILS_INDENT: usize = 8;
 /// The column at which the values begin in the four-line summary.
 const BRIEF_INDENT: usize = 10;
-/// Further causes are only counted, so that the table of nodes stays visible. `--json` has all.
+/// The maximum number of root problems that are printed. Further ones are only counted, so that the
+/// table of nodes stays visible. `--json` has all.
 const MAX_CAUSES: usize = 8;
 /// Maximum number of consequences shown for each cause.
 const MAX_CONSEQUENCES: usize = 4;
-/// Advice for a node of an older version, which sends none.
+/// The advice that is printed for a problem reported by an older version, which sends no advice.
 const FALLBACK_ADVICE: &str = "see docs/operations.md, problems that `status` reports";
 /// The width of the `* ` that marks the leader's row.
 const LEADER_MARK_WIDTH: usize = 2;
@@ -52,11 +53,11 @@ pub(super) type StyledLine = (TextStyle, String);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum DetailLevel {
-    /// Four lines if the hive is healthy, otherwise as `Nodes`.
+    /// Four lines if the hive is healthy, otherwise the problems and the table of all nodes.
     Brief,
     /// The problems and the table of all nodes.
     Nodes,
-    /// As `Nodes`, followed by the details of the node that answered.
+    /// The problems, the table of all nodes, and the details of the node that answered.
     All,
 }
 
@@ -170,7 +171,7 @@ fn master_summary(status: &Status) -> Vec<String> {
     let machine = machine_name(status, master.ip());
     parts.extend((!machine.is_empty()).then(|| format!(" on {machine}")));
     if let Some(since) = master_since(status.master, &status.transitions) {
-        // The first 16 characters end with the minute.
+        // Cut the timestamp after the minute: `2026-11-18T11:06` has 16 characters.
         let minute = since.at.get(..16).unwrap_or_default().replace('T', " ");
         parts.push(format!(", since {minute} UTC"));
     }
@@ -208,8 +209,8 @@ fn clients_summary(status: &Status) -> Vec<String> {
     vec![format!("{total} at {node_name}"), "; all nodes: redis-hive status --all".to_owned()]
 }
 
-/// The cause of the most severe problem, or `None` if the hive is healthy. If there is no master,
-/// this is the reason.
+/// The root cause of the most severe problem, or `None` if the hive is healthy. If the hive has no
+/// master, the result says why.
 pub(in crate::cli) fn primary_cause(status: &Status) -> Option<Diagnosis> {
     group_problems(status).into_iter().next().map(|group| group.cause)
 }
@@ -218,8 +219,9 @@ pub(in crate::cli) fn primary_cause(status: &Status) -> Option<Diagnosis> {
 /// its consequences.
 fn group_problems(status: &Status) -> Vec<ProblemGroup> {
     let mut groups: Vec<ProblemGroup> = Vec::new();
-    // Older nodes send no diagnosis, so it is inferred. That must not happen for a standby site,
-    // which refuses clients although it is healthy; older nodes are never standby sites.
+    // Older versions send no diagnosis, so it is inferred from other fields. A healthy standby site
+    // also has no diagnosis, but its refusal of clients must not be taken for a problem. Older
+    // versions are never standby sites.
     let is_older_version = status.diagnosis.is_empty() && status.standby.is_none();
     let problems =
         if is_older_version { diagnose_older_node(status) } else { status.diagnosis.clone() };
@@ -756,7 +758,8 @@ mod tests {
         );
     }
 
-    /// A reason can contain any words, for example in the name of a directory.
+    /// The text of a problem can contain any words, for example in the name of a directory. The
+    /// advice must depend on the problem's code, not on those words.
     #[test]
     fn the_text_of_another_problem_does_not_change_the_advice() {
         let templates = Code::entries().iter().map(|entry| entry.template);
