@@ -40,12 +40,12 @@ pub const DEFAULT_NAME: &str = "redis-hive";
 const MIN_BACKUP_INTERVAL: Duration = Duration::from_secs(10);
 /// The lowest `--rescue-max-bytes`: a smaller limit could not hold any useful copy.
 const MIN_RESCUE_BYTES: u64 = 1 << 20;
-/// The limit on `--members`, which nodes send each other as a whole in one message.
+/// The maximum number of names in `--members`. Nodes send each other the whole list in one message.
 const MAX_MEMBERS: usize = 64;
 /// The longest name of a pod or of a machine in Kubernetes.
 const MAX_KUBERNETES_NAME_LEN: usize = 253;
 const NAME_RULES: &str = "give 1 to 64 letters, digits, dots, dashes or underscores";
-/// Redis is silent for this long during a slow script before it answers `-BUSY` (the default of
+/// How long a Redis that runs a slow script is silent before it answers `-BUSY` (the default of
 /// `busy-reply-threshold`). A shorter `--redis-timeout` would take a busy Redis for a dead one.
 const DEFAULT_BUSY_REPLY_THRESHOLD: Duration = Duration::from_secs(5);
 
@@ -708,8 +708,9 @@ fn warn_unused_witness_flags(reader: &mut FlagReader<'_>, config: &Config) {
     }
 }
 
-/// Rejects view secrets that would allow changes: with no secret of the hive nothing is refused in
-/// the pod, and a secret that is in both files allows everything.
+/// Rejects a view secret (`--view-secret-file`) that would not limit its holder to reading. Without
+/// `--secret-file`, every request from within the pod is allowed anyway. A secret that is in both
+/// files allows changes too.
 fn validate_view_secrets(reader: &mut FlagReader<'_>, config: &Config) {
     let (view_secrets, secrets) = (&config.view_secrets.secrets, &config.secrets.secrets);
     if view_secrets.is_empty() || reader.has_error(&["--secret-file"]) {

@@ -352,7 +352,8 @@ pub fn format_duration(duration: Duration) -> String {
 /// forms without `B` are accepted too: `Ki` to `Ti`, and `k`, `M`, `G`, `T`. Kubernetes also has
 /// `m` for a thousandth, which is refused.
 ///
-/// `None` for anything else, for fractions of a byte, and for numbers above 2^63.
+/// `None` for anything else, for fractions of a byte, and for results above 2^63, or above 2^53 if
+/// the number has a decimal point.
 pub fn parse_size(text: &str) -> Option<u64> {
     let text = text.trim();
     let digits = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());

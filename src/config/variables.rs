@@ -9,8 +9,8 @@ const TOOL_PREFIXES: [&str; 5] =
     ["HIVE_BENCH_", "HIVE_CHAOS_", "HIVE_DEV_", "HIVE_SIM_", "HIVE_TEST_"];
 /// An unknown name with at most this many wrong letters counts as a misspelling of a known name.
 const MAX_TYPOS: usize = 3;
-/// The lower limit for names that do not begin with [`ENV_PREFIX`]. With two typos allowed, the
-/// unrelated `SITE_NAME` would look like `HIVE_NAME`.
+/// The number of wrong letters allowed in a name that does not begin with [`ENV_PREFIX`]. With two
+/// allowed, the unrelated `SITE_NAME` would look like a misspelt `HIVE_NAME`.
 const MAX_TYPOS_WITHOUT_PREFIX: usize = 1;
 /// Maximum length of a name in a warning.
 const MAX_SHOWN_NAME_LEN: usize = 80;
@@ -81,8 +81,8 @@ fn closest_variable<'a>(
     normalized: &str,
     known: &'a BTreeSet<String>,
 ) -> Option<&'a String> {
-    // A name in lower case such as `quorum` is a flag's name, copied from the values of the chart.
-    // In upper case, a name such as `SERVICE` may belong to any program.
+    // A lower-case name such as `quorum` was probably copied from the Helm chart's values and means
+    // `HIVE_QUORUM`. An upper-case name such as `SERVICE` may belong to any program.
     let flag = known.get(&format!("{ENV_PREFIX}{normalized}"));
     if let Some(flag) = flag.filter(|_| !name.contains(|c: char| c.is_uppercase())) {
         return Some(flag);
