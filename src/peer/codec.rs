@@ -59,7 +59,8 @@ pub mod kind {
     pub const SWITCHOVER_RESPONSE: u8 = 0x19;
     /// Since version 1.6.
     pub const MARKER_ACK: u8 = 0x1a;
-    /// Lower kinds set up a connection, so an unknown one is never skipped.
+    /// The lowest kind of an election message. Lower kinds set up a connection, so an unknown one
+    /// among them is an error, whereas an unknown election message of a newer peer is skipped.
     pub const FIRST_ELECTION: u8 = HEARTBEAT;
 }
 
@@ -389,9 +390,10 @@ trait Wire<F>: Sized {
     fn unpack(wire: F) -> Result<Self, CodecError>;
 }
 
-/// The maximum length of `heard_peers` and `usable_peers`: as many as a node can have links.
+/// The maximum length of a heartbeat's lists `heard_peers` and `usable_peers`. A node cannot have
+/// links to more peers than this.
 const MAX_NODES: usize = 256;
-/// The maximum length of `leaders`, `summaries` and `step_downs`.
+/// The maximum length of a heartbeat's lists `leaders`, `summaries` and `step_downs`.
 const MAX_LEADER_ENTRIES: usize = 64;
 /// The maximum number of names in `--members`.
 const MAX_MEMBERS: usize = 64;
@@ -506,7 +508,8 @@ wire!(
     WireVote is Vote { epoch: u64, copy: Option<WireDataCopy>, term: Option<u64> }
 );
 
-/// A [`VoteRefusal`]. Only the field that belongs to `reason` is present.
+/// The encoding of a [`VoteRefusal`]. `reason` selects which of the optional fields is set; the
+/// others are `None`.
 #[derive(Default, Serialize, Deserialize)]
 struct WireVoteRefusal {
     epoch: u64,

@@ -16,7 +16,8 @@ use crate::settings::{PROBLEM_LOG_INTERVAL, REJECTION_TTL};
 /// The maximum number of rejected addresses that are remembered, which bounds the memory.
 const MAX_REJECTIONS: usize = 256;
 
-/// Declares [`PeerCounts`] and its atomic twin `Counters` from one list.
+/// Declares two structs from one list of fields: `Counters`, whose atomic fields the tasks
+/// increment, and [`PeerCounts`], a plain copy of their values.
 macro_rules! counters {
     ($($(#[$doc:meta])* $name:ident),* $(,)?) => {
         /// Totals since the start, and the number of open links.
@@ -73,7 +74,7 @@ counters!(
     /// Encrypted links that ended without an end record: the peer died, or a third party cut the
     /// connection.
     truncated,
-    /// Links that this node replaced because the first secret has changed.
+    /// Links that this node replaced because the secret in use, the first in its file, has changed.
     renewed,
     /// Links closed because their secret was removed.
     old_secret,
@@ -112,7 +113,8 @@ impl Default for PeerProblemLog {
 }
 
 impl PeerProblemLog {
-    /// `node` is an address that this node dialled, or has port 0 if the other side connected.
+    /// Logs a warning about a peer. `node` is the address that this node dialled, or, if the other
+    /// side opened the connection, its IP address with port 0.
     pub(crate) fn warn(&self, node: NodeId, message: fmt::Arguments<'_>) {
         let Some(suppressed) = self.0.try_log(node, Instant::now()) else { return };
         let message = message.to_string();
@@ -135,7 +137,8 @@ impl PeerProblemLog {
 pub(crate) struct PeerRejections(Mutex<BTreeMap<IpAddr, PeerRejection>>);
 
 impl PeerRejections {
-    /// Records an address that is not a peer. A guess does not replace a known reason.
+    /// Records why the address `ip` was not accepted as a peer. A reason that is only guessed
+    /// (`is_guess`) does not replace a recent reason that is certain.
     pub(crate) fn record(&self, ip: IpAddr, reason: &str, is_guess: bool, now: Instant) {
         let mut by_ip = lock(&self.0);
         let has_reason =

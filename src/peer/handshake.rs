@@ -45,10 +45,11 @@ pub(crate) enum HandshakeError {
     HasSecret,
     /// This node has a secret, and the other side has none.
     NoSecret,
-    /// The proof of the secret failed. Another hive name or major version looks the same.
+    /// The other side did not prove that it knows the secret. A different hive name or major
+    /// version causes the same failure.
     WrongSecret,
-    /// The other side sent a valid first message but cannot encrypt its hello: a replayed
-    /// handshake.
+    /// The other side sent a valid first Noise message, but its hello cannot be decrypted. It
+    /// probably replays a recorded handshake without knowing the secret.
     Forged,
 }
 
@@ -85,9 +86,9 @@ pub(crate) async fn initiate_handshake(
     validate_hello(settings, hello, session)
 }
 
-/// The handshake of the node that accepted. It also answers a hello with another name or major
-/// version, so that the other side can report the difference. With a secret it sends nothing before
-/// the proof.
+/// The handshake of the node that accepted the connection. It answers even a hello with another
+/// hive name or major version, so that the other side can report the difference. If the hive has a
+/// secret, nothing is sent until the other side has shown that it knows the secret.
 pub(crate) async fn respond_to_handshake(
     settings: &PeerSettings,
     stream: &mut TcpStream,
@@ -185,7 +186,7 @@ async fn read_encrypted_hello(
     }
 }
 
-/// The initiator's side of the Noise handshake, with the first secret.
+/// Runs the Noise handshake as the node that dialled, using `secret`.
 async fn initiate_noise(
     settings: &PeerSettings,
     stream: &mut TcpStream,
@@ -199,7 +200,7 @@ async fn initiate_noise(
     initiator.finish(&response).ok_or(HandshakeError::WrongSecret)
 }
 
-/// The responder's side of the Noise handshake, with any accepted secret.
+/// Runs the Noise handshake as the node that accepted. The other side may use any of `secrets`.
 async fn respond_to_noise(
     settings: &PeerSettings,
     stream: &mut TcpStream,
@@ -302,7 +303,8 @@ fn noise_builder<'a>(prologue: &'a [u8], secret: &'a Secret) -> Result<Builder<'
     Builder::new(NOISE_PATTERN.parse()?).prologue(prologue)?.psk(0, secret.peer_key())
 }
 
-/// Also tests the records of a link, whose keys only a handshake can make.
+/// These tests also cover the encrypted records of `link.rs`, because only a handshake can make the
+/// keys for them.
 #[cfg(test)]
 mod tests {
     use hive_net::lock;
@@ -397,8 +399,8 @@ mod tests {
         assert_eq!(out[..], b"frame"[..]);
     }
 
-    /// A record that fails leaves no plaintext behind. A record is valid only once, and only in its
-    /// own direction.
+    /// A record that cannot be decrypted adds nothing to the output. A record is also rejected if
+    /// it arrives a second time, or is sent back to its sender.
     #[test]
     fn a_forged_record_gives_nothing() {
         let (local, remote) = cipher_pair();
@@ -417,8 +419,8 @@ mod tests {
         assert_eq!(remote.decrypt_record(b"short", &mut out), Err(CipherError::Forged));
     }
 
-    /// The receiver is snow's bare transport, which can only follow if it changes its key at the
-    /// same record.
+    /// The receiver uses the Noise library directly and changes its key by hand, which shows that
+    /// the sender changes its key after exactly `RECORDS_PER_KEY` records.
     #[test]
     fn each_direction_gets_a_new_key_after_65536_records() {
         let (local, remote) = cipher_pair();

@@ -154,14 +154,15 @@ impl PeerLinks {
         transport.tasks.close();
         if timeout(SHUTDOWN_STEP_TIMEOUT, transport.tasks.wait()).await.is_err() {
             transport.abort.cancel();
-            // A task that has not ended after this is only waiting for the event loop's channel.
+            // After the abort, a task can only be waiting for room in the event loop's channel, so
+            // the shutdown continues even if this wait times out.
             let _ = timeout(SHUTDOWN_STEP_TIMEOUT, transport.tasks.wait()).await;
         }
     }
 }
 
-/// Ends all tasks when the last [`PeerLinks`] is dropped. The tasks hold the transport too, so its
-/// own `Drop` would never run.
+/// Ends all tasks when the last [`PeerLinks`] is dropped. A `Drop` on `PeerTransport` could not do
+/// that: the tasks hold references to the transport, so it would never be dropped.
 struct TransportGuard(Arc<PeerTransport>);
 
 impl Drop for TransportGuard {

@@ -123,9 +123,10 @@ impl PeerLink {
         self.initiator.0 == peer
     }
 
-    /// Whether this new connection replaces `old`, a connection to the same peer. Both nodes must
-    /// reach the same result, or each would close the connection that the other keeps. So the lower
-    /// dialer wins, then its later connection, unless `old` has fallen silent.
+    /// Whether this new connection replaces `old`, a connection to the same peer. It does if `old`
+    /// has received nothing for `stale_after`. Otherwise the connection dialled by the node with
+    /// the lower address wins, and of two dialled by one node the later one. Both nodes must reach
+    /// the same result, or each would close the connection that the other keeps.
     pub(crate) fn supersedes(&self, old: &PeerLink, now: Duration, stale_after: Duration) -> bool {
         let last_received = Duration::from_millis(old.last_received_ms.load(Ordering::Relaxed));
         if now.saturating_sub(last_received) > stale_after {
@@ -141,8 +142,9 @@ impl PeerLink {
         lock(&self.queue).append(&mut lock(&old.queue));
     }
 
-    /// Queues a frame. A heartbeat replaces an older one that still waits, but goes to the end of
-    /// the queue, so that frames are sent in the order of their sequence numbers.
+    /// Queues a frame. A heartbeat removes a previous heartbeat that is still queued. It is
+    /// appended like any other frame, so that frames are sent in the order of their sequence
+    /// numbers.
     pub(crate) fn enqueue(&self, bytes: Bytes, is_heartbeat: bool) -> EnqueueResult {
         if self.retired.load(Ordering::Relaxed) {
             return EnqueueResult::Retired;
@@ -229,8 +231,8 @@ pub(crate) async fn exchange_frames(
         end = &mut reading => end,
         written = write_frames(context, link, LinkWriter::new(writer, cipher)) => match written {
             Ok(()) => match timeout(RETIRE_TIMEOUT, reading).await {
-                // This side ended the connection, so a missing end record of the peer is no
-                // truncation.
+                // This node closed the connection first, so it is no fault if the peer closes
+                // without sending its end record.
                 Ok(LinkEnd::Truncated) | Err(_) => LinkEnd::Closed,
                 Ok(end) => end,
             },

@@ -11,19 +11,22 @@ use hive_secrets::Keyring;
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The first pause before an address is dialled again. It doubles up to [`MAX_BACKOFF`].
 pub(crate) const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
-/// The longest pause between two attempts, which bounds how late a restarted node is found.
+/// The longest pause between two attempts to dial an address. It bounds how long it takes to find a
+/// restarted node.
 pub(crate) const MAX_BACKOFF: Duration = Duration::from_millis(200);
 /// The longest pause for an address at which something other than a node of this hive answers.
 pub(crate) const MAX_FOREIGN_BACKOFF: Duration = Duration::from_secs(1);
 /// If a link lasted this long, its address is dialled again at once when it ends. Shorter links
 /// count as failures, so that a peer that closes every link causes no busy loop.
 pub(crate) const STABLE_LINK_AGE: Duration = Duration::from_millis(100);
-/// The pause between two attempts to renew a link, while the peer refuses the new secret.
+/// The pause between two attempts to replace a link by one that uses the new secret, while the peer
+/// does not accept that secret yet.
 pub(crate) const RENEW_RETRY_INTERVAL: Duration = Duration::from_secs(5);
-/// How long a retired connection stays open, so that the peer retires it too. Otherwise the peer
-/// could see it end before it knows the new connection, and report the link as down.
+/// How long a connection that another one has replaced stays open, so that the peer switches to the
+/// new connection too. Otherwise the peer could see the old one end first, and report the link as
+/// down.
 pub(crate) const RETIRE_GRACE: Duration = Duration::from_millis(100);
-/// How long the peer may take to close its side of a retired connection.
+/// How long the peer may take to close its side of a connection after this node has closed its own.
 pub(crate) const RETIRE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long `/status` shows an address that was rejected. Both sides dial about once a second, so
 /// this covers several attempts and the entry does not flicker.

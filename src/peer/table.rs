@@ -13,8 +13,8 @@ use crate::link::{PeerInstance, PeerLink};
 
 /// The maximum number of peers with a link.
 const MAX_LINKS: usize = 256;
-/// The maximum number of connections after their handshake: the links, and retired connections that
-/// are still closing.
+/// The maximum number of connections that have completed their handshake: the links, and replaced
+/// connections that are still closing.
 const MAX_ESTABLISHED: usize = MAX_LINKS + 64;
 /// The maximum number of accepted connections that have not completed their handshake. A new one
 /// evicts the oldest. A node sends its hello at once, so idle connections cannot keep a node out.
@@ -27,7 +27,8 @@ pub(crate) struct LinkTable {
     established: usize,
     pending_handshakes: BTreeMap<u64, CancellationToken>,
     pub(crate) dial_targets: HashMap<NodeId, DialTarget>,
-    /// A link that has received nothing for this long loses against any new connection.
+    /// A link that has received nothing for this long is replaced by any new connection to its
+    /// peer.
     stale_after: Duration,
 }
 
@@ -84,8 +85,8 @@ impl LinkTable {
         LinkRegistration::Duplicate
     }
 
-    /// Removes a connection that has ended. Returns whether it was the peer's link, and not a
-    /// retired duplicate.
+    /// Removes a connection that has ended. Returns `true` if it was the link in use to its peer,
+    /// and `false` if it was a duplicate that was already closing.
     pub(crate) fn unregister(&mut self, link: &PeerLink) -> bool {
         self.established = self.established.saturating_sub(1);
         if self.links.get(&link.peer).is_some_and(|active| active.id == link.id) {
@@ -133,7 +134,7 @@ impl LinkTable {
 pub(crate) enum LinkRegistration {
     /// The connection is the only one to its peer, and has become the link.
     First,
-    /// The peer had a link already. One of the two connections was retired.
+    /// The peer had a link already. One of the two connections is kept, and the other is closing.
     Duplicate,
     /// There are too many connections, so the caller must close this one.
     Full,

@@ -69,7 +69,7 @@ impl PeerTransport {
         })
     }
 
-    /// The guard is never held across an await, and nothing blocks while it is held.
+    /// Locks the table of links. Never hold the guard across an await, or while something blocks.
     pub(crate) fn table(&self) -> MutexGuard<'_, LinkTable> {
         lock(&self.table)
     }
@@ -95,11 +95,12 @@ impl PeerTransport {
         }
     }
 
-    /// Registers a connection after its handshake. If the peer has a link already, the worse of the
-    /// two connections is retired. `None` if there are too many connections.
+    /// Registers a connection after its handshake. If the peer has a link already, one of the two
+    /// connections is closed (`PeerLink::supersedes`). `None` if there are too many connections.
     ///
-    /// The caller must pass the result to [`serve_link`], which alone unregisters it. So it must
-    /// not await in between: a cancelled task would leak the entry.
+    /// The caller must pass the result to [`serve_link`], because only that function unregisters
+    /// it. The caller must not await in between: if its task were cancelled, the entry would stay
+    /// forever.
     fn register_link(&self, connection: EstablishedConnection) -> Option<Arc<PeerLink>> {
         let now = self.started_at.elapsed();
         let link = PeerLink::new(self.next_id(), connection, self.abort.child_token(), now);
@@ -124,8 +125,9 @@ impl PeerTransport {
         Some(link)
     }
 
-    /// Whether this node dialled the link to `peer` with a secret that is no longer the first one.
-    /// Such a link is replaced, so that the old secret can be removed without an interruption.
+    /// Whether this node dialled the link to `peer` with a secret that is no longer the first in
+    /// the secret file. Such a link is replaced, so that the old secret can be removed without an
+    /// interruption.
     fn has_outdated_secret(&self, peer: PeerInstance) -> bool {
         let secrets = self.settings.keyring.secrets();
         let table = self.table();
@@ -445,8 +447,8 @@ fn is_self_connected(stream: &TcpStream) -> bool {
     matches!((stream.local_addr(), stream.peer_addr()), (Ok(local), Ok(remote)) if local == remote)
 }
 
-/// Serves a registered connection until it ends. If it was the peer's link, reports `LinkDown` to
-/// the election and has the peer dialled again.
+/// Serves a registered connection until it ends. Unless it was a duplicate, then reports `LinkDown`
+/// to the election and causes the peer to be dialled again.
 async fn serve_link(transport: Arc<PeerTransport>, stream: TcpStream, link: Arc<PeerLink>) {
     let context = LinkContext {
         inputs: &transport.inputs,
