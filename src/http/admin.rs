@@ -146,8 +146,8 @@ pub fn requester(query: Option<&str>, address: Option<IpAddr>) -> Requester {
     Requester::new(&text("by"), &text("reason"), address)
 }
 
-/// The response to a request for `path` that may belong to another node. `routed` is `None` if this
-/// node stopped before it had a result.
+/// The response to a request for `path`: either this node's result, or a redirect to the node that
+/// has to serve the request. `routed` is `None` if this node stopped before it had a result.
 pub fn routed_response(
     routed: Option<RoutedReply>,
     context: &HttpContext,
@@ -177,7 +177,8 @@ fn reply_response(reply: AdminReply) -> HttpResponse {
 pub struct ClientsEndpoint(pub mpsc::Sender<ClientListRequest>);
 
 impl ClientsEndpoint {
-    /// `node` is the address of this node, which the list repeats.
+    /// Serves `GET /clients`. `node` is the address of this node, which is included in the
+    /// response.
     pub async fn handle(&self, node: IpAddr, query: Option<&str>) -> HttpResponse {
         let limit =
             query_parameter(query, "limit").map_or(Ok(DEFAULT_CLIENT_LIMIT), |limit| limit.parse());
@@ -203,7 +204,8 @@ async fn client_list_response(node: IpAddr, snapshot: ClientsSnapshot) -> HttpRe
     let left_out = total.saturating_sub(clients.len() as u64);
     let envelope = ClientList { node, total, left_out, users, clients: Vec::new() };
     let Ok(mut body) = serde_json::to_vec(&envelope) else { return encoding_failed_response() };
-    // `clients` is the last field and still empty: reopen it, to append one client on each line.
+    // The JSON ends with the empty list `"clients":[]}`. Cut off its `]}`, and append the clients
+    // one on each line.
     body.truncate(body.len() - "]}".len());
     for (index, client) in clients.iter().enumerate() {
         body.extend_from_slice(if index == 0 { b"\n" } else { b",\n" });

@@ -97,7 +97,9 @@ pub fn authorize_without_secret(
     result.map_err(|(code, reason)| Box::new(refusal_response(code, &reason)))
 }
 
-/// Applies the rules at the top of this file. `local` is the address to which the client connected.
+/// Checks whether a request is allowed: it must have no `Origin` header, and must carry one of
+/// `secrets`. If `secrets` is empty, `local`, the address to which the client connected, must be a
+/// loopback address instead. `view_secrets` only serves to give a clearer error.
 fn check_access(
     local: Option<SocketAddr>,
     headers: &HeaderMap,

@@ -28,7 +28,8 @@ use tokio::net::tcp::OwnedWriteHalf;
 use tokio::sync::{Notify, mpsc};
 use zeroize::Zeroizing;
 
-/// No node sends a longer head, or a longer body that is not a download.
+/// The limits on the head of a response, and on a body that is not a download. A node never sends
+/// more.
 const MAX_RESPONSE_HEAD_BYTES: usize = 16 << 10;
 const MAX_RESPONSE_BODY_BYTES: u64 = 4 << 20;
 
@@ -52,14 +53,15 @@ pub async fn fetch(
     let stream = TcpStream::connect(addr).await?;
     let head = Request::builder().method(method).uri(path);
     let head = head.header(CONTENT_LENGTH, body.len()).header(CONNECTION, "close");
-    // The body of an import contains a password.
+    // Wipe the body from memory afterwards, because that of an import request contains a password.
     let body = Full::new(wiped_on_drop(body.to_owned()));
     exchange(stream, build_request(head, addr, secret, body)?).await
 }
 
 /// The result of [`upgrade`].
 pub enum UpgradeOutcome {
-    /// The connection speaks the new protocol, of which these bytes were already read.
+    /// The node has switched to the new protocol. The bytes are the start of that protocol's data,
+    /// which was read together with the response.
     Switched(TcpStream, Bytes),
     Refused(FetchedResponse),
 }
@@ -102,7 +104,8 @@ impl Download {
         Ok(response.map(|it| Download { code: it.status().as_u16(), body: it.into_body() }))
     }
 
-    /// `None` at the end of the connection. The caller has to check that the body is complete.
+    /// The next part of the body; `None` at the end of the connection. The caller has to check that
+    /// the body is complete.
     pub async fn next_chunk(&mut self) -> io::Result<Option<Bytes>> {
         let frame = classify_error(self.body.frame().await.transpose())?.flatten();
         Ok(frame.and_then(|frame| frame.into_data().ok()))
@@ -192,7 +195,8 @@ fn build_request<B>(
     head.body(body).map_err(io::Error::other)
 }
 
-/// Wipes this copy of a secret. hyper does not wipe its own buffer for the head of a request.
+/// Converts a text with a secret to bytes that are overwritten when they are dropped. hyper's own
+/// buffer for the head of a request is not overwritten.
 fn wiped_on_drop(text: String) -> Bytes {
     Bytes::from_owner(Zeroizing::new(text))
 }
@@ -219,7 +223,8 @@ async fn send(
     classify_error(sender.send_request(request).await)
 }
 
-/// Reads a body of text. A node always announces its length, so an endless body is never read.
+/// Reads the whole body as text. Returns `None` if its length is not announced or is too large: a
+/// node always announces the length, and another server might send an endless body.
 async fn read_whole(response: Response<Incoming>) -> io::Result<Option<FetchedResponse>> {
     let (head, body) = response.into_parts();
     if body.size_hint().exact().is_none_or(|length| length > MAX_RESPONSE_BODY_BYTES) {

@@ -37,8 +37,8 @@ const MAX_SUBSCRIBERS: usize = 128;
 /// After this time without an event a comment line is sent, so that HTTP proxies do not close the
 /// idle connection.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(10);
-/// The maximum duration of a stream. It is shorter than the life of a connection, so that a stream
-/// ends between two events instead of being cut.
+/// The maximum duration of a stream. It is shorter than the server's limit on the age of a
+/// connection, so that a stream ends between two events instead of being cut.
 const MAX_STREAM_DURATION: Duration = Duration::from_secs(55);
 /// A stream ends this long before its connection is closed, to leave time for its last bytes.
 const CLOSE_MARGIN: Duration = Duration::from_secs(3);
@@ -99,8 +99,8 @@ impl EventsEndpoint {
             sent_retry: false,
             _permit: permit,
         };
-        // A streamed response closes its connection, so the client's next stream gets a new
-        // connection with a whole lifetime.
+        // The connection closes after a streamed response. The client's next stream therefore uses
+        // a new connection, which is not near the server's limit on the age of a connection.
         let mut response = streamed_response(
             "text/event-stream",
             unfold(subscriber, EventSubscriber::next_event).map(Ok),
@@ -116,7 +116,8 @@ impl EventsEndpoint {
         let parts = last_event_id.and_then(|id| id.split_once('-'));
         let same_run = parts.filter(|(run, _)| *run == self.journal.run_id());
         let change = same_run.and_then(|(_, change)| change.parse::<u64>().ok());
-        // An id from the future counts as unknown: waiting for it would skip events.
+        // A number that the journal has not reached yet is treated like a missing id, because
+        // waiting for that number would skip events.
         change
             .filter(|change| *change <= *self.journal.subscribe().borrow())
             .map_or(last_evicted, |change| change.max(last_evicted))
@@ -180,7 +181,8 @@ impl EventSubscriber {
                 .next_status_at
                 .map_or(keep_alive_at, |at| at.min(keep_alive_at))
                 .min(self.deadline);
-            // The node is stopping: the journal gets no entries from now on.
+            // The journal's channel is closed, which means that the node is stopping: end the
+            // stream.
             if let Ok(Err(_)) = timeout_at(wake_at, self.changes.changed()).await {
                 return None;
             }

@@ -148,7 +148,8 @@ mod tests {
         }
     }
 
-    /// The content security policy forbids all of these. This test finds them without a browser.
+    /// The page must not use these ways of turning text into HTML or script. The content security
+    /// policy forbids them too, but this test finds them without a browser.
     #[test]
     fn no_text_becomes_markup_or_script() {
         for (name, _, content) in PAGE_ASSETS {

@@ -36,8 +36,8 @@ const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
 /// After this time a connection accepts no further request. This also ends clients that send or
 /// read slowly.
 const MAX_CONNECTION_AGE: Duration = Duration::from_secs(60);
-/// The time that an old connection gets to finish its current request. It is longer than the time
-/// limit of any request.
+/// How long a connection that has reached [`MAX_CONNECTION_AGE`] may take to finish its current
+/// request. It is longer than the time limit of any request.
 const LAST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(25);
 /// At this number of connections a new one evicts an old one, so that idle clients cannot lock out
 /// the probes.
@@ -45,11 +45,13 @@ const MAX_CONNECTIONS: usize = 256;
 /// The maximum size of the head of a request, which is also hyper's read buffer.
 const MAX_HEAD_BYTES: usize = 16 * 1024;
 const MAX_HEADERS: usize = 64;
-/// After the last response the rest of the request is read, up to this size and `LINGER_TIMEOUT`.
-/// Closing with unread data would reset the connection, and the client could lose the response.
+/// Before a connection is closed, unread data from the client is read and discarded, up to this
+/// size and for at most `LINGER_TIMEOUT`. Closing with unread data would reset the connection, and
+/// the client could lose the response.
 const MAX_LINGER_BYTES: usize = 256 * 1024;
 const LINGER_TIMEOUT: Duration = Duration::from_millis(500);
-/// The response to an incomplete head. hyper only closes the connection in that case.
+/// Sent to a client that does not complete the head of its request in time. hyper itself would
+/// close the connection without a response.
 const REQUEST_TIMEOUT_RESPONSE: &[u8] =
     b"HTTP/1.1 408 Request Timeout\r\nconnection: close\r\ncontent-length: 0\r\n\r\n";
 /// How long a client may take to send a small request body.
@@ -98,7 +100,8 @@ pub struct HttpContext {
     pub remote: Option<IpAddr>,
     /// When the server closes the connection, even during a request.
     pub close_at: Option<Instant>,
-    /// The client waits for the node, so other connections are evicted first.
+    /// Set while the client waits for a result of the node. If the server has too many connections,
+    /// it closes those without this flag first.
     waiting: Arc<AtomicBool>,
     upgraded: Arc<AtomicBool>,
     /// A part of a download was sent since the server last checked.
@@ -106,8 +109,9 @@ pub struct HttpContext {
 }
 
 impl HttpContext {
-    /// Protects the connection from eviction while the guard exists, because its client waits for a
-    /// result of the node. Use it only for waits that the client cannot prolong.
+    /// Marks the connection as waiting for a result of the node, until the guard is dropped. If the
+    /// server has too many connections, it closes unmarked ones first. Use this only for waits that
+    /// the client cannot prolong.
     pub fn mark_waiting(&self) -> WaitingGuard<'_> {
         self.waiting.store(true, Ordering::Relaxed);
         WaitingGuard(&self.waiting)
@@ -127,7 +131,8 @@ impl HttpContext {
     }
 }
 
-/// See [`HttpContext::mark_waiting`].
+/// While this guard exists, its connection is among the last to be closed if the server has too
+/// many connections.
 pub struct WaitingGuard<'a>(&'a AtomicBool);
 
 impl Drop for WaitingGuard<'_> {
@@ -251,7 +256,8 @@ async fn serve_connection(stream: TcpStream, context: HttpContext, handler: impl
     let _ = timeout(LINGER_TIMEOUT, lingering_close(&mut stream)).await;
 }
 
-/// Shuts down the sending side and discards the rest of the request: see [`MAX_LINGER_BYTES`].
+/// Shuts down the sending side, and discards up to [`MAX_LINGER_BYTES`] of unread data. Closing
+/// with unread data would reset the connection, and the client could lose the response.
 async fn lingering_close(stream: &mut TcpStream) -> io::Result<()> {
     stream.shutdown().await?;
     let mut unread = [0; 1024];
