@@ -7,8 +7,8 @@
 //! DNS only suggests addresses: an answer adds peers to dial, and only a complete answer can remove
 //! one. Nothing is cached. NXDOMAIN, an empty answer, SERVFAIL and timeouts all mean "no
 //! information". The election lets an empty node start a new hive only after a complete answer that
-//! contains its own address. If one address family fails in that answer, no node is hidden, because
-//! nodes reach each other by the other family.
+//! contains its own address. An answer counts as complete even if the query for one address family
+//! has failed, because the nodes reach each other by the other family.
 
 mod name_servers;
 mod resolv_conf;
@@ -32,7 +32,7 @@ use crate::service::ServiceResolver;
 pub use crate::service::{LookupCounts, LookupOutcome, ServiceState, has_ipv6, ipv6_check_for};
 
 pub const HOSTS_PATH: &str = "/etc/hosts";
-/// The minimum time between the starts of two rounds, so that many calls of
+/// The minimum time between the starts of two rounds of lookups, so that many calls of
 /// [`Discovery::resolve_now`] do not flood DNS.
 const MIN_LOOKUP_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -45,16 +45,17 @@ pub struct DiscoverySettings {
     pub peer_port: u16,
     /// The DNS servers to ask, in this order. If empty, those of `/etc/resolv.conf` are asked.
     pub nameservers: Vec<SocketAddr>,
-    /// [`HOSTS_PATH`], except in tests.
+    /// The path of the hosts file: [`HOSTS_PATH`], except in tests.
     pub hosts_path: PathBuf,
     /// The address of this node, if it is already known.
     pub own_ip: Option<IpAddr>,
-    /// Whether nodes reach each other over IPv6: [`ipv6_check_for`] their `--bind`, except in
-    /// tests. If not, the IPv6 addresses of a name that also has IPv4 addresses are ignored.
+    /// Tells whether nodes reach each other over IPv6. If not, the IPv6 addresses of a name that
+    /// also has IPv4 addresses are ignored. Outside tests the function comes from
+    /// [`ipv6_check_for`].
     pub uses_ipv6: fn() -> bool,
-    /// [`DnsSearch::system`], except in tests.
+    /// The rules that complete short names: those of `/etc/resolv.conf`, except in tests.
     pub search: DnsSearch,
-    /// The time between the starts of two rounds.
+    /// How often all services are resolved: the time between the starts of two rounds of lookups.
     pub interval: Duration,
 }
 
@@ -92,7 +93,7 @@ pub struct Discovery {
 }
 
 impl Discovery {
-    /// Starts a round at once, or right after the current one.
+    /// Resolves all services now, or as soon as the lookups that are running have ended.
     pub fn resolve_now(&self) {
         self.wake.notify_one();
     }
@@ -200,8 +201,8 @@ fn election_input(services: &[ServiceResolver], peer_port: u16) -> Input {
     nodes.sort_unstable();
     nodes.dedup();
     match (nodes.is_empty(), services.iter().all(ServiceResolver::is_final)) {
-        // `nodes` may be empty: DNS then knows none of the services, which is an answer that a node
-        // with fixed peers can start on.
+        // `nodes` is empty if DNS has said for some time that none of the services exists. That
+        // counts as a complete answer, so that a node with `--peer` can start.
         (_, true) => Input::DnsResolved(nodes),
         (true, false) => Input::DnsFailed,
         (false, false) => Input::DnsPartiallyResolved(nodes),

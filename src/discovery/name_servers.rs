@@ -39,8 +39,9 @@ use crate::resolv_conf::ResolvConf;
 
 /// If a server has not answered after this time, the next one is asked too.
 const NEXT_SERVER_DELAY: Duration = Duration::from_millis(250);
-/// How long a silent server delays the negative answer of a later server. The silent one may be the
-/// only server that knows the zone. Answers with addresses never wait.
+/// If a server says that a name does not exist while a server listed before it is still silent,
+/// that answer is accepted only after this time. The silent server may be the only one that knows
+/// the zone. Answers with addresses are accepted at once.
 const NEGATIVE_ANSWER_DELAY: Duration = Duration::from_millis(600);
 /// How long a slow server has to answer, as with glibc. After that the next lookup asks anew.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -135,8 +136,8 @@ impl NameServers {
     }
 }
 
-/// The negative answer of the first server that has one. All servers before it must have failed,
-/// or, once `delay_passed`, be silent.
+/// The answer "no such name" or "no address" of the first server that has given one. `None` while a
+/// server listed before it has not answered yet, unless `delay_passed`. Failed servers are skipped.
 fn negative_answer(answers: &[Option<DnsAnswer>], delay_passed: bool) -> Option<DnsFailure> {
     let decisive = answers.iter().find(|answer| match answer {
         None => !delay_passed,
@@ -158,9 +159,11 @@ impl NameServer {
         NameServer { addr, udp }
     }
 
-    /// Asks as glibc does: without EDNS, which some servers and firewalls drop.
+    /// Asks this server for the addresses of one family. Like glibc, it first asks without EDNS,
+    /// which some servers and firewalls drop.
     async fn query(&self, name: Name, kind: RecordType) -> DnsAnswer {
-        // These resolvers are rarely needed, and dropping one closes its connection.
+        // A resolver for TCP or EDNS is built for one query only: it is rarely needed, and dropping
+        // it closes its connection.
         let ask_once = async |transport| {
             build_resolver(self.addr, transport)?.lookup(name.clone(), kind).await
         };
@@ -169,8 +172,9 @@ impl NameServer {
             Err(NetError::Truncated) => {}
             result => return to_answer(result),
         }
-        // The answer does not fit into 512 bytes. hickory alone would only try TCP, which some
-        // networks block. So EDNS and TCP race, and a failure of one leaves the other running.
+        // The answer does not fit into 512 bytes. hickory alone would only retry over TCP, which
+        // some networks block. So ask over UDP with EDNS and over TCP at once, and use the first
+        // answer.
         let is_answer = |result: &Result<Lookup, NetError>| {
             result.as_ref().err().is_none_or(NetError::is_no_records_found)
         };
@@ -333,8 +337,8 @@ impl DnsUdpSocket for DnsSocket {
         self.socket.poll_send(cx, request)
     }
 
-    /// hickory calls `recv_from`. Only that can report a closed port, because tokio does not wake a
-    /// polling reader for an error.
+    /// Required by the trait, but hickory calls `recv_from` below instead. Only `recv_from` can
+    /// report a closed port, because tokio does not wake a polling reader for a socket error.
     fn poll_recv_from(
         &self,
         cx: &mut Context<'_>,
@@ -345,7 +349,8 @@ impl DnsUdpSocket for DnsSocket {
 
     async fn recv_from(&self, buffer: &mut [u8]) -> io::Result<(usize, SocketAddr)> {
         let request = self.request.get().map_or(&[][..], Vec::as_slice);
-        // One more byte than hickory accepts shows that the response is too long.
+        // The buffer is one byte longer than hickory accepts, to detect a response that is too
+        // long.
         let mut response = vec![0; buffer.len() + 1];
         let (len, server) = loop {
             match timeout(RESEND_INTERVAL, self.socket.recv_from(&mut response)).await {

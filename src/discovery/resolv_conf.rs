@@ -7,7 +7,8 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV6};
 
 const RESOLV_CONF_PATH: &str = "/etc/resolv.conf";
 const DNS_PORT: u16 = 53;
-/// glibc uses only three servers. More cost nothing as long as one of the first answers.
+/// The maximum number of `nameserver` lines that are used. glibc uses only three, but further
+/// servers cost nothing, because they are only asked if the earlier ones fail or are slow.
 const MAX_NAME_SERVERS: usize = 8;
 
 /// The settings of `/etc/resolv.conf` that discovery uses.
@@ -203,8 +204,8 @@ pub(crate) fn candidate_names(service: &str, search: &DnsSearch) -> Vec<String> 
     } else {
         all.push(as_given);
     }
-    // The sort is stable. Of two Kubernetes names the shorter one wins, because the longer one
-    // repeats a suffix.
+    // Put Kubernetes names first, the shortest first: a longer one has a search domain appended to
+    // a name that was already complete. The sort is stable, so the other names keep their order.
     all.sort_by_key(|name| if is_kubernetes_service(name) { (0, name.len()) } else { (1, 0) });
     let mut unique = Vec::new();
     all.retain(|name| {

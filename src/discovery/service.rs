@@ -25,8 +25,9 @@ const STALE_ANSWER_TTL: Duration = Duration::from_secs(60);
 /// The maximum number of addresses that are taken from one service. More are not plausible as
 /// nodes.
 const MAX_SERVICE_ADDRESSES: usize = 1024;
-/// A name that DNS has denied for this long no longer delays the other services. Any nodes behind
-/// it resolve the other names too, and have connected to this node by then.
+/// Once DNS has said for this long that a service does not exist, the answers for the other
+/// services count as complete without it. Any nodes behind the missing name resolve the other names
+/// too, and have connected to this node by then.
 const MISSING_NAME_TIMEOUT: Duration = Duration::from_secs(3);
 /// The minimum interval between two log lines about changed results. Changes in between are
 /// counted.
@@ -45,19 +46,19 @@ pub struct ServiceState {
     pub service: String,
     /// The absolute name that was chosen; `None` until DNS has answered for one.
     pub resolved_name: Option<String>,
-    /// How the last round ended; `None` before the first.
+    /// How the last lookup ended; `None` before the first.
     pub outcome: Option<LookupOutcome>,
     /// Why one address family has no answer although the other has addresses. This does not affect
     /// redis-hive, but other programs may wait for the missing answer.
     pub family_failure: Option<DnsFailure>,
-    /// The addresses of the last round.
+    /// The addresses that the last lookup found.
     pub addresses: Vec<IpAddr>,
     pub lookups: LookupCounts,
-    /// When the last round ended.
+    /// When the last lookup ended.
     pub updated_at: Instant,
 }
 
-/// The result of a round for one service.
+/// The result of one lookup of a service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LookupOutcome {
     /// The answer has at least one address, and lists all of them.
@@ -68,7 +69,7 @@ pub enum LookupOutcome {
     Failed(DnsFailure),
 }
 
-/// How many rounds ended with each [`LookupOutcome`].
+/// How many lookups ended with each [`LookupOutcome`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LookupCounts {
     pub complete: u64,
@@ -348,8 +349,8 @@ fn merge_families(a: DnsAnswer, aaaa: DnsAnswer) -> DnsAnswer {
 /// The query for one address family of a name, and its last good answer.
 struct FamilyQuery {
     kind: RecordType,
-    /// The running query, possibly from an earlier lookup. A slow server is waited for instead of
-    /// being asked anew, or its answer would never arrive in time.
+    /// The running query, possibly from an earlier lookup. It is kept instead of being sent anew,
+    /// because a server that is slower than [`LOOKUP_TIMEOUT`] would otherwise never be heard.
     pending: Option<AbortOnDropHandle<DnsAnswer>>,
     last_addresses: Option<(Vec<IpAddr>, Instant)>,
 }
@@ -373,8 +374,9 @@ impl FamilyQuery {
         answer
     }
 
-    /// Replaces a failure by the previous addresses for [`STALE_ANSWER_TTL`], so that a failing
-    /// family does not remove its nodes. A negative answer is no failure.
+    /// Returns `answer`, or, if the DNS server failed or was silent, the last addresses if they are
+    /// younger than [`STALE_ANSWER_TTL`]. So a failure for one address family does not remove its
+    /// nodes. The answers "no such name" and "no address" do remove them.
     fn or_stale(&mut self, answer: DnsAnswer) -> DnsAnswer {
         match &answer {
             Ok(addresses) => self.last_addresses = Some((addresses.clone(), Instant::now())),
@@ -423,8 +425,8 @@ impl HostsFile {
     }
 }
 
-/// Whether `ip` stands for this node. Nodes on loopback addresses share a machine, so there only
-/// the exact address counts.
+/// Whether `ip` is an address of this node. If `own_ip` is a loopback address, several nodes share
+/// this machine, so only `own_ip` itself counts.
 fn is_own_address(ip: IpAddr, own_ip: Option<IpAddr>) -> bool {
     match own_ip {
         Some(own_ip) if own_ip.is_loopback() => ip == own_ip,
@@ -454,7 +456,8 @@ fn usable_addresses(all: Vec<IpAddr>, uses_ipv6: fn() -> bool) -> Vec<IpAddr> {
     if v4.is_empty() || v6.is_empty() || uses_ipv6() { all } else { v4 }
 }
 
-/// The value of [`crate::DiscoverySettings::uses_ipv6`] for a node with this `--bind`.
+/// Returns the function that tells whether a node with this `--bind` can use IPv6: never if it
+/// binds an IPv4 address, otherwise if the machine has a routable IPv6 address.
 pub fn ipv6_check_for(bind: IpAddr) -> fn() -> bool {
     if bind.is_ipv4() { || false } else { has_ipv6 }
 }
