@@ -137,7 +137,7 @@ impl SentinelSession {
 
 /// A row in a table of commands or subcommands.
 struct SentinelCommand {
-    /// In lower case.
+    /// The name of the command, in lower case.
     name: &'static str,
     /// The number of arguments including the name, as in Redis: a negative number is a minimum.
     arity: i32,

@@ -153,7 +153,8 @@ impl TopologyPublisher {
     }
 }
 
-/// Sends the error of Redis to a client above the limit, if that does not block.
+/// Sends Redis's "max number of clients" error to a client above the limit, unless writing would
+/// block.
 fn reject_client(stream: &TcpStream, shared: &SentinelShared) {
     SentinelCounters::increment(&shared.counters.rejected);
     let _ = stream.try_write(b"-ERR max number of clients reached\r\n");
@@ -188,7 +189,7 @@ struct SentinelConnection {
     requests: RequestParser,
     /// Replies that are not written yet.
     out: Vec<u8>,
-    /// Present while the client has subscriptions.
+    /// Receives the Pub/Sub events; `None` while the client has no subscriptions.
     events: Option<broadcast::Receiver<Arc<SentinelEvent>>>,
     /// When the connection is closed for inactivity, unless the client has subscriptions.
     deadline: Instant,
@@ -231,8 +232,8 @@ impl SentinelConnection {
                 self.flush(limits.write_timeout).await?;
             }
         }
-        // Only a finished request or the start of a new one moves the deadline, so a client that
-        // sends byte by byte cannot extend it.
+        // Only a finished request or the start of a new one moves the deadline, so a client cannot
+        // keep its connection open by sending one request byte by byte.
         if handled_any || partial != self.requests.is_partial() {
             let partial = self.requests.is_partial();
             let limit = if partial { limits.request_timeout } else { limits.idle_timeout };

@@ -33,8 +33,8 @@ pub(crate) fn topology_events(
     let switched =
         diff.diff_master(old.master.as_ref(), settings.quorum, new.reachable_sentinels());
     diff.diff_replicas(if switched { &[] } else { &old.replicas }, &new.replicas);
-    // Every event names the master, so nodes that were known before the first master have not been
-    // published yet.
+    // No event is published before there is a master, because every event names the master. So with
+    // the first master, all known nodes are published as new.
     diff.diff_sentinels(if old.master.is_none() { &[] } else { &old.sentinels }, &new.sentinels);
     diff.events
 }

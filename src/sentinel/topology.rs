@@ -13,16 +13,17 @@ use crate::settings::SentinelSettings;
 pub struct Topology {
     /// The master to which this node routes clients.
     pub master: Option<TopologyMaster>,
-    /// The Redis servers of all nodes. The master may be among them; publishing removes it.
+    /// The Redis servers of all nodes. The master may be among them: `with_history` removes it
+    /// before clients see the list.
     pub replicas: Vec<TopologyReplica>,
     /// All other nodes.
     pub sentinels: Vec<TopologyInstance>,
 }
 
 impl Topology {
-    /// Completes a new topology from the previous one. A lost master stays as the last known
-    /// master, because Sentinel reports it as down instead of forgetting it. States that did not
-    /// change keep their time.
+    /// Adds to a new topology what only the previous one, `before`, knows. If there is no master
+    /// now, the previous master is kept and marked as down, as Sentinel does. An instance or link
+    /// whose state has not changed keeps the time of its last change.
     pub(crate) fn with_history(mut self, before: &Topology) -> Topology {
         if self.master.is_none() {
             self.master.clone_from(&before.master);
@@ -53,7 +54,8 @@ impl Topology {
         self
     }
 
-    /// The master, unless it is only the last known one.
+    /// The current master; `None` if there is none, or if `master` is a previous master that is
+    /// down.
     pub(crate) fn reachable_master(&self) -> Option<&TopologyMaster> {
         self.master.as_ref().filter(|master| master.instance.up)
     }
@@ -139,7 +141,8 @@ pub(crate) fn master_fields(
     fields.push(("num-other-sentinels", topology.sentinels.len().to_string()));
     fields.push(("quorum", settings.quorum.to_string()));
     fields.push(("failover-timeout", format_ms(settings.failover_timeout)));
-    // All replicas connect to a new master at the same time.
+    // `parallel-syncs` is the number of replicas, because all of them connect to a new master at
+    // the same time.
     fields.push(("parallel-syncs", topology.replicas.len().max(1).to_string()));
     fields
 }
