@@ -93,8 +93,9 @@ impl DirectClientList {
     }
 }
 
-/// Parses a line of `CLIENT LIST`. Returns `None` for a replica, the master and the connections of
-/// redis-hive, and for a client on a Unix socket, which no Sentinel has sent there.
+/// Parses a line of `CLIENT LIST`. Returns `None` for the clients that must stay connected:
+/// replicas, the master, the connections of redis-hive, and clients on a Unix socket, which cannot
+/// have got this address from a Sentinel.
 fn parse_client_line(line: &str) -> Option<DirectClient> {
     let field = |name: &str| {
         let mut fields = line.split(' ').filter_map(|field| field.split_once('='));

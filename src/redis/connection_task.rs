@@ -168,8 +168,9 @@ impl ConnectionTask {
     /// Sends `INFO` over the existing connection or a new one. Returns `None` if the task has to
     /// end.
     ///
-    /// A silent connection is kept, because a fence may need it. Meanwhile a spare connection shows
-    /// whether another process answers at the address, or none listens there.
+    /// If Redis does not reply, the connection stays open, because a fence (a `REPLICAOF` for the
+    /// silent master) may have to be sent over it. Meanwhile a second, spare connection tests
+    /// whether another process answers at the address, or whether the port is closed.
     async fn query_info(&mut self) -> Option<InfoQueryResult> {
         let connection = self.context.connection.clone().filter(|open| !open.is_closed());
         if connection.is_none() {
@@ -208,7 +209,8 @@ impl ConnectionTask {
         }
     }
 
-    /// Returns the time until the next poll.
+    /// Reports the state of Redis according to its reply to `INFO`, which may be an error or a
+    /// disconnect. Returns the time until the next poll.
     async fn handle_info_reply(&mut self, mut reply: RedisReply, queried_at: Instant) -> Duration {
         if reply == RedisReply::Disconnected {
             self.context.drop_connection();
@@ -247,8 +249,8 @@ impl ConnectionTask {
         UNUSABLE_RETRY_INTERVAL
     }
 
-    /// Does everything that needs a Redis that has just replied. Returns the time until the next
-    /// poll.
+    /// Handles a valid `INFO`: reports the state of Redis, executes the pending order, and applies
+    /// settings. Returns the time until the next poll.
     async fn handle_info(&mut self, mut info: RedisInfo, queried_at: Instant) -> Duration {
         self.size_filter.smooth(&mut info.replication);
         self.resync.check(&mut self.context, &info).await;
@@ -260,7 +262,8 @@ impl ConnectionTask {
         self.context.report_state(RedisState::Up(info.replication)).await;
         self.context.next_report_at = queried_at + self.context.heartbeat;
         let delay = self.run_orders().await;
-        // A command that interrupts the settings is executed after the next poll, so poll at once.
+        // If a new command of the controller interrupts `apply_settings`, poll again at once,
+        // because commands are only executed after a poll.
         if self.apply_settings().await.is_ok() { delay } else { Duration::ZERO }
     }
 
@@ -284,7 +287,9 @@ impl ConnectionTask {
         let TaskTarget::Local { redis_timeout } = context.target else { return true };
         if let Some(check) = self.last_settings_check.as_mut().filter(|it| it.run_id == run_id) {
             context.registry.record_info(info);
-            // A check would undo the settings that an import or a restore needs.
+            // While Redis loads an import or a restore, the settings are not checked again: the
+            // check would switch `tls-replication` back on, and the sidecar sends the data without
+            // TLS.
             let is_loading = self.pending_settings.plaintext_run.is_some()
                 || info.replication.is_loading_from_sidecar();
             return is_loading || check.repeat_if_due(context, info, redis_timeout).await;
@@ -302,7 +307,7 @@ impl ConnectionTask {
                     .start_run(masterauth_generation, result.masterauth_refused);
                 context.registry.record_new_run(result.status);
             }
-            // The check is repeated after the next poll.
+            // The check of the settings did not finish, so it is repeated after the next poll.
             WaitResult::Done(None) | WaitResult::TimedOut | WaitResult::Interrupted => {}
             WaitResult::Stopped => return false,
         }
@@ -317,7 +322,7 @@ impl ConnectionTask {
     }
 
     /// The time until the next poll. It is short while an order waits for a busy Redis, and while a
-    /// replica connects to its new master, because clients may be waiting for both.
+    /// replica connects to its new master, because in both cases clients may be waiting.
     fn next_poll_delay(&self, queried_at: Instant) -> Duration {
         let TaskContext { registry, heartbeat, replication, pending_order, .. } = &self.context;
         let next_tick = Instant::from(registry.next_tick_after(queried_at.into_std(), *heartbeat));
@@ -344,7 +349,8 @@ impl ConnectionTask {
         if is_master && info.memory.is_full() {
             self.memory_full_at = Some(Instant::now());
         }
-        // Client buffers grow and shrink all the time, so the problem would flap without a period.
+        // Keep reporting full memory for a while. Client buffers grow and shrink all the time, so
+        // the problem would otherwise appear and vanish with every poll.
         let is_full = is_master
             && self.memory_full_at.is_some_and(|at| at.elapsed() < MEMORY_FULL_REPORT_PERIOD);
         if !info.saves_ok && self.context.is_local() && self.context.registry.is_persistent() {
@@ -357,8 +363,9 @@ impl ConnectionTask {
         self.publish_problems(Some(Problem::new(code, &[&self.context.connector.endpoint])));
     }
 
-    /// Replaces the problems of the local Redis by `problem` and the problems that last longer than
-    /// one poll. The problems of a watched master are reported by its own node.
+    /// Publishes the current problems of the local Redis: `problem` from this poll, plus the
+    /// ongoing problems with full syncs, credentials and copied settings. Does nothing for a
+    /// watched master, whose own node reports its problems.
     fn publish_problems(&self, problem: Option<Problem>) {
         if self.context.is_local() {
             let problems = problem
@@ -387,11 +394,13 @@ impl ConnectionTask {
             if let Some((connection, promotion)) = unanswered.take_if(|(_, it)| it.order.promotes())
                 && pending.order.preserves_role()
             {
-                // The new order would leave the unanswered promotion in effect.
+                // Redis may still execute the unanswered promotion, and the new order does not
+                // change the role. So the promotion has to be undone explicitly.
                 self.abandon_order(connection, promotion);
                 return Duration::ZERO;
             }
-            // A rescue begins by pausing the writes, which an overdue order must not do.
+            // An overdue order must not start a rescue, because a rescue pauses the writes of
+            // Redis.
             if !pending.deadline.is_overdue()
                 && let Some(delay) = self.poll_rescue(pending).await
             {
@@ -421,7 +430,8 @@ impl ConnectionTask {
             }
         }
         if let Some((connection, pending)) = unanswered {
-            // The newer order was for another Redis process, so no command follows the old order.
+            // The order that replaced this unanswered order was never sent, for example because it
+            // was for another Redis process. So nothing overrides the unanswered order.
             self.abandon_order(connection, pending);
             return Duration::ZERO;
         }
@@ -431,8 +441,9 @@ impl ConnectionTask {
         self.next_poll_delay(polled_at)
     }
 
-    /// `REPLICAOF` can replace the data, so the terms of the old and the new data are stored first.
-    /// Otherwise a restarted sidecar would rank the new data by the old term.
+    /// Prepares Redis for `REPLICAOF`, which can replace its data. The metadata is stored first,
+    /// with the terms (how recent the data is) of the old and of the new data. Otherwise a
+    /// restarted sidecar would rank the new data by the old term.
     async fn prepare_to_follow(&mut self, master: RedisAddr) -> Result<(), WaitInterrupted> {
         self.metadata.store_pending(&mut self.context).await?;
         self.pending_settings.set_tls_replication(&mut self.context, Some(master)).await
@@ -535,7 +546,8 @@ impl ConnectionTask {
             },
             WaitResult::Done((RedisReply::Busy(_), _)) => self.retry_order(pending),
             WaitResult::Done(_) => self.retry_after_reconnect(pending).await,
-            // Redis has already executed the order, so it cannot do so late and nothing is undone.
+            // Only the `INFO` after the order has timed out. Redis has already executed the order,
+            // so there is no unanswered command to undo.
             WaitResult::TimedOut => {
                 self.context.drop_connection();
                 self.context.report_state(RedisState::Silent).await;
@@ -593,8 +605,8 @@ impl ConnectionTask {
         OrderProgress::RetryAfter(Duration::ZERO)
     }
 
-    /// Resets a connection that has an unanswered order. Redis may still execute a promotion, so a
-    /// command that detaches Redis is sent behind it first.
+    /// Resets a connection on which an order is unanswered. If that order is a promotion, Redis may
+    /// still execute it later, so a command that detaches Redis again is sent before the reset.
     fn abandon_order(&mut self, connection: Arc<RedisConnection>, pending: PendingOrder) {
         self.context.drop_connection();
         if !pending.order.promotes() {
@@ -608,8 +620,9 @@ impl ConnectionTask {
         });
     }
 
-    /// Starts or continues the save of a [`RedisOrder::Rescue`]. Returns the time until the next
-    /// poll, or `None` if the order can be sent: Redis is detached even if the save has failed.
+    /// For a [`RedisOrder::Rescue`], starts or continues to save the data to a file. Returns the
+    /// time until the next poll while the save is not finished. Returns `None` once the order can
+    /// be sent to Redis, which happens even if the save has failed.
     async fn poll_rescue(&mut self, pending: PendingOrder) -> Option<Duration> {
         let rescue_dir = self.rescue_dir.clone().filter(|_| pending.order == RedisOrder::Rescue)?;
         if self.context.rescue_task.as_ref().is_none_or(|rescue| rescue.order_id != pending.id) {

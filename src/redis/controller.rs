@@ -24,8 +24,9 @@ use crate::task_context::{
     Fence, OrderDeadline, PendingOrder, TaskCommand, TaskContext, TaskTarget,
 };
 
-/// No method waits: results reach the election as [`Input`]s. Dropping the controller ends its
-/// tasks and resets their connections, which also lifts all fences.
+/// The handle through which a node controls Redis servers. No method waits: results reach the
+/// election as [`Input`]s. Dropping the controller ends its tasks and resets their connections,
+/// which also lifts all fences.
 pub struct RedisController {
     settings: RedisSettings,
     inputs: mpsc::Sender<Input>,
@@ -44,7 +45,7 @@ pub struct RedisController {
     shutdown: CancellationToken,
 }
 
-/// Dropping this ends the connection task of that master.
+/// The handle of the connection task for the watched master. Dropping the handle ends the task.
 struct WatchedMaster {
     addr: RedisAddr,
     commands: mpsc::UnboundedSender<TaskCommand>,
@@ -126,9 +127,10 @@ impl RedisController {
         *watched = Some(WatchedMaster { addr, commands });
     }
 
-    /// Sends `REPLICAOF to` to a master that does not answer, over the existing connection on which
-    /// its run id was read. The connection stays open until [`RedisController::lift_fence`].
-    /// Without such a connection nothing is sent.
+    /// Fences a master that does not answer: sends it `REPLICAOF` with the address `to`, so that it
+    /// becomes a replica when it wakes up. The command uses the existing connection on which the
+    /// master's run id was read, and that connection stays open until
+    /// [`RedisController::lift_fence`]. Without such a connection nothing is sent.
     pub fn fence(&self, master: Master, to: RedisAddr) {
         let lifted = lock(&self.fences).child_token();
         let fence = Fence { run_id: master.run_id, to, ordered_at: boot_time_us(), lifted };
@@ -136,8 +138,8 @@ impl RedisController {
         self.send_command(Target::Watched, TaskCommand::Fence(fence));
     }
 
-    /// Resets the connections of all fences. A stopped Redis still executes a command that its
-    /// kernel has already received.
+    /// Withdraws all fences by resetting their connections. A stopped Redis still executes a
+    /// `REPLICAOF` that its kernel has already received.
     pub fn lift_fence(&self) {
         let mut fences = lock(&self.fences);
         fences.cancel();
@@ -254,8 +256,8 @@ impl RedisController {
         connector.server = Some(target.server_kind());
         let heartbeat = match target {
             TaskTarget::Local { .. } => self.settings.heartbeat,
-            // The end of a connection is noticed at once anyway, and polling half as often halves
-            // the cost at rest.
+            // The watched master is polled half as often, which halves the cost in an idle hive. If
+            // that Redis dies, its closed connection is still noticed at once.
             TaskTarget::Watched(_) => self.settings.heartbeat * 2,
         };
         let (sender, commands) = mpsc::unbounded_channel();

@@ -30,8 +30,8 @@ const MAX_ATTACHED_REPLICAS: usize = 64;
 /// The maximum memory of a process on a 64-bit machine. A larger size in `INFO` has underflowed.
 const MAX_PLAUSIBLE_BYTES: u64 = 1 << 47;
 
-/// The number of replies whose median is the size of the data. With a heartbeat of 200 ms they span
-/// more than the second after which Redis corrects a wrong size.
+/// The reported size of the data is the median of this many `INFO` replies. Redis can report a
+/// wrong size for up to a second, and with a heartbeat of 200 ms the replies span more than that.
 const SIZE_SAMPLES: usize = 9;
 
 /// The fields without which a Redis cannot be used.
@@ -67,7 +67,7 @@ pub struct RedisInfo {
     pub buffer_bytes: u64,
     /// One more than the number of the last database with keys.
     pub databases: u32,
-    /// `None` if the reply lacks these fields.
+    /// `None` if the reply lacks `connected_clients` or `maxclients`.
     pub clients: Option<ClientsInfo>,
     /// `None` if the reply lacks the section `stats`.
     pub syncs: Option<SyncCounters>,
@@ -151,8 +151,8 @@ impl RedisInfo {
     /// Parses the body of an `INFO` reply: `field:value` lines in any order, with `#` headings
     /// between them.
     ///
-    /// The fields of [`ReplicationInfo`] name their sources. `upstream` is empty if the master's
-    /// host is a name instead of an IP address. `second_repl_offset:-1` becomes 0.
+    /// In the resulting [`ReplicationInfo`], `upstream` is `None` if the master's host is a name
+    /// instead of an IP address, and `second_repl_offset:-1` becomes 0.
     ///
     /// # Errors
     ///
@@ -161,7 +161,7 @@ impl RedisInfo {
         RedisInfo::parse_with_min_version(MIN_REDIS_VERSION, text)
     }
 
-    /// Like [`RedisInfo::parse`], with another oldest version.
+    /// Parses the body of an `INFO` reply, and refuses a server that is older than `min_version`.
     pub fn parse_with_min_version(
         min_version: Version,
         text: &str,
@@ -308,7 +308,8 @@ impl<'a> InfoFields<'a> {
         self.get(name)?.parse().ok()
     }
 
-    /// For numbers on which no decision depends.
+    /// The number in a field; 0 if it is missing or invalid. Use this only for numbers on which no
+    /// decision depends.
     fn number_or_zero(&self, name: &str) -> u64 {
         self.number(name).unwrap_or(0)
     }
@@ -341,7 +342,8 @@ impl<'a> InfoFields<'a> {
         if memory.used > 0 && bytes > memory.used { 0 } else { bytes }
     }
 
-    /// A replication offset. Redis prints it as a signed number, so a larger value is invalid.
+    /// Reads a replication offset. Redis stores it as a signed 64-bit number, so a value that is
+    /// negative or above `i64::MAX` is invalid.
     fn offset(&self, name: &'static str) -> Result<u64, InfoError> {
         let offset = self.require(name)?.parse::<i64>().ok().and_then(|it| u64::try_from(it).ok());
         offset.ok_or(InfoError::Invalid(name))
@@ -432,7 +434,8 @@ impl<'a> InfoFields<'a> {
     }
 }
 
-/// A plausible duration: negative and huge values come from a changed clock.
+/// Parses a number of seconds. Returns `None` for a negative or huge value, which Redis prints
+/// after the system clock was changed.
 fn parse_seconds(text: &str) -> Option<Duration> {
     text.parse::<u32>().ok().map(|seconds| Duration::from_secs(seconds.into()))
 }
@@ -465,8 +468,9 @@ pub(crate) struct DatasetSizeFilter {
 }
 
 impl DatasetSizeFilter {
-    /// Replaces `dataset_bytes` by the median of the latest sizes. During a sync or a load the size
-    /// really changes fast, so the latest value is kept.
+    /// Replaces `dataset_bytes` by the median of the latest sizes, because client buffers distort
+    /// single values. During a sync or a load the size really changes fast, so the latest value is
+    /// used unchanged.
     pub fn smooth(&mut self, replication: &mut ReplicationInfo) {
         if self.run_id != Some(replication.run_id) || replication.loading || replication.syncing {
             self.run_id = Some(replication.run_id);
@@ -579,8 +583,8 @@ pub(crate) mod tests {
         text.lines().map(line).collect()
     }
 
-    /// Asserts that invalid values in `text` change neither the identity of the data nor give
-    /// impossible sizes.
+    /// Asserts that `text`, an `INFO` with invalid values, still yields the ids, role and offset of
+    /// the unchanged `real` reply, and no impossible sizes.
     fn assert_plausible(text: &str, real: &RedisInfo, context: &str) {
         let info = RedisInfo::parse(text).unwrap_or_else(|error| panic!("{context}: {error}"));
         let (it, real) = (&info.replication, &real.replication);
@@ -760,7 +764,8 @@ pub(crate) mod tests {
     }
 
     proptest! {
-        /// Several invalid values at once. Small numbers are left out, because they could be right.
+        /// Puts invalid values into several optional fields at once. Small numbers are not
+        /// generated, because they could be valid.
         #[test]
         fn a_redis_with_valid_required_fields_stays_usable(
             server in 0..REAL_INFOS.len(),
@@ -771,8 +776,8 @@ pub(crate) mod tests {
             let names = optional_fields(text);
             let mut text = text.to_owned();
             for (at, value) in &invalid {
-                // `used_memory` bounds the other sizes. Without it, they may be anything that a
-                // machine can have.
+                // Leave `used_memory` intact, because the parser detects impossible sizes by
+                // comparing them with it.
                 let field = at.get(&names);
                 if *field != "used_memory" {
                     text = replace_field(&text, field, Some(value));

@@ -61,7 +61,8 @@ impl MarkerConnection {
     /// Publishes a marker. Returns `false` if the master refused it or did not reply in time.
     pub async fn publish(&self, marker: &Marker) -> bool {
         let command = [self.command, MARKER_CHANNEL, &format_marker(marker)];
-        // Redis replies with the number of subscribers, and a number is parsed as `Unexpected`.
+        // On success Redis replies with the number of subscribers, and `RedisReply` represents
+        // every number as `Unexpected`.
         matches!(
             timeout(MARKER_TIMEOUT, self.connection.query(&command)).await,
             Ok(RedisReply::Unexpected)
@@ -104,7 +105,8 @@ async fn subscribe_to_markers(
     loop {
         let line = subscription.read_line().await?;
         let Some(marker) = parse_marker(&line) else { continue };
-        // The boot-time clock also runs while the machine sleeps.
+        // Measure the marker's age on the boot-time clock, which also runs while the machine
+        // sleeps.
         let read_at = boot_time_us();
         // A full sync may have replaced the data since the marker arrived. The replication id that
         // is read after the marker shows the election which data the replica has now.

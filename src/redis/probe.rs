@@ -107,7 +107,8 @@ async fn probe_with_metadata(
     (state, metadata.map(|metadata| (replication.run_id, metadata)))
 }
 
-/// Like [`classify_reply`], but also for a Redis that could not be reached.
+/// Turns the result of connecting and sending `INFO` into the state for the election. Also returns
+/// the parsed `INFO` of a usable Redis, or the reason why the Redis cannot be used.
 fn classify_result(
     result: &InfoQueryResult,
 ) -> (RedisState, Option<RedisInfo>, Option<UnusableReason>) {
@@ -125,7 +126,8 @@ pub(crate) struct OwnAddressProber {
     inputs: mpsc::Sender<Input>,
     registry: StatusRegistry,
     last_rights_check: Mutex<Option<RightsCheck>>,
-    /// When the access without a login is tested next, and the Redis process of the last test.
+    /// When to test next whether Redis accepts clients without a login, and the run id of the Redis
+    /// process that was tested last.
     next_open_access_check: Mutex<Option<(Instant, Option<RunId>)>>,
 }
 
@@ -144,7 +146,8 @@ impl OwnAddressProber {
         })
     }
 
-    /// Tests the Redis behind `local` at `addr`, and reports the results.
+    /// Tests the local Redis at `addr`, the address that other nodes use, and reports the results.
+    /// If that address is refused, `local` is used to read the settings that explain why.
     pub async fn probe(self: Arc<Self>, local: Connector, addr: RedisAddr) {
         let external = Connector { endpoint: addr.into(), ..local.clone() };
         let result = query_own_address(&external, self.timeout).await;
@@ -280,8 +283,9 @@ async fn query_own_address(external: &Connector, max_wait: Duration) -> InfoQuer
     timeout(max_wait, external.connect_and_info()).await.unwrap_or(Err(ConnectError::Unreachable))
 }
 
-/// Classifies the result of [`query_own_address`]. After a refusal, reads the settings over the
-/// `local` connector to find the reason.
+/// Turns the result of connecting at the address that other nodes use into a state and a problem.
+/// If Redis has refused that connection, reads its settings over the `local` connector to find the
+/// reason.
 async fn diagnose_own_address(
     local: Connector,
     external: &Connector,
@@ -409,9 +413,10 @@ fn explain_refusal(
 /// The commands of a replica that this Redis refuses to the user of the nodes. Returns `None` if a
 /// reply is missing. The caller must close the connection afterwards.
 ///
-/// `ACL DRYRUN` needs Redis 7.0 and a permission of its own, so the commands are really sent, in
-/// one write. Redis checks the permission first. Then it refuses to start a sync, because the reply
-/// to the previous command is not sent yet. That refusal counts as an error in `INFO errorstats`.
+/// `ACL DRYRUN` needs Redis 7.0 and a permission of its own, so the commands are really sent. They
+/// start no sync, because they are sent in one write: after checking the permission, Redis refuses
+/// to sync a client that still has an unsent reply. That refusal counts as an error in
+/// `INFO errorstats`.
 pub async fn refused_replication_commands(
     connection: &RedisConnection,
 ) -> Option<Vec<&'static str>> {
@@ -430,7 +435,8 @@ pub async fn refused_replication_commands(
     Some(refused.filter_map(|(command, _)| command.first().copied()).collect())
 }
 
-/// The problem for the result of [`refused_replication_commands`], unless that result is empty.
+/// The problem that says that the Redis at `addr` denies replicas the `refused` commands; `None` if
+/// no command is refused.
 pub fn replication_rights_problem(
     addr: &dyn std::fmt::Display,
     refused: &[&str],
@@ -449,8 +455,9 @@ struct RightsCheck {
 }
 
 impl RightsCheck {
-    /// Each test adds an error to the statistics of Redis. So a Redis that passed is rarely tested
-    /// again, unless it has refused a command since.
+    /// Whether this result is still valid, so that no new test is needed. Each test adds an error
+    /// to the statistics of Redis, so a passed test stays valid for long. It expires sooner if
+    /// Redis has refused any command with `NOPERM` since the test.
     fn is_current(&self, run_id: RunId, noperm_count: u64, now: Instant) -> bool {
         let max_age = if noperm_count == self.noperm_count {
             ACL_CHECK_INTERVAL

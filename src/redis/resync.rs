@@ -49,7 +49,7 @@ const FAILURES_TO_REPORT: u32 = 2;
 pub(crate) struct ResyncSupervisor {
     tracker: ResyncTracker,
     backoff: Option<ResyncBackoff>,
-    /// The explanation of the failures, for as long as they continue.
+    /// The problem that explains why full syncs fail. It is cleared when the failures stop.
     pub problem: Option<Problem>,
 }
 
@@ -77,7 +77,8 @@ impl ResyncSupervisor {
             let restarted = |uptime: Duration| uptime + Duration::from_secs(1) < absence;
             self.tracker.record_restart(&name, remote.uptime.is_some_and(restarted));
         }
-        // Handle only the worst failure, because raised settings apply to all replicas.
+        // Handle only the failure with the most attempts, because raised settings apply to all
+        // replicas.
         let (Some(failure), Some(connection)) =
             (failures.into_iter().max_by_key(|it| it.attempts), context.connection.clone())
         else {
@@ -135,7 +136,8 @@ impl ResyncSupervisor {
         let until = Instant::now() + duration;
         self.backoff =
             Some(ResyncBackoff { run_id: info.replication.run_id, master, until, duration });
-        // If the command is lost, the next failure sends it again.
+        // The reply is not checked: if Redis stays attached, the next failed full sync sends the
+        // command again.
         context.await_reply(connection.query(&replicaof_command(RedisAddr::DETACHED))).await;
     }
 
@@ -156,8 +158,9 @@ struct ResyncBackoff {
 }
 
 impl ResyncBackoff {
-    /// Whether the same Redis process still has no complete sync from that master. A link that is
-    /// up only counts if it `is_stable`.
+    /// Whether the backoff is still needed: the same Redis process is detached or follows the same
+    /// master, and has no lasting link to that master. `is_stable` is `true` if the link has lasted
+    /// long enough since the last full sync.
     fn still_applies(&self, replication: &ReplicationInfo, is_stable: bool) -> bool {
         let is_waiting = replication.is_detached() || replication.upstream == Some(self.master);
         self.run_id == replication.run_id && is_waiting && !(replication.link_up && is_stable)
@@ -187,7 +190,7 @@ async fn query_remote_info(
     }
 }
 
-/// Parses the name under which a master lists a replica.
+/// Parses `ip:port`, the name under which a master lists a replica in `INFO`.
 fn parse_replica_addr(name: &str) -> Option<RedisAddr> {
     let (ip, port) = name.rsplit_once(':')?;
     Some(RedisAddr::new(ip.parse().ok()?, port.parse().ok()?))
@@ -298,8 +301,8 @@ async fn get_numeric_setting(connection: &RedisConnection, name: &str) -> Option
     get_setting(connection, name).await?.parse().ok()
 }
 
-/// Doubles a setting within these limits, and never lowers it. If the limits contradict each other,
-/// `max` wins.
+/// Returns the change that doubles a setting, limited to the range from `min` to `max`. If `min` is
+/// above `max`, `max` applies. Returns `None` if the value would not grow.
 fn raise_setting(name: &'static str, old: u64, (min, max): (u64, u64)) -> Option<SettingChange> {
     let new = old.saturating_mul(2).max(min).min(max);
     let description = format!("{name}: {old} -> {new}");
@@ -330,7 +333,7 @@ impl OutputBufferLimit {
         Some(OutputBufferLimit { hard: number(1)?, soft: number(2)?, soft_seconds: number(3)? })
     }
 
-    /// Doubles the sizes, to at most `max_bytes`. The sizes are never lowered.
+    /// Doubles the hard and the soft limit, to at most `max_bytes`. A limit is never lowered.
     fn raised(self, max_bytes: u64) -> OutputBufferLimit {
         let (min, max) = BUFFER_RANGE;
         let double = |old: u64| old.saturating_mul(2).clamp(min, max).min(max_bytes);
@@ -351,22 +354,25 @@ fn raise_buffer_limit(old: OutputBufferLimit, max_bytes: u64) -> Option<SettingC
     })
 }
 
-/// A full sync that has failed after earlier failures, or a link that stays down.
+/// A failure that needs attention: full syncs have failed repeatedly, or the link of the local
+/// replica to its master stays down.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct ResyncFailure {
-    /// The replica as its master names it; `None`: this Redis is the replica.
+    /// The `ip:port` of the failing replica of the local Redis; `None` if the local Redis is itself
+    /// the failing replica.
     replica: Option<String>,
-    /// The number of failed attempts. 0 means that the link is down and no attempt was seen: a
-    /// small RDB file is transferred between two polls.
+    /// The number of failed full syncs. It is 0 if the link is down although no full sync was seen,
+    /// because a small RDB file can be sent and rejected between two polls.
     attempts: u32,
-    /// How long no data had arrived when the last attempt ended. A master cannot see that, and
-    /// gives the whole duration of the attempt.
+    /// How long the replica had received no data when the last attempt ended. A master cannot
+    /// measure that, so on a master this is the whole duration of the attempt.
     silence: Duration,
     /// The replica's process has restarted after an earlier attempt.
     restarted: bool,
 }
 
-/// Counts the failed full syncs of the local Redis, or of its replicas, until a link has lasted.
+/// Counts the failed full syncs of the local Redis, or of its replicas. A count is reset when the
+/// replication link has worked for `RESYNC_STABLE_AFTER`.
 #[derive(Default)]
 struct ResyncTracker {
     run_id: Option<RunId>,
@@ -423,15 +429,15 @@ impl ResyncTracker {
             && self.local.down_since.is_none()
     }
 
-    /// Whether full syncs have failed several times since the last link that lasted.
+    /// Whether full syncs have failed several times without a stable replication link in between.
     fn has_repeated_failures(&self) -> bool {
         self.is_crash_looping()
             || self.local.failures >= FAILURES_TO_REPORT
             || self.replicas.values().any(|it| it.failures >= FAILURES_TO_REPORT)
     }
 
-    /// Returns once each replica that has reconnected after a failed attempt, with the length of
-    /// its absence.
+    /// Returns the name of a replica that has reconnected after a failed full sync, and how long
+    /// that replica was absent. Each reconnect is returned only once.
     fn take_returned_replica(&mut self) -> Option<(String, Duration)> {
         self.replicas.iter_mut().find_map(|(name, replica)| {
             let absence = replica.returned_after.take()?;
@@ -446,6 +452,7 @@ impl ResyncTracker {
         }
     }
 
+    /// Updates the tracked replicas from the master's list, and returns their repeated failures.
     /// `new_full_sync` is `true` if a full sync may have begun since the last `INFO`.
     fn observe_replicas(
         &mut self,
@@ -488,7 +495,7 @@ impl ResyncTracker {
     }
 }
 
-/// The state of a replica, worst first.
+/// How far a replica is in its full sync. The variants are ordered from least to most progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum ReplicaSyncState {
     /// The master is creating or sending the RDB file.
@@ -500,8 +507,9 @@ enum ReplicaSyncState {
 }
 
 impl AttachedReplica {
-    /// `syncs` is `true` if the replica may be in a full sync. An offset of 0 alone does not show
-    /// that: after a partial sync, a replica acknowledges nothing for up to a second too.
+    /// How far this replica is in its full sync. The caller passes `syncs` as `true` if a full sync
+    /// may be running. An acknowledged offset of 0 does not prove a full sync, because the offset
+    /// also stays 0 for up to a second after a partial sync.
     fn sync_state(&self, syncs: bool) -> ReplicaSyncState {
         match (self.online, self.ack_offset) {
             (false, _) => ReplicaSyncState::Transferring,
@@ -589,10 +597,10 @@ impl TrackedReplica {
 struct LocalReplicaTracker {
     upstream: Option<RedisAddr>,
     failures: u32,
-    /// The progress of the running full sync, and since when it has not changed.
+    /// While a full sync runs: the time at which it last made progress, and that progress.
     syncing: Option<(Instant, SyncProgress)>,
     up_since: Option<Instant>,
-    /// When the link went down, or when that was last returned as a failure.
+    /// When the link went down. The time is reset whenever the outage is reported as a failure.
     down_since: Option<Instant>,
 }
 
@@ -639,10 +647,12 @@ impl LocalReplicaTracker {
             }
             (None, false) => {
                 if it.link_up && self.failures > 0 {
-                    // The full sync may have happened between two polls.
+                    // No poll has seen the successful full sync, which may have run between two
+                    // polls. Start to measure how long the link lasts anyway.
                     self.up_since.get_or_insert(now);
                 } else if !it.link_up {
-                    // Only the time with a link counts towards forgetting the failures.
+                    // Restart the timer: earlier failures are only forgotten after the link has
+                    // stayed up without a break.
                     self.up_since = self.up_since.map(|_| now);
                 }
                 if self.up_since.is_some_and(|since| now - since >= RESYNC_STABLE_AFTER) {
@@ -787,7 +797,7 @@ mod tests {
         assert_eq!(observe(false, 0), Some((3, 90)));
     }
 
-    /// A small full sync completes between two polls.
+    /// A small full sync can complete between two polls, so the tracker never sees it running.
     #[test]
     fn failures_are_forgotten_also_if_the_last_copy_was_never_seen() {
         let mut info = RedisInfo::parse(include_str!("../../tests/corpus/info/redis-8-2-master"));

@@ -79,8 +79,8 @@ pub struct RedisClientCounts {
 /// Whether a Redis was started with the boot fence (`--replicaof 127.0.0.1 1`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum BootFenceState {
-    /// Redis has run for too long, or has received `REPLICAOF`, so its role does not show its
-    /// flags.
+    /// The role of Redis does not show how it was started, because Redis has run for too long or
+    /// has received `REPLICAOF`.
     #[default]
     Unknown,
     /// Redis was found detached soon after its start.
@@ -95,8 +95,8 @@ pub enum BootFenceState {
 pub(crate) struct StatusRegistry {
     status: Arc<watch::Sender<LocalRedisStatus>>,
     started_at: Instant,
-    /// The current problems were only logged as information, because Redis was still expected to
-    /// start.
+    /// The current problems were logged at level `info` instead of `warn`, because Redis was still
+    /// expected to start.
     logged_as_startup: Arc<AtomicBool>,
 }
 
@@ -111,8 +111,9 @@ impl StatusRegistry {
         (registry, receiver)
     }
 
-    /// The next multiple of `interval` since the start. All connection tasks poll at these times,
-    /// so that the process wakes up once for all of them.
+    /// The first time after `time` that is a multiple of `interval` from the start of this
+    /// registry. All connection tasks poll at these times, so that the process wakes up once for
+    /// all of them.
     pub fn next_tick_after(&self, time: Instant, interval: Duration) -> Instant {
         let elapsed = time.saturating_duration_since(self.started_at);
         let phase = elapsed.as_nanos() % interval.as_nanos().max(1);

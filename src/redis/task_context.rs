@@ -25,14 +25,16 @@ use crate::timing::{BUSY_RETRY_INTERVAL, REPLY_TIMEOUT};
 
 /// Maximum number of probes of one address that wait for the same reply.
 const MAX_PENDING_PROBES: usize = 8;
-/// How often a fence is postponed because this process woke up late. Then the fence is sent
-/// anyway: on a busy machine every wakeup may be late.
+/// How many times a [`Fence`] is postponed because this process woke up late and may have been
+/// suspended. After that the fence is sent anyway, because on a busy machine every wakeup may be
+/// late.
 const MAX_LATE_WAITS: u32 = 3;
 
 /// The Redis to which a connection task is connected.
 #[derive(Clone, Copy)]
 pub(crate) enum TaskTarget {
-    /// The Redis of this node, with `--redis-timeout` for the check of its settings.
+    /// The Redis of this node. `redis_timeout` is `--redis-timeout`; the check of the settings
+    /// warns if a script can keep Redis silent for longer.
     Local { redis_timeout: Duration },
     /// The master that the election watches.
     Watched(RedisAddr),
@@ -67,7 +69,8 @@ pub(crate) struct PendingOrder {
     pub deadline: OrderDeadline,
 }
 
-/// The progress of `replica-serve-stale-data yes`, which is set once for each Redis process.
+/// Whether `replica-serve-stale-data yes` has been requested or set. It is set once for each Redis
+/// process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ServeStaleState {
     Disabled,
@@ -103,19 +106,21 @@ pub(crate) struct TaskContext {
     /// The run id that was read on `connection`. Orders and fences are only sent if they name this
     /// id, so they never reach a Redis that has restarted at the same address.
     pub run_id: Option<RunId>,
-    /// The replication state from the latest `INFO`. It stays while Redis is silent or busy.
+    /// The replication state from the latest successful `INFO`. While Redis is silent or busy, this
+    /// keeps the last known value.
     pub replication: Option<ReplicationInfo>,
     /// The state of Redis that was last reported to the election.
     state: Option<RedisState>,
-    /// When an unchanged state is reported again.
+    /// When the state of Redis is next reported to the election, even if it has not changed.
     pub next_report_at: Instant,
     /// The deadlines of the probes that wait for the next report, oldest first.
     probe_deadlines: VecDeque<Instant>,
 
     pub pending_order: Option<PendingOrder>,
-    /// Until this time the task continues its order even if the controller has dropped the task.
+    /// Until this time the task keeps executing a pending `Follow` order, even if the controller
+    /// has closed the command channel to stop the task.
     linger_until: Option<Instant>,
-    /// The save of the data that belongs to the pending [`RedisOrder::Rescue`].
+    /// The task that saves the data of Redis to a file for the pending [`RedisOrder::Rescue`].
     pub rescue_task: Option<RescueTask>,
     /// The value of `min-replicas-to-write` that this Redis process has not accepted yet.
     pub pending_min_replicas: Option<(RunId, u32)>,
@@ -222,8 +227,9 @@ impl TaskContext {
         }
     }
 
-    /// Waits like [`TaskContext::wait_until`], but only a newer order interrupts the wait. The
-    /// caller has taken the order that it executes out of `pending_order`.
+    /// Waits for `future` for at most `timeout`, while an order is being executed. Only a newer
+    /// order interrupts the wait; other commands do not. The caller must have taken its own order
+    /// out of `pending_order`, or that order would count as a newer one.
     pub async fn wait_during_order<T>(
         &mut self,
         timeout: Duration,
@@ -304,7 +310,8 @@ impl TaskContext {
             self.report_state(state).await;
         }
         if self.rescue_task.as_mut().is_some_and(RescueTask::poll_extends_deadline) {
-            // A save may take long. It has a timeout of its own for the time without progress.
+            // Saving the data to a file may take longer than the time limit of an order. The save
+            // has its own timeout, which ends it if it makes no progress.
             self.extend_order_deadline();
         }
         if self.pending_order.is_some_and(|pending| now >= pending.deadline.expires_at) {
@@ -324,8 +331,8 @@ impl TaskContext {
         }
     }
 
-    /// When the timer repeats the last state. `Up` and `Busy` are never repeated, because they
-    /// would claim a reply that Redis has not sent.
+    /// When the last state of Redis is next reported again without a new reply. `Up` and `Busy` are
+    /// never repeated, because the election would take them for a new reply from Redis.
     fn next_report_deadline(&self) -> Option<Instant> {
         let state = self.state?;
         (!matches!(state, RedisState::Up(_) | RedisState::Busy)).then_some(self.next_report_at)
@@ -366,8 +373,8 @@ impl TaskContext {
         }
     }
 
-    /// Restarts the time limit of the pending order, because Redis is alive. An overdue order keeps
-    /// its limit, so that it is never sent.
+    /// Restarts the time limit of the pending order, because Redis is alive. An order that is
+    /// already overdue gets no more time, so that it is never sent.
     pub fn extend_order_deadline(&mut self) {
         if let Some(pending) =
             self.pending_order.as_mut().filter(|pending| !pending.deadline.is_overdue())
@@ -395,7 +402,7 @@ impl TaskContext {
         self.send_input(Input::OrderDone { id: pending.id, result }).await;
     }
 
-    /// Ends the save of an order that has finished or was replaced.
+    /// Stops saving the data for a `Rescue` order, because that order has finished or was replaced.
     fn cancel_rescue(&mut self) {
         if let Some(rescue) = self.rescue_task.take() {
             rescue.cancel(&self.registry);
@@ -403,11 +410,11 @@ impl TaskContext {
     }
 }
 
-/// The time limit of an order. An older order must not be sent, because the hive may have another
-/// leader by then.
+/// The time within which an order of the election must be sent to Redis. Once that time has passed,
+/// the order fails unsent, because the hive may have another leader by then.
 ///
-/// The limit is measured on two clocks: timers use the monotonic clock, which stands still while
-/// the machine sleeps.
+/// The limit is measured on two clocks. Timers use the monotonic clock, which stops while the
+/// machine sleeps. The boot-time clock keeps running, and so reveals such a sleep.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct OrderDeadline {
     /// When the order fails if Redis does not reply at all.
@@ -424,8 +431,8 @@ impl OrderDeadline {
         }
     }
 
-    /// Whether the limit has passed by more than a timer can be late. Then this process was
-    /// suspended, or the machine slept.
+    /// Whether the time limit expired longer ago than a late timer can explain. That means that
+    /// this process was suspended, or that the machine slept.
     pub fn is_overdue(&self) -> bool {
         elapsed_boot_time(self.started_boot_time) >= REPLY_TIMEOUT + MAX_LATENESS
     }

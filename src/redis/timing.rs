@@ -13,8 +13,9 @@ pub const BUSY_RETRY_INTERVAL: Duration = Duration::from_millis(20);
 pub const LINK_POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// How soon a server that refused the credentials, or is not a usable Redis, is tried again.
 pub const UNUSABLE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a spare connection to a silent Redis is kept before the next one is opened. The kernel
-/// queues the connections to a stopped process, so there must be few of them.
+/// While a Redis is silent, a second connection tests whether it is gone. This is how long that
+/// connection waits for a reply before a new one replaces it. The time is long because the kernel
+/// queues all connections to a stopped process.
 pub const SPARE_CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long an order waits for Redis to create its replication backlog.
 pub const BACKLOG_TIMEOUT: Duration = Duration::from_millis(500);
@@ -34,15 +35,17 @@ pub const SIDECAR_CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 
 // Settings and credentials
 
-/// Up to this uptime, the role of a Redis is taken as a sign of the flags that it was started with.
+/// Up to this uptime, the role of a Redis shows whether it was started with
+/// `--replicaof 127.0.0.1 1`. Later the role may have been changed.
 pub const MAX_BOOT_FENCE_UPTIME: Duration = Duration::from_secs(30);
 /// How soon the settings are checked again while they cause a warning, and a refused setting is
 /// sent again.
 pub const SETTINGS_CHECK_INTERVAL: Duration = Duration::from_secs(10);
-/// How long a master is reported as full after it last was. Its memory use goes up and down between
-/// polls.
+/// How long the problem of full memory is still reported after a poll last found the master above
+/// `maxmemory`. Its memory use goes up and down between polls.
 pub const MEMORY_FULL_REPORT_PERIOD: Duration = Duration::from_secs(10);
-/// The interval at which the settings that are copied to successors are read from the master.
+/// The interval at which the master is asked for the settings that are copied to its successors,
+/// the replicas that may become the next master.
 pub const SETTINGS_READ_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval at which the users and all settings are read from the master. If they have changed,
 /// the successors are compared with the master.
@@ -96,7 +99,7 @@ pub const TEMP_FILE_CLEANUP_INTERVAL: Duration = Duration::from_secs(600);
 /// The length of the `CLIENT PAUSE` while the data of a master is rescued. Detaching the master
 /// ends the pause earlier. If the sidecar dies, the writes continue after this time.
 pub const RESCUE_PAUSE_MS: u32 = 10_000;
-/// The interval at which the pause is renewed while the rescue is running.
+/// The interval at which `CLIENT PAUSE` is sent again while the data of a master is being saved.
 pub const RESCUE_PAUSE_RENEW_INTERVAL: Duration = Duration::from_secs(2);
 /// When a replication link has worked for this long, earlier failed full syncs are forgotten.
 pub const RESYNC_STABLE_AFTER: Duration = Duration::from_secs(5);
@@ -108,9 +111,9 @@ pub const FORGET_REPLICA_AFTER: Duration = Duration::from_secs(60);
 /// How long a replica stays detached if it cannot load the data of its master. Each attempt empties
 /// the replica and costs the master a fork.
 pub const MIN_RESYNC_BACKOFF: Duration = Duration::from_secs(60);
-/// If full syncs fail for another reason than the RDB format, the pause doubles from
-/// [`MIN_RESYNC_BACKOFF`] up to this limit. The limit is low because the master may have been
-/// repaired meanwhile.
+/// The longest time for which a replica stays detached after failed full syncs. Unless the RDB
+/// format is the cause, the time doubles from [`MIN_RESYNC_BACKOFF`] up to this limit. The limit is
+/// low because the master may have been repaired meanwhile.
 pub const MAX_RESYNC_BACKOFF: Duration = Duration::from_secs(120);
 
 #[cfg(test)]
@@ -126,7 +129,8 @@ mod tests {
         assert!(RESUBSCRIBE_DELAY < MARKER_TIMEOUT);
     }
 
-    /// The pause ends by itself in case the sidecar dies, so it must be renewed well before that.
+    /// The `CLIENT PAUSE` of a rescue has a timeout, in case the sidecar dies. So the pause must be
+    /// renewed well before that timeout.
     #[test]
     fn writes_stay_paused_until_the_copy_is_complete() {
         let rescue = Duration::from_millis(RESCUE_PAUSE_MS.into());

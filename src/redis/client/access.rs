@@ -33,7 +33,8 @@ pub enum ServerKind {
 pub struct RedisAccess {
     settings: Arc<AccessSettings>,
     state: watch::Sender<AccessState>,
-    /// The task that reloads the files ends when the last of these receivers is dropped.
+    /// Keeps the task that reloads the files running. That task ends when the last clone of this
+    /// receiver is dropped.
     _alive: watch::Receiver<AccessState>,
 }
 
@@ -63,11 +64,11 @@ struct AccessState {
     required: BTreeSet<ServerKind>,
     /// The servers that have accepted the newest credentials.
     accepted_by: BTreeSet<ServerKind>,
-    /// The value for `masterauth`, which is the password that the master accepts, and a generation
-    /// that increases when it changes.
+    /// A generation that increases when the password changes, and the password for `masterauth`,
+    /// which is the one that the master accepts.
     replication_password: (u64, Option<SecretString>),
-    /// The errors of the last read. Files may be replaced one after the other, so an error counts
-    /// only if two reads in a row find it.
+    /// The errors of the last read of the files. They are reported only if the next read finds them
+    /// again, because a read may happen while the files are replaced one after the other.
     unconfirmed_errors: Option<Vec<CredentialsError>>,
     file_errors: Vec<CredentialsError>,
     refusals: BTreeMap<ServerKind, CredentialsRefusal>,
@@ -308,10 +309,10 @@ impl RedisAccess {
                 state.refusals.remove(&server);
                 state.drop_previous_if_accepted();
             }
-            // The master decides which password replicas use. But the first password is taken from
-            // the local Redis, so that it is set before Redis follows a master: if `masterauth`
-            // appears during the handshake of a replica, the replica waits for a reply that never
-            // comes.
+            // `masterauth` is the password that the watched master has accepted. While no master is
+            // watched or no password is known yet, the password that the local Redis has accepted
+            // is used. So `masterauth` is set before Redis follows a master: if it appears during
+            // the handshake of a replica, the replica waits for a reply that never comes.
             let is_authoritative = server == ServerKind::Watched
                 || !state.required.contains(&ServerKind::Watched)
                 || state.replication_password.1.is_none();
@@ -350,8 +351,8 @@ impl RedisAccess {
         });
     }
 
-    /// Whether a new connection to this server may fail: it refused one, or its certificate expires
-    /// soon.
+    /// Whether new connections to this server have to be tested regularly: the server has refused
+    /// the credentials, or its certificate expires soon.
     pub(crate) fn needs_recheck(&self, server: ServerKind, now: SystemTime) -> bool {
         let state = self.state.borrow();
         state.refusals.contains_key(&server)
@@ -361,7 +362,7 @@ impl RedisAccess {
                 .is_some_and(|(_, validity)| validity.needs_warning(now))
     }
 
-    /// The value for `masterauth`, and a generation that increases when it changes.
+    /// A generation that increases when the password changes, and the password for `masterauth`.
     pub(crate) fn replication_password(&self) -> (u64, Option<SecretString>) {
         self.state.borrow().replication_password.clone()
     }
@@ -418,8 +419,8 @@ impl AccessState {
                 reloaded.generation = self.newest.generation + 1;
                 self.changed_at = self.read_at;
                 let old = std::mem::replace(&mut self.newest, Arc::new(reloaded));
-                // The replaced credentials may never have been accepted, for example after a typo.
-                // So older credentials that are still kept stay.
+                // If `previous` is already set, keep it as the fallback: the credentials that were
+                // just replaced may never have been accepted, for example because of a typo.
                 self.previous.get_or_insert(old);
                 self.accepted_by.clear();
                 self.refusals.clear();

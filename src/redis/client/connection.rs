@@ -53,7 +53,7 @@ const SHORT_INFO_COMMAND: [&str; 8] =
 /// The heading of the last section of [`SHORT_INFO_COMMAND`], which shows that the reply is
 /// complete.
 const LAST_INFO_SECTION: &str = "# Keyspace";
-/// One of this many polls asks for all sections of `INFO`.
+/// Every n-th poll asks for all sections of `INFO`, and this is n.
 const FULL_INFO_EVERY: usize = 5;
 
 /// The size of one read of a [`StreamingConnection`].
@@ -111,8 +111,9 @@ pub(crate) type InfoQueryResult = Result<(Arc<RedisConnection>, RedisReply), Con
 pub struct Connector {
     pub endpoint: Endpoint,
     pub access: RedisAccess,
-    /// The server whose certificate is recorded in `access`, for warnings and metrics. With `None`,
-    /// the certificate is not recorded.
+    /// Whether this is the local Redis or the watched master. The expiry date of the server's
+    /// certificate is recorded in `access` under this kind, for warnings and metrics. With `None`,
+    /// nothing is recorded.
     pub server: Option<ServerKind>,
     /// The name that the connections have in `CLIENT LIST`.
     pub client_name: String,
@@ -173,7 +174,7 @@ impl Connector {
         Ok(connection)
     }
 
-    /// Like [`Connector::connect_and_info`], with only these credentials.
+    /// Connects, logs in and reads `INFO` in one round trip. Only these credentials are tried.
     pub(crate) async fn connect_and_info_with(
         &self,
         credentials: &Arc<Credentials>,
@@ -212,8 +213,8 @@ impl Connector {
         };
         match reply {
             RedisReply::Denied(text) if !text.starts_with("NOAUTH") => Ok(()),
-            // No Redis answers this command with `-MASTERDOWN`. The proxy of a hive without a
-            // master does, and closes the connection.
+            // A real Redis never answers `CLIENT SETNAME` with `-MASTERDOWN`. That error comes from
+            // the proxy of a hive without a master, which then closes the connection.
             fatal @ (RedisReply::Disconnected
             | RedisReply::Unexpected
             | RedisReply::TlsRefused(_)
@@ -278,9 +279,10 @@ impl Connector {
 
 /// A request to the task of a connection.
 enum ConnectionRequest {
-    /// Write these commands, and pass the reply to each command to its sender.
+    /// Write these encoded commands. There is one channel for each command, which receives its
+    /// reply.
     Query(Zeroizing<Vec<u8>>, Vec<oneshot::Sender<RedisReply>>),
-    /// Give up the byte stream. No reply may be outstanding.
+    /// End the task and hand its byte stream to the caller. No reply may be outstanding.
     TakeStream(oneshot::Sender<RedisStream>),
 }
 
@@ -412,7 +414,8 @@ impl RedisConnection {
             (0, RedisReply::Text(text)) => {
                 self.supports_sections.store(supports_sections(text), Ordering::Relaxed);
             }
-            // This `INFO` was sent behind a refused password, so the next one counts as the first.
+            // This `INFO` was pipelined behind a refused `AUTH`, so it shows no version. Reset the
+            // count, so that the next `INFO` decides whether the server accepts sections.
             (0, RedisReply::Denied(_)) => self.info_count.store(0, Ordering::Relaxed),
             _ => {}
         }
@@ -590,8 +593,8 @@ impl StreamingConnection {
         length.ok_or_else(protocol_error)
     }
 
-    /// Sends a command whose reply is a bulk string, and passes the string to `on_chunk` until that
-    /// returns `true`. Returns whether it did.
+    /// Sends a command whose reply is a bulk string, and passes the string to `on_chunk` in chunks.
+    /// Stops early and returns `true` as soon as `on_chunk` returns `true`.
     pub(crate) async fn query_bulk_chunks(
         &mut self,
         args: &[&str],
@@ -654,8 +657,8 @@ impl StreamingConnection {
         }
     }
 
-    /// The available bytes, at least one. They stay available until
-    /// [`StreamingConnection::consume`].
+    /// Waits for at least one byte, and returns the buffered bytes. The same bytes are returned
+    /// again until [`StreamingConnection::consume`] removes them.
     pub(crate) async fn fill_buf(&mut self) -> Result<&[u8], StreamingError> {
         let idle_timeout = self.idle_timeout;
         match timeout(idle_timeout, self.stream.fill_buf()).await {
@@ -701,7 +704,9 @@ mod tests {
 
     use super::*;
 
-    /// Over a network, the error arrives only after the first command was sent.
+    /// A hive without a master sends `-MASTERDOWN` as soon as a client connects. Over a network
+    /// that error arrives after the client has sent its first command, so the mock waits for the
+    /// command.
     #[tokio::test]
     async fn the_refusal_of_a_hive_without_a_master_is_the_result() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
@@ -794,7 +799,8 @@ mod tests {
         (RedisConnection::new(Box::new(client), RedisAccess::none().newest()), server)
     }
 
-    /// A superseded order stops waiting for its reply. It counts as sent, so it must be.
+    /// When a newer order replaces an order, the task drops the future of the old command. The task
+    /// assumes that the old command was sent, so the connection must still send it.
     #[tokio::test]
     async fn a_command_is_sent_even_if_its_future_is_dropped() {
         let (connection, mut server) = connection_pair();
@@ -814,7 +820,8 @@ mod tests {
         assert_eq!(reply, RedisReply::Text("b".to_owned()));
     }
 
-    /// Without this error, a Redis that has reached `maxclients` would look like a dying one.
+    /// Redis sends the `maxclients` error before any command. If the error were dropped, a Redis
+    /// that is merely full would look as if it were dying.
     #[tokio::test]
     async fn an_error_before_the_first_command_is_the_reply() {
         let (connection, mut server) = connection_pair();

@@ -59,7 +59,7 @@ pub struct TlsFiles {
     pub server_name: Option<String>,
 }
 
-/// The content of all files at one time.
+/// The user, passwords and TLS configuration from one read of all credential files.
 pub struct Credentials {
     /// Increases with every change of the files.
     pub generation: u64,
@@ -159,7 +159,7 @@ impl Credentials {
     }
 }
 
-/// The credentials with which a connection was opened.
+/// The credentials with which a connection is logged in.
 #[derive(Clone)]
 pub struct RedisLogin {
     pub credentials: Arc<Credentials>,
@@ -264,8 +264,8 @@ impl PasswordList {
         let source = TextSource::Variable("HIVE_REDIS_PASSWORD");
         let mut parsed = PasswordList::parse(&source, text.as_bytes())
             .unwrap_or_else(|_| PasswordList { passwords: Vec::new(), warnings: Vec::new() });
-        // Redis may have been started with the unparsed variable, including a line end, so that
-        // value is tried too.
+        // Redis may have been started with the raw value of the variable as its password, including
+        // a line end. So the raw value is tried too.
         if parsed.passwords.iter().all(|password| password.expose_secret() != text) {
             parsed.passwords.push(value.clone());
         }
@@ -300,8 +300,8 @@ impl PasswordList {
             warnings.extend(
                 line_warning(line).map(|warning| format!("line {number} of {source} {warning}")),
             );
-            // Only the first line may consist of spaces: elsewhere that is a mistake, not a
-            // password.
+            // A line of only spaces counts as a password if it is the first line. On a later line
+            // it is taken for a mistake and skipped.
             if number == 1 || !is_whitespace_only(line) {
                 passwords.push(SecretString::from(line));
             }

@@ -215,8 +215,9 @@ fn client_config(
 /// Trusts a certificate that a CA in `--redis-ca` has signed for the server's name, or that is
 /// itself in that file.
 ///
-/// The second way is for a single self-signed certificate. The server's possession of its key is
-/// proof enough, so its names and its CA flag are not checked.
+/// A certificate that is itself in the file is meant for setups with one self-signed certificate.
+/// The server proves that it has the key, so the names and the CA flag of such a certificate are
+/// not checked.
 #[derive(Debug)]
 struct RedisCertVerifier {
     pinned: Vec<CertificateDer<'static>>,
@@ -334,8 +335,8 @@ impl PemFile<'_> {
         )
     }
 
-    /// The blocks, without indentation and byte-order marks. Concatenated files can have a mark in
-    /// the middle.
+    /// The PEM blocks of the file, without indentation and byte-order marks. A file that was
+    /// concatenated from several files can have a byte-order mark in the middle.
     fn blocks(&self) -> Vec<PemBlock> {
         let content = match DecodedText::decode(self.bytes) {
             Ok(text) => text.content,
@@ -510,7 +511,8 @@ pub(super) fn explain_tls_error(error: &io::Error) -> Option<String> {
             "it demands a certificate of its clients",
             "give --redis-cert and --redis-key, signed by a CA in the tls-ca-cert-file of Redis",
         ),
-        // With TLS 1.2, a missing client certificate causes one of these alerts too.
+        // The server has rejected the client certificate. With TLS 1.2 it also sends one of these
+        // alerts if the client has no certificate.
         Error::AlertReceived(
             alert @ (AlertDescription::UnknownCA
             | AlertDescription::BadCertificate

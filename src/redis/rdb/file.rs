@@ -16,8 +16,9 @@ use super::format::{RdbValidator, validate_rdb};
 pub const TEMP_SUFFIX: &str = ".part";
 /// The file is flushed to disk after this many bytes, so that the final flush does not take long.
 const SYNC_INTERVAL_BYTES: u64 = 32 << 20;
-/// The file is flushed or touched at least this often. Only then does a file server show other
-/// nodes that the file is in use; they would delete it as abandoned otherwise.
+/// An unfinished file is flushed, or its modification time is updated, at least this often.
+/// Otherwise other nodes would see an old modification time on a file server, and would delete the
+/// file as abandoned.
 const TOUCH_INTERVAL: Duration = Duration::from_secs(5);
 
 /// An RDB file under a temporary name. Dropping it deletes the file.
@@ -130,8 +131,9 @@ impl Drop for TempFile {
     }
 }
 
-/// Some network file systems cannot flush a directory. A complete file must not count as failed
-/// there, or the oldest files would never be deleted.
+/// Flushes a directory to disk. Some network file systems do not support that, which is not treated
+/// as an error: every complete file would count as failed there, so the oldest files would never be
+/// deleted.
 fn sync_directory(dir: &Path) -> io::Result<()> {
     match File::open(dir)?.sync_all() {
         Err(error) if error.kind() == io::ErrorKind::InvalidInput => Ok(()),
@@ -160,8 +162,8 @@ impl Read for TouchingReader {
             // server.
             let now = Timespec { tv_sec: 0, tv_nsec: UTIME_NOW };
             let now = Timestamps { last_access: now, last_modification: now };
-            // If the file system refuses this, only a file that takes very long to read can be
-            // taken for abandoned.
+            // An error is ignored. It matters only if reading takes so long that other nodes delete
+            // the file as abandoned.
             let _ = futimens(&self.file, &now);
         }
         self.file.read(buffer)

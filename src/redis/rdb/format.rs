@@ -23,8 +23,8 @@ const OPCODE_AUX: u8 = 0xfa;
 /// bytes.
 pub const MAX_METADATA_BYTES: usize = 1 << 10;
 
-/// The newest format in [`max_rdb_version`]. A server that is not listed there may have a newer
-/// one.
+/// The newest RDB version that [`max_rdb_version`] knows. A newer Redis than those listed there may
+/// write a newer version.
 const NEWEST_RDB_VERSION: u32 = 14;
 
 const CRC64_POLYNOMIAL: u64 = 0x95ac_9329_ac4b_c9b5;
@@ -225,8 +225,8 @@ fn parse_rdb_integer(value: RdbString<'_>) -> Option<u64> {
     std::str::from_utf8(value.bytes).ok()?.parse().ok()
 }
 
-/// The highest format version that a server writes and reads; `None`: this version is too new to be
-/// known here.
+/// The highest RDB version that a server writes and reads; `None` if the server is newer than all
+/// releases listed here.
 fn max_rdb_version(version: Version, valkey: bool) -> Option<u32> {
     Some(match (valkey, version.major, version.minor) {
         // Valkey writes this format for replicas that do not announce a newer one, and reads no
@@ -242,8 +242,8 @@ fn max_rdb_version(version: Version, valkey: bool) -> Option<u32> {
     })
 }
 
-/// Whether this server can read a file of this format. A server that is too new to be known here is
-/// assumed to.
+/// Whether this server can read a file of this RDB version. A Redis that is newer than all known
+/// releases is assumed to read every file in the Redis format.
 pub fn can_read_file(server: Version, valkey: bool, file: RdbVersion) -> bool {
     match file {
         RdbVersion::Redis(version) => {
@@ -281,7 +281,8 @@ pub fn server_label(info: &RedisInfo) -> String {
     format!("{product} {}", info.replication.version)
 }
 
-/// The checksum takes eight bytes in each step, with one table for each of them (slicing-by-8).
+/// Lookup tables with which the CRC processes eight bytes in each step, one table for each byte
+/// (slicing-by-8).
 static CRC64_TABLES: [[u64; 256]; 8] = build_crc64_tables();
 
 const fn build_crc64_tables() -> [[u64; 256]; 8] {
@@ -310,8 +311,8 @@ const fn build_crc64_tables() -> [[u64; 256]; 8] {
     tables
 }
 
-/// Continues the checksum `crc` with these bytes, starting from 0. RDB files use CRC-64 with the
-/// Jones polynomial, reflected.
+/// Adds these bytes to the checksum `crc`, which is 0 at the start of a file. RDB files use CRC-64
+/// with the Jones polynomial, reflected.
 fn update_crc64(mut crc: u64, bytes: &[u8]) -> u64 {
     let (blocks, rest) = bytes.as_chunks::<8>();
     for block in blocks {
@@ -446,8 +447,8 @@ mod tests {
         assert_eq!(RdbMetadata::parse(b"GIF89a...").map(|_| ()), Err(RdbError::NotRdb));
     }
 
-    /// The results of real servers: master, replica, and whether the replica loaded the master's
-    /// file.
+    /// Each case was observed with real servers. It lists the master, the replica, and whether the
+    /// replica loaded the master's file.
     #[test]
     fn an_older_server_does_not_load_the_copy_of_a_newer_one() {
         let server = |valkey: bool, major, minor| {

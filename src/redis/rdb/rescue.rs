@@ -60,7 +60,8 @@ impl Rescuer {
     }
 }
 
-/// The running save of a `RedisOrder::Rescue`. Dropping the task cancels the save.
+/// The task that saves the data of a Redis to a file for a `RedisOrder::Rescue`. Dropping this
+/// value cancels the save.
 pub(crate) struct RescueTask {
     pub order_id: u64,
     /// When the writes of Redis were last paused for this save.
@@ -98,8 +99,8 @@ impl RescueTask {
         }
     }
 
-    /// Whether the deadline of the order has to be extended: during the save, and once more
-    /// afterwards, so that Redis can still be detached.
+    /// Whether the deadline of the `Rescue` order has to be extended. Returns `true` while the data
+    /// is being saved, and once more afterwards, so that the order still has time to detach Redis.
     pub fn poll_extends_deadline(&mut self) -> bool {
         let is_finished = !self.is_running();
         !std::mem::replace(&mut self.was_finished, is_finished)
@@ -138,8 +139,8 @@ impl RescueTask {
 enum SpacePolicy {
     /// The oldest copies are deleted when the new copy is complete, or when the disk is full.
     EvictOldest,
-    /// No copy is deleted, neither for the new copy nor for the copy that the master saves
-    /// afterwards. Without space for both, the save fails.
+    /// No older copy is deleted. The save fails unless there is room for two copies, because the
+    /// master saves its own copy of the same data afterwards.
     FreeSpaceOnly,
 }
 
@@ -165,8 +166,9 @@ impl RescueDirectory {
         RescueDirectory { config, node: sanitize(ip), temp_name: sanitize(node_name) }
     }
 
-    /// Periodically deletes the unfinished files of all killed nodes. A new pod has a new address,
-    /// so a killed node may have no successor that would recognize the files as its own.
+    /// Periodically deletes the unfinished files that any killed node has left. A node cannot rely
+    /// on deleting only its own files after a restart: their names contain its address, and a new
+    /// pod has a new address.
     pub async fn run_cleanup(self) {
         let mut at_startup = true;
         loop {
@@ -462,8 +464,8 @@ mod tests {
         assert_eq!(file_names(&dir), [saved, file_of_day(2)]);
     }
 
-    /// The master saves its copy right afterwards, and must not have to delete an older copy
-    /// either.
+    /// After a replica has saved its data, the master saves the same data too. Neither save may
+    /// delete an older copy.
     #[test]
     fn a_manual_rescue_needs_free_space_for_two_copies() {
         let dir = dir_with_files(&[(&file_of_day(1), 400, Duration::ZERO)]);

@@ -75,7 +75,7 @@ pub async fn receive_rdb<T: Send + 'static>(
             if server_closes {
                 tokio::spawn(timeout(COPY_CLOSE_TIMEOUT, drain_until_closed(connection)));
             } else {
-                // Redis would soon count this connection as a replica.
+                // Close the connection at once, or Redis would start to count it as a replica.
                 drop(connection);
             }
             join_writer(writer, finish_timeout).await

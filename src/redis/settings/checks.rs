@@ -35,8 +35,8 @@ pub(super) const SERVE_STALE_SETTING: &str = "replica-serve-stale-data";
 
 /// The settings of persistence, with the values that turn it off.
 const PERSISTENCE_OFF: [(&str, &str); 2] = [("save", ""), ("appendonly", "no")];
-/// The time in milliseconds after which a running script makes Redis reply `-BUSY`, and the
-/// setting's name before 7.0.
+/// The setting for the milliseconds after which a running script makes Redis reply `-BUSY`: its
+/// current name, and its name before Redis 7.0.
 const BUSY_THRESHOLD_SETTINGS: [&str; 2] = ["busy-reply-threshold", "lua-time-limit"];
 /// Settings that may cause a warning, but are not corrected.
 pub const INSPECTED_SETTINGS: [&str; 5] = [
@@ -141,7 +141,8 @@ impl LastSettingsCheck {
         LastSettingsCheck { run_id, warnings: warnings.to_vec(), checked_at: Instant::now() }
     }
 
-    /// Returns `false` if the task has to end.
+    /// Checks the settings again if the last check had warnings and is old enough. Returns `false`
+    /// if the connection task has to end.
     pub async fn repeat_if_due(
         &mut self,
         context: &mut TaskContext,
@@ -276,7 +277,7 @@ pub fn setting_warnings(
             warnings.push((name, Problem::new(Code::Persistent, &[&setting])));
         }
     }
-    // With 0, Redis never answers `-BUSY` during a script.
+    // With a threshold of 0, Redis never answers `-BUSY` during a script, and stays silent instead.
     if let Some(threshold) = parse_busy_threshold(values)
         && (threshold.is_zero() || threshold + Duration::from_secs(1) > redis_timeout)
     {

@@ -22,13 +22,14 @@ const METADATA_SETTINGS: [&str; 2] = ["cluster-announce-hostname", "cluster-anno
 const METADATA_FORMAT: &str = "redis-hive-1";
 /// The maximum length of a host name. Redis refuses a longer text.
 const MAX_METADATA_LEN: usize = 255;
-/// The first number after `sync` in the text is 1 for `lost`, this value for `only_copy`, and 0
-/// otherwise.
+/// In the stored text, the field `.sync-A-B-C` has this value as `A` if
+/// `StoredSyncState::only_copy` is set. Otherwise `A` is 1 if `lost` is set, and 0 if not.
 const SYNC_ONLY_COPY: u32 = 2;
 /// How often reading the metadata is attempted if commands for the task keep interrupting it.
 const MAX_READ_ATTEMPTS: u32 = 8;
 
-/// A lineage is written in base 32, because the text has no room for 40 more hex digits.
+/// The id of a lineage is written in base 32, because its 40 hex digits would not fit into
+/// `MAX_METADATA_LEN` beside the other fields.
 const ID_RADIX: u32 = 32;
 /// This many bytes give exactly [`ID_GROUP_DIGITS`] digits in base 32.
 const ID_GROUP_BYTES: usize = 5;
@@ -65,7 +66,8 @@ impl MetadataStore {
     }
 
     /// Stores the pending metadata if it is for the connected Redis process. A process that refuses
-    /// is not asked again. A restarted sidecar then knows no terms, and copies rank by offset.
+    /// is not asked again. A restarted sidecar then finds no metadata there, so the election has to
+    /// rank that copy by its replication offset.
     pub async fn store_pending(
         &mut self,
         context: &mut TaskContext,
@@ -138,8 +140,9 @@ fn encode_metadata(run_id: RunId, metadata: &StoredMetadata) -> String {
     }
     let lineage = |copy: Option<StoredCopy>| copy.and_then(|copy| copy.lineage);
     let (current, next) = (lineage(metadata.copy), lineage(metadata.next_copy));
-    // The two lineages are nearly always the same. If they differ and only one fits, the next
-    // lineage wins, because the current data is about to be replaced.
+    // The current copy (`root`) and the next copy (`onto`) nearly always have the same lineage. If
+    // they differ and only one fits into the text, the next copy's lineage is written, because the
+    // current data is about to be replaced.
     let lineages = [("onto", next.filter(|_| next != current)), ("root", current)];
     for (name, lineage) in lineages.into_iter().filter_map(|(name, lineage)| Some((name, lineage?)))
     {
@@ -152,8 +155,9 @@ fn encode_metadata(run_id: RunId, metadata: &StoredMetadata) -> String {
     text
 }
 
-/// Returns `None` for any other text, and for the metadata of another Redis process:
-/// `CONFIG REWRITE` saves the text with the other settings, so it can outlive the data.
+/// Parses the text that `encode_metadata` writes. Returns `None` for any other text, and for the
+/// metadata of another Redis process: `CONFIG REWRITE` saves the text with the other settings, so
+/// the text can outlive the data.
 fn parse_metadata(text: &str, run_id: RunId) -> Option<StoredMetadata> {
     let mut parts = text.split('.');
     if parts.next() != Some(METADATA_FORMAT) {

@@ -63,8 +63,8 @@ impl PendingSettings {
         };
         let accepted = self.try_set(context, MIN_REPLICAS_SETTING, &replicas.to_string()).await?;
         let refused = self.refused.iter().any(|(it, _)| it.starts_with(MIN_REPLICAS_SETTING));
-        // After a refusal, the Redis of another node is not asked again: by the time it accepts the
-        // number, a later leader may want another number.
+        // If the Redis of another node has refused the setting, it is not sent again: by the time
+        // that Redis accepts it, a later leader may want another number of replicas.
         if accepted || (refused && !context.is_local()) {
             context.pending_min_replicas = None;
         }

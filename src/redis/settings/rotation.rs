@@ -32,7 +32,8 @@ pub(crate) struct CredentialRotation {
     last_reload: Option<(u64, Instant)>,
     /// Why this Redis process could not reload its certificates.
     reload_problem: Option<Problem>,
-    /// The login that was last reported as accepted: connection, generation and password index.
+    /// The login that was last reported as accepted, so that it is reported only once: its
+    /// connection, the generation of its credentials, and the index of its password.
     reported_login: Option<(Weak<RedisConnection>, u64, Option<usize>)>,
     /// The generation of the `masterauth` that the local Redis has.
     masterauth_generation: Option<u64>,
@@ -46,8 +47,9 @@ struct CredentialTest {
 }
 
 impl CredentialRotation {
-    /// Starts again for a new Redis process, which has just read its certificates and has accepted
-    /// or `refused` this generation of `masterauth`.
+    /// Resets the state for a new Redis process, which has just read its certificates. `generation`
+    /// is the generation of the `masterauth` that was sent to that process, and `refused` is
+    /// whether the process refused it.
     pub fn start_run(&mut self, generation: u64, refused: bool) {
         self.reload_problem = None;
         self.record_masterauth(generation, refused);
@@ -78,7 +80,8 @@ impl CredentialRotation {
         self.reported_login = Some((current, login_key.0, login_key.1));
     }
 
-    /// Takes the next step of a rotation, on a Redis that has just replied.
+    /// Applies changed credentials step by step: tests them, logs in with them, makes Redis reload
+    /// its certificates, and updates `masterauth`. Called after each successful poll.
     pub async fn advance(&mut self, context: &mut TaskContext) -> Result<(), WaitInterrupted> {
         if let Some(tested) = self.take_tested_login(context).await {
             // Report the login again, which clears an earlier refusal.
@@ -156,8 +159,9 @@ impl CredentialRotation {
         }
     }
 
-    /// Whether to make the local Redis reload its certificates: once after each change of the
-    /// sidecar's own files, which change together with the files of Redis, and later at intervals.
+    /// Whether the local Redis may be told to reload its certificates now. That is the case after
+    /// each change of the sidecar's credential files, because the files of Redis change together
+    /// with them, and otherwise once in every `CREDENTIAL_CHECK_INTERVAL`.
     fn is_reload_due(&self, context: &TaskContext) -> bool {
         let access = &context.connector.access;
         context.is_local()
@@ -220,13 +224,16 @@ impl CredentialRotation {
     }
 }
 
-/// Whether the tested login uses newer credentials or an earlier password than the current login.
+/// Whether the open connection should switch to the tested login: that login has credentials of
+/// another generation, or a password that is earlier in the list and so preferred.
 fn is_newer_login(tested: &RedisLogin, current: &RedisLogin) -> bool {
     tested.credentials.generation != current.credentials.generation
         || tested.password_index < current.password_index
 }
 
-/// Whether the last attempt was for an older generation, or at least `interval` ago.
+/// Whether to try again: there was no attempt, or the last one was for older credentials than
+/// `newest`, or was at least `interval` ago. `last_attempt` holds the generation of the credentials
+/// and the time of that attempt.
 fn is_retry_due(last_attempt: Option<(u64, Instant)>, newest: u64, interval: Duration) -> bool {
     last_attempt.is_none_or(|(generation, at)| generation != newest || at.elapsed() >= interval)
 }

@@ -33,8 +33,8 @@ use crate::timing::{
 
 /// The settings that are copied. Not every server has all of them, so unknown names are skipped.
 const COPIED_SETTINGS: &[&str] = &[
-    // Applications wait for these events. Spring Session, for example, switches them on when it
-    // starts.
+    // Applications rely on keyspace notifications. Spring Session, for example, switches them on
+    // when it starts.
     "notify-keyspace-events",
     // Applications rely on what is evicted when memory is short.
     "maxmemory-policy",
@@ -114,7 +114,8 @@ const IGNORED_PREFIXES: &[&str] = &[
     "requirepass",
     "tls-",
     "unixsocket",
-    // Aliases, which would report a setting twice or report a copied setting.
+    // Other names of settings. Comparing them would report a difference twice, or would report a
+    // setting that is copied under its other name.
     "commandlog-execution-",
     "commandlog-slow-",
     "hash-max-listpack-",
@@ -130,7 +131,7 @@ const ALL_SETTINGS_PATTERNS: &[&str] =
 /// The maximum number of settings or users that the message of a problem lists.
 const MAX_NAMES_IN_PROBLEM: usize = 10;
 
-/// The address and the run id of a successor.
+/// The address and the run id of a successor, which is a replica that may become the next master.
 type SuccessorId = (RedisAddr, RunId);
 
 /// The successors of the local Redis. The controller sets them, and the connection task reads them.
@@ -151,8 +152,8 @@ pub(crate) struct SettingsSync {
     user_query: Option<UserQuery>,
 }
 
-/// The settings that were sent to a successor, and its settings and users if they were to be
-/// compared.
+/// The result of a sync with one successor: the settings that were sent to it and, if a comparison
+/// was requested, a snapshot of its settings and users.
 struct SuccessorSyncResult {
     applied: RedisConfigValues,
     snapshot: Option<SettingsSnapshot>,
@@ -227,8 +228,8 @@ impl SettingsSync {
         connection: &RedisConnection,
         version: Version,
     ) -> Result<(), WaitInterrupted> {
-        // Read them at once: a change that a client makes before this read counts as configuration,
-        // and is not copied.
+        // Read the initial settings as early as possible. A change that a client makes before this
+        // read is taken for a part of the configuration, and is not copied.
         let read = read_snapshot(connection, version, ALL_SETTINGS_PATTERNS, UserQuery::Nothing);
         let Some(initial) = context.try_query(read).await?.flatten() else { return Ok(()) };
         let lost = self.tracker.start_run(initial);
@@ -239,8 +240,9 @@ impl SettingsSync {
         self.detect_user_query(context, connection).await
     }
 
-    /// Finds out how much may be read about ACL users. A named user is not expected to have
-    /// `ACL LIST`, and Redis logs every refusal, so only the default user tries it.
+    /// Finds out how much this node may read about ACL users. `ACL LIST` is only tried if the node
+    /// logs in as the default user: another user is unlikely to have that permission, and Redis
+    /// logs every refusal.
     async fn detect_user_query(
         &mut self,
         context: &mut TaskContext,
@@ -256,8 +258,9 @@ impl SettingsSync {
         Ok(())
     }
 
-    /// Starts a task for each successor that lacks a setting. With `compare`, every successor gets
-    /// a task that also reads its users and settings; the version is the master's.
+    /// Starts a task for each successor that lacks a changed setting. With `compare`, every
+    /// successor gets a task, which also reads its users and settings. `compare` holds how much to
+    /// read about users, and the version of the master.
     fn sync_successors(&mut self, context: &TaskContext, compare: Option<(UserQuery, Version)>) {
         let successors = lock(&self.successors).clone();
         self.tracker.retain_successors(&successors);
@@ -284,8 +287,8 @@ impl SettingsSync {
         }
     }
 
-    /// Copies the last changes before a switchover continues. Clients are held at this point, so
-    /// the settings cannot change any more.
+    /// Copies the latest changes of settings to the successors before a switchover continues.
+    /// Clients are held at this point, so the settings cannot change any more.
     pub async fn sync_for_switchover(
         &mut self,
         context: &mut TaskContext,
@@ -580,8 +583,9 @@ impl SettingsTracker {
         self.applied.entry(successor).or_default().extend(values);
     }
 
-    /// Whether to compare before the regular interval has passed: users or compared settings have
-    /// changed on the master, or a reported difference may have been fixed.
+    /// Whether to compare the successors with the master before the regular interval has passed.
+    /// That is needed if users or settings that are not copied have changed on the master, or if a
+    /// difference is reported and may have been fixed.
     fn needs_comparison(&self) -> bool {
         self.current.users != self.compared_users
             || self.differences != SettingsDifferences::default()
@@ -629,7 +633,7 @@ type AclUsers = BTreeMap<String, Option<u64>>;
 /// How much is read about ACL users.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum UserQuery {
-    /// The permissions do not suffice, or the last result is recent enough.
+    /// No users are read, because the permission is missing or because they were read recently.
     Nothing,
     /// `ACL USERS`
     Names,
@@ -638,7 +642,8 @@ enum UserQuery {
 }
 
 impl UserQuery {
-    /// The most that a server allows, judging by the users that it has returned.
+    /// The most detailed query that a server allows, judging by whether it has returned rules, only
+    /// names, or no users.
     fn supported_by(users: &AclUsers) -> UserQuery {
         match users.values().next() {
             None => UserQuery::Nothing,
