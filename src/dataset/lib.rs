@@ -70,7 +70,8 @@ pub struct DatasetEndpoints {
 /// The state of the tasks at one moment, for the node's status, problems and metrics.
 pub struct DatasetReport {
     pub backup: BackupReport,
-    /// Set if another node was lost in a cutover and has left the old server refusing writes.
+    /// Set if another node has died during the cutover of an import, and the server from which it
+    /// imported still refuses writes.
     pub import_problem: Option<Problem>,
     /// The backup that this node offers to an empty hive; `None` without `--restore-from`.
     pub initial_restore: Option<RestoreFromStatus>,
@@ -172,7 +173,8 @@ impl DatasetServices {
         Ok((services, endpoints))
     }
 
-    /// The current state. `primary_site` comes from [`standby::StandbyGate::primary_site`].
+    /// The current state of the tasks. `primary_site` is the address of the first site while this
+    /// hive is its standby site, and `None` otherwise.
     pub fn report(&self, primary_site: Option<&str>) -> DatasetReport {
         let import = self.import.borrow();
         DatasetReport {

@@ -20,8 +20,8 @@ use tokio::time::{Instant, sleep, timeout};
 const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a request waits for a replica to be in sync, which takes a moment after a failover.
 pub const IN_SYNC_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long to wait for a refusal of the election. It refuses to load data at once, so silence
-/// means that loading has begun.
+/// How long to wait for the election to refuse a request to load data. A refusal comes at once, so
+/// no reply within this time means that loading has begun.
 const REFUSAL_TIMEOUT: Duration = Duration::from_millis(200);
 /// How often the published status is read while waiting for a change.
 const STATUS_POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -48,13 +48,14 @@ pub struct DataChange {
     pub kind: &'static str,
     /// The start of the entry's sentence, such as "alice restored dump.rdb".
     pub description: String,
-    /// The default value if the hive made the change by itself (`--restore-from`).
+    /// Who requested the change; `Requester::default()` if the hive made it by itself
+    /// (`--restore-from`).
     pub requester: Requester,
 }
 
 impl DataReplacer {
-    /// Finds a node whose Redis is a replica in sync, and so can receive the new data. Returns
-    /// `None` for this node, which is preferred.
+    /// Finds a node whose Redis is a replica in sync, and so can receive the new data. This node is
+    /// preferred, and is returned as `None`. Another node is returned by its address.
     pub async fn wait_for_replica(&self) -> Result<Option<IpAddr>, AdminError> {
         let started_at = Instant::now();
         loop {
@@ -85,8 +86,8 @@ impl DataReplacer {
         }
     }
 
-    /// Refuses to replace keys that would be lost: without a rescue directory and without
-    /// `discard`.
+    /// Returns an error if the hive has keys that cannot be saved because there is no rescue
+    /// directory, unless `discard` allows losing them.
     pub fn check_may_replace(&self, discard: bool) -> Result<(), AdminError> {
         let would_lose_data =
             self.status.borrow().redis.keys > 0 && !discard && self.rescuer.is_none();

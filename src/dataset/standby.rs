@@ -1,8 +1,9 @@
 //! A standby site (`--standby-of`) is a hive that keeps a copy of another hive, the first site, and
 //! serves no clients until it is promoted.
 //!
-//! [`StandbyGate`] refuses the clients, also those of a hive whose data another hive has taken
-//! over. `StandbyImporter` keeps an import from the first site running on one node.
+//! [`StandbyGate`] refuses the clients of a standby site. It also refuses the clients of a hive
+//! whose data another hive has taken over. `StandbyImporter` keeps an import from the first site
+//! running on one node.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -91,9 +92,9 @@ impl StandbyGate {
         )
     }
 
-    /// A hive that has keys, or whose data was ever imported or restored, serves its clients in
-    /// spite of `--standby-of`. So the flag does no harm if it stays after the promotion. While
-    /// there is no master, the last observation stays valid.
+    /// Records whether the hive is still a standby site. It is not if its master has keys, or if
+    /// data was ever imported or restored, so `--standby-of` does no harm if it is still set after
+    /// the promotion. While there is no master, the last result is kept.
     fn observe_master(&mut self, view: &ElectionStatus) {
         if let Some(master) = master_copy(view) {
             let imported = master.term.is_some_and(|term| term.restores > 0);
@@ -168,8 +169,8 @@ impl StandbyImporter {
                 };
             self.report_blocker(blocker.unwrap_or_default());
             if status.standby.is_none() && status.master.is_some() && started {
-                // The hive has data of its own, because another node was promoted or a network
-                // partition has ended. The import is obsolete.
+                // The hive has data of its own now, because a cutover ran on another node or a
+                // network partition has ended. So this node's import is obsolete.
                 let _ = self.send_command(ImportCommand::Abort).await;
             }
         }
@@ -187,7 +188,8 @@ impl StandbyImporter {
         let changed = self.import_status.send_if_modified(|import| {
             let unchanged = match import.state {
                 ImportPhase::None => *import == new_status,
-                // The result of an earlier import stays until there is a blocker to show.
+                // Never overwrite the status of a running import. The result of a finished import
+                // is only overwritten by a reason why no new import can start.
                 state => state.is_running() || blocker.is_empty(),
             };
             if !unchanged {
@@ -226,7 +228,7 @@ impl StandbyImporter {
         };
         match self.send_command(ImportCommand::Start(Box::new(options))).await {
             Some(RoutedReply::Local(reply)) => reply.map(|_| true).map_err(|(_, reason)| reason),
-            // The node that the redirect names starts its own import.
+            // A redirect is not followed, because the other node starts an import by itself.
             Some(RoutedReply::Redirect(_)) | None => Ok(false),
         }
     }
@@ -247,8 +249,9 @@ enum ImportingNode {
     NoReplica,
 }
 
-/// Chooses the replica in sync with the lowest address. While another replica's copy is empty, that
-/// replica may be importing already, so no second import starts.
+/// Chooses the node that imports: among the replicas that are in sync, the one with the lowest
+/// address. While any replica's copy is empty, that replica may be importing already, so no second
+/// import starts.
 fn choose_importer(status: &Status) -> ImportingNode {
     let is_replica_in = |redis: &RedisStatus, state| {
         redis.up && redis.role == Some(ReportedRedisRole::Replica) && redis.state == Some(state)
@@ -283,7 +286,7 @@ fn primary_site_password(file: Option<&Path>) -> Result<Option<SecretString>, St
     Ok(passwords.passwords.into_iter().next())
 }
 
-/// How far this node's copy of `primary_site` is, for `/status`.
+/// Whether this node copies `primary_site`, and by how many bytes the copy lags, for `/status`.
 pub(crate) fn standby_status(primary_site: &str, import: &ImportStatus) -> StandbyStatus {
     let is_following = import.state == ImportPhase::Following && import.away_since.is_none();
     StandbyStatus {

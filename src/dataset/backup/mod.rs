@@ -150,7 +150,8 @@ pub(crate) struct BackupTask {
     schedule: Option<BackupSchedule>,
     runner: BackupRunner,
     report: watch::Sender<BackupReport>,
-    /// The running backups and fresh downloads. Only backups have an outcome.
+    /// The running jobs. A job that writes a backup file returns its outcome, and a job that
+    /// streams a new copy to a client returns `None`.
     jobs: JoinSet<Option<BackupOutcome>>,
     /// A scan of the directory that has not returned yet. It is awaited again instead of starting
     /// another one, so a hung file server blocks only one thread.
@@ -328,7 +329,8 @@ impl BackupTask {
                 self.last_failure = Some((reason, Instant::now()));
                 // A full disk is the most likely cause, so test the directory at the next scan.
                 self.write_tested_at = None;
-                // A statement of its own, because `publish` would deadlock on the borrow.
+                // Clone in a separate statement, so that the borrow of `report` ends first.
+                // `publish` writes to `report`, and would deadlock otherwise.
                 let newest = self.report.borrow().newest.clone();
                 self.publish(newest, false);
             }
@@ -376,7 +378,7 @@ impl BackupTask {
 fn start_download(store: BackupStore, backup: BackupFile) -> BackupLookup {
     let (sender, chunks) = mpsc::channel(DOWNLOAD_QUEUE_SIZE);
     let (name, bytes) = (backup.name.clone(), Some(backup.bytes));
-    // After a read error the end marker is missing, which aborts the download.
+    // After a read error, `RdbChunk::End` is not sent, which aborts the download.
     spawn_blocking(move || store.send(&backup, &sender));
     BackupLookup::Local(BackupDownload { name, bytes, chunks })
 }
@@ -437,7 +439,8 @@ impl BackupRunner {
         Ok((backup_permit, source))
     }
 
-    /// Returns, with the reason, as soon as the backup keeps a replica from its full sync.
+    /// Waits until a replica needs a full sync from the master that this backup is read from.
+    /// Returns the reason why the backup has to stop.
     async fn wait_for_conflict(&self, source: &BackupSource) -> String {
         loop {
             sleep(BACKUP_CONFLICT_INTERVAL).await;
@@ -492,8 +495,9 @@ impl BackupRunner {
         }
     }
 
-    /// Receives a full sync from the Redis at `source`, or from the local Redis. `write` consumes
-    /// it in a thread that may block. Dropping the future closes the connection, which stops Redis.
+    /// Receives a full sync from the Redis at `source`, or from the local Redis if `source` is
+    /// `None`. `write` consumes the data in a thread that may block. Dropping the future closes the
+    /// connection, which makes Redis cancel the full sync.
     ///
     /// The connection announces no port and acknowledges nothing, so neither Redis nor the hive
     /// counts it as a replica.

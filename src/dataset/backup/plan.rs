@@ -44,7 +44,7 @@ fn has_flag(flags: &[String], flag: BackupFlag) -> bool {
 }
 
 /// The reachable nodes that have a Redis and are not stopping, sorted by address. `can_write` is
-/// the state of this node's directory.
+/// whether this node can write to its backup directory.
 fn backup_candidates(status: &Status, me: NodeId, can_write: bool) -> Vec<BackupCandidate<'_>> {
     let peers =
         status.peers.iter().filter(|it| it.reachable && it.role != Some(ReportedRole::Draining));

@@ -339,7 +339,8 @@ mod tests {
         assert_eq!(file_names(&dir), [busy]);
     }
 
-    /// Otherwise no backup could ever be written again.
+    /// If abandoned files filled the disk and were not deleted, no backup could ever be written
+    /// again.
     #[test]
     fn files_of_a_killed_node_are_deleted_from_a_full_disk() {
         let dir = tempdir().expect("a temporary directory");

@@ -122,8 +122,8 @@ fn parse_endpoint(host_port: &str, default_port: u16) -> Option<Endpoint> {
 pub(super) struct ServerLocator {
     /// Connects to the given address, which is the server or a Sentinel.
     pub connector: Connector,
-    /// The same access without a password. Most Sentinels have none, and reject a login that has
-    /// one.
+    /// The credentials of `connector` without the password. Most Sentinels have no password, and
+    /// reject a login that sends one.
     pub anonymous_access: RedisAccess,
     pub address: OldServerAddress,
 }

@@ -33,7 +33,8 @@ pub enum ImportCommand {
     },
     /// Cancel the import. The old server and the hive keep their data.
     Abort,
-    /// Watch the cutover of another node.
+    /// Watch the cutover of another node, and let the old server accept writes again if that node
+    /// dies with the imported data.
     Watch(Box<WatchCutover>),
 }
 

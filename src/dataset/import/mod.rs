@@ -63,8 +63,8 @@ struct ActiveImport {
     options: Box<StartImport>,
 }
 
-/// Why an import ended without a cutover: [`ImportPhase::Failed`] or [`ImportPhase::Aborted`], and
-/// a sentence.
+/// How an import ended without a cutover: the final phase ([`ImportPhase::Failed`] or
+/// [`ImportPhase::Aborted`]), and the reason as a sentence.
 type ImportAbort = (ImportPhase, String);
 
 struct CutoverRequest {
@@ -178,7 +178,8 @@ impl ImportTask {
     ) -> Result<ActiveImport, AdminError> {
         let unusable = |reason: String| (AdminResult::Ineligible, reason);
         let address = OldServerAddress::parse(&options.from).map_err(unusable)?;
-        // Test the listener first: a later failure would have cost the old server a fork.
+        // Test first that the sidecar can open its port for the local Redis. If that failed later,
+        // the old server would already have forked for a full sync.
         FakeMaster::listen(&self.replacer.redis.access).await.map_err(unusable)?;
         self.replacer.dry_run(AdminRequest::CheckImport, IN_SYNC_TIMEOUT).await?;
         let ca = options.ca.as_deref().map(str::as_bytes);
@@ -194,7 +195,8 @@ impl ImportTask {
         if status.servers().any(|redis| redis.run_id.as_ref() == Some(&run_id)) {
             return Err(unusable("that server belongs to this hive".to_owned()));
         }
-        // A standby site needs its copy even without these rights: `--force` can still promote it.
+        // A standby site skips the check of the permissions for a cutover. It needs its copy
+        // anyway, and `--force` can promote it without the old server.
         if status.standby.is_none() {
             old_server.check_cutover_rights().await.map_err(unusable)?;
         }
@@ -418,8 +420,8 @@ impl ImportTask {
     ) -> Result<String, CutoverError> {
         let (hold, requester) = (*hold, requester.clone());
         self.update_progress(import, replication).await;
-        // `--force` skips this check: the copy may be the last one, and `maxmemory` can be raised
-        // later.
+        // `--force` skips the check of version and memory: the local copy may be the only one left,
+        // and `maxmemory` can be raised later.
         if !*force {
             import
                 .old_server
@@ -474,7 +476,8 @@ impl ImportTask {
             (Err(refusal), WriteStop::Forced(..)) => return Err(CutoverError::Fatal(refusal)),
         }
         let forced = matches!(write_stop, WriteStop::Forced(..));
-        // From here on the copy can win any election, so no failure may reopen the old server.
+        // The election has accepted the cutover, so the imported copy can win any election. From
+        // here on, the old server must keep refusing writes even if a step fails.
         let fatal = |(result, reason): AdminError| {
             let local_addr =
                 &status_before.redis.addr.map_or_else(String::new, |addr| addr.to_string());
@@ -605,11 +608,13 @@ struct ImportReplication {
     saved_file: Option<String>,
     /// What the relay has sent to the local Redis.
     sent: watch::Receiver<RelayProgress>,
-    /// The value of `sent` when the local Redis was last seen to have loaded its newest full sync.
+    /// The relay's progress at the last time when the local Redis was seen to have loaded the
+    /// newest full sync; `None` before the first complete load.
     loaded: Option<RelayProgress>,
     /// The relay's task. It ends, with the reason, when the local Redis cannot follow any more.
     relay: AbortOnDropHandle<String>,
-    /// Cancelling this token keeps the old server from sending another full sync.
+    /// Cancelling this token cuts the local Redis off from the old server, so that no further full
+    /// sync can replace its copy.
     stop_resync: CancellationToken,
     /// The election's reply to the import request, which arrives when the import ends.
     reply: oneshot::Receiver<AdminReply>,
@@ -619,7 +624,8 @@ impl ImportReplication {
     /// Records that the local Redis has loaded the newest full sync, if it has. `sent` must have
     /// been read before `local_info`.
     fn record_loaded(&mut self, sent: &RelayProgress, local_info: &ReplicationInfo) {
-        // The link is down if the old server was lost while Redis was loading.
+        // A link that is up proves the load. But if the old server was lost while Redis was
+        // loading, the link is down, and only the relay knows of the load.
         let loaded = local_info.link_up || sent.is_loaded();
         if loaded && !local_info.loading && local_info.replid == sent.replid {
             self.loaded = Some(sent.clone());

@@ -1,8 +1,9 @@
 //! The old server of an import: the checks that its data fits the local Redis, and the commands
 //! that stop its writes at the cutover or let it accept writes again.
 //!
-//! The old server may be the master of another hive. That hive would replace a master that refuses
-//! writes, so it gets a handover instead, after which it elects no master (ELECTION 2.14).
+//! The old server may be the master of another hive, which would replace a master that refuses
+//! writes. So such a master gets a handover instead: a `REPLICAOF` with a special address, after
+//! which its hive elects no master (ELECTION 2.14).
 
 use std::fmt::Write;
 use std::time::Duration;
@@ -23,14 +24,17 @@ use super::connection::{ControlConnection, OldServerAddress, REPLY_TIMEOUT, Serv
 /// How long a cutover pauses the writes to the old server. The pause ends by itself after this
 /// time, so writers continue if this node dies during the cutover.
 const CUTOVER_PAUSE_DURATION: Duration = Duration::from_secs(5);
-/// The length of the pause with `--hold`. The old server is a writable replica during that pause,
-/// so the pause must not end by itself. If this node dies, the watching node ends the pause.
+/// How long a cutover with `--hold` pauses the writes to the old server. The pause must not end by
+/// itself, because the old server is a writable replica meanwhile and would accept writes. If this
+/// node dies, the node that watches the cutover ends the pause.
 const CUTOVER_HOLD_DURATION: Duration = Duration::from_secs(24 * 3600);
-/// A cutover with `--hold` that takes longer is rolled back: after a minute the watching node ends
-/// the pause, and the old server may accept writes that the copy lacks.
+/// A cutover with `--hold` is rolled back if it takes this long. After a minute, the node that
+/// watches the cutover ends the pause of the writes, so the old server could accept writes that the
+/// imported copy lacks.
 const HELD_CUTOVER_TIMEOUT: Duration = Duration::from_secs(30);
-/// The clients of the old server are disconnected when the local Redis has become a master, or
-/// after this time, because the pause of their writes is then about to end.
+/// How long a cutover waits for the local Redis to become a master before it disconnects the
+/// clients of the old server. It cannot wait longer, because the pause of their writes is then
+/// about to end.
 const PROMOTION_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long the local Redis may take to receive the last writes of the old server.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
@@ -39,14 +43,15 @@ const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// How long the old hive may take to show that it elects no new master. Its nodes poll their
 /// master several times a second.
 const HANDOVER_CONFIRM_TIMEOUT: Duration = Duration::from_secs(3);
-/// An old hive that does not understand the handover elects a new master within this time.
+/// How long the old hive's master must stay detached before the handover counts as successful. A
+/// hive whose version does not know handovers elects a new master within this time.
 const HANDOVER_STABLE_AFTER: Duration = Duration::from_secs(1);
 /// How long the commands that roll back or finish a cutover are retried at the old server.
 const CUTOVER_RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Sentinels subscribe to this channel at each master that they watch.
 const SENTINEL_CHANNEL: &str = "__sentinel__:hello";
-/// A server before Redis 6.2 is made to refuse writes by setting this to a number of replicas that
-/// no server has.
+/// Redis before 6.2 cannot pause only writes. A cutover makes such a server refuse writes by
+/// raising this setting to `IMPOSSIBLE_REPLICA_COUNT`.
 const MIN_REPLICAS_TO_WRITE: &str = "min-replicas-to-write";
 const IMPOSSIBLE_REPLICA_COUNT: &str = "2147483647";
 const READ_ONLY_SETTING: &str = "replica-read-only";
@@ -121,8 +126,8 @@ impl OldServer {
             match server_info.replication.version < MIN_REDIS_VERSION && !server_info.valkey {
                 true => {
                     let current = server.get_setting(MIN_REPLICAS_TO_WRITE).await?;
-                    // The impossible number is a remnant of a failed cutover, not the server's own
-                    // value.
+                    // If the setting is `IMPOSSIBLE_REPLICA_COUNT`, a failed cutover has left it
+                    // so. The server's own value is unknown, so 0 is assumed.
                     Some(if current == IMPOSSIBLE_REPLICA_COUNT { "0".to_owned() } else { current })
                 }
                 false => None,
@@ -193,8 +198,9 @@ impl OldServer {
         Ok((self.server_info.replication, self.query_local().await?))
     }
 
-    /// Like [`OldServer::query_both`], but if the old server has restarted or is no longer a
-    /// master, switches to the server that its address or Sentinel leads to.
+    /// Reads the current state of the old server and of the local Redis, in this order. If the old
+    /// server does not answer, has restarted or is no longer a master, first switches to the server
+    /// that its address or its Sentinel leads to now.
     pub async fn query_or_relocate(
         &mut self,
     ) -> Result<(ReplicationInfo, ReplicationInfo), String> {
@@ -228,7 +234,8 @@ impl OldServer {
                  give the user the rights in docs/migrate.md, and remove `rename-command`"
             )
         };
-        // Another hive stops its writes through a handover, which these checks do not cover.
+        // The master of another hive is stopped by a handover instead of the commands that are
+        // tested below.
         if self.detect_hive().await.map_err(refusal_message)? {
             return Ok(());
         }
@@ -238,8 +245,8 @@ impl OldServer {
             .query(&["CONFIG", "SET", READ_ONLY_SETTING, &current])
             .await
             .map_err(refusal_message)?;
-        // The invalid port tests the right to run `REPLICAOF` without changing the role, which a
-        // Sentinel may be doing just now.
+        // `REPLICAOF` with an invalid port tests the permission without changing the server's role.
+        // A valid command could undo a role change that a Sentinel is making just now.
         let reply = self.server.query(&["REPLICAOF", "NO", "PORT"]).await;
         let is_denied =
             |reason: &String| reason.contains("NOPERM") || reason.contains("unknown command");
@@ -308,16 +315,18 @@ impl OldServer {
     }
 
     async fn drain_and_detach(&mut self, hold_writers: bool) -> Result<ReplicationInfo, String> {
-        // The old server's uptime is the clock, because it keeps running while this machine is
-        // suspended. This value was read before another node was asked to watch the cutover.
+        // The duration of the cutover is measured by the old server's uptime, which keeps counting
+        // while this machine is suspended. This value was read before another node was asked to
+        // watch the cutover, so the measurement starts before that node's timeout does.
         let start_uptime = self.server_info.uptime;
-        // Require the link: after a failed load, Redis may still report the right id and offset.
+        // Also require that the replication link is up: after a failed load, the local Redis may
+        // still report the right replication id and offset.
         self.wait_for_catch_up(|local| local.link_up).await?;
         if hold_writers {
             self.pause_writes(CUTOVER_HOLD_DURATION).await?;
         }
-        // A read-only replica refuses writes even during a pause, so held writers need a writable
-        // one.
+        // The old server is about to become a replica. A read-only replica refuses writes even
+        // during a pause, so the server must be writable if its writers are to wait.
         self.set_read_only(!hold_writers).await?;
         self.server.query(&replicaof_command(RedisAddr::DETACHED)).await?;
         // The old server may have advanced its offset with a `PING` to its replicas meanwhile.
@@ -328,7 +337,9 @@ impl OldServer {
             .zip(start_uptime)
             .map(|(uptime, start_uptime)| uptime.saturating_sub(start_uptime));
         if hold_writers && elapsed.is_some_and(|elapsed| elapsed >= HELD_CUTOVER_TIMEOUT) {
-            // The offsets cannot reveal such writes, because a replica does not count its own.
+            // The watching node may have ended the pause by now. Comparing offsets would not reveal
+            // writes that the old server accepted since, because a replica's offset does not count
+            // the writes of its own clients.
             return Err("this node was suspended in the cutover, and the old server may have \
                         accepted writes: repeat the cutover"
                 .to_owned());
@@ -415,8 +426,8 @@ impl OldServer {
         if self.is_detached().await? {
             result?;
         }
-        // `--hold` has switched this setting off. If the server does not answer, the next command
-        // reports that.
+        // A cutover with `--hold` has switched `replica-read-only` off. An error is ignored here:
+        // if the server does not answer, the next command fails too.
         let _ = self.set_read_only(true).await;
         self.unpause_writes().await.map(drop)
     }
@@ -427,8 +438,8 @@ impl OldServer {
         if self.in_hive {
             return ", until somebody runs `redis-hive resume --take-back` there";
         }
-        // This must succeed before the pause ends, or the detached server would accept writes. So
-        // it is repeated while the server does not answer.
+        // `replica-read-only` must be on before the pause ends, or the detached server would accept
+        // writes. So the command is repeated while it fails.
         let started = Instant::now();
         while self.set_read_only(true).await.is_err() && started.elapsed() < CUTOVER_RELEASE_TIMEOUT
         {
@@ -444,7 +455,8 @@ impl OldServer {
         }
     }
 
-    /// Whether the old server's address leads to another Redis, which gets no commands.
+    /// Whether another Redis process now answers at the old server's address. No commands are sent
+    /// to that process.
     pub fn is_replaced(&self) -> bool {
         self.server.is_replaced()
     }
@@ -493,7 +505,8 @@ impl OldServer {
                 return Err(reason);
             }
         };
-        // The reply may be lost, because the old hive disconnects its clients.
+        // This special address tells the old hive to elect no master. The reply may be lost,
+        // because the old hive then disconnects its clients.
         let result = self.server.query(&replicaof_command(RedisAddr::HANDED_OVER)).await;
         match (self.confirm_handover().await, result) {
             (Some(true), _) => Ok(old),
@@ -517,8 +530,8 @@ impl OldServer {
             match self.probe_hive().await {
                 Some(OldHiveState::NoMaster) => return Some(true),
                 Some(OldHiveState::HasMaster) => return Some(false),
-                // A detached master proves nothing at first: an older hive would promote it again
-                // shortly.
+                // The master has to stay detached for a while: a hive whose version does not know
+                // handovers would promote it again shortly.
                 Some(OldHiveState::Detached) => {
                     let since = *detached_since.get_or_insert_with(Instant::now);
                     if since.elapsed() >= HANDOVER_STABLE_AFTER {
@@ -542,7 +555,8 @@ impl OldServer {
         };
         match &reply {
             RedisReply::Busy(BusyReason::MasterDown) => return Some(OldHiveState::NoMaster),
-            // The address spoke TLS before, so the plain text is a node's refusal of its clients.
+            // This address used TLS before the handover. A reply in plain text comes from a node
+            // that refuses clients because its hive has no master.
             RedisReply::TlsRefused(reason) if reason.starts_with(NO_TLS_MESSAGE) => {
                 return Some(OldHiveState::NoMaster);
             }
@@ -648,7 +662,8 @@ fn data_bytes(memory: MemoryInfo, buffers: u64) -> u64 {
 mod tests {
     use super::*;
 
-    /// The pause ends by itself, so it has to outlast every step that relies on it.
+    /// The `CLIENT PAUSE` at the old server ends after its timeout, so the timeout has to outlast
+    /// every step of the cutover that needs the writes to be paused.
     #[test]
     fn writes_stay_paused_until_the_cutover_is_complete() {
         assert!(CATCH_UP_POLL_INTERVAL * 10 < CATCH_UP_TIMEOUT);

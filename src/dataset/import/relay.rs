@@ -21,11 +21,11 @@ use super::connection::{ControlConnection, ServerLocator};
 use super::old_server::{OldServer, check_compatible};
 use crate::fake_master::{FakeMaster, PsyncRequest};
 
-/// After this many full syncs in a row that the local Redis has not loaded, another one would fail
-/// too.
+/// If the local Redis has failed to load this many full syncs in a row, the relay aborts the import
+/// or pauses, because the next one would probably fail too.
 const MAX_LOAD_ATTEMPTS: u32 = 3;
-/// The longest silence of the old server. A Redis pings its replicas every ten seconds, and may
-/// send less while it prepares a full sync.
+/// The connection to the old server is closed if no data arrives for this long. A Redis pings its
+/// replicas every ten seconds, and may send less while it prepares a full sync.
 const STREAM_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The pause between two attempts to connect to the old server. The waiting local Redis gets an
 /// empty line at the same interval, so that it does not time out.
@@ -95,8 +95,9 @@ impl ImportRelay {
             let mut request = match self.fake_master.accept_replica().await {
                 Ok(request) => request,
                 Err(reason) if self.first_stream.is_some() => return reason,
-                // Keep waiting: Redis does not connect while it loads, and its copy may be the last
-                // one. If Redis exits, the election ends the import.
+                // Keep waiting for the local Redis. It does not connect while it loads a full sync,
+                // and its copy may be the only one left. If Redis exits, the election ends the
+                // import.
                 Err(_) => continue,
             };
             let id = request.psync.get(1);
@@ -162,7 +163,9 @@ impl ImportRelay {
         let (old, local) =
             (ControlConnection::new(connector.clone()).info().await?, self.local.info().await?);
         let old_ids = replids(&old);
-        // This `PSYNC` may cause a full sync, which costs the old server a fork. So check first.
+        // If the old server does not know the local replication id, or has lost data, `PSYNC` may
+        // start a full sync, which costs that server a fork. So check beforehand that its data may
+        // replace the local copy.
         if !old_ids.contains(&local.replication.replid)
             || self.data_loss.is_some_and(|it| it.matches(old_ids))
         {
@@ -178,8 +181,8 @@ impl ImportRelay {
         Ok(stream)
     }
 
-    /// Checks that a full sync from the old server may replace the local copy, which may be the
-    /// last one.
+    /// Checks that a full sync from the old server may replace the local copy. If the old server
+    /// has lost its data, the local copy may be the only one left.
     fn check_replaceable(&mut self, old: &RedisInfo, local: &RedisInfo) -> Result<(), String> {
         let compatible = check_compatible(old, local, self.databases);
         compatible.map_err(|reason| format!("the old server has changed: {reason}"))?;
@@ -326,7 +329,9 @@ enum RelayAction {
 }
 
 impl LoadAttempts {
-    /// `needs_full_sync`: Redis asks for a full sync. `has_copy`: Redis has loaded one before.
+    /// Decides how to answer a `PSYNC` of the local Redis. `needs_full_sync` is `true` if Redis
+    /// asks for a full sync, and `has_copy` if Redis has loaded an earlier full sync of this
+    /// import.
     fn next_action(&mut self, needs_full_sync: bool, has_copy: bool) -> RelayAction {
         self.failed = if needs_full_sync { self.failed + u32::from(self.last_rejected) } else { 0 };
         match has_copy {
@@ -340,8 +345,8 @@ impl LoadAttempts {
     }
 }
 
-/// Identifies an old server that has lost its data. That server stays refused even after clients
-/// have filled it again.
+/// Identifies an old server that has lost its data. The relay accepts no full sync from that
+/// server, even after clients have written new keys to it.
 #[derive(Clone, Copy)]
 struct DataLoss {
     replid: ReplId,
@@ -391,7 +396,8 @@ mod tests {
         progress.record_psync(Some(OLD));
         assert!(!progress.is_loaded() && progress.loaded_syncs == 0, "nothing was sent");
         progress.full_syncs = 1;
-        // Redis still has the data of the hive, or no data.
+        // A `PSYNC` with another id or without one means that Redis still has the data of the hive,
+        // or no data.
         for id in [Some(NEW), None] {
             progress.record_psync(id);
             assert!(!progress.is_loaded());

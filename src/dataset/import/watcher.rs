@@ -28,8 +28,8 @@ const WATCH_REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 /// If the old server is not detached after this time, the cutover has failed or never began.
 const CUTOVER_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long the old server stays detached before the watcher steps in. In this time the hive can
-/// elect the Redis with the imported data.
+/// How long the old server must have been detached before the watcher tries to undo the cutover. In
+/// this time the hive can elect the Redis with the imported data.
 const ELECTION_GRACE: Duration = Duration::from_secs(3);
 /// An old server that has not answered for this long is taken as switched off, and its problem is
 /// no longer reported.
@@ -104,7 +104,8 @@ pub(super) struct CutoverWatcher {
     redis: SocketAddr,
     run_id: String,
     hold: Duration,
-    /// The master's number of restores before the cutover. A higher number shows the takeover.
+    /// How many restores and imports the master's data had gone through before the cutover. A
+    /// higher number later shows that the master has the imported data.
     restores_before: u64,
 }
 
@@ -165,12 +166,14 @@ impl CutoverWatcher {
                 answered_at = Instant::now();
             }
             match is_closed {
-                // An operator may have switched the old server off.
+                // The old server has been silent for so long that an operator has probably switched
+                // it off. Stop reporting that it refuses writes.
                 Err(_) if answered_at.elapsed() >= OLD_SERVER_GONE_TIMEOUT => {
                     self.problem.send_replace(None);
                 }
                 Err(_) => {}
-                // The importing node may have failed to end the pause of the writers.
+                // The old server was not detached, and the cutover has failed or timed out. End the
+                // pause of its writes, in case the importing node could not.
                 Ok(false)
                     if copy_state == ImportedCopyState::Lost
                         || started_at.elapsed() >= CUTOVER_TIMEOUT =>
@@ -205,8 +208,8 @@ impl CutoverWatcher {
         if is_same { ImportedCopyState::Present } else { ImportedCopyState::Lost }
     }
 
-    /// Releases the held writers of the old server, in case the importing node has died before it
-    /// could.
+    /// With `--hold`, disconnects the waiting writers of the old server once the hold time is over.
+    /// The importing node normally does that, but it may have died.
     async fn release_writers(&mut self) {
         if !self.hold.is_zero() {
             sleep(self.hold + WATCH_INTERVAL).await;
@@ -214,8 +217,9 @@ impl CutoverWatcher {
         }
     }
 
-    /// `Some(true)`: the hive has two copies of the imported data. `Some(false)`: its master has
-    /// the old data. `None`: there is no master, or only one copy so far.
+    /// Whether the hive has taken over the imported data. Returns `Some(true)` if two servers have
+    /// that data, and `Some(false)` if the master still has the previous data. Returns `None` if
+    /// there is no master, or only one copy of the imported data so far.
     fn has_taken_over(&self) -> Option<bool> {
         let status = self.replacer.status.borrow();
         if status.master_server()?.restores <= self.restores_before {
@@ -225,10 +229,10 @@ impl CutoverWatcher {
         (copies.count() > 1).then_some(true)
     }
 
-    /// Handles an old server that refuses writes although the hive does not have its data. The
-    /// server is reopened only if the imported copy is certainly lost: a node that was merely
-    /// suspended could return with it. Otherwise this reports a problem. Returns whether the server
-    /// was reopened.
+    /// Handles an old server that refuses writes although the hive does not have its data. If the
+    /// imported copy is certainly lost, lets the old server accept writes again. Otherwise only
+    /// reports a problem, because the importing node may merely be suspended and could return with
+    /// the copy. Returns whether the old server accepts writes again.
     async fn try_undo_cutover(&mut self, copy_state: ImportedCopyState) -> bool {
         let (node, from) = (self.redis.ip(), &self.from);
         let mut text = format!(

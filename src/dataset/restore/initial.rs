@@ -42,8 +42,8 @@ pub struct InitialRestore {
     port: u16,
     status: watch::Sender<Option<RestoreFromStatus>>,
     problem: watch::Sender<Option<Problem>>,
-    /// The files that could not be loaded. The key includes the length, so that a damaged file is
-    /// tried again after an operator has replaced it.
+    /// The backups that could not be loaded, by file name and length in bytes. The length is part
+    /// of the key so that a damaged file is tried again after an operator has replaced it.
     failures: BTreeMap<(String, u64), LoadFailure>,
     /// Some node has reported a backup. The hive must then not start empty, even if that node
     /// vanishes.
@@ -54,8 +54,8 @@ pub struct InitialRestore {
 
 /// Why a file could not be loaded, and when to try again.
 struct LoadFailure {
-    /// The file is damaged, so the next older backup is used. Other failures, such as too little
-    /// memory, can be fixed by an operator, and an older backup would lose writes needlessly.
+    /// Whether the file is damaged. Only then is the next older backup used: an operator can fix
+    /// other failures, such as too little memory, and an older backup would lose writes needlessly.
     damaged: bool,
     attempts: u32,
     reason: String,
@@ -102,8 +102,9 @@ impl InitialRestore {
                 self.failures.clear();
                 self.last_logged.clear();
                 self.problem.send_replace(None);
-                // Reset the report. If all data is lost later, the other nodes must wait for a new
-                // scan, because the directory may have other files by then.
+                // Reset what this node reports about its backups. If all data is lost later, the
+                // other nodes must wait until this node has read its directory again, because the
+                // files may have changed by then.
                 self.status.send_replace(Some(RestoreFromStatus::default()));
                 continue;
             }
@@ -137,8 +138,9 @@ impl InitialRestore {
             reports.insert(ip, report);
             disks.extend(disk);
         }
-        // Nodes that share a directory take turns after failures, because another node's Redis may
-        // be able to load the file.
+        // The node with the newest backup loads it. If several nodes have that backup, the node
+        // with the fewest failed attempts goes first, because its Redis may be able to load the
+        // file.
         let rank = |(ip, report): (&IpAddr, &RestoreFromStatus)| {
             Some((report.at?, Reverse(report.tries), Reverse(*ip)))
         };
@@ -343,8 +345,8 @@ fn bootstrap_problem(
     }
 }
 
-/// The data of a Redis that has keys. Keys that arrive in a restore or an import are incomplete,
-/// and do not count.
+/// Describes the data that a Redis has loaded from its disk; `None` if it has no keys. Keys that
+/// are arriving in a restore or an import are incomplete, and do not count.
 fn disk_data(node: IpAddr, redis: &RedisStatus) -> Option<DiskData> {
     let (replid, offset, keys) = (redis.replid.clone(), redis.offset, redis.keys);
     (keys > 0 && !redis.imports).then_some(DiskData { node, replid, offset, keys })

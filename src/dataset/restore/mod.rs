@@ -122,7 +122,8 @@ async fn restore(
     load_file(replacer, fake_master, head, chunks, make_request).await?;
     let takeover = replacer.wait_for_takeover(&status_before, change, saved_file.as_deref()).await;
     if takeover.is_err() {
-        // Clients continue to write to the old data, so the file must not win a later election.
+        // The restored Redis did not become the master, so clients continue to write to the old
+        // data. End the restore, so that the restored copy cannot win a later election.
         let _ = replacer.submit(AdminRequest::EndRestore).await?.await;
     }
     takeover
@@ -181,9 +182,9 @@ async fn load_file(
     })
 }
 
-/// Checks that the local Redis can read the file's format and has enough `maxmemory`.
-/// `is_last_resort`: the hive has no other data, so a Redis that refuses some writes is better than
-/// an empty one.
+/// Checks that the local Redis can read the file's format and has enough `maxmemory`. With
+/// `is_last_resort`, the data may exceed `maxmemory` a little: the hive has no other data then, and
+/// a Redis that refuses some writes is better than an empty one.
 ///
 /// # Errors
 ///
@@ -215,10 +216,10 @@ fn check_loadable(
     }
 }
 
-/// Whether a file's data is too large for this server. `memory` is what the server that wrote the
-/// file used in total. That includes buffers, so a full server reports a little more than its
-/// `maxmemory`. Therefore a server that evicts keys accepts a tenth more. Any other server may
-/// refuse writes then, and accepts the tenth only as a last resort.
+/// Whether a file's data is too large for the `maxmemory` of this server. `memory` is the total
+/// memory use of the server that wrote the file. It includes buffers, so a full server reports a
+/// little more than its `maxmemory`. Therefore 10% more is allowed if this server evicts keys. A
+/// server that does not evict might refuse writes, so it gets the 10% only with `is_last_resort`.
 fn exceeds_maxmemory(memory: u64, server: &MemoryInfo, is_last_resort: bool) -> bool {
     let MemoryInfo { max, evicts, .. } = *server;
     let tolerance = if evicts || is_last_resort { max / 10 } else { 0 };
