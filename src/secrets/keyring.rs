@@ -100,7 +100,8 @@ pub async fn reload_periodically<S, T: Send + 'static>(
     mut apply: impl FnMut(&mut S, T) -> bool,
 ) {
     while timeout(interval, sender.closed()).await.is_err() {
-        // A network volume may hang, and the thread of this task has to send heartbeats.
+        // Read on another thread: a network volume may hang, and the thread of this task has to
+        // keep sending heartbeats.
         let Ok(result) = tokio::task::spawn_blocking(read.clone()).await else { return };
         sender.send_if_modified(|state| apply(state, result));
     }

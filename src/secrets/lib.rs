@@ -33,8 +33,8 @@ const MAX_SECRET_BYTES: usize = 1024;
 /// The maximum number of secrets in one file. An incoming handshake tries each of them.
 const MAX_SECRETS: usize = 8;
 const MAX_FILE_BYTES: usize = 16 * 1024;
-/// Hashed before the secret, so that the key for peers and the hash for bearer tokens are
-/// independent.
+/// This prefix and the next one are hashed in front of a secret, so that the key for connections to
+/// peers and the hash for bearer tokens are independent of each other.
 const PEER_KEY_CONTEXT: &[u8] = b"redis-hive peer key 1\0";
 const BEARER_CONTEXT: &[u8] = b"redis-hive bearer 1\0";
 
@@ -195,20 +195,21 @@ pub enum SecretsError {
     BadCharacter(usize),
 }
 
-/// The secret in an environment variable; `None` if it is not set or empty, as a template leaves an
-/// unset value.
+/// The secret in an environment variable; `None` if the variable is not set or is empty. Templates
+/// often turn a missing value into an empty variable.
 ///
 /// # Errors
 ///
-/// [`SecretsError::NoText`]: an unreadable value must not count as missing.
+/// [`SecretsError::NoText`] if the value is not UTF-8. Such a value must not count as a missing
+/// secret.
 pub fn secret_from_env(name: &'static str) -> Option<Result<SecretString, SecretsError>> {
     let value = std::env::var_os(name).filter(|value| !value.is_empty())?;
     Some(value.into_string().map(SecretString::from).map_err(|_| SecretsError::NoText(name)))
 }
 
 /// The content of a regular file of at most `max` bytes. Symbolic links are followed, because
-/// Kubernetes mounts a Secret through two of them. The buffer never grows, which would leave copies
-/// in memory, and is wiped when dropped.
+/// Kubernetes mounts a Secret through two of them. The buffer is wiped when dropped. It never
+/// grows, because growing would leave copies of the content in memory.
 ///
 /// # Errors
 ///
@@ -218,7 +219,8 @@ pub fn read_small_file(path: &Path, max: usize) -> Result<Zeroizing<Vec<u8>>, Se
         path: path.to_owned(),
         why: error.to_string(),
     };
-    // Opening a pipe would block until it has a writer.
+    // Check the file type before opening the file, because opening a pipe would block until the
+    // pipe has a writer.
     let metadata = std::fs::metadata(path).map_err(unreadable)?;
     if !metadata.is_file() {
         return Err(SecretsError::NoFile(path.to_owned()));
