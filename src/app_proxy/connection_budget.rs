@@ -22,8 +22,9 @@ pub(crate) struct FreeConnections {
 pub(crate) struct AppConnectionBudget {
     /// `--pool-mode shared`: most clients need no connection of their own.
     is_pooled: bool,
-    /// Recent counts of this proxy's connections to the master, with their times. A count is
-    /// dropped when a later one is as low, so the first sample is always the minimum.
+    /// Recent counts of this proxy's connections to the master, each with the time at which it was
+    /// taken. A count is dropped when a later count is equal or lower, so the first sample is
+    /// always the minimum.
     samples: VecDeque<(Instant, u64)>,
 }
 
@@ -51,8 +52,9 @@ impl AppConnectionBudget {
         while self.samples.front().is_some_and(|(at, _)| now - *at > free.max_age) {
             self.samples.pop_front();
         }
-        // The node may have counted before our newest clients connected. Only our lowest recent
-        // count is certain to be missing from its free connections, so only that is added back.
+        // The node may have counted the free connections before this proxy's newest clients
+        // connected. Only the proxy's lowest recent count was certainly in use at that time, so
+        // only that count is added to the free connections.
         let already_counted = self.samples.front().map_or(connections, |(_, count)| *count);
         let allowed = free.connections.saturating_add(already_counted) / 2;
         match self.is_pooled {

@@ -105,8 +105,8 @@ struct AppProxy {
     /// When the events of the links were last read, on [`boot_time_us`], which also runs while the
     /// machine sleeps.
     last_read_at: Time,
-    /// When the process resumed after a suspension; `None` once a node has reported a route again
-    /// or [`RESUME_GRACE`] has passed.
+    /// When the process resumed after a suspension. Becomes `None` when a node has reported a route
+    /// again, or when [`RESUME_GRACE`] has passed.
     resumed_at: Option<Instant>,
     /// How long after `last_read_at` the data plane may forward without hearing from this loop.
     freshness_timeout: Duration,
@@ -147,8 +147,8 @@ impl AppProxy {
         })?;
         let liveness = Arc::new(Liveness::default());
         let http = config.http_listen.map(|addr| http::start(addr, &proxy, liveness.clone()));
-        // Start with an expired lease: nothing is forwarded until a node reports a lease, or that
-        // the hive uses no leases.
+        // Start with an expired lease, so that nothing is forwarded until a node reports either a
+        // lease or that the hive uses no leases.
         proxy.set_lease(Some(Time(0)));
         let (events, link_events) = mpsc::channel(EVENT_QUEUE_SIZE);
         let secrets = Keyring::start(config.secrets, SecretKind::Client);
@@ -214,8 +214,8 @@ impl AppProxy {
     }
 
     /// Handles the events of all links that have already arrived, so that a tick does not act on an
-    /// outdated route. After a suspension this takes several rounds, because more lines are waiting
-    /// and connections may have been closed.
+    /// outdated route. After a suspension of the process this takes several rounds, because lines
+    /// from the nodes have piled up and connections may have been closed.
     async fn drain_link_events(&mut self) {
         let previous_read_at = std::mem::replace(&mut self.last_read_at, Time(boot_time_us()));
         let was_suspended = self.last_read_at.since(previous_read_at) > 3 * TICK_INTERVAL;
@@ -279,8 +279,8 @@ impl AppProxy {
         self.proxy.set_route(self.route_id, route.to_route(Epoch::default()), move_policy);
     }
 
-    /// Passes to the data plane the longest lease that a node reports for the current master, and
-    /// the possible successors that this node names.
+    /// Among the nodes that report the current master, picks the node whose lease ends last. Passes
+    /// that lease to the data plane, and also that node's list of possible next masters.
     fn renew_lease(&mut self) {
         let Some(master) = self.selector.route().master() else { return };
         let reports = self.links.reports().into_iter().map(|report| &report.notice);
@@ -327,7 +327,8 @@ impl AppProxy {
             return;
         }
         self.resumed_at = None;
-        // Count from the last read, not from now: the process may have been suspended in between.
+        // The data plane may forward for `freshness_timeout` after the links were last read. That
+        // time does not count from now, because the process may have been suspended since the read.
         self.proxy.refresh_gate(self.last_read_at + self.freshness_timeout);
         self.update_client_limit();
         if !self.selector.has_report()

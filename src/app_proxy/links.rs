@@ -42,7 +42,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const LEASED_POLL_INTERVAL: Duration = Duration::from_millis(150);
 /// The highest valid `--peer-timeout`. It caps the timeout that a node announces.
 const MAX_PEER_TIMEOUT: Duration = Duration::from_secs(3600);
-/// A longer line shows that the other side is not a node, and must not fill the memory.
+/// Limit on a line from a node. A longer line shows that the other side is not a node, so the link
+/// ends before the line fills the memory.
 const MAX_LINE_BYTES: usize = 64 << 10;
 /// The number of pongs that are kept to convert the node's times to the local clock.
 const MAX_CLOCK_SAMPLES: usize = 8;
@@ -56,7 +57,8 @@ pub(crate) struct NodeLinks {
     listed: Vec<SocketAddr>,
     links: BTreeMap<SocketAddr, LinkedNode>,
     lost: HashMap<SocketAddr, LostNode>,
-    /// Has a random key, so that every proxy prefers different nodes and the proxies spread evenly.
+    /// Orders the known nodes when links are opened. Its key is random, so every proxy prefers
+    /// different nodes and the proxies spread evenly.
     hasher: RandomState,
 }
 
@@ -147,8 +149,8 @@ impl NodeLinks {
     pub fn free_connections(&self, master: RouteMaster) -> Option<FreeConnections> {
         let reported = self.links.values().filter_map(|node| {
             let notice = &node.report.as_ref()?.notice;
-            // A node polls the master and repeats its report more often than once per peer timeout,
-            // so the count is at most two timeouts old.
+            // A node polls the master, and repeats its report, more often than once per
+            // `--peer-timeout` (`silence_ms`). So the count is at most two such timeouts old.
             let max_age = 2 * Duration::from_millis(notice.silence_ms).max(Duration::from_secs(1));
             let connections =
                 node.free_connections.filter(|_| notice.route.master() == Some(master))?;
@@ -157,8 +159,9 @@ impl NodeLinks {
         reported.min_by_key(|free_connections| free_connections.connections)
     }
 
-    /// If the node at `addr` holds clients for a switchover, schedules the acknowledgement that the
-    /// node waits for. It is sent once the data plane uses route `route_id`.
+    /// In a switchover, a node waits until this proxy acknowledges that it holds its clients. If
+    /// the node at `addr` reports a switchover, schedules that acknowledgement for the moment when
+    /// the data plane uses this proxy's route `route_id`.
     pub fn ack_when_applied(&mut self, addr: SocketAddr, route_id: u64) {
         if let Some(node) = self.links.get_mut(&addr)
             && let Some(NodeReport { notice, .. }) = &node.report
@@ -189,10 +192,11 @@ struct LinkedNode {
     report: Option<NodeReport>,
     /// The number of connections that clients may still open to the node's master.
     free_connections: Option<u64>,
-    /// An acknowledgement that is not due yet: the number of the node's held route, and the number
-    /// of this proxy's route that must be in use first.
+    /// In a switchover the node waits for an acknowledgement that this proxy holds its clients.
+    /// Until that is sent, this is `(node's route number, proxy's route id)`: the link acknowledges
+    /// the first number as soon as the data plane uses the route with the second.
     pending_ack: Option<(u64, u64)>,
-    /// The number of the node's route that the link acknowledges in its pings.
+    /// Passes to the link's task the number of the node's route that its pings acknowledge.
     acked_route: watch::Sender<u64>,
     _link: AbortOnDropHandle<()>,
 }
@@ -214,7 +218,8 @@ pub(crate) struct RouteLinkSettings {
 /// What a link reports to the event loop. All times are on the [`boot_time_us`] of this machine.
 #[derive(Debug)]
 pub(crate) enum LinkEvent {
-    /// The route of the node. `is_pushed` is false if the link polls a node of an older version.
+    /// The route of the node. `is_pushed` is true if the node sends every change, and false if the
+    /// node is of an older version and has to be polled.
     Notice {
         notice: RouteNotice,
         is_pushed: bool,
@@ -395,8 +400,9 @@ impl RouteLink<'_> {
         }
     }
 
-    /// Routes and leases are only reported after the first pong, because their times cannot be
-    /// converted earlier. Unknown lines, which later versions may send, are skipped.
+    /// Parses a line from the node, and returns the event to report. Routes and leases are only
+    /// reported after the first pong, because their times cannot be converted to the local clock
+    /// earlier. Unknown lines, which later versions may send, are skipped.
     fn handle_line(&mut self, line: &[u8]) -> Option<LinkEvent> {
         match serde_json::from_slice(line).ok()? {
             RouteMessage::Route(notice) => {
@@ -433,7 +439,7 @@ impl RouteLink<'_> {
 struct ClockSync(VecDeque<RoutePong>);
 
 impl ClockSync {
-    /// Returns whether this is the first pong.
+    /// Stores a pong, and returns whether it is the first one.
     fn add_sample(&mut self, pong: RoutePong) -> bool {
         if self.0.len() == MAX_CLOCK_SAMPLES {
             self.0.pop_front();
@@ -442,9 +448,9 @@ impl ClockSync {
         self.0.len() == 1
     }
 
-    /// Converts a time of the node, erring on the early side, so that no lease is extended. The
-    /// result counts from the moment at which the proxy sent a ping, which is before the node read
-    /// it, and allows the speeds of the two clocks to differ by 0.1 %.
+    /// Converts a time on the node's clock to the local clock. The result may be too early but
+    /// never too late, so that no lease is extended: it assumes that the node read a ping at the
+    /// moment when the proxy sent it, and allows the speeds of the two clocks to differ by 0.1 %.
     fn to_local_time(&self, at: u64) -> Option<u64> {
         let before = self.0.iter().rev().find(|pong| pong.at <= at);
         let pong = before.or(self.0.front())?;
@@ -501,9 +507,9 @@ fn route_from_status(status: &Status) -> PublishedRoute {
 mod tests {
     use super::*;
 
-    /// If the node acted after it had read a ping, the converted time must not be before that ping
-    /// was sent. Otherwise sessions that were idle when the clients were held could not continue on
-    /// the next master.
+    /// If an event on the node came after the node had read a ping, its converted time must not be
+    /// earlier than the sending of that ping. Otherwise sessions that were idle when a switchover
+    /// began could not continue on the next master.
     #[test]
     fn converted_times_are_never_later_than_the_real_ones() {
         let mut clock_sync = ClockSync::default();

@@ -5,9 +5,9 @@
 //! proxy sends a [`RoutePing`] every [`PING_INTERVAL`], and also as soon as it holds its clients
 //! for a switchover. Field names are on the wire and must not change.
 //!
-//! Times are microseconds on the [`hive_net::boot_time_us`] of the machine that sends them. A
-//! `RoutePong` relates the two clocks: whatever the node dates after `at` happened after the
-//! proxy's time `sign`.
+//! Times are microseconds on the [`hive_net::boot_time_us`] of the machine that sends them. The
+//! node answers each ping with a `RoutePong`, from which the proxy converts the node's times to its
+//! own clock.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -29,7 +29,7 @@ pub const PING_INTERVAL: Duration = Duration::from_secs(3);
 pub(crate) enum RouteMessage {
     /// The route of the node, or another field of the notice, has changed.
     Route(RouteNotice),
-    /// The new end of the lease.
+    /// The new time until which clients may be forwarded, on the node's clock.
     Lease(u64),
     /// The number of connections that clients may still open to the master.
     Free(u64),
@@ -63,7 +63,7 @@ pub(crate) struct RouteNotice {
     pub route: PublishedRoute,
     /// The time until which clients may be forwarded; `None` if the hive uses no leases.
     pub lease: Option<u64>,
-    /// `None` if no session of the previous master may continue.
+    /// Which sessions of the previous master may continue on the new master; `None` if none may.
     pub moves: Option<SessionMoves>,
     /// Redis servers that may be the next master.
     #[serde(default)]
@@ -188,7 +188,8 @@ impl SessionMoves {
 pub struct RoutePing {
     /// When the ping was sent, on the proxy's clock.
     pub sent_at: u64,
-    /// The number of the node's newest held route for which the proxy holds its clients.
+    /// Acknowledges a switchover: the number of the node's newest `Held` route for which the proxy
+    /// already holds its clients.
     pub acked_route: u64,
 }
 

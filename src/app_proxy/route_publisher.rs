@@ -38,8 +38,8 @@ use crate::route_protocol::{
 const MAX_PROXIES: usize = 4096;
 /// A proxy that sends no ping for this long is disconnected.
 const PROXY_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
-/// A proxy that causes more reads than this between two lines of the node is flooding it, and is
-/// disconnected.
+/// Limit on the reads from one proxy between two updates that the node sends to it. A proxy that
+/// causes more reads is flooding the node, and is disconnected.
 const MAX_READS_PER_UPDATE: u32 = 16;
 /// Maximum length of a [`RoutePing`].
 const MAX_PING_BYTES: usize = 64;
@@ -105,8 +105,8 @@ impl RouteEndpoint {
 /// An upgraded connection, and the bytes that were already read from it.
 pub type UpgradedConnection = (std::net::TcpStream, Bytes);
 
-/// The event loop's handle to the publisher thread. It keeps the current route, because the thread
-/// only starts with the first proxy.
+/// The event loop's handle to the publisher thread. The handle stores the current route, because
+/// the thread only starts when the first proxy connects, and needs the route then.
 pub struct RoutePublisher {
     notice: RouteNotice,
     /// The run id of the last master.
@@ -141,8 +141,9 @@ impl RoutePublisher {
             moves: None,
             successors: Vec::new(),
         };
-        // The event loop's clock stops while the machine sleeps. Converted times are then too
-        // early, which is safe: it only closes sessions that could have continued.
+        // The event loop's clock stops while the machine sleeps, so times converted with this
+        // origin are too early after a sleep. That is safe: at worst, proxies close sessions that
+        // could have continued.
         let clock_origin = started.saturating_sub(origin.elapsed().as_micros() as u64);
         let intervals = KeepaliveIntervals::from_peer_timeout(peer_timeout);
         RoutePublisher {
@@ -157,7 +158,8 @@ impl RoutePublisher {
     }
 
     /// Sends the new route of the node. `move_policy` selects the sessions that may continue. For a
-    /// held route, `on_applied` is called when the proxies hold their clients; otherwise at once.
+    /// `Held` route (a switchover), `on_applied` is called when the proxies hold their clients or
+    /// the wait for them times out. For any other route it is called at once.
     pub fn set_route(&mut self, number: u64, route: &Route, move_policy: MovePolicy) {
         if let Some(run_id) = route.run_id()
             && let Some(from) = self.master_run_id.replace(run_id)
@@ -227,16 +229,16 @@ impl RoutePublisher {
     }
 }
 
-/// Called with the number of a route when the node need not wait for application proxies to apply
-/// it any longer.
+/// Called with the number of a route when the node can stop waiting for application proxies to
+/// apply that route.
 pub type RouteAckCallback = Arc<dyn Fn(u64) + Send + Sync>;
 
 /// How often a keepalive is sent while the route does not change.
 #[derive(Clone, Copy, Debug)]
 struct KeepaliveIntervals {
     without_lease: Duration,
-    /// Keepalives renew the lease, which lasts 0.6 of the peer timeout, so they must be more
-    /// frequent.
+    /// The interval if the route has a lease. It is shorter, because keepalives renew the lease,
+    /// which lasts only 0.6 times the peer timeout.
     with_lease: Duration,
 }
 
@@ -325,7 +327,8 @@ async fn run_publisher(
                     }
                 }
                 // The next keepalive carries the count. Only the first count is sent at once,
-                // because proxies have no limit until then.
+                // because proxies do not limit their connections to the master until they have a
+                // count.
                 Some(PublisherCommand::FreeConnections(count)) => {
                     if std::mem::replace(&mut free_connections, count).is_none() {
                         state.send_keepalive(notice.lease, free_connections);
@@ -508,7 +511,8 @@ impl HoldBarrier {
         self.proxies.borrow_mut().insert(id, ProxyAckState::default());
     }
 
-    /// When [`HoldBarrier::finish`] has to be called; `None`: no switchover waits.
+    /// When the wait for proxies times out, so that [`HoldBarrier::finish`] has to be called.
+    /// `None` if no switchover is waiting.
     fn deadline(&self) -> Option<Instant> {
         self.hold.get().map(|hold| hold.deadline)
     }
@@ -531,8 +535,9 @@ impl HoldBarrier {
         self.confirm_if_complete();
     }
 
-    /// Ends the wait and confirms the held route. Proxies that have not answered are not waited for
-    /// again until their next ping, so a frozen application delays only one switchover.
+    /// Ends the wait, and reports the held route as applied. Later switchovers do not wait for a
+    /// proxy that has not answered, until it sends a ping again. So a frozen application delays
+    /// only one switchover.
     fn finish(&self) {
         let Some(hold) = self.hold.take() else { return };
         for proxy in self.proxies.borrow_mut().values_mut().filter(|proxy| proxy.is_awaited) {
@@ -648,10 +653,12 @@ mod tests {
 
     #[test]
     fn a_proxy_that_floods_is_closed_and_others_stay() {
-        // Each keepalive restarts the count of reads, so none may be sent during the test.
+        // Each keepalive resets the count of reads that detects a flood. The long timeout prevents
+        // keepalives during the test.
         let commands = start_publisher(Duration::from_secs(3_600));
         let (mut flooding, quiet) = (connect(&commands), connect(&commands));
-        // These pings exceed all socket buffers, so the publisher has to run before the last one.
+        // These pings do not fit into the socket buffers, so the publisher has to read some of them
+        // before the loop can end.
         let closed = (0..16_000_000).any(|_| flooding.write_all(b"1 0\n").is_err());
         assert!(closed, "all pings were accepted");
         let mut line = String::new();

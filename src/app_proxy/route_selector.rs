@@ -8,8 +8,9 @@ use hive_election::{MovePolicy, Time};
 
 use crate::route_protocol::{PublishedRoute, RouteNotice, RouteServer, SessionMoves};
 
-/// If the current hive has been silent for this many microseconds, the proxy accepts nodes of a
-/// hive with another name, and polled nodes with a lower epoch.
+/// If the current hive has been silent for this many microseconds, the proxy assumes that the hive
+/// was replaced. It then accepts nodes with another hive name, and a lower epoch from nodes of an
+/// older version.
 const HIVE_CHANGE_TIMEOUT_US: u64 = 10_000_000;
 
 /// The latest route of a node. Times are on the clock of this machine.
@@ -36,8 +37,9 @@ pub(crate) struct ProxyClock {
 pub(crate) struct RouteSelector {
     route: PublishedRoute,
     hive_name: Option<String>,
-    /// The highest epoch in a pushed report. The epoch of a polled node does not count, because it
-    /// may come from a failed election.
+    /// The highest epoch that a node has pushed; reports with a lower epoch are ignored. Nodes of
+    /// an older version, which are polled, do not raise it: their epoch may come from a failed
+    /// election.
     epoch: u64,
     /// When a node of this hive and epoch was last heard.
     heard_at: u64,
@@ -113,8 +115,8 @@ impl RouteSelector {
         Some((route, move_policy))
     }
 
-    /// The reports from the current hive without an outdated epoch. If any of them is pushed, the
-    /// polled ones are left out.
+    /// The reports that come from the current hive and have no outdated epoch. If any of these
+    /// nodes pushes its changes, the reports of polled nodes are left out.
     fn eligible_reports<'a>(&self, reports: &[&'a NodeReport]) -> Vec<&'a NodeReport> {
         let is_eligible = |report: &&&NodeReport| {
             let master = report.notice.route.master();
@@ -137,9 +139,10 @@ impl RouteSelector {
         !reports.is_empty() && (all_started_later || (waited && reports.iter().all(is_foreign)))
     }
 
-    /// Whether `next` is the same Redis process as the last master. Addresses alone do not show
-    /// that: with `--sync-replicas` the route has the address of the leader, and a new leader may
-    /// keep the master. Run ids alone do not either: nodes of an older version may not report them.
+    /// Whether `next` is the same Redis process as the last master: its address and run id are
+    /// unchanged, or at least its run id is known and unchanged. The address alone can change,
+    /// because with `--sync-replicas` the route has the leader's address, and a new leader may keep
+    /// the master. The run id can be unknown, because nodes of an older version may not report it.
     fn is_same_run(&self, next: Option<RouteServer>) -> bool {
         let run_ids = [next, self.last_master].map(|server| server.map(|server| server.run_id));
         next == self.last_master
@@ -182,9 +185,9 @@ impl RouteSelector {
     }
 }
 
-/// Selects a notice with the highest epoch. Among those, prefers a notice that holds clients,
-/// because its leader waits for that; then one that lets all sessions of `master` continue; then
-/// one that lets some of them continue.
+/// Selects a notice with the highest epoch. Among those, the first choice is a notice that holds
+/// clients, because the leader waits until this proxy holds them. The second choice lets all
+/// sessions of `master` continue, and the third lets some of them continue.
 fn best_notice<'a>(
     reports: &[&'a NodeReport],
     master: Option<RouteServer>,
