@@ -30,8 +30,8 @@ impl Listener {
         Ok(Listener { listener, purpose, out_of_resources: false })
     }
 
-    /// Waits for a connection, and retries after errors: they concern one client, or end with a
-    /// shortage. The future can be dropped at any time.
+    /// Waits for a connection. Errors are retried, because each one either concerns a single client
+    /// or is a temporary shortage of resources. The future can be dropped at any time.
     pub async fn accept(&mut self) -> (TcpStream, SocketAddr) {
         loop {
             match self.listener.accept().await {
@@ -41,8 +41,8 @@ impl Listener {
                 }
                 Err(error) if is_client_error(&error) => {}
                 Err(error) => {
-                    // The client stays in the queue, so the listener stays ready: wait instead of
-                    // spinning.
+                    // The client is still in the accept queue, so the next accept would fail at
+                    // once. Sleep to avoid a busy loop.
                     if !std::mem::replace(&mut self.out_of_resources, true) {
                         tracing::warn!(
                             event = "accept_failed", port = self.purpose, %error,
@@ -86,8 +86,9 @@ pub fn open_listener(ip: IpAddr, port: u16, backlog: i32) -> io::Result<TcpListe
 
 /// The address to try after binding `ip` failed: `0.0.0.0` for `::` on a machine without IPv6.
 pub fn fallback_ip(ip: IpAddr, error: &io::Error) -> Option<IpAddr> {
-    // The kernel reports a missing address family in several ways. But if the port is in use or not
-    // allowed, listening on IPv4 only would hide the problem.
+    // The kernel reports missing IPv6 with several different errors, so all errors lead to the
+    // fallback except these two. If the port is in use or not allowed, listening on IPv4 only would
+    // hide the problem.
     let unrelated = [io::ErrorKind::AddrInUse, io::ErrorKind::PermissionDenied];
     let no_ipv6 = ip == IpAddr::from(Ipv6Addr::UNSPECIFIED) && !unrelated.contains(&error.kind());
     no_ipv6.then_some(Ipv4Addr::UNSPECIFIED.into())

@@ -57,9 +57,9 @@ impl DeadlineTimer {
             if timer.readable().await.is_err() {
                 return sleep_until(deadline.into()).await;
             }
-            // The descriptor may still be ready from an earlier deadline. Clear tokio's readiness
-            // without reading, and arm the timer again in the next turn. This also covers a clock
-            // that is slightly behind the timer.
+            // The descriptor may have been ready because of an earlier deadline, or the clock may
+            // be slightly behind the timer. So clear tokio's readiness without reading, and let the
+            // loop arm the timer again if the deadline has not passed.
             let _ = timer.try_io(|| Err::<(), _>(io::ErrorKind::WouldBlock.into()));
             self.armed_for = None;
         }
@@ -127,8 +127,8 @@ mod tests {
         );
     }
 
-    /// The deadline moves to a later and to an earlier time, also after the first deadline has
-    /// fired while no task waited for it.
+    /// The timer follows a change of the deadline to a later or an earlier time, even if the first
+    /// deadline has passed while no task waited for it.
     #[tokio::test]
     async fn the_last_deadline_counts() {
         let mut timer = DeadlineTimer::new();
