@@ -80,8 +80,8 @@ string_enum! {
         Large = "large",
         /// The client reads its replies slowly, so they would pile up in the proxy.
         Slow = "slow",
-        /// Redis refuses this user on a pooled connection, or the pool has too many different users
-        /// and databases.
+        /// The client cannot use the pool because of its login: Redis refuses the user on a pooled
+        /// connection, or the pool has too many different users and databases.
         Login = "login",
         /// The old master refused a request in a switchover, and the request is sent again.
         Moved = "moved",
@@ -96,7 +96,8 @@ impl DedicatedReason {
     }
 }
 
-/// The first clients in the order of their addresses, and counts that include all clients.
+/// A list of clients. `clients` is cut to those with the lowest addresses, while `users` (the
+/// number of clients of each user) and `total` count all clients.
 #[derive(Clone, Debug, Default)]
 pub struct ClientListing {
     pub clients: Vec<ClientInfo>,

@@ -35,8 +35,8 @@ pub fn command_effect<'a>(
     *entry.map_or(effect, |(_, effect)| effect)
 }
 
-/// Fast check that a command has no effect on its session. `false` may be wrong, so
-/// [`command_effect`] decides then.
+/// Fast check that a command has no effect on its session. `true` is certain. After `false` the
+/// command may still have no effect, and only [`command_effect`] knows.
 #[inline]
 pub(crate) fn is_plain_command(command: &[u8]) -> bool {
     let key = hash_key(command);
@@ -93,7 +93,8 @@ pub fn is_read_only(name: &[u8]) -> bool {
     command_flags(name).read_only
 }
 
-/// Whether the reply to this command may show data, so that `--sync-reads` makes it wait.
+/// Whether the reply to this command may contain stored data. With `--sync-reads` such a reply
+/// waits until enough replicas have that data.
 pub(crate) fn may_return_data(name: &[u8]) -> bool {
     !command_flags(name).dataless
 }
@@ -460,7 +461,7 @@ const fn hash_slot(key: u64, multiplier: u64) -> usize {
     (key.wrapping_mul(multiplier) >> (u64::BITS - HASH_TABLE_SIZE.ilog2())) as usize
 }
 
-/// In which of the lists above a command is.
+/// Which of the command lists in this file, such as [`READ_COMMANDS`], contain a command.
 #[derive(Clone, Copy, Default)]
 struct CommandFlags {
     read_only: bool,
@@ -470,8 +471,9 @@ struct CommandFlags {
     other: bool,
 }
 
-/// A hash table over all lists, because every pooled request is looked up. If the slot of a name is
-/// taken, the name goes into the next free slot.
+/// A hash table of the commands in all lists, with their flags. It exists for speed, because every
+/// pooled request is looked up. If the slot of a name is taken, the name goes into the next free
+/// slot.
 static COMMAND_FLAGS: LazyLock<Vec<Option<(&str, CommandFlags)>>> = LazyLock::new(|| {
     let mut index = vec![None; HASH_TABLE_SIZE];
     for name in READ_COMMANDS.iter().chain(POOLABLE_WRITE_COMMANDS).chain(OTHER_KNOWN_COMMANDS) {

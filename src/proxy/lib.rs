@@ -12,10 +12,11 @@
 //! 3. `session/mod.rs` (`serve_client`) holds the client until there is a master.
 //! 4. `route.rs` says which master that is, and whether data may be forwarded now.
 //! 5. The session gets its connection, and reads the request:
-//!    - `--pool-mode session`: `upstream/mod.rs` connects, and `session/dedicated.rs` reads.
-//!    - `--pool-mode shared`: `session/pooled.rs` reads, and `upstream/pool.rs` puts the request
-//!      into a batch with those of other clients.
-//! 6. `session/filter.rs` checks the route again, and shows the bytes to the session state.
+//!    - By default (`--pool-mode session`) each client has its own connection to the master.
+//!      `upstream/mod.rs` opens it, and `session/dedicated.rs` reads the request.
+//!    - Only with `--pool-mode shared`: `session/pooled.rs` reads the request, and
+//!      `upstream/pool.rs` puts it into a batch with the requests of other clients.
+//! 6. `session/filter.rs` checks the route again, and passes the bytes to the session state.
 //! 7. `protocol/mod.rs` (`inspect_requests`) counts the request as outstanding. It finds its end
 //!    with `resp/scanner.rs`, and learns from `commands.rs` that a GET leaves no state behind.
 //! 8. `socket.rs` sends the request, and `metrics.rs` counts its bytes.
@@ -29,14 +30,15 @@
 //!
 //! # Fencing
 //!
-//! Two checks come before every write to a socket, both on memory that all threads share. The
-//! connection must lead to the current master, and a request is not sent while clients are held.
-//! And the control plane must have responded recently, and its lease must not have ended.
+//! Two checks come before every write to a socket, and both read memory that all threads share. The
+//! first checks the route: the connection must lead to the current master, and no request is sent
+//! while clients are held. The second checks the *gate*, which is open only while the control plane
+//! has responded recently and its lease has not ended.
 //!
 //! # Layers
 //!
-//! Each of these uses only the later ones: `server`, `session`, `upstream`, `worker`, and then the
-//! modules without tasks. Only `upstream` opens connections to a Redis.
+//! Each module in this list uses only the modules after it: `server`, `session`, `upstream`,
+//! `worker`, and then the modules without tasks. Only `upstream` opens connections to a Redis.
 
 mod clients;
 pub mod commands;
@@ -107,7 +109,7 @@ pub fn start(settings: ProxySettings, on_applied: RouteCallback) -> Result<Proxy
 ///
 /// # Errors
 ///
-/// As [`start`].
+/// [`ProxyError::Listen`] names the address that cannot be used.
 pub fn start_read_proxy(
     settings: ProxySettings,
     on_applied: RouteCallback,
@@ -187,9 +189,9 @@ impl Proxy {
     /// their current writes. A route with a lower epoch than an earlier one is ignored, but its id
     /// is still reported.
     ///
-    /// If the route leads to the same run of the same master, all sessions stay. While clients are
-    /// held, replies are forwarded and requests stay unread. `on_applied(id)` then also means that
-    /// all replies have arrived, or that 50 ms have passed.
+    /// If the route leads to the same Redis process as before, all sessions keep their connections.
+    /// If the route holds clients for a switchover, replies are forwarded and requests stay unread.
+    /// `on_applied(id)` then also means that all replies have arrived, or that 50 ms have passed.
     ///
     /// With any other route the sessions lose their master. `policy` says which of them may
     /// continue on the next master (docs/endpoints.md, "Sessions"), and the others are closed. Its
@@ -244,7 +246,7 @@ impl Proxy {
     }
 
     /// Closes every session as soon as it has no outstanding requests, because this node stops.
-    /// Subscribers and blocked clients stay.
+    /// Subscribers and blocked clients stay connected.
     pub fn drain(&self) {
         if !self.shared.draining.swap(true, Ordering::SeqCst) {
             self.shared.wake_workers();
@@ -260,20 +262,22 @@ impl Proxy {
         self.shared.set_successors(successors);
     }
 
-    /// Sets whether the hive has a node of the first release. Such a node refuses `CLIENT
-    /// MAINT_NOTIFICATIONS`, so this proxy must refuse it too.
+    /// Sets whether a node of the hive runs the first release of redis-hive. Such a node refuses
+    /// `CLIENT MAINT_NOTIFICATIONS`. This proxy must then refuse it too, because some clients fail
+    /// if one node accepts the command and another refuses it.
     pub fn set_has_legacy_node(&self, has_legacy_node: bool) {
         self.shared.has_legacy_node.store(has_legacy_node, Ordering::Relaxed);
     }
 
     /// Limits the number of clients in addition to [`ProxySettings::max_clients`]; `None`: no
-    /// limit. Connected clients stay.
+    /// limit. Only new clients are refused, and no connected client is closed.
     pub fn set_client_limit(&self, clients: Option<usize>) {
         self.shared.counters.client_limit.store(clients.unwrap_or(usize::MAX), Ordering::Relaxed);
     }
 
-    /// Closes each redirected reader with a chance of 1 in `one_in`, after its last reply. The
-    /// client then reconnects to the read endpoint, and reads from the local Redis again.
+    /// Closes some of the clients that the read endpoint has handed to this proxy: each with a
+    /// chance of 1 in `one_in`, after its last reply. The client then reconnects to the read
+    /// endpoint, and reads from the local Redis again.
     pub fn evict_redirected_readers(&self, one_in: u32) {
         for handle in &self.shared.workers {
             handle.evict_one_in.store(one_in.max(1), Ordering::SeqCst);
@@ -290,7 +294,7 @@ impl Proxy {
         ClientLister(self.shared.clone())
     }
 
-    /// Closes the listeners. Connections in their queues are still accepted.
+    /// Closes the listeners, after accepting the connections that already wait in their queues.
     pub fn stop_accepting(&self) {
         let acceptor = lock(&self.acceptor).take();
         if let Some(acceptor) = acceptor {
@@ -298,8 +302,8 @@ impl Proxy {
         }
     }
 
-    /// Undoes [`Proxy::drain`] and [`Proxy::stop_accepting`]: sessions stay, and the same addresses
-    /// accept clients again.
+    /// Undoes [`Proxy::drain`] and [`Proxy::stop_accepting`]: idle sessions are no longer closed,
+    /// and the same addresses accept clients again.
     ///
     /// # Errors
     ///

@@ -32,7 +32,8 @@ pub fn fit_max_clients(max_clients: usize, reserved: u64) -> usize {
     fitting.min(max_clients)
 }
 
-/// If the limit is low, at most half of it is reserved, so that some clients still fit.
+/// How many clients fit into `limit` file descriptors, of which `reserved` are kept for other uses.
+/// At most half of the limit is reserved, so that some clients fit even into a low limit.
 fn clients_within_fd_limit(limit: u64, reserved: u64) -> usize {
     let available = limit - reserved.min(limit / 2);
     usize::try_from(available / FDS_PER_CLIENT).unwrap_or(usize::MAX).max(1)

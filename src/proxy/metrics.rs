@@ -11,8 +11,8 @@ use hive_resp::{Replies, Reply};
 
 use crate::protocol::CloseReason;
 
-/// One in this many reads of requests is timed. The number is a prime, so that the sample does not
-/// always hit the same one of several clients that take turns.
+/// A latency is measured for one in this many reads from clients. The number is a prime, so that
+/// the sample does not always hit the same client when several clients take turns.
 const LATENCY_SAMPLE_PERIOD: u32 = 61;
 /// Upper bounds of the buckets of the latency histogram, in seconds.
 pub const LATENCY_BUCKETS: [f64; 15] = [
@@ -208,7 +208,7 @@ impl SingleWriterCounter {
 pub(crate) struct LatencySampler(Cell<u32>);
 
 impl LatencySampler {
-    /// Counts a read of requests, and returns whether to time it.
+    /// Counts one read from a client, and returns whether to measure the latency of that request.
     #[inline]
     pub(crate) fn should_sample(&self) -> bool {
         let next = self.0.get() + 1;
@@ -244,7 +244,8 @@ impl RequestTimer {
 /// The times and bytes of one client, for the list of clients.
 #[derive(Default)]
 pub(crate) struct ClientStats {
-    /// This time and the next one are in the units of [`AGE_UNIT_SHIFT`].
+    /// When the client was accepted. This time and `last_active_at` are in units of about a second
+    /// (2^20 microseconds).
     accepted_at: u32,
     last_active_at: Cell<u32>,
     pub(crate) bytes_up: SingleWriterCounter,

@@ -30,8 +30,8 @@ pub(crate) struct ActiveRoute {
     /// generation.
     pub(crate) generation: u64,
     pub(crate) route: Route,
-    /// Since when clients have been forwarded, held or refused in this way. Error messages show the
-    /// duration.
+    /// When clients began to be forwarded, held or refused as this route says. Error messages show
+    /// how long that has lasted.
     pub(crate) since: Instant,
 }
 
@@ -88,7 +88,8 @@ struct RouteTableState {
     /// Number of routes that were set, including ignored ones.
     sequence: u64,
     sync_replicas: bool,
-    /// For each of the last generations, which sessions may enter it. The current one comes last.
+    /// One policy for each of the last generations, which says which sessions of the generation
+    /// before may continue in it. The policy of the current generation comes last.
     history: VecDeque<MovePolicy>,
 }
 
@@ -190,7 +191,7 @@ impl RouteTable {
     }
 
     /// Whether the newest master has all data that the master of generation `from` showed in
-    /// replies before `time`. `None` if that is still open, because there is no master yet.
+    /// replies before `time`. `None` if that cannot be decided yet, because there is no new master.
     pub(crate) fn has_data_before(&self, from: u64, time: Time) -> Option<bool> {
         let state = lock(&self.state);
         let keeps_data = |policy: &MovePolicy| match policy {
@@ -226,8 +227,9 @@ impl RouteTableState {
     }
 }
 
-/// Whether both routes lead to the same run of the same master, or both to none. The epoch does not
-/// matter: sessions stay when only the leader changes.
+/// Whether both routes lead to the same Redis process (address and run id), or both have no master
+/// and treat clients alike. The epoch does not matter: sessions keep their connections when only
+/// the leader changes.
 fn is_same_generation(old: &Route, new: &Route) -> bool {
     match (old, new) {
         (
@@ -248,8 +250,8 @@ pub(crate) struct WorkerRouteAcks {
 }
 
 struct RouteAckState {
-    /// The sequence number and the id of each route that some worker has not acknowledged, oldest
-    /// first.
+    /// The routes that some worker has not acknowledged, oldest first. Each is a pair of the
+    /// sequence number that workers acknowledge and the id that `on_applied` gets.
     pending: VecDeque<(u64, u64)>,
     /// For each worker, the highest sequence number that it has acknowledged.
     applied: Vec<u64>,
@@ -348,8 +350,8 @@ impl Gate {
         self.lease_deadline.store(until.map_or(NO_LEASE, |until| until.0), Ordering::SeqCst);
     }
 
-    /// The time since the origin if data may be forwarded now. Reads two clocks without a system
-    /// call.
+    /// If the gate is open, so that data may be forwarded now, returns the time since `origin`.
+    /// Reads two clocks without a system call.
     pub(crate) fn now_if_open(&self) -> Option<Time> {
         let now = Time(self.origin.elapsed().as_micros() as u64);
         self.is_open().then_some(now)

@@ -24,9 +24,9 @@ pub(crate) type ScriptSha = [u8; 40];
 /// The cache that all workers share. When it is full, the least recently used scripts are evicted.
 #[derive(Default)]
 pub(crate) struct ScriptCache {
-    /// Most texts that clients send are cached already. This hash finds them at a fifth of the cost
-    /// of SHA-1. Its keys are random, so that a client cannot construct two texts with the same
-    /// hash.
+    /// Hashes script texts for the lookup in the cache. Most texts that clients send are cached
+    /// already, and this hash finds them at a fifth of the cost of SHA-1. Its keys are random, so
+    /// that a client cannot construct two texts with the same hash.
     hasher: RandomState,
     lru: Mutex<ScriptLru>,
     /// Counts the scripts that were missing and have arrived since.
@@ -84,7 +84,8 @@ impl ScriptCache {
         cached
     }
 
-    /// Changes when a script arrives that [`ScriptCache::filter_cached`] found missing.
+    /// A counter that grows whenever a client sends a script that [`ScriptCache::filter_cached`]
+    /// had found missing.
     pub(crate) fn resolved_misses(&self) -> u32 {
         self.resolved_misses.load(Ordering::Relaxed)
     }

@@ -1,10 +1,10 @@
 //! The threads of the proxy: starts each worker, accepts clients, and hands each client to the
 //! least loaded worker.
 //!
-//! The first worker accepts for all, besides running its own sessions: a client that stays there
-//! wakes no other thread. With a listener for each worker (`SO_REUSEPORT`), long-lived connections
-//! would spread unevenly, and closing a listener would drop the connections in its queue.
-//! benches/README.md has the measurements.
+//! The first worker accepts the clients of all workers, besides running its own sessions. So a
+//! client that is assigned to this worker wakes no other thread. With a listener for each worker
+//! (`SO_REUSEPORT`), long-lived connections would spread unevenly, and closing a listener would
+//! drop the connections in its queue. benches/README.md has the measurements.
 
 use std::io;
 use std::rc::Rc;

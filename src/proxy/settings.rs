@@ -40,8 +40,8 @@ pub struct ProxySettings {
 /// against on a busy machine.
 #[derive(Clone, Copy, Debug)]
 pub struct ProxyTimers {
-    /// A hold is acknowledged after this time even if replies are outstanding, because all clients
-    /// wait in the meantime (ELECTION 6.2).
+    /// How long a switchover waits for outstanding replies before the proxy reports that its
+    /// clients are held. It is short, because all clients wait in the meantime (ELECTION 6.2).
     pub hold_ack_timeout: Duration,
     /// How long the old master has for outstanding replies after a switchover.
     ///
@@ -49,8 +49,9 @@ pub struct ProxyTimers {
     /// In that time the master can send the last replies, or close by itself as it does at the end
     /// of TLS.
     pub late_reply_timeout: Duration,
-    /// How long the pool counts as busy after a batch. A client that sends one request after the
-    /// other needs less for a round trip, even to a master in another data centre.
+    /// How long the pool counts as busy after it has sent a batch; long pipelines are throttled
+    /// meanwhile. This is longer than a round trip, even to a master in another data centre, so a
+    /// client that sends one request after the other keeps the pool busy.
     pub pool_busy_window: Duration,
     /// Time limit for loading one user's scripts into one replica.
     pub preload_timeout: Duration,

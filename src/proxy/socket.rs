@@ -128,8 +128,9 @@ pub(crate) fn recv(stream: &TcpStream, buffer: &mut [u8]) -> io::Result<usize> {
     if received > 0 { Ok(received) } else { result }
 }
 
-/// Like [`recv`], but ignores readiness while `force_read` is set. That is needed when data may be
-/// waiting whose readiness was already consumed. The flag is cleared once the socket is empty.
+/// Receives once. While `force_read` is set, reads even if tokio considers the socket not ready.
+/// That is needed when data may be waiting whose readiness was already consumed. The flag is
+/// cleared once the socket is empty.
 pub(crate) fn recv_or_force(
     stream: &TcpStream,
     buffer: &mut [u8],
@@ -144,7 +145,8 @@ pub(crate) fn recv_or_force(
 }
 
 /// Sends once if the socket is ready, and returns 0 if it is not. A short write means that the
-/// socket's buffer is full, so its readiness is cleared at once, as in [`recv`].
+/// socket's buffer is full. Its readiness is then cleared at once, which saves the system call that
+/// would only return `WouldBlock`.
 pub(crate) fn send(stream: &TcpStream, bytes: &[u8]) -> io::Result<usize> {
     let mut sent = 0;
     let result = stream.try_io(Interest::WRITABLE, || {

@@ -109,7 +109,8 @@ impl SplicePipe {
             Ok(splice(&self.read, None, to, None, buffered, SPLICE_FLAGS)?)
         });
         match moved {
-            // The pipe has data, so trying again would loop forever.
+            // The pipe has data and nothing was moved. Report an error, because trying again would
+            // loop forever.
             Ok(0) => Err(io::ErrorKind::WriteZero.into()),
             Ok(moved) => {
                 self.buffered -= moved;

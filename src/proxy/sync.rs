@@ -45,7 +45,8 @@ impl Default for MarkerTracker {
 }
 
 impl MarkerTracker {
-    /// The marker for which a reply has to wait that has already arrived.
+    /// The number of the next marker to be sent. A reply that has arrived by now waits for this
+    /// marker.
     pub(crate) fn next_marker(&self) -> u64 {
         self.next.load(Ordering::SeqCst)
     }

@@ -32,7 +32,7 @@ use crate::socket::ListenerSet;
 use crate::splice::PipePool;
 use crate::sync::{MarkerTracker, MarkerWait, UnconfirmedBytes};
 
-/// The most that one receive and one send move.
+/// Size of the buffer that the sessions of a worker share, and so the most that one read receives.
 const IO_BUFFER_BYTES: usize = 64 * 1024;
 /// Limit on the incomplete requests that the sessions of a worker buffer. Above it they forward
 /// what they have, so that clients that never finish a request cannot exhaust the memory.
@@ -43,14 +43,15 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
 /// idle sessions woke at once, a session with a request would wait until all of them had left the
 /// old master.
 const WAKE_BATCH_SIZE: usize = 32;
-/// Clients that asked for notifications get one if their requests are held for longer than this.
-/// Most switchovers are faster, and no client has so short a timeout.
+/// If a switchover holds requests for longer than this, clients that asked for notifications get
+/// `FAILING_OVER`. Most switchovers are faster, and no client has so short a timeout.
 const LONG_HOLD_THRESHOLD: Duration = Duration::from_millis(50);
 /// How often sessions that wait for a marker are woken to check `--hold-timeout`.
 const MARKER_RECHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// Size of the ring in [`RetryBuffer`]. Its pages use memory only after they were first written.
 const RETRY_BUFFER_BYTES: usize = 256 * 1024;
-/// Requests that arrive in a longer read are not stored, so they cannot be sent again.
+/// If one read from a client has more bytes of requests than this, they are not stored in the
+/// [`RetryBuffer`], and cannot be repeated on the next master.
 const MAX_RETRY_CHUNK_BYTES: usize = 4 * 1024;
 /// Limit on the clients above `--max-clients` that are being sent an error at the same time.
 /// Further clients are closed without an error.
@@ -78,7 +79,8 @@ pub(crate) struct ProxyShared {
     pub(crate) counters: SharedCounters,
     pub(crate) scripts: ScriptCache,
     pub(crate) successors: Mutex<Arc<Vec<SuccessorRedis>>>,
-    /// The hive has a node of the first release.
+    /// A node of the hive runs the first release of redis-hive, which refuses
+    /// `CLIENT MAINT_NOTIFICATIONS`. This proxy then refuses the command too.
     pub(crate) has_legacy_node: Arc<AtomicBool>,
     /// This node is stopping, so sessions end as soon as they have no outstanding requests.
     pub(crate) draining: AtomicBool,
@@ -199,7 +201,8 @@ pub(crate) struct WorkerHandle {
     /// Set before a session waits for a marker, so that the next confirmation wakes this worker.
     awaits_marker: AtomicBool,
     pub(crate) clients: AtomicUsize,
-    /// Asks the worker to disconnect one in this many redirected readers; 0 means none.
+    /// Asks the worker to disconnect one in this many of the clients that the read endpoint has
+    /// handed over, so that they reconnect there; 0 means none.
     pub(crate) evict_one_in: AtomicU32,
     /// Set before a session waits for the gate, so that the next refresh or lease wakes this
     /// worker.
@@ -264,8 +267,9 @@ impl WorkerHandle {
         self.awaits_marker.store(true, Ordering::SeqCst);
     }
 
-    /// Wakes the worker if a session may be waiting for a marker, in the same way as
-    /// [`WorkerHandle::notify_gate_changed`].
+    /// Wakes the worker if a session may be waiting for a marker. No wake-up is lost: either this
+    /// call sees the flag, or the session, which sets the flag before its last check, sees the
+    /// confirmed marker.
     pub(crate) fn notify_confirmed(&self) {
         if self.awaits_marker.swap(false, Ordering::SeqCst) {
             self.confirm_notify.notify_one();
@@ -286,7 +290,8 @@ pub(crate) struct Worker {
     pub(crate) latency_sampler: LatencySampler,
     /// The tasks of the sessions, and what they wait for.
     pub(crate) tasks: RefCell<TaskTable>,
-    /// A client without an upstream connection waits for the gate.
+    /// A client without an upstream connection waits until forwarding is allowed again (the gate
+    /// opens).
     gate_awaited: Cell<bool>,
     sweep_count: Cell<u8>,
     hold: WorkerHold,
@@ -303,8 +308,8 @@ pub(crate) struct Worker {
 pub(crate) struct RouteSnapshot {
     /// The newest route that this worker has read.
     pub(crate) active: Arc<ActiveRoute>,
-    /// While the master refuses connections, the number of the probe that waits for it; otherwise
-    /// 0.
+    /// While the master refuses connections, a probe task keeps trying to connect, and this is the
+    /// id of that probe. 0 while the master counts as reachable.
     pub(crate) probe_id: u32,
 }
 
@@ -429,7 +434,8 @@ impl Worker {
         let master_changed = old.generation != active.generation;
         let held = matches!(active.route, Route::Held { .. });
         // No session of this thread is in the middle of a write now, and each reads the route
-        // before its next write. So nothing is forwarded by an older route from here on.
+        // before its next write. So the route can be acknowledged: this thread forwards nothing
+        // more by any previous route.
         self.ack_route(sequence, held && !master_changed);
         if !Arc::ptr_eq(&old, &active) {
             if master_changed || !held {
@@ -472,7 +478,7 @@ impl Worker {
     /// Postpones the acknowledgement of a hold until no session is busy, or until
     /// [`ProxyTimers::hold_ack_timeout`].
     fn defer_hold_ack(&self, sequence: u64) {
-        // The routes before the hold need not wait for the replies.
+        // Only the hold has to wait for the replies. All earlier routes are acknowledged now.
         self.shared.routes.acks.ack(self.index, sequence - 1);
         let deadline = match self.hold.pending_ack.get() {
             Some(pending) => pending.deadline,
@@ -707,14 +713,16 @@ pub(crate) struct TaskTable {
     blocked: [Vec<u32>; 2],
     /// While all tasks are being woken in batches, the id at which the next batch starts.
     wake_cursor: Option<usize>,
-    /// Like `wake_cursor`, but only for sessions that run scripts by their SHA-1.
+    /// While only the sessions that run scripts by their SHA-1 are being woken, the id at which the
+    /// next batch starts.
     script_wake_cursor: Option<usize>,
 }
 
 struct TaskEntry {
     waker: Waker,
     redirected: bool,
-    /// The last round in which the session reported its scripts, if it runs any by their SHA-1.
+    /// The last round in which the session reported its scripts for preloading into replicas
+    /// (`upstream/preload.rs`). `None` if it runs no script by its SHA-1.
     script_round: Option<u32>,
     blocked: [bool; 2],
     flags: [bool; 5],
@@ -739,7 +747,8 @@ pub(crate) enum TaskFlag {
     LateReplyTimeout,
     /// The session is in the list of [`MarkerWaiters`].
     AwaitsMarker,
-    /// The session is a redirected reader, and ends as soon as it has no outstanding requests.
+    /// The client came through the read endpoint and should reconnect there, so the session ends as
+    /// soon as it has no outstanding requests.
     Evicted,
 }
 
@@ -796,8 +805,8 @@ impl TaskTable {
         }
     }
 
-    /// Whether any task waits for the gate. Then the others need not read data that they could not
-    /// forward.
+    /// Whether any task waits for the gate to open. If so, the gate is probably closed, and other
+    /// sessions check it before they read data that they could not forward.
     pub(crate) fn has_gate_waiters(&self) -> bool {
         !self.blocked[BlockedOn::Gate as usize].is_empty()
     }
@@ -865,8 +874,8 @@ impl TaskTable {
         (rest.len() > WAKE_BATCH_SIZE).then_some(from + WAKE_BATCH_SIZE)
     }
 
-    /// Ends the sessions of 1 in `one_in` redirected readers as soon as they have no outstanding
-    /// requests.
+    /// Ends the sessions of 1 in `one_in` clients that the read endpoint has handed over, as soon
+    /// as they have no outstanding requests.
     fn evict_redirected_readers(&mut self, one_in: u32) {
         let random = RandomState::new();
         for task_id in 0..self.entries.len() as u32 {
@@ -887,8 +896,8 @@ impl TaskTable {
     }
 }
 
-/// Selects a reader with a chance of 1 in `one_in`. The control plane counts `one_in` down to 1,
-/// which spreads the reconnects of all readers evenly over that time.
+/// Selects a client with a chance of 1 in `one_in`. The control plane requests evictions repeatedly
+/// and counts `one_in` down to 1, so the clients reconnect evenly spread over that countdown.
 fn is_selected_for_eviction(random: &RandomState, task_id: u32, one_in: u32) -> bool {
     random.hash_one(task_id).is_multiple_of(u64::from(one_in.max(1)))
 }

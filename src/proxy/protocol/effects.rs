@@ -3,7 +3,7 @@
 //!
 //! Such a request may fail, so its effect is queued as a [`PendingEffect`] when it is sent, and
 //! applied when its reply confirms it. If the replies can no longer be matched to the requests, the
-//! session becomes a tunnel.
+//! session becomes a tunnel: it is forwarded without parsing, and cannot move to another master.
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
@@ -23,15 +23,19 @@ use crate::scripts::ScriptSha;
 /// An incomplete request is held back up to this size, so that a change of master rarely finds half
 /// a request at the old master.
 const MAX_PARTIAL_REQUEST_BYTES: usize = 32 * 1024;
-/// If at least this much of a value is missing, the request is forwarded in parts instead.
+/// If at least this much of a value is still missing, the incomplete request is not held back, but
+/// forwarded in parts.
 const MIN_STREAMED_BODY_BYTES: u64 = 16 * 1024;
-/// A request that has an effect is held back up to this size, because its arguments are needed.
+/// An incomplete request that changes the session's state is held back up to this size, because the
+/// proxy needs all of its arguments to track the change.
 const MAX_INSPECTED_REQUEST_BYTES: u64 = 1024 * 1024;
-/// Replaces the limits above while the worker is low on memory. It is enough for any command name.
+/// While the worker is low on memory, an incomplete request is held back only up to this size,
+/// which is enough for any command name.
 const LOW_MEMORY_PARTIAL_BYTES: usize = 512;
 
-/// For each kind of subscription message: its first 15 bytes after the type byte, the length of
-/// that header including its line end, and the number of elements that follow.
+/// How `message`, `pmessage` and `smessage` frames begin. Each entry has the 15 bytes after the
+/// type byte, the length from there to the end of the line with the name, and the number of
+/// elements after the name.
 const PUBSUB_MESSAGE_HEADERS: [(&[u8; 15], usize, usize); 3] = [
     (b"3\r\n$7\r\nmessage\r", 16, 2),
     (b"4\r\n$8\r\npmessage", 17, 3),
@@ -43,15 +47,17 @@ const MAX_SCAN_CURSORS: usize = 64;
 /// Maximum number of scripts remembered for a session: this many from `EVALSHA`, and as many from
 /// `EVAL`.
 const MAX_SESSION_SCRIPTS: usize = 64;
-/// Limit on the outstanding requests with an effect. A session with more becomes a tunnel.
+/// Limit on the outstanding requests that change the session's state. A session with more is no
+/// longer parsed (it becomes a tunnel), and cannot move to another master.
 const MAX_TRACKED_REQUESTS: usize = 2048;
 /// An empty queue of tracked requests is freed if it has grown beyond this capacity.
 const IDLE_TRACKED_CAPACITY: usize = 8;
 
-/// The texts of the scripts in released requests: EVAL, EVAL_RO and SCRIPT LOAD. Some of them may
-/// not be valid scripts.
+/// The script texts in the EVAL, EVAL_RO and SCRIPT LOAD requests among the `sent` bytes. Some of
+/// the texts may not be valid scripts.
 pub fn script_texts(sent: &[u8]) -> impl Iterator<Item = Cow<'_, [u8]>> {
-    // A partial request counts too: a large EVAL is released as soon as its text is complete.
+    // An incomplete request counts too: a large EVAL may be forwarded when its script text is
+    // complete and its other arguments are not.
     let requests = split_requests(sent).filter(|(scanned, _)| *scanned != Request::Invalid);
     requests.filter_map(|(_, request)| script_text(request))
 }
@@ -104,8 +110,9 @@ pub(super) struct TrackedRequest {
 #[derive(Debug)]
 pub(super) enum PendingEffect {
     Set(SessionSettings),
-    /// With `may_apply_partly`, some options may take effect even if the reply is an error. With
-    /// `has_unknown_option`, a success changes more than `values`.
+    /// HELLO, with the settings that it changes in `values`. `may_apply_partly` means that some
+    /// options may take effect even if the reply is an error. `has_unknown_option` means that a
+    /// success also changes something that the proxy does not track.
     Hello {
         values: SessionSettings,
         may_apply_partly: bool,
@@ -117,10 +124,10 @@ pub(super) enum PendingEffect {
     Watch,
     Unwatch,
     Reset,
-    /// With the number of replies still to come, one for each channel.
+    /// A subscription command, and the number of its replies still to come: one for each channel.
     Subscribe(ChannelKind, u32),
-    /// With the number of replies still to come. 0 means that no channel was named, so there is one
-    /// reply for each current subscription, and at least one.
+    /// An unsubscribe command, and the number of its replies still to come. 0 means that no channel
+    /// was named, so there is one reply for each current subscription, and at least one.
     Unsubscribe(ChannelKind, u32),
     Monitor,
     Tracking {
@@ -204,10 +211,11 @@ impl ProtocolState {
         Ok(matches!(effect, CommandEffect::Eval | CommandEffect::ScriptLoad))
     }
 
-    /// Decides about the beginning of a request, whose current value lacks `body_remaining` bytes.
+    /// Decides whether to forward the beginning of an incomplete request. `body_remaining` bytes of
+    /// its current argument have not arrived yet.
     ///
-    /// `None` holds the request back. Otherwise it counts as sent, and the value says whether it
-    /// has the text of a script. An error means that the request must not be sent to this master.
+    /// `None` means that the request is held back. `Some` means that it counts as sent, and says
+    /// whether it has the text of a script. An error means that it must not be sent to this master.
     pub(super) fn handle_partial_request(
         &mut self,
         partial: &[u8],
@@ -261,7 +269,8 @@ impl ProtocolState {
     }
 
     fn track_request(&mut self, effect: CommandEffect, request: &[u8], now: u64) {
-        // Without its reply, it is unknown whether the request took effect.
+        // If Redis will not reply to this request (after CLIENT REPLY or QUIT), the proxy cannot
+        // know whether it took effect, and has to stop tracking the session.
         let is_reply_visible = match self.reply_mode {
             ReplyMode::On => true,
             ReplyMode::Skip => effect == CommandEffect::ClientReply,
@@ -395,7 +404,7 @@ impl ProtocolState {
         self.push_tracked(effect);
     }
 
-    /// Redis refuses a RESET that has arguments, so that one has no effect.
+    /// Tracks a RESET. Redis refuses a RESET that has arguments, so such a request changes nothing.
     fn track_reset(&mut self, has_no_args: bool) {
         if has_no_args {
             self.sent_transaction = Default::default();
@@ -426,8 +435,8 @@ impl ProtocolState {
             return self.push_tracked(PendingEffect::ReplyOn);
         }
         self.replies_suppressed = true;
-        // A blocking command can only be repeated if no request follows it, even one without a
-        // reply.
+        // CLIENT REPLY OFF and SKIP get no reply, but they are requests too. An earlier blocking
+        // command can only be repeated on another master if no request has followed it.
         self.clear_retry();
         if self.reply_mode != ReplyMode::Off {
             self.reply_mode = mode;
@@ -438,8 +447,9 @@ impl ProtocolState {
         if !self.may_block(request, timeout) {
             return self.count_request();
         }
-        // A blocking command behind another one is not copied, because it could not be repeated
-        // alone.
+        // A blocking command is copied so that it can be repeated on another master. No copy is
+        // made behind another outstanding blocking command, because only a single one can be
+        // repeated.
         let is_first = !self.has_blocking_request();
         let retry = is_first.then(|| RetryRequest::blocking(request, timeout, now)).flatten();
         self.push_tracked(PendingEffect::Block(retry.map(Box::new)));
@@ -693,8 +703,9 @@ impl ProtocolState {
             ChannelKind::Shard => 0,
         };
         let before = counts[kind as usize];
-        // The number changes by one, or stays if the channel was already in that state. Any other
-        // number means that the replies were misread.
+        // The number of subscriptions changes by one. It is unchanged if the client subscribes to a
+        // channel twice, or leaves a channel that it did not have. Any other number means that the
+        // replies were misread.
         let expected = if is_subscribe {
             [before, before.saturating_add(1)]
         } else {

@@ -49,13 +49,14 @@ const PINNING_SETTINGS: [SessionSetting; 2] = [SessionSetting::NoEvict, SessionS
 pub struct SessionState {
     request_scanner: Requests,
     reply_scanner: Replies,
-    /// How many bytes of an incomplete request are held back. They are already parsed, and start
-    /// the next input again.
+    /// How many bytes of an incomplete request are held back. They are already parsed, and the
+    /// caller passes them again at the start of the next input.
     buffered: u32,
     /// The worker is low on memory, so incomplete requests are forwarded early.
     low_memory: bool,
     last_replies: LastReplies,
-    /// How many of the session's scripts were already reported for preloading.
+    /// How many of the session's scripts were already reported, so that they get loaded into the
+    /// replicas that may become the next master.
     reported_scripts: u8,
     /// The next request waits until all earlier ones are answered.
     request_deferred: bool,
@@ -67,7 +68,7 @@ pub struct SessionState {
 enum LastReplies {
     #[default]
     Other,
-    /// Only the timeout of a blocking command, while clients were held.
+    /// The replies were only the timeout of a blocking command, and arrived during a switchover.
     BlockTimeout,
     Error,
 }
@@ -76,8 +77,9 @@ enum LastReplies {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RequestDecision {
     /// How many bytes of the input may be sent now: complete requests, and the beginning of a large
-    /// one. The caller passes the rest again, in front of the next data. That rest is at most 1 MiB
-    /// for a request with an effect, and otherwise less than 64 KiB.
+    /// one. The caller keeps the remaining bytes, and passes them again in front of the next data.
+    /// An incomplete request is held back up to 1 MiB if it changes the session's state, and
+    /// otherwise below 64 KiB.
     pub released: usize,
     /// Bytes of the current value that are still to come. They need no parsing, so the caller may
     /// splice them, and report them with [`SessionState::skip_request_body`].
@@ -87,28 +89,31 @@ pub struct RequestDecision {
     /// Where the first request with the text of a script starts. [`script_texts`] finds the texts
     /// in the released bytes from there on.
     pub first_script_at: Option<usize>,
-    /// The released bytes are complete plain requests. If the caller stores them
-    /// ([`SessionState::set_retry_span`]), they can be sent again after a refusal.
+    /// The released bytes are complete requests that leave no state in the connection, such as GET
+    /// or SET. If the caller stores them ([`SessionState::set_retry_span`]), they can be sent to
+    /// the next master when the old master refuses them in a switchover.
     pub retryable: bool,
-    /// A request of the proxy follows the released bytes. The caller applies this change, and
-    /// passes the remaining input again.
+    /// The proxy has to insert a request of its own after the released bytes, possibly in place of
+    /// the client's next request. The caller applies this change, and passes the remaining input
+    /// again.
     pub rewrite: Option<Rewrite>,
 }
 
 /// What to do with bytes from the master.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ReplyDecision {
-    /// How many bytes of the input may be sent to the client now. The caller passes the rest again,
-    /// in front of the next data. That rest is errors that may turn out to be a refusal, which the
-    /// client must not see.
+    /// How many bytes of the input may be sent to the client now. The caller keeps the remaining
+    /// bytes, and passes them again in front of the next data. Bytes are held back while they may
+    /// be the start of the `-READONLY` or `-UNBLOCKED` errors with which a demoted master refuses
+    /// requests, because the client must not see such a refusal.
     pub released: usize,
     /// Bytes of the current value that are still to come. The caller may splice them, and report
     /// them with [`SessionState::skip_reply_body`].
     pub body_remaining: u64,
-    /// After the released bytes, the master has refused the outstanding requests in a switchover.
-    /// The client does not see that, and nothing more is read from this master.
-    /// [`SessionState::take_retry`] returns the requests, if necessary after
-    /// [`SessionState::prepare_retry`].
+    /// The input after the released bytes shows that the master, demoted in a switchover, did not
+    /// execute the outstanding requests. The client does not get these errors, and nothing more is
+    /// read from this master. [`SessionState::take_retry`] returns the requests for the next
+    /// master. Unless they are a blocking command, call [`SessionState::prepare_retry`] first.
     pub not_executed: bool,
     /// After the released bytes, the master has dropped a blocking command because it is no longer
     /// the master. The command cannot be repeated, so the session ends.
@@ -116,8 +121,8 @@ pub struct ReplyDecision {
     /// The input is only the timeout of a blocking command, during a switchover. It shows no data,
     /// so it does not stop the session from moving.
     pub block_timed_out: bool,
-    /// The reply to a request of the proxy follows the released bytes. The caller removes it, and
-    /// passes the remaining input again.
+    /// The released bytes are followed by the reply to a request that the proxy has added. The
+    /// caller removes that reply, and passes the remaining input again.
     pub rewrite: Option<Rewrite>,
 }
 
@@ -158,7 +163,8 @@ string_enum! {
     }
 }
 
-/// How the master changed: the columns of the table in docs/endpoints.md, sessions.
+/// How the master changed. The table in docs/endpoints.md, "Sessions", shows which sessions
+/// continue after each kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MasterChangeKind {
     /// The new master has every write that the old one acknowledged.
@@ -174,8 +180,8 @@ impl SessionState {
         self.release_requests(input, now, |_| false)
     }
 
-    /// Like [`SessionState::inspect_requests`], while clients are held: releases only the rest of a
-    /// request or transaction that has begun.
+    /// Inspects data from the client while clients are held for a switchover. Releases only the
+    /// rest of a request or transaction that has begun, and no new request.
     pub fn inspect_held_requests(&mut self, input: &[u8], now: u64) -> RequestDecision {
         self.release_requests(input, now, |state| !state.is_mid_request_or_transaction())
     }
@@ -209,8 +215,9 @@ impl SessionState {
                     parsed += end;
                     let request = &input[decision.released..parsed];
                     let is_continuation = std::mem::take(&mut self.protocol.mid_request);
-                    // The rest of a request has no effect, because that was recorded with its
-                    // beginning. Neither has an empty request.
+                    // There is no effect to record for an empty request, or for the end of a
+                    // request that is forwarded in parts: its effect was recorded with its first
+                    // part.
                     let effect = if is_continuation { None } else { request_effect(request) };
                     if let Some(effect) = effect {
                         let is_login = is_login_request(effect, request);
@@ -288,9 +295,9 @@ impl SessionState {
         Ok(outcome)
     }
 
-    /// Whether this request has to wait until all earlier ones are answered, including those of the
-    /// proxy. A login waits because Redis 8 does not answer a refused login if it has another reply
-    /// to send, and then replies could no longer be matched to requests.
+    /// Whether this request has to wait until all earlier requests are answered, including those
+    /// that the proxy has added. A login waits because Redis 8 does not answer a refused login if
+    /// it has another reply to send. Replies could then no longer be matched to requests.
     fn must_defer(&self, effect: CommandEffect, is_login: bool) -> bool {
         matches!(self.protocol.wait_barrier, WaitBarrier::Sent { .. })
             || (self.outstanding() > 0
@@ -305,7 +312,8 @@ impl SessionState {
     }
 
     /// While memory is low, only a few hundred bytes of an incomplete request are held back. A
-    /// larger request with an effect then turns the session into a tunnel.
+    /// larger request that changes the session's state then cannot be tracked, so the session is no
+    /// longer parsed and cannot move to another master.
     pub fn set_low_memory(&mut self, low_memory: bool) {
         self.low_memory = low_memory;
     }
@@ -326,7 +334,8 @@ impl SessionState {
         let protocol = &mut self.protocol;
         let (mut at, mut plain_until) = (0, protocol.plain_until());
         while protocol.tunnel.is_none() {
-            // During a switchover any reply may be a refusal, so none is skipped.
+            // During a switchover any reply may be the error of a demoted master, so the fast path,
+            // which skips replies without checking them, is not used.
             if !held {
                 at += protocol.skip_plain_replies(&self.reply_scanner, &input[at..], plain_until);
             }
@@ -434,8 +443,9 @@ impl SessionState {
         {
             return Err(reason);
         }
-        // The timeout of a blocking command did not count as the session's last reply, which is
-        // only safe in a switchover.
+        // The timeout of a blocking command does not update the time of the session's last reply,
+        // which decides whether the session may move. That is only safe if the change is a
+        // switchover.
         if self.last_replies == LastReplies::BlockTimeout && is_failover {
             return Err(CloseReason::Stale);
         }
@@ -443,8 +453,9 @@ impl SessionState {
         if self.reply_scanner.is_at_boundary() { Ok(()) } else { Err(CloseReason::Outstanding) }
     }
 
-    /// Forgets what belonged to the old master. The settings stay, and so does the request for
-    /// [`SessionState::take_retry`].
+    /// Records that the session continues on another master, and forgets what belonged to the old
+    /// one, such as SCAN cursors. The session keeps its settings, and any request that
+    /// [`SessionState::take_retry`] has to repeat.
     pub fn mark_moved(&mut self) {
         self.protocol.moved = true;
         self.protocol.retry_span = None;
@@ -455,8 +466,9 @@ impl SessionState {
         self.reported_scripts = 0;
     }
 
-    /// With `--sync-replicas`, records that the replies to the released bytes `sent` have to wait
-    /// for replicas if any of these requests may write; with `sync_reads`, if any may show data.
+    /// With `--sync-replicas`, marks the replies to the requests in `sent` as having to wait for
+    /// replicas, if any of these requests may write. With `sync_reads` they also wait if any
+    /// request may return data.
     ///
     /// `sent_before` and `mid_request` are the state before these bytes were inspected.
     pub(crate) fn record_sync_requests(
@@ -484,9 +496,10 @@ impl SessionState {
         in_range || self.is_tunnel() || (sync_reads && self.receives_messages())
     }
 
-    /// Consumes the complete replies in `input`, which were not confirmed in time. Returns what the
-    /// client gets instead, with errors in place of the replies that had to wait, and how many
-    /// bytes were consumed.
+    /// Handles replies that the replicas have not confirmed in time. Consumes the complete replies
+    /// in `input`, and returns the bytes for the client and the number of consumed bytes. In the
+    /// bytes for the client, an `-UNCONFIRMED` error replaces each reply that needed a
+    /// confirmation.
     pub(crate) fn replace_unconfirmed(&mut self, input: &[u8], held: bool) -> (Vec<u8>, usize) {
         let (mut out, mut at) = (Vec::new(), 0);
         let mut scanner = Replies::default();
@@ -529,7 +542,8 @@ impl SessionState {
         self.protocol.wait_barrier = WaitBarrier::NeededAfterSharedWrite;
     }
 
-    /// Whether the session has written on a pooled connection, and no barrier has followed yet.
+    /// Whether the session has written on a pooled connection, and a `WAIT` would still miss that
+    /// write because [`WAIT_BARRIER_REQUEST`] has not been sent since.
     pub(crate) fn has_written_shared(&self) -> bool {
         self.protocol.wait_barrier == WaitBarrier::NeededAfterSharedWrite
     }
@@ -549,12 +563,13 @@ impl SessionState {
         self.protocol.sent.saturating_sub(self.protocol.answered)
     }
 
-    /// Whether a hold need not wait for this session: no reply is outstanding except that of a
-    /// blocking command, and no request or transaction is half done.
+    /// Whether a switchover can proceed without waiting for this session: no reply is outstanding
+    /// except to a blocking command, and no request or transaction is half done.
     pub fn is_idle(&self) -> bool {
         let protocol = &self.protocol;
         let is_answered = protocol.sent == protocol.answered || protocol.is_blocked();
-        // What a tunnel waits for is unknown, and it cannot move anyway.
+        // A tunnel is not parsed, so its outstanding replies are unknown. It counts as idle,
+        // because it cannot move to the next master anyway.
         protocol.tunnel.is_some()
             || (is_answered
                 && !self.is_mid_request_or_transaction()
@@ -591,14 +606,14 @@ impl SessionState {
         self.protocol.reply_mode == ReplyMode::Quit && self.protocol.sent == self.protocol.answered
     }
 
-    /// Whether half of a request was sent, or a transaction is open. A hold lets such a session
-    /// finish.
+    /// Whether half of a request was sent, or a transaction is open. While clients are held for a
+    /// switchover, such a session may still finish its request or transaction.
     pub fn is_mid_request_or_transaction(&self) -> bool {
         self.protocol.mid_request || self.protocol.sent_transaction.is_active()
     }
 
-    /// Whether the next request is held back until all earlier ones are answered, including those
-    /// of the proxy.
+    /// Whether the next request is held back until all earlier requests are answered, including
+    /// those that the proxy has added.
     pub fn is_request_deferred(&self) -> bool {
         matches!(self.protocol.wait_barrier, WaitBarrier::Sent { .. })
             || (self.request_deferred && self.outstanding() > 0)
@@ -635,7 +650,8 @@ impl SessionState {
         self.protocol.extended().map_or(&[], |extended| &extended.eval_scripts)
     }
 
-    /// Whether requests are outstanding, and all of them are plain, so that none can block.
+    /// Whether requests are outstanding, and all of them are plain commands such as GET or SET,
+    /// which cannot block.
     pub(crate) fn has_only_plain_outstanding(&self) -> bool {
         self.outstanding() > 0 && self.protocol.is_plain()
     }
@@ -646,7 +662,7 @@ impl SessionState {
     }
 
     /// A copy of the reply scanner, with which the caller can scan the next replies a second time.
-    /// `None` between replies, where a new scanner does the same.
+    /// `None` between two replies, where the caller can use a new scanner instead.
     #[inline]
     pub(crate) fn reply_scanner(&self) -> Option<Replies> {
         (!self.reply_scanner.is_at_boundary()).then(|| self.reply_scanner.clone())
@@ -728,8 +744,8 @@ struct ProtocolState {
     /// The transaction as the replies have confirmed it.
     open_transaction: TransactionState,
     reply_mode: ReplyMode,
-    /// CLIENT REPLY has suppressed replies, and no reply has shown since then that the master has
-    /// caught up.
+    /// CLIENT REPLY has switched replies off, and no CLIENT REPLY ON or RESET has been answered
+    /// since. So the master may still be executing requests that get no reply.
     replies_suppressed: bool,
     resp3: bool,
     subscribed: bool,
@@ -740,7 +756,8 @@ struct ProtocolState {
     has_untracked_script: bool,
     moved: bool,
     wait_barrier: WaitBarrier,
-    /// Where the last released bytes are stored, if they are complete plain requests.
+    /// Where the last forwarded requests are stored in the worker's retry buffer, if they can be
+    /// repeated on another master.
     retry_span: Option<RetrySpan>,
 }
 
@@ -761,8 +778,8 @@ struct ExtendedState {
     subscriptions: [u32; 3],
     /// The client has sent `CLIENT MAINT_NOTIFICATIONS ON`.
     wants_notifications: bool,
-    /// The numbers of the requests whose replies wait for replicas: the first, and one past the
-    /// last.
+    /// The requests whose replies wait for replicas, as `(first, one past the last)`. Requests are
+    /// numbered from 0 in the order in which they are sent.
     sync_range: (u64, u64),
 }
 
@@ -779,8 +796,8 @@ impl ProtocolState {
         self.extended.get_or_insert_default()
     }
 
-    /// Turns the session into a tunnel. All other state is dropped, which also wipes stored
-    /// passwords.
+    /// Turns the session into a tunnel, which is forwarded without parsing and cannot move. All
+    /// other state is dropped, which also wipes stored passwords.
     fn enter_tunnel(&mut self, reason: CloseReason) {
         *self = ProtocolState { tunnel: self.tunnel.or(Some(reason)), ..ProtocolState::default() };
     }
@@ -799,8 +816,8 @@ impl ProtocolState {
         self.tunnel.is_none() && self.reply_mode == ReplyMode::On && !self.replies_suppressed
     }
 
-    /// Whether all outstanding requests are plain, and the connection has no state that would stop
-    /// a move.
+    /// Whether no outstanding request changes the session's state, and the connection has no state
+    /// that prevents a move to another master, such as a transaction or a subscription.
     fn is_plain(&self) -> bool {
         self.next_tracked == NextTracked::NONE
             && !self.mid_request
@@ -812,7 +829,7 @@ impl ProtocolState {
             && !(self.subscribed || self.tracking || self.pinned || self.has_untracked_script)
     }
 
-    /// Makes the replies wait for replicas from request number `first` up to the last sent request.
+    /// Makes the replies to request number `first` and all later sent requests wait for replicas.
     fn extend_sync_range(&mut self, first: u64) {
         let (sent, answered) = (self.sent, self.answered);
         let range = &mut self.extended_mut().sync_range;
@@ -820,13 +837,14 @@ impl ProtocolState {
         *range = (from, sent);
     }
 
-    /// Whether the next reply is replaced by an error if it is not confirmed.
+    /// Whether the client gets `-UNCONFIRMED` instead of the next reply, if the replicas do not
+    /// confirm that reply in time.
     fn next_needs_confirmation(&mut self) -> bool {
         let number = self.answered;
         let range = self.extended().map(|it| it.sync_range.0..it.sync_range.1);
         let in_range = range.is_some_and(|range| range.contains(&number));
-        // The reply to a request such as SELECT or MULTI stays, because the client needs to know
-        // the state of its session.
+        // A request that changes the session, such as SELECT or MULTI, always gets its real reply
+        // and never `-UNCONFIRMED`, because the client needs to know the state of its session.
         let returns_data = |effect: &PendingEffect| {
             matches!(effect, PendingEffect::Exec | PendingEffect::Block(_) | PendingEffect::Scan)
         };
@@ -834,8 +852,9 @@ impl ProtocolState {
         in_range && !is_session_reply
     }
 
-    /// The number of the first request that is not plain, or not sent yet. Until it is reached,
-    /// every frame except a push message is a plain reply.
+    /// Replies to the requests before the returned number only have to be counted. It is the number
+    /// of the first request that has an effect to track, or that is not sent yet. For a RESP2
+    /// subscriber it is 0, because its messages look like replies.
     fn plain_until(&self) -> u64 {
         if self.subscribed && !self.resp3 { 0 } else { self.next_tracked.0.min(self.sent) }
     }
@@ -899,7 +918,7 @@ enum ReplyMode {
 pub struct RetrySpan(NonZeroU64);
 
 impl RetrySpan {
-    /// The length has the lowest 13 bits.
+    /// The longest span that can be stored, because the length is packed into the lowest 13 bits.
     pub const MAX_LEN: usize = (1 << 13) - 1;
 
     /// The span of `len` bytes at position `start`, which must be above 0.
@@ -925,7 +944,7 @@ mod tests {
         assert_eq!(state.inspect_replies(reply.as_bytes(), false).released, reply.len());
     }
 
-    /// Every idle session has this state, so each byte is paid ten thousand times.
+    /// Every idle session has this state, and a proxy may have ten thousand sessions.
     #[test]
     fn a_session_without_settings_is_small_and_uses_no_heap() {
         assert!(size_of::<SessionState>() <= 192, "{} bytes", size_of::<SessionState>());
@@ -942,7 +961,8 @@ mod tests {
         assert!(state.protocol.extended.is_some(), "a setting needs the heap");
     }
 
-    /// The copy would be repeated after a refusal, and may have 64 KiB.
+    /// A blocking command is copied so that it can be repeated on another master. The copy may have
+    /// 64 KiB, so it must be freed when the command is answered.
     #[test]
     fn the_copy_of_a_blocking_command_is_freed_by_its_reply() {
         let mut state = SessionState::default();
@@ -1040,8 +1060,8 @@ mod tests {
         }
     }
 
-    /// A script can publish what it has just written, and an invalidation names a key that was
-    /// written.
+    /// Messages can reveal unconfirmed writes: a script can publish what it has just written, and
+    /// an invalidation names a key that was written.
     #[test]
     fn with_sync_reads_messages_wait_too() {
         let subscribed = "*3\r\n$9\r\nsubscribe\r\n$4\r\nnews\r\n:1\r\n";

@@ -44,15 +44,17 @@ impl SessionState {
         self.protocol.may_be_refused() || self.protocol.is_blocked_retryable()
     }
 
-    /// Where the refused requests are stored, which the caller passes to
+    /// Where the outstanding requests are stored in the worker's retry buffer. After the master has
+    /// refused them, the caller fetches those bytes and passes them to
     /// [`SessionState::prepare_retry`].
     pub fn refused_span(&self) -> Option<RetrySpan> {
         self.protocol.retry_span.filter(|_| self.protocol.may_be_refused())
     }
 
-    /// Takes back the outstanding requests, which are the last ones in `sent`, to send them again.
-    /// Returns `false` if they cannot be repeated. The next call of
-    /// [`SessionState::inspect_replies`] then releases the refusal.
+    /// Keeps a copy of the outstanding requests for sending them again, and no longer counts them
+    /// as sent. They are the last requests in `sent`. Returns `false` if they cannot be repeated.
+    /// The next call of [`SessionState::inspect_replies`] then lets the client have the master's
+    /// errors.
     pub fn prepare_retry(&mut self, sent: Option<&[u8]>) -> bool {
         let protocol = &mut self.protocol;
         protocol.retry_span = None;
@@ -72,8 +74,8 @@ impl SessionState {
         let block_timed_out = self.is_block_timeout(input);
         if block_timed_out {
             self.protocol.prepare_blocking_retry();
-            // This timeout has always passed, so `take_retry` answers the client instead of
-            // repeating the command.
+            // A timeout of 1 ms from time 0 has always passed, so `take_retry` answers the client
+            // instead of repeating the command.
             let expired = RetryRequest { timeout_millis: 1, ..RetryRequest::default() };
             self.protocol.extended_mut().retry = Some(Box::new(expired));
         }
@@ -123,7 +125,8 @@ pub(super) enum ReplyRefusal {
 }
 
 impl ProtocolState {
-    /// Checks whether the next replies are a refusal. `held` is set during a switchover.
+    /// Checks whether the next replies are errors with which a demoted master refuses the
+    /// outstanding requests. `held` is set during a switchover.
     pub(super) fn classify_refusal(&mut self, replies: &[u8], held: bool) -> ReplyRefusal {
         let is_blocking =
             matches!(self.front_tracked(), Some(PendingEffect::Block(_) | PendingEffect::Wait));
@@ -143,8 +146,9 @@ impl ProtocolState {
             Some(true) => ReplyRefusal::Retryable,
             Some(false) => {
                 if replies.starts_with(READONLY_ERROR) {
-                    // The client receives this refusal, so the later requests must not be repeated
-                    // without it.
+                    // Only some requests were refused, so the client receives this `-READONLY`.
+                    // Later requests must not be repeated either: they would be executed without
+                    // the request that came before them.
                     self.retry_span = None;
                 }
                 ReplyRefusal::NotRefused
@@ -171,15 +175,17 @@ impl ProtocolState {
             && front.is_some_and(|request| matches!(request.effect, PendingEffect::Block(Some(_))))
     }
 
-    /// Whether all outstanding requests may be among the stored plain requests. Their number is not
-    /// known exactly, so it is estimated from their length.
+    /// Whether the stored copy of the last requests (`retry_span`) may contain all outstanding
+    /// requests, so that they could be repeated after a refusal. The requests in the copy were not
+    /// counted, so this uses the most that fit into its length.
     pub(super) fn may_be_refused(&self) -> bool {
         let outstanding = self.sent - self.answered;
         let max_requests = |span: RetrySpan| span.len() as u64 / MIN_REQUEST_BYTES;
         outstanding > 0 && self.retry_span.is_some_and(|span| outstanding <= max_requests(span))
     }
 
-    /// Takes back the only outstanding request, a blocking command, to send it again.
+    /// Keeps the only outstanding request, a blocking command, for sending it again, and no longer
+    /// counts it as outstanding.
     pub(super) fn prepare_blocking_retry(&mut self) {
         if let Some(PendingEffect::Block(retry)) = self.pop_tracked() {
             self.extended_mut().retry = retry;
@@ -230,8 +236,9 @@ fn last_retryable_requests(sent: &[u8], count: u64) -> Option<&[u8]> {
     sent.get(start..).filter(|_| remaining == 0)
 }
 
-/// Whether a refusal proves that no part of this request was executed, and the request means the
-/// same later. The stream id `$` does not.
+/// Whether a refused request may be repeated: the refusal must prove that no part of it was
+/// executed, and the request must mean the same later. The stream id `$` (the newest entry) changes
+/// its meaning, so a request with the argument `$` is never repeated.
 fn is_retryable_request(request: &[u8]) -> bool {
     let mut argv = args(request);
     let Some(name) = argv.next() else { return true };

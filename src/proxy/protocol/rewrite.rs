@@ -15,14 +15,14 @@ pub const WAIT_BARRIER_REQUEST: &[u8] = b"*3\r\n$6\r\nSWAPDB\r\n$1\r\n0\r\n$1\r\
 /// Replaces CLIENT CAPA, so that Valkey does not redirect the client. Valkey ignores the unknown
 /// capability `-`.
 const EMPTY_CAPA_REQUEST: &[u8] = b"*3\r\n$6\r\nCLIENT\r\n$4\r\nCAPA\r\n$1\r\n-\r\n";
-/// Replaces CLIENT MAINT_NOTIFICATIONS, which Redis would refuse, and then clients that require
-/// notifications would disconnect. Every server answers this request with `+OK`, and it changes
-/// nothing, because replies are on already.
+/// Sent to Redis in place of CLIENT MAINT_NOTIFICATIONS. Redis would refuse the original, and
+/// clients that require notifications would then disconnect. Every server answers this CLIENT REPLY
+/// ON with `+OK`, and it changes nothing, because replies are on already.
 const ACCEPT_NOTIFICATIONS_REQUEST: &[u8] = b"*3\r\n$6\r\nCLIENT\r\n$5\r\nREPLY\r\n$2\r\nON\r\n";
 /// Replaces CLIENT MAINT_NOTIFICATIONS if not all nodes support it. Redis answers with an error.
 const REFUSE_NOTIFICATIONS_REQUEST: &[u8] = b"*2\r\n$6\r\nCLIENT\r\n$19\r\nMAINT_NOTIFICATIONS\r\n";
 
-/// A change to the data that follows the released bytes.
+/// A change that the proxy makes to the stream, directly after the bytes that may be forwarded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rewrite {
     /// How many bytes are dropped.
@@ -42,17 +42,18 @@ pub(super) enum WaitBarrier {
     NeededAfterMove,
     /// The session wrote on a pooled connection.
     NeededAfterSharedWrite,
-    /// The barrier was sent, and its reply is outstanding. `shared` is whether pooled writes made
-    /// it necessary.
+    /// [`WAIT_BARRIER_REQUEST`] was sent, and its reply is outstanding. `shared` is whether writes
+    /// on a pooled connection made it necessary.
     Sent { shared: bool },
-    /// The master has refused the barrier after pooled writes, so a `WAIT` would report too much.
+    /// The master has refused [`WAIT_BARRIER_REQUEST`] after writes on a pooled connection. A
+    /// `WAIT` would ignore those writes, and could count replicas that lack them.
     Refused,
 }
 
 impl SessionState {
-    /// Turns an accepted request for notifications into a refused one, because the hive has a node
-    /// of the first release. That node refuses the request, and some clients that were accepted
-    /// once cannot connect where they are refused.
+    /// Makes Redis refuse a CLIENT MAINT_NOTIFICATIONS that the proxy would have accepted. This is
+    /// used while a node runs the first release of redis-hive, which refuses the command: some
+    /// clients cannot connect to such a node after another node has accepted the command.
     pub fn refuse_notifications(&mut self, rewrite: Rewrite) -> Rewrite {
         if rewrite.insert != ACCEPT_NOTIFICATIONS_REQUEST {
             return rewrite;
@@ -67,8 +68,9 @@ impl ProtocolState {
     pub(super) fn needs_wait_barrier(&self, effect: CommandEffect, is_login: bool) -> bool {
         let is_needed = match self.wait_barrier {
             WaitBarrier::NeededAfterMove => effect == CommandEffect::Wait,
-            // The barrier also precedes MULTI and CLIENT REPLY, after which it could not be sent,
-            // and a login, because the next user may lack the right for it.
+            // A `WAIT` may follow later, so the barrier request is also sent before MULTI and
+            // CLIENT REPLY, after which it could not be sent. It also precedes a login, because the
+            // next user may lack the right to run it.
             WaitBarrier::NeededAfterSharedWrite => {
                 matches!(
                     effect,

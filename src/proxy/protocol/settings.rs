@@ -97,8 +97,9 @@ impl SessionState {
         self.protocol.extended().and_then(logged_in_user).unwrap_or(DEFAULT_USER)
     }
 
-    /// The user towards whose `--max-clients-per-user` this client counts. `None` while a login is
-    /// outstanding, and before a request shows that the client sends none.
+    /// The user towards whose `--max-clients-per-user` this client counts. `None` while the user is
+    /// unknown: a login is outstanding, or the client has neither logged in nor sent an ordinary
+    /// request.
     pub(crate) fn user_for_limit(&self) -> Option<&[u8]> {
         let protocol = &self.protocol;
         let outstanding = protocol.sent.saturating_sub(protocol.answered);

@@ -33,8 +33,8 @@ use crate::{socket, splice};
 
 /// A half-closed session is closed after this many checks, 10 s apart, without any forwarded data.
 const MAX_IDLE_SWEEPS: u8 = 6;
-/// How much a throttled client sends at a time. Redis executes that many small requests within a
-/// tenth of a millisecond.
+/// How much is read at a time from a throttled client: one whose long pipeline would delay the
+/// clients of the pool. Redis executes this many bytes of small requests within 0.1 ms.
 const THROTTLED_BUDGET_BYTES: usize = 4 * 1024;
 /// A throttled client sends nothing while more requests than this are outstanding. The number is
 /// above 0, so that Redis has work until the next requests arrive.
@@ -44,8 +44,8 @@ const POLL_BUDGET_BYTES: usize = 512 * 1024;
 /// Every step uses at least this much of [`POLL_BUDGET_BYTES`], so that many tiny reads also end
 /// the turn.
 const MIN_STEP_COST_BYTES: usize = 16 * 1024;
-/// Limit on the unreleased bytes of a flow. The session state holds back less than this, so the
-/// limit only guards against a bug.
+/// Limit on the bytes that one direction buffers because the session state holds them back. The
+/// session state never holds back this much, so the limit only guards against a bug.
 const MAX_BUFFERED_BYTES: usize = 2 * 1024 * 1024;
 /// From this size on, splicing a value is cheaper than copying it.
 const MIN_SPLICE_BYTES: u64 = 64 * 1024;
@@ -60,7 +60,9 @@ pub(super) struct DedicatedTask {
 }
 
 impl DedicatedTask {
-    /// See [`WaitingSession::start`] for the arguments.
+    /// Continues the `waiting` session on `upstream`. `retry` is sent first, and is already counted
+    /// in the session state. `force_read` is set if the client may have sent data for which the
+    /// runtime will not report readiness again.
     pub(super) fn new(
         waiting: WaitingSession,
         upstream: TcpStream,
@@ -208,7 +210,8 @@ impl DedicatedSession {
         let budget = if self.is_throttled() { THROTTLED_BUDGET_BYTES } else { POLL_BUDGET_BYTES };
         let filter = ForwardFilter::new(&self.session.slot, self.generation, Direction::Requests);
         let (from, to, state) = (&self.session.client, &self.upstream, &mut self.session.state);
-        // A move depends only on the time of the last reply, so the time of requests is dropped.
+        // Only the time of the last reply decides whether a session may move to another master. So
+        // the time of the last request is written to a temporary and dropped.
         let last_released_at = &mut Time(0);
         self.requests
             .poll(cx, &mut DirectionIo { from, to, filter, state, last_released_at, budget })
@@ -223,14 +226,14 @@ impl DedicatedSession {
     }
 
     /// Whether a throttled client has to wait for replies before more of its requests are read. It
-    /// does not wait while its replies are piling up: it may only read them after it has sent all
-    /// requests.
+    /// does not wait while its replies pile up in the proxy. Such a client may read replies only
+    /// after it has sent all requests, so waiting would be a deadlock.
     fn is_over_budget(&self) -> bool {
         self.session.state.outstanding() > MAX_THROTTLED_OUTSTANDING
             && self.session.state.has_only_plain_outstanding()
             && self.replies.is_empty()
-            // Requests that are still buffered count as outstanding, but get no reply until they
-            // are sent.
+            // Requests that are still buffered count as outstanding. They get no reply until they
+            // are sent, so the client must not wait for their replies.
             && !self.requests.is_committed()
             && self.is_throttled()
     }
@@ -258,9 +261,9 @@ impl DedicatedSession {
         match result {
             Ok(()) if self.discards_replies => return Some(SessionEnd::ClientGone),
             Ok(()) if self.is_answered() => return Some(SessionEnd::Complete),
-            // Forward the end of file only if the master needs it, and otherwise wait for the
-            // replies and reset the connection. The side that closes first keeps its port in
-            // TIME_WAIT for a minute.
+            // Forward the client's end of file at once only if the master needs it. Otherwise wait
+            // for the replies and then reset the connection, because the side that closes first
+            // keeps its port in TIME_WAIT for a minute.
             Ok(()) if self.session.state.needs_eof_forwarded() || self.replies.done => {
                 socket::shutdown_write(&self.upstream)
             }
@@ -333,8 +336,9 @@ impl DedicatedSession {
             && !state.is_request_deferred()
     }
 
-    /// Whether the session is asked to end (the node stops, or the reader is evicted), and no
-    /// request is outstanding or incomplete.
+    /// Whether the session can be closed now because it was asked to end, and no request is
+    /// outstanding or incomplete. A session is asked to end when the node stops, or when its client
+    /// should reconnect to the read endpoint.
     fn is_drained(&self) -> bool {
         self.session.slot.should_drain()
             && self.requests.is_empty()
@@ -395,7 +399,8 @@ impl DedicatedSession {
         self.session.slot.unregister_task();
     }
 
-    /// Whether replies are outstanding after which the session might be able to move.
+    /// Whether replies are outstanding, and the session might be able to move to the next master
+    /// once they have arrived.
     fn expects_late_replies(&self) -> bool {
         let movable = self.session.state.check_move(MasterChangeKind::Switchover);
         self.session.state.outstanding() > 0
@@ -523,7 +528,8 @@ impl AttachedSession for DedicatedSession {
     }
 
     fn take_undeliverable_replies(&mut self) -> Option<Vec<u8>> {
-        // Another read is only worth its system call if a refusal could save the session.
+        // Another read from the old master is only worth its system call if it may show that the
+        // outstanding requests were not executed, which lets the session continue.
         match self.session.state.check_move(MasterChangeKind::Switchover) {
             Err(CloseReason::Blocked) => {}
             Err(CloseReason::Outstanding) if self.session.state.may_be_retried() => {}
@@ -590,15 +596,18 @@ struct FlowBuffer {
     sent: usize,
     /// How many of the bytes the session state has released, including the written ones.
     released: usize,
-    /// The unreleased bytes have to be inspected even if no more data arrives.
+    /// The bytes that are not released yet have to be inspected again, even if no more data
+    /// arrives.
     needs_inspection: bool,
-    /// The bytes were last inspected during a hold, so they are inspected again when it ends.
+    /// The bytes were last inspected while clients were held for a switchover, so they are
+    /// inspected again when that hold ends.
     held: bool,
     /// A part of a large value, all of which may be sent.
     pipe: Option<SplicePipe>,
     /// How the session ends once the released bytes are written.
     end: Option<SessionEnd>,
-    /// The unreleased bytes are replies that wait for this marker.
+    /// Set if the bytes that are not released yet are replies that wait for replicas
+    /// (`--sync-replicas`).
     marker_wait: Option<MarkerWait>,
 }
 
@@ -702,7 +711,8 @@ impl Flow {
         let prefix_len = if buffered.len() <= buffer.len() / 2 { buffered.len() } else { 0 };
         let (prefix, free) = buffer.split_at_mut(prefix_len);
         prefix.copy_from_slice(&buffered[..prefix_len]);
-        // The budget limits the number of requests, so the rest of a large value may exceed it.
+        // The budget exists to limit the number of requests in one read. The rest of a large value
+        // adds no requests, so it may exceed the budget.
         let max_len = free.len().min(io.budget.max(self.body_remaining as usize));
         let free = &mut free[..max_len];
         let received = socket::recv_or_force(io.from, free, &mut self.force_read);
@@ -743,7 +753,7 @@ impl Flow {
                 return other.map_ok(|_| 0);
             }
         };
-        // The rest of a value need not wait for a marker, because its beginning has waited already.
+        // The rest of a value need not wait for replicas, because its beginning has waited already.
         if permit.sync_replicas && input.len() as u64 > self.body_remaining {
             match io.filter.poll_confirmed(io.state, &mut marker_wait, input.len(), permit.now) {
                 Poll::Ready(true) => {}
@@ -815,8 +825,8 @@ impl Flow {
         let has_messages = io.filter.may_leak_messages(io.state);
         let (mut bytes, consumed) = io.state.replace_unconfirmed(input, permit.held);
         let rest = input.get(consumed..).unwrap_or_default();
-        // The session is closed if the unconfirmed data cannot be split into replies, or has
-        // messages, for which there is no error.
+        // Close the session if errors cannot replace the unconfirmed data: it cannot be split into
+        // replies, or it may contain subscription or tracking messages.
         if io.state.is_tunnel() || rest.len() > MAX_BUFFERED_BYTES || has_messages {
             return Poll::Ready(Err(SessionEnd::Cut(CloseReason::Outstanding)));
         }
@@ -879,7 +889,8 @@ impl Flow {
         let pipe = self.buffered.as_mut().and_then(|buffered| buffered.pipe.as_mut());
         let Some(pipe) = pipe else { return Poll::Ready(Ok(0)) };
         let sent = pipe.drain(io.to).map_err(|_| io.filter.direction.end_on_write_error())?;
-        // A buffer with a pipe has no bytes, so all of it can go.
+        // A buffer with a pipe has no other data, so the whole buffer is dropped when the pipe is
+        // empty.
         if pipe.buffered() == 0
             && let Some(pipe) = self.buffered.take().and_then(|buffered| buffered.pipe)
         {
@@ -897,8 +908,8 @@ impl Flow {
         }
     }
 
-    /// Stores these bytes, of which the first `released` may be sent. The others may wait for a
-    /// marker.
+    /// Stores these bytes, of which the first `released` may be sent. `marker_wait` is set if the
+    /// remaining bytes are replies that wait for replicas.
     fn put_back(&mut self, bytes: Vec<u8>, released: usize, marker_wait: Option<MarkerWait>) {
         if !bytes.is_empty() {
             self.set_buffered(FlowBuffer {
@@ -911,7 +922,8 @@ impl Flow {
         }
     }
 
-    /// Takes the stored bytes, and returns how many of them, from the start, are released.
+    /// Takes the stored bytes that are not written yet. Returns them, and how many of them, from
+    /// the start, may be sent without inspection.
     fn take(&mut self) -> (Vec<u8>, usize) {
         let Some(mut buffered) = self.buffered.take() else { return Default::default() };
         if let Some(pipe) = buffered.pipe {
@@ -923,8 +935,9 @@ impl Flow {
         (buffered.bytes, buffered.released - buffered.sent)
     }
 
-    /// Drops the replies that wait for a marker, and returns them with errors in place of the
-    /// unconfirmed ones. `None` if further replies are outstanding.
+    /// Takes the replies that wait for replicas, and returns them with `-UNCONFIRMED` errors in
+    /// place of the unconfirmed ones. `None` if no replies wait, or if further replies are
+    /// outstanding.
     fn take_unconfirmed(&mut self, state: &mut SessionState) -> Option<Vec<u8>> {
         let buffered = self.buffered.as_ref().filter(|buffered| buffered.marker_wait.is_some())?;
         let (head, rest) = buffered.bytes.split_at(buffered.released);
@@ -994,7 +1007,7 @@ impl Flow {
 mod tests {
     use super::*;
 
-    /// There is one task for each client, so every additional byte is paid ten thousand times.
+    /// There is one task for each client, and a proxy may have ten thousand clients.
     #[test]
     fn an_idle_session_is_small() {
         assert!(size_of::<DedicatedTask>() <= 288, "{} bytes", size_of::<DedicatedTask>());

@@ -63,7 +63,8 @@ pub(super) struct ForwardDecision {
     /// The only reply says that a blocking command has timed out. It shows no data, so it does not
     /// count as the session's last reply.
     pub(super) block_timed_out: bool,
-    /// A change to the data that follows the released bytes. The rest has to be inspected again.
+    /// A change that the proxy makes to the data directly after the released bytes. The data behind
+    /// the change has to be inspected again.
     pub(super) rewrite: Option<Rewrite>,
 }
 
@@ -72,7 +73,8 @@ pub(super) struct ForwardDecision {
 pub(super) struct ForwardFilter<'a> {
     pub(super) worker: &'a Worker,
     pub(super) slot: &'a ClientSlot,
-    /// The session may forward data only while this is the current generation.
+    /// Identifies the master to which the session is connected. The session may forward data only
+    /// while the route has the same generation.
     generation: u64,
     task_id: u32,
     pub(super) direction: Direction,
@@ -100,9 +102,10 @@ impl<'a> ForwardFilter<'a> {
         if stamp.is_held() && self.is_blocked_by_hold(state, false) {
             return Poll::Pending;
         }
-        // Once the hold is acknowledged, the master may become a replica and send `-UNBLOCKED` to
-        // its clients. That error cannot be found in a protocol that is not parsed, such as TLS. So
-        // such a client receives nothing until it is known whether the master changes.
+        // Once this worker has acknowledged the hold of a switchover, the master may become a
+        // replica and send `-UNBLOCKED` to its clients. The proxy cannot filter that error out of a
+        // stream that it does not parse, such as TLS. So such a client receives nothing until it is
+        // known whether the master changes.
         if self.direction == Direction::Replies && state.is_tunnel() && self.worker.has_acked_hold()
         {
             self.worker.tasks.borrow_mut().block_on(self.task_id, BlockedOn::Hold);
@@ -123,9 +126,10 @@ impl<'a> ForwardFilter<'a> {
         Poll::Ready(())
     }
 
-    /// Ready if data may be forwarded now. Pending until the hold ends, the gate opens, or earlier
-    /// replies have arrived. Fails if the master has changed. `already_released` is set for bytes
-    /// that the session state has released before.
+    /// Ready if data may be forwarded now. Pending while clients are held, while the gate is closed
+    /// (the control plane is stalled or the lease has ended), or while the next request waits for
+    /// earlier replies. Fails if the master has changed. `already_released` is set for bytes that
+    /// the session state has inspected and approved before.
     pub(super) fn poll_permit(
         &self,
         state: &SessionState,
@@ -151,9 +155,10 @@ impl<'a> ForwardFilter<'a> {
         }
     }
 
-    /// Whether a hold stops this data; the task is then woken when the hold ends. A hold stops new
-    /// requests, but not the rest of a request or transaction that has begun. A session that is not
-    /// parsed has no known boundaries, so it stops at any byte.
+    /// Whether this data has to wait while clients are held for a switchover. If so, the task is
+    /// woken when the hold ends. A hold stops new requests, but not the rest of a request or
+    /// transaction that has begun. A session that is not parsed has no known boundaries, so it
+    /// stops at any byte.
     pub(super) fn is_blocked_by_hold(&self, state: &SessionState, already_released: bool) -> bool {
         let mid_request =
             || state.is_mid_request_or_transaction() || (already_released && !state.is_tunnel());
@@ -357,8 +362,8 @@ impl<'a> ForwardFilter<'a> {
 }
 
 /// Lets the session state inspect replies, and counts the errors among them. If the master has
-/// refused the outstanding requests in a switchover, they are fetched from the worker's retry
-/// buffer. If that fails, the refusals are released to the client.
+/// refused the outstanding requests in a switchover, copies those requests from the worker's retry
+/// buffer for the next master. If they cannot be repeated, the client gets the master's errors.
 pub(super) fn inspect_master_replies(
     worker: &Worker,
     state: &mut SessionState,

@@ -46,7 +46,8 @@ const MOVE_RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// A session with an upstream connection, dedicated or pooled. The pool modes keep replies in
 /// different buffers, and these methods give [`poll_master_change`] access to them.
 ///
-/// An `Err` always means that the session leaves its connection at once, with that end.
+/// An `Err` from any method means that the session leaves its connection at once. The `SessionEnd`
+/// in the error says how.
 pub(super) trait AttachedSession {
     fn session(&mut self) -> &mut Session;
 
@@ -58,8 +59,8 @@ pub(super) trait AttachedSession {
     fn poll_stop_forwarding(&self) -> Poll<Result<(), SessionEnd>>;
 
     /// Waits until the buffer has replies of the old master that were not inspected yet. Returns
-    /// `false` if no more will come. With `needs_more`, the rest that
-    /// [`Self::release_replies`] left in the buffer does not count.
+    /// `false` if no more will come. With `needs_more`, waits for new data even if
+    /// [`Self::release_replies`] has left an incomplete reply in the buffer.
     fn poll_late_replies(
         &mut self,
         cx: &mut Context<'_>,
@@ -106,9 +107,10 @@ pub(super) fn reconnect_or_cut(
     attached.move_blocker().map_or(SessionEnd::Reconnect(reason), SessionEnd::Cut)
 }
 
-/// Delivers the replies that already wait for a marker. If the next master has all data of the old
-/// one, also delivers the replies that are still outstanding: a switchover waits only 50 ms for
-/// them (ELECTION 6.2), and on a busy machine some come later.
+/// Delivers the replies of the old master that already wait for replicas (`--sync-replicas`). If
+/// the next master has all data of the old one, also delivers the replies that are still
+/// outstanding: a switchover waits only 50 ms for them (ELECTION 6.2), and on a busy machine some
+/// come later.
 fn poll_deliver_last_replies(
     attached: &mut impl AttachedSession,
     cx: &mut Context<'_>,
@@ -133,9 +135,9 @@ fn poll_deliver_last_replies(
     Poll::Ready(Ok(()))
 }
 
-/// Handles replies of the old master that wait for a marker. They are delivered when enough
-/// replicas of the next master have the data that they show. Otherwise the client gets errors
-/// instead, so that it does not take the writes for durable.
+/// Handles replies of the old master that wait for replicas (`--sync-replicas`). They are delivered
+/// when enough replicas of the next master have the data that they show. Otherwise the client gets
+/// errors instead, so that it does not assume that its writes are durable.
 fn poll_unconfirmed_replies(attached: &mut impl AttachedSession) -> Poll<Result<(), SessionEnd>> {
     let Some(&MarkerWait { marker, since, .. }) = attached.marker_wait() else {
         return Poll::Ready(Ok(()));
@@ -197,13 +199,14 @@ fn release_last_replies(
     attached: &mut impl AttachedSession,
     received_at: Time,
 ) -> Result<(), SessionEnd> {
-    // `held` takes back requests that the old master refused, so that the next one executes them.
+    // With `held`, the client does not get the errors with which the old master refused requests.
+    // Those requests are sent to the next master instead.
     attached.release_replies(&ForwardPermit { now: received_at, held: true, sync_replicas: false })
 }
 
-/// Looks at the data of the old master that cannot be delivered. If it only states that the
-/// outstanding requests were not executed, they are sent to the next master. Any other reply is
-/// lost, and the session with it.
+/// Checks the last data of the old master, which the client must not receive. If the data only
+/// states that the outstanding requests were not executed, they are sent to the next master. If it
+/// has any other reply, that reply is lost and the client is closed.
 fn leave_master(attached: &mut impl AttachedSession) -> SessionEnd {
     if let Some(replies) = attached.take_undeliverable_replies() {
         let Session { slot, state, .. } = attached.session();
@@ -254,7 +257,8 @@ struct MovingSession {
     moved: bool,
 }
 
-/// The connection on which the session continues, and the unsent rest of a repeated request.
+/// The connection on which the session continues. If a request is repeated on it, the bytes are the
+/// part of that request that did not fit into the socket yet.
 type PreparedUpstream = (Upstream, Vec<u8>);
 
 impl MovingSession {
@@ -278,7 +282,8 @@ impl MovingSession {
         self.waiting.session.worker()
     }
 
-    /// Follows the route to its newest generation, if every change allows this session to continue.
+    /// Checks that every change of master since the last check allows this session to continue, and
+    /// then advances the session to the newest generation of the route.
     fn check_move(&mut self) -> Result<(), CloseReason> {
         let routes = &self.waiting.session.worker().shared.routes;
         self.moved |= routes.stamp().generation() != self.waiting.generation;
@@ -295,8 +300,9 @@ impl MovingSession {
         }
         self.waiting.generation = decision.generation;
         self.waiting.session.state.check_move(self.change)?;
-        // If this node lacks the text of a script, only the next master can have it. Connecting at
-        // once finds that out, so that the client is closed now and not in the middle of a request.
+        // If this node lacks the text of one of the session's scripts, the session can only
+        // continue if the next master already has the script. Connect at once to find out, so that
+        // the client is closed now and not in the middle of a request.
         self.needs_upstream |=
             !self.worker().shared.scripts.contains_all(self.waiting.session.state.scripts());
         Ok(())
@@ -331,8 +337,8 @@ impl MovingSession {
             ConnectFailure::Ended(end) if end != SessionEnd::UpstreamClosed => {
                 self.waiting.session.close(end)
             }
-            // This includes `Redirect`: the settings of a session cannot be handed to the other
-            // proxy.
+            // The client is closed without an error. That also applies to `Redirect`, because the
+            // read endpoint cannot hand the settings of a session to the write endpoint.
             _ => tracing::debug!("the master's close is passed on"),
         }
     }
@@ -468,10 +474,11 @@ impl MovingSession {
             self.waiting.session.state.mark_moved();
         }
         let Upstream::Dedicated(stream) = &upstream else { return Ok((upstream, Vec::new())) };
-        // `prepare` has just checked that this master may get requests. An await before the send
-        // would void that check.
+        // `prepare` has just checked that this master may get requests. There must be no await
+        // before the send below, because the route could change meanwhile.
         let retry = match self.waiting.session.state.take_retry(worker.now().0 / 1_000) {
-            // The request is sent here and not by the next task, which a new hold could stop first.
+            // The request is sent here, because a new switchover could stop the session's next task
+            // before that task sends it.
             Some(RetryAction::Resend(mut request)) => {
                 let sent = socket::send(stream, &request)
                     .map_err(|_| cut_session(CloseReason::Outstanding))?;

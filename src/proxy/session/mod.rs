@@ -53,19 +53,19 @@ const MIN_PREPARE_TIMEOUT: Duration = Duration::from_secs(1);
 const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Limit on the reason in a `-MASTERDOWN` error.
 const MAX_REASON_CHARS: usize = 200;
-/// Limit on the errors that a refused client gets for its pipeline.
+/// A refused client gets one error for each request in its pipeline, but at most this many.
 const MAX_ERROR_REPLIES: u64 = 32;
 const USER_LIMIT_ERROR: &str =
     "-ERR max number of clients reached for this user (redis-hive --max-clients-per-user)\r\n";
 const MASTER_BUSY_REASON: &str =
     "the master takes no new connection: too many clients, or a long script (redis-hive)";
-/// The id and the list of shards in a notification are constants, because client libraries only
-/// write them to their logs.
+/// The id and the list of shards in a `FAILING_OVER` or `FAILED_OVER` notification are constants,
+/// because client libraries only write them to their logs.
 const NOTIFICATION_ID: u64 = 1;
 const NOTIFICATION_SHARDS: &str = "$5\r\n[\"0\"]\r\n";
 
 /// What the sessions of a worker need to run. A worker has two intakes: one for clients that
-/// connected to this proxy, and one for redirected readers.
+/// connected to this proxy, and one for clients that the read endpoint has handed over.
 pub(crate) struct ClientIntake {
     pub(crate) worker: Rc<Worker>,
     pub(crate) upstream: Rc<UpstreamState>,
@@ -178,10 +178,10 @@ const CLIENT_GONE: ConnectFailure = ConnectFailure::Ended(SessionEnd::ClientGone
 /// The part of a session that stays the same in all of its tasks.
 struct Session {
     client: TcpStream,
-    /// Boxed to keep the tasks small, whose memory grows in steps of 128 bytes.
+    /// Boxed to keep the session's tasks small. The runtime allocates tasks in steps of 128 bytes.
     slot: Box<ClientSlot>,
     state: SessionState,
-    /// When the last reply was released, or 0 if there was none. The session may only move to a
+    /// When the last reply was forwarded, or 0 if there was none. The session may only move to a
     /// master that has all data from before this time.
     last_reply_at: Time,
 }
@@ -191,9 +191,9 @@ impl Session {
         self.slot.worker()
     }
 
-    /// Tells the worker after each poll whether replies are outstanding and which scripts the
-    /// session uses, and adds the client to a list that is being collected. `upstream` is the
-    /// dedicated connection.
+    /// Called after each poll. Tells the worker whether replies are outstanding and which scripts
+    /// the session uses, and adds the client to the client list if one is being collected.
+    /// `upstream` is the session's dedicated connection, if it has one.
     fn report_to_worker(&mut self, upstream: Option<&TcpStream>) {
         self.slot.set_busy(!self.state.is_idle());
         if self.worker().listing.is_collecting() {
@@ -302,15 +302,15 @@ enum SessionEnd {
 
 /// A session between two upstream connections.
 ///
-/// Nothing is in transit: all released requests were sent, and all replies are either here or at
-/// the client.
+/// Nothing is in transit: all requests that count as sent were written to the old connection, and
+/// all replies are either in `unsent_replies` or at the client.
 struct WaitingSession {
     session: Session,
     /// The generation of the session's last master.
     generation: u64,
-    /// Data from the client that the session state has not released.
+    /// Data from the client that was read, but does not count as sent yet.
     unsent_requests: Vec<u8>,
-    /// Replies that the session state has released and the client has not accepted yet.
+    /// Replies that were already inspected, and did not fit into the client's socket yet.
     unsent_replies: Box<[u8]>,
     reason: ReconnectReason,
 }
@@ -343,8 +343,8 @@ enum ReconnectReason {
     /// has failed, the route will change soon. Otherwise the master wanted to disconnect this
     /// client, which has to be closed.
     UpstreamLost,
-    /// The session needs another connection to the same master. With a reason it needs a dedicated
-    /// one.
+    /// The session needs another connection to the same master. `Some` asks for a dedicated
+    /// connection and says why. With `None` the session uses the pool if it can.
     SwitchUpstream(Option<DedicatedReason>),
     /// A reply is too large for a pooled connection, so its request is sent again on a dedicated
     /// one.
@@ -378,7 +378,8 @@ struct ClientSlot {
     user_permit: Cell<Option<UserPermit>>,
     /// Why the client has a dedicated connection; `None` while it needs none.
     dedicated: Cell<Option<DedicatedReason>>,
-    /// How many of the last sends on the dedicated connection could have used the pool.
+    /// How many writes in a row on the dedicated connection had only requests that could have used
+    /// the pool. After enough of them the session returns to the pool.
     poolable_sends: Cell<u8>,
 }
 
@@ -424,7 +425,7 @@ impl ClientSlot {
         self.worker().is_draining() || (self.intake.redirected && is_evicted())
     }
 
-    /// Records whether replies are outstanding, because a hold waits for them.
+    /// Records whether replies are outstanding, because a switchover waits for them.
     #[inline]
     fn set_busy(&self, busy: bool) {
         if self.busy.replace(busy) != busy {
@@ -502,8 +503,8 @@ impl ClientHold {
         ClientHold { since: None, expects_reply, wants_notifications }
     }
 
-    /// Whether the client was held. In that case its socket's readiness was consumed, and an end of
-    /// file means that the client gave up.
+    /// Whether the client had to wait for a master. If so, the wait has consumed the readiness of
+    /// its socket, and an end of file means that the client gave up.
     fn was_held(&self) -> bool {
         self.since.is_some()
     }
@@ -554,8 +555,8 @@ impl ClientHold {
                 Ok(Err(_)) => return CLIENT_GONE,
                 Err(_) => return ConnectFailure::Refused(no_master.message(since)),
             }
-            // The client may have closed before the change, so let the runtime poll its socket
-            // first.
+            // The client may have disconnected before the route changed. Yield, so that the runtime
+            // polls its socket and notices that before a connection to the master is opened.
             tokio::task::yield_now().await;
             ConnectFailure::Retry
         });
@@ -634,8 +635,9 @@ impl NoMasterReason {
     }
 }
 
-/// Adds a client without an upstream connection to every list that is requested. Never completes.
-/// `needs_upstream` is whether the client has something to send.
+/// While a client has no upstream connection, adds it to every client list (`redis-hive clients`)
+/// that is requested. Never completes. `needs_upstream` is whether the client has something to
+/// send.
 fn list_while_waiting(session: &Session, needs_upstream: bool) -> impl Future<Output = Infallible> {
     let mut registration = None;
     poll_fn(move |cx| {
@@ -716,9 +718,10 @@ fn notify_hold_ended(session: &Session) -> bool {
     send_hold_notification(session, false)
 }
 
-/// Sends either notification for a session that keeps its connection during a long hold. Must be
-/// called before replies are forwarded. `is_waiting` says whether the client has an unsent request
-/// and no outstanding reply. Returns `false` if the client has to be disconnected.
+/// Sends `FAILING_OVER` or `FAILED_OVER`, if one is due, to a client that keeps its upstream
+/// connection during a long switchover. Must be called before replies are forwarded. `is_waiting`
+/// says whether the client has an unsent request and no outstanding reply. Returns `false` if the
+/// client has to be disconnected.
 fn update_hold_notification(session: &Session, is_waiting: impl FnOnce() -> bool) -> bool {
     let is_long_hold = session.worker().is_long_hold();
     send_hold_notification(
@@ -727,9 +730,9 @@ fn update_hold_notification(session: &Session, is_waiting: impl FnOnce() -> bool
     )
 }
 
-/// Sends a notification if `is_waiting` has changed. If the socket's buffer is full, the message is
-/// left out. If only a part of it fits, returns `false`: the client would read the next reply as
-/// the rest of the message.
+/// Sends `FAILING_OVER` when `is_waiting` becomes true, and `FAILED_OVER` when it becomes false. If
+/// the socket's buffer is full, the message is left out. If only a part of it fits, returns
+/// `false`: the client would read the next reply as the rest of the message.
 fn send_hold_notification(session: &Session, is_waiting: bool) -> bool {
     let notified = &session.slot.hold_notified;
     if notified.get() == is_waiting {

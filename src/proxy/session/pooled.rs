@@ -6,9 +6,10 @@
 //! change to a dedicated connection or to another master.
 //!
 //! Applications keep their connections for days, and sooner or later each sends a transaction or a
-//! script, which needs a dedicated connection. So a session returns to the pool after some ordinary
-//! requests ([`record_dedicated_send`]). It keeps its dedicated connection for the next time,
-//! because that stays logged in even if the password changes.
+//! script, which needs a dedicated connection. In the end no session would use the pool, so a
+//! session returns to it after some ordinary requests ([`record_dedicated_send`]). The session
+//! keeps its dedicated connection for the next time, because that connection stays logged in even
+//! if the password changes.
 
 use std::cell::RefCell;
 use std::net::{IpAddr, SocketAddr};
@@ -45,16 +46,18 @@ const IDLE_BUFFER_CAPACITY: usize = 256;
 const MAX_POOLED_REPLY_BYTES: usize = 16 * 1024;
 /// What precedes the id of the connection in a reply to HELLO.
 const HELLO_ID_FIELD: &[u8] = b"$2\r\nid\r\n:";
-/// Lowest id that the proxy invents for a client. The ids of Redis count from 1 and never get this
-/// far, and every client library can represent twice this number.
+/// Lowest id that the proxy invents for a pooled client in a reply to HELLO. The ids of Redis count
+/// from 1 and never get this far. Invented ids stay below twice this number, which every client
+/// library can represent.
 const MIN_SYNTHETIC_CLIENT_ID: u64 = 1 << 52;
 /// Redis closes a connection that lacks a required login if a request has more arguments than this.
 const MAX_UNAUTHENTICATED_ARGS: usize = 10;
-/// After this many ordinary sends in a row a session returns to the pool. Changing the connection
-/// costs about as much as one request.
+/// A session returns to the pool after this many writes in a row on its dedicated connection whose
+/// requests could have used the pool. Changing the connection costs about as much as one request.
 const POOLABLE_SENDS_TO_RETURN: u8 = 16;
-/// A send that exceeds a chunk and has more requests than this is a long pipeline. Its client keeps
-/// a dedicated connection for good, so its requests need no more classifying.
+/// If a client sends more than [`MAX_CHUNK_BYTES`] and more than this many requests at once, that
+/// is a long pipeline. The client then keeps its dedicated connection permanently, so its requests
+/// need not be classified any more.
 const LONG_PIPELINE_REQUESTS: usize = 16;
 
 /// The task of a session that uses the pool. It ends when the client closes, or when the session
@@ -62,15 +65,17 @@ const LONG_PIPELINE_REQUESTS: usize = 16;
 pub(super) struct PooledTask(Rc<PooledSessionCell>);
 
 impl PooledTask {
-    /// See [`WaitingSession::start`] for the arguments.
+    /// Continues the `waiting` session in the pool. `force_read` is set if the client may have sent
+    /// data for which the runtime will not report readiness again.
     pub(super) fn new(
         waiting: WaitingSession,
         pool_handle: PoolHandle,
         force_read: bool,
     ) -> PooledTask {
         PooledTask(Rc::new(PooledSessionCell(RefCell::new(Some(PooledSession {
-            // A session with settings has been served by Redis before. Its group's connection
-            // repeats these settings, which shows whether they are still accepted.
+            // Redis has already served a session that has a login, database or protocol version.
+            // The pooled connections repeat these settings when they are opened, which shows
+            // whether Redis still accepts them.
             admitted: waiting.session.state.pool_setup().1 > 0,
             session: waiting.session,
             generation: waiting.generation,
@@ -132,7 +137,7 @@ struct PooledSession {
     /// The marker for which the replies wait (`--sync-replicas`).
     marker_wait: Option<MarkerWait>,
     chunk_state: ChunkState,
-    /// Redis has served this client, so it is known to need no login, or to have one.
+    /// Redis has served this client before, so the client either is logged in or needs no login.
     admitted: bool,
     pool_handle: PoolHandle,
     /// Read without waiting for readiness until the socket is empty, because an earlier task may
@@ -274,8 +279,9 @@ impl PooledSession {
             _ if self.input.len() > MAX_POOLED_INPUT_BYTES => true,
             // The session's dedicated connection needs the new setting too.
             PoolableKind::Setup if self.session.slot.has_dedicated() => true,
-            // After pooled writes, `WAIT` needs a barrier request that the next user may lack the
-            // right for. On a dedicated connection the barrier is sent before the login.
+            // After writes on a pooled connection, a later `WAIT` only works if the proxy first
+            // sends `WAIT_BARRIER_REQUEST`, which the next user may not be allowed to run. So the
+            // login needs a dedicated connection, where that request is sent before the login.
             PoolableKind::Setup => {
                 self.session.state.has_written_shared() && chunk_has_auth(&self.input, length)
             }
@@ -319,8 +325,9 @@ impl PooledSession {
             _ => &[],
         };
         if sent.is_empty() || replies == 0 {
-            // The session state does not release a chunk that `commands.rs` calls poolable. That is
-            // a bug, and sending a part would corrupt the shared connection.
+            // `commands.rs` calls this chunk poolable, but the session state did not let all of it
+            // through. That is a bug. The client is closed, because sending a part of the chunk
+            // would corrupt the shared connection.
             self.set_state_and_wake(ChunkState::Ended(SessionEnd::Cut(CloseReason::Tunnel)));
             return None;
         }
@@ -361,9 +368,9 @@ impl PooledSession {
         self.replies.splice(start..end, synthetic_client_id(addr).to_string().into_bytes());
     }
 
-    /// If Redis answers the first chunk without an error, the client needs no login. It then joins
-    /// the normal group, and stays there even if a password is set later, as it would keep a direct
-    /// connection.
+    /// If Redis answers a new client's first chunk without an error, the client needs no login. It
+    /// then moves to pooled connections that no longer check for a login. So it is served even if a
+    /// password is set later, as it would be on a direct connection.
     fn record_admission(&mut self) {
         if !self.admitted && !self.replies.starts_with(b"-") {
             self.admitted = true;
@@ -453,7 +460,8 @@ impl PooledSession {
             return Poll::Ready(Some(end));
         }
         if !is_complete {
-            // The rest may be the beginning of a refusal, which is held back until the hold ends.
+            // The remaining bytes may be the start of an error with which a demoted master refuses
+            // the requests. They are held back until the switchover ends.
             return if filter.is_hold_over() { Poll::Ready(None) } else { Poll::Pending };
         }
         if self.chunk_state == ChunkState::TooLarge {
@@ -543,8 +551,8 @@ impl PooledSession {
             ..
         } = self;
         if session.slot.has_dedicated() && dedicated.is_none() {
-            // `WAIT` on the next connection would miss the writes of the lost one, just like pooled
-            // writes.
+            // The session has lost its dedicated connection. `WAIT` on the next connection would
+            // miss the writes made there, so they are recorded like writes on a pooled connection.
             session.state.record_shared_write();
         }
         match reason {
@@ -557,7 +565,8 @@ impl PooledSession {
                 } else {
                     DedicatedReason::Moved
                 });
-                // The session state has taken these requests back, and repeats them itself.
+                // The session state has a copy of this chunk and sends it again itself, so remove
+                // the chunk from the input.
                 unsent_requests.drain(..chunk_len);
             }
             _ => {}
@@ -590,7 +599,8 @@ impl AttachedSession for PooledSession {
             // The pooled connection reads the last replies of the old master. Then it wakes this
             // session, with or without them.
             ChunkState::Sent => Poll::Pending,
-            // These ends follow from replies that were already inspected, so they are final.
+            // The session had already ended for one of these reasons, and a change of master does
+            // not undo them.
             ChunkState::Ended(
                 end @ (SessionEnd::OverUserLimit(_)
                 | SessionEnd::Cut(_)
@@ -757,9 +767,9 @@ fn next_chunk(input: &[u8]) -> NextChunk {
             _ => None,
         };
         match (scanned, chunk_kind) {
-            // A setup request is sent alone, because later requests need its effect on their
-            // connection. Redis 8 also leaves a refused login unanswered if it has other replies to
-            // send.
+            // A setup request, such as AUTH or SELECT, is sent alone, because later requests need a
+            // connection with the new setting. Redis 8 also leaves a refused login unanswered if it
+            // has other replies to send.
             (Some((PoolableKind::Setup, end)), None) => {
                 return NextChunk::Poolable(PoolableKind::Setup, end);
             }
@@ -780,8 +790,8 @@ fn classify_request(request: &[u8]) -> Option<PoolableKind> {
     // SET with the option GET returns a value, which may be large. A key or value named GET is
     // matched too, which is harmless.
     let is_set = name.eq_ignore_ascii_case(b"SET");
-    // A request with the argument `$` is never repeated (`protocol/retry.rs`), but a pooled request
-    // must be repeatable.
+    // A pooled request must be repeatable on another connection, and `protocol/retry.rs` never
+    // repeats a request with the argument `$` (the newest entry of a stream).
     let needs_dedicated = |arg: &[u8]| arg == b"$" || (is_set && arg.eq_ignore_ascii_case(b"GET"));
     (kind == PoolableKind::Setup || !argv.any(|arg| needs_dedicated(&arg))).then_some(kind)
 }
@@ -841,8 +851,8 @@ fn is_poolable_send(sent: &[u8]) -> Result<bool, DedicatedReason> {
     {
         match scanned {
             Request::Complete { .. } if is_small || index < LONG_PIPELINE_REQUESTS => {}
-            // A long pipeline, or a request that is forwarded in parts, which happens only to large
-            // ones.
+            // This is a long pipeline or a large request: only large requests are forwarded in
+            // parts.
             Request::Complete { .. } | Request::Partial { .. } => {
                 return Err(DedicatedReason::Large);
             }
@@ -858,9 +868,9 @@ fn is_poolable_send(sent: &[u8]) -> Result<bool, DedicatedReason> {
     Ok(poolable)
 }
 
-/// Skips the first requests as long as they repeat one command that does not pin the connection,
-/// and returns their number and length. Many pipelines repeat one command, which is then looked up
-/// only once.
+/// Skips the first requests as long as they all have the same command, and that command does not
+/// tie the session to its connection. Returns their number and their length in bytes. Many
+/// pipelines repeat one command, which is then looked up only once.
 fn skip_repeated_command(sent: &[u8]) -> (usize, usize) {
     let is_unpinned =
         |name: &[u8]| commands::is_plain_command(name) && !commands::pins_connection(name, || None);

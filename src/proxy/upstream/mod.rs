@@ -47,7 +47,8 @@ pub(crate) enum Upstream {
 /// Why a connection could not be opened or prepared.
 #[derive(Clone, Copy)]
 pub(crate) enum UpstreamError {
-    /// The master may not get requests now, because the route has changed or the gate is closed.
+    /// The master may not get requests now: the route has changed, the control plane is stalled, or
+    /// the lease has ended.
     Outdated,
     /// The master closed the connection without an answer.
     Closed,
@@ -164,9 +165,9 @@ impl UpstreamMaster<'_> {
         connected.ok()
     }
 
-    /// Prepares a new connection for a session that has used another one. `moved` is whether the
-    /// session comes from another master. After a success, requests may be sent until the next
-    /// await.
+    /// Gives a new connection the settings and scripts of a session that has used another
+    /// connection before. `moved` is whether the session comes from another master. After a success
+    /// the caller may send requests without checking the route, until its next await.
     ///
     /// After [`UpstreamError::Closed`], all clients of this worker wait until the master accepts
     /// connections again.
@@ -203,9 +204,9 @@ impl UpstreamMaster<'_> {
         moved: bool,
     ) -> Result<TcpStream, UpstreamError> {
         let (client, (settings, replies)) = (self.setup_client(&stream), state.setup_requests());
-        // Without settings, only check that Redis serves the connection. A client that never got a
-        // reply is left out, because it may speak TLS, and a plain request would break its
-        // handshake.
+        // If there are no settings to repeat, only check that Redis serves the connection. Skip
+        // that check for a client that never got a reply: it may speak TLS, and an unencrypted
+        // request would break its handshake.
         if replies == 0 && !moved && state.has_received_reply() {
             self.check_accepted(&stream).await?;
         } else {
@@ -268,8 +269,8 @@ async fn open_connection(addr: RedisAddr) -> io::Result<TcpStream> {
     }
 }
 
-/// Yields before it sleeps. Starting a timer can cost a system call, and a nearby master has
-/// accepted the connection by then.
+/// Completes after [`CONNECT_TIMEOUT`]. It yields once before it starts the timer, because a timer
+/// can cost a system call, and a nearby master accepts the connection during the yield.
 async fn connect_timeout() {
     tokio::task::yield_now().await;
     tokio::time::sleep(CONNECT_TIMEOUT).await;

@@ -44,8 +44,8 @@ const SETNAME_REQUEST: &[u8] = b"*3\r\n$6\r\nCLIENT\r\n$7\r\nSETNAME\r\n$10\r\nr
 const RECONNECT_DELAY: Duration = Duration::from_millis(50);
 /// No more chunks are added to a batch of this size, so that it fits into the socket's buffer.
 const MAX_BATCH_BYTES: usize = 64 * 1024;
-/// If more than this remains of one reply, the other clients get a new connection instead of
-/// waiting behind it.
+/// If more than this many bytes of one reply are still to come, the other clients get a new
+/// connection instead of waiting behind that reply.
 const LARGE_VALUE_BYTES: u64 = 1024 * 1024;
 /// Limit on the receives of a connection before other tasks get their turn.
 const MAX_READS_PER_POLL: usize = 16;
@@ -61,8 +61,9 @@ pub(crate) struct PoolHandle {
     /// `None` before the first ordinary request, and after a setup request has changed the
     /// settings.
     group: Option<GroupMembership>,
-    /// A connection that has exactly this session's settings: its dedicated connection, or the one
-    /// that executed its last setup request, until that one is released to other clients.
+    /// A connection that has exactly this session's settings. It is either the session's dedicated
+    /// connection, or the connection that executed the session's last setup request, such as AUTH.
+    /// The second kind is kept only until it is released for the setup requests of other clients.
     dedicated: Option<Box<TcpStream>>,
 }
 
@@ -99,8 +100,9 @@ impl PoolHandle {
         Ok(())
     }
 
-    /// Moves the session from the group of new clients to its normal group, because Redis has
-    /// served it without a login.
+    /// Called when Redis has served a new client without a login. Moves the session from the group
+    /// of new clients, whose connections check before each batch that no login is required, to the
+    /// normal group for its settings.
     pub(crate) fn admit<C: PooledClient>(
         &mut self,
         pool: &Rc<ConnectionPool<C>>,
@@ -254,8 +256,8 @@ struct PoolGroup {
     /// that was opened before a password was set stays usable without one. So these connections get
     /// a RESET before each batch, which makes Redis check again.
     awaits_admission: bool,
-    /// The user may not execute [`WAIT_BARRIER_REQUEST`], so writes need a dedicated connection for
-    /// `WAIT` to work.
+    /// The user may not execute [`WAIT_BARRIER_REQUEST`], without which `WAIT` would miss writes on
+    /// a pooled connection. So the group's sessions use the pool only for reads.
     read_only: Cell<bool>,
     /// Redis no longer accepts the login, so the sessions have to leave.
     login_refused: Cell<bool>,
@@ -341,7 +343,8 @@ impl<C: PooledClient> PooledConnection<C> {
     ) -> Result<(TcpStream, bool), UpstreamError> {
         let group = &*self.group;
         let setup = match group.setup.1 {
-            // ECHO is not needed here: the clients' own requests show whether they need a login.
+            // The ECHO that tests whether Redis requires a login is not needed for a group of new
+            // clients: the replies to their own requests show that.
             _ if group.awaits_admission => RESET_REQUEST,
             0 => ECHO_REQUEST,
             replies => (&group.setup.0[..], replies),
@@ -356,8 +359,9 @@ impl<C: PooledClient> PooledConnection<C> {
         let (group, master) = (&self.group, pool.upstream.master(self.group.generation));
         let connected =
             master.retry_while_busy(Instant::now(), async || self.connect(master).await).await;
-        // If the group's other connection is still open, only the password has changed. Its
-        // sessions then stay, as they would on a direct connection.
+        // Redis may refuse the login because the user was deleted, or because its password has
+        // changed. If the group's other connection is still open, the user still exists. The
+        // sessions then stay connected, as they would on a direct connection.
         let is_denied = group.has_login && matches!(connected, Err(UpstreamError::Denied));
         if is_denied && pool.find_connection(group, !self.for_reads).is_none() {
             group.login_refused.set(true);
@@ -369,8 +373,8 @@ impl<C: PooledClient> PooledConnection<C> {
             return Err(UpstreamError::Denied);
         }
         let mut multiplexer = Multiplexer::new(&self.queue, master, stream);
-        // A connection with a login is never given up, because Redis may refuse the login next
-        // time.
+        // A connection with a login is not replaced to get around a large reply, because Redis may
+        // refuse that login on a new connection.
         multiplexer.may_retire = !group.has_login;
         if group.awaits_admission {
             let (requests, replies) = RESET_REQUEST;
@@ -536,8 +540,8 @@ struct Multiplexer<'a, C> {
     sent_bytes: usize,
     /// Clients whose replies are complete and not yet delivered.
     answered: Vec<Rc<C>>,
-    /// Whether the connection may be retired during a large reply, so that other clients need not
-    /// wait. That requires that Redis will accept a new connection.
+    /// Whether the other clients may move to a new connection while this one receives a large
+    /// reply, so that they need not wait. That is only safe if Redis will accept a new connection.
     may_retire: bool,
 }
 
@@ -647,8 +651,8 @@ impl<'a, C: PooledClient> Multiplexer<'a, C> {
             } else if self.master.is_outdated()
                 || !self.master.upstream.worker.shared.gate.is_open()
             {
-                // A partly sent batch must not continue to an old master or through a closed gate,
-                // and it cannot be taken back.
+                // A partly sent batch cannot be taken back. Its rest must not be sent if the master
+                // was replaced or forwarding has stopped, so the connection is dropped.
                 return Err(ConnectionLost);
             }
             if self.batch.is_empty() {
@@ -685,7 +689,8 @@ impl<'a, C: PooledClient> Multiplexer<'a, C> {
     }
 
     /// Receives replies. If the master was replaced and its replies may not be delivered, reads
-    /// only what has arrived, which may be a refusal, and gives up the connection.
+    /// once more and then drops the connection. That last read may show that the old master did not
+    /// execute the requests, so that they can be repeated.
     fn receive(&mut self, cx: &mut Context<'_>) -> Result<(), ConnectionLost> {
         let upstream = self.master.upstream;
         if self.master.is_outdated() && !self.may_deliver_late_replies() {

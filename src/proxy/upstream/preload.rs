@@ -43,8 +43,9 @@ impl UpstreamState {
         has_new: bool,
     ) {
         let (preloader, cache) = (&self.preloader, &self.worker.shared.scripts);
-        // A new round begins when the successors change, or when a missing text has arrived. Each
-        // session reports all of its scripts once in each round.
+        // Each session reports all of its scripts once in each round. A new round begins when the
+        // possible next masters change, or when a client has sent the text of a script that the
+        // cache lacked.
         let round = preloader.report_round.get().wrapping_add(cache.resolved_misses());
         let is_new_round = self.worker.tasks.borrow_mut().record_script_round(task_id, round);
         if (has_new || is_new_round)
@@ -55,8 +56,8 @@ impl UpstreamState {
         }
     }
 
-    /// Reads the list of successors. If it has changed, forgets which scripts were loaded, and lets
-    /// the sessions report their scripts again.
+    /// Reads the list of replicas that may become the next master. If it has changed, forgets which
+    /// scripts were loaded, and lets the sessions report their scripts again.
     pub(crate) fn refresh_successors(&self) {
         let (preloader, successors) = (&self.preloader, self.worker.shared.successors());
         if !Arc::ptr_eq(&successors, &preloader.successors.borrow()) {
@@ -203,7 +204,8 @@ async fn run_preload_job(upstream: &UpstreamState, mut job: PreloadJob) -> bool 
         tracing::debug!(to = %addr, scripts = cached.len(), brought = loaded, "scripts for the next master");
         succeeded &= loaded;
     }
-    // If the successors have changed meanwhile, the result is void, and the sessions report again.
+    // If the list of possible next masters has changed meanwhile, the result is discarded, and the
+    // sessions report their scripts again.
     Arc::ptr_eq(&successors, &preloader.successors.borrow())
         && preloader.record_result(job, succeeded)
 }

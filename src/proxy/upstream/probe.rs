@@ -17,7 +17,8 @@ use crate::worker::Worker;
 /// The pause between two probes starts here, and grows up to [`MAX_PROBE_INTERVAL`].
 const MIN_PROBE_INTERVAL: Duration = Duration::from_millis(50);
 const MAX_PROBE_INTERVAL: Duration = Duration::from_millis(500);
-/// How long a master that closed a connection may take to answer.
+/// After the master has closed a connection, the proxy checks whether it is alive. A master that
+/// does not answer within this time counts as unreachable.
 const ALIVE_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 /// Every Redis without TLS answers this, if only with an error.
 const PING: &[u8] = b"PING\r\n";

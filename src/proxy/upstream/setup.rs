@@ -82,10 +82,10 @@ impl<'a> UpstreamMaster<'a> {
         }
     }
 
-    /// Takes a logged-in connection from the setup pool, after a new connection for this session
-    /// has failed with `error`. That helps if the password has changed since the session's login,
-    /// or if a script blocks Redis. In the second case Redis refuses the session's names, and the
-    /// session continues without them.
+    /// Takes an idle connection that is already logged in as this session's user, after preparing a
+    /// new connection has failed with `error`. That helps if the password has changed since the
+    /// session's login, or if a script blocks Redis. While a script blocks it, Redis refuses to set
+    /// the client and library names, and the session continues without them.
     pub(super) async fn take_logged_in_connection(
         self,
         state: &SessionState,
@@ -95,7 +95,8 @@ impl<'a> UpstreamMaster<'a> {
             error,
             UpstreamError::Denied | UpstreamError::Busy | UpstreamError::Cut(CloseReason::Refused)
         );
-        // A session without a login gets no such connection: a password may be required by now.
+        // A session without a login must not take over an old connection: Redis may require a
+        // password by now, and the old connection would bypass it.
         if !is_refused || !state.has_login() {
             return Err(error);
         }
@@ -261,8 +262,9 @@ fn parse_integers(reply: &[u8]) -> impl Iterator<Item = &[u8]> {
 /// Afterwards the connection serves the next client, after a RESET. If the last client comes again
 /// before that, it finds the connection as it left it.
 ///
-/// One connection of each login is never reset. Redis serves it even after the password has
-/// changed, so a pooled client can take it over when it needs a dedicated connection.
+/// For each combination of login, database and protocol version, one idle connection is never
+/// reset. Redis serves it even after the password has changed, so a pooled client can take it over
+/// when it needs a dedicated connection.
 pub(super) struct SetupPool {
     pub(super) permits: Semaphore,
     idle: RefCell<VecDeque<IdleConnection>>,
@@ -353,7 +355,8 @@ impl SetupPool {
     }
 }
 
-/// The oldest connection that is not the only one with its login.
+/// The index of the oldest connection whose login, database and protocol version another idle
+/// connection also has.
 fn find_surplus(connections: &VecDeque<IdleConnection>) -> Option<usize> {
     let count_same_setup = |idle: &IdleConnection| {
         connections.iter().filter(|other| other.pool_setup == idle.pool_setup).count()
