@@ -268,7 +268,8 @@ fn plain_request_len(
 }
 
 /// Tracks the quotes of an inline request, as Redis and Valkey do (`sdssplitargs` in sds.c). Input
-/// on which they differ is refused: Valkey 9 lets an argument continue after a closing quote.
+/// that the two servers parse differently is refused: Valkey 9 lets an argument continue after a
+/// closing quote.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum QuoteState {
     #[default]
@@ -416,10 +417,11 @@ fn unescape(byte: u8) -> u8 {
 
 /// Finds the ends of replies, for all types of RESP2 and RESP3.
 ///
-/// Two things are not supported. No server sends the streamed types of RESP3 (`$?`, `*?`). Push
-/// messages within another frame cannot be parsed reliably: in the reply to EXEC, Redis up to 7.0
-/// inserts messages and invalidations without counting them as elements, and all servers count the
-/// first push message that answers a SUBSCRIBE there.
+/// Two things are not supported. The first is the streamed types of RESP3 (`$?`, `*?`), which no
+/// server sends. The second is push messages within another frame, which cannot be parsed reliably.
+/// In the reply to EXEC, Redis up to 7.0 inserts messages and invalidations without counting them
+/// as elements, while all servers do count the first push message that answers a SUBSCRIBE in the
+/// transaction.
 #[derive(Clone, Debug, Default)]
 pub struct Replies {
     /// How many elements are still missing in the current frame, over all levels of nesting and
@@ -558,8 +560,8 @@ impl Replies {
     /// Records that `bytes` of the current bulk string were forwarded without being scanned. They
     /// must not exceed its missing bytes.
     ///
-    /// Returns the frame if they complete it, which `next` will then not report. [`Self::prefix`]
-    /// returns the bytes of that frame that were scanned, whatever its argument is.
+    /// If these bytes complete the frame, returns the frame, and `next` will not report it.
+    /// [`Self::prefix`] then ignores its argument, and returns the scanned beginning of that frame.
     #[must_use]
     pub fn skip_body(&mut self, bytes: u64) -> Option<ReplyFrame> {
         let ReplyScanState::Body(remaining) = self.state else { return None };
@@ -745,8 +747,8 @@ struct FramePrefix(Option<Box<PrefixBuffer>>);
 struct PrefixBuffer {
     bytes: [u8; MAX_PREFIX_BYTES],
     length: usize,
-    /// How long the prefix may grow: [`MAX_PREFIX_BYTES`], or its current length once bytes were
-    /// skipped.
+    /// How long the prefix may grow: [`MAX_PREFIX_BYTES`] at first. Once bytes of the frame were
+    /// forwarded without scanning, the limit is the current length, so that the prefix has no gap.
     limit: usize,
 }
 
@@ -804,7 +806,9 @@ impl FramePrefix {
     }
 }
 
-/// The headers of the last request's or message's bulk strings, up to eight, by their position.
+/// Remembers the headers (such as `$3\r\n`) of up to eight bulk strings of the previous request or
+/// message, by their position. In a pipeline they often repeat, and comparing is faster than
+/// parsing.
 #[derive(Debug, Default)]
 pub struct HeaderCache([CachedHeader; 8]);
 
@@ -858,7 +862,8 @@ impl CachedHeader {
         }
     }
 
-    /// Like [`bulk_len`], but tries the cached header first.
+    /// The length of the complete bulk string at the start of `input`. Its header is only parsed if
+    /// it differs from the cached header.
     #[inline(always)]
     fn bulk_len(&mut self, input: &[u8]) -> Option<usize> {
         if let Some(length) = self.matching_len(input) {
