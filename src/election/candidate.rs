@@ -29,7 +29,7 @@ use crate::{
     Route, Target, Time, WaitKind, WaitReason, WallTime,
 };
 
-/// Limits the memory that refusals can take.
+/// Limits how many refusals from peers that still have a leader are remembered, to bound memory.
 const MAX_VETOES: usize = 256;
 
 /// The state of one campaign. It is dropped when the node has a leader again.
@@ -38,8 +38,8 @@ pub(crate) struct CandidateState {
     /// When this node lost its leader. The earlier timestamp wins between equal candidates.
     pub(crate) election_timestamp: WallTime,
     pub(crate) started_at: Time,
-    /// The number of the campaign's first frame. A heartbeat that confirms it is a reply to the
-    /// campaign.
+    /// The number of the campaign's first frame. A peer's heartbeat that confirms this frame counts
+    /// as a reply to the campaign.
     first_seq: u64,
     /// The successor that the last leader named in a switchover.
     pub(crate) successor: Option<NodeId>,
@@ -49,8 +49,8 @@ pub(crate) struct CandidateState {
     pub(crate) probes_done: bool,
     /// The better candidate that this node waits for, and since when.
     pub(crate) better_candidate: Option<(NodeId, Time)>,
-    /// Peers that did not reply in time and are no longer waited for. Each is readmitted when it
-    /// confirms a later frame than this number.
+    /// Peers that did not reply in time and are no longer waited for, each with the number of this
+    /// node's newest frame at that moment. A peer is readmitted when it confirms a later frame.
     excluded: BTreeMap<NodeId, u64>,
     /// No votes are requested before this time.
     pub(crate) retry_at: Option<Time>,
@@ -58,8 +58,8 @@ pub(crate) struct CandidateState {
     pub(crate) candidacy: Option<Candidacy>,
 }
 
-/// A peer refused its vote because it follows this leader. No votes are requested again while it
-/// does.
+/// Records that `peer` refused its vote because it follows `leader`. This node requests no votes
+/// while the peer still follows that leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Veto {
     peer: NodeId,
@@ -92,9 +92,10 @@ enum CandidacyStep {
     ClosingRoute,
     /// Waiting until the local Redis is detached (4.6b).
     Detaching,
-    /// Probing once more for a surviving master, since this time (4.6c).
+    /// Probing once more for a surviving master (4.6c). Only probes sent at this time or later
+    /// count.
     Probing(Time),
-    /// Promoting the local Redis, which reported this `INFO` while it was frozen (4.6c).
+    /// Promoting the local Redis. The field is its `INFO` from before the promotion (4.6c).
     Promoting(ReplicationInfo),
     /// The promotion succeeded, and Redis reported this `INFO` afterwards.
     Promoted(ReplicationInfo),
@@ -104,8 +105,8 @@ enum CandidacyStep {
 impl Election {
     // --- The campaign ---
 
-    /// Starts a campaign. The route and the local Redis stay as they are, because the leader may be
-    /// back in a moment.
+    /// Makes this node a candidate. Clients are still forwarded and the local Redis keeps
+    /// replicating, because the leader may be back in a moment.
     pub(crate) fn become_candidate(
         &mut self,
         transition: TransitionReason,
@@ -282,8 +283,7 @@ impl Election {
         let Some(candidate) = self.role.candidate() else { return false };
         let late = now.since(candidate.started_at) >= self.settings.election_timeout;
         let missing = self.peers.reachable(now).filter(|(node, peer, heartbeat)| {
-            // A peer that has just reported that it does not hear a leader either need not reply
-            // again.
+            // A peer need not reply if its recent heartbeat already shows that it hears no leader.
             let recent =
                 peer.heartbeat_at + self.settings.heartbeat_interval * 2 >= candidate.started_at;
             let has_no_leader = heartbeat.is_leaderless()
@@ -352,8 +352,8 @@ impl Election {
             self.vote_blocked_until(self.settings.me).is_some() || self.holds_lease();
         let Some(candidate) = self.role.candidate_mut() else { return };
         match candidate.better_candidate {
-            // The timeout runs only while nothing else delays the better candidate. The other arm
-            // restarts it.
+            // The timeout runs only while neither a lease nor a loading copy delays the better
+            // candidate. Otherwise the `_` arm restarts the wait.
             Some((node, since)) if node == best.node && timeout.is_some() && !lease_pending => {
                 if timeout.is_some_and(|timeout| now.since(since) >= timeout) {
                     candidate.wait_for(None, now);
@@ -388,8 +388,8 @@ impl Election {
         })
     }
 
-    /// The number of this campaign's first frame. A heartbeat that confirms it is a reply to the
-    /// campaign.
+    /// The number of this campaign's first frame; 0 if this node is no candidate. A peer's
+    /// heartbeat that confirms this frame counts as a reply to the campaign.
     pub(crate) fn campaign_first_seq(&self) -> u64 {
         self.role.candidate().map_or(0, |candidate| candidate.first_seq)
     }
@@ -673,9 +673,10 @@ impl Election {
         }
     }
 
-    /// Closes the route, and fences an old master that does not answer, so that it accepts no
-    /// writes when it wakes (4.6a). The fence stays while this node leads. It only detaches that
-    /// Redis, because its copy may be the newest and must not be overwritten unread.
+    /// Stops forwarding clients, and fences an old master that does not answer: it is sent a
+    /// command to detach, so that it accepts no writes when it wakes (4.6a). The fence stays while
+    /// this node leads. The old master is not told to replicate, because its copy may be the newest
+    /// and must not be overwritten before it was compared.
     fn close_route_and_fence(&mut self) {
         self.set_route(Route::Hold);
         self.fence_old_master();
@@ -695,7 +696,8 @@ impl Election {
         }
     }
 
-    /// Freezes the local copy, as the voters have frozen theirs (4.6b).
+    /// Detaches the local Redis so that its copy cannot change any more, as the voters have done
+    /// with theirs (4.6b).
     fn detach_for_promotion(&mut self) {
         let detached = self.local.info().is_some_and(|info| info.is_detached());
         if !detached {
@@ -853,7 +855,8 @@ impl Election {
         let Some(candidate) = self.role.candidate_mut() else { return };
         let election_timestamp = candidate.election_timestamp;
         let Some(candidacy) = candidate.candidacy.take() else { return };
-        // After a transfer, the lease is the rest of the old leader's, and has already started.
+        // `sent_at` is `None` after a transfer of the leadership. This node has then already
+        // inherited the remaining time of the old leader's lease.
         if let Some(sent_at) = candidacy.sent_at {
             self.start_lease_from_votes(sent_at);
         }
@@ -949,8 +952,8 @@ impl CandidateState {
         }
     }
 
-    /// Forgets the vetoes that are no longer valid. Returns whether one remains from a peer that is
-    /// not excluded.
+    /// Forgets the refusals for which `is_valid` is false. Returns whether a refusal still blocks a
+    /// vote request; those of excluded peers do not.
     fn is_vetoed(&mut self, is_valid: impl Fn(&Veto) -> bool) -> bool {
         self.vetoes.retain(is_valid);
         self.vetoes.iter().any(|veto| !self.excluded.contains_key(&veto.peer))

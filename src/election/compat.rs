@@ -11,8 +11,8 @@ use crate::ranking::{CopyRanking, LineageWeight, directly_related};
 use crate::{CopyState, DataCopy, Election, Message};
 
 impl Election {
-    /// Whether this node ranks copies by terms. It does not while it, or a node that it hears,
-    /// hears a node of the first release.
+    /// Whether this node ranks copies by terms. That is false while this node or one of its peers
+    /// hears a node of the first release, which knows no terms.
     pub(crate) fn ranks_by_term(&self) -> bool {
         !ablated!(self, no_terms)
             && self

@@ -119,8 +119,8 @@ impl Election {
         (fresh && following.leadership.leader != self.settings.me).then_some(following.leadership)
     }
 
-    /// The newest version of this leader's leadership. Its epoch may have grown (5), or its master
-    /// may have a new replication id.
+    /// The newest known state of this leadership. The leader may have continued in a later
+    /// epoch (5), or its master may have a new replication id.
     fn latest_leadership(&self, leadership: &Leadership) -> Leadership {
         let now = self.now();
         let leader = leadership.leader;
@@ -232,8 +232,9 @@ impl Election {
             });
         };
         let ranking = self.ranking();
-        // Against another lineage, the local copy only loses if its size was read after the leader
-        // was lost. It may have grown since an earlier reading.
+        // Copies of different lineages are compared by size. The local copy may lose that
+        // comparison only if its size was read after the leader was lost, because it may have grown
+        // since an earlier reading.
         let freshly_read = self
             .local
             .read_at()
@@ -307,8 +308,8 @@ impl Election {
                 && transfer.previous.leader == from
         });
         let is_leader = self.role.is_leader();
-        // The sender's next heartbeat names this node as successor and already has the new epoch.
-        // It may have been read before the transfer is validated here.
+        // The heartbeat that the sender sends after the transfer may have been read first. It names
+        // this node as successor, and has already raised the highest known epoch to the transfer's.
         let named_successor = self.step_downs.all().any(|step_down| {
             step_down.leader == from
                 && step_down.epoch == transfer.previous.epoch

@@ -153,8 +153,8 @@ impl Election {
         Some(FollowedLeadership { leadership, heard_ago_ms, lease_ms: self.lease_left_ms() })
     }
 
-    /// This node if it leads, and the leaders that it hears directly. The news travels only one
-    /// hop, so that it cannot circulate after a leader has died.
+    /// This node if it leads, and the leaders that it hears directly. Leaders that only a peer
+    /// hears are not passed on, or the report of a dead leader could circulate for ever.
     fn known_leaders(&self, now: Time) -> Vec<KnownLeader> {
         let known_leader =
             |leadership: Leadership, at| KnownLeader { leadership, age_ms: age_ms(now, at) };
@@ -165,8 +165,9 @@ impl Election {
         own.into_iter().chain(heard).take(MAX_GOSSIP_ITEMS).collect()
     }
 
-    /// The summaries of this leader, and those of the leaders that it hears directly. Relaying them
-    /// lets two leaders without a direct link resolve a split brain (5).
+    /// The data summaries that leaders compare in a split brain: this node's own, and those of the
+    /// leaders that it hears directly. Relaying them lets two leaders without a direct link resolve
+    /// the split brain (5).
     fn leader_summaries(&self, now: Time) -> Vec<LeaderSummary> {
         let own = self.role.leader().map_or(Vec::new(), |leader| leader.rivals.summaries.clone());
         let heard = self.peers.heartbeats(now).flat_map(|(node, _, heartbeat)| {
@@ -214,8 +215,8 @@ impl HeartbeatTracker {
         self.seq + 1
     }
 
-    /// Whether a heartbeat was requested, the interval has passed, or `stable` differs from the
-    /// last heartbeat.
+    /// Whether a heartbeat was requested, the interval has passed, or the state has changed.
+    /// `stable` is the current heartbeat without the fields that change all the time.
     fn is_due(&self, stable: &Heartbeat, interval: Duration, now: Time) -> bool {
         self.send_requested
             || self.is_silent_for(interval, now)

@@ -44,16 +44,16 @@ pub(crate) struct LeaderState {
     /// The election timestamp with which this node was elected. It breaks a tie in a split brain.
     pub(crate) election_timestamp: WallTime,
     pub(crate) started_at: Time,
-    /// The number of this node's first frame as leader. A heartbeat that confirms it was sent after
-    /// the promotion.
+    /// The number of this node's first frame as leader. A peer's heartbeat that confirms this frame
+    /// was sent after the promotion.
     first_seq: u64,
     /// The other leaders in a split brain (5).
     pub(crate) rivals: RivalLeaders,
     /// The term of the master's copy, which an acting leader tracks in place of the master's own
     /// node (2.6).
     pub(crate) master_term: Option<Term>,
-    /// The nodes whose copies may have the term of this epoch. If one of them is lost, a new epoch
-    /// begins.
+    /// The replicas that may have been in sync in this epoch, and so share the master's term. If no
+    /// node hears one of them any more, a new epoch begins.
     pub(crate) epoch_replicas: BTreeSet<NodeId>,
     /// The running switchover (6).
     pub(crate) switchover: Option<Switchover>,
@@ -79,7 +79,8 @@ pub(crate) struct StepDownLog {
     /// The master in whose favour this node stepped down. Its data may replace the local copy even
     /// if that ranks higher (4.11, 5).
     pub(crate) preferred_master: Option<RunId>,
-    /// For each copy that this node stepped down for: when it last did, and how often before.
+    /// For each better copy for which this node has stepped down: the time of the last step-down,
+    /// and the number of earlier ones.
     backoffs: BTreeMap<CopyKey, (Time, u32)>,
     /// The last step-down in favour of this node whose lost bytes were reported.
     reported: Option<StepDown>,
@@ -186,8 +187,8 @@ impl Election {
         self.switch_over_for_reach();
     }
 
-    /// Adopts a new replication id of the master. With the same run id, it still has the same
-    /// data (2.5).
+    /// Updates the leadership when the master's replication id changes. As long as the run id is
+    /// the same, the master still has the same data (2.5).
     fn refresh_master_replid(&mut self) {
         let copy = self.master_copy();
         if let Some(mut leadership) = self.leadership()
@@ -216,16 +217,17 @@ impl Election {
         });
         let conceded = conceded.copied();
         let ahead = self.peers.reachable(self.now()).find(|(_, _, heartbeat)| {
-            // While there is a rival, the later epoch is the rival's. The split brain is resolved
-            // first, or the two leaders would keep outbidding each other.
+            // While there is a rival leader, a follower's later epoch comes from that rival.
+            // Resolve the split brain first, or the two leaders would keep raising their epochs in
+            // turn.
             no_rivals
                 && heartbeat.follows(&leader.leadership)
                 && heartbeat.epoch > own_epoch
                 && self.epochs.is_plausible(heartbeat.epoch)
         });
         let ahead = ahead.map(|(node, _, _)| node);
-        // With `--sync-replicas`, a new epoch makes lost copies count again, so none begins for a
-        // lost replica (8.3).
+        // With `--sync-replicas`, new epochs serve to make lost copies count again. A replica that
+        // disappears does not start one (8.3).
         let lost = if no_rivals && !self.sync.enabled { self.find_lost_replica() } else { None };
         let readmitted = if no_rivals { self.find_readmittable() } else { None };
         let reason = match (&conceded, ahead, lost) {
@@ -294,7 +296,8 @@ impl Election {
     }
 
     fn remote_master_loss_reason(&self, master: &Master) -> Option<String> {
-        // The watch may still be on the previous master, whose state says nothing about this one.
+        // The permanent connection may still lead to the previous master, whose state says nothing
+        // about this one.
         let watched = self.watch.of_run(master.run_id)?;
         let now = self.now();
         if watched.gone {
@@ -311,7 +314,8 @@ impl Election {
     }
 
     /// Whether another program has made the master a replica. A running switchover also demotes it,
-    /// but never to the address that marks a handover to another hive.
+    /// which does not count. A master that replicates from `RedisAddr::HANDED_OVER` always counts:
+    /// another hive has taken over its data.
     fn is_demoted(&self, info: &ReplicationInfo) -> bool {
         info.role != RedisRole::Master
             && (info.is_handed_over() || !self.switchover_may_have_demoted())
@@ -389,15 +393,15 @@ impl Election {
         self.step_downs.preferred_master = successor.and_then(|to| self.master_run_of(to));
         let now = self.now();
         // A step-down without a successor tells the peers that no lease is left, so they may vote
-        // at once. If the master may still accept writes under the lease, it is not announced, and
-        // the peers wait for the lease to end (8).
+        // at once. If the master may still accept writes under the lease, such a step-down is not
+        // announced, and the peers wait for the lease to end (8).
         let has_lease = self.lease_left().is_some_and(|remaining| !remaining.is_zero());
         let lease_ended = !has_lease || !self.master_may_write(leadership.master.addr);
         if successor.is_some() || lease_ended {
             self.record_step_down(step_down, now);
         }
-        // The lease lives on with the successor, or in the proxies. Until it ends, this node must
-        // not vote for any other node.
+        // The lease is still valid: the successor inherits it, or the proxies still use it. Until
+        // it ends, this node must not vote for any third node.
         if has_lease && (successor.is_some() || !lease_ended) {
             self.record_vote_lease(successor.unwrap_or(self.settings.me), leadership.epoch);
         }
@@ -433,8 +437,8 @@ impl Election {
         }
     }
 
-    /// The run id of the master of `node` if it leads, and otherwise of its own Redis, with which
-    /// it would lead.
+    /// The run id of the master with which `node` leads. If `node` does not lead, the run id of its
+    /// own Redis, which would become the master.
     fn master_run_of(&self, node: NodeId) -> Option<RunId> {
         let peer = self.peers.heard(node, self.now())?;
         let leadership = peer.own_leadership(node).map(|leadership| leadership.master.run_id);

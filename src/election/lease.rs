@@ -23,8 +23,8 @@ use crate::{
 /// no lease.
 const MAX_SENT_FRAMES: usize = 1024;
 
-/// The lease of the current leadership, and the leases that other nodes may hold because of this
-/// node. All times are on the boot-time clock.
+/// The lease of the current leadership, and the leases that other nodes may hold because this node
+/// voted for them or confirmed their frames. All times are on the boot-time clock.
 #[derive(Debug, Default)]
 pub(crate) struct Lease {
     /// The number and send time of this node's newest frames.
@@ -38,11 +38,11 @@ pub(crate) struct Lease {
     pub(crate) announced: Time,
     /// The proxies get no lease until all their threads have confirmed the route with this number.
     pub(crate) required_route: u64,
-    /// For each leader that was heard, the latest time until which it may have a lease because this
-    /// node confirmed its frames.
+    /// For each leader that was heard: its incarnation, its epoch, and the latest time until which
+    /// it may have a lease because this node confirmed its frames.
     leader_leases: BTreeMap<NodeId, (Incarnation, Epoch, Time)>,
-    /// The candidate that received this node's last vote, and until when it may have a lease
-    /// because of that vote.
+    /// The candidate that received this node's last vote, the epoch of that vote, and until when
+    /// the candidate may have a lease because of it.
     voted_lease: Option<(NodeId, Epoch, Time)>,
     /// When this node started. It does not remember its earlier votes, so it gives none for a
     /// `--peer-timeout`.
@@ -50,7 +50,7 @@ pub(crate) struct Lease {
 }
 
 impl Lease {
-    /// `boot` is the start of this node.
+    /// `boot` is the time at which this node started, on the boot-time clock.
     pub(crate) fn new(boot: Time) -> Lease {
         Lease { started_at: boot, ..Lease::default() }
     }
@@ -60,7 +60,7 @@ impl Election {
     // --- The lease under which the proxies forward ---
 
     /// Starts the lease of an elected leader. It counts from when the vote request was sent, which
-    /// is before any voter began to wait.
+    /// is before any voter began to withhold its vote from other nodes.
     pub(crate) fn start_lease_from_votes(&mut self, sent_at: Time) {
         self.lease.holder = Some((self.settings.me, self.settings.incarnation));
         self.lease.expires_at = sent_at + self.settings.lease_duration();
@@ -113,7 +113,8 @@ impl Election {
         self.lease.expires_at = self.lease.expires_at.max(until.unwrap_or_default());
     }
 
-    /// A leader's lease: it counts from the newest frame that a quorum has confirmed.
+    /// When a leader's lease ends. It counts from the send time of the newest frame that a quorum
+    /// has confirmed.
     fn lease_end_from_acks(&self) -> Option<Time> {
         let (leadership, counted) = (self.leadership()?, self.counted_peers());
         let mut acked_seqs: Vec<u64> = self
@@ -138,9 +139,9 @@ impl Election {
         Some(sent_at + self.settings.lease_duration())
     }
 
-    /// A follower's lease: the remaining time that the leader or another follower reports. It
-    /// counts from the newest frame of this node that the reporter had received, so the delay of
-    /// the report cannot extend it.
+    /// When a follower's lease ends. The leader or another follower reports the remaining time.
+    /// That time counts from when this node sent the newest frame that the reporter had received,
+    /// so a delayed report cannot extend the lease.
     fn lease_end_from_heartbeats(&self) -> Option<Time> {
         let leadership = self.leadership()?;
         let reported = self.peers.heartbeats(self.now()).filter_map(|(_, _, heartbeat)| {
@@ -203,8 +204,8 @@ impl Election {
         leads && self.lease.expires_at > self.lease.announced + self.settings.heartbeat_interval / 2
     }
 
-    /// When a leader's lease ends, or when older leases stop blocking a candidate, converted to
-    /// time awake.
+    /// When a leader's lease ends, or when older leases stop blocking a candidate, converted from
+    /// the boot-time clock to the election's clock.
     pub(crate) fn lease_deadline(&self) -> Option<Time> {
         if !self.needs_quorum() {
             return None;
@@ -350,8 +351,8 @@ impl Election {
         self.lease.voted_lease.take_if(|(to, voted, _)| *to == from && *voted == epoch);
     }
 
-    /// A time by which any lease has ended that the sender of this heartbeat gets now. Its
-    /// `--peer-timeout` may be longer than this node's while the setting is rolled out.
+    /// The latest end of any lease that the sender of this heartbeat could get now. The sender's
+    /// `--peer-timeout` may be longer than this node's while a new value is rolled out.
     fn max_lease_end(&self, heartbeat: &Heartbeat) -> Time {
         let peer_timeout = Duration::from_millis(heartbeat.peer_timeout_ms.into());
         self.clock.boot + self.settings.peer_timeout.max(peer_timeout)

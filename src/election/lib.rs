@@ -67,7 +67,8 @@
 extern crate alloc;
 
 /// Whether a test has switched this rule off: `ablated!(self, no_lease)` reads that field of
-/// `Ablation`, and `a | b` asks for either. Without the feature `testing` it is always `false`.
+/// `Ablation`, and `a | b` is true if either rule is off. Without the feature `testing` it is
+/// always `false`.
 macro_rules! ablated {
     ($owner:expr, $($rule:ident)|+) => {{
         #[cfg(feature = "testing")]
@@ -157,17 +158,19 @@ pub struct Election {
     addresses: PeerAddresses,
     /// This node's `--member-name`, `--quorum` and `--members`.
     membership: Arc<Membership>,
-    /// The conflicting member settings of the last leader, while its side can still elect a leader.
-    /// This node abstains until then (8.2).
+    /// The `--members` and `--quorum` of the last leader, if they conflict with this node's. This
+    /// node counts for no quorum while enough nodes may have those settings to elect a
+    /// leader (8.2).
     outvoted_by: Option<Arc<Membership>>,
     local: LocalRedis,
     metadata: MetadataCache,
     watch: MasterWatch,
     /// When this node last knew of a copy anywhere, or started. An empty hive waits
-    /// `--bootstrap-timeout` from then on for silent addresses (2.7).
+    /// `--bootstrap-timeout` from then on for silent addresses before it elects its first
+    /// master (2.7).
     copy_seen_at: Time,
-    /// How much of the master's stream each peer had when it was last heard. It shows where the
-    /// histories of two leaders separated.
+    /// The replication id and offset that each peer last reported in the master's stream. After a
+    /// split brain, they show where the data of the two leaders diverged.
     peer_offsets: BTreeMap<NodeId, (ReplId, u64)>,
     probes: ProbeCache,
     reachability: RedisReachability,
@@ -208,8 +211,8 @@ pub struct Election {
 /// Messages and requests that wait for the next tick.
 #[derive(Debug, Default)]
 struct Inbox {
-    /// Each with the newest frame of this node that its sender had received. The lease counts from
-    /// that frame.
+    /// Each transfer with its sender, and the number of the newest frame of this node that the
+    /// sender had received. The inherited lease counts from the send time of that frame.
     transfers: Vec<(NodeId, TransferLeadership, Option<u64>)>,
     holds: Vec<(NodeId, Hold)>,
     switchover_requests: Vec<(NodeId, SwitchoverRequest)>,
@@ -289,8 +292,8 @@ impl Election {
                 self.tick();
                 self.check_invariants();
             }
-            // Clients wait for markers and their acknowledgements, so these are handled at once,
-            // without a tick.
+            // With `--sync-replicas`, replies to clients wait for markers and their
+            // acknowledgements, so these two inputs are handled at once, without a tick.
             Input::Marker { marker, replid } => self.handle_marker(marker, replid),
             Input::Frame(frame) if matches!(frame.message, Message::MarkerAck(_)) => {
                 self.handle_marker_ack(*frame);
@@ -460,8 +463,9 @@ impl Election {
                 self.record_vote_withdrawal(from, withdrawal)
             }
             Message::TransferLeadership(transfer) => {
-                // Remember now which frame the sender had confirmed. A later heartbeat would
-                // confirm a newer one, and make the inherited lease too long.
+                // The inherited lease counts from the newest frame of this node that the sender has
+                // confirmed. Read that number now: a later heartbeat would confirm a newer frame,
+                // and make the lease too long.
                 let heartbeat = self.peers.heartbeat(from, now);
                 let acked_seq = heartbeat.and_then(|heartbeat| self.peers.acked_seq(heartbeat));
                 self.inbox.transfers.push((from, transfer, acked_seq));
@@ -483,7 +487,7 @@ impl Election {
         }
     }
 
-    /// The time awake, which does not advance while this process is suspended.
+    /// The current time on a clock that does not advance while this process is suspended.
     fn now(&self) -> Time {
         self.clock.awake()
     }

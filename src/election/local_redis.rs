@@ -45,25 +45,26 @@ pub(crate) struct LocalRedis {
     sync_origin: Option<SyncOrigin>,
     /// The term of the copy, if known (2.6).
     pub(crate) term: Option<Term>,
-    /// The master's term, and an offset that the master had in that term. The copy gets the term
-    /// when it reaches the offset.
+    /// The master's term, and an offset that the master had in that term. The local copy gets this
+    /// term when it reaches that offset.
     term_target: Option<(Term, u64)>,
-    /// When a load last made progress.
+    /// When Redis last made progress in loading a data set.
     pub(crate) load_progress_at: Time,
     /// When the previous `INFO` arrived, if it showed the same offset and master as the latest one.
     offset_unchanged_since: Option<Time>,
-    /// This Redis is the master of the last known leadership. Any other master does not count as in
-    /// sync.
+    /// This Redis is the master of the last known leadership. If it has the role `master` without
+    /// being that, its copy does not count as in sync.
     pub(crate) is_hive_master: bool,
     /// The master whose data may replace this copy, because the two were compared or Redis already
     /// replicates from it.
     pub(crate) replaceable_by: Option<RunId>,
-    /// This Redis is a master that has lost its leadership to another copy. It must be detached,
-    /// and is no surviving master.
+    /// This Redis still has the role `master`, but another copy has won. It must be detached, and
+    /// no election may keep it as the master.
     pub(crate) deposed: bool,
 }
 
-/// The master's copy at the start of a full sync. The loading copy ranks like it.
+/// What the master had at the start of a full sync. While the replica loads that data, its copy is
+/// ranked by these values.
 #[derive(Clone, Copy, Debug)]
 struct SyncOrigin {
     lineage: LineageId,
@@ -134,8 +135,8 @@ impl Election {
             if self.local.info().is_some_and(|info| info.link_up) {
                 self.local.replaceable_by = Some(master.run_id);
             }
-            // The sidecar restarted during the full sync and forgot its origin. The master's
-            // current copy is the best estimate.
+            // The sidecar restarted during the full sync, and forgot what the master had when it
+            // began. The master's current copy is the best estimate.
             if self.local.is_loading_unknown_origin() {
                 self.record_sync_origin();
             }
@@ -147,8 +148,8 @@ impl Election {
         }
     }
 
-    /// Remembers the master's copy at the start of a full sync. The local copy ranks like it while
-    /// it loads (2.2).
+    /// Remembers the master's lineage, offset and term at the start of a full sync. The local copy
+    /// is ranked by them while it loads (2.2).
     pub(crate) fn record_sync_origin(&mut self) {
         let master = self.role.last_leadership.map(|last| last.master);
         if let Some(master) = master {
@@ -230,8 +231,8 @@ impl Election {
         }
         if let Some(leader) = self.role.leader()
             && self.is_acting_leader()
-            // The metadata for `--sync-replicas` is known only to the master's own node, and would
-            // be overwritten.
+            // With `--sync-replicas`, store nothing: that would overwrite metadata that only the
+            // master's own node knows.
             && self.settings.sync_replicas == 0
             && let Some(term) = self.master_term()
         {
@@ -247,7 +248,8 @@ impl Election {
         }
     }
 
-    /// The master's copy, from when the local Redis is ordered to replicate it until it is in sync.
+    /// The description of the master's copy, which is about to replace the local one. It is `Some`
+    /// from when the local Redis is ordered to replicate that master until it is in sync.
     fn incoming_copy(&self) -> Option<StoredCopy> {
         let leadership = self.leadership()?;
         let ordered = matches!(self.orders.pending(), Some(RedisOrder::Follow(_)));
@@ -344,8 +346,9 @@ impl LocalRedis {
         self.term = self.term.max(term);
     }
 
-    /// Notes that the master had this offset in this term at the time `at`. It only counts if the
-    /// link was already up then (2.6).
+    /// Notes that the master had this offset in this term at the time `at`, so that the local copy
+    /// gets the term when it reaches the offset. Ignored unless the replication link was already up
+    /// at that time (2.6).
     pub(crate) fn record_term_offset(&mut self, term: Term, offset: u64, at: Time) {
         let link_was_up = self.link_up_since.is_some_and(|since| at > since);
         if link_was_up && self.term_target.is_none_or(|(known, _)| known != term) {
@@ -367,9 +370,9 @@ impl LocalRedis {
         }
     }
 
-    /// Sets the term when a copy becomes complete. A replica gets the term of its sync's origin,
-    /// and a promoted empty Redis gets 0. In the first `INFO` after the sidecar's start, the term
-    /// is unknown.
+    /// Sets the term when a copy becomes complete. A replica gets the term that its master had when
+    /// the full sync began, and a promoted empty Redis gets 0. In the first `INFO` after the
+    /// sidecar's start, the term is unknown.
     fn reset_term_for_new_copy(
         &mut self,
         before: Option<ReplicationInfo>,
@@ -405,8 +408,8 @@ impl LocalRedis {
         *self = LocalRedis { gone: true, ..LocalRedis::default() };
     }
 
-    /// Completes the origin of a full sync with the master's term, which may become known only
-    /// after the sync has begun.
+    /// Adds the master's term to the record of what the master had when the full sync began. The
+    /// term may become known only after that.
     pub(crate) fn fill_origin_term(&mut self, term: Option<Term>) {
         if let Some(origin) = &mut self.sync_origin {
             origin.term = origin.term.or(term);
@@ -473,7 +476,8 @@ impl LocalRedis {
         Some(DataCopy { info, state, lineage, provisional_lineage, offset, in_sync, term })
     }
 
-    /// The copy, if Redis answers now. Otherwise it can neither be frozen nor promoted.
+    /// The local copy; `None` while Redis does not answer, because it can then be neither detached
+    /// nor promoted.
     pub(crate) fn responsive_copy(&self) -> Option<DataCopy> {
         self.copy().filter(|_| self.responsive)
     }

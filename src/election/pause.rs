@@ -15,8 +15,8 @@ use crate::{
     AdminResult, Election, Leadership, NodeId, RedisAddr, Time, WaitKind, WaitReason, WallTime,
 };
 
-/// An operator's request raises the counter more than an expiry does. So if a pause is extended
-/// while it expires on other nodes, the extension wins.
+/// Each change of pause mode raises a counter, and the highest counter wins. An operator's request
+/// adds more than an expiry, so extending a pause wins over its simultaneous expiry on other nodes.
 const REQUEST_INCREMENT: u64 = 2;
 
 const EXPIRY_INCREMENT: u64 = 1;
@@ -120,15 +120,16 @@ impl Election {
         self.pause_blocks_new_master() && !heartbeat.surviving_master.is_some_and(allowed)
     }
 
-    /// Whether the node with the Redis `redis` may lead with this surviving master in a pause,
-    /// because the master does not change. The first release allows that only for the master's own
-    /// node, so all nodes use that rule while such a node takes part.
+    /// Whether a candidate may lead with this surviving master during a pause. `redis` is the
+    /// address of the candidate's own Redis. Any node may if the master stays the same. While a
+    /// node of the first release takes part, only the master's own node may, as in that release.
     pub(crate) fn pause_allows_master(
         &self,
         surviving: &SurvivingMaster,
         redis: Option<RedisAddr>,
     ) -> bool {
-        // A leader of a later epoch may have moved the master before this node noticed.
+        // A master of a later epoch also counts as unchanged: its leader may have moved the master
+        // before this node noticed.
         let same_master = |last: Leadership| {
             last.master.run_id == surviving.master.run_id || last.epoch < surviving.epoch
         };
@@ -168,8 +169,8 @@ impl Election {
         }
     }
 
-    /// Remembers the handover until the pause ends. A node that restarts learns of it from its
-    /// peers, as it does of the pause.
+    /// Remembers until the pause ends that another hive has taken over the data. A node that
+    /// restarts learns this from its peers' heartbeats.
     pub(crate) fn refresh_handed_over(&mut self) {
         let pause = self.pause.newest;
         let mut others = self.peers.heartbeats(self.now());
@@ -181,8 +182,8 @@ impl Election {
         self.pause.record_handover(observed || reported, self.leadership().is_some());
     }
 
-    /// Refuses to end or limit the pause after a handover. The other hive accepts writes now, so
-    /// this hive must not start to by mistake.
+    /// Refuses to end or limit the pause after another hive has taken over the data. That hive
+    /// accepts the writes now, so this one must not accept any by mistake.
     pub(crate) fn refuse_resume(&mut self, token: u64) {
         let message = "another hive has taken over the data of this one, and serves the clients. \
                        If that hive has failed, run `redis-hive resume --take-back`: \
@@ -201,8 +202,9 @@ impl PauseState {
         self.is_on() && self.handed_over
     }
 
-    /// Notes whether a Redis or a peer shows a handover now. A handover stays known after that
-    /// Redis is gone, until a node leads again.
+    /// Notes whether a Redis or a peer shows (`observed`) that another hive has taken over the
+    /// data. That is remembered even after that Redis is gone, until the pause ends or a node leads
+    /// again.
     fn record_handover(&mut self, observed: bool, has_leader: bool) {
         self.handed_over = self.is_on() && !has_leader && (self.handed_over || observed);
     }
@@ -220,7 +222,7 @@ impl PauseState {
     }
 
     /// Adopts a peer's pause state if it is newer: it has the higher counter, or the same counter
-    /// and the higher node.
+    /// and was set by the node with the higher address.
     pub(crate) fn merge(&mut self, received: Option<Pause>, end: Option<PauseEnd>) {
         // Ignore a counter so high that no later change could exceed it.
         let known = self.newest.map_or(0, |pause| pause.counter);

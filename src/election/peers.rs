@@ -38,7 +38,8 @@ impl Election {
 
     pub(crate) fn record_dial(&mut self, addr: NodeId, result: DialResult, now: Time) {
         match result {
-            // A late result about an incarnation that has ended must not displace its successor.
+            // Ignore a late result from an earlier run of that sidecar, or it would replace the
+            // record of the current run.
             DialResult::Node { node, incarnation }
                 if self.peers.was_replaced(node, incarnation) =>
             {
@@ -71,9 +72,9 @@ impl Election {
         });
     }
 
-    /// Whether this peer was heard since the process started or woke from a suspension. Frames that
-    /// waited in the socket do not count: only a reply does, or a frame that arrived a heartbeat
-    /// interval later.
+    /// Whether this peer was heard since the process started or woke from a suspension. After a
+    /// suspension, old frames may have waited in the socket. So a heartbeat then counts only if it
+    /// confirms a frame sent after waking, or arrived at least a heartbeat interval after waking.
     pub(crate) fn is_heard_since_wake(&self, peer: &KnownPeer) -> bool {
         let Some(heartbeat) = &peer.heartbeat else { return false };
         let has_acked = self
@@ -396,8 +397,8 @@ pub(crate) struct PeerAddresses {
     fixed_lists_me: Option<bool>,
     /// DNS has answered in full at least once.
     pub(crate) dns_answered: bool,
-    /// The newest complete answer lists this node. Until then the other nodes may not know of it,
-    /// so it must not start an empty hive (2.7).
+    /// The newest complete answer lists this node. While it does not, the other nodes may not know
+    /// of this node, so this node must not start an empty hive (2.7).
     pub(crate) lists_me: bool,
     /// Since when DNS has returned no address at all.
     dns_empty_since: Option<Time>,
@@ -464,24 +465,26 @@ impl PeerAddresses {
         }
     }
 
-    /// Records a DNS answer without addresses. With `--peer` it counts as an answer; otherwise it
-    /// proves nothing.
+    /// Records a DNS answer without addresses. With `--peer` it ends the wait for DNS, because the
+    /// fixed addresses are known. Without `--peer` it is ignored.
     fn record_empty_answer(&mut self, now: Time) {
         let Some(fixed_lists_me) = self.fixed_lists_me else { return };
         let since = *self.dns_empty_since.get_or_insert(now);
         self.dns_answered = true;
-        // Nodes that only DNS will list must wait. Otherwise each of them could promote its own
-        // master before they know of each other.
+        // A node that `--peer` does not list must wait until DNS lists it, or for
+        // `DNS_EMPTY_TIMEOUT`. Otherwise several such nodes could each promote a master before they
+        // know of each other.
         self.lists_me |= fixed_lists_me || now.since(since) >= DNS_EMPTY_TIMEOUT;
     }
 
-    /// Forgets what was known before a long suspension, so that every address has to be accounted
-    /// for again.
+    /// Forgets the DNS answer and the failed connection attempts after a long suspension. The node
+    /// then waits again until each address has answered, refused or timed out.
     pub(crate) fn reset_after_suspend(&mut self, now: Time) {
         self.dns_answered = !self.uses_dns;
         for address in self.map.values_mut() {
             address.added_at = now;
-            // The driver does not report an existing connection again, so that result stays.
+            // Keep the result of a successful connection attempt, because the driver does not
+            // report an existing connection again.
             address.last_dial.take_if(|(result, _)| !matches!(result, DialResult::Node { .. }));
         }
     }

@@ -25,7 +25,7 @@ impl Election {
     }
 
     /// The heard peers that count for a quorum. If nodes count by address, a stopping node does not
-    /// count, because its replacement may already count.
+    /// count, because the pod that replaces it may already be counted.
     pub(crate) fn counted_peers(&self) -> BTreeSet<NodeId> {
         let by_name = self.uses_member_list();
         let heard = self.peers.heartbeats(self.now());
@@ -77,8 +77,9 @@ impl Election {
         })
     }
 
-    /// The number of nodes when they count by address. An address counts until its node announces
-    /// that it stops, it refuses both ports, or it has left DNS and is silent.
+    /// The number of nodes when they count by address. An address no longer counts if its node
+    /// announces that it stops, if both the peer port and the Redis port refuse connections, or if
+    /// it has left DNS and is silent.
     fn counted_node_count(&self) -> usize {
         let now = self.now();
         let mut all: BTreeSet<NodeId> = BTreeSet::new();
@@ -132,8 +133,9 @@ impl Election {
             && !self.is_name_taken(&theirs.name, node)
     }
 
-    /// Whether this node must not count for any quorum. Either another node has its name, or the
-    /// side of its last leader could still elect a leader without any member of this node's quorum.
+    /// Whether this node must not count for any quorum. Either another node has its name, or its
+    /// member settings conflict with those of its last leader, under which a second leader could
+    /// still be elected.
     pub(crate) fn abstains(&self) -> bool {
         self.has_member_list()
             && (self.outvoted_by.is_some()
@@ -153,9 +155,9 @@ impl Election {
         self.has_member_list() && !theirs.members.is_empty() && !self.membership.overlaps(theirs)
     }
 
-    /// Makes this node abstain if its settings conflict with its leader's, so that only the
-    /// leader's side can elect. It votes again when so many members have changed their settings
-    /// that the other side has no quorum left.
+    /// Makes this node abstain if its `--members` or `--quorum` conflict with its leader's, so that
+    /// only nodes with the leader's settings can elect. This node votes again once too few members
+    /// have those settings to form a quorum.
     pub(crate) fn refresh_members(&mut self) {
         if !self.has_member_list() || ablated!(self, no_members_rule) {
             return;
@@ -214,8 +216,8 @@ impl Election {
                 status.conflicting.push(node);
             }
         }
-        // A replaced node is still heard for a moment beside its successor, which is no conflict of
-        // names.
+        // A node that was replaced is still heard for a moment together with its replacement, under
+        // the same name. So nodes that appeared less than `--peer-timeout` ago are ignored here.
         let is_established = |at: Time| now.since(at) >= self.settings.peer_timeout;
         let heard =
             self.peers.heartbeats(now).filter(|(_, peer, _)| is_established(peer.first_heard_at));

@@ -61,8 +61,8 @@ pub fn lost_bytes(copy: &ReplicationInfo, master: &ReplicationInfo) -> u64 {
 }
 
 /// Whether two copies have the same lineage id or a common replication id. The second test is
-/// needed because the provisional lineages after a restart of all sidecars differ for the same
-/// data (2.4).
+/// needed after a restart of all sidecars: each then guesses a lineage id, and the guesses may
+/// differ for the same data (2.4).
 ///
 /// The replication id of a loading Redis is ignored: it still belongs to the data that is being
 /// replaced.
@@ -72,8 +72,8 @@ pub(crate) fn directly_related(a: &DataCopy, b: &DataCopy) -> bool {
         || (has_own_replid(a) && has_own_replid(b) && a.info.shares_replid(&b.info))
 }
 
-/// The order of copies (2.6). It needs all known copies, because a copy inherits the term of the
-/// copies that it contains, and the weight of its lineage.
+/// The order of copies (2.6). It needs all known copies: a copy ranks with the newest term among
+/// the copies whose data it contains, and with the size of the best copy of its lineage.
 #[derive(Default)]
 pub(crate) struct CopyRanking {
     pub(crate) copies: Vec<DataCopy>,
@@ -93,8 +93,9 @@ impl CopyRanking {
         self.copies.iter().filter(is_not_updated).chain(updated.iter().copied()).copied().collect()
     }
 
-    /// The term by which a copy ranks: at least the term of every copy that it contains. A copy
-    /// with an unknown term gets the newest known one, because it may be that new.
+    /// The term by which a copy ranks: the newest among its own and those of the copies whose data
+    /// it contains. If none of these is known, the copy gets the newest term of any copy, because
+    /// it may be that new.
     pub(crate) fn effective_term(&self, copy: &DataCopy) -> Term {
         effective_term(&self.with_updated(&[copy]), copy)
     }
@@ -105,7 +106,8 @@ impl CopyRanking {
             return self.compare_by_offset(a, b);
         }
         let copies = self.with_updated(&[a, b]);
-        // Related copies have the same weight, so there is no need to compute it.
+        // Copies of one lineage share its weight (the amount of data), so the weight cannot decide
+        // between them and is not computed.
         let use_weight = !directly_related(a, b);
         copy_rank(&copies, a, use_weight).cmp(&copy_rank(&copies, b, use_weight))
     }
@@ -132,7 +134,8 @@ impl CopyRanking {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct CopyRank {
     class: CopyClass,
-    /// [`Term::restores`], repeated here because it counts before the weight.
+    /// How often a restore or an import had replaced the data. It is also part of `term`, but has
+    /// to be compared before `weight`.
     restores: u16,
     /// How much data the copy's lineage has.
     weight: LineageWeight,
@@ -206,8 +209,8 @@ fn copy_rank(copies: &[DataCopy], copy: &DataCopy, use_weight: bool) -> CopyRank
 }
 
 /// Ranks the file that an otherwise empty Redis has loaded from its disk. Returns the number of
-/// keys in the newest file of the same stream, and the offset of this file. So files of one stream
-/// compare by age, and others by size.
+/// keys in the newest file with the same replication id, and the offset of this file. So files with
+/// the same replication id are ordered by offset, and other files by their number of keys.
 fn disk_position(copies: &[DataCopy], copy: &DataCopy) -> (u64, u64) {
     let is_from_disk =
         |it: &&DataCopy| copy_class(it) == CopyClass::Empty && !it.info.is_loading_from_sidecar();
@@ -344,8 +347,8 @@ impl Election {
         self.ranking_with(self.ranks_by_term())
     }
 
-    /// Like [`Election::ranking`], but the caller chooses whether terms count, as a vote request
-    /// does.
+    /// The order of the local copy and the copies of all heard peers. The caller chooses whether
+    /// terms count, because a voter must rank in the way that the vote request names.
     pub(crate) fn ranking_with(&self, ranks_by_term: bool) -> CopyRanking {
         let others = self.peers.copies(self.now());
         CopyRanking::new(others.chain(self.local.copy()).collect(), ranks_by_term)
@@ -447,7 +450,8 @@ impl Election {
     // --- Lineages ---
 
     /// Finds the lineage of the local copy (2.4): from the master that it replicates, a related
-    /// copy or the stored metadata. Otherwise the replication id stands in.
+    /// copy or the stored metadata. If none of them knows it, the replication id serves as a
+    /// provisional lineage.
     pub(crate) fn refresh_lineage(&mut self) {
         let Some(info) = self.local.info() else { return };
         if let Some(leadership) = self.leadership()
@@ -484,7 +488,8 @@ impl Election {
     }
 
     /// The lineage of a probed Redis (2.4). It comes from a node with a related copy, or from the
-    /// metadata stored in that Redis. If neither knows it, the replication id stands in.
+    /// metadata stored in that Redis. If neither knows it, the replication id serves as the
+    /// lineage.
     pub(crate) fn lineage_of(&self, info: &ReplicationInfo) -> HexId {
         if let Some(last) = self.role.last_leadership
             && last.master.run_id == info.run_id
@@ -505,9 +510,9 @@ impl Election {
     /// The lineage that the metadata in this Redis names for its copy.
     fn stored_lineage(&self, info: &ReplicationInfo) -> Option<LineageId> {
         let metadata = self.metadata.get(info.run_id)??;
-        // While no sidecar ran, a replica may have followed its master through more replication ids
-        // than Redis remembers, all of one lineage. So the stored lineage counts even if no id
-        // matches. That ends once this node has had a leader, which may have replaced the copy.
+        // While no sidecar ran, the replica's replication id may have changed more often than Redis
+        // remembers, always within one lineage. So the stored lineage is used even if no id
+        // matches, but only until this node has had a leader, which may have replaced the copy.
         let fallback =
             || metadata.next_copy.or(metadata.copy).filter(|_| self.role.last_leadership.is_none());
         let copy = metadata.copy_matching(info).or_else(fallback)?;
@@ -639,8 +644,9 @@ impl Election {
             })
     }
 
-    /// A replica that may have the term of this epoch and that no node hears any more. It may lead
-    /// alone and accept writes, so the writes on this side need a later term to win against it.
+    /// A replica that may share the master's term and that no node hears any more. That replica may
+    /// be leading alone and accepting writes. This leader then needs a new epoch, so that its own
+    /// data gets a later term and wins the split brain.
     pub(crate) fn find_lost_replica(&mut self) -> Option<NodeId> {
         let now = self.now();
         let leader = self.role.leader()?;
@@ -866,7 +872,8 @@ mod tests {
 
     #[test]
     fn a_copy_ranks_at_least_like_one_that_it_contains() {
-        // The replica has heard of the new term first; its master has all that it has.
+        // The replica already has the new term and the master does not, but the master has all of
+        // the replica's data.
         let (master, replica) = (copy(1, 1, 1, 500), copy(2, 1, 2, 400));
         let ranking = CopyRanking::new(vec![master, replica], true);
         assert_eq!(ranking.compare(&master, &replica), Ordering::Greater);

@@ -23,8 +23,8 @@ use crate::{
     RunId, Time,
 };
 
-/// In a larger hive each Redis is probed too rarely. That no peer reports using the local Redis
-/// then proves nothing.
+/// With more peers than this, each Redis is probed so rarely that the local Redis is not taken as
+/// unreachable just because no peer reports using it.
 const MAX_PEERS_FOR_REACHABILITY: usize = 32;
 
 /// The least number of peers whose Redis is probed in one round.
@@ -49,8 +49,8 @@ pub(crate) struct RedisReachability {
     /// Another node has been able to use this Redis process.
     ever_used_by_peer: bool,
     unreachable_since: Option<Time>,
-    /// Only the peers' reports show the failure, so only their reports can end it. This node's own
-    /// probes still succeed, and the peer that reported it may have died.
+    /// Peers cannot use this Redis, although this node's own probes succeed. Only a peer that uses
+    /// it again ends that state, even if the peer that reported the failure has died.
     reported_by_peers: bool,
     /// Redis refuses the commands that replicas need.
     refuses_replicas: bool,
@@ -123,8 +123,8 @@ impl Election {
     fn probe_local_redis(&mut self) {
         let now = self.now();
         self.reachability.last_probe_at = Some(now);
-        // With two probes outstanding, the next answer may belong to the older one, so keep its
-        // time.
+        // With two probes outstanding, the next answer may belong to the older one, so keep the
+        // send time of the older probe.
         self.reachability.pending_since.get_or_insert(now);
         self.actions.push(Action::Probe(self.settings.redis));
     }
@@ -152,8 +152,8 @@ impl Election {
         for (node, _, heartbeat) in self.peers.reachable(self.now()) {
             let master = heartbeat.following.map(|following| following.leadership.master.addr);
             let uses = heartbeat.usable_peers.contains(&me);
-            // Use as a master is weaker evidence: an existing connection keeps working after the
-            // port or the password has changed.
+            // That a peer uses this Redis as its master is weaker evidence than a probe: its
+            // existing connection keeps working after the port or the password has changed.
             used_as_master |= uses && master == Some(local_redis);
             used |= uses && master != Some(local_redis);
             // With only two nodes, a failure could be on either side. Only the master's node is
@@ -236,8 +236,9 @@ impl Election {
         self.reachability.port == Some(PortState::Closed) && self.is_redis_unreachable()
     }
 
-    /// Whether this node may count as ready. If every Redis is unreachable, those that were usable
-    /// before stay in service. So does a single node that does not know the password of its Redis.
+    /// Whether the local Redis is usable enough for this node to be ready. If every Redis is
+    /// unreachable, nodes whose Redis was usable before stay ready. So does a single node that does
+    /// not know the password of its Redis.
     pub(crate) fn is_usable(&self) -> bool {
         if self.settings.witness {
             return true;
@@ -284,7 +285,8 @@ impl Election {
         }
         let (first, batch) = (self.reach.next_probe_index % all.len(), probe_batch_size(all.len()));
         for addr in all.iter().cycle().skip(first).take(batch.min(all.len())) {
-            // The watch already shows whether the master can be used.
+            // The master needs no probe: the permanent connection to it shows whether it can be
+            // used.
             if self.watch.current.is_none_or(|watched| watched.master.addr != *addr) {
                 self.probe(*addr, now);
             }
@@ -368,8 +370,8 @@ impl Election {
         if self.pause.is_on() || self.shutdown.requested || self.switchover().is_some() {
             return;
         }
-        // A master that does not answer gets the whole `--redis-timeout`, although no node can use
-        // it meanwhile.
+        // Do not hand over while the master does not answer. No node can use it then, but it gets
+        // the whole `--redis-timeout` to recover.
         let ahead =
             if self.is_master_responsive() { self.find_better_connected_follower() } else { None };
         let Some((node, reason)) = ahead else {
@@ -382,8 +384,9 @@ impl Election {
             self.reach.follower_progress = (offset, now);
         }
         let (_, since) = *self.reach.best_follower.insert(known.unwrap_or((node, now)));
-        // After a failed attempt, a slow follower gets time to catch up. A follower that receives
-        // nothing never will, so it gets none.
+        // After a failed switchover, wait before the next one, so that a slow follower can catch
+        // up. Skip the wait if the follower receives no data at all, unless `--sync-replicas` is
+        // on.
         let cooling_down = self
             .reach
             .last_switchover_at
@@ -405,9 +408,10 @@ impl Election {
         }
     }
 
-    /// An eligible follower that reaches more nodes or whose Redis more nodes can use, and that is
-    /// not worse by the other measure. The follower that was found last time is preferred, because
-    /// every change restarts the wait.
+    /// An eligible follower that is better connected than this leader, and the reason. There are
+    /// two measures: how many nodes it reaches, and how many can use its Redis. It must be better
+    /// in one and not worse in the other. The follower that was found last time is preferred,
+    /// because another one would restart the delay before the switchover.
     fn find_better_connected_follower(&self) -> Option<(NodeId, &'static str)> {
         let leader = self.role.leader()?;
         let own = leader.leadership.master.addr == self.settings.redis;
@@ -456,9 +460,9 @@ impl Election {
         self.peers.heartbeat(node, self.now())?.copy
     }
 
-    /// Steps down for a better connected follower when a switchover is not possible. Other nodes
-    /// cannot replicate from a Redis that they cannot reach, so this node ranks last for a while,
-    /// even if it has more data.
+    /// Steps down for a better connected follower when a switchover is not possible. This node then
+    /// ranks last for a while, even if it has more data, because other nodes could not replicate
+    /// from its Redis.
     pub(crate) fn step_down_for_reach(&mut self, successor: NodeId, reason: String) {
         // With `--sync-replicas`, writes that the successor lacks may have been acknowledged, so
         // they must not be discarded (8.3).

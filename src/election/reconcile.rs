@@ -26,7 +26,8 @@ pub(crate) struct OrderTracker {
     pending: Option<SentOrder>,
     /// The last order that was refused or failed, and when.
     last_failure: Option<(RedisOrder, Time)>,
-    /// When the local Redis last could not be promoted, or was barred from it for a while.
+    /// When a promotion of the local Redis last failed, or this node stepped down for a better
+    /// connected one. The node ranks last for a while after that.
     pub(crate) promotion_failed_at: Option<Time>,
     /// The local Redis is, or may be, under `CLIENT PAUSE` (6, 8).
     pub(crate) writes_paused: bool,
@@ -45,8 +46,8 @@ struct SentOrder {
 }
 
 impl Election {
-    /// Brings the local Redis, the watch and `min-replicas-to-write` to the state that the role
-    /// requires.
+    /// Brings the local Redis, the permanent connection to the master, and `min-replicas-to-write`
+    /// to the state that the role requires.
     pub(crate) fn reconcile(&mut self) {
         self.reconcile_watch();
         self.reconcile_min_replicas();
@@ -82,8 +83,8 @@ impl Election {
         if self.switchover().is_some() {
             return None;
         }
-        // A pause of writes that is left over would block a master's clients, or a replica's
-        // replication stream.
+        // A `CLIENT PAUSE` that is left over from a switchover or an expired lease would block a
+        // master's clients, or a replica's replication stream.
         let is_master = self
             .leadership()
             .is_some_and(|leadership| leadership.master.addr == self.settings.redis);
@@ -148,7 +149,8 @@ impl Election {
             Role::Leading(leader) => leader.leadership.master,
             Role::Starting => return None,
         };
-        // A switchover or an election that began before the pause may have made a new master.
+        // A switchover or an election that began before the pause may have made a new master. A
+        // partial resync is then possible if that master continues the stream of this replica.
         let continues = |remote: ReplicationInfo| {
             info.replid == remote.replid2 && info.offset < remote.second_offset
         };
@@ -170,9 +172,9 @@ impl Election {
         (master_changed && !self.local.is_replica_of(master.addr)).then_some(RedisOrder::Detach)
     }
 
-    /// The next order on the way to replicating from this master; `None` if Redis already does, is
-    /// that master, or must not. A complete copy is detached first, so that it cannot grow after it
-    /// was compared with the master's (2.8).
+    /// The next order that the local Redis needs to become a replica of `master`. `None` if it
+    /// already is one, is that master itself, or must not replicate from it now. A complete copy is
+    /// detached first, so that it cannot grow after it was compared with the master's (2.8).
     fn order_to_follow(&self, master: &Master) -> Option<RedisOrder> {
         let info = self.local.info()?;
         if master.addr == self.settings.redis || info.run_id == master.run_id {
@@ -180,8 +182,8 @@ impl Election {
         }
         let complete = copy_state(&info) == CopyState::Complete;
         if self.local.is_replica_of(master.addr) {
-            // Redis may have been pointed at this address when another process with other data was
-            // there. Detach it, so that the copies are compared first.
+            // Redis may have been told to replicate from this address while another Redis process
+            // with other data ran there. Detach it, so that the copies are compared first.
             let compared = info.link_up || self.local.replaceable_by == Some(master.run_id);
             return (complete && !compared).then_some(RedisOrder::Detach);
         }
@@ -232,8 +234,8 @@ impl Election {
             copy_state(info) == CopyState::Complete
                 && watched.silent_since.is_some_and(|since| self.local.drained_since(since))
         } else {
-            // In a pause an operator may have chosen any master, so only the address of a former
-            // node counts as lost.
+            // In a pause an operator may have chosen any master, so a replica is detached only if
+            // it replicates from a former node, or the hive's master is gone or silent.
             let mut known = self.peers.iter().filter_map(|(_, peer)| peer.heartbeat.as_ref());
             let is_former_node =
                 self.pause.is_on() && known.any(|heartbeat| heartbeat.redis == info.upstream);
@@ -329,8 +331,8 @@ impl Election {
         }
         if let RedisOrder::Promote { .. } = order {
             let expected = self.role.candidacy().is_some_and(|candidacy| candidacy.is_promoting());
-            // The candidacy ended while the promotion was running. As a deposed master, Redis is
-            // detached again by `reconcile`.
+            // The candidacy ended while the promotion was running, so Redis is a master without a
+            // leadership. Marking it as deposed makes `reconcile` detach it again.
             if result.is_ok() && !expected {
                 self.local.deposed = true;
             }
@@ -518,12 +520,13 @@ impl OrderTracker {
         self.promotion_failed_at.is_some_and(|at| now.since(at) < window)
     }
 
-    /// Notes that saving this copy was attempted. A failed attempt is not repeated either.
+    /// Notes that this copy was saved to `--rescue-dir`, or that saving it failed. It is not tried
+    /// again in either case.
     fn set_rescued(&mut self, copy: Option<ReplicationInfo>) {
         self.rescued = copy.map(|copy| (copy.run_id, copy.offset));
     }
 
-    /// Whether saving exactly this copy was attempted.
+    /// Whether saving this copy to `--rescue-dir` was already attempted, at the same offset.
     fn is_rescued(&self, copy: &ReplicationInfo) -> bool {
         self.rescued == Some((copy.run_id, copy.offset))
     }

@@ -21,7 +21,8 @@ use crate::{
 };
 
 /// Limits the probes that a search for the master runs at the same time. Likely masters go first,
-/// and the other addresses take turns. The limit leaves the driver room for single probes.
+/// and the other addresses take turns. The limit is low enough that the driver can still run probes
+/// for other purposes.
 const MAX_CONCURRENT_PROBES: usize = 56;
 
 /// The last known master, which the driver watches over a permanent connection.
@@ -64,10 +65,11 @@ struct ProbeSlot {
 #[derive(Clone, Copy, Debug, Hash)]
 pub(crate) struct ProbeOutcome {
     pub(crate) state: RedisState,
-    /// When the probe was sent. The answer describes a later moment.
+    /// When the probe was sent. Redis was in `state` at some moment after this time.
     pub(crate) sent_at: Time,
-    /// The best copy known when the probe was sent. A surviving master cannot be behind it,
-    /// although it may be behind a copy that was read later.
+    /// The best copy known when the probe was sent. The probed Redis only counts as a surviving
+    /// master if it is not behind this copy. Copies that were read later are not compared, because
+    /// they may have newer writes.
     best_copy: Option<DataCopy>,
     received_at: Time,
 }
@@ -102,8 +104,9 @@ impl Election {
         }
     }
 
-    /// The copy of this leadership's remote master, from the watch, a probe or a heartbeat. A
-    /// reading from after its promotion is preferred, then the one with the highest offset.
+    /// The copy of this leadership's remote master, from the permanent connection to it, a probe or
+    /// a heartbeat. A reading from after its promotion is preferred, then the one with the highest
+    /// offset.
     pub(crate) fn copy_of_master(&self, leadership: &Leadership) -> Option<DataCopy> {
         let master = leadership.master;
         let watched = self.watch.info();
@@ -118,7 +121,7 @@ impl Election {
         let of_run = observed.chain(reported).filter(|copy| copy.info.run_id == master.run_id);
         let newest = of_run.max_by_key(|copy| (copy.info.role == RedisRole::Master, copy.offset));
         let copy = newest?;
-        // If no node reports the term, the stored one counts.
+        // If no node reports the master's term, use the term that is stored in its Redis.
         let term = self.term_of(master.run_id).or(copy.term);
         Some(DataCopy { lineage: Some(master.lineage), provisional_lineage: false, term, ..copy })
     }
@@ -451,8 +454,8 @@ impl Election {
         others.chain(own).max().unwrap_or_default()
     }
 
-    /// The copy of a surviving master: as its own node reports it, or as this node probed it, or
-    /// else built from the few facts in `surviving`.
+    /// The copy of a surviving master. The report of its own node is preferred, then this node's
+    /// probe. Without either, the copy is built from the few facts in `surviving`.
     pub(crate) fn copy_of_surviving_master(&self, surviving: &SurvivingMaster) -> DataCopy {
         let (now, run_id) = (self.now(), surviving.master.run_id);
         let same = |copy: &DataCopy| copy.info.run_id == run_id;

@@ -28,7 +28,8 @@ pub(crate) struct EventLog {
     pub(crate) cause: Option<Cause>,
     /// What this node waits for, as it was last reported.
     pub(crate) wait_reason: WaitReason,
-    /// The newest `INFO` of the last master, and the number of restores in its term.
+    /// The newest `INFO` of the last master, and how often a restore or an import had replaced its
+    /// data.
     last_master: Option<(ReplicationInfo, u16)>,
     /// The bytes that this node lost in a split brain, until the next master is known. `Some(None)`
     /// if it lost an unknown amount.
@@ -65,8 +66,9 @@ impl Election {
         }
     }
 
-    /// Reports a new leadership. Call it before the role changes, because it reads the previous
-    /// one. If no cause is known, the last leadership ended while this process was suspended.
+    /// Reports a new leadership. Call this before the role changes, because it reads the previous
+    /// leadership. If no cause is known, the last leadership ended while this process was
+    /// suspended.
     pub(crate) fn report_new_leader(
         &mut self,
         kind: fn(NewLeader) -> EventKind,
@@ -255,7 +257,8 @@ impl Election {
         unheard.map(|(addr, address)| (addr, self.now().since(address.added_at))).collect()
     }
 
-    /// The text of [`ElectionStatus::activity`].
+    /// A sentence for the status: the running switchover, why a stopping node has not exited, or
+    /// the master of an acting leader. Empty if none applies.
     fn describe_activity(&self) -> String {
         match self.switchover() {
             Some(switchover) => format!(
@@ -301,14 +304,14 @@ impl EventLog {
         self.transfer_target == Some((leadership.leader, leadership.epoch))
     }
 
-    /// Forgets the facts about the time without a leader.
+    /// Forgets why the last leader was lost, and when the lack of a leader was last reported.
     fn record_leader_found(&mut self) {
         (self.cause, self.leaderless_reported_at) = (None, None);
     }
 
     /// Records an `INFO` of the master. If the master has changed, returns how many bytes of the
-    /// previous one it lacks. Data that a restore replaced on purpose, which shows in `restores`,
-    /// does not count as lost.
+    /// previous one it lacks. If `restores` has grown, a restore has replaced the data on purpose,
+    /// and nothing counts as lost.
     fn record_master_info(&mut self, master: ReplicationInfo, restores: u16) -> Option<u64> {
         let before = self.last_master.filter(|(before, _)| before.run_id != master.run_id);
         if before.is_some() || self.last_master.is_none_or(|(it, _)| it.offset <= master.offset) {

@@ -102,8 +102,8 @@ impl Election {
         self.respond(token, result, message);
     }
 
-    /// Gives a hive without any copy its first data. The driver has compared the backups of all
-    /// nodes, and chosen `data` (2.13).
+    /// Gives a hive without any copy its first data. The caller has compared the backups of all
+    /// nodes and chosen `data` (2.13).
     pub(crate) fn handle_bootstrap(&mut self, token: u64, data: InitialData) {
         let (result, message) = match (self.validate_bootstrap(), data) {
             (Err(reason), _) => (AdminResult::Conflict, reason),
@@ -136,11 +136,12 @@ impl Election {
         self.respond(token, result, message);
     }
 
-    /// Ends a restore or an import. If Redis does not have all data, it returns to its master. A
-    /// loaded file that has not become the master by now never will.
+    /// Ends a restore or an import. If Redis does not have all data, it returns to its master. If
+    /// Redis has loaded the whole file but is not the master yet, the restored copy is revoked.
     pub(crate) fn handle_end_restore(&mut self, token: u64) {
-        // A restore that has its term must be completed. Redis may already be detaching, and its
-        // data could then win by size alone, without a lineage and a term.
+        // Once Redis has all data and a term was assigned, the restore is not aborted. Redis may
+        // already be detaching, and its data could then win an election by size alone, without a
+        // lineage and a term.
         if self.restore.as_ref().is_some_and(|restore| restore.term.is_none()) {
             self.fail_restore("the file did not arrive completely");
         }
@@ -269,11 +270,12 @@ impl Election {
 
     // --- Loading the data ---
 
-    /// Advances a restore. When Redis has loaded the data, its new term is stored. When Redis is
-    /// then detached, the copy starts to count.
+    /// Advances a restore. Once Redis has loaded the data, the data's new term is stored. Once
+    /// Redis has been detached after that, the copy takes part in the ranking.
     pub(crate) fn refresh_restore(&mut self) {
         self.refresh_restored_copy();
-        // If all servers restart empty later, the backups are compared again.
+        // The permission to start without data ends when there is a leader. If all servers restart
+        // empty later, the backups are compared again.
         self.bootstrap_empty &= self.leadership().is_none();
         let Some(restore) = &self.restore else { return };
         let (replid, lineage, kind) = (restore.replid, restore.lineage, restore.kind);
@@ -304,15 +306,15 @@ impl Election {
             self.local.term = Some(term);
             let replaces = term.restores > 0;
             if replaces {
-                // The new data replaces all acknowledged writes, so this copy counts although it
-                // lacks them (8.3).
+                // The restore replaces all acknowledged writes on purpose, so this copy counts for
+                // `--sync-replicas` although it lacks them (8.3).
                 self.sync.lost_until = None;
             }
             if kind == RestoreKind::Restore && !replaces {
                 return self.fail_restore(SUSPENDED_MESSAGE);
             }
-            // Only a restore can be revoked: the file still exists, whereas an import may be the
-            // last copy of the outside server.
+            // Remember a restored copy, so that it can be revoked if it does not become the master.
+            // An import is never revoked: unlike a file, it may be the last copy of that data.
             if kind == RestoreKind::Restore {
                 self.restored = Some(RestoredCopy { run_id: info.run_id, reported_failed: false });
             }
@@ -331,8 +333,8 @@ impl Election {
         }
     }
 
-    /// Revokes a restored copy when a pause begins or the request has failed. It must become the
-    /// master at once or never, because whatever clients write meanwhile would be lost.
+    /// Revokes a restored copy when a pause begins or the request has failed. The copy must become
+    /// the master at once or never, because it would replace whatever clients write meanwhile.
     fn refresh_restored_copy(&mut self) {
         let Some(RestoredCopy { run_id, reported_failed }) = self.restored else { return };
         let info = self.local.info();
@@ -354,8 +356,8 @@ impl Election {
     pub(crate) fn invalidate_restore(&mut self) {
         if let Some(restore) = self.restore.as_mut().filter(|it| it.kind == RestoreKind::Restore) {
             match &mut restore.term {
-                // Redis may already be detaching, which makes the copy count. So it gets the lowest
-                // term.
+                // Redis may already be detaching, after which its copy takes part in the ranking.
+                // The lowest term keeps that copy from winning.
                 Some(term) => *term = Term::default(),
                 None => self.fail_restore(SUSPENDED_MESSAGE),
             }
@@ -385,13 +387,14 @@ impl Election {
         Term { restores: restores.saturating_add(1), epoch: self.epochs.highest }
     }
 
-    /// Whether the hive has got a leader or data, which the backup that is being loaded must not
-    /// replace.
+    /// Whether the hive has a leader or data by now. The backup that is being loaded must not
+    /// replace that data.
     fn hive_has_data(&self) -> bool {
         self.leadership().is_some() || self.require_no_peer_data().is_err()
     }
 
-    /// The metadata for data that Redis has loaded in full, and that does not count yet.
+    /// The metadata to store for a restore or an import that Redis has loaded in full, while Redis
+    /// is not yet detached.
     pub(crate) fn restored_copy(&self) -> Option<StoredCopy> {
         let restore = self.restore.as_ref()?;
         let (replid, term) = restore.replid.zip(restore.term)?;

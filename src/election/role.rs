@@ -218,12 +218,12 @@ impl RoleState {
     }
 }
 
-/// Any number below this is accepted. No hive gets this far: it takes 25 elections a second for
-/// 178,000 years.
+/// Any epoch or pause counter below this is accepted from a peer. No hive gets this far: it takes
+/// 25 elections a second for 178,000 years.
 const ALWAYS_PLAUSIBLE_BELOW: u64 = 1 << 47;
 
-/// Above [`ALWAYS_PLAUSIBLE_BELOW`], a number may exceed the known one by this much. Nodes that
-/// were partitioned differ by less.
+/// Above [`ALWAYS_PLAUSIBLE_BELOW`], a received epoch or pause counter may exceed the highest known
+/// one by this much. Nodes that were partitioned differ by less.
 const MAX_PLAUSIBLE_JUMP: u64 = 1 << 32;
 
 /// The epochs that this node knows (4.10).
@@ -238,7 +238,8 @@ pub(crate) struct Epochs {
     pub(crate) highest: Epoch,
     /// The highest epoch in which this node voted, requested votes, led or followed.
     pub(crate) joined: Epoch,
-    /// The epoch that is being prepared, and the node that will lead it (8.3).
+    /// With `--sync-replicas`: the epoch that the members must store before it begins, and the node
+    /// that will lead it (8.3).
     pub(crate) prepared: Option<(Epoch, NodeId)>,
     #[cfg(feature = "testing")]
     pub(crate) ablation: crate::Ablation,
@@ -285,8 +286,8 @@ impl Epochs {
     }
 }
 
-/// Whether counting can have reached `observed`, given the highest `known` number. Epochs and the
-/// counter of pause mode both use it.
+/// Whether the number `observed` from a peer can be genuine: it is not absurdly far above `known`,
+/// the highest one that this node knows. Used for epochs and for the counter of pause mode.
 pub(crate) fn is_plausible(observed: u64, known: u64) -> bool {
     observed < known.max(ALWAYS_PLAUSIBLE_BELOW).saturating_add(MAX_PLAUSIBLE_JUMP)
 }

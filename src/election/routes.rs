@@ -23,8 +23,8 @@ use crate::{
     NodeId, RedisAddr, RedisRole, ReplicationInfo, Route, RunId, Time,
 };
 
-/// The number of the master's offsets that are kept. The newest ones may be beyond what the next
-/// master has, and an older one then lets idle sessions move.
+/// How many recent offsets of the master are kept. If the next master has not reached the newest
+/// offset, an older offset still lets sessions move that have been idle since it was read.
 const MAX_READINGS: usize = 4;
 
 /// The route of the proxies, and whether all their threads have applied it.
@@ -37,8 +37,8 @@ pub(crate) struct RoutingState {
     /// The latest epoch in which clients were routed. They never return to an older one.
     forwarded_epoch: Epoch,
     clients: ClientFlow,
-    /// The newest master, and since when clients have waited for its replicas. The inner `None`
-    /// means that they do not wait.
+    /// The run id of the newest master, and since when clients have been held until its replicas
+    /// attach. The inner `None` means that clients are not held for that.
     replica_wait: Option<(RunId, Option<Time>)>,
 }
 
@@ -72,14 +72,14 @@ pub(crate) struct ActiveHold {
     ack_pending: bool,
 }
 
-/// The recent offsets of the master to which the client sessions are connected. They bound what a
-/// session can have seen.
+/// The recent offsets of the master to which the client sessions are connected. A session cannot
+/// have seen data beyond an offset that was read after its last reply.
 #[derive(Debug, Default)]
 pub(crate) struct SessionTracker {
     master: Option<RunId>,
     readings: VecDeque<MasterReading>,
-    /// The master's `INFO` after a switchover demoted it. It acknowledges no write beyond this
-    /// offset.
+    /// The master's `INFO` after a switchover demoted it. That master has acknowledged no write
+    /// beyond the offset in this `INFO`.
     final_info: Option<ReplicationInfo>,
     /// When the last periodic `INFO` of the master arrived.
     last_polled_at: Option<Time>,
@@ -363,7 +363,8 @@ impl RoutingState {
         self.replica_wait.and_then(|(_, since)| since).map(|since| since + REPLICA_ATTACH_TIMEOUT)
     }
 
-    /// Whether clients may be forwarded in this epoch. After that, no older epoch is allowed.
+    /// Returns `false` if clients were already forwarded in a later epoch. Otherwise records this
+    /// epoch, so that earlier ones are refused from now on.
     fn try_advance_epoch(&mut self, epoch: Epoch) -> bool {
         let allowed = epoch >= self.forwarded_epoch;
         self.forwarded_epoch = self.forwarded_epoch.max(epoch);
@@ -377,8 +378,8 @@ impl HoldState {
         self.active = Some(ActiveHold::new(leadership, now + MAX_HOLD, true));
     }
 
-    /// Keeps the hold of a leader that has transferred the leadership. It began at `since`, and
-    /// expires like a follower's hold.
+    /// Keeps holding the clients after this leader has transferred the leadership. The hold began
+    /// at `since`, and expires [`MAX_HOLD`] later.
     pub(crate) fn continue_after_transfer(&mut self, leadership: &Leadership, since: Time) {
         self.active = Some(ActiveHold::new(leadership, since + MAX_HOLD, false));
     }
@@ -435,8 +436,8 @@ impl ActiveHold {
 }
 
 impl SessionTracker {
-    /// Notes a new route. A route to another master starts a new record. A route without a master
-    /// keeps it, because the sessions still exist.
+    /// Notes a new route. A route to another master discards the offsets of the previous one. A
+    /// route without a master keeps them, because the sessions still exist.
     fn record_route(&mut self, route: &Route) {
         match route.run_id() {
             Some(run_id) if self.master != Some(run_id) => {
@@ -464,8 +465,8 @@ impl SessionTracker {
     }
 
     /// Records the final offset if `info` shows that the master was demoted while its clients are
-    /// held. They cannot see more than that, because Redis starts a new stream before it accepts
-    /// writes again.
+    /// held. Clients cannot have seen data beyond that offset, because Redis starts a new stream
+    /// before it accepts writes again.
     pub(crate) fn record_if_demoted(&mut self, info: &ReplicationInfo) {
         let is_same_stream = self.readings.back().is_some_and(|before| {
             before.info.replid == info.replid && before.info.offset <= info.offset
@@ -605,7 +606,7 @@ mod tests {
         assert_eq!(state.retry_at, None);
     }
 
-    /// The next master continues the stream of the old one from this offset.
+    /// The `INFO` of a new master that continues the old master's stream from this offset.
     fn next_master(offset: u64) -> ReplicationInfo {
         let (replid, replid2) = (HexId([8; 20]), MASTER.replid);
         let run_id = HexId([9; 20]);

@@ -19,7 +19,7 @@ pub(crate) struct ShutdownState {
     pub(crate) requested: bool,
     /// When the first tick after the stop signal ran.
     started_at: Option<Time>,
-    /// Since when the hive has needed this node.
+    /// Since when the hive has needed this node to keep running, for example for the only copy.
     needed_since: Option<Time>,
     /// When a full sync last made progress.
     progress_at: Option<Time>,
@@ -57,8 +57,8 @@ impl Election {
             self.shutdown.blocked_reason = message;
             self.hold.record_failure(now);
         }
-        // With `--sync-mode preferred`, writes would wait for this copy until the other nodes know
-        // that it no longer counts (8.3).
+        // With `--sync-mode preferred`, stay until a heartbeat has told the other nodes that this
+        // copy no longer counts. Otherwise writes would keep waiting for it (8.3).
         let started_at = self.shutdown.started_at.unwrap_or(now);
         if !self.shutdown.may_exit
             && self.must_announce_retired_copy()
@@ -105,8 +105,8 @@ impl Election {
             return Some(String::new());
         }
         let since = self.shutdown.started_at?;
-        // If a switchover was undone, it is tried again first, as long as another node may take
-        // over.
+        // A leader whose switchover was rolled back stays and tries again, as long as another node
+        // may take over.
         let may_switch_over =
             self.role.is_leader() && !self.pause.is_on() && self.has_other_in_sync_copy(since);
         self.copy_needed_reason(since)
@@ -210,8 +210,8 @@ impl ShutdownState {
         self.needed_since = self.needed_since.or(Some(now)).filter(|_| needed);
     }
 
-    /// When `--last-copy-timeout` starts: when this node became needed, or when a full sync last
-    /// made progress.
+    /// The time from which `--last-copy-timeout` counts: when the hive began to need this node, or
+    /// when a full sync last made progress, whichever is later.
     fn waiting_since(&self) -> Option<Time> {
         self.needed_since
             .map(|needed| self.progress_at.map_or(needed, |progress_at| progress_at.max(needed)))

@@ -23,10 +23,11 @@ use crate::{
 #[derive(Debug, Default)]
 pub(crate) struct RivalLeaders {
     first_seen: Vec<((NodeId, Incarnation), Time)>,
-    /// This leader's summary for each rival. It is frozen, so that both sides compare the same
-    /// numbers.
+    /// The summary of this leader's data that it sends to each rival. It is not updated afterwards,
+    /// so that both sides compare the same numbers.
     pub(crate) summaries: Vec<LeaderSummary>,
-    /// The step-downs in favour of this leader after which it has already begun a new epoch.
+    /// Rivals' step-downs in favour of this leader that have already made it begin a new epoch.
+    /// Each step-down must do so only once.
     pub(crate) handled_step_downs: Vec<StepDown>,
     /// The rivals that do not hear this leader, and since when.
     one_way_since: Vec<(NodeId, Time)>,
@@ -72,8 +73,8 @@ impl Election {
         self.hold_while_comparing(&rivals);
     }
 
-    /// The other leaders, heard directly or through a peer. News from before this node began to
-    /// lead does not count, because it may describe its predecessor.
+    /// The other leaders, heard directly or through a peer. Reports from before this node began to
+    /// lead do not count, because they may describe the previous leader.
     fn rival_leaders(&self) -> Vec<Leadership> {
         let Some(leader) = self.role.leader() else { return Vec::new() };
         let now = self.now();
@@ -120,8 +121,8 @@ impl Election {
         leader.rivals.find_one_way_winner(self.settings.peer_timeout, &one_way, epoch, now)
     }
 
-    /// This leader's summary for a rival, which is frozen at the first call. `None` while the
-    /// master's offset is being read.
+    /// The summary of this leader's data for the comparison with `rival`. It is built once and then
+    /// reused. `None` while the master's offset is being read.
     fn own_summary_for(&mut self, rival: &Leadership) -> Option<LeaderSummary> {
         let now = self.now();
         let leader = self.role.leader()?;
@@ -140,8 +141,9 @@ impl Election {
         let own = self.local.copy().is_some_and(|copy| copy.is_complete());
         let holders = followers.count() as u32 + u32::from(own);
         let term = self.ranks_by_term().then(|| self.ranking().effective_term(&copy));
-        // With `--sync-replicas` the later epoch must win: it began with every acknowledged write,
-        // and the older one has acknowledged none since (8.3).
+        // With `--sync-replicas` the later epoch must win: its master started with every
+        // acknowledged write, and the leader of the earlier epoch has acknowledged none
+        // since (8.3).
         let (holders, term) = if self.sync.enabled {
             (0, Some(term.unwrap_or_default().with_epoch(ours.epoch)))
         } else {
@@ -186,8 +188,8 @@ impl Election {
         let copy = self.master_copy()?;
         match read {
             Some(RedisState::Up(info)) if info.run_id == master.run_id => {
-                // The size in a single probe can be wrong, so keep the one from the regular
-                // readings.
+                // The data set size in a single probe can be wrong, so keep the size from the
+                // periodic `INFO`.
                 let dataset_bytes = copy.info.dataset_bytes;
                 let info = ReplicationInfo { dataset_bytes, ..info };
                 Some(DataCopy { info, offset: info.offset, ..copy })
@@ -223,13 +225,13 @@ impl Election {
         } else {
             self.step_down_and_detach(Cause::SplitBrain, reason, winner.leader);
         }
-        // `step_down` finds the winner's master only if this node hears the winner directly.
+        // Allow the winner's master to replace the local copy. `step_down` records that too, but
+        // only if this node hears the winner directly.
         self.step_downs.preferred_master = Some(winner.master.run_id);
     }
 
     /// Holds the clients while two leaders compare their data, for at most
-    /// [`MAX_SPLIT_BRAIN_HOLD`]. Writes on the losing side
-    /// would be lost.
+    /// [`MAX_SPLIT_BRAIN_HOLD`]. Writes on the losing side would be lost.
     fn hold_while_comparing(&mut self, rivals: &[Leadership]) {
         let Some(leader) = self.role.leader_mut() else { return };
         leader.rivals.retain(rivals);
@@ -245,7 +247,8 @@ impl Election {
 
     // --- Counting the lost bytes ---
 
-    /// Notes how much of the master's stream each peer has, for [`Election::bytes_lost_to`].
+    /// Notes each peer's offset in the master's stream, from which the bytes lost in a split brain
+    /// are computed.
     fn record_peer_offsets(&mut self) {
         let Some(replid) = self.master_copy().map(|copy| copy.info.replid) else { return };
         for (node, _, heartbeat) in self.peers.heartbeats(self.now()) {
@@ -306,13 +309,13 @@ impl RivalLeaders {
         !self.first_seen.is_empty()
     }
 
-    /// The frozen summary for this rival, unless this leader's epoch has changed since.
+    /// The summary that was stored for this rival; `None` if this leader's epoch has changed since.
     fn summary_for(&self, rival: &Leadership, epoch: Epoch) -> Option<LeaderSummary> {
         let mut summaries = self.summaries.iter();
         summaries.find(|it| is_summary_for(it, rival) && it.leadership.epoch == epoch).copied()
     }
 
-    /// Freezes this leader's summary for one rival.
+    /// Stores the summary of this leader's data for one rival, in place of any earlier one.
     fn store_summary(&mut self, summary: LeaderSummary) {
         self.summaries.retain(|known| known.rival != summary.rival);
         self.summaries.push(summary);
@@ -330,8 +333,8 @@ impl RivalLeaders {
         self.first_seen.iter().any(|(_, seen_at)| now.since(*seen_at) < MAX_SPLIT_BRAIN_HOLD)
     }
 
-    /// Tracks `one_way`, the rivals that do not hear this leader now. Returns the first one that
-    /// has not heard it for `timeout`, and leads in a later epoch than `epoch`.
+    /// Notes since when each rival in `one_way` has not heard this leader. Returns a rival for
+    /// which that has lasted `timeout`, and whose epoch is later than this leader's `epoch`.
     fn find_one_way_winner(
         &mut self,
         timeout: Duration,

@@ -33,9 +33,9 @@ enum AddressFinding {
 impl Election {
     // --- A node starts ---
 
-    /// Follows a leader if one is heard, and otherwise becomes a candidate once all listed
-    /// addresses are accounted for. Until then the node holds its clients and leaves its Redis
-    /// alone (4.9).
+    /// Follows a leader if one is heard, and otherwise becomes a candidate once every listed
+    /// address has answered, refused a connection or timed out. Until then the node holds its
+    /// clients and leaves its Redis alone (4.9).
     pub(crate) fn tick_starting(&mut self) {
         if self.try_follow() {
             return;
@@ -92,7 +92,7 @@ impl Election {
         self.heartbeats.wake();
         self.addresses.reset_after_suspend(self.clock.woke_at);
         self.role.transition(Role::Starting, TransitionReason::Suspended, self.clock.woke_at);
-        // A transfer that waited through the suspension is outdated.
+        // A transfer of the leadership that arrived before or during the suspension is outdated.
         self.inbox.transfers.clear();
         self.invalidate_restore();
         self.set_route(Route::Hold);
@@ -205,7 +205,8 @@ impl Election {
             _ => None,
         };
         if let Some(peer) = self.peers.heard(node, self.now()) {
-            // A Redis that was attached to a master may have got its copy since it was last read.
+            // A peer's report of an empty Redis is not trusted if that Redis has a master: it may
+            // have received a copy since it was last read.
             let knows_its_data = |heartbeat: &Heartbeat| {
                 heartbeat.witness || heartbeat.copy.is_some_and(|it| !it.info.is_attached())
             };

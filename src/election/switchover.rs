@@ -63,7 +63,8 @@ pub(crate) enum SwitchoverInitiator {
     Automatic,
     /// An operator, through this node.
     Admin,
-    /// An operator, through this follower, which forwarded the request with this epoch.
+    /// An operator, through another node. The fields are the follower that forwarded the request,
+    /// and the epoch in that request.
     Peer(NodeId, Epoch),
     /// The leader, because the successor is better connected (4.11). If the switchover fails, the
     /// leader may step down instead.
@@ -78,23 +79,25 @@ enum SwitchoverStep {
     HoldingClients(BTreeSet<NodeId>),
     /// The master's writes are being paused.
     PausingWrites,
-    /// Waiting since this time for the successor to reach this offset of the paused master.
+    /// Waiting for the successor to reach the paused master's offset. The fields are that offset
+    /// and the start of the wait.
     CatchingUp(u64, Time),
     /// Detaching the master. It does not follow the successor yet: if the successor failed with a
     /// byte missing, the master would receive a full copy that is older than its own.
     Demoting,
-    /// Waiting since this time for the successor to reach this final offset of the detached master.
+    /// Waiting for the successor to reach the detached master's final offset. The fields are that
+    /// offset and the start of the wait.
     AwaitingFinalOffset(u64, Time),
-    /// Undoing the demotion of the master, since this time.
+    /// Undoing the demotion of the master. The `Time` is when the rollback began.
     RollingBack(Rollback, Time),
 }
 
 /// The orders that a rollback still has to send to the master.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Rollback {
-    /// `REPLICAOF NO ONE`
+    /// The master still needs `REPLICAOF NO ONE`.
     needs_promote: bool,
-    /// `CLIENT UNPAUSE`
+    /// The master still needs `CLIENT UNPAUSE`.
     needs_resume: bool,
     /// When the last attempt was sent.
     tried_at: Option<Time>,
@@ -281,7 +284,7 @@ impl Election {
         }
     }
 
-    /// Checks that this node can take over, or says why not.
+    /// Checks that `node` can take over as the master, or returns why it cannot.
     fn check_eligibility(&self, node: NodeId) -> Result<EligibleSuccessor, String> {
         if node == self.settings.me {
             return self.check_own_eligibility();
@@ -316,8 +319,9 @@ impl Election {
         if !self.peers.is_reachable(node, self.now()) {
             return Some(format!("{node} does not hear this node"));
         }
-        // A Redis that only refuses replicas is no obstacle if all others do too. Its node sets
-        // `failed_promotion` only while a better Redis exists.
+        // A peer whose Redis refuses replicas may still take over if every other Redis refuses them
+        // too. It sets `failed_promotion` only while a better Redis exists, so both flags are
+        // checked.
         if heartbeat.reports_unreachable(node) && heartbeat.failed_promotion {
             return Some(format!("other nodes cannot use the Redis of {node}"));
         }
@@ -673,8 +677,8 @@ impl Election {
             self.send(successor, Message::TransferLeadership(transfer));
         }
         if self.is_acting_leader() {
-            // The old master may have no sidecar that could attach it to the successor. That is
-            // safe now, because both have every byte.
+            // The old master may have no sidecar that could attach it to the successor, so this
+            // acting leader does it. That is safe now, because both servers have the same data.
             self.send_master_order(RedisOrder::Follow(redis));
         }
         let reason = format!("hands the leadership to {successor}, which has every byte");
@@ -800,7 +804,8 @@ impl Election {
         self.report(EventKind::SwitchoverRolledBack, epoch, text.clone());
         self.notify_initiator(initiator, result, text);
         self.hold.record_failure(now);
-        // Stepping down discards the writes that the successor lacks. That is not justified if the
+        // If the switchover to a better connected node fails, the leader may step down instead.
+        // That discards the writes that the successor lacks, which is not justified if the
         // successor has died or is merely slow.
         let successor_present = self.peers.is_reachable(successor, now)
             && self.redis_run_of(successor).is_some_and(|(_, run)| run == run_id);

@@ -22,8 +22,9 @@ use crate::{
     RedisRole, ReplId, RunId, StoredSyncState, SyncState, SyncStatus, Term, Time,
 };
 
-/// Which copies count, and how many of them a write and a new epoch need. [`SyncState`] explains
-/// the fields that it shares with this type.
+/// The state of `--sync-replicas`: which copies still have every write that they acknowledged, and
+/// how many copies a write and a new epoch need. Fields that also exist in [`SyncState`] are
+/// explained there.
 #[derive(Debug)]
 pub(crate) struct SyncTracker {
     /// Whether the rules of `--sync-replicas` apply now.
@@ -41,13 +42,15 @@ pub(crate) struct SyncTracker {
     lost_copies: BTreeMap<String, LostCopy>,
 }
 
-/// A larger K that elections may not rely on yet, because earlier writes have fewer copies.
+/// A larger `--sync-replicas` that elections may not rely on yet, because earlier writes have fewer
+/// copies.
 #[derive(Clone, Copy, Debug)]
 struct PendingRaise {
     replicas: u32,
     epoch: Epoch,
     started_at: Time,
-    /// The master's replication id and offset after all replies began to wait for the larger K.
+    /// The master's replication id and offset after all replies began to wait for the larger number
+    /// of copies.
     position: Option<(ReplId, u64)>,
 }
 
@@ -83,7 +86,7 @@ struct MemberAck {
 struct Participant {
     /// The member's copy has every write that the member has acknowledged.
     copy_counts: bool,
-    /// The member's [`SyncState::tolerated_losses`].
+    /// How many data members may be missing or have lost their copies, according to this member.
     tolerated_losses: u32,
 }
 
@@ -95,7 +98,8 @@ impl Election {
         if self.settings.sync_replicas == 0 {
             return;
         }
-        // Without a leader, the last instruction stays valid. Before the first one, replies wait.
+        // Without a leader, the proxies keep the last `AwaitCopies` that they received. Until they
+        // receive the first one, they hold replies.
         let Some(leadership) = self.leadership() else { return };
         let awaited = self.sync.enabled.then_some((leadership.epoch, leadership.master));
         if self
@@ -242,8 +246,8 @@ impl Election {
         }
     }
 
-    /// Remembers which members report a lost copy. The report stays valid while a member is silent,
-    /// because its copy can only count again in an epoch that the member knows.
+    /// Remembers which members report a lost copy. The report stays valid while a member is silent:
+    /// its copy can only count again in a later epoch, which the member has to learn of first.
     fn record_lost_copies(&mut self) {
         let heard = self.heard_data_members();
         let heard = heard.iter().map(|(_, heartbeat)| {
@@ -258,8 +262,9 @@ impl Election {
         }
     }
 
-    /// Decides once for each Redis process whether its copy counts. After a restart of the sidecar,
-    /// it counts only if the stored metadata says so for this very copy.
+    /// Decides once for each Redis process whether its copy counts, that is, still has every write
+    /// that this node acknowledged. After a restart of the sidecar, only the metadata stored in
+    /// Redis for this very copy can show that.
     fn recover_copy_state(&mut self) {
         let Some(info) = self.local.info() else { return };
         let run_id = info.run_id;
@@ -286,8 +291,8 @@ impl Election {
         }
     }
 
-    /// Whether [`Election::recover_copy_state`] has run for this Redis process. Until then its
-    /// stored metadata must not be overwritten.
+    /// Whether the metadata stored in this Redis process has been used to decide whether its copy
+    /// counts for `--sync-replicas`. Until then that metadata must not be overwritten.
     pub(crate) fn is_copy_recovered(&self, run_id: RunId) -> bool {
         self.settings.sync_replicas == 0 || self.sync.has_recovered(run_id)
     }
@@ -300,8 +305,9 @@ impl Election {
             self.sync.mark_copy_lost();
         }
         let retiring = self.is_retiring_copy();
-        // A retiring copy is reported as lost only after Redis has stored that. A restarted sidecar
-        // would otherwise let it count, although writes no longer waited for it.
+        // A stopping follower gives up its copy, but reports it as lost only after Redis has stored
+        // that. A restarted sidecar would otherwise let the copy count, although writes no longer
+        // waited for it.
         let sync = self.local_metadata().and_then(|metadata| metadata.sync);
         if retiring && sync.is_some_and(|sync| sync.lost) {
             self.sync.mark_copy_lost();
@@ -311,8 +317,8 @@ impl Election {
             return;
         };
         if counts_from == Epoch(0) {
-            // The epoch in which the copy counts again must begin after the leader has heard this
-            // incarnation.
+            // Choose the epoch in which the copy counts again. It must begin after the leader knows
+            // of the loss, so wait until the leader hears this run of the sidecar.
             if leadership.leader != self.settings.me
                 && !self.peers.is_reachable(leadership.leader, self.now())
             {
@@ -333,9 +339,9 @@ impl Election {
         }
     }
 
-    /// When this node follows a new leader, its lost copy has to wait for a later epoch of that
-    /// leader. The exception is the epoch that this node voted for, whose election knew of the
-    /// loss.
+    /// Called when this node starts to follow `leader`. If the leader is new, a lost local copy
+    /// counts again only in a later epoch than `epoch`. The exception is an epoch in which this
+    /// node voted, because that election knew of the loss.
     pub(crate) fn reset_lost_until_for_leader(&mut self, leader: NodeId, epoch: Epoch) {
         let same = self.leadership().is_some_and(|leadership| leadership.leader == leader);
         if self.sync.lost_until != Some(epoch) && !same {
@@ -363,8 +369,8 @@ impl Election {
     }
 
     /// Whether this node has the only copy that counts, because all other data members have
-    /// stopped. No epoch can begin without this copy, so that stays true until one of them is heard
-    /// again after a restart.
+    /// stopped. No epoch can begin without this copy, so it remains the only one until another
+    /// member has restarted and is heard again.
     fn has_only_copy(&self) -> bool {
         self.sync.lost_until.is_none()
             && self.other_data_members().all(|name| self.sync.has_stopped(name))
@@ -388,8 +394,8 @@ impl Election {
     // --- Changing K ---
 
     /// Updates how many copies a write and an epoch need. While the members have different values
-    /// of K, replies wait for the largest and elections rely on the smallest. The leader decides,
-    /// and the followers adopt its values.
+    /// of `--sync-replicas`, replies wait for the largest and elections rely on the smallest. The
+    /// leader decides, and the followers adopt its values.
     fn refresh_required_copies(&mut self) {
         let configured = self.settings.sync_replicas;
         self.sync.set_replicas(self.sync.required_copies, self.sync.tolerated_losses, configured);
@@ -417,7 +423,8 @@ impl Election {
             reported().map(|sync| sync.replicas).min().unwrap_or(configured).min(configured);
         let own_count = usize::from(self.is_voting_data_member());
         if heard.len() + own_count < self.data_member_count() {
-            // A silent member may still rely on the earlier K, so the number may only grow.
+            // A silent member may still rely on the earlier `--sync-replicas`, so the number of
+            // required copies may only grow.
             let before = reported().map(|sync| sync.required_copies).max().unwrap_or(0);
             self.sync.required_copies = self.sync.required_copies.max(most).max(before);
             self.sync.raise = None;
@@ -432,8 +439,8 @@ impl Election {
         }
     }
 
-    /// Whether `replicas` other copies have every write that was acknowledged under a smaller K.
-    /// Only then may elections rely on the larger one.
+    /// Whether `replicas` other copies have every write that was acknowledged under a smaller
+    /// `--sync-replicas`. Only then may elections rely on the larger value.
     fn is_raise_complete(&mut self, replicas: u32, epoch: Epoch) -> bool {
         let (now, read_at) = (self.now(), self.master_read_at());
         let Some(master) = self.master_copy().map(|copy| copy.info) else { return false };
@@ -477,9 +484,9 @@ impl Election {
         index.is_some_and(|index| epoch.0 % own.members.len() as u64 == index as u64)
     }
 
-    /// The epoch in which `leader` may lead without an election: this node, or its successor. With
-    /// `--sync-replicas`, the first call announces the epoch, and `None` is returned until enough
-    /// members have stored it.
+    /// The epoch in which `leader`, which is this node or its successor, may lead without an
+    /// election. With `--sync-replicas`, the first call announces the epoch, and `None` is returned
+    /// until enough members have stored it.
     pub(crate) fn try_begin_epoch(&mut self, leader: NodeId) -> Option<Epoch> {
         if !self.sync.enabled || ablated!(self, sync_any_epoch) {
             return Some(self.next_epoch(leader));
@@ -501,9 +508,9 @@ impl Election {
             .then_some(epoch)
     }
 
-    /// This leader and those of its followers that have stored this epoch and know no later one. A
-    /// follower with a better copy than the master is left out, unless it is `next_leader`, which
-    /// may have restored data.
+    /// The members that take part in beginning `epoch`: this leader, and its followers that have
+    /// stored the epoch and know no later one. A follower with a better copy than the master is
+    /// left out, unless it is `next_leader`, which may have restored data.
     fn epoch_participants(&self, epoch: Epoch, next_leader: NodeId) -> Vec<Participant> {
         let master = self.master_copy();
         let ranking = self.ranking();
@@ -527,8 +534,8 @@ impl Election {
         others.chain(self.own_participant(epoch)).collect()
     }
 
-    /// This node as a participant, if it is a data member whose Redis answers and has stored this
-    /// epoch.
+    /// This node as a participant in beginning `epoch`; `None` unless it is a data member whose
+    /// Redis answers and has stored the epoch.
     fn own_participant(&self, epoch: Epoch) -> Option<Participant> {
         let copy = self.local.responsive_copy()?;
         let participates = self.is_voting_data_member() && self.has_stored_epoch(epoch);
@@ -537,8 +544,8 @@ impl Election {
             .then_some(Participant { copy_counts, tolerated_losses: self.sync.tolerated_losses })
     }
 
-    /// Why all these members together may lack an acknowledged write; `None` if one of them must
-    /// have it.
+    /// Why an acknowledged write might be missing from all copies of these members; `None` if at
+    /// least one of them must have every such write.
     fn copy_shortage_reason(&self, participants: &[Participant]) -> Option<String> {
         let total = self.data_member_count();
         let counting = participants.iter().filter(|member| member.copy_counts).count();
@@ -624,7 +631,8 @@ impl Election {
         if self.settings.sync_replicas == 0 {
             return SyncState::default();
         }
-        // Report the stored value while it is larger, because a restarted sidecar would use it.
+        // Report the `tolerated_losses` that is stored in Redis while it is larger than the current
+        // one, because a restarted sidecar would use the stored value.
         let stored = self
             .local_metadata()
             .and_then(|stored| stored.sync)
@@ -691,8 +699,8 @@ impl Election {
         others.map(|member| member.name.as_str())
     }
 
-    /// The heard data members that count, with their heartbeats. A stopping member is included,
-    /// because it still has its copy.
+    /// The heard members that have a Redis and count for the quorum, with their heartbeats. A
+    /// stopping member is included, because it still has its copy.
     fn heard_data_members(&self) -> Vec<(NodeId, &Heartbeat)> {
         let heard = self.peers.heartbeats(self.now()).filter(|(node, _, heartbeat)| {
             self.is_data_member(&heartbeat.membership.name) && self.counts_by_name(*node, heartbeat)
@@ -716,7 +724,8 @@ impl SyncTracker {
         }
     }
 
-    /// Marks the local copy as lost. If it already is, the epoch in which it counts again stays.
+    /// Marks the local copy as lost. If it is already lost, the epoch in which it counts again is
+    /// not changed.
     pub(crate) fn mark_copy_lost(&mut self) {
         self.lost_until.get_or_insert(Epoch(0));
     }
@@ -735,13 +744,15 @@ impl SyncTracker {
         (self.recovered_run, self.lost_until) = (None, Some(Epoch(0)));
     }
 
-    /// Whether [`SyncTracker::recover`] was called for this Redis process.
+    /// Whether it was already decided from the stored metadata if the copy of this Redis process
+    /// counts.
     fn has_recovered(&self, run_id: RunId) -> bool {
         self.recovered_run == Some(run_id)
     }
 
-    /// Sets whether the copy of this Redis process `counts`. The `stored` numbers apply until a
-    /// leader sets them. `configured` is `--sync-replicas`.
+    /// Sets whether the copy of this Redis process `counts`. The numbers of required copies and
+    /// tolerated losses come from `stored`, unless a leader has set them. `configured` is
+    /// `--sync-replicas`.
     fn recover(
         &mut self,
         run_id: RunId,
@@ -756,21 +767,23 @@ impl SyncTracker {
         }
     }
 
-    /// Sets both numbers. Whatever they are, a write waits for at least `configured` copies, and an
-    /// election tolerates at most that many losses.
+    /// Sets the required copies and the tolerated losses, bounded by `configured`
+    /// (`--sync-replicas`): a write waits for at least that many copies, and an election tolerates
+    /// at most that many losses.
     fn set_replicas(&mut self, required_copies: u32, tolerated_losses: u32, configured: u32) {
         (self.required_copies, self.tolerated_losses) =
             (required_copies.max(configured), tolerated_losses.min(configured));
     }
 
-    /// Sets the K on which elections rely, which ends a pending raise.
+    /// Sets how many lost copies an election tolerates, which completes a pending raise of
+    /// `--sync-replicas`.
     fn set_tolerated_losses(&mut self, replicas: u32) {
         (self.tolerated_losses, self.raise) = (replicas, None);
     }
 
-    /// Tracks a raise of K. Returns the position that enough copies must reach before elections
-    /// rely on it: the first position of the `master` that was read (`read_at`) after the raise
-    /// began.
+    /// Tracks a raise of `--sync-replicas` to `replicas`. Returns the replication id and offset
+    /// that enough copies must reach before elections rely on the new value: the master's first
+    /// position that was read after the raise began. `master` is its position as of `read_at`.
     fn track_raise(
         &mut self,
         (replicas, epoch): (u32, Epoch),
@@ -846,8 +859,8 @@ impl MarkerAcks {
     }
 }
 
-/// A peer as a participant with this copy. `None` if its Redis does not answer, because its copy is
-/// then neither available nor known to be lost.
+/// A peer as a participant in beginning an epoch. `None` if its Redis does not answer, because its
+/// copy is then neither available nor known to be lost.
 fn to_participant(heartbeat: &Heartbeat, copy: Option<DataCopy>) -> Option<Participant> {
     let copy = copy.filter(|_| heartbeat.redis_responsive)?;
     let same_run = heartbeat.copy.is_some_and(|reported| reported.info.run_id == copy.info.run_id);

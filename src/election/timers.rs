@@ -15,7 +15,7 @@ use crate::{Clocks, Election, NodeRole, Settings, Time, WallTime};
 enum Timer {
     /// The next heartbeat is due.
     Heartbeat,
-    /// The next peer has been silent for `--peer-timeout`.
+    /// A peer has been silent for `--peer-timeout`, and no longer counts as heard.
     PeerSilence,
     /// A starting node stops waiting for silent addresses (4.9).
     StartupWait,
@@ -36,7 +36,8 @@ enum Timer {
     MissingVotes,
     /// This node's vote request expires (4.6).
     VoteRequestExpiry,
-    /// Another node's vote request is answered although the probes are not done.
+    /// Another node's vote request must be answered now, even if this node is still probing for a
+    /// surviving master.
     QueuedVoteRequest,
     /// The vote that this node gave stops binding it (4.5).
     VoteExpiry,
@@ -59,7 +60,8 @@ enum Timer {
     LeaderHold,
     /// A node stops holding its clients for the switchover of its last leader (6.2).
     FollowerHold,
-    /// A follower acknowledges a hold although the master has not reported its offset.
+    /// A follower stops waiting for the master's offset, and confirms to the leader that it holds
+    /// its clients.
     HoldAck,
     /// Clients stop waiting for the replicas of a new master (4.6).
     ReplicaWait,
@@ -95,14 +97,15 @@ impl Timer {
 }
 
 impl Election {
-    /// When the next tick is due, in time awake.
+    /// When the next tick is due, on the clock that omits suspensions of this process.
     pub(crate) fn next_deadline(&self) -> Time {
         let now = self.now();
         if self.clock.tick_requested {
             return now;
         }
-        // An expired timer has had its tick, and asking for another would make the driver spin.
-        // Only an overdue heartbeat is due at once, because every tick sends it.
+        // Expired timers are skipped: a tick has already run for them, and a deadline in the past
+        // would make the driver spin. An overdue heartbeat is the exception, because the next tick
+        // always sends it and so restarts that timer.
         let pending = Timer::ALL.into_iter().filter_map(|timer| {
             self.expiry(timer).filter(|at| *at > now || timer == Timer::Heartbeat)
         });
@@ -166,13 +169,13 @@ impl Election {
 /// does not count as silence of other nodes, and an order that is about to be sent to a Redis may
 /// be outdated.
 pub const MAX_LATENESS: Duration = Duration::from_millis(100);
-/// A peer that is no longer listed is forgotten after it has been silent for this long.
+/// A peer that DNS and `--peer` no longer list is forgotten after it has been silent for this long.
 pub(crate) const PEER_RETENTION: Duration = Duration::from_secs(30);
 
 // The local Redis and its copy (2)
 
-/// After a full sync, the master sends data only when the replica's next acknowledgement arrives,
-/// and a replica sends one per second.
+/// How long a replica may wait for new writes after a full sync. The master sends them only when
+/// the replica's next acknowledgement arrives, and a replica sends one per second.
 pub(crate) const FIRST_DATA_DELAY: Duration = Duration::from_millis(1_200);
 /// How long a leader waits for an attached replica to be in sync before it compares other copies
 /// with its master's (4.8). It is longer than [`FIRST_DATA_DELAY`].
@@ -190,8 +193,8 @@ pub(crate) const REPLICA_ATTACH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Minimum interval between two updates of the list of nodes.
 pub(crate) const ADDRESS_REFRESH_INTERVAL: Duration = Duration::from_millis(50);
-/// If DNS has returned no address for this long, the name is taken not to exist. A cache may deny a
-/// new name for half a minute.
+/// If DNS has returned no address for this long, the name is taken not to exist. A DNS cache may
+/// keep answering for half a minute that a new name does not exist.
 pub(crate) const DNS_EMPTY_TIMEOUT: Duration = Duration::from_secs(60);
 
 // Probes of Redis servers (4.3, 4.11)
@@ -200,8 +203,8 @@ pub(crate) const DNS_EMPTY_TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) const MAX_PROBE_AGE: Duration = Duration::from_millis(1500);
 /// A probe for which the driver has reported no result is repeated after this time.
 pub(crate) const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
-/// A Redis that others could use counts as unusable only after this time, so that a short network
-/// fault or a restarting node does not take a healthy one out of service.
+/// A Redis that other nodes have used before counts as unusable only after failing for this long,
+/// so that a short network fault or a restarting node does not take it out of service.
 pub(crate) const UNREACHABLE_GRACE: Duration = Duration::from_secs(10);
 /// How often a node probes its own Redis at the public address while that fails.
 pub(crate) const SELF_PROBE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -237,8 +240,8 @@ pub(crate) const STEP_DOWN_GOSSIP_DURATION: Duration = Duration::from_secs(5);
 /// How long a step-down is remembered. It is much longer than [`STEP_DOWN_GOSSIP_DURATION`], so
 /// that a node cannot forget one and then learn it again as news.
 pub(crate) const STEP_DOWN_RETENTION: Duration = Duration::from_secs(60);
-/// A leader may step down for a better copy, and lead again because that node could not win. It
-/// steps down again after this time, which doubles after each failure.
+/// The minimum time before a leader steps down again for the same better copy, if the node with
+/// that copy failed to win the election. It doubles after each such failure.
 pub(crate) const STEP_DOWN_BACKOFF: Duration = Duration::from_secs(5);
 
 // Reports for people
@@ -280,8 +283,8 @@ pub(crate) const HOLD_ACK_TIMEOUT: Duration = Duration::from_millis(150);
 /// How long a follower that holds its clients waits for the master's offset before it confirms the
 /// hold. It is shorter than [`HOLD_ACK_TIMEOUT`].
 pub(crate) const HELD_OFFSET_TIMEOUT: Duration = Duration::from_millis(50);
-/// A periodic `INFO` counts as requested this long before the previous one arrived, in case that
-/// arrival was recorded late.
+/// A periodic `INFO` is requested after the previous reply has arrived. This margin is subtracted
+/// from that arrival time, in case the arrival was recorded late.
 pub(crate) const READ_TIME_MARGIN: Duration = Duration::from_millis(20);
 /// How long the leader waits for the successor to reach the master's offset.
 pub(crate) const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(300);
@@ -303,13 +306,15 @@ pub(crate) const SWITCHOVER_RETRY_DELAY: Duration = Duration::from_millis(500);
 
 // Requests of operators and shutdown (6)
 
-/// The longest pause that can have an end. The end is forgotten when the whole hive restarts, so a
-/// longer one would not be reliable. In milliseconds it fits into the `u32` of a heartbeat.
+/// The longest duration that an operator can give to a pause of failovers. The end time is
+/// forgotten when the whole hive restarts, so a longer one would not be reliable. In milliseconds
+/// it fits into the `u32` of a heartbeat.
 pub const MAX_PAUSE: Duration = Duration::from_secs(7 * 24 * 3600);
 /// A request for a switchover fails if it has no result after this time. Operators are promised an
 /// answer within ten seconds.
 pub(crate) const ADMIN_REQUEST_TIMEOUT: Duration = Duration::from_secs(8);
-/// How long a stopping node waits until its Redis has stored that its copy no longer counts.
+/// With `--sync-mode preferred`: how long a stopping node waits for its Redis to store that writes
+/// need not wait for this copy any more.
 pub(crate) const COPY_RETIRE_TIMEOUT: Duration = Duration::from_secs(2);
 
 // Orders to a Redis (7)
@@ -318,8 +323,8 @@ pub(crate) const COPY_RETIRE_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) const ORDER_RETRY_DELAY: Duration = Duration::from_millis(200);
 /// An order without a result is abandoned after this time.
 pub(crate) const ORDER_TIMEOUT: Duration = Duration::from_secs(15);
-/// The timeout of a rescue. It is long because a large copy takes long to save, and the driver
-/// itself aborts a save that makes no progress.
+/// The timeout for saving a copy to `--rescue-dir`. It is long because a large copy takes long to
+/// save, and the driver itself aborts a save that makes no progress.
 pub(crate) const RESCUE_TIMEOUT: Duration = Duration::from_secs(3600);
 
 // Leases (8)
@@ -336,8 +341,9 @@ impl Settings {
         self.election_timeout * 2
     }
 
-    /// How long a lease lasts from the send time of the confirmed frame. It ends well before the
-    /// confirming nodes may vote again, which is after `--peer-timeout` (8).
+    /// How long a lease lasts, counted from when the leader sent a frame that a quorum has
+    /// confirmed. It ends well before the confirming nodes may vote again, which is after
+    /// `--peer-timeout` (8).
     pub(crate) fn lease_duration(&self) -> Duration {
         self.peer_timeout * 6 / 10
     }
@@ -349,7 +355,8 @@ impl Settings {
     }
 }
 
-/// The number of gaps that are remembered for [`ElectionClock::to_raw`].
+/// How many suspensions of this process (gaps) are remembered, to convert past times to the
+/// driver's clock.
 const MAX_GAPS: usize = 8;
 
 /// The election's clock: the driver's clock without the *gaps* in which this process was
@@ -360,7 +367,7 @@ pub(crate) struct ElectionClock {
     raw: Time,
     /// The sum of all gaps.
     skipped: Duration,
-    /// The latest gaps: when each began in time awake, and the sum of all gaps before it.
+    /// The latest gaps: when each began on the election's clock, and the sum of all gaps before it.
     gaps: VecDeque<(Time, Duration)>,
     /// When the next tick is due, on the driver's clock.
     deadline: Option<Time>,
@@ -400,8 +407,8 @@ impl ElectionClock {
         }
     }
 
-    /// Sets the clocks. If the deadline was missed by more than [`MAX_LATENESS`], the excess
-    /// becomes a gap.
+    /// Sets the clocks. If the deadline was missed by more than [`MAX_LATENESS`], the excess counts
+    /// as a gap: time in which this process was suspended.
     pub(crate) fn advance(&mut self, clocks: Clocks) {
         // The driver's clock stands still while the machine sleeps.
         let slept = clocks.boot.since(self.boot).saturating_sub(clocks.now.since(self.raw));
@@ -445,8 +452,8 @@ impl ElectionClock {
         Duration::from_millis(5 + self.rng_state % 36)
     }
 
-    /// How far a peer's wall clock is ahead of this node's, in milliseconds, if it showed `clock`
-    /// the time `ago` before now. `None` if the peer does not report its clock.
+    /// How far a peer's wall clock is ahead of this node's, in milliseconds. `clock` is the peer's
+    /// reading, and `ago` the age of that reading. `None` if the peer does not report its clock.
     pub(crate) fn skew_ms(&self, clock: WallTime, ago: Duration) -> Option<i64> {
         let ago = u64::try_from(ago.as_millis()).unwrap_or(u64::MAX);
         let local_ms = i64::try_from(self.wall.0.saturating_sub(ago)).ok()?;
@@ -454,8 +461,9 @@ impl ElectionClock {
         Some(remote_ms.saturating_sub(local_ms))
     }
 
-    /// Converts a time awake to the driver's clock. If the gaps around that time are no longer
-    /// known, the result is too early, never too late.
+    /// Converts a time on the election's clock, which omits suspensions, to the driver's clock. If
+    /// the suspensions around that time are no longer known, the result is too early, never too
+    /// late.
     pub(crate) fn to_raw(&self, awake: Time) -> Time {
         let later = self.gaps.iter().position(|(at, _)| *at > awake);
         match later {
@@ -465,7 +473,7 @@ impl ElectionClock {
         }
     }
 
-    /// The sum of the gaps since the last call.
+    /// How long this process was suspended since the last call.
     pub(crate) fn take_gap(&mut self) -> Duration {
         mem::take(&mut self.pending_gap)
     }
@@ -475,7 +483,8 @@ impl ElectionClock {
         self.deadline.unwrap_or(self.raw)
     }
 
-    /// Sets the next tick to this time awake, and returns it on the driver's clock.
+    /// Schedules the next tick for `awake` on the election's clock, and returns that time on the
+    /// driver's clock.
     pub(crate) fn set_deadline(&mut self, awake: Time) -> Time {
         let raw = (awake + self.skipped).max(self.raw);
         self.deadline = Some(raw);
@@ -541,7 +550,8 @@ mod tests {
         );
     }
 
-    /// The other nodes kept running while this machine slept.
+    /// A sleep of the machine counts as a suspension, because the other nodes kept running
+    /// meanwhile.
     #[test]
     fn a_sleep_of_the_machine_is_a_gap_and_no_time_awake() {
         let mut clock = ElectionClock::new(at(0), 1);

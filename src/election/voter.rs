@@ -215,7 +215,8 @@ impl Election {
     }
 
     /// Refuses the vote if this node ranks higher and could lead itself. A starting node compares
-    /// only the data. The order of copies is the one that the vote request names.
+    /// only the data. `ranks_by_term` comes from the vote request, so that voter and candidate rank
+    /// copies in the same way.
     fn validate_candidate_rank(
         &self,
         candidate: &CandidateRank,
@@ -298,7 +299,8 @@ impl Election {
         let expired = now >= vote.expires_at && !ablated!(self, no_vote_expiry);
         if expired || self.leadership().is_some() {
             self.role.vote = None;
-            // The election is not decided, so tell the peers at once that this node is free again.
+            // Tell the peers at once that this node's vote no longer binds it, because the election
+            // may still be undecided.
             self.heartbeats.send_requested = true;
             return;
         }
@@ -313,7 +315,8 @@ impl Election {
     /// Detaches the local Redis, or sends the vote if that is not needed or not possible.
     /// `reconcile` detaches a loading or hung Redis when it answers again.
     fn detach_for_vote(&mut self) {
-        // A copy that is being rescued is already frozen, because its writes are paused.
+        // A copy that is being saved to `--rescue-dir` cannot change, because its writes are
+        // paused. So it need not be detached.
         let rescuing = self.orders.pending() == Some(RedisOrder::Rescue);
         let needs_detach = |info: &ReplicationInfo| {
             !info.is_detached() && !info.loading && !info.is_loading_from_sidecar()

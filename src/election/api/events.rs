@@ -57,7 +57,7 @@ pub enum EventKind {
         candidate: NodeId,
         /// Why the voter refused; `None` if it voted.
         refusal: Option<String>,
-        /// The voter's frozen copy.
+        /// The copy that the voter reported with its vote.
         copy: Option<CopySummary>,
     },
     /// The local Redis became a master.

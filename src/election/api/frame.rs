@@ -241,8 +241,8 @@ pub struct HeardPeer {
     pub seq: u64,
 }
 
-/// One change of pause mode. The change with the highest counter wins, then the change by the
-/// highest node.
+/// One change of pause mode. The change with the highest counter wins, then the change by the node
+/// with the highest address.
 #[derive(Clone, Copy, Debug, PartialEq, Hash)]
 pub struct Pause {
     /// Grows with every change.
@@ -258,12 +258,14 @@ pub struct SyncState {
     /// The sender's `--sync-replicas`. 0 if it is not set, or the sender's protocol is older than
     /// 1.6.
     pub replicas: u32,
-    /// How many data members may be missing, or have lost their copies, when a new epoch begins.
+    /// How many members with a Redis may be missing, or have lost their copies, when a new epoch
+    /// begins.
     pub tolerated_losses: u32,
     /// How many copies besides the master's have every recently acknowledged write.
     pub required_copies: u32,
-    /// Set if the sender's copy is lost or the sender is stopping. The copy counts again when it is
-    /// in sync in this epoch or a later one. The epoch is 0 until the sender has a leader.
+    /// Set if the sender's copy may lack writes that it acknowledged, or the sender is stopping.
+    /// The copy counts again when it is in sync in this epoch or a later one. The epoch is 0 until
+    /// the sender has a leader.
     pub lost_until: Option<Epoch>,
     /// The newest epoch that the sender has stored in its Redis.
     pub stored_epoch: Epoch,
@@ -289,7 +291,8 @@ pub struct VoteRequest {
 #[derive(Clone, Copy, Debug, PartialEq, Hash)]
 pub struct Vote {
     pub epoch: Epoch,
-    /// The voter's copy. It is frozen, unless the request named a surviving master.
+    /// The voter's copy. Its Redis is detached so that the copy cannot change, unless the request
+    /// named a surviving master.
     pub copy: Option<DataCopy>,
     /// The term of `copy`. Since protocol 1.4.
     pub term: Option<Term>,
@@ -307,7 +310,7 @@ pub struct VoteRefusal {
 pub enum VoteRefusalReason {
     /// The voter has this leader.
     HasLeader(Leadership),
-    /// The voter ranks this node higher than the candidate. It may be the voter itself.
+    /// The voter ranks the named node higher than the candidate. It may name itself.
     BetterCandidate(NodeId),
     /// The voter has already voted or followed in the requested epoch or a later one. This is the
     /// highest epoch that it knows.
@@ -412,7 +415,7 @@ string_enum! {
 /// The sender's copy has every write that came before a marker of the receiver. Since protocol 1.6.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct MarkerAck {
-    /// The incarnation of the receiver that sent the marker.
+    /// The incarnation of the node that sent the marker and receives this acknowledgement.
     pub to: Incarnation,
     /// The epoch of the marker, which is also the sender's.
     pub epoch: Epoch,

@@ -113,7 +113,8 @@ pub enum Input {
         /// Whether this is the local Redis.
         is_local: bool,
     },
-    /// All proxy threads use this route, so none forwards by an older one.
+    /// All proxy threads have applied this route, so none of them still forwards clients by a
+    /// previous route.
     RouteConfirmed {
         /// The number given with [`Action::Route`].
         id: u64,
@@ -228,8 +229,8 @@ pub enum AdminRequest {
     Bootstrap(InitialData),
     /// The sidecar has stopped serving the data of a restore or an import.
     EndRestore,
-    /// As [`AdminRequest::Restore`], but the data comes from a server outside of the hive, and
-    /// keeps changing until [`AdminRequest::Cutover`].
+    /// Replace the data of the hive by the data of an outside server. The local Redis replicates
+    /// from that server until [`AdminRequest::Cutover`].
     Import {
         /// Where the sidecar relays the outside server, a port of [`RedisAddr::LOADER_IP`].
         from: RedisAddr,
@@ -249,7 +250,7 @@ pub enum AdminRequest {
 /// The data with which an empty hive starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InitialData {
-    /// A backup, as in [`AdminRequest::Restore`].
+    /// A backup file, which the sidecar serves to the local Redis.
     Backup {
         /// Where the sidecar serves the backup to the local Redis.
         from: RedisAddr,
@@ -305,8 +306,8 @@ pub enum Action {
         /// The address that the fenced master is to replicate from.
         to: RedisAddr,
     },
-    /// Reset the connections of all fences, so that Redis drops the commands that it has not read
-    /// yet.
+    /// Reset the connections that [`Action::Fence`] keeps open, so that an old master drops the
+    /// `REPLICAOF` if it has not read it yet.
     LiftFence,
     /// Probe the Redis at this address. [`Input::ProbeResult`] follows within the election timeout.
     Probe(RedisAddr),
@@ -316,8 +317,9 @@ pub enum Action {
     /// Store this metadata in a Redis, before any later order is executed there. Later metadata
     /// replaces earlier metadata.
     StoreMetadata { target: Target, run_id: RunId, metadata: StoredMetadata },
-    /// The proxies hold the replies of this master until enough copies have the writes before them,
-    /// and put this epoch into their markers. With `None`, replies do not wait.
+    /// For `--sync-replicas`: the proxies hold each reply of this master until enough copies have
+    /// the preceding writes, and put this epoch into their markers. With `None`, replies do not
+    /// wait.
     AwaitCopies(Option<(Epoch, Master)>),
     /// Enough copies have everything that was written before the marker with this number.
     MarkerConfirmed(u64),
@@ -325,7 +327,8 @@ pub enum Action {
     /// [`Input::SidecarChecked`] follows.
     CheckSidecar { addr: RedisAddr, node: NodeId },
     /// The proxies forward neither requests nor replies after this time on the boot-time clock;
-    /// `None` sets no limit. It comes before the route to which it applies.
+    /// `None` sets no limit. This action comes before the [`Action::Route`] to which the limit
+    /// applies.
     Lease(Option<Time>),
     /// The answer to [`Input::AdminRequest`].
     AdminResponse {
@@ -466,8 +469,8 @@ pub struct StoredMetadata {
 }
 
 impl StoredMetadata {
-    /// The stored description of the copy that this Redis has now. If both stored copies match, the
-    /// older term is the safe choice.
+    /// The stored description of the copy that this Redis has now. If both `copy` and `next_copy`
+    /// match, the one with the older term is returned, so that the copy never ranks too high.
     pub(crate) fn copy_matching(&self, info: &ReplicationInfo) -> Option<StoredCopy> {
         let matches_replid =
             |id: ReplId| !id.is_none() && [info.replid, info.replid2].contains(&id);
@@ -483,7 +486,7 @@ pub struct StoredCopy {
     pub replid: ReplId,
     pub term: Term,
     /// `None` if the lineage was not certain. After two changes of the master, an old copy shares
-    /// no replication id with any other node, and only this field shows that it is of their
+    /// no replication id with the other copies, and only this field shows that it has the same
     /// lineage.
     pub lineage: Option<LineageId>,
 }
@@ -495,8 +498,9 @@ pub struct StoredSyncState {
     pub lost: bool,
     /// No other copy counts: all other nodes with a Redis have stopped.
     pub only_copy: bool,
-    /// See [`SyncState::tolerated_losses`](frame::SyncState::tolerated_losses).
+    /// How many members with a Redis may be missing, or have lost their copies, when a new epoch
+    /// begins.
     pub tolerated_losses: u32,
-    /// See [`SyncState::required_copies`](frame::SyncState::required_copies).
+    /// How many copies besides the master's have every recently acknowledged write.
     pub required_copies: u32,
 }

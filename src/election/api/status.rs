@@ -233,7 +233,7 @@ pub struct NodeProblems(pub u32);
 /// The lower bits are reserved for problems, so that a new problem does not move the backup flags.
 const FIRST_BACKUP_BIT: u32 = 16;
 
-/// Set if every silent address belongs to a node that was replaced.
+/// Set if the reporting node has seen a new node replace each listed address that is silent.
 const ALL_REPLACED_BIT: u32 = 1 << 24;
 
 impl NodeProblems {
@@ -251,13 +251,15 @@ impl NodeProblems {
         BackupFlag::ALL.into_iter().filter(move |flag| self.0 & flag.bit() != 0)
     }
 
-    /// The same set, with the flag of [`NodeProblems::all_replaced`] added if `replaced` is true.
+    /// The same set. If `replaced` is true, it also reports that a new node has replaced each
+    /// silent address.
     #[must_use]
     pub fn with_all_replaced(self, replaced: bool) -> NodeProblems {
         NodeProblems(if replaced { self.0 | ALL_REPLACED_BIT } else { self.0 })
     }
 
-    /// Whether the node knows silent addresses, and has seen a replacement for each of them.
+    /// Whether the reporting node knows listed addresses that are silent, such as the pod of a dead
+    /// machine, and has seen a new node replace each of them.
     pub fn all_replaced(self) -> bool {
         self.0 & ALL_REPLACED_BIT != 0
     }

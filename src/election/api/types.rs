@@ -80,7 +80,8 @@ impl RedisAddr {
     /// data.
     pub const DETACHED: RedisAddr = RedisAddr { ip: IpAddr::V4(Ipv4Addr::LOCALHOST), port: 1 };
 
-    /// Like [`RedisAddr::DETACHED`], for a master whose data another hive has taken over (2.14).
+    /// The master address of a former master whose data another hive has taken over (2.14). Nothing
+    /// listens there either, so that Redis is detached, and the address shows why.
     pub const HANDED_OVER: RedisAddr = RedisAddr { port: 2, ..RedisAddr::DETACHED };
 
     /// The address at which a sidecar serves a file to its own Redis. Nothing else uses it, so a
@@ -296,7 +297,7 @@ pub struct DataCopy {
     pub state: CopyState,
     /// `None` while the copy is empty.
     pub lineage: Option<LineageId>,
-    /// No node knew the lineage, so the replication id stands in for it.
+    /// No node knew the lineage, so `lineage` holds the replication id for now.
     pub provisional_lineage: bool,
     /// The offset by which the copy ranks: `master_repl_offset`, or for a loading copy the master's
     /// offset when the full sync began.
@@ -322,7 +323,7 @@ impl DataCopy {
         self.info.link_up && self.info.upstream == Some(master.addr)
     }
 
-    /// Whether this is the latest epoch in which the copy was in sync with another copy.
+    /// Whether `epoch` is the latest epoch in which this copy was in sync with another copy.
     pub fn has_term_epoch(&self, epoch: Epoch) -> bool {
         self.term.is_some_and(|term| term.epoch == epoch)
     }
