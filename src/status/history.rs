@@ -77,14 +77,15 @@ impl ChartHistory {
 pub struct ChartSnapshot {
     /// Identifies this start of the sidecar, so that the page notices a restart.
     run: String,
-    /// The master of the newest row, and of all rows with the same master generation.
+    /// The master at the time of the newest row. Rows with the same `master_generation` had this
+    /// master too.
     master: Option<SocketAddr>,
     replicas: Vec<Option<IpAddr>>,
     rows: Vec<ChartRow>,
 }
 
-/// A [`ChartSample`]: its age in milliseconds, master generation, offset, bytes from and to
-/// clients, lags, and largest lag.
+/// One sample as a JSON array: its age in milliseconds, a counter of master changes, the master's
+/// offset, bytes from clients, bytes to clients, the lag of each replica, and the largest lag.
 type ChartRow = (u64, u32, Option<u64>, u64, u64, Vec<Option<u64>>, Option<u64>);
 
 #[derive(Debug)]
@@ -173,8 +174,8 @@ fn replica_lags(status: &Status) -> impl Iterator<Item = (IpAddr, u64)> {
     status.reachable_servers().filter_map(lag)
 }
 
-/// The master's offset. The local offset plus the local lag gives it even while the master's
-/// sidecar is silent.
+/// The master's offset. It is computed as the local offset plus the local lag if possible, because
+/// that works even while the master's sidecar is silent.
 fn master_offset(status: &Status) -> Option<u64> {
     let mut redis = status.peers.iter().filter_map(|peer| peer.redis.as_ref());
     match status.redis.lag_bytes {

@@ -175,7 +175,8 @@ impl Journal {
         state.entries.iter().skip(skipped).map(|(_, entry)| entry.to_brief()).collect()
     }
 
-    /// The first change after the change number `after`, with the current content of its entry.
+    /// The first addition or amendment of an entry after the change number `after`. Returns its
+    /// change number and the current content of the entry, or `None` if nothing has changed.
     ///
     /// # Errors
     ///

@@ -1,8 +1,8 @@
 //! What a node reports about itself, and what operators ask of it. Nothing here does I/O.
 //!
-//! This file holds [`Status`], the JSON of `/status`, and the decisions of the probes. The modules
-//! hold the problems, the journal, the metrics, the history of the charts, and operators' requests.
-//! Field names and values are released: `docs/json.md` describes them.
+//! This file holds [`Status`], the JSON of `/status`, and the checks behind `/readyz` and `/livez`.
+//! The modules hold the problems, the journal, the metrics, the history of the charts, and
+//! operators' requests. Field names and values are released: `docs/json.md` describes them.
 
 pub mod admin;
 pub mod history;
@@ -242,8 +242,8 @@ pub struct RedisStatus {
     pub replid: Option<String>,
     /// `master_repl_offset`, in bytes.
     pub offset: u64,
-    /// Whether Redis receives data from outside the hive: from a file, another server, or the first
-    /// site.
+    /// Whether Redis receives data from outside the hive: from a file, another server, or the hive
+    /// that this standby site copies.
     #[serde(default)]
     pub imports: bool,
     /// The number of keys in all databases.
@@ -446,7 +446,8 @@ pub struct RestoreFromStatus {
     pub failure: String,
 }
 
-/// How far a node of a standby site has copied the first site.
+/// The state of a node in a standby site: a second hive that continuously copies another hive,
+/// called the first site.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StandbyStatus {
     /// The address of the first site.
@@ -520,8 +521,8 @@ pub fn check_ready_to_read(status: &Status, max_lag_bytes: Option<u64>) -> Resul
     }
 }
 
-/// Shows whether the event loop still turns, for `/livez`. The HTTP server runs in other tasks, and
-/// would keep answering beside a loop that hangs.
+/// Shows whether the event loop still runs, for `/livez`. The HTTP server runs in other tasks, so
+/// it would keep answering even if the loop hung.
 #[derive(Debug)]
 pub struct Liveness {
     created_at: Instant,
@@ -548,7 +549,8 @@ impl Liveness {
         self.created_at.elapsed().saturating_sub(last)
     }
 
-    /// The error says for how long the event loop has not turned.
+    /// Fails if the event loop has not completed a turn for `LIVENESS_TIMEOUT`. The error says for
+    /// how long.
     pub fn check(&self) -> Result<(), String> {
         let age = self.age();
         if age < LIVENESS_TIMEOUT {

@@ -26,7 +26,7 @@ pub trait MetricsSource: std::fmt::Debug + Send + Sync {
     fn write(&self, page: &mut MetricsPage);
 }
 
-/// The source that a process publishes before it has measured anything.
+/// Writes no metrics. A process uses it as a placeholder until it has measured something.
 impl MetricsSource for () {
     fn write(&self, _: &mut MetricsPage) {}
 }
@@ -336,7 +336,8 @@ impl NodeScrape {
         )
     }
 
-    /// Counts only servers that answer: a Redis that does not answer may have lost its copy.
+    /// Writes the number of copies in each state. Only servers that answer are counted, because a
+    /// Redis that does not answer may have lost its copy.
     fn write_copies(&self, page: &mut MetricsPage) {
         let servers = self.status.reachable_servers().map(|(_, redis)| redis);
         let answering: Vec<_> = servers.filter(|redis| redis.up).collect();
