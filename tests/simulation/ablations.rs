@@ -93,7 +93,8 @@ fn with_sync_replicas(plan: &mut FaultPlan) {
     plan.max_fault_interval = 1_500 * MS;
 }
 
-/// An epoch may begin without enough copies that count (ELECTION 8.3).
+/// The simulator must notice if, with `--sync-replicas`, a leader begins an epoch without enough
+/// valid copies to be sure of having every acknowledged write (ELECTION 8.3).
 #[test]
 fn ablation_sync_any_epoch() {
     let mix = FaultMix::new(&[
@@ -109,28 +110,31 @@ fn ablation_sync_any_epoch() {
     );
 }
 
-/// A lost copy counts again as soon as it is in sync (ELECTION 8.3).
+/// The simulator must notice if a copy that was lost is valid for `--sync-replicas` again as soon
+/// as it is in sync, before the leader waits for its confirmations (ELECTION 8.3).
 #[test]
 fn ablation_sync_counts_at_once() {
     let ablate = |config: &mut SimConfig| config.ablation.sync_counts_at_once = true;
     assert_caught_by_scenario(3, preferred_sync_mode, ablate, sync_replicas::lost_copy_comes_back);
 }
 
-/// A node confirms every marker, whatever its epoch (ELECTION 8.3).
+/// The simulator must notice if a node confirms every marker, whatever its epoch (ELECTION 8.3).
 #[test]
 fn ablation_sync_confirms_always() {
     let ablate = |config: &mut SimConfig| config.ablation.sync_confirms_always = true;
     assert_caught_by_scenario(3, one_sync_replica, ablate, sync_replicas::late_marker);
 }
 
-/// Elections rely on a raised `--sync-replicas` at once (ELECTION 8.3).
+/// The simulator must notice if elections rely on a raised `--sync-replicas` at once, before the
+/// earlier writes are in that many copies (ELECTION 8.3).
 #[test]
 fn ablation_sync_raises_at_once() {
     let ablate = |config: &mut SimConfig| config.ablation.sync_raises_at_once = true;
     assert_caught_by_scenario(3, one_sync_replica, ablate, sync_replicas::one_copy_lags);
 }
 
-/// A node confirms writes before its Redis has stored the epoch (ELECTION 8.3).
+/// The simulator must notice if a node confirms writes before its Redis has stored the epoch
+/// (ELECTION 8.3).
 #[test]
 fn ablation_sync_forgets() {
     let ablate = |config: &mut SimConfig| config.ablation.sync_forgets = true;
@@ -141,7 +145,8 @@ fn frequent_faults(plan: &mut FaultPlan) {
     plan.max_fault_interval = 800 * MS;
 }
 
-/// The death of a sidecar causes a failover although its master runs (ELECTION 4.3).
+/// The simulator must notice if the death of a sidecar causes a failover although its master runs
+/// (ELECTION 4.3).
 #[test]
 fn ablation_no_surviving_master() {
     let mix = FaultMix::new(&[(Fault::SidecarCrash, 3)]);
@@ -152,7 +157,7 @@ fn ablation_no_surviving_master() {
     );
 }
 
-/// A node votes while its Redis still replicates (ELECTION 4.5).
+/// The simulator must notice if a node votes while its Redis still replicates (ELECTION 4.5).
 #[test]
 fn ablation_no_detach_before_vote() {
     let mix = FaultMix::new(&[
@@ -168,7 +173,8 @@ fn ablation_no_detach_before_vote() {
     );
 }
 
-/// The winner ignores the final states of the copies in the votes (ELECTION 4.6b).
+/// The simulator must notice if the winner of an election does not compare its own copy with the
+/// copies that the voters describe in their votes (ELECTION 4.6b).
 #[test]
 fn ablation_no_frozen_copies() {
     let mix = FaultMix::new(&[(Fault::NodeCrash, 4), (Fault::RedisCrash, 2)]);
@@ -179,7 +185,8 @@ fn ablation_no_frozen_copies() {
     );
 }
 
-/// A node counts its own freeze as the silence of its peers (ELECTION 3).
+/// The simulator must notice if a node counts its own freeze as the silence of its peers (ELECTION
+/// 3).
 #[test]
 fn ablation_no_gap_counting() {
     let ablate = |config: &mut SimConfig| config.ablation.no_gap_counting = true;
@@ -196,14 +203,15 @@ fn ablation_no_gap_counting() {
     });
 }
 
-/// A node only follows a leader that also hears it (ELECTION 4.7).
+/// The simulator must notice if a node only follows a leader that also hears it (ELECTION 4.7).
 #[test]
 fn ablation_no_one_way_deference() {
     let ablate = |config: &mut SimConfig| config.ablation.no_one_way_deference = true;
     assert_caught_by_scenario(2, default_config, ablate, partitions::one_way_link);
 }
 
-/// A follower leaves a leader that it hears for one with a higher epoch (ELECTION 4.7).
+/// The simulator must notice if a follower switches to a leader with a higher epoch although it
+/// still hears its own leader (ELECTION 4.7).
 #[test]
 fn ablation_leave_heard_leader() {
     let ablate = |config: &mut SimConfig| config.ablation.leave_heard_leader = true;
@@ -233,14 +241,16 @@ fn ablation_leave_heard_leader() {
     });
 }
 
-/// A leader stays although another node has a better copy (ELECTION 4.8).
+/// The simulator must notice if a leader stays although another node has a better copy (ELECTION
+/// 4.8).
 #[test]
 fn ablation_no_step_down_for_better_copy() {
     let ablate = |config: &mut SimConfig| config.ablation.no_step_down_for_better_copy = true;
     assert_caught_by_scenario(4, default_config, ablate, partitions::isolated_higher_epoch);
 }
 
-/// A node follows a leader of another lineage with less data (ELECTION 2.8).
+/// The simulator must notice if a node follows a leader of another lineage with less data (ELECTION
+/// 2.8).
 #[test]
 fn ablation_no_lineage_guard() {
     let ablate = |config: &mut SimConfig| config.ablation.no_lineage_guard = true;
@@ -252,14 +262,15 @@ fn ablation_no_lineage_guard() {
     );
 }
 
-/// A node follows any leader, even if its own copy ranks first (ELECTION 2.8).
+/// The simulator must notice if a node follows any leader, even if its own copy ranks first
+/// (ELECTION 2.8).
 #[test]
 fn ablation_discard_unread() {
     let ablate = |config: &mut SimConfig| config.ablation.discard_unread = true;
     assert_caught_by_scenario(3, default_config, ablate, unreadable_copies::newest_copy_is_busy);
 }
 
-/// Copies rank by offset alone (ELECTION 2.6).
+/// The simulator must notice if copies rank by offset alone (ELECTION 2.6).
 #[test]
 fn ablation_no_terms() {
     let ablate = |config: &mut SimConfig| config.ablation.no_terms = true;
@@ -267,7 +278,8 @@ fn ablation_no_terms() {
     assert_caught_by_scenario(3, slow, ablate, terms::confirmed_writes);
 }
 
-/// A restarted sidecar does not read the term of its copy from Redis (ELECTION 2.4).
+/// The simulator must notice if a restarted sidecar does not read the term of its copy from Redis
+/// (ELECTION 2.4).
 #[test]
 fn ablation_forget_terms() {
     let ablate = |config: &mut SimConfig| config.ablation.forget_terms = true;
@@ -275,7 +287,8 @@ fn ablation_forget_terms() {
     assert_caught_by_scenario(3, slow, ablate, terms::restarted_sidecars);
 }
 
-/// A restarted sidecar does not read the lineage of its copy from Redis (ELECTION 2.4).
+/// The simulator must notice if a restarted sidecar does not read the lineage of its copy from
+/// Redis (ELECTION 2.4).
 #[test]
 fn ablation_forget_lineages() {
     let ablate = |config: &mut SimConfig| config.ablation.forget_lineages = true;
@@ -283,7 +296,8 @@ fn ablation_forget_lineages() {
     assert_caught_by_scenario(3, slow, ablate, terms::old_copy_with_more_keys);
 }
 
-/// A vote binds forever, even if its candidate never leads (ELECTION 4.5).
+/// The simulator must notice if a vote never expires, even if its candidate never leads (ELECTION
+/// 4.5).
 #[test]
 fn ablation_no_vote_expiry() {
     let mix =
@@ -295,7 +309,8 @@ fn ablation_no_vote_expiry() {
     );
 }
 
-/// A node obeys an order to lead an epoch that is already led (ELECTION 6).
+/// The simulator must notice if a node obeys an order to lead an epoch that already has a leader
+/// (ELECTION 6).
 #[test]
 fn ablation_no_transfer_epoch_check() {
     let ablate = |config: &mut SimConfig| config.ablation.no_transfer_epoch_check = true;
@@ -321,7 +336,8 @@ fn ablation_no_transfer_epoch_check() {
     });
 }
 
-/// Leases never end, so an isolated leader keeps acknowledging writes (ELECTION 8).
+/// The simulator must notice if leases never end, so that an isolated leader keeps acknowledging
+/// writes (ELECTION 8).
 #[test]
 fn ablation_no_lease() {
     let configure = quorum::busy_quorum_of_two;
@@ -329,7 +345,8 @@ fn ablation_no_lease() {
     assert_caught_by_scenario(3, configure, ablate, quorum::isolated_leader);
 }
 
-/// Leases never end, so replies pass when a frozen leader wakes (ELECTION 8).
+/// The simulator must notice if leases never end, so that a frozen leader passes old replies to its
+/// clients when it wakes (ELECTION 8).
 #[test]
 fn ablation_no_lease_of_a_frozen_leader() {
     let configure = quorum::busy_quorum_of_three;
@@ -337,7 +354,8 @@ fn ablation_no_lease_of_a_frozen_leader() {
     assert_caught_by_scenario(5, configure, ablate, quorum::frozen_leader);
 }
 
-/// The quorum counts addresses, because the nodes have no `--members` (ELECTION 8.2).
+/// The simulator must notice if the quorum counts addresses, because the nodes have no `--members`
+/// (ELECTION 8.2).
 #[test]
 fn ablation_addresses_count_instead_of_members() {
     let ablate = |config: &mut SimConfig| config.members = 0;
@@ -350,7 +368,8 @@ fn ablation_addresses_count_instead_of_members() {
     assert_caught_by_scenario(3, members::three_members, ablate, members::dead_address_stays);
 }
 
-/// A node counts although its quorum need not overlap with the others' (ELECTION 8.2).
+/// The simulator must notice if a node counts for a quorum although its `--members` and `--quorum`
+/// allow two quorums without a common node (ELECTION 8.2).
 #[test]
 fn ablation_no_members_rule() {
     let ablate = |config: &mut SimConfig| config.ablation.no_members_rule = true;

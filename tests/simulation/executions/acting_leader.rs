@@ -22,7 +22,7 @@ fn x8_sidecars_die_one_after_another_and_the_master_stays() {
         for victim in [A, B, C] {
             let routes: Vec<u32> = (A..=C).map(|host| w.running_sidecar(host).route_no).collect();
             w.crash_sidecar(victim);
-            // If the sidecar stayed dead for 2 s, the acting leader would move the master.
+            // The downtime stays below 2 s, after which the acting leader would move the master.
             let duration = w.rng.between(50, 1_800) * MS;
             w.run_for(duration);
             for other in (A..=C).filter(|host| *host != victim) {
@@ -145,7 +145,8 @@ fn x92_an_acting_leader_does_not_give_its_copy_to_an_empty_master() {
     });
 }
 
-/// Gives the nodes addresses that sort after those of `list_dead_addresses`.
+/// Gives the nodes high addresses, so that they sort after the dead addresses which
+/// `list_dead_addresses` adds to DNS.
 fn high_addresses(config: &mut SimConfig) {
     config.first_ip = 200;
 }

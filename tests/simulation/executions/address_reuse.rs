@@ -34,8 +34,9 @@ fn x5_the_address_of_the_dead_master_goes_to_a_foreign_redis() {
     });
 }
 
-/// The address is reused while B's sidecar has just restarted, and has neither DNS nor a peer. It
-/// must detach its Redis from the silent master by itself.
+/// A foreign Redis takes the address of the vanished master while B's sidecar has just restarted
+/// and has neither DNS nor a peer. That sidecar must detach its Redis from the silent master by
+/// itself.
 #[test]
 fn x5_also_while_the_other_node_starts() {
     run_scenario(2, default_config, |w| {
@@ -61,8 +62,8 @@ fn x5_also_while_the_other_node_starts() {
     });
 }
 
-/// The address is reused during a pause, in which no node fails over. The replicas must be detached
-/// all the same.
+/// A foreign Redis takes the address of the vanished master during a pause, in which no node fails
+/// over. The replicas must still be detached, or they would copy that Redis.
 #[test]
 fn x5_also_in_pause_mode() {
     run_scenario(3, default_config, |w| {
@@ -82,8 +83,9 @@ fn x5_also_in_pause_mode() {
     });
 }
 
-/// C misses the vote, for which it would have detached its Redis, and cannot reach the new master.
-/// Its Redis must not stay pointed at the old address, which a foreign Redis takes.
+/// The master vanishes. C misses the election, in which it would have detached its Redis, and
+/// cannot reach the new master. C's Redis must not keep following the old master's address, which a
+/// foreign Redis takes.
 #[test]
 fn x119_also_while_a_follower_cannot_reach_the_new_master() {
     run_scenario(3, default_config, |w| {
@@ -117,8 +119,8 @@ fn x120_also_while_an_acting_leader_waits_for_the_master() {
         }
         w.run_up_to(200 * MS);
         w.power_off(A);
-        // The address is taken just before the replicas' next acknowledgement, at which they notice
-        // that their connection is dead.
+        // The foreign Redis takes the master's address just before the replicas' next
+        // acknowledgement, at which they notice that their connection is dead.
         w.run_for(4 * SEC - w.now % SEC - 10 * MS);
         foreign_redis_replaces_a(w, ForeignRedis::Accepts);
         w.assert_always(3 * SEC, "both keep their copies", |w| {
@@ -129,8 +131,8 @@ fn x120_also_while_an_acting_leader_waits_for_the_master() {
     });
 }
 
-/// A master without a sidecar hangs, so its replicas are detached in case its address is reused.
-/// When it wakes, they must be attached again without a full sync.
+/// A master without a sidecar hangs, so its replicas are detached in case another Redis takes its
+/// address. When the master wakes, they must be attached again without a full sync.
 #[test]
 fn x120_a_master_without_a_sidecar_hangs_and_returns() {
     run_scenario(3, default_config, |w| {
@@ -152,7 +154,7 @@ fn x120_a_master_without_a_sidecar_hangs_and_returns() {
 }
 
 /// C's sidecar misses a switchover, so its Redis still replicates from the old master when a pause
-/// begins. It must be moved to the new master before a foreign Redis takes the old address.
+/// begins. C's Redis must follow the new master before a foreign Redis takes the old address.
 #[test]
 fn x120_also_in_a_pause_behind_an_old_master() {
     run_scenario(3, default_config, |w| {

@@ -15,15 +15,16 @@ fn x1_data_behind_a_partition_win_over_an_empty_bootstrap() {
     run_scenario(3, default_config, |w| alone_behind_a_partition(w, false));
 }
 
-/// As above, but C's sidecar has just restarted, so there are no two leaders to compare their data.
-/// C must not simply follow the empty leader.
+/// C holds the data behind a partition while the empty nodes elect a leader. When the partition
+/// heals, C's sidecar has just restarted and does not lead, so no two leaders compare their data. C
+/// must not simply follow the empty leader.
 #[test]
 fn x1_also_when_their_holder_comes_without_a_leader() {
     run_scenario(3, default_config, |w| alone_behind_a_partition(w, true));
 }
 
-/// As above, but C only hears of the empty leader through the third node. That leader cannot step
-/// down for C, so C must refuse to follow it.
+/// C holds the data, and the empty nodes have elected a leader of which C only hears through the
+/// third node. That leader does not hear C and cannot step down for it, so C must refuse to follow.
 #[test]
 fn x1_also_when_the_other_leader_does_not_hear_it() {
     run_scenario(3, default_config, empty_leader_is_known_through_a_peer);

@@ -119,8 +119,8 @@ fn x26_vote_requests_split_the_vote() {
     run_scenario(5, default_config, |w| {
         w.start_hive();
         let before = w.leaderships_started();
-        // The copies are equal, and so are the timestamps of nodes that notice in the same
-        // millisecond.
+        // Only their addresses may distinguish the candidates: their copies are equal, and nodes
+        // that notice the crash in the same millisecond have equal election timestamps.
         w.crash_node(A);
         w.expect(SEC, "elected within 1 s", |w| w.leaderships_started() > before);
         w.assert_converges_without_loss(5 * SEC);

@@ -88,8 +88,9 @@ fn x29_a_script_of_seven_seconds() {
     });
 }
 
-/// All CPUs are throttled. The late turns must not cause an election by themselves, and must not be
-/// discounted so far that the nodes never notice a vanished leader.
+/// All CPUs are throttled, so every event loop runs late. That alone must not cause an election. A
+/// node does not count its own delays as the leader's silence, but must still notice a leader that
+/// vanishes.
 #[test]
 fn x34_every_loop_is_late_and_the_leader_vanishes() {
     run_scenario(3, default_config, |w| {
@@ -103,7 +104,8 @@ fn x34_every_loop_is_late_and_the_leader_vanishes() {
         assert_eq!(w.leaderships_started(), before, "late turns alone cause no election");
         w.run_up_to(400 * MS);
         w.power_off(A);
-        // This usually takes about 2 s, and longer if ten turns in a row are very late.
+        // The election usually takes about 2 s, and longer if ten turns of the event loop in a row
+        // are very late.
         w.expect(2_400 * MS, "elected within 2.4 s", |w| w.leaderships_started() > before);
         w.assert_converges_without_loss(5 * SEC);
     });

@@ -74,8 +74,9 @@ fn x66_a_replica_follows_an_old_server_until_the_cutover() {
     });
 }
 
-/// The importing node is cut off at the cutover, and the request is ended before a leader takes its
-/// data. Unlike a restored file, this data must still win, because the source server may be gone.
+/// The importing node is cut off at the cutover, and the import is ended before any leader has
+/// taken over the imported data. A restored file would be discarded then, but imported data must
+/// still win, because the source server may be gone.
 #[test]
 fn imported_data_is_not_discarded() {
     run_scenario(3, quorum_of_two, |w| {
@@ -289,8 +290,8 @@ fn x82_the_master_is_lost_in_the_cutover() {
 }
 
 /// Another hive takes over the data, and an operator takes it back while C is away. C returns
-/// during a later, ordinary pause. It must not mark that pause as a handover, which could then only
-/// be ended by force.
+/// during a later, ordinary pause. C still remembers the handover, but must not mark the new pause
+/// as one, because an operator could then only end it by force.
 #[test]
 fn a_handover_of_an_earlier_pause_is_forgotten() {
     run_scenario(3, default_config, |w| {

@@ -78,8 +78,8 @@ fn inject_stray_frame(w: &mut World, hosts: &[usize], message: Message) {
     }
 }
 
-/// Mentions the last epoch to one node or to all, in a random one of the fields that carry an
-/// epoch.
+/// Sends a stray frame with the highest possible epoch to one node or to all. The epoch is in a
+/// vote request, in a heartbeat, or in the vote that a heartbeat reports.
 fn inject_last_epoch(w: &mut World) {
     let vote_request = last_epoch_vote_request();
     let voted_for = VotedFor { epoch: LAST_EPOCH, candidate: w.node_id(B) };
@@ -97,8 +97,8 @@ fn inject_last_epoch(w: &mut World) {
     inject_stray_frame(w, if all { &[A, B, C] } else { std::slice::from_ref(&one) }, message);
 }
 
-/// A stray frame mentions the last epoch, and then two leaders die in a row. If the nodes had
-/// adopted that epoch, none would be left for these elections.
+/// A stray frame mentions the highest possible epoch, and then two leaders die in a row. If the
+/// nodes had adopted that epoch, none would be left for these elections.
 #[test]
 fn x39_one_frame_does_not_use_up_the_epochs() {
     run_scenario(3, default_config, |w| {
@@ -119,8 +119,8 @@ fn x39_one_frame_does_not_use_up_the_epochs() {
     });
 }
 
-/// Stray frames with the last epoch arrive during an election, when nodes are willing to vote. A
-/// vote in that epoch would make it the hive's last election.
+/// Stray frames with the highest possible epoch arrive during an election, when nodes are willing
+/// to vote. A vote in that epoch would make it the hive's last election.
 #[test]
 fn x39_nor_does_it_during_an_election() {
     run_scenario(3, default_config, |w| {
@@ -140,8 +140,8 @@ fn x39_nor_does_it_during_an_election() {
     });
 }
 
-/// One node adopts the last epoch, as the first release does. The other nodes must neither adopt it
-/// from that node nor keep starting new epochs to outbid it.
+/// One node adopts the highest possible epoch from a stray frame, as the first release does. The
+/// other nodes must neither adopt it from that node nor keep starting new epochs to outbid it.
 #[test]
 fn x39_a_node_that_believes_it_is_no_obstacle() {
     run_scenario(3, default_config, |w| {

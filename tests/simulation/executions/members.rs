@@ -63,8 +63,8 @@ pub fn new_pods_beside_a_minority(w: &mut World) {
     w.assert_converges_without_loss(15 * SEC);
 }
 
-/// Two members are cut off and leave DNS, and two new pods start beside the third. By addresses
-/// that side would be a quorum, and would elect a second master.
+/// Two members are cut off and leave DNS, and two new pods start beside the third. If the quorum
+/// counted addresses, these three pods would be a quorum, and would elect a second master.
 #[test]
 fn x60_two_new_pods_beside_a_minority_lead_nothing() {
     run_scenario(3, three_members, new_pods_beside_a_minority);
@@ -95,8 +95,8 @@ pub fn dead_address_stays(w: &mut World) {
     w.assert_converges_without_loss(10 * SEC);
 }
 
-/// A vanished node stays in DNS beside its replacement. By addresses there would be four nodes, a
-/// quorum of two would be no majority, and no node could lead.
+/// A vanished node stays in DNS beside its replacement. If the quorum counted addresses, there
+/// would be four nodes, a quorum of two would be no majority, and no node could lead.
 #[test]
 fn x61_a_dead_node_stays_listed_beside_its_replacement() {
     run_scenario(3, three_members, dead_address_stays);
@@ -165,8 +165,8 @@ fn x62_a_new_incarnation_takes_the_place_of_the_old_one() {
     });
 }
 
-/// The list grows by one member at a time, under load and with partitions at any moment. Nodes with
-/// the old and the new list must never form two quorums.
+/// `--members` grows by one member at a time, under load and with partitions at any moment. Nodes
+/// with the old and the new list must never form two quorums.
 #[test]
 fn x63_from_three_to_five_members() {
     run_scenario(3, three_members, |w| {
@@ -196,8 +196,8 @@ fn x63_from_three_to_five_members() {
     });
 }
 
-/// Gives three of five nodes the new list, separates them from the other two, and then finishes the
-/// rollout.
+/// Gives three of five nodes a `--members` with all five names, separates them from the other two,
+/// and then finishes the rollout.
 pub fn members_change_at_once(w: &mut World) {
     w.start_hive_at_once();
     w.start_writers();
@@ -225,16 +225,16 @@ pub fn members_change_at_once(w: &mut World) {
     w.assert_converges_without_loss(5 * SEC);
 }
 
-/// The list grows from three to five members at once, which allows two quorums without a common
+/// `--members` grows from three to five members at once, which allows two quorums without a common
 /// member. The nodes must detect that, so that only one side leads in a partition.
 #[test]
 fn x63_from_three_to_five_at_once() {
     run_scenario(3, three_members, members_change_at_once);
 }
 
-/// A running hive gets the list node by node, and loses it again. In some runs the nodes without it
-/// are of the first release. The list must be in force exactly while all nodes have it, or nodes
-/// would count different quorums.
+/// `--members` is added to a running hive node by node, and then removed again. In some runs the
+/// nodes without the list run the first release. The list must be in force exactly while all nodes
+/// have it, or nodes would count different quorums.
 #[test]
 fn x64_the_list_is_switched_on_and_off() {
     run_scenario(3, no_members_yet, |w| {

@@ -63,7 +63,8 @@ pub fn add_site_latency(w: &mut World) {
     w.run_up_to(SEC);
 }
 
-/// The changes of master that were reported since the last call, sorted by host.
+/// The changes of master that were reported since the last call, sorted by host. Each is the
+/// reporting host, and whether it called the change planned.
 pub fn take_master_changes(w: &mut World) -> Vec<(usize, bool)> {
     let mut changes = std::mem::take(&mut w.invariants.master_changes);
     changes.sort_unstable();

@@ -158,8 +158,8 @@ pub fn one_way_link(w: &mut World) {
     w.assert_converges_without_loss(6 * SEC);
 }
 
-/// The link between two followers is broken for an hour (a minute with all seeds but the first).
-/// That must neither cause an election nor hold any client.
+/// The link between two followers is broken for an hour (only seed 0 runs that long, the others run
+/// for a minute). That must neither cause an election nor hold any client.
 #[test]
 fn x24_a_broken_link_moves_nothing_for_an_hour() {
     run_scenario(

@@ -153,7 +153,7 @@ fn x37_the_leaders_sidecar_restarts_in_pause_mode() {
 }
 
 /// The master's Redis dies in a pause and restarts empty. No replica may be promoted before the
-/// pause ends, and the empty Redis must never be.
+/// pause ends, and the empty Redis must never be promoted.
 #[test]
 fn x37_nobody_fails_over_in_pause_mode() {
     run_scenario(3, default_config, |w| {
@@ -218,7 +218,8 @@ fn x96_two_leaders_meet_in_pause_mode() {
         w.heal_network();
         w.expect(3 * SEC, "one leader remains", |w| w.leader_count() == 1 && all_route_to(w, A));
         w.expect(SEC, "one master", |w| !w.is_master(C));
-        // A's proxies may only now apply the route that held their clients for the comparison.
+        // A holds its clients while the two leaders compare their data. Its proxies may apply that
+        // route late, so the next check waits a moment.
         w.run_for(20 * MS);
         w.assert_always(5 * SEC, "A stays the only master", |w| {
             all_route_to(w, A) && !w.is_master(C)
@@ -290,9 +291,9 @@ fn x100_a_pause_begins_during_a_failover() {
     });
 }
 
-/// Two lineages meet in a pause that lasts longer than nodes usually remember a step-down, and most
-/// of the winner's keys expire meanwhile. The loser's copy is then larger, but must not win when
-/// the pause ends.
+/// The leaders of two lineages meet in a pause, and the one with less data steps down. The pause
+/// lasts longer than nodes usually remember a step-down, and most of the winner's keys expire
+/// meanwhile. The loser's copy is then larger, but must not win when the pause ends.
 #[test]
 fn x101_a_split_brain_resolution_outlives_a_long_pause() {
     run_scenario(3, default_config, |w| {

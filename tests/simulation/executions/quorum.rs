@@ -40,8 +40,8 @@ fn a_healthy_quorum_holds_nobody() {
     });
 }
 
-/// The lease must be renewed in time however the heartbeats of the nodes are offset against each
-/// other. Restarts of sidecars vary these offsets.
+/// The lease must be renewed in time, whatever the time offsets between the heartbeats of the nodes
+/// are. The test restarts sidecars to vary these offsets.
 #[test]
 fn at_any_phase_of_the_heartbeats_a_quorum_holds_nobody() {
     run_scenario(5, busy_quorum_of_three, |w| {
@@ -52,7 +52,7 @@ fn at_any_phase_of_the_heartbeats_a_quorum_holds_nobody() {
         w.expect(30 * SEC, "a node leads", World::copies_equal);
         w.start_writers();
         for _ in 0..8 {
-            // A restarted sidecar sends its heartbeats at another phase.
+            // A restart shifts the sidecar's heartbeats in time against those of the other nodes.
             let again = w.rng.below(5);
             if !w.leads(again) {
                 w.crash_sidecar(again);
@@ -203,8 +203,8 @@ fn x18_a_witness_that_restarts_does_not_vote_twice() {
     });
 }
 
-/// The order to lead reaches the successor late or never. The old leader and the successor must not
-/// both get a lease from the witness.
+/// In a switchover, the order to lead reaches the successor late or never. The old leader and the
+/// successor must not both get a lease from the witness.
 #[test]
 fn x18_the_order_comes_late_or_never() {
     run_scenario(3, busy_quorum_of_two, |w| {

@@ -162,7 +162,7 @@ fn x84_the_masters_redis_port_is_closed_to_one_node_after_the_other() {
         w.block_redis_port(C, A, PathState::Dropped);
         w.run_for(3 * SEC);
         w.run_up_to(5 * SEC);
-        // With some seeds the leadership has already moved.
+        // With some seeds the master has already moved, and then the second fault is left out.
         if w.is_master(A) {
             w.block_redis_port(B, A, PathState::Dropped);
             w.hosts[A].redis.advance_offset(2 << 20);
@@ -172,8 +172,9 @@ fn x84_the_masters_redis_port_is_closed_to_one_node_after_the_other() {
     });
 }
 
-/// The second leader's port is blocked at about the time when the first leader, A, may lead again.
-/// The leader must hand over to a follower, although the best candidate changes meanwhile.
+/// A loses the leadership because its Redis port is blocked, and the port is opened again. At about
+/// the time when A may lead again, the Redis port of the new leader is blocked. That leader must
+/// hand over to a follower, although the best candidate changes meanwhile.
 #[test]
 fn x86_a_second_follower_becomes_eligible_while_the_first_one_is_ahead() {
     run_scenario(3, default_config, |w| {

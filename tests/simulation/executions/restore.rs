@@ -17,7 +17,8 @@ fn request_restore(w: &mut World, host: usize, file: usize) -> u64 {
     w.admin_request(host, AdminRequest::Restore { from: LOADER_ADDR, replid })
 }
 
-/// Starts a hive and a restore on B, and returns at a random moment of it with the file's data.
+/// Starts a hive and a restore on B, and runs until a random moment of the restore. Returns the
+/// data of the file.
 fn start_restore(w: &mut World) -> Dataset {
     w.start_hive();
     let (file, data) = w.add_loader(10);
@@ -36,8 +37,8 @@ fn restore_on_isolated_replica(w: &mut World) {
     w.expect(5 * SEC, "the file is loaded", |w| w.admin_result(token) == Some(AdminResult::Done));
 }
 
-/// Writes through C to the current master, whose data may be the old one or already `data`, the
-/// restored one. Returns the master and its data.
+/// Writes through C to the current master, which may have the old data or already the restored
+/// `data`. Returns the master and its data after the writes.
 fn write_during_restore(w: &mut World, data: Dataset) -> (usize, Dataset) {
     let master = [A, B, C].into_iter().find(|at| w.routes_to(C, *at)).expect("there is a master");
     w.write_some(C, 20);
@@ -87,7 +88,8 @@ fn x57_nodes_that_were_away_take_it_too() {
         w.expect(10 * SEC, "two leaders", |w| w.leader_count() == 2);
         w.write_some(D, 200);
         w.run_for(2 * SEC);
-        // The leader of that side is replaced, so that its nodes also know later epochs.
+        // The leader on the side of D and E is replaced, so that these two nodes reach later
+        // epochs.
         let (old, other) = if w.is_master(D) { (D, E) } else { (E, D) };
         w.crash_sidecar(old);
         w.expect(5 * SEC, "the other node leads", |w| {
@@ -386,7 +388,8 @@ fn x114_the_node_that_loads_a_file_is_suspended() {
 }
 
 /// The restoring sidecar dies before a leader has taken the restored copy, and returns after
-/// clients have written more. The restored copy must not win by its stored term then.
+/// clients have written more. The restored copy must not win then, although the term that is stored
+/// in its Redis ranks first.
 #[test]
 fn x115_the_sidecar_beside_the_restored_copy_restarts() {
     run_scenario(3, slow_restores_with_quorum, |w| {

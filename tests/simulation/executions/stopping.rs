@@ -94,8 +94,9 @@ fn realistic_drain(config: &mut SimConfig) {
     config.drain_time = (5 * SEC, 15 * SEC);
 }
 
-/// Deletes one of two pods, which may exit because the other one has the data. Then the other one
-/// vanishes. The deleted pod must stay, lead, and hand over to a new pod.
+/// Deletes one of two pods, whose sidecar is allowed to exit because the other pod has the data.
+/// Before it exits, the other pod vanishes. The deleted pod must keep running, lead, and hand over
+/// to a new pod.
 fn draining_pod_becomes_last_copy(
     w: &mut World,
     deleted: usize,
@@ -134,8 +135,8 @@ fn x99_the_new_master_dies_while_the_old_one_is_about_to_end() {
     run_scenario(2, realistic_drain, |w| draining_pod_becomes_last_copy(w, A, |_| {}));
 }
 
-/// The stopping sidecar is frozen until its exit is due, and the master vanishes meanwhile. It must
-/// not exit on what it knew before the freeze.
+/// The stopping sidecar is frozen until its exit is due, and the master vanishes meanwhile. When
+/// the sidecar wakes, it must not exit in the outdated belief that the master still has a copy.
 #[test]
 fn x99_the_sidecar_sleeps_until_it_is_about_to_end() {
     run_scenario(2, realistic_drain, |w| {

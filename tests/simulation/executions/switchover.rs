@@ -189,7 +189,8 @@ fn a_successor_without_a_route_is_asked_again_after_a_while() {
 }
 
 /// Blocks the leader's path to the successor's Redis for the first 400 ms of a switchover.
-/// `expected_probes` counts the probes in that time, with the regular one every other second.
+/// `expected_probes` is how often the leader may probe that Redis in this time, including the
+/// regular probe that it sends every two seconds.
 fn successor_is_silent_at_first(
     w: &mut World,
     path: PathState,
@@ -413,8 +414,9 @@ fn a_circle_of_replicas_moves_nothing() {
     });
 }
 
-/// Runs one switchover for each direction between two nodes, whose frames are delayed by up to
-/// `max_delay` from a random moment on. Every node must report each switchover as planned.
+/// Runs one switchover for each ordered pair of nodes. From a random moment of it, the frames from
+/// the first node to the second are delayed by up to `max_delay`. Every node must report each
+/// switchover as planned.
 fn switchovers_with_late_frames(w: &mut World, max_delay: Micros) {
     w.start_hive();
     w.start_writers();

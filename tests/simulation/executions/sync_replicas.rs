@@ -109,9 +109,9 @@ pub fn lost_copy_comes_back(w: &mut World) {
     w.assert_converges_without_loss(20 * SEC);
 }
 
-/// A lost copy is in sync again, but the leader does not know yet and still acknowledges writes
-/// alone. The copy must not count before the leader waits for it, or it could lead without these
-/// writes.
+/// A replica that restarted empty is in sync again, but the leader does not know yet and still
+/// acknowledges writes alone. The replica must not be electable before the leader waits for its
+/// confirmations, or it could lead without these writes.
 #[test]
 fn x76_a_lost_copy_does_not_count_too_early() {
     run_scenario(3, preferred_sync_mode, lost_copy_comes_back);
@@ -288,8 +288,8 @@ fn x74_from_one_copy_to_two_under_writes() {
     run_scenario(3, one_sync_replica, from_one_to_two);
 }
 
-/// All sidecars restart, and then the master dies. The sidecars must recover from Redis which
-/// copies count, or the hive could elect no leader, or a wrong one.
+/// All sidecars restart, and then the master dies. The sidecars must read from Redis which copies
+/// are valid for `--sync-replicas`, or the hive could elect no leader, or a wrong one.
 #[test]
 fn x75_all_sidecars_restart_and_the_master_dies() {
     run_scenario(3, one_sync_replica, |w| {
@@ -309,8 +309,8 @@ fn x75_all_sidecars_restart_and_the_master_dies() {
     });
 }
 
-/// At the first start no copy counts yet. Two of three members must not elect a leader, because the
-/// third could hold acknowledged writes.
+/// At the first start no copy is known to hold all acknowledged writes. Two of three members must
+/// not elect a leader, because the third could hold acknowledged writes.
 #[test]
 fn the_first_start_waits_for_all_data_members() {
     run_scenario(3, one_sync_replica, |w| {
@@ -366,7 +366,7 @@ fn x78_also_when_its_own_sidecar_restarts() {
 }
 
 /// The stopped data node returns, and hears the leader before the leader hears it. Its copy must
-/// not count yet, because the leader still acknowledges writes alone.
+/// not be electable yet, because the leader still acknowledges writes alone.
 #[test]
 fn x78_the_other_node_returns_unheard() {
     run_scenario(3, preferred_sync_mode, |w| {
@@ -393,8 +393,9 @@ fn x78_the_other_node_returns_unheard() {
     });
 }
 
-/// The last frame of a leader is a confirmation instead of a heartbeat. Its lease may rest on the
-/// answer to that frame, so the wait before a vote must count from that frame too.
+/// The last frame that a follower gets from its leader is a marker confirmation instead of a
+/// heartbeat. The answer to that frame may renew the leader's lease, so the follower must wait a
+/// whole `--peer-timeout` after it before it votes.
 #[test]
 fn nobody_votes_within_a_peer_timeout_of_a_confirmation() {
     run_scenario(3, one_sync_replica, |w| {

@@ -197,7 +197,8 @@ pub fn old_copy_with_more_keys(w: &mut World) {
     }
     w.write_some(A, 300);
     w.expect(SEC, "all copies are equal", World::copies_equal);
-    // The first replication id is also the id of the lineage, so C must get later ones.
+    // The first replication id is also the id of the lineage, and would link C's copy to the
+    // others. Two switchovers replace both replication ids that C's Redis remembers.
     hand_over(w, &[A, B]);
     hand_over(w, &[A, B]);
     w.expect_in_sync(C);
@@ -275,7 +276,8 @@ fn x121_the_leader_with_the_older_term_is_only_heard_through_a_peer() {
         w.start_node(leader);
         w.start_sidecar(other);
         w.run_for(300 * MS);
-        // The restarted node is still copying from A, so A's term has not grown yet.
+        // The partition ends while the restarted node is still copying from A. A finished sync
+        // would give A a newer term.
         w.heal_network();
         w.assert_converges_to(8 * SEC, expected);
     });

@@ -13,7 +13,8 @@ use crate::executions::quorum_of_two;
 /// Gives B 50 acknowledged writes that C lacks, injects the fault, and kills A. Returns B's data.
 fn crash_master_with_b_ahead(w: &mut World, inject_fault: impl FnOnce(&mut World)) -> Dataset {
     w.start_hive();
-    // Replicas get their term one after the other. Until B has it, its longer copy may rank lower.
+    // The replicas learn the term of their copies at different times. The test waits until B has
+    // it, because B's longer copy could otherwise rank below C's.
     let term = |w: &World| Some(w.hosts[B].redis.metadata?.copy?.term.to_number());
     w.expect(SEC, "B has stored the first term", |w| term(w) == Some(1));
     w.partition(A, C, Ports::Redis);
@@ -28,7 +29,8 @@ fn crash_master_with_b_ahead(w: &mut World, inject_fault: impl FnOnce(&mut World
 }
 
 /// The Redis with the newest copy is frozen when the master dies, so C leads. When that Redis
-/// wakes, it must not be pointed at C unread, which would lose 50 acknowledged writes.
+/// wakes, its copy must be compared before it follows C, or the hive would lose 50 acknowledged
+/// writes.
 #[test]
 fn x50_the_newest_copy_hangs_while_its_master_dies() {
     run_scenario(3, default_config, |w| {
@@ -132,13 +134,15 @@ fn x38_an_old_copy_returns_while_the_newest_one_loads() {
         w.crash_node(A);
         w.thaw_sidecar(C);
         w.thaw_redis(C);
-        // C may have the rest of the stream in its socket: then its copy is as good.
+        // C may still find the newest writes in its socket and then rightly win, so the test checks
+        // only the data and not which node leads.
         w.assert_converges_to(10 * SEC, loading);
     });
 }
 
-/// As above, and B's sidecar restarts before or after the master dies, so that it no longer knows
-/// the offset of the copy that is loading. The old copy must still not win.
+/// The master dies while B loads its data, and C returns with an old copy. B's sidecar restarts
+/// before or after the master dies, so that it no longer knows the offset of the copy that is
+/// loading. The old copy must still not win.
 #[test]
 fn x38_the_sidecar_of_the_loading_copy_restarts() {
     run_scenario(3, slow_loads, |w| {

@@ -11,13 +11,16 @@ use crate::history::{Dataset, WriteId};
 use crate::redis::{QueuedCommand, ReplicaLink};
 use crate::world::{MS, Micros, ProcessId, SimEvent, World};
 
-/// A frozen Redis queues no client requests beyond this many commands. More would add no new case.
+/// Once a frozen Redis has this many commands queued, it drops further client requests. A longer
+/// queue would test nothing new.
 const MAX_QUEUED_COMMANDS: usize = 8;
 
-/// A frozen sidecar queues this many client requests. More would add no new case.
+/// A frozen sidecar queues at most this many client requests. A longer queue would test nothing
+/// new.
 const MAX_QUEUED_REQUESTS: u32 = 2;
 
-/// A third of the writes delete this many keys, which balances the keys that the others set.
+/// With `SimConfig::deletes`, a third of the writes each delete this many keys. The other writes
+/// each set one key, so the number of keys stays about the same.
 const KEYS_PER_DELETE: u32 = 2;
 
 /// Clients delete nothing from a data set this small, because the election does not protect a copy
@@ -53,7 +56,8 @@ pub struct ClientStats {
 }
 
 /// A client's request in flight. It names the sidecar that forwarded it, and the `route_no` that
-/// the sidecar had then. If either has changed, the client's connection is closed.
+/// the sidecar had then. If the sidecar has restarted or its `route_no` has changed, the client's
+/// connection counts as closed.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct ClientRequest {
     pub host: usize,
@@ -312,7 +316,7 @@ impl World {
         if forwards { GateState::Open } else { GateState::Closed }
     }
 
-    /// Passes a reply that replicas have confirmed to its client, if that is still connected.
+    /// Passes a reply that replicas have confirmed to its client, if the client is still connected.
     pub(crate) fn release_reply(&mut self, request: ClientRequest, run_id: RunId, write: WriteId) {
         match self.gate_state(request) {
             GateState::Disconnected => {}
@@ -355,8 +359,8 @@ impl World {
 /// The replies that wait in the proxies of one sidecar for `--sync-replicas`.
 #[derive(Debug, Default)]
 pub(crate) struct SyncWaits {
-    /// The master whose replies must wait, from `Action::AwaitCopies`. `Some(None)` means that no
-    /// reply waits. Before the first such action all replies wait.
+    /// The master whose replies must wait, as set by `Action::AwaitCopies`. `Some(None)` means that
+    /// no reply waits. `None` means that no such action has come yet, and then all replies wait.
     master: Option<Option<(Epoch, Master)>>,
     /// The number of the newest marker.
     number: u64,
@@ -373,12 +377,13 @@ pub(crate) struct MarkerInFlight {
     pub marker: Marker,
     /// The master that executed the marker.
     from: ProcessId,
-    /// The data of the master at that moment, which a replica must have before it sees the marker.
+    /// The master's data when it executed the marker. A replica only sees the marker once it has
+    /// this data.
     data: Dataset,
     offset: u64,
-    /// The generation of the Redis at which the marker is to be read.
+    /// The generation of the reading node's Redis. If that Redis restarts, the marker is lost.
     generation: u32,
-    /// Whether that Redis has passed the marker to its subscriber, the sidecar.
+    /// Whether the reading node's Redis has passed the marker to its subscriber, the sidecar.
     published: bool,
     tries: u32,
 }
@@ -392,8 +397,8 @@ impl World {
         if self.config.sync_replicas == 0 || sidecar.sync_waits.master == Some(None) {
             return self.acknowledge(host, run, write);
         }
-        // The session has seen this write already: if it moves to a master that has the write, the
-        // reply may still be released (INV-45).
+        // The write counts as seen by the session although its reply still waits. The reply may be
+        // released after a change of master, so the new master must have the write (INV-45).
         self.record_session_ack(host, run, write);
         let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
         let number = sidecar.sync_waits.number + 1;
@@ -410,7 +415,8 @@ impl World {
         }
     }
 
-    /// Executes `Action::AwaitCopies`.
+    /// Executes `Action::AwaitCopies`: replies of `master` wait for markers from now on. With
+    /// `None`, all waiting replies are released.
     pub(crate) fn await_copies(&mut self, host: usize, master: Option<(Epoch, Master)>) {
         let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
         sidecar.sync_waits.master = Some(master);
@@ -497,7 +503,8 @@ impl World {
             in_flight.published = has_data && redis.offset >= in_flight.offset;
         }
         let can_read = self.is_awake(host);
-        // The sidecar reads the replication id when it reads the marker, however late that is.
+        // If the sidecar cannot read the marker yet, it tries again. It then reports the
+        // replication id that its Redis has at that later time.
         if !in_flight.published || !can_read || redis.frozen || redis.is_busy(self.now) {
             return self.schedule_in(MARKER_RETRY_DELAY, SimEvent::ReadMarker { host, in_flight });
         }

@@ -117,7 +117,8 @@ impl FaultMix {
         ])
     }
 
-    /// The faults for `--quorum` without `--members`. Addresses count there, so they do not change.
+    /// The faults for `--quorum` without `--members`. Such a quorum counts nodes by address, so
+    /// this mix leaves out `AddressChange` and `PodReplacement`.
     pub fn quorum() -> FaultMix {
         FaultMix::new(&[
             (Fault::SidecarCrash, 8),
@@ -144,7 +145,8 @@ impl FaultMix {
         ])
     }
 
-    /// The faults for `--members`. Names count there, so addresses change too, and DNS is wrong.
+    /// The faults for `--members`. Such a quorum counts nodes by name, so this mix adds changed
+    /// addresses and wrong DNS answers.
     pub fn members() -> FaultMix {
         FaultMix::quorum().with(&[(Fault::AddressChange, 6), (Fault::WrongDns, 6)])
     }
@@ -175,7 +177,8 @@ impl FaultMix {
         ])
     }
 
-    /// Pause mode, in which sidecars restart and addresses are reused.
+    /// The faults for pause mode: pauses begin and end while sidecars restart and other pods take
+    /// over addresses.
     pub fn pauses() -> FaultMix {
         FaultMix::new(&[
             (Fault::SidecarCrash, 14),
@@ -426,13 +429,14 @@ impl World {
         self.log(host, || format!("---- dns {mode:?} ----"));
     }
 
-    /// Stops a sidecar, which may exit because another node has the data, and then kills that node.
+    /// Stops a sidecar gracefully. Once it is allowed to exit because another node has the data,
+    /// kills another node, if possible the master.
     fn inject_crash_during_drain(&mut self, host: usize, downtime: Micros, rng: &mut Rng) {
         self.stop_sidecar(host);
         self.run_until(3 * SEC, |w| w.is_draining(host) || w.hosts[host].sidecar.is_none());
         let others: Vec<usize> = self.own_hosts().into_iter().filter(|at| *at != host).collect();
         let master = self.agreed_master().filter(|master| *master != host);
-        // There may be no other host left, if the last one was being deleted too.
+        // There may be no other host to kill, because all other pods may have been deleted.
         let Some(victim) = master.or_else(|| (!others.is_empty()).then(|| rng.pick(&others)))
         else {
             return;

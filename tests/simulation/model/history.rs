@@ -13,7 +13,8 @@ impl Dataset {
     /// The content of a newly started Redis, which belongs to no lineage.
     pub const EMPTY: Dataset = Dataset { segment: 0, len: 0, keys: 0 };
 
-    /// Whether the copy belongs to no lineage. A copy of a lineage may have no keys either.
+    /// Whether the copy belongs to no lineage. This is not the same as having no keys: a copy that
+    /// belongs to a lineage may have none too.
     pub fn is_empty(self) -> bool {
         self.segment == 0
     }
@@ -27,8 +28,8 @@ impl Dataset {
 /// The index of a write in the [`WriteHistory`].
 pub type WriteId = u32;
 
-/// A branch of the tree: the writes after `parent`, up to the length `end`. Segment 0 is the root,
-/// and holds no writes.
+/// A branch of the tree, which continues the data set `parent` until that has `end` writes in all.
+/// Segment 0 is the root, and holds no writes.
 #[derive(Clone, Copy, Debug)]
 struct Segment {
     parent: Dataset,

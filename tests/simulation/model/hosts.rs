@@ -20,7 +20,7 @@ const MAX_PODS: usize = 12;
 /// One pod: its address, its sidecar and its Redis, their flags, and its lasting faults.
 pub struct Host {
     pub ip: IpAddr,
-    /// If false, the machine has vanished, and connections to it get no answer.
+    /// Whether the machine is on. If it is off, connections to it get no answer.
     pub(crate) powered: bool,
     /// Whether DNS lists its address.
     pub listed: bool,
@@ -34,9 +34,10 @@ pub struct Host {
     pub priority: u32,
     /// An ACL of its Redis forbids `REPLICAOF NO ONE`.
     pub cannot_promote: bool,
-    /// The votes of its sidecar are never sent (X26).
+    /// A fault: the sidecar's votes are never sent (X26 in `docs/election-rules.md`).
     pub drops_votes: bool,
-    /// The vote requests of its sidecar are never sent, and its promotions hang (X26).
+    /// A fault: the sidecar's vote requests are never sent, and its orders to promote a Redis are
+    /// never answered (X26 in `docs/election-rules.md`).
     pub drops_vote_requests: bool,
     /// Its CPU is throttled: the event loop wakes 110 to 190 ms late, and then runs briefly.
     pub throttled: bool,
@@ -48,7 +49,8 @@ pub struct Host {
     pub has_writer: bool,
     /// Its sidecar takes part in elections without a Redis.
     pub witness: bool,
-    /// The pod is being deleted: first its sidecar exits, then its Redis, then its address goes.
+    /// The pod is being deleted: first its sidecar exits, then its Redis, and then its address is
+    /// removed from DNS.
     pub(crate) terminating: bool,
     /// The deletion is complete, and the host never returns.
     pub deleted: bool,
@@ -58,23 +60,25 @@ pub struct Host {
     pub accepts_any_epoch: bool,
     pub peer_timeout: Duration,
     pub quorum: u32,
-    /// How many hosts, counted from A, are listed in its `--members`.
+    /// The length of this host's `--members`, which lists the first hosts: A, B, C and so on.
     pub members: usize,
     pub sync_replicas: u32,
     /// Its sidecar cannot store metadata, such as the term of the copy, in Redis.
     pub rejects_metadata: bool,
-    /// The host whose letter is its member name: itself, or the host that it replaces.
+    /// The index of the host whose letter (A, B, ...) is this host's `--member-name`. It is this
+    /// host's own index, unless the pod has taken the name of another one.
     pub name_index: usize,
     /// Its sidecar is of the first release, which knows neither terms nor members.
     pub old_version: bool,
     /// When a client of this host last got a successful reply.
     pub last_ack_at: Micros,
     pub(crate) redis_started_at: Micros,
-    /// The run of its Redis whose data may rightly be replaced by less data: this node stepped down
-    /// for a leader with more replicas (ELECTION 5) or better reach (4.11), or an operator sent the
-    /// Redis an order.
+    /// The run id of a local Redis whose data may be replaced by less data without a violation. It
+    /// is set when this node steps down for a leader with more replicas (ELECTION 5) or one that
+    /// more nodes reach (4.11), or when an operator sends the Redis an order.
     pub(crate) discardable_run: Option<RunId>,
-    /// Since when it has led with a local Redis that is not the master it announced (INV-32).
+    /// Since when this node has been leading although its Redis is no longer the master that it
+    /// announced (INV-32).
     pub(crate) false_leader_since: Option<Micros>,
 }
 
@@ -276,8 +280,8 @@ impl World {
         self.schedule_at(until, SimEvent::FullSyncStep { host, generation, link_no });
     }
 
-    /// Starts a node whose Redis has loaded an RDB file, with the data, replication id and offset
-    /// that `file` had.
+    /// Starts a node as if its Redis had loaded an RDB file. `file` is a snapshot of an earlier
+    /// Redis, from which the data, replication id and offset are taken.
     pub fn start_from_file(&mut self, host: usize, file: &SimRedis) {
         self.start_node(host);
         let redis = &mut self.hosts[host].redis;
@@ -396,7 +400,7 @@ impl World {
     }
 
     /// Deletes the pod as Kubernetes does: the sidecar gets SIGTERM, and when it has exited, the
-    /// Redis ends and the address goes.
+    /// Redis ends and the address is removed from DNS.
     pub fn delete_pod(&mut self, host: usize) {
         if self.hosts[host].terminating {
             return;
@@ -416,8 +420,9 @@ impl World {
         sidecar.exits_at = Some(self.now + drain);
         let generation = sidecar.generation;
         self.log(host, || format!("sidecar may exit, in {} ms", drain / MS));
-        // A master that last read no keys may not know of the first write yet. It cancels its exit
-        // when it does, and the end of the drain checks that.
+        // The check for the last copy is skipped if the sidecar last saw its master without keys,
+        // because the sidecar may not know of the first write yet. It must cancel its exit once it
+        // sees that write, which `handle_drain_end` checks.
         let copy = self.running_sidecar(host).election.local_copy().0.map(|copy| copy.info);
         if !copy.is_some_and(|info| info.upstream.is_none() && info.keys == 0) {
             self.check_last_copy(host);
@@ -453,7 +458,7 @@ impl World {
         self.exit_sidecar(host);
     }
 
-    /// Ends the sidecar, and the whole pod if that is being deleted.
+    /// Ends the sidecar. If its pod is being deleted, also ends the Redis and removes the host.
     pub(crate) fn exit_sidecar(&mut self, host: usize) {
         self.crash_sidecar(host);
         if self.hosts[host].terminating && !self.hosts[host].deleted {

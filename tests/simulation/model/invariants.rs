@@ -70,11 +70,12 @@ pub struct Invariants {
     /// The address and incarnation of every sidecar that was ever started.
     pub(crate) identities: BTreeMap<ProcessId, (NodeId, Incarnation)>,
     pub(crate) announcements: Vec<Announcement>,
-    /// The number of announcements, without those that only renew the epoch of a leader and its
-    /// master.
+    /// How often a node began to lead, or to lead with another master. A leader that only continues
+    /// in a new epoch is not counted.
     pub leaderships_started: usize,
     votes: Vec<SentVote>,
-    /// The data that each leader had when it stepped down for more replicas or better reach.
+    /// The data that leaders had when they stepped down for a leader with more replicas, or for one
+    /// that more nodes reach. Losing this data is no violation.
     discarded: Vec<Dataset>,
     /// The lineage of restored or imported data, which must replace the data of the hive.
     pub restored_lineage: Option<u32>,
@@ -135,7 +136,8 @@ pub struct SentTransfer {
     old_master: RunId,
 }
 
-/// The most recently announced leadership to whose master any node has opened a route.
+/// Of all leaderships to whose master any node has forwarded clients, the one that was announced
+/// last.
 #[derive(Clone, Copy, Debug, Default)]
 struct NewestLeadership {
     announced_at: Micros,
@@ -143,8 +145,8 @@ struct NewestLeadership {
     run_id: RunId,
 }
 
-/// The writes that the client sessions of one sidecar have seen. Each acknowledged write stands for
-/// a session whose last reply it was.
+/// The writes that the client sessions of one sidecar have seen. The model has no real sessions: it
+/// treats each acknowledged write as a session that has been idle since that reply.
 #[derive(Debug)]
 pub struct SessionTracker {
     master: Option<RunId>,
@@ -364,8 +366,8 @@ impl World {
         }
     }
 
-    /// INV-49: each report of a leadership names the master of the previous report, and gives a
-    /// cause for the change.
+    /// INV-49: when a node reports a new leadership, the report must name the master of the node's
+    /// previous report as the previous master, and must give a cause for the change.
     fn check_new_leader(&mut self, host: usize, new: &NewLeader) {
         let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
         let last =
@@ -376,7 +378,7 @@ impl World {
         }
     }
 
-    /// INV-49: a node has reported the master that it currently has.
+    /// INV-49: the master that a node uses must be the one that it last reported in an event.
     pub(crate) fn check_master_reported(&mut self, host: usize) {
         let Some(sidecar) = self.hosts[host].sidecar.as_ref() else { return };
         let runs = [sidecar.observed.leadership, sidecar.reported_leadership]
@@ -391,7 +393,7 @@ impl World {
 
 /// Checks of promotions, syncs and exits, which can lose data.
 impl World {
-    /// Checks an order before a Redis executes it. INV-27: a foreign Redis never gets one.
+    /// Checks an order before a Redis executes it. INV-27: a foreign Redis must never get an order.
     pub(crate) fn check_order(&mut self, host: usize, order: RedisOrder) {
         if self.hosts[host].foreign.is_some() {
             self.record_violation("INV-27", host, || format!("a foreign Redis got {order:?}"));
@@ -408,9 +410,9 @@ impl World {
         }
     }
 
-    /// Compares the Redis that is being promoted with another host in reach. That host must have no
-    /// copy if the winner is empty (INV-25), no better copy (INV-28), and no open route to another
-    /// master (INV-31).
+    /// Compares the Redis of `host`, which is being promoted, with the host `other`, if the two
+    /// reach each other. `other` must have no copy if the promoted Redis is empty (INV-25), no
+    /// better copy (INV-28), and no open route to another master (INV-31).
     fn check_promotion(&mut self, host: usize, other: usize, planned: bool) {
         let (winner, machine) = (&self.hosts[host].redis, &self.hosts[other]);
         let stable = self.net.is_stable(self.now, host, other, STABLE_PERIOD);
@@ -440,8 +442,8 @@ impl World {
             });
         }
         let route = machine.sidecar.as_ref().map(|sidecar| &sidecar.route);
-        // A route to the winner itself loses nothing. It remains when the switchover of an acting
-        // leader was undone.
+        // A route to the promoted Redis itself loses no writes. A node can still have such a route
+        // after the switchover of an acting leader was undone.
         let open = matches!(route, Some(Route::Forward { run_id, .. }) if *run_id != winner.run_id);
         // In a switchover the old master accepts no more writes, so routes to it are harmless.
         if consulted && open && !planned {
@@ -454,7 +456,7 @@ impl World {
     /// If the promotion of this host's Redis is part of a switchover, the host of the old master.
     fn predecessor(&self, host: usize) -> Option<usize> {
         let addr = self.redis_addr(host);
-        // A transfer is void once any node leads in its epoch or a later one.
+        // A leadership transfer no longer counts once any node leads in its epoch or a later one.
         let announced = &self.invariants.announcements;
         let open =
             |transfer: &SentTransfer| announced.iter().all(|entry| entry.epoch < transfer.epoch);
@@ -493,8 +495,8 @@ impl World {
     }
 
     /// Whether the copy of this host ranks before `other`, a data set and offset of the same
-    /// lineage: by term, then by offset. If any node knows no terms, the copy must also have the
-    /// larger offset.
+    /// lineage. Copies rank by term, then by offset. If any node runs the first release, which has
+    /// no terms, this host's copy must also have the larger offset.
     fn ranks_first(&self, host: usize, other: (Dataset, u64)) -> bool {
         let machine = &self.hosts[host];
         let (data, offset) = (machine.redis.data, machine.redis.offset);
@@ -504,8 +506,9 @@ impl World {
         (term, offset) > (self.term_of(other.0), other.1) && !(any_old_version && offset <= other.1)
     }
 
-    /// The newest term among the copies that `data` contains. If none of them has a known term, the
-    /// newest term of any copy, because an unknown term may be as new as any.
+    /// Estimates the term of `data`: the newest term among the nodes' copies that are a prefix of
+    /// `data`. If none of them has a known term, returns the newest term of any copy, because an
+    /// unknown term may be as new as any other.
     fn term_of(&self, data: Dataset) -> Term {
         let known = self.hosts.iter().filter_map(|machine| {
             let copy = machine.sidecar.as_ref()?.election.local_copy().0?;
@@ -534,13 +537,15 @@ impl World {
     pub(crate) fn check_flush(&mut self, host: usize, sync: FullSync) {
         let source = sync.from.0;
         if self.hosts[source].foreign.is_some() {
-            // If the sidecar is dead or frozen, or was a moment ago, nothing keeps its Redis from
-            // reconnecting to the reused address.
+            // The foreign Redis has taken over the address of this replica's former master, and a
+            // replica reconnects to that address by itself. Only its sidecar can prevent that, so
+            // it is no violation if the sidecar is dead or frozen, or was a moment ago.
             let awake = self.is_awake(host);
             if awake && !self.net.had_fault(self.now, host, host, STABLE_PERIOD) {
                 self.record_violation("INV-27", host, || "copies a foreign Redis".into());
             }
-            // No node can tell the foreign data from the data of the hive afterwards.
+            // From now on no node can tell the foreign data from the data of the hive, so all
+            // checks are switched off.
             self.invariants.disabled = true;
             return;
         }
@@ -576,12 +581,12 @@ impl World {
         // A replica reconnects to a restarted master by itself, before any sidecar can react.
         let supervised =
             supervised && self.now - self.hosts[source].redis_started_at > STABLE_PERIOD;
-        // The master may have written more since the snapshot, and its node only knows the term of
-        // the current data.
+        // The master may have written more since its snapshot. Its node only knows the term of the
+        // current data, so that data is used for the ranking if it continues the snapshot.
         let current = self.data(source);
         let master = if self.history.is_prefix(other_data, current) { current } else { other_data };
-        // A replica of a leader that stepped down may know no term of its own. Its data may be
-        // discarded like that of its master.
+        // The data of a leader that stepped down may be discarded. The same holds for its replicas,
+        // if they do not know the term of their copy.
         let term_unknown = self.hosts[host]
             .sidecar
             .as_ref()
@@ -605,7 +610,8 @@ impl World {
         let redis = &machine.redis;
         let restores = redis.upstream.is_some_and(|from| from.ip == RedisAddr::LOADER_IP);
         let (complete, own_data) = match redis.link {
-            // The load will give a complete copy even if the master is gone.
+            // A Redis that is loading a full sync counts as having that copy, because the load
+            // completes even if the master is gone.
             ReplicaLink::Loading(sync) if sync.from.0 != host && !restores => (true, sync.data),
             _ => (redis.is_complete(), redis.data),
         };
@@ -666,7 +672,8 @@ impl World {
         let now = self.now;
         let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
         sidecar.held_since = match sidecar.route {
-            // The limit applies to each epoch, because the next leader may hold clients again.
+            // The time limit for holding clients starts again in each epoch, because the next
+            // leader may hold clients again.
             Route::Held { epoch, .. } => sidecar
                 .held_since
                 .filter(|(held_epoch, _)| *held_epoch == epoch)
@@ -786,8 +793,8 @@ impl World {
         });
     }
 
-    /// INV-47: a read that saw the data after `write` must also have seen `known`, which a client
-    /// knew of before the read was sent.
+    /// INV-47: a read must see every write that any client knew of before the read was sent.
+    /// `known` is the newest such write, and `write` is the newest write that the read saw.
     pub(crate) fn check_read(
         &mut self,
         host: usize,
@@ -876,8 +883,9 @@ impl World {
             else {
                 continue;
             };
-            // If the message that ends an undone switchover is lost, the next switchover can begin
-            // while clients are still held.
+            // After a recent fault the limit is doubled: the message that releases the clients of
+            // an undone switchover may have been lost, and the next switchover can then begin while
+            // they are still held.
             let lost =
                 (0..self.hosts.len()).any(|at| self.net.had_fault(now, host, at, 2 * MAX_HOLD));
             let longest = if lost { 2 * MAX_HOLD } else { MAX_HOLD };

@@ -12,7 +12,8 @@ use crate::hosts::PEER_PORT;
 use crate::rng::Rng;
 use crate::world::{MS, Micros, SEC, SimEvent, World, host_name};
 
-/// The size of all tables that are indexed by host. The bench of the election needs the most.
+/// The size of all tables that are indexed by host. The largest worlds are those of the election's
+/// benchmark.
 pub const MAX_HOSTS: usize = 50;
 
 const DIAL_INTERVAL: Micros = 200 * MS;
@@ -109,7 +110,8 @@ impl Network {
         self.peer_path(a, b) == PathState::Open && self.peer_path(b, a) == PathState::Open
     }
 
-    /// What a connection from the host `client` to the Redis of the host `server` meets.
+    /// The state of the path for a connection from the host `client` to the Redis of the host
+    /// `server`. The firewall and both directions must be open for it to work.
     pub fn redis_path(&self, client: usize, server: usize) -> PathState {
         if client == server {
             return PathState::Open;
@@ -195,7 +197,8 @@ impl Network {
         }
     }
 
-    /// Draws the delays with which a frame arrives: not at all, once or twice.
+    /// Draws one delay for each arrival of a frame. A lost frame has none, and a duplicated one has
+    /// two.
     pub fn deliveries(&self, rng: &mut Rng) -> [Option<Micros>; 2] {
         let conditions = self.conditions;
         if conditions.loss > 0 && rng.chance(conditions.loss, 1_000) {
@@ -234,7 +237,8 @@ impl World {
         (0..self.hosts.len()).filter(|b| *b != host).for_each(|b| self.partition(host, b, ports));
     }
 
-    /// Sets what connections from the host `client` meet at the Redis port of the host `server`.
+    /// Sets a firewall rule for connections from the host `client` to the Redis of the host
+    /// `server`. `PathState::Open` removes the rule.
     pub fn block_redis_port(&mut self, client: usize, server: usize, path: PathState) {
         self.net.set_firewall(self.now, client, server, path);
         self.notify_redis_change(server, 500);
@@ -248,7 +252,8 @@ impl World {
     }
 }
 
-/// The connection between two sidecars. Each array has an entry for each end, at `side`.
+/// The connection between two sidecars. Each array has one entry for each of the two ends, and the
+/// function `side` gives its index.
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct PeerLink {
     generations: [u32; 2],
@@ -463,7 +468,8 @@ impl World {
             return None;
         }
         let Some(sidecar) = &self.hosts[other].sidecar else { return Some(DialResult::Refused) };
-        // The kernel of a frozen sidecar accepts the connection, but no handshake follows.
+        // The kernel of a frozen sidecar accepts the connection, but no handshake follows. The dial
+        // then fails in the same way as with a node of another hive.
         if sidecar.frozen || self.hosts[host].other_hive_name != self.hosts[other].other_hive_name {
             return Some(DialResult::Foreign);
         }
@@ -561,17 +567,17 @@ impl World {
 /// How DNS answers a host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DnsMode {
-    /// With the current records.
+    /// DNS answers with the current records.
     Live,
-    /// With the records of this long ago.
+    /// DNS answers with the records as they were this long ago.
     Stale(Micros),
-    /// Not at all, as with SERVFAIL or a timeout.
+    /// The query fails, as with SERVFAIL or a timeout.
     Failing,
     /// The name does not exist.
     NxDomain,
-    /// With half of the records, as if the query for one address family had failed.
+    /// DNS answers with half of the records, as if the query for one address family had failed.
     Partial,
-    /// With the address of the asking host alone, as from an outdated cache.
+    /// DNS answers with only the address of the asking host, as an outdated cache would.
     OnlySelf,
 }
 

@@ -14,7 +14,8 @@ const WATCHED_ORDER_TIMEOUT: Micros = SEC;
 /// How long a sidecar waits for its own Redis to answer an order (`--redis-timeout`).
 const LOCAL_ORDER_TIMEOUT: Micros = 7 * SEC;
 
-/// How long the writes of a master are paused, at most, while its data is rescued.
+/// The longest time for which a master's writes are paused while its data is saved to
+/// `--rescue-dir`.
 const RESCUE_PAUSE: Micros = 10 * SEC;
 
 /// An order of the election that has not been answered yet.
@@ -25,7 +26,8 @@ pub(crate) struct PendingOrder {
     pub(crate) order_no: u32,
     /// The Redis at the other end of the connection. `None` if there is no connection.
     pub process: Option<ProcessId>,
-    /// For a rescue: the save has been started, and the Redis is detached next.
+    /// Only for `RedisOrder::Rescue`, which saves the data to a file and then detaches the Redis:
+    /// whether the save has been started.
     saved: bool,
 }
 
@@ -44,7 +46,7 @@ pub(crate) fn order_slot(target: Target) -> usize {
     }
 }
 
-/// The way of a command from a sidecar to a Redis, and of its reply.
+/// Carrying commands from a sidecar to a Redis, and their replies back.
 impl World {
     /// Executes `Action::Redis`. The new order cancels an unanswered one to the same target.
     pub(crate) fn send_order(
@@ -86,8 +88,9 @@ impl World {
             return self.schedule_in(50 * MS, SimEvent::Order { host, generation, order_no });
         }
         let redis = &mut self.hosts[server].redis;
-        // A sidecar reconnects to its own Redis after a restart. An order to the watched master is
-        // bound to its connection.
+        // An order to the watched master fails if that Redis has restarted, because the order's
+        // connection is closed. A sidecar reconnects to its own Redis, so there a restart is only
+        // noticed by the run id.
         if !redis.alive || (server != host && redis.generation != server_generation) {
             return self.send_order_reply(host, generation, order_no, Err(OrderError::Gone));
         }
@@ -185,8 +188,9 @@ impl World {
         self.deliver(host, generation, Input::OrderDone { id, result: outcome });
     }
 
-    /// Resets the connection of an order whose Redis is frozen or unreachable, so that the order is
-    /// never executed. An order to a busy or loading Redis stays.
+    /// Handles the timeout of an order. If its Redis is frozen or unreachable, the connection is
+    /// reset, so that the order fails and is never executed. An order to a busy or loading Redis
+    /// does not time out: it keeps waiting for that Redis.
     pub(crate) fn handle_order_timeout(&mut self, host: usize, generation: u32, order_no: u32) {
         let Some(order) = self.pending_order(host, generation, order_no) else { return };
         let (id, process) = (order.id, order.process);
@@ -216,8 +220,8 @@ impl World {
         }
     }
 
-    /// A fence arrives at the old master, which executes it, or lets it wait if it is frozen or
-    /// busy.
+    /// A fence, the `REPLICAOF` that demotes a replaced master, arrives at that Redis. A frozen or
+    /// busy Redis executes it later.
     pub(crate) fn handle_fence(&mut self, host: usize, generation: u32, order_no: u32) {
         let now = self.now;
         let Some(sidecar) =
@@ -233,7 +237,8 @@ impl World {
             return;
         }
         if !open {
-            // The sender discards a fence that the other kernel does not acknowledge.
+            // The path is cut, so TCP gets no acknowledgement for the fence, and the sidecar
+            // discards it.
             if let Some(sidecar) = self.sidecar(host, generation) {
                 sidecar.fence = None;
             }
@@ -319,7 +324,8 @@ impl World {
     /// Executes an order that comes from an operator instead of a sidecar.
     pub fn send_external_order(&mut self, host: usize, order: RedisOrder) {
         self.log(host, || format!("an operator sends {order:?}"));
-        // If the order costs this Redis its data, the election is not to blame.
+        // If this Redis loses its data because of the order, the checks must not blame the
+        // election.
         self.hosts[host].discardable_run = Some(self.hosts[host].redis.run_id);
         let _ = self.apply_order(host, order);
         self.notify_redis_change(host, 20 * MS);

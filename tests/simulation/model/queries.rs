@@ -52,8 +52,8 @@ impl World {
         self.hosts[host].sidecar.as_ref().is_some_and(|sidecar| sidecar.exits_at.is_some())
     }
 
-    /// Whether the Redis of `host` has its link up, and the same data and offset as that of
-    /// `master`.
+    /// Whether the Redis of `host` has its link up, and has the same data and offset as the Redis
+    /// of `master`.
     pub fn is_caught_up(&self, host: usize, master: usize) -> bool {
         let (redis, source) = (&self.hosts[host].redis, &self.hosts[master].redis);
         host == master
@@ -128,7 +128,7 @@ impl World {
         self.hosts.iter().all(attached).then_some(leader)
     }
 
-    /// The host of the master of [`World::agreed_leader`].
+    /// The host whose Redis is the master, if all nodes agree on a leader.
     pub fn agreed_master(&self) -> Option<usize> {
         let leader = self.agreed_leader()?;
         let leadership = self.hosts[leader].sidecar.as_ref()?.observed.leadership?;
@@ -146,8 +146,8 @@ impl World {
         })
     }
 
-    /// Whether there is exactly one master, and no copy beside a running sidecar is left detached
-    /// although a partial resync would attach it.
+    /// Whether there is exactly one master, and every Redis replicates from it. A Redis is exempt
+    /// if its sidecar is not running, or if it would need a full sync.
     pub(crate) fn all_copies_replicate(&self) -> bool {
         let mut masters = (0..self.hosts.len()).filter(|host| self.is_master(*host));
         let (Some(master), None) = (masters.next(), masters.next()) else { return false };

@@ -52,7 +52,8 @@ pub struct SimRedis {
     pub paused_until: Micros,
     /// The writes that wait for the end of that pause.
     pub(crate) paused_requests: Vec<ClientRequest>,
-    /// The pause was begun by a rescue, so the next order ends it.
+    /// Writes are paused because the data is being saved to `--rescue-dir`. The next order ends
+    /// such a pause.
     pub(crate) paused_to_save: bool,
     /// `min-replicas-to-write`
     pub min_replicas: u32,
@@ -82,7 +83,8 @@ pub enum ReplicaLink {
 }
 
 impl ReplicaLink {
-    /// The master with which the link has an open connection that it depends on.
+    /// The master to which the replica is connected, while the stream or the file of a full sync is
+    /// arriving. `None` during the load of the file, which needs no connection.
     fn source(self) -> Option<ProcessId> {
         match self {
             ReplicaLink::Up { from } => Some(from),
@@ -95,7 +97,8 @@ impl ReplicaLink {
 /// A full sync in progress: the snapshot of the master, and the time of the current phase.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct FullSync {
-    /// The master. For a file from the replica's own disk, the replica itself.
+    /// The master that sends the snapshot. If a Redis loads a file from its own disk, this is that
+    /// Redis itself.
     pub from: ProcessId,
     pub replid: HexId,
     pub offset: u64,
@@ -123,7 +126,8 @@ pub enum PsyncReply {
 }
 
 impl SimRedis {
-    /// A new process. It is empty and detached, as the boot fence on its command line demands.
+    /// A new process. It is empty and detached, because every Redis of a hive starts with a
+    /// `--replicaof` that points nowhere (the boot fence).
     pub fn boot(generation: u32, rng: &mut Rng) -> SimRedis {
         SimRedis {
             alive: true,
@@ -167,7 +171,8 @@ impl SimRedis {
         now < self.busy_until
     }
 
-    /// Whether its stored metadata says that the copy counts for `--sync-replicas`.
+    /// Whether the metadata in this Redis says that its copy is valid for `--sync-replicas`. A copy
+    /// that is marked as lost is not, because it may lack writes that its node confirmed.
     pub(crate) fn counts_for_sync(&self) -> bool {
         self.metadata.and_then(|metadata| metadata.sync).is_some_and(|sync| !sync.lost)
     }
@@ -220,7 +225,8 @@ impl SimRedis {
             return false;
         }
         if self.upstream.is_none() {
-            // A demoted master caches its own stream, which its next master may know.
+            // A demoted master keeps its replication id and offset, so that it can ask its next
+            // master for a partial resync.
             self.cached_master = true;
             self.backlog_start = self.backlog_start.or(Some(self.offset + 1));
         }
@@ -257,7 +263,8 @@ impl SimRedis {
         }
     }
 
-    /// Closes the connection to the master. A load continues, and the cached master stays.
+    /// Closes the connection to the master. A load in progress continues, and the replica can still
+    /// ask for a partial resync if it could before.
     pub fn drop_link(&mut self) {
         if !self.is_loading() {
             self.link = ReplicaLink::Down;
@@ -300,7 +307,8 @@ impl SimRedis {
         changed
     }
 
-    /// Handles `+FULLRESYNC`. The data stays for now, but no partial resync is possible any more.
+    /// Handles `+FULLRESYNC`. The replica keeps its old data until the file has arrived, but can no
+    /// longer ask for a partial resync.
     pub fn start_transfer(&mut self, sync: FullSync) {
         self.cached_master = false;
         self.link = ReplicaLink::Transfer(sync);
@@ -510,9 +518,9 @@ impl World {
         });
         if link_up {
             self.put_online(host, master);
-            // The master starts the stream at the first acknowledgement that arrives when it is
-            // ready. The replica sends one after loading, which may be too early, and then one a
-            // second.
+            // A real master starts the stream at the first `REPLCONF ACK` that arrives after it is
+            // ready. The replica sends one right after loading, which may be too early, and then
+            // one every second. So the stream may start up to a second late.
             let early = self.rng.chance(1, 3);
             let wait = if early { self.rng.between(0, SEC) } else { 0 };
             self.hosts[host].redis.stream_starts_at = self.now + wait;
@@ -541,7 +549,8 @@ impl World {
         }
     }
 
-    /// Closes the links of a killed master, late enough for the data that its kernel still sends.
+    /// Closes the replicas' links to a killed master. This happens after a delay, so that data
+    /// which the master's kernel still sends arrives first.
     pub(crate) fn notify_replicas_of_crash(&mut self, master: usize, master_generation: u32) {
         for host in 0..self.hosts.len() {
             let redis = &self.hosts[host].redis;
@@ -683,8 +692,9 @@ impl World {
         }
     }
 
-    /// Runs once a second. A replica whose master vanished notices that only when some host has the
-    /// master's address again, and resets the connection.
+    /// Runs once a second, and closes the links of replicas whose master has vanished. A replica
+    /// only notices the loss when some host has the master's address again and answers with a
+    /// reset.
     pub(crate) fn drop_links_to_dead_masters(&mut self) {
         for host in 0..self.hosts.len() {
             let redis = &self.hosts[host].redis;

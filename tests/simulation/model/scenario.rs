@@ -38,8 +38,8 @@ pub fn run_scenario(hosts: usize, configure: fn(&mut SimConfig), body: fn(&mut W
     }
 }
 
-/// Runs `body` in one new world. If it panics or violates an invariant, returns the reason, after
-/// the log if the run keeps one.
+/// Runs `body` in one new world. If it panics or violates an invariant, returns an error with the
+/// log of the run, if it keeps one, followed by the reason.
 pub fn try_scenario(config: SimConfig, hosts: usize, body: fn(&mut World)) -> Result<(), String> {
     let mut world = World::new(config, hosts);
     let result = catch_panic(|| body(&mut world));
@@ -63,14 +63,15 @@ pub fn default_config(_: &mut SimConfig) {}
 
 /// Steps.
 impl World {
-    /// Starts all hosts, A first, as [`World::start_hive_on`] does.
+    /// Starts A, lets it lead and write a few keys, and then starts all other hosts. Returns when
+    /// they all follow A with equal copies.
     pub fn start_hive(&mut self) {
         let all: Vec<usize> = (0..self.hosts.len()).collect();
         self.start_hive_on(&all);
     }
 
     /// Starts the first of these hosts, lets it lead and write a few keys, and then starts the
-    /// others. Returns a random time after all copies are equal.
+    /// others. Waits until all copies are equal, and then runs for another 1.2 to 1.9 s.
     pub fn start_hive_on(&mut self, hosts: &[usize]) {
         let first = hosts[0];
         self.start_node(first);
@@ -105,9 +106,9 @@ impl World {
         self.run_for(1_500 * MS);
     }
 
-    /// Adds a host that stands for the loader of a sidecar: a master with `keys` keys at
-    /// [`LOADER_ADDR`]. The checks then expect its data to replace the data of the hive. Returns
-    /// the host and its data.
+    /// Adds a host that stands for the loader, the part of a sidecar from which a Redis replicates
+    /// restored or imported data. It is a master with `keys` keys at [`LOADER_ADDR`]. The checks
+    /// then expect its data to replace the data of the hive. Returns the host and its data.
     pub fn add_loader(&mut self, keys: usize) -> (usize, Dataset) {
         let at = self.hosts.len();
         self.add_host(at);
@@ -141,14 +142,15 @@ impl World {
         }
     }
 
-    /// Runs for a random time, so that the next step meets another phase with each seed.
+    /// Runs for a random time of up to `longest`, so that the next step of a test happens at a
+    /// different moment with each seed.
     pub fn run_up_to(&mut self, longest: Micros) {
         let duration = self.rng.between(0, longest);
         self.run_for(duration);
     }
 
-    /// Delivers a leadership transfer from `leader` to a follower, for the epoch that is already
-    /// led.
+    /// Delivers a stale order to lead from `leader` to the follower `to`. The order names the
+    /// current epoch, which already has a leader.
     pub fn send_stale_transfer(&mut self, leader: usize, to: usize) {
         let sidecar = self.running_sidecar(leader);
         let from = sidecar.observed.leadership.expect("the sender is the leader");
@@ -243,8 +245,9 @@ impl World {
         assert_eq!(lost, 0, "acknowledged writes were lost");
     }
 
-    /// Like [`World::assert_converges_without_loss`], but only counts the writes of the lineage
-    /// that remains. A restore discards the writes of the old lineage on purpose.
+    /// Asserts that all nodes agree in time, with equal copies that hold every acknowledged write
+    /// of their own lineage. Other lineages do not count, because a restore discards their writes
+    /// on purpose.
     pub fn assert_no_loss_in_lineage(&mut self, timeout: Micros) {
         let master = self.expect_convergence(timeout);
         let lost = self.history.lost_in_lineage(self.data(master));

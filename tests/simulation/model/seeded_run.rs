@@ -19,7 +19,7 @@ const THREADS: u64 = 2;
 /// A kind of seeded run. Ranges are pairs of a lowest value and an exclusive upper limit.
 #[derive(Clone, Debug)]
 pub struct FaultPlan {
-    /// The number of hosts. It is ignored with `quorum`.
+    /// The range for the number of hosts. It is ignored if `quorum` is set, which has fixed sizes.
     pub hosts: (u64, u64),
     pub mix: FaultMix,
     /// For how long faults strike.
@@ -37,9 +37,9 @@ pub struct FaultPlan {
     pub sync: bool,
     /// The faults are mild, and no acknowledged write may be lost (INV-43).
     pub lossless: bool,
-    /// See [`SimConfig::with_problems`].
+    /// Each node reports a different set of problems in its heartbeats.
     pub with_problems: bool,
-    /// See [`SimConfig::traced`].
+    /// All actions and events of the elections are hashed, so that two runs can be compared.
     pub traced: bool,
     pub ablation: Ablation,
 }
@@ -106,7 +106,8 @@ impl FaultPlan {
         }
     }
 
-    /// A plan for an ablation, with only the faults that need the missing rule.
+    /// A plan that switches off one rule of the election (`ablation`). `mix` holds only the faults
+    /// against which that rule protects.
     pub fn with_mix(mix: FaultMix, ablation: Ablation) -> FaultPlan {
         FaultPlan { hosts: (2, 6), mix, ablation, ..FaultPlan::general() }
     }
@@ -272,8 +273,9 @@ fn build_world(plan: &FaultPlan, seed: u64, logging: bool, rng: &mut Rng) -> Wor
     if !plan.members && rng.chance(1, 6) {
         (0..hosts).for_each(|host| world.hosts[host].old_version = rng.chance(1, 2));
     }
-    // Beside a node of the first release the copy with more keys can win, so clients delete nothing
-    // there. The seed decides instead of a random draw, which would shift all later draws.
+    // Clients delete keys with every second seed, but not if any node runs the first release,
+    // because there an older copy with more keys can win. The choice uses the seed itself, because
+    // one more random draw would shift all later draws.
     world.config.deletes = seed % 2 == 1 && world.hosts.iter().all(|host| !host.old_version);
     for host in 0..hosts {
         let wait = if rng.chance(1, 3) { rng.between(0, 2 * SEC) } else { rng.between(0, 50 * MS) };

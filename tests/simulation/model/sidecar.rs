@@ -44,7 +44,8 @@ pub struct Sidecar {
     wakes_at: Option<Micros>,
     /// Until when a throttled event loop runs without delay.
     runs_until: Micros,
-    /// Until when its CPU is busy with earlier inputs. See `World::charge_cpu_time`.
+    /// Until when its CPU is busy with earlier inputs. Only used with
+    /// `SimConfig::charges_cpu_time`.
     pub(crate) busy_until: Micros,
     /// The time of the earliest scheduled tick, or `Micros::MAX` if there is none.
     tick_at: Micros,
@@ -75,7 +76,8 @@ pub struct Sidecar {
     pub(crate) pending_min_replicas: Option<(Target, RunId, u32)>,
     /// Metadata that the local Redis and the watched master have not stored yet.
     pub(crate) pending_metadata: [Option<(RunId, StoredMetadata)>; 2],
-    /// The run of the local Redis whose stored metadata was read.
+    /// The run id of the local Redis when the sidecar last read the metadata from it. A new run id
+    /// makes the sidecar read the metadata again.
     known_run: Option<RunId>,
     /// When the sidecar got SIGTERM, or last cancelled its exit.
     pub(crate) stopping_since: Option<Micros>,
@@ -433,8 +435,8 @@ impl World {
         self.actions = actions;
         let now = self.now;
         if let Some(sidecar) = self.hosts[host].sidecar.as_mut().filter(|_| is_tick) {
-            // Renewed only after the actions, so that a loop that was frozen has replaced its route
-            // before the proxies forward again.
+            // The deadline is renewed only after the actions. So an event loop that was frozen has
+            // replaced its old route before the proxies may forward again.
             sidecar.liveness_deadline = now + LIVENESS_TIMEOUT;
         }
     }
@@ -606,7 +608,8 @@ impl World {
 
     /// Reads `INFO` from the local Redis and from the watched master, and retries pending settings.
     pub(crate) fn poll_redis(&mut self, host: usize, generation: u32) {
-        // A late event loop polls again only after it has read the last answer.
+        // A sidecar does not poll while it is frozen, or while inputs such as the last answer wait
+        // in its inbox.
         let is_running = |sidecar: &&mut Sidecar| !sidecar.frozen && sidecar.inbox.is_empty();
         let Some(sidecar) = self.sidecar(host, generation).filter(is_running) else { return };
         let watched = sidecar.watch.as_ref().map(|watch| watch.master.addr);
@@ -643,9 +646,9 @@ impl World {
         }
     }
 
-    /// Makes the sidecar beside this Redis, and all that watch it, poll within `max_delay`. This
-    /// stands for the closed connections and the faster polls by which real sidecars notice a
-    /// change.
+    /// Makes the sidecar of this host, and all sidecars that watch its Redis, poll within
+    /// `max_delay`. Real sidecars notice a change this soon because a connection closes or because
+    /// they poll faster.
     pub(crate) fn notify_redis_change(&mut self, host: usize, max_delay: Micros) {
         let generation = self.hosts[host].redis.generation;
         for other in 0..self.hosts.len() {

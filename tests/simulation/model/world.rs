@@ -55,7 +55,7 @@ pub struct SimConfig {
     pub clock_frozen: bool,
     /// `--quorum`
     pub quorum: u32,
-    /// How many hosts, counted from A, are listed in `--members`. 0 means no list.
+    /// The length of `--members`, which lists the first hosts: A, B, C and so on. 0 means no list.
     pub members: usize,
     /// `--min-replicas-to-write`
     pub min_replicas: u32,
@@ -494,7 +494,8 @@ pub(crate) struct RunLog {
     lines: Vec<String>,
 }
 
-/// Later lines are dropped, so that a long run does not flood the output of a test.
+/// The log drops all lines beyond this number, so that a long run does not flood the output of a
+/// test.
 const MAX_LOG_LINES: usize = 4_000;
 
 impl RunLog {
