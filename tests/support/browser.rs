@@ -226,7 +226,8 @@ fn spawn_reader(output: ChildStdout) -> Receiver<Value> {
             }
             message.clear();
         }
-        // A process that keeps writing must not block the test forever.
+        // The remaining output is read too. Otherwise a browser that keeps writing would block on
+        // the full pipe.
         let _ = output.read_to_end(&mut message);
     });
     receiver

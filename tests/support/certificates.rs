@@ -34,14 +34,14 @@ impl CertificateAuthority {
         CertificateAuthority { issuer: Issuer::new(params, key), pem }
     }
 
-    /// A certificate for servers and clients with [`SERVER_NAME`] and these addresses. It expires
-    /// ten days after the period in which a node warns about that.
+    /// A certificate for servers and clients with [`SERVER_NAME`] and these addresses. It is valid
+    /// for 24 days, so a node does not yet warn that it expires soon.
     pub fn identity(&self, addresses: &[IpAddr]) -> Identity {
         self.identity_valid_for(addresses, 24)
     }
 
-    /// Like [`Self::identity`], but valid for `days` from now. With a negative number it has
-    /// expired.
+    /// A certificate with [`SERVER_NAME`] and these addresses that is valid for `days` from now. If
+    /// `days` is negative, it has already expired.
     pub fn identity_valid_for(&self, addresses: &[IpAddr], days: i64) -> Identity {
         let mut params = CertificateParams::new(vec![SERVER_NAME.to_owned()]).expect("a name");
         params.subject_alt_names.extend(addresses.iter().map(|ip| SanType::IpAddress(*ip)));
@@ -90,7 +90,7 @@ impl CertFiles {
         pairs.into_iter().flat_map(|(name, value)| [name.to_owned(), value]).collect()
     }
 
-    /// The flags of a sidecar that connects to such a Redis.
+    /// The flags of a sidecar that connects to its Redis over TLS with these files.
     pub fn sidecar_flags(&self) -> Vec<String> {
         let flag = |name: &str, path: &Path| format!("{name}={}", path.display());
         vec![
@@ -103,7 +103,7 @@ impl CertFiles {
     }
 }
 
-/// The names and contents of the files of [`CertFiles::in_dir`].
+/// The name and content of each of the three TLS files: CA, certificate and key.
 pub fn cert_file_contents<'a>(ca: &'a str, identity: &'a Identity) -> [(&'static str, &'a str); 3] {
     [("ca.pem", ca), ("cert.pem", &identity.cert), ("key.pem", &identity.key)]
 }

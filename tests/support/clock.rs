@@ -1,8 +1,8 @@
 //! Makes tokio's clock independent of the CPU, for tests that run a part of a node in their own
 //! runtime and over real sockets. The runtime must have a single thread.
 //!
-//! `#[tokio::test(start_paused = true)]` does not serve there: it jumps to the next timer whenever
-//! the runtime waits for a socket, so every timeout would expire at once.
+//! `#[tokio::test(start_paused = true)]` does not work for such tests: it jumps to the next timer
+//! whenever the runtime waits for a socket, so every timeout would expire at once.
 
 use std::cell::Cell;
 use std::sync::mpsc;
@@ -60,14 +60,15 @@ pub fn step_clock() {
 /// timer comes due, however slow the machine is. So nothing times out, and whatever happens
 /// meanwhile was not caused by a timer.
 ///
-/// `future` must not sleep, which `wait::until_async` does.
+/// `future` must not sleep, so it cannot use `wait::until_async`.
 ///
 /// # Panics
 ///
 /// After [`TIMEOUT`] of real time.
 pub async fn with_stopped_clock<T>(future: impl Future<Output = T>) -> T {
     let (_running, ended) = mpsc::channel::<()>();
-    // This task also keeps tokio from advancing the clock.
+    // The watchdog is a blocking task, and tokio does not advance a paused clock by itself while
+    // one runs.
     let watchdog = spawn_blocking(move || ended.recv_timeout(TIMEOUT));
     let previous = MODE.replace(Mode::Stopped);
     if previous == Mode::Real {

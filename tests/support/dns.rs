@@ -300,12 +300,13 @@ impl ServiceDns {
         ServiceDns::start_on(Ipv4Addr::LOCALHOST, name)
     }
 
-    /// Like [`Self::start`], on another address of this machine.
+    /// Starts a server for this name on a free port of `ip`, which must be an address of this
+    /// machine.
     pub fn start_on(ip: Ipv4Addr, name: &str) -> io::Result<ServiceDns> {
         ServiceDns::start_at(SocketAddrV4::new(ip, 0), name)
     }
 
-    /// Like [`Self::start_on`], on a given port; 0 means any free port.
+    /// Starts a server for this name at `at`. Port 0 means any free port.
     pub fn start_at(at: SocketAddrV4, name: &str) -> io::Result<ServiceDns> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         // The sockets are opened on the calling thread, which may be in another network namespace

@@ -133,7 +133,7 @@ fn forward_all(
     forward: impl Fn(&mut [u8], &mut TcpStream) -> io::Result<()>,
 ) {
     let (mut to, mut bytes) = (to.try_clone().expect("a free descriptor"), vec![0; 64 << 10]);
-    // The connection may have been reset already.
+    // The error is ignored, because the connection may have been reset already.
     let _ = to.set_nodelay(true);
     while let Ok(count @ 1..) = from.read(&mut bytes)
         && forward(&mut bytes[..count], &mut to).is_ok()

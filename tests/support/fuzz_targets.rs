@@ -47,7 +47,7 @@ pub fn requests(input: &[u8]) {
     resp_reference::compare_requests(input, &chunks);
 }
 
-/// Like [`requests`], for replies.
+/// The scanner must find the same replies as the reference parser, however the input is split.
 pub fn replies(input: &[u8]) {
     let (chunks, input) = split_chunk_plan(input);
     resp_reference::compare_replies(input, &chunks);
@@ -185,7 +185,8 @@ impl FuzzedPeer {
                 let addr = free.local_addr().expect("bound");
                 drop(free);
                 let (sender, mut inputs) = mpsc::channel(64);
-                // Another process may have taken the port meanwhile; then the loop tries a new one.
+                // If another process has taken the port meanwhile, `start` fails and the loop tries
+                // a new port.
                 let defaults = settings::peer_settings(NodeId::new(addr.ip(), addr.port()), 1);
                 let settings = PeerSettings { name: "fuzzed".to_owned(), ..defaults };
                 if let Ok(peers) = start(settings, sender).await {
@@ -212,7 +213,8 @@ pub fn http(input: &[u8]) {
     );
 }
 
-/// Random, so that the fuzzer cannot guess it.
+/// The secret of the HTTP server that demands one. It is random, so that the fuzzer cannot guess
+/// it.
 const SECRET: &str = "9aed8dc1c1e0f1fb0f4a3e1e0d55b6cc";
 /// Every status code that the server may send.
 const STATUS_CODES: [&str; 15] = [
@@ -237,7 +239,7 @@ impl FuzzedServer {
             tokio::spawn(async move {
                 while let Some(admin_request) = admin_rx.recv().await {
                     count.fetch_add(1, Ordering::SeqCst);
-                    // The client may have left.
+                    // The error is ignored, because the HTTP client may have disconnected.
                     let _ = admin_request.reply.send(Ok(String::new()));
                 }
             });
@@ -246,7 +248,7 @@ impl FuzzedServer {
             tokio::spawn(async move {
                 while let Some(backup_request) = backup_request.recv().await {
                     count.fetch_add(1, Ordering::SeqCst);
-                    // The client may have left.
+                    // The error is ignored, because the HTTP client may have disconnected.
                     let _ = backup_request.reply.send(BackupLookup::Missing("none".into()));
                 }
             });

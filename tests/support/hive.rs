@@ -93,7 +93,8 @@ pub struct TestHive {
     local: LocalHive,
     dns: ServiceDns,
     login: ClientConfig,
-    /// `None` for a [`TestHive::second_hive`].
+    /// Limits how many hives run at once. `None` for the second hive of a test, which runs under
+    /// the permit of the first.
     _permit: Option<HivePermit>,
 }
 
@@ -109,7 +110,8 @@ impl TestHive {
         Some(hive)
     }
 
-    /// Like [`Self::with_options`], but starts no node.
+    /// Prepares a hive with options that `configure` changes, but starts no node. Returns `None` if
+    /// the test is skipped because there is no Redis.
     pub fn empty(configure: impl FnOnce(&mut HiveOptions)) -> Option<Self> {
         let mut options = HiveOptions::new(find_redis()?);
         configure(&mut options);
@@ -149,7 +151,8 @@ impl TestHive {
         self.start_with(host, &[], &[])
     }
 
-    /// Like [`Self::start`], with more arguments for the sidecar and for Redis. Restarts keep them.
+    /// Starts an empty node with more arguments for its sidecar and its Redis, and lists it in DNS.
+    /// The node keeps these arguments when it is restarted.
     pub fn start_with(
         &mut self,
         host: u8,
@@ -271,7 +274,7 @@ impl TestHive {
         self.wait_until_stable_for(TIMEOUT)
     }
 
-    /// Like [`Self::wait_until_stable`], with another limit.
+    /// Waits up to `timeout` until all running nodes agree and their copies are in sync.
     #[track_caller]
     pub fn wait_until_stable_for(&mut self, timeout: Duration) -> Agreement {
         let hosts = self.running_hosts();
@@ -417,8 +420,10 @@ impl Drop for TestHive {
     }
 }
 
-/// Adds the [`forced_pool_mode`] to `args`, unless the test has chosen a mode with the separate
-/// argument `--pool-mode`, or `program` is the released version, which has no such flag.
+/// Adds the pool mode that `HIVE_TEST_POOL_MODE` demands to `args`, in place of any
+/// `--pool-mode=MODE`. A test that needs its own mode passes `--pool-mode` and the value as two
+/// arguments, and then nothing is added. Nothing is added for the released `program` either, which
+/// has no such flag.
 pub fn choose_pool_mode(program: &Path, args: &mut Vec<String>) {
     let Some(mode) = forced_pool_mode() else { return };
     args.retain(|arg| !arg.starts_with("--pool-mode="));
@@ -483,8 +488,8 @@ fn log_tail(log: &Path) -> String {
     lines[lines.len().saturating_sub(40)..].join("\n")
 }
 
-/// More hives than this disturb each other's timing on two cores. The limit matters where one
-/// process runs all tests; nextest has its own.
+/// More hives than this disturb each other's timing on two cores. The limit matters under
+/// `cargo test`, where one process runs all tests. nextest has its own limit.
 const MAX_CONCURRENT_HIVES: usize = 3;
 
 /// The right to run one of the [`MAX_CONCURRENT_HIVES`].

@@ -19,7 +19,8 @@ pub fn get(addr: SocketAddr, path: &str, timeout: Duration) -> io::Result<(u16, 
     Ok((response.code, String::from_utf8_lossy(&response.body).into_owned()))
 }
 
-/// [`get`] for async tests that wait for a node to start: the code is 0 if the connection fails.
+/// Sends a GET from an async test, and returns the status code and the body. So that a test can
+/// wait for a node to start, the code is 0 if the connection fails.
 ///
 /// # Panics
 ///

@@ -28,7 +28,8 @@ pub fn put_with_retry(hive: &TestHive, host: u8, key: &str, value: &str) {
     wait::until(&format!("a write through {addr}"), || put(hive, addr, key, value));
 }
 
-/// [`write_replicated`] through a node's proxy.
+/// Writes `count` keys `prefix:NUMBER` through the proxy of `host`, waits until at least `replicas`
+/// replicas have them, and returns the keys.
 #[track_caller]
 pub fn write_keys(
     hive: &TestHive,
@@ -81,7 +82,7 @@ pub fn missing_keys(client: &ClientConfig, addr: SocketAddr, keys: &[String]) ->
     })
 }
 
-/// [`missing_keys`] with the login of the hive's clients.
+/// Returns the keys that the server at `addr` lacks. Logs in as the hive's clients do.
 #[track_caller]
 pub fn missing_keys_at(hive: &TestHive, addr: SocketAddr, keys: &[String]) -> Vec<String> {
     missing_keys(&hive.login(), addr, keys)
@@ -100,7 +101,7 @@ pub fn assert_has_keys(hive: &TestHive, through: u8, hosts: &[u8], keys: &[Strin
     }
 }
 
-/// [`assert_has_keys`] for the Redis of every running node.
+/// Fails the test unless the proxy of `through` and the Redis of every running node have all keys.
 #[track_caller]
 pub fn assert_all_have_keys(hive: &mut TestHive, through: u8, keys: &[String]) {
     let hosts = hive.running_hosts();

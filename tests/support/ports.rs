@@ -6,8 +6,9 @@ use std::sync::atomic::{AtomicU32, Ordering};
 /// Returns `N` consecutive ports on which nothing listens.
 ///
 /// A port that the kernel chooses could be given to a client of another test before the program
-/// listens there. These ports are below the kernel's range, even with the 10,000 that a Redis
-/// Cluster node adds for its bus. Each process starts at another offset.
+/// listens there. These ports are below the range from which the kernel chooses, and so is the bus
+/// port of a Redis Cluster node, which is 10,000 higher. Each test process starts its search at a
+/// different port.
 pub fn free_ports<const N: usize>() -> [u16; N] {
     const RANGE: std::ops::Range<u32> = 10_000..20_000;
     static NEXT: AtomicU32 = AtomicU32::new(0);

@@ -24,7 +24,8 @@ pub fn skip(reason: impl Display) {
     std::io::stderr().write_all(line.as_bytes()).expect("standard error is open");
 }
 
-/// [`skip`] for something that can be installed. With the variable `CI`, the test fails instead.
+/// Reports the test as skipped because something that can be installed is missing. If the variable
+/// `CI` is set, the test fails instead.
 #[track_caller]
 pub fn skip_unless_ci(reason: impl Display) {
     let is_ci = std::env::var("CI").is_ok_and(|ci| !["", "0", "false"].contains(&ci.as_str()));
@@ -49,7 +50,8 @@ pub fn redis_binary() -> Result<PathBuf, String> {
         .map_or_else(find_redis_server, |path| Ok(path.into()))
 }
 
-/// [`redis_binary`], or `None` after [`skip_unless_ci`].
+/// The path of the Redis server for tests. If there is none, the test is skipped and gets `None`,
+/// or fails in CI.
 pub fn find_redis() -> Option<PathBuf> {
     redis_binary().map_err(skip_unless_ci).ok()
 }
@@ -58,7 +60,8 @@ pub fn find_redis() -> Option<PathBuf> {
 pub fn find_server(name: &str) -> Option<PathBuf> {
     let dir = install_dir("HIVE_SERVERS_DIR", "target/servers");
     let path = if name == "redis-system" { "/usr/bin/redis-server".into() } else { dir.join(name) };
-    // The first file is about this server, the second one about all that have no file of their own.
+    // `tests/servers` writes the reason why it could not install a server into `missing-NAME`, or
+    // into `missing` if the reason applies to all servers.
     let reasons = [dir.join(format!("missing-{name}")), dir.join("missing")];
     find_installed(name, path, &reasons, "tests/servers")
 }
@@ -78,8 +81,9 @@ fn install_dir(variable: &str, default: &str) -> PathBuf {
     std::env::var_os(variable).map_or_else(|| repo_root().join(default), PathBuf::from)
 }
 
-/// An `installer` that cannot install a program on this machine explains that in one of the files
-/// `reasons`. Only then may the program be missing in CI.
+/// Returns `path` if the program exists, and otherwise skips the test. In CI the test fails
+/// instead, unless the script `installer` has explained in one of the files `reasons` why it cannot
+/// install the program on this machine.
 fn find_installed(
     name: &str,
     path: PathBuf,

@@ -49,13 +49,15 @@ pub fn run_command(command: &mut Command, input: &[u8]) -> Output {
     let mut child = command.spawn().unwrap_or_else(|error| panic!("{command:?}: {error}"));
     let mut stdin = child.stdin.take().expect("the input is piped");
     std::thread::scope(|scope| {
-        // The command may fill its output before it has read all input, or not read at all.
+        // Another thread writes the input, because the command may fill its output pipe before it
+        // has read all input, or may not read at all.
         scope.spawn(move || stdin.write_all(input));
         child.wait_with_output().expect("the command ends")
     })
 }
 
-/// Like [`run_command`], but returns the standard output, and panics if the command fails.
+/// Runs a command with `input` on its standard input, and returns its standard output. Panics if
+/// the command fails.
 pub fn run_for_stdout(command: &mut Command, input: &[u8]) -> String {
     let output = run_command(command, input);
     assert!(

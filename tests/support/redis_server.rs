@@ -20,8 +20,9 @@ use crate::wait::TIMEOUT;
 /// The port of every server that has an address of its own.
 pub const PORT: u16 = 6379;
 
-/// The [`BOOT_FENCE`]. For Redis 6.2 it omits `--replica-serve-stale-data no`, because with that
-/// flag the replicas of a fenced server lose their backlog.
+/// The flags that make a Redis start detached ([`BOOT_FENCE`]). For Redis 6.2 they omit
+/// `--replica-serve-stale-data no`, because with that flag the replicas of a fenced server lose
+/// their backlog.
 pub fn boot_flags(binary: &Path) -> Vec<&'static str> {
     let mut flags = BOOT_FENCE.to_vec();
     if binary.ends_with("redis-6.2") {
@@ -86,7 +87,8 @@ impl RedisServer {
         RedisServer::start_with_password(binary, flags, None)
     }
 
-    /// Like [`Self::start`], for flags that give the default user this password.
+    /// Starts a server with these flags and waits until it answers. If the flags give the default
+    /// user a password, `password` must repeat it, so that this value can log in.
     pub fn start_with_password(
         binary: &Path,
         flags: &[&str],
@@ -181,7 +183,8 @@ impl RedisServer {
         info_value(&self.info(), name).unwrap_or_default().to_owned()
     }
 
-    /// Like [`Self::info_field`], for a section that a plain `INFO` omits.
+    /// One field of `INFO section`, or an empty string. This is for sections that a plain `INFO`
+    /// omits.
     pub fn section_field(&self, section: &str, name: &str) -> String {
         info_value(&self.query_text(&["INFO", section]), name).unwrap_or_default().to_owned()
     }
@@ -287,7 +290,8 @@ pub fn unused_address() -> RedisAddr {
 pub struct FreezeHandle(u32);
 
 impl FreezeHandle {
-    /// Like [`RedisServer::freeze`]. The server must still exist, or its process id may be reused.
+    /// Sends SIGSTOP and waits until the process is stopped. The server must still exist, because
+    /// another process could otherwise have its id.
     pub fn freeze(&self) {
         send_signal(self.0, Signal::STOP);
         let stat = format!("/proc/{}/stat", self.0);

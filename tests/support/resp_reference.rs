@@ -259,10 +259,10 @@ fn parse_quoted(quote: u8, text: &[u8], arg: &mut Vec<u8>) -> Option<usize> {
 /// One read from a socket. A list of chunks is repeated until the input ends.
 #[derive(Clone, Copy, Debug)]
 pub struct Chunk {
-    /// At least 1.
+    /// The number of bytes that the read returns, at least 1.
     pub bytes: usize,
-    /// Inside a bulk string the scanner is told only the number of bytes, as when the proxy
-    /// splices.
+    /// If this read falls inside a bulk string, the scanner gets only the number of bytes and not
+    /// the bytes themselves, as when the proxy forwards them with `splice`.
     pub skip_body: bool,
 }
 
@@ -271,8 +271,8 @@ pub fn compare_replies(input: &[u8], chunks: &[Chunk]) -> usize {
     assert_replies(&parse_replies(input), input, chunks)
 }
 
-/// Compares with a given result of the reference parser, which saves parsing a large input again
-/// for each list of chunks.
+/// Panics unless the scanner's result for `input` equals the given result of the reference parser.
+/// Passing that result in saves parsing a large input again for each list of chunks.
 pub fn assert_replies(
     (expected, stop): &(Vec<ParsedReply>, StopReason),
     input: &[u8],
@@ -304,8 +304,8 @@ pub fn compare_requests(input: &[u8], chunks: &[Chunk]) -> usize {
     assert_requests(&parse_requests(input), input, chunks)
 }
 
-/// Compares with a given result of the reference parser, which saves parsing a large input again
-/// for each list of chunks.
+/// Panics unless the scanner's result for `input` equals the given result of the reference parser.
+/// Passing that result in saves parsing a large input again for each list of chunks.
 pub fn assert_requests(
     (expected, stop): &(Vec<ParsedRequest>, StopReason),
     input: &[u8],
@@ -446,8 +446,9 @@ fn feed_scanner<S: Scanner>(
     unreachable!("there is at least one chunk")
 }
 
-/// How many of the next `bytes` can be skipped: those of the body, with its line end only if that
-/// is valid, because skipping would hide an error.
+/// How many of the next `bytes` can be skipped inside a bulk string of which `in_body` bytes are
+/// left. The closing CRLF is only included if it is valid, because skipping a wrong one would hide
+/// the error.
 fn skippable_len(in_body: u64, bytes: usize, rest: &[u8]) -> usize {
     let left = usize::try_from(in_body).unwrap_or(usize::MAX);
     let is_line_end = left <= rest.len() && b"\r\n".ends_with(&rest[left.saturating_sub(2)..left]);

@@ -1,7 +1,7 @@
 //! Waiting for a condition, in place of a polling loop or a fixed sleep.
 //!
 //! A test calls [`until`], whose limit is far longer than anything should take, so that the result
-//! does not depend on who gets the CPU. It calls [`within`] only if the limit is itself the
+//! does not depend on the load of the machine. It calls [`within`] only if the limit is itself the
 //! assertion, or if the product needs longer by design.
 
 use std::fmt::Display;
@@ -55,21 +55,22 @@ pub fn until<O: Outcome>(description: &str, condition: impl FnMut() -> O) -> O::
     within(description, TIMEOUT, condition)
 }
 
-/// Like [`until`], but panics after `limit`.
+/// Polls `condition` until it is met and returns its value. Panics after `limit`.
 #[track_caller]
 pub fn within<O: Outcome>(
     description: &str,
     limit: Duration,
     condition: impl FnMut() -> O,
 ) -> O::Value {
-    // A closure would hide the caller's location from the panic.
+    // With `unwrap_or_else`, the panic would name the closure's location instead of the caller's.
     match try_within(description, limit, condition) {
         Ok(value) => value,
         Err(message) => panic!("{message}"),
     }
 }
 
-/// Like [`within`], but returns the message instead of panicking.
+/// Polls `condition` until it is met and returns its value. After `limit`, returns an error
+/// message.
 pub fn try_within<O: Outcome>(
     description: &str,
     limit: Duration,
@@ -88,7 +89,8 @@ pub fn try_within<O: Outcome>(
     }
 }
 
-/// [`until`] for async tests: other tasks of the runtime run between two polls.
+/// Polls an async `condition` until it is met and returns its value. Other tasks run between two
+/// polls. Panics after [`TIMEOUT`].
 pub async fn until_async<O: Outcome>(
     description: &str,
     condition: impl AsyncFnMut() -> O,
@@ -96,7 +98,8 @@ pub async fn until_async<O: Outcome>(
     within_async(description, TIMEOUT, condition).await
 }
 
-/// [`within`] for async tests. The limit also ends a poll that hangs.
+/// Polls an async `condition` until it is met and returns its value. Panics after `limit`, even if
+/// a poll hangs.
 pub async fn within_async<O: Outcome>(
     description: &str,
     limit: Duration,
@@ -124,8 +127,9 @@ pub fn holds_for(description: &str, duration: Duration, mut condition: impl FnMu
     assert!(!broken, "this did not hold for {duration:?}: {description}");
 }
 
-/// A short wait ends promptly, while neither a long wait nor an expensive condition (one that
-/// starts a program) takes the CPU away from the nodes under test.
+/// The pause before the next poll. It starts short, so that a short wait ends promptly. It grows
+/// with the time waited and with the duration of the last poll, so that polling does not take the
+/// CPU from the nodes under test.
 fn poll_interval(started: Instant, polled: Instant) -> Duration {
     let interval = (polled.elapsed() * 3).max(started.elapsed() / 25);
     interval.clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL)

@@ -23,8 +23,8 @@ pub struct Writer {
 /// Where and how a [`Writer`] writes. Tests override fields of [`WriterOptions::new`].
 #[derive(Clone)]
 pub struct WriterOptions {
-    /// The address of the writer's connection with this number, counted from 0. `None` counts as a
-    /// failed attempt.
+    /// Returns the address for the writer's n-th connection, counted from 0. If it returns `None`,
+    /// the attempt counts as failed.
     pub endpoints: Arc<dyn Fn(usize) -> Option<SocketAddr> + Send + Sync>,
     pub client: ClientConfig,
     pub command: WriteCommand,
@@ -69,7 +69,8 @@ impl WriterOptions {
         }
     }
 
-    /// Like [`Self::new`], with the credentials and certificates of the hive's clients.
+    /// Options for writing through `addrs` with the credentials and certificates of the hive's
+    /// clients.
     pub fn for_hive(hive: &TestHive, addrs: &[SocketAddr]) -> Self {
         Self { client: hive.login(), ..Self::new(addrs) }
     }
@@ -82,7 +83,8 @@ impl Writer {
         Self::start_with(name, WriterOptions::for_hive(hive, addrs))
     }
 
-    /// Like [`Self::start`] with a tenth of the load, for tests that only expect no error.
+    /// Starts a writer that pauses 10 ms instead of 1 ms after each write, and waits for its first
+    /// acknowledgement. This is for tests that only expect no error.
     #[track_caller]
     pub fn start_slow(hive: &TestHive, name: &str, addrs: &[SocketAddr]) -> Self {
         let write_interval = Duration::from_millis(10);
@@ -134,7 +136,7 @@ impl Writer {
         wait_for_writes(std::slice::from_ref(self), more);
     }
 
-    /// Waits for the end of the current write.
+    /// Stops the writer after its current write, and returns what it saw.
     pub fn stop(mut self) -> WriteHistory {
         self.request_stop();
         self.thread.take().expect("only `stop` and `drop` take it").join().expect("no panic")

@@ -30,12 +30,13 @@ pub struct AckedWrite {
     pub via: u8,
     /// The node whose Redis executed the write, or 0 if the client did not ask.
     pub executed_by: u8,
-    /// The start of that Redis's replication id, which changes with every promotion. `None` if it
-    /// is not known.
+    /// The first 16 digits of the replication id of the Redis that executed the write. They change
+    /// with every promotion. `None` if they are not known.
     pub promotion: Option<u64>,
 }
 
-/// A request saw a counter below the `floor` that was confirmed before the request was sent.
+/// A request got a `value` of a counter that is too low: the counter was already known to have
+/// reached `floor` before the request was sent.
 #[derive(Clone, Copy, Debug)]
 pub struct CounterRegression {
     pub at: u64,
@@ -351,7 +352,8 @@ struct MessageOrderChecker {
 }
 
 impl MessageOrderChecker {
-    /// Must be called before the next message is published.
+    /// Records that the `PUBLISH` of this message failed. The caller must do so before it publishes
+    /// the next message.
     fn record_publish_error(&mut self, number: u64) {
         self.uncertain.insert(number);
     }
@@ -366,7 +368,8 @@ impl MessageOrderChecker {
     }
 }
 
-/// Tests the functions above with known histories. A broken check would let every run pass.
+/// Tests the checks for lost writes, outages and two masters with known histories. A broken check
+/// would let every run pass.
 pub fn self_check_history() -> Result<(), String> {
     let fault = |name: &str, start, end, host| {
         let ms = |t: u64| t * 1000;

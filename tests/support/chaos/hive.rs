@@ -87,7 +87,8 @@ impl ChaosHive {
         self.add_with(&[], true)
     }
 
-    /// Like [`Self::add`], with more arguments for the sidecar. A witness has no `redis`.
+    /// Starts an empty pod with more arguments for its sidecar, and returns its host. If `redis` is
+    /// false, the pod gets no Redis, as a witness needs.
     pub fn add_with(&mut self, sidecar_args: &[&str], redis: bool) -> io::Result<u8> {
         let host = self.next_host;
         self.next_host += 1;
@@ -114,7 +115,8 @@ impl ChaosHive {
         Ok(())
     }
 
-    /// Sets whether the node's Redis has the boot fence at its next start.
+    /// Sets whether the node's Redis gets the boot fence, the flags that make it start detached, at
+    /// its next start.
     pub fn set_fenced(&mut self, host: u8, fenced: bool) {
         if let Some(pod) = self.nodes.get_mut(&host) {
             pod.fenced = fenced;
@@ -352,8 +354,8 @@ impl ChaosHive {
         self.nodes.get_mut(&host).ok_or_else(missing)
     }
 
-    /// Records whether the node's sidecar runs, because only then does it connect its peers with
-    /// each other. The search for two masters needs that.
+    /// Records whether the node's sidecar runs. The monitor needs this to find two masters that can
+    /// know of each other, because only a running sidecar passes news between its peers.
     fn update_network_state(&mut self, host: u8) -> io::Result<()> {
         let is_running = self.is_running(host, NodePart::Sidecar);
         self.network.update(|net| {
@@ -413,8 +415,8 @@ fn start_redis(settings: &HiveSettings, pod: &Pod) -> io::Result<ChildProcess> {
     if pod.fenced {
         args.extend(BOOT_FENCE.iter().map(OsString::from));
     } else {
-        // The first five arguments are `--replicaof` and `--replica-serve-stale-data`, the fence
-        // itself.
+        // The Redis gets the flags of `BOOT_FENCE` without the first five words, which are the
+        // fence itself: `--replicaof` and `--replica-serve-stale-data` with their values.
         args.extend(BOOT_FENCE.iter().skip(5).map(OsString::from));
     }
     launch(pod.host, &settings.server, args, pod.dir.join("redis.log"))

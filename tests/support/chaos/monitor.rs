@@ -20,7 +20,8 @@ use crate::redis_server::info_value;
 /// A key that is written before the load starts. A Redis that loses it has lost its whole copy.
 pub const CANARY_KEY: &str = "canary";
 const PROBE_INTERVAL: Duration = Duration::from_millis(100);
-/// An older probe no longer shows that a Redis is a master.
+/// The check for two masters ignores a Redis whose last probe is older than this, because its role
+/// may have changed since.
 const MAX_PROBE_AGE: Duration = Duration::from_millis(500);
 /// Two masters that reach each other must resolve the split brain within this time. They need a
 /// connection, a heartbeat, and the step-down of one of them.
@@ -53,7 +54,8 @@ pub struct Monitor {
     state: Arc<Mutex<MonitorState>>,
     nodes: BTreeMap<u8, (Arc<AtomicBool>, JoinHandle<()>)>,
     pids: BTreeMap<u8, [Option<u32>; 2]>,
-    /// The [`read_schedstat`] of each sidecar at the last call of [`Self::take_cpu_share`].
+    /// For the process id of each sidecar: the nanoseconds that it had run, and that it had waited
+    /// for a CPU, at the last call of [`Self::take_cpu_share`].
     sched_stats: BTreeMap<u32, (u64, u64)>,
     split_brain_detector: Option<JoinHandle<()>>,
     longest_stall: Arc<AtomicU64>,
@@ -123,8 +125,8 @@ impl Monitor {
         Duration::from_micros(self.longest_stall.swap(0, Ordering::Relaxed))
     }
 
-    /// The share, from 0 to 1, of their runnable time since the last call in which the sidecars
-    /// really ran. Only the main threads count, because they run the election.
+    /// How much of the CPU time that the sidecars wanted since the last call they really got, from
+    /// 0 to 1. Only the main threads count, because they run the election.
     pub fn take_cpu_share(&mut self) -> f64 {
         let sidecars = self.pids.values().filter_map(|[_, sidecar]| *sidecar);
         let now: BTreeMap<u32, (u64, u64)> =
@@ -180,7 +182,8 @@ pub fn process_usage(pid: u32) -> Option<ResourceUsage> {
 fn probe_redis_loop(host: u8, state: &Mutex<MonitorState>, stop: &AtomicBool) {
     let addr = SocketAddr::from((network::monitor_ip(host), REDIS_PORT));
     let mut connection = None;
-    // The run id with which the canary was last seen. A restarted Redis is empty by design.
+    // The run id of the Redis when the canary key was last seen in it. A missing canary is only a
+    // violation with the same run id, because a restarted Redis is always empty.
     let mut canary_run: Option<String> = None;
     while !stop.load(Ordering::Relaxed) {
         std::thread::sleep(PROBE_INTERVAL);
@@ -267,8 +270,8 @@ fn detect_split_brain(net: &Mutex<NetworkFaults>, state: &Mutex<MonitorState>, s
         since.retain(|pair, _| pairs.contains(pair));
         for pair in pairs {
             let first = since.entry(pair).or_insert_with(Instant::now);
-            // The time starts again after a change of the network, which may have separated them
-            // for a moment.
+            // The time of the split brain counts from the last change of the network, because that
+            // change may have separated the two masters for a moment.
             let start = net.changed_at.map_or(*first, |changed| changed.max(*first));
             if start.elapsed() > MAX_SPLIT_BRAIN {
                 let (a, b) = pair;

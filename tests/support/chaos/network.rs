@@ -22,7 +22,7 @@ use super::lock;
 
 /// The address of this process, and so of the clients and the DNS server.
 pub const CLIENTS_IP: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 250);
-/// Is set in the process that already runs in the namespaces.
+/// This variable is set in the process that already runs in the namespaces.
 const IN_NAMESPACE_VAR: &str = "HIVE_CHAOS_INSIDE";
 /// The required programs, each with its Debian package.
 const REQUIRED_TOOLS: [(&str, &str); 3] =
@@ -99,7 +99,8 @@ fn path_with_sbin() -> OsString {
     path
 }
 
-/// Hides our namespaces from other runs: their names are files in `/run/netns`.
+/// Mounts a private `/run`. The names of network namespaces are files in `/run/netns`, so other
+/// runs would otherwise see ours.
 fn prepare_namespaces() -> io::Result<()> {
     run_program("mount", &["-t", "tmpfs", "redis-hive-chaos", "/run"], "")?;
     std::fs::create_dir_all("/run/netns")
@@ -333,7 +334,8 @@ fn run_ip(lines: &[String]) -> io::Result<()> {
     Ok(())
 }
 
-/// Like [`run_ip`], for links and namespaces that may be gone already.
+/// Runs `ip` once for each line and ignores errors, because the links and namespaces may be gone
+/// already.
 fn run_ip_ignoring_errors(lines: &[String]) {
     for line in lines.chunks(1) {
         let _ = run_ip(line);

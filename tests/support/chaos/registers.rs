@@ -15,8 +15,8 @@ pub const REGISTERS: u8 = 3;
 /// The value of a register before its first write.
 pub const EMPTY: u64 = 0;
 
-/// The end of a request whose result is not known. It may have been executed, at any time after its
-/// start.
+/// The end time of a request whose result is not known. Such a request may have been executed at
+/// any time after its start.
 pub const UNFINISHED: u64 = u64::MAX;
 
 /// All requests to all registers of a hive.
@@ -131,7 +131,7 @@ pub fn linearizability_conflicts(requests: &[RegisterOp]) -> Vec<String> {
     let mut intervals: Vec<ValueInterval> = intervals.into_values().collect();
     intervals.sort_unstable();
     let mut found = Vec::new();
-    // The earlier value with the latest `last_start`.
+    // Of the intervals that the loop has handled so far, the one with the latest `last_start`.
     let mut latest: Option<ValueInterval> = None;
     for interval in intervals {
         let ValueInterval { first_end, last_start, value, write_start } = interval;

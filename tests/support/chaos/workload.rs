@@ -30,7 +30,8 @@ const LARGE_VALUE_KEYS: u64 = 8;
 /// for minutes at some ten thousand requests.
 const REGISTER_PAUSE: Duration = Duration::from_millis(8);
 
-/// Two reply checkers for each of three nodes.
+/// The number of clients that check whether each reply belongs to its request: two for each of
+/// three nodes.
 const REPLY_CHECKERS: u8 = 6;
 
 /// After this many requests a client returns to its first node. Otherwise all clients would gather
@@ -66,7 +67,8 @@ pub struct LoadConfig {
     pub write_interval: Duration,
     /// The pause between two values of 1 MiB, or `None` for no such values.
     pub large_value_interval: Option<Duration>,
-    /// The longest time that the script writer's script runs before it writes, or 0 for no scripts.
+    /// One writer runs Lua scripts that keep Redis busy for up to this many seconds before they
+    /// write. 0 means no such writer.
     pub script_seconds: u32,
     /// Whether a value that was read may never be lost. This is false with `--sync-replicas` but
     /// without `--sync-reads`, where a read may show a write that is not confirmed yet.
@@ -244,8 +246,8 @@ pub fn writer_uses_shared_pool(writer: u8) -> bool {
     writer % 2 == 1 && is_shared_mode()
 }
 
-/// Sends a write in one pipeline with commands that identify the server. Returns its host and the
-/// start of its replication id, which changes with every promotion.
+/// Sends a write in one pipeline with commands that identify the server. Returns the server's host
+/// and the first 16 digits of its replication id, which change with every promotion.
 fn write_and_identify(
     connection: &mut Connection,
     write: &redis::Cmd,
