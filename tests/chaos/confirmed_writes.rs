@@ -25,7 +25,8 @@ const CONFIRMED_WRITES: u32 = 200;
 /// The new master pauses for this long after each key of a full sync, so that it dies before the
 /// sync is complete.
 const KEY_SAVE_DELAY_US: u32 = 50_000;
-/// Large values would make the new master's stream the longer one.
+/// A load without large values. They would make the new master's replication stream longer than the
+/// old master's, and the step needs the opposite.
 pub const SMALL_VALUES_LOAD: LoadConfig = LoadConfig { large_value_interval: None, ..LIGHT_LOAD };
 
 pub const CONFIRMED_WRITE_STEPS: [ChaosStep; 1] = [ChaosStep {

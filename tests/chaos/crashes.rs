@@ -276,8 +276,9 @@ fn kill_all_pods(chaos: &mut ChaosRun) -> StepResult {
     chaos.rewrite_canary()
 }
 
-/// Without the boot fence, the replicas may copy the empty master. The data may be lost then, but
-/// the hive must become stable again.
+/// Restarts the master's Redis without the boot fence, the flags that make it start detached. It
+/// comes back as an empty master, which the replicas may copy. The data may be lost then, but the
+/// hive must become stable again.
 fn restart_master_unfenced(chaos: &mut ChaosRun) -> StepResult {
     let before = chaos.wait_until_ready()?;
     chaos.expect_data_loss();

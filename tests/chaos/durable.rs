@@ -9,18 +9,19 @@ use crate::runner::{DRAIN_TIMEOUT, HiveSpec, LIGHT_LOAD, Runner};
 use crate::step::{AllowedLoss, ChaosRun, ChaosStep, SLOW_RECOVERY_TIMEOUT, StepResult};
 use crate::{crashes, quorum};
 
-/// Because this list has `--sync-reads`, reads must not show writes that are lost later.
+/// The flags of the sidecars. With `--sync-reads on`, no read may show a write that is lost later.
 const DURABLE_ARGS: &[&str] =
     &["--quorum", "2", "--members", "n1,n2,n3", "--sync-replicas", "1", "--sync-reads", "on"];
 /// The duration of one step with random faults.
 const RANDOM_STEP_US: u64 = 10_000_000;
 /// The number of steps on one hive in a long run. More steps give longer histories to check.
 const RANDOM_STEPS_PER_HIVE: usize = 6;
-/// The number of hives with one missing copy for each hive with two.
+/// A long run starts this many hives that miss one copy at a time, which `--sync-replicas 1`
+/// covers, for each hive that misses two.
 const COVERED_PER_UNCOVERED: u64 = 4;
 
-/// These steps have the slow timeout, because a copy counts again only after its resync, in a new
-/// epoch.
+/// These steps have the slow timeout, because a restarted Redis must resync and a new epoch must
+/// begin before its copy is valid for `--sync-replicas` again.
 const DURABLE_STEPS: [ChaosStep; 5] = [
     ChaosStep {
         name: "the master's Redis is killed, other copies have every write",
@@ -56,8 +57,8 @@ const RANDOM_COVERED_STEP: ChaosStep = ChaosStep {
     run: |chaos| inject_random_faults(chaos, 1),
 };
 
-/// This step breaks more than the setting covers. Losses are printed with their cause, and do not
-/// fail it.
+/// This step breaks two nodes at a time, which is more than `--sync-replicas 1` covers. Lost writes
+/// are printed with their cause, and do not fail the step.
 const RANDOM_UNCOVERED_STEP: ChaosStep = ChaosStep {
     name: "random faults, two copies missing at a time",
     allowed_loss: AllowedLoss::All,

@@ -59,7 +59,8 @@ fn main() -> ExitCode {
     }
 }
 
-/// Runs all shards at once and adds up their summaries.
+/// Runs all shards, the child processes that share the steps, at the same time, and adds up their
+/// summaries.
 fn run_all() -> ExitCode {
     let ready = redis_binary().and_then(|server| network::find_launcher().map(|_| server));
     let Ok(server) = ready.map_err(skip_unless_ci) else { return ExitCode::SUCCESS };
@@ -84,7 +85,8 @@ fn run_all() -> ExitCode {
         summary +=
             shard_summary.unwrap_or_else(|| RunSummary { failed: 1, ..RunSummary::default() });
     }
-    // As for every other test, a skipped step is among the passed ones of the last line.
+    // The last line counts skipped steps as passed, as `cargo test` does with the skipped tests of
+    // this project.
     let (passed, failed) = (summary.passed as usize + summary.disturbed.len(), summary.failed);
     let result = if failed == 0 { "ok" } else { "FAILED" };
     let minutes = start.elapsed().as_secs_f64() / 60.0;
@@ -152,7 +154,7 @@ fn create_work_dir() -> std::io::Result<PathBuf> {
         let name = entry.file_name();
         let pid = name.to_str().and_then(|n| n.strip_prefix(DIR_PREFIX));
         if pid.is_some_and(|pid| !PathBuf::from(format!("/proc/{pid}")).exists()) {
-            // This fails for a directory with saved logs, which is meant to stay.
+            // `remove_dir` only removes empty directories, so directories with saved logs are kept.
             let _ = std::fs::remove_dir(entry.path());
         }
     }

@@ -16,7 +16,8 @@ use crate::step::{
     AllowedLoss, ChaosRun, ChaosStep, RECOVERY_TIMEOUT, SLOW_RECOVERY_TIMEOUT, StepResult,
 };
 
-/// The hive replaces a master that no replica reaches after 5 s. The rest is for the change itself.
+/// The hive waits 5 s before it replaces a master that no replica reaches. The other 2 s are for
+/// the change of master.
 const UNREACHABLE_MASTER_TIMEOUT: Duration = Duration::from_secs(7);
 
 pub const NETWORK_STEPS: [ChaosStep; 10] = [
@@ -134,9 +135,9 @@ fn isolate_leader(chaos: &mut ChaosRun) -> StepResult {
     let others = chaos.others(before.leader);
     let start = now_us();
     partition_for(chaos, before.leader, &others, Ports::All, 2000)?;
-    // Without a quorum both sides accept writes. If the history does not show that, the check for
-    // two masters is broken. In the shared mode only every second writer identifies its master, and
-    // all of those may be on one side.
+    // Without a quorum both sides accept writes. If the history does not show two masters, the
+    // check that finds them is broken. The shared pool mode is exempt: there only every second
+    // writer records which master executed its writes, and all of these writers may be on one side.
     if chaos.load.history.overlapping_masters(start).is_empty() && !writer_uses_shared_pool(1) {
         return Err("the history does not show the two masters".into());
     }

@@ -75,8 +75,8 @@ fn repeat_switchover(chaos: &mut ChaosRun) -> StepResult {
     Ok(())
 }
 
-/// Repeats the request while the followers lag, which they do for a moment after each value of 1
-/// MiB.
+/// Requests a switchover, and repeats the request while it is refused because the followers lag.
+/// They lag for a moment after each write of a large value.
 fn request_switchover(chaos: &mut ChaosRun, host: u8) -> StepResult {
     wait::try_within("a follower has caught up", RECOVERY_TIMEOUT, || {
         match chaos.hive.run_cli(host, &["switchover"]) {

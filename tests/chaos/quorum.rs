@@ -100,8 +100,9 @@ pub fn run_quorum(runner: &mut Runner) {
     );
 }
 
-/// Cuts the leader off at a random moment between two heartbeats, and freezes the part `frozen` for
-/// some of that time. The leader must have stepped down before the partition ends.
+/// Cuts the leader off at a random moment between two heartbeats, and freezes its processes in
+/// `frozen`, if any, for a part of the partition. The leader must have stepped down before the
+/// partition ends.
 fn isolate_leader_with(chaos: &mut ChaosRun, frozen: Option<NodePart>) -> StepResult {
     let before = chaos.wait_until_ready()?;
     let others = chaos.others(before.leader);

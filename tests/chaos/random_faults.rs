@@ -16,7 +16,7 @@ use crate::step::{
     AllowedLoss, ChaosRun, ChaosStep, RECOVERY_TIMEOUT, SLOW_RECOVERY_TIMEOUT, StepResult,
 };
 
-/// New faults begin during this time of a round.
+/// How long a round keeps starting new faults. It ends when the last of them has ended.
 const ROUND_MS: u64 = 9_000;
 
 /// Runs one round of random faults on a new hive.
@@ -79,7 +79,8 @@ pub enum ActiveFault {
     Replaced,
 }
 
-/// At most two faults are active at once. Faults that no hive could survive have their own steps.
+/// Injects random faults for one round, at most two at a time. Faults that no hive could survive
+/// are left out, because they have their own steps.
 fn random_fault_round(chaos: &mut ChaosRun) -> StepResult {
     let started = now_us();
     let elapsed_ms = || (now_us() - started) / 1000;
@@ -140,8 +141,8 @@ pub fn inject_node_fault(
     let ports = chaos.rng.pick(&[Ports::All, Ports::Peer, Ports::Redis]);
     let others = chaos.others(host);
     let other = chaos.rng.pick(&others);
-    // A durable hive gets no replaced pods (kind 9), because a new pod's name is not in
-    // `--members`.
+    // Kind 9 replaces a pod. A hive with `--sync-replicas` never gets it, because the new pod's
+    // name would not be in `--members`.
     let kind = chaos.rng.between(0, if chaos.durable { 9 } else { 10 });
     let (name, active) = match kind {
         0 | 1 => {
@@ -205,7 +206,8 @@ pub fn undo_fault(
             Ok(())
         }
         ActiveFault::Replaced => {
-            // Other faults may still keep the hive from becoming stable.
+            // A timeout is ignored, because other active faults may keep the hive from becoming
+            // stable.
             let _ = chaos.hive.wait_until_stable(RECOVERY_TIMEOUT);
             Ok(())
         }

@@ -21,7 +21,8 @@ pub const LIGHT_LOAD: LoadConfig = LoadConfig {
     register_clients: 0,
 };
 
-/// The clients never leave, so a stopping sidecar waits for its whole drain timeout.
+/// The `--drain-timeout` of all sidecars. It is short because the test's clients never leave, so a
+/// stopping sidecar always waits this long.
 pub const DRAIN_TIMEOUT: &str = "1s";
 
 /// The nodes, flags and load of a hive.
@@ -59,7 +60,7 @@ impl<'a> Runner<'a> {
         }
     }
 
-    /// [`Self::run_steps_on`] for a hive without a witness.
+    /// Runs the steps on a hive of `nodes` nodes without a witness.
     pub fn run_steps(
         &mut self,
         name: &str,
@@ -75,7 +76,7 @@ impl<'a> Runner<'a> {
         );
     }
 
-    /// [`Self::run_steps_on`] for two nodes and a witness.
+    /// Runs the steps on a hive of two nodes and a witness.
     pub fn run_steps_with_witness(
         &mut self,
         name: &str,
@@ -116,8 +117,8 @@ impl<'a> Runner<'a> {
         }
     }
 
-    /// Counts the outcome of a step, and returns whether it passed. A machine that stalls is a
-    /// further fault, which the limits of the step do not allow for: such a step is skipped.
+    /// Counts the outcome of a step, and returns whether it passed. A step that fails while the
+    /// machine stalls counts as skipped, because its time limits do not allow for stalls.
     fn record_outcome(&mut self, name: &str, seed: u64, outcome: &StepOutcome) -> bool {
         if outcome.stalled && !outcome.violations.is_empty() {
             self.summary.disturbed.push(name.to_owned());

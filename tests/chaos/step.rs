@@ -21,7 +21,8 @@ use redis_hive::cli::dev::nodes::{NodePart, PROXY_PORT};
 
 use crate::summary::Counters;
 
-/// No step tests how fast a hive starts, and a busy machine needs long for it.
+/// The limit for the start of a hive. It is generous, because no step tests the speed of the start,
+/// and a busy machine is slow.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A hive must be stable within this time after the last fault.
@@ -41,8 +42,8 @@ const MAX_LOSS_WINDOW_US: u64 = 1_000_000;
 const MAX_GROWTH_MIB: u64 = 64;
 const MAX_GROWTH_FDS: u64 = 100;
 
-/// If the machine stalls for longer, a failed step says nothing about the hive: this time and one
-/// heartbeat are most of a lease.
+/// If the machine stalls for longer than this, a failed step says nothing about the hive, because
+/// such a stall plus one heartbeat interval uses up most of a lease.
 const MAX_STALL: Duration = Duration::from_millis(250);
 
 /// If the sidecars get a smaller share of the CPU time that they need, everything takes several
@@ -52,12 +53,14 @@ const MIN_CPU_SHARE: f64 = 0.25;
 /// The acknowledged writes that a step may lose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AllowedLoss {
-    /// For planned changes, faults of a sidecar alone, and faults of followers.
+    /// No write may be lost. This is for planned changes, faults of a sidecar alone, and faults of
+    /// followers.
     None,
-    /// The writes that a crashed master had not replicated, or that the losing side of a partition
-    /// accepted.
+    /// The last writes may be lost: those that a crashed master had not replicated, or that the
+    /// losing side of a partition accepted.
     Tail,
-    /// For steps in which more copies are destroyed or missing than the settings cover.
+    /// Any write may be lost. This is for steps in which more copies are destroyed or missing than
+    /// the settings cover.
     All,
 }
 
@@ -149,7 +152,8 @@ impl ChaosRun {
 
     /// Waits until the hive is stable and the master's own node is the leader.
     pub fn wait_until_ready(&mut self) -> Result<Agreement, String> {
-        // The inner error ends the wait at once if the hive does not even become stable.
+        // The outer `Err` makes the wait try again. If the hive does not even become stable, the
+        // closure returns `Ok(Err(..))`, which ends the wait at once.
         wait::try_within("the leadership returns to the master", SLOW_RECOVERY_TIMEOUT, || {
             match self.hive.wait_until_stable(SLOW_RECOVERY_TIMEOUT) {
                 Ok((agreed, _)) if agreed.leader != agreed.master => Err(format!("{agreed:?}")),
@@ -167,7 +171,7 @@ impl ChaosRun {
         Ok(())
     }
 
-    /// Like [`Self::expect_same_master`], but the leader must stay too.
+    /// Waits until the hive is ready, and fails if the master or the leader has changed.
     pub fn expect_unchanged(&mut self, before: Agreement) -> StepResult {
         let after = self.wait_until_ready()?;
         if !after.is_unchanged_from(before) {
@@ -217,7 +221,8 @@ impl ChaosRun {
         violations.extend((step.run)(self).err().map(|error| error.to_string()));
         let converged = self.hive.wait_until_stable(step.recovery_timeout);
         self.end_fault(step_fault);
-        // A random step records its single faults, which explain a loss better than the whole step.
+        // If the step has recorded its individual faults, as random steps do, the record of the
+        // whole step is removed. The individual faults explain a lost write better.
         if self.faults.len() > before + 1 {
             self.faults.remove(step_fault);
         }
@@ -305,7 +310,8 @@ impl ChaosRun {
         self.load.history.clear_writes();
     }
 
-    /// Writes the canary again, after a step has destroyed all data.
+    /// Writes the canary key again after a step has destroyed all data. The monitor takes a missing
+    /// canary for a lost copy.
     pub fn rewrite_canary(&mut self) -> StepResult {
         let (agreed, _) = self.hive.wait_until_stable(SLOW_RECOVERY_TIMEOUT)?;
         let copies = self.nodes - 1 - usize::from(self.witness.is_some());
@@ -364,8 +370,8 @@ impl ChaosRun {
         violations
     }
 
-    /// Reads every register once through the master's node, so that the last write to it is checked
-    /// too.
+    /// Reads every register, a key that many clients write, once through the master's node, so that
+    /// the check for linearizability also covers the last write to it.
     fn read_registers(&self, master: u8) -> Result<(), String> {
         if !self.durable {
             return Ok(());
@@ -484,7 +490,8 @@ impl ChaosRun {
     }
 }
 
-/// Writes the canary, waits until `copies` replicas have it, and lets the monitor require it.
+/// Writes the canary key and waits until `copies` replicas have it. From then on the monitor
+/// reports any running Redis that loses the key.
 fn write_canary(hive: &ChaosHive, agreed: Agreement, copies: usize) -> Result<(), String> {
     let write = || -> redis::RedisResult<usize> {
         let mut master = hive.redis(agreed.master)?;
