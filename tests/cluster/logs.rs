@@ -32,13 +32,14 @@ fn log_lines(hive: &Hive, host: u8) -> Vec<Value> {
     lines.filter(|line| ["INFO", "WARN", "ERROR"].iter().any(|it| line["level"] == *it)).collect()
 }
 
-/// The number of lines of the nodes 1 to 3.
+/// How many lines each of the nodes 1, 2 and 3 has logged so far.
 fn log_lengths(hive: &Hive) -> [usize; 3] {
     [1, 2, 3].map(|host| log_lines(hive, host).len())
 }
 
-/// Waits until a node has logged [`SERVED`] and `other_event` since its log had the `lengths`.
-/// Checks that these lines are few, and returns them.
+/// Waits until the node `host` has logged [`SERVED`] and `other_event` in new lines. Checks that
+/// the new lines are few, and returns them. `lengths` holds the earlier line count of each of the
+/// three nodes, and the lines of `host` beyond its count are the new ones.
 #[track_caller]
 fn wait_for_change(hive: &Hive, host: u8, lengths: [usize; 3], other_event: &str) -> Vec<Value> {
     let lines = wait::until(&format!("node {host} logs {SERVED} and {other_event}"), || {

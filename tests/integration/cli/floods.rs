@@ -39,7 +39,8 @@ struct FloodedNode {
 impl FloodedNode {
     async fn start(flags: &[&str]) -> FloodedNode {
         let turn = ONE_AT_A_TIME.lock().await;
-        // `test` is the name in `fake_hello`.
+        // The fake peers send the hive name `test` in their hello (`fake_hello`). The node needs
+        // the same `--name`, or it would close their connections as those of another hive.
         let node = NodeProcess::leader(&[flags, &["--name=test"]].concat()).await;
         let mut flooded = FloodedNode { node, initial_kib: 0, _turn: turn };
         flooded.assert_serving().await;
