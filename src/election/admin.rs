@@ -55,7 +55,9 @@ impl Election {
                 AdminRequest::Cutover { replid, dry_run } => {
                     self.handle_cutover(token, replid, dry_run)
                 }
-                AdminRequest::Bootstrap(data) => self.handle_bootstrap(token, data),
+                AdminRequest::Bootstrap { data, compared_peers } => {
+                    self.handle_bootstrap(token, data, compared_peers)
+                }
                 AdminRequest::EndRestore => self.handle_end_restore(token),
                 AdminRequest::Switchover { to } => {
                     if let Err((result, message)) = self.request_switchover(token, to) {

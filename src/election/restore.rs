@@ -104,8 +104,13 @@ impl Election {
 
     /// Gives a hive without any copy its first data. The caller has compared the backups of all
     /// nodes and chosen `data` (2.13).
-    pub(crate) fn handle_bootstrap(&mut self, token: u64, data: InitialData) {
-        let (result, message) = match (self.validate_bootstrap(), data) {
+    pub(crate) fn handle_bootstrap(
+        &mut self,
+        token: u64,
+        data: InitialData,
+        compared_peers: usize,
+    ) {
+        let (result, message) = match (self.validate_bootstrap(compared_peers), data) {
             (Err(reason), _) => (AdminResult::Conflict, reason),
             (Ok(empty), InitialData::Backup { from, replid }) => {
                 let (run_id, lineage, replid) = (empty.run_id, replid, Some(replid));
@@ -250,7 +255,7 @@ impl Election {
 
     /// Checks that the whole hive is empty, as far as that can be known. Returns the `INFO` of the
     /// local Redis.
-    fn validate_bootstrap(&self) -> Result<ReplicationInfo, String> {
+    fn validate_bootstrap(&self, compared_peers: usize) -> Result<ReplicationInfo, String> {
         if !matches!(self.role.current, Role::Candidate(_)) {
             return Err(String::from("this node has just started, or has a leader"));
         }
@@ -261,6 +266,10 @@ impl Election {
             return Err(format!("the master {} is alive", surviving.master.addr));
         }
         self.require_no_data_anywhere().map_err(|wait| wait.text)?;
+        // Comparing takes time, and a node that has appeared meanwhile may have a newer backup.
+        if self.peers.heartbeats(self.now()).count() != compared_peers {
+            return Err(String::from("the backups of all nodes have not been compared yet"));
+        }
         let copy = self.local.responsive_copy();
         let empty = copy.filter(|copy| copy.state == CopyState::Empty);
         empty

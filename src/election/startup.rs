@@ -219,15 +219,19 @@ impl Election {
                 "{node} does not know yet which data its Redis has"
             ));
         }
+        let dial = self.addresses.last_dial(addr);
         if let Some(info) = empty {
             return match info.keys {
+                // An empty Redis says nothing about the backups that its sidecar may have.
+                0 if self.needs_backup_choice() && dial != Some(DialResult::Refused) => {
+                    AddressFinding::Silent(format!("the listed address {addr} is silent"))
+                }
                 0 => AddressFinding::NoData,
                 _ => AddressFinding::MayStart(format!(
                     "the Redis at {redis} has data, and no node yet"
                 )),
             };
         }
-        let dial = self.addresses.last_dial(addr);
         match (dial, state) {
             // After a power cut the servers return one by one.
             (Some(DialResult::Refused), Some(RedisState::Gone)) if self.has_data_from_disk() => {

@@ -199,7 +199,7 @@ impl JournalRecorder {
             }
             // Restores and imports write their own entries.
             AdminRequest::Restore { .. }
-            | AdminRequest::Bootstrap(_)
+            | AdminRequest::Bootstrap { .. }
             | AdminRequest::EndRestore
             | AdminRequest::Import { .. }
             | AdminRequest::CheckImport

@@ -15,7 +15,9 @@ use hive_http::client;
 use hive_redis::rdb::{MAX_METADATA_BYTES, RdbMetadata};
 use hive_status::admin::{AdminReply, Requester};
 use hive_status::problem::{Code, Problem};
-use hive_status::{RedisStatus, ReportedCopyState, ReportedRole, RestoreFromStatus, Status};
+use hive_status::{
+    PeerStatus, RedisStatus, ReportedCopyState, ReportedRole, RestoreFromStatus, Status,
+};
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
@@ -132,7 +134,7 @@ impl InitialRestore {
         self.status.send_replace(Some(report.clone()));
         let mut reports = BTreeMap::from([(status.node, report)]);
         let mut disks: Vec<DiskData> = disk_data(status.node, &status.redis).into_iter().collect();
-        for peer in status.peers.iter().filter(|peer| peer.reachable) {
+        for peer in compared_peers(status) {
             let ip = peer.addr.ip();
             let (report, disk) = self.query_peer(ip).await?;
             reports.insert(ip, report);
@@ -152,7 +154,7 @@ impl InitialRestore {
             if node != status.node {
                 return Err(format!("{node} has data from its disk"));
             }
-            self.bootstrap_without_backup(InitialData::Disk).await?;
+            self.bootstrap_without_backup(status, InitialData::Disk).await?;
             tracing::warn!(
                 event = "data_kept",
                 backups = newest.is_some(),
@@ -169,7 +171,7 @@ impl InitialRestore {
             (Some((_, _, Reverse(node))), ..) => Err(format!("{node} has the newest backup")),
             (None, _, Some(problem)) => Err(problem.into()),
             (None, _, None) => {
-                self.bootstrap_without_backup(InitialData::Empty).await?;
+                self.bootstrap_without_backup(status, InitialData::Empty).await?;
                 tracing::info!(
                     event = "no_backup",
                     "no backup was found, so the hive begins empty"
@@ -200,8 +202,12 @@ impl InitialRestore {
     }
 
     /// Lets the election start the hive empty, or with the data from the local Redis's disk.
-    async fn bootstrap_without_backup(&self, first_data: InitialData) -> Result<(), String> {
-        let result = self.replacer.submit(AdminRequest::Bootstrap(first_data)).await;
+    async fn bootstrap_without_backup(
+        &self,
+        status: &Status,
+        data: InitialData,
+    ) -> Result<(), String> {
+        let result = self.replacer.submit(bootstrap_request(status, data)).await;
         let reply = result.map_err(|(_, reason)| reason)?.await;
         flatten_reply(reply).map(drop).map_err(|(_, reason)| reason)
     }
@@ -305,7 +311,7 @@ impl InitialRestore {
         check_loadable(&replacer.redis_status.borrow(), &metadata, true)
             .map_err(|reason| (AdminResult::Failed, reason))?;
         let make_request =
-            |from, replid| AdminRequest::Bootstrap(InitialData::Backup { from, replid });
+            |from, replid| bootstrap_request(status, InitialData::Backup { from, replid });
         load_file(replacer, fake_master, head, chunks, make_request).await?;
         let description =
             format!("{} loaded {name} into the empty hive (--restore-from)", status.node);
@@ -315,6 +321,15 @@ impl InitialRestore {
             .await
             .map_err(|(_, reason)| conflict(reason))
     }
+}
+
+/// The nodes whose backups are compared with those of the node that has this status.
+fn compared_peers(status: &Status) -> impl Iterator<Item = &PeerStatus> {
+    status.peers.iter().filter(|peer| peer.reachable)
+}
+
+fn bootstrap_request(status: &Status, data: InitialData) -> AdminRequest {
+    AdminRequest::Bootstrap { data, compared_peers: compared_peers(status).count() }
 }
 
 fn failure_key(backup: &BackupFile) -> (String, u64) {

@@ -226,7 +226,11 @@ pub enum AdminRequest {
         replid: ReplId,
     },
     /// Give a hive without any copy its first data (2.13).
-    Bootstrap(InitialData),
+    Bootstrap {
+        data: InitialData,
+        /// With how many other nodes the driver has compared its backups.
+        compared_peers: usize,
+    },
     /// The sidecar has stopped serving the data of a restore or an import.
     EndRestore,
     /// Replace the data of the hive by the data of an outside server. The local Redis replicates

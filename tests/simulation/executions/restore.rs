@@ -274,10 +274,14 @@ fn from_backup(config: &mut SimConfig) {
 /// Asks this host to load a backup as the first data of an empty hive. Returns the token.
 fn request_initial_restore(w: &mut World, host: usize, file: usize) -> u64 {
     let replid = w.hosts[file].redis.replid;
-    w.admin_request(
-        host,
-        AdminRequest::Bootstrap(InitialData::Backup { from: LOADER_ADDR, replid }),
-    )
+    request_bootstrap(w, host, InitialData::Backup { from: LOADER_ADDR, replid })
+}
+
+/// Gives an empty hive its first data, as a sidecar does that has just compared all backups.
+fn request_bootstrap(w: &mut World, host: usize, data: InitialData) -> u64 {
+    let peers = w.running_sidecar(host).election.status().peers;
+    let compared_peers = peers.iter().filter(|peer| peer.reachable).count();
+    w.admin_request(host, AdminRequest::Bootstrap { data, compared_peers })
 }
 
 /// An empty hive with `--restore-from` starts, and the node that loads the backup dies at any
@@ -315,7 +319,7 @@ fn an_empty_hive_begins_with_data_from_a_disk() {
         w.assert_always(3 * SEC, "no node leads before the first data is chosen", |w| {
             w.leader_count() == 0
         });
-        w.admin_request(C, AdminRequest::Bootstrap(InitialData::Disk));
+        request_bootstrap(w, C, InitialData::Disk);
         w.expect_restored(data);
         w.assert_converges_to(10 * SEC, data);
     });
@@ -335,6 +339,29 @@ fn an_empty_hive_names_the_node_whose_backups_it_waits_for() {
     });
 }
 
+/// C may have the newest backup. A must not choose the first data while it only reaches the empty
+/// Redis of C, nor by a comparison that it made before it heard C.
+#[test]
+fn an_empty_hive_does_not_begin_without_the_backups_of_a_late_node() {
+    run_scenario(3, from_backup, |w| {
+        let result_without_c = |w: &mut World| {
+            w.run_for(5 * SEC);
+            let request = AdminRequest::Bootstrap { data: InitialData::Empty, compared_peers: 1 };
+            let token = w.admin_request(A, request);
+            w.run_for(SEC);
+            w.admin_result(token)
+        };
+        [A, B].into_iter().for_each(|host| w.partition(host, C, Ports::Peer));
+        (0..3).for_each(|host| w.start_node(host));
+        assert_eq!(result_without_c(w), Some(AdminResult::Conflict), "C is not heard");
+        w.heal_network();
+        assert_eq!(result_without_c(w), Some(AdminResult::Conflict), "C was not compared");
+        let token = request_bootstrap(w, A, InitialData::Empty);
+        w.run_for(SEC);
+        assert_eq!(w.admin_result(token), Some(AdminResult::Done));
+    });
+}
+
 /// The node with the data is cut off and missing from DNS, so the empty nodes load a backup. When
 /// that node returns, the older backup must not replace its data.
 #[test]
@@ -342,9 +369,7 @@ fn a_backup_does_not_replace_data() {
     run_scenario(3, from_backup, |w| {
         (0..3).for_each(|host| w.start_node(host));
         w.run_for(3 * SEC);
-        (0..3).for_each(|host| {
-            _ = w.admin_request(host, AdminRequest::Bootstrap(InitialData::Empty))
-        });
+        (0..3).for_each(|host| _ = request_bootstrap(w, host, InitialData::Empty));
         w.expect(10 * SEC, "the hive begins without data", World::copies_equal);
         let old = w.agreed_master().expect("there is a master");
         w.write_some(old, 100);
