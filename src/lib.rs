@@ -7,7 +7,8 @@
 //!   types,
 //! - [`node::run`].
 //!
-//! Everything else in this crate and in the `hive-*` crates is internal, and may change in any version.
+//! Everything else in this crate and in the `hive-*` crates is internal, and may change in any
+//! version.
 
 pub mod cli;
 pub mod node;

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use hive_secrets::SecretSource;
 
+use crate::flag_values::{ConfigErrors, FlagReader};
 use crate::flags::{BesideFlags, Outside};
-use crate::reader::{ConfigErrors, FlagReader};
 use crate::shared::{self, Forwarding, ProcessConfig};
 
 /// The settings of a proxy beside an application: every value is in range.

@@ -9,10 +9,10 @@
 
 mod advertise;
 mod app_proxy;
+mod env_warnings;
+mod flag_values;
 mod flags;
-mod reader;
 mod shared;
-mod variables;
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -20,19 +20,19 @@ use std::time::Duration;
 
 pub use advertise::{choose_advertised_ip, default_route_address, has_several_addresses};
 pub use app_proxy::AppProxyConfig;
+pub use env_warnings::{is_quoted, quoted_variable_warnings, unknown_variable_warnings};
+use flag_values::FlagReader;
+pub use flag_values::{
+    ConfigError, ConfigErrors, env_var_name, format_duration, parse_duration, parse_size,
+};
 pub use flags::{BesideFlags, Flags, ForwardingFlags, GivenSecret, Outside, ProcessFlags};
 use hive_election::{Member, NodeId, Place};
 use hive_redis::client::TlsFiles;
 pub use hive_redis::rdb::Rescue;
 use hive_secrets::SecretSource;
-use reader::FlagReader;
-pub use reader::{
-    ConfigError, ConfigErrors, env_var_name, format_duration, parse_duration, parse_size,
-};
 use secrecy::SecretString;
 use shared::HOUR;
 pub use shared::{Forwarding, LogFormat, ProcessConfig};
-pub use variables::{is_quoted, quoted_variable_warnings, unknown_variable_warnings};
 
 /// The name of a hive if neither `--name` nor `--service` is given.
 pub const DEFAULT_NAME: &str = "redis-hive";

@@ -8,8 +8,8 @@ use hive_election::NodeId;
 use hive_secrets::{SecretSource, Secrets};
 use secrecy::ExposeSecret;
 
+use crate::flag_values::FlagReader;
 use crate::flags::{ForwardingFlags, GivenSecret, Outside, ProcessFlags};
-use crate::reader::FlagReader;
 
 pub(crate) const HOUR: Duration = Duration::from_secs(3600);
 /// Appended to every error about an invalid secret.

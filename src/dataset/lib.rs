@@ -30,6 +30,7 @@ use hive_status::admin::AdminCall;
 use hive_status::journal::Journal;
 use hive_status::problem::Problem;
 use hive_status::{RestoreFromStatus, StandbyStatus, Status};
+use restore::empty_hive::InitialRestore;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
@@ -40,7 +41,6 @@ use crate::import::api::ImportEndpoint;
 use crate::import::{ImportStatus, ImportTask, OldServerAddress, PeerHttpClient};
 use crate::replacer::DataReplacer;
 use crate::restore::api::RestoreEndpoint;
-use crate::restore::initial::InitialRestore;
 use crate::standby::StandbyImporter;
 
 /// How many `GET /backup` requests may wait for the backup task.

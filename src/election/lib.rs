@@ -50,17 +50,17 @@
 //! | **Durability** | |
 //! | `quorum` | which nodes count for `--quorum` (8.1, 8.2) |
 //! | `lease` | how long a leader with a quorum may accept writes (8) |
-//! | `sync` | `--sync-replicas`: when enough copies have a write (8.3) |
+//! | `sync_replicas` | `--sync-replicas`: when enough copies have a write (8.3) |
 //! | **Outputs** | |
 //! | `reconcile` | which order the local Redis needs (2.8, 2.10, 7) |
-//! | `routes` | where the proxies send clients, and which sessions move |
+//! | `proxy_routes` | where the proxies send clients, and which sessions move |
 //! | `heartbeat` | what this node sends to its peers |
 //! | `report` | events and status, for people |
 //!
 //! A failover starts in `leader` (the master is lost) or `follower` (the leader is lost). Each node
 //! becomes a `candidate` and probes for a surviving master (`remote_redis`). The first one by
 //! `ranking` requests votes, each `voter` freezes its copy, and the winner promotes its Redis. Then
-//! `routes` sends the clients to the new master and `reconcile` attaches the replicas.
+//! `proxy_routes` sends the clients to the new master and `reconcile` attaches the replicas.
 
 #![no_std]
 
@@ -92,6 +92,7 @@ mod lease;
 mod local_redis;
 mod pause;
 mod peers;
+mod proxy_routes;
 mod quorum;
 mod ranking;
 mod reachability;
@@ -100,12 +101,11 @@ mod remote_redis;
 mod report;
 mod restore;
 mod role;
-mod routes;
 mod shutdown;
 mod split_brain;
 mod startup;
 mod switchover;
-mod sync;
+mod sync_replicas;
 mod timers;
 mod voter;
 
@@ -133,6 +133,7 @@ use local_redis::{LocalRedis, MetadataCache};
 use pause::PauseState;
 pub use peers::MAX_ADDRESSES;
 use peers::{KnownPeers, PeerAddresses};
+use proxy_routes::{HoldState, RoutingState, SessionTracker};
 pub use ranking::{copy_state, lost_bytes};
 use reachability::{ReachTracker, RedisReachability};
 use reconcile::OrderTracker;
@@ -140,9 +141,8 @@ use remote_redis::{MasterWatch, ProbeCache};
 use report::EventLog;
 use restore::{PendingRestore, RestoredCopy};
 use role::{Epochs, Role, RoleState};
-use routes::{HoldState, RoutingState, SessionTracker};
 use shutdown::ShutdownState;
-use sync::{MarkerAcks, SyncTracker};
+use sync_replicas::{MarkerAcks, SyncTracker};
 use timers::ElectionClock;
 pub use timers::{MAX_LATENESS, MAX_PAUSE};
 use voter::VoteRequestQueue;

@@ -1,7 +1,7 @@
 //! The planned change of the master, on the leader's side (ELECTION 6). It loses no write:
 //!
 //! 1. Check that the successor's copy is in sync.
-//! 2. Hold the clients on all nodes (`routes` has the followers' side).
+//! 2. Hold the clients on all nodes (`proxy_routes` has the followers' side).
 //! 3. Pause writes on the master, detach it, and wait until the successor has its last byte.
 //! 4. Transfer the leadership to the successor, which promotes its Redis.
 //!

@@ -23,7 +23,7 @@ use hive_http::server::{HttpContext, HttpHandler, HttpServer, query_parameter};
 use hive_http::{admin, page};
 use hive_secrets::Keyring;
 use hive_status::admin::AdminCall;
-use hive_status::history::ChartHistory;
+use hive_status::chart_history::ChartHistory;
 use hive_status::journal::Journal;
 use hive_status::metrics::{MetricsSource, NodeScrape};
 use hive_status::{Liveness, Status};

@@ -23,21 +23,21 @@ use hive_proxy::Proxy;
 use hive_redis::{LocalRedisStatus, RedisController};
 use hive_secrets::Keyring;
 use hive_status::admin::AdminCall;
-use hive_status::history::ChartHistory;
+use hive_status::chart_history::ChartHistory;
 use hive_status::{Liveness, Status};
 use tokio::signal::unix::Signal;
 use tokio::sync::{mpsc, watch};
 
-use super::admin::PendingRequests;
-use super::budget::{ConnectionBudget, SharedConnections, free_connections};
+use super::connection_budget::{ConnectionBudget, SharedConnections, free_connections};
 use super::journal::JournalRecorder;
-use super::markers::MarkerService;
+use super::marker_publisher::MarkerService;
 use super::metrics::MetricsCollector;
+use super::pending_requests::PendingRequests;
 use super::read_endpoint::{LocalCopyState, ReadEndpoint};
 use super::sentinel::{DirectClientCloser, SentinelAnnouncer};
 use super::shutdown::{DRAIN_POLL_INTERVAL, Shutdown, ShutdownPhase};
-use super::snapshot::NodeSnapshot;
 use super::status::StatusBuilder;
+use super::status_snapshot::NodeSnapshot;
 
 /// The length of the input queue. While it is full, peer links and Redis connections are not read.
 pub(super) const INPUT_QUEUE_SIZE: usize = 1024;
@@ -402,7 +402,7 @@ impl Node {
     }
 
     /// Limits the clients so that the master and the local Redis keep connections free for other
-    /// programs (see `budget`).
+    /// programs (see `connection_budget`).
     fn update_client_limits(&mut self, view: &ElectionStatus, redis_status: &LocalRedisStatus) {
         let run_id = view.route.run_id();
         let mut known_counts =

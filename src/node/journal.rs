@@ -13,7 +13,7 @@ use hive_status::metrics::{
 };
 use hive_status::node_names::{NodeDirectory, NodeNames};
 
-use super::admin::PendingRequest;
+use super::pending_requests::PendingRequest;
 use super::status::{peer_names, redis_socket_addr};
 
 /// The kinds of journal entries about a new leader. They are also the values of a metric label.

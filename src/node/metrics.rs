@@ -19,7 +19,7 @@ use hive_status::metrics::{
 use tokio::sync::watch;
 
 use super::journal::ElectionCounters;
-use super::snapshot::NodeSnapshot;
+use super::status_snapshot::NodeSnapshot;
 
 /// Publishes a copy of the measurements whenever the node publishes its status, so that `/metrics`
 /// never has to ask the event loop.

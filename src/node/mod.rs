@@ -5,31 +5,31 @@
 //! |---|---|
 //! | `start` | turns the flags into the settings of each part, and starts the parts |
 //! | `event_loop` | feeds inputs to the election, and executes its actions |
-//! | `admin` | admin requests that wait for the election's answer |
-//! | `markers` | `--sync-replicas`: publishes the markers that confirm writes |
+//! | `pending_requests` | admin requests that wait for the election's answer |
+//! | `marker_publisher` | `--sync-replicas`: publishes the markers that confirm writes |
 //! | `read_endpoint` | `--read-port`: chooses between the local Redis and the master |
-//! | `budget` | limits clients so that a Redis keeps free connections |
+//! | `connection_budget` | limits clients so that a Redis keeps free connections |
 //! | `sentinel` | `--sentinel-port`: the topology, and the clients of a demoted master |
 //! | `shutdown` | the phases between SIGTERM and the exit |
 //! | [`api`] | the HTTP routes and the secret that each one needs |
-//! | `snapshot` | the state of all parts, from which the next three modules work |
+//! | `status_snapshot` | the state of all parts, from which the next three modules work |
 //! | `status`, `problems`, `metrics` | `/status`, its list of problems, and `/metrics` |
 //! | `journal` | turns the election's events into log lines, journal entries and counters |
 
-mod admin;
 pub mod api;
-mod budget;
+mod connection_budget;
 mod event_loop;
 mod journal;
-mod markers;
+mod marker_publisher;
 mod metrics;
+mod pending_requests;
 mod problems;
 mod read_endpoint;
 mod sentinel;
 mod shutdown;
-mod snapshot;
 mod start;
 mod status;
+mod status_snapshot;
 
 use event_loop::Node;
 use hive_config::Config;

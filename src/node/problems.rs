@@ -20,7 +20,7 @@ use hive_redis::{BootFenceState, LocalRedisStatus, MemoryInfo};
 use hive_status::problem::{Code, Problem, Severity};
 use hive_status::{StandbyStatus, format_timestamp};
 
-use super::snapshot::NodeSnapshot;
+use super::status_snapshot::NodeSnapshot;
 
 /// Clocks that differ by this much are reported, because the logs of the nodes become hard to
 /// compare. The delay of a heartbeat is far smaller, and cannot cause a false report.

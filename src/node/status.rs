@@ -20,7 +20,7 @@ use hive_status::{
 };
 
 use super::problems::{ProblemDetector, is_stopping};
-use super::snapshot::NodeSnapshot;
+use super::status_snapshot::NodeSnapshot;
 
 /// Builds the status. It holds the values that come from flags, and remembers the few past events
 /// that a status reports.

@@ -6,14 +6,14 @@
 //!
 //! A message passes three files: [`PeerLinks::send`] here, its encoding in [`codec`], and the queue
 //! and the socket in `link.rs`, which also receives. `transport.rs` accepts and dials connections,
-//! `handshake.rs` authenticates them, and `table.rs` keeps one link for each peer.
+//! `handshake.rs` authenticates them, and `link_table.rs` keeps one link for each peer.
 
 pub mod codec;
 mod counters;
 mod handshake;
 mod link;
+mod link_table;
 mod settings;
-mod table;
 mod transport;
 
 use std::io;

@@ -28,11 +28,11 @@ use crate::handshake::{
 use crate::link::{
     EstablishedConnection, LinkContext, LinkEnd, PeerInstance, PeerLink, exchange_frames,
 };
+use crate::link_table::{DialTarget, LinkRegistration, LinkTable, MAX_DIAL_TARGETS};
 use crate::settings::{
     HANDSHAKE_TIMEOUT, INITIAL_BACKOFF, MAX_BACKOFF, MAX_FOREIGN_BACKOFF, PeerSettings,
     RENEW_RETRY_INTERVAL, STABLE_LINK_AGE,
 };
-use crate::table::{DialTarget, LinkRegistration, LinkTable, MAX_DIAL_TARGETS};
 
 /// The state that all tasks of the peer port share.
 pub(crate) struct PeerTransport {

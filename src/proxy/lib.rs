@@ -23,7 +23,7 @@
 //! 9. The reply returns through steps 5 to 8, with `inspect_replies` in step 7.
 //!
 //! A SET takes the same path. With `--sync-replicas` its reply waits in step 6 (`poll_confirmed`)
-//! until `sync.rs` reports that enough replicas have the write.
+//! until `sync_replicas.rs` reports that enough replicas have the write.
 //!
 //! When the master changes, `session/master_change.rs` decides in both pool modes whether a session
 //! continues on the next master.
@@ -46,13 +46,13 @@ mod limits;
 mod metrics;
 pub mod protocol;
 mod route;
-mod scripts;
+mod script_cache;
 mod server;
 mod session;
 mod settings;
 mod socket;
 mod splice;
-mod sync;
+mod sync_replicas;
 mod upstream;
 mod worker;
 
@@ -74,7 +74,7 @@ use route::{Gate, RouteTable};
 use server::spawn_worker;
 pub use settings::{ProxySettings, ProxyTimers};
 use socket::{AcceptorHandle, ListenerSet};
-pub use sync::MarkerTracker;
+pub use sync_replicas::MarkerTracker;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 use worker::{ProxyShared, SharedCounters, WorkerHandle, WorkerJob};

@@ -26,11 +26,11 @@ use crate::metrics::{LatencySampler, ProxyCounters, WorkerCounters};
 use crate::protocol;
 use crate::protocol::{RetrySpan, SessionState};
 use crate::route::{ActiveRoute, Gate, RouteTable};
-use crate::scripts::ScriptCache;
+use crate::script_cache::ScriptCache;
 use crate::settings::{ProxySettings, ProxyTimers};
 use crate::socket::ListenerSet;
 use crate::splice::PipePool;
-use crate::sync::{MarkerTracker, MarkerWait, UnconfirmedBytes};
+use crate::sync_replicas::{MarkerTracker, MarkerWait, UnconfirmedBytes};
 
 /// Size of the buffer that the sessions of a worker share, and so the most that one read receives.
 const IO_BUFFER_BYTES: usize = 64 * 1024;
@@ -722,7 +722,7 @@ struct TaskEntry {
     waker: Waker,
     redirected: bool,
     /// The last round in which the session reported its scripts for preloading into replicas
-    /// (`upstream/preload.rs`). `None` if it runs no script by its SHA-1.
+    /// (`upstream/script_preload.rs`). `None` if it runs no script by its SHA-1.
     script_round: Option<u32>,
     blocked: [bool; 2],
     flags: [bool; 5],

@@ -24,14 +24,14 @@ use crate::client::{
     BusyReason, ConnectError, Connector, InfoQueryResult, RedisConnection, RedisReply,
     replicaof_command,
 };
+use crate::failing_full_syncs::ResyncSupervisor;
 use crate::info::{DatasetSizeFilter, RedisInfo, classify_reply};
 use crate::rdb::{RescueDirectory, RescueTask};
-use crate::resync::ResyncSupervisor;
 use crate::settings::checks::{LastSettingsCheck, check_settings};
-use crate::settings::metadata::MetadataStore;
-use crate::settings::pending::PendingSettings;
-use crate::settings::rotation::CredentialRotation;
-use crate::settings::sync::{SettingsSync, SharedSuccessors};
+use crate::settings::copy_to_replicas::{SettingsSync, SharedSuccessors};
+use crate::settings::credential_rotation::CredentialRotation;
+use crate::settings::election_metadata::MetadataStore;
+use crate::settings::from_election::PendingSettings;
 use crate::status::RedisClientCounts;
 use crate::task_context::{
     OrderDeadline, PendingOrder, ServeStaleState, TaskContext, TaskTarget, WaitInterrupted,

@@ -12,13 +12,14 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::client::{Connector, ServerKind};
-use crate::client_list::{DirectClients, SidecarChecker};
 use crate::config::RedisSettings;
 use crate::connection_task::ConnectionTask;
+use crate::direct_clients::DirectClients;
 use crate::markers::{MarkerPublisher, run_marker_reader};
 use crate::probe::{OwnAddressProber, RedisProber};
 use crate::rdb::{RescueDirectory, Rescuer};
-use crate::settings::sync::SharedSuccessors;
+use crate::settings::copy_to_replicas::SharedSuccessors;
+use crate::sidecar_check::SidecarChecker;
 use crate::status::{LocalRedisStatus, StatusRegistry};
 use crate::task_context::{
     Fence, OrderDeadline, PendingOrder, TaskCommand, TaskContext, TaskTarget,

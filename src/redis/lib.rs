@@ -9,8 +9,8 @@
 //! |---|---|
 //! | `controller` | the handle of the node, which starts all tasks |
 //! | `connection_task` | the loop that polls one Redis and executes orders |
-//! | `markers`, `probe`, `client_list` | queries on connections of their own |
-//! | `settings`, `resync` | what a connection task checks and sets between orders |
+//! | `markers`, `probe`, `direct_clients`, `sidecar_check` | queries on connections of their own |
+//! | `settings`, `failing_full_syncs` | what a connection task checks and sets between orders |
 //! | `task_context` | the shared state of a connection task, its waits, deadlines and fences |
 //! | `config` | the flags that this crate needs |
 //! | [`rdb`] | RDB files: format, transfer, and rescued copies |
@@ -19,23 +19,24 @@
 //! | `timing` | timeouts and intervals |
 
 pub mod client;
-mod client_list;
 mod config;
 mod connection_task;
 mod controller;
+mod direct_clients;
+mod failing_full_syncs;
 mod info;
 mod markers;
 mod probe;
 pub mod rdb;
-mod resync;
 mod settings;
+mod sidecar_check;
 mod status;
 mod task_context;
 mod timing;
 
-pub use client_list::DirectClients;
 pub use config::{CHECK_CLIENT_NAME, CLIENT_NAME_PREFIX, RedisSettings};
 pub use controller::{RedisController, start};
+pub use direct_clients::DirectClients;
 pub use info::{
     AttachedReplica, ClientsInfo, InfoError, MIN_IMPORT_VERSION, MIN_REDIS_VERSION, MemoryInfo,
     REQUIRED_INFO_FIELDS, RedisInfo, SyncCounters, classify_reply,

@@ -19,7 +19,7 @@ use crate::client::{
 };
 use crate::config::CHECK_CLIENT_NAME;
 use crate::info::{RedisInfo, UnusableReason, classify_reply};
-use crate::settings::{metadata, read_settings};
+use crate::settings::{election_metadata, read_settings};
 use crate::status::StatusRegistry;
 use crate::timing::{ACL_CHECK_INTERVAL, CREDENTIAL_CHECK_INTERVAL, DIAGNOSIS_TIMEOUT};
 
@@ -101,8 +101,11 @@ async fn probe_with_metadata(
     if replication.role != RedisRole::Master {
         return (state, None);
     }
-    let metadata =
-        timeout(metadata_timeout, metadata::read_metadata(&connection, replication.run_id)).await;
+    let metadata = timeout(
+        metadata_timeout,
+        election_metadata::read_metadata(&connection, replication.run_id),
+    )
+    .await;
     let metadata = metadata.ok().flatten().flatten();
     (state, metadata.map(|metadata| (replication.run_id, metadata)))
 }

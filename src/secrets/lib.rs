@@ -4,13 +4,13 @@
 //! accepted. So a new secret can be introduced without an interruption: add it as the last line
 //! everywhere, then move it to the first line everywhere, then remove the old one.
 //!
-//! [`text`] describes the accepted encodings. Spaces around a line are removed; empty lines and
-//! lines that start with `#` are ignored. A secret has 16 to 1,024 visible ASCII characters, and at
-//! most eight are accepted. It must be random, because anyone who records network traffic can test
-//! guesses offline: create it with `openssl rand -base64 32`.
+//! [`file_encoding`] describes the accepted encodings. Spaces around a line are removed; empty
+//! lines and lines that start with `#` are ignored. A secret has 16 to 1,024 visible ASCII
+//! characters, and at most eight are accepted. It must be random, because anyone who records
+//! network traffic can test guesses offline: create it with `openssl rand -base64 32`.
 
+pub mod file_encoding;
 mod keyring;
-pub mod text;
 
 use std::fmt;
 use std::fs::File;
@@ -19,11 +19,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use blake2::{Blake2s256, Digest};
+use file_encoding::DecodedText;
+pub use file_encoding::NoText;
 pub use keyring::{Keyring, RELOAD_INTERVAL, SecretKind, reload_periodically};
 use secrecy::SecretString;
 use subtle::ConstantTimeEq;
-use text::DecodedText;
-pub use text::NoText;
 use zeroize::Zeroizing;
 
 /// Shorter secrets are too easy to guess.

@@ -5,7 +5,7 @@
 //! operators' requests. Field names and values are released: `docs/json.md` describes them.
 
 pub mod admin;
-pub mod history;
+pub mod chart_history;
 pub mod journal;
 pub mod metrics;
 pub mod node_names;

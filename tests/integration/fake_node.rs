@@ -14,7 +14,7 @@ use hive_secrets::{Keyring, Secrets};
 use hive_status::admin::{
     AdminCall, ClientListEntry, ClientListRequest, ClientsSnapshot, UserClientCount,
 };
-use hive_status::history::ChartHistory;
+use hive_status::chart_history::ChartHistory;
 use hive_status::journal::Journal;
 use hive_status::metrics::MetricsSource;
 use hive_status::{Liveness, Status};

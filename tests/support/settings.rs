@@ -23,7 +23,7 @@ use hive_redis::client::{Endpoint, RedisAccess};
 use hive_secrets::{Keyring, Secrets};
 use hive_sentinel::{RedisPasswordCheck, SentinelLimits, SentinelSettings};
 use hive_status::Status;
-use hive_status::history::ChartHistory;
+use hive_status::chart_history::ChartHistory;
 use hive_status::journal::Journal;
 use hive_status::metrics::MetricsSource;
 use redis_hive::cli::args;

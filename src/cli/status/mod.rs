@@ -1,14 +1,14 @@
 //! `redis-hive status`: fetches the status of a node and prints it as text or JSON, once or, with
-//! `--watch`, every second. `page` formats the text.
+//! `--watch`, every second. `text` has the layout for people.
 
-mod page;
+mod text;
 use std::io::{self, IsTerminal, Write};
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use hive_status::{Status, timestamp_now};
-use page::{DetailLevel, StyledLine, render_status, status_lines};
-pub(super) use page::{leader_changes, master_since, primary_cause};
+use text::{DetailLevel, StyledLine, render_status, status_lines};
+pub(super) use text::{leader_changes, master_since, primary_cause};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinSet;
 

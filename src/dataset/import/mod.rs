@@ -6,19 +6,21 @@
 //!
 //! This file holds the task that leads through these steps. `messages` has its requests and its
 //! status, and [`api`] their HTTP endpoint. `old_server` checks the old server and stops its
-//! writes, over a `connection`. `relay` carries the replication stream. `watcher` runs on a second
-//! node, and undoes a cutover whose node has died.
+//! writes, over a `connection`. `relay` carries the replication stream. `cutover_watcher` runs on a
+//! second node, and undoes a cutover whose node has died.
 
 pub mod api;
 mod connection;
+mod cutover_watcher;
 mod messages;
 mod old_server;
 mod relay;
-mod watcher;
 
 use std::time::Duration;
 
 pub use connection::OldServerAddress;
+use cutover_watcher::CutoverWatcher;
+pub(crate) use cutover_watcher::PeerHttpClient;
 use hive_election::{AdminRequest, AdminResult, ReplicationInfo};
 use hive_status::admin::{AdminError, AdminReply, Requester, RoutedReply};
 use hive_status::problem::Problem;
@@ -33,8 +35,6 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
-use watcher::CutoverWatcher;
-pub(crate) use watcher::PeerHttpClient;
 
 use crate::fake_master::FakeMaster;
 use crate::replacer::{DataChange, DataReplacer, IN_SYNC_TIMEOUT, flatten_reply, master_keys};

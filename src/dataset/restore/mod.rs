@@ -1,12 +1,12 @@
 //! Replaces the data of the hive by an RDB file: an upload ([`api`]), or a backup for an empty hive
-//! (`initial`).
+//! (`empty_hive`).
 //!
 //! The node of a replica saves the present data, and lets its Redis load the file as a full sync
 //! from the sidecar. The election then ranks the restored copy above all others, so that Redis
 //! becomes the master (ELECTION 2.11).
 
 pub mod api;
-pub(crate) mod initial;
+pub(crate) mod empty_hive;
 
 use std::time::Duration;
 

@@ -10,15 +10,15 @@ use std::collections::VecDeque;
 
 use hive_resp::{HeaderCache, ReplyFrame, Request, args};
 
+use super::client_settings::{MAX_SETTINGS_BYTES, SessionSettings};
 use super::retry::{RetryRequest, is_blocking_request};
 use super::rewrite::WaitBarrier;
-use super::settings::{MAX_SETTINGS_BYTES, SessionSettings};
 use super::{
     CloseReason, ExtendedState, NextTracked, ProtocolState, ReplyMode, SessionState, split_requests,
 };
 use crate::commands;
 use crate::commands::{ChannelKind, CommandEffect, ServerLocalRef, SessionSetting, TimeoutArg};
-use crate::scripts::ScriptSha;
+use crate::script_cache::ScriptSha;
 
 /// An incomplete request is held back up to this size, so that a change of master rarely finds half
 /// a request at the old master.

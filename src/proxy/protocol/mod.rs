@@ -8,17 +8,19 @@
 //!
 //! A *plain* request, such as GET or SET, gets one reply and leaves nothing behind in the
 //! connection. It is only counted, in this file. `effects.rs` tracks all other requests,
-//! `settings.rs` stores what they set, `retry.rs` repeats refused requests, and `rewrite.rs` has
-//! the requests that the proxy adds.
+//! `client_settings.rs` stores what they set, `retry.rs` repeats refused requests, and `rewrite.rs`
+//! has the requests that the proxy adds.
 
+mod client_settings;
 mod effects;
 mod retry;
 mod rewrite;
-mod settings;
 
 use std::collections::VecDeque;
 use std::num::NonZeroU64;
 
+use client_settings::SessionSettings;
+pub(crate) use client_settings::SetupRequests;
 pub use effects::script_texts;
 use effects::{PendingEffect, ScanCursors, TrackedRequest, is_login_request, request_effect};
 use hive_election::string_enum;
@@ -27,13 +29,11 @@ pub use retry::RetryAction;
 use retry::{ReplyRefusal, RetryRequest};
 use rewrite::WaitBarrier;
 pub use rewrite::{Rewrite, WAIT_BARRIER_REQUEST};
-use settings::SessionSettings;
-pub(crate) use settings::SetupRequests;
 
 use crate::clients::ClientState;
 use crate::commands;
 use crate::commands::{CommandEffect, SessionSetting, is_read_only, may_return_data};
-use crate::scripts::ScriptSha;
+use crate::script_cache::ScriptSha;
 
 /// The first byte of TLS: the type of a handshake record.
 const TLS_HANDSHAKE_BYTE: u8 = 0x16;

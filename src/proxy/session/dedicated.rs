@@ -26,7 +26,7 @@ use super::{
 use crate::clients::DedicatedReason;
 use crate::protocol::{CloseReason, MasterChangeKind, SessionState};
 use crate::splice::SplicePipe;
-use crate::sync::MarkerWait;
+use crate::sync_replicas::MarkerWait;
 use crate::upstream::{PoolHandle, Upstream};
 use crate::worker::TaskFlag;
 use crate::{socket, splice};

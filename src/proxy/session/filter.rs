@@ -12,7 +12,7 @@ use hive_election::Time;
 
 use super::{ClientSlot, ReconnectReason, SessionEnd};
 use crate::protocol::{ReplyDecision, Rewrite, SessionState};
-use crate::sync::MarkerWait;
+use crate::sync_replicas::MarkerWait;
 use crate::worker::{BlockedOn, Worker};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -32,7 +32,7 @@ use super::{
 };
 use crate::protocol::{CloseReason, MasterChangeKind, RetryAction};
 use crate::socket;
-use crate::sync::MarkerWait;
+use crate::sync_replicas::MarkerWait;
 use crate::upstream::{Upstream, UpstreamError};
 use crate::worker::{RouteSnapshot, Worker};
 

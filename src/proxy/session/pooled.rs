@@ -30,7 +30,7 @@ use super::{
 use crate::clients::DedicatedReason;
 use crate::commands::PoolableKind;
 use crate::protocol::{CloseReason, SetupRequests, split_requests};
-use crate::sync::MarkerWait;
+use crate::sync_replicas::MarkerWait;
 use crate::upstream::{PoolHandle, PooledClient, Upstream, UpstreamError};
 use crate::{commands, socket};
 

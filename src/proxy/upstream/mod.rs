@@ -4,12 +4,12 @@
 //! knows a session only by its [`SessionState`], and as a [`PooledClient`].
 //!
 //! [`setup`] sends the proxy's own requests, which prepare a connection. [`probe`] finds out
-//! whether the master accepts connections, and [`preload`] loads scripts into the replicas that may
-//! become the next master.
+//! whether the master accepts connections, and [`script_preload`] loads scripts into the replicas
+//! that may become the next master.
 
 mod pool;
-mod preload;
 mod probe;
+mod script_preload;
 mod setup;
 
 use std::cell::Cell;
@@ -20,8 +20,8 @@ use std::time::Duration;
 
 use hive_election::{RedisAddr, Route, Time};
 pub(crate) use pool::{ConnectionPool, PoolHandle};
-use preload::ScriptPreloader;
 use probe::MasterProbes;
+use script_preload::ScriptPreloader;
 use setup::SetupPool;
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::{TcpSocket, TcpStream};

@@ -13,7 +13,7 @@ use tokio::sync::Semaphore;
 
 use super::{PooledClient, UpstreamError, UpstreamMaster, open_connection};
 use crate::protocol::{CloseReason, SessionState, SetupRequests};
-use crate::scripts::ScriptSha;
+use crate::script_cache::ScriptSha;
 use crate::socket;
 use crate::worker::Worker;
 

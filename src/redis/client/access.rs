@@ -18,7 +18,7 @@ use subtle::{Choice, ConstantTimeEq};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::credentials::{AccessSettings, Credentials, PasswordSource, RedisLogin};
+use super::credential_files::{AccessSettings, Credentials, PasswordSource, RedisLogin};
 use super::tls::{CertificateValidity, CredentialsError};
 
 /// One of the two servers that have to accept new credentials.

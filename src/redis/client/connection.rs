@@ -28,7 +28,7 @@ use tokio_util::sync::CancellationToken;
 use zeroize::Zeroizing;
 
 use super::access::{RedisAccess, ServerKind};
-use super::credentials::{Credentials, RedisLogin};
+use super::credential_files::{Credentials, RedisLogin};
 use super::reply::{
     BusyReason, DecodeResult, RedisReply, ReplyDecoder, is_max_clients_error, redact_auth_error,
     sanitize_text,

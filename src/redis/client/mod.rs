@@ -6,7 +6,7 @@
 
 mod access;
 mod connection;
-mod credentials;
+mod credential_files;
 mod reply;
 mod tls;
 
@@ -17,8 +17,8 @@ pub use connection::{
     ConnectError, Connector, Endpoint, RedisConnection, RedisStream, StreamingConnection,
     StreamingError, protocol_error, replicaof_command,
 };
-pub(crate) use credentials::RedisLogin;
-pub use credentials::{AccessSettings, PasswordList, PasswordSource, TlsFiles};
+pub(crate) use credential_files::RedisLogin;
+pub use credential_files::{AccessSettings, PasswordList, PasswordSource, TlsFiles};
 pub(crate) use reply::sanitize_text;
 pub use reply::{BusyReason, RedisReply};
 pub use tls::{CredentialsError, NO_TLS_MESSAGE};

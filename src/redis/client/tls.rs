@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use std::{fmt, io};
 
-use hive_secrets::text::{BYTE_ORDER_MARK, DecodedText, numbered_lines};
+use hive_secrets::file_encoding::{BYTE_ORDER_MARK, DecodedText, numbered_lines};
 use hive_status::parse_compact_utc;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{Resumption, WebPkiServerVerifier};

@@ -1,17 +1,17 @@
 //! RDB files: the format, the transfer from a Redis, files that are either complete or absent, and
 //! the copies that are rescued before a Redis discards its data.
 
-mod file;
+mod atomic_file;
 mod format;
-mod rescue;
+mod rescued_copies;
 mod transfer;
 
-pub use file::{RdbWriter, TEMP_SUFFIX};
+pub use atomic_file::{RdbWriter, TEMP_SUFFIX};
 pub(crate) use format::may_be_too_old;
 pub use format::{
     MAX_METADATA_BYTES, RdbError, RdbMetadata, RdbValidator, RdbVersion, can_load_from,
     can_read_file, server_label, validate_rdb,
 };
-pub use rescue::{Rescue, Rescuer};
-pub(crate) use rescue::{RescueDirectory, RescueTask};
+pub use rescued_copies::{Rescue, Rescuer};
+pub(crate) use rescued_copies::{RescueDirectory, RescueTask};
 pub use transfer::{ForwardRdbError, FullSyncHeader, RdbChunk, forward_validated, receive_rdb};

@@ -2,10 +2,10 @@
 //! parts of a connection task that check, correct, store and copy settings.
 
 pub(crate) mod checks;
-pub(crate) mod metadata;
-pub(crate) mod pending;
-pub(crate) mod rotation;
-pub(crate) mod sync;
+pub(crate) mod copy_to_replicas;
+pub(crate) mod credential_rotation;
+pub(crate) mod election_metadata;
+pub(crate) mod from_election;
 
 use std::collections::BTreeMap;
 

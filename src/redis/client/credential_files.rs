@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use hive_secrets::text::{BYTE_ORDER_MARK, DecodedText, TextEncoding, TextSource};
+use hive_secrets::file_encoding::{BYTE_ORDER_MARK, DecodedText, TextEncoding, TextSource};
 use hive_secrets::{SecretsError, read_small_file};
 use secrecy::{ExposeSecret, SecretString};
 use zeroize::Zeroizing;

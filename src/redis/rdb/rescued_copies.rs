@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::file::{TEMP_SUFFIX, TempFile};
+use super::atomic_file::{TEMP_SUFFIX, TempFile};
 use super::transfer::{FullSyncHeader, RdbChunk, receive_rdb};
 use crate::client::{Connector, Endpoint};
 use crate::status::StatusRegistry;

@@ -211,7 +211,7 @@ fn clients_summary(status: &Status) -> Vec<String> {
 
 /// The root cause of the most severe problem, or `None` if the hive is healthy. If the hive has no
 /// master, the result says why.
-pub(in crate::cli) fn primary_cause(status: &Status) -> Option<Diagnosis> {
+pub(crate) fn primary_cause(status: &Status) -> Option<Diagnosis> {
     group_problems(status).into_iter().next().map(|group| group.cause)
 }
 
@@ -550,7 +550,7 @@ fn transition_lines(status: &Status, width: usize) -> Vec<StyledLine> {
     lines
 }
 
-pub(in crate::cli) fn leader_changes(
+pub(crate) fn leader_changes(
     transitions: &[Transition],
 ) -> impl DoubleEndedIterator<Item = &Transition> {
     transitions.iter().filter(|it| LEADER_CHANGE_KINDS.contains(&it.kind.as_str()))
@@ -558,7 +558,7 @@ pub(in crate::cli) fn leader_changes(
 
 /// The journal entry in which `master` became the master. If the journal does not reach back that
 /// far, its oldest entry with this master.
-pub(in crate::cli) fn master_since(
+pub(crate) fn master_since(
     master: Option<SocketAddr>,
     transitions: &[Transition],
 ) -> Option<&Transition> {

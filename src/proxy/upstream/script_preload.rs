@@ -18,7 +18,7 @@ use tokio::task::spawn_local;
 use super::setup::SetupClient;
 use super::{UpstreamState, open_connection};
 use crate::protocol::{SessionState, SetupRequests};
-use crate::scripts::{ScriptCache, ScriptSha};
+use crate::script_cache::{ScriptCache, ScriptSha};
 use crate::worker::{SuccessorRedis, Worker};
 
 /// Scripts that sessions report within this time are loaded together.
