@@ -291,15 +291,15 @@ pub struct BackupSettings {
     pub keep: usize,
 }
 
-/// How a standby site reaches the first site: the hive whose data it copies until it is promoted.
+/// How a standby site reaches the primary site: the hive whose data it copies until it is promoted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Standby {
-    /// The address of the first site, in the form that `redis-hive import start` takes. It contains
-    /// no password.
+    /// The address of the primary site, in the form that `redis-hive import start` takes. It
+    /// contains no password.
     pub of: String,
-    /// The file with the password of the first site. It is read again for every import.
+    /// The file with the password of the primary site. It is read again for every import.
     pub password_file: Option<PathBuf>,
-    /// The file with the CA certificates that signed the certificate of the first site.
+    /// The file with the CA certificates that signed the certificate of the primary site.
     pub ca_file: Option<PathBuf>,
 }
 

@@ -79,7 +79,7 @@ pub struct DatasetReport {
     pub restore_problem: Option<Problem>,
     /// `None` unless the hive is a standby site that has not been promoted.
     pub standby: Option<StandbyStatus>,
-    /// Why this node's copy of the first site is behind, or why the node has no copy.
+    /// Why this node's copy of the primary site is behind, or why the node has no copy.
     pub standby_lag_reason: Option<String>,
 }
 
@@ -173,7 +173,7 @@ impl DatasetServices {
         Ok((services, endpoints))
     }
 
-    /// The current state of the tasks. `primary_site` is the address of the first site while this
+    /// The current state of the tasks. `primary_site` is the address of the primary site while this
     /// hive is its standby site, and `None` otherwise.
     pub fn report(&self, primary_site: Option<&str>) -> DatasetReport {
         let import = self.import.borrow();

@@ -1,8 +1,8 @@
-//! A standby site (`--standby-of`) is a hive that keeps a copy of another hive, the first site, and
-//! serves no clients until it is promoted.
+//! A standby site (`--standby-of`) is a hive that keeps a copy of another hive, the primary site
+//! ("first site" in the manual), and serves no clients until it is promoted.
 //!
 //! [`StandbyGate`] refuses the clients of a standby site. It also refuses the clients of a hive
-//! whose data another hive has taken over. `StandbyImporter` keeps an import from the first site
+//! whose data another hive has taken over. `StandbyImporter` keeps an import from the primary site
 //! running on one node.
 
 use std::path::Path;
@@ -24,7 +24,7 @@ use crate::import::{ImportCommand, ImportPhase, ImportRequest, ImportStatus, Sta
 /// time between two attempts.
 const STANDBY_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// The longest pause after imports that copied nothing. Each attempt may cost the master of the
-/// first site a fork and a full sync, but the copy should still start soon after a repair.
+/// primary site a fork and a full sync, but the copy should still start soon after a repair.
 const MAX_IMPORT_BACKOFF: Duration = Duration::from_secs(300);
 /// The size limit of `--standby-ca-file`.
 const MAX_CA_FILE_BYTES: usize = 48 << 10;
@@ -52,8 +52,8 @@ impl StandbyGate {
         StandbyGate { primary_site, ..StandbyGate::default() }
     }
 
-    /// The address of the first site while this hive is its standby site. `None` once this hive has
-    /// data of its own, and without `--standby-of`.
+    /// The address of the primary site while this hive is its standby site. `None` once this hive
+    /// has data of its own, and without `--standby-of`.
     pub fn primary_site(&self) -> Option<&str> {
         self.primary_site.as_deref().filter(|_| self.is_copying == Some(true))
     }
@@ -130,7 +130,7 @@ fn master_copy(view: &ElectionStatus) -> Option<&DataCopy> {
     copies.find(|copy| copy.info.run_id == run_id)
 }
 
-/// The task that starts an import from the first site whenever no node of the hive runs one.
+/// The task that starts an import from the primary site whenever no node of the hive runs one.
 pub(crate) struct StandbyImporter {
     pub config: hive_config::Standby,
     pub status: watch::Receiver<Arc<Status>>,
@@ -206,7 +206,7 @@ impl StandbyImporter {
         }
     }
 
-    /// Asks the import task to copy the first site. Returns whether this node imports.
+    /// Asks the import task to copy the primary site. Returns whether this node imports.
     ///
     /// # Errors
     ///
@@ -274,7 +274,7 @@ fn import_backoff(failures: u32) -> Duration {
     STANDBY_CHECK_INTERVAL.saturating_mul(2_u32.saturating_pow(failures)).min(MAX_IMPORT_BACKOFF)
 }
 
-/// The password of the first site. The file is read for every import, because it may change.
+/// The password of the primary site. The file is read for every import, because it may change.
 fn primary_site_password(file: Option<&Path>) -> Result<Option<SecretString>, String> {
     let Some(file) = file else {
         return secret_from_env("HIVE_IMPORT_PASSWORD")
@@ -296,7 +296,7 @@ pub(crate) fn standby_status(primary_site: &str, import: &ImportStatus) -> Stand
     }
 }
 
-/// Why this node's copy of the first site is behind, or why the node has no copy.
+/// Why this node's copy of the primary site is behind, or why the node has no copy.
 pub(crate) fn lag_reason(import: &ImportStatus) -> Option<String> {
     let is_healthy = match import.state {
         ImportPhase::Done => true,

@@ -2,10 +2,11 @@
 //!
 //! 1. **Campaign** (ELECTION 4.2, 4.4): it asks its peers whether they have a leader, and probes
 //!    for a surviving master. This raises no epoch and disconnects no client.
-//! 2. **Vote request** (4.4): the candidate that ranks first asks all reachable nodes for votes.
-//!    `voter` holds their side.
-//! 3. **Promotion** (4.6): with all votes, it freezes its own copy, compares it with the frozen
-//!    copies of the voters, and promotes its Redis. With a surviving master it leads at once.
+//! 2. **Vote request** (rule 4.4): the candidate that ranks first asks all reachable nodes for
+//!    votes. `voter` holds their side.
+//! 3. **Promotion** (rule 4.6): with all votes, it freezes its own copy, compares it with the
+//!    frozen copies of the voters, and promotes its Redis. With a surviving master it leads at
+//!    once.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -45,7 +46,7 @@ pub(crate) struct CandidateState {
     pub(crate) successor: Option<NodeId>,
     /// The next heartbeat asks the peers for a reply.
     pub(crate) wants_reply: bool,
-    /// The first round of probes for a surviving master has ended or timed out (4.3).
+    /// The first round of probes for a surviving master has ended or timed out (rule 4.3).
     pub(crate) probes_done: bool,
     /// The better candidate that this node waits for, and since when.
     pub(crate) better_candidate: Option<(NodeId, Time)>,
@@ -78,8 +79,8 @@ pub(crate) struct Candidacy {
     /// A refusal, which ends the candidacy in the next tick.
     refusal: Option<(NodeId, VoteRefusalReason)>,
     pub(crate) started_at: Time,
-    /// `started_at` on the boot-time clock, from which the first lease counts (8). `None` if no
-    /// votes were requested because the leadership was transferred.
+    /// `started_at` on the boot-time clock, from which the first lease counts (rule 8). `None` if
+    /// no votes were requested because the leadership was transferred.
     sent_at: Option<Time>,
     step: CandidacyStep,
 }
@@ -169,7 +170,7 @@ impl Election {
     }
 
     /// Stops forwarding if the last master is gone or another Redis answers at its address. That
-    /// Redis may be empty or belong to somebody else (2.10).
+    /// Redis may be empty or belong to somebody else (rule 2.10).
     fn hold_if_master_replaced(&mut self) {
         let last = self.role.last_leadership.map(|last| last.master);
         let gone = self.watch.current.is_some_and(|watched| {
@@ -181,7 +182,7 @@ impl Election {
     }
 
     /// Keeps probing for a surviving master, and notes when the first round is complete. No votes
-    /// are requested before that (4.3).
+    /// are requested before that (rule 4.3).
     fn advance_campaign_probes(&mut self, now: Time) {
         let Some(candidate) = self.role.candidate() else { return };
         let started_at = candidate.started_at;
@@ -199,14 +200,14 @@ impl Election {
                 candidate.probes_done = true;
             }
             // Ask the peers for a reply at the start of the campaign, and again at every heartbeat
-            // interval (4.2).
+            // interval (rule 4.2).
             let unheard = self.heartbeats.seq < candidate.first_seq;
             candidate.wants_reply = self.heartbeats.last_sent.is_none() || late || unheard;
         }
     }
 
     /// Whether a peer that refused its vote because it had a leader still follows that
-    /// leader (4.2).
+    /// leader (rule 4.2).
     fn is_vetoed(&mut self, now: Time) -> bool {
         let Some(candidate) = self.role.candidate_mut() else { return false };
         let peers = &self.peers;
@@ -246,7 +247,7 @@ impl Election {
     }
 
     /// The node that is taking over in a switchover. For a limited time no other node requests or
-    /// receives votes, so that no election disturbs the switchover (6.4). It is the named
+    /// receives votes, so that no election disturbs the switchover (rule 6.4). It is the named
     /// successor, or a peer that reports the transfer itself.
     pub(crate) fn awaited_successor(&self, now: Time) -> Option<NodeId> {
         let candidate = self.role.candidate()?;
@@ -278,7 +279,7 @@ impl Election {
     }
 
     /// Whether the campaign may continue: every reachable peer has replied, or the election timeout
-    /// has passed and the silent peers are excluded (4.4).
+    /// has passed and the silent peers are excluded (rule 4.4).
     fn await_peer_replies(&mut self, now: Time) -> bool {
         let Some(candidate) = self.role.candidate() else { return false };
         let late = now.since(candidate.started_at) >= self.settings.election_timeout;
@@ -309,7 +310,7 @@ impl Election {
         true
     }
 
-    /// These peers are neither asked for votes nor waited for until they reply again (4.4).
+    /// These peers are neither asked for votes nor waited for until they reply again (rule 4.4).
     fn exclude_peers(&mut self, nodes: Vec<NodeId>) {
         let seq = self.heartbeats.seq;
         if let Some(candidate) = self.role.candidate_mut() {
@@ -318,7 +319,7 @@ impl Election {
     }
 
     /// Requests votes if this node ranks first. Otherwise waits a limited time for the better
-    /// candidate (4.4).
+    /// candidate (rule 4.4).
     fn request_votes_or_defer(&mut self, now: Time) {
         let own = self.own_rank();
         if let Some(best) = self.best_candidate_above(&own) {
@@ -347,7 +348,7 @@ impl Election {
     fn defer_to_candidate(&mut self, best: CandidateRank, now: Time) {
         let timeout = self.deferral_timeout(&best, now);
         // While an earlier leader, perhaps this node, may still have a lease, no candidate can win.
-        // That time must not count against the better candidate (8).
+        // That time must not count against the better candidate (rule 8).
         let lease_pending =
             self.vote_blocked_until(self.settings.me).is_some() || self.holds_lease();
         let Some(candidate) = self.role.candidate_mut() else { return };
@@ -369,7 +370,7 @@ impl Election {
     }
 
     /// How long to wait for a better candidate to request votes. `None` means no limit, while its
-    /// Redis makes progress in loading a copy (2.2).
+    /// Redis makes progress in loading a copy (rule 2.2).
     fn deferral_timeout(&self, best: &CandidateRank, now: Time) -> Option<Duration> {
         let loading = best.copy.is_some_and(|copy| copy.state == CopyState::Loading);
         if loading && self.peers.is_load_progressing(best.node, now, LOAD_STALL_TIMEOUT) {
@@ -397,7 +398,7 @@ impl Election {
     // --- The vote request ---
 
     /// Checks that this node can lead at all: with a surviving master, with its own complete copy,
-    /// or as the first master of an empty hive (2.7).
+    /// or as the first master of an empty hive (rule 2.7).
     fn require_electable(&self) -> Result<(), WaitReason> {
         if let Some(reason) = self.quorum_unreachable_reason() {
             return Err(WaitKind::Quorum.with_text(reason));
@@ -437,7 +438,7 @@ impl Election {
         }
     }
 
-    /// Requests votes for the next epoch from all reachable nodes that are not excluded (4.4).
+    /// Requests votes for the next epoch from all reachable nodes that are not excluded (rule 4.4).
     fn request_votes(&mut self) {
         let now = self.now();
         let epoch = self.next_epoch(self.settings.me);
@@ -580,7 +581,7 @@ impl Election {
 
     // --- From the votes to the new master ---
 
-    /// Takes as many steps of the candidacy as are possible now (4.6).
+    /// Takes as many steps of the candidacy as are possible now (rule 4.6).
     fn advance_candidacy(&mut self) {
         loop {
             let Some(candidacy) = self.role.candidacy() else { return };
@@ -657,7 +658,7 @@ impl Election {
             return self.abandon_candidacy(reason, None);
         }
         // With `--sync-replicas`, this node's own vote counts only after its Redis has stored the
-        // epoch (8.3).
+        // epoch (rule 8.3).
         if self.sync.enabled && !self.has_stored_epoch(self.epochs.joined) {
             return;
         }
@@ -690,7 +691,7 @@ impl Election {
         let silent = watched.silent_since.is_some()
             || self.probes.fresh(addr, now).is_some_and(|a| a.state == RedisState::Silent);
         let complete = self.local.copy().is_some_and(|copy| copy.is_complete());
-        // A winner without data sets no fence: the old master may have the only copy (2.8).
+        // A winner without data sets no fence: the old master may have the only copy (rule 2.8).
         if silent && !watched.gone && complete && addr != self.settings.redis {
             self.actions.push(Action::Fence { master: watched.master, to: RedisAddr::DETACHED });
         }
@@ -866,7 +867,7 @@ impl Election {
     // --- Promotion without votes, in a switchover ---
 
     /// Promotes the local Redis without votes, because the leader has transferred the leadership
-    /// and this copy has all its data (6.4).
+    /// and this copy has all its data (rule 6.4).
     pub(crate) fn promote_for_transfer(&mut self, transfer: TransferLeadership) {
         let Some(frozen) = self.local.info() else { return };
         let now = self.now();
@@ -931,7 +932,7 @@ impl CandidateState {
         }
     }
 
-    /// Excludes this peer until it confirms a later frame than `seq` (4.4).
+    /// Excludes this peer until it confirms a later frame than `seq` (rule 4.4).
     fn exclude(&mut self, node: NodeId, seq: u64) {
         self.excluded.insert(node, seq);
     }
@@ -979,7 +980,7 @@ impl Candidacy {
         }
     }
 
-    /// A candidacy that starts at the promotion, because a transfer replaces the votes (6).
+    /// A candidacy that starts at the promotion, because a transfer replaces the votes (rule 6).
     fn from_transfer(
         transfer: &TransferLeadership,
         frozen: ReplicationInfo,

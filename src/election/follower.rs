@@ -1,5 +1,5 @@
-//! The follower: when its leader counts as lost (ELECTION 4.1), which leader a node follows (4.7),
-//! and how it takes over when its leader transfers the leadership (4.3, 6).
+//! The follower: when its leader counts as lost (ELECTION 4.1), which leader a node follows (rule
+//! 4.7), and how it takes over when its leader transfers the leadership (rules 4.3, 6).
 
 use alloc::format;
 use alloc::string::String;
@@ -22,10 +22,10 @@ use crate::{
 /// Why a node does not follow a leader at once.
 enum FollowObstacle {
     /// The local copy ranks above the master's. The node waits a while for the leader to step
-    /// down (4.8).
+    /// down (rule 4.8).
     BetterLocalCopy,
     /// The local copy is of another lineage and may be better. Following would destroy it, so the
-    /// node does not follow (2.8).
+    /// node does not follow (rule 2.8).
     ProtectedLineage,
 }
 
@@ -75,7 +75,7 @@ impl Election {
         }
     }
 
-    /// Why this leader counts as lost; `None` if it does not (4.1).
+    /// Why this leader counts as lost; `None` if it does not (rule 4.1).
     fn leader_loss_reason(&self, leadership: &Leadership) -> Option<(Cause, String)> {
         let now = self.now();
         let leader = leadership.leader;
@@ -120,7 +120,7 @@ impl Election {
     }
 
     /// The newest known state of this leadership. The leader may have continued in a later
-    /// epoch (5), or its master may have a new replication id.
+    /// epoch (rule 5), or its master may have a new replication id.
     fn latest_leadership(&self, leadership: &Leadership) -> Leadership {
         let now = self.now();
         let leader = leadership.leader;
@@ -144,8 +144,8 @@ impl Election {
 
     // --- Finding a leader ---
 
-    /// Follows the best leader that is heard, unless a vote or the local copy forbids it (4.7).
-    /// Returns whether this node follows now.
+    /// Follows the best leader that is heard, unless a vote or the local copy forbids it (rule
+    /// 4.7). Returns whether this node follows now.
     pub(crate) fn try_follow(&mut self) -> bool {
         let best = self.followable_leaders().into_iter().max_by(Leadership::precedence);
         let Some(leadership) = best else { return false };
@@ -209,7 +209,7 @@ impl Election {
         possible.collect()
     }
 
-    /// Whether following this leader could overwrite a better local copy (4.7, 2.8).
+    /// Whether following this leader could overwrite a better local copy (rules 4.7, 2.8).
     fn follow_obstacle(&self, leadership: &Leadership) -> Option<FollowObstacle> {
         let own = self.local.copy().filter(|copy| copy.is_complete())?;
         let Master { addr, run_id, .. } = leadership.master;
@@ -249,7 +249,7 @@ impl Election {
     }
 
     /// Whether a candidate with a better copy has waited long enough for the leader to step
-    /// down (4.7).
+    /// down (rule 4.7).
     fn has_waited_for_step_down(&self) -> bool {
         let (now, limit) = (self.now(), self.settings.vote_timeout());
         self.role.candidate().is_some_and(|candidate| now.since(candidate.started_at) >= limit)
@@ -292,7 +292,7 @@ impl Election {
     // --- Taking over the leadership ---
 
     /// Takes over the leadership if the last leader has transferred it, in an epoch above all known
-    /// ones (4.3, 6).
+    /// ones (rules 4.3, 6).
     pub(crate) fn handle_transfers(&mut self) {
         for (from, transfer, acked_seq) in mem::take(&mut self.inbox.transfers) {
             if self.is_transfer_valid(from, &transfer) {
@@ -337,8 +337,8 @@ impl Election {
         else {
             return;
         };
-        // If the master stays the same (4.3), it must still be a master. A demoted Redis must not
-        // be promoted here, because its copy was not compared with the others.
+        // If the master stays the same (rule 4.3), it must still be a master. A demoted Redis must
+        // not be promoted here, because its copy was not compared with the others.
         let same_master = transfer.master.run_id == transfer.previous.master.run_id;
         if same_master && own.role != RedisRole::Master {
             return;

@@ -167,7 +167,7 @@ impl Election {
 
     /// The data summaries that leaders compare in a split brain: this node's own, and those of the
     /// leaders that it hears directly. Relaying them lets two leaders without a direct link resolve
-    /// the split brain (5).
+    /// the split brain (rule 5).
     fn leader_summaries(&self, now: Time) -> Vec<LeaderSummary> {
         let own = self.role.leader().map_or(Vec::new(), |leader| leader.rivals.summaries.clone());
         let heard = self.peers.heartbeats(now).flat_map(|(node, _, heartbeat)| {

@@ -1,8 +1,8 @@
 //! The leader: what it checks in every tick, and when it steps down (ELECTION 4.8).
 //!
 //! An *acting leader* leads with the Redis of another node as master, because that Redis has
-//! survived its sidecar (4.3). It returns the leadership when the sidecar is back, and moves the
-//! master if the sidecar stays away.
+//! survived its sidecar (rule 4.3). It returns the leadership when the sidecar is back, and moves
+//! the master if the sidecar stays away.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -47,20 +47,20 @@ pub(crate) struct LeaderState {
     /// The number of this node's first frame as leader. A peer's heartbeat that confirms this frame
     /// was sent after the promotion.
     first_seq: u64,
-    /// The other leaders in a split brain (5).
+    /// The other leaders in a split brain (rule 5).
     pub(crate) rivals: RivalLeaders,
     /// The term of the master's copy, which an acting leader tracks in place of the master's own
-    /// node (2.6).
+    /// node (rule 2.6).
     pub(crate) master_term: Option<Term>,
     /// The replicas that may have been in sync in this epoch, and so share the master's term. If no
     /// node hears one of them any more, a new epoch begins.
     pub(crate) epoch_replicas: BTreeSet<NodeId>,
-    /// The running switchover (6).
+    /// The running switchover (rule 6).
     pub(crate) switchover: Option<Switchover>,
     pub(crate) sidecar_check: SidecarCheck,
 }
 
-/// An acting leader's checks whether the sidecar beside its master is alive (4.3).
+/// An acting leader's checks whether the sidecar beside its master is alive (rule 4.3).
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct SidecarCheck {
     pub(crate) requested_at: Option<Time>,
@@ -77,7 +77,7 @@ pub(crate) struct StepDownLog {
     /// The last moment at which pause mode was on.
     last_paused_at: Time,
     /// The master in whose favour this node stepped down. Its data may replace the local copy even
-    /// if that ranks higher (4.11, 5).
+    /// if that ranks higher (rules 4.11, 5).
     pub(crate) preferred_master: Option<RunId>,
     /// For each better copy for which this node has stepped down: the time of the last step-down,
     /// and the number of earlier ones.
@@ -188,7 +188,7 @@ impl Election {
     }
 
     /// Updates the leadership when the master's replication id changes. As long as the run id is
-    /// the same, the master still has the same data (2.5).
+    /// the same, the master still has the same data (rule 2.5).
     fn refresh_master_replid(&mut self) {
         let copy = self.master_copy();
         if let Some(mut leadership) = self.leadership()
@@ -203,9 +203,9 @@ impl Election {
     /// Continues in a new epoch with the same master, if one of these has happened:
     ///
     /// - A rival has stepped down for this leader, or a follower knows a later epoch. Proxies never
-    ///   return to an older epoch, so they could not forward to this master (5).
-    /// - A replica is lost, and may lead alone with the current term (4.8).
-    /// - A lost copy is in sync again, and only counts in a new epoch (8.3).
+    ///   return to an older epoch, so they could not forward to this master (rule 5).
+    /// - A replica is lost, and may lead alone with the current term (rule 4.8).
+    /// - A lost copy is in sync again, and only counts in a new epoch (rule 8.3).
     pub(crate) fn renew_epoch_if_needed(&mut self, no_rivals: bool) {
         let me = self.settings.me;
         let Some(leader) = self.role.leader() else { return };
@@ -227,7 +227,7 @@ impl Election {
         });
         let ahead = ahead.map(|(node, _, _)| node);
         // With `--sync-replicas`, new epochs serve to make lost copies count again. A replica that
-        // disappears does not start one (8.3).
+        // disappears does not start one (rule 8.3).
         let lost = if no_rivals && !self.sync.enabled { self.find_lost_replica() } else { None };
         let readmitted = if no_rivals { self.find_readmittable() } else { None };
         let reason = match (&conceded, ahead, lost) {
@@ -261,8 +261,8 @@ impl Election {
 
     // --- Stepping down ---
 
-    /// Why the master counts as lost; `None` if it does not (4.8). If somebody else has demoted it,
-    /// the leader steps down and does not promote it again.
+    /// Why the master counts as lost; `None` if it does not (rule 4.8). If somebody else has
+    /// demoted it, the leader steps down and does not promote it again.
     fn master_loss_reason(&self) -> Option<String> {
         let leader = self.role.leader()?;
         let master = leader.leadership.master;
@@ -321,8 +321,8 @@ impl Election {
             && (info.is_handed_over() || !self.switchover_may_have_demoted())
     }
 
-    /// A reachable node that can be promoted and has a better copy than the master (4.8). It is a
-    /// candidate, or a follower that keeps its Redis detached.
+    /// A reachable node that can be promoted and has a better copy than the master (rule 4.8). It
+    /// is a candidate, or a follower that keeps its Redis detached.
     ///
     /// Its copy must have been read after this node's promotion, and the master's copy after that.
     /// Otherwise an outdated reading could make the master look worse.
@@ -374,8 +374,8 @@ impl Election {
         Some((key.0, format!("{} has a better copy", key.0)))
     }
 
-    /// Ends this node's leadership and makes it a candidate (4.8). With `hold_clients`, the proxies
-    /// stop forwarding to the master.
+    /// Ends this node's leadership and makes it a candidate (rule 4.8). With `hold_clients`, the
+    /// proxies stop forwarding to the master.
     pub(crate) fn step_down(
         &mut self,
         cause: Cause,
@@ -394,7 +394,7 @@ impl Election {
         let now = self.now();
         // A step-down without a successor tells the peers that no lease is left, so they may vote
         // at once. If the master may still accept writes under the lease, such a step-down is not
-        // announced, and the peers wait for the lease to end (8).
+        // announced, and the peers wait for the lease to end (rule 8).
         let has_lease = self.lease_left().is_some_and(|remaining| !remaining.is_zero());
         let lease_ended = !has_lease || !self.master_may_write(leadership.master.addr);
         if successor.is_some() || lease_ended {
@@ -417,7 +417,7 @@ impl Election {
         self.become_candidate(TransitionReason::SteppedDown, cause, reason);
     }
 
-    /// Steps down in favour of another copy (4.8, 5). A local master is detached, so that no
+    /// Steps down in favour of another copy (rules 4.8, 5). A local master is detached, so that no
     /// election takes it for a surviving master.
     pub(crate) fn step_down_and_detach(&mut self, cause: Cause, reason: String, successor: NodeId) {
         let is_local = self
@@ -447,7 +447,7 @@ impl Election {
 
     /// Remembers that a leader has stepped down.
     pub(crate) fn record_step_down(&mut self, step_down: StepDown, now: Time) {
-        // A vote no longer binds this node once its candidate has led and stepped down (4.5).
+        // A vote no longer binds this node once its candidate has led and stepped down (rule 4.5).
         let fulfilled = self.role.vote.is_some_and(|vote| {
             vote.candidate == step_down.leader && vote.epoch <= step_down.epoch
         });
@@ -497,7 +497,7 @@ impl Election {
         });
         let Some((successor, peer, _)) = master_node else { return false };
         // The successor's lease counts from a frame of its own that this node has confirmed.
-        // Without one, it would start with no lease (8).
+        // Without one, it would start with no lease (rule 8).
         let mut confirmed = self
             .heartbeats
             .last_sent

@@ -2,8 +2,8 @@
 //! replaces good data with worse data.
 //!
 //! It is a pure state machine. It has no clock, socket, thread or randomness of its own, so the
-//! simulator can replay every run from a seed. "ELECTION 4.5", or "(4.5)" in this crate, cites a
-//! rule of docs/election-rules.md.
+//! simulator can replay every run from a seed. "ELECTION 4.5", or "(rule 4.5)" in this crate, cites
+//! a rule of docs/election-rules.md.
 //!
 //! # Driving it
 //!
@@ -16,7 +16,7 @@
 //! 3. Sleep until the next input or the deadline.
 //!
 //! An input only records facts, and the tick decides. So a node that was busy reads the heartbeats
-//! that wait in its sockets before it concludes that a peer is silent (3).
+//! that wait in its sockets before it concludes that a peer is silent (rule 3).
 //!
 //! # The files
 //!
@@ -160,14 +160,14 @@ pub struct Election {
     membership: Arc<Membership>,
     /// The `--members` and `--quorum` of the last leader, if they conflict with this node's. This
     /// node counts for no quorum while enough nodes may have those settings to elect a
-    /// leader (8.2).
+    /// leader (rule 8.2).
     outvoted_by: Option<Arc<Membership>>,
     local: LocalRedis,
     metadata: MetadataCache,
     watch: MasterWatch,
     /// When this node last knew of a copy anywhere, or started. An empty hive waits
     /// `--bootstrap-timeout` from then on for silent addresses before it elects its first
-    /// master (2.7).
+    /// master (rule 2.7).
     copy_seen_at: Time,
     /// The replication id and offset that each peer last reported in the master's stream. After a
     /// split brain, they show where the data of the two leaders diverged.
@@ -193,11 +193,11 @@ pub struct Election {
     routing: RoutingState,
     sessions: SessionTracker,
     orders: OrderTracker,
-    /// The file or import that the local Redis is loading (2.11).
+    /// The file or import that the local Redis is loading (rule 2.11).
     restore: Option<PendingRestore>,
     /// The data that the local Redis has restored, until it is the master.
     restored: Option<RestoredCopy>,
-    /// With `--restore-from`: no node has a backup, so the hive may start empty (2.13).
+    /// With `--restore-from`: no node has a backup, so the hive may start empty (rule 2.13).
     bootstrap_empty: bool,
     heartbeats: HeartbeatTracker,
     event_log: EventLog,

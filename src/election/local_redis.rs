@@ -36,14 +36,14 @@ pub(crate) struct LocalRedis {
     /// When the link to the current master came up.
     link_up_since: Option<Time>,
     /// The first offset that the master reported after the link came up. The replica is in sync
-    /// once it has reached it (2.3).
+    /// once it has reached it (rule 2.3).
     sync_target_offset: Option<u64>,
     /// The offset after a full sync, until the master sends more data. Redis reports the link as up
     /// for as much as a second before that.
     loaded_offset: Option<u64>,
-    /// The master's copy when the last full sync began (2.2).
+    /// The master's copy when the last full sync began (rule 2.2).
     sync_origin: Option<SyncOrigin>,
-    /// The term of the copy, if known (2.6).
+    /// The term of the copy, if known (rule 2.6).
     pub(crate) term: Option<Term>,
     /// The master's term, and an offset that the master had in that term. The local copy gets this
     /// term when it reaches that offset.
@@ -120,8 +120,8 @@ impl Election {
         self.orders.record_redis_gone();
     }
 
-    /// Updates the lineage of the local copy (2.4), whether it is in sync (2.3), and when a copy
-    /// was last known anywhere (2.7).
+    /// Updates the lineage of the local copy (rule 2.4), whether it is in sync (rule 2.3), and when
+    /// a copy was last known anywhere (rule 2.7).
     pub(crate) fn refresh_copy(&mut self, now: Time) {
         self.refresh_lineage();
         let run_id = self.local.run_id();
@@ -149,7 +149,7 @@ impl Election {
     }
 
     /// Remembers the master's lineage, offset and term at the start of a full sync. The local copy
-    /// is ranked by them while it loads (2.2).
+    /// is ranked by them while it loads (rule 2.2).
     pub(crate) fn record_sync_origin(&mut self) {
         let master = self.role.last_leadership.map(|last| last.master);
         if let Some(master) = master {
@@ -348,7 +348,7 @@ impl LocalRedis {
 
     /// Notes that the master had this offset in this term at the time `at`, so that the local copy
     /// gets the term when it reaches the offset. Ignored unless the replication link was already up
-    /// at that time (2.6).
+    /// at that time (rule 2.6).
     pub(crate) fn record_term_offset(&mut self, term: Term, offset: u64, at: Time) {
         let link_was_up = self.link_up_since.is_some_and(|since| at > since);
         if link_was_up && self.term_target.is_none_or(|(known, _)| known != term) {
@@ -423,14 +423,14 @@ impl LocalRedis {
     }
 
     /// Notes an offset that the master reported at the time `at`. The first one after the link came
-    /// up is the offset that the replica must reach to be in sync (2.3).
+    /// up is the offset that the replica must reach to be in sync (rule 2.3).
     fn record_master_offset(&mut self, offset: u64, at: Time) {
         if self.sync_target_offset.is_none() && self.link_up_since.is_some_and(|since| at > since) {
             self.sync_target_offset = Some(offset);
         }
     }
 
-    /// Sets a lineage that is known for certain (2.4).
+    /// Sets a lineage that is known for certain (rule 2.4).
     pub(crate) fn set_lineage(&mut self, lineage: LineageId) {
         (self.lineage, self.provisional_lineage) = (Some(lineage), false);
     }
@@ -446,7 +446,8 @@ impl LocalRedis {
             && (self.lineage.is_none() || self.provisional_lineage)
     }
 
-    /// Uses the replication id as a provisional lineage, until a node knows the real one (2.4).
+    /// Uses the replication id as a provisional lineage, until a node knows the real one (rule
+    /// 2.4).
     pub(crate) fn assume_lineage(&mut self) {
         if let (None, Some((info, _))) = (self.lineage, &self.info) {
             (self.lineage, self.provisional_lineage) = (Some(info.replid), true);

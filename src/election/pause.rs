@@ -152,7 +152,7 @@ impl Election {
 
     // --- The pause after another hive has taken over the data ---
 
-    /// Begins a pause without an end if another hive has taken over the master's data (2.14).
+    /// Begins a pause without an end if another hive has taken over the master's data (rule 2.14).
     /// Otherwise the nodes would elect a new master, whose writes the other hive would not get.
     ///
     /// The other hive cannot talk to these nodes, so it signals the handover by making the master a

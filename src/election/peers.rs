@@ -218,7 +218,7 @@ impl KnownPeers {
     }
 
     /// Notes which incarnation runs at this address. A different one proves that the previous one
-    /// has died (4.1).
+    /// has died (rule 4.1).
     fn record_incarnation(&mut self, node: NodeId, incarnation: Incarnation, now: Time) {
         if let Some(peer) = self.map.get(&node)
             && peer.incarnation != incarnation
@@ -398,7 +398,7 @@ pub(crate) struct PeerAddresses {
     /// DNS has answered in full at least once.
     pub(crate) dns_answered: bool,
     /// The newest complete answer lists this node. While it does not, the other nodes may not know
-    /// of this node, so this node must not start an empty hive (2.7).
+    /// of this node, so this node must not start an empty hive (rule 2.7).
     pub(crate) lists_me: bool,
     /// Since when DNS has returned no address at all.
     dns_empty_since: Option<Time>,
@@ -566,7 +566,7 @@ impl PeerAddresses {
     }
 
     /// Whether every listed address was heard, has refused a connection, or has been silent for
-    /// `timeout` (4.9).
+    /// `timeout` (rule 4.9).
     pub(crate) fn all_accounted_for(
         &self,
         is_heard: impl Fn(NodeId) -> bool,

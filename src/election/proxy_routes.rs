@@ -52,7 +52,7 @@ enum ClientFlow {
     Held(Time),
 }
 
-/// The hold of this node's clients during a switchover (6.2), and the delay after a failed
+/// The hold of this node's clients during a switchover (rule 6.2), and the delay after a failed
 /// switchover.
 #[derive(Debug, Default)]
 pub(crate) struct HoldState {
@@ -99,7 +99,7 @@ impl Election {
     /// brain or missing replicas require it.
     ///
     /// Clients never return to an older epoch. If this node has already forwarded in a later one,
-    /// they are held until the leader continues in a new epoch (5).
+    /// they are held until the leader continues in a new epoch (rule 5).
     pub(crate) fn open_route(&mut self, leadership: Leadership) {
         if !self.routing.try_advance_epoch(leadership.epoch) {
             return self.set_route(Route::Hold);

@@ -1,7 +1,7 @@
 //! Which nodes count for `--quorum`.
 //!
 //! With `--members`, nodes count by name (ELECTION 8.2). Without that list, or while a heard node
-//! has none, they count by address (8.1).
+//! has none, they count by address (rule 8.1).
 
 use alloc::collections::BTreeSet;
 use alloc::format;
@@ -65,7 +65,7 @@ impl Election {
     // --- Counting addresses ---
 
     /// Why no node may lead: `--quorum` is not more than half of all nodes, so two leaders could
-    /// each have a quorum (8.1).
+    /// each have a quorum (rule 8.1).
     pub(crate) fn quorum_too_small_reason(&self) -> Option<String> {
         // A member list was already checked against `--quorum` when the flags were read.
         if !self.needs_quorum() || self.uses_member_list() {

@@ -21,14 +21,14 @@ use crate::{
     RedisRole, ReplicationInfo, RunId, Term, Time, WallTime,
 };
 
-/// The state of the copy that this `INFO` shows (2.2).
+/// The state of the copy that this `INFO` shows (rule 2.2).
 ///
 /// A master without a backlog and without keys was never promoted by redis-hive and never written
 /// to. Every new Redis that was not started as a detached replica looks like this, so it counts as
 /// empty.
 pub fn copy_state(info: &ReplicationInfo) -> CopyState {
     // A restore or an import does not count until it is finished, so that a partial one never
-    // wins (2.11).
+    // wins (rule 2.11).
     if info.is_loading_from_sidecar() {
         return CopyState::Empty;
     }
@@ -62,7 +62,7 @@ pub fn lost_bytes(copy: &ReplicationInfo, master: &ReplicationInfo) -> u64 {
 
 /// Whether two copies have the same lineage id or a common replication id. The second test is
 /// needed after a restart of all sidecars: each then guesses a lineage id, and the guesses may
-/// differ for the same data (2.4).
+/// differ for the same data (rule 2.4).
 ///
 /// The replication id of a loading Redis is ignored: it still belongs to the data that is being
 /// replaced.
@@ -72,8 +72,8 @@ pub(crate) fn directly_related(a: &DataCopy, b: &DataCopy) -> bool {
         || (has_own_replid(a) && has_own_replid(b) && a.info.shares_replid(&b.info))
 }
 
-/// The order of copies (2.6). It needs all known copies: a copy ranks with the newest term among
-/// the copies whose data it contains, and with the size of the best copy of its lineage.
+/// The order of copies (rule 2.6). It needs all known copies: a copy ranks with the newest term
+/// among the copies whose data it contains, and with the size of the best copy of its lineage.
 #[derive(Default)]
 pub(crate) struct CopyRanking {
     pub(crate) copies: Vec<DataCopy>,
@@ -100,7 +100,7 @@ impl CopyRanking {
         effective_term(&self.with_updated(&[copy]), copy)
     }
 
-    /// Compares two copies by their data. The greater one is better (2.6).
+    /// Compares two copies by their data. The greater one is better (rule 2.6).
     pub(crate) fn compare(&self, a: &DataCopy, b: &DataCopy) -> Ordering {
         if !self.ranks_by_term {
             return self.compare_by_offset(a, b);
@@ -121,7 +121,7 @@ impl CopyRanking {
     }
 
     /// Whether `copy` must not be replaced by `master`: it is complete, has another lineage, and
-    /// ranks higher (2.8).
+    /// ranks higher (rule 2.8).
     pub(crate) fn is_protected_from(&self, copy: &DataCopy, master: &DataCopy) -> bool {
         copy.is_complete()
             && !self.same_lineage(copy, master)
@@ -130,7 +130,7 @@ impl CopyRanking {
 }
 
 /// The criteria that decide between two copies. The derived `Ord` compares them in the order of the
-/// fields (2.6).
+/// fields (rule 2.6).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct CopyRank {
     class: CopyClass,
@@ -139,7 +139,7 @@ struct CopyRank {
     restores: u16,
     /// How much data the copy's lineage has.
     weight: LineageWeight,
-    /// How many nodes have this copy. Only two leaders compare it (5); otherwise it is 0.
+    /// How many nodes have this copy. Only two leaders compare it (rule 5); otherwise it is 0.
     holders: u32,
     /// The latest epoch in which the copy was in sync with another copy.
     term: Term,
@@ -178,7 +178,7 @@ enum CopyClass {
     #[default]
     Empty,
     /// Redis loads a file from its own disk. Afterwards it counts as empty, unless no node has a
-    /// copy (2.13).
+    /// copy (rule 2.13).
     LoadingFromDisk,
     Known,
     /// Redis loads a full sync of unknown content. It may be the best copy, so elections wait for
@@ -278,7 +278,7 @@ fn lineage_members<'a>(copies: &'a [DataCopy], copy: &'a DataCopy) -> Vec<&'a Da
 #[derive(Clone, Debug)]
 pub(crate) struct CandidateRank {
     pub(crate) node: NodeId,
-    /// The node has found a surviving master, so it can lead without losing any write (4.3).
+    /// The node has found a surviving master, so it can lead without losing any write (rule 4.3).
     pub(crate) sees_surviving_master: bool,
     /// The node cannot promote its Redis now: an attempt failed recently, it is a witness, or its
     /// Redis does not answer.
@@ -307,7 +307,7 @@ fn peer_rank(node: NodeId, heartbeat: &Heartbeat) -> CandidateRank {
 }
 
 /// Why the rival wins a split brain; `None` if it does not. The rival calls this with the summaries
-/// swapped, so exactly one leader steps down (5).
+/// swapped, so exactly one leader steps down (rule 5).
 pub(crate) fn rival_win_reason(
     theirs: &LeaderSummary,
     ours: &LeaderSummary,
@@ -366,7 +366,7 @@ impl Election {
         complete.filter(counts).max_by(|a, b| ranking.compare(a, b))
     }
 
-    /// The order of candidates (2.6). The greater one should lead.
+    /// The order of candidates (rule 2.6). The greater one should lead.
     pub(crate) fn compare_ranks(
         &self,
         ranking: &CopyRanking,
@@ -449,9 +449,9 @@ impl Election {
 
     // --- Lineages ---
 
-    /// Finds the lineage of the local copy (2.4): from the master that it replicates, a related
-    /// copy or the stored metadata. If none of them knows it, the replication id serves as a
-    /// provisional lineage.
+    /// Finds the lineage of the local copy (rule 2.4): from the master that it replicates, a
+    /// related copy or the stored metadata. If none of them knows it, the replication id serves as
+    /// a provisional lineage.
     pub(crate) fn refresh_lineage(&mut self) {
         let Some(info) = self.local.info() else { return };
         if let Some(leadership) = self.leadership()
@@ -487,8 +487,8 @@ impl Election {
         }
     }
 
-    /// The lineage of a probed Redis (2.4). It comes from a node with a related copy, or from the
-    /// metadata stored in that Redis. If neither knows it, the replication id serves as the
+    /// The lineage of a probed Redis (rule 2.4). It comes from a node with a related copy, or from
+    /// the metadata stored in that Redis. If neither knows it, the replication id serves as the
     /// lineage.
     pub(crate) fn lineage_of(&self, info: &ReplicationInfo) -> HexId {
         if let Some(last) = self.role.last_leadership
@@ -521,7 +521,7 @@ impl Election {
 
     /// Whether a probed Redis belongs to this hive: it was known as a master, a heard node reports
     /// it as its own, or it shares a replication id with a known copy. Its address proves nothing,
-    /// because pod addresses are reused (2.10, 7).
+    /// because pod addresses are reused (rules 2.10, 7).
     pub(crate) fn belongs_to_hive(&self, addr: RedisAddr, info: &ReplicationInfo) -> bool {
         if addr == self.settings.redis {
             return true;
@@ -547,10 +547,10 @@ impl Election {
 
     // --- Terms ---
 
-    /// Updates the term of the local copy. A master gets the term of an epoch once a replica is in
-    /// sync under that leader. A replica gets it once it has what the master had at that time, so
-    /// no replica has a newer term than its master. An acting leader tracks the term for its
-    /// master.
+    /// Updates the [`Term`] of the local copy, which says how recent the copy is. The master's term
+    /// advances to the current epoch once a replica is in sync in this epoch. A replica's term
+    /// advances once it has all that the master had at that moment, so it is never ahead of the
+    /// master's. If the master's own sidecar is dead, the acting leader does this for the master.
     pub(crate) fn refresh_term(&mut self, now: Time) {
         if ablated!(self, no_terms) {
             self.local.term = None;
@@ -630,7 +630,8 @@ impl Election {
     }
 
     /// Whether a replica is attached and will soon give the master the term of this epoch. Until
-    /// then the master's term is too old, so the leader must not step down for another copy (4.8).
+    /// then the master's term is too old, so the leader must not step down for another copy (rule
+    /// 4.8).
     pub(crate) fn is_awaiting_replica(&self) -> bool {
         let Some(leader) = self.role.leader() else { return false };
         let (now, leadership) = (self.now(), leader.leadership);
@@ -809,7 +810,7 @@ mod tests {
         assert!(data_weight(u64::MAX, u64::MAX) > data_weight(0, 0));
     }
 
-    /// Restored data wins even if the old data is larger or has reached later epochs (2.11).
+    /// Restored data wins even if the old data is larger or has reached later epochs (rule 2.11).
     #[test]
     fn restored_data_outranks_all_earlier_data() {
         let restored =

@@ -67,7 +67,7 @@ enum PortState {
 }
 
 /// The probes of the peers' Redis servers, and the follower that is better connected than this
-/// leader (4.11).
+/// leader (rule 4.11).
 #[derive(Debug, Default)]
 pub(crate) struct ReachTracker {
     /// The follower that is better connected than this leader, and since when.
@@ -364,7 +364,7 @@ impl Election {
     // --- Handing over to a better connected follower ---
 
     /// Hands over to a follower that has been better connected than this leader for
-    /// [`REACH_SWITCHOVER_DELAY`] (4.11).
+    /// [`REACH_SWITCHOVER_DELAY`] (rule 4.11).
     pub(crate) fn switch_over_for_reach(&mut self) {
         let now = self.now();
         if self.pause.is_on() || self.shutdown.requested || self.switchover().is_some() {
@@ -465,7 +465,7 @@ impl Election {
     /// from its Redis.
     pub(crate) fn step_down_for_reach(&mut self, successor: NodeId, reason: String) {
         // With `--sync-replicas`, writes that the successor lacks may have been acknowledged, so
-        // they must not be discarded (8.3).
+        // they must not be discarded (rule 8.3).
         if self.sync.enabled {
             return;
         }

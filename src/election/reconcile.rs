@@ -29,7 +29,7 @@ pub(crate) struct OrderTracker {
     /// When a promotion of the local Redis last failed, or this node stepped down for a better
     /// connected one. The node ranks last for a while after that.
     pub(crate) promotion_failed_at: Option<Time>,
-    /// The local Redis is, or may be, under `CLIENT PAUSE` (6, 8).
+    /// The local Redis is, or may be, under `CLIENT PAUSE` (rules 6, 8).
     pub(crate) writes_paused: bool,
     /// The run id and offset of the copy that was last saved to `--rescue-dir`.
     rescued: Option<(RunId, u64)>,
@@ -100,7 +100,7 @@ impl Election {
         }
         match &self.role.current {
             // A starting node leaves its Redis alone, unless Redis could copy the data of a foreign
-            // server (4.9).
+            // server (rule 4.9).
             Role::Starting => self.is_upstream_silent_or_foreign().then_some(RedisOrder::Detach),
             Role::Candidate(candidate) => {
                 let own_candidacy = candidate.candidacy.as_ref();
@@ -135,7 +135,8 @@ impl Election {
     fn desired_order_in_pause(&self, info: &ReplicationInfo) -> Option<RedisOrder> {
         let master = match &self.role.current {
             Role::Candidate(candidate) if candidate.candidacy.is_some() => return None,
-            // This Redis lost a split brain, and must stop accepting writes even in a pause (5).
+            // This Redis lost a split brain, and must stop accepting writes even while failovers
+            // are paused (rule 5).
             Role::Candidate(_) | Role::Following(_)
                 if self.local.deposed && info.role == RedisRole::Master =>
             {
@@ -174,7 +175,7 @@ impl Election {
 
     /// The next order that the local Redis needs to become a replica of `master`. `None` if it
     /// already is one, is that master itself, or must not replicate from it now. A complete copy is
-    /// detached first, so that it cannot grow after it was compared with the master's (2.8).
+    /// detached first, so that it cannot grow after it was compared with the master's (rule 2.8).
     fn order_to_follow(&self, master: &Master) -> Option<RedisOrder> {
         let info = self.local.info()?;
         if master.addr == self.settings.redis || info.run_id == master.run_id {
@@ -200,7 +201,7 @@ impl Election {
     }
 
     /// Whether the local copy is, or may be, better than the master's. Redis then stays detached
-    /// until the leader steps down for it (4.8).
+    /// until the leader steps down for it (rule 4.8).
     fn must_stay_detached(&self, master: &Master) -> bool {
         let own = self.local.copy().filter(|copy| copy.is_complete());
         let (Some(own), Some(leadership)) = (own, self.leadership()) else { return false };
@@ -221,9 +222,9 @@ impl Election {
         }
     }
 
-    /// Whether a node with a leader must detach its Redis (2.10). That is so if Redis replicates
-    /// from an address that belongs to no heard node, and cannot be attached to the master now. It
-    /// would otherwise copy whichever server gets that address next.
+    /// Whether a node with a leader must detach its Redis (rule 2.10). That is so if Redis
+    /// replicates from an address that belongs to no heard node, and cannot be attached to the
+    /// master now. It would otherwise copy whichever server gets that address next.
     fn should_detach_with_leader(&self, info: &ReplicationInfo) -> bool {
         let Some(watched) = self.leadership().and(self.watch.current) else {
             return false;
@@ -248,8 +249,8 @@ impl Election {
     }
 
     /// Whether a node without a leader must detach its replica, because another server may get the
-    /// master's address and overwrite the copy (2.10). That is so if the link is down or the master
-    /// does not answer.
+    /// master's address and overwrite the copy (rule 2.10). That is so if the link is down or the
+    /// master does not answer.
     ///
     /// If another Redis already answers at that address, the link is dead, and the replica will
     /// copy the foreign data as soon as it notices. It is then detached once it has applied all
@@ -264,7 +265,7 @@ impl Election {
         // Not `is_attached`: a replica of a host name has no `upstream`, and must be detached too.
         info.role == RedisRole::Replica
             && !info.is_detached()
-            // Once detached, an unfinished restore would look like a complete copy (2.11).
+            // Once detached, an unfinished restore would look like a complete copy (rule 2.11).
             && !info.is_loading_from_sidecar()
             && (!info.link_up || replaced || self.is_upstream_silent_or_foreign())
             && self.are_probes_done()
@@ -275,8 +276,8 @@ impl Election {
     }
 
     /// Whether the master of the local Redis does not answer, or a Redis that never belonged to
-    /// this hive answers at its address (2.10). This takes a probe, because Redis may report a dead
-    /// link as up for a minute.
+    /// this hive answers at its address (rule 2.10). This takes a probe, because Redis may report a
+    /// dead link as up for a minute.
     fn is_upstream_silent_or_foreign(&self) -> bool {
         let attached = self.local.info().filter(ReplicationInfo::is_attached);
         let Some(upstream) = attached.and_then(|info| info.upstream) else { return false };
@@ -350,7 +351,8 @@ impl Election {
     /// `--min-replicas-to-write`, and at least what `--quorum` and `--sync-replicas` need
     /// (docs/data-safety.md).
     fn reconcile_min_replicas(&mut self) {
-        // With `--sync-replicas`, Redis should refuse a write that could not be confirmed (8.3).
+        // With `--sync-replicas`, Redis should refuse a write that could not be confirmed (rule
+        // 8.3).
         let sync = if self.sync.enabled { self.required_copies() } else { 0 };
         let setting = self.orders.min_replicas.is_some_and(|(_, replicas)| replicas > 0);
         if self.settings.min_replicas == 0 && sync == 0 && !setting {

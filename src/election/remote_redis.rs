@@ -177,7 +177,7 @@ impl Election {
     }
 
     /// Whether the announced Redis process answers at the master's address. A foreign Redis may
-    /// have taken the address since the leader announced it (2.10).
+    /// have taken the address since the leader announced it (rule 2.10).
     pub(crate) fn is_master_verified(&self, master: &Master) -> bool {
         self.watch.of_run(master.run_id).is_some_and(|watched| {
             watched.info.is_some() && !watched.gone && watched.silent_since.is_none()
@@ -206,7 +206,7 @@ impl Election {
         self.probes.fresh(addr, self.now()).map(|probe| probe.state)
     }
 
-    /// Where a surviving master might be (4.3): the last known master, the master of the local
+    /// Where a surviving master might be (rule 4.3): the last known master, the master of the local
     /// Redis and of every probed replica, the masters that peers name, and every listed address.
     pub(crate) fn probe_targets(&self) -> ProbeTargets {
         let now = self.now();
@@ -359,8 +359,8 @@ impl Election {
 
     // --- The surviving master ---
 
-    /// The surviving master that this node has found (4.3). Of several, the one with the highest
-    /// epoch counts, then the one with the better copy.
+    /// The surviving master that this node has found (rule 4.3). Of several, the one with the
+    /// highest epoch counts, then the one with the better copy.
     pub(crate) fn surviving_master(&self) -> Option<SurvivingMaster> {
         if ablated!(self, no_surviving_master) {
             return None;

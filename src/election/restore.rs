@@ -1,5 +1,5 @@
 //! Replacing the data of the hive by a file or by the data of an outside server (ELECTION 2.11,
-//! 2.12), and starting an empty hive from a backup (2.13).
+//! 2.12), and starting an empty hive from a backup (rule 2.13).
 //!
 //! One replica leaves its master and loads the file, which its sidecar sends as a master would.
 //! Until the file is complete, this copy counts as empty, so a broken transfer changes nothing.
@@ -40,11 +40,11 @@ pub(crate) struct PendingRestore {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum RestoreKind {
-    /// A file replaces the data of the hive (2.11).
+    /// A file replaces the data of the hive (rule 2.11).
     Restore,
-    /// The data of an outside server replaces the data of the hive (2.12).
+    /// The data of an outside server replaces the data of the hive (rule 2.12).
     Import,
-    /// An empty hive starts from a backup (2.13).
+    /// An empty hive starts from a backup (rule 2.13).
     Bootstrap,
 }
 
@@ -103,7 +103,7 @@ impl Election {
     }
 
     /// Gives a hive without any copy its first data. The caller has compared the backups of all
-    /// nodes and chosen `data` (2.13).
+    /// nodes and chosen `data` (rule 2.13).
     pub(crate) fn handle_bootstrap(
         &mut self,
         token: u64,
@@ -199,8 +199,8 @@ impl Election {
     }
 
     /// Checks that `--sync-replicas` can do without the local copy during an import, which may take
-    /// days (8.3). A restore is not checked because it ends soon, and neither is a hive without
-    /// keys, which has no writers.
+    /// days (rule 8.3). A restore is not checked because it ends soon, and neither is a hive
+    /// without keys, which has no writers.
     fn validate_spare_copy(&self) -> Result<(), (AdminResult, String)> {
         let has_keys = self.master_copy().is_some_and(|copy| copy.info.keys > 0);
         let needs_all = self.sync.enabled && !self.settings.sync_preferred;
@@ -316,7 +316,7 @@ impl Election {
             let replaces = term.restores > 0;
             if replaces {
                 // The restore replaces all acknowledged writes on purpose, so this copy counts for
-                // `--sync-replicas` although it lacks them (8.3).
+                // `--sync-replicas` although it lacks them (rule 8.3).
                 self.sync.lost_until = None;
             }
             if kind == RestoreKind::Restore && !replaces {
@@ -359,9 +359,9 @@ impl Election {
         }
     }
 
-    /// Revokes a restore after this process was suspended (3). Clients have kept writing to the old
-    /// data, and the operator may no longer expect the restore. An import continues, because its
-    /// outside server refuses writes until the hive has the data.
+    /// Revokes a restore after this process was suspended (rule 3). Clients have kept writing to
+    /// the old data, and the operator may no longer expect the restore. An import continues,
+    /// because its outside server refuses writes until the hive has the data.
     pub(crate) fn invalidate_restore(&mut self) {
         if let Some(restore) = self.restore.as_mut().filter(|it| it.kind == RestoreKind::Restore) {
             match &mut restore.term {

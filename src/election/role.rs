@@ -14,7 +14,7 @@ use crate::{Election, Epoch, Leadership, NodeId, NodeRole, Route, Time, WallTime
 /// the role's timers.
 #[derive(Debug)]
 pub(crate) enum Role {
-    /// The node has just started or woken, and waits to hear the others (4.9).
+    /// The node has just started or woken, and waits to hear the others (rule 4.9).
     Starting,
     Candidate(Box<CandidateState>),
     Following(Leadership),
@@ -226,7 +226,7 @@ const ALWAYS_PLAUSIBLE_BELOW: u64 = 1 << 47;
 /// one by this much. Nodes that were partitioned differ by less.
 const MAX_PLAUSIBLE_JUMP: u64 = 1 << 32;
 
-/// The epochs that this node knows (4.10).
+/// The epochs that this node knows (rule 4.10).
 ///
 /// Every election counts on from the highest known epoch. One frame with the largest possible
 /// number would thus prevent all further elections until every node has restarted. So an epoch that
@@ -239,7 +239,7 @@ pub(crate) struct Epochs {
     /// The highest epoch in which this node voted, requested votes, led or followed.
     pub(crate) joined: Epoch,
     /// With `--sync-replicas`: the epoch that the members must store before it begins, and the node
-    /// that will lead it (8.3).
+    /// that will lead it (rule 8.3).
     pub(crate) prepared: Option<(Epoch, NodeId)>,
     #[cfg(feature = "testing")]
     pub(crate) ablation: crate::Ablation,
@@ -254,7 +254,7 @@ impl Epochs {
     }
 
     /// Announces an epoch for `leader` without joining it yet. With `--sync-replicas`, the members
-    /// must store an epoch before it begins (8.3).
+    /// must store an epoch before it begins (rule 8.3).
     pub(crate) fn prepare_for(&mut self, epoch: Epoch, leader: NodeId) {
         self.prepared = Some((epoch, leader));
         self.highest = self.highest.max(epoch.min(Epoch::MAX));
@@ -295,7 +295,7 @@ pub(crate) fn is_plausible(observed: u64, known: u64) -> bool {
 impl Election {
     /// Whether this peer may lead or request votes in this epoch. An implausible epoch is only
     /// accepted from a peer that has been heard for a heartbeat interval, so one stray frame cannot
-    /// use up the epochs (4.10).
+    /// use up the epochs (rule 4.10).
     pub(crate) fn is_epoch_credible(&self, peer: &KnownPeer, epoch: Epoch) -> bool {
         self.epochs.is_plausible(epoch)
             || peer.heartbeat_at.since(peer.first_heard_at) >= self.settings.heartbeat_interval

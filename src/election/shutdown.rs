@@ -58,7 +58,7 @@ impl Election {
             self.hold.record_failure(now);
         }
         // With `--sync-mode preferred`, stay until a heartbeat has told the other nodes that this
-        // copy no longer counts. Otherwise writes would keep waiting for it (8.3).
+        // copy no longer counts. Otherwise writes would keep waiting for it (rule 8.3).
         let started_at = self.shutdown.started_at.unwrap_or(now);
         if !self.shutdown.may_exit
             && self.must_announce_retired_copy()
@@ -232,8 +232,8 @@ impl ShutdownState {
     }
 }
 
-/// Whether Redis loads a full sync that it has received completely (2.2). A file from its own disk
-/// does not count.
+/// Whether Redis loads a full sync that it has received completely (rule 2.2). A file from its own
+/// disk does not count.
 fn is_loading_from_master(copy: &DataCopy) -> bool {
     copy.state == CopyState::Loading && !copy.info.is_detached()
 }

@@ -143,7 +143,7 @@ impl Election {
         let term = self.ranks_by_term().then(|| self.ranking().effective_term(&copy));
         // With `--sync-replicas` the later epoch must win: its master started with every
         // acknowledged write, and the leader of the earlier epoch has acknowledged none
-        // since (8.3).
+        // since (rule 8.3).
         let (holders, term) = if self.sync.enabled {
             (0, Some(term.unwrap_or_default().with_epoch(ours.epoch)))
         } else {

@@ -1,5 +1,5 @@
 //! Two kinds of start: a node that has just started or woken from a long suspension (ELECTION 4.9,
-//! 3), and a hive without data that elects its first master (2.7).
+//! 3), and a hive without data that elects its first master (rule 2.7).
 //!
 //! Both wait until the other nodes are accounted for. An empty Redis that became master too early
 //! would replace the data of every replica with nothing.
@@ -35,7 +35,7 @@ impl Election {
 
     /// Follows a leader if one is heard, and otherwise becomes a candidate once every listed
     /// address has answered, refused a connection or timed out. Until then the node holds its
-    /// clients and leaves its Redis alone (4.9).
+    /// clients and leaves its Redis alone (rule 4.9).
     pub(crate) fn tick_starting(&mut self) {
         if self.try_follow() {
             return;
@@ -73,7 +73,7 @@ impl Election {
     }
 
     /// Whether the master of the local Redis, if it has one, belongs to a heard node or refuses
-    /// connections (4.9).
+    /// connections (rule 4.9).
     fn is_upstream_accounted_for(&self) -> bool {
         let upstream = self.local.info().and_then(|info| info.upstream);
         let master = upstream.filter(|addr| addr.may_be_master());
@@ -86,7 +86,7 @@ impl Election {
     }
 
     /// Starts over after a suspension of more than `--peer-timeout`. Another leader may have been
-    /// elected meanwhile, so nothing that was known before can be trusted (3, 4.9).
+    /// elected meanwhile, so nothing that was known before can be trusted (rules 3, 4.9).
     pub(crate) fn restart_after_suspend(&mut self) {
         self.clock.woke_at = self.now();
         self.heartbeats.wake();
@@ -101,7 +101,8 @@ impl Election {
 
     // --- An empty hive elects its first master ---
 
-    /// Checks that this empty node may promote its Redis as the first master of the hive (2.7).
+    /// Checks that this empty node may promote its Redis as the first master of the hive (rule
+    /// 2.7).
     pub(crate) fn require_bootstrap_allowed(&self) -> Result<(), WaitReason> {
         if ablated!(self, empty_bootstraps_at_once) {
             return Ok(());
@@ -177,7 +178,7 @@ impl Election {
 
     /// Checks that no probed Redis has data. At an address that is no longer listed, only a Redis
     /// that is known to belong to this hive counts, because another program may use the address
-    /// now (2.10).
+    /// now (rule 2.10).
     fn require_no_redis_data(&self) -> Result<(), WaitReason> {
         let listed: Vec<_> =
             self.addresses.listed().map(|(addr, _)| self.redis_addr_of(addr)).collect();
@@ -266,7 +267,7 @@ impl Election {
     }
 
     /// Whether `--restore-from` is set, and the driver has not yet reported that there is no
-    /// backup (2.13).
+    /// backup (rule 2.13).
     fn needs_backup_choice(&self) -> bool {
         self.settings.has_restore_source && !self.bootstrap_empty
     }

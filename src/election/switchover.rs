@@ -37,7 +37,7 @@ pub(crate) struct Switchover {
     redis: RedisAddr,
     run_id: RunId,
     initiator: SwitchoverInitiator,
-    /// The successor has restored data, so it need not catch up with the master (2.11).
+    /// The successor has restored data, so it need not catch up with the master (rule 2.11).
     replaces_data: bool,
     /// When the switchover began. It is set again when the clients are held, and the later
     /// deadlines count from then.
@@ -66,8 +66,8 @@ pub(crate) enum SwitchoverInitiator {
     /// An operator, through another node. The fields are the follower that forwarded the request,
     /// and the epoch in that request.
     Peer(NodeId, Epoch),
-    /// The leader, because the successor is better connected (4.11). If the switchover fails, the
-    /// leader may step down instead.
+    /// The leader, because the successor is better connected (rule 4.11). If the switchover fails,
+    /// the leader may step down instead.
     BetterReach,
 }
 
@@ -167,7 +167,7 @@ impl Election {
     }
 
     /// Makes a leader with `--priority 0` hand over as soon as another eligible node is in
-    /// sync (2.6).
+    /// sync (rule 2.6).
     pub(crate) fn switch_over_if_low_priority(&mut self) {
         let own = self
             .leadership()
@@ -183,8 +183,8 @@ impl Election {
     }
 
     /// Starts a switchover to a follower with restored data, which ranks above all other data and
-    /// so needs no election (2.11). Returns whether it has started. If this is not possible, the
-    /// leader steps down for that copy (4.8).
+    /// so needs no election (rule 2.11). Returns whether it has started. If this is not possible,
+    /// the leader steps down for that copy (rule 4.8).
     pub(crate) fn switch_over_to_restored(&mut self) -> bool {
         if self.is_acting_leader()
             || !self.is_master_responsive()

@@ -144,7 +144,7 @@ impl Election {
     }
 
     /// Gives the local copy the master's term, because a marker of this epoch proves that it is in
-    /// sync (2.4). A marker shows that sooner than the offsets in heartbeats.
+    /// sync (rule 2.4). A marker shows that sooner than the offsets in heartbeats.
     fn adopt_term_from_marker(&mut self, epoch: Epoch, same_stream: bool) {
         let complete = self.local.copy().is_some_and(|copy| copy.is_complete());
         // A replica must not have a newer term than its master.

@@ -17,53 +17,54 @@ enum Timer {
     Heartbeat,
     /// A peer has been silent for `--peer-timeout`, and no longer counts as heard.
     PeerSilence,
-    /// A starting node stops waiting for silent addresses (4.9).
+    /// A starting node stops waiting for silent addresses (rule 4.9).
     StartupWait,
-    /// The leader has been silent for so long that its follower probes for the master (4.1).
+    /// The leader has been silent for so long that its follower probes for the master (rule 4.1).
     EarlyProbe,
-    /// A candidate stops waiting for the replies of peers and for probes (4.4).
+    /// A candidate stops waiting for the replies of peers and for probes (rule 4.4).
     CampaignReplies,
-    /// A candidate stops waiting for a named successor (6.4), or for a leader with a worse copy to
-    /// step down (4.7).
+    /// A candidate stops waiting for a named successor (rule 6.4), or for a leader with a worse
+    /// copy to step down (rule 4.7).
     SuccessorWait,
-    /// A candidate stops waiting for a better one to request votes (4.4).
+    /// A candidate stops waiting for a better one to request votes (rule 4.4).
     BetterCandidate,
-    /// A candidate stops waiting for a better one that was still starting (4.4).
+    /// A candidate stops waiting for a better one that was still starting (rule 4.4).
     StartingBetterCandidate,
-    /// A candidate may request votes again after a failed attempt (4.5).
+    /// A candidate may request votes again after a failed attempt (rule 4.5).
     VoteRequestRetry,
-    /// A candidate continues without the missing votes, if it has enough others (4.4).
+    /// A candidate continues without the missing votes, if it has enough others (rule 4.4).
     MissingVotes,
-    /// This node's vote request expires (4.6).
+    /// This node's vote request expires (rule 4.6).
     VoteRequestExpiry,
     /// Another node's vote request must be answered now, even if this node is still probing for a
     /// surviving master.
     QueuedVoteRequest,
-    /// The vote that this node gave stops binding it (4.5).
+    /// The vote that this node gave stops binding it (rule 4.5).
     VoteExpiry,
-    /// A leader's lease ends, or older leases stop blocking a candidate (8).
+    /// A leader's lease ends, or older leases stop blocking a candidate (rule 8).
     Lease,
     /// A leader releases the clients that it held for a rival, or steps down for a rival that does
-    /// not hear it (5).
+    /// not hear it (rule 5).
     SplitBrain,
-    /// An acting leader asks its master again whether the sidecar there is connected (4.3).
+    /// An acting leader asks its master again whether the sidecar there is connected (rule 4.3).
     SidecarCheck,
-    /// A follower has been better connected than its leader for long enough to take over (4.11).
+    /// A follower has been better connected than its leader for long enough to take over (rule
+    /// 4.11).
     BetterReach,
-    /// The current step of a switchover times out or is repeated (6).
+    /// The current step of a switchover times out or is repeated (rule 6).
     SwitchoverStep,
     /// An automatic switchover may start again after one has failed.
     SwitchoverRetry,
     /// An operator's request for a switchover times out.
     SwitchoverRequest,
-    /// A leader stops holding its own clients for its switchover (6.2).
+    /// A leader stops holding its own clients for its switchover (rule 6.2).
     LeaderHold,
-    /// A node stops holding its clients for the switchover of its last leader (6.2).
+    /// A node stops holding its clients for the switchover of its last leader (rule 6.2).
     FollowerHold,
     /// A follower stops waiting for the master's offset, and confirms to the leader that it holds
     /// its clients.
     HoldAck,
-    /// Clients stop waiting for the replicas of a new master (4.6).
+    /// Clients stop waiting for the replicas of a new master (rule 4.6).
     ReplicaWait,
 }
 
@@ -163,7 +164,7 @@ impl Election {
     }
 }
 
-// Time and silence (3, 4.1)
+// Time and silence (rules 3, 4.1)
 
 /// If this process runs later than planned by more than this, it counts as suspended. The excess
 /// does not count as silence of other nodes, and an order that is about to be sent to a Redis may
@@ -172,15 +173,16 @@ pub const MAX_LATENESS: Duration = Duration::from_millis(100);
 /// A peer that DNS and `--peer` no longer list is forgotten after it has been silent for this long.
 pub(crate) const PEER_RETENTION: Duration = Duration::from_secs(30);
 
-// The local Redis and its copy (2)
+// The local Redis and its copy (rule 2)
 
 /// How long a replica may wait for new writes after a full sync. The master sends them only when
 /// the replica's next acknowledgement arrives, and a replica sends one per second.
 pub(crate) const FIRST_DATA_DELAY: Duration = Duration::from_millis(1_200);
 /// How long a leader waits for an attached replica to be in sync before it compares other copies
-/// with its master's (4.8). It is longer than [`FIRST_DATA_DELAY`].
+/// with its master's (rule 4.8). It is longer than [`FIRST_DATA_DELAY`].
 pub(crate) const NEW_REPLICA_TIMEOUT: Duration = Duration::from_secs(2);
-/// An election stops waiting for a loading Redis that has made no progress for this long (2.2).
+/// An election stops waiting for a loading Redis that has made no progress for this long (rule
+/// 2.2).
 pub(crate) const LOAD_STALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a returning replica needs until its master counts it for `min-replicas-to-write`. Its
 /// next acknowledgement takes up to a second, and the master recounts once a second.
@@ -189,7 +191,7 @@ pub(crate) const REPLICA_COUNT_DELAY: Duration = Duration::from_millis(2_500);
 /// them. Attaching takes milliseconds, and a replica that fails retries after a second.
 pub(crate) const REPLICA_ATTACH_TIMEOUT: Duration = Duration::from_secs(1);
 
-// Addresses (4.9)
+// Addresses (rule 4.9)
 
 /// Minimum interval between two updates of the list of nodes.
 pub(crate) const ADDRESS_REFRESH_INTERVAL: Duration = Duration::from_millis(50);
@@ -197,7 +199,7 @@ pub(crate) const ADDRESS_REFRESH_INTERVAL: Duration = Duration::from_millis(50);
 /// keep answering for half a minute that a new name does not exist.
 pub(crate) const DNS_EMPTY_TIMEOUT: Duration = Duration::from_secs(60);
 
-// Probes of Redis servers (4.3, 4.11)
+// Probes of Redis servers (rules 4.3, 4.11)
 
 /// The result of a probe is ignored after this time.
 pub(crate) const MAX_PROBE_AGE: Duration = Duration::from_millis(1500);
@@ -227,12 +229,12 @@ pub(crate) const RECEIVING_WINDOW: Duration = Duration::from_secs(3);
 /// A better connected follower may take over only if it was in sync within this time.
 pub(crate) const IN_SYNC_WINDOW: Duration = Duration::from_secs(10);
 
-// Elections (4.4 to 4.8)
+// Elections (rules 4.4 to 4.8)
 
 /// After a failed promotion a node does not request votes again before this time, even if no other
 /// node can lead.
 pub(crate) const PROMOTION_RETRY_DELAY: Duration = Duration::from_secs(5);
-/// How long a node ranks last after a failed promotion (2.6). It is longer than
+/// How long a node ranks last after a failed promotion (rule 2.6). It is longer than
 /// [`PROMOTION_RETRY_DELAY`].
 pub(crate) const PROMOTION_FAILURE_RETENTION: Duration = Duration::from_secs(30);
 /// How long heartbeats pass on the news of a step-down.
@@ -254,12 +256,12 @@ pub(crate) const LEADERLESS_REPORT_DELAY_AT_START: Duration = Duration::from_sec
 /// How often the report about the lack of a leader is repeated.
 pub(crate) const LEADERLESS_REPORT_INTERVAL: Duration = Duration::from_secs(60);
 
-// Two leaders (5)
+// Two leaders (rule 5)
 
 /// How long clients are held at most while two leaders compare their data.
 pub(crate) const MAX_SPLIT_BRAIN_HOLD: Duration = Duration::from_millis(250);
 
-// An acting leader (4.3)
+// An acting leader (rule 4.3)
 
 /// How often an acting leader asks its master whether the sidecar there is connected.
 pub(crate) const SIDECAR_CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -268,7 +270,7 @@ pub(crate) const SIDECAR_DEAD_TIMEOUT: Duration = Duration::from_secs(2);
 /// The deaths of a sidecar are counted over this time to detect a crash loop.
 pub(crate) const CRASH_LOOP_WINDOW: Duration = Duration::from_secs(60);
 
-// Switchover (6)
+// Switchover (rule 6)
 
 /// How long the leader waits for the first answer from the successor's Redis. No clients are held
 /// yet, and a busy machine may need several probes.
@@ -304,7 +306,7 @@ pub(crate) const ROLLBACK_TIMEOUT: Duration = Duration::from_secs(5);
 /// The delay before the next automatic switchover, after one was rolled back or could not start.
 pub(crate) const SWITCHOVER_RETRY_DELAY: Duration = Duration::from_millis(500);
 
-// Requests of operators and shutdown (6)
+// Requests of operators and shutdown (rule 6)
 
 /// The longest duration that an operator can give to a pause of failovers. The end time is
 /// forgotten when the whole hive restarts, so a longer one would not be reliable. In milliseconds
@@ -317,7 +319,7 @@ pub(crate) const ADMIN_REQUEST_TIMEOUT: Duration = Duration::from_secs(8);
 /// need not wait for this copy any more.
 pub(crate) const COPY_RETIRE_TIMEOUT: Duration = Duration::from_secs(2);
 
-// Orders to a Redis (7)
+// Orders to a Redis (rule 7)
 
 /// The delay before a failed order is repeated.
 pub(crate) const ORDER_RETRY_DELAY: Duration = Duration::from_millis(200);
@@ -327,7 +329,7 @@ pub(crate) const ORDER_TIMEOUT: Duration = Duration::from_secs(15);
 /// save, and the driver itself aborts a save that makes no progress.
 pub(crate) const RESCUE_TIMEOUT: Duration = Duration::from_secs(3600);
 
-// Leases (8)
+// Leases (rule 8)
 
 /// After the end of a lease, the writes of the master are paused for this long. The pause ends by
 /// itself.
@@ -336,20 +338,21 @@ pub(crate) const LEASE_PAUSE_MS: u32 = 2_000;
 pub(crate) const LEADER_LEASE_RETENTION: Duration = Duration::from_secs(60);
 
 impl Settings {
-    /// How long a vote, a vote request and a named successor block other candidates (4.4 to 4.6).
+    /// How long a vote, a vote request and a named successor block other candidates (rules 4.4 to
+    /// 4.6).
     pub(crate) fn vote_timeout(&self) -> Duration {
         self.election_timeout * 2
     }
 
     /// How long a lease lasts, counted from when the leader sent a frame that a quorum has
     /// confirmed. It ends well before the confirming nodes may vote again, which is after
-    /// `--peer-timeout` (8).
+    /// `--peer-timeout` (rule 8).
     pub(crate) fn lease_duration(&self) -> Duration {
         self.peer_timeout * 6 / 10
     }
 
     /// How long a leader may be silent before its followers probe for the master. The answers are
-    /// then ready when the leader counts as lost (4.1).
+    /// then ready when the leader counts as lost (rule 4.1).
     pub(crate) fn early_probe_delay(&self) -> Duration {
         self.peer_timeout.saturating_sub(self.election_timeout * 2)
     }
@@ -360,7 +363,7 @@ impl Settings {
 const MAX_GAPS: usize = 8;
 
 /// The election's clock: the driver's clock without the *gaps* in which this process was
-/// suspended (3). Otherwise a node that wakes would take all its peers for dead.
+/// suspended (rule 3). Otherwise a node that wakes would take all its peers for dead.
 #[derive(Debug)]
 pub(crate) struct ElectionClock {
     /// The driver's monotonic clock.
@@ -443,8 +446,8 @@ impl ElectionClock {
         self.woke_at > self.started_at
     }
 
-    /// A wait of 5 to 40 ms (4.5), so that two nodes do not ask for votes at the same moment again
-    /// and again.
+    /// A wait of 5 to 40 ms (rule 4.5), so that two nodes do not ask for votes at the same moment
+    /// again and again.
     pub(crate) fn random_backoff(&mut self) -> Duration {
         self.rng_state ^= self.rng_state << 13;
         self.rng_state ^= self.rng_state >> 7;

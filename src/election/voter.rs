@@ -25,7 +25,7 @@ use crate::{
 type QueuedVoteRequest = (NodeId, VoteRequest, Time);
 
 /// The vote that binds this node. Until it expires, the node votes for no other candidate and
-/// follows no other leader (4.5).
+/// follows no other leader (rule 4.5).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct OwnVote {
     pub(crate) epoch: Epoch,
@@ -47,7 +47,7 @@ pub(crate) enum VoteStep {
     ClosingRoute,
     /// Waiting until the local Redis is detached.
     Detaching,
-    /// With `--sync-replicas`: waiting until the local Redis has stored the epoch (8.3).
+    /// With `--sync-replicas`: waiting until the local Redis has stored the epoch (rule 8.3).
     StoringEpoch,
     /// The vote was sent to the candidate.
     Sent,
@@ -123,7 +123,7 @@ impl Election {
         }
     }
 
-    /// Checks every rule that may forbid a vote for this request (4.5).
+    /// Checks every rule that may forbid a vote for this request (rule 4.5).
     fn validate_vote_request(
         &self,
         from: NodeId,
@@ -145,7 +145,8 @@ impl Election {
         if let Some(successor) = self.awaited_successor(now).filter(|node| *node != from) {
             return Err(VoteRefusalReason::BetterCandidate(successor));
         }
-        // Another node may still have a lease that rests on this node's vote or confirmation (8).
+        // Another node may still have a lease that rests on this node's vote or confirmation (rule
+        // 8).
         if self.vote_blocked_until(from).is_some() {
             return Err(VoteRefusalReason::NotReady);
         }
@@ -198,7 +199,7 @@ impl Election {
         self.validate_candidate_rank(&candidate, ranks_by_term)
     }
 
-    /// Whether the local copy is better than the copy of the proposed surviving master (4.3).
+    /// Whether the local copy is better than the copy of the proposed surviving master (rule 4.3).
     fn outranks_surviving_master(&self, proposed: &SurvivingMaster, ranks_by_term: bool) -> bool {
         let Some(own) = self.local.copy().filter(|own| own.is_complete()) else {
             return false;

@@ -320,7 +320,7 @@ fn redis_instances(view: &ElectionStatus, me: IpAddr) -> Vec<RedisInstance> {
 
 /// Reports each Redis that is silent, out of sync or lagging, and reports if too few copies are in
 /// sync. Without a leader no copy can be in sync, so only silence is reported. On a standby site
-/// the number of copies is not checked, because the first site has the data, and the replica that
+/// the number of copies is not checked, because the primary site has the data, and the replica that
 /// imports from there is out of sync on purpose.
 fn copy_problems(
     instances: &[RedisInstance],
@@ -371,7 +371,7 @@ fn out_of_sync_reason(copy: &DataCopy) -> &'static str {
     }
 }
 
-/// Reports that a standby site is behind the first site, whose data it copies. `reason` is the
+/// Reports that a standby site is behind the primary site, whose data it copies. `reason` is the
 /// cause that this node's own import task gives, if any.
 fn standby_problem(
     standby: &StandbyStatus,
@@ -779,7 +779,7 @@ mod tests {
         );
     }
 
-    /// 10.0.0.1 is the leader and has the master; 10.0.0.2 imports from the first site.
+    /// 10.0.0.1 is the leader and has the master; 10.0.0.2 imports from the primary site.
     fn standby_site(linked: bool) -> ElectionStatus {
         let mut view = ElectionStatus {
             copy: Some(copy(1, None)),

@@ -95,7 +95,7 @@ pub struct TopologyMaster {
     pub instance: TopologyInstance,
     /// The address of the Redis itself. The announced address may be that of a proxy port.
     pub redis: RedisAddr,
-    /// The epoch of the master's leader.
+    /// The epoch of the leader that has announced this master.
     pub epoch: u64,
 }
 

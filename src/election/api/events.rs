@@ -139,7 +139,7 @@ string_enum! {
         BetterCopy = "better_copy",
         /// There were two leaders.
         SplitBrain = "two_leaders",
-        /// Another node is better connected (4.11).
+        /// Another node is better connected (rule 4.11).
         BetterReach = "reach",
         /// An acting leader handed over to the node whose Redis is the master.
         ActingLeader = "regent",

@@ -84,7 +84,7 @@ pub struct Heartbeat {
     /// The vote that currently binds the sender. It names the sender itself while the sender takes
     /// over in a switchover.
     pub voted_for: Option<VotedFor>,
-    /// The surviving master that the sender has found while it has no leader (4.3).
+    /// The surviving master that the sender has found while it has no leader (rule 4.3).
     pub surviving_master: Option<SurvivingMaster>,
     /// The recent step-downs that the sender knows of.
     pub step_downs: Vec<StepDown>,
@@ -99,7 +99,7 @@ pub struct Heartbeat {
     pub usable_peers: Vec<NodeId>,
     pub pause: Option<Pause>,
     /// The number of nodes that could follow the sender: it reaches them directly or through one
-    /// other node (4.11). Since protocol 1.1; 0 from an older node.
+    /// other node (rule 4.11). Since protocol 1.1; 0 from an older node.
     pub reach: u16,
     /// The sender's wall clock, only for display. Since protocol 1.2; 0 from an older node.
     pub wall_time: WallTime,
@@ -112,28 +112,28 @@ pub struct Heartbeat {
     pub supports_terms: bool,
     /// All nodes that the sender hears report terms too.
     pub peers_support_terms: bool,
-    /// The term of `copy` (2.6). It is a field of its own because older nodes could not decode a
-    /// longer copy.
+    /// The term of `copy` (rule 2.6). It is a field of its own because older nodes could not decode
+    /// a longer copy.
     pub term: Option<Term>,
     /// The term of the master's copy, if the sender leads.
     pub master_term: Option<Term>,
     /// The terms of `summaries`, in the same order.
     pub summary_terms: Vec<Option<Term>>,
-    /// The sender's name, quorum and member list (8.2). Since protocol 1.5; empty from an older
-    /// node.
+    /// The sender's name, quorum and member list (rule 8.2). Since protocol 1.5; empty from an
+    /// older node.
     pub membership: Arc<Membership>,
     /// The sender counts for no quorum, even if it is on the member list.
     pub abstains: bool,
-    /// How the sender's copy counts for `--sync-replicas` (8.3). Since protocol 1.6; all 0 from an
-    /// older node.
+    /// How the sender's copy counts for `--sync-replicas` (rule 8.3). Since protocol 1.6; all 0
+    /// from an older node.
     pub sync: SyncState,
     /// The sender's pod and machine, only for display. Since protocol 1.7; empty from an older
     /// node.
     pub place: Arc<Place>,
     /// Milliseconds until the pause ends by itself; `None` if it has no end. Since protocol 1.7.
     pub pause_left_ms: Option<u32>,
-    /// The sender's `--peer-timeout`, which determines how long its leases last (8). Since protocol
-    /// 1.8; 0 from an older node.
+    /// The sender's `--peer-timeout`, which determines how long its leases last (rule 8). Since
+    /// protocol 1.8; 0 from an older node.
     pub peer_timeout_ms: u32,
     /// The hive is paused because another hive has taken over its data. Since protocol 1.8.
     pub handed_over: bool,
@@ -166,7 +166,7 @@ pub struct FollowedLeadership {
     /// Milliseconds since the sender heard the leader directly: 0 for the leader itself, `None` if
     /// it does not hear the leader.
     pub heard_ago_ms: Option<u32>,
-    /// The remaining time of the leader's lease, in milliseconds (8).
+    /// The remaining time of the leader's lease, in milliseconds (rule 8).
     pub lease_ms: Option<u32>,
 }
 
@@ -177,7 +177,7 @@ pub struct VotedFor {
     pub candidate: NodeId,
 }
 
-/// A Redis that still runs as master although its leader is lost (4.3).
+/// A Redis that still runs as master although its leader is lost (rule 4.3).
 #[derive(Clone, Copy, Debug, PartialEq, Hash)]
 pub struct SurvivingMaster {
     /// The last epoch in which this Redis is known to have been the master; 0 if unknown.
@@ -211,7 +211,7 @@ pub struct KnownLeader {
 }
 
 /// A leader's data at the moment when it met a rival leader. Both leaders compare the same two
-/// summaries to resolve the split brain (5).
+/// summaries to resolve the split brain (rule 5).
 #[derive(Clone, Copy, Debug, PartialEq, Hash)]
 pub struct LeaderSummary {
     pub leadership: Leadership,
@@ -271,7 +271,7 @@ pub struct SyncState {
     pub stored_epoch: Epoch,
 }
 
-/// A candidate's request to lead in a new epoch (4.4).
+/// A candidate's request to lead in a new epoch (rule 4.4).
 #[derive(Clone, Copy, Debug, PartialEq, Hash)]
 pub struct VoteRequest {
     pub epoch: Epoch,
@@ -287,7 +287,7 @@ pub struct VoteRequest {
     pub term: Option<Term>,
 }
 
-/// The sender agrees to a [`VoteRequest`] for this epoch (4.5).
+/// The sender agrees to a [`VoteRequest`] for this epoch (rule 4.5).
 #[derive(Clone, Copy, Debug, PartialEq, Hash)]
 pub struct Vote {
     pub epoch: Epoch,
@@ -350,7 +350,7 @@ pub struct VoteRequestWithdrawal {
     pub better_candidate: Option<NodeId>,
 }
 
-/// A leader steps down and orders the receiver to lead without an election (4.3, 6).
+/// A leader steps down and orders the receiver to lead without an election (rules 4.3, 6).
 #[derive(Clone, Copy, Debug, PartialEq, Hash)]
 pub struct TransferLeadership {
     /// The epoch of the new leadership, above every epoch that the sender has seen.
@@ -358,11 +358,12 @@ pub struct TransferLeadership {
     /// The leadership that ends with this message.
     pub previous: Leadership,
     pub master: Master,
-    /// The remaining time of the sender's lease in milliseconds, which the receiver inherits (8).
+    /// The remaining time of the sender's lease in milliseconds, which the receiver inherits (rule
+    /// 8).
     pub lease_ms: Option<u32>,
 }
 
-/// The leader asks the receiver to stop forwarding requests during a switchover (6).
+/// The leader asks the receiver to stop forwarding requests during a switchover (rule 6).
 #[derive(Clone, Copy, Debug, PartialEq, Hash)]
 pub struct Hold {
     /// The leader's current epoch.
@@ -378,7 +379,7 @@ pub struct Held {
     pub epoch: Epoch,
 }
 
-/// A follower forwards an operator's request for a switchover to the leader (6).
+/// A follower forwards an operator's request for a switchover to the leader (rule 6).
 #[derive(Clone, Copy, Debug, PartialEq, Hash)]
 pub struct SwitchoverRequest {
     /// The follower's epoch. The leader refuses the request if another change came first.

@@ -54,7 +54,7 @@ macro_rules! string_enum {
 pub struct Clocks {
     /// The monotonic clock, called the driver's clock. It may stand still while the machine sleeps.
     pub now: Time,
-    /// `CLOCK_BOOTTIME`, which also runs while the machine sleeps. Leases use it (8).
+    /// `CLOCK_BOOTTIME`, which also runs while the machine sleeps. Leases use it (rule 8).
     pub boot: Time,
     pub wall: WallTime,
 }
@@ -217,15 +217,15 @@ pub enum AdminRequest {
     Resume,
     /// End a pause even if another hive has taken over the data.
     ForceResume,
-    /// Replace the data of the hive by a file that the local Redis loads (2.11). The response comes
-    /// when Redis has the data, or loading has failed.
+    /// Replace the data of the hive by a file that the local Redis loads (rule 2.11). The response
+    /// comes when Redis has the data, or loading has failed.
     Restore {
         /// Where the sidecar serves the file, a port of [`RedisAddr::LOADER_IP`].
         from: RedisAddr,
         /// The replication id that the data gets.
         replid: ReplId,
     },
-    /// Give a hive without any copy its first data (2.13).
+    /// Give a hive without any copy its first data (rule 2.13).
     Bootstrap {
         data: InitialData,
         /// With how many other nodes the driver has compared its backups.
@@ -360,14 +360,16 @@ pub enum Target {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum RedisOrder {
     /// `REPLICAOF 127.0.0.1 1`: Redis keeps its data, receives no more, and serves no replica. A
-    /// master that has keys but no backlog gets a backlog first, so that its offset counts (2.5).
+    /// master that has keys but no backlog gets a backlog first, so that its offset counts (rule
+    /// 2.5).
     Detach,
     /// `REPLICAOF host port`
     Follow(RedisAddr),
     /// `REPLICAOF NO ONE`
     Promote {
         /// This is the first promotion of an empty Redis. The driver then opens and closes one
-        /// `PSYNC ? -1`, which creates the backlog, so that the offset counts every write (2.5).
+        /// `PSYNC ? -1`, which creates the backlog, so that the offset counts every write (rule
+        /// 2.5).
         was_empty: bool,
     },
     /// `CLIENT PAUSE ms WRITE`: writes wait, replication continues.
@@ -400,8 +402,8 @@ pub enum Route {
     Hold,
     /// Forward to this master. After that, nothing is ever sent to a master of an older epoch.
     Forward { epoch: Epoch, master: RedisAddr, run_id: RunId },
-    /// Hold the clients of this master, as during a switchover (6): replies pass, no request is
-    /// read, and new clients wait. Sessions continue when `Forward` to the same Redis process
+    /// Hold the clients of this master, as during a switchover (rule 6): replies pass, no request
+    /// is read, and new clients wait. Sessions continue when `Forward` to the same Redis process
     /// returns.
     Held { epoch: Epoch, master: RedisAddr, run_id: RunId },
     /// Answer clients with an error.
@@ -495,7 +497,7 @@ pub struct StoredCopy {
     pub lineage: Option<LineageId>,
 }
 
-/// What `--sync-replicas` needs to know after a restart of the sidecar (8.3).
+/// What `--sync-replicas` needs to know after a restart of the sidecar (rule 8.3).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct StoredSyncState {
     /// The copy may lack acknowledged writes, so it does not count.

@@ -106,49 +106,49 @@ impl Membership {
 #[cfg(feature = "testing")]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Ablation {
-    /// Candidates do not look for a surviving master (4.3).
+    /// Candidates do not look for a surviving master (rule 4.3).
     pub no_surviving_master: bool,
-    /// Nodes vote without closing their route and detaching their Redis (4.5).
+    /// Nodes vote without closing their route and detaching their Redis (rule 4.5).
     pub no_detach_before_vote: bool,
     /// The winner does not compare the frozen copies in the votes (4.6b).
     pub no_frozen_copies: bool,
-    /// Time during which this process was suspended counts as silence of its peers (3).
+    /// Time during which this process was suspended counts as silence of its peers (rule 3).
     pub no_gap_counting: bool,
-    /// A node follows only a leader that also hears it (4.7).
+    /// A node follows only a leader that also hears it (rule 4.7).
     pub no_one_way_deference: bool,
-    /// A follower leaves a leader that it hears for one of a higher epoch (4.7).
+    /// A follower leaves a leader that it hears for one of a higher epoch (rule 4.7).
     pub leave_heard_leader: bool,
-    /// A leader does not step down for a node with better data (4.8).
+    /// A leader does not step down for a node with better data (rule 4.8).
     pub no_step_down_for_better_copy: bool,
-    /// A copy may be replaced by a smaller one of another lineage (2.8).
+    /// A copy may be replaced by a smaller one of another lineage (rule 2.8).
     pub no_lineage_guard: bool,
-    /// A Redis replicates from any master, even if its own copy ranks higher (2.8).
+    /// A Redis replicates from any master, even if its own copy ranks higher (rule 2.8).
     pub discard_unread: bool,
-    /// This node uses no terms, like a node of the first release (2.6).
+    /// This node uses no terms, like a node of the first release (rule 2.6).
     pub no_terms: bool,
-    /// A restarted sidecar does not read the stored term of its copy (2.6).
+    /// A restarted sidecar does not read the stored term of its copy (rule 2.6).
     pub forget_terms: bool,
-    /// A restarted sidecar does not read the stored lineage of its copy (2.4).
+    /// A restarted sidecar does not read the stored lineage of its copy (rule 2.4).
     pub forget_lineages: bool,
-    /// Votes never expire (4.5).
+    /// Votes never expire (rule 4.5).
     pub no_vote_expiry: bool,
-    /// A transfer of the leadership is accepted whatever its epoch is (6).
+    /// A transfer of the leadership is accepted whatever its epoch is (rule 6).
     pub no_transfer_epoch_check: bool,
-    /// Every epoch in a message is accepted, however high (4.10).
+    /// Every epoch in a message is accepted, however high (rule 4.10).
     pub accepts_any_epoch: bool,
-    /// Leases never end (8).
+    /// Leases never end (rule 8).
     pub no_lease: bool,
-    /// A node does not abstain when its member settings conflict with its leader's (8.2).
+    /// A node does not abstain when its member settings conflict with its leader's (rule 8.2).
     pub no_members_rule: bool,
-    /// An epoch begins however few copies are reachable (8.3).
+    /// An epoch begins however few copies are reachable (rule 8.3).
     pub sync_any_epoch: bool,
-    /// A lost copy counts again as soon as it is in sync, without a new epoch (8.3).
+    /// A lost copy counts again as soon as it is in sync, without a new epoch (rule 8.3).
     pub sync_counts_at_once: bool,
-    /// A node acknowledges every marker, even if its copy does not count (8.3).
+    /// A node acknowledges every marker, even if its copy does not count (rule 8.3).
     pub sync_confirms_always: bool,
-    /// A larger `--sync-replicas` applies to elections at once (8.3).
+    /// A larger `--sync-replicas` applies to elections at once (rule 8.3).
     pub sync_raises_at_once: bool,
-    /// Votes and acknowledgements are sent before Redis has stored the epoch (8.3).
+    /// Votes and acknowledgements are sent before Redis has stored the epoch (rule 8.3).
     pub sync_forgets: bool,
     /// Added bug: a node votes for every candidate of an epoch.
     pub vote_twice: bool,

@@ -54,7 +54,8 @@ pub struct ElectionStatus {
     pub witness: bool,
     /// The local Redis answers its sidecar, but other nodes cannot use it.
     pub redis_unreachable: bool,
-    /// Copies are ranked by offset alone, because a node of the first release takes part (2.6).
+    /// Copies are ranked by offset alone, because a node of the first release takes part (rule
+    /// 2.6).
     pub ranks_by_offset: bool,
     /// This node may count as ready: other nodes have used its Redis, and they still can or no
     /// better Redis exists.
@@ -153,7 +154,7 @@ pub enum WaitKind {
     LocalNode,
     /// Enough reachable nodes for `--quorum`.
     Quorum,
-    /// Enough reachable copies for `--sync-replicas` (8.3).
+    /// Enough reachable copies for `--sync-replicas` (rule 8.3).
     Copies,
     /// An operator has to choose between two data sets.
     LineageConflict,

@@ -80,8 +80,8 @@ impl RedisAddr {
     /// data.
     pub const DETACHED: RedisAddr = RedisAddr { ip: IpAddr::V4(Ipv4Addr::LOCALHOST), port: 1 };
 
-    /// The master address of a former master whose data another hive has taken over (2.14). Nothing
-    /// listens there either, so that Redis is detached, and the address shows why.
+    /// The master address of a former master whose data another hive has taken over (rule 2.14).
+    /// Nothing listens there either, so that Redis is detached, and the address shows why.
     pub const HANDED_OVER: RedisAddr = RedisAddr { port: 2, ..RedisAddr::DETACHED };
 
     /// The address at which a sidecar serves a file to its own Redis. Nothing else uses it, so a
@@ -182,7 +182,7 @@ pub type RunId = HexId;
 pub type ReplId = HexId;
 
 /// The id of a data set since its first write. Unlike the replication id, it survives changes of
-/// the master (2.4).
+/// the master (rule 2.4).
 pub type LineageId = HexId;
 
 /// A version of Redis or of redis-hive. The older version is less.
@@ -208,8 +208,8 @@ pub enum RedisRole {
     Replica,
 }
 
-/// The fields of one `INFO` reply that the election needs (2.1). They are never combined from two
-/// replies.
+/// The fields of one `INFO` reply that the election needs (rule 2.1). They are never combined from
+/// two replies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ReplicationInfo {
     /// `run_id`
@@ -270,7 +270,7 @@ impl ReplicationInfo {
         self.upstream.is_some_and(|upstream| upstream.ip == RedisAddr::LOADER_IP)
     }
 
-    /// Whether another hive has taken over the data while this Redis was the master (2.14).
+    /// Whether another hive has taken over the data while this Redis was the master (rule 2.14).
     pub fn is_handed_over(&self) -> bool {
         self.upstream == Some(RedisAddr::HANDED_OVER)
     }
@@ -302,7 +302,7 @@ pub struct DataCopy {
     /// The offset by which the copy ranks: `master_repl_offset`, or for a loading copy the master's
     /// offset when the full sync began.
     pub offset: u64,
-    /// The copy is the master's, or has caught up with the master over a working link (2.3).
+    /// The copy is the master's, or has caught up with the master over a working link (rule 2.3).
     pub in_sync: bool,
     /// `None` if the term is not known.
     pub term: Option<Term>,

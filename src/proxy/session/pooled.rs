@@ -127,7 +127,8 @@ struct PooledSession {
     session: Session,
     generation: u64,
     waker: Option<Waker>,
-    /// Data received from the client. It starts with the current chunk.
+    /// Data received from the client. It starts with the current chunk: the requests that are sent
+    /// to Redis together.
     input: Vec<u8>,
     /// Length of the chunk that is being sent or answered.
     chunk_len: usize,
