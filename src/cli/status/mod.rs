@@ -2,6 +2,7 @@
 //! `--watch`, every second. `text` has the layout for people.
 
 mod text;
+
 use std::io::{self, IsTerminal, Write};
 use std::net::SocketAddr;
 use std::time::Duration;
