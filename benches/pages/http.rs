@@ -11,7 +11,7 @@ use hive_secrets::{Keyring, Secrets};
 use hive_status::journal::Journal;
 use hive_status::metrics::MetricsSource;
 use hive_test_support::settings::status_only_sources;
-use redis_hive::node::api::HttpSources;
+use redis_hive::node::http_routes::HttpSources;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::large_hive;
@@ -59,8 +59,13 @@ async fn serve(
     let sources = HttpSources { metrics: measured, journal, ..status_only_sources(status) };
     let (admin_tx, _admin_rx) = mpsc::channel(1);
     let keyring = Keyring::fixed(Secrets::default());
-    let http =
-        redis_hive::node::api::start(Ipv4Addr::LOCALHOST.into(), 0, sources, admin_tx, keyring)?;
+    let http = redis_hive::node::http_routes::start(
+        Ipv4Addr::LOCALHOST.into(),
+        0,
+        sources,
+        admin_tx,
+        keyring,
+    )?;
     addr_tx.send(http.addr)?;
     // Waits until the `Server` is dropped.
     let _ = shutdown_rx.await;

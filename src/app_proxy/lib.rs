@@ -5,21 +5,20 @@
 //! `route_selector` combines these routes into one, and the event loop in this file passes that
 //! route to the data plane, [`hive_proxy`], which is the same as in a node.
 //!
-//! Nodes use this crate too: [`route_publisher`] sends their routes, and [`client_stats`] reports
+//! Nodes use this crate too: [`node_route_server`] sends their routes, and [`client_stats`] reports
 //! their clients.
 
 pub mod client_stats;
-mod connection_budget;
 mod http;
 mod links;
+mod maxclients_budget;
+pub mod node_route_server;
 pub mod route_protocol;
-pub mod route_publisher;
 mod route_selector;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use connection_budget::AppConnectionBudget;
 use hive_config::AppProxyConfig;
 use hive_discovery::{Discovery, DiscoverySettings, DnsSearch, LookupOutcome, ServiceState};
 use hive_election::{Epoch, Input, MovePolicy, Time};
@@ -29,6 +28,7 @@ use hive_proxy::{Proxy, ProxyError, ProxySettings, ProxyTimers};
 use hive_secrets::{Keyring, SecretKind};
 use hive_status::Liveness;
 use links::{LinkError, LinkEvent, NodeLinks, RouteLinkSettings};
+use maxclients_budget::AppConnectionBudget;
 use route_protocol::{PublishedRoute, RouteMaster};
 use route_selector::{ProxyClock, RouteSelector};
 use tokio::signal::unix::{SignalKind, signal};

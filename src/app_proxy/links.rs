@@ -22,7 +22,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::connection_budget::FreeConnections;
+use crate::maxclients_budget::FreeConnections;
 use crate::route_protocol::{
     PING_INTERVAL, PublishedRoute, ROUTE_PATH, ROUTE_PROTOCOL, RouteMaster, RouteMessage,
     RouteNotice, RoutePing, RoutePong, RouteServer,

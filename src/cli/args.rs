@@ -13,7 +13,7 @@ use hive_config::{BesideFlags, Flags, Outside, parse_duration};
 use hive_dataset::import::api::MAX_HOLD_SECONDS;
 use hive_election::MAX_PAUSE;
 
-use super::environment;
+use super::config_inputs;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -32,13 +32,13 @@ where
     let cli = Cli::from_arg_matches(&matches)?;
     let outside = match (&cli.command, matches.subcommand()) {
         (Command::Run(flags), Some((_, sub_matches))) => {
-            environment::for_run(flags, sub_matches, &Cli::command())
+            config_inputs::for_run(flags, sub_matches, &Cli::command())
         }
         (Command::Check(args), Some((_, sub_matches))) => {
-            environment::for_run(&args.flags, sub_matches, &Cli::command())
+            config_inputs::for_run(&args.flags, sub_matches, &Cli::command())
         }
         (Command::Proxy(flags), Some((_, sub_matches))) => {
-            environment::for_proxy(flags, sub_matches, &Cli::command())
+            config_inputs::for_proxy(flags, sub_matches, &Cli::command())
         }
         _ => Outside::default(),
     };

@@ -12,7 +12,7 @@
 
 mod name_servers;
 mod resolv_conf;
-mod service;
+mod service_lookup;
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -21,6 +21,8 @@ use std::time::Duration;
 
 use hive_election::{Input, MAX_ADDRESSES, NodeId};
 use hive_net::{is_local_ip, lock};
+use service_lookup::ServiceResolver;
+pub use service_lookup::{LookupCounts, LookupOutcome, ServiceState, has_ipv6, ipv6_check_for};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
@@ -28,8 +30,6 @@ use tokio_util::task::AbortOnDropHandle;
 pub use crate::name_servers::DnsFailure;
 use crate::name_servers::NameServers;
 pub use crate::resolv_conf::{DnsSearch, ResolvConf, absolute_name};
-use crate::service::ServiceResolver;
-pub use crate::service::{LookupCounts, LookupOutcome, ServiceState, has_ipv6, ipv6_check_for};
 
 pub const HOSTS_PATH: &str = "/etc/hosts";
 /// The minimum time between the starts of two rounds of lookups, so that many calls of

@@ -16,11 +16,11 @@ use alloc::vec::Vec;
 use core::cmp::Ordering;
 use core::time::Duration;
 
-use crate::events::{EventKind, Phase};
 use crate::frame::{
     TransferLeadership, Vote, VoteRefusal, VoteRefusalReason, VoteRequest, VoteRequestWithdrawal,
     VotedFor,
 };
+use crate::journal_events::{EventKind, Phase};
 use crate::ranking::{CandidateRank, copy_state};
 use crate::role::{Role, TransitionReason};
 use crate::timers::{LOAD_STALL_TIMEOUT, PROMOTION_RETRY_DELAY};

@@ -8,9 +8,9 @@ use core::cmp::Ordering;
 use core::mem;
 use core::time::Duration;
 
-use crate::events::EventKind;
 use crate::frame::{Heartbeat, StepDown, TransferLeadership};
 use crate::heartbeat::age_ms;
+use crate::journal_events::EventKind;
 use crate::peers::KnownPeer;
 use crate::ranking::directly_related;
 use crate::role::{Role, TransitionReason};

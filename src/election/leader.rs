@@ -12,8 +12,8 @@ use alloc::vec::Vec;
 use core::cmp::Ordering;
 use core::time::Duration;
 
-use crate::events::EventKind;
 use crate::frame::{StepDown, TransferLeadership};
+use crate::journal_events::EventKind;
 use crate::role::{Role, TransitionReason};
 use crate::split_brain::RivalLeaders;
 use crate::switchover::{Switchover, SwitchoverInitiator};

@@ -30,7 +30,7 @@
 //! | `peers` | the addresses of other nodes, and which nodes are heard |
 //! | `local_redis` | the local Redis, its copy, and the metadata stored in it (2.1 to 2.4) |
 //! | `remote_redis` | the watched master, probes, and the search for a surviving master (4.3) |
-//! | `reachability` | which node can use which Redis, and handing over for that reason (4.11) |
+//! | `redis_reachability` | which node can use which Redis, and handing over for that reason (4.11) |
 //! | `ranking` | which copy, candidate or leader is better; lineages and terms (2.4, 2.6) |
 //! | `compat` | the ranking of the first release, for rolling updates |
 //! | **Roles** | |
@@ -95,8 +95,8 @@ mod peers;
 mod proxy_routes;
 mod quorum;
 mod ranking;
-mod reachability;
 mod reconcile;
+mod redis_reachability;
 mod remote_redis;
 mod report;
 mod restore;
@@ -115,16 +115,16 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use admin::PendingSwitchovers;
-pub use api::events::Cause;
 pub use api::frame::{AdminResult, Frame, Message, SyncState};
 use api::frame::{Hold, SwitchoverRequest, TransferLeadership};
+pub use api::journal_events::Cause;
 pub use api::settings::*;
 pub use api::status::*;
 pub use api::types::*;
 pub use api::{
     Action, AdminRequest, Clocks, DialResult, InitialData, Input, Marker, MovePolicy, OrderError,
-    RedisOrder, RedisState, Route, StoredCopy, StoredMetadata, StoredSyncState, Target, events,
-    frame, types,
+    RedisOrder, RedisState, Route, StoredCopy, StoredMetadata, StoredSyncState, Target, frame,
+    journal_events, types,
 };
 use heartbeat::HeartbeatTracker;
 use leader::StepDownLog;
@@ -135,8 +135,8 @@ pub use peers::MAX_ADDRESSES;
 use peers::{KnownPeers, PeerAddresses};
 use proxy_routes::{HoldState, RoutingState, SessionTracker};
 pub use ranking::{copy_state, lost_bytes};
-use reachability::{ReachTracker, RedisReachability};
 use reconcile::OrderTracker;
+use redis_reachability::{ReachTracker, RedisReachability};
 use remote_redis::{MasterWatch, ProbeCache};
 use report::EventLog;
 use restore::{PendingRestore, RestoredCopy};

@@ -7,8 +7,8 @@ use alloc::format;
 use alloc::string::String;
 use core::time::Duration;
 
-use crate::events::EventKind;
 use crate::frame::{Heartbeat, Pause, SurvivingMaster};
+use crate::journal_events::EventKind;
 use crate::role::is_plausible;
 use crate::timers::MAX_PAUSE;
 use crate::{

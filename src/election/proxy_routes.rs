@@ -11,8 +11,8 @@ use alloc::vec::Vec;
 use core::mem;
 use core::time::Duration;
 
-use crate::events::{EventKind, Phase};
 use crate::frame::{Held, Hold};
+use crate::journal_events::{EventKind, Phase};
 use crate::ranking::lost_bytes;
 use crate::timers::{
     ElectionClock, HELD_OFFSET_TIMEOUT, MAX_HOLD, READ_TIME_MARGIN, REPLICA_ATTACH_TIMEOUT,

@@ -9,8 +9,8 @@ use alloc::format;
 use core::cmp::Ordering;
 use core::time::Duration;
 
-use crate::events::EventKind;
 use crate::frame::SurvivingMaster;
+use crate::journal_events::EventKind;
 use crate::ranking::{copy_state, directly_related, lost_bytes};
 use crate::role::Role;
 use crate::timers::{ORDER_RETRY_DELAY, ORDER_TIMEOUT, REPLICA_COUNT_DELAY, RESCUE_TIMEOUT};

@@ -8,8 +8,8 @@ use alloc::vec::Vec;
 use core::mem;
 use core::time::Duration;
 
-use crate::events::{CopySummary, Event, EventKind, NewLeader, Phase};
 use crate::frame::VoteRefusalReason;
+use crate::journal_events::{CopySummary, Event, EventKind, NewLeader, Phase};
 use crate::peers::KnownPeer;
 use crate::ranking::lost_bytes;
 use crate::timers::{

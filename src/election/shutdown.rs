@@ -7,7 +7,7 @@ use alloc::format;
 use alloc::string::String;
 use core::cmp::Ordering;
 
-use crate::events::EventKind;
+use crate::journal_events::EventKind;
 use crate::switchover::SwitchoverInitiator;
 use crate::timers::COPY_RETIRE_TIMEOUT;
 use crate::{Action, CopyState, DataCopy, Election, NodeRole, Time};

@@ -10,8 +10,8 @@ use alloc::vec::Vec;
 use core::cmp::Ordering;
 use core::time::Duration;
 
-use crate::events::EventKind;
 use crate::frame::{LeaderSummary, StepDown};
+use crate::journal_events::EventKind;
 use crate::ranking::{lost_bytes, rival_win_reason};
 use crate::timers::MAX_SPLIT_BRAIN_HOLD;
 use crate::{

@@ -10,11 +10,11 @@ use core::cmp::Ordering;
 use core::mem;
 use core::time::Duration;
 
-use crate::events::{EventKind, Phase};
 use crate::frame::{
     SurvivingMaster, Vote, VoteRefusal, VoteRefusalReason, VoteRequest, VoteRequestWithdrawal,
     VotedFor,
 };
+use crate::journal_events::{EventKind, Phase};
 use crate::ranking::CandidateRank;
 use crate::{
     CopyState, DataCopy, Election, Epoch, Leadership, Message, NodeId, NodeRole, RedisOrder,

@@ -8,7 +8,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use hive_app_proxy::route_publisher::{RoutePublisher, UpgradedConnection};
+use hive_app_proxy::node_route_server::{RoutePublisher, UpgradedConnection};
 use hive_dataset::DatasetServices;
 use hive_dataset::standby::StandbyGate;
 use hive_discovery::Discovery;
@@ -28,9 +28,9 @@ use hive_status::{Liveness, Status};
 use tokio::signal::unix::Signal;
 use tokio::sync::{mpsc, watch};
 
-use super::connection_budget::{ConnectionBudget, SharedConnections, free_connections};
 use super::journal::JournalRecorder;
 use super::marker_publisher::MarkerService;
+use super::maxclients_budget::{ConnectionBudget, SharedConnections, free_connections};
 use super::metrics::MetricsCollector;
 use super::pending_requests::PendingRequests;
 use super::read_endpoint::{LocalCopyState, ReadEndpoint};
@@ -402,7 +402,7 @@ impl Node {
     }
 
     /// Limits the clients so that the master and the local Redis keep connections free for other
-    /// programs (see `connection_budget`).
+    /// programs (see `maxclients_budget`).
     fn update_client_limits(&mut self, view: &ElectionStatus, redis_status: &LocalRedisStatus) {
         let run_id = view.route.run_id();
         let mut known_counts =

@@ -4,7 +4,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use hive_election::events::{CopySummary, Event, EventKind, NewLeader, Phase};
+use hive_election::journal_events::{CopySummary, Event, EventKind, NewLeader, Phase};
 use hive_election::{AdminRequest, Cause, ElectionStatus, Epoch, Time};
 use hive_status::format_timestamp;
 use hive_status::journal::{CandidateCopy, Journal, Transition, TransitionPhase, VoteRecord};

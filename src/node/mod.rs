@@ -8,19 +8,19 @@
 //! | `pending_requests` | admin requests that wait for the election's answer |
 //! | `marker_publisher` | `--sync-replicas`: publishes the markers that confirm writes |
 //! | `read_endpoint` | `--read-port`: chooses between the local Redis and the master |
-//! | `connection_budget` | limits clients so that a Redis keeps free connections |
+//! | `maxclients_budget` | limits clients so that a Redis keeps free connections |
 //! | `sentinel` | `--sentinel-port`: the topology, and the clients of a demoted master |
 //! | `shutdown` | the phases between SIGTERM and the exit |
-//! | [`api`] | the HTTP routes and the secret that each one needs |
+//! | [`http_routes`] | the HTTP routes and the secret that each one needs |
 //! | `status_snapshot` | the state of all parts, from which the next three modules work |
 //! | `status`, `problems`, `metrics` | `/status`, its list of problems, and `/metrics` |
 //! | `journal` | turns the election's events into log lines, journal entries and counters |
 
-pub mod api;
-mod connection_budget;
 mod event_loop;
+pub mod http_routes;
 mod journal;
 mod marker_publisher;
+mod maxclients_budget;
 mod metrics;
 mod pending_requests;
 mod problems;

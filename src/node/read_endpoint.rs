@@ -13,7 +13,7 @@ use hive_election::{
 };
 use hive_proxy::Proxy;
 
-use super::connection_budget::{ConnectionBudget, SharedConnections};
+use super::maxclients_budget::{ConnectionBudget, SharedConnections};
 
 /// Clients still read from the local Redis for `--peer-timeout` plus this time after its copy was
 /// last in sync. A failover takes less, so they stay connected while the replica switches to the

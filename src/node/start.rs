@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use hive_app_proxy::client_stats::start_client_lister;
-use hive_app_proxy::route_publisher::{RouteEndpoint, RoutePublisher};
+use hive_app_proxy::node_route_server::{RouteEndpoint, RoutePublisher};
 use hive_config::Config;
 use hive_dataset::standby::StandbyGate;
 use hive_dataset::{DatasetContext, DatasetServices};
@@ -26,11 +26,11 @@ use hive_status::problem::{Code, Problem};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, watch};
 
-use super::api::HttpSources;
-use super::connection_budget::ConnectionBudget;
 use super::event_loop::{ClientEndpoint, INPUT_QUEUE_SIZE, Node, RouteAcks, read_clocks};
+use super::http_routes::HttpSources;
 use super::journal::JournalRecorder;
 use super::marker_publisher::MarkerService;
+use super::maxclients_budget::ConnectionBudget;
 use super::metrics::MetricsCollector;
 use super::pending_requests::PendingRequests;
 use super::problems::own_version;
@@ -136,7 +136,7 @@ impl Node {
             view_keyring,
         };
         let (bind, port) = (config.bind, config.http_port);
-        let http = super::api::start(bind, port, sources, admin_tx, keyring.clone())?;
+        let http = super::http_routes::start(bind, port, sources, admin_tx, keyring.clone())?;
         if config.is_open() {
             let problem = Problem::new(Code::NoSecret, &[&me.ip]);
             tracing::warn!(

@@ -16,7 +16,8 @@
 //!      `upstream/mod.rs` opens it, and `session/dedicated.rs` reads the request.
 //!    - Only with `--pool-mode shared`: `session/pooled.rs` reads the request, and
 //!      `upstream/pool.rs` puts it into a batch with the requests of other clients.
-//! 6. `session/filter.rs` checks the route again, and passes the bytes to the session state.
+//! 6. `session/forwarding_checks.rs` checks the route again, and passes the bytes to the session
+//!    state.
 //! 7. `protocol/mod.rs` (`inspect_requests`) counts the request as outstanding. It finds its end
 //!    with `resp/scanner.rs`, and learns from `commands.rs` that a GET leaves no state behind.
 //! 8. `socket.rs` sends the request, and `metrics.rs` counts its bytes.

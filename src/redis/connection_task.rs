@@ -24,6 +24,7 @@ use crate::client::{
     BusyReason, ConnectError, Connector, InfoQueryResult, RedisConnection, RedisReply,
     replicaof_command,
 };
+use crate::diagnostics::RedisClientCounts;
 use crate::failing_full_syncs::ResyncSupervisor;
 use crate::info::{DatasetSizeFilter, RedisInfo, classify_reply};
 use crate::rdb::{RescueDirectory, RescueTask};
@@ -32,7 +33,6 @@ use crate::settings::copy_to_replicas::{SettingsSync, SharedSuccessors};
 use crate::settings::credential_rotation::CredentialRotation;
 use crate::settings::election_metadata::MetadataStore;
 use crate::settings::from_election::PendingSettings;
-use crate::status::RedisClientCounts;
 use crate::task_context::{
     OrderDeadline, PendingOrder, ServeStaleState, TaskContext, TaskTarget, WaitInterrupted,
     WaitResult,
@@ -777,8 +777,8 @@ mod tests {
 
     use super::*;
     use crate::client::RedisAccess;
+    use crate::diagnostics::StatusRegistry;
     use crate::info::tests::REPLICA_INFO;
-    use crate::status::StatusRegistry;
     use crate::task_context::TaskCommand;
 
     /// Replies to the commands of one connection, and records their names.

@@ -14,13 +14,13 @@ use tokio_util::sync::CancellationToken;
 use crate::client::{Connector, ServerKind};
 use crate::config::RedisSettings;
 use crate::connection_task::ConnectionTask;
+use crate::diagnostics::{LocalRedisStatus, StatusRegistry};
 use crate::direct_clients::DirectClients;
 use crate::markers::{MarkerPublisher, run_marker_reader};
 use crate::probe::{OwnAddressProber, RedisProber};
 use crate::rdb::{RescueDirectory, Rescuer};
 use crate::settings::copy_to_replicas::SharedSuccessors;
-use crate::sidecar_check::SidecarChecker;
-use crate::status::{LocalRedisStatus, StatusRegistry};
+use crate::sidecar_liveness::SidecarChecker;
 use crate::task_context::{
     Fence, OrderDeadline, PendingOrder, TaskCommand, TaskContext, TaskTarget,
 };

@@ -9,12 +9,12 @@
 //! |---|---|
 //! | `controller` | the handle of the node, which starts all tasks |
 //! | `connection_task` | the loop that polls one Redis and executes orders |
-//! | `markers`, `probe`, `direct_clients`, `sidecar_check` | queries on connections of their own |
+//! | `markers`, `probe`, `direct_clients`, `sidecar_liveness` | queries on connections of their own |
 //! | `settings`, `failing_full_syncs` | what a connection task checks and sets between orders |
 //! | `task_context` | the shared state of a connection task, its waits, deadlines and fences |
 //! | `config` | the flags that this crate needs |
 //! | [`rdb`] | RDB files: format, transfer, and rescued copies |
-//! | `status`, `info` | what is known of a Redis, and the parser of `INFO` |
+//! | `diagnostics`, `info` | what is known of a Redis, and the parser of `INFO` |
 //! | [`client`] | connections, credentials and TLS |
 //! | `timing` | timeouts and intervals |
 
@@ -22,6 +22,7 @@ pub mod client;
 mod config;
 mod connection_task;
 mod controller;
+mod diagnostics;
 mod direct_clients;
 mod failing_full_syncs;
 mod info;
@@ -29,13 +30,13 @@ mod markers;
 mod probe;
 pub mod rdb;
 mod settings;
-mod sidecar_check;
-mod status;
+mod sidecar_liveness;
 mod task_context;
 mod timing;
 
 pub use config::{CHECK_CLIENT_NAME, CLIENT_NAME_PREFIX, RedisSettings};
 pub use controller::{RedisController, start};
+pub use diagnostics::{BootFenceState, LocalRedisStatus, RedisClientCounts};
 pub use direct_clients::DirectClients;
 pub use info::{
     AttachedReplica, ClientsInfo, InfoError, MIN_IMPORT_VERSION, MIN_REDIS_VERSION, MemoryInfo,
@@ -47,5 +48,4 @@ pub use probe::{
 };
 pub use settings::checks::{INSPECTED_SETTINGS, REQUIRED_SETTINGS, setting_warnings};
 pub use settings::{RedisConfigValues, read_settings};
-pub use status::{BootFenceState, LocalRedisStatus, RedisClientCounts};
 pub use timing::{FILE_FINISH_TIMEOUT, MIN_RESYNC_BACKOFF};

@@ -20,8 +20,8 @@ use tokio::time::{sleep, timeout};
 
 use crate::client::{Connector, RedisConnection, RedisReply, StreamingConnection, StreamingError};
 use crate::config::RedisSettings;
+use crate::diagnostics::StatusRegistry;
 use crate::info::classify_reply;
-use crate::status::StatusRegistry;
 use crate::timing::{MARKER_IDLE_TIMEOUT, MARKER_TIMEOUT, MAX_MARKER_AGE, RESUBSCRIBE_DELAY};
 
 pub const MARKER_CHANNEL: &str = "redis-hive:marker";

@@ -18,9 +18,9 @@ use crate::client::{
     ServerKind, sanitize_text,
 };
 use crate::config::CHECK_CLIENT_NAME;
+use crate::diagnostics::StatusRegistry;
 use crate::info::{RedisInfo, UnusableReason, classify_reply};
 use crate::settings::{election_metadata, read_settings};
-use crate::status::StatusRegistry;
 use crate::timing::{ACL_CHECK_INTERVAL, CREDENTIAL_CHECK_INTERVAL, DIAGNOSIS_TIMEOUT};
 
 /// The maximum number of simultaneous probes. Further probes wait, within their own time limit.

@@ -19,8 +19,8 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use crate::client::{Connector, RedisConnection, RedisReply, ServerKind, replicaof_command};
+use crate::diagnostics::StatusRegistry;
 use crate::rdb::RescueTask;
-use crate::status::StatusRegistry;
 use crate::timing::{BUSY_RETRY_INTERVAL, REPLY_TIMEOUT};
 
 /// Maximum number of probes of one address that wait for the same reply.

@@ -4,7 +4,7 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
-use hive_app_proxy::route_publisher::{RouteEndpoint, UpgradedConnection};
+use hive_app_proxy::node_route_server::{RouteEndpoint, UpgradedConnection};
 use hive_dataset::backup::BackupRequest;
 use hive_dataset::backup::api::BackupEndpoint;
 use hive_election::{AdminRequest, AdminResult};
@@ -21,7 +21,8 @@ use hive_status::{Liveness, Status};
 use hive_test_support::clock::step_clock;
 use hive_test_support::settings::{follower_status, status_only_sources};
 use hive_test_support::wait::TIMEOUT;
-use redis_hive::node::api::{self, HttpError, HttpSources};
+use redis_hive::node::http_routes;
+use redis_hive::node::http_routes::{HttpError, HttpSources};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
@@ -99,7 +100,7 @@ impl FakeNode {
         let HttpSources { liveness, journal, history, .. } = sources.clone();
         let addr = options.addr.unwrap_or((LOCALHOST, 0).into());
         let server =
-            api::start(addr.ip(), addr.port(), sources, admin_tx, keyring(options.secret))?;
+            http_routes::start(addr.ip(), addr.port(), sources, admin_tx, keyring(options.secret))?;
         Ok(FakeNode {
             addr: server.addr,
             status,

@@ -20,7 +20,7 @@ use hive_redis::{MIN_REDIS_VERSION, RedisInfo};
 use hive_secrets::{Keyring, Secrets};
 use hive_status::Status;
 use redis_hive::cli::args::{Cli, Command};
-use redis_hive::node::api::HttpSources;
+use redis_hive::node::http_routes::HttpSources;
 use tokio::sync::{mpsc, watch};
 
 use crate::peer_decoder::Decoded;
@@ -257,7 +257,7 @@ impl FuzzedServer {
                 ..settings::status_only_sources(status_rx)
             };
             let (local, keyring) = (IpAddr::V4(Ipv4Addr::LOCALHOST), Keyring::fixed(secrets));
-            let http = redis_hive::node::api::start(local, 0, sources, admin_tx, keyring);
+            let http = redis_hive::node::http_routes::start(local, 0, sources, admin_tx, keyring);
             FuzzedServer { http: http.expect("a free port"), privileged_requests, _status }
         })
     }

@@ -7,7 +7,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use hive_app_proxy::route_publisher::RouteEndpoint;
+use hive_app_proxy::node_route_server::RouteEndpoint;
 use hive_config::{Checked, Config, ConfigErrors, Outside};
 use hive_dataset::backup::api::BackupEndpoint;
 use hive_dataset::import::ImportStatus;
@@ -28,7 +28,7 @@ use hive_status::journal::Journal;
 use hive_status::metrics::MetricsSource;
 use redis_hive::cli::args;
 use redis_hive::cli::args::Command;
-use redis_hive::node::api::HttpSources;
+use redis_hive::node::http_routes::HttpSources;
 use tokio::sync::{mpsc, watch};
 
 use crate::wait::TIMEOUT;

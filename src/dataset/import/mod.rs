@@ -6,12 +6,12 @@
 //!
 //! This file holds the task that leads through these steps. `messages` has its requests and its
 //! status, and [`api`] their HTTP endpoint. `old_server` checks the old server and stops its
-//! writes, over a `connection`. `relay` carries the replication stream. `cutover_watcher` runs on a
-//! second node, and undoes a cutover whose node has died.
+//! writes, over a `connection`. `relay` carries the replication stream. `cutover_rollback` runs on
+//! a second node, and undoes a cutover whose node has died.
 
 pub mod api;
 mod connection;
-mod cutover_watcher;
+mod cutover_rollback;
 mod messages;
 mod old_server;
 mod relay;
@@ -19,8 +19,8 @@ mod relay;
 use std::time::Duration;
 
 pub use connection::OldServerAddress;
-use cutover_watcher::CutoverWatcher;
-pub(crate) use cutover_watcher::PeerHttpClient;
+use cutover_rollback::CutoverWatcher;
+pub(crate) use cutover_rollback::PeerHttpClient;
 use hive_election::{AdminRequest, AdminResult, ReplicationInfo};
 use hive_status::admin::{AdminError, AdminReply, Requester, RoutedReply};
 use hive_status::problem::Problem;

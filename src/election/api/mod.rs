@@ -3,8 +3,8 @@
 //!
 //! This file holds what goes in ([`Input`]) and what comes out ([`Action`]).
 
-pub mod events;
 pub mod frame;
+pub mod journal_events;
 pub mod settings;
 pub mod status;
 pub mod types;

@@ -16,7 +16,7 @@ use hive_election::Time;
 use tokio::net::TcpStream;
 use tokio::task::spawn_local;
 
-use super::filter::{Direction, ForwardDecision, ForwardFilter, ForwardPermit};
+use super::forwarding_checks::{Direction, ForwardDecision, ForwardFilter, ForwardPermit};
 use super::master_change::{AttachedSession, poll_master_change, reconnect_or_cut};
 use super::pooled::{has_enough_poolable_sends, record_dedicated_send};
 use super::{

@@ -25,7 +25,7 @@ use tokio::sync::watch;
 use tokio::task::spawn_local;
 use tokio::time::Instant;
 
-use super::filter::{Direction, ForwardFilter, ForwardPermit, inspect_master_replies};
+use super::forwarding_checks::{Direction, ForwardFilter, ForwardPermit, inspect_master_replies};
 use super::{
     CLIENT_GONE, ClientHold, ClientSlot, ConnectFailure, NoMasterReason, ReconnectReason, Session,
     SessionEnd, WaitingSession, connect_or_hold, list_while_waiting, notify_hold_ended,

@@ -4,13 +4,13 @@
 //!
 //! 1. [`serve_client`] holds a new client until there is a master.
 //! 2. [`WaitingSession::start`] forwards its data, in a task of [`dedicated`] or of [`pooled`].
-//!    Both check all data with [`filter`].
+//!    Both check all data with [`forwarding_checks`].
 //! 3. When the master changes, or the session needs the other kind of connection,
 //!    [`master_change`] makes it wait, and starts step 2 again.
 //! 4. [`Session::close`] ends it.
 
 mod dedicated;
-mod filter;
+mod forwarding_checks;
 mod master_change;
 mod pooled;
 

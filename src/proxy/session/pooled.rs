@@ -21,7 +21,7 @@ use hive_election::Time;
 use hive_resp::{Request, Requests, args};
 use tokio::net::TcpStream;
 
-use super::filter::{Direction, ForwardFilter, ForwardPermit};
+use super::forwarding_checks::{Direction, ForwardFilter, ForwardPermit};
 use super::master_change::{AttachedSession, poll_master_change};
 use super::{
     ClientSlot, ReconnectReason, Session, SessionEnd, WaitingSession, master_change,

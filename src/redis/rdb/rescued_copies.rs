@@ -18,7 +18,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::atomic_file::{TEMP_SUFFIX, TempFile};
 use super::transfer::{FullSyncHeader, RdbChunk, receive_rdb};
 use crate::client::{Connector, Endpoint};
-use crate::status::StatusRegistry;
+use crate::diagnostics::StatusRegistry;
 use crate::timing::{
     COPY_STALL_TIMEOUT, FILE_FINISH_TIMEOUT, TEMP_FILE_CLEANUP_INTERVAL, TEMP_FILE_MAX_IDLE,
 };

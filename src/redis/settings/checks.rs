@@ -11,8 +11,8 @@ use zeroize::Zeroizing;
 
 use super::{RedisConfigValues, read_settings, set_setting, try_get_setting};
 use crate::client::{RedisAccess, RedisConnection, RedisReply, sanitize_text};
+use crate::diagnostics::{BootFenceState, LocalRedisStatus};
 use crate::info::RedisInfo;
-use crate::status::{BootFenceState, LocalRedisStatus};
 use crate::task_context::{TaskContext, WaitResult};
 use crate::timing::{MAX_BOOT_FENCE_UPTIME, SETTINGS_CHECK_INTERVAL};
 

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use hive_election::events::{Event, EventKind, NewLeader};
+use hive_election::journal_events::{Event, EventKind, NewLeader};
 use hive_election::{
     AdminResult, Cause, Epoch, Frame, Incarnation, Message, MovePolicy, NodeId, NodeRole,
     RedisAddr, RedisOrder, Route, RunId, Term,

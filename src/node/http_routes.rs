@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
+use hive_app_proxy::node_route_server::RouteEndpoint;
 use hive_app_proxy::route_protocol::ROUTE_PATH;
-use hive_app_proxy::route_publisher::RouteEndpoint;
 use hive_dataset::backup::api::{BACKUP_PATH, BackupEndpoint};
 use hive_dataset::import::api::{
     ABORT_PATH, CUTOVER_PATH, IMPORT_PATH, ImportEndpoint, WATCH_PATH,

@@ -10,8 +10,8 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use crate::events::EventKind;
 use crate::frame::Heartbeat;
+use crate::journal_events::EventKind;
 use crate::switchover::SwitchoverInitiator;
 use crate::timers::{
     IN_SYNC_WINDOW, PEER_PROBE_INTERVAL, PEER_PROBE_VALIDITY, REACH_SWITCHOVER_COOLDOWN,
