@@ -511,8 +511,8 @@ impl Election {
         }
         let Some(epoch) = self.try_begin_epoch(successor).filter(|epoch| *epoch < Epoch::MAX)
         else {
-            // While the members are still storing the successor's epoch, this leader must not begin
-            // another one.
+            // The members have not yet finished storing the successor's epoch. Report the transfer
+            // as under way, so that this leader does not begin another epoch meanwhile.
             return self.epochs.prepared_for(successor).is_some();
         };
         let lease_ms = self.lease_left_ms();

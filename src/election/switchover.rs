@@ -351,7 +351,8 @@ impl Election {
         None
     }
 
-    /// Checks that this acting leader can move the master to its own Redis.
+    /// Checks that this leader can move the master to its own Redis. That is only possible for an
+    /// acting leader, whose master is the Redis of another node.
     fn check_own_eligibility(&self) -> Result<EligibleSuccessor, String> {
         let me = self.settings.me;
         if !self.is_acting_leader() {

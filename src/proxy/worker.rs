@@ -143,8 +143,8 @@ impl ProxyShared {
         false
     }
 
-    /// Lets a worker send an error to a client above the limit. If too many clients are receiving
-    /// that error already, closes the client without it.
+    /// Lets a worker send an error to a client that exceeds the limit on connected clients. If too
+    /// many clients are receiving that error already, closes the client without it.
     pub(crate) fn reject_client(&self, client: std::net::TcpStream, handle: &WorkerHandle) {
         let rejecting = &self.counters.rejecting;
         if rejecting.fetch_add(1, Ordering::Relaxed) < MAX_CONCURRENT_REJECTS {

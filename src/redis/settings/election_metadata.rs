@@ -16,8 +16,8 @@ use super::{set_setting, try_get_setting};
 use crate::client::RedisConnection;
 use crate::task_context::{TaskContext, WaitInterrupted, WaitResult};
 
-/// The settings that can hold the text. Redis 6.2 lacks the first, and newer servers limit the
-/// length of the second.
+/// Settings without effect outside of Redis Cluster, in which the metadata can be stored as text.
+/// Redis 6.2 lacks the first, and newer servers limit the length of the second.
 const METADATA_SETTINGS: [&str; 2] = ["cluster-announce-hostname", "cluster-announce-ip"];
 const METADATA_FORMAT: &str = "redis-hive-1";
 /// The maximum length of a host name. Redis refuses a longer text.
