@@ -79,7 +79,7 @@ fn a_service_that_never_resolves_is_named() {
     assert_eq!(sidecar.exit_status(), None);
 }
 
-/// `tests/integration/discovery` checks that such a resolver does not delay a lookup.
+/// `tests/integration/discovery.rs` checks that such a resolver does not delay a lookup.
 #[test]
 fn empty_nodes_elect_a_leader_behind_a_resolver_without_aaaa() {
     let [failing, silent] = [false, true].map(|silent| DnsFault::NoAaaa { silent });
