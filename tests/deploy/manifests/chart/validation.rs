@@ -279,19 +279,25 @@ fn the_chart_accepts_what_the_program_accepts() {
     let schema = schema();
     let settings = schema.pointer("/properties/hive/properties/settings/properties");
     let Some(helm) = newest_helm() else { return };
-    for flag in settings.and_then(Value::as_object).expect("the schema lists the settings").keys() {
+    let flags = settings.and_then(Value::as_object).expect("the schema lists the settings").keys();
+    let samples: BTreeMap<_, _> = flags.map(|flag| (flag, sample_values(flag))).collect();
+    let render = |settings: Value| {
+        try_render_chart(&helm, &json!({"hive": {"settings": settings}}).to_string(), KUBE_VERSION)
+    };
+    for (flag, tried) in &samples {
         let mut accepted_count = 0;
-        let tried = sample_values(flag);
-        for value in &tried {
+        for (index, value) in tried.iter().enumerate() {
             let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
             let variable = format!("HIVE_{}", flag.replace('-', "_").to_uppercase());
             let service = ("HIVE_SERVICE".to_owned(), "redis-hive-peers".to_owned());
             let program = settings::config_warnings(&BTreeMap::from([service, (variable, text)]));
-            let chart = try_render_chart(
-                &helm,
-                &json!({"hive": {"settings": {flag: value}}}).to_string(),
-                KUBE_VERSION,
-            );
+            // Helm names all values that the schema refuses, so one cached run serves many flags.
+            let all =
+                samples.iter().filter_map(|(flag, tried)| Some((*flag, tried.get(index)?.clone())));
+            let chart = match render(all.collect()) {
+                Err(error) if error.contains(&format!("'/hive/settings/{flag}'")) => Err(error),
+                _ => render(json!({*flag: value})),
+            };
             assert_eq!(chart.is_ok(), program.is_ok(), "{flag}: {value}: {program:?} {chart:?}");
             accepted_count += usize::from(chart.is_ok());
         }
