@@ -1,5 +1,5 @@
-//! How long an election takes among 3, 10 and 50 nodes in the simulator, and what their heartbeats
-//! cost. `benches/README.md` describes the method.
+//! How long an election takes in the simulator, and what the heartbeats of its nodes cost.
+//! `benches/README.md` describes the method.
 
 #[path = "../support/table.rs"]
 #[allow(dead_code)]
@@ -74,7 +74,7 @@ fn main() {
 /// The number of failovers of each kind, and the sizes of the hives. This does not use clap,
 /// because cargo would then build clap for the tests of the simulator too.
 fn parse_arguments() -> Option<(u64, Vec<usize>)> {
-    let (mut rounds, mut sizes) = (20, vec![3, 10, 50]);
+    let (mut rounds, mut sizes) = (20, vec![3, 10]);
     for pair in table::bench_args().chunks(2) {
         let value = pair.get(1)?;
         match pair[0].as_str() {
