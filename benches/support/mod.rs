@@ -39,6 +39,6 @@ pub fn millis(duration: Duration) -> f64 {
 pub fn sidecar_pid(hive: &mut TestHive, host: u8) -> u32 {
     let node = hive.node(host).expect("the node exists");
     assert!(node.is_running(NodePart::Both), "a process of node {host} has ended");
-    // The first id is that of Redis.
+    // The first id belongs to Redis.
     node.pids()[1]
 }

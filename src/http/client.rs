@@ -53,7 +53,7 @@ pub async fn fetch(
     let stream = TcpStream::connect(addr).await?;
     let head = Request::builder().method(method).uri(path);
     let head = head.header(CONTENT_LENGTH, body.len()).header(CONNECTION, "close");
-    // Wipe the body from memory afterwards, because that of an import request contains a password.
+    // Wipe the body from memory afterwards, because an import request contains a password.
     let body = Full::new(wiped_on_drop(body.to_owned()));
     exchange(stream, build_request(head, addr, secret, body)?).await
 }

@@ -82,7 +82,7 @@ fn exhaust_connections(endpoints: &[SocketAddr], minimum: usize) -> Vec<TcpStrea
 #[track_caller]
 fn assert_budget_is_kept(hive: &Hive, host: u8, endpoints: &[SocketAddr]) {
     let clients = exhaust_connections(endpoints, CLIENT_BUDGET - 15);
-    // The connection that reads the number comes on top.
+    // The connection that reads the number is counted too.
     let connections = hive.info_counter(host, "connected_clients") as usize - 1;
     assert!(connections <= CLIENT_BUDGET, "the Redis of node {host} has {connections} connections");
     drop(clients);

@@ -156,7 +156,7 @@ fn pods_move_to_a_statefulset_while_clients_write() {
     writers.wait_for(20);
     let after = cluster.hive.wait_until_stable();
     let written = writers.stop();
-    // A client is held without a quorum, until it gives up.
+    // Without a quorum, a client is held until its own timeout ends.
     assert_eq!(written.errors_by_kind().get("timeout"), None, "the hive had no quorum");
     assert_all_have_keys(&mut cluster.hive, after.leader, &[keys, written.acked].concat());
 }

@@ -295,7 +295,7 @@ fn the_number_of_copies_changes_while_clients_write() {
 /// Three members that are replaced as a StatefulSet replaces its pods.
 struct StatefulSet {
     hive: Hive,
-    /// The `host` of a new pod is that of its predecessor plus 10.
+    /// The `host` of a new pod is its predecessor's `host` plus 10.
     hosts: [u8; 3],
     sync_replicas: u32,
     /// For each pod and its successors, a client that sets keys and a client that increments.
