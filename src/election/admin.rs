@@ -47,18 +47,7 @@ impl Election {
                 }
                 AdminRequest::Pause { duration } => self.handle_pause(token, duration),
                 AdminRequest::Resume | AdminRequest::ForceResume => self.handle_resume(token),
-                AdminRequest::Restore { from, replid } => {
-                    self.start_restore(token, from, Some(replid))
-                }
-                AdminRequest::Import { from } => self.start_restore(token, from, None),
-                AdminRequest::CheckImport => self.handle_check_import(token),
-                AdminRequest::Cutover { replid, dry_run } => {
-                    self.handle_cutover(token, replid, dry_run)
-                }
-                AdminRequest::Bootstrap { data, compared_peers } => {
-                    self.handle_bootstrap(token, data, compared_peers)
-                }
-                AdminRequest::EndRestore => self.handle_end_restore(token),
+                AdminRequest::Operation(request) => self.handle_operation(token, request),
                 AdminRequest::Switchover { to } => {
                     if let Err((result, message)) = self.request_switchover(token, to) {
                         self.respond(token, result, message);

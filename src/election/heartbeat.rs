@@ -117,6 +117,7 @@ impl Election {
             peer_timeout_ms: u32::try_from(self.settings.peer_timeout.as_millis())
                 .unwrap_or(u32::MAX),
             handed_over: self.pause.is_handed_over(),
+            backup_offer: Some(self.operations.backup_offer),
         }
     }
 

@@ -115,16 +115,17 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use admin::PendingSwitchovers;
-pub use api::frame::{AdminResult, Frame, Message, SyncState};
+pub use api::frame::{AdminResult, BackupOffer, Frame, Message, SyncState};
 use api::frame::{Hold, SwitchoverRequest, TransferLeadership};
 pub use api::journal_events::Cause;
+pub use api::operation::*;
 pub use api::settings::*;
 pub use api::status::*;
 pub use api::types::*;
 pub use api::{
-    Action, AdminRequest, Clocks, DialResult, InitialData, Input, Marker, MovePolicy, OrderError,
-    RedisOrder, RedisState, Route, StoredCopy, StoredMetadata, StoredSyncState, Target, frame,
-    journal_events, types,
+    Action, AdminRequest, Clocks, DialResult, Input, Marker, MovePolicy, OrderError, RedisOrder,
+    RedisState, Route, StoredCopy, StoredMetadata, StoredSyncState, Target, frame, journal_events,
+    types,
 };
 use heartbeat::HeartbeatTracker;
 use leader::StepDownLog;
@@ -139,7 +140,7 @@ use reconcile::OrderTracker;
 use redis_reachability::{ReachTracker, RedisReachability};
 use remote_redis::{MasterWatch, ProbeCache};
 use report::EventLog;
-use restore::{PendingRestore, RestoredCopy};
+use restore::{Operations, PendingRestore, RestoredCopy};
 use role::{Epochs, Role, RoleState};
 use shutdown::ShutdownState;
 use sync_replicas::{MarkerAcks, SyncTracker};
@@ -199,6 +200,7 @@ pub struct Election {
     restored: Option<RestoredCopy>,
     /// With `--restore-from`: no node has a backup, so the hive may start empty (rule 2.13).
     bootstrap_empty: bool,
+    operations: Operations,
     heartbeats: HeartbeatTracker,
     event_log: EventLog,
     /// What the driver has to do after the current input, in this order.
@@ -250,6 +252,7 @@ impl Election {
             restore: None,
             restored: None,
             bootstrap_empty: false,
+            operations: Operations::default(),
             heartbeats: HeartbeatTracker::new(now),
             event_log: EventLog::default(),
             actions: Vec::new(),

@@ -14,12 +14,18 @@ use alloc::string::String;
 
 use crate::role::Role;
 use crate::{
-    AdminResult, CopyState, Election, InitialData, LineageId, RedisAddr, RedisOrder, ReplId,
-    ReplicationInfo, RunId, StoredCopy, Term, WaitKind, WaitReason,
+    AdminResult, BackupOffer, CopyState, Election, InitialData, LineageId, OperationRequest,
+    RedisAddr, RedisOrder, ReplId, ReplicationInfo, RunId, StoredCopy, Term, WaitKind, WaitReason,
 };
 
 const SUSPENDED_MESSAGE: &str =
     "this node was suspended for longer than --peer-timeout: restore the file again";
+
+/// What this node knows of operations beyond the data that its Redis is loading.
+#[derive(Debug, Default)]
+pub(crate) struct Operations {
+    pub(crate) backup_offer: BackupOffer,
+}
 
 /// A file or an import that the local Redis is loading.
 #[derive(Debug)]
@@ -30,7 +36,7 @@ pub(crate) struct PendingRestore {
     /// Where the sidecar serves the data.
     pub(crate) from: RedisAddr,
     /// The replication id that the data gets. `None` for an import until
-    /// [`AdminRequest::Cutover`](crate::AdminRequest::Cutover), because its data still changes.
+    /// [`OperationRequest::Cutover`], because its data still changes.
     replid: Option<ReplId>,
     lineage: LineageId,
     kind: RestoreKind,
@@ -58,6 +64,23 @@ pub(crate) struct RestoredCopy {
 
 impl Election {
     // --- Requests ---
+
+    pub(crate) fn handle_operation(&mut self, token: u64, request: OperationRequest) {
+        match request {
+            OperationRequest::Restore { from, replid } => {
+                self.start_restore(token, from, Some(replid))
+            }
+            OperationRequest::Import { from } => self.start_restore(token, from, None),
+            OperationRequest::CheckImport => self.handle_check_import(token),
+            OperationRequest::Cutover { replid, dry_run } => {
+                self.handle_cutover(token, replid, dry_run)
+            }
+            OperationRequest::Bootstrap { data, compared_peers } => {
+                self.handle_bootstrap(token, data, compared_peers)
+            }
+            OperationRequest::EndRestore => self.handle_end_restore(token),
+        }
+    }
 
     /// Lets the local Redis load the file that is served at `from`. Without a `replid` this is an
     /// import, which follows an outside server until the cutover.

@@ -198,12 +198,7 @@ impl JournalRecorder {
                 ("resume", "to take the data back from the other hive".to_owned())
             }
             // Restores and imports write their own entries.
-            AdminRequest::Restore { .. }
-            | AdminRequest::Bootstrap { .. }
-            | AdminRequest::EndRestore
-            | AdminRequest::Import { .. }
-            | AdminRequest::CheckImport
-            | AdminRequest::Cutover { .. } => return,
+            AdminRequest::Operation(_) => return,
         };
         let reason = format!("{requester} requested {description}: {result}");
         tracing::info!(event = "requested", epoch = epoch.0, reason, "answered a request");

@@ -25,7 +25,7 @@ pub const MAGIC: u16 = 0x5248;
 /// The major version of the protocol. Nodes with different major versions do not communicate.
 pub const PROTOCOL_MAJOR: u8 = 1;
 /// The minor version of the protocol. A newer one may append fields and add kinds.
-pub const PROTOCOL_MINOR: u16 = 8;
+pub const PROTOCOL_MINOR: u16 = 9;
 pub const HEADER_LEN: usize = 8;
 /// Maximum length of the body of a frame, in bytes.
 pub const MAX_BODY: usize = 64 * 1024;
@@ -227,12 +227,14 @@ pub fn decode_body(kind: u8, body: &[u8], minor: u16) -> Result<Option<Frame>, C
 /// | 1.6 | `sync` |
 /// | 1.7 | `place`, `pause_left_ms` |
 /// | 1.8 | `peer_timeout_ms`, `handed_over` |
+/// | 1.9 | `backup_offer` |
 fn missing_fields_padding(kind: u8, minor: u16) -> &'static [u8] {
     const TERMS: usize = 1 + 1 + 1 + 1 + 8;
     const MEMBERS: usize = 8 + 4 + 8 + 1;
     const SYNC: usize = 4 + 4 + 4 + 1 + 8;
     const PLACE: usize = 8 + 8 + 1 + SINCE_MINOR_8;
-    const SINCE_MINOR_8: usize = 4 + 1;
+    const SINCE_MINOR_8: usize = 4 + 1 + SINCE_MINOR_9;
+    const SINCE_MINOR_9: usize = 1;
     match (kind, minor) {
         (kind::HEARTBEAT, 0) => &[0; 2 + 8 + 6 + 4 + TERMS + MEMBERS + SYNC + PLACE],
         (kind::HEARTBEAT, 1) => &[0; 8 + 6 + 4 + TERMS + MEMBERS + SYNC + PLACE],
@@ -242,6 +244,7 @@ fn missing_fields_padding(kind: u8, minor: u16) -> &'static [u8] {
         (kind::HEARTBEAT, 5) => &[0; SYNC + PLACE],
         (kind::HEARTBEAT, 6) => &[0; PLACE],
         (kind::HEARTBEAT, 7) => &[0; SINCE_MINOR_8],
+        (kind::HEARTBEAT, 8) => &[0; SINCE_MINOR_9],
         (kind::VOTE_REQUEST, ..=3) => &[0; 1 + 1],
         (kind::VOTE, ..=3) => &[0; 1],
         _ => &[],
@@ -490,8 +493,16 @@ wire!(
         pause_left_ms: Option<u32>,
         peer_timeout_ms: u32,
         handed_over: bool,
+        backup_offer: Option<WireBackupOffer>,
     }
 );
+
+wire!(WireBackupOffer is BackupOffer {
+    searching: bool,
+    started_at: Option<u64>,
+    failed_loads: u32,
+    has_other_hives: bool,
+});
 
 wire!(
     WireVoteRequest is VoteRequest {

@@ -177,6 +177,16 @@ impl AnnotatingReader<'_> {
             pause_left_ms: self.option("pause_left_ms", Self::u32)?,
             peer_timeout_ms: self.u32("peer_timeout_ms")?,
             handed_over: self.bool("handed_over")?,
+            backup_offer: self.option("backup_offer", Self::backup_offer)?,
+        })
+    }
+
+    fn backup_offer(&mut self, name: &str) -> ReadResult<BackupOffer> {
+        Ok(BackupOffer {
+            searching: self.bool(&format!("{name}.searching"))?,
+            started_at: self.option(&format!("{name}.started_at"), Self::u64)?,
+            failed_loads: self.u32(&format!("{name}.failed_loads"))?,
+            has_other_hives: self.bool(&format!("{name}.has_other_hives"))?,
         })
     }
 

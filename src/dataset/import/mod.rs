@@ -181,7 +181,12 @@ impl ImportTask {
         // Test first that the sidecar can open its port for the local Redis. If that failed later,
         // the old server would already have forked for a full sync.
         FakeMaster::listen(&self.replacer.redis.access).await.map_err(unusable)?;
-        self.replacer.dry_run(AdminRequest::CheckImport, IN_SYNC_TIMEOUT).await?;
+        self.replacer
+            .dry_run(
+                AdminRequest::Operation(hive_election::OperationRequest::CheckImport),
+                IN_SYNC_TIMEOUT,
+            )
+            .await?;
         let ca = options.ca.as_deref().map(str::as_bytes);
         let connected =
             OldServer::connect(&self.replacer.redis, &address, options.password.clone(), ca).await;
@@ -218,7 +223,11 @@ impl ImportTask {
         });
         let result = self.follow_until_cutover(&mut import, requests).await;
         // If the local Redis still follows the old server, this returns it to the hive's master.
-        if let Ok(result) = self.replacer.submit(AdminRequest::EndRestore).await {
+        if let Ok(result) = self
+            .replacer
+            .submit(AdminRequest::Operation(hive_election::OperationRequest::EndRestore))
+            .await
+        {
             let _ = result.await;
         }
         let (from, requester) = (&import.from, import.requester.to_string());
@@ -335,7 +344,12 @@ impl ImportTask {
         let fake_master = FakeMaster::listen(&self.replacer.redis.access).await.map_err(failed)?;
         let from = fake_master.addr().map_err(failed)?;
         let relay = ImportRelay::open(&import.old_server, fake_master).await.map_err(failed)?;
-        let reply = self.replacer.start_loading(AdminRequest::Import { from }).await?;
+        let reply = self
+            .replacer
+            .start_loading(AdminRequest::Operation(hive_election::OperationRequest::Import {
+                from,
+            }))
+            .await?;
         let (sent, stop_resync) = (relay.progress(), relay.disconnect_token());
         let relay = AbortOnDropHandle::new(tokio::spawn(relay.run()));
         Ok(ImportReplication { saved_file, sent, loaded: None, relay, stop_resync, reply })
@@ -440,7 +454,10 @@ impl ImportTask {
             replication.complete_copy(import).await.ok_or_else(copy_incomplete_error)?;
         self.replacer
             .dry_run(
-                AdminRequest::Cutover { replid: local_info.replid, dry_run: true },
+                AdminRequest::Operation(hive_election::OperationRequest::Cutover {
+                    replid: local_info.replid,
+                    dry_run: true,
+                }),
                 COPY_DETECTION_TIMEOUT,
             )
             .await?;
@@ -461,7 +478,10 @@ impl ImportTask {
         let (WriteStop::Confirmed(info) | WriteStop::Forced(info, _)) = &write_stop;
         let submitted = self
             .replacer
-            .submit(AdminRequest::Cutover { replid: info.replid, dry_run: false })
+            .submit(AdminRequest::Operation(hive_election::OperationRequest::Cutover {
+                replid: info.replid,
+                dry_run: false,
+            }))
             .await;
         let response_result = match submitted {
             Err(refusal) => Err(refusal),

@@ -329,7 +329,10 @@ fn compared_peers(status: &Status) -> impl Iterator<Item = &PeerStatus> {
 }
 
 fn bootstrap_request(status: &Status, data: InitialData) -> AdminRequest {
-    AdminRequest::Bootstrap { data, compared_peers: compared_peers(status).count() }
+    AdminRequest::Operation(hive_election::OperationRequest::Bootstrap {
+        data,
+        compared_peers: compared_peers(status).count(),
+    })
 }
 
 fn failure_key(backup: &BackupFile) -> (String, u64) {

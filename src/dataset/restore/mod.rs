@@ -118,13 +118,18 @@ async fn restore(
     let metadata = RdbMetadata::parse(&head.bytes).map_err(|error| unusable(error.to_string()))?;
     check_loadable(&replacer.redis_status.borrow(), &metadata, false).map_err(unusable)?;
     let saved_file = replacer.save_existing_data(discard).await?;
-    let make_request = |from, replid| AdminRequest::Restore { from, replid };
+    let make_request = |from, replid| {
+        AdminRequest::Operation(hive_election::OperationRequest::Restore { from, replid })
+    };
     load_file(replacer, fake_master, head, chunks, make_request).await?;
     let takeover = replacer.wait_for_takeover(&status_before, change, saved_file.as_deref()).await;
     if takeover.is_err() {
         // The restored Redis did not become the master, so clients continue to write to the old
         // data. End the restore, so that the restored copy cannot win a later election.
-        let _ = replacer.submit(AdminRequest::EndRestore).await?.await;
+        let _ = replacer
+            .submit(AdminRequest::Operation(hive_election::OperationRequest::EndRestore))
+            .await?
+            .await;
     }
     takeover
 }
@@ -167,7 +172,10 @@ async fn load_file(
         return flatten_reply(reply);
     }
     // The connection is closed, so no more of the file can arrive: end the restore.
-    let _ = replacer.submit(AdminRequest::EndRestore).await?.await;
+    let _ = replacer
+        .submit(AdminRequest::Operation(hive_election::OperationRequest::EndRestore))
+        .await?
+        .await;
     if let Ok(Ok(Ok(text))) = timeout(RESTORE_GRACE, loaded).await {
         return Ok(text);
     }

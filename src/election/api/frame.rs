@@ -137,6 +137,22 @@ pub struct Heartbeat {
     pub peer_timeout_ms: u32,
     /// The hive is paused because another hive has taken over its data. Since protocol 1.8.
     pub handed_over: bool,
+    /// The backup with which the sender could start an empty hive (rule 2.13). Since protocol 1.9;
+    /// `None` from an older node.
+    pub backup_offer: Option<BackupOffer>,
+}
+
+/// What a node has found in `--restore-from`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub struct BackupOffer {
+    /// The node has not read its directory since the hive last had data.
+    pub searching: bool,
+    /// When its newest usable backup began, in seconds since the Unix epoch.
+    pub started_at: Option<u64>,
+    /// How often its Redis has failed to load that backup, or without one, a damaged backup.
+    pub failed_loads: u32,
+    /// The directory has no backup of this hive, but backups of another one.
+    pub has_other_hives: bool,
 }
 
 impl Heartbeat {

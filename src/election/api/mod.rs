@@ -5,6 +5,7 @@
 
 pub mod frame;
 pub mod journal_events;
+pub mod operation;
 pub mod settings;
 pub mod status;
 pub mod types;
@@ -16,6 +17,7 @@ use core::net::IpAddr;
 use core::time::Duration;
 
 use frame::{AdminResult, Frame};
+use operation::OperationRequest;
 use types::{
     Epoch, Incarnation, LineageId, Master, NodeId, RedisAddr, ReplId, ReplicationInfo, RunId, Term,
     Time, WallTime,
@@ -141,8 +143,7 @@ pub enum Input {
         /// The replication id of the local Redis, read after the marker arrived.
         replid: ReplId,
     },
-    /// An operator's request. [`Action::AdminResponse`] follows within ten seconds, except for
-    /// [`AdminRequest::Restore`] and [`AdminRequest::Import`].
+    /// An operator's request. [`Action::AdminResponse`] follows within ten seconds.
     AdminRequest {
         /// Returned with the response.
         token: u64,
@@ -217,54 +218,8 @@ pub enum AdminRequest {
     Resume,
     /// End a pause even if another hive has taken over the data.
     ForceResume,
-    /// Replace the data of the hive by a file that the local Redis loads (rule 2.11). The response
-    /// comes when Redis has the data, or loading has failed.
-    Restore {
-        /// Where the sidecar serves the file, a port of [`RedisAddr::LOADER_IP`].
-        from: RedisAddr,
-        /// The replication id that the data gets.
-        replid: ReplId,
-    },
-    /// Give a hive without any copy its first data (rule 2.13).
-    Bootstrap {
-        data: InitialData,
-        /// With how many other nodes the driver has compared its backups.
-        compared_peers: usize,
-    },
-    /// The sidecar has stopped serving the data of a restore or an import.
-    EndRestore,
-    /// Replace the data of the hive by the data of an outside server. The local Redis replicates
-    /// from that server until [`AdminRequest::Cutover`].
-    Import {
-        /// Where the sidecar relays the outside server, a port of [`RedisAddr::LOADER_IP`].
-        from: RedisAddr,
-    },
-    /// Only ask whether [`AdminRequest::Import`] would be accepted.
-    CheckImport,
-    /// Finish an import: the outside server accepts no more writes, and the local Redis has all its
-    /// data.
-    Cutover {
-        /// The replication id of the data.
-        replid: ReplId,
-        /// Only ask whether the cutover would be accepted.
-        dry_run: bool,
-    },
-}
-
-/// The data with which an empty hive starts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum InitialData {
-    /// A backup file, which the sidecar serves to the local Redis.
-    Backup {
-        /// Where the sidecar serves the backup to the local Redis.
-        from: RedisAddr,
-        /// The replication id that the data gets.
-        replid: ReplId,
-    },
-    /// The keys that the local Redis has loaded from its disk.
-    Disk,
-    /// No data: there is no backup.
-    Empty,
+    /// A step of a restore, an import, or the start from a backup (rules 2.11 to 2.13).
+    Operation(OperationRequest),
 }
 
 /// What the driver must do, in order.

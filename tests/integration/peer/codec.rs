@@ -94,15 +94,17 @@ fn an_older_heartbeat_lacks_the_newer_fields() {
         let membership = &heartbeat.membership;
         let names = membership.members.iter().map(|member| 8 + member.name.len() + 1);
         let pause = 4 * usize::from(heartbeat.pause_left_ms.is_some());
-        let last = 4 + 1;
+        let offer = heartbeat.backup_offer.map(|it| 7 + 8 * usize::from(it.started_at.is_some()));
+        let since_1_9 = 1 + offer.unwrap_or(0);
+        let last = 4 + 1 + since_1_9;
         let place_len =
             8 + heartbeat.place.pod.len() + 8 + heartbeat.place.machine.len() + 1 + pause + last;
         let sync =
             4 + 4 + 4 + 1 + 8 * usize::from(heartbeat.sync.lost_until.is_some()) + 8 + place_len;
         let members = 8 + membership.name.len() + 4 + 8 + names.sum::<usize>() + 1 + sync;
         let terms = terms + members;
-        let of_1_7 =
-            Heartbeat { peer_timeout_ms: 0, handed_over: false, ..Heartbeat::clone(heartbeat) };
+        let of_1_8 = Heartbeat { backup_offer: None, ..Heartbeat::clone(heartbeat) };
+        let of_1_7 = Heartbeat { peer_timeout_ms: 0, handed_over: false, ..of_1_8.clone() };
         let of_1_6 = Heartbeat { place: Default::default(), pause_left_ms: None, ..of_1_7.clone() };
         let of_1_5 = Heartbeat { sync: Default::default(), ..of_1_6.clone() };
         let of_1_4 =
@@ -128,6 +130,7 @@ fn an_older_heartbeat_lacks_the_newer_fields() {
             (5, sync, of_1_5),
             (6, place_len, of_1_6),
             (7, last, of_1_7),
+            (8, since_1_9, of_1_8),
         ] {
             let bytes = codec::encode(&frame);
             let old = &bytes[HEADER_LEN..bytes.len() - missing_len];

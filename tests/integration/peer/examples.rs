@@ -292,6 +292,7 @@ fn starting_heartbeat() -> Heartbeat {
         pause_left_ms: None,
         peer_timeout_ms: 0,
         handed_over: false,
+        backup_offer: None,
     }
 }
 
@@ -366,6 +367,12 @@ fn leader_heartbeat() -> Heartbeat {
         pause_left_ms: Some(60_000),
         peer_timeout_ms: 1_000,
         handed_over: true,
+        backup_offer: Some(BackupOffer {
+            searching: false,
+            started_at: Some(1_767_225_600),
+            failed_loads: 2,
+            has_other_hives: true,
+        }),
         ..starting_heartbeat()
     }
 }

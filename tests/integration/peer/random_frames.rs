@@ -141,6 +141,12 @@ impl FrameGenerator {
             pause_left_ms: self.option(Self::u32),
             peer_timeout_ms: self.u32(),
             handed_over: self.bool(),
+            backup_offer: self.option(|it| BackupOffer {
+                searching: it.bool(),
+                started_at: it.option(Self::u64),
+                failed_loads: it.u32(),
+                has_other_hives: it.bool(),
+            }),
         }
     }
 

@@ -67,6 +67,7 @@ fn expected_from_1_3(name: &str) -> Frame {
         (heartbeat.membership, heartbeat.abstains, heartbeat.sync) = Default::default();
         (heartbeat.place, heartbeat.pause_left_ms) = Default::default();
         (heartbeat.peer_timeout_ms, heartbeat.handed_over) = Default::default();
+        heartbeat.backup_offer = None;
     }
     match &mut frame.message {
         Message::VoteRequest(vote_request) => {

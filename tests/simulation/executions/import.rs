@@ -27,7 +27,10 @@ fn write_to_source(w: &mut World, old: usize, writes: usize) -> Dataset {
 fn start_import(w: &mut World, host: usize) -> (usize, u64) {
     let (old, _) = w.add_loader(10);
     w.expect_in_sync(host);
-    let token = w.admin_request(host, AdminRequest::Import { from: LOADER_ADDR });
+    let token = w.admin_request(
+        host,
+        AdminRequest::Operation(hive_election::OperationRequest::Import { from: LOADER_ADDR }),
+    );
     (old, token)
 }
 
@@ -40,7 +43,13 @@ fn expect_imported(w: &mut World, host: usize, data: Dataset) {
 /// Requests the cutover, and returns the token.
 fn request_cutover(w: &mut World, host: usize) -> u64 {
     let replid = w.hosts[host].redis.replid;
-    w.admin_request(host, AdminRequest::Cutover { replid, dry_run: false })
+    w.admin_request(
+        host,
+        AdminRequest::Operation(hive_election::OperationRequest::Cutover {
+            replid,
+            dry_run: false,
+        }),
+    )
 }
 
 /// Requests the cutover, and waits for its result.
@@ -89,7 +98,7 @@ fn imported_data_is_not_discarded() {
         assert_eq!(cut_over(w, B), Some(AdminResult::Done));
         w.expect(SEC, "the copy counts", |w| w.admin_result(token) == Some(AdminResult::Done));
         w.run_up_to(3 * SEC);
-        w.admin_request(B, AdminRequest::EndRestore);
+        w.admin_request(B, AdminRequest::Operation(hive_election::OperationRequest::EndRestore));
         w.run_up_to(SEC);
         w.heal_network();
         w.expect_restored(data);
@@ -186,7 +195,7 @@ fn x68_an_import_that_ends_early_changes_nothing() {
         w.run_up_to(SEC);
         w.crash_redis(old);
         w.run_up_to(SEC);
-        w.admin_request(B, AdminRequest::EndRestore);
+        w.admin_request(B, AdminRequest::Operation(hive_election::OperationRequest::EndRestore));
         w.expect(SEC, "the request is answered", |w| {
             w.admin_result(token) == Some(AdminResult::Failed)
         });

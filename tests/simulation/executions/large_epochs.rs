@@ -53,6 +53,7 @@ fn bare_heartbeat(epoch: Epoch, pause: Option<Pause>) -> Heartbeat {
         pause_left_ms: None,
         peer_timeout_ms: 1_000,
         handed_over: false,
+        backup_offer: None,
     }
 }
 

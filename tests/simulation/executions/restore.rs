@@ -14,7 +14,13 @@ use crate::executions::one_sync_replica;
 fn request_restore(w: &mut World, host: usize, file: usize) -> u64 {
     w.expect_in_sync(host);
     let replid = w.hosts[file].redis.replid;
-    w.admin_request(host, AdminRequest::Restore { from: LOADER_ADDR, replid })
+    w.admin_request(
+        host,
+        AdminRequest::Operation(hive_election::OperationRequest::Restore {
+            from: LOADER_ADDR,
+            replid,
+        }),
+    )
 }
 
 /// Starts a hive and a restore on B, and runs until a random moment of the restore. Returns the
@@ -133,7 +139,7 @@ fn x59_a_file_that_breaks_off_changes_nothing() {
         let token = request_restore(w, B, file);
         w.run_up_to(250 * MS);
         w.crash_redis(file);
-        w.admin_request(B, AdminRequest::EndRestore);
+        w.admin_request(B, AdminRequest::Operation(hive_election::OperationRequest::EndRestore));
         w.expect(SEC, "the request is answered", |w| {
             w.admin_result(token) == Some(AdminResult::Failed)
         });
@@ -204,7 +210,7 @@ fn x98_no_leader_takes_the_restored_data_in_time() {
         w.write_some(A, 20);
         let expected = w.data(A);
         w.run_up_to(3 * SEC);
-        w.admin_request(B, AdminRequest::EndRestore);
+        w.admin_request(B, AdminRequest::Operation(hive_election::OperationRequest::EndRestore));
         w.run_up_to(SEC);
         w.invariants.restored_lineage = None;
         w.heal_network();
@@ -281,7 +287,13 @@ fn request_initial_restore(w: &mut World, host: usize, file: usize) -> u64 {
 fn request_bootstrap(w: &mut World, host: usize, data: InitialData) -> u64 {
     let peers = w.running_sidecar(host).election.status().peers;
     let compared_peers = peers.iter().filter(|peer| peer.reachable).count();
-    w.admin_request(host, AdminRequest::Bootstrap { data, compared_peers })
+    w.admin_request(
+        host,
+        AdminRequest::Operation(hive_election::OperationRequest::Bootstrap {
+            data,
+            compared_peers,
+        }),
+    )
 }
 
 /// An empty hive with `--restore-from` starts, and the node that loads the backup dies at any
@@ -346,7 +358,10 @@ fn an_empty_hive_does_not_begin_without_the_backups_of_a_late_node() {
     run_scenario(3, from_backup, |w| {
         let result_without_c = |w: &mut World| {
             w.run_for(5 * SEC);
-            let request = AdminRequest::Bootstrap { data: InitialData::Empty, compared_peers: 1 };
+            let request = AdminRequest::Operation(hive_election::OperationRequest::Bootstrap {
+                data: InitialData::Empty,
+                compared_peers: 1,
+            });
             let token = w.admin_request(A, request);
             w.run_for(SEC);
             w.admin_result(token)
