@@ -71,6 +71,10 @@ pub struct RedisInfo {
     pub clients: Option<ClientsInfo>,
     /// `None` if the reply lacks the section `stats`.
     pub syncs: Option<SyncCounters>,
+    /// `unexpected_error_replies`: the commands of its master that this Redis could not execute,
+    /// plus the errors that it sent to its own replicas. `CONFIG RESETSTAT` clears the number.
+    /// `None` before Redis 6.0, and if the reply lacks the section `stats`.
+    pub unexpected_errors: Option<u64>,
     /// `master_last_io_seconds_ago` of a replica whose link is up.
     pub master_silence: Option<Duration>,
     /// The replicas that announced a port, at most 64 of them.
@@ -219,6 +223,7 @@ impl RedisInfo {
             databases: fields.databases(),
             clients: fields.clients(),
             syncs: fields.syncs(),
+            unexpected_errors: fields.number("unexpected_error_replies"),
             // Redis prints -1 while the link is down, which becomes `None`.
             master_silence: fields.seconds("master_last_io_seconds_ago"),
             attached_replicas: fields.attached_replicas(),
@@ -692,6 +697,14 @@ pub(crate) mod tests {
         );
         assert_eq!(parse("5").master_silence, Some(Duration::from_secs(5)));
         assert_eq!(parse("-1").master_silence, None);
+    }
+
+    #[test]
+    fn unexpected_errors_are_read_from_every_server() {
+        for (server, text) in REAL_INFOS {
+            let text = replace_field(text, "unexpected_error_replies", Some("3"));
+            assert_eq!(RedisInfo::parse(&text).expect(server).unexpected_errors, Some(3));
+        }
     }
 
     #[test]
