@@ -5,6 +5,7 @@
 //! `tests/proxy/commands.rs` reports every command of a server that they do not cover yet.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
 use CommandEffect::*;
@@ -88,15 +89,33 @@ pub(crate) fn pins_connection<'a>(
     }
 }
 
-/// Whether this command is known to change no data. An unknown command counts as a write.
-pub fn is_read_only(name: &[u8]) -> bool {
-    command_flags(name).read_only
+/// What a request may do with the stored data. An unknown command counts as a write.
+pub fn data_access<'a>(
+    name: &[u8],
+    subcommand: impl FnOnce() -> Option<Cow<'a, [u8]>>,
+) -> DataAccess {
+    match command_flags(name) {
+        CommandFlags { dataless: true, .. } => DataAccess::None,
+        CommandFlags { read_only: true, .. } => DataAccess::Read,
+        // Functions are stored and replicated like keys.
+        _ if name.eq_ignore_ascii_case(b"FUNCTION") => {
+            match &subcommand().unwrap_or_default().to_ascii_uppercase()[..] {
+                b"HELP" | b"KILL" | b"STATS" => DataAccess::None,
+                b"DUMP" | b"LIST" => DataAccess::Read,
+                _ => DataAccess::Write,
+            }
+        }
+        _ => DataAccess::Write,
+    }
 }
 
-/// Whether the reply to this command may contain stored data. With `--sync-reads` such a reply
-/// waits until enough replicas have that data.
-pub(crate) fn may_return_data(name: &[u8]) -> bool {
-    !command_flags(name).dataless
+/// What a request may do with the stored data. With `--sync-replicas` the reply to a write waits
+/// for replicas, and with `--sync-reads` also the reply to a read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum DataAccess {
+    None,
+    Read,
+    Write,
 }
 
 /// The effect of a request on its session.
@@ -354,11 +373,15 @@ const READ_COMMANDS: &[&str] = &[
     "ZREVRANK", "ZSCAN", "ZSCORE", "ZUNION",
 ];
 
-/// The read commands whose replies show no data, sorted. Clients send them to set up and check a
-/// connection.
+/// Commands that neither change nor show keys, sorted. They set up a connection, or observe and
+/// administer the server. Their replies must not wait for markers, because a server whose writes
+/// are paused publishes none.
+#[rustfmt::skip]
 const DATALESS_COMMANDS: &[&str] = &[
-    "AUTH", "CLIENT", "COMMAND", "DISCARD", "ECHO", "HELLO", "MULTI", "PING", "QUIT", "RESET",
-    "SELECT", "UNWATCH", "WATCH",
+    "ACL", "AUTH", "BGREWRITEAOF", "BGSAVE", "CLIENT", "COMMAND", "CONFIG", "DISCARD", "ECHO", "FAILOVER", "HELLO",
+    "INFO", "LASTSAVE", "LATENCY", "LOLWUT", "MODULE", "MONITOR", "MULTI", "PING", "PSYNC", "PUBSUB", "QUIT",
+    "READONLY", "READWRITE", "REPLCONF", "REPLICAOF", "RESET", "ROLE", "SAVE", "SCRIPT", "SELECT", "SHUTDOWN",
+    "SLAVEOF", "SYNC", "TIME", "UNWATCH", "WATCH",
 ];
 /// The read commands that need a dedicated connection, sorted. Their replies depend on the
 /// connection, or they run code, or they are too expensive to repeat when a reply turns out too
@@ -476,7 +499,8 @@ struct CommandFlags {
 /// slot.
 static COMMAND_FLAGS: LazyLock<Vec<Option<(&str, CommandFlags)>>> = LazyLock::new(|| {
     let mut index = vec![None; HASH_TABLE_SIZE];
-    for name in READ_COMMANDS.iter().chain(POOLABLE_WRITE_COMMANDS).chain(OTHER_KNOWN_COMMANDS) {
+    let lists = [READ_COMMANDS, POOLABLE_WRITE_COMMANDS, OTHER_KNOWN_COMMANDS, DATALESS_COMMANDS];
+    for name in lists.into_iter().flatten().collect::<BTreeSet<_>>() {
         let is_in = |list: &[&str]| list.contains(name);
         let flags = CommandFlags {
             read_only: is_in(READ_COMMANDS),
@@ -525,13 +549,12 @@ mod tests {
         ] {
             assert!(names.is_sorted_by(|one, next| one < next), "{names:?}");
         }
+        assert!(DEDICATED_READ_COMMANDS.iter().all(|name| READ_COMMANDS.contains(name)));
         assert!(
-            [DATALESS_COMMANDS, DEDICATED_READ_COMMANDS]
-                .concat()
+            READ_COMMANDS
                 .iter()
-                .all(|name| READ_COMMANDS.contains(name))
+                .all(|name| command_flags(name.to_lowercase().as_bytes()).read_only)
         );
-        assert!(READ_COMMANDS.iter().all(|name| is_read_only(name.to_lowercase().as_bytes())));
         for name in POOLABLE_WRITE_COMMANDS {
             assert_eq!(kind_of(name), Some(PoolableKind::Write), "{name}");
             assert!(!READ_COMMANDS.contains(name), "{name}");

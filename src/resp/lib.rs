@@ -11,3 +11,7 @@ mod writer;
 pub use parser::{MalformedRequest, RequestParser};
 pub use scanner::{HeaderCache, Replies, Reply, ReplyFrame, Request, Requests, args};
 pub use writer::{ReplyWriter, RespVersion, append_request, encode_request, max_request_len};
+
+/// The protocol name (ALPN) that a standby site or an import announces in a TLS handshake. A proxy
+/// cannot read TLS, and learns from this name that the connection carries no writes.
+pub const REPLICATION_ALPN: &[u8] = b"redis-hive-replication";

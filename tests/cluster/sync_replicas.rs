@@ -18,7 +18,7 @@ use redis_hive::cli::dev::nodes::NodePart;
 use crate::helpers::app_proxy::AppProxyProcess;
 use crate::helpers::commands::{assert_succeeds, import_command, restore_command, take_backup};
 use crate::helpers::hive::{Hive, LONG_TIMEOUT, QUORUM_FLAGS, SHORT_HOLD_TIMEOUT_FLAG, all_but};
-use crate::helpers::old_server::{OldServer, assert_cutover_succeeds};
+use crate::helpers::old_server::{OldServer, assert_cutover_succeeds, wait_until_following};
 use crate::helpers::problems::read_status;
 use crate::helpers::servers::{open, query, query_redis, write_keys_at_once};
 use crate::helpers::switchover::{repeat_until_unnoticed, switch_over};
@@ -172,6 +172,24 @@ fn a_restore_and_an_import_replace_the_data() {
     put_with_retry(&hive, 1, "meanwhile", "written");
     assert_cutover_succeeds(&mut hive, &[], &keys);
     put_with_retry(&hive, 1, "after", "written");
+}
+
+/// The replication link of the standby site carries the markers, so it must not wait for them.
+#[test]
+fn a_standby_site_takes_over_and_causes_no_markers() {
+    let Some((first, before)) = start_members(1, &["--sync-reads=on"]) else { return };
+    let keys = write_keys(&first, before.leader, "kept", 100, 2);
+    let mut site = first.second_hive();
+    let source_flag = format!("--standby-of=redis://{}", first.write_addr(1));
+    (1..=2).for_each(|host| site.start_with(host, &[&source_flag], &[]));
+    wait_until_following(&mut site);
+    let offset = || first.info_counter(before.master, "master_repl_offset");
+    wait::until("the idle hive sends no markers", || {
+        let earlier = offset();
+        thread::sleep(Duration::from_millis(300));
+        offset() == earlier
+    });
+    assert_cutover_succeeds(&mut site, &[], &keys);
 }
 
 #[test]

@@ -22,7 +22,7 @@ use crate::helpers::checks::{
     assert_failover_works, assert_replicas_reconnect, wait_until_credentials_work,
 };
 use crate::helpers::commands::{assert_succeeds, import_command, restore_command, take_backup};
-use crate::helpers::hive::{Hive, LONG_TIMEOUT};
+use crate::helpers::hive::{Hive, LONG_TIMEOUT, QUORUM_FLAGS};
 use crate::helpers::old_server::{OldServer, assert_cutover_succeeds, wait_until_following};
 use crate::helpers::servers::{config_get, open, query, query_redis, supports_tls};
 use crate::helpers::switchover::switch_over;
@@ -30,16 +30,25 @@ use crate::helpers::switchover::switch_over;
 /// Starts three nodes with a certificate of this authority. Sidecars and servers read the same
 /// files, which the returned mount replaces.
 fn start_tls_hive(authority: &CertificateAuthority) -> Option<(Hive, SecretMount)> {
+    let (mut hive, mount) = prepare_tls_hive(authority, &[])?;
+    hive.start_nodes(3, &[]);
+    Some((hive, mount))
+}
+
+/// Like [`start_tls_hive`], with flags for every sidecar, but starts no node.
+fn prepare_tls_hive(
+    authority: &CertificateAuthority,
+    flags: &[&str],
+) -> Option<(Hive, SecretMount)> {
     if !supports_tls(&find_redis()?) {
         skip("this server was built without TLS");
         return None;
     }
     let mount = SecretMount::new(&[("ca.pem", ""), ("cert.pem", ""), ("key.pem", "")]);
-    let mut hive = Hive::with_nodes(0)?;
+    let mut hive = Hive::with_flags(0, flags)?;
     let identity = authority.identity(&node_ips(&hive));
     mount.swap(&cert_file_contents(&authority.pem, &identity));
     enable_tls(&mut hive, &mount, client_certificates(&authority.pem, &identity));
-    hive.start_nodes(3, &[]);
     Some((hive, mount))
 }
 
@@ -143,6 +152,20 @@ fn certificates_are_changed_while_clients_write() {
     put_with_retry(&hive, after.leader, "after", "written");
 }
 
+/// The proxies of the first site cannot read the replication link, which must not wait for markers.
+#[test]
+fn a_standby_site_takes_over_from_a_durable_hive_with_tls() {
+    let authority = CertificateAuthority::new("CA");
+    let Some((mut first, mount)) = prepare_tls_hive(&authority, &QUORUM_FLAGS) else { return };
+    for host in 1..=2 {
+        let name = format!("--member-name=n{host}");
+        first.start_with(host, &["--members=n1,n2", &name, "--sync-replicas=1"], &[]);
+    }
+    first.wait_until_stable_for(LONG_TIMEOUT);
+    put_with_retry(&first, 1, "kept", "yes");
+    assert_standby_site_takes_over(&first, &authority, &mount, &["kept".to_owned()]);
+}
+
 /// Each time, the local Redis copies from its sidecar without TLS, and must replicate with TLS
 /// again afterwards.
 #[test]
@@ -166,14 +189,22 @@ fn a_restore_an_import_and_a_standby_site_work_with_tls() {
         let setting = config_get(&hive, hive.redis_addr(host), "tls-replication");
         assert_eq!(setting.as_deref(), Some("yes"), "node {host}");
     }
+    assert_standby_site_takes_over(&hive, &authority, &mount, &keys);
+}
 
+fn assert_standby_site_takes_over(
+    hive: &Hive,
+    authority: &CertificateAuthority,
+    mount: &SecretMount,
+    keys: &[String],
+) {
     let mut site = hive.second_hive();
-    let identity = authority.identity(&[node_ips(&hive), node_ips(&site)].concat());
+    let identity = authority.identity(&[node_ips(hive), node_ips(&site)].concat());
     mount.swap(&cert_file_contents(&authority.pem, &identity));
-    enable_tls(&mut site, &mount, client_certificates(&authority.pem, &identity));
+    enable_tls(&mut site, mount, client_certificates(&authority.pem, &identity));
     let source_flag = format!("--standby-of=rediss://{}", hive.write_addr(1));
     let ca_flag = format!("--standby-ca-file={}", mount.path("ca.pem").display());
     (1..=2).for_each(|host| site.start_with(host, &[&source_flag, &ca_flag], &[]));
     wait_until_following(&mut site);
-    assert_cutover_succeeds(&mut site, &[], &keys);
+    assert_cutover_succeeds(&mut site, &[], keys);
 }

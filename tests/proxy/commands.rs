@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use hive_proxy::commands;
 use hive_proxy::commands::{
-    COMMAND_EFFECTS, ChannelKind, CommandEffect, SessionSetting, is_read_only,
+    COMMAND_EFFECTS, ChannelKind, CommandEffect, DataAccess, SessionSetting, data_access,
 };
 use hive_test_support::prerequisites::{SERVER_NAMES, installed_servers};
 use hive_test_support::redis_server::RedisServer;
@@ -125,8 +125,9 @@ fn assert_flags_match(command: &str, flags: &[String]) {
             "{command}"
         );
     }
-    let first = command.split(' ').next().unwrap_or_default();
-    assert!(!is_read_only(first.as_bytes()) || !has_flag("write"), "{command} changes data");
+    let mut args = command.split(' ').map(|arg| Cow::from(arg.as_bytes()));
+    let access = data_access(&args.next().unwrap(), || args.next());
+    assert!(access == DataAccess::Write || !has_flag("write"), "{command} changes data");
     if has_flag("no_auth") && command != "QUIT" {
         assert!(
             matches!(effect, CommandEffect::Set(_) | CommandEffect::Hello | CommandEffect::Reset),

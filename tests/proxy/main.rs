@@ -19,4 +19,5 @@ mod routes;
 mod session_state;
 mod splice;
 mod support;
+mod sync_replicas;
 mod tls;

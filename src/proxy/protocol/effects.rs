@@ -11,6 +11,7 @@ use std::collections::VecDeque;
 use hive_resp::{HeaderCache, ReplyFrame, Request, args};
 
 use super::client_settings::{MAX_SETTINGS_BYTES, SessionSettings};
+use super::confirmation::WaitRule;
 use super::retry::{RetryRequest, is_blocking_request};
 use super::rewrite::WaitBarrier;
 use super::{
@@ -314,7 +315,7 @@ impl ProtocolState {
             }
             CommandEffect::ClientReply => self.track_client_reply(request),
             CommandEffect::Pin => self.push_tracked(PendingEffect::Pin),
-            CommandEffect::Replicate => self.enter_tunnel(CloseReason::Bound),
+            CommandEffect::Replicate => self.enter_feed(CloseReason::Bound),
             CommandEffect::Wait => {
                 self.used_wait = true;
                 self.push_tracked(PendingEffect::Wait);
@@ -435,6 +436,9 @@ impl ProtocolState {
             return self.push_tracked(PendingEffect::ReplyOn);
         }
         self.replies_suppressed = true;
+        // Redis may refuse this request, or skip the reply of another request than expected, such
+        // as an empty line. The reply to a write could then pass for the reply to a read.
+        self.extended_mut().wait_rule = WaitRule::Always;
         // CLIENT REPLY OFF and SKIP get no reply, but they are requests too. An earlier blocking
         // command can only be repeated on another master if no request has followed it.
         self.clear_retry();
@@ -624,7 +628,7 @@ impl ProtocolState {
             PendingEffect::Watch => self.open_transaction.watch = true,
             PendingEffect::Unwatch => self.open_transaction.watch = false,
             PendingEffect::Reset => self.apply_reset(),
-            PendingEffect::Monitor => self.enter_tunnel(CloseReason::Subscribed),
+            PendingEffect::Monitor => self.enter_feed(CloseReason::Subscribed),
             PendingEffect::Tracking { on } => self.tracking = on,
             PendingEffect::ReplyOn => self.replies_suppressed = false,
             PendingEffect::Pin => self.pinned = true,

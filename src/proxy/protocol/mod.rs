@@ -8,10 +8,11 @@
 //!
 //! A *plain* request, such as GET or SET, gets one reply and leaves nothing behind in the
 //! connection. It is only counted, in this file. `effects.rs` tracks all other requests,
-//! `client_settings.rs` stores what they set, `retry.rs` repeats refused requests, and `rewrite.rs`
-//! has the requests that the proxy adds.
+//! `client_settings.rs` stores what they set, `retry.rs` repeats refused requests, `rewrite.rs` has
+//! the requests that the proxy adds, and `confirmation.rs` decides which replies wait for replicas.
 
 mod client_settings;
+mod confirmation;
 mod effects;
 mod retry;
 mod rewrite;
@@ -21,10 +22,11 @@ use std::num::NonZeroU64;
 
 use client_settings::SessionSettings;
 pub(crate) use client_settings::SetupRequests;
+use confirmation::WaitRule;
 pub use effects::script_texts;
-use effects::{PendingEffect, ScanCursors, TrackedRequest, is_login_request, request_effect};
+use effects::{ScanCursors, TrackedRequest, is_login_request, request_effect};
 use hive_election::string_enum;
-use hive_resp::{Replies, Reply, Request, Requests, args};
+use hive_resp::{Replies, Reply, Request, Requests};
 pub use retry::RetryAction;
 use retry::{ReplyRefusal, RetryRequest};
 use rewrite::WaitBarrier;
@@ -32,15 +34,11 @@ pub use rewrite::{Rewrite, WAIT_BARRIER_REQUEST};
 
 use crate::clients::ClientState;
 use crate::commands;
-use crate::commands::{CommandEffect, SessionSetting, is_read_only, may_return_data};
+use crate::commands::{CommandEffect, SessionSetting};
 use crate::script_cache::ScriptSha;
 
 /// The first byte of TLS: the type of a handshake record.
 const TLS_HANDSHAKE_BYTE: u8 = 0x16;
-/// What a client gets instead of a reply that the replicas have not confirmed in time.
-const UNCONFIRMED_ERROR: &[u8] =
-    b"-UNCONFIRMED executed by the master, but not confirmed by enough replicas: what it \
-    wrote or read may be lost (redis-hive)\r\n";
 /// Settings that pooled connections do not have, so a session with one of them cannot use the pool.
 const PINNING_SETTINGS: [SessionSetting; 2] = [SessionSetting::NoEvict, SessionSetting::NoTouch];
 
@@ -208,9 +206,11 @@ impl SessionState {
             }
             let is_tls =
                 input[decision.released] == TLS_HANDSHAKE_BYTE && !self.protocol.mid_request;
-            let scanned =
-                if is_tls { Request::Invalid } else { self.request_scanner.next(&input[parsed..]) };
-            let outcome = match scanned {
+            if is_tls {
+                self.protocol.enter_tls_tunnel(input);
+                break;
+            }
+            let outcome = match self.request_scanner.next(&input[parsed..]) {
                 Request::Complete { end } => {
                     parsed += end;
                     let request = &input[decision.released..parsed];
@@ -259,6 +259,7 @@ impl SessionState {
         }
         if self.protocol.tunnel.is_some() {
             (parsed, decision.released, decision.body_remaining) = (input.len(), input.len(), 0);
+            self.protocol.check_feed_requests(input, was_mid_request);
         }
         decision.retryable = !was_mid_request
             && decision.cut.is_none()
@@ -466,66 +467,6 @@ impl SessionState {
         self.reported_scripts = 0;
     }
 
-    /// With `--sync-replicas`, marks the replies to the requests in `sent` as having to wait for
-    /// replicas, if any of these requests may write. With `sync_reads` they also wait if any
-    /// request may return data.
-    ///
-    /// `sent_before` and `mid_request` are the state before these bytes were inspected.
-    pub(crate) fn record_sync_requests(
-        &mut self,
-        sent_before: u64,
-        mid_request: bool,
-        sent: &[u8],
-        sync_reads: bool,
-    ) {
-        if mid_request || any_needs_confirmation(sent, sync_reads) {
-            self.protocol.extend_sync_range(sent_before.saturating_sub(u64::from(mid_request)));
-        }
-    }
-
-    /// Makes the replies to all outstanding requests wait for replicas.
-    pub(crate) fn require_confirmation_of_all(&mut self) {
-        self.protocol.extend_sync_range(self.protocol.answered);
-    }
-
-    /// Whether the next data of the master has to wait for replicas. With `sync_reads` messages
-    /// wait too, because a script can publish what it has just written.
-    pub(crate) fn needs_confirmation(&self, sync_reads: bool) -> bool {
-        let protocol = &self.protocol;
-        let in_range = protocol.extended().is_some_and(|it| protocol.answered < it.sync_range.1);
-        in_range || self.is_tunnel() || (sync_reads && self.receives_messages())
-    }
-
-    /// Handles replies that the replicas have not confirmed in time. Consumes the complete replies
-    /// in `input`, and returns the bytes for the client and the number of consumed bytes. In the
-    /// bytes for the client, an `-UNCONFIRMED` error replaces each reply that needed a
-    /// confirmation.
-    pub(crate) fn replace_unconfirmed(&mut self, input: &[u8], held: bool) -> (Vec<u8>, usize) {
-        let (mut out, mut at) = (Vec::new(), 0);
-        let mut scanner = Replies::default();
-        while self.protocol.tunnel.is_none()
-            && self.reply_scanner.is_at_boundary()
-            && let Some(rest @ [_, ..]) = input.get(at..)
-            && let Reply::Complete { end, .. } = scanner.next(rest)
-        {
-            let reply = rest.get(..end).unwrap_or_default();
-            let (needs_confirmation, answered) =
-                (self.protocol.next_needs_confirmation(), self.protocol.answered);
-            if self.inspect_replies(reply, held).released < end {
-                break;
-            }
-            let succeeded = !reply.starts_with(b"-") && reply != b"+QUEUED\r\n";
-            let is_answer = self.protocol.answered > answered;
-            out.extend_from_slice(if needs_confirmation && succeeded && is_answer {
-                UNCONFIRMED_ERROR
-            } else {
-                reply
-            });
-            at += end;
-        }
-        (out, at)
-    }
-
     /// Whether the session's plain requests behave the same on any connection that was set up with
     /// [`SessionState::pool_setup`].
     pub(crate) fn is_poolable(&self) -> bool {
@@ -703,17 +644,6 @@ impl SessionState {
     }
 }
 
-/// Whether the reply to any of these requests has to wait for replicas. The last request need not
-/// be complete.
-fn any_needs_confirmation(sent: &[u8], sync_reads: bool) -> bool {
-    let needs_confirmation =
-        |name: &[u8]| if sync_reads { may_return_data(name) } else { !is_read_only(name) };
-    split_requests(sent).any(|(scanned, request)| {
-        scanned == Request::Invalid
-            || args(request).next().is_some_and(|name| needs_confirmation(&name))
-    })
-}
-
 /// Splits bytes into requests. An incomplete or malformed request comes last, with all remaining
 /// bytes.
 pub(crate) fn split_requests(mut rest: &[u8]) -> impl Iterator<Item = (Request, &[u8])> {
@@ -781,6 +711,8 @@ struct ExtendedState {
     /// The requests whose replies wait for replicas, as `(first, one past the last)`. Requests are
     /// numbered from 0 in the order in which they are sent.
     sync_range: (u64, u64),
+    /// Read this through [`ProtocolState::wait_rule`].
+    wait_rule: WaitRule,
 }
 
 impl ProtocolState {
@@ -827,29 +759,6 @@ impl ProtocolState {
             && !self.open_transaction.is_active()
             && self.tunnel.is_none()
             && !(self.subscribed || self.tracking || self.pinned || self.has_untracked_script)
-    }
-
-    /// Makes the replies to request number `first` and all later sent requests wait for replicas.
-    fn extend_sync_range(&mut self, first: u64) {
-        let (sent, answered) = (self.sent, self.answered);
-        let range = &mut self.extended_mut().sync_range;
-        let from = if answered < range.1 { range.0.min(first) } else { first };
-        *range = (from, sent);
-    }
-
-    /// Whether the client gets `-UNCONFIRMED` instead of the next reply, if the replicas do not
-    /// confirm that reply in time.
-    fn next_needs_confirmation(&mut self) -> bool {
-        let number = self.answered;
-        let range = self.extended().map(|it| it.sync_range.0..it.sync_range.1);
-        let in_range = range.is_some_and(|range| range.contains(&number));
-        // A request that changes the session, such as SELECT or MULTI, always gets its real reply
-        // and never `-UNCONFIRMED`, because the client needs to know the state of its session.
-        let returns_data = |effect: &PendingEffect| {
-            matches!(effect, PendingEffect::Exec | PendingEffect::Block(_) | PendingEffect::Scan)
-        };
-        let is_session_reply = self.front_tracked().is_some_and(|effect| !returns_data(effect));
-        in_range && !is_session_reply
     }
 
     /// Replies to the requests before the returned number only have to be counted. It is the number
@@ -1003,101 +912,5 @@ mod tests {
             );
         }
         assert_eq!(state.answered(), 9);
-    }
-
-    #[test]
-    fn unknown_commands_count_as_writes() {
-        let reads =
-            [&b"GET a\r\n"[..], b"*2\r\n$3\r\nget\r\n$1\r\na\r\n*1\r\n$4\r\nPING\r\n", b"\r\n"];
-        let writes = [&b"SET a 1\r\n"[..], b"*1\r\n$4\r\nPING\r\n*1\r\n$4\r\nEXEC\r\n", b"FOO\r\n"];
-        for sent in reads {
-            assert!(!any_needs_confirmation(sent, false), "{}", String::from_utf8_lossy(sent));
-        }
-        for sent in writes {
-            assert!(any_needs_confirmation(sent, false), "{}", String::from_utf8_lossy(sent));
-        }
-    }
-
-    fn send_with(state: &mut SessionState, requests: &[u8], sync_reads: bool) {
-        let sent_before = state.sent();
-        let decision = state.inspect_requests(requests, 0);
-        state.record_sync_requests(sent_before, false, &requests[..decision.released], sync_reads);
-    }
-
-    fn send(state: &mut SessionState, requests: &[u8]) {
-        send_with(state, requests, false);
-    }
-
-    #[test]
-    fn replies_to_reads_need_not_wait() {
-        let mut state = SessionState::default();
-        send(&mut state, b"*2\r\n$3\r\nGET\r\n$1\r\na\r\n");
-        assert!(!state.needs_confirmation(false));
-        send(&mut state, b"*2\r\n$4\r\nINCR\r\n$1\r\na\r\n");
-        assert!(state.needs_confirmation(false));
-        state.inspect_replies(b"$1\r\n1\r\n", false);
-        assert!(state.needs_confirmation(false), "the write is outstanding");
-        state.inspect_replies(b":2\r\n", false);
-        assert!(!state.needs_confirmation(false));
-    }
-
-    #[test]
-    fn with_sync_reads_all_that_may_show_data_waits() {
-        for (request, reply, waits) in [
-            ("GET a", "$1\r\n1\r\n", true),
-            ("EVAL_RO x 0", "$1\r\n1\r\n", true),
-            ("XREAD BLOCK 0 STREAMS s 0", "*-1\r\n", true),
-            ("INFO", "$1\r\n1\r\n", true),
-            ("EXEC", "*0\r\n", true),
-            ("PING", "+PONG\r\n", false),
-            ("SELECT 1", "+OK\r\n", false),
-        ] {
-            let mut state = SessionState::default();
-            send_with(&mut state, format!("{request}\r\n").as_bytes(), true);
-            assert_eq!(state.needs_confirmation(true), waits, "{request}");
-            state.inspect_replies(reply.as_bytes(), false);
-            assert!(!state.needs_confirmation(true), "{request}: the request is answered");
-        }
-    }
-
-    /// Messages can reveal unconfirmed writes: a script can publish what it has just written, and
-    /// an invalidation names a key that was written.
-    #[test]
-    fn with_sync_reads_messages_wait_too() {
-        let subscribed = "*3\r\n$9\r\nsubscribe\r\n$4\r\nnews\r\n:1\r\n";
-        for (request, reply) in [("SUBSCRIBE news", subscribed), ("CLIENT TRACKING ON", "+OK\r\n")]
-        {
-            let mut state = SessionState::default();
-            state.inspect_requests(format!("{request}\r\n").as_bytes(), 0);
-            state.inspect_replies(reply.as_bytes(), false);
-            assert!(
-                state.needs_confirmation(true) && !state.needs_confirmation(false),
-                "{request}"
-            );
-        }
-    }
-
-    #[test]
-    fn no_data_is_shown_that_was_not_confirmed() {
-        let mut state = SessionState::default();
-        send_with(&mut state, b"SCAN 0\r\nGET a\r\nPING\r\n", true);
-        let (out, _) = state.replace_unconfirmed(b"*2\r\n$1\r\n0\r\n*0\r\n$1\r\n1\r\n", false);
-        assert_eq!(out, UNCONFIRMED_ERROR.repeat(2));
-    }
-
-    #[test]
-    fn only_successful_writes_are_reported_as_unconfirmed() {
-        let mut state = SessionState::default();
-        send(&mut state, b"*2\r\n$3\r\nGET\r\n$1\r\na\r\n");
-        let mut pipeline = b"*2\r\n$4\r\nINCR\r\n$1\r\na\r\n".repeat(3);
-        pipeline.extend_from_slice(b"*2\r\n$6\r\nSELECT\r\n$1\r\n1\r\n");
-        send(&mut state, &pipeline);
-        let (out, consumed) =
-            state.replace_unconfirmed(b"$1\r\n1\r\n:2\r\n-ERR no\r\n:3\r\n+OK\r\n:4", false);
-        let error = String::from_utf8_lossy(UNCONFIRMED_ERROR);
-        let output = String::from_utf8_lossy(&out).replace(&*error, "(error)");
-        assert_eq!(output, "$1\r\n1\r\n(error)-ERR no\r\n(error)+OK\r\n");
-        assert_eq!(consumed, b"$1\r\n1\r\n:2\r\n-ERR no\r\n:3\r\n+OK\r\n".len());
-        assert!(state.is_idle());
     }
 }

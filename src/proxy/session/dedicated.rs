@@ -373,6 +373,7 @@ impl DedicatedSession {
             }
             SessionEnd::Cut(_)
             | SessionEnd::Drained
+            | SessionEnd::Unconfirmed
             | SessionEnd::MasterBusy
             | SessionEnd::OverUserLimit(_) => {
                 socket::reset_on_close(&self.upstream);
@@ -518,13 +519,15 @@ impl AttachedSession for DedicatedSession {
         }
     }
 
-    fn fail_unconfirmed_replies(&mut self) -> Result<bool, SessionEnd> {
-        let Some(errors) = self.replies.take_unconfirmed(&mut self.session.state) else {
-            return Ok(false);
-        };
-        let sent = socket::send(&self.session.client, &errors).unwrap_or(0);
-        self.session.worker().counters().bytes_down.add(sent as u64);
-        if sent < errors.len() { Err(SessionEnd::Cut(CloseReason::Outstanding)) } else { Ok(true) }
+    fn fail_unconfirmed_replies(&mut self) -> Result<(), SessionEnd> {
+        let sync_reads = self.session.worker().shared.settings.sync_reads;
+        let (mut bytes, released) = self.replies.take();
+        let (errors, may_continue) =
+            self.session.state.replace_unconfirmed(&bytes.split_off(released), false, sync_reads);
+        bytes.extend_from_slice(&errors);
+        self.replies.put_back(bytes, released + errors.len(), None);
+        self.flush_replies()?;
+        if may_continue && self.replies.is_empty() { Ok(()) } else { Err(SessionEnd::Unconfirmed) }
     }
 
     fn take_undeliverable_replies(&mut self) -> Option<Vec<u8>> {
@@ -755,7 +758,7 @@ impl Flow {
         };
         // The rest of a value need not wait for replicas, because its beginning has waited already.
         if permit.sync_replicas && input.len() as u64 > self.body_remaining {
-            match io.filter.poll_confirmed(io.state, &mut marker_wait, input.len(), permit.now) {
+            match io.filter.poll_confirmed(io.state, &mut marker_wait, &input, permit.now) {
                 Poll::Ready(true) => {}
                 Poll::Ready(false) => return self.fail_unconfirmed(&input, &permit, io),
                 Poll::Pending => {
@@ -822,22 +825,10 @@ impl Flow {
         permit: &ForwardPermit,
         io: &mut DirectionIo<'_>,
     ) -> Poll<Result<usize, SessionEnd>> {
-        let has_messages = io.filter.may_leak_messages(io.state);
-        let (mut bytes, consumed) = io.state.replace_unconfirmed(input, permit.held);
-        let rest = input.get(consumed..).unwrap_or_default();
-        // Close the session if errors cannot replace the unconfirmed data: it cannot be split into
-        // replies, or it may contain subscription or tracking messages.
-        if io.state.is_tunnel() || rest.len() > MAX_BUFFERED_BYTES || has_messages {
-            return Poll::Ready(Err(SessionEnd::Cut(CloseReason::Outstanding)));
-        }
-        let released = bytes.len();
-        bytes.extend_from_slice(rest);
-        self.set_buffered(FlowBuffer {
-            bytes,
-            released,
-            needs_inspection: true,
-            ..FlowBuffer::default()
-        });
+        let sync_reads = io.filter.worker.shared.settings.sync_reads;
+        let (bytes, may_continue) = io.state.replace_unconfirmed(input, permit.held, sync_reads);
+        let (released, end) = (bytes.len(), (!may_continue).then_some(SessionEnd::Unconfirmed));
+        self.set_buffered(FlowBuffer { bytes, released, end, ..FlowBuffer::default() });
         Poll::Ready(Ok(0))
     }
 
@@ -933,19 +924,6 @@ impl Flow {
         }
         buffered.bytes.drain(..buffered.sent);
         (buffered.bytes, buffered.released - buffered.sent)
-    }
-
-    /// Takes the replies that wait for replicas, and returns them with `-UNCONFIRMED` errors in
-    /// place of the unconfirmed ones. `None` if no replies wait, or if further replies are
-    /// outstanding.
-    fn take_unconfirmed(&mut self, state: &mut SessionState) -> Option<Vec<u8>> {
-        let buffered = self.buffered.as_ref().filter(|buffered| buffered.marker_wait.is_some())?;
-        let (head, rest) = buffered.bytes.split_at(buffered.released);
-        let (errors, consumed) = state.replace_unconfirmed(rest, false);
-        let is_complete = consumed == rest.len() && state.is_answered();
-        let out = is_complete.then(|| [head, &errors].concat());
-        self.buffered = None;
-        out
     }
 
     /// Whether this flow is bound to its connection: it has read the end of file, or has bytes that

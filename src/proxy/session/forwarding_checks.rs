@@ -197,17 +197,17 @@ impl<'a> ForwardFilter<'a> {
         &self,
         state: &SessionState,
         marker_wait: &mut Option<MarkerWait>,
-        bytes: usize,
+        replies: &[u8],
         now: Time,
     ) -> Poll<bool> {
         let shared = &*self.worker.shared;
         let must_wait =
             self.direction == Direction::Replies && shared.routes.stamp().syncs_replicas();
-        if !must_wait || !state.needs_confirmation(shared.settings.sync_reads) {
+        if !must_wait || !state.needs_confirmation(replies, shared.settings.sync_reads) {
             return Poll::Ready(true);
         }
         let marker_wait =
-            marker_wait.get_or_insert_with(|| self.worker.new_marker_wait(now, bytes));
+            marker_wait.get_or_insert_with(|| self.worker.new_marker_wait(now, replies.len()));
         if self.worker.check_marker(self.task_id, marker_wait.marker) {
             // If the master has changed, the replicas of the new master may have confirmed the
             // marker without having this data.
@@ -219,12 +219,6 @@ impl<'a> ForwardFilter<'a> {
             return Poll::Ready(false);
         }
         Poll::Pending
-    }
-
-    /// Whether unconfirmed data may include messages of subscriptions or tracking. With
-    /// `--sync-reads` the client must not get them, and no error can take their place.
-    pub(super) fn may_leak_messages(&self, state: &SessionState) -> bool {
-        self.worker.shared.settings.sync_reads && state.receives_messages()
     }
 
     /// Lets the session state inspect data that is about to be forwarded, updates the metrics, and

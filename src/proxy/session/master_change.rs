@@ -25,7 +25,7 @@ use tokio::sync::watch;
 use tokio::task::spawn_local;
 use tokio::time::Instant;
 
-use super::forwarding_checks::{Direction, ForwardFilter, ForwardPermit, inspect_master_replies};
+use super::forwarding_checks::{ForwardPermit, inspect_master_replies};
 use super::{
     CLIENT_GONE, ClientHold, ClientSlot, ConnectFailure, NoMasterReason, ReconnectReason, Session,
     SessionEnd, WaitingSession, connect_or_hold, list_while_waiting, notify_hold_ended,
@@ -76,9 +76,9 @@ pub(super) trait AttachedSession {
     /// Inspects the buffered replies, and sends as much as the client accepts now.
     fn release_replies(&mut self, permit: &ForwardPermit) -> Result<(), SessionEnd>;
 
-    /// Drops the buffered replies and sends `-UNCONFIRMED` errors in their place. Returns `false`,
-    /// and sends nothing, if further replies are outstanding.
-    fn fail_unconfirmed_replies(&mut self) -> Result<bool, SessionEnd>;
+    /// Drops the buffered replies and sends `-UNCONFIRMED` errors in their place. Fails if further
+    /// replies were outstanding, whose requests get the error too.
+    fn fail_unconfirmed_replies(&mut self) -> Result<(), SessionEnd>;
 
     /// Takes the last data of the old master, which the client must not receive. `None` if that
     /// data cannot change what happens to the session.
@@ -146,13 +146,7 @@ fn poll_unconfirmed_replies(attached: &mut impl AttachedSession) -> Poll<Result<
     if ready!(poll_confirmed_by_successor(&session.slot, generation, marker, since)) {
         return Poll::Ready(release_last_replies(attached, since));
     }
-    let filter = ForwardFilter::new(&session.slot, generation, Direction::Replies);
-    if filter.may_leak_messages(&session.state) {
-        return Poll::Ready(Err(SessionEnd::Cut(CloseReason::Subscribed)));
-    }
-    if !attached.fail_unconfirmed_replies()? {
-        return Poll::Ready(Ok(()));
-    }
+    attached.fail_unconfirmed_replies()?;
     // The next master may lack the unconfirmed writes, so the rules of a failover apply.
     let session = attached.session();
     let shared = &*session.worker().shared;
@@ -162,8 +156,7 @@ fn poll_unconfirmed_replies(attached: &mut impl AttachedSession) -> Poll<Result<
     Poll::Ready(Err(if may_move {
         reconnect_or_cut(attached, ReconnectReason::MasterChanged)
     } else {
-        // `Cut` would reset the connection, and the reset could overtake the errors.
-        SessionEnd::Drained
+        SessionEnd::Unconfirmed
     }))
 }
 

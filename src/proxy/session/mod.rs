@@ -212,6 +212,10 @@ impl Session {
             | SessionEnd::UpstreamClosed
             | SessionEnd::Reconnect(_) => {}
             SessionEnd::Drained => self.close_with_errors(String::new()),
+            SessionEnd::Unconfirmed => {
+                self.worker().counters().cut[CloseReason::Outstanding as usize].add(1);
+                self.close_with_errors(String::new());
+            }
             SessionEnd::MasterBusy => self.refuse(MASTER_BUSY_REASON),
             // The client gets one error for each request: some libraries send several requests at
             // once, and report only a lost connection if a reply is missing.
@@ -290,6 +294,9 @@ enum SessionEnd {
     /// The client has all its replies and is closed without an error, for example because this node
     /// stops.
     Drained,
+    /// The client got `-UNCONFIRMED` errors, and its session cannot continue. The connection is not
+    /// reset, because a reset could overtake the errors.
+    Unconfirmed,
     /// The master has been too busy for new connections for `--hold-timeout`.
     MasterBusy,
     /// The client's user has too many clients. The number is how many replies the client expects.

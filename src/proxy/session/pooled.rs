@@ -421,9 +421,9 @@ impl PooledSession {
     fn deliver_when_confirmed(&mut self, permit: &ForwardPermit) -> Poll<Option<SessionEnd>> {
         let filter = ForwardFilter::new(&self.session.slot, self.generation, Direction::Replies);
         if permit.sync_replicas {
-            let (state, size) = (&self.session.state, self.replies.len());
+            let (state, replies) = (&self.session.state, &self.replies);
             let is_confirmed =
-                ready!(filter.poll_confirmed(state, &mut self.marker_wait, size, permit.now));
+                ready!(filter.poll_confirmed(state, &mut self.marker_wait, replies, permit.now));
             self.marker_wait = None;
             if !is_confirmed {
                 return Poll::Ready(self.send_unconfirmed_errors(permit.held));
@@ -477,12 +477,14 @@ impl PooledSession {
     /// Sends errors instead of replies that were not confirmed. Returns how the session ends, if it
     /// cannot continue.
     fn send_unconfirmed_errors(&mut self, held: bool) -> Option<SessionEnd> {
-        let (errors, consumed) = self.session.state.replace_unconfirmed(&self.replies, held);
-        let is_complete =
-            consumed == self.replies.len() && self.chunk_state == ChunkState::Answered;
+        let filter = ForwardFilter::new(&self.session.slot, self.generation, Direction::Replies);
+        let sync_reads = filter.worker.shared.settings.sync_reads;
+        let (errors, may_continue) =
+            self.session.state.replace_unconfirmed(&self.replies, held, sync_reads);
         let sent = socket::send(&self.session.client, &errors).unwrap_or(0);
-        if !is_complete || sent < errors.len() {
-            return Some(SessionEnd::Cut(CloseReason::Outstanding));
+        filter.record_sent(sent);
+        if !may_continue || sent < errors.len() {
+            return Some(SessionEnd::Unconfirmed);
         }
         self.replies.clear();
         self.finish_chunk();
@@ -605,6 +607,7 @@ impl AttachedSession for PooledSession {
             ChunkState::Ended(
                 end @ (SessionEnd::OverUserLimit(_)
                 | SessionEnd::Cut(_)
+                | SessionEnd::Unconfirmed
                 | SessionEnd::Reconnect(
                     ReconnectReason::NotExecuted
                     | ReconnectReason::ReplyTooLarge
@@ -642,9 +645,9 @@ impl AttachedSession for PooledSession {
         })
     }
 
-    fn fail_unconfirmed_replies(&mut self) -> Result<bool, SessionEnd> {
+    fn fail_unconfirmed_replies(&mut self) -> Result<(), SessionEnd> {
         self.marker_wait = None;
-        self.send_unconfirmed_errors(false).map_or(Ok(true), Err)
+        self.send_unconfirmed_errors(false).map_or(Ok(()), Err)
     }
 
     fn take_undeliverable_replies(&mut self) -> Option<Vec<u8>> {

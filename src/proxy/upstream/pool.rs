@@ -725,12 +725,14 @@ impl<'a, C: PooledClient> Multiplexer<'a, C> {
             let scanned = self.scanner.next(input);
             // Push messages are dropped. Any client can make Redis send them to this connection,
             // with `CLIENT TRACKING ... REDIRECT`.
-            if let Reply::Complete { end, frame } = scanned
-                && frame.kind == b'>'
-            {
-                self.partial_reply.clear();
-                input = input.get(end..).unwrap_or_default();
-                continue;
+            match scanned {
+                Reply::Complete { end, frame } if frame.kind == b'>' => {
+                    self.partial_reply.clear();
+                    input = input.get(end..).unwrap_or_default();
+                    continue;
+                }
+                Reply::Partial { .. } if self.scanner.prefix(&[]).starts_with(b">") => break,
+                _ => {}
             }
             // After a reply that no client expects, the later replies cannot be matched to their
             // requests.

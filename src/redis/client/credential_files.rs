@@ -84,7 +84,9 @@ impl Credentials {
         // The file is on the machine where the command was run, so its path is not known here.
         let ca =
             ca.map(|bytes| PemFile { flag: "--redis-ca", path: Path::new("the CA file"), bytes });
-        let tls = ca.map(|ca| RedisTls::new(&TlsMaterial { ca, pair, server_name: None }));
+        let tls = ca.map(|ca| {
+            RedisTls::new(&TlsMaterial { ca, pair, server_name: None, is_external: true })
+        });
         let tls = tls.transpose().map_err(|errors| {
             errors.into_iter().map(|error| error.problem).collect::<Vec<_>>().join("; ")
         })?;
@@ -146,6 +148,7 @@ impl Credentials {
                 ca: PemFile { flag: "--redis-ca", path: &files.ca, bytes: &tls.ca },
                 pair: tls.pem_pair(),
                 server_name: files.server_name.as_deref(),
+                is_external: false,
             })
         });
         let tls = tls.transpose().unwrap_or_else(|tls_errors| {

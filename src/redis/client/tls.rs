@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use std::{fmt, io};
 
+use hive_resp::REPLICATION_ALPN;
 use hive_secrets::file_encoding::{BYTE_ORDER_MARK, DecodedText, numbered_lines};
 use hive_status::parse_compact_utc;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -53,6 +54,8 @@ pub(super) struct TlsMaterial<'a> {
     pub pair: Option<(PemFile<'a>, PemFile<'a>)>,
     /// `--redis-tls-server-name`
     pub server_name: Option<&'a str>,
+    /// The server is the source of an import, and may be behind the proxy of another hive.
+    pub is_external: bool,
 }
 
 /// An error in a password or TLS file. It never quotes the content of the file.
@@ -103,8 +106,13 @@ impl RedisTls {
         let client_validity = client_cert
             .as_ref()
             .and_then(|client_cert| CertificateValidity::parse(client_cert.cert.first()?));
-        let config = client_config(verifier, client_cert)
+        let mut config = client_config(verifier, client_cert)
             .map_err(|error| vec![material.ca.error(&unusable_message(&error))])?;
+        if material.is_external {
+            // Redis ignores these names. A load balancer that ends TLS may refuse a client whose
+            // names are all unknown to it, so the second is the one that it assumes by default.
+            config.alpn_protocols = vec![REPLICATION_ALPN.to_vec(), b"http/1.1".to_vec()];
+        }
         let server_name = server_name.and_then(Result::ok);
         Ok(RedisTls {
             connector: TlsConnector::from(Arc::new(config)),
