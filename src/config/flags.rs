@@ -148,6 +148,11 @@ pub struct Flags {
     #[arg(long, env = "HIVE_LAST_COPY_TIMEOUT", value_name = "TIME", default_value = "60s")]
     pub last_copy_timeout: String,
 
+    /// Time from SIGTERM until this process is killed. A stopping member that --quorum or
+    /// --sync-replicas needs, because another member is missing, stays until shortly before that
+    #[arg(long, env = "HIVE_STOP_GRACE_PERIOD", value_name = "TIME", default_value = "90s")]
+    pub stop_grace_period: String,
+
     /// Number of nodes, including the leader, that must support a leader: more than half of all
     /// nodes, or 1 = no quorum. With a quorum there are never two masters, and a failover takes
     /// about --peer-timeout

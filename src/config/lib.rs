@@ -279,6 +279,8 @@ pub struct Timing {
     /// How long a stopping node with the only complete copy waits for another node to start a full
     /// sync from it.
     pub last_copy_timeout: Duration,
+    /// How long after the stop signal the process is killed.
+    pub stop_grace_period: Duration,
 }
 
 /// Where and how often backups are written.
@@ -335,6 +337,7 @@ fn parse_timing(reader: &mut FlagReader<'_>, flags: &Flags) -> Timing {
         hold_timeout: duration("--hold-timeout", &flags.hold_timeout, 0, HOUR),
         drain_timeout: duration("--drain-timeout", &flags.drain_timeout, 0, HOUR),
         last_copy_timeout: duration("--last-copy-timeout", &flags.last_copy_timeout, 0, HOUR * 24),
+        stop_grace_period: duration("--stop-grace-period", &flags.stop_grace_period, 0, HOUR * 24),
     }
 }
 

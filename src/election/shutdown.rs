@@ -1,16 +1,19 @@
 //! When a node that received a stop signal may exit (ELECTION 6).
 //!
 //! A leader hands over first. A node with the only copy of the data stays until another node has a
-//! copy in sync, or until `--last-copy-timeout` has passed without progress.
+//! copy in sync, or until `--last-copy-timeout` has passed without progress. A member without which
+//! the others could accept no writes stays until shortly before it would be killed.
 
 use alloc::format;
 use alloc::string::String;
+use alloc::vec::Vec;
 use core::cmp::Ordering;
 
+use crate::frame::Heartbeat;
 use crate::journal_events::EventKind;
 use crate::switchover::SwitchoverInitiator;
 use crate::timers::COPY_RETIRE_TIMEOUT;
-use crate::{Action, CopyState, DataCopy, Election, NodeRole, Time};
+use crate::{Action, CopyState, DataCopy, Election, NodeRole, RunId, Time};
 
 /// The progress of a shutdown, and why the process still runs.
 #[derive(Debug, Default)]
@@ -42,6 +45,17 @@ impl Election {
             && (self.copy_needed_reason(since).is_none() || !self.is_within_last_copy_timeout(now))
     }
 
+    /// The local Redis, if it has the best copy in reach and no other node will keep the data.
+    pub fn last_copy(&self) -> Option<RunId> {
+        let own = self.best_redis().filter(|best| Some(*best) == self.local.run_id());
+        own.filter(|_| !self.has_other_in_sync_copy(Time(0)))
+    }
+
+    /// The Redis with the best complete copy in reach (rule 2.6).
+    pub fn best_redis(&self) -> Option<RunId> {
+        self.best_copy(None).map(|copy| copy.info.run_id)
+    }
+
     /// Hands over the leadership, and decides whether the process may exit.
     pub(crate) fn tick_shutdown(&mut self) {
         let now = self.now();
@@ -70,9 +84,10 @@ impl Election {
         // other copy may die before that.
         let reason = self.exit_block_reason();
         self.shutdown.set_needed(reason.is_some(), now);
-        match reason {
-            Some(message) if self.is_within_last_copy_timeout(now) => self.block_exit(message),
-            reason => self.allow_exit(reason.unwrap_or_default()),
+        let in_time = reason.clone().filter(|_| self.is_within_last_copy_timeout(now));
+        match self.quorum_needed_reason().or(in_time) {
+            Some(message) => self.block_exit(message),
+            None => self.allow_exit(reason.unwrap_or_default()),
         }
     }
 
@@ -142,6 +157,57 @@ impl Election {
             true => "the Redis here still loads the only copy: this node keeps running",
             false => "no other node has a copy in sync yet: this one keeps running",
         }))
+    }
+
+    /// Why the other members need this stopping one to accept writes; `None` if they do not, or if
+    /// its time is up. Kubernetes stops a pod in a rollout even while another pod is down.
+    ///
+    /// Nodes that count by address cannot help by staying, because a stopping address does not
+    /// count (rule 8.1).
+    pub(crate) fn quorum_needed_reason(&self) -> Option<String> {
+        let now = self.now();
+        let waited = now.since(self.shutdown.started_at.unwrap_or(now));
+        let is_member = self.membership_status()?.in_force && self.own_vote_count() > 0;
+        // Settings that conflict are only resolved when this node restarts.
+        let conflict =
+            self.peers.heartbeats(now).any(|(_, _, it)| self.has_conflicting_members(it));
+        if !is_member || conflict || waited >= self.settings.keep_quorum_timeout {
+            return None;
+        }
+        // Of several stopping members those with the lowest addresses stay, so that the others can
+        // be replaced meanwhile.
+        let counted = self.counted_peers();
+        let staying = self.peers.reachable(now).filter(|(node, _, heartbeat)| {
+            counted.contains(node) && (!heartbeat.stopping || *node < self.settings.me)
+        });
+        let staying: Vec<&Heartbeat> = staying.map(|(_, _, heartbeat)| heartbeat).collect();
+        if staying.iter().all(|heartbeat| heartbeat.stopping || heartbeat.witness) {
+            // The whole hive is being stopped.
+            return None;
+        }
+        // If even all other members are too few, there is nothing to wait for.
+        let lacks = |present: usize, needed: usize, all: usize| present < needed && needed < all;
+        let members = &self.membership.members;
+        let quorum = self.settings.quorum as usize;
+        if lacks(staying.len(), quorum, members.len()) {
+            return Some(format!(
+                "--quorum {quorum} needs this node until another member is back: it keeps running"
+            ));
+        }
+        // A write needs K + 1 copies, and a new epoch all but K (rule 8.3).
+        let replicas = self.settings.sync_replicas as usize;
+        let all = members.iter().filter(|member| !member.witness).count();
+        let needed = (replicas + 1).max(all.saturating_sub(replicas));
+        let copies = staying
+            .iter()
+            .filter(|heartbeat| heartbeat.redis_responsive && heartbeat.sync.lost_until.is_none());
+        let counts = self.sync.enabled && self.local.responsive && self.sync.lost_until.is_none();
+        (counts && lacks(copies.count(), needed, all)).then(|| {
+            format!(
+                "--sync-replicas {replicas} needs this copy until another member is in sync: \
+                 this node keeps running"
+            )
+        })
     }
 
     /// Whether another reachable node has a copy in sync and will keep it. A stopping peer counts

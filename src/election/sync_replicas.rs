@@ -355,7 +355,8 @@ impl Election {
         // Without a leader, the local copy may be the only one with all acknowledged writes.
         let is_follower =
             self.leadership().is_some_and(|leadership| leadership.leader != self.settings.me);
-        self.sync.enabled && self.shutdown.requested && self.settings.sync_preferred && is_follower
+        let is_leaving = self.shutdown.requested && self.quorum_needed_reason().is_none();
+        self.sync.enabled && is_leaving && self.settings.sync_preferred && is_follower
     }
 
     /// Whether this stopping node still has to send a heartbeat that reports its copy as lost.

@@ -10,6 +10,13 @@ pub(super) const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(50);
 const ACCEPT_GRACE: Duration = Duration::from_secs(5);
 /// How often the node logs why it cannot stop yet.
 const STOP_LOG_INTERVAL: Duration = Duration::from_secs(1);
+/// How long before the end of `--stop-grace-period` the sidecar exits, so that Redis can stop too.
+const EXIT_MARGIN: Duration = Duration::from_secs(5);
+
+/// How long a node may stay for the quorum and still drain its clients before it is killed.
+pub(super) fn keep_quorum_timeout(grace_period: Duration, drain_timeout: Duration) -> Duration {
+    grace_period.saturating_sub(drain_timeout + EXIT_MARGIN)
+}
 
 pub(super) struct Shutdown {
     drain_timeout: Duration,

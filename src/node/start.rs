@@ -36,7 +36,7 @@ use super::pending_requests::PendingRequests;
 use super::problems::own_version;
 use super::read_endpoint::ReadEndpoint;
 use super::sentinel::{DirectClientCloser, SentinelAnnouncer};
-use super::shutdown::Shutdown;
+use super::shutdown::{Shutdown, keep_quorum_timeout};
 use super::status::StatusBuilder;
 
 /// How many admin requests may wait for the event loop.
@@ -255,6 +255,7 @@ fn election_settings(config: &Config, me: NodeId, incarnation: Incarnation) -> S
         election_timeout: timing.election_timeout,
         bootstrap_timeout: timing.bootstrap_timeout,
         last_copy_timeout: timing.last_copy_timeout,
+        keep_quorum_timeout: keep_quorum_timeout(timing.stop_grace_period, timing.drain_timeout),
         quorum: config.quorum,
         member_name: config.member_name.clone(),
         place: config.place.clone().into(),
@@ -265,6 +266,7 @@ fn election_settings(config: &Config, me: NodeId, incarnation: Incarnation) -> S
         // A witness has no copy to save.
         has_rescue_dir: config.rescue.is_some() && !config.witness,
         has_restore_source: config.restore_from.is_some() && !config.witness,
+        is_standby_site: config.standby.is_some(),
         seed: hive_net::random_u64(),
     }
 }

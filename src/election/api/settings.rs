@@ -36,6 +36,8 @@ pub struct Settings {
     pub bootstrap_timeout: Duration,
     /// `--last-copy-timeout`
     pub last_copy_timeout: Duration,
+    /// How long after the stop signal a member stays if the others need it to accept writes.
+    pub keep_quorum_timeout: Duration,
     /// `--quorum`; 1 means that no quorum is needed.
     pub quorum: u32,
     /// `--member-name`
@@ -54,6 +56,8 @@ pub struct Settings {
     pub has_rescue_dir: bool,
     /// `--restore-from` is given: an empty hive begins with a backup.
     pub has_restore_source: bool,
+    /// `--standby-of` is given: an empty node is meant to copy another hive.
+    pub is_standby_site: bool,
     /// Seeds the random delay between two vote requests, the only randomness in the election.
     pub seed: u64,
 }

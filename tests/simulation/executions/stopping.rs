@@ -6,7 +6,7 @@ use hive_simulation::network::Ports;
 use hive_simulation::scenario::{A, B, C, default_config, run_scenario};
 use hive_simulation::world::{MS, SEC, SimConfig, World};
 
-use crate::executions::frequent_writes;
+use crate::executions::{frequent_writes, one_sync_replica, preferred_sync_mode};
 
 /// The leader's pod is deleted under load. It must hand over before it exits: a failover would
 /// pause writes for longer, and could lose some.
@@ -278,5 +278,91 @@ fn x109_a_replaced_master_returns_and_is_deleted() {
         w.delete_pod(A);
         w.expect(60 * SEC, "A exits", |w| w.hosts[A].deleted);
         w.assert_converges_to(5 * SEC, expected);
+    });
+}
+
+/// Starts three members with clients, and returns them in a random order.
+fn start_members(w: &mut World) -> [usize; 3] {
+    w.start_sync_hive();
+    w.start_writers();
+    w.run_for(SEC);
+    let mut hosts = [A, B, C];
+    hosts.rotate_left(w.rng.below(3));
+    hosts.swap(1, 1 + w.rng.below(2));
+    hosts
+}
+
+fn expect_writes(w: &mut World) {
+    let before = w.history.acknowledged();
+    w.expect(5 * SEC, "writes are acknowledged", |w| w.history.acknowledged() > before + 20);
+}
+
+/// One machine is dead, and a rollout deletes the pod of another one. That pod must stay and say
+/// why, until the dead member is replaced and in sync.
+#[test]
+fn x130_a_member_that_the_quorum_needs_stays() {
+    for configure in [one_sync_replica, preferred_sync_mode] {
+        run_scenario(3, configure, |w| {
+            w.config.transfer_time = (SEC, 4 * SEC);
+            let [dead, deleted, _] = start_members(w);
+            w.power_off(dead);
+            w.run_for(5 * SEC);
+            w.delete_pod(deleted);
+            w.assert_always(8 * SEC, "the deleted pod stays", |w| !w.is_draining(deleted));
+            expect_writes(w);
+            let reason = w.running_sidecar(deleted).election.status().activity;
+            assert!(reason.contains("--quorum 2 needs this node"), "{reason}");
+            let new = w.new_pod_named(dead);
+            w.expect(20 * SEC, "the deleted pod may exit", |w| w.is_draining(deleted));
+            assert!(w.hosts[new].redis.is_complete(), "the new pod has its copy by then");
+            w.expect(5 * SEC, "the deleted pod ends", |w| w.hosts[deleted].deleted);
+            expect_writes(w);
+            w.assert_converges_without_loss(5 * SEC);
+        });
+    }
+}
+
+/// No member returns. The needed pod must end by itself before it is killed.
+#[test]
+fn x130_a_needed_member_stops_before_its_grace_period_ends() {
+    run_scenario(3, one_sync_replica, |w| {
+        let [dead, deleted, _] = start_members(w);
+        w.stop_writers();
+        w.power_off(dead);
+        w.run_for(5 * SEC);
+        w.delete_pod(deleted);
+        w.assert_always(69 * SEC, "the deleted pod stays", |w| !w.is_draining(deleted));
+        w.expect(5 * SEC, "the deleted pod ends", |w| w.hosts[deleted].deleted);
+    });
+}
+
+/// Two pods are deleted together. If both ended, writes would stop; if both stayed, neither could
+/// be replaced under its name.
+#[test]
+fn x131_of_two_stopping_members_one_stays() {
+    run_scenario(3, one_sync_replica, |w| {
+        w.config.drain_time = (5 * SEC, 6 * SEC);
+        let [one, other, _] = start_members(w);
+        [one, other].into_iter().for_each(|host| w.delete_pod(host));
+        for next in [one.max(other), one.min(other)] {
+            w.expect(20 * SEC, "the next pod ends", |w| w.hosts[next].deleted);
+            w.run_for(2 * SEC);
+            expect_writes(w);
+            w.new_pod_named(next);
+        }
+        w.assert_converges_without_loss(10 * SEC);
+    });
+}
+
+/// The hive is scaled to 0. Only the last copy may stay, because nothing is left to serve.
+#[test]
+fn x131_no_member_stays_for_the_quorum_if_all_stop() {
+    run_scenario(3, one_sync_replica, |w| {
+        let hosts = start_members(w);
+        hosts.into_iter().for_each(|host| w.delete_pod(host));
+        w.run_for(8 * SEC);
+        let last: Vec<usize> = hosts.into_iter().filter(|at| !w.hosts[*at].deleted).collect();
+        assert_eq!(last.len(), 1, "only the last copy stays");
+        assert!(w.running_sidecar(last[0]).election.last_copy().is_some());
     });
 }

@@ -231,6 +231,7 @@ impl World {
             election_timeout: Duration::from_millis(250),
             bootstrap_timeout: Duration::from_secs(10),
             last_copy_timeout: Duration::from_secs(60),
+            keep_quorum_timeout: Duration::from_secs(70),
             quorum: self.hosts[host].quorum,
             member_name: if old_version {
                 String::new()
@@ -244,6 +245,7 @@ impl World {
             sync_preferred: self.config.sync_preferred,
             has_rescue_dir: self.config.rescue,
             has_restore_source: self.config.restores,
+            is_standby_site: self.config.standby_site,
             seed: self.rng.next_u64(),
         }
     }

@@ -78,6 +78,8 @@ pub struct SimConfig {
     pub fixed_peers: bool,
     /// Whether `--restore-from` is set.
     pub restores: bool,
+    /// Whether the sidecars that start from now on have `--standby-of`.
+    pub standby_site: bool,
     pub ablation: Ablation,
 }
 
@@ -102,6 +104,7 @@ impl SimConfig {
             sync_reads: false,
             rescue: false,
             restores: false,
+            standby_site: false,
             with_problems: false,
             traced: false,
             charges_cpu_time: false,

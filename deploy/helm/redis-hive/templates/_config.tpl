@@ -37,6 +37,9 @@ wait-for-hive.sh: |
 {{- define "redis-hive.settings" -}}
 {{- $name := include "redis-hive.fullname" . -}}
 {{- $all := dict "log-format" "json" -}}
+{{- if include "redis-hive.members" . -}}
+{{- $_ := set $all "stop-grace-period" (printf "%ds" (min 86400 (int64 .Values.terminationGracePeriodSeconds))) -}}
+{{- end -}}
 {{- range $flag, $value := omit .Values.hive.settings "rescue-dir" "rescue-max-bytes" -}}
 {{- if not (kindIs "invalid" $value) }}{{ $_ := set $all $flag (include "redis-hive.setting" $value) }}{{ end -}}
 {{- end -}}

@@ -6,7 +6,8 @@
 {{- $ranges := dict
     "heartbeat" (list 10 $hour) "peer-timeout" (list 20 $hour) "redis-timeout" (list 100 $hour)
     "election-timeout" (list 10 $hour) "bootstrap-timeout" (list 20 $hour) "hold-timeout" (list 0 $hour)
-    "drain-timeout" (list 0 $hour) "last-copy-timeout" (list 0 (mul 24 $hour)) -}}
+    "drain-timeout" (list 0 $hour) "last-copy-timeout" (list 0 (mul 24 $hour))
+    "stop-grace-period" (list 0 (mul 24 $hour)) -}}
 {{- range $flag, $range := $ranges -}}
 {{- with get $settings $flag -}}
 {{- $span := include "redis-hive.ms" . | int64 -}}

@@ -19,3 +19,4 @@ configMapGenerator:
       # - HIVE_SYNC_READS=on
       # Other names or another number of replicas need another list.
       - HIVE_MEMBERS=redis-hive-0,redis-hive-1,redis-hive-2
+      - HIVE_STOP_GRACE_PERIOD=600s

@@ -17,3 +17,4 @@ configMapGenerator:
       - HIVE_MIN_REPLICAS_TO_WRITE=1
       # Other names or another number of replicas need another list.
       - HIVE_MEMBERS=redis-hive-0,redis-hive-1,redis-hive-2
+      - HIVE_STOP_GRACE_PERIOD=600s

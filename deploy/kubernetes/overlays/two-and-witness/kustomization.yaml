@@ -20,3 +20,4 @@ configMapGenerator:
     literals:
       # Other names or another number of replicas need another list.
       - HIVE_MEMBERS=redis-hive-0,redis-hive-1,redis-hive-witness-0:witness
+      - HIVE_STOP_GRACE_PERIOD=600s

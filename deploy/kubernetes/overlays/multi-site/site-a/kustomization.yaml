@@ -11,6 +11,7 @@ configMapGenerator:
       - HIVE_PEER=198.51.100.10,203.0.113.10
       # Each is the site and the name of its pod.
       - HIVE_MEMBERS=a-redis-hive-0,b-redis-hive-0,c-redis-hive-0
+      - HIVE_STOP_GRACE_PERIOD=600s
 
 patches:
   - target:
