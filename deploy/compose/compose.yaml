@@ -1,5 +1,5 @@
 # Three nodes on one machine, for Docker and Podman. First ./secrets, then `docker compose up -d`. Not so for a
-# new image: it would replace all nodes at once, and the data would be gone. README.md tells how.
+# new image: it would replace all nodes at once, and the data would be gone. See docs/start/compose.md.
 #
 # A node is three containers with one network: `pod` holds it, so that Redis and the hive may restart
 # alone; where a pod restarts, restart both. All pods have the name redis-hive-peers: the hives find each other by it, and clients of this

@@ -1,4 +1,4 @@
-# Three nodes in a Swarm. README.md shows how to build the image, create the secrets and start them.
+# Three nodes in a Swarm. docs/start/compose.md shows how to build the image, create the secrets and start them.
 #
 # There is no health check on purpose: Swarm's DNS names healthy tasks only, and the hives of a new stack
 # would never find each other.

@@ -134,7 +134,7 @@ pub struct CheckArgs {
     /// The flags of `run`.
     #[command(flatten)]
     pub flags: Flags,
-    /// Print the findings as JSON: docs/json.md
+    /// Print the findings as JSON: docs/reference/json.md
     #[arg(long)]
     pub json: bool,
 }
@@ -161,7 +161,7 @@ pub struct StatusArgs {
     /// Address, name or pod of the node to ask
     #[arg(long, env = "HIVE_HTTP", value_name = "ADDR", default_value = "127.0.0.1:6391")]
     pub http: String,
-    /// Print the answer as JSON: docs/json.md
+    /// Print the answer as JSON: docs/reference/json.md
     #[arg(long)]
     pub json: bool,
     /// Show all nodes, and the details of the node that answers, also if the hive is healthy
@@ -178,7 +178,7 @@ pub struct ClientsArgs {
     /// The node that receives the request.
     #[command(flatten)]
     pub hive: AskArgs,
-    /// Print the answer as JSON: docs/json.md
+    /// Print the answer as JSON: docs/reference/json.md
     #[arg(long)]
     pub json: bool,
     /// Maximum number of clients to list, up to 10000: the first ones by address
@@ -201,8 +201,8 @@ pub struct ExplainArgs {
 /// Arguments of `switchover`.
 #[derive(Args, Clone, Debug)]
 pub struct SwitchoverArgs {
-    /// Name, pod or IP address of the node whose Redis becomes the master [default: the healthy node that
-    /// started last]
+    /// Name, pod or IP address of the node whose Redis becomes the master [default: the healthy
+    /// node that started last]
     #[arg(long, value_name = "NODE", value_parser = parse_node_name)]
     pub to: Option<String>,
     /// The request.
@@ -213,8 +213,8 @@ pub struct SwitchoverArgs {
 /// Arguments of `pause`.
 #[derive(Args, Clone, Debug)]
 pub struct PauseArgs {
-    /// The pause ends by itself after this time, such as 30m: at most a week [default: it lasts until
-    /// `redis-hive resume`]
+    /// The pause ends by itself after this time, such as 30m: at most a week [default: it lasts
+    /// until `redis-hive resume`]
     #[arg(long = "for", value_name = "TIME", value_parser = parse_pause_duration)]
     pub lasting: Option<Duration>,
     /// The request.
@@ -225,8 +225,8 @@ pub struct PauseArgs {
 /// Arguments of `resume`.
 #[derive(Args, Clone, Debug)]
 pub struct ResumeArgs {
-    /// Serve clients with the data from before another hive took it over. First make sure that clients cannot reach that
-    /// hive: its later writes are not copied
+    /// Serve clients with the data from before another hive took it over. First make sure that
+    /// clients cannot reach that hive: its later writes are not copied
     #[arg(long)]
     pub take_back: bool,
     /// The request.
@@ -265,7 +265,8 @@ pub struct RestoreArgs {
     /// The file; - = standard input
     #[arg(value_name = "FILE")]
     pub file: PathBuf,
-    /// The --name of the hive, which protects from restoring into the wrong one: see `redis-hive status`
+    /// The --name of the hive, which protects from restoring into the wrong one: see `redis-hive
+    /// status`
     #[arg(long, value_name = "NAME")]
     pub hive: String,
     /// Do not save the present data first; it is lost
@@ -295,13 +296,16 @@ pub struct ImportArgs {
     /// The step
     #[arg(value_enum, value_name = "STEP")]
     pub step: ImportStep,
-    /// For start: the server, redis://[USER@]HOST[:PORT], rediss:// for TLS, or redis+sentinel://HOST[:PORT]/NAME
+    /// For start: the server, redis://[USER@]HOST[:PORT], rediss:// for TLS, or
+    /// redis+sentinel://HOST[:PORT]/NAME
     #[arg(value_name = "ADDRESS")]
     pub from: Option<String>,
-    /// For start: file with the password of the server, - = standard input; or set HIVE_IMPORT_PASSWORD
+    /// For start: file with the password of the server, - = standard input; or set
+    /// HIVE_IMPORT_PASSWORD
     #[arg(long, value_name = "FILE")]
     pub password_file: Option<PathBuf>,
-    /// For start: PEM file with the CA certificates of the server, for rediss://, - = standard input, after the password
+    /// For start: PEM file with the CA certificates of the server, for rediss://, - = standard
+    /// input, after the password
     #[arg(long, value_name = "FILE")]
     pub ca_file: Option<PathBuf>,
     /// For start: the hive has data, which is replaced at the cutover
@@ -310,7 +314,8 @@ pub struct ImportArgs {
     /// For start: do not save the data of the hive first; it is lost at the cutover
     #[arg(long)]
     pub discard: bool,
-    /// For cutover: time for which the clients of the server wait with writes, up to 60 s, before they are disconnected
+    /// For cutover: time for which the clients of the server wait with writes, up to 60 s, before
+    /// they are disconnected
     #[arg(long, value_name = "SECONDS", default_value_t = 0)]
     #[arg(value_parser = clap::value_parser!(u64).range(0..=MAX_HOLD_SECONDS))]
     pub hold: u64,

@@ -2,7 +2,7 @@
 //! secret, ports, and the local Redis with its settings and permissions), and says how to fix what
 //! is wrong.
 //!
-//! Each check yields a `Finding`. The ids of findings are listed in docs/json.md.
+//! Each check yields a `Finding`. The ids of findings are listed in docs/reference/json.md.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -838,7 +838,7 @@ mod tests {
 
     #[test]
     fn the_documented_permissions_are_enough() {
-        let document = include_str!("../../docs/security.md");
+        let document = include_str!("../../docs/reference/redis.md");
         let rule = document.lines().find(|line| line.contains("ACL SETUSER hive on >PASSWORD"));
         let permissions: Vec<_> = rule.expect("the rule").split_whitespace().collect();
         for command in REQUIRED_COMMANDS.into_iter().chain(ANNOUNCE_MASTER_COMMANDS) {

@@ -1,4 +1,4 @@
-//! The log of `run` and `proxy`: lines on standard error, as text or JSON (docs/logs.md).
+//! The log of `run` and `proxy`: lines on standard error, as text or JSON (docs/reference/logs.md).
 //!
 //! Repeated lines are suppressed, so that a lasting fault does not flood the log: the first few are
 //! written, and the others are counted and summarised in one line a minute. Lines count as equal if

@@ -1,10 +1,11 @@
 //! Where the proxies of this node send clients ([`RoutingState`]), when they hold them for a
 //! switchover ([`HoldState`]), and which sessions may move to the next master ([`SessionTracker`]).
 //!
-//! A session may move if the next master has all data that the session has seen (docs/endpoints.md,
-//! "Sessions"). That data was in the old master's stream when the session's last reply passed the
-//! proxy. So any offset that was requested from the old master after that reply is an upper bound,
-//! and the new master reports up to which offset it continues that stream.
+//! A session may move if the next master has all data that the session has seen
+//! (docs/reference/sessions.md, "Sessions"). That data was in the old master's stream when the
+//! session's last reply passed the proxy. So any offset that was requested from the old master
+//! after that reply is an upper bound, and the new master reports up to which offset it continues
+//! that stream.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;

@@ -43,7 +43,8 @@ pub(crate) enum TransitionReason {
     SteppedDown,
 }
 
-/// All allowed changes of the role: from, to, the reason, and the rule in docs/election-rules.md.
+/// All allowed changes of the role: from, to, the reason, and the rule in
+/// docs/internals/election-rules.md.
 const TRANSITIONS: [(NodeRole, NodeRole, TransitionReason, &str); 14] = {
     use NodeRole::{Candidate, Follower, Leader, Starting};
     [
@@ -301,9 +302,9 @@ impl Election {
             || peer.heartbeat_at.since(peer.first_heard_at) >= self.settings.heartbeat_interval
     }
 
-    /// Checks INV-1 to INV-4 of docs/invariants.md. A violation is a bug in this crate, never the
-    /// fault of a peer or a Redis. The panic ends the process and with it the proxies, so no client
-    /// reaches a wrong master.
+    /// Checks INV-1 to INV-4 of docs/internals/invariants.md. A violation is a bug in this crate,
+    /// never the fault of a peer or a Redis. The panic ends the process and with it the proxies, so
+    /// no client reaches a wrong master.
     pub(crate) fn check_invariants(&self) {
         self.epochs.check_invariants();
         if let Some(leadership) = self.leadership() {
@@ -335,14 +336,16 @@ mod tests {
     use super::*;
     use crate::examples::{LEADERSHIP, NODE_1, NODE_2};
 
-    /// The table in docs/election-rules.md has the same rows as [`TRANSITIONS`].
+    /// The table in docs/internals/election-rules.md has the same rows as [`TRANSITIONS`].
     #[test]
     fn the_docs_list_every_transition() {
-        let manual = include_str!("../../docs/election-rules.md");
+        let manual = include_str!("../../docs/internals/election-rules.md");
         let rows = manual.lines().skip_while(|line| !line.starts_with("| from | to |")).skip(2);
         let mut rows = rows.take_while(|line| line.starts_with('|'));
         for (from, to, _, rule) in TRANSITIONS {
-            let row = rows.next().expect("docs/election-rules.md lists fewer changes of the role");
+            let row = rows
+                .next()
+                .expect("docs/internals/election-rules.md lists fewer changes of the role");
             let cells: Vec<&str> = row.split('|').map(str::trim).collect();
             let role = |role| match role {
                 NodeRole::Starting => "starting",
@@ -352,7 +355,11 @@ mod tests {
             };
             assert_eq!((cells[1], cells[2], cells[4]), (role(from), role(to), rule), "{row}");
         }
-        assert_eq!(rows.next(), None, "docs/election-rules.md lists more changes of the role");
+        assert_eq!(
+            rows.next(),
+            None,
+            "docs/internals/election-rules.md lists more changes of the role"
+        );
     }
 
     #[test]

@@ -68,8 +68,10 @@ macro_rules! documents {
 }
 
 documents! {
-    "backup.md" "data-safety.md" "endpoints.md" "kubernetes.md" "limits.md" "migrate.md"
-    "operations.md" "security.md" "standby.md" "upgrade.md"
+    "connect/tls.md" "operate/backup.md" "operate/maintenance.md" "operate/migrate.md"
+    "operate/restore.md" "operate/rotation.md" "operate/standby.md" "operate/troubleshooting.md"
+    "operate/upgrade.md" "reference/guarantees.md" "reference/redis.md" "start/install.md"
+    "start/production.md" "start/should-i-use-it.md"
 }
 
 /// The explanation of the problem with this code, and its section of the documentation. The
@@ -91,7 +93,7 @@ fn explain_problem(entry: &ProblemInfo) -> String {
     explanation
 }
 
-/// The section of a document that a link such as `operations.md#maintenance` leads to.
+/// The section of a document that a link such as `operate/standby.md#promote` leads to.
 fn docs_section(docs_link: &str) -> Option<String> {
     let (name, anchor) = docs_link.split_once('#').unwrap_or((docs_link, ""));
     let (_, document) = DOCUMENTS.iter().find(|(file, _)| *file == name)?;
@@ -197,8 +199,10 @@ mod tests {
 
     #[test]
     fn a_section_ends_with_the_next_of_its_level() {
-        let section = docs_section("operations.md#maintenance").expect("a section");
-        assert!(section.starts_with("## Maintenance\n") && section.contains("redis-hive pause"));
+        let section = docs_section("operate/maintenance.md#pause-failovers").expect("a section");
+        assert!(
+            section.starts_with("## Pause failovers\n") && section.contains("redis-hive pause")
+        );
         assert_eq!(section.matches("\n## ").count(), 0, "{section}");
         assert_eq!(heading_anchor("### `--sync-replicas`: two modes"), "--sync-replicas-two-modes");
     }

@@ -195,7 +195,7 @@ impl Proxy {
     /// `on_applied(id)` then also means that all replies have arrived, or that 50 ms have passed.
     ///
     /// With any other route the sessions lose their master. `policy` says which of them may
-    /// continue on the next master (docs/endpoints.md, "Sessions"), and the others are closed. Its
+    /// continue on the next master (docs/reference/sessions.md), and the others are closed. Its
     /// times count from [`ProxySettings::origin`].
     pub fn set_route(
         &self,

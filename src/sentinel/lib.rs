@@ -1,5 +1,6 @@
 //! A port for clients of Redis Sentinel: it reports the master, the replicas and the other nodes,
-//! and publishes changes. Clients cannot change anything. `docs/sentinel.md` describes the replies.
+//! and publishes changes. Clients cannot change anything. `docs/reference/sentinel.md` describes
+//! the replies.
 //!
 //! The event loop of the node publishes a [`Topology`]. Everything else runs on a thread of its
 //! own, so that clients never delay a heartbeat. This file has that thread and its connections,

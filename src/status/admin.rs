@@ -149,7 +149,7 @@ pub struct ClientListEntry {
     /// The version of the library; empty if unknown.
     pub version: String,
     pub db: u32,
-    /// What the connection is doing, as one of the fixed words in `docs/json.md`.
+    /// What the connection is doing, as one of the fixed words in `docs/reference/json.md`.
     pub state: String,
     /// Seconds since the client connected.
     pub age_s: u64,

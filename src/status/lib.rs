@@ -2,7 +2,8 @@
 //!
 //! This file holds [`Status`], the JSON of `/status`, and the checks behind `/readyz` and `/livez`.
 //! The modules hold the problems, the journal, the metrics, the history of the charts, and
-//! operators' requests. Field names and values are released: `docs/json.md` describes them.
+//! operators' requests. Field names and values are released: `docs/reference/json.md` describes
+//! them.
 
 pub mod admin;
 pub mod chart_history;

@@ -1,9 +1,9 @@
 //! Metrics for Prometheus: the text format ([`MetricsPage`]), and the metrics that are derived from
 //! a node's status ([`NodeScrape`]). Other parts add theirs through [`MetricsSource`].
 //!
-//! `docs/metrics.md` describes every metric. Labels have fixed values, except for the addresses of
-//! peers and replicas, of which only the first [`MAX_PEER_SERIES`] are included. So the size of a
-//! scrape does not grow with the load.
+//! `docs/reference/metrics.md` describes every metric. Labels have fixed values, except for the
+//! addresses of peers and replicas, of which only the first [`MAX_PEER_SERIES`] are included. So
+//! the size of a scrape does not grow with the load.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;

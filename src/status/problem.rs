@@ -259,7 +259,7 @@ problems! {
         says "another hive has taken over the data of this one"
         means "clients are refused, and no node becomes master until somebody ends the pause"
         advice "let the clients use the other hive. If that one has failed, run `redis-hive resume --take-back`: this hive continues with its data from before"
-        see "standby.md#go-back";
+        see "operate/standby.md#go-back";
     ClientsRefused "clients-refused" Outage
         says "{} refuses its clients"
         means "clients receive an error and have to reconnect"
@@ -279,25 +279,25 @@ problems! {
         says "{} cannot lead without a quorum: {}"
         means "no node leads until enough nodes reach each other"
         advice "restore the missing nodes, or the network between the nodes; lowering `--quorum` makes two masters possible"
-        see "upgrade.md#a-machine-that-died"
+        see "operate/troubleshooting.md#a-machine-died"
         because PeerRefused MemberTwice MembersConflict NodeSilent NodeDeaf MemberUnlisted;
     NoCopies "no-copies" Outage
         says "{} cannot lead: {}"
         means "the copies in reach may lack writes that were acknowledged, so none of them becomes master"
         advice "bring the other members back; if their data are lost for good, see the page"
-        see "data-safety.md#--sync-replicas"
+        see "reference/guarantees.md#--sync-replicas"
         because PeerRefused MemberTwice NodeSilent NodeDeaf;
     WritesWait "writes-wait" Outage
         says "writes wait: {} copies confirm them, {} are needed"
         means "clients get `-NOREPLICAS` or `-UNCONFIRMED` instead of an acknowledgement that may not last"
         advice "bring the replicas back, or wait until they have copied the data"
-        see "data-safety.md#--sync-replicas"
+        see "reference/guarantees.md#--sync-replicas"
         because MemberTwice NodeSilent NodeDeaf SyncRights;
     MemoryFull "memory-full" Outage
         says "Redis has reached maxmemory: it refuses writes with OOM"
         means "clients can read and delete, but not write. No other node takes over, because its Redis has the same data"
         advice "delete keys, or raise `maxmemory` on every Redis"
-        see "upgrade.md#sizing";
+        see "start/production.md#size-the-memory";
     WaitsForDns "waits-for-dns" Outage
         says "{} waits for DNS: {}"
         means "a node that has just started does not lead until it knows the addresses of the other nodes"
@@ -312,12 +312,12 @@ problems! {
         says "the hive is empty, and {} only has backups of another hive: {}"
         means "clients wait, because this may be the same hive under a new name"
         advice "to begin with the newest of these backups, start all nodes with the `--name` of that hive; to begin without data, start them without `--restore-from`"
-        see "backup.md#after-the-loss-of-all-pods";
+        see "operate/restore.md#after-the-loss-of-all-pods";
     BackupAwaited "backup-awaited" Outage
         says "the hive is empty, and does not begin with its newest backup: {}"
         means "clients wait, because an older backup lacks writes"
         advice "if Redis cannot load the file, its log has the reason: too little memory, or a module or `databases` as before are missing. To begin with the backup before it, move the file to another place; to begin without data, start all nodes without `--restore-from`"
-        see "backup.md#after-the-loss-of-all-pods";
+        see "operate/restore.md#after-the-loss-of-all-pods";
     CannotLead "cannot-lead" Outage
         says "{} cannot lead: {}"
         means "another node has to lead, or the stated reason has to go away"
@@ -338,22 +338,22 @@ problems! {
         says "paused: no failover until {}"
         means "if the master dies during a pause, no other Redis takes its place"
         advice "`redis-hive resume` when the work is done"
-        see "operations.md#maintenance";
+        see "operate/maintenance.md#pause-failovers";
     RedisLogin "redis-login" Risk
         says "{}: Redis does not accept the credentials or their rights: {}"
         means "the node cannot use its Redis. The password or the user is wrong, a right is missing, or `AUTH` is renamed (that error may quote the password, so it is not shown)"
         advice "set `--redis-password-file` to the password of Redis, and `--redis-username` for an ACL user; grant missing rights"
-        see "security.md#the-redis-user-of-the-hive";
+        see "reference/redis.md#the-redis-user-of-the-hive";
     SyncRights "sync-rights" Risk
         says "{}: the Redis user of the nodes may not use the channels of --sync-replicas: {}"
         means "writes cannot be confirmed"
         advice "`ACL SETUSER USER +@pubsub resetchannels &redis-hive:*` on every Redis"
-        see "security.md#the-redis-user-of-the-hive";
+        see "reference/redis.md#the-redis-user-of-the-hive";
     RedisTls "redis-tls" Risk
         says "{}: no TLS connection to Redis: {}"
         means "Redis has no certificate that the node trusts, or none for this name, or Redis refuses the certificate of the node"
         advice "fix the stated reason"
-        see "security.md";
+        see "connect/tls.md";
     RedisOld "redis-old" Risk
         says "{} cannot be used: {}"
         means "versions before 6.2 lack commands that a safe change of the master needs"
@@ -362,7 +362,7 @@ problems! {
         says "{} cannot be used: {}"
         means "a Cluster node refuses `REPLICAOF`"
         advice "start Redis with `--cluster-enabled no`"
-        see "limits.md#more-data-than-one-server-holds";
+        see "start/should-i-use-it.md#more-data-than-one-master-holds";
     RedisUnusable "redis-unusable" Risk
         says "{} cannot be used: {}"
         means "the server is not Redis, expects TLS, or has a renamed `INFO`"
@@ -407,7 +407,7 @@ problems! {
         says "only its own pod can use the Redis at {}: a new login is refused: {}"
         means "the password of Redis was changed, and only connections from before that still work. The node is not ready, and is master only if no other node can be"
         advice "put the new password into `--redis-password-file`, or set the old one again (`requirepass`, `ACL SETUSER`)"
-        see "security.md#a-new-password";
+        see "operate/rotation.md#a-new-password";
     RedisIsolated "redis-isolated" Risk
         says "no other node can use the Redis of {}, though it is open"
         means "the network blocks the connections. The node is not ready, and becomes master only if no other node can"
@@ -416,7 +416,7 @@ problems! {
         says "no replica can copy from the Redis at {}: the Redis user of the nodes may not run {}"
         means "if this Redis is the master, its replicas receive no data. While another node can take its place, this node is not ready and does not become master"
         advice "run `ACL SETUSER USER +psync +sync +replconf` on that Redis, and write the same into its ACL file; remove `rename-command` for these commands"
-        see "security.md#the-redis-user-of-the-hive";
+        see "reference/redis.md#the-redis-user-of-the-hive";
     RedisSilent "redis-silent" Risk
         says "the Redis of {} does not answer"
         means "Redis hangs, is stopped, or cannot be used. A master is replaced after `--redis-timeout`, unless it is busy with a script"
@@ -430,22 +430,22 @@ problems! {
         says "{} answers, but is not a node of this hive: it {}"
         means "nodes with different secrets or names do not communicate, so each group may elect its own leader"
         advice "give all nodes the same `--secret-file` and `--name`"
-        see "security.md#rotate-the-secrets";
+        see "operate/rotation.md#a-new-secret-of-the-nodes";
     MemberTwice "member-twice" Risk
         says "{} has the name {}, and so has another node: neither counts for the quorum"
         means "a node was started again while its predecessor still runs, or two nodes were given one name"
         advice "stop the node that should not run, or give each node its own `--member-name`"
-        see "data-safety.md#members";
+        see "reference/guarantees.md#members";
     MembersConflict "members-conflict" Risk
         says "--members and --quorum of {} conflict with those of {}: the two nodes do not count for each other"
         means "with both settings there could be two quorums, each with a leader. The old and the new `--quorum` together must be more than all members of both lists"
         advice "give every node the same settings; next time add or remove one member at a time"
-        see "data-safety.md#members";
+        see "reference/guarantees.md#members";
     NodeSilent "node-silent" Risk
         says "{} has been silent for {} s and is still listed"
         means "the node is dead or cut off, so its copy of the data is not available"
         advice "check its pod, and the NetworkPolicy (port 6390). Do not delete the pod by force, because it may still run. If its machine is switched off for good, remove the machine"
-        see "upgrade.md#a-machine-that-died"
+        see "operate/troubleshooting.md#a-machine-died"
         because PeerRefused;
     NodeDeaf "node-deaf" Risk
         says "{} does not receive the messages of this node, although its own messages arrive here"
@@ -463,17 +463,17 @@ problems! {
         says "{} began a full resync {} times and never completed it{}: for the data set and the rate of writes {}, or the connection breaks, or a server has too little memory"
         means "the copy breaks off again and again. The message names the settings that may be too small; the node raises them on the running server. After six failures the replica pauses between its attempts, because each one makes the master fork"
         advice "put the larger values into the configuration of Redis, and give it more memory"
-        see "data-safety.md#full-resyncs-that-never-end";
+        see "operate/troubleshooting.md#a-full-sync-never-ends";
     CopyFormat "copy-format" Risk
         says "{} cannot load a copy of {}: it receives no data"
         means "the replica is older than its master, or is a different product, and does not know the format. It tries again every minute"
         advice "run the version of the master, or a newer one, on every node"
-        see "upgrade.md#upgrade";
+        see "operate/upgrade.md";
     CopyEnds "copy-ends" Risk
         says "{} ends each time it receives a copy of the data: its log has the reason"
         means "this Redis has no copy. It may lack a module or the setting `databases` of the master, or memory"
         advice "start it with the modules and `databases` of the master, and give it as much memory"
-        see "data-safety.md#full-resyncs-that-never-end";
+        see "operate/troubleshooting.md#a-full-sync-never-ends";
     NoCopy "no-copy" Risk
         says "no replica is in sync: the data is in one place"
         means "if the master dies now, data is lost"
@@ -493,7 +493,7 @@ problems! {
         says "the copy of {} is not current: {}"
         means "this standby site lacks what was written there since then"
         advice "look at that site and at the network between the two. If it is lost, promote this one: `redis-hive import cutover --force`"
-        see "standby.md#promote";
+        see "operate/standby.md#promote";
     CopyLags "copy-lags" Risk
         says "the copy of {} is more than {} MiB behind"
         means "this replica receives writes more slowly than clients make them. If it became master now, that much would be lost"
@@ -502,7 +502,7 @@ problems! {
         says "received SIGTERM and is still running: {}"
         means "this node holds the only complete copy of the data, or its Redis is still the master"
         advice "leave it running: it stops when another node has taken over"
-        see "operations.md#a-pod-that-does-not-stop"
+        see "operate/troubleshooting.md#a-pod-does-not-stop"
         because OneCopy NoCopy;
     NoBootFence "no-boot-fence" Risk
         says "the Redis of {} has no boot fence (--replicaof 127.0.0.1 1)"
@@ -527,63 +527,63 @@ problems! {
     SettingRefused "setting-refused" Notice
         says "{} refused CONFIG SET {}: {}"
         means "`CONFIG` is renamed or forbidden"
-        advice "give the user the rights in docs/security.md, and remove `rename-command`"
-        see "security.md#the-redis-user-of-the-hive";
+        advice "give the user the rights in docs/reference/redis.md, and remove `rename-command`"
+        see "reference/redis.md#the-redis-user-of-the-hive";
     SettingUnknown "setting-unknown" Notice
         says "cannot read the setting {} of Redis: {}"
         means "`CONFIG` is renamed or forbidden, or the server does not have this setting"
-        advice "give the user the rights in docs/security.md, and remove `rename-command`"
-        see "security.md#the-redis-user-of-the-hive";
+        advice "give the user the rights in docs/reference/redis.md, and remove `rename-command`"
+        see "reference/redis.md#the-redis-user-of-the-hive";
     SettingsStay "settings-stay" Notice
         says "changed at run time on the master, and missing on the next master: {}"
         means "redis-hive copies settings to the next master, except settings that belong to one server"
         advice "make the change on every Redis, and in its configuration"
-        see "endpoints.md#settings-made-at-run-time";
+        see "reference/redis.md#settings-made-at-run-time";
     UsersDiffer "users-differ" Notice
         says "the next master has other users than the master: {}"
         means "after a change of the master these users cannot log in, can log in again, or have other rights. redis-hive does not copy users, because users that were removed on purpose could return"
         advice "run the same `ACL SETUSER` or `ACL DELUSER` on every Redis, and change its ACL file"
-        see "endpoints.md#settings-made-at-run-time";
+        see "reference/redis.md#settings-made-at-run-time";
     MasterAuth "master-auth" Notice
         says "Redis refused CONFIG SET masterauth: it cannot replicate from a master with a password"
         means "this Redis cannot log in to a master, so it receives no copy. The node tries again every minute"
-        advice "give the user the rights in docs/security.md, and remove `rename-command`"
-        see "security.md#the-redis-user-of-the-hive";
+        advice "give the user the rights in docs/reference/redis.md, and remove `rename-command`"
+        see "reference/redis.md#the-redis-user-of-the-hive";
     RedisOpen "redis-open" Notice
         says "the Redis at {} accepts clients without a login"
         means "the nodes log in, but anyone who reaches the port can read the data, and may be able to change it: the user `default` has no password"
         advice "on every Redis, give `default` a password (`ACL SETUSER default resetpass >PASSWORD`) or switch it off (`ACL SETUSER default off`), and write the same into its ACL file"
-        see "security.md#the-redis-user-of-the-hive";
+        see "reference/redis.md#the-redis-user-of-the-hive";
     RescueUnpaused "rescue-unpaused" Notice
         says "Writes continue while the copy is saved: {}"
         means "the saved file may lack writes that clients made during the save"
-        advice "give the user the rights in docs/security.md"
-        see "security.md#the-redis-user-of-the-hive";
+        advice "give the user the rights in docs/reference/redis.md"
+        see "reference/redis.md#the-redis-user-of-the-hive";
     RescueFails "rescue-fails" Notice
         says "The copy of the Redis at {} could not be saved before it is discarded: {}"
         means "`--rescue-dir` is full or not writable, or the copy is larger than `--rescue-max-bytes`"
         advice "free space in `--rescue-dir`, or raise `--rescue-max-bytes`"
-        see "operations.md#restore-from-rescued-copies";
+        see "operate/restore.md#restore-some-keys";
     OldServerClosed "old-server-closed" Notice
         says "the server {} refuses writes, and the hive does not have its data, because {} was lost in the cutover"
         means "clients of that server cannot write. It still has all its data"
         advice "if that node is lost for good, run `REPLICAOF NO ONE` and `CLIENT UNPAUSE` at the old server, and import again"
-        see "migrate.md#when-something-fails";
+        see "operate/migrate.md#when-something-fails";
     BackupFails "backup-fails" Notice
         says "{} cannot write a backup: {}"
         means "`--backup-dir` is full, missing or not writable, or the copy broke off. Older backups stay, and another node that can write one does so"
         advice "free space or lower `--backup-keep`; let the user of the sidecar write there (`fsGroup` in Kubernetes)"
-        see "backup.md#when-backups-fail";
+        see "operate/backup.md#when-backups-fail";
     BackupAhead "backup-ahead" Notice
         says "{} has a backup with a time in the future: {}"
         means "a clock was wrong when the file was written, or is wrong on this node. New backups are written, but a hive that begins with its newest backup would take this one"
         advice "correct the clock (NTP), and write the right time into the name of the file"
-        see "backup.md#when-backups-fail";
+        see "operate/backup.md#when-backups-fail";
     BackupElsewhere "backup-elsewhere" Notice
         says "the backups of {} need attention: `status` of that node has the reason"
         means "`--backup-dir` of that node cannot be used, its last copy broke off, or a file there has a time in the future"
         advice "run `redis-hive status` in the pod of that node"
-        see "backup.md#when-backups-fail";
+        see "operate/backup.md#when-backups-fail";
     SettingsElsewhere "settings-elsewhere" Notice
         says "the settings of the Redis of {} need attention: `status` of that node lists them"
         means "that Redis was started without a flag, has an unsuitable setting, or has settings or users that the next master lacks"
@@ -600,27 +600,27 @@ problems! {
         says "The Redis at {} does not accept the new content of --redis-password-file or --redis-cert ({}): the previous content is still used"
         means "the files have a new password or certificate that this Redis does not accept yet"
         advice "do the missing step of the rotation"
-        see "security.md#a-new-password";
+        see "operate/rotation.md#a-new-password";
     OldLoginUsed "old-login-used" Notice
         says "The Redis at {} refuses the first password of --redis-password-file and accepted an older one: let Redis accept the first password before you remove the older one"
         means "a rotation has stopped halfway. Without the old password the node could not log in"
         advice "let Redis accept the first password too, then remove the older one"
-        see "security.md#a-new-password";
+        see "operate/rotation.md#a-new-password";
     LoginEnds "login-ends" Notice
         says "A new connection to the Redis at {} would fail: {}"
         means "the open connection works, but its login is no longer valid: a certificate has expired, or a password was removed. The node checks again every minute"
         advice "renew what the reason names, before the connection breaks"
-        see "security.md#new-certificates";
+        see "operate/rotation.md#new-certificates";
     CertificateEnds "certificate-ends" Notice
         says "The certificate {} {}: replace it"
         means "the certificate expires within 14 days, has expired, or is not valid yet"
         advice "renew it; redis-hive and Redis read the new file without a restart"
-        see "security.md#new-certificates";
+        see "operate/rotation.md#new-certificates";
     CertificatesUnread "certificates-unread" Notice
         says "Redis could not reload its certificates: {}"
         means "the files in the container `redis` are broken or missing"
         advice "correct the Secret with the certificates"
-        see "security.md#new-certificates";
+        see "operate/rotation.md#new-certificates";
     LoginElsewhere "login-elsewhere" Notice
         says "passwords or certificates for Redis need attention at {}: `status` of that node lists them"
         means "a file there cannot be used, is refused by a Redis, or expires soon"
@@ -641,22 +641,22 @@ problems! {
         says "no secret (--secret-file) at {}: anyone who reaches the peer port can read the state and become the leader"
         means "the nodes run without a secret"
         advice "set `--secret-file`, with the same secret on all nodes"
-        see "kubernetes.md#install";
+        see "start/install.md#create-the-secret";
     SyncPending "sync-pending" Notice
         says "--sync-replicas is not yet in force: not all data members have confirmed it"
         means "an acknowledged write may be lost if its master dies"
         advice "start all members, with the same `--sync-replicas`"
-        see "data-safety.md#--sync-replicas";
+        see "reference/guarantees.md#--sync-replicas";
     MembersPending "members-pending" Notice
         says "--members is not yet in force: {} has no list"
         means "while a node in reach has no list, addresses count for the quorum instead of names"
         advice "give every node the same `--members`"
-        see "data-safety.md#members";
+        see "reference/guarantees.md#members";
     MemberUnlisted "member-unlisted" Notice
         says "{} ({}) is not listed in --members: it does not count for the quorum"
         means "it follows and holds a copy. It is a new node, or its name is written differently in the list"
         advice "compare the list with the host name of that node, or its `--member-name`"
-        see "data-safety.md#members";
+        see "reference/guarantees.md#members";
     ClocksDiffer "clocks-differ" Notice
         says "the clock of {} is {} s ahead of the clock of {}"
         means "you cannot compare times in the logs of two nodes, and among equal copies a less suitable one may win an election. No data is at risk"
@@ -665,17 +665,17 @@ problems! {
         says "nodes of several versions run: {}"
         means "an upgrade is in progress or was not finished. `older` is a node that does not report its version"
         advice "finish the rollout, or roll back"
-        see "upgrade.md#upgrade";
+        see "operate/upgrade.md";
     RankedByOffset "ranked-by-offset" Notice
         says "a node of an older version takes part: copies are compared by their offset alone"
         means "an upgrade is under way, or one was left in the middle. After a partition the longer copy wins, even if replicas confirmed the writes of the other one"
         advice "end the rollout"
-        see "upgrade.md#upgrade";
+        see "operate/upgrade.md";
     ServersDiffer "servers-differ" Notice
         says "Redis servers of several versions run: {}"
         means "an upgrade is in progress or was not finished"
         advice "finish the rollout, or roll back"
-        see "upgrade.md#upgrade";
+        see "operate/upgrade.md";
 }
 
 #[cfg(test)]

@@ -301,11 +301,13 @@ fn a_server_with_a_password_is_imported_and_the_password_stays_secret() {
     assert_secret_not_leaked(&mut hive, OLD_PASSWORD);
 }
 
-/// The old server never denies anything to a user with exactly the rules of `docs/migrate.md`.
+/// The old server never denies anything to a user with exactly the rules of
+/// `docs/operate/migrate.md`.
 #[test]
 fn the_documented_acl_rules_suffice_for_an_import() {
     let Some(mut hive) = hive_with_rescue_dir(2) else { return };
-    let page = fs::read_to_string(repo_root().join("docs/migrate.md")).expect("the page exists");
+    let page =
+        fs::read_to_string(repo_root().join("docs/operate/migrate.md")).expect("the page exists");
     let rules = page.split('`').find(|code| code.starts_with("+psync "));
     let user =
         format!("--user mover on >{OLD_PASSWORD} {}", rules.expect("the page has the rules"));

@@ -17,7 +17,7 @@ use crate::helpers::hive::Hive;
 use crate::helpers::servers::first_reply_line;
 use crate::helpers::switchover::run_switchover;
 
-/// The most lines that a node logs for one change, according to `docs/logs.md`.
+/// The most lines that a node logs for one change, according to `docs/reference/logs.md`.
 const MAX_LINES_PER_CHANGE: usize = 10;
 /// Warnings about the settings come before the start, and do not count as its lines.
 const SETTINGS_EVENTS: [&str; 2] = ["setting_warning", "max_clients_lowered"];
@@ -178,14 +178,15 @@ fn assert_failover_is_logged(hive: &Hive, before: Agreement, now: Agreement, len
     }
 }
 
-/// Every line has an event of `docs/logs.md`, with exactly the documented message and fields.
+/// Every line has an event of `docs/reference/logs.md`, with exactly the documented message and
+/// fields.
 #[track_caller]
 fn assert_lines_are_documented(lines: &[Value]) {
     const COMMON_FIELDS: [&str; 5] = ["timestamp", "level", "message", "target", "event"];
     let documented = log_events::documented_events();
     for line in lines {
         let event = line["event"].as_str().and_then(|event| documented.get(event));
-        let event = event.unwrap_or_else(|| panic!("docs/logs.md lacks {line}"));
+        let event = event.unwrap_or_else(|| panic!("docs/reference/logs.md lacks {line}"));
         assert_eq!(line["message"], event.message);
         let level = line["level"].as_str().unwrap_or_default().to_lowercase();
         assert!(event.levels.contains(&level), "the level is not documented: {line}");

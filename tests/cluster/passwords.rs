@@ -1,11 +1,10 @@
 //! Hives whose Redis servers require a login, and a change of the password at run time.
 
-use std::fs;
-
 use hive_status::problem::Code;
 use hive_test_support::client::Auth;
-use hive_test_support::files::{SecretMount, repo_root};
+use hive_test_support::files::SecretMount;
 use hive_test_support::keys::{assert_all_have_keys, put_with_retry};
+use hive_test_support::markdown::documented_acl_rules;
 use hive_test_support::wait;
 use hive_test_support::writer::WriterGroup;
 use redis_hive::cli::dev::nodes::NodePart;
@@ -19,13 +18,10 @@ use crate::helpers::problems::wait_for_problem;
 use crate::helpers::servers::{config_get, query_redis};
 use crate::helpers::switchover::switch_over;
 
-/// Three nodes that log in as an ACL user with exactly the rules of `docs/security.md`. Clients
-/// need no login.
+/// Three nodes that log in as an ACL user with exactly the rules of `docs/reference/redis.md`.
+/// Clients need no login.
 fn hive_with_documented_user(password: &str) -> Option<(Hive, SecretMount)> {
-    let page = fs::read_to_string(repo_root().join("docs/security.md")).expect("the page exists");
-    let prefix = "ACL SETUSER hive on >PASSWORD ";
-    let rules = page.lines().find_map(|line| line.trim().strip_prefix(prefix));
-    let user = format!("--user hive on >{password} {}", rules.expect("the page has the rules"));
+    let user = format!("--user hive on >{password} {}", documented_acl_rules().join(" "));
     let mount = SecretMount::new(&[("password", &format!("{password}\n"))]);
     let file_flag = format!("--redis-password-file={}", mount.path("password").display());
     let hive = Hive::with_options(3, |options| {

@@ -30,7 +30,8 @@ fn a_replicaof_by_hand_is_undone() {
     assert_all_have_keys(&mut hive, follower, &[keys, written.acked].concat());
 }
 
-/// `docs/data-safety.md` describes this for values above 256 MB. The test lowers the limit.
+/// `docs/operate/troubleshooting.md` describes this for values above 256 MB. The test lowers the
+/// limit.
 #[test]
 fn a_value_above_the_buffer_limit_breaks_the_link_and_loses_nothing() {
     let Some(mut hive) = Hive::with_nodes(2) else { return };

@@ -1,4 +1,4 @@
-//! Clients keep their connections when the master changes (`docs/endpoints.md`, "Sessions").
+//! Clients keep their connections when the master changes (`docs/reference/sessions.md`).
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;

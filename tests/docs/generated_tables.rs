@@ -1,5 +1,5 @@
-//! The tables that are generated from the program: its flags in `docs/configuration.md`, and its
-//! problems in `docs/operations.md`.
+//! The tables that are generated from the program: its flags in `docs/reference/configuration.md`,
+//! and its problems in `docs/reference/problems.md`.
 
 use std::fmt::Write as _;
 
@@ -97,7 +97,7 @@ fn flag_tables() -> String {
 
 #[test]
 fn the_tables_of_flags_are_up_to_date() {
-    assert_up_to_date("docs/configuration.md", "settings", &flag_tables());
+    assert_up_to_date("docs/reference/configuration.md", "settings", &flag_tables());
 }
 
 #[test]
@@ -124,7 +124,7 @@ fn problem_row(entry: &ProblemInfo) -> String {
     let message = message.replace("{}", "…");
     let link = match *link {
         "" => String::new(),
-        link => format!("; [more]({})", link.strip_prefix("operations.md").unwrap_or(link)),
+        link => format!("; [more](../{link})"),
     };
     let cause_codes: Vec<String> = causes.iter().map(|it| format!("`{}`", it.entry().id)).collect();
     let cause_list = cause_codes.join(", ");
@@ -138,7 +138,7 @@ fn problem_tables() -> String {
         (Severity::Risk, "Risks: one more failure may cost data or service"),
         (Severity::Notice, "Care: no risk yet"),
     ] {
-        write!(tables, "\n### {heading}\n\n").expect("a string has space");
+        write!(tables, "\n## {heading}\n\n").expect("a string has space");
         tables.push_str(
             "| code | message | meaning | what to do | possible causes |\n|---|---|---|---|---|\n",
         );
@@ -151,5 +151,5 @@ fn problem_tables() -> String {
 
 #[test]
 fn the_tables_of_problems_are_up_to_date() {
-    assert_up_to_date("docs/operations.md", "problems", &problem_tables());
+    assert_up_to_date("docs/reference/problems.md", "problems", &problem_tables());
 }

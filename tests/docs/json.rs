@@ -1,4 +1,4 @@
-//! `docs/json.md` lists exactly the fields and ids of the JSON that the commands print.
+//! `docs/reference/json.md` lists exactly the fields and ids of the JSON that the commands print.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,7 @@ use hive_test_support::files::repo_root;
 use serde_json::Value;
 
 fn json_document() -> String {
-    std::fs::read_to_string(repo_root().join("docs/json.md")).expect("the document")
+    std::fs::read_to_string(repo_root().join("docs/reference/json.md")).expect("the document")
 }
 
 /// The names in the first column of the table under this heading.

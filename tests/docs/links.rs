@@ -74,17 +74,39 @@ fn all_links_lead_somewhere() {
     assert!(errors.is_empty(), "{}", errors.join("\n"));
 }
 
+/// The table of contents is also the sidebar of the site, which has only the pages that it lists.
 #[test]
-fn the_readme_links_to_every_document() {
+fn the_table_of_contents_lists_every_page() {
     let documents = documents();
-    let readme = documents.iter().find(|it| it.path == Path::new("README.md")).expect("a README");
+    let contents = documents.iter().find(|it| it.path == Path::new("docs/SUMMARY.md"));
+    let contents = &contents.expect("a table of contents").text;
     let missing: Vec<String> = documents
         .iter()
-        .filter(|it| it.path.starts_with("docs"))
-        .map(|it| it.path.display().to_string())
-        .filter(|path| !readme.text.contains(&format!("]({path}")))
+        .filter(|it| !it.text.starts_with("# This page has moved\n"))
+        .filter_map(|it| Some(it.path.strip_prefix("docs").ok()?.display().to_string()))
+        .filter(|path| path != "SUMMARY.md" && !contents.contains(&format!("]({path})")))
         .collect();
     assert!(missing.is_empty(), "{missing:?}");
+}
+
+/// Released programs, charts and dashboards print these places. The anchors of the alerts are
+/// checked with the alerts.
+#[test]
+fn places_that_released_versions_name_still_exist() {
+    let root = Document { path: "README.md".into(), text: String::new() };
+    for target in [
+        "docs/backup.md#to-object-storage",
+        "docs/json.md",
+        "docs/metrics.md",
+        "docs/migrate.md",
+        "docs/operations.md",
+        "docs/runbook.md",
+        "docs/security.md",
+        "docs/upgrade.md#a-machine-that-died",
+        "docs/upgrade.md#from-a-deployment-to-a-statefulset",
+    ] {
+        assert_eq!(link_error(&root, target), None, "{target}");
+    }
 }
 
 #[test]

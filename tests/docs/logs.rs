@@ -1,4 +1,5 @@
-//! `docs/logs.md` lists every line that the program logs at `info` and above, and no other.
+//! `docs/reference/logs.md` lists every line that the program logs at `info` and above, and no
+//! other.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -82,7 +83,7 @@ fn every_line_is_documented_and_every_documented_line_is_written() {
     collect_log_calls(&repo_root().join("src"), &mut written);
     assert!(written.len() > 40, "too few events were found: {written:?}");
     for (event, kind) in &written {
-        assert_eq!(documented.get(event), Some(kind), "docs/logs.md lacks: {event}");
+        assert_eq!(documented.get(event), Some(kind), "docs/reference/logs.md lacks: {event}");
     }
     let gone: Vec<_> = documented.keys().filter(|it| !written.contains_key(*it)).collect();
     assert!(gone.is_empty(), "nothing in src/ writes {gone:?}");

@@ -28,8 +28,8 @@ BATCH_SIZE = 1000
 
 
 def connect() -> Redis:
-    """A client with the timeouts that docs/kubernetes.md advises. It retries no request, so that
-    every error is counted.
+    """A client with the connect timeout that docs/connect/clients.md advises. It retries no request,
+    so that every error is counted.
     """
     return Redis(
         host=sys.argv[1],

@@ -145,7 +145,7 @@ def upgrade(*values: str) -> None:
 
 
 def roll_back() -> None:
-    """Rolls out a setting that Redis refuses, and rolls it back as docs/operations.md says."""
+    """Rolls out a setting that Redis refuses, and rolls it back as docs/operate/troubleshooting.md says."""
     run("helm", "upgrade", "redis-hive", CHART, "--set=redis.config=no-such-setting 1")
     exit_codes = "--output=jsonpath={.items[*].status.initContainerStatuses[*].lastState.terminated.exitCode}"
     pods = "--selector=app.kubernetes.io/component=data"
@@ -154,7 +154,7 @@ def roll_back() -> None:
 
 
 def to_statefulset() -> None:
-    """Migrates the Deployment as docs/upgrade.md says."""
+    """Migrates the Deployment as docs/operate/upgrade.md says."""
     manifests = run("helm", "template", "redis-hive", CHART, "--set=kind=StatefulSet")
     run(str(ROOT / "deploy/kubernetes/to-statefulset"), "redis-hive", stdin=manifests)
     upgrade("--set=kind=StatefulSet")
@@ -179,8 +179,8 @@ def kill_pod() -> None:
 
 
 def admit_documented_pod() -> None:
-    """Pod security must admit the pod with which docs/operations.md restores keys."""
-    page = (ROOT / "docs/operations.md").read_text()
+    """Pod security must admit the pod with which docs/operate/restore.md restores keys."""
+    page = (ROOT / "docs/operate/restore.md").read_text()
     pod = page.partition("kubectl apply --filename - <<'YAML'\n")[2].partition("\nYAML\n")[0]
     kubectl("apply", "--dry-run=server", "--filename=-", stdin=pod)
 
@@ -196,13 +196,13 @@ def cut_off() -> str:
 
 
 def uninstall() -> None:
-    """The commands for Helm in docs/kubernetes.md must remove all of the hive."""
-    section = (ROOT / "docs/kubernetes.md").read_text().partition("\n## Uninstall\n")[2].partition("\n## ")[0]
+    """The commands in docs/start/install.md must remove all of the hive."""
+    page = (ROOT / "docs/start/install.md").read_text()
+    section = page.partition("\n## Uninstall\n")[2].partition("\n## ")[0]
     blocks = [part.partition("\n```")[0] for part in section.split("```sh cluster\n")[1:]]
     started = time.monotonic()
     for block in blocks:
-        if "--kustomize" not in block:
-            run("bash", "-ec", block)
+        run("bash", "-ec", block)
     kinds = "all,configmaps,secrets,networkpolicies,poddisruptionbudgets,persistentvolumeclaims"
 
     def leftovers() -> list[str]:

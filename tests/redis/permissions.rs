@@ -1,5 +1,5 @@
-//! Logins and ACL permissions. The permissions in docs/security.md are enough, and each of them is
-//! needed.
+//! Logins and ACL permissions. The permissions in docs/reference/redis.md are enough, and each of
+//! them is needed.
 
 use std::path::Path;
 

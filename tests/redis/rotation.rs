@@ -130,8 +130,8 @@ async fn a_password_is_changed_without_closing_a_connection() {
     driver.assert_reachable(master.addr).await;
 }
 
-/// A node that starts in the middle of a rotation has only the file. It reports that it uses a later
-/// line, and changes to the first line as soon as the server accepts that.
+/// A node that starts in the middle of a rotation has only the file. It reports that it uses a
+/// later line, and changes to the first line as soon as the server accepts that.
 #[tokio::test]
 async fn of_several_passwords_the_first_that_is_accepted_is_used() {
     let Some(binary) = system_redis() else { return };
@@ -218,8 +218,8 @@ async fn a_server_is_made_to_reload_its_certificates_once_for_each_change() {
     expect_access_problems(&driver, &[]).await;
 }
 
-/// The steps of docs/security.md: trust both CAs, use the new certificates, trust only the new CA.
-/// The driver makes the server reload the same files.
+/// The steps of docs/operate/rotation.md: trust both CAs, use the new certificates, trust only the
+/// new CA. The driver makes the server reload the same files.
 #[tokio::test]
 async fn certificates_are_changed_without_closing_a_connection() {
     let Some(binary) = system_redis() else { return };

@@ -1,6 +1,6 @@
 //! The tests of the election in the simulator (`model/`): seeded runs with random faults, the named
-//! executions of `docs/election-rules.md`, and ablations, which show that the simulator notices a
-//! missing rule.
+//! executions of `docs/internals/election-rules.md`, and ablations, which show that the simulator
+//! notices a missing rule.
 //!
 //! | variable | selects |
 //! |---|---|

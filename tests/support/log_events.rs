@@ -1,5 +1,5 @@
-//! Reads the table of log events in `docs/logs.md`, which tests compare with the source and with
-//! real logs.
+//! Reads the table of log events in `docs/reference/logs.md`, which tests compare with the source
+//! and with real logs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +16,8 @@ pub type LogEvents = BTreeMap<String, LogEvent>;
 
 /// Parses the table. Panics if a row does not have five columns, or an event is listed twice.
 pub fn documented_events() -> LogEvents {
-    let (_, table) = include_str!("../../docs/logs.md").split_once("## Events").expect("a table");
+    let (_, table) =
+        include_str!("../../docs/reference/logs.md").split_once("## Events").expect("a table");
     let mut events = LogEvents::new();
     for row in table.lines().filter(|line| line.starts_with("| `")) {
         let cells: Vec<&str> = row.trim_matches('|').split('|').map(str::trim).collect();

@@ -32,13 +32,13 @@ pub fn documents() -> Vec<Document> {
         Some(Document { path: PathBuf::from(name), text })
     };
     let found: Vec<Document> = names.split_terminator('\0').filter_map(read).collect();
-    assert!(found.iter().any(|it| it.path.ends_with("docs/data-safety.md")), "documents are found");
+    assert!(found.iter().any(|it| it.path.ends_with("docs/SUMMARY.md")), "documents are found");
     found
 }
 
-/// The ACL rules that docs/security.md gives the Redis user of the nodes.
+/// The ACL rules that docs/reference/redis.md gives the Redis user of the nodes.
 pub fn documented_acl_rules() -> Vec<&'static str> {
-    let mut lines = include_str!("../../docs/security.md").lines();
+    let mut lines = include_str!("../../docs/reference/redis.md").lines();
     let rules = lines.find_map(|line| line.trim().strip_prefix("ACL SETUSER hive on >PASSWORD "));
     rules.expect("the page has the command").split(' ').collect()
 }

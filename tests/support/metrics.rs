@@ -1,4 +1,4 @@
-//! Compares the response of `/metrics` with the table in `docs/metrics.md`.
+//! Compares the response of `/metrics` with the table in `docs/reference/metrics.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,9 +11,9 @@ pub struct MetricFamily {
 
 type MetricFamilies = BTreeMap<String, MetricFamily>;
 
-/// Parses the table in `docs/metrics.md`.
+/// Parses the table in `docs/reference/metrics.md`.
 pub fn documented_metrics() -> MetricFamilies {
-    let page = include_str!("../../docs/metrics.md");
+    let page = include_str!("../../docs/reference/metrics.md");
     let rows = page.lines().filter(|line| line.starts_with("| `redis_hive_"));
     let row = |line: &str| {
         let cells: Vec<&str> = line.trim_matches('|').split('|').map(str::trim).collect();

@@ -31,7 +31,7 @@ const MAX_CAUSES: usize = 8;
 /// Maximum number of consequences shown for each cause.
 const MAX_CONSEQUENCES: usize = 4;
 /// The advice that is printed for a problem reported by an older version, which sends no advice.
-const FALLBACK_ADVICE: &str = "see docs/operations.md, problems that `status` reports";
+const FALLBACK_ADVICE: &str = "see docs/operate/troubleshooting.md";
 /// The width of the `* ` that marks the leader's row.
 const LEADER_MARK_WIDTH: usize = 2;
 
@@ -797,7 +797,10 @@ mod tests {
         let page = render_page(&status);
         assert!(page.starts_with("! there is no leader"), "{page}");
         assert!(page.contains("\n  so: clients of 10.0.0.2 wait for a master\n"), "{page}");
-        assert!(page.contains("\n! the sky falls\n  -> see docs/operations.md"), "{page}");
+        assert!(
+            page.contains("\n! the sky falls\n  -> see docs/operate/troubleshooting.md"),
+            "{page}"
+        );
         assert!(page.contains(": 2 problems\nmaster none, epoch 7\n"), "{page}");
     }
 

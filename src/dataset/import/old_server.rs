@@ -231,7 +231,7 @@ impl OldServer {
         let refusal_message = |reason: String| {
             format!(
                 "the cutover would fail, because the old server refuses a command ({reason}): \
-                 give the user the rights in docs/migrate.md, and remove `rename-command`"
+                 give the user the rights in docs/operate/migrate.md, and remove `rename-command`"
             )
         };
         // The master of another hive is stopped by a handover instead of the commands that are

@@ -1,4 +1,5 @@
-//! Repeats requests on the next master after a switchover (docs/endpoints.md, "Repeated requests").
+//! Repeats requests on the next master after a switchover (docs/reference/sessions.md, "Repeated
+//! requests").
 //!
 //! A request is only repeated if the old master has stated that it did not execute it: with
 //! `-UNBLOCKED` for a blocking command, or with `-READONLY` for all outstanding requests. The

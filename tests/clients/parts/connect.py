@@ -1,4 +1,4 @@
-"""What each library sends when it connects is what the tables of docs/clients.md say."""
+"""What each library sends when it connects is what docs/reference/client-libraries.md says."""
 
 import json
 import re
@@ -10,7 +10,7 @@ from hive import Hive
 from parts.recorder import Recorder
 from process import ANSWER_TIMEOUT
 
-DOCUMENT = HERE.parent.parent / "docs" / "clients.md"
+DOCUMENT = HERE.parent.parent / "docs" / "reference" / "client-libraries.md"
 CONCURRENT_PROGRAMS = 3
 OPTIONS = {"name": "me", "user": "default", "password": "secret", "database": 2}
 

@@ -16,6 +16,7 @@ use super::applications::{application_client, start_applications, stop_applicati
 use super::network::Endpoints;
 use super::podman::ContainerEngine;
 use super::{images, podman};
+use crate::checkout::read_file;
 
 const REDIS_IMAGE: &str = "localhost/redis:compose";
 const NEXT_REDIS_IMAGE: &str = "localhost/redis:next";
@@ -35,10 +36,10 @@ impl ComposeProject<'_> {
         run_for_stdout(command.args(args), b"");
     }
 
-    /// Gives a node a new image, by the commands of the README.
+    /// Gives a node a new image, by the commands of the manual.
     fn upgrade(&self, node: u16) {
-        let readme = std::fs::read_to_string(self.dir.join("README.md")).expect("a README");
-        let blocks = code_blocks(&readme);
+        let page = read_file("docs/start/compose.md");
+        let blocks = code_blocks(&page);
         let block = blocks.iter().find(|block| block.text.contains("node=1")).expect("a block");
         let commands = block.text.lines().filter_map(|line| line.strip_prefix("docker compose "));
         // The last command only shows the status, which the caller waits for.

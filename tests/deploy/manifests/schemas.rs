@@ -70,11 +70,11 @@ fn an_unknown_field_and_a_wrong_type_are_refused() {
     }
 }
 
-/// The README has a second NetworkPolicy for clusters with a service mesh.
+/// The manual has a second NetworkPolicy for clusters with a service mesh.
 #[test]
 fn the_documented_policy_fits_and_selects_the_hive() {
-    let readme = read_file("deploy/kubernetes/README.md");
-    let block = code_blocks(&readme).into_iter().find(|it| it.text.contains("kind: NetworkPolicy"));
+    let page = read_file("docs/connect/networks.md");
+    let block = code_blocks(&page).into_iter().find(|it| it.text.contains("kind: NetworkPolicy"));
     let text = block.expect("a policy").text;
     let Some(output) = validate(KUBE_VERSIONS[0], &text) else { return };
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));

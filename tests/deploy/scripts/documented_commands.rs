@@ -28,7 +28,7 @@ const FORBIDDEN_COMMANDS: [(&[&str], &str); 2] = [
     (&["kubectl exec ", " deploy"], "a hive with a quorum has no Deployment: svc/redis-hive-write"),
     (
         &["kubectl delete pod", "--force"],
-        "the pod may still run, and vote beside its successor: docs/upgrade.md#a-machine-that-died",
+        "the pod may still run, and vote beside its successor: docs/operate/troubleshooting.md#a-machine-died",
     ),
 ];
 /// Fragments that put a secret into a program's arguments, which every local user can read.

@@ -1,4 +1,4 @@
-//! The commands in docs/security.md that rotate the password and the hive secret.
+//! The commands in docs/operate/rotation.md that rotate the password and the hive secret.
 
 use std::process::Command;
 
@@ -110,9 +110,9 @@ impl OperatorShell {
 
 /// The code blocks below this heading.
 fn section_commands(heading: &str) -> Vec<String> {
-    let text = read_file("docs/security.md");
+    let text = read_file("docs/operate/rotation.md");
     let rest = text.split_once(heading).expect("the heading is there").1;
-    let section_text = rest.split("\n### ").next().expect("a first part");
+    let section_text = rest.split("\n## ").next().expect("a first part");
     code_blocks(section_text).into_iter().map(|block| block.text).collect()
 }
 
@@ -131,7 +131,7 @@ fn with_own_user(script: &str) -> String {
 
 #[test]
 fn the_password_is_rotated_as_documented() {
-    let mut commands = section_commands("### A new password\n");
+    let mut commands = section_commands("## A new password\n");
     let at = commands.iter().position(|block| block.contains("tls=")).expect("a block about TLS");
     let about_tls = commands.remove(at);
     for tls in [false, true] {
@@ -156,7 +156,7 @@ fn the_password_is_rotated_as_documented() {
 #[test]
 fn the_secret_of_the_nodes_is_rotated_as_documented() {
     let shell = OperatorShell::new();
-    shell.run(&section_commands("### A new secret of the nodes\n").concat(), "");
+    shell.run(&section_commands("## A new secret of the nodes\n").concat(), "");
     assert_eq!(shell.mounted_secret("hive-secret"), NEW_SECRET);
     assert_eq!(shell.mounted_secret("view-secret"), OLD_SECRET, "other keys stay");
 }

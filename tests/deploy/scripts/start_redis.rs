@@ -582,7 +582,7 @@ fn use_two_passwords(container: &mut FakeContainer) {
 
 /// What follows `ACL SETUSER hive on >PASSWORD` in the documentation.
 fn documented_rights() -> String {
-    let text = read_file("docs/security.md");
+    let text = read_file("docs/reference/redis.md");
     let prefix = "ACL SETUSER hive on >PASSWORD ";
     let rights = text.lines().find_map(|line| line.trim().strip_prefix(prefix));
     rights.expect("the page lists the rights").to_owned()

@@ -144,7 +144,7 @@ impl FakeNode {
 /// restarts all Redis servers at once. Pods and Compose allow 600 s for that too.
 #[test]
 fn systemd_gives_a_node_as_much_time_as_kubernetes() {
-    let page = read_file("docs/without-kubernetes.md");
+    let page = read_file("docs/start/without-kubernetes.md");
     let unit =
         code_blocks(&page).into_iter().find(|block| block.info == "ini").expect("a unit").text;
     for line in ["TimeoutStopSec=600", "Restart=always", "PartOf=redis-server.service"] {

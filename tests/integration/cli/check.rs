@@ -1,5 +1,5 @@
 //! `redis-hive check`: its findings about DNS, ports, and a real Redis with passwords, ACL users
-//! and TLS. The tests read `--json`, whose ids docs/json.md lists.
+//! and TLS. The tests read `--json`, whose ids docs/reference/json.md lists.
 
 use std::fmt::Display;
 use std::net::SocketAddr;

@@ -389,7 +389,7 @@ async fn the_node_serves_the_documentation_of_a_problem() {
     let node = FakeNode::start();
     let Response { head, body, .. } = get(node.addr, "/help?problem=paused").await;
     assert!(head.contains("content-type: text/plain"), "{head}");
-    assert!(body.starts_with("paused: no failover until") && body.contains("## Maintenance"));
+    assert!(body.starts_with("paused: no failover until") && body.contains("## Pause failovers"));
     assert_eq!(get(node.addr, "/help?problem=none").await.code, 404);
 }
 

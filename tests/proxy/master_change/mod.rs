@@ -1,4 +1,4 @@
-//! Sessions that continue on another master (docs/endpoints.md, "Sessions").
+//! Sessions that continue on another master (docs/reference/sessions.md).
 
 mod consistency;
 mod notifications;

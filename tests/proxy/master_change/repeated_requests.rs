@@ -1,6 +1,6 @@
 //! Paused writes and blocking commands in a switchover of real servers. If the old master refuses
-//! them, the next master executes them once, or the client is closed (docs/endpoints.md, "Repeated
-//! requests").
+//! them, the next master executes them once, or the client is closed (docs/reference/sessions.md,
+//! "Repeated requests").
 
 use std::io::Write;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! The table in docs/endpoints.md, "Sessions", on real servers. Each test takes the sessions of one
+//! The table in docs/reference/sessions.md, on real servers. Each test takes the sessions of one
 //! row through every kind of change.
 
 use std::io::{ErrorKind, Read, Write};

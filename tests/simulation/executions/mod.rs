@@ -1,5 +1,5 @@
 //! Scripted runs, by subject. A test whose name begins with a number, such as `x9_`, is the
-//! execution X9 in section 9 of `docs/election-rules.md`.
+//! execution X9 in section 9 of `docs/internals/election-rules.md`.
 //!
 //! Unless a test says otherwise, A leads, its Redis is the master, and the other nodes follow. Each
 //! test runs with several seeds, which vary the timing, and fails on any violated invariant.

@@ -1,6 +1,6 @@
-//! The checks of the invariants in `docs/invariants.md` that must hold at every moment. The model
-//! calls them when something happens, and they see the true state of all hosts, which no node does.
-//! What must hold at the end of a run is checked in [`crate::seeded_run`].
+//! The checks of the invariants in `docs/internals/invariants.md` that must hold at every moment.
+//! The model calls them when something happens, and they see the true state of all hosts, which no
+//! node does. What must hold at the end of a run is checked in [`crate::seeded_run`].
 
 use std::collections::BTreeMap;
 

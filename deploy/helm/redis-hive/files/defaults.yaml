@@ -1,4 +1,4 @@
-# Every value that this chart knows. values.schema.json refuses any other; README.md lists them all.
+# Every value that this chart knows. values.schema.json refuses any other; the manual lists them all.
 # A comment that begins with `# --` is the description in that list.
 
 # -- For parent charts. This chart ignores it
@@ -136,7 +136,7 @@ applicationProxies:
   # -- Key of that Secret
   key: client-secret
 
-# docs/backup.md
+# docs/operate/backup.md
 backup:
   # -- Write backups (RDB files) to `backup.volume`, from a replica
   enabled: false

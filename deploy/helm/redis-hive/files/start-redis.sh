@@ -23,7 +23,7 @@ passwords_max=4
 # The most characters of files that Redis does not read itself. A pipe holds 64 KiB.
 passed_max=32000
 passed=0
-# What the user of the hive may do: docs/security.md.
+# What the user of the hive may do: docs/reference/redis.md.
 rights='-@all +info +replicaof +config|get +config|set +client|setname +client|list +client|pause +client|unpause +client|kill +psync +sync +replconf +acl|users +@pubsub resetchannels &redis-hive:*'
 carriage_return=$(printf '\r')
 byte_order_mark=$(printf '\357\273\277')

@@ -25,7 +25,7 @@
 {{- $other := ternary "StatefulSet" "Deployment" (eq $kind "Deployment") -}}
 {{- $old := lookup "apps/v1" $other .Release.Namespace $name -}}
 {{- if and $old (gt (dig "spec" "replicas" 1 $old | int) 0) (not (lookup "apps/v1" $kind .Release.Namespace $name)) -}}
-{{- fail (printf "kind: this release has a %s, and Helm would stop all its pods at once, with the data. Leave kind out to keep it, or move the pods one at a time: docs/upgrade.md#from-a-deployment-to-a-statefulset" $other) -}}
+{{- fail (printf "kind: this release has a %s, and Helm would stop all its pods at once, with the data. Leave kind out to keep it, or move the pods one at a time: docs/operate/upgrade.md#from-a-deployment-to-a-statefulset" $other) -}}
 {{- end -}}
 {{- end -}}
 
@@ -39,7 +39,7 @@
 {{- $hives = len $members -}}
 {{- $what = "sites.members" -}}
 {{- if eq (include "redis-hive.kind" .) "Deployment" -}}
-{{- fail "sites.members: the pods of a Deployment have no fixed names. Move them to a StatefulSet: docs/upgrade.md#from-a-deployment-to-a-statefulset" -}}
+{{- fail "sites.members: the pods of a Deployment have no fixed names. Move them to a StatefulSet: docs/operate/upgrade.md#from-a-deployment-to-a-statefulset" -}}
 {{- end -}}
 {{- end -}}
 {{- if and (gt $quorum 1) (or $members (not $elsewhere)) -}}
@@ -125,7 +125,7 @@
 {{- define "redis-hive.checks.backup" -}}
 {{- with .Values.backup -}}
 {{- if and (or .enabled .restore) (not .volume) -}}
-{{- fail "backup.volume: give a volume for the files, such as `persistentVolumeClaim: {claimName: backups}`. Without one, see docs/backup.md#to-object-storage" -}}
+{{- fail "backup.volume: give a volume for the files, such as `persistentVolumeClaim: {claimName: backups}`. Without one, see docs/operate/backup.md#back-up-to-object-storage" -}}
 {{- end -}}
 {{- $span := include "redis-hive.ms" .every | int64 -}}
 {{- if or (lt $span 10000) (gt $span 2678400000) -}}

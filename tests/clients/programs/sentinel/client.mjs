@@ -13,7 +13,7 @@ const sentinels = params.sentinels.map(([host, port]) => ({ host, port }));
 const counts = { done: [0], reads: 0, errors: 0 };
 const ignore = () => {};
 
-// With the options that docs/sentinel.md advises.
+// With the options that docs/reference/sentinel.md advises.
 function ioredis(failoverDetector) {
   const connect = (role) => {
     const client = new Redis({

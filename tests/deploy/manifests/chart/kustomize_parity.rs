@@ -131,16 +131,13 @@ fn the_chart_renders_what_kustomize_renders() {
     }
 }
 
-/// The README's kustomization for a second hive must equal a second release of the chart.
+/// The manual's kustomization for a second hive must equal a second release of the chart.
 #[test]
 fn a_second_hive_is_a_second_release() {
-    let readme = read_file("deploy/kubernetes/README.md");
-    let block = code_blocks(&readme).into_iter().find(|block| block.text.contains("namePrefix"));
+    let page = read_file("docs/start/kustomize.md");
+    let block = code_blocks(&page).into_iter().find(|block| block.text.contains("namePrefix"));
     let text = block.expect("a kustomization").text;
-    let text = text.replace(
-        "github.com/OWNER/redis-hive/deploy/kubernetes/base?ref=v0.1.0",
-        "kubernetes/base",
-    );
+    let text = text.replace("../deploy/kubernetes/base", "kubernetes/base");
     let secret = "{apiVersion: v1, kind: Secret, metadata: {name: redis-hive}}";
     let Some(from_kustomize) = kustomize::render_custom(&text, &[("secret.yaml", secret)]) else {
         return;

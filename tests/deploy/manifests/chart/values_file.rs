@@ -1,14 +1,18 @@
-//! `values.yaml` agrees with the schema, the README and the flags, and any value in it may be left
+//! `values.yaml` agrees with the schema, the manual and the flags, and any value in it may be left
 //! empty.
 
 use std::fmt::Write as _;
 
+use hive_test_support::files::repo_root;
 use serde_json::{Value, json};
 
+use crate::checkout::read_file;
 use crate::helm::{KUBE_VERSION, chart_dir, chart_file, helm_binaries, render_chart};
 use crate::objects::parse_yaml;
 
-/// The lines of the README that enclose the table of values.
+const VALUES_PAGE: &str = "docs/reference/chart-values.md";
+
+/// The lines of the manual that enclose the table of values.
 const TABLE_MARKERS: [&str; 2] = ["<!-- values: begin -->\n", "<!-- values: end -->\n"];
 
 /// If this variable is set, the tests write the generated files instead of comparing them.
@@ -75,15 +79,15 @@ fn markdown_table(rows: &[DocumentedValue], values: &Value) -> String {
 }
 
 #[test]
-fn the_readme_lists_all_values() {
+fn the_manual_lists_all_values() {
     let Some(values) = parse_values() else { return };
     let table = markdown_table(&documented_values(&chart_file("values.yaml")), &values);
-    let readme = chart_file("README.md");
-    let (before, rest) = readme.split_once(TABLE_MARKERS[0]).expect("the table begins");
+    let page = read_file(VALUES_PAGE);
+    let (before, rest) = page.split_once(TABLE_MARKERS[0]).expect("the table begins");
     let (old, after) = rest.split_once(TABLE_MARKERS[1]).expect("the table ends");
     if std::env::var_os(WRITE_TABLE_ENV).is_some() {
         let new = [before, TABLE_MARKERS[0], &table, TABLE_MARKERS[1], after].concat();
-        std::fs::write(chart_dir().join("README.md"), new).expect("the README is written");
+        std::fs::write(repo_root().join(VALUES_PAGE), new).expect("the page is written");
     } else {
         assert_eq!(old, table, "run with {WRITE_TABLE_ENV}=1 to write the table anew");
     }

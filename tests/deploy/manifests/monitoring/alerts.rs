@@ -16,7 +16,7 @@ const RUNBOOK_URL: &str = "https://github.com/OWNER/redis-hive/blob/main/docs/ru
 /// The parts that every entry of the runbook must have.
 const RUNBOOK_SECTIONS: [&str; 3] = ["- **Means**: ", "- **Look at**: ", "- **Do**: "];
 
-/// The rules as a file for Prometheus, extracted as deploy/monitoring/README.md describes.
+/// The rules as a file for Prometheus, extracted as docs/operate/monitoring.md describes.
 fn plain_rules_file() -> String {
     let (_, spec) = ALERT_RULES.split_once("\nspec:\n").expect("a specification");
     spec.lines().map(|line| format!("{}\n", line.strip_prefix("  ").unwrap_or(line))).collect()

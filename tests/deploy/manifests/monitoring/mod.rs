@@ -27,7 +27,8 @@ fn promtool(dir: &Path, arguments: &[&str]) -> Option<Output> {
     Some(run_command(Command::new(promtool).args(arguments).current_dir(dir), b""))
 }
 
-/// Checks queries against docs/metrics.md, which another test compares with a running node.
+/// Checks queries against docs/reference/metrics.md, which another test compares with a running
+/// node.
 fn query_violations(queries: &[PromQuery]) -> Vec<String> {
     let documented = documented_metrics();
     let labels_of = |name: &str| documented.get(name)?.labels.clone();

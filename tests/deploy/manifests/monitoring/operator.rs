@@ -6,7 +6,8 @@ use hive_test_support::markdown::code_blocks;
 use hive_test_support::process::combined_output;
 use serde_json::Value;
 
-use super::{monitoring_file, promtool};
+use super::promtool;
+use crate::checkout::read_file;
 use crate::helm::{ALL_FEATURES_VALUES, KUBE_VERSION, chart_objects, helm_binaries};
 use crate::kustomize;
 use crate::objects::of_kind;
@@ -94,12 +95,11 @@ fn an_unknown_field_is_detected() {
     }
 }
 
-/// The README has a scrape configuration for clusters without the Prometheus operator.
+/// The manual has a scrape configuration for clusters without the Prometheus operator.
 #[test]
-fn prometheus_accepts_the_configuration_of_the_readme() {
-    let readme = monitoring_file("README.md");
-    let block =
-        code_blocks(&readme).into_iter().find(|block| block.info == "yaml").expect("a block");
+fn prometheus_accepts_the_configuration_of_the_manual() {
+    let page = read_file("docs/operate/monitoring.md");
+    let block = code_blocks(&page).into_iter().find(|block| block.info == "yaml").expect("a block");
     // A distribution's promtool may be built without Kubernetes discovery.
     let pods = "kubernetes_sd_configs: [{role: pod}]";
     assert!(block.text.contains(pods));

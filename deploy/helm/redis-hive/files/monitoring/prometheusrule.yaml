@@ -1,5 +1,5 @@
 # Alerts about a hive. The labels `job` (the hive) and `namespace` come from the PodMonitor beside this file;
-# README.md shows how to set them without one. `critical`: writes or data are in danger now. `warning`: fix soon.
+# docs/operate/monitoring.md shows how to set them without one. `critical`: writes or data are in danger now. `warning`: fix soon.
 # `info`: for information. docs/runbook.md has an entry for each alert.
 # Only nodes have `redis_hive_epoch`: `redis-hive proxy` beside an application has `redis_hive_build_info` too.
 # A hive whose data another one has taken over is idle on purpose: alerts about its service and its copies leave it out.
