@@ -333,6 +333,8 @@ const NOTES_CASES: &[(&str, &[&str], &[&str])] = &[
         &["redis://redis-hive-write.default:6379", "create secret generic redis-hive", "helm test"],
         &["WARNING", "exporter-passwords.json", "TLS"],
     ),
+    ("{}", &["--from-file=application-password=redis-password"], &["standby"]),
+    ("hive: {settings: {standby-of: 'redis://first'}}", &["import status"], &["helm test"]),
     ("exporter: {enabled: true}", &["exporter-passwords.json=exporter-passwords"], &["WARNING"]),
     ("auth: {existingSecret: mine}", &["create secret generic mine"], &["WARNING"]),
     ("auth: {enabled: false}", &["WARNING: auth.enabled is false"], &["create secret"]),
