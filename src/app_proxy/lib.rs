@@ -111,6 +111,9 @@ struct AppProxy {
     /// How long after `last_read_at` the data plane may forward without hearing from this loop.
     freshness_timeout: Duration,
     hold_timeout: Duration,
+    /// Set while `route_outdated` is logged and still true: whether the cause was that no node
+    /// answers.
+    logged_outage: Option<bool>,
 }
 
 impl AppProxy {
@@ -194,6 +197,7 @@ impl AppProxy {
             resumed_at: None,
             freshness_timeout: config.peer_timeout.max(3 * TICK_INTERVAL),
             hold_timeout: config.hold_timeout,
+            logged_outage: None,
         })
     }
 
@@ -243,6 +247,12 @@ impl AppProxy {
             // In a rolling update a new node replaces the lost node, so look for its address.
             self.discovery.resolve_now();
         }
+        self.select_route();
+        self.links.ack_when_applied(addr, self.route_id);
+        self.links.handle_route_applied(self.applied_route_id);
+    }
+
+    fn select_route(&mut self) {
         let now = boot_time_us();
         let origin = now.saturating_sub(self.clock_origin.elapsed().as_micros() as u64);
         let selected = self.selector.select(ProxyClock { now, origin }, &self.links.reports());
@@ -253,8 +263,25 @@ impl AppProxy {
             self.set_route(&route, move_policy);
         }
         self.renew_lease();
-        self.links.ack_when_applied(addr, self.route_id);
-        self.links.handle_route_applied(self.applied_route_id);
+    }
+
+    /// Logs why the route is no longer updated, once for each time that this begins.
+    fn log_outdated_route(&mut self) {
+        let reports = self.links.reports();
+        let reason = match self.links.link_error() {
+            Some(LinkError::SecretRefused(reason) | LinkError::Unreachable(reason))
+                if reports.is_empty() =>
+            {
+                Some(format!("no node answers: {reason}"))
+            }
+            _ => self.selector.ignored_master_reason(&reports),
+        };
+        let state = reason.is_some().then_some(reports.is_empty());
+        if std::mem::replace(&mut self.logged_outage, state) != state
+            && let Some(reason) = reason
+        {
+            tracing::warn!(event = "route_outdated", reason, "no node confirms the route");
+        }
     }
 
     fn set_route(&mut self, route: &PublishedRoute, move_policy: MovePolicy) {
@@ -330,9 +357,11 @@ impl AppProxy {
         // The data plane may forward for `freshness_timeout` after the links were last read. That
         // time does not count from now, because the process may have been suspended since the read.
         self.proxy.refresh_gate(self.last_read_at + self.freshness_timeout);
-        self.update_client_limit();
-        if !self.selector.has_report()
-            && let Some(reason) = self.no_route_reason()
+        // A recreated hive may become acceptable just by the passing of time.
+        self.select_route();
+        if self.selector.has_report() {
+            self.log_outdated_route();
+        } else if let Some(reason) = self.no_route_reason()
             && let Some((route, move_policy)) = self.selector.refuse(reason)
         {
             self.set_route(&route, move_policy);

@@ -2,15 +2,15 @@
 //!
 //! The highest epoch wins, and a lower epoch is never accepted afterwards: it would come from a
 //! node that has missed a failover. The exception is a recreated hive, whose epochs start again. It
-//! is recognised by its nodes, which all started after the old hive was last heard.
+//! is recognised by its nodes, which all started after the last report of the old epoch.
 
 use hive_election::{MovePolicy, Time};
 
 use crate::route_protocol::{PublishedRoute, RouteNotice, RouteServer, SessionMoves};
 
 /// If the current hive has been silent for this many microseconds, the proxy assumes that the hive
-/// was replaced. It then accepts nodes with another hive name, and a lower epoch from nodes of an
-/// older version.
+/// was replaced. It then accepts nodes with another hive name, and a lower epoch from nodes that
+/// are young or of an older version.
 const HIVE_CHANGE_TIMEOUT_US: u64 = 10_000_000;
 
 /// The latest route of a node. Times are on the clock of this machine.
@@ -43,6 +43,9 @@ pub(crate) struct RouteSelector {
     epoch: u64,
     /// When a node of this hive and epoch was last heard.
     heard_at: u64,
+    /// When such a node last reported a master. The nodes of a recreated hive first report that
+    /// they have none, which must not make them count as nodes of the old hive.
+    master_heard_at: u64,
     /// The last master that clients were forwarded to.
     last_master: Option<RouteServer>,
 }
@@ -54,6 +57,7 @@ impl RouteSelector {
             hive_name: None,
             epoch: 0,
             heard_at: 0,
+            master_heard_at: 0,
             last_master: None,
         }
     }
@@ -74,20 +78,22 @@ impl RouteSelector {
         clock: ProxyClock,
         reports: &[&NodeReport],
     ) -> Option<(PublishedRoute, MovePolicy)> {
-        let mut eligible = self.eligible_reports(reports);
-        if eligible.is_empty() && self.is_new_hive(clock.now, reports) {
+        if self.has_other_name(clock.now, reports) {
             (self.hive_name, self.epoch) = (None, 0);
-            eligible = self.eligible_reports(reports);
+        } else if self.has_begun_anew(clock.now, reports) {
+            self.epoch = 0;
         }
+        let eligible = self.eligible_reports(reports);
         let first = eligible.first()?;
         self.heard_at = clock.now;
         self.hive_name.get_or_insert_with(|| first.notice.hive.clone());
         let is_pushed = first.is_pushed;
         let best = best_notice(&eligible, self.last_master);
-        if let Some(master) = best.and_then(|notice| notice.route.master())
-            && is_pushed
-        {
-            self.epoch = master.epoch;
+        if let Some(master) = best.and_then(|notice| notice.route.master()) {
+            self.master_heard_at = clock.now;
+            if is_pushed {
+                self.epoch = master.epoch;
+            }
         }
         let route = best.unwrap_or(&first.notice).route.clone();
         let any_holds = eligible.iter().any(|report| report.notice.route == PublishedRoute::Hold);
@@ -120,8 +126,7 @@ impl RouteSelector {
     fn eligible_reports<'a>(&self, reports: &[&'a NodeReport]) -> Vec<&'a NodeReport> {
         let is_eligible = |report: &&&NodeReport| {
             let master = report.notice.route.master();
-            self.hive_name.as_ref().is_none_or(|hive| *hive == report.notice.hive)
-                && master.is_none_or(|master| master.epoch >= self.epoch)
+            self.is_own_hive(report) && master.is_none_or(|master| master.epoch >= self.epoch)
         };
         let mut eligible: Vec<&NodeReport> = reports.iter().filter(is_eligible).copied().collect();
         let is_pushed = eligible.iter().any(|report| report.is_pushed);
@@ -129,14 +134,47 @@ impl RouteSelector {
         eligible
     }
 
-    /// Whether the old hive is gone and these reports come from a new one.
-    fn is_new_hive(&self, now: u64, reports: &[&NodeReport]) -> bool {
-        let all_started_later = reports.iter().all(|report| report.notice.started > self.heard_at);
+    /// Whether the old hive is gone, and these reports come from a hive with another name.
+    fn has_other_name(&self, now: u64, reports: &[&NodeReport]) -> bool {
         let waited = now.saturating_sub(self.heard_at) >= HIVE_CHANGE_TIMEOUT_US;
-        let is_foreign = |report: &&NodeReport| {
-            !report.is_pushed || Some(&report.notice.hive) != self.hive_name.as_ref()
+        let is_successor = |report: &&NodeReport| {
+            !self.is_own_hive(report) && (waited || report.notice.started > self.heard_at)
         };
-        !reports.is_empty() && (all_started_later || (waited && reports.iter().all(is_foreign)))
+        !reports.is_empty() && reports.iter().all(is_successor)
+    }
+
+    /// Whether the nodes report a master only in a lower epoch, because the hive began anew.
+    fn has_begun_anew(&self, now: u64, reports: &[&NodeReport]) -> bool {
+        let own = || reports.iter().filter(|report| self.is_own_hive(report));
+        let epoch = own().filter_map(|report| Some(report.notice.route.master()?.epoch)).max();
+        let waited = now.saturating_sub(self.master_heard_at) >= HIVE_CHANGE_TIMEOUT_US;
+        // The first new nodes may have started shortly before the last old node ended.
+        let overlap = if waited { HIVE_CHANGE_TIMEOUT_US } else { 0 };
+        let is_new = |report: &&NodeReport| {
+            report.notice.started.saturating_add(overlap) > self.master_heard_at
+                || (waited && !report.is_pushed)
+        };
+        epoch.is_some_and(|epoch| epoch < self.epoch) && own().all(is_new)
+    }
+
+    fn is_own_hive(&self, report: &NodeReport) -> bool {
+        self.hive_name.as_ref().is_none_or(|hive| *hive == report.notice.hive)
+    }
+
+    /// Why the master that a node reports is not used, although no node reports a better one.
+    pub fn ignored_master_reason(&self, reports: &[&NodeReport]) -> Option<String> {
+        if best_notice(&self.eligible_reports(reports), None).is_some() {
+            return None;
+        }
+        let notice = best_notice(reports, None)?;
+        let difference = match self.hive_name.as_ref()? {
+            name if *name != notice.hive => format!("belong to '{}', not to '{name}'", notice.hive),
+            _ => format!("are in epoch {}, below {}", notice.route.master()?.epoch, self.epoch),
+        };
+        Some(format!(
+            "the nodes that report a master {difference}. If they are not cut off from the \
+             current master, restart this proxy"
+        ))
     }
 
     /// Whether `next` is the same Redis process as the last master: its address and run id are
@@ -313,6 +351,34 @@ mod tests {
         let later = ProxyClock { now: NOW.now + HIVE_CHANGE_TIMEOUT_US, ..NOW };
         selector.select(later, &[&other]);
         assert_eq!(*selector.route(), other.notice.route);
+    }
+
+    #[test]
+    fn a_recreated_hive_is_followed_although_its_nodes_were_heard_without_a_master() {
+        let after = |seconds: u64| ProxyClock { now: NOW.now + seconds * 1_000_000, ..NOW };
+        // The nodes start after the old ones have ended, or a moment earlier.
+        for (started, followed_after) in [(NOW.now + 1, 2), (NOW.now - 1, 10)] {
+            let mut selector = RouteSelector::new();
+            selector.select(NOW, &[&forward(6, 1)]);
+            let (mut starting, mut new) = (report(PublishedRoute::Hold), forward(3, 2));
+            (starting.notice.started, new.notice.started) = (started, started);
+            selector.select(after(followed_after - 1), &[&starting]);
+            selector.select(after(followed_after), &[&starting, &new]);
+            assert_eq!(*selector.route(), new.notice.route);
+            assert_eq!(selector.ignored_master_reason(&[&starting, &new]), None);
+        }
+    }
+
+    #[test]
+    fn old_nodes_with_a_lower_epoch_are_never_followed_and_are_reported() {
+        let mut selector = RouteSelector::new();
+        let (current, cut_off) = (forward(6, 1), forward(5, 2));
+        selector.select(NOW, &[&current, &cut_off]);
+        assert_eq!(selector.ignored_master_reason(&[&current, &cut_off]), None);
+        let later = ProxyClock { now: NOW.now + 100 * HIVE_CHANGE_TIMEOUT_US, ..NOW };
+        assert_eq!(selector.select(later, &[&cut_off]), None);
+        let reason = selector.ignored_master_reason(&[&cut_off]).expect("a reason");
+        assert!(reason.contains("in epoch 5, below 6"), "{reason}");
     }
 
     /// The epoch of a polled node may come from a failed election.

@@ -97,6 +97,27 @@ fn a_rollout_is_not_noticed() {
     });
 }
 
+/// All pods are deleted by force. The proxy hears a new node before the new hive has a master.
+#[test]
+fn a_hive_that_began_anew_is_followed() {
+    let Some(mut hive) = Hive::with_nodes(2) else { return };
+    let proxy = AppProxyProcess::start(&hive, &[]);
+    let before = hive.wait_until_stable();
+    let old = switch_over(&mut hive, before);
+    put(&hive, proxy.addr, "old", "1").expect("the proxy finds the master");
+    // Frozen first, so that the second node does not report the loss of the first.
+    (1..=2).for_each(|host| hive.freeze(host, NodePart::Sidecar));
+    (1..=2).for_each(|host| hive.kill(host, NodePart::Both));
+    wait::until("the proxy logs the outage", || proxy.log().contains("no node answers"));
+    let holds = || proxy.log().matches("clients_held").count();
+    let earlier = holds();
+    hive.restart(1, NodePart::Sidecar);
+    wait::until("the proxy hears the new node", || holds() > earlier);
+    hive.restart(1, NodePart::Redis);
+    assert!(hive.wait_until_stable().epoch < old.epoch);
+    put(&hive, proxy.addr, "new", "1").expect("the proxy finds the new master");
+}
+
 /// These are the unused connections of an application's pool.
 #[test]
 fn idle_connections_outlive_a_crash() {
