@@ -33,6 +33,7 @@ use crate::settings::copy_to_replicas::{SettingsSync, SharedSuccessors};
 use crate::settings::credential_rotation::CredentialRotation;
 use crate::settings::election_metadata::MetadataStore;
 use crate::settings::from_election::PendingSettings;
+use crate::skipped_writes::SkipSupervisor;
 use crate::task_context::{
     OrderDeadline, PendingOrder, ServeStaleState, TaskContext, TaskTarget, WaitInterrupted,
     WaitResult,
@@ -70,6 +71,7 @@ pub(crate) struct ConnectionTask {
     credential_rotation: CredentialRotation,
     settings_sync: SettingsSync,
     resync: ResyncSupervisor,
+    pub skips: SkipSupervisor,
 }
 
 /// The result of one attempt to execute an order.
@@ -104,6 +106,7 @@ impl ConnectionTask {
             credential_rotation: CredentialRotation::default(),
             settings_sync: SettingsSync::new(successors),
             resync: ResyncSupervisor::default(),
+            skips: SkipSupervisor::default(),
         }
     }
 
@@ -254,6 +257,8 @@ impl ConnectionTask {
     async fn handle_info(&mut self, mut info: RedisInfo, queried_at: Instant) -> Duration {
         self.size_filter.smooth(&mut info.replication);
         self.resync.check(&mut self.context, &info).await;
+        self.skips.check(&mut self.context, &info).await;
+        self.skips.correct(&mut info.replication);
         let problem = self.write_problem(&info).map(|code| Problem::new(code, &[]));
         self.publish_problems(problem);
         if !self.record_info(&info, queried_at).await {
@@ -371,6 +376,7 @@ impl ConnectionTask {
             let problems = problem
                 .into_iter()
                 .chain(self.resync.problem.clone())
+                .chain(self.skips.problem.clone())
                 .chain(self.credential_rotation.problems())
                 .chain(self.settings_sync.problems());
             self.context.registry.set_problems(problems.collect());
@@ -528,8 +534,11 @@ impl ConnectionTask {
         let followup = resume_and_query_info(connection, pending.order, paused);
         match self.context.wait_during_order(REPLY_TIMEOUT, followup).await {
             WaitResult::Done((RedisReply::Text(text), resumed)) => match RedisInfo::parse(&text) {
-                Ok(RedisInfo { mut replication, .. }) => {
+                Ok(info) => {
+                    let mut replication = info.replication;
                     self.size_filter.smooth(&mut replication);
+                    self.skips.observe(&mut self.context, &info).await;
+                    self.skips.correct(&mut replication);
                     self.paused_for_rescue &= !resumed;
                     self.paused_by_order &= !resumed;
                     self.context.replication = Some(replication);

@@ -82,11 +82,6 @@ pub fn start(settings: RedisSettings, inputs: mpsc::Sender<Input>) -> RedisContr
         let target = TaskTarget::Local { redis_timeout: settings.redis_timeout };
         let connector = settings.connector(endpoint.clone(), "");
         controller.local = Some(controller.spawn_connection_task(connector, target));
-        if settings.sync_replicas {
-            let connector = settings.connector(endpoint.clone(), "marker-");
-            let (registry, inputs) = (controller.registry.clone(), controller.inputs.clone());
-            controller.spawn(run_marker_reader(connector, registry, inputs));
-        }
     }
     controller
 }
@@ -255,6 +250,7 @@ impl RedisController {
         target: TaskTarget,
     ) -> mpsc::UnboundedSender<TaskCommand> {
         connector.server = Some(target.server_kind());
+        let endpoint = connector.endpoint.clone();
         let heartbeat = match target {
             TaskTarget::Local { .. } => self.settings.heartbeat,
             // The watched master is polled half as often, which halves the cost in an idle hive. If
@@ -265,6 +261,11 @@ impl RedisController {
         let (registry, inputs) = (self.registry.clone(), self.inputs.clone());
         let context = TaskContext::new(connector, heartbeat, target, registry, inputs, commands);
         let task = ConnectionTask::new(context, self.rescue_dir.clone(), self.successors.clone());
+        if self.settings.sync_replicas && matches!(target, TaskTarget::Local { .. }) {
+            let (registry, inputs) = (self.registry.clone(), self.inputs.clone());
+            let connector = self.settings.connector(endpoint, "marker-");
+            self.spawn(run_marker_reader(connector, registry, task.skips.tracker.clone(), inputs));
+        }
         self.spawn(task.run());
         sender
     }

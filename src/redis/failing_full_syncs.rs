@@ -178,7 +178,7 @@ fn next_backoff(failure: &ResyncFailure, last_backoff: Option<Duration>) -> Opti
 }
 
 /// The `INFO` of the server at the other end of a full sync, if that server replies.
-async fn query_remote_info(
+pub(crate) async fn query_remote_info(
     context: &mut TaskContext,
     addr: Option<RedisAddr>,
 ) -> Option<RedisInfo> {

@@ -10,7 +10,7 @@
 //! | `controller` | the handle of the node, which starts all tasks |
 //! | `connection_task` | the loop that polls one Redis and executes orders |
 //! | `markers`, `probe`, `direct_clients`, `sidecar_liveness` | queries on connections of their own |
-//! | `settings`, `failing_full_syncs` | what a connection task checks and sets between orders |
+//! | `settings`, `failing_full_syncs`, `skipped_writes` | what a connection task checks and sets between orders |
 //! | `task_context` | the shared state of a connection task, its waits, deadlines and fences |
 //! | `config` | the flags that this crate needs |
 //! | [`rdb`] | RDB files: format, transfer, and rescued copies |
@@ -31,6 +31,7 @@ mod probe;
 pub mod rdb;
 mod settings;
 mod sidecar_liveness;
+mod skipped_writes;
 mod task_context;
 mod timing;
 

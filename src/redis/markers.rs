@@ -7,13 +7,13 @@
 //! not see sharded messages.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use hive_election::{
     Epoch, HexId, Incarnation, Input, Marker, Master, NodeId, RedisRole, RedisState, Version,
 };
-use hive_net::boot_time_us;
+use hive_net::{boot_time_us, lock};
 use hive_status::problem::{Code, Problem};
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
@@ -22,10 +22,13 @@ use crate::client::{Connector, RedisConnection, RedisReply, StreamingConnection,
 use crate::config::RedisSettings;
 use crate::diagnostics::StatusRegistry;
 use crate::info::classify_reply;
+use crate::skipped_writes::{SkipTracker, parse_unexpected_errors};
 use crate::timing::{MARKER_IDLE_TIMEOUT, MARKER_TIMEOUT, MAX_MARKER_AGE, RESUBSCRIBE_DELAY};
 
 pub const MARKER_CHANNEL: &str = "redis-hive:marker";
 const MARKER_PREFIX: &str = "redis-hive-marker";
+/// The `INFO` that follows every marker.
+const MARKER_INFO_COMMAND: [&str; 3] = ["INFO", "replication", "stats"];
 /// The first version with `SPUBLISH` and `SSUBSCRIBE`.
 const SHARDED_PUBSUB_SINCE: Version = Version { major: 7, minor: 0, patch: 0 };
 
@@ -75,10 +78,11 @@ impl MarkerConnection {
 pub(crate) async fn run_marker_reader(
     connector: Connector,
     registry: StatusRegistry,
+    skips: Arc<Mutex<SkipTracker>>,
     inputs: mpsc::Sender<Input>,
 ) {
     while !inputs.is_closed() {
-        match subscribe_to_markers(&connector, &registry, &inputs).await {
+        match subscribe_to_markers(&connector, &registry, &skips, &inputs).await {
             Err(StreamingError::Refused(reason)) => {
                 registry
                     .add_warning(Problem::new(Code::SyncRights, &[&connector.endpoint, &reason]));
@@ -92,6 +96,7 @@ pub(crate) async fn run_marker_reader(
 async fn subscribe_to_markers(
     connector: &Connector,
     registry: &StatusRegistry,
+    skips: &Mutex<SkipTracker>,
     inputs: &mpsc::Sender<Input>,
 ) -> Result<(), StreamingError> {
     let unreachable = || StreamingError::Failed("it cannot be reached".to_owned());
@@ -99,6 +104,11 @@ async fn subscribe_to_markers(
         return Err(unreachable());
     };
     let mut subscription = StreamingConnection::open(connector, MARKER_TIMEOUT).await?;
+    // Redis 6.2 accepts only one section, but has both among its default sections.
+    let info_command: &[&str] = match connection.query(&MARKER_INFO_COMMAND).await {
+        RedisReply::Text(_) => &MARKER_INFO_COMMAND,
+        _ => &["INFO"],
+    };
     query_sharded_or_plain(&mut subscription, &["SSUBSCRIBE", MARKER_CHANNEL]).await?;
     registry.remove_warnings(|problem| problem.code == Code::SyncRights);
     subscription.set_idle_timeout(MARKER_IDLE_TIMEOUT);
@@ -110,8 +120,8 @@ async fn subscribe_to_markers(
         let read_at = boot_time_us();
         // A full sync may have replaced the data since the marker arrived. The replication id that
         // is read after the marker shows the election which data the replica has now.
-        let replid = match connection.query(&["INFO", "replication"]).await {
-            RedisReply::Text(text) => parse_replid(&text),
+        let replid = match connection.query(info_command).await {
+            RedisReply::Text(text) => sound_replid(&text, skips),
             RedisReply::Busy(_) => None,
             _ => return Err(unreachable()),
         };
@@ -182,13 +192,20 @@ fn parse_marker(line: &str) -> Option<Marker> {
     })
 }
 
-fn parse_replid(info: &str) -> Option<HexId> {
-    HexId::parse(info.lines().find_map(|line| line.strip_prefix("master_replid:"))?.trim_end())
+/// The replication id in this `INFO`; `None` if Redis has skipped a write, because a marker then
+/// does not prove that the earlier writes are there.
+fn sound_replid(info: &str, skips: &Mutex<SkipTracker>) -> Option<HexId> {
+    let field = |name: &str| info.split_once(name)?.1.lines().next();
+    let errors = parse_unexpected_errors(info);
+    let offset = field("\nmaster_repl_offset:")?.parse().ok()?;
+    let replid = HexId::parse(field("\nmaster_replid:")?)?;
+    lock(skips).confirm(errors.unwrap_or(0), offset).then_some(replid)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::info::tests::REPLICA_INFO;
 
     #[test]
     fn a_marker_is_read_as_it_was_sent() {
@@ -208,9 +225,12 @@ mod tests {
     }
 
     #[test]
-    fn the_replication_id_is_read_from_info() {
-        let info = format!("# Replication\r\nrole:slave\r\nmaster_replid:{}\r\n", HexId([2; 20]));
-        assert_eq!(parse_replid(&info), Some(HexId([2; 20])));
-        assert_eq!(parse_replid("role:master\r\n"), None);
+    fn only_a_redis_without_new_errors_confirms_a_marker() {
+        let replid = |errors| {
+            let info = format!("{REPLICA_INFO}unexpected_error_replies:{errors}\r\n");
+            sound_replid(&info, &Mutex::default())
+        };
+        assert_eq!([replid(0), replid(1)], [Some(HexId([0x22; 20])), None]);
+        assert_eq!(sound_replid("role:master\r\n", &Mutex::default()), None);
     }
 }

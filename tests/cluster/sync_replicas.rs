@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::thread;
 use std::time::Duration;
 
+use hive_status::problem::Code;
 use hive_test_support::hive::Agreement;
 use hive_test_support::keys::{
     assert_all_have_keys, get, missing_keys_at, put, put_with_retry, write_keys,
@@ -16,10 +17,12 @@ use hive_test_support::writer::{
 use redis_hive::cli::dev::nodes::NodePart;
 
 use crate::helpers::app_proxy::AppProxyProcess;
-use crate::helpers::commands::{assert_succeeds, import_command, restore_command, take_backup};
+use crate::helpers::commands::{
+    assert_refused, assert_succeeds, cli_command, import_command, restore_command, take_backup,
+};
 use crate::helpers::hive::{Hive, LONG_TIMEOUT, QUORUM_FLAGS, SHORT_HOLD_TIMEOUT_FLAG, all_but};
 use crate::helpers::old_server::{OldServer, assert_cutover_succeeds, wait_until_following};
-use crate::helpers::problems::read_status;
+use crate::helpers::problems::{read_status, wait_for_problem};
 use crate::helpers::servers::{open, query, query_redis, write_keys_at_once};
 use crate::helpers::switchover::{repeat_until_unnoticed, switch_over};
 
@@ -213,6 +216,45 @@ fn one_frozen_replica_blocks_no_write_and_two_cause_errors() {
     // Both connections continue, and the unconfirmed write was executed once.
     assert_eq!(wait::until("reads are confirmed", || query::<u64>(&mut reader, "GET n")), 50);
     assert_eq!(wait::until("writes are confirmed", || query::<u64>(&mut writer, "INCR n")), 51);
+}
+
+/// The replicas lack a command, as older versions do. They skip it, and advance their offsets.
+#[test]
+fn a_replica_that_skips_a_write_is_not_in_sync_without_a_new_copy() {
+    let flags = [QUORUM_FLAGS[0], QUORUM_FLAGS[1], MEMBERS_FLAG, "--sync-replicas=1"];
+    let Some(mut hive) = Hive::with_flags(0, &flags) else { return };
+    hive.start_with(1, &["--member-name=n1"], &[]);
+    for host in [2, 3] {
+        let flags = [&format!("--member-name=n{host}"), "--priority=0"];
+        hive.start_with(host, &flags, &["--rename-command", "APPEND", "NOT-APPEND"]);
+    }
+    wait::within("node 1 is the master", LONG_TIMEOUT, || {
+        hive.agreement(&[1, 2, 3]).is_some_and(|agreed| agreed.master == 1)
+    });
+    wait_for_sync_state(&hive, &[1], SyncState::in_force(2, 1));
+    let mut client = open(&hive, hive.write_addr(1));
+    let copies = |hive: &Hive| {
+        [2, 3].map(|host| get(hive, hive.redis_addr(host), "text").unwrap_or_default())
+    };
+    // The first time, each replica gets a full sync at once.
+    assert_eq!(query(&mut client, "APPEND text a"), Ok(1));
+    assert!(copies(&hive).contains(&Some("a".to_owned())), "no replica has a confirmed write");
+    hive.wait_until_stable_for(LONG_TIMEOUT);
+    assert_eq!(copies(&hive), ["a", "a"].map(|it| Some(it.to_owned())));
+
+    let writer = thread::spawn(move || query::<u64>(&mut client, "APPEND text b"));
+    for host in [2, 3] {
+        wait_for_problem(&hive, host, Code::CopySkips, "has skipped a write");
+        wait::until("the copy is not in sync", || !hive.is_in_sync(host));
+    }
+    assert_refused(cli_command(&hive, 1, &["switchover"]), "in sync");
+    assert!(!writer.is_finished(), "a write was confirmed that no replica has");
+    // The two copies still have every confirmed write.
+    hive.kill(1, NodePart::Both);
+    assert!(writer.join().expect("no panic").is_err());
+    let after = hive.wait_until_stable_for(LONG_TIMEOUT);
+    put_with_retry(&hive, after.leader, "after", "written");
+    assert_eq!(copies(&hive), ["a", "a"].map(|it| Some(it.to_owned())));
 }
 
 /// Replies are waiting for their confirmation when the switchover begins.

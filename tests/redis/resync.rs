@@ -129,6 +129,36 @@ fn overflow_every_full_sync(
     })
 }
 
+/// A full sync would empty this replica, and then fail.
+#[tokio::test]
+async fn a_replica_that_skips_a_write_of_a_newer_master_keeps_its_copy() {
+    let (Some(newer), Some(older)) = (find_server("redis-8.8"), find_server("redis-6.2")) else {
+        return;
+    };
+    // As in a rolling upgrade, the older replica continues the stream of an older master.
+    let (first, master) = (RedisServer::master(&older), RedisServer::fenced(&newer));
+    let replica = RedisServer::fenced(&older);
+    first.query(&["SET", "key", "value"]);
+    master.follow(&first);
+    replica.follow(&first);
+    first.query(&["SET", "key", "newer"]);
+    master.wait_for_sync_with(&first);
+    replica.wait_for_sync_with(&first);
+    drop(first);
+    master.query(&["REPLICAOF", "NO", "ONE"]);
+    replica.follow(&master);
+    let mut driver = Driver::for_addr(replica.addr);
+    driver.expect_up("the link is up", |it| it.link_up).await;
+    master.query(&["ARSET", "array", "0", "value"]);
+    let reported = driver.expect_up("the copy is not in sync", |it| !it.link_up).await;
+    assert!(reported.offset < replica.replication_info().offset);
+    let names_obstacle = |status: &LocalRedisStatus| {
+        find(&status.problems, Code::CopySkips).is_some_and(|it| it.contains("cannot load"))
+    };
+    driver.expect_status("the obstacle is reported", names_obstacle).await;
+    assert_eq!((full_syncs(&master), replica.replication_info().keys), (0, 1));
+}
+
 /// An older Redis discards its data, fails to load the RDB file of a newer one, and asks again at
 /// once.
 #[tokio::test]
