@@ -469,6 +469,11 @@ problems! {
         means "the replica is older than its master, or is a different product, and does not know the format. It tries again every minute"
         advice "run the version of the master, or a newer one, on every node"
         see "operate/upgrade.md";
+    CopySkips "copy-skips" Risk
+        says "{} has skipped a write that it cannot execute, so its copy is not in sync{}"
+        means "the replica is older than its master, or lacks a module or a command. It confirms no write until it has a new copy, which it requests at most once a minute"
+        advice "run the version of the master on every node, with the same modules and `rename-command`. The log of this Redis names the command"
+        see "operate/upgrade.md";
     CopyEnds "copy-ends" Risk
         says "{} ends each time it receives a copy of the data: its log has the reason"
         means "this Redis has no copy. It may lack a module or the setting `databases` of the master, or memory"
@@ -478,17 +483,17 @@ problems! {
         says "no replica is in sync: the data is in one place"
         means "if the master dies now, data is lost"
         advice "look at the nodes whose copy is not in sync; run at least two nodes with a Redis"
-        because RedisLogin CopyRights CopyFormat CopyEnds ResyncFails PeerRefused NodeSilent NodeDeaf RedisSilent RedisElsewhere CopyBehind;
+        because RedisLogin CopyRights CopyFormat CopySkips CopyEnds ResyncFails PeerRefused NodeSilent NodeDeaf RedisSilent RedisElsewhere CopyBehind;
     OneCopy "one-copy" Risk
         says "only one replica is in sync: after the next failure the data is in one place"
         means "the hive has more nodes with a Redis, and at least one of them has no copy in sync"
         advice "look at the nodes whose copy is not in sync"
-        because RedisLogin CopyRights CopyFormat CopyEnds ResyncFails PeerRefused NodeSilent NodeDeaf RedisSilent RedisElsewhere CopyBehind;
+        because RedisLogin CopyRights CopyFormat CopySkips CopyEnds ResyncFails PeerRefused NodeSilent NodeDeaf RedisSilent RedisElsewhere CopyBehind;
     CopyBehind "copy-behind" Risk
         says "the copy of {} is not in sync: {}"
         means "this Redis serves no reads, and does not become master while a better copy exists. Normal for a new pod"
         advice "wait; if it lasts, look at the logs of this Redis and of the master, and check that the pod reaches port 6379 of the master"
-        because CopyFormat CopyEnds ResyncFails RedisSilent RedisElsewhere MasterAuth;
+        because CopyFormat CopySkips CopyEnds ResyncFails RedisSilent RedisElsewhere MasterAuth;
     StandbyBehind "standby-behind" Risk
         says "the copy of {} is not current: {}"
         means "this standby site lacks what was written there since then"

@@ -253,7 +253,9 @@ async fn most_polls_ask_only_for_the_sections_that_are_needed() {
         let log_all_commands = || server.config_set("slowlog-log-slower-than", "0");
         assert_ten_polls_succeed(redis_settings(server.addr), log_all_commands).await;
         let log = format!("{:?}", server.query(&["SLOWLOG", "GET", "100"]));
-        let (polls, short) = (log.matches("INFO").count(), log.matches("keyspace").count());
+        // On a replica, `INFO stats` follows each short poll.
+        let count = |word| log.matches(word).count();
+        let (polls, short) = (count("INFO") - count("stats"), count("keyspace"));
         // Redis 6.2 accepts only one section in a command.
         let expected = if name == "redis-6.2" { 0..1 } else { polls / 2..polls };
         assert!(polls >= 9 && expected.contains(&short), "{name}: {short} of {polls} are short");
