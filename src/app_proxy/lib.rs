@@ -153,6 +153,9 @@ impl AppProxy {
         // Start with an expired lease, so that nothing is forwarded until a node reports either a
         // lease or that the hive uses no leases.
         proxy.set_lease(Some(Time(0)));
+        // With `--sync-replicas` the leader's proxy holds the replies, so none waits here. This
+        // proxy only notes which requests write, to answer them if the leader is lost.
+        proxy.confirm_marker(u64::MAX);
         let (events, link_events) = mpsc::channel(EVENT_QUEUE_SIZE);
         let secrets = Keyring::start(config.secrets, SecretKind::Client);
         let settings = RouteLinkSettings { secrets, peer_timeout: config.peer_timeout, events };
@@ -318,6 +321,7 @@ impl AppProxy {
             self.lease = notice.lease;
             self.proxy.set_lease(notice.lease.map(Time));
         }
+        self.proxy.set_sync_replicas(notice.syncs_replicas);
         let successors = notice.successors.iter().map(|it| (it.redis_addr(), it.run_id));
         self.proxy.set_successors(successors.collect());
     }

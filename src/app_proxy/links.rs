@@ -484,6 +484,7 @@ fn notice_from_status(status: &str, requested_at: u64) -> Option<RouteNotice> {
         // A status does not have these three values.
         started: 0,
         silence_ms: 0,
+        syncs_replicas: false,
         number: 0,
         lease: lease.map(|remaining| requested_at.saturating_add(remaining.as_micros() as u64)),
         moves: None,

@@ -128,6 +128,7 @@ impl RoutePublisher {
         hive: String,
         origin: std::time::Instant,
         peer_timeout: Duration,
+        syncs_replicas: bool,
         on_applied: RouteAckCallback,
     ) -> RoutePublisher {
         let started = boot_time_us();
@@ -135,6 +136,7 @@ impl RoutePublisher {
             hive,
             started,
             silence_ms: peer_timeout.as_millis() as u64,
+            syncs_replicas,
             number: 0,
             route: PublishedRoute::Hold,
             lease: None,
@@ -607,6 +609,7 @@ mod tests {
             hive: "shop".to_owned(),
             started: 1,
             silence_ms: 1000,
+            syncs_replicas: false,
             number: 1,
             route: PublishedRoute::Hold,
             lease: None,

@@ -58,6 +58,9 @@ pub(crate) struct RouteNotice {
     /// time.
     #[serde(default)]
     pub silence_ms: u64,
+    /// The node has `--sync-replicas`.
+    #[serde(default)]
+    pub syncs_replicas: bool,
     /// The number of the route, which grows with every change. Pings acknowledge it.
     pub number: u64,
     pub route: PublishedRoute,
@@ -251,6 +254,7 @@ mod tests {
                 hive: "shop".to_owned(),
                 started: 1,
                 silence_ms: 1000,
+                syncs_replicas: false,
                 number: 2,
                 route: PublishedRoute::from(&route),
                 lease: Some(3),

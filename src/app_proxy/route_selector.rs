@@ -267,6 +267,7 @@ mod tests {
             hive,
             started: 1,
             silence_ms: 0,
+            syncs_replicas: false,
             number: 1,
             route,
             lease,

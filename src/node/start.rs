@@ -151,8 +151,13 @@ impl Node {
             direct_clients.map(|clients| DirectClientCloser::new(clients, readers, local_redis));
         let access = redis.settings().access.clone();
         let on_applied = route_callback(&applied_routes_tx, ClientEndpoint::AppProxies);
-        let route_publisher =
-            RoutePublisher::new(name.clone(), clock_origin, config.timing.peer_timeout, on_applied);
+        let route_publisher = RoutePublisher::new(
+            name.clone(),
+            clock_origin,
+            config.timing.peer_timeout,
+            config.sync_replicas > 0,
+            on_applied,
+        );
         let announcer = SentinelAnnouncer::start(
             &config,
             me,

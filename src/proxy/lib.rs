@@ -228,6 +228,9 @@ impl Proxy {
 
     /// Sets whether replies to writes wait for [`Proxy::confirm_marker`] (`--sync-replicas`).
     pub fn set_sync_replicas(&self, enabled: bool) {
+        if self.shared.routes.stamp().syncs_replicas() == enabled {
+            return;
+        }
         self.shared.routes.set_sync_replicas(enabled);
         if !enabled {
             self.confirm_marker(0);

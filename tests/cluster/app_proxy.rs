@@ -108,7 +108,6 @@ fn a_hive_that_began_anew_is_followed() {
     // Frozen first, so that the second node does not report the loss of the first.
     (1..=2).for_each(|host| hive.freeze(host, NodePart::Sidecar));
     (1..=2).for_each(|host| hive.kill(host, NodePart::Both));
-    wait::until("the proxy logs the outage", || proxy.log().contains("no node answers"));
     let holds = || proxy.log().matches("clients_held").count();
     let earlier = holds();
     hive.restart(1, NodePart::Sidecar);
@@ -116,6 +115,8 @@ fn a_hive_that_began_anew_is_followed() {
     hive.restart(1, NodePart::Redis);
     assert!(hive.wait_until_stable().epoch < old.epoch);
     put(&hive, proxy.addr, "new", "1").expect("the proxy finds the new master");
+    (1..=2).for_each(|host| hive.kill(host, NodePart::Both));
+    wait::until("the proxy logs the outage", || proxy.log().contains("no node answers"));
 }
 
 /// These are the unused connections of an application's pool.

@@ -4,7 +4,7 @@
 use std::io::Write;
 use std::net::SocketAddr;
 
-use hive_election::MovePolicy;
+use hive_election::{MovePolicy, Route};
 use hive_proxy::ProxySettings;
 use hive_test_support::prerequisites::find_redis;
 use hive_test_support::redis_server::RedisServer;
@@ -140,6 +140,27 @@ fn every_outstanding_request_gets_the_error_when_the_master_changes() {
         await_held_reply(&proxy);
         proxy.set_route_with_policy(forward_route(2, new.addr), policy);
         expect_unconfirmed(&mut client);
+        expect_unconfirmed(&mut client);
+        client.expect_eof();
+    }
+}
+
+/// The proxy is set up like `redis-hive proxy`, whose master is the proxy of the leader.
+#[test]
+fn a_write_whose_master_is_lost_before_its_reply_gets_the_error() {
+    for (shares, is_killed) in [(false, false), (false, true), (true, false), (true, true)] {
+        let master = FakeMaster::never_answering("INCR");
+        let proxy = durable_proxy(master.addr, |settings| settings.shared_pool = shares);
+        proxy.confirm_marker(u64::MAX);
+        let mut client = proxy.resp_client();
+        client.call_ok(&["SET", "a", "1"]);
+        client.send(&["INCR", "n"]);
+        master.await_request("INCR n");
+        if is_killed {
+            master.kill();
+        } else {
+            proxy.set_route_with_policy(Route::Hold, proxy.failover_policy());
+        }
         expect_unconfirmed(&mut client);
         client.expect_eof();
     }

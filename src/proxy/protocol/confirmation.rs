@@ -129,10 +129,23 @@ impl SessionState {
             out.extend_from_slice(if is_replaced { UNCONFIRMED_ERROR } else { reply });
             input = rest;
         }
-        let unanswered = self.outstanding().min(MAX_UNANSWERED_ERRORS);
-        out.extend(UNCONFIRMED_ERROR.repeat(unanswered as usize));
-        (out, input.is_empty() && unanswered == 0)
+        out.extend(unconfirmed_errors(self.outstanding()));
+        (out, input.is_empty() && self.outstanding() == 0)
     }
+
+    /// The number of outstanding requests, if their replies would have waited for replicas and
+    /// errors can take their place. A blocked client only reconnects, as after any failover.
+    pub(crate) fn unanswered_writes(&self) -> Option<u64> {
+        let is_replaceable = self.protocol.wait_rule() == WaitRule::ByRequest
+            && self.reply_scanner.is_at_boundary()
+            && !self.protocol.has_blocking_request();
+        (is_replaceable && self.protocol.has_outstanding_sync_request()).then(|| self.outstanding())
+    }
+}
+
+/// The errors for this many requests whose replies have not arrived.
+pub(crate) fn unconfirmed_errors(requests: u64) -> Vec<u8> {
+    UNCONFIRMED_ERROR.repeat(requests.min(MAX_UNANSWERED_ERRORS) as usize)
 }
 
 impl ProtocolState {

@@ -23,6 +23,7 @@ use std::num::NonZeroU64;
 use client_settings::SessionSettings;
 pub(crate) use client_settings::SetupRequests;
 use confirmation::WaitRule;
+pub(crate) use confirmation::unconfirmed_errors;
 pub use effects::script_texts;
 use effects::{ScanCursors, TrackedRequest, is_login_request, request_effect};
 use hive_election::string_enum;

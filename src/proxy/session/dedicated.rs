@@ -244,6 +244,9 @@ impl DedicatedSession {
             Ok(()) | Err(SessionEnd::UpstreamClosed) if self.may_wait_for_master() => {
                 return Some(SessionEnd::Reconnect(ReconnectReason::UpstreamLost));
             }
+            Ok(()) | Err(SessionEnd::UpstreamClosed) if self.session.unanswered_end().is_some() => {
+                return self.session.unanswered_end();
+            }
             // Both directions have ended, so closing the socket sends the end of file.
             Ok(()) if self.requests.done => {}
             Ok(()) => socket::shutdown_write(&self.session.client),
@@ -371,7 +374,13 @@ impl DedicatedSession {
                 socket::reset_on_close(&self.upstream);
                 master_change::move_session(self.into_waiting(reason).0);
             }
+            // An error must not land in the middle of a reply.
+            SessionEnd::Unanswered(_) if !self.replies.is_empty() => {
+                socket::reset_on_close(&self.upstream);
+                self.session.close(SessionEnd::Cut(CloseReason::Outstanding));
+            }
             SessionEnd::Cut(_)
+            | SessionEnd::Unanswered(_)
             | SessionEnd::Drained
             | SessionEnd::Unconfirmed
             | SessionEnd::MasterBusy
@@ -418,7 +427,8 @@ impl DedicatedSession {
         if slot.set_flag(TaskFlag::AwaitsLateReplies, true) {
             slot.worker().start_late_reply_timer(slot.task_id.get());
         } else if timed_out {
-            return Poll::Ready(Err(SessionEnd::Cut(CloseReason::Outstanding)));
+            let cut = SessionEnd::Cut(CloseReason::Outstanding);
+            return Poll::Ready(Err(self.session.unanswered_end().unwrap_or(cut)));
         }
         Poll::Pending
     }

@@ -201,6 +201,7 @@ fn release_last_replies(
 /// states that the outstanding requests were not executed, they are sent to the next master. If it
 /// has any other reply, that reply is lost and the client is closed.
 fn leave_master(attached: &mut impl AttachedSession) -> SessionEnd {
+    let unanswered = attached.session().unanswered_end();
     if let Some(replies) = attached.take_undeliverable_replies() {
         let Session { slot, state, .. } = attached.session();
         let lost = if state.is_blocked() { CloseReason::Blocked } else { CloseReason::Outstanding };
@@ -212,10 +213,10 @@ fn leave_master(attached: &mut impl AttachedSession) -> SessionEnd {
             return reconnect_or_cut(attached, ReconnectReason::NotExecuted);
         }
         if !replies.is_empty() {
-            return SessionEnd::Cut(lost);
+            return unanswered.unwrap_or(SessionEnd::Cut(lost));
         }
     }
-    reconnect_or_cut(attached, ReconnectReason::MasterChanged)
+    unanswered.unwrap_or_else(|| reconnect_or_cut(attached, ReconnectReason::MasterChanged))
 }
 
 /// Keeps the client connected until its session has a new upstream connection, or closes the client

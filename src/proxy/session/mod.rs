@@ -37,7 +37,7 @@ use tokio::time::Instant;
 use crate::clients::{ClientInfo, ClientState, DedicatedReason, truncate_lossy};
 use crate::limits::UserPermit;
 use crate::metrics::ClientStats;
-use crate::protocol::{CloseReason, SessionState};
+use crate::protocol::{CloseReason, SessionState, unconfirmed_errors};
 use crate::settings::ProxySettings;
 use crate::socket;
 use crate::upstream::{ConnectionPool, PoolHandle, Upstream, UpstreamState};
@@ -205,6 +205,12 @@ impl Session {
         }
     }
 
+    /// How the session ends if its master is lost now, and the client has to learn that its writes
+    /// may have been executed.
+    fn unanswered_end(&self) -> Option<SessionEnd> {
+        self.state.unanswered_writes().map(SessionEnd::Unanswered)
+    }
+
     fn close(self, end: SessionEnd) {
         match end {
             SessionEnd::Complete
@@ -215,6 +221,12 @@ impl Session {
             SessionEnd::Unconfirmed => {
                 self.worker().counters().cut[CloseReason::Outstanding as usize].add(1);
                 self.close_with_errors(String::new());
+            }
+            SessionEnd::Unanswered(requests) => {
+                self.worker().counters().cut[CloseReason::Outstanding as usize].add(1);
+                self.close_with_errors(
+                    String::from_utf8_lossy(&unconfirmed_errors(requests)).into(),
+                );
             }
             SessionEnd::MasterBusy => self.refuse(MASTER_BUSY_REASON),
             // The client gets one error for each request: some libraries send several requests at
@@ -297,6 +309,9 @@ enum SessionEnd {
     /// The client got `-UNCONFIRMED` errors, and its session cannot continue. The connection is not
     /// reset, because a reset could overtake the errors.
     Unconfirmed,
+    /// With `--sync-replicas`, the master was lost before it answered this many requests, among
+    /// them a write. They get `-UNCONFIRMED`, because after a reset a library would repeat them.
+    Unanswered(u64),
     /// The master has been too busy for new connections for `--hold-timeout`.
     MasterBusy,
     /// The client's user has too many clients. The number is how many replies the client expects.

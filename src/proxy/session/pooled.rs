@@ -539,6 +539,10 @@ impl PooledSession {
                     complete_requests(self.input.get(self.chunk_len..).unwrap_or_default());
                 self.session.close(SessionEnd::OverUserLimit(outstanding + unsent.count() as u64));
             }
+            SessionEnd::UpstreamClosed => {
+                let end = self.session.unanswered_end().unwrap_or(end);
+                self.session.close(end);
+            }
             end => self.session.close(end),
         }
     }
