@@ -8,10 +8,10 @@
 //! 3. [`move_session`]: the client waits without a master, and continues on the next one if it
 //!    cannot notice the change (docs/endpoints.md, "Sessions").
 //!
-//! The connection to the next master is only opened when the client sends a request. So idle
-//! sessions cost nothing, and the new master does not receive all connections at once. The route
-//! may change again in the meantime. Every change is checked, and a session that may not continue
-//! is closed at once, not at its next request.
+//! The connection to the next master is only opened when the client sends a request, or a moment
+//! later if the session has a name. So most idle sessions cost nothing, and the new master does not
+//! receive all connections at once. The route may change again in the meantime. Every change is
+//! checked, and a session that may not continue is closed at once, not at its next request.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -42,6 +42,9 @@ use crate::worker::{RouteSnapshot, Worker};
 const ROUTE_CHANGE_GRACE: Duration = Duration::from_millis(50);
 /// Pause before the next attempt to connect, while the master is too busy for new connections.
 const MOVE_RETRY_INTERVAL: Duration = Duration::from_millis(250);
+/// An idle session with a name connects to a new master after this time, so that the clients with
+/// requests go first.
+const NAMED_SESSION_DELAY: Duration = Duration::from_millis(250);
 
 /// A session with an upstream connection, dedicated or pooled. The pool modes keep replies in
 /// different buffers, and these methods give [`poll_master_change`] access to them.
@@ -328,12 +331,10 @@ impl MovingSession {
         }
         match failure {
             ConnectFailure::Refused(reason) => self.waiting.session.refuse(&reason),
-            ConnectFailure::Ended(end) if end != SessionEnd::UpstreamClosed => {
-                self.waiting.session.close(end)
-            }
+            ConnectFailure::Ended(end) => self.waiting.session.close(end),
             // The client is closed without an error. That also applies to `Redirect`, because the
             // read endpoint cannot hand the settings of a session to the write endpoint.
-            _ => tracing::debug!("the master's close is passed on"),
+            _ => self.waiting.session.close(SessionEnd::UpstreamClosed),
         }
     }
 
@@ -358,10 +359,34 @@ impl MovingSession {
         if self.closed_by == Some(self.waiting.generation) {
             return Err(Box::pin(self.check_closing_master(&snapshot, route_rx)).await);
         }
+        if !self.needs_upstream && self.should_be_listed(&snapshot) {
+            return Err(Box::pin(self.wait_before_listing(route_rx)).await);
+        }
         if !self.needs_upstream {
             return Err(self.wait_for_request(route_rx).await);
         }
         Box::pin(self.reconnect(route_rx)).await
+    }
+
+    /// Whether this idle session needs a connection to the new master, because it has a name. Job
+    /// queues such as BullMQ find their workers by their names in `CLIENT LIST`.
+    fn should_be_listed(&self, snapshot: &RouteSnapshot) -> bool {
+        let session = &self.waiting.session;
+        !session.state.identity().name.is_empty()
+            && !session.slot.uses_pool()
+            && matches!(snapshot.active.route, Route::Forward { .. })
+            && snapshot.probe_id == 0
+            && self.worker().check_gate()
+    }
+
+    async fn wait_before_listing(
+        &mut self,
+        route_rx: &mut watch::Receiver<RouteSnapshot>,
+    ) -> ConnectFailure {
+        let result =
+            tokio::time::timeout(NAMED_SESSION_DELAY, self.wait_for_request(route_rx)).await;
+        self.needs_upstream |= result.is_err();
+        result.unwrap_or(ConnectFailure::Retry)
     }
 
     /// Finds out why the current master closed the session's connection. If the master is dead, the

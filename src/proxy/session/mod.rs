@@ -212,6 +212,11 @@ impl Session {
     }
 
     fn close(self, end: SessionEnd) {
+        // A library that misses `FAILED_OVER` keeps its long timeout on later connections.
+        let was_notified = self.slot.hold_notified.get();
+        if !notify_hold_ended(&self) {
+            return;
+        }
         match end {
             SessionEnd::Complete
             | SessionEnd::ClientGone
@@ -240,7 +245,12 @@ impl Session {
             SessionEnd::Cut(reason) => {
                 tracing::debug!(why = ?reason, "a session is cut");
                 self.worker().counters().cut[reason as usize].add(1);
-                socket::reset_on_close(&self.client);
+                // A reset could overtake the notification.
+                if was_notified {
+                    self.close_with_errors(String::new());
+                } else {
+                    socket::reset_on_close(&self.client);
+                }
             }
         }
     }
@@ -248,6 +258,9 @@ impl Session {
     /// Closes the client with `-MASTERDOWN`, because there is no master for it.
     fn refuse(self, reason: &str) {
         self.worker().counters().refused.add(1);
+        if !notify_hold_ended(&self) {
+            return;
+        }
         // A line break would end the error, and make the rest look like another reply.
         let sanitize = |c: char| if c.is_control() { ' ' } else { c };
         let reason: String = reason.chars().take(MAX_REASON_CHARS).map(sanitize).collect();

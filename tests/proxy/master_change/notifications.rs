@@ -51,6 +51,35 @@ fn a_client_is_notified_when_its_request_waits_for_a_master() {
     }
 }
 
+#[test]
+fn a_hold_that_ends_without_a_reply_is_notified_too() {
+    for (share, is_refused) in [(false, false), (false, true), (true, false), (true, true)] {
+        let ([_old, new], proxy, mut client) = opted_in_client(share);
+        proxy.set_route_with_policy(Route::Hold, proxy.failover_policy());
+        client.send(&["INCR", "count"]);
+        assert_eq!(client.reply(), FAILING_OVER);
+        if is_refused {
+            proxy.set_route_with_policy(refuse_route("no master"), proxy.failover_policy());
+        } else {
+            proxy.set_route(forward_route(2, new.addr));
+        }
+        assert_eq!(client.reply(), FAILED_OVER);
+        if is_refused {
+            assert_eq!(client.reply(), "-MASTERDOWN no master");
+        }
+        client.expect_eof();
+    }
+}
+
+#[test]
+fn an_idle_session_with_a_name_appears_at_the_new_master() {
+    let ([_old, new], proxy, mut client) = opted_in_client(false);
+    client.call_ok(&["CLIENT", "SETNAME", "worker"]);
+    proxy.switch_to(2, new.addr);
+    new.await_request("CLIENT SETNAME worker");
+    assert_eq!(client.call(&["INCR", "count"]), "1");
+}
+
 /// The first switchover is rolled back, and the second one succeeds.
 #[test]
 fn a_client_is_notified_when_a_switchover_takes_long() {
