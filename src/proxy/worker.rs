@@ -34,9 +34,16 @@ use crate::sync_replicas::{MarkerTracker, MarkerWait, UnconfirmedBytes};
 
 /// Size of the buffer that the sessions of a worker share, and so the most that one read receives.
 const IO_BUFFER_BYTES: usize = 64 * 1024;
-/// Limit on the incomplete requests that the sessions of a worker buffer. Above it they forward
-/// what they have, so that clients that never finish a request cannot exhaust the memory.
-const MAX_PARTIAL_BYTES_PER_WORKER: usize = 4 * 1024 * 1024;
+/// The budget for what the sessions of all workers together buffer: incomplete requests, data for a
+/// full socket, and copies of blocking commands. A worker above its share reads in small parts and
+/// forwards incomplete requests, so that each further client adds only a few KiB.
+const BUFFER_BUDGET_BYTES: usize = 32 * 1024 * 1024;
+/// The most that one read receives while the worker is above its share of the budget.
+const LOW_MEMORY_READ_BYTES: usize = 4 * 1024;
+/// A worker with this many times its share closes the sessions that buffer more than
+/// [`LARGE_SESSION_BYTES`].
+const EXHAUSTED_BUDGET_FACTOR: usize = 3;
+const LARGE_SESSION_BYTES: usize = 4 * LOW_MEMORY_READ_BYTES;
 /// How often half-closed sessions are checked for progress.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
 /// Number of tasks that are woken at a time, for example after a change of master. If ten thousand
@@ -298,8 +305,9 @@ pub(crate) struct Worker {
     pub(crate) listing: ClientCollector,
     marker_waiters: MarkerWaiters,
     pub(crate) unconfirmed_bytes: UnconfirmedBytes,
-    /// The total size of the incomplete requests that sessions buffer.
-    partial_bytes: Cell<usize>,
+    /// What the sessions buffer together, and this worker's share of [`BUFFER_BUDGET_BYTES`].
+    buffered_bytes: Cell<usize>,
+    buffer_budget: usize,
     draining: Cell<bool>,
 }
 
@@ -349,6 +357,7 @@ impl Worker {
     pub(crate) fn new(shared: Arc<ProxyShared>, index: usize) -> Worker {
         let (_, active) = shared.routes.latest();
         Worker {
+            buffer_budget: BUFFER_BUDGET_BYTES / shared.workers.len(),
             shared,
             index,
             route_tx: watch::Sender::new(RouteSnapshot { active, probe_id: 0 }),
@@ -363,7 +372,7 @@ impl Worker {
             listing: ClientCollector::default(),
             marker_waiters: MarkerWaiters::default(),
             unconfirmed_bytes: UnconfirmedBytes::default(),
-            partial_bytes: Cell::new(0),
+            buffered_bytes: Cell::new(0),
             draining: Cell::new(false),
         }
     }
@@ -644,16 +653,25 @@ impl Worker {
         self.sweep_count.get()
     }
 
-    /// Records that a session buffers `after` bytes of an incomplete request instead of `before`.
-    pub(crate) fn update_partial_bytes(&self, before: u32, after: u32) {
-        let others = self.partial_bytes.get().saturating_sub(before as usize);
-        self.partial_bytes.set(others + after as usize);
+    /// Records that a session buffers `after` bytes instead of `before`.
+    pub(crate) fn update_buffered_bytes(&self, before: usize, after: usize) {
+        self.buffered_bytes.set(self.buffered_bytes.get().saturating_sub(before) + after);
     }
 
-    /// Whether the sessions buffer so many incomplete requests that they must forward them in
-    /// parts.
+    /// Whether the sessions buffer more than this worker's share of [`BUFFER_BUDGET_BYTES`].
     pub(crate) fn is_low_on_memory(&self) -> bool {
-        self.partial_bytes.get() > MAX_PARTIAL_BYTES_PER_WORKER
+        self.buffered_bytes.get() > self.buffer_budget
+    }
+
+    /// The most that a session may receive with one read.
+    pub(crate) fn max_read_len(&self) -> usize {
+        if self.is_low_on_memory() { LOW_MEMORY_READ_BYTES } else { IO_BUFFER_BYTES }
+    }
+
+    /// Whether a session that buffers this much has to be closed for lack of memory.
+    pub(crate) fn must_evict(&self, bytes: usize) -> bool {
+        bytes > LARGE_SESSION_BYTES
+            && self.buffered_bytes.get() > EXHAUSTED_BUDGET_FACTOR * self.buffer_budget
     }
 
     /// Wakes every session, a few at a time.

@@ -192,3 +192,25 @@ fn without_descriptors_connected_clients_are_served() {
     }
     served.iter().for_each(ping);
 }
+
+/// The proxy copies a blocking command for the next master. All copies together would take 120 MB.
+#[test]
+fn the_buffers_of_all_clients_share_one_budget() {
+    let Some(binary) = hive_test_support::prerequisites::find_redis() else { return };
+    hive_test_support::process::raise_open_files();
+    let server = hive_test_support::redis_server::RedisServer::master(&binary);
+    let mut proxy = ChildProxy::start(&mut std::process::Command::new("env"), true);
+    proxy.forward_to(server.socket_addr());
+    let key = "k".repeat(60_000);
+    let block = |_| {
+        let mut client = RespClient::new(dial(proxy.addr));
+        client.send(&["BLPOP", &key, "0"]);
+        client
+    };
+    let clients: Vec<RespClient> = (0..2000).map(block).collect();
+    await_blocked_clients(&server, clients.len());
+    let status = std::fs::read_to_string(format!("/proc/{}/status", proxy.process.id())).unwrap();
+    let line = status.lines().find(|line| line.starts_with("RssAnon:")).unwrap();
+    let kib: u64 = line.split_whitespace().nth(1).unwrap().parse().unwrap();
+    assert!(kib < 64 * 1024, "{line}");
+}

@@ -9,7 +9,7 @@ use std::borrow::Cow;
 
 use hive_resp::{Request, append_request, args};
 
-use super::effects::PendingEffect;
+use super::effects::{PendingEffect, TrackedRequest};
 use super::{ProtocolState, RetrySpan, SessionState, split_requests};
 use crate::commands;
 use crate::commands::{CommandEffect, TimeoutArg};
@@ -40,6 +40,18 @@ pub enum RetryAction {
 }
 
 impl SessionState {
+    /// The memory that outstanding requests with an effect take, mostly the copy of a blocking
+    /// command.
+    #[inline]
+    pub(crate) fn tracked_request_bytes(&self) -> usize {
+        let Some(extended) = self.protocol.extended() else { return 0 };
+        let copy = match extended.tracked.front().map(|request| &request.effect) {
+            Some(PendingEffect::Block(Some(retry))) => retry.request.len(),
+            _ => 0,
+        };
+        copy + extended.tracked.len() * size_of::<TrackedRequest>()
+    }
+
     /// Whether the outstanding requests could be repeated if the master refused them.
     pub(crate) fn may_be_retried(&self) -> bool {
         self.protocol.may_be_refused() || self.protocol.is_blocked_retryable()

@@ -78,7 +78,6 @@ impl DedicatedTask {
         if reason != ReconnectReason::New && worker.shared.routes.stamp().syncs_replicas() {
             session.state.require_confirmation_of_all();
         }
-        worker.update_partial_bytes(0, session.state.buffered_bytes());
         let requests = Flow::new([&retry[..], &unsent_requests].concat(), retry.len(), force_read);
         let (released, last_sweep) = (unsent_replies.len(), worker.sweep_count());
         let replies = Flow::new(unsent_replies.into_vec(), released, false);
@@ -102,12 +101,14 @@ impl Future for DedicatedTask {
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         let task = self.get_mut();
         let Some(inner) = &mut task.inner else { return Poll::Ready(()) };
-        let buffered_before = inner.session.state.buffered_bytes();
-        let end = inner.poll_session(cx);
-        inner
-            .session
-            .worker()
-            .update_partial_bytes(buffered_before, inner.session.state.buffered_bytes());
+        let mut end = inner.poll_session(cx);
+        let buffered = inner.requests.allocated_bytes()
+            + inner.replies.allocated_bytes()
+            + inner.session.state.tracked_request_bytes();
+        inner.session.slot.set_buffered_bytes(buffered);
+        if end.is_pending() && inner.session.worker().must_evict(buffered) {
+            end = Poll::Ready(SessionEnd::Cut(CloseReason::Outstanding));
+        }
         inner.session.report_to_worker(Some(&inner.upstream));
         let end = ready!(end);
         if let Some(inner) = task.inner.take() {
@@ -403,9 +404,8 @@ impl DedicatedSession {
         (waiting, self.upstream)
     }
 
-    /// Removes the session from the worker's counts and from its table of tasks.
+    /// Removes the session from the worker's table of tasks.
     fn unregister(&self) {
-        self.session.worker().update_partial_bytes(self.session.state.buffered_bytes(), 0);
         self.session.slot.unregister_task();
     }
 
@@ -727,7 +727,7 @@ impl Flow {
         // The budget exists to limit the number of requests in one read. The rest of a large value
         // adds no requests, so it may exceed the budget.
         let max_len = free.len().min(io.budget.max(self.body_remaining as usize));
-        let free = &mut free[..max_len];
+        let free = &mut free[..max_len.min(io.filter.worker.max_read_len())];
         let received = socket::recv_or_force(io.from, free, &mut self.force_read);
         match received {
             Ok(0) => self.eof = true,
@@ -950,6 +950,10 @@ impl Flow {
 
     fn is_empty(&self) -> bool {
         self.buffered.is_none()
+    }
+
+    fn allocated_bytes(&self) -> usize {
+        self.buffered.as_ref().map_or(0, |buffered| buffered.bytes.capacity())
     }
 
     fn is_all_released(&self) -> bool {

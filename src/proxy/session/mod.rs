@@ -87,6 +87,7 @@ impl ClientIntake {
             user_permit: Cell::new(None),
             dedicated: Cell::new(None),
             poolable_sends: Cell::new(0),
+            buffered_bytes: Cell::new(0),
         });
         if let Ok(client) = client {
             let state = SessionState::default();
@@ -416,6 +417,8 @@ struct ClientSlot {
     /// How many writes in a row on the dedicated connection had only requests that could have used
     /// the pool. After enough of them the session returns to the pool.
     poolable_sends: Cell<u8>,
+    /// What this session counts towards the worker's budget for buffers.
+    buffered_bytes: Cell<usize>,
 }
 
 impl ClientSlot {
@@ -468,6 +471,14 @@ impl ClientSlot {
         }
     }
 
+    #[inline]
+    fn set_buffered_bytes(&self, bytes: usize) {
+        let before = self.buffered_bytes.replace(bytes);
+        if before != bytes {
+            self.worker().update_buffered_bytes(before, bytes);
+        }
+    }
+
     /// Hands a client of the read endpoint to the proxy of the write endpoint.
     fn redirect_to_fallback(self: Box<Self>, client: TcpStream) {
         let worker = self.worker().clone();
@@ -508,6 +519,7 @@ impl ClientSlot {
 
 impl Drop for ClientSlot {
     fn drop(&mut self) {
+        self.set_buffered_bytes(0);
         let worker = self.worker();
         let counters = &worker.shared.counters;
         worker.handle().clients.fetch_sub(1, Ordering::Relaxed);

@@ -72,6 +72,7 @@ impl PooledTask {
         pool_handle: PoolHandle,
         force_read: bool,
     ) -> PooledTask {
+        waiting.session.slot.set_buffered_bytes(0);
         PooledTask(Rc::new(PooledSessionCell(RefCell::new(Some(PooledSession {
             // Redis has already served a session that has a login, database or protocol version.
             // The pooled connections repeat these settings when they are opened, which shows
@@ -215,7 +216,8 @@ impl PooledSession {
             return Poll::Ready(());
         }
         let mut buffer = self.session.worker().buffer.borrow_mut();
-        match socket::recv_or_force(&self.session.client, &mut buffer, &mut self.force_read) {
+        let buffer = &mut buffer[..self.session.worker().max_read_len()];
+        match socket::recv_or_force(&self.session.client, buffer, &mut self.force_read) {
             Ok(0) => self.eof = true,
             Ok(received) => {
                 self.input.extend_from_slice(buffer.get(..received).unwrap_or_default());
@@ -578,6 +580,7 @@ impl PooledSession {
             }
             _ => {}
         }
+        session.slot.set_buffered_bytes(unsent_requests.capacity() + replies.len());
         let waiting = WaitingSession {
             session,
             generation,
