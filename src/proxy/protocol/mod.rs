@@ -30,8 +30,8 @@ use hive_election::string_enum;
 use hive_resp::{Replies, Reply, Request, Requests};
 pub use retry::RetryAction;
 use retry::{ReplyRefusal, RetryRequest};
-use rewrite::WaitBarrier;
 pub use rewrite::{Rewrite, WAIT_BARRIER_REQUEST};
+use rewrite::{WaitBarrier, transaction_may_wait};
 
 use crate::clients::ClientState;
 use crate::commands;
@@ -222,10 +222,14 @@ impl SessionState {
                     let effect = if is_continuation { None } else { request_effect(request) };
                     if let Some(effect) = effect {
                         let is_login = is_login_request(effect, request);
-                        self.request_deferred = self.must_defer(effect, is_login);
+                        let may_wait = effect == CommandEffect::Multi
+                            && self.has_written_shared()
+                            && transaction_may_wait(&input[parsed..]);
+                        let leads_to = if may_wait { CommandEffect::Wait } else { effect };
+                        self.request_deferred = self.must_defer(leads_to, is_login);
                         if !self.request_deferred {
                             decision.rewrite =
-                                self.protocol.rewrite_request(effect, is_login, request);
+                                self.protocol.rewrite_request(leads_to, is_login, request);
                         }
                         if self.request_deferred || decision.rewrite.is_some() {
                             parsed = decision.released;
@@ -632,6 +636,10 @@ impl SessionState {
         } else {
             ClientState::Forwarded
         }
+    }
+
+    pub(crate) fn is_resp3(&self) -> bool {
+        self.protocol.resp3
     }
 
     pub(crate) fn has_received_reply(&self) -> bool {

@@ -1,9 +1,10 @@
 //! The few requests that the proxy adds or replaces, so that a client sees no difference from a
 //! direct connection.
 
-use hive_resp::args;
+use hive_resp::{Request, args};
 
-use super::{ProtocolState, ReplyMode, SessionState};
+use super::effects::request_effect;
+use super::{ProtocolState, ReplyMode, SessionState, split_requests};
 use crate::commands::CommandEffect;
 
 /// Sent before `WAIT`, so that it includes the writes that the session made on other connections.
@@ -68,14 +69,11 @@ impl ProtocolState {
     pub(super) fn needs_wait_barrier(&self, effect: CommandEffect, is_login: bool) -> bool {
         let is_needed = match self.wait_barrier {
             WaitBarrier::NeededAfterMove => effect == CommandEffect::Wait,
-            // A `WAIT` may follow later, so the barrier request is also sent before MULTI and
-            // CLIENT REPLY, after which it could not be sent. It also precedes a login, because the
-            // next user may lack the right to run it.
+            // A `WAIT` may follow later, so the barrier request is also sent before CLIENT REPLY,
+            // after which it could not be sent. It also precedes a login, because the next user may
+            // lack the right to run it.
             WaitBarrier::NeededAfterSharedWrite => {
-                matches!(
-                    effect,
-                    CommandEffect::Wait | CommandEffect::Multi | CommandEffect::ClientReply
-                ) || is_login
+                matches!(effect, CommandEffect::Wait | CommandEffect::ClientReply) || is_login
             }
             _ => false,
         };
@@ -134,6 +132,17 @@ impl ProtocolState {
         };
         Some(Rewrite { remove: line_len, insert: b"" })
     }
+}
+
+/// Whether the transaction that continues in `requests` has a `WAIT`, or may still get one. The
+/// barrier request then has to precede its MULTI. Other transactions go without, because the
+/// barrier is replicated, and waits while writes are paused.
+pub(super) fn transaction_may_wait(requests: &[u8]) -> bool {
+    split_requests(requests)
+        .filter(|(scanned, _)| matches!(scanned, Request::Complete { .. }))
+        .filter_map(|(_, request)| request_effect(request))
+        .find(|effect| matches!(effect, CommandEffect::Exec | CommandEffect::Wait))
+        != Some(CommandEffect::Exec)
 }
 
 /// Whether CLIENT MAINT_NOTIFICATIONS says ON or OFF. `None` if it says neither.

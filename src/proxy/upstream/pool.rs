@@ -17,7 +17,7 @@ use std::rc::{Rc, Weak};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use hive_resp::{Replies, Reply};
+use hive_resp::{Replies, Reply, encode_request};
 use tokio::net::TcpStream;
 use tokio::task::spawn_local;
 use tokio::time::{Instant, timeout};
@@ -26,7 +26,7 @@ use super::setup::{Pipeline, RESET_REQUEST};
 use super::{PooledClient, Upstream, UpstreamError, UpstreamMaster, UpstreamState};
 use crate::clients::DedicatedReason;
 use crate::commands::PoolableKind;
-use crate::protocol::{SessionState, SetupRequests, WAIT_BARRIER_REQUEST};
+use crate::protocol::{SessionState, SetupRequests};
 use crate::socket;
 
 /// Limit on the pooled connections of a worker, which has two for each login, database and protocol
@@ -37,8 +37,9 @@ const POOL_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// Finds out whether a new connection may be used without a login. PING would not do, because Redis
 /// refuses it while it cannot save its data.
 const ECHO_REQUEST: Pipeline<'_> = (b"*2\r\n$4\r\nECHO\r\n$0\r\n\r\n", 1);
-/// Names the connection in `CLIENT LIST`. The reply is ignored, because some users lack the right.
-const SETNAME_REQUEST: &[u8] = b"*3\r\n$6\r\nCLIENT\r\n$7\r\nSETNAME\r\n$10\r\nredis-hive\r\n";
+/// Tests the right to run the barrier for `WAIT`. Redis checks rights before arguments, and the
+/// invalid arguments keep the request from being replicated.
+const BARRIER_RIGHT_REQUEST: Pipeline<'_> = (b"*3\r\n$6\r\nSWAPDB\r\n$1\r\n-\r\n$1\r\n-\r\n", 1);
 /// Pause before a closed connection is opened again. If the master has failed, the route changes in
 /// this time.
 const RECONNECT_DELAY: Duration = Duration::from_millis(50);
@@ -252,11 +253,12 @@ struct PoolGroup {
     generation: u64,
     setup: SetupRequests,
     has_login: bool,
+    is_resp3: bool,
     /// This group is for new clients without a login, which Redis has not served yet. A connection
     /// that was opened before a password was set stays usable without one. So these connections get
     /// a RESET before each batch, which makes Redis check again.
     awaits_admission: bool,
-    /// The user may not execute [`WAIT_BARRIER_REQUEST`], without which `WAIT` would miss writes on
+    /// The user may not execute the barrier (`SWAPDB`), without which `WAIT` would miss writes on
     /// a pooled connection. So the group's sessions use the pool only for reads.
     read_only: Cell<bool>,
     /// Redis no longer accepts the login, so the sessions have to leave.
@@ -270,6 +272,7 @@ impl PoolGroup {
             generation,
             setup: state.pool_setup(),
             has_login: state.has_login(),
+            is_resp3: state.is_resp3(),
             awaits_admission,
             read_only: Cell::new(false),
             login_refused: Cell::new(false),
@@ -381,7 +384,9 @@ impl<C: PooledClient> PooledConnection<C> {
             multiplexer
                 .set_batch_prefix([requests, &group.setup.0].concat(), replies + group.setup.1);
         } else {
-            multiplexer.send_first(SETNAME_REQUEST);
+            // This names the connection in `CLIENT LIST`. Unlike CLIENT SETNAME it needs no right.
+            let version = if group.is_resp3 { "3" } else { "2" };
+            multiplexer.send_first(&encode_request(&["HELLO", version, "SETNAME", "redis-hive"]));
         }
         multiplexer.run().await;
         Ok(())
@@ -406,16 +411,13 @@ async fn run_pooled_connection<C: PooledClient>(
     }
 }
 
-/// Whether the user of this connection may execute [`WAIT_BARRIER_REQUEST`]. There is no timeout,
+/// Whether the user of this connection may execute the barrier (`SWAPDB`). There is no timeout,
 /// because the request is a write, which waits while writes are paused.
 async fn may_run_wait_barrier(
     master: UpstreamMaster<'_>,
     stream: &TcpStream,
 ) -> Result<bool, UpstreamError> {
-    match master
-        .unless_replaced(master.setup_client(stream).query((WAIT_BARRIER_REQUEST, 1)))
-        .await?
-    {
+    match master.unless_replaced(master.setup_client(stream).query(BARRIER_RIGHT_REQUEST)).await? {
         // Redis checks rights first, so any other error means that the user has the right.
         Ok(_) | Err(UpstreamError::Busy | UpstreamError::Cut(_)) => Ok(true),
         Err(UpstreamError::Denied) => Ok(false),

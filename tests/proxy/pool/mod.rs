@@ -34,7 +34,7 @@ fn dedicated_count(proxy: &TestProxy) -> usize {
 /// Waits until the pool has prepared this many connections, which it does in the background.
 #[track_caller]
 fn await_pooled_connections(master: &FakeMaster, count: usize) {
-    master.await_request_count("CLIENT SETNAME redis-hive", count);
+    master.await_request_count("HELLO 2 SETNAME redis-hive", count);
 }
 
 /// Closes all connections at the master, and waits until the proxy has noticed that.

@@ -86,12 +86,14 @@ fn wait_after_pooled_writes_needs_a_successful_barrier() {
         session.master_sends(OK);
         assert_eq!(session.client_sends(&encode_command("WAIT 1 100")).cut, cut);
     }
-    // After these commands the barrier would be queued, or get no reply.
-    for command in ["MULTI", "CLIENT REPLY SKIP"] {
-        let mut session = written();
-        assert_barrier_precedes(&mut session, command, OK);
-        assert_eq!(session.client_sends(b"").released, encode_command(command).len());
+    // After this command the barrier would get no reply.
+    assert_barrier_precedes(&mut written(), "CLIENT REPLY SKIP", OK);
+    // In a transaction it would be queued.
+    for (command, needs_barrier) in [("WAIT 1 0", true), ("GET a", false)] {
+        let requests = ["MULTI", command, "EXEC"].map(encode_command).concat();
+        assert_eq!(written().client_sends(&requests).rewrite.is_some(), needs_barrier, "{command}");
     }
+    assert_barrier_precedes(&mut written(), "MULTI", OK);
 }
 
 #[test]
