@@ -1,5 +1,6 @@
 # Makes a release of each tag: the files on its page and, if the variable IMAGE of the repository names a place
 # such as registry.example.com/team/redis-hive, the image there. The secrets IMAGE_USER and IMAGE_PASSWORD log in.
+# The manual of the release goes to the branch gh-pages, from which GitHub Pages can serve it.
 name: release
 on:
   push:
@@ -32,3 +33,28 @@ jobs:
         env:
           GH_TOKEN: ${{ github.token }}
         run: gh release create "$GITHUB_REF_NAME" --verify-tag --generate-notes target/release-files/*
+  site:
+    needs: release
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    permissions:
+      contents: write
+    steps:
+      - uses: actions/checkout@11bd71901bbe5b1630ceea73d27597364c9af683 # v4.2.2
+        with:
+          persist-credentials: false
+      - name: Install the mdBook of the tests
+        run: |
+          "$CONDA/bin/conda" create --yes --quiet --prefix "$RUNNER_TEMP/mdbook" --override-channels --channel conda-forge \
+            "$(grep -oE 'mdbook=[0-9.]+' tests/tools)"
+      - name: Build the site
+        run: MDBOOK=$RUNNER_TEMP/mdbook/bin/mdbook deploy/site/build.py "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$GITHUB_REF_NAME"
+      - name: Publish the site
+        working-directory: target/site
+        env:
+          GH_TOKEN: ${{ github.token }}
+        run: |
+          git init --quiet --initial-branch gh-pages
+          git add --all
+          git -c user.name=github-actions -c user.email=github-actions@users.noreply.github.com commit --quiet -m "Manual of $GITHUB_REF_NAME"
+          git -c credential.helper='!gh auth git-credential' push --force "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY" gh-pages

@@ -4,3 +4,4 @@ mod generated_tables;
 mod json;
 mod links;
 mod logs;
+mod site;
