@@ -252,6 +252,9 @@ fn a_replica_that_skips_a_write_is_not_in_sync_without_a_new_copy() {
     // The two copies still have every confirmed write.
     hive.kill(1, NodePart::Both);
     assert!(writer.join().expect("no panic").is_err());
+    // A copy counts as lost for a while after a full sync, so the election may need all members.
+    // The master returns empty.
+    hive.restart(1, NodePart::Both);
     let after = hive.wait_until_stable_for(LONG_TIMEOUT);
     put_with_retry(&hive, after.leader, "after", "written");
     assert_eq!(copies(&hive), ["a", "a"].map(|it| Some(it.to_owned())));
