@@ -131,6 +131,9 @@ async fn a_master_is_saved_with_all_acknowledged_writes_and_a_plain_server_loads
         let Some(binary) = find_server(name) else { continue };
         let (dir, server) = (temp_dir(), master_with_keys(&binary, 200));
         server.config_set("rdbcompression", "yes");
+        // Only the newest formats hold fields that expire. Older servers do not know the command.
+        server.query(&["HSET", "hash", "field", "value"]);
+        let _ = server.try_query(&["HEXPIRE", "hash", "1000", "FIELDS", "1", "field"]);
         let (mut driver, run_id) = start_driver(&server, &dir, NO_LIMIT).await;
         server.config_set("repl-diskless-sync", diskless);
         let writer = start_writer(&server);

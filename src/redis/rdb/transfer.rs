@@ -125,6 +125,13 @@ async fn request_full_sync(connector: &Connector) -> Result<RdbTransfer, Streami
     // Without `capa eof` Redis would first write a file. No port is announced, so that this
     // connection does not count as a replica.
     connection.query(&["REPLCONF", "capa", "eof", "capa", "psync2"]).await?;
+    // Valkey gives a replica without a version an old format, and fails on data that this format
+    // cannot hold, such as hash fields that expire. A file may have any format. Redis refuses the
+    // option.
+    match connection.query(&["REPLCONF", "version", "255.0.0"]).await {
+        Ok(_) | Err(StreamingError::Refused(_)) => {}
+        Err(error) => return Err(error),
+    }
     // With `rdb-only`, Redis buffers no later writes for this connection. Redis 6.2 refuses the
     // option.
     let server_closes = match connection.query(&["REPLCONF", "rdb-only", "1"]).await {
