@@ -1,19 +1,20 @@
 //! A write that a replica has confirmed (`WAIT 1`) must survive while only one node is missing at a
-//! time, even if an old master returns with a longer replication stream.
+//! time, even if an old master returns with a longer replication stream or with more data.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use hive_test_support::chaos::network;
 use hive_test_support::chaos::network::Ports;
-use hive_test_support::chaos::workload::LoadConfig;
 use hive_test_support::client::connect_with_timeout;
 use hive_test_support::redis_server::info_value;
 use hive_test_support::wait;
-use redis::{Connection, RedisResult};
+use redis::Connection;
 use redis_hive::cli::dev::nodes::{NodePart, PROXY_PORT};
 
-use crate::runner::LIGHT_LOAD;
+use crate::pairs::scenario::Scenario;
+use crate::quorum::QUORUM_ARGS;
+use crate::runner::{HiveSpec, Runner, SLOW_LOAD};
 use crate::step::{
     AllowedLoss, ChaosRun, ChaosStep, RECOVERY_TIMEOUT, SLOW_RECOVERY_TIMEOUT, StepResult,
 };
@@ -25,23 +26,45 @@ const CONFIRMED_WRITES: u32 = 200;
 /// The new master pauses for this long after each key of a full sync, so that it dies before the
 /// sync is complete.
 const KEY_SAVE_DELAY_US: u32 = 50_000;
-/// A load without large values. They would make the new master's replication stream longer than the
-/// old master's, and the step needs the opposite.
-pub const SMALL_VALUES_LOAD: LoadConfig = LoadConfig { large_value_interval: None, ..LIGHT_LOAD };
 
-pub const CONFIRMED_WRITE_STEPS: [ChaosStep; 1] = [ChaosStep {
-    name: "a master that was cut off returns with more bytes, and its successor dies",
-    allowed_loss: AllowedLoss::Tail,
-    recovery_timeout: SLOW_RECOVERY_TIMEOUT,
-    run: old_master_returns_with_more_bytes,
-}];
+const CONFIRMED_WRITE_STEPS: [ChaosStep; 3] = [
+    ChaosStep {
+        name: "a master that was cut off returns with more bytes, and its successor dies",
+        allowed_loss: AllowedLoss::Tail,
+        recovery_timeout: SLOW_RECOVERY_TIMEOUT,
+        run: old_master_returns_with_more_bytes,
+    },
+    ChaosStep {
+        name: "a follower starts empty while it is cut off, and returns with more data",
+        allowed_loss: AllowedLoss::Tail,
+        recovery_timeout: SLOW_RECOVERY_TIMEOUT,
+        run: lone_lineage_returns_with_more_data,
+    },
+    // This step takes a right away for good, so it comes last.
+    ChaosStep {
+        name: "sidecars without CONFIG SET restart while the old master is cut off",
+        allowed_loss: AllowedLoss::Tail,
+        recovery_timeout: SLOW_RECOVERY_TIMEOUT,
+        run: sidecars_forget_the_lineage,
+    },
+];
+
+/// The load has no large values. They would give the new master more bytes than the old one, and
+/// the steps need the opposite.
+pub fn run_confirmed_writes(runner: &mut Runner) {
+    let spec = HiveSpec { load_config: SLOW_LOAD, ..HiveSpec::new(runner.seed) };
+    let args = &["--bootstrap-timeout=1s"];
+    runner.run_steps("confirmed writes", HiveSpec { args, ..spec }, &CONFIRMED_WRITE_STEPS);
+    let spec = HiveSpec { args: QUORUM_ARGS, ..spec };
+    runner.run_steps("confirmed writes, quorum 2 of 3", spec, &CONFIRMED_WRITE_STEPS[..1]);
+}
 
 fn old_master_returns_with_more_bytes(chaos: &mut ChaosRun) -> StepResult {
     let before = chaos.wait_until_ready()?;
     let others = chaos.others(before.master);
     chaos.hive.network.update(|net| net.cut(&[before.master], &others, Ports::All))?;
     let alone = write_while_isolated(before.master);
-    let (leader, other) = wait_for_successor(chaos, &others)?;
+    let leader = wait_for_successor(chaos, &others)?;
     let mut master = chaos.hive.redis(leader)?;
     let (long, short) =
         (replication_offset(chaos, before.master)?, replication_offset(chaos, leader)?);
@@ -51,30 +74,87 @@ fn old_master_returns_with_more_bytes(chaos: &mut ChaosRun) -> StepResult {
         )
         .into());
     }
-    for number in 0..CONFIRMED_WRITES {
-        let key = format!("confirmed:{number}");
-        redis::cmd("SET").arg(key).arg(number).exec(&mut master)?;
-        let confirmations: u32 = redis::cmd("WAIT").arg(1).arg(2000).query(&mut master)?;
-        if confirmations != 1 {
-            return Err(format!("{confirmations} replicas confirm write {number}").into());
-        }
-    }
+    write_confirmed(&mut master)?;
     let slow = ("SET", "rdb-key-save-delay", KEY_SAVE_DELAY_US);
     redis::cmd("CONFIG").arg(slow).exec(&mut master)?;
     chaos.hive.network.update(|net| net.heal())?;
     chaos.sleep_between(150, 500);
     chaos.hive.kill(leader, NodePart::Both)?;
-    let converged = chaos.hive.wait_until_stable(SLOW_RECOVERY_TIMEOUT);
-    let missing = converged
-        .and_then(|(now, _)| count_missing_confirmed(chaos, now.master).map_err(|e| e.to_string()));
+    let result = expect_confirmed_writes(chaos);
     chaos.hive.restart(leader, NodePart::Both)?;
-    match missing? {
-        0 => Ok(()),
-        lost => {
-            Err(format!("{lost} of {CONFIRMED_WRITES} writes that {other} had confirmed are lost")
-                .into())
+    result
+}
+
+/// The empty node hears no other one, so it begins a data set of its own.
+fn lone_lineage_returns_with_more_data(chaos: &mut ChaosRun) -> StepResult {
+    let before = chaos.wait_until_ready()?;
+    let host = chaos.random_other(before.master);
+    write_confirmed(&mut chaos.hive.redis(before.master)?)?;
+    let others = chaos.others(host);
+    chaos.hive.network.update(|net| net.cut(&[host], &others, Ports::All))?;
+    chaos.hive.kill(host, NodePart::Both)?;
+    chaos.hive.restart(host, NodePart::Both)?;
+    let written = wait::try_within("the lone node accepts writes", SLOW_RECOVERY_TIMEOUT, || {
+        write_while_isolated(host) == ISOLATED_WRITES_MIB
+    });
+    let filler = ("POPULATE", 30_000, "alone");
+    redis::cmd("DEBUG").arg(filler).exec(&mut chaos.hive.redis(host)?)?;
+    // The sidecar must have read the new size of its data.
+    chaos.sleep_between(500, 500);
+    chaos.hive.network.update(|net| net.heal())?;
+    written?;
+    expect_confirmed_writes(chaos)
+}
+
+/// The sidecars cannot store their lineage in Redis. After their restart, only a replication id
+/// shows that their data and the old master's were one.
+fn sidecars_forget_the_lineage(chaos: &mut ChaosRun) -> StepResult {
+    chaos.wait_until_ready()?;
+    for host in chaos.hive.hosts() {
+        let mut server = chaos.hive.redis(host)?;
+        // Redis 6.2 has only the second of these settings.
+        for setting in ["cluster-announce-hostname", "cluster-announce-ip"] {
+            let _ = redis::cmd("CONFIG").arg(("SET", setting, "")).exec(&mut server);
         }
+        redis::cmd("ACL")
+            .arg(("SETUSER", "default", "-config", "+config|get"))
+            .exec(&mut server)?;
     }
+    Scenario::run(chaos, None, |it| Ok(it.command(&["switchover"])?.result()?))?;
+    let before = chaos.wait_until_ready()?;
+    let others = chaos.others(before.master);
+    chaos.hive.network.update(|net| net.cut(&[before.master], &others, Ports::All))?;
+    write_while_isolated(before.master);
+    wait_for_successor(chaos, &others)?;
+    others.iter().try_for_each(|host| chaos.hive.kill(*host, NodePart::Sidecar))?;
+    chaos.restart_all()?;
+    let leader = wait_for_successor(chaos, &others)?;
+    write_confirmed(&mut chaos.hive.redis(leader)?)?;
+    chaos.hive.network.update(|net| net.heal())?;
+    expect_confirmed_writes(chaos)
+}
+
+fn write_confirmed(master: &mut Connection) -> StepResult {
+    for number in 0..CONFIRMED_WRITES {
+        redis::cmd("SET").arg(format!("confirmed:{number}")).arg(number).exec(master)?;
+    }
+    match redis::cmd("WAIT").arg(1).arg(2000).query(master)? {
+        0_u32 => Err("no replica confirms the writes".into()),
+        _ => Ok(()),
+    }
+}
+
+/// Waits until the hive is stable, and deletes the confirmed writes. None may be missing.
+fn expect_confirmed_writes(chaos: &mut ChaosRun) -> StepResult {
+    let (agreed, _) = chaos.hive.wait_until_stable(SLOW_RECOVERY_TIMEOUT)?;
+    let keys: Vec<_> = (0..CONFIRMED_WRITES).map(|number| format!("confirmed:{number}")).collect();
+    let found: u32 = redis::cmd("DEL").arg(keys).query(&mut chaos.hive.redis(agreed.master)?)?;
+    if found < CONFIRMED_WRITES {
+        chaos
+            .broken
+            .push(format!("LOST WRITES: {found} of {CONFIRMED_WRITES} confirmed ones are left"));
+    }
+    Ok(())
 }
 
 /// Writes to the isolated master for as long as it accepts writes, and returns their number.
@@ -90,7 +170,7 @@ fn write_while_isolated(master: u8) -> usize {
 }
 
 /// Waits until one of these nodes leads with its own Redis, and the other one replicates it.
-fn wait_for_successor(chaos: &ChaosRun, nodes: &[u8]) -> StepResult<(u8, u8)> {
+fn wait_for_successor(chaos: &ChaosRun, nodes: &[u8]) -> StepResult<u8> {
     let leads = |host: &u8| chaos.hive.status(*host).is_some_and(|s| s["role"] == "leader");
     let in_sync = |host: &u8| {
         chaos
@@ -106,6 +186,7 @@ fn wait_for_successor(chaos: &ChaosRun, nodes: &[u8]) -> StepResult<(u8, u8)> {
             [(one, two), (two, one)]
                 .into_iter()
                 .find(|(leader, other)| leads(leader) && in_sync(other))
+                .map(|(leader, _)| leader)
         },
     )?)
 }
@@ -117,12 +198,4 @@ fn replication_offset(chaos: &ChaosRun, host: u8) -> StepResult<u64> {
     let info = chaos.hive.redis(host).and_then(info)?;
 
     Ok(info_value(&info, "master_repl_offset").ok_or("no offset")?.parse()?)
-}
-
-fn count_missing_confirmed(chaos: &ChaosRun, master: u8) -> RedisResult<u32> {
-    let mut connection = chaos.hive.redis(master)?;
-    let keys: Vec<_> = (0..CONFIRMED_WRITES).map(|number| format!("confirmed:{number}")).collect();
-    let found: u32 = redis::cmd("EXISTS").arg(&keys).query(&mut connection)?;
-    redis::cmd("DEL").arg(&keys).exec(&mut connection)?;
-    Ok(CONFIRMED_WRITES - found)
 }

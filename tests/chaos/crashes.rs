@@ -238,7 +238,7 @@ fn foreign_redis_takes_address(chaos: &mut ChaosRun) -> StepResult {
     // The foreign Redis is a master, which the monitor would report as a split brain.
     chaos.hive.monitor.remove(host);
     let log = chaos.hive.dir().join(format!("foreign-{host}.log"));
-    let server = chaos.hive.server().to_owned();
+    let server = chaos.hive.settings.server.clone();
     let args = ["--port", "6379", "--bind", "0.0.0.0", "--protected-mode", "no", "--save", ""];
     let args = args.iter().map(std::ffi::OsString::from).collect();
     let foreign_redis = launch(host, Path::new(&server), args, log)?;
@@ -273,7 +273,7 @@ fn kill_all_pods(chaos: &mut ChaosRun) -> StepResult {
     chaos.restart_all()?;
     chaos.hive.wait_until_stable(Duration::from_secs(20))?;
     chaos.load.history.clear_writes();
-    chaos.rewrite_canary()
+    chaos.rewrite_first_keys()
 }
 
 /// Restarts the master's Redis without the boot fence, the flags that make it start detached. It
@@ -288,5 +288,5 @@ fn restart_master_unfenced(chaos: &mut ChaosRun) -> StepResult {
     chaos.hive.wait_until_stable(Duration::from_secs(20))?;
     chaos.hive.set_fenced(before.master, true);
     chaos.load.history.clear_writes();
-    chaos.rewrite_canary()
+    chaos.rewrite_first_keys()
 }

@@ -1,17 +1,20 @@
 //! Steps for hives with `--sync-replicas 1`: while one copy at a time is missing, no acknowledged
 //! write may be lost.
 
+use hive_test_support::chaos::network::Ports;
 use hive_test_support::chaos::now_us;
-use hive_test_support::chaos::workload::LoadConfig;
+use hive_test_support::wait;
 
+use crate::pairs::operations::{add_pod, change_membership, replace_pods};
+use crate::pairs::scenario::Scenario;
+use crate::pairs::table::Mode;
 use crate::random_faults::{inject_node_fault, undo_fault};
-use crate::runner::{DRAIN_TIMEOUT, HiveSpec, LIGHT_LOAD, Runner};
-use crate::step::{AllowedLoss, ChaosRun, ChaosStep, SLOW_RECOVERY_TIMEOUT, StepResult};
+use crate::runner::{HiveSpec, Runner};
+use crate::step::{
+    AllowedLoss, ChaosRun, ChaosStep, RECOVERY_TIMEOUT, SLOW_RECOVERY_TIMEOUT, StepResult,
+};
 use crate::{crashes, quorum};
 
-/// The flags of the sidecars. With `--sync-reads on`, no read may show a write that is lost later.
-const DURABLE_ARGS: &[&str] =
-    &["--quorum", "2", "--members", "n1,n2,n3", "--sync-replicas", "1", "--sync-reads", "on"];
 /// The duration of one step with random faults.
 const RANDOM_STEP_US: u64 = 10_000_000;
 /// The number of steps on one hive in a long run. More steps give longer histories to check.
@@ -22,7 +25,7 @@ const COVERED_PER_UNCOVERED: u64 = 4;
 
 /// These steps have the slow timeout, because a restarted Redis must resync and a new epoch must
 /// begin before its copy is valid for `--sync-replicas` again.
-const DURABLE_STEPS: [ChaosStep; 5] = [
+const DURABLE_STEPS: [ChaosStep; 8] = [
     ChaosStep {
         name: "the master's Redis is killed, other copies have every write",
         allowed_loss: AllowedLoss::None,
@@ -47,10 +50,29 @@ const DURABLE_STEPS: [ChaosStep; 5] = [
         recovery_timeout: SLOW_RECOVERY_TIMEOUT,
         run: crashes::kill_all_sidecars,
     },
+    ChaosStep {
+        name: "a replica is promoted by hand and written to",
+        allowed_loss: AllowedLoss::None,
+        recovery_timeout: SLOW_RECOVERY_TIMEOUT,
+        run: |chaos| promote_by_hand(chaos, false),
+    },
+    ChaosStep {
+        name: "a replica is promoted by hand and written to in a pause",
+        allowed_loss: AllowedLoss::None,
+        recovery_timeout: SLOW_RECOVERY_TIMEOUT,
+        run: |chaos| promote_by_hand(chaos, true),
+    },
     RANDOM_COVERED_STEP,
+    // This step leaves the hive in the middle of a rollout, so it comes last.
+    ChaosStep {
+        name: "the network splits two and two while a fourth member is added",
+        allowed_loss: AllowedLoss::None,
+        recovery_timeout: SLOW_RECOVERY_TIMEOUT,
+        run: split_while_growing,
+    },
 ];
 
-const RANDOM_COVERED_STEP: ChaosStep = ChaosStep {
+pub const RANDOM_COVERED_STEP: ChaosStep = ChaosStep {
     name: "random faults, one copy missing at a time",
     allowed_loss: AllowedLoss::None,
     recovery_timeout: SLOW_RECOVERY_TIMEOUT,
@@ -91,18 +113,68 @@ pub fn run_durable_random(runner: &mut Runner, seed: u64) {
 }
 
 fn run_durable_steps(runner: &mut Runner, name: &str, seed: u64, steps: &[ChaosStep]) {
-    let args = DURABLE_ARGS.iter().chain(&["--drain-timeout", DRAIN_TIMEOUT]);
-    let args: Vec<String> = args.map(|arg| (*arg).to_owned()).collect();
-    let load_config = LoadConfig {
-        durable_reads: DURABLE_ARGS.contains(&"--sync-reads"),
-        register_clients: 6,
-        ..LIGHT_LOAD
+    runner.run_steps(name, HiveSpec { mode: Mode::SyncReads, ..HiveSpec::new(seed) }, steps);
+}
+
+/// The replica's offset grows beyond the master's, but it lacks the writes that were acknowledged
+/// since it left.
+fn promote_by_hand(chaos: &mut ChaosRun, in_pause: bool) -> StepResult {
+    // The clients need several seconds for as many bytes.
+    const WRITE_SCRIPT: &str = "redis.call('SET', 'by-hand', string.rep('x', 24 * 1024 * 1024))";
+    let before = chaos.wait_until_ready()?;
+    let host = chaos.random_other(before.master);
+    Scenario::run(chaos, None, |it| {
+        if in_pause {
+            it.command(&["pause"])?.result()?;
+            it.wait("the pause is known", |it| {
+                it.statuses().iter().all(|(_, s)| s["paused"] == true)
+            })?;
+        }
+        // Both commands arrive in one packet, so the sidecar cannot come between them.
+        let mut pipe = redis::pipe();
+        pipe.cmd("REPLICAOF").arg(("NO", "ONE")).cmd("EVAL").arg((WRITE_SCRIPT, 0));
+        pipe.exec(&mut it.chaos.hive.redis(host)?)?;
+        let promoted_at = now_us();
+        it.wait("the clients write", |it| {
+            it.chaos.load.history.has_write_sent_after(promoted_at + 300_000)
+        })?;
+        if in_pause {
+            it.command(&["resume"])?.result()?;
+        }
+        Ok(())
+    })?;
+    chaos.expect_same_master(before)
+}
+
+/// The master and the new member have the new list. The two others have the old one, in which they
+/// are a quorum, and lack the writes that the new member confirms.
+fn split_while_growing(chaos: &mut ChaosRun) -> StepResult {
+    let [first, second, third] = chaos.hive.hosts()[..] else {
+        return Err("not three nodes".into());
     };
-    runner.run_steps_on(
-        name,
-        HiveSpec { nodes: 3, witness: false, args: &args, load_config, seed },
-        steps,
-    );
+    let fourth = chaos.hive.network.next_host();
+    chaos.pods += 1;
+    Scenario::run(chaos, None, |it| {
+        change_membership(it, |membership| membership.data.push(fourth));
+        add_pod(it, false)?;
+        replace_pods(it, &[third], false)?;
+        if it.chaos.wait_until_ready()?.master != third {
+            it.wait("the master has the new list", |it| {
+                it.command(&["switchover", &format!("--to=n{third}")])
+                    .map_err(|e| e.to_string())?
+                    .result()
+            })?;
+        }
+        Ok(())
+    })?;
+    chaos.wait_until_ready()?;
+    let split_at = now_us();
+    chaos.hive.network.update(|net| net.cut(&[first, second], &[third, fourth], Ports::All))?;
+    // The side with the old list may elect a leader or wait.
+    let _ = wait::try_within("the other side writes", RECOVERY_TIMEOUT, || {
+        chaos.load.history.has_write_sent_after(split_at + 2_000_000)
+    });
+    Ok(chaos.hive.network.update(|net| net.heal())?)
 }
 
 /// Injects random faults into `nodes` nodes at a time. A copy is missing until its resync has

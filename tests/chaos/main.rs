@@ -1,13 +1,16 @@
 //! Whole hives on real Redis servers in network namespaces, under load, while things break.
 //!
-//! `plan` lists the hives and their steps, `runner` works through them, and `step` runs one step
-//! and checks its result. The other files hold the steps. By default every fault is injected once,
-//! followed by one random mix.
+//! `plan` lists the jobs, `runner` starts their hives, and `step` runs one step and checks its
+//! result. `pairs` holds the table of operations, and the other files hold the steps. A short run
+//! injects each fault once, and adds a random mix and a few rows of the table.
 //!
-//! - `HIVE_CHAOS_MINUTES=60`: adds the steps for long runs, and further mixes until the time is
-//!   over.
-//! - `HIVE_CHAOS_SEED=N`: the seed of the first mix; each further mix takes the next number.
+//! - `HIVE_PAIRS=all`: runs only the table. `HIVE_PAIRS=durable,restore` selects the rows with
+//!   these values, and five values run any combination.
+//! - `HIVE_CHAOS_MINUTES=60`: adds the steps for long runs, and random operations and faults until
+//!   the time is over.
+//! - `HIVE_CHAOS_SEED=N`: the seed of the run; each random round adds its number.
 //! - `HIVE_CHAOS_ONLY=TEXT`: runs only the hives and steps whose names contain the text.
+//! - `HIVE_CHAOS_JOBS=N`: how many hives run at once.
 //! - `HIVE_CHAOS_LOG=debug`: the log level of the sidecars; `HIVE_DEV_KEEP=1` keeps their logs.
 //! - `HIVE_BIN=/path/to/redis-hive`: another program than the one that was built with this test.
 //! - `HIVE_TEST_POOL_MODE=shared` or `session`: the pool mode of all nodes, which otherwise
@@ -19,9 +22,10 @@ mod crashes;
 mod delay_relay;
 mod durable;
 mod freezes;
+mod lasting_faults;
 mod network_faults;
+mod pairs;
 mod plan;
-mod planned_changes;
 mod quorum;
 mod random_faults;
 mod runner;
@@ -31,23 +35,28 @@ mod summary;
 use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
-use std::time::Instant;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
 
 use hive_test_support::chaos::network;
 use hive_test_support::prerequisites::{redis_binary, skip_unless_ci};
+use runner::Runner;
 use summary::RunSummary;
 
 /// The start of the names of our temporary directories. A process id follows.
 const DIR_PREFIX: &str = "redis-hive-chaos-";
 
+/// Hives wait most of their time, but more than this disturb each other on two cores.
+const DEFAULT_PARALLEL_JOBS: u64 = 3;
+
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
     match args[..] {
-        // This program starts itself as a delay relay, and once for each shard.
+        // This program starts itself as a delay relay, and once for each job.
         ["--relay", ms, ip] => delay_relay::run_delay_relay(ms, ip),
-        ["--shard", shard, seed, server] => match (shard.parse(), seed.parse()) {
-            (Ok(shard), Ok(seed)) => run_shard(shard, seed, Path::new(server)),
+        ["--job", job, seed, server] => match (job.parse(), seed.parse()) {
+            (Ok(job), Ok(seed)) => run_job(job, seed, Path::new(server)),
             _ => ExitCode::FAILURE,
         },
         // Test runners first ask for the list of tests.
@@ -59,32 +68,40 @@ fn main() -> ExitCode {
     }
 }
 
-/// Runs all shards, the child processes that share the steps, at the same time, and adds up their
-/// summaries.
+/// Runs all jobs, several at a time, and adds up their summaries.
 fn run_all() -> ExitCode {
     let ready = redis_binary().and_then(|server| network::find_launcher().map(|_| server));
     let Ok(server) = ready.map_err(skip_unless_ci) else { return ExitCode::SUCCESS };
-    let env_seed = std::env::var("HIVE_CHAOS_SEED").ok().and_then(|v| v.parse::<u64>().ok());
+    let env_seed = plan::env_number("HIVE_CHAOS_SEED");
     let clock = || std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     let seed = env_seed.unwrap_or_else(|| clock().map_or(1, |t| t.as_millis() as u64 % 1_000_000));
     println!("chaos against {}, seed {seed}: HIVE_CHAOS_SEED={seed} repeats it", server.display());
-    // The steps have limits in real time, so other programs must not take the CPU from the hives.
-    // All threads and processes inherit the priority. Only root may raise it.
-    let _ = rustix::process::setpriority_process(None, -10);
-    let shards: Vec<_> = (0..plan::SHARDS)
-        .map(|shard| {
-            let server = server.clone();
-            std::thread::spawn(move || spawn_shard(shard, seed, &server))
-        })
-        .collect();
-    let start = Instant::now();
+    let fixed_jobs = match plan::fixed_jobs(seed) {
+        Ok(jobs) => jobs.len() as u64,
+        Err(reason) => {
+            eprintln!("{reason}");
+            return ExitCode::FAILURE;
+        }
+    };
+    let (start, next_job) = (Instant::now(), AtomicU64::new(0));
+    let run_jobs = |worker: u64| {
+        let mut summary = RunSummary::default();
+        loop {
+            let job = next_job.fetch_add(1, Ordering::Relaxed);
+            if job >= fixed_jobs && start.elapsed() >= Duration::from_secs(60 * plan::minutes()) {
+                return summary;
+            }
+            summary += spawn_job(worker, job, seed, &server).ok().flatten().unwrap_or_else(crashed);
+        }
+    };
     let mut summary = RunSummary::default();
-    for shard in shards {
-        // A shard that ends without a summary has failed.
-        let shard_summary = shard.join().ok().and_then(Result::ok).flatten();
-        summary +=
-            shard_summary.unwrap_or_else(|| RunSummary { failed: 1, ..RunSummary::default() });
-    }
+    std::thread::scope(|scope| {
+        let workers = 0..plan::env_number("HIVE_CHAOS_JOBS").unwrap_or(DEFAULT_PARALLEL_JOBS);
+        let workers: Vec<_> = workers.map(|worker| scope.spawn(move || run_jobs(worker))).collect();
+        workers
+            .into_iter()
+            .for_each(|worker| summary += worker.join().unwrap_or_else(|_| crashed()));
+    });
     // The last line counts skipped steps as passed, as `cargo test` does with the skipped tests of
     // this project.
     let (passed, failed) = (summary.passed as usize + summary.disturbed.len(), summary.failed);
@@ -98,32 +115,43 @@ fn run_all() -> ExitCode {
     if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// Runs one shard as a child process, prints its output, and returns its summary.
-fn spawn_shard(shard: u64, seed: u64, server: &Path) -> std::io::Result<Option<RunSummary>> {
+/// The summary of a job that ended without one.
+fn crashed() -> RunSummary {
+    RunSummary { failed: 1, ..RunSummary::default() }
+}
+
+/// Runs one job as a child process, prints its output, and returns its summary.
+fn spawn_job(
+    worker: u64,
+    job: u64,
+    seed: u64,
+    server: &Path,
+) -> std::io::Result<Option<RunSummary>> {
     let mut command = Command::new(std::env::current_exe()?);
-    command.args(["--shard", &shard.to_string(), &seed.to_string()]).arg(server);
-    // The shard exits when its input closes, so it cannot outlive this process.
+    command.args(["--job", &job.to_string(), &seed.to_string()]).arg(server);
+    // The job exits when its input closes, so it cannot outlive this process.
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
     let mut summary = None;
     for line in child.stdout.take().map(BufReader::new).into_iter().flat_map(BufReader::lines) {
         let line = line?;
         match line.strip_prefix("summary ") {
             Some(text) => summary = serde_json::from_str(text).ok(),
-            None => println!("{shard}| {line}"),
+            None => println!("{worker}| {line}"),
         }
     }
     child.wait()?;
-    // The shard's tmpfs ended with it, and only the mount point is left.
+    // The job's tmpfs ended with it, and only the mount point is left.
     let _ = std::fs::remove_dir(std::env::temp_dir().join(format!("{DIR_PREFIX}{}", child.id())));
     Ok(summary)
 }
 
-/// The main function of a shard.
-fn run_shard(shard: u64, seed: u64, server: &Path) -> ExitCode {
+/// The main function of a job.
+fn run_job(job: u64, seed: u64, server: &Path) -> ExitCode {
     if let Err(reason) = network::enter_namespaces() {
         eprintln!("chaos cannot run: {reason}");
         return ExitCode::FAILURE;
     }
+    raise_priority();
     std::thread::spawn(|| {
         let _ = std::io::copy(&mut std::io::stdin(), &mut std::io::sink());
         std::process::exit(1);
@@ -135,7 +163,12 @@ fn run_shard(shard: u64, seed: u64, server: &Path) -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    let summary = plan::run_shard_steps(server, &dir, shard, seed);
+    let mut runner = Runner::new(server, &dir, seed);
+    match plan::fixed_jobs(seed).unwrap_or_default().get(job as usize) {
+        Some(run) => run(&mut runner),
+        None => plan::run_random_round(&mut runner, seed + job),
+    }
+    let summary = runner.summary;
     if summary.failed > 0 || std::env::var_os("HIVE_DEV_KEEP").is_some() {
         match save_logs(&dir) {
             Ok(log_dir) => println!("the logs of all nodes are kept in {}", log_dir.display()),
@@ -146,7 +179,19 @@ fn run_shard(shard: u64, seed: u64, server: &Path) -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// Mounts a tmpfs for the files of this shard, and removes mount points that killed runs left
+/// The steps have limits in real time, so other programs must not take the CPU from the hives. All
+/// threads and processes inherit the priority. Only root may raise it.
+fn raise_priority() {
+    const NICE: i32 = -10;
+    let _ = rustix::process::setpriority_process(None, NICE);
+    // With autogroups, that priority only counts within a session. The job starts its own session,
+    // so that the priority of the user's terminal stays as it is.
+    if rustix::process::setsid().is_ok() {
+        let _ = std::fs::write("/proc/self/autogroup", NICE.to_string());
+    }
+}
+
+/// Mounts a tmpfs for the files of this job, and removes mount points that killed runs left
 /// behind.
 fn create_work_dir() -> std::io::Result<PathBuf> {
     let temp_dir = std::env::temp_dir();

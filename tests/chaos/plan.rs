@@ -1,77 +1,91 @@
-//! Which hives a run starts, and which steps each of them gets.
-
-use std::path::Path;
-use std::time::{Duration, Instant};
+//! The jobs of a run. Each job is a process with its own namespaces, and runs one hive at a time.
 
 use hive_test_support::chaos::history::{self_check_history, self_check_message_order};
+use hive_test_support::rng::Rng;
 
-use crate::runner::{DRAIN_TIMEOUT, LIGHT_LOAD, Runner};
+use crate::pairs::table::{self, Mode};
+use crate::runner::{HiveSpec, Runner};
 use crate::step::ChaosStep;
-use crate::summary::RunSummary;
 use crate::{
-    confirmed_writes, crashes, durable, freezes, network_faults, planned_changes, quorum,
+    confirmed_writes, crashes, durable, freezes, lasting_faults, network_faults, pairs, quorum,
     random_faults,
 };
 
-/// The number of processes that share the work. Each has its own namespaces and runs one hive at a
-/// time.
-pub const SHARDS: u64 = 2;
+/// The number of rows of the table in a short run.
+const SAMPLE_ROWS: usize = 4;
 
-/// Runs all steps of one shard.
-pub fn run_shard_steps(server: &Path, dir: &Path, shard: u64, seed: u64) -> RunSummary {
-    let env_number = |name: &str| std::env::var(name).ok().and_then(|v| v.parse::<u64>().ok());
-    let minutes = env_number("HIVE_CHAOS_MINUTES").unwrap_or(0);
-    let end = Instant::now() + Duration::from_secs(60 * minutes);
-    let mut runner = Runner::new(server, dir, seed, minutes > 0);
-    if let Err(reason) = self_check_history().and_then(|()| self_check_message_order()) {
-        runner.record_result("the self-check of the history", seed, &[reason]);
+pub type Job = Box<dyn Fn(&mut Runner)>;
+
+pub fn env_number(name: &str) -> Option<u64> {
+    std::env::var(name).ok()?.parse().ok()
+}
+
+/// The duration of a long run, or 0 for a short run.
+pub fn minutes() -> u64 {
+    env_number("HIVE_CHAOS_MINUTES").unwrap_or(0)
+}
+
+/// The jobs that run once. The longest ones come first, so that all end at about the same time.
+pub fn fixed_jobs(seed: u64) -> Result<Vec<Job>, String> {
+    let row_job = |row| -> Job { Box::new(move |runner| pairs::run_row(runner, row)) };
+    if let Ok(values) = std::env::var("HIVE_PAIRS") {
+        return Ok(table::select(&values)?.into_iter().map(row_job).collect());
     }
-    let args = ["--drain-timeout".to_owned(), DRAIN_TIMEOUT.to_owned()];
-    let mut run_on_three_nodes = |name: &str, steps: &[ChaosStep], long_steps: &[ChaosStep]| {
-        runner.run_steps(name, 3, &args, LIGHT_LOAD, steps);
-        if runner.long_run {
-            runner.run_steps(name, 3, &args, LIGHT_LOAD, long_steps);
+    let mut jobs: Vec<Job> = vec![
+        three_nodes("network", &network_faults::NETWORK_STEPS, &network_faults::LONG_NETWORK_STEPS),
+        three_nodes("freezes", &freezes::FREEZE_STEPS, &freezes::LONG_FREEZE_STEPS),
+        Box::new(durable::run_durable),
+        Box::new(quorum::run_quorum),
+        three_nodes("crashes", &crashes::CRASH_STEPS, &crashes::LONG_CRASH_STEPS),
+        Box::new(confirmed_writes::run_confirmed_writes),
+    ];
+    if minutes() > 0 || std::env::var_os("HIVE_CHAOS_ONLY").is_some() {
+        for mode in [Mode::Durable, Mode::Quorum] {
+            for at_master in [true, false] {
+                jobs.push(Box::new(move |runner| lasting_faults::run_all(runner, mode, at_master)));
+            }
         }
-    };
-    if shard == 0 {
-        run_on_three_nodes("crashes", &crashes::CRASH_STEPS, &crashes::LONG_CRASH_STEPS);
-        run_on_three_nodes("freezes", &freezes::FREEZE_STEPS, &freezes::LONG_FREEZE_STEPS);
-        run_on_three_nodes(
-            "planned changes",
-            &planned_changes::PLANNED_STEPS,
-            &planned_changes::LONG_PLANNED_STEPS,
-        );
-        run_on_three_nodes("disasters", &crashes::DISASTER_STEPS, &[]);
-        runner.run_steps(
-            "confirmed writes",
-            3,
-            &args,
-            confirmed_writes::SMALL_VALUES_LOAD,
-            &confirmed_writes::CONFIRMED_WRITE_STEPS,
-        );
     } else {
-        run_on_three_nodes(
-            "network",
-            &network_faults::NETWORK_STEPS,
-            &network_faults::LONG_NETWORK_STEPS,
-        );
-        quorum::run_quorum(&mut runner);
-        durable::run_durable(&mut runner);
-        random_faults::run_random_mix(&mut runner, seed);
+        jobs.push(Box::new(lasting_faults::run_sample));
+        let (mut rng, mut rows) = (Rng::new(seed), table::table());
+        jobs.extend((0..SAMPLE_ROWS).map(|_| row_job(rows.swap_remove(rng.below(rows.len())))));
     }
-    if runner.long_run && shard == 0 {
-        random_faults::run_large_data_set(&mut runner);
+    if minutes() > 0 {
+        jobs.push(Box::new(random_faults::run_large_data_set));
     }
-    let mut round = 1 + shard;
-    while runner.long_run && Instant::now() < end {
-        let hives = runner.hives_started;
-        random_faults::run_random_mix(&mut runner, seed + round);
-        durable::run_durable_random(&mut runner, seed + round);
-        if runner.hives_started == hives {
-            // `HIVE_CHAOS_ONLY` selects none of the random hives.
-            break;
+    jobs.push(Box::new(move |runner| random_faults::run_random_mix(runner, seed)));
+    jobs.push(three_nodes("disasters", &crashes::DISASTER_STEPS, &[]));
+    jobs.push(Box::new(run_self_checks));
+    Ok(jobs)
+}
+
+/// One of the jobs with which a long run fills its time.
+pub fn run_random_round(runner: &mut Runner, seed: u64) {
+    pairs::run_random_operations(runner, seed);
+    match seed % 3 {
+        0 => random_faults::run_random_mix(runner, seed),
+        1 => durable::run_durable_random(runner, seed),
+        _ => {}
+    }
+}
+
+fn three_nodes(
+    name: &'static str,
+    steps: &'static [ChaosStep],
+    long_steps: &'static [ChaosStep],
+) -> Job {
+    Box::new(move |runner| {
+        runner.run_steps(name, HiveSpec::new(runner.seed), steps);
+        if runner.long_run {
+            runner.run_steps(name, HiveSpec::new(runner.seed), long_steps);
         }
-        round += SHARDS;
+    })
+}
+
+fn run_self_checks(runner: &mut Runner) {
+    for check in [self_check_history, self_check_message_order, table::self_check_table] {
+        if let Err(reason) = check() {
+            runner.record_result(&format!("a self-check: {reason}"), false);
+        }
     }
-    runner.summary
 }

@@ -5,8 +5,7 @@ use hive_test_support::chaos::network::Ports;
 use hive_test_support::chaos::workload::LoadConfig;
 use redis_hive::cli::dev::nodes::NodePart;
 
-use crate::confirmed_writes;
-use crate::runner::{DRAIN_TIMEOUT, LIGHT_LOAD, Runner};
+use crate::runner::{HiveSpec, LIGHT_LOAD, Runner};
 use crate::step::{
     AllowedLoss, ChaosRun, ChaosStep, RECOVERY_TIMEOUT, SLOW_RECOVERY_TIMEOUT, StepResult,
 };
@@ -53,51 +52,18 @@ const LONG_QUORUM_STEPS: [ChaosStep; 2] = [
     },
 ];
 
-/// The steps for two nodes and a witness.
-const WITNESS_STEPS: [ChaosStep; 3] = [
-    ChaosStep {
-        name: "the witness is killed",
-        allowed_loss: AllowedLoss::None,
-        recovery_timeout: RECOVERY_TIMEOUT,
-        run: without_witness,
-    },
-    ChaosStep {
-        name: "the leader's pod is killed",
-        allowed_loss: AllowedLoss::Tail,
-        recovery_timeout: RECOVERY_TIMEOUT,
-        run: without_leader,
-    },
-    ChaosStep {
-        name: "the follower's pod is killed",
-        allowed_loss: AllowedLoss::None,
-        recovery_timeout: RECOVERY_TIMEOUT,
-        run: without_follower,
-    },
-];
+/// The flags of a hive that has a quorum, but no `--members`.
+pub const QUORUM_ARGS: &[&str] = &["--quorum", "2"];
 
-/// Runs all hives that have a quorum but no `--sync-replicas`.
 pub fn run_quorum(runner: &mut Runner) {
-    let quorum = ["--quorum", "2", "--drain-timeout", DRAIN_TIMEOUT].map(str::to_owned);
+    let spec = HiveSpec { args: QUORUM_ARGS, load_config: BUSY_LOAD, ..HiveSpec::new(runner.seed) };
     let rounds = if runner.long_run { 10 } else { 1 };
     for _ in 0..rounds {
-        runner.run_steps("quorum 2 of 3", 3, &quorum, BUSY_LOAD, &QUORUM_STEPS);
+        runner.run_steps("quorum 2 of 3", spec, &QUORUM_STEPS);
         if runner.long_run {
-            runner.run_steps("quorum 2 of 3", 3, &quorum, BUSY_LOAD, &LONG_QUORUM_STEPS);
+            runner.run_steps("quorum 2 of 3", spec, &LONG_QUORUM_STEPS);
         }
     }
-    runner.run_steps(
-        "confirmed writes, quorum 2 of 3",
-        3,
-        &quorum,
-        confirmed_writes::SMALL_VALUES_LOAD,
-        &confirmed_writes::CONFIRMED_WRITE_STEPS,
-    );
-    runner.run_steps_with_witness(
-        "two nodes and a witness",
-        &quorum,
-        LoadConfig { script_seconds: 0, ..LIGHT_LOAD },
-        &WITNESS_STEPS,
-    );
 }
 
 /// Cuts the leader off at a random moment between two heartbeats, and freezes its processes in
@@ -156,39 +122,4 @@ fn freeze_quorum_leader(chaos: &mut ChaosRun) -> StepResult {
     chaos.hive.freeze(before.leader, NodePart::Sidecar)?;
     chaos.sleep_between(300, 2500);
     Ok(chaos.hive.thaw(before.leader, NodePart::Sidecar)?)
-}
-
-/// Kills a node. The others must become stable without it; then it is restarted.
-fn run_without(chaos: &mut ChaosRun, host: u8) -> StepResult {
-    chaos.hive.kill(host, NodePart::Both)?;
-    chaos.hive.service.remove(host);
-    let converged = chaos.hive.wait_until_stable(RECOVERY_TIMEOUT);
-    chaos.sleep_between(300, 600);
-    chaos.hive.restart(
-        host,
-        if chaos.witness == Some(host) { NodePart::Sidecar } else { NodePart::Both },
-    )?;
-    if chaos.witness != Some(host) {
-        chaos.hive.service.add(host);
-    }
-    converged?;
-    Ok(())
-}
-
-fn without_witness(chaos: &mut ChaosRun) -> StepResult {
-    chaos.wait_until_ready()?;
-    let host = chaos.witness.ok_or("no witness")?;
-    run_without(chaos, host)
-}
-
-fn without_leader(chaos: &mut ChaosRun) -> StepResult {
-    let before = chaos.wait_until_ready()?;
-    run_without(chaos, before.leader)
-}
-
-fn without_follower(chaos: &mut ChaosRun) -> StepResult {
-    let before = chaos.wait_until_ready()?;
-    let witness = chaos.witness;
-    let host = chaos.others(before.leader).into_iter().find(|h| Some(*h) != witness);
-    run_without(chaos, host.ok_or("no follower")?)
 }

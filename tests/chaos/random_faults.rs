@@ -10,8 +10,9 @@ use hive_test_support::dns::DnsFault;
 use hive_test_support::rng::Rng;
 use redis_hive::cli::dev::nodes::NodePart;
 
-use crate::planned_changes;
-use crate::runner::{DRAIN_TIMEOUT, HiveSpec, LIGHT_LOAD, Runner};
+use crate::pairs::operations::roll_out;
+use crate::pairs::scenario::Scenario;
+use crate::runner::{HiveSpec, LIGHT_LOAD, Runner};
 use crate::step::{
     AllowedLoss, ChaosRun, ChaosStep, RECOVERY_TIMEOUT, SLOW_RECOVERY_TIMEOUT, StepResult,
 };
@@ -22,15 +23,14 @@ const ROUND_MS: u64 = 9_000;
 /// Runs one round of random faults on a new hive.
 pub fn run_random_mix(runner: &mut Runner, seed: u64) {
     let nodes = Rng::new(seed).between(3, if runner.long_run { 6 } else { 5 }) as usize;
-    let args = ["--drain-timeout".to_owned(), DRAIN_TIMEOUT.to_owned()];
-    let spec = HiveSpec { nodes, witness: false, args: &args, load_config: LIGHT_LOAD, seed };
+    let spec = HiveSpec { nodes, ..HiveSpec::new(seed) };
     let step = ChaosStep {
         name: "a mix of faults",
         allowed_loss: AllowedLoss::Tail,
         recovery_timeout: SLOW_RECOVERY_TIMEOUT,
         run: random_fault_round,
     };
-    runner.run_steps_on(&format!("mix {seed}"), spec, &[step]);
+    runner.run_steps(&format!("mix {seed}"), spec, &[step]);
 }
 
 /// Replaces all pods of a hive whose full syncs take a while.
@@ -42,13 +42,7 @@ pub fn run_large_data_set(runner: &mut Runner) {
         run: fill_and_roll,
     };
     let load_config = LoadConfig { large_value_interval: None, ..LIGHT_LOAD };
-    runner.run_steps(
-        "200 MB",
-        3,
-        &["--drain-timeout".into(), DRAIN_TIMEOUT.into()],
-        load_config,
-        &[step],
-    );
+    runner.run_steps("200 MB", HiveSpec { load_config, ..HiveSpec::new(runner.seed) }, &[step]);
 }
 
 fn fill_and_roll(chaos: &mut ChaosRun) -> StepResult {
@@ -59,7 +53,7 @@ fn fill_and_roll(chaos: &mut ChaosRun) -> StepResult {
     for part in 0..100 {
         redis::cmd("EVAL").arg(FILL_SCRIPT).arg(0).arg(part).exec(&mut master)?;
     }
-    planned_changes::rolling_update(chaos)?;
+    Scenario::run(chaos, None, |it| roll_out(it, false))?;
     let after = chaos.wait_until_ready()?;
     let mut master = chaos.hive.redis(after.master)?;
     let keys: u64 = redis::cmd("DBSIZE").query(&mut master)?;
@@ -143,7 +137,7 @@ pub fn inject_node_fault(
     let other = chaos.rng.pick(&others);
     // Kind 9 replaces a pod. A hive with `--sync-replicas` never gets it, because the new pod's
     // name would not be in `--members`.
-    let kind = chaos.rng.between(0, if chaos.durable { 9 } else { 10 });
+    let kind = chaos.rng.between(0, if chaos.mode.is_durable() { 9 } else { 10 });
     let (name, active) = match kind {
         0 | 1 => {
             chaos.hive.kill(host, part)?;

@@ -1,17 +1,18 @@
 //! Runs a list of steps on a hive, starts a new hive after a failure, and counts the results.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use hive_test_support::chaos::hive::HiveSettings;
 use hive_test_support::chaos::workload::LoadConfig;
-use hive_test_support::rng::Rng;
 use hive_test_support::settings::forced_pool_mode;
 
-use crate::step::{ChaosRun, ChaosStep, StepOutcome};
+use crate::pairs::table::{Mode, WayIn};
+use crate::plan;
+use crate::step::{ChaosRun, ChaosStep, StepOutcome, StepResult};
 use crate::summary::RunSummary;
 
-/// The load of most hives.
+/// The load of most hives. [`ChaosRun::start`] adapts it to `--sync-replicas`.
 pub const LIGHT_LOAD: LoadConfig = LoadConfig {
     writers: 4,
     write_interval: Duration::from_millis(2),
@@ -21,97 +22,97 @@ pub const LIGHT_LOAD: LoadConfig = LoadConfig {
     register_clients: 0,
 };
 
+/// The load of steps that mostly wait, and of which many run at once.
+pub const SLOW_LOAD: LoadConfig = LoadConfig {
+    write_interval: Duration::from_millis(12),
+    large_value_interval: None,
+    ..LIGHT_LOAD
+};
+
 /// The `--drain-timeout` of all sidecars. It is short because the test's clients never leave, so a
 /// stopping sidecar always waits this long.
-pub const DRAIN_TIMEOUT: &str = "1s";
+const DRAIN_TIMEOUT: &str = "1s";
+
+/// The name of the file with the secret, in the directory of a hive.
+pub const SECRET_FILE: &str = "secret";
 
 /// The nodes, flags and load of a hive.
 #[derive(Clone, Copy)]
 pub struct HiveSpec<'a> {
+    pub mode: Mode,
+    /// The number of nodes with a Redis.
     pub nodes: usize,
-    pub witness: bool,
-    pub args: &'a [String],
+    /// Without one, clients use the nodes, which alternate between the pool modes.
+    pub way_in: Option<WayIn>,
+    /// Whether the nodes have a `--rescue-dir`.
+    pub rescues: bool,
+    /// More flags for every sidecar.
+    pub args: &'a [&'a str],
     pub load_config: LoadConfig,
     pub seed: u64,
 }
 
-/// The state of one shard.
+impl HiveSpec<'_> {
+    /// Three nodes with the default settings.
+    pub fn new(seed: u64) -> Self {
+        let (mode, load_config) = (Mode::Available, LIGHT_LOAD);
+        Self { mode, nodes: 3, way_in: None, rescues: false, args: &[], load_config, seed }
+    }
+}
+
+/// The state of one job.
 pub struct Runner<'a> {
-    server: &'a Path,
+    pub server: PathBuf,
     dir: &'a Path,
     pub seed: u64,
     filter: Option<String>,
     pub long_run: bool,
     pub summary: RunSummary,
-    pub hives_started: u32,
+    hives_started: u32,
 }
 
 impl<'a> Runner<'a> {
-    pub fn new(server: &'a Path, dir: &'a Path, seed: u64, long_run: bool) -> Self {
-        let filter = std::env::var("HIVE_CHAOS_ONLY").ok();
+    pub fn new(server: &Path, dir: &'a Path, seed: u64) -> Self {
         Runner {
-            server,
+            server: server.to_owned(),
             dir,
             seed,
-            filter,
-            long_run,
+            filter: std::env::var("HIVE_CHAOS_ONLY").ok(),
+            long_run: plan::minutes() > 0,
             summary: RunSummary::default(),
             hives_started: 0,
         }
     }
 
-    /// Runs the steps on a hive of `nodes` nodes without a witness.
-    pub fn run_steps(
-        &mut self,
-        name: &str,
-        nodes: usize,
-        args: &[String],
-        load_config: LoadConfig,
-        steps: &[ChaosStep],
-    ) {
-        self.run_steps_on(
-            name,
-            HiveSpec { nodes, witness: false, args, load_config, seed: self.seed },
-            steps,
-        );
-    }
-
-    /// Runs the steps on a hive of two nodes and a witness.
-    pub fn run_steps_with_witness(
-        &mut self,
-        name: &str,
-        args: &[String],
-        load_config: LoadConfig,
-        steps: &[ChaosStep],
-    ) {
-        self.run_steps_on(
-            name,
-            HiveSpec { nodes: 2, witness: true, args, load_config, seed: self.seed },
-            steps,
-        );
-    }
-
     /// Runs the selected steps on one hive. After a failed step, the next step gets a new hive.
-    pub fn run_steps_on(&mut self, name: &str, spec: HiveSpec, steps: &[ChaosStep]) {
+    pub fn run_steps<F>(&mut self, name: &str, spec: HiveSpec, steps: &[ChaosStep<F>])
+    where
+        F: Fn(&mut ChaosRun) -> StepResult,
+    {
         let mut chaos: Option<ChaosRun> = None;
-        let selected: Vec<&ChaosStep> =
-            steps.iter().filter(|s| self.is_selected(name, s.name)).collect();
-        for step in selected {
-            let Some(mut running) = chaos.take().or_else(|| self.start_hive(name, spec)) else {
-                return;
+        let selected: Vec<_> = steps.iter().filter(|s| self.is_selected(name, s.name)).collect();
+        for step in &selected {
+            let step_name = format!("{name}: {}", step.name);
+            let mut running = match chaos.take().map_or_else(|| self.start_hive(name, spec), Ok) {
+                Ok(running) => running,
+                Err(reason) => {
+                    println!("FAIL {step_name}: the start: {reason}");
+                    self.record_result(&step_name, false);
+                    return;
+                }
             };
             let outcome = running.run_step(step);
-            if self.record_outcome(&format!("{name}: {}", step.name), spec.seed, &outcome) {
+            if self.record_outcome(&step_name, &outcome) {
                 chaos = Some(running);
             } else {
                 self.add_counters(&running);
             }
         }
-        if let Some(mut chaos) = chaos {
-            let outcome = chaos.check_all_writes();
+        if let (Some(mut chaos), Some(last)) = (chaos, selected.last()) {
+            let outcome = chaos.check_at_end();
             if !outcome.violations.is_empty() {
-                println!("FAIL {name}: lost later: {:?}", outcome.violations);
-                self.record_outcome(name, spec.seed, &outcome);
+                println!("FAIL {name}, at the end: {:?}", outcome.violations);
+                self.record_outcome(&format!("{name}: after {}", last.name), &outcome);
             }
             self.add_counters(&chaos);
         }
@@ -119,17 +120,19 @@ impl<'a> Runner<'a> {
 
     /// Counts the outcome of a step, and returns whether it passed. A step that fails while the
     /// machine stalls counts as skipped, because its time limits do not allow for stalls.
-    fn record_outcome(&mut self, name: &str, seed: u64, outcome: &StepOutcome) -> bool {
-        if outcome.stalled && !outcome.violations.is_empty() {
+    fn record_outcome(&mut self, name: &str, outcome: &StepOutcome) -> bool {
+        let passed = outcome.violations.is_empty();
+        if outcome.stalled && !passed {
             self.summary.disturbed.push(name.to_owned());
-            return false;
+        } else {
+            self.record_result(name, passed);
         }
-        self.record_result(name, seed, &outcome.violations)
+        passed
     }
 
     /// Adds the counters of a hive that has finished to the summary.
     fn add_counters(&mut self, chaos: &ChaosRun) {
-        let kind = match (chaos.durable, chaos.uncovered) {
+        let kind = match (chaos.mode.is_durable(), chaos.uncovered) {
             (false, _) => &mut self.summary.available,
             (true, false) => &mut self.summary.durable,
             (true, true) => &mut self.summary.uncovered,
@@ -137,41 +140,33 @@ impl<'a> Runner<'a> {
         *kind += chaos.total_counters();
     }
 
-    /// Starts a hive and its load. If that fails, records the failure and returns `None`.
-    fn start_hive(&mut self, name: &str, spec: HiveSpec) -> Option<ChaosRun> {
+    /// Starts a hive and its load.
+    fn start_hive(&mut self, name: &str, spec: HiveSpec) -> StepResult<ChaosRun> {
         self.hives_started += 1;
-        let dir = self.dir.join(format!("{}-{}", self.hives_started, name.replace(' ', "-")));
+        let folder = name.replace(|c: char| !c.is_alphanumeric(), "-");
+        let dir = self.dir.join(format!("{}-{folder}", self.hives_started));
+        let (secret, rescue_dir) = (dir.join(SECRET_FILE), dir.join("rescued"));
+        std::fs::create_dir_all(&rescue_dir)?;
+        std::fs::write(&secret, "the-secret-of-a-hive-in-chaos")?;
+        let mut sidecar_args: Vec<String> = spec.args.iter().map(|arg| (*arg).to_owned()).collect();
+        sidecar_args.push(format!("--drain-timeout={DRAIN_TIMEOUT}"));
+        sidecar_args.push(format!("--secret-file={}", secret.display()));
+        sidecar_args.extend(spec.rescues.then(|| format!("--rescue-dir={}", rescue_dir.display())));
         let settings = HiveSettings {
-            server: self.server.to_owned(),
-            sidecar_args: spec.args.to_vec(),
-            uses_shared_pool: node_uses_shared_pool,
+            server: self.server.clone(),
+            sidecar_args,
+            uses_shared_pool: match spec.way_in {
+                None => node_uses_shared_pool,
+                Some(WayIn::Shared) => |_| true,
+                Some(_) => |_| false,
+            },
+            tls: spec.way_in == Some(WayIn::Tls),
         };
-        let log_dir = dir.clone();
-        let rng = Rng::new(spec.seed);
-        match ChaosRun::start(
-            settings,
-            dir,
-            spec.nodes,
-            spec.witness,
-            spec.load_config,
-            rng,
-            self.long_run,
-        ) {
-            Ok(chaos) => {
-                let args = spec.args.join(" ");
-                println!(
-                    "---- {name}: {} nodes, {args}; files in {}",
-                    spec.nodes,
-                    log_dir.display()
-                );
-                Some(chaos)
-            }
-            Err(reason) => {
-                println!("FAIL {name}: {reason}");
-                self.record_result(name, spec.seed, &[reason]);
-                None
-            }
-        }
+        let flags =
+            if spec.args.is_empty() { spec.mode.name().to_owned() } else { spec.args.join(" ") };
+        let nodes = spec.nodes;
+        println!("---- {name}: {nodes} nodes, {flags}; files in {}", dir.display());
+        ChaosRun::start(settings, dir, spec, self.long_run)
     }
 
     /// Whether `HIVE_CHAOS_ONLY` selects this step.
@@ -180,15 +175,13 @@ impl<'a> Runner<'a> {
         self.filter.as_ref().is_none_or(matches)
     }
 
-    /// Counts a result, and returns whether it passed.
-    pub fn record_result(&mut self, name: &str, seed: u64, violations: &[String]) -> bool {
-        if violations.is_empty() {
+    pub fn record_result(&mut self, name: &str, passed: bool) {
+        if passed {
             self.summary.passed += 1;
-            return true;
+        } else {
+            self.summary.failed += 1;
+            println!("FAILED: {name} (HIVE_CHAOS_SEED={})", self.seed);
         }
-        self.summary.failed += 1;
-        println!("FAILED: {name} (HIVE_CHAOS_SEED={seed})");
-        false
     }
 }
 

@@ -1,24 +1,29 @@
 //! One hive under load: runs a step on it, waits until it has recovered, and checks what the
 //! clients saw.
 
+use std::collections::BTreeSet;
 use std::error::Error;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use hive_test_support::chaos::history::{AckedWrite, FaultRecord, Observations};
+use hive_test_support::chaos::data_types::{Digest, write_all_types};
+use hive_test_support::chaos::history::{AckedWrite, ClientHistory, FaultRecord, Observations};
 use hive_test_support::chaos::hive::{ChaosHive, HiveSettings};
+use hive_test_support::chaos::membership::Membership;
 use hive_test_support::chaos::monitor::{CANARY_KEY, ResourceUsage};
 use hive_test_support::chaos::registers::REGISTERS;
 use hive_test_support::chaos::workload::{LoadConfig, Workload};
 use hive_test_support::chaos::{history, network, now_us, registers};
-use hive_test_support::client::connect_with_timeout;
 use hive_test_support::hive::Agreement;
 use hive_test_support::rng::Rng;
 use hive_test_support::wait;
 use redis_hive::cli::dev::nodes::{NodePart, PROXY_PORT};
 
+use crate::pairs::table::{Mode, WayIn};
+use crate::runner::HiveSpec;
 use crate::summary::Counters;
 
 /// The limit for the start of a hive. It is generous, because no step tests the speed of the start,
@@ -46,9 +51,9 @@ const MAX_GROWTH_FDS: u64 = 100;
 /// such a stall plus one heartbeat interval uses up most of a lease.
 const MAX_STALL: Duration = Duration::from_millis(250);
 
-/// If the sidecars get a smaller share of the CPU time that they need, everything takes several
-/// times as long, and a failed step says nothing about the hive.
-const MIN_CPU_SHARE: f64 = 0.25;
+/// If the sidecars wait for a CPU for a larger part of the time, everything takes several times as
+/// long, and a failed step says nothing about the hive.
+const MAX_CPU_WAIT: f64 = 0.5;
 
 /// The acknowledged writes that a step may lose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,14 +69,24 @@ pub enum AllowedLoss {
     All,
 }
 
-/// A fault and its repair. Afterwards the hive must have as many pods as before.
+/// A fault and its repair. Afterwards the hive must have [`ChaosRun::pods`] pods.
 #[derive(Clone, Copy)]
-pub struct ChaosStep {
+pub struct ChaosStep<F = fn(&mut ChaosRun) -> StepResult> {
     pub name: &'static str,
     pub allowed_loss: AllowedLoss,
     /// The hive must be stable within this time after `run` returns.
     pub recovery_timeout: Duration,
-    pub run: fn(&mut ChaosRun) -> StepResult,
+    pub run: F,
+}
+
+/// The `run` of a step that has parameters.
+pub type BoxedRun = Box<dyn Fn(&mut ChaosRun) -> StepResult>;
+
+impl ChaosStep {
+    pub fn boxed(self) -> ChaosStep<BoxedRun> {
+        let Self { name, allowed_loss, recovery_timeout, run } = self;
+        ChaosStep { name, allowed_loss, recovery_timeout, run: Box::new(run) }
+    }
 }
 
 /// An error fails the step: either a fault could not be injected, or the hive reacted wrongly.
@@ -88,66 +103,82 @@ pub struct StepOutcome {
 pub struct ChaosRun {
     // Fields are dropped in this order, so the clients end before the hive.
     pub load: Workload,
+    /// Clients from before a restore, an import or a promotion, whose writes the hive must keep.
+    pub earlier_loads: Vec<Workload>,
     pub hive: ChaosHive,
+    pub dir: PathBuf,
+    pub mode: Mode,
+    pub way_in: Option<WayIn>,
+    pub load_config: LoadConfig,
     pub rng: Rng,
     pub faults: Vec<FaultRecord>,
-    /// The host of the node without a Redis, if there is one.
-    pub witness: Option<u8>,
+    /// The digest that every copy must have.
+    pub digest: Digest,
+    /// Broken guarantees that a step has found itself. A busy machine excuses none of them.
+    pub broken: Vec<String>,
+    /// Lines that are printed with the result of the step.
+    pub notes: Vec<String>,
     /// With `--quorum`, two masters must never acknowledge writes at the same time.
     pub has_quorum: bool,
-    /// With `--sync-replicas`, no acknowledged write may be lost.
-    pub durable: bool,
-    /// Reads must not show a write that may still be lost.
-    pub durable_reads: bool,
     /// A step has removed more copies than the settings cover.
     pub uncovered: bool,
     pub counters: Counters,
     pub baseline_usage: ResourceUsage,
-    nodes: usize,
+    /// The number of pods that the hive must have after a step.
+    pub pods: usize,
     pub long_run: bool,
 }
 
 impl ChaosRun {
-    /// Starts `nodes` pods, waits until they are stable, and starts the clients.
+    /// Starts the pods, waits until they are stable, and starts the clients.
     pub fn start(
         settings: HiveSettings,
         dir: PathBuf,
-        nodes: usize,
-        witness: bool,
-        load_config: LoadConfig,
-        rng: Rng,
+        spec: HiveSpec,
         long_run: bool,
-    ) -> Result<Self, String> {
-        let text = |e: std::io::Error| format!("start: {e}");
-        let has_flag = |flag| settings.sidecar_args.iter().any(|a| a == flag);
-        let (has_quorum, durable) = (has_flag("--quorum"), has_flag("--sync-replicas"));
-        let mut hive = ChaosHive::new(settings, dir).map_err(text)?;
-        // The witness starts first, because the others need it for their quorum.
-        let witness =
-            witness.then(|| hive.add_with(&["--witness"], false)).transpose().map_err(text)?;
-        for _ in 0..nodes {
-            hive.add().map_err(text)?;
-        }
+    ) -> StepResult<Self> {
+        let HiveSpec { mode, way_in, mut load_config, .. } = spec;
+        let mut hive = ChaosHive::new(settings, dir.clone())?;
+        start_nodes(&mut hive, mode, spec.nodes, way_in)?;
         let (agreed, _) = hive.wait_until_stable(STARTUP_TIMEOUT)?;
-        write_canary(&hive, agreed, nodes - 1)?;
-        let baseline_usage = max_sidecar_usage(&hive);
-        let load = Workload::start(&hive.service, load_config);
-        let nodes = hive.hosts().len();
+        if mode.is_durable() {
+            (load_config.durable_reads, load_config.register_clients) =
+                (mode == Mode::SyncReads, 6);
+            wait::try_within("--sync-replicas is in force", STARTUP_TIMEOUT, || {
+                let in_force =
+                    |host| hive.status(host).is_some_and(|it| it["sync"]["in_force"] == true);
+                hive.hosts().into_iter().all(in_force)
+            })?;
+        }
         Ok(Self {
-            load,
+            digest: write_first_keys(&hive, agreed)?,
+            baseline_usage: max_sidecar_usage(&hive),
+            pods: hive.hosts().len(),
+            load: hive.start_load(load_config),
+            earlier_loads: Vec::new(),
             hive,
-            rng,
+            dir,
+            mode,
+            way_in,
+            load_config,
+            rng: Rng::new(spec.seed),
             faults: Vec::new(),
-            witness,
-            has_quorum,
-            durable,
-            durable_reads: load_config.durable_reads,
+            broken: Vec::new(),
+            notes: Vec::new(),
+            has_quorum: mode != Mode::Available || spec.args.contains(&"--quorum"),
             uncovered: false,
             counters: Counters::default(),
-            baseline_usage,
-            nodes,
             long_run,
         })
+    }
+
+    /// Makes `next` the current workload. The checks still cover the previous one.
+    pub fn follow_load_with(&mut self, next: Workload) {
+        self.earlier_loads.push(std::mem::replace(&mut self.load, next));
+    }
+
+    fn histories(&self) -> impl Iterator<Item = &ClientHistory> {
+        self.earlier_loads.iter().chain([&self.load]).map(|load| &*load.history)
     }
 
     /// Waits until the hive is stable and the master's own node is the leader.
@@ -209,12 +240,12 @@ impl ChaosRun {
     }
 
     /// Runs a step, waits until the hive is stable, runs all checks, and prints the result.
-    pub fn run_step(&mut self, step: &ChaosStep) -> StepOutcome {
+    pub fn run_step<F: Fn(&mut Self) -> StepResult>(&mut self, step: &ChaosStep<F>) -> StepOutcome {
         self.take_disturbance();
         let violations_before = self.counters.violation_count();
         self.uncovered |= step.allowed_loss == AllowedLoss::All;
         let start = now_us();
-        let acks = self.load.history.ack_count();
+        let acks = self.total_counters().writes;
         let before = self.faults.len();
         let step_fault = self.start_fault(step.name.to_owned(), Vec::new());
         let mut violations = Vec::new();
@@ -227,35 +258,55 @@ impl ChaosRun {
             self.faults.remove(step_fault);
         }
         self.counters.faults += (self.faults.len() - before) as u64;
-        let (mut took, written) = (None, self.load.history.ack_count().saturating_sub(acks));
+        let (mut took, written) = (None, self.total_counters().writes.saturating_sub(acks));
         match converged {
             Ok((agreed, elapsed)) => {
                 took = Some(elapsed);
-                violations.extend(self.check_writes(step, agreed, start));
+                let histories: Vec<_> = self
+                    .earlier_loads
+                    .iter()
+                    .chain([&self.load])
+                    .map(|load| Arc::clone(&load.history))
+                    .collect();
+                for history in histories {
+                    violations.extend(self.check_writes(
+                        &history,
+                        step.allowed_loss,
+                        agreed,
+                        start,
+                    ));
+                }
+                violations.extend(self.check_digests());
                 violations.extend(self.check_liveness());
                 violations.extend(self.check_resource_growth());
                 violations.extend(self.read_registers(agreed.master).err());
             }
             Err(reason) => violations.push(reason),
         }
-        if self.hive.hosts().len() != self.nodes {
-            violations.push(format!("{} pods are left of {}", self.hive.hosts().len(), self.nodes));
+        if self.hive.hosts().len() != self.pods {
+            violations.push(format!("{} pods are left of {}", self.hive.hosts().len(), self.pods));
         }
         let end = now_us();
-        let observations = self.load.history.take_observations();
-        violations.extend(self.check_ordering(step, &observations));
+        let observations = self
+            .histories()
+            .map(ClientHistory::take_observations)
+            .fold(Observations::default(), Observations::merge);
+        violations.extend(self.check_ordering(step.allowed_loss, &observations));
+        let broken = std::mem::take(&mut self.broken);
+        violations.extend(broken.iter().cloned());
         violations.extend(observations.wrong_replies.iter().take(5).cloned());
         if step.allowed_loss == AllowedLoss::None {
             violations.extend(observations.regressions.iter().take(5).cloned());
             violations.extend(observations.anomalies.iter().take(5).cloned());
         }
         if self.has_quorum {
-            violations.extend(self.load.history.overlapping_masters(start));
+            violations.extend(self.histories().flat_map(|it| it.overlapping_masters(start)));
         }
         violations.extend(self.hive.monitor.take_violations());
         violations.extend(self.hive.panics());
         let disturbance = self.take_disturbance();
-        let (total_outage, worst) = self.load.history.longest_outages(start, end);
+        let (total_outage, worst) =
+            self.load.history.longest_outages(start.max(self.load.started_at), end);
         println!(
             "{} {:60} {:5.1} s, stable after {}; outage {:5.2} s, worst client {:5.2} s, \
              {:4} errors, {written:5} writes, {:3} stale{}",
@@ -269,11 +320,11 @@ impl ChaosRun {
             observations.regressions.len(),
             disturbance.as_ref().map(|description| format!(", {description}")).unwrap_or_default(),
         );
-        for line in &violations {
+        for line in std::mem::take(&mut self.notes).iter().chain(&violations) {
             println!("       {line}");
         }
         if !violations.is_empty() {
-            self.hive.dump_status();
+            self.hive.dump_status("status.log");
             for (kind, count) in &observations.errors_by_kind {
                 println!("       {count} x {kind}");
             }
@@ -285,23 +336,24 @@ impl ChaosRun {
             }
         }
         // A busy machine excuses neither a lost durable write nor a wrong reply.
-        let guaranteed = self.durable && step.allowed_loss != AllowedLoss::All;
+        let guaranteed = self.mode.is_durable() && step.allowed_loss != AllowedLoss::All;
         let guarantee_violated = (guaranteed
             && self.counters.violation_count() > violations_before)
-            || !observations.wrong_replies.is_empty();
+            || !observations.wrong_replies.is_empty()
+            || !broken.is_empty();
         StepOutcome { violations, stalled: disturbance.is_some() && !guarantee_violated }
     }
 
     /// Describes the disturbance if the machine has been too busy for a fair result since the last
     /// call.
     fn take_disturbance(&mut self) -> Option<String> {
-        let (stall, share) = (self.hive.monitor.take_stall(), self.hive.monitor.take_cpu_share());
+        let (stall, cpu_wait) = (self.hive.monitor.take_stall(), self.hive.monitor.take_cpu_wait());
         if stall > MAX_STALL {
             return Some(format!("THE MACHINE STOOD STILL FOR {stall:.1?}"));
         }
-        let percent = share * 100.0;
-        (share < MIN_CPU_SHARE)
-            .then(|| format!("OTHER PROGRAMS LEFT {percent:.0} % OF THE CPU TIME"))
+        let percent = cpu_wait * 100.0;
+        (cpu_wait > MAX_CPU_WAIT)
+            .then(|| format!("THE SIDECARS WAITED FOR A CPU {percent:.0} % OF THE TIME"))
     }
 
     /// Tells the checks that the step is about to destroy all data on purpose.
@@ -310,27 +362,30 @@ impl ChaosRun {
         self.load.history.clear_writes();
     }
 
-    /// Writes the canary key again after a step has destroyed all data. The monitor takes a missing
-    /// canary for a lost copy.
-    pub fn rewrite_canary(&mut self) -> StepResult {
+    /// Writes the canary and the keys of all types again, after a step has destroyed all data.
+    pub fn rewrite_first_keys(&mut self) -> StepResult {
         let (agreed, _) = self.hive.wait_until_stable(SLOW_RECOVERY_TIMEOUT)?;
-        let copies = self.nodes - 1 - usize::from(self.witness.is_some());
-        Ok(write_canary(&self.hive, agreed, copies)?)
+        self.digest = write_first_keys(&self.hive, agreed)?;
+        Ok(())
     }
 
     /// Starts every process that does not run.
     pub fn restart_all(&mut self) -> StepResult {
         for host in self.hive.hosts() {
-            let part = if Some(host) == self.witness { NodePart::Sidecar } else { NodePart::Both };
-            self.hive.restart(host, part)?;
+            self.hive.restart(host, NodePart::Both)?;
         }
         Ok(())
     }
 
     /// Looks for the acknowledged writes on the master and on every replica.
-    fn check_writes(&mut self, step: &ChaosStep, agreed: Agreement, start: u64) -> Vec<String> {
+    fn check_writes(
+        &mut self,
+        history: &ClientHistory,
+        allowed_loss: AllowedLoss,
+        agreed: Agreement,
+        start: u64,
+    ) -> Vec<String> {
         let until = now_us();
-        let history = &self.load.history;
         let mut violations = Vec::new();
         let missing = self
             .hive
@@ -345,11 +400,11 @@ impl ChaosRun {
         let reports = history::describe_losses(&lost, &self.faults);
         let unexplained = |ack: &AckedWrite| {
             let fault = history::find_cause(&self.faults, ack.acked_at, ack.executed_by);
-            step.allowed_loss != AllowedLoss::All
+            allowed_loss != AllowedLoss::All
                 && fault
                     .is_none_or(|f| ack.acked_at + MAX_LOSS_WINDOW_US < f.start || f.start < start)
         };
-        if step.allowed_loss == AllowedLoss::None {
+        if allowed_loss == AllowedLoss::None {
             violations.extend(reports.iter().map(|line| format!("LOST WRITES: {line}")));
         } else {
             reports.iter().for_each(|line| println!("     lost: {line}"));
@@ -360,12 +415,10 @@ impl ChaosRun {
                 ));
             }
         }
-        for host in self.hive.hosts() {
-            if host != agreed.master && Some(host) != self.witness {
-                violations.extend(self.check_replica(host, until, &lost));
-            }
+        for host in self.hive.data_hosts().into_iter().filter(|host| *host != agreed.master) {
+            violations.extend(self.check_replica(history, host, until, &lost));
         }
-        self.load.history.mark_checked(until, &lost);
+        history.mark_checked(until, &lost);
         self.counters.missing += lost.len() as u64;
         violations
     }
@@ -373,17 +426,19 @@ impl ChaosRun {
     /// Reads every register, a key that many clients write, once through the master's node, so that
     /// the check for linearizability also covers the last write to it.
     fn read_registers(&self, master: u8) -> Result<(), String> {
-        if !self.durable {
+        if !self.mode.is_durable() {
             return Ok(());
         }
-        let registers = &self.load.history.registers;
+        let ClientHistory { registers, key_prefix, .. } = &*self.load.history;
         let addr = SocketAddr::from((network::monitor_ip(master), PROXY_PORT));
         let read = || -> redis::RedisResult<()> {
-            let mut connection = connect_with_timeout(addr, Duration::from_secs(3))?;
+            let mut connection = self.hive.client.connect(addr)?;
             for register in 0..REGISTERS {
                 let request = registers.start(register, None);
-                registers
-                    .finish(request, registers::access_register(&mut connection, register, None)?);
+                registers.finish(
+                    request,
+                    registers::access_register(&mut connection, key_prefix, register, None)?,
+                );
             }
             Ok(())
         };
@@ -392,12 +447,20 @@ impl ChaosRun {
 
     /// With `--sync-replicas`, no two `INCR` may return the same result, and the registers must be
     /// linearizable. Without `--sync-reads`, writes that were never acknowledged are left out.
-    fn check_ordering(&mut self, step: &ChaosStep, observations: &Observations) -> Vec<String> {
-        if !self.durable {
+    fn check_ordering(
+        &mut self,
+        allowed_loss: AllowedLoss,
+        observations: &Observations,
+    ) -> Vec<String> {
+        if !self.mode.is_durable() {
             return Vec::new();
         }
-        let mut conflicts = self.load.history.registers.find_conflicts();
-        if self.durable_reads {
+        let mut conflicts = registers::RegisterConflicts::default();
+        for found in self.histories().map(|history| history.registers.find_conflicts()) {
+            conflicts.acknowledged.extend(found.acknowledged);
+            conflicts.all.extend(found.all);
+        }
+        if self.load_config.durable_reads {
             conflicts.acknowledged = std::mem::take(&mut conflicts.all);
         }
         self.counters.duplicate_results += observations.duplicate_results.len() as u64;
@@ -409,7 +472,7 @@ impl ChaosRun {
             .take(5)
             .chain(conflicts.acknowledged.iter().take(5))
             .cloned();
-        if step.allowed_loss != AllowedLoss::All {
+        if allowed_loss != AllowedLoss::All {
             return violations.collect();
         }
         violations.for_each(|line| println!("     not covered: {line}"));
@@ -418,23 +481,40 @@ impl ChaosRun {
 
     /// The counters of all steps on this hive.
     pub fn total_counters(&self) -> Counters {
-        let history = &self.load.history;
-        Counters {
-            writes: history.written.load(Ordering::Relaxed),
-            incr_results: history.incr_count(),
-            registers: if self.durable { REGISTERS.into() } else { 0 },
-            requests: history.registers.finished_count(),
-            ..self.counters
+        let mut counters = self.counters;
+        for history in self.histories() {
+            counters.writes += history.written.load(Ordering::Relaxed);
+            counters.incr_results += history.incr_count();
+            counters.registers += if self.mode.is_durable() { REGISTERS.into() } else { 0 };
+            counters.requests += history.registers.finished_count();
         }
+        counters
+    }
+
+    /// Every copy must have the keys of all types unchanged.
+    fn check_digests(&self) -> Option<String> {
+        let check = |host: u8| {
+            wait::try_within(&format!("the copy of {host} is whole"), RECOVERY_TIMEOUT, || {
+                let digest = self.hive.redis(host).and_then(|mut copy| Digest::read(&mut copy));
+                digest.map_err(|error| error.to_string())?.compare(&self.digest)
+            })
+        };
+        self.hive.data_hosts().into_iter().try_for_each(check).err()
     }
 
     /// Waits until a replica has every write that the master has.
-    fn check_replica(&self, host: u8, until: u64, lost: &[(u8, AckedWrite)]) -> Option<String> {
+    fn check_replica(
+        &self,
+        history: &ClientHistory,
+        host: u8,
+        until: u64,
+        lost: &[(u8, AckedWrite)],
+    ) -> Option<String> {
         wait::try_within(&format!("the replica {host} catches up"), CATCH_UP_TIMEOUT, || {
             let missing = self
                 .hive
                 .redis(host)
-                .and_then(|mut copy| self.load.history.missing_writes(&mut copy, until, false))
+                .and_then(|mut copy| history.missing_writes(&mut copy, until, false))
                 .map_err(|error| error.to_string())?;
             match missing.iter().filter(|write| !lost.contains(write)).count() {
                 0 => Ok(()),
@@ -444,12 +524,32 @@ impl ChaosRun {
         .err()
     }
 
-    /// Checks at the end that no write has disappeared after the check of its own step.
-    pub fn check_all_writes(&mut self) -> StepOutcome {
-        let until = now_us();
+    /// Ends the clients, and checks that no write has disappeared after the check of its own step,
+    /// and that all copies are equal.
+    pub fn check_at_end(&mut self) -> StepOutcome {
+        self.load.stop();
         let found = self.hive.wait_until_stable(SLOW_RECOVERY_TIMEOUT).and_then(|(agreed, _)| {
             let mut master = self.hive.redis(agreed.master).map_err(|e| e.to_string())?;
-            self.load.history.missing_writes(&mut master, until, true).map_err(|e| e.to_string())
+            let mut lost = Vec::new();
+            for history in self.histories() {
+                lost.extend(
+                    history
+                        .missing_writes(&mut master, now_us(), true)
+                        .map_err(|e| e.to_string())?,
+                );
+            }
+            wait::try_within("all copies are equal", CATCH_UP_TIMEOUT, || {
+                let digest =
+                    |host| redis::cmd("DEBUG").arg("DIGEST").query(&mut self.hive.redis(host)?);
+                let digests: redis::RedisResult<BTreeSet<String>> =
+                    self.hive.data_hosts().into_iter().map(digest).collect();
+                if digests.as_ref().is_ok_and(|all| all.len() == 1) {
+                    Ok(())
+                } else {
+                    Err(format!("{digests:?}"))
+                }
+            })?;
+            Ok(lost)
         });
         let disturbed = self.take_disturbance().is_some();
         match found {
@@ -464,19 +564,25 @@ impl ChaosRun {
         }
     }
 
-    /// Checks that the subscriber and the blocked client receive something again.
+    /// Checks that the subscriber and a blocked client receive something again.
     fn check_liveness(&self) -> Option<String> {
         let history = &self.load.history;
         let count =
             || [history.received.load(Ordering::Relaxed), history.popped.load(Ordering::Relaxed)];
         let before = count();
-        wait::try_within("the subscriber and BLPOP receive something", RECOVERY_TIMEOUT, || {
-            let [received, popped] = count();
-            match (received - before[0], popped - before[1]) {
-                (1.., 1..) => Ok(()),
-                (messages, elements) => Err(format!("{messages} messages, {elements} elements")),
-            }
-        })
+        wait::try_within(
+            "the subscriber and a consumer receive something",
+            RECOVERY_TIMEOUT,
+            || {
+                let [received, popped] = count();
+                match (received - before[0], popped - before[1]) {
+                    (1.., 1..) => Ok(()),
+                    (messages, elements) => {
+                        Err(format!("{messages} messages, {elements} elements"))
+                    }
+                }
+            },
+        )
         .err()
     }
 
@@ -490,20 +596,46 @@ impl ChaosRun {
     }
 }
 
-/// Writes the canary key and waits until `copies` replicas have it. From then on the monitor
-/// reports any running Redis that loses the key.
-fn write_canary(hive: &ChaosHive, agreed: Agreement, copies: usize) -> Result<(), String> {
-    let write = || -> redis::RedisResult<usize> {
-        let mut master = hive.redis(agreed.master)?;
-        redis::cmd("SET").arg(CANARY_KEY).arg(1).exec(&mut master)?;
-        redis::cmd("WAIT").arg(copies).arg(2000).query(&mut master)
-    };
-    let confirmations = write().map_err(|e| format!("the canary: {e}"))?;
-    if confirmations < copies {
-        return Err(format!("the canary reached {confirmations} of {copies} replicas"));
+/// Starts the pods of a hive or a standby site, and its application proxy if the clients use one.
+pub fn start_nodes(
+    hive: &mut ChaosHive,
+    mode: Mode,
+    data_nodes: usize,
+    way_in: Option<WayIn>,
+) -> StepResult {
+    let mut hosts = hive.network.next_host()..;
+    if mode != Mode::Available {
+        hive.membership = Membership {
+            data: hosts.by_ref().take(data_nodes).collect(),
+            witness: hosts.next().filter(|_| mode == Mode::Witness),
+            sync_replicas: mode.is_durable().into(),
+            sync_reads: mode == Mode::SyncReads,
+        };
     }
-    hive.monitor.require_canary(true);
+    for _ in 0..data_nodes + usize::from(mode == Mode::Witness) {
+        hive.add()?;
+    }
+    if way_in == Some(WayIn::Proxy) {
+        hive.start_app_proxy()?;
+    }
     Ok(())
+}
+
+/// Writes the canary and keys of all types, and waits until all replicas have them. From then on
+/// the monitor reports any running Redis that loses the canary.
+fn write_first_keys(hive: &ChaosHive, agreed: Agreement) -> StepResult<Digest> {
+    let (mut master, replicas) = (hive.redis(agreed.master)?, hive.data_hosts().len() - 1);
+    redis::cmd("SET").arg(CANARY_KEY).arg(1).exec(&mut master)?;
+    let digest = write_all_types(&mut master, "first")?;
+    wait::try_within("all replicas have the first keys", SLOW_RECOVERY_TIMEOUT, || {
+        redis::cmd("WAIT")
+            .arg(replicas)
+            .arg(1000)
+            .query::<usize>(&mut master)
+            .is_ok_and(|n| n >= replicas)
+    })?;
+    hive.monitor.require_canary(true);
+    Ok(digest)
 }
 
 /// The highest memory and descriptor usage among the sidecars.

@@ -4,7 +4,7 @@ use std::ops::AddAssign;
 
 use serde::{Deserialize, Serialize};
 
-/// The result of one shard, or the sum of all. A shard prints it as JSON for the parent process.
+/// The result of one job, or the sum of all. A job prints it as JSON for the parent process.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct RunSummary {
     pub passed: u32,

@@ -6,7 +6,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use redis::{Connection, RedisResult};
+use redis::{Connection, RedisResult, Value};
 
 use super::lock;
 use super::registers::RegisterHistory;
@@ -17,8 +17,38 @@ const REPLICATION_LAG_US: u64 = 500_000;
 /// After a partition has healed, the losing master may acknowledge writes for this long.
 const SPLIT_BRAIN_GRACE_US: u64 = 1_000_000;
 
-pub(super) fn write_key(writer: u8, number: u32) -> String {
-    format!("w{writer}:{number}")
+/// The names of the stream, of the queue, and of the list to which the worker moves each job.
+pub(super) const STREAM: &str = "stream";
+pub(super) const QUEUE: &str = "queue";
+pub(super) const FINISHED_JOBS: &str = "finished";
+
+/// How a writer stores its numbers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WriterKind {
+    /// A key for each number, with `SET`.
+    Set,
+    /// The same with a script.
+    Script,
+    /// The same with a script that keeps Redis busy first.
+    SlowScript,
+    /// The same inside `MULTI` and `EXEC`.
+    Transaction,
+    /// An entry of the stream, with the id `1-NUMBER`.
+    Stream,
+    /// A job in the queue.
+    Queue,
+}
+
+/// The numbers of all stream entries in a reply, however deeply they are nested.
+pub(super) fn stream_numbers(reply: &Value) -> Vec<u32> {
+    match reply {
+        Value::Array(items) => items.iter().flat_map(stream_numbers).collect(),
+        Value::BulkString(text) => {
+            let number = text.strip_prefix(b"1-").and_then(|it| str::from_utf8(it).ok());
+            number.and_then(|it| it.parse().ok()).into_iter().collect()
+        }
+        _ => Vec::new(),
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,8 +97,11 @@ pub struct FaultRecord {
     pub end: u64,
 }
 
-/// What all clients of one hive saw.
+/// What all clients of one workload saw.
 pub struct ClientHistory {
+    /// All keys and channels of the workload start with this text.
+    pub key_prefix: String,
+    kinds: Vec<WriterKind>,
     writers: Vec<Mutex<WriterLog>>,
     observations: Mutex<Observations>,
     messages: Mutex<MessageOrderChecker>,
@@ -100,13 +133,30 @@ pub struct Observations {
     pub wrong_replies: Vec<String>,
     /// Results that more than one `INCR` returned.
     pub duplicate_results: Vec<String>,
-    popped: BTreeSet<u64>,
+    popped: BTreeSet<(&'static str, u32)>,
+}
+
+impl Observations {
+    /// Adds the observations of another workload.
+    pub fn merge(mut self, other: Self) -> Self {
+        self.errors += other.errors;
+        for (kind, count) in other.errors_by_kind {
+            *self.errors_by_kind.entry(kind).or_default() += count;
+        }
+        self.regressions.extend(other.regressions);
+        self.anomalies.extend(other.anomalies);
+        self.wrong_replies.extend(other.wrong_replies);
+        self.duplicate_results.extend(other.duplicate_results);
+        self
+    }
 }
 
 impl ClientHistory {
-    pub fn new(writers: u8) -> Self {
+    pub fn new(key_prefix: String, kinds: Vec<WriterKind>) -> Self {
         Self {
-            writers: (0..writers).map(|_| Mutex::default()).collect(),
+            key_prefix,
+            writers: kinds.iter().map(|_| Mutex::default()).collect(),
+            kinds,
             observations: Mutex::default(),
             messages: Mutex::default(),
             received: AtomicU64::new(0),
@@ -115,6 +165,14 @@ impl ClientHistory {
             incr_results: Mutex::default(),
             registers: RegisterHistory::default(),
         }
+    }
+
+    pub(super) fn key(&self, name: &str) -> String {
+        format!("{}{name}", self.key_prefix)
+    }
+
+    pub(super) fn write_key(&self, writer: u8, number: u32) -> String {
+        format!("{}w{writer}:{number}", self.key_prefix)
     }
 
     pub fn record_ack(&self, writer: u8, ack: AckedWrite) {
@@ -173,11 +231,12 @@ impl ClientHistory {
         lock(&self.messages).record_publish_error(number);
     }
 
-    pub fn record_pop(&self, number: u64) {
+    /// Records that a consumer took a number from the queue or the stream.
+    pub fn record_pop(&self, source: &'static str, number: u32) {
         self.popped.fetch_add(1, Ordering::Relaxed);
         let mut observations = lock(&self.observations);
-        if !observations.popped.insert(number) {
-            observations.anomalies.push(format!("element {number} was popped twice"));
+        if !observations.popped.insert((source, number)) {
+            observations.anomalies.push(format!("the {source} delivered {number} twice"));
         }
     }
 
@@ -195,9 +254,14 @@ impl ClientHistory {
         std::mem::replace(&mut *observations, Observations { popped, ..Observations::default() })
     }
 
-    /// How many writes were acknowledged so far.
-    pub fn ack_count(&self) -> usize {
-        self.writers.iter().map(|w| lock(w).acks.len()).sum()
+    /// When the first write was acknowledged.
+    pub fn first_ack(&self) -> Option<u64> {
+        self.writers.iter().filter_map(|w| Some(lock(w).acks.first()?.acked_at)).min()
+    }
+
+    /// Whether a write that was sent after `time` has been acknowledged.
+    pub fn has_write_sent_after(&self, time: u64) -> bool {
+        self.writers.iter().any(|w| lock(w).acks.last().is_some_and(|ack| ack.sent_at > time))
     }
 
     /// Returns a line for each pair of masters that acknowledged writes at the same time after
@@ -219,7 +283,8 @@ impl ClientHistory {
         let mut promotions: Vec<(u8, u64, u64)> = promotions.into_values().collect();
         promotions.sort_by_key(|(_, first, _)| *first);
         let pairs = promotions.iter().zip(promotions.iter().skip(1));
-        let overlap = pairs.filter(|((_, _, last), (_, first, _))| last >= first);
+        // A plain server also takes a new replication id when it gets its first replica.
+        let overlap = pairs.filter(|((old, _, last), (new, first, _))| old != new && last >= first);
         let describe = |((old, _, last), (new, first, _)): (&(u8, u64, u64), &(u8, u64, u64))| {
             let overlap_ms = (last - first) as f64 / 1000.0;
             format!(
@@ -232,11 +297,11 @@ impl ClientHistory {
     /// Returns the longest time from `since` to `until` in which no writer had an acknowledgement,
     /// and the longest such time of a single writer.
     pub fn longest_outages(&self, since: u64, until: u64) -> (Duration, Duration) {
-        // The last writer runs slow scripts, so its gaps are no outages.
-        let steady = self.writers.len().saturating_sub(1);
+        // The other writers pause for longer, so their gaps are no outages.
+        let steady = self.writers.iter().zip(&self.kinds).filter(|(_, k)| **k == WriterKind::Set);
         let mut all = Vec::new();
         let mut worst = 0;
-        for writer in self.writers.iter().take(steady) {
+        for (writer, _) in steady {
             let writes = lock(writer);
             let first = writes.acks.partition_point(|a| a.acked_at < since);
             let times = writes.acks.get(first..).unwrap_or_default().iter().map(|a| a.acked_at);
@@ -258,21 +323,69 @@ impl ClientHistory {
         recheck_all: bool,
     ) -> RedisResult<Vec<(u8, AckedWrite)>> {
         let mut lost = Vec::new();
-        for (id, writer) in (0..).zip(&self.writers) {
+        for ((id, writer), kind) in (0..).zip(&self.writers).zip(&self.kinds) {
             let acks: Vec<AckedWrite> = {
                 let writes = lock(writer);
                 let end = writes.acks.partition_point(|a| a.acked_at <= until);
                 let start = if recheck_all { 0 } else { writes.checked.min(end) };
                 writes.acks.get(start..end).unwrap_or_default().to_vec()
             };
-            for batch in acks.chunks(500) {
-                let keys: Vec<String> = batch.iter().map(|a| write_key(id, a.number)).collect();
-                let found: Vec<Option<String>> = redis::cmd("MGET").arg(keys).query(server)?;
-                let absent = batch.iter().zip(found).filter(|(_, value)| value.is_none());
-                lost.extend(absent.map(|(ack, _)| (id, *ack)));
-            }
+            let stored = self.stored_numbers(server, id, *kind, &acks)?;
+            lost.extend(acks.iter().filter(|a| !stored.contains(&a.number)).map(|ack| (id, *ack)));
         }
         Ok(lost)
+    }
+
+    /// The numbers of a writer that the server has, at least those of `acks`.
+    fn stored_numbers(
+        &self,
+        server: &mut Connection,
+        writer: u8,
+        kind: WriterKind,
+        acks: &[AckedWrite],
+    ) -> RedisResult<BTreeSet<u32>> {
+        let mut stored = BTreeSet::new();
+        let Some(first) = acks.first() else { return Ok(stored) };
+        match kind {
+            WriterKind::Stream => {
+                let range = (self.key(STREAM), format!("1-{}", first.number), "+");
+                stored.extend(stream_numbers(&redis::cmd("XRANGE").arg(range).query(server)?));
+            }
+            // A job only moves from the first list to the second, so it cannot slip between the
+            // two reads.
+            WriterKind::Queue => {
+                for list in [QUEUE, FINISHED_JOBS] {
+                    let range = (self.key(list), 0, -1);
+                    stored.extend(redis::cmd("LRANGE").arg(range).query::<Vec<u32>>(server)?);
+                }
+            }
+            _ => {
+                for batch in acks.chunks(500) {
+                    let keys: Vec<_> =
+                        batch.iter().map(|a| self.write_key(writer, a.number)).collect();
+                    let found: Vec<Option<String>> = redis::cmd("MGET").arg(keys).query(server)?;
+                    let present = batch.iter().zip(found).filter(|(_, value)| value.is_some());
+                    stored.extend(present.map(|(ack, _)| ack.number));
+                }
+            }
+        }
+        Ok(stored)
+    }
+
+    /// Forgets what a restore or an import has replaced: each writer's writes before the first one
+    /// that the master has, and all that depends on earlier values. The clients must have ended.
+    pub fn forget_replaced(&self, master: &mut Connection) -> RedisResult<()> {
+        let missing = self.missing_writes(master, u64::MAX, true)?;
+        let missing: BTreeSet<_> = missing.iter().map(|(id, ack)| (*id, ack.number)).collect();
+        for (id, writer) in (0..).zip(&self.writers) {
+            let acks = std::mem::take(&mut *lock(writer)).acks.into_iter();
+            lock(writer).acks =
+                acks.skip_while(|ack| missing.contains(&(id, ack.number))).collect();
+        }
+        self.registers.clear();
+        let wrong_replies = self.take_observations().wrong_replies;
+        lock(&self.observations).wrong_replies = wrong_replies;
+        Ok(())
     }
 
     /// Marks all writes before `until` as checked, and forgets the `lost` ones so that they are not
@@ -392,12 +505,12 @@ pub fn self_check_history() -> Result<(), String> {
             return Err(format!("a loss of {by} at {at} is blamed on {found:?}, not {expected:?}"));
         }
     }
-    let history = ClientHistory::new(2);
+    let history = ClientHistory::new(String::new(), vec![WriterKind::Set, WriterKind::SlowScript]);
     for (number, at) in [(0, 1_000), (1, 2_000), (2, 9_000)] {
-        let promotion = Some(u64::from(number > 1));
+        let (executed_by, promotion) = if number > 1 { (1, Some(1)) } else { (2, Some(0)) };
         history.record_ack(
             0,
-            AckedWrite { number, sent_at: at, acked_at: at, via: 1, executed_by: 1, promotion },
+            AckedWrite { number, sent_at: at, acked_at: at, via: 1, executed_by, promotion },
         );
     }
     if !history.overlapping_masters(0).is_empty() {

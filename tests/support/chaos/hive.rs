@@ -7,17 +7,22 @@ use std::ffi::OsString;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use redis::{ClientTlsConfig, TlsCertificates};
 use redis_hive::cli::dev::nodes::{BOOT_FENCE, HTTP_PORT, NodePart, PROXY_PORT, REDIS_PORT};
 use redis_hive::cli::dev::process::ChildProcess;
 use serde_json::Value;
 
+use super::membership::Membership;
 use super::monitor::Monitor;
 use super::network;
 use super::network::VirtualNetwork;
-use super::workload::WriteService;
-use crate::client::connect_with_timeout;
+use super::workload::{LoadConfig, Workload, WriteService};
+use crate::certificates::{CertFiles, CertificateAuthority, cert_file_contents};
+use crate::client::ClientConfig;
 use crate::dns::{SERVICE, ServiceDns};
 use crate::hive::{Agreement, fetch_status, find_panics};
 use crate::process::exe;
@@ -27,6 +32,9 @@ use crate::{http, wait};
 /// A node that does not answer a status request or a write within this time counts as not stable.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(700);
 
+/// The certificate lists the addresses of the hosts up to this one. Each new pod takes another host.
+const MAX_TLS_HOST: u8 = 80;
+
 /// What all nodes of a hive are started with.
 #[derive(Clone, Debug)]
 pub struct HiveSettings {
@@ -35,38 +43,66 @@ pub struct HiveSettings {
     pub sidecar_args: Vec<String>,
     /// Whether the clients of this node share connections to the master.
     pub uses_shared_pool: fn(u8) -> bool,
+    /// Whether the servers accept only TLS.
+    pub tls: bool,
 }
 
-/// Dropping the hive ends its processes and removes its namespaces.
+/// Dropping the hive ends its processes. The namespaces are removed with the last site.
 pub struct ChaosHive {
     // Fields are dropped in this order, and processes must end before their namespaces are removed.
     nodes: BTreeMap<u8, Pod>,
-    pub network: VirtualNetwork,
+    app_proxy: Option<(u8, ChildProcess)>,
+    pub network: Arc<VirtualNetwork>,
     pub dns: ServiceDns,
     pub monitor: Monitor,
     pub service: WriteService,
-    settings: HiveSettings,
+    /// The membership that new and updated pods get.
+    pub membership: Membership,
+    /// How clients connect to proxies and servers.
+    pub client: ClientConfig,
+    /// The files of all servers and sidecars, if they use TLS.
+    pub certificates: Option<CertFiles>,
+    pub settings: HiveSettings,
     dir: PathBuf,
-    next_host: u8,
 }
 
 impl ChaosHive {
     /// Creates the network and the DNS server, but no node. The nodes write their files into `dir`.
     pub fn new(settings: HiveSettings, dir: PathBuf) -> io::Result<Self> {
         std::fs::create_dir_all(&dir)?;
-        let network = VirtualNetwork::new()?;
-        let monitor = Monitor::start(network.shared_faults());
-        let dns = ServiceDns::start_on(network::CLIENTS_IP, SERVICE)?;
-        let service = WriteService::default();
+        let tls = settings.tls.then(|| write_certificates(&dir)).transpose()?;
+        let client = ClientConfig { tls, ..ClientConfig::default() };
+        let certificates = settings.tls.then(|| CertFiles::in_dir(&dir));
+        Self::in_network(Arc::new(VirtualNetwork::new()?), settings, client, certificates, dir)
+    }
+
+    /// Another hive without nodes, in the same network and with the same settings.
+    pub fn second_site(&self) -> io::Result<Self> {
+        let dir = self.dir.join(format!("site-{}", self.network.next_host()));
+        std::fs::create_dir_all(&dir)?;
+        let (network, settings) = (Arc::clone(&self.network), self.settings.clone());
+        Self::in_network(network, settings, self.client.clone(), self.certificates.clone(), dir)
+    }
+
+    fn in_network(
+        network: Arc<VirtualNetwork>,
+        settings: HiveSettings,
+        client: ClientConfig,
+        certificates: Option<CertFiles>,
+        dir: PathBuf,
+    ) -> io::Result<Self> {
         Ok(Self {
             nodes: BTreeMap::new(),
+            app_proxy: None,
+            dns: ServiceDns::start_on(network::CLIENTS_IP, SERVICE)?,
+            monitor: Monitor::start(network.shared_faults(), client.clone()),
             network,
-            dns,
-            monitor,
-            service,
+            service: WriteService::default(),
+            membership: Membership::default(),
+            client,
+            certificates,
             settings,
             dir,
-            next_host: 1,
         })
     }
 
@@ -74,44 +110,127 @@ impl ChaosHive {
         self.nodes.keys().copied().collect()
     }
 
+    /// The nodes that have a Redis.
+    pub fn data_hosts(&self) -> Vec<u8> {
+        self.hosts().into_iter().filter(|host| Some(*host) != self.membership.witness).collect()
+    }
+
     pub fn dir(&self) -> &Path {
         &self.dir
     }
 
-    pub fn server(&self) -> &Path {
-        &self.settings.server
-    }
-
     /// Starts an empty pod at a new address, lists it in DNS, and returns its host.
     pub fn add(&mut self) -> io::Result<u8> {
-        self.add_with(&[], true)
-    }
-
-    /// Starts an empty pod with more arguments for its sidecar, and returns its host. If `redis` is
-    /// false, the pod gets no Redis, as a witness needs.
-    pub fn add_with(&mut self, sidecar_args: &[&str], redis: bool) -> io::Result<u8> {
-        let host = self.next_host;
-        self.next_host += 1;
-        self.network.add(host)?;
+        let host = self.network.add()?;
         self.dns.list(network::node_ip(host));
-        self.create_pod(host, sidecar_args)?;
-        self.restart(host, if redis { NodePart::Both } else { NodePart::Sidecar })?;
-        if redis {
-            self.service.add(host);
-        }
+        let dir = self.dir.join(format!("node-{host}"));
+        std::fs::create_dir_all(&dir)?;
+        let sidecar_args = self.sidecar_args(host);
+        let pod = Pod { dir, redis: None, sidecar: None, sidecar_args, fenced: true };
+        self.nodes.insert(host, pod);
+        self.restart(host, NodePart::Both)?;
+        self.add_to_service(host);
         Ok(host)
     }
 
-    /// Registers a pod whose namespace exists, without starting a process.
-    fn create_pod(&mut self, host: u8, sidecar_args: &[&str]) -> io::Result<()> {
-        let dir = self.dir.join(format!("node-{host}"));
-        std::fs::create_dir_all(&dir)?;
-        let mut sidecar_args: Vec<String> = sidecar_args.iter().map(|a| (*a).to_owned()).collect();
-        if self.settings.sidecar_args.iter().any(|a| a == "--members") {
-            sidecar_args.push(format!("--member-name=n{host}"));
+    /// Starts a pod that has stopped at its old address, with the current settings and membership.
+    pub fn recreate(&mut self, host: u8) -> io::Result<()> {
+        self.pod_mut(host)?.sidecar_args = self.sidecar_args(host);
+        self.restart(host, NodePart::Both)?;
+        self.add_to_service(host);
+        Ok(())
+    }
+
+    fn add_to_service(&self, host: u8) {
+        if Some(host) != self.membership.witness {
+            self.service.add(host);
         }
-        let pod = Pod { host, dir, redis: None, sidecar: None, sidecar_args, fenced: true };
-        self.nodes.insert(host, pod);
+    }
+
+    fn sidecar_args(&self, host: u8) -> Vec<String> {
+        let pool_mode = if (self.settings.uses_shared_pool)(host) { "shared" } else { "session" };
+        let mut args = self.common_args("run");
+        args.push(format!("--advertise={}", network::node_ip(host)));
+        args.extend(["--bind=0.0.0.0".to_owned(), format!("--pool-mode={pool_mode}")]);
+        args.extend(self.certificates.iter().flat_map(CertFiles::sidecar_flags));
+        args.extend(self.membership.flags(host));
+        args.extend(self.settings.sidecar_args.iter().cloned());
+        args
+    }
+
+    /// The first arguments of a sidecar or an application proxy.
+    fn common_args(&self, command: &str) -> Vec<String> {
+        let mut args = vec![command.to_owned(), "--log-format=text".to_owned()];
+        args.extend([format!("--service={SERVICE}"), format!("--dns-server={}", self.dns.addr())]);
+        args.extend(std::env::var("HIVE_CHAOS_LOG").map(|level| format!("--log-level={level}")));
+        args
+    }
+
+    /// Starts `redis-hive proxy` in a namespace of its own. Later workloads connect to it.
+    pub fn start_app_proxy(&mut self) -> io::Result<()> {
+        let host = self.network.add()?;
+        let mut args = self.common_args("proxy");
+        args.push(format!("--listen=0.0.0.0:{PROXY_PORT}"));
+        let args = args.into_iter().map(OsString::from).collect();
+        self.app_proxy = Some((host, launch(host, &exe(), args, self.dir.join("proxy.log"))?));
+        Ok(())
+    }
+
+    /// Starts clients of the application proxy if there is one, and otherwise of the nodes.
+    pub fn start_load(&self, load_config: LoadConfig) -> Workload {
+        let proxy = self.app_proxy.as_ref().map(|(host, _)| WriteService::only(*host));
+        Workload::start(proxy.as_ref().unwrap_or(&self.service), &self.client, load_config)
+    }
+
+    /// Starts a server without a sidecar, and waits until it has loaded the RDB `file`, if any.
+    pub fn start_plain_server(&self, file: Option<&Path>) -> io::Result<PlainServer> {
+        let host = self.network.add()?;
+        let dir = self.dir.join(format!("plain-{host}"));
+        std::fs::create_dir_all(&dir)?;
+        let rdb_file = dir.join("dump.rdb");
+        file.map(|file| std::fs::copy(file, &rdb_file)).transpose()?;
+        let mut args = self.redis_args(host, PROXY_PORT, &dir)?;
+        args.extend(["--save", "", "--repl-diskless-sync-delay", "0"].map(OsString::from));
+        let _process = launch(host, &self.settings.server, args, dir.join("redis.log"))?;
+        let server = PlainServer { host, rdb_file, client: self.client.clone(), _process };
+        wait::try_within("the plain server has loaded its data", wait::TIMEOUT, || {
+            redis::cmd("DBSIZE").exec(&mut server.connect()?)
+        })
+        .map_err(io::Error::other)?;
+        Ok(server)
+    }
+
+    /// The arguments that all servers get.
+    fn redis_args(&self, host: u8, port: u16, dir: &Path) -> io::Result<Vec<OsString>> {
+        let plain = || vec!["--port".to_owned(), port.to_string()];
+        let ports = self.certificates.as_ref().map_or_else(plain, |tls| tls.redis_flags(port));
+        let mut args: Vec<OsString> = ports.into_iter().map(OsString::from).collect();
+        let mut push = |key: &str, value: &str| args.extend([key.into(), value.into()]);
+        push("--bind", "0.0.0.0");
+        // Writers read this setting to learn which server executed their command.
+        push("--replica-announce-ip", &network::node_ip(host).to_string());
+        push("--protected-mode", "no");
+        push("--dir", &dir.to_string_lossy());
+        // Digests need `DEBUG`. Redis 6 always allows it, and does not know this option.
+        let version = Command::new(&self.settings.server).arg("--version").output()?.stdout;
+        if !String::from_utf8_lossy(&version).contains(" v=6.") {
+            push("--enable-debug-command", "yes");
+        }
+        Ok(args)
+    }
+
+    /// Starts a pod's Redis with an empty directory.
+    fn start_redis(&mut self, host: u8) -> io::Result<()> {
+        let Pod { dir, fenced, .. } = self.pod_mut(host)?;
+        // The first five words of `BOOT_FENCE` are the fence itself: `--replicaof` and
+        // `--replica-serve-stale-data` with their values.
+        let boot_flags = BOOT_FENCE.iter().skip(if *fenced { 0 } else { 5 });
+        let (data, log) = (dir.join("redis"), dir.join("redis.log"));
+        let _ = std::fs::remove_dir_all(&data);
+        std::fs::create_dir_all(&data)?;
+        let mut args = self.redis_args(host, REDIS_PORT, &data)?;
+        args.extend(boot_flags.map(OsString::from));
+        self.pod_mut(host)?.redis = Some(launch(host, &self.settings.server, args, log)?);
         Ok(())
     }
 
@@ -125,18 +244,18 @@ impl ChaosHive {
 
     /// Starts the processes of `part` that do not run. Redis always starts empty.
     pub fn restart(&mut self, host: u8, part: NodePart) -> io::Result<()> {
-        let dns = self.dns.addr();
-        let settings = self.settings.clone();
-        let pod = self.pod_mut(host)?;
         let dead =
             |p: &mut Option<ChildProcess>| p.as_mut().is_none_or(|p| p.exit_status().is_some());
-        if part != NodePart::Sidecar && dead(&mut pod.redis) {
-            pod.redis = Some(start_redis(&settings, pod)?);
+        let has_redis = Some(host) != self.membership.witness;
+        if part != NodePart::Sidecar && has_redis && dead(&mut self.pod_mut(host)?.redis) {
+            self.start_redis(host)?;
         }
+        let pod = self.pod_mut(host)?;
         if part != NodePart::Redis && dead(&mut pod.sidecar) {
-            pod.sidecar = Some(start_sidecar(&settings, pod, dns)?);
+            let args = pod.sidecar_args.iter().map(OsString::from).collect();
+            pod.sidecar = Some(launch(host, &exe(), args, pod.dir.join("hive.log"))?);
         }
-        let (pids, has_redis) = (pod.pids(), pod.redis.is_some());
+        let pids = pod.pids();
         self.monitor.watch_node(host, pids, has_redis);
         self.update_network_state(host)
     }
@@ -150,21 +269,17 @@ impl ChaosHive {
         self.update_network_state(host)
     }
 
-    /// Stops a pod as Kubernetes does: SIGTERM to the sidecar, and to Redis after the sidecar has
-    /// exited. Returns how long that took.
-    pub fn stop(&mut self, host: u8, timeout: Duration) -> Result<Duration, String> {
-        let start = Instant::now();
-        let pod = self.pod_mut(host).map_err(|e| e.to_string())?;
-        for part in [NodePart::Sidecar, NodePart::Redis] {
-            for process in pod.processes(part) {
-                process.terminate();
-                if process.wait(timeout).is_none() {
-                    return Err(format!("{part:?} of {host} does not stop within {timeout:?}"));
-                }
-            }
-        }
-        self.update_network_state(host).map_err(|e| e.to_string())?;
-        Ok(start.elapsed())
+    /// Sends SIGTERM to the processes of `part`.
+    pub fn terminate(&mut self, host: u8, part: NodePart) -> io::Result<()> {
+        self.pod_mut(host)?.processes(part).for_each(ChildProcess::terminate);
+        Ok(())
+    }
+
+    /// Whether all processes of `part` have ended.
+    pub fn has_exited(&mut self, host: u8, part: NodePart) -> io::Result<bool> {
+        let exited = self.pod_mut(host)?.processes(part).all(|p| p.exit_status().is_some());
+        self.update_network_state(host)?;
+        Ok(exited)
     }
 
     pub fn freeze(&mut self, host: u8, part: NodePart) -> io::Result<()> {
@@ -303,10 +418,11 @@ impl ChaosHive {
         Ok((agreed, start.elapsed()))
     }
 
-    fn check_write(&self, host: u8) -> Result<(), String> {
+    /// Sends one write through a node's proxy, over the link that no fault affects.
+    pub fn check_write(&self, host: u8) -> Result<(), String> {
         let addr = SocketAddr::from((network::monitor_ip(host), PROXY_PORT));
         let write = || -> redis::RedisResult<()> {
-            let mut connection = connect_with_timeout(addr, PROBE_TIMEOUT)?;
+            let mut connection = self.client.clone().with_timeout(PROBE_TIMEOUT).connect(addr)?;
             redis::cmd("SET").arg("probe").arg(1).exec(&mut connection)
         };
         write().map_err(|e| format!("no write through {host}: {e}"))
@@ -314,33 +430,17 @@ impl ChaosHive {
 
     /// Connects directly to a node's Redis, over the link that no fault affects.
     pub fn redis(&self, host: u8) -> redis::RedisResult<redis::Connection> {
-        connect_with_timeout(
-            SocketAddr::from((network::monitor_ip(host), REDIS_PORT)),
-            Duration::from_secs(3),
-        )
+        self.client.connect(SocketAddr::from((network::monitor_ip(host), REDIS_PORT)))
     }
 
-    /// Runs a command of `redis-hive` in a node's namespace, and returns its output.
-    pub fn run_cli(&self, host: u8, args: &[&str]) -> Result<String, String> {
-        let args = args.iter().map(OsString::from).collect();
-        let mut command = std::process::Command::new("ip");
-        command.args(network::netns_args(host, &exe(), args));
-        let out = command.output().map_err(|e| e.to_string())?;
-        let text = String::from_utf8_lossy(&out.stdout).into_owned();
-        if out.status.success() {
-            return Ok(text);
-        }
-        Err(format!("{args:?}: {text}{}", String::from_utf8_lossy(&out.stderr), args = command))
-    }
-
-    /// Saves each node's `/status` and `INFO` beside its logs.
-    pub fn dump_status(&self) {
+    /// Saves each node's `/status` and `INFO` in a file beside its logs.
+    pub fn dump_status(&self, file_name: &str) {
         for (host, pod) in &self.nodes {
             let status = self.status(*host).map(|s| format!("{s:#}")).unwrap_or_default();
             let info =
                 self.redis(*host).and_then(|mut c| redis::cmd("INFO").query::<String>(&mut c));
             let text = format!("{status}\n{}\n", info.unwrap_or_else(|e| e.to_string()));
-            let _ = std::fs::write(pod.dir.join("status.log"), text);
+            let _ = std::fs::write(pod.dir.join(file_name), text);
         }
     }
 
@@ -370,7 +470,6 @@ impl ChaosHive {
 
 /// The processes of one node.
 struct Pod {
-    host: u8,
     dir: PathBuf,
     redis: Option<ChildProcess>,
     sidecar: Option<ChildProcess>,
@@ -399,43 +498,34 @@ impl Pod {
     }
 }
 
-/// Starts a pod's Redis with an empty directory.
-fn start_redis(settings: &HiveSettings, pod: &Pod) -> io::Result<ChildProcess> {
-    let data = pod.dir.join("redis");
-    let _ = std::fs::remove_dir_all(&data);
-    std::fs::create_dir_all(&data)?;
-    let mut args: Vec<OsString> = Vec::new();
-    let mut push = |key: &str, value: &str| args.extend([key.into(), value.into()]);
-    push("--port", &REDIS_PORT.to_string());
-    push("--bind", "0.0.0.0");
-    // Writers read this setting to learn which server executed their command.
-    push("--replica-announce-ip", &network::node_ip(pod.host).to_string());
-    push("--protected-mode", "no");
-    push("--dir", &data.to_string_lossy());
-    if pod.fenced {
-        args.extend(BOOT_FENCE.iter().map(OsString::from));
-    } else {
-        // The Redis gets the flags of `BOOT_FENCE` without the first five words, which are the
-        // fence itself: `--replicaof` and `--replica-serve-stale-data` with their values.
-        args.extend(BOOT_FENCE.iter().skip(5).map(OsString::from));
-    }
-    launch(pod.host, &settings.server, args, pod.dir.join("redis.log"))
+/// A server without a sidecar. It listens on the port of the write endpoint, so that a workload can
+/// use it like a node. Dropping this value ends the server.
+pub struct PlainServer {
+    pub host: u8,
+    /// The file that `SAVE` writes.
+    pub rdb_file: PathBuf,
+    client: ClientConfig,
+    _process: ChildProcess,
 }
 
-fn start_sidecar(settings: &HiveSettings, pod: &Pod, dns: SocketAddr) -> io::Result<ChildProcess> {
-    let mut args: Vec<OsString> = vec!["run".into()];
-    let mut push = |key: &str, value: &str| args.extend([key.into(), value.into()]);
-    push("--service", SERVICE);
-    push("--dns-server", &dns.to_string());
-    push("--advertise", &network::node_ip(pod.host).to_string());
-    push("--bind", "0.0.0.0");
-    push("--log-format", "text");
-    if let Ok(level) = std::env::var("HIVE_CHAOS_LOG") {
-        push("--log-level", &level);
+impl PlainServer {
+    pub fn connect(&self) -> redis::RedisResult<redis::Connection> {
+        self.client.connect(SocketAddr::from((network::monitor_ip(self.host), PROXY_PORT)))
     }
-    push("--pool-mode", if (settings.uses_shared_pool)(pod.host) { "shared" } else { "session" });
-    args.extend(settings.sidecar_args.iter().chain(&pod.sidecar_args).map(OsString::from));
-    launch(pod.host, &exe(), args, pod.dir.join("hive.log"))
+}
+
+/// Writes one certificate for all hosts into `dir`, and returns the settings of a client.
+fn write_certificates(dir: &Path) -> io::Result<TlsCertificates> {
+    let authority = CertificateAuthority::new("chaos");
+    let ips =
+        (1..=MAX_TLS_HOST).flat_map(|host| [network::node_ip(host), network::monitor_ip(host)]);
+    let identity = authority.identity(&ips.map(IpAddr::from).collect::<Vec<_>>());
+    for (name, content) in cert_file_contents(&authority.pem, &identity) {
+        std::fs::write(dir.join(name), content)?;
+    }
+    let (client_cert, client_key) = (identity.cert.into(), identity.key.into());
+    let client_tls = Some(ClientTlsConfig { client_cert, client_key });
+    Ok(TlsCertificates { client_tls, root_cert: Some(authority.pem.into()) })
 }
 
 /// Starts a program in a node's namespace. It is killed if this process ends.

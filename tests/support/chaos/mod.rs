@@ -3,8 +3,10 @@
 //! `tests/chaos` holds the faults and the checks. The harness is here because `benches/beside` uses
 //! it too.
 
+pub mod data_types;
 pub mod history;
 pub mod hive;
+pub mod membership;
 pub mod monitor;
 pub mod network;
 pub mod registers;

@@ -14,7 +14,7 @@ use redis_hive::cli::dev::nodes::REDIS_PORT;
 
 use super::network::NetworkFaults;
 use super::{lock, network, now_us};
-use crate::client::connect_with_timeout;
+use crate::client::ClientConfig;
 use crate::redis_server::info_value;
 
 /// A key that is written before the load starts. A Redis that loses it has lost its whole copy.
@@ -50,20 +50,21 @@ struct MonitorState {
 
 /// The threads of the checks, which end when the monitor is dropped.
 pub struct Monitor {
+    client: ClientConfig,
     stop: Arc<AtomicBool>,
     state: Arc<Mutex<MonitorState>>,
     nodes: BTreeMap<u8, (Arc<AtomicBool>, JoinHandle<()>)>,
     pids: BTreeMap<u8, [Option<u32>; 2]>,
-    /// For the process id of each sidecar: the nanoseconds that it had run, and that it had waited
-    /// for a CPU, at the last call of [`Self::take_cpu_share`].
-    sched_stats: BTreeMap<u32, (u64, u64)>,
+    /// The time of the last call of [`Self::take_cpu_wait`], and for the process id of each sidecar
+    /// the nanoseconds that it had waited for a CPU until then.
+    cpu_waits: (Instant, BTreeMap<u32, u64>),
     split_brain_detector: Option<JoinHandle<()>>,
     longest_stall: Arc<AtomicU64>,
     stall_detector: Option<JoinHandle<()>>,
 }
 
 impl Monitor {
-    pub fn start(net: Arc<Mutex<NetworkFaults>>) -> Self {
+    pub fn start(net: Arc<Mutex<NetworkFaults>>, client: ClientConfig) -> Self {
         let (stop, state) =
             (Arc::new(AtomicBool::new(false)), Arc::<Mutex<MonitorState>>::default());
         let split_brain_detector = {
@@ -75,13 +76,13 @@ impl Monitor {
             let (stop, longest_stall) = (Arc::clone(&stop), Arc::clone(&longest_stall));
             Some(std::thread::spawn(move || detect_stalls(&longest_stall, &stop)))
         };
-        let (nodes, pids, sched_stats) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
         Self {
+            client: client.with_timeout(Duration::from_millis(400)),
             stop,
             state,
-            nodes,
-            pids,
-            sched_stats,
+            nodes: BTreeMap::new(),
+            pids: BTreeMap::new(),
+            cpu_waits: (Instant::now(), BTreeMap::new()),
             split_brain_detector,
             longest_stall,
             stall_detector,
@@ -94,7 +95,9 @@ impl Monitor {
         if has_redis && !self.nodes.contains_key(&host) {
             let stop = Arc::new(AtomicBool::new(false));
             let (stopped, state) = (Arc::clone(&stop), Arc::clone(&self.state));
-            let thread = std::thread::spawn(move || probe_redis_loop(host, &state, &stopped));
+            let client = self.client.clone();
+            let thread =
+                std::thread::spawn(move || probe_redis_loop(host, &client, &state, &stopped));
             self.nodes.insert(host, (stop, thread));
         }
     }
@@ -125,20 +128,16 @@ impl Monitor {
         Duration::from_micros(self.longest_stall.swap(0, Ordering::Relaxed))
     }
 
-    /// How much of the CPU time that the sidecars wanted since the last call they really got, from
+    /// The part of the time since the last call in which the average sidecar waited for a CPU, from
     /// 0 to 1. Only the main threads count, because they run the election.
-    pub fn take_cpu_share(&mut self) -> f64 {
+    pub fn take_cpu_wait(&mut self) -> f64 {
         let sidecars = self.pids.values().filter_map(|[_, sidecar]| *sidecar);
-        let now: BTreeMap<u32, (u64, u64)> =
-            sidecars.filter_map(|pid| Some((pid, read_schedstat(pid)?))).collect();
-        let (mut ran, mut waited) = (0, 0);
-        for (pid, (run, wait)) in &now {
-            let (run_before, wait_before) = self.sched_stats.get(pid).copied().unwrap_or_default();
-            ran += run.saturating_sub(run_before);
-            waited += wait.saturating_sub(wait_before);
-        }
-        self.sched_stats = now;
-        if ran == 0 { 1.0 } else { ran as f64 / (ran + waited) as f64 }
+        let waits = sidecars.filter_map(|pid| Some((pid, read_cpu_wait(pid)?))).collect();
+        let (since, before) = std::mem::replace(&mut self.cpu_waits, (Instant::now(), waits));
+        let now = &self.cpu_waits.1;
+        let added = |(pid, wait): (&u32, &u64)| wait.saturating_sub(*before.get(pid).unwrap_or(&0));
+        let waited = Duration::from_nanos(now.iter().map(added).sum());
+        waited.div_duration_f64(since.elapsed()) / now.len().max(1) as f64
     }
 
     /// The current usage of each node's Redis and sidecar, in this order.
@@ -161,12 +160,10 @@ impl Drop for Monitor {
     }
 }
 
-/// How long the main thread of a process has run, and how long it was ready and waited for a CPU,
-/// in nanoseconds.
-fn read_schedstat(pid: u32) -> Option<(u64, u64)> {
+/// How long the main thread of a process was ready and waited for a CPU, in nanoseconds.
+fn read_cpu_wait(pid: u32) -> Option<u64> {
     let text = std::fs::read_to_string(format!("/proc/{pid}/schedstat")).ok()?;
-    let mut numbers = text.split_whitespace().map(str::parse);
-    Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
+    text.split_whitespace().nth(1)?.parse().ok()
 }
 
 pub fn process_usage(pid: u32) -> Option<ResourceUsage> {
@@ -179,7 +176,12 @@ pub fn process_usage(pid: u32) -> Option<ResourceUsage> {
 }
 
 /// Probes one Redis for its role and the canary until `stop` is set.
-fn probe_redis_loop(host: u8, state: &Mutex<MonitorState>, stop: &AtomicBool) {
+fn probe_redis_loop(
+    host: u8,
+    client: &ClientConfig,
+    state: &Mutex<MonitorState>,
+    stop: &AtomicBool,
+) {
     let addr = SocketAddr::from((network::monitor_ip(host), REDIS_PORT));
     let mut connection = None;
     // The run id of the Redis when the canary key was last seen in it. A missing canary is only a
@@ -188,7 +190,7 @@ fn probe_redis_loop(host: u8, state: &Mutex<MonitorState>, stop: &AtomicBool) {
     while !stop.load(Ordering::Relaxed) {
         std::thread::sleep(PROBE_INTERVAL);
         if connection.is_none() {
-            connection = connect_with_timeout(addr, Duration::from_millis(400)).ok();
+            connection = client.connect(addr).ok();
         }
         let Some(open) = connection.as_mut() else { continue };
         let mut pipe = redis::pipe();

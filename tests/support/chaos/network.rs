@@ -13,6 +13,7 @@ use std::net::Ipv4Addr;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
@@ -106,17 +107,18 @@ fn prepare_namespaces() -> io::Result<()> {
     std::fs::create_dir_all("/run/netns")
 }
 
-/// The links of one hive, which are removed on drop. Only one can exist at a time in a process,
-/// because names and addresses are fixed.
+/// The links of one hive and its second site, which are removed on drop. Only one can exist at a
+/// time in a process, because names and addresses are fixed.
 pub struct VirtualNetwork {
     faults: Arc<Mutex<NetworkFaults>>,
-    hosts: Vec<u8>,
+    hosts: Mutex<Vec<u8>>,
+    next_host: AtomicU8,
 }
 
 impl VirtualNetwork {
     /// Creates the bridge and connects this process to it.
     pub fn new() -> io::Result<Self> {
-        let network = Self { faults: Arc::default(), hosts: Vec::new() };
+        let network = Self { faults: Arc::default(), hosts: Mutex::default(), next_host: 1.into() };
         run_ip(&[
             "link set lo up".into(),
             "netns add bridge".into(),
@@ -130,10 +132,21 @@ impl VirtualNetwork {
         Ok(network)
     }
 
-    /// Adds a node's namespace with its address.
-    pub fn add(&mut self, host: u8) -> io::Result<()> {
+    /// All nodes, application proxies and plain servers.
+    pub fn hosts(&self) -> Vec<u8> {
+        lock(&self.hosts).clone()
+    }
+
+    /// The host that [`Self::add`] returns next. Later calls count up from it.
+    pub fn next_host(&self) -> u8 {
+        self.next_host.load(Ordering::Relaxed)
+    }
+
+    /// Adds a namespace with a new address, and returns its host.
+    pub fn add(&self) -> io::Result<u8> {
+        let host = self.next_host.fetch_add(1, Ordering::Relaxed);
         let local_ip = Ipv4Addr::new(10, 78, host, 1);
-        self.hosts.push(host);
+        lock(&self.hosts).push(host);
         run_ip(&[
             format!("netns add n{host}"),
             format!("-n n{host} link set lo up"),
@@ -146,12 +159,13 @@ impl VirtualNetwork {
             format!("link set w{host} up"),
             format!("-n n{host} addr add {}/30 dev watch", monitor_ip(host)),
             format!("-n n{host} link set watch up"),
-        ])
+        ])?;
+        Ok(host)
     }
 
     /// Removes a node's namespace. Its processes must have ended.
-    pub fn remove(&mut self, host: u8) -> io::Result<()> {
-        self.hosts.retain(|h| *h != host);
+    pub fn remove(&self, host: u8) -> io::Result<()> {
+        lock(&self.hosts).retain(|h| *h != host);
         self.update(|net| net.remove_host(host))?;
         let lines = [
             format!("-n bridge link del p{host}"),
@@ -191,7 +205,7 @@ impl VirtualNetwork {
 impl Drop for VirtualNetwork {
     fn drop(&mut self) {
         let mut lines = vec!["netns del bridge".to_owned(), "link del clients".to_owned()];
-        for host in &self.hosts {
+        for host in self.hosts() {
             lines.push(format!("netns del n{host}"));
             lines.push(format!("link del w{host}"));
         }

@@ -49,6 +49,11 @@ impl RegisterHistory {
         }
     }
 
+    /// Forgets all requests.
+    pub fn clear(&self) {
+        lock(&self.0).clear();
+    }
+
     /// How many requests were answered.
     pub fn finished_count(&self) -> u64 {
         lock(&self.0).iter().filter(|(_, request)| request.end != UNFINISHED).count() as u64
@@ -63,7 +68,7 @@ impl RegisterHistory {
             let matching =
                 all.iter().filter(|(owner, request)| *owner == register && known(request));
             let mut requests: Vec<RegisterOp> = matching.map(|(_, request)| *request).collect();
-            let name = |line| format!("{}: {line}", register_key(register));
+            let name = |line| format!("register {register}: {line}");
             conflicts.all.extend(linearizability_conflicts(&requests).into_iter().map(name));
             // A write that was never acknowledged may be read and then be lost.
             let unfinished = requests.iter().filter(|r| r.end == UNFINISHED).map(|r| r.value);
@@ -78,20 +83,20 @@ impl RegisterHistory {
 }
 
 /// Writes the value `written`, or reads the register if that is `None`. Returns the value.
-pub fn access_register(c: &mut Connection, register: u8, written: Option<u64>) -> RedisResult<u64> {
+pub fn access_register(
+    c: &mut Connection,
+    key_prefix: &str,
+    register: u8,
+    written: Option<u64>,
+) -> RedisResult<u64> {
+    let key = format!("{key_prefix}register:{register}");
     match written {
-        Some(value) => {
-            redis::cmd("SET").arg(register_key(register)).arg(value).exec(c).map(|()| value)
-        }
+        Some(value) => redis::cmd("SET").arg(key).arg(value).exec(c).map(|()| value),
         None => {
-            let read: Option<u64> = redis::cmd("GET").arg(register_key(register)).query(c)?;
+            let read: Option<u64> = redis::cmd("GET").arg(key).query(c)?;
             Ok(read.unwrap_or(EMPTY))
         }
     }
-}
-
-fn register_key(register: u8) -> String {
-    format!("register:{register}")
 }
 
 /// A write of a value, or a read that returned it. Every value is written once.

@@ -1,5 +1,5 @@
-//! The clients of a chaos run. They write, count, read, publish and block, reconnect after every
-//! error, and record all results in the [`ClientHistory`].
+//! The clients of a chaos run. They use keys, counters, scripts, transactions, a queue, a stream
+//! and a channel, reconnect after every error, and record all results in the [`ClientHistory`].
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -10,10 +10,13 @@ use std::time::{Duration, Instant};
 use redis::{Connection, RedisResult, Value};
 use redis_hive::cli::dev::nodes::PROXY_PORT;
 
-use super::history::{AckedWrite, ClientHistory, CounterRegression, write_key};
+use super::history::{
+    AckedWrite, ClientHistory, CounterRegression, FINISHED_JOBS, QUEUE, STREAM, WriterKind,
+    stream_numbers,
+};
 use super::registers::REGISTERS;
 use super::{lock, network, now_us, registers};
-use crate::client::connect_with_timeout;
+use crate::client::ClientConfig;
 use crate::redis_server::info_value;
 use crate::rng::Rng;
 use crate::settings::is_shared_mode;
@@ -26,9 +29,16 @@ const COUNTERS: u64 = 3;
 const LARGE_VALUE_BYTES: usize = 1 << 20;
 const LARGE_VALUE_KEYS: u64 = 8;
 
-/// The pause between a client's requests to registers. It keeps the history of a hive that lives
-/// for minutes at some ten thousand requests.
-const REGISTER_PAUSE: Duration = Duration::from_millis(8);
+/// The pauses of the other clients, in multiples of [`LoadConfig::write_interval`]. The one for
+/// registers keeps the history of a hive that lives for minutes at some ten thousand requests.
+const COUNTER_PAUSE: u32 = 3;
+const REGISTER_PAUSE: u32 = 4;
+const PIPELINE_PAUSE: u32 = 8;
+const OTHER_WRITER_PAUSE: u32 = 10;
+
+/// The pause after an error grows up to this factor. Otherwise the TLS handshakes of refused clients
+/// would take all of the CPU.
+const MAX_BACKOFF_FACTOR: u32 = 15;
 
 /// The number of clients that check whether each reply belongs to its request: two for each of
 /// three nodes.
@@ -43,6 +53,11 @@ const REBALANCE_AFTER_WRITES: u32 = 400;
 pub struct WriteService(Arc<Mutex<Vec<u8>>>);
 
 impl WriteService {
+    /// A service with one endpoint, such as an application proxy.
+    pub fn only(host: u8) -> Self {
+        Self(Arc::new(Mutex::new(vec![host])))
+    }
+
     pub fn add(&self, host: u8) {
         self.remove(host);
         lock(&self.0).push(host);
@@ -63,7 +78,7 @@ impl WriteService {
 #[derive(Clone, Copy, Debug)]
 pub struct LoadConfig {
     pub writers: u8,
-    /// The pause of each writer after a write.
+    /// The pause of each of these writers after a write. It sets the pace of the other clients too.
     pub write_interval: Duration,
     /// The pause between two values of 1 MiB, or `None` for no such values.
     pub large_value_interval: Option<Duration>,
@@ -79,25 +94,35 @@ pub struct LoadConfig {
 
 /// The threads of all clients, which end when the workload is dropped.
 pub struct Workload {
+    client: ClientConfig,
+    write_interval: Duration,
     stop: Arc<AtomicBool>,
     threads: Vec<JoinHandle<()>>,
     pub history: Arc<ClientHistory>,
+    pub started_at: u64,
 }
 
 impl Workload {
-    pub fn start(service: &WriteService, load_config: LoadConfig) -> Self {
-        let history = Arc::new(ClientHistory::new(load_config.writers + 1));
-        let stop = Arc::new(AtomicBool::new(false));
-        let mut load = Self { stop, threads: Vec::new(), history };
-        for id in 0..load_config.writers {
-            load.spawn(service, id.into(), move |client| {
-                run_writer(client, id, load_config.write_interval)
-            });
-        }
-        if load_config.script_seconds > 0 {
-            let id = load_config.writers;
-            load.spawn(service, id.into(), move |client| {
-                run_script_writer(client, id, load_config.script_seconds)
+    /// Starts the clients. Each workload has its own keys, so that one can follow another.
+    pub fn start(service: &WriteService, client: &ClientConfig, load_config: LoadConfig) -> Self {
+        use WriterKind::{Queue, Script, Set, SlowScript, Stream, Transaction};
+        static STARTED: AtomicU64 = AtomicU64::new(0);
+        let mut kinds = vec![Set; load_config.writers.into()];
+        kinds.extend([Script, Transaction, Stream, Queue]);
+        kinds.extend((load_config.script_seconds > 0).then_some(SlowScript));
+        let key_prefix = format!("load{}:", STARTED.fetch_add(1, Ordering::Relaxed));
+        let mut load = Self {
+            client: client.clone().with_timeout(CLIENT_TIMEOUT),
+            write_interval: load_config.write_interval,
+            stop: Arc::default(),
+            threads: Vec::new(),
+            history: Arc::new(ClientHistory::new(key_prefix, kinds.clone())),
+            started_at: now_us(),
+        };
+        for (id, kind) in (0_u8..).zip(kinds) {
+            load.spawn(service, id.into(), move |client| match kind {
+                SlowScript => run_slow_script_writer(client, id, load_config.script_seconds),
+                _ => run_writer(client, id, kind),
             });
         }
         let confirmed: Arc<[AtomicU64]> = (0..COUNTERS).map(|_| AtomicU64::new(0)).collect();
@@ -121,12 +146,25 @@ impl Workload {
         }
         load.spawn(service, 0, run_publisher);
         load.spawn(service, 1, run_subscriber);
-        load.spawn(service, 2, run_pusher);
-        load.spawn(service, 0, run_popper);
+        load.spawn(service, 2, run_stream_consumer);
+        load.spawn(service, 0, run_queue_worker);
         if let Some(interval) = load_config.large_value_interval {
             load.spawn(service, 1, move |client| run_large_value_writer(client, interval));
         }
         load
+    }
+
+    /// Lets each client end after its current request.
+    pub fn stop(&self) {
+        self.stop.store(true, Ordering::Relaxed);
+    }
+
+    /// Stops the clients and waits until they have ended.
+    pub fn finish(&mut self) {
+        self.stop();
+        for thread in self.threads.drain(..) {
+            let _ = thread.join();
+        }
     }
 
     fn spawn(
@@ -137,9 +175,12 @@ impl Workload {
     ) {
         let mut client = LoadClient {
             service: service.clone(),
+            config: self.client.clone(),
+            write_interval: self.write_interval,
             stop: Arc::clone(&self.stop),
             history: Arc::clone(&self.history),
             endpoint_index: turn,
+            errors_in_a_row: 0,
             connection: None,
         };
         self.threads.push(std::thread::spawn(move || job(&mut client)));
@@ -148,19 +189,19 @@ impl Workload {
 
 impl Drop for Workload {
     fn drop(&mut self) {
-        self.stop.store(true, Ordering::Relaxed);
-        for thread in self.threads.drain(..) {
-            let _ = thread.join();
-        }
+        self.finish();
     }
 }
 
 /// One client with at most one connection.
 struct LoadClient {
     service: WriteService,
+    config: ClientConfig,
+    write_interval: Duration,
     stop: Arc<AtomicBool>,
     history: Arc<ClientHistory>,
     endpoint_index: usize,
+    errors_in_a_row: u32,
     connection: Option<(u8, Connection)>,
 }
 
@@ -179,10 +220,7 @@ impl LoadClient {
             Some(open) => open,
             None => {
                 let via = self.service.pick(self.endpoint_index)?;
-                match connect_with_timeout(
-                    SocketAddr::from((network::node_ip(via), PROXY_PORT)),
-                    CLIENT_TIMEOUT,
-                ) {
+                match self.config.connect(SocketAddr::from((network::node_ip(via), PROXY_PORT))) {
                     Ok(connection) => (via, connection),
                     Err(error) => return self.handle_error(via, &error),
                 }
@@ -191,6 +229,7 @@ impl LoadClient {
         match operation(&mut connection) {
             Ok(result) => {
                 self.connection = Some((via, connection));
+                self.errors_in_a_row = 0;
                 Some((via, result))
             }
             Err(error) => self.handle_error(via, &error),
@@ -200,7 +239,8 @@ impl LoadClient {
     fn handle_error<T>(&mut self, via: u8, error: &redis::RedisError) -> Option<T> {
         self.history.record_error(via, error);
         self.endpoint_index += 1;
-        std::thread::sleep(Duration::from_millis(5));
+        self.errors_in_a_row += 1;
+        self.pause(COUNTER_PAUSE * self.errors_in_a_row.min(MAX_BACKOFF_FACTOR));
         None
     }
 
@@ -209,14 +249,10 @@ impl LoadClient {
         &mut self,
         writer: u8,
         number: u32,
-        sent_at: u64,
-        write: &redis::Cmd,
+        write: impl FnOnce(&mut Connection) -> RedisResult<Executor>,
     ) -> bool {
-        let shared_pool = writer_uses_shared_pool(writer);
-        let result = self.with_connection(|c| match shared_pool {
-            true => write.exec(c).map(|()| (0, None)),
-            false => write_and_identify(c, write),
-        });
+        let sent_at = now_us();
+        let result = self.with_connection(write);
         if let Some((via, (executed_by, promotion))) = result {
             self.history.record_ack(
                 writer,
@@ -224,6 +260,11 @@ impl LoadClient {
             );
         }
         result.is_some()
+    }
+
+    /// Sleeps for a multiple of [`LoadConfig::write_interval`].
+    fn pause(&self, intervals: u32) {
+        self.sleep(self.write_interval * intervals);
     }
 
     /// Sleeps, but wakes early when the workload stops.
@@ -246,12 +287,20 @@ pub fn writer_uses_shared_pool(writer: u8) -> bool {
     writer % 2 == 1 && is_shared_mode()
 }
 
-/// Sends a write in one pipeline with commands that identify the server. Returns the server's host
-/// and the first 16 digits of its replication id, which change with every promotion.
+/// The host of the Redis that executed a write, and the first 16 digits of its replication id,
+/// which change with every promotion.
+type Executor = (u8, Option<u64>);
+const UNKNOWN_EXECUTOR: Executor = (0, None);
+
+/// Sends a write in one pipeline with commands that identify the server.
 fn write_and_identify(
     connection: &mut Connection,
+    writer: u8,
     write: &redis::Cmd,
-) -> RedisResult<(u8, Option<u64>)> {
+) -> RedisResult<Executor> {
+    if writer_uses_shared_pool(writer) {
+        return write.exec(connection).map(|()| UNKNOWN_EXECUTOR);
+    }
     let mut pipe = redis::pipe();
     pipe.add_command(write.clone()).ignore();
     pipe.cmd("CONFIG").arg("GET").arg("replica-announce-ip");
@@ -266,25 +315,67 @@ fn write_and_identify(
     Ok((executed_by, promotion.filter(|_| master)))
 }
 
-/// Writes new keys. A failed write is not repeated, so each acknowledgement belongs to one attempt.
-fn run_writer(client: &mut LoadClient, id: u8, pause: Duration) {
+/// Writes new numbers. A failed write is not repeated, so each acknowledgement belongs to one
+/// attempt.
+fn run_writer(client: &mut LoadClient, id: u8, kind: WriterKind) {
+    let history = Arc::clone(&client.history);
     let mut number = 0;
     while client.is_running() {
         if number % REBALANCE_AFTER_WRITES == 0 {
             client.connection = None;
             client.endpoint_index = id.into();
         }
-        let sent_at = now_us();
-        let mut set = redis::cmd("SET");
-        set.arg(write_key(id, number)).arg(number);
-        client.write_and_record(id, number, sent_at, &set);
+        client.write_and_record(id, number, |c| write_number(c, &history, id, kind, number));
         number += 1;
-        std::thread::sleep(pause);
+        client.pause(if kind == WriterKind::Set { 1 } else { OTHER_WRITER_PAUSE });
     }
 }
 
+fn write_number(
+    connection: &mut Connection,
+    history: &ClientHistory,
+    writer: u8,
+    kind: WriterKind,
+    number: u32,
+) -> RedisResult<Executor> {
+    const SCRIPT: &str = "return redis.call('SET', KEYS[1], ARGV[1])";
+    let key = history.write_key(writer, number);
+    match kind {
+        WriterKind::Set => {
+            return write_and_identify(connection, writer, redis::cmd("SET").arg(key).arg(number));
+        }
+        WriterKind::Script | WriterKind::SlowScript => {
+            redis::cmd("EVAL").arg((SCRIPT, 1, key, number)).exec(connection)?;
+        }
+        WriterKind::Transaction => {
+            let mut pipe = redis::pipe();
+            pipe.cmd("MULTI").cmd("INCR").arg(history.key("credit"));
+            pipe.cmd("SET").arg(key).arg(number);
+            pipe.cmd("DECR").arg(history.key("debit")).cmd("EXEC");
+            let replies: Vec<Value> = pipe.query(connection)?;
+            // No fault may leave half of a transaction.
+            let is_balanced = matches!(replies.last(), Some(Value::Array(executed))
+                if matches!(executed[..], [Value::Int(credit), Value::Okay, Value::Int(debit)]
+                    if credit == -debit));
+            if !is_balanced {
+                let (kind, detail) =
+                    (redis::ErrorKind::UnexpectedReturnType, format!("{replies:?}"));
+                return Err((kind, "a transaction is not whole", detail).into());
+            }
+        }
+        WriterKind::Stream => {
+            let entry = (history.key(STREAM), format!("1-{number}"), "number", number);
+            redis::cmd("XADD").arg(entry).exec(connection)?;
+        }
+        WriterKind::Queue => {
+            redis::cmd("RPUSH").arg(history.key(QUEUE)).arg(number).exec(connection)?;
+        }
+    }
+    Ok(UNKNOWN_EXECUTOR)
+}
+
 /// Writes new keys with scripts that first keep Redis busy for a random part of `max_seconds`.
-fn run_script_writer(client: &mut LoadClient, id: u8, max_seconds: u32) {
+fn run_slow_script_writer(client: &mut LoadClient, id: u8, max_seconds: u32) {
     const SCRIPT: &str = "local x = 0 for i = 1, tonumber(ARGV[1]) do x = x + i end \
                           return redis.call('SET', KEYS[1], ARGV[1])";
     // The script's iterations per second are measured, because servers and machines differ by a
@@ -296,8 +387,8 @@ fn run_script_writer(client: &mut LoadClient, id: u8, max_seconds: u32) {
         let eighths = 1 + sent_at % (8 * u64::from(max_seconds));
         let iterations = rate / 8 * eighths;
         let mut script = redis::cmd("EVAL");
-        script.arg(SCRIPT).arg(1).arg(write_key(id, number)).arg(iterations);
-        if client.write_and_record(id, number, sent_at, &script) {
+        script.arg(SCRIPT).arg(1).arg(client.history.write_key(id, number)).arg(iterations);
+        if client.write_and_record(id, number, |c| write_and_identify(c, id, &script)) {
             let measured = iterations * 1_000_000 / (now_us() - sent_at).max(1);
             rate = ((rate + measured) / 2).clamp(500_000, 2 * rate);
         }
@@ -321,9 +412,8 @@ fn run_counter_client(
         let Some(counter) = confirmed.get(index) else { return };
         let floor = counter.load(Ordering::SeqCst);
         let command = if increment { "INCR" } else { "GET" };
-        let query = |c: &mut Connection| {
-            redis::cmd(command).arg(format!("counter:{index}")).query::<Option<u64>>(c)
-        };
+        let key = client.history.key(&format!("counter:{index}"));
+        let query = |c: &mut Connection| redis::cmd(command).arg(key).query::<Option<u64>>(c);
         if let Some((via, value)) = client.with_connection(query) {
             let value = value.unwrap_or(0);
             if value < floor || (increment && value == floor) {
@@ -343,7 +433,7 @@ fn run_counter_client(
             client.connection = None;
             client.endpoint_index += 1;
         }
-        std::thread::sleep(Duration::from_millis(5));
+        client.pause(COUNTER_PAUSE);
     }
 }
 
@@ -362,11 +452,13 @@ fn run_register_client(client: &mut LoadClient, id: u8) {
         let written = rng.chance(1, 2).then_some(number << 8 | u64::from(id));
         let history = Arc::clone(&client.history);
         let request = history.registers.start(register, written);
-        let result = client.with_connection(|c| registers::access_register(c, register, written));
+        let result = client.with_connection(|c| {
+            registers::access_register(c, &history.key_prefix, register, written)
+        });
         if let Some((_, value)) = result {
             history.registers.finish(request, value);
         }
-        std::thread::sleep(REGISTER_PAUSE);
+        client.pause(REGISTER_PAUSE);
     }
 }
 
@@ -386,7 +478,7 @@ fn run_reply_checker(client: &mut LoadClient, id: u8) {
             client.history.record_wrong_reply(via, &mismatch);
             client.connection = None;
         }
-        std::thread::sleep(Duration::from_millis(15));
+        client.pause(PIPELINE_PAUSE);
     }
 }
 
@@ -445,11 +537,12 @@ impl ReplyChecker {
 }
 
 fn run_publisher(client: &mut LoadClient) {
+    let channel = client.history.key("news");
     let mut number: u64 = 0;
     while client.is_running() {
         number += 1;
         if client
-            .with_connection(|c| redis::cmd("PUBLISH").arg("news").arg(number).exec(c))
+            .with_connection(|c| redis::cmd("PUBLISH").arg(&channel).arg(number).exec(c))
             .is_none()
         {
             client.history.record_publish_error(number);
@@ -464,7 +557,7 @@ fn run_subscriber(client: &mut LoadClient) {
         let (history, stop) = (Arc::clone(&client.history), Arc::clone(&client.stop));
         client.with_connection(|c| {
             let mut pubsub = c.as_pubsub();
-            pubsub.subscribe("news")?;
+            pubsub.subscribe(history.key("news"))?;
             loop {
                 history.record_message(pubsub.get_message()?.get_payload()?);
                 if stop.load(Ordering::Relaxed) {
@@ -475,24 +568,35 @@ fn run_subscriber(client: &mut LoadClient) {
     }
 }
 
-fn run_pusher(client: &mut LoadClient) {
-    let mut number: u64 = 0;
+/// Takes jobs from the queue. This client is blocked most of the time.
+fn run_queue_worker(client: &mut LoadClient) {
+    let mut take = redis::cmd("BLMOVE");
+    take.arg((client.history.key(QUEUE), client.history.key(FINISHED_JOBS), "LEFT", "RIGHT", 1));
     while client.is_running() {
-        number += 1;
-        client.with_connection(|c| redis::cmd("RPUSH").arg("queue").arg(number).exec(c));
-        client.sleep(Duration::from_millis(300));
+        if let Some((_, Some(number))) = client.with_connection(|c| take.query(c)) {
+            client.history.record_pop(QUEUE, number);
+        }
     }
 }
 
-/// Pops the queue. This client is blocked in `BLPOP` most of the time.
-fn run_popper(client: &mut LoadClient) {
+/// Reads the stream in a consumer group, and acknowledges its entries. This client is blocked most
+/// of the time.
+fn run_stream_consumer(client: &mut LoadClient) {
+    let history = Arc::clone(&client.history);
+    let stream = history.key(STREAM);
+    let mut read = redis::cmd("XREADGROUP");
+    read.arg(("GROUP", "workers", "worker", "BLOCK", 1000, "STREAMS", &stream, ">"));
     while client.is_running() {
-        let popped = client.with_connection(|c| {
-            redis::cmd("BLPOP").arg("queue").arg(1).query::<Option<(String, u64)>>(c)
+        client.with_connection(|c| match read.query(c) {
+            Ok(reply) => stream_numbers(&reply).into_iter().try_for_each(|number| {
+                history.record_pop(STREAM, number);
+                redis::cmd("XACK").arg((&stream, "workers", format!("1-{number}"))).exec(c)
+            }),
+            Err(error) if error.code() == Some("NOGROUP") => {
+                redis::cmd("XGROUP").arg(("CREATE", &stream, "workers", 0, "MKSTREAM")).exec(c)
+            }
+            Err(error) => Err(error),
         });
-        if let Some((_, Some((_, number)))) = popped {
-            client.history.record_pop(number);
-        }
     }
 }
 
