@@ -15,7 +15,7 @@ use super::args::BackupArgs;
 use super::error::{CommandError, EXIT_FAILED, EXIT_USAGE};
 use super::node_api;
 use super::node_api::FetchedResponse;
-use super::terminal::{ProgressReporter, format_bytes, print_line};
+use super::terminal::{ProgressReporter, format_bytes, print_error, print_line, sanitize};
 
 /// How long the node may take to respond. This exceeds the 20 s for which the node waits for Redis.
 const BACKUP_RESPONSE_TIMEOUT: Duration = Duration::from_secs(25);
@@ -79,6 +79,10 @@ async fn download_backup(
 ) -> Result<u64, CommandError> {
     let addr = node_api::normalize_addr(addr);
     let mut download = request_backup(&addr, secret, progress).await?;
+    if let Some(note) = &download.note {
+        progress.clear();
+        print_error(&sanitize(note));
+    }
     let to_failure = |reason: String| (EXIT_FAILED, format!("there is no new file: {reason}"));
     loop {
         let chunk = match timeout(STALL_TIMEOUT, download.next_chunk()).await {

@@ -36,7 +36,7 @@ use tokio::task::JoinSet;
 
 use crate::backup::api::BackupEndpoint;
 use crate::backup::store::BackupStore;
-use crate::backup::{BackupReport, BackupTask};
+use crate::backup::{BackupHandle, BackupReport, BackupTask};
 use crate::import::api::ImportEndpoint;
 use crate::import::{ImportStatus, ImportTask, OldServerAddress, PeerHttpClient};
 use crate::replacer::DataReplacer;
@@ -85,6 +85,7 @@ pub struct DatasetReport {
 
 /// The running tasks. Dropping this value cancels them.
 pub struct DatasetServices {
+    pub backups: BackupHandle,
     backup: watch::Sender<BackupReport>,
     import: watch::Sender<ImportStatus>,
     import_problem: watch::Sender<Option<Problem>>,
@@ -104,8 +105,12 @@ impl DatasetServices {
     ) -> anyhow::Result<(DatasetServices, DatasetEndpoints)> {
         let DatasetContext { config, me, hive_name, redis, status, admin_calls, journal, keyring } =
             context;
+        let backup = watch::Sender::default();
+        let backup_task =
+            BackupTask::new(config, me, hive_name, redis, status.clone(), backup.clone());
         let mut services = DatasetServices {
-            backup: watch::Sender::default(),
+            backups: backup_task.handle(),
+            backup,
             import: watch::Sender::default(),
             import_problem: watch::Sender::default(),
             initial_restore: watch::Sender::default(),
@@ -122,9 +127,7 @@ impl DatasetServices {
         };
 
         let (backup_requests, receiver) = mpsc::channel(BACKUP_REQUEST_QUEUE_SIZE);
-        let report = services.backup.clone();
-        let task = BackupTask::new(config, me, hive_name, redis, status.clone(), report);
-        services.tasks.spawn(task.run(receiver));
+        services.tasks.spawn(backup_task.run(receiver));
 
         let (restore_requests, receiver) = mpsc::channel(1);
         services.tasks.spawn(restore::run(replacer.clone(), receiver));

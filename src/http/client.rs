@@ -33,6 +33,9 @@ use zeroize::Zeroizing;
 const MAX_RESPONSE_HEAD_BYTES: usize = 16 << 10;
 const MAX_RESPONSE_BODY_BYTES: u64 = 4 << 20;
 
+/// The header of a download with a sentence that the person who asked for it should read.
+pub const NOTE_HEADER: &str = "redis-hive-note";
+
 /// A response with its complete body.
 #[derive(Debug)]
 pub struct FetchedResponse {
@@ -88,6 +91,8 @@ pub async fn upgrade(
 /// A response of any size, whose body is read in chunks.
 pub struct Download {
     pub code: u16,
+    /// The header [`NOTE_HEADER`].
+    pub note: Option<String>,
     body: Incoming,
 }
 
@@ -101,7 +106,11 @@ impl Download {
         let stream = TcpStream::connect(addr).await?;
         let head = Request::get(path).version(Version::HTTP_10);
         let response = send(stream, build_request(head, addr, secret, Empty::new())?).await?;
-        Ok(response.map(|it| Download { code: it.status().as_u16(), body: it.into_body() }))
+        Ok(response.map(|response| {
+            let note = response.headers().get(NOTE_HEADER).and_then(|note| note.to_str().ok());
+            let note = note.map(str::to_owned);
+            Download { code: response.status().as_u16(), note, body: response.into_body() }
+        }))
     }
 
     /// The next part of the body; `None` at the end of the connection. The caller has to check that

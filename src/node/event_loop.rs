@@ -367,6 +367,11 @@ impl Node {
         if let Some(announcer) = &mut self.announcer {
             announcer.publish(&view);
         }
+        let in_sync = view.copy.is_some_and(|copy| copy.in_sync);
+        match view.leadership {
+            Some(_) => self.dataset.backups.record_master(in_sync),
+            None => self.dataset.backups.record_no_master(self.election.best_redis()),
+        }
         let redis_status = Arc::new(self.redis.status().borrow().clone());
         self.update_client_limits(&view, &redis_status);
         let successors = find_successors(&view, self.local_redis);
@@ -465,6 +470,14 @@ impl Node {
     pub async fn shut_down(&mut self) {
         self.proxies().for_each(Proxy::shutdown);
         self.peers.shutdown().await;
+        // No client can write any more, so this backup has every acknowledged write.
+        if let Some(run_id) = self.election.last_copy().filter(|_| !self.shutdown.is_forced()) {
+            tokio::select! {
+                () = self.dataset.backups.write_last(run_id) => {}
+                _ = self.terminate.recv() => {}
+                _ = self.interrupt.recv() => {}
+            }
+        }
         tracing::info!(event = "stopped", "stopped");
     }
 

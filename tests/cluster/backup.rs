@@ -20,7 +20,7 @@ use crate::helpers::commands::{
     SECRET, assert_refused, assert_succeeds, cli_command, create_dir, run_cli, secret_flag,
     sorted_files, take_backup,
 };
-use crate::helpers::hive::{Hive, LONG_TIMEOUT, all_but};
+use crate::helpers::hive::{Hive, LONG_TIMEOUT, QUORUM_FLAGS, all_but};
 use crate::helpers::old_server::bearer;
 use crate::helpers::problems::{read_status, wait_for_problem, wait_for_status};
 use crate::helpers::servers::{
@@ -161,6 +161,53 @@ fn the_command_saves_exactly_the_data_from_a_replica() {
     unauthorized.env("HIVE_SECRET", "another-secret-that-is-wrong");
     assert_refused(unauthorized, "secret");
     assert!(files_ending_in(hive.dir(), "part").is_empty(), "an unfinished file is left");
+}
+
+/// The survivor is detached, and Redis sends no full sync in that state.
+#[test]
+fn the_command_saves_the_best_copy_when_the_quorum_is_lost() {
+    let Some(mut hive) = Hive::with_flags(3, &QUORUM_FLAGS) else { return };
+    let master = hive.wait_until_stable().master;
+    let [survivor, other] = all_but(master);
+    // A value of several chunks, and names of every length that RDB encodes differently.
+    let large: String =
+        (0..40_000_u32).map(|n| format!("{:x}", n.wrapping_mul(n) ^ n << 9)).collect();
+    let long_names = [100, 20_000].map(|length| "k".repeat(length));
+    let mut connection = open(&hive, hive.write_addr(1));
+    for name in &long_names {
+        query::<()>(&mut connection, &format!("SET {name} {large}")).expect("Redis answers");
+    }
+    write_mixed_types(&hive, 2);
+    [master, other].into_iter().for_each(|host| hive.kill(host, NodePart::Both));
+    wait::until("the survivor is detached", || {
+        hive.info_field(survivor, "master_port").as_deref() == Some("1")
+    });
+    let file = hive.dir().join("dump.rdb");
+    let output =
+        assert_succeeds(cli_command(&hive, survivor, &["backup", &file.to_string_lossy()]));
+    let which = format!("the Redis of {}, with 508 keys", hive.redis_addr(survivor).ip());
+    assert!(output.contains(&which), "{output}");
+    let _server = hive.start_server_from_file(&file, 200);
+    let expected = dump_keys(&hive, survivor);
+    assert!(expected.len() == 508 && dump_keys(&hive, 200) == expected, "the file has other data");
+}
+
+/// The hive is scaled to 0 while clients write, one of them directly to the master.
+#[test]
+fn the_last_copy_is_saved_with_every_acknowledged_write() {
+    let flags = ["--backup-every=1h", "--last-copy-timeout=2s"];
+    let Some((mut hive, dir)) = hive_with_backup_dir(2, &flags) else { return };
+    let master = hive.wait_until_stable().master;
+    let writers = [("proxy", hive.write_addr(master)), ("direct", hive.redis_addr(master))]
+        .map(|(name, addr)| Writer::start(&hive, name, &[addr]));
+    wait_for_backup(&dir);
+    hive.send_sigterm(3 - master);
+    wait_for_status(&hive, 3 - master, "it stops", |status| status.role == ReportedRole::Draining);
+    hive.stop_gracefully(master, NodePart::Sidecar);
+    hive.kill(master, NodePart::Both);
+    let acked = writers.map(|writer| writer.stop().acked).concat();
+    let _server = hive.start_server_from_file(&wait_for_backup(&dir), 200);
+    assert_eq!(missing_keys_at(&hive, hive.redis_addr(200), &acked).len(), 0, "writes are lost");
 }
 
 /// A backup has the data of one moment: all writes before it, and none after it.

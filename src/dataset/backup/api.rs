@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::unfold;
+use hive_http::client::NOTE_HEADER;
 use hive_http::response::{HttpResponse, admin_response, streamed_response};
 use hive_http::server::{HttpContext, redirect_to_node};
 use hive_redis::rdb::RdbChunk;
@@ -70,7 +71,7 @@ fn download_response(
     download: BackupDownload,
     permit: OwnedSemaphorePermit,
 ) -> HttpResponse {
-    let BackupDownload { name, bytes, chunks } = download;
+    let BackupDownload { name, bytes, note, chunks } = download;
     let chunks = unfold((chunks, context.clone(), permit), |(mut chunks, context, permit)| async {
         let chunk = match chunks.recv().await {
             Some(RdbChunk::Bytes(bytes)) => Ok(bytes.into()),
@@ -86,6 +87,9 @@ fn download_response(
     let headers = response.headers_mut();
     if let Some(bytes) = bytes {
         headers.insert(CONTENT_LENGTH, bytes.into());
+    }
+    if let Some(note) = note.and_then(|note| HeaderValue::from_str(&note).ok()) {
+        headers.insert(NOTE_HEADER, note);
     }
     if let Ok(name) = HeaderValue::from_str(&format!("attachment; filename=\"{name}\"")) {
         headers.insert(CONTENT_DISPOSITION, name);

@@ -3,6 +3,9 @@
 //! All nodes see the same state of the hive and choose the same writer (`plan`). A backup is read
 //! from a Redis as a full sync, which makes that Redis fork. So only one backup runs in a hive at a
 //! time: a node announces its backup in its heartbeats, and waits if another node does so too.
+//!
+//! While the hive has no master, a client gets the copy that the election ranks first. The node
+//! with the last copy writes one more backup before it exits ([`BackupHandle`]).
 
 pub mod api;
 mod plan;
@@ -11,12 +14,12 @@ pub(crate) mod store;
 use std::io;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use hive_config::Config;
-use hive_election::{BackupFlag, NodeId, RedisAddr};
+use hive_election::{BackupFlag, NodeId, RunId};
 use hive_net::lock;
-use hive_redis::rdb::{FullSyncHeader, RdbChunk, forward_validated, receive_rdb};
+use hive_redis::rdb::{FullSyncHeader, RdbChunk, dump_keys, forward_validated, receive_rdb};
 use hive_redis::{FILE_FINISH_TIMEOUT, RedisController, RedisSettings};
 use hive_status::problem::{Code, Problem};
 use hive_status::{BackupStatus, Status};
@@ -42,6 +45,10 @@ const BACKUP_RETRY_DELAY: Duration = Duration::from_secs(600);
 const BACKUP_ANNOUNCE_DELAY: Duration = Duration::from_secs(1);
 /// How often a running backup checks whether a replica needs the master for a full sync.
 const BACKUP_CONFLICT_INTERVAL: Duration = Duration::from_millis(250);
+/// How long writes stay paused after each renewal during the last backup. If only the sidecar
+/// restarts, its Redis must soon accept writes again.
+const WRITE_PAUSE_MS: &str = "3000";
+const WRITE_PAUSE_RENEWAL: Duration = Duration::from_millis(500);
 
 /// A client's request to download a backup.
 #[derive(Debug)]
@@ -70,6 +77,8 @@ pub struct BackupDownload {
     pub name: String,
     /// The length of the file; `None` for a fresh copy, whose length is not known in advance.
     pub bytes: Option<u64>,
+    /// Which copy this is, if it may lack acknowledged writes.
+    pub note: Option<String>,
     pub chunks: mpsc::Receiver<RdbChunk>,
 }
 
@@ -202,6 +211,7 @@ impl BackupTask {
             report: report.clone(),
             semaphore: Arc::new(Semaphore::new(1)),
             hive_name: hive_name.into(),
+            copies: Arc::default(),
         };
         BackupTask {
             schedule,
@@ -215,6 +225,11 @@ impl BackupTask {
             last_failure: None,
             was_writer: false,
         }
+    }
+
+    pub fn handle(&self) -> BackupHandle {
+        let store = self.schedule.as_ref().map(|schedule| schedule.store.clone());
+        BackupHandle { runner: self.runner.clone(), store }
     }
 
     pub async fn run(mut self, mut requests: mpsc::Receiver<BackupRequest>) {
@@ -297,11 +312,7 @@ impl BackupTask {
             .or_else(|| future_backup.map(|file| Problem::new(Code::BackupAhead, &[&me, file])));
         self.report.send_if_modified(|report| {
             if let Some(description) = problem.as_deref().filter(|_| report.problem != problem) {
-                tracing::warn!(
-                    event = "backup_failed",
-                    what = description,
-                    "the backups need attention"
-                );
+                log_failure(description);
             }
             (report.newest, report.can_write, report.problem) = (newest, can_write, problem);
             report.directory_read = true;
@@ -317,8 +328,7 @@ impl BackupTask {
     fn handle_outcome(&mut self, outcome: BackupOutcome) {
         match outcome {
             BackupOutcome::Written(backup) => {
-                let (file, bytes) = (&*backup.name, backup.bytes);
-                tracing::info!(event = "backup_written", file, bytes, "wrote a backup");
+                log_written(&backup);
                 self.last_failure = None;
                 self.publish(Some(backup), true);
             }
@@ -380,7 +390,74 @@ fn start_download(store: BackupStore, backup: BackupFile) -> BackupLookup {
     let (name, bytes) = (backup.name.clone(), Some(backup.bytes));
     // After a read error, `RdbChunk::End` is not sent, which aborts the download.
     spawn_blocking(move || store.send(&backup, &sender));
-    BackupLookup::Local(BackupDownload { name, bytes, chunks })
+    BackupLookup::Local(BackupDownload { name, bytes, note: None, chunks })
+}
+
+/// What the election knows about the copies, beyond the status.
+#[derive(Clone, Copy, Debug, Default)]
+struct CopyFacts {
+    /// The Redis with the best copy in reach, while the hive has no master.
+    best_without_master: Option<RunId>,
+    /// When the local copy was last in sync under a leader, in seconds since the Unix epoch.
+    in_sync_at: u64,
+}
+
+/// The node's access to the backups.
+pub struct BackupHandle {
+    runner: BackupRunner,
+    store: Option<BackupStore>,
+}
+
+impl BackupHandle {
+    /// Records that the hive has a master, and whether the local copy is in sync.
+    pub fn record_master(&self, in_sync: bool) {
+        let mut copies = lock(&self.runner.copies);
+        copies.best_without_master = None;
+        if in_sync {
+            let now = SystemTime::now().duration_since(UNIX_EPOCH);
+            copies.in_sync_at = now.unwrap_or_default().as_secs();
+        }
+    }
+
+    /// Records that the hive has no master, and which Redis has the best copy in reach.
+    pub fn record_no_master(&self, best: Option<RunId>) {
+        lock(&self.runner.copies).best_without_master = best;
+    }
+
+    /// Writes a backup of the local Redis, which has the last copy and is about to stop. The
+    /// proxies must be closed by then.
+    pub async fn write_last(&self, run_id: RunId) {
+        let source = plan::source_without_master(&self.runner.status(), run_id);
+        let (Some(store), Some((source, _))) = (self.store.clone(), source) else { return };
+        // A copy that has been cut off since before the newest backup has older data, and would
+        // take the place of that backup for `--restore-from`.
+        let newest_at = self.runner.report.borrow().newest.as_ref().map(|newest| newest.started_at);
+        if !source.has_data || newest_at > Some(lock(&self.runner.copies).in_sync_at) {
+            return;
+        }
+        let _permit = self.runner.semaphore.acquire().await;
+        // Clients that use the master directly must not get a write acknowledged either.
+        let mut pause = JoinSet::new();
+        if !source.is_detached {
+            let (paused, is_paused) = oneshot::channel();
+            pause.spawn(self.runner.clone().keep_writes_paused(paused));
+            let _ = timeout(DIRECTORY_TIMEOUT, is_paused).await;
+        }
+        let write = move |header: FullSyncHeader, chunks| store.write(header.offset, chunks);
+        match self.runner.fetch(&source, write).await {
+            Ok(backup) => log_written(&backup),
+            Err(reason) => log_failure(&format!("the last copy stops without a backup: {reason}")),
+        }
+    }
+}
+
+fn log_written(backup: &BackupFile) {
+    let (file, bytes) = (&*backup.name, backup.bytes);
+    tracing::info!(event = "backup_written", file, bytes, "wrote a backup");
+}
+
+fn log_failure(what: &str) {
+    tracing::warn!(event = "backup_failed", what, "the backups need attention");
 }
 
 /// Reads a full sync from a Redis, for a file or for a client.
@@ -395,6 +472,7 @@ struct BackupRunner {
     /// Has one permit, so that this node runs one full sync at a time.
     semaphore: Arc<Semaphore>,
     hive_name: Arc<str>,
+    copies: Arc<Mutex<CopyFacts>>,
 }
 
 /// How an attempt to write a backup ended.
@@ -422,9 +500,25 @@ impl BackupRunner {
         self.status.borrow().clone()
     }
 
+    /// Pauses the writes of the local Redis until this future is dropped, and a moment longer.
+    /// `paused` is dropped when the pause has begun, or cannot begin.
+    async fn keep_writes_paused(self, paused: oneshot::Sender<()>) -> Option<()> {
+        let connector = self.redis.connector(self.redis.local.clone()?, "backup-");
+        let (connection, mut paused) = (connector.connect().await.ok()?, Some(paused));
+        loop {
+            connection.query(&["CLIENT", "PAUSE", WRITE_PAUSE_MS, "WRITE"]).await;
+            paused.take();
+            sleep(WRITE_PAUSE_RENEWAL).await;
+        }
+    }
+
     /// Announces a backup and waits until the other nodes know of it. Returns the Redis to read
-    /// from, or why the backup has to wait.
-    async fn acquire(&self) -> Result<(BackupPermit, BackupSource), String> {
+    /// from and a note about it, or why the backup has to wait. Only a client gets a copy that is
+    /// not in sync: in the directory it would pass for the newest data.
+    async fn acquire(
+        &self,
+        for_client: bool,
+    ) -> Result<(BackupPermit, BackupSource, Option<String>), String> {
         let busy = || "this node makes another copy".to_owned();
         let permit = Arc::clone(&self.semaphore).try_acquire_owned().map_err(|_| busy())?;
         plan::check_no_other_backup(&self.status(), None)?;
@@ -434,9 +528,14 @@ impl BackupRunner {
         let status = self.status();
         // If two nodes announce at the same time, the node with the lower address continues.
         plan::check_no_other_backup(&status, Some(self.me))?;
-        let source = plan::choose_source(&status, self.me)?;
+        let best = lock(&self.copies).best_without_master.filter(|_| for_client);
+        let (source, note) = match best.and_then(|best| plan::source_without_master(&status, best))
+        {
+            Some((source, note)) => (source, Some(note)),
+            None => (plan::choose_source(&status, self.me)?, None),
+        };
         self.report.send_modify(|report| report.copies_requested += 1);
-        Ok((backup_permit, source))
+        Ok((backup_permit, source, note))
     }
 
     /// Waits until a replica needs a full sync from the master that this backup is read from.
@@ -452,13 +551,13 @@ impl BackupRunner {
 
     /// Writes a backup to the directory.
     async fn write_to_store(&self, store: BackupStore) -> BackupOutcome {
-        let (_permit, source) = match self.acquire().await {
+        let (_permit, source, _) = match self.acquire(false).await {
             Ok(acquired) => acquired,
             Err(reason) => return BackupOutcome::Postponed(reason),
         };
         let write = move |header: FullSyncHeader, chunks| store.write(header.offset, chunks);
         tokio::select! {
-            written = self.fetch(source.addr, write) => match written {
+            written = self.fetch(&source, write) => match written {
                 Ok(backup) => BackupOutcome::Written(backup),
                 Err(reason) => BackupOutcome::Failed(reason),
             },
@@ -468,7 +567,7 @@ impl BackupRunner {
 
     /// Sends a fresh copy to a client, without writing a file.
     async fn stream_to_client(&self, response_tx: oneshot::Sender<BackupLookup>) {
-        let (_permit, source) = match self.acquire().await {
+        let (_permit, source, note) = match self.acquire(true).await {
             Ok(acquired) => acquired,
             Err(reason) => {
                 // The client may have disconnected.
@@ -481,13 +580,13 @@ impl BackupRunner {
         let write = move |header: FullSyncHeader, chunks| {
             let (sender, receiver) = mpsc::channel(DOWNLOAD_QUEUE_SIZE);
             let name = BackupStore::file_name(&hive_name, SystemTime::now(), header.offset);
-            let download = BackupDownload { name, bytes: None, chunks: receiver };
+            let download = BackupDownload { name, bytes: None, note, chunks: receiver };
             let client = lock(&client).take().ok_or("the client has left")?;
             client.send(BackupLookup::Local(download)).map_err(|_| "the client has left")?;
             forward_validated(chunks, &sender).map_err(|error| error.to_string())
         };
         let result = tokio::select! {
-            sent = self.fetch(source.addr, write) => sent,
+            sent = self.fetch(&source, write) => sent,
             reason = self.wait_for_conflict(&source) => Err(reason),
         };
         if let (Err(reason), Some(client)) = (result, lock(&response_tx).take()) {
@@ -495,9 +594,8 @@ impl BackupRunner {
         }
     }
 
-    /// Receives a full sync from the Redis at `source`, or from the local Redis if `source` is
-    /// `None`. `write` consumes the data in a thread that may block. Dropping the future closes the
-    /// connection, which makes Redis cancel the full sync.
+    /// Receives the data of `source`. `write` consumes it in a thread that may block. Dropping the
+    /// future closes the connection, which makes Redis cancel the full sync.
     ///
     /// The connection announces no port and acknowledges nothing, so neither Redis nor the hive
     /// counts it as a replica.
@@ -507,18 +605,21 @@ impl BackupRunner {
     /// The error of Redis, of the connection or of `write`, as the end of a sentence.
     async fn fetch<T: Send + 'static>(
         &self,
-        source: Option<RedisAddr>,
+        source: &BackupSource,
         write: impl FnOnce(FullSyncHeader, mpsc::Receiver<RdbChunk>) -> Result<T, String>
         + Send
         + 'static,
     ) -> Result<T, String> {
-        let endpoint = source.map(Into::into).or_else(|| self.redis.local.clone());
+        let endpoint = source.addr.map(Into::into).or_else(|| self.redis.local.clone());
         let Some(endpoint) = endpoint else { return Err("this node has no Redis".to_owned()) };
         let connector = self.redis.connector(endpoint, "backup-");
-        let result = self
-            .shutdown
-            .run_until_cancelled(receive_rdb(connector, FILE_FINISH_TIMEOUT, write))
-            .await;
+        let transfer = async {
+            match source.is_detached {
+                true => dump_keys(connector, write).await,
+                false => receive_rdb(connector, FILE_FINISH_TIMEOUT, write).await,
+            }
+        };
+        let result = self.shutdown.run_until_cancelled(transfer).await;
         result.unwrap_or_else(|| Err("this node is stopping".to_owned()))
     }
 }

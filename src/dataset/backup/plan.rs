@@ -3,7 +3,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use hive_election::{BackupFlag, NodeId, RedisAddr};
+use hive_election::{BackupFlag, NodeId, RedisAddr, RunId};
 use hive_status::{RedisStatus, ReportedCopyState, ReportedRedisRole, ReportedRole, Status};
 
 /// The Redis from which a backup is read.
@@ -13,6 +13,8 @@ pub(super) struct BackupSource {
     pub addr: Option<RedisAddr>,
     /// The source is the master, which happens only if no replica is in sync.
     pub is_master: bool,
+    /// The source is a replica without a master, which sends no full sync.
+    pub is_detached: bool,
     /// The source has at least one key.
     pub has_data: bool,
 }
@@ -22,6 +24,7 @@ struct BackupCandidate<'a> {
     addr: SocketAddr,
     redis: &'a RedisStatus,
     is_local: bool,
+    is_stopping: bool,
     can_write: bool,
 }
 
@@ -43,29 +46,30 @@ fn has_flag(flags: &[String], flag: BackupFlag) -> bool {
     flags.iter().any(|it| it == flag.as_str())
 }
 
-/// The reachable nodes that have a Redis and are not stopping, sorted by address. `can_write` is
-/// whether this node can write to its backup directory.
+/// The reachable nodes that have a Redis, sorted by address. Stopping nodes count only if no other
+/// copy is in sync. `can_write` is whether this node can write to its backup directory.
 fn backup_candidates(status: &Status, me: NodeId, can_write: bool) -> Vec<BackupCandidate<'_>> {
-    let peers =
-        status.peers.iter().filter(|it| it.reachable && it.role != Some(ReportedRole::Draining));
-    let peers = peers.filter_map(|peer| {
+    let peers = status.peers.iter().filter(|peer| peer.reachable).filter_map(|peer| {
         let can_write = has_flag(&peer.backups, BackupFlag::Capable);
         Some(BackupCandidate {
             addr: peer.addr,
             redis: peer.redis.as_ref()?,
             is_local: false,
+            is_stopping: peer.role == Some(ReportedRole::Draining),
             can_write,
         })
     });
-    let local = (status.role != ReportedRole::Draining && status.redis.role.is_some()).then_some(
-        BackupCandidate {
-            addr: node_socket_addr(me),
-            redis: &status.redis,
-            is_local: true,
-            can_write,
-        },
-    );
+    let local = status.redis.role.is_some().then_some(BackupCandidate {
+        addr: node_socket_addr(me),
+        redis: &status.redis,
+        is_local: true,
+        is_stopping: status.role == ReportedRole::Draining,
+        can_write,
+    });
     let mut nodes: Vec<_> = peers.chain(local).collect();
+    if nodes.iter().any(|node| node.is_in_sync() && !node.is_stopping) {
+        nodes.retain(|node| !node.is_stopping);
+    }
     nodes.sort_by_key(|node| node.addr);
     nodes
 }
@@ -95,7 +99,8 @@ pub(super) fn choose_source(status: &Status, me: NodeId) -> Result<BackupSource,
     } else {
         best.redis.addr.map(|it| RedisAddr::new(it.ip(), it.port()))
     };
-    let source = BackupSource { addr, is_master: best.is_master(), has_data: best.redis.keys > 0 };
+    let (is_master, has_data) = (best.is_master(), best.redis.keys > 0);
+    let source = BackupSource { addr, is_master, is_detached: false, has_data };
     let is_loading = |node: &&BackupCandidate| {
         node.redis.up && node.redis.state == Some(ReportedCopyState::Syncing)
     };
@@ -103,6 +108,30 @@ pub(super) fn choose_source(status: &Status, me: NodeId) -> Result<BackupSource,
         return Err(format!("the Redis of {} receives its copy", loading.addr.ip()));
     }
     check_may_continue(status, &source).map(|()| source)
+}
+
+/// The Redis with this run id as a source while the hive has no master, and a sentence that says
+/// which copy it has.
+pub(super) fn source_without_master(
+    status: &Status,
+    run_id: RunId,
+) -> Option<(BackupSource, String)> {
+    let run_id = Some(run_id.to_string());
+    let (ip, redis) = status.reachable_servers().find(|(_, redis)| redis.run_id == run_id)?;
+    let addr = redis.addr.filter(|_| ip != status.node);
+    let source = BackupSource {
+        addr: addr.map(|addr| RedisAddr::new(addr.ip(), addr.port())),
+        // A former master has no replicas that could need it for a full sync.
+        is_master: false,
+        is_detached: redis.role == Some(ReportedRedisRole::Replica),
+        has_data: redis.keys > 0,
+    };
+    let note = format!(
+        "the hive has no master, so this is the best copy in reach: the Redis of {ip}, with {} \
+         keys. A node that is out of reach may have later writes",
+        redis.keys
+    );
+    Some((source, note))
 }
 
 /// Checks that a backup from `source` may continue. A master forks for one full sync at a time, so
@@ -198,6 +227,9 @@ mod tests {
         assert_eq!(no_writer, None);
     }
 
+    const LOCAL_REPLICA: BackupSource =
+        BackupSource { addr: None, is_master: false, is_detached: false, has_data: true };
+
     fn source_of(modify: impl FnOnce(&mut Status)) -> Result<BackupSource, String> {
         let mut status = example_status();
         modify(&mut status);
@@ -206,21 +238,28 @@ mod tests {
 
     #[test]
     fn a_copy_is_read_from_a_replica_if_there_is_one() {
-        assert_eq!(
-            source_of(|_| ()),
-            Ok(BackupSource { addr: None, is_master: false, has_data: true })
-        );
+        assert_eq!(source_of(|_| ()), Ok(LOCAL_REPLICA));
         let third = Some(RedisAddr::new([10, 0, 0, 3].into(), 6379));
         assert_eq!(
             source_of(|it| it.redis.current = false),
-            Ok(BackupSource { addr: third, is_master: false, has_data: true })
+            Ok(BackupSource { addr: third, ..LOCAL_REPLICA })
         );
         let first = Some(RedisAddr::new([10, 0, 0, 1].into(), 6379));
         let master = source_of(|it| {
             it.redis.current = false;
             it.peers[1].reachable = false;
         });
-        assert_eq!(master, Ok(BackupSource { addr: first, is_master: true, has_data: true }));
+        assert_eq!(master, Ok(BackupSource { addr: first, is_master: true, ..LOCAL_REPLICA }));
+    }
+
+    #[test]
+    fn a_stopping_node_makes_the_due_backups_if_it_is_the_last_one() {
+        let last = |status: &mut Status| {
+            status.role = ReportedRole::Draining;
+            status.peers.iter_mut().for_each(|peer| peer.reachable = false);
+        };
+        assert_eq!(writer_of(last), Some(node(2)));
+        assert_eq!(source_of(last), Ok(LOCAL_REPLICA));
     }
 
     #[test]
@@ -234,7 +273,7 @@ mod tests {
         assert!(source_of(loading).is_err_and(|reason| reason.contains("10.0.0.3 receives")));
         let mut status = example_status();
         status.peers[1].redis.as_mut().expect("a Redis").complete = false;
-        let from = |master| BackupSource { addr: None, is_master: master, has_data: true };
+        let from = |master| BackupSource { is_master: master, ..LOCAL_REPLICA };
         assert!(check_may_continue(&status, &from(false)).is_ok());
         assert!(
             check_may_continue(&status, &from(true))

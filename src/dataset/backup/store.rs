@@ -54,6 +54,8 @@ pub struct BackupStore {
     dir: PathBuf,
     /// The start of the file names of this hive's backups.
     prefix: String,
+    /// The start that older versions used, if it is another one. Another hive may use it too.
+    legacy_prefix: Option<String>,
     /// The node as it appears in the names of unfinished files.
     node: String,
     retention: usize,
@@ -65,6 +67,7 @@ impl BackupStore {
         BackupStore {
             dir,
             prefix: backup_prefix(hive),
+            legacy_prefix: Some(legacy_prefix(hive)).filter(|it| *it != backup_prefix(hive)),
             node: sanitize_name(node),
             retention: retention.max(1),
         }
@@ -75,13 +78,24 @@ impl BackupStore {
         format!("{}{}_{offset}{BACKUP_SUFFIX}", backup_prefix(hive), format_compact_utc(now))
     }
 
-    /// All complete backups of this hive, oldest first.
+    /// All complete backups of this hive, oldest first. Files with the legacy prefix count only if
+    /// they are older than all others, and only until the others have taken their place: after
+    /// that they belong to another hive.
     pub fn list(&self) -> io::Result<Vec<BackupFile>> {
+        let own = self.list_with_prefix(&self.prefix)?;
+        let legacy_prefix = self.legacy_prefix.as_ref().filter(|_| own.len() <= self.retention);
+        let Some(legacy_prefix) = legacy_prefix else { return Ok(own) };
+        let mut legacy = self.list_with_prefix(legacy_prefix)?;
+        legacy.retain(|old| own.first().is_none_or(|first| old.started_at <= first.started_at));
+        Ok([legacy, own].concat())
+    }
+
+    fn list_with_prefix(&self, prefix: &str) -> io::Result<Vec<BackupFile>> {
         let mut backups = Vec::new();
         for entry in fs::read_dir(&self.dir)? {
             let entry = entry?;
             let Ok(name) = entry.file_name().into_string() else { continue };
-            let parsed = parse_backup_name(&name).filter(|_| name.starts_with(&self.prefix));
+            let parsed = parse_backup_name(&name).filter(|_| name.starts_with(prefix));
             let Some((_, started_at)) = parsed else { continue };
             // Another node may have deleted the file just now.
             let Ok(metadata) = entry.metadata() else { continue };
@@ -215,8 +229,19 @@ fn parse_backup_name(name: &str) -> Option<(&str, u64)> {
     Some((hive, parse_compact_utc(time)?))
 }
 
-/// The start of the file names of a hive's backups.
+/// The start of the file names of a hive's backups. A name that has to be changed for that gets a
+/// hash, or the hives `a_b` and `a-b` would delete and restore each other's backups.
 fn backup_prefix(hive: &str) -> String {
+    let (hive, prefix) = (hive.trim_end_matches('.'), legacy_prefix(hive));
+    if prefix == format!("{BACKUP_PREFIX}{hive}_") {
+        return prefix;
+    }
+    // FNV-1a, because the hash must be the same in every version.
+    let step = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
+    format!("{}-{:08x}_", prefix.trim_end_matches('_'), hive.bytes().fold(0x811c_9dc5, step))
+}
+
+fn legacy_prefix(hive: &str) -> String {
     let hive: String =
         sanitize_name(hive).trim_end_matches('.').chars().take(MAX_HIVE_NAME_LEN).collect();
     format!("{BACKUP_PREFIX}{hive}_")
@@ -311,6 +336,22 @@ mod tests {
         expected.sort_unstable();
         assert_eq!(file_names(&dir), expected);
         assert_eq!(store.other_hives().expect("listed"), ["other".to_owned()].into());
+    }
+
+    #[test]
+    fn hives_whose_names_differ_only_in_punctuation_keep_their_own_backups() {
+        let dir = tempdir().expect("a temporary directory");
+        let [underscore, dash] =
+            ["a_b", "a-b"].map(|hive| BackupStore::new(dir.path().to_owned(), hive, "10.0.0.1", 1));
+        let legacy = "backup_a-b_20260101T000000Z_9.rdb";
+        fs::write(dir.path().join(legacy), EMPTY_RDB).expect("a file");
+        assert_eq!(underscore.list().expect("listed").pop().expect("a backup").name, legacy);
+        let first = underscore.write(1, complete_copy()).expect("written").name;
+        assert_eq!(file_names(&dir), [&*first], "the file of the older version is pruned");
+        let other = dash.write(2, complete_copy()).expect("written");
+        let second = underscore.write(3, complete_copy()).expect("written").name;
+        assert_eq!(file_names(&dir), [&*second, &*other.name]);
+        assert_eq!(dash.list().expect("listed"), [other]);
     }
 
     #[test]

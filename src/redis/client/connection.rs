@@ -568,9 +568,19 @@ impl StreamingConnection {
 
     /// Sends a command and reads the first line of its reply, without the line end.
     pub async fn query(&mut self, args: &[&str]) -> Result<String, StreamingError> {
-        self.stream.get_mut().write_all(&hive_resp::encode_request(args)).await?;
-        // Without a flush, the command could stay in the buffer of TLS.
-        self.stream.get_mut().flush().await?;
+        self.send(&hive_resp::encode_request(args)).await?;
+        self.read_reply_line().await
+    }
+
+    /// Sends encoded commands, without reading their replies.
+    pub(crate) async fn send(&mut self, commands: &[u8]) -> Result<(), StreamingError> {
+        self.stream.get_mut().write_all(commands).await?;
+        // Without a flush, the commands could stay in the buffer of TLS.
+        Ok(self.stream.get_mut().flush().await?)
+    }
+
+    /// Reads the first line of a reply, without the line end.
+    pub(crate) async fn read_reply_line(&mut self) -> Result<String, StreamingError> {
         let line = self.read_line().await?;
         match line.strip_prefix('-') {
             None => Ok(line),

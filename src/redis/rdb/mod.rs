@@ -3,6 +3,7 @@
 
 mod atomic_file;
 mod format;
+mod key_dump;
 mod rescued_copies;
 mod transfer;
 
@@ -12,6 +13,7 @@ pub use format::{
     MAX_METADATA_BYTES, RdbError, RdbMetadata, RdbValidator, RdbVersion, can_load_from,
     can_read_file, server_label, validate_rdb,
 };
+pub use key_dump::dump_keys;
 pub use rescued_copies::{Rescue, Rescuer};
 pub(crate) use rescued_copies::{RescueDirectory, RescueTask};
 pub use transfer::{ForwardRdbError, FullSyncHeader, RdbChunk, forward_validated, receive_rdb};

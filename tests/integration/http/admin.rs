@@ -197,7 +197,12 @@ fn download(bytes: Option<u64>, parts: [&[u8]; 2], complete: bool) -> BackupLook
     for chunk in parts.into_iter().chain(complete.then_some(RdbChunk::End)) {
         sender.try_send(chunk).expect("the channel has space");
     }
-    BackupLookup::Local(BackupDownload { name: "backup_x.rdb".to_owned(), bytes, chunks })
+    BackupLookup::Local(BackupDownload {
+        note: None,
+        name: "backup_x.rdb".to_owned(),
+        bytes,
+        chunks,
+    })
 }
 
 #[tokio::test]
