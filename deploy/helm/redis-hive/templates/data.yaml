@@ -1,4 +1,5 @@
 {{- include "redis-hive.defaults" . }}
+{{- include "redis-hive.checks.members" . }}
 {{- $values := .Values }}
 {{- $kind := include "redis-hive.kind" . }}
 {{- $isNative := eq (include "redis-hive.nativeSidecar" .) "true" }}

@@ -1,5 +1,5 @@
-//! An upgrade keeps the kind of the existing workload. If the kind changed, Helm would stop all
-//! pods at once.
+//! Upgrades that depend on what runs. The kind of the workload stays, or Helm would stop all pods
+//! at once. The members change one at a time, or no node would lead.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -10,7 +10,7 @@ use hive_test_support::files::temp_dir;
 use hive_test_support::process::run_command;
 use serde_json::{Value, json};
 
-use crate::helm::{RELEASE, chart_dir, helm_binaries};
+use crate::helm::{KUBE_VERSION, RELEASE, chart_dir, helm_binaries, newest_helm, render_chart};
 
 /// The kinds that the chart can render here, each with its API version and its resource name.
 const KINDS: [(&str, &str, &str); 8] = [
@@ -24,26 +24,25 @@ const KINDS: [(&str, &str, &str); 8] = [
     ("policy/v1", "PodDisruptionBudget", "poddisruptionbudgets"),
 ];
 
-/// Starts an API server that has one workload, whose resource name is `existing_kind`. The server
-/// runs until the test program exits.
-fn start_fake_api_server(existing_kind: &'static str) -> SocketAddr {
+/// Starts an API server that has these objects. The server runs until the test program exits.
+fn start_fake_api_server(objects: Vec<Value>) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("a local address");
     std::thread::spawn(move || {
         for stream in listener.incoming().flatten() {
             // Helm may close a connection that it does not need.
-            let _ = handle_api_request(stream, existing_kind);
+            let _ = handle_api_request(stream, &objects);
         }
     });
     address
 }
 
-fn handle_api_request(mut stream: TcpStream, existing_kind: &str) -> std::io::Result<()> {
+fn handle_api_request(mut stream: TcpStream, objects: &[Value]) -> std::io::Result<()> {
     let mut lines = BufReader::new(stream.try_clone()?).lines();
     let request = lines.next().transpose()?.unwrap_or_default();
     while lines.next().transpose()?.is_some_and(|line| !line.is_empty()) {}
     let path = request.split([' ', '?']).nth(1).unwrap_or_default().to_owned();
-    let (status, body) = match api_object(&path, existing_kind) {
+    let (status, body) = match api_object(&path, objects) {
         Some(body) => ("200 OK", body),
         None => {
             let body = json!({"kind": "Status", "apiVersion": "v1", "status": "Failure", "reason": "NotFound", "code": 404});
@@ -58,7 +57,7 @@ fn handle_api_request(mut stream: TcpStream, existing_kind: &str) -> std::io::Re
     )
 }
 
-fn api_object(path: &str, existing_kind: &str) -> Option<Value> {
+fn api_object(path: &str, objects: &[Value]) -> Option<Value> {
     let group = path.strip_prefix("/apis/").or_else(|| path.strip_prefix("/api/"));
     let group_kinds = KINDS.iter().filter(|(version, ..)| Some(*version) == group);
     let resources: Vec<Value> = group_kinds
@@ -75,21 +74,32 @@ fn api_object(path: &str, existing_kind: &str) -> Option<Value> {
         _ if !resources.is_empty() => {
             Some(json!({"kind": "APIResourceList", "groupVersion": group, "resources": resources}))
         }
-        _ => {
-            let (_, kind, name) = KINDS.iter().find(|(.., name)| *name == existing_kind)?;
-            let release_path = format!("/apis/apps/v1/namespaces/default/{name}/{RELEASE}");
-            // Helm only adopts an object that is marked as part of the release.
-            let annotations = json!({"meta.helm.sh/release-name": RELEASE, "meta.helm.sh/release-namespace": "default"});
-            let labels = json!({"app.kubernetes.io/managed-by": "Helm"});
-            let metadata = json!({"name": RELEASE, "namespace": "default", "labels": labels, "annotations": annotations});
-            (path == release_path)
-                .then(|| json!({"apiVersion": "apps/v1", "kind": kind, "metadata": metadata}))
-        }
+        _ => objects.iter().find(|object| object["metadata"]["selfLink"] == path).cloned(),
     }
 }
 
-/// The kind of the data pods that Helm would apply to this cluster, or `refused`.
-fn rendered_workload_kind(helm: &Path, server: SocketAddr, values: &str) -> String {
+/// An object of the release with these further fields; `None` for an unknown resource name.
+fn existing_object(resource: &str, name: &str, mut object: Value) -> Option<Value> {
+    let (version, kind, _) = KINDS.iter().find(|(.., known)| *known == resource)?;
+    let api = if *version == "v1" { "api" } else { "apis" };
+    let path = format!("/{api}/{version}/namespaces/default/{resource}/{name}");
+    // Helm only adopts an object that is marked as part of the release.
+    let annotations =
+        json!({"meta.helm.sh/release-name": RELEASE, "meta.helm.sh/release-namespace": "default"});
+    let labels = json!({"app.kubernetes.io/managed-by": "Helm"});
+    object["metadata"] = json!({"name": name, "namespace": "default", "selfLink": path, "labels": labels, "annotations": annotations});
+    (object["apiVersion"], object["kind"]) = (json!(version), json!(kind));
+    Some(object)
+}
+
+/// What Helm would apply to a cluster with these objects, or its error.
+fn render_beside(
+    helm: &Path,
+    objects: Vec<Value>,
+    values: &str,
+    set: Option<&str>,
+) -> Result<String, String> {
+    let server = start_fake_api_server(objects);
     let home = temp_dir();
     let config = json!({
         "apiVersion": "v1", "kind": "Config", "current-context": "test",
@@ -107,13 +117,22 @@ fn rendered_workload_kind(helm: &Path, server: SocketAddr, values: &str) -> Stri
     ]);
     command.args(["--dry-run=server", "--disable-openapi-validation"]);
     command.env("KUBECONFIG", home.join("config")).env("HOME", &home);
+    command.args(set.map(|set| format!("--set={set}")));
     let output = run_command(&mut command, values.as_bytes());
-    if !output.status.success() {
-        let error = String::from_utf8_lossy(&output.stderr);
-        assert!(error.contains("Helm would stop all its pods"), "{values}: {error}");
-        return "refused".to_owned();
-    }
-    let manifests = String::from_utf8_lossy(&output.stdout);
+    let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
+    if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
+}
+
+/// The kind of the data pods that Helm would apply beside this workload, or `refused`.
+fn rendered_workload_kind(helm: &Path, existing_kind: &str, values: &str) -> String {
+    let workload = existing_object(existing_kind, RELEASE, json!({}));
+    let manifests = match render_beside(helm, Vec::from_iter(workload), values, None) {
+        Ok(manifests) => manifests,
+        Err(error) => {
+            assert!(error.contains("Helm would stop all its pods"), "{values}: {error}");
+            return "refused".to_owned();
+        }
+    };
     let mut kinds = manifests.lines().filter_map(|line| line.strip_prefix("kind: "));
     let kind = kinds.find(|kind| ["Deployment", "StatefulSet"].contains(kind));
     kind.expect("a workload").to_owned()
@@ -132,8 +151,64 @@ fn an_upgrade_keeps_the_existing_kind() {
             ("statefulsets", "kind: StatefulSet", "StatefulSet"),
             ("statefulsets", "kind: Deployment", "refused"),
         ] {
-            let found = rendered_workload_kind(&helm, start_fake_api_server(existing_kind), values);
+            let found = rendered_workload_kind(&helm, existing_kind, values);
             assert_eq!(found, expected, "{}: {values} beside {existing_kind}", helm.display());
         }
     }
+}
+
+/// The number of data pods and the member list in rendered manifests.
+fn pods_and_members(manifests: &str) -> (u32, String) {
+    let value = |text: &str, key| {
+        let value = text.lines().find_map(|line| line.strip_prefix(key));
+        value.unwrap_or_default().trim_matches('"').to_owned()
+    };
+    let (_, data) = manifests.split_once("templates/data.yaml").expect("the data pods");
+    (value(data, "  replicas: ").parse().expect("a number"), value(manifests, "  HIVE_MEMBERS: "))
+}
+
+/// The objects of a running hive with these manifests.
+fn running_hive(manifests: &str, ready: u32, revision: &str) -> Vec<Value> {
+    let (pods, members) = pods_and_members(manifests);
+    let status = json!({"readyReplicas": ready, "currentRevision": "1", "updateRevision": revision});
+    let workload = json!({"spec": {"replicas": pods}, "status": status});
+    let settings = json!({"data": {"HIVE_MEMBERS": members}});
+    let settings = existing_object("configmaps", &format!("{RELEASE}-settings"), settings);
+    existing_object("statefulsets", RELEASE, workload).into_iter().chain(settings).collect()
+}
+
+/// Does what each refusal says. Each step is written as the number of pods and the members.
+#[test]
+fn the_refusals_lead_through_a_change_of_members_one_step_at_a_time() {
+    let Some(helm) = newest_helm() else { return };
+    let [three, four, five] = ["2", "3, replicas: 4", "3, replicas: 5"]
+        .map(|rest| format!("{{syncReplicas: 1, quorum: {rest}}}"));
+    let witness = "{quorum: 2, replicas: 2, witness: {enabled: true}}";
+    for (from, to, expected) in [
+        (&*three, &*four, &["4: 0,1,2,3"][..]),
+        (&four, &three, &["4: 0,1,2", "3: 0,1,2"]),
+        (&three, &five, &["5: 0,1,2,3", "5: 0,1,2,3,4"]),
+        (&five, &three, &["5: 0,1,2,3", "5: 0,1,2", "3: 0,1,2"]),
+        (witness, &three, &["3: 0,1,witness-0:witness,2", "3: 0,1,2", "3: 0,1,2"]),
+        (&three, "{replicas: 1}", &["3: ", "1: "]),
+    ] {
+        let (mut manifests, mut steps) = (render_chart(&helm, from, KUBE_VERSION), Vec::new());
+        while steps.len() <= expected.len() {
+            let upgrade = |set| render_beside(&helm, running_hive(&manifests, 2, "1"), to, set);
+            let refusal = upgrade(None).err();
+            let advice = refusal.as_ref().map(|text| text.split('\'').nth(1).expect(text));
+            manifests = upgrade(advice).expect("the chart accepts its own advice");
+            let (pods, members) = pods_and_members(&manifests);
+            steps.push(format!("{pods}: {}", members.replace("redis-hive-", "")));
+            if refusal.is_none() {
+                break;
+            }
+        }
+        assert_eq!(steps, expected, "from {from} to {to}");
+    }
+    let manifests = render_chart(&helm, &three, KUBE_VERSION);
+    let upgrade = |ready, to| render_beside(&helm, running_hive(&manifests, ready, "2"), to, None);
+    assert!(upgrade(2, &four).is_err_and(|error| error.contains("rollout is not complete")));
+    assert!(upgrade(2, &three).is_ok(), "other changes may repair a rollout");
+    assert!(upgrade(0, &five).is_ok(), "a hive that is down may need any change");
 }
