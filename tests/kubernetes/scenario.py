@@ -1,11 +1,13 @@
 """Changes a hive in a Kubernetes cluster step by step, while an application on every node writes.
 
 `tests/kubernetes/run` starts this program inside the cluster. It prints a line for each step.
+The arguments select some of the `SCENARIOS`.
 "Node" means a node of Kubernetes here.
 """
 
 import json
 import os
+import re
 import secrets
 import signal
 import subprocess
@@ -17,10 +19,18 @@ from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
+from redis import Redis
+from redis.backoff import NoBackoff
+from redis.exceptions import RedisError
+from redis.retry import Retry
+
 ROOT = Path(__file__).parents[2]
 CHART = str(ROOT / "deploy/helm/redis-hive")
-# The limit for any command or wait, in seconds. A rollout takes less than a minute.
-TIMEOUT = 180
+DURABLE = f"--values={CHART}/examples/durable.yaml"
+DATA_PODS = "--selector=app.kubernetes.io/component=data"
+PASSWORD = secrets.token_hex(32)
+# The limit for any command or wait, in seconds. A rollout takes less than two minutes.
+TIMEOUT = 300
 
 
 def run(*command: str, stdin: str | None = None) -> str:
@@ -29,6 +39,18 @@ def run(*command: str, stdin: str | None = None) -> str:
     if result.returncode != 0:
         sys.exit(f"FAILED: {' '.join(command)}\n{result.stdout}{result.stderr}")
     return result.stdout
+
+
+def refusal_of(*command: str) -> str:
+    """Returns the error of a command. Ends the test if the command succeeds."""
+    result = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT)
+    if result.returncode == 0:
+        sys.exit(f"FAILED: not refused: {' '.join(command)}")
+    return result.stderr
+
+
+def list_pods(*arguments: str) -> list[dict]:
+    return json.loads(kubectl("get", "pods", *arguments, "--output=json"))["items"]
 
 
 def kubectl(*arguments: str, stdin: str | None = None) -> str:
@@ -57,7 +79,7 @@ def status() -> subprocess.CompletedProcess[str]:
 
 def master() -> tuple[str, str]:
     """The names of the master's pod and of its node."""
-    pods = json.loads(kubectl("get", "pods", "--selector=app.kubernetes.io/component=data", "--output=json"))["items"]
+    pods = list_pods(DATA_PODS)
     address = json.loads(status().stdout)["master"].split(":")[0]
     found = next(pod for pod in pods if pod["status"].get("podIP") == address)
     return found["metadata"]["name"], found["spec"]["nodeName"]
@@ -69,10 +91,12 @@ def wait_until_stable() -> None:
     wait_until("the hive is healthy", lambda: status().returncode == 0)
 
 
-def query_apps(path: str) -> dict[str, dict]:
+def query_apps(path: str, cut_off_node: str | None = None) -> dict[str, dict]:
     """Requests a path from every application, and returns the responses by node."""
     answers = {}
-    for pod in json.loads(kubectl("get", "pods", "--namespace=app", "--output=json"))["items"]:
+    for pod in list_pods("--namespace=app", "--selector=app=app"):
+        if pod["spec"]["nodeName"] == cut_off_node:
+            continue
         try:
             with urllib.request.urlopen(f"http://{pod['status']['podIP']}:8080/{path}", timeout=60) as response:
                 answers[pod["spec"]["nodeName"]] = json.load(response)
@@ -101,23 +125,30 @@ def step(name: str, change: Callable[[], str | None], planned: bool = True) -> N
           f"{errors.total():3} errors {missing:3} lost", flush=True)
     for text, count in errors.items():
         print(f"    {count} x {text}", flush=True)
-    # Lost connections are expected even in a planned change: a stopping sidecar closes its last
-    # clients after --drain-timeout, and one of them may be writing at that moment.
-    refused = [text for text in errors if not text.startswith(("ConnectionError", "TimeoutError"))]
-    if missing or (planned and refused):
+    if missing or (planned and refusals(reports)):
         sys.exit(f"FAILED: {name}")
 
 
-def install() -> None:
+def refusals(reports: list[dict]) -> list[str]:
+    """The errors with which the hive answered.
+
+    Lost connections are expected even in a planned change: a stopping sidecar closes its last
+    clients after --drain-timeout, and one of them may be writing at that moment.
+    """
+    errors = [text for report in reports for text in report["errors"]]
+    return [text for text in errors if not text.startswith(("ConnectionError", "TimeoutError"))]
+
+
+def install(*values: str) -> None:
     for namespace in ("shop", "app"):
         kubectl("create", "namespace", namespace)
     kubectl("label", "namespace", "shop", "pod-security.kubernetes.io/enforce=restricted")
     kubectl("config", "set-context", "--current", "--namespace=shop")
-    data = {"redis-password": secrets.token_hex(32), "hive-secret": secrets.token_hex(32)}
+    data = {"redis-password": PASSWORD, "hive-secret": secrets.token_hex(32)}
     secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "redis-hive"}, "stringData": data}
     for namespace in ("shop", "app"):
         kubectl("apply", f"--namespace={namespace}", "--filename=-", stdin=json.dumps(secret))
-    run("helm", "install", "redis-hive", CHART, "--wait", f"--timeout={TIMEOUT}s")
+    run("helm", "install", "redis-hive", CHART, *values, "--wait", f"--timeout={TIMEOUT}s")
     run("helm", "test", "redis-hive")
     script = str(Path(__file__).with_name("app.py"))
     kubectl("create", "configmap", "app", "--namespace=app", f"--from-literal=PYTHON={sys.executable}",
@@ -148,8 +179,7 @@ def roll_back() -> None:
     """Rolls out a setting that Redis refuses, and rolls it back as docs/operate/troubleshooting.md says."""
     run("helm", "upgrade", "redis-hive", CHART, "--set=redis.config=no-such-setting 1")
     exit_codes = "--output=jsonpath={.items[*].status.initContainerStatuses[*].lastState.terminated.exitCode}"
-    pods = "--selector=app.kubernetes.io/component=data"
-    wait_until("a new pod fails", lambda: kubectl("get", "pods", pods, exit_codes) != "")
+    wait_until("a new pod fails", lambda: kubectl("get", "pods", DATA_PODS, exit_codes) != "")
     run("helm", "rollback", "redis-hive", "--wait", f"--timeout={TIMEOUT}s")
 
 
@@ -195,6 +225,74 @@ def cut_off() -> str:
     return node
 
 
+def shrink() -> None:
+    """Goes from four members to three, by the step that the chart's refusal names."""
+    advice = re.search(r"--set '(.*)'", refusal_of("helm", "upgrade", "redis-hive", CHART, DURABLE))
+    if advice is None:
+        sys.exit("FAILED: the refusal names no step")
+    upgrade(DURABLE, f"--set={advice[1]}")
+    wait_until_stable()
+    upgrade(DURABLE)
+    wait_until("the fourth pod is gone", lambda: len(list_pods(DATA_PODS)) == 3)
+
+
+def upgrade_beside_dead_machine() -> str:
+    """Kubernetes stops the highest pod although another one is down. That pod has to stay."""
+    nodes = {pod["metadata"]["name"]: pod["spec"]["nodeName"] for pod in list_pods(DATA_PODS)}
+    highest = nodes.pop("redis-hive-2")
+    dead = next(node for node, count in Counter(nodes.values()).items() if count == 1 and node != highest)
+    run("ip", "link", "set", dead, "down")
+    kubectl("wait", "--for=condition=Ready=Unknown", f"node/{dead}", f"--timeout={TIMEOUT}s")
+    command = ["helm", "upgrade", "redis-hive", CHART, DURABLE,
+               "--set=upgradeCheck.enabled=true,hive.settings.hold-timeout=7s"]
+    refusal_of(*command)
+    if "only 2 of the 3 members" not in (log := kubectl("logs", "redis-hive-upgrade-check")):
+        sys.exit(f"FAILED: the check before the upgrade says: {log}")
+    query_apps("report", dead)
+    run(*command, "--no-hooks")
+    wait_until("the highest pod says why it stays",
+               lambda: "--quorum 2 needs this node" in kubectl("logs", "redis-hive-2", "--container=hive"))
+    # A pod that does not stay has ended after --drain-timeout, which is 15 s.
+    time.sleep(20)
+    reports = list(query_apps("report", dead).values())
+    if refusals(reports) or any(report["gap"] > 5 for report in reports):
+        sys.exit(f"FAILED: writes stopped in the rollout: {reports}")
+    run("ip", "link", "set", dead, "up")
+    wait_until_stable()
+    # The check passes now, and removes the pod of its failed run.
+    run(*command)
+    return dead
+
+
+def all_proxies_write() -> bool:
+    try:
+        return all(
+            Redis(host=pod["status"]["podIP"], password=PASSWORD, socket_timeout=2, retry=Retry(NoBackoff(), 0))
+            .set("through-proxy", "")
+            for pod in list_pods("--namespace=app", "--selector=app=proxy")
+        )
+    except RedisError:
+        return False
+
+
+def lose_all_pods() -> None:
+    """The new hive begins with a lower epoch than `redis-hive proxy` knows, which has to follow it."""
+    kubectl("apply", "--namespace=app", f"--filename={Path(__file__).with_name('proxy.yaml')}")
+    kubectl("rollout", "status", "daemonset/proxy", "--namespace=app", f"--timeout={TIMEOUT}s")
+    for _ in range(3):
+        kubectl("exec", workload(), "--container=hive", "--", "redis-hive", "switchover")
+        wait_until_stable()
+    wait_until("every proxy serves the old hive", all_proxies_write)
+    old_epoch = json.loads(status().stdout)["epoch"]
+    started = time.monotonic()
+    kubectl("delete", "pods", DATA_PODS, "--force", "--grace-period=0")
+    wait_until_stable()
+    if json.loads(status().stdout)["epoch"] >= old_epoch:
+        sys.exit("FAILED: the hive did not begin anew, so this shows nothing")
+    wait_until("every proxy serves the new hive", all_proxies_write)
+    print(f"{'all pods are deleted by force':34} {time.monotonic() - started:5.0f} s", flush=True)
+
+
 def uninstall() -> None:
     """The commands in docs/start/install.md must remove all of the hive."""
     page = (ROOT / "docs/start/install.md").read_text()
@@ -216,17 +314,43 @@ def uninstall() -> None:
         sys.exit("FAILED: a pod stayed in Terminating")
 
 
-install()
+def changes() -> None:
+    """Begins with the default values, and ends with the durable hive that the other scenarios need."""
+    step("nothing happens", idle)
+    step("kubectl delete pod (the master)", delete_pod)
+    step("kubectl drain (its node)", drain)
+    step("helm upgrade", lambda: upgrade("--set=hive.settings.hold-timeout=6s"))
+    step("helm rollback", roll_back)
+    step("deploy/kubernetes/to-statefulset", to_statefulset)
+    # Writes may stop for some seconds until all pods have the new settings.
+    step("helm upgrade (to durable.yaml)", lambda: upgrade(DURABLE), planned=False)
+
+
+def failures() -> None:
+    step("the master's pod is killed", kill_pod, planned=False)
+    step("the master's node is cut off", cut_off, planned=False)
+
+
+def resize() -> None:
+    step("from 3 to 4 members", lambda: upgrade(DURABLE, "--set=replicas=4,quorum=3"))
+    step("from 4 to 3 members", shrink)
+
+
+SCENARIOS: dict[str, Callable[[], None]] = {
+    "changes": changes,
+    "failures": failures,
+    "dead-machine": lambda: step("helm upgrade beside a dead machine", upgrade_beside_dead_machine, planned=False),
+    "resize": resize,
+    # This is the last one, because it loses the keys that every step looks for.
+    "new-hive": lose_all_pods,
+}
+
+selected = sys.argv[1:] or list(SCENARIOS)
+if unknown := set(selected) - set(SCENARIOS):
+    sys.exit(f"there is no scenario {', '.join(unknown)}: choose from {', '.join(SCENARIOS)}")
+install(*([] if "changes" in selected else [DURABLE]))
 admit_documented_pod()
-step("nothing happens", idle)
-step("kubectl delete pod (the master)", delete_pod)
-step("kubectl drain (its node)", drain)
-step("helm upgrade", lambda: upgrade("--set=hive.settings.hold-timeout=6s"))
-step("helm rollback", roll_back)
-step("deploy/kubernetes/to-statefulset", to_statefulset)
-# From here on, no acknowledged write may be lost while only one node fails at a time. Writes may
-# stop for some seconds until all pods have the new settings.
-step("helm upgrade (to durable.yaml)", lambda: upgrade(f"--values={CHART}/examples/durable.yaml"), planned=False)
-step("the master's pod is killed", kill_pod, planned=False)
-step("the master's node is cut off", cut_off, planned=False)
+for scenario, play in SCENARIOS.items():
+    if scenario in selected:
+        play()
 uninstall()
