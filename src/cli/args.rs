@@ -170,6 +170,10 @@ pub struct StatusArgs {
     /// Repeat every second until interrupted. If the node dies, another one is asked
     #[arg(long)]
     pub watch: bool,
+    /// Only check that no member is missing or out of sync. Asks every address of --http, and
+    /// succeeds if no node answers
+    #[arg(long, conflicts_with_all = ["json", "all", "watch"])]
+    pub before_rollout: bool,
 }
 
 /// Arguments of `clients`.

@@ -135,3 +135,4 @@ exporter:
   passwordsKey: exporter.json
   extraEnv:
     - {name: REDIS_EXPORTER_LOG_FORMAT, value: json}
+upgradeCheck: {enabled: true}

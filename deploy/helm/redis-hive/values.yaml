@@ -370,6 +370,11 @@ monitoring:
     # -- Annotations of the ConfigMap, such as its folder in Grafana
     annotations: {}
 
+upgradeCheck:
+  # -- Refuse `helm upgrade` while a member of the `quorum` is missing or not in sync, by a pod with `test.resources`.
+  # `--no-hooks` overrides it
+  enabled: false
+
 test:
   # -- `helm test` writes and reads a key through the Services, in a pod with the image of Redis
   enabled: true

@@ -1,6 +1,7 @@
 //! `redis-hive status`: fetches the status of a node and prints it as text or JSON, once or, with
 //! `--watch`, every second. `text` has the layout for people.
 
+mod rollout;
 mod text;
 
 use std::io::{self, IsTerminal, Write};
@@ -25,6 +26,9 @@ const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 /// Prints the status. Without `--watch`, the command fails if the hive has a problem, so that
 /// scripts can test the exit code.
 pub(super) async fn run(args: StatusArgs) -> Result<(), CommandError> {
+    if args.before_rollout {
+        return rollout::check(&args.http).await;
+    }
     if args.watch {
         return watch_status(&args).await;
     }

@@ -87,3 +87,11 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 app.kubernetes.io/part-of: redis-hive
 app.kubernetes.io/component: test
 {{- end -}}
+
+{{/* The labels of the pod that checks the hive before an upgrade. No Service selects it either. */}}
+{{- define "redis-hive.upgradeCheckLabels" -}}
+app.kubernetes.io/name: {{ default .Chart.Name .Values.nameOverride | trunc 57 }}-check
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+app.kubernetes.io/part-of: redis-hive
+app.kubernetes.io/component: upgrade-check
+{{- end -}}

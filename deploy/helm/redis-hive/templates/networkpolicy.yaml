@@ -55,6 +55,15 @@ spec:
       ports:
         {{- include "redis-hive.tcp" (list 6379 6380 6381) | nindent 8 }}
     {{- end }}
+    {{- if $.Values.upgradeCheck.enabled }}
+    # The check before an upgrade.
+    - from:
+        - podSelector:
+            matchLabels:
+              {{- include "redis-hive.upgradeCheckLabels" . | nindent 14 }}
+      ports:
+        {{- include "redis-hive.tcp" (list 6391) | nindent 8 }}
+    {{- end }}
     {{- $targets := dict "write" 6380 "read" (ternary 6381 6379 $.Values.services.read.throughHive) }}
     {{- range $name, $port := $targets }}
     {{- with (get $.Values.services $name).loadBalancerSourceRanges }}

@@ -170,7 +170,8 @@ fn pods_and_members(manifests: &str) -> (u32, String) {
 /// The objects of a running hive with these manifests.
 fn running_hive(manifests: &str, ready: u32, revision: &str) -> Vec<Value> {
     let (pods, members) = pods_and_members(manifests);
-    let status = json!({"readyReplicas": ready, "currentRevision": "1", "updateRevision": revision});
+    let status =
+        json!({"readyReplicas": ready, "currentRevision": "1", "updateRevision": revision});
     let workload = json!({"spec": {"replicas": pods}, "status": status});
     let settings = json!({"data": {"HIVE_MEMBERS": members}});
     let settings = existing_object("configmaps", &format!("{RELEASE}-settings"), settings);

@@ -1,0 +1,65 @@
+//! `redis-hive status --before-rollout`, for the hook of the chart. Kubernetes stops a pod in a
+//! rollout even while another pod is down, and a hive with a quorum may then have no master.
+
+use hive_status::Status;
+use tokio::net::lookup_host;
+use tokio::task::JoinSet;
+
+use super::request_status;
+use crate::cli::error::{CommandError, EXIT_FAILED};
+use crate::cli::node_api::normalize_addr;
+use crate::cli::terminal::{print_line, sanitize};
+
+/// Asks every address of the name, because some may belong to dead pods. Succeeds if no node
+/// answers: the rollout may be what repairs the hive.
+pub(super) async fn check(addr: &str) -> Result<(), CommandError> {
+    let mut requests = JoinSet::new();
+    for node in lookup_host(normalize_addr(addr)).await.into_iter().flatten() {
+        requests.spawn(async move { request_status(&node.to_string()).await });
+    }
+    let responses: Vec<_> = requests.join_all().await.into_iter().flatten().collect();
+    match responses.iter().find_map(|response| rollout_obstacle(&response.status)) {
+        Some(reason) => {
+            let reason = sanitize(&reason);
+            return Err((EXIT_FAILED, format!("{reason}, so a rollout could stop all writes")));
+        }
+        None if responses.is_empty() => print_line(&format!("no node answers at {addr}")),
+        None => print_line("no member is missing"),
+    }
+    Ok(())
+}
+
+/// Why no member may stop now. A hive without a member list serves with any one node.
+fn rollout_obstacle(status: &Status) -> Option<String> {
+    let members = status.members.as_ref().filter(|members| members.in_force)?;
+    let (counted, listed) = (members.counted, members.listed.len());
+    if counted < listed {
+        return Some(format!("{} reaches only {counted} of the {listed} members", status.node));
+    }
+    let (ip, _) = status.reachable_servers().find(|(_, redis)| !(redis.up && redis.current))?;
+    Some(format!("the Redis of {ip} is not in sync"))
+}
+
+#[cfg(test)]
+mod tests {
+    use hive_status::MembersStatus;
+
+    use super::*;
+
+    #[test]
+    fn only_a_hive_with_members_needs_all_of_them() {
+        let json = include_str!("../../../tests/support/status.json");
+        let mut status: Status = serde_json::from_str(json).expect("the example is a status");
+        let mut obstacle = |counted: Option<usize>, in_sync| {
+            let listed = ["a", "b", "c"].map(String::from).to_vec();
+            let name = "a".to_owned();
+            status.members =
+                counted.map(|counted| MembersStatus { name, listed, counted, in_force: true });
+            status.redis.current = in_sync;
+            rollout_obstacle(&status).unwrap_or_default()
+        };
+        assert_eq!([obstacle(None, false), obstacle(Some(3), true)], ["", ""]);
+        assert_eq!(obstacle(Some(2), true), "10.0.0.2 reaches only 2 of the 3 members");
+        assert_eq!(obstacle(Some(3), false), "the Redis of 10.0.0.2 is not in sync");
+    }
+}
