@@ -31,6 +31,9 @@ DATA_PODS = "--selector=app.kubernetes.io/component=data"
 PASSWORD = secrets.token_hex(32)
 # The limit for any command or wait, in seconds. A rollout takes less than two minutes.
 TIMEOUT = 300
+# The longest time without a write in a planned change, in seconds. Clients time out after 1 s, so
+# an outage shows here and not as a refusal.
+MAX_GAP = 5
 
 
 def run(*command: str, stdin: str | None = None) -> str:
@@ -125,7 +128,7 @@ def step(name: str, change: Callable[[], str | None], planned: bool = True) -> N
           f"{errors.total():3} errors {missing:3} lost", flush=True)
     for text, count in errors.items():
         print(f"    {count} x {text}", flush=True)
-    if missing or (planned and refusals(reports)):
+    if missing or (planned and (refusals(reports) or gap > MAX_GAP)):
         sys.exit(f"FAILED: {name}")
 
 
@@ -255,7 +258,7 @@ def upgrade_beside_dead_machine() -> str:
     # A pod that does not stay has ended after --drain-timeout, which is 15 s.
     time.sleep(20)
     reports = list(query_apps("report", dead).values())
-    if refusals(reports) or any(report["gap"] > 5 for report in reports):
+    if refusals(reports) or any(report["gap"] > MAX_GAP for report in reports):
         sys.exit(f"FAILED: writes stopped in the rollout: {reports}")
     run("ip", "link", "set", dead, "up")
     wait_until_stable()
