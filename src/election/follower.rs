@@ -12,7 +12,6 @@ use crate::frame::{Heartbeat, StepDown, TransferLeadership};
 use crate::heartbeat::age_ms;
 use crate::journal_events::EventKind;
 use crate::peers::KnownPeer;
-use crate::ranking::directly_related;
 use crate::role::{Role, TransitionReason};
 use crate::{
     Action, Cause, Election, Leadership, Master, NodeId, RedisRole, Route, Time, WaitKind,
@@ -220,7 +219,7 @@ impl Election {
         if own.info.run_id == run_id || self.step_downs.preferred_master == Some(run_id) {
             return None;
         }
-        let Some(master) = self.copy_of_master(leadership) else {
+        let Some(master) = self.copy_of_master(&leadership.master) else {
             // The master's copy has not been read yet. Until then, assume that the local copy is
             // better.
             let same_lineage = own.lineage == Some(leadership.master.lineage);
@@ -239,12 +238,11 @@ impl Election {
             .local
             .read_at()
             .is_some_and(|freshly_read| freshly_read >= self.role.leader_lost_at);
-        let foreign = !directly_related(&own, &master);
-        let protected = ranking.is_protected_from(&own, &master) || (foreign && !freshly_read);
+        let better = ranking.compare(&own, &master) == Ordering::Greater;
+        let protected = !ranking.same_lineage(&own, &master) && (better || !freshly_read);
         if protected && !ablated!(self, no_lineage_guard) {
             return Some(FollowObstacle::ProtectedLineage);
         }
-        let better = ranking.compare(&own, &master) == Ordering::Greater;
         better.then_some(FollowObstacle::BetterLocalCopy)
     }
 

@@ -23,7 +23,7 @@ use crate::timers::{
 };
 use crate::{
     Action, Cause, Election, Epoch, Leadership, Master, Message, NodeId, NodeRole, RedisAddr,
-    RedisOrder, RedisRole, ReplicationInfo, Route, RunId, Term, Time, WaitReason, WallTime,
+    RedisRole, ReplicationInfo, Route, RunId, Term, Time, WaitReason, WallTime,
 };
 
 /// The number of step-downs that are remembered: twice as many as one heartbeat passes on.
@@ -177,7 +177,7 @@ impl Election {
             return;
         }
         if let Some((node, reason)) = self.find_better_copy() {
-            return self.step_down_and_detach(Cause::BetterCopy, reason, node);
+            return self.step_down_and_depose(Cause::BetterCopy, reason, node);
         }
         if self.tick_acting_leader() {
             return;
@@ -417,24 +417,15 @@ impl Election {
         self.become_candidate(TransitionReason::SteppedDown, cause, reason);
     }
 
-    /// Steps down in favour of another copy (rules 4.8, 5). A local master is detached, so that no
-    /// election takes it for a surviving master.
-    pub(crate) fn step_down_and_detach(&mut self, cause: Cause, reason: String, successor: NodeId) {
+    /// Steps down in favour of another copy (rules 4.8, 5). A local master is deposed: no election
+    /// takes it for a surviving master, and `reconcile` detaches it.
+    pub(crate) fn step_down_and_depose(&mut self, cause: Cause, reason: String, successor: NodeId) {
         let is_local = self
             .leadership()
             .is_some_and(|leadership| leadership.master.addr == self.settings.redis);
         self.step_down(cause, reason, Some(successor), true);
         let is_master = self.local.info().is_some_and(|info| info.role == RedisRole::Master);
-        if is_local && is_master {
-            self.local.deposed = true;
-            // With `--rescue-dir`, the copy is saved first: a detached Redis no longer serves its
-            // data to be copied.
-            let order = match self.settings.has_rescue_dir {
-                true => RedisOrder::Rescue,
-                false => RedisOrder::Detach,
-            };
-            self.send_local_order(order);
-        }
+        self.local.deposed |= is_local && is_master;
     }
 
     /// The run id of the master with which `node` leads. If `node` does not lead, the run id of its

@@ -119,14 +119,6 @@ impl CopyRanking {
                 .iter()
                 .any(|related| directly_related(related, b))
     }
-
-    /// Whether `copy` must not be replaced by `master`: it is complete, has another lineage, and
-    /// ranks higher (rule 2.8).
-    pub(crate) fn is_protected_from(&self, copy: &DataCopy, master: &DataCopy) -> bool {
-        copy.is_complete()
-            && !self.same_lineage(copy, master)
-            && self.compare(copy, master) == Ordering::Greater
-    }
 }
 
 /// The criteria that decide between two copies. The derived `Ord` compares them in the order of the
@@ -893,8 +885,6 @@ mod tests {
             DataCopy { state: CopyState::Loading, lineage: large.lineage, ..copy(3, 2, 0, 900) };
         let ranking = CopyRanking::new(vec![large, small, loading], true);
         assert!(!ranking.same_lineage(&large, &small));
-        assert!(
-            ranking.is_protected_from(&large, &small) && !ranking.is_protected_from(&small, &large)
-        );
+        assert_eq!(ranking.compare(&large, &small), Ordering::Greater);
     }
 }

@@ -1,23 +1,97 @@
 //! Brings Redis to the state that the role of this node requires (ELECTION 2.8, 2.10, 7).
 //!
-//! At the end of every tick, the node compares what its Redis replicates with what it should
-//! replicate, and sends at most one order. A failed order needs no special handling: a later tick
-//! finds the same difference. The steps of a vote, a promotion, a step-down and a switchover send
-//! their own orders.
+//! At the end of every tick, the node collects the [`Facts`] about its Redis, and [`decide`] turns
+//! them into at most one order. A failed order needs no special handling: a later tick finds the
+//! same facts. Only votes, switchovers and the loading of a restore or an import attach or detach a
+//! Redis elsewhere.
 
 use alloc::format;
 use core::cmp::Ordering;
 use core::time::Duration;
 
+use crate::candidate::Candidacy;
 use crate::frame::SurvivingMaster;
 use crate::journal_events::EventKind;
-use crate::ranking::{copy_state, directly_related, lost_bytes};
+use crate::ranking::{copy_state, lost_bytes};
 use crate::role::Role;
 use crate::timers::{ORDER_RETRY_DELAY, ORDER_TIMEOUT, REPLICA_COUNT_DELAY, RESCUE_TIMEOUT};
 use crate::{
     Action, CopyState, DataCopy, Election, Master, OrderError, RedisOrder, RedisRole, RedisState,
     ReplicationInfo, RunId, Target, Time,
 };
+
+/// All that decides what happens to a Redis that is not the master of the hive.
+#[derive(Clone, Copy, Debug)]
+struct Facts {
+    link: Link,
+    /// It holds a complete copy.
+    complete: bool,
+    /// It still has the role `master`, although another copy has won.
+    deposed: bool,
+    /// It replicates from an address that a foreign server may get (rule 2.10).
+    upstream_lost: bool,
+    /// It has writes that the master lacks, `--rescue-dir` is set, and they are not saved yet.
+    needs_rescue: bool,
+    /// A pause forbids attaching it to the master.
+    paused: bool,
+    master: MasterRank,
+}
+
+/// From where a Redis replicates.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Link {
+    /// From the master of the hive.
+    Master,
+    /// From the master's address, at which another Redis may have run when the link was set.
+    MasterAddress,
+    Detached,
+    /// From another server, or from none because it has the role `master`.
+    Other,
+}
+
+/// The master of the hive, compared with the local copy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum MasterRank {
+    /// There is no master, or the announced Redis does not answer at its address.
+    Unusable,
+    /// Its copy has not been read since its promotion.
+    Unread,
+    BelowCopy,
+    /// It ranks at least like the local copy, or this node has stepped down in its favour.
+    NotBelowCopy,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Decision {
+    LeaveAlone,
+    Follow,
+    Detach,
+    /// Save the copy to `--rescue-dir`, then detach. A detached Redis no longer serves its data.
+    Rescue,
+}
+
+/// Decides what happens to a Redis, and gives the reason. The first row that matches applies.
+fn decide(facts: Facts) -> (Decision, &'static str) {
+    use Decision::{Detach, Follow, LeaveAlone, Rescue};
+    let detach = if facts.needs_rescue { Rescue } else { Detach };
+    match facts {
+        Facts { deposed: true, .. } => (detach, "another copy has won"),
+        Facts { upstream_lost: true, .. } => (Detach, "its master is gone or silent"),
+        Facts { link: Link::MasterAddress, complete: true, .. } => {
+            (Detach, "another Redis may run at the address of its master")
+        }
+        Facts { link: Link::Master | Link::MasterAddress, .. } => (LeaveAlone, "it replicates"),
+        Facts { master: MasterRank::Unusable, .. } => (LeaveAlone, "no master answers"),
+        Facts { paused: true, .. } => (LeaveAlone, "failovers are paused"),
+        Facts { complete: false, .. } => (Follow, "it has no copy"),
+        // A copy that can still grow could overtake the master's after the comparison.
+        Facts { link: Link::Other, .. } => (detach, "its copy is to be ranked"),
+        Facts { master: MasterRank::Unread, .. } => (LeaveAlone, "the master is not read yet"),
+        // The leader steps down for such a copy (rule 4.8).
+        Facts { master: MasterRank::BelowCopy, .. } => (LeaveAlone, "its copy is the better one"),
+        Facts { master: MasterRank::NotBelowCopy, .. } => (Follow, "the master's copy wins"),
+    }
+}
 
 /// The unanswered order to the local Redis, and the earlier results on which later orders depend.
 #[derive(Debug, Default)]
@@ -53,9 +127,10 @@ impl Election {
         self.reconcile_min_replicas();
         let now = self.now();
         self.orders.expire_pending(now);
-        if let Some(order) = self.desired_order()
+        if let Some((order, reason)) = self.desired_order()
             && self.orders.may_send(order, now)
         {
+            let _ = reason;
             self.send_local_order(order);
         }
     }
@@ -72,48 +147,39 @@ impl Election {
         }
     }
 
-    // --- The order that the local Redis needs ---
+    // --- The facts ---
 
-    /// The order that the local Redis needs, if any.
-    fn desired_order(&self) -> Option<RedisOrder> {
+    /// The order that the local Redis needs and the reason, if it needs any.
+    fn desired_order(&self) -> Option<(RedisOrder, &'static str)> {
         let info = self.local.info().filter(|info| self.local.responsive && !info.loading)?;
         if let Some(order) = self.order_for_restore(&info) {
-            return order;
+            return order.map(|order| (order, "it loads other data"));
         }
-        if self.switchover().is_some() {
+        let is_promoting = self.role.candidacy().is_some_and(Candidacy::may_have_fenced);
+        if self.switchover().is_some() || is_promoting {
             return None;
         }
+        let master = self.master_to_follow();
+        let is_master = master.is_some_and(|master| {
+            master.addr == self.settings.redis || master.run_id == info.run_id
+        });
         // A `CLIENT PAUSE` that is left over from a switchover or an expired lease would block a
         // master's clients, or a replica's replication stream.
-        let is_master = self
-            .leadership()
-            .is_some_and(|leadership| leadership.master.addr == self.settings.redis);
-        let is_replica = info.role == RedisRole::Replica && self.leadership().is_some();
-        if self.orders.writes_paused && (is_master || is_replica) {
-            return Some(RedisOrder::ResumeWrites);
+        let is_in_use = is_master || info.role == RedisRole::Replica;
+        if self.orders.writes_paused && is_in_use && self.leadership().is_some() {
+            return Some((RedisOrder::ResumeWrites, "no switchover or lease needs the pause"));
         }
-        if self.should_detach_with_leader(&info) {
-            return Some(RedisOrder::Detach);
+        if is_master {
+            return None;
         }
-        if self.pause.is_on() {
-            return self.desired_order_in_pause(&info);
-        }
-        match &self.role.current {
-            // A starting node leaves its Redis alone, unless Redis could copy the data of a foreign
-            // server (rule 4.9).
-            Role::Starting => self.is_upstream_silent_or_foreign().then_some(RedisOrder::Detach),
-            Role::Candidate(candidate) => {
-                let own_candidacy = candidate.candidacy.as_ref();
-                if own_candidacy.is_some_and(|candidacy| candidacy.may_have_fenced()) {
-                    return None;
-                }
-                let deposed = self.local.deposed && info.role == RedisRole::Master;
-                (deposed || self.should_detach_without_leader(own_candidacy.is_some()))
-                    .then_some(RedisOrder::Detach)
-            }
-            Role::Leading(leader) => self.order_to_follow(&leader.leadership.master),
-            Role::Following(leadership) => self.order_to_follow(&leadership.master),
-        }
+        let (decision, reason) = decide(self.facts(&info, master));
+        let order = match decision {
+            Decision::LeaveAlone => return None,
+            Decision::Follow => RedisOrder::Follow(master?.addr),
+            Decision::Detach => RedisOrder::Detach,
+            Decision::Rescue => RedisOrder::Rescue,
+        };
+        Some((order, reason))
     }
 
     /// The order that a running restore needs. The outer `None` means that no restore is running;
@@ -129,96 +195,86 @@ impl Election {
         })
     }
 
-    /// The order that the local Redis needs in pause mode, which changes no master and starts no
-    /// full sync. A replica is still detached if its master does not answer. It is attached to the
-    /// current master again only if a partial resync is enough.
-    fn desired_order_in_pause(&self, info: &ReplicationInfo) -> Option<RedisOrder> {
-        let master = match &self.role.current {
-            Role::Candidate(candidate) if candidate.candidacy.is_some() => return None,
-            // This Redis lost a split brain, and must stop accepting writes even while failovers
-            // are paused (rule 5).
-            Role::Candidate(_) | Role::Following(_)
-                if self.local.deposed && info.role == RedisRole::Master =>
-            {
-                return Some(RedisOrder::Detach);
+    /// The master of this node's leader. A pause may prevent an election for long, so there a
+    /// candidate uses the surviving master.
+    fn master_to_follow(&self) -> Option<Master> {
+        match &self.role.current {
+            Role::Candidate(_) if self.pause.is_on() => Some(self.surviving_master()?.master),
+            _ => Some(self.leadership()?.master),
+        }
+    }
+
+    fn facts(&self, info: &ReplicationInfo, master: Option<Master>) -> Facts {
+        let link = match master {
+            Some(master) if self.local.is_replica_of(master.addr) => {
+                let ranked = info.link_up || self.local.replaceable_by == Some(master.run_id);
+                if ranked { Link::Master } else { Link::MasterAddress }
             }
-            Role::Starting | Role::Candidate(_) if self.is_upstream_silent_or_foreign() => {
-                return Some(RedisOrder::Detach);
-            }
-            Role::Candidate(_) => self.surviving_master()?.master,
-            Role::Following(leadership) => leadership.master,
-            Role::Leading(leader) => leader.leadership.master,
-            Role::Starting => return None,
+            _ if info.is_detached() => Link::Detached,
+            _ => Link::Other,
         };
-        // A switchover or an election that began before the pause may have made a new master. A
-        // partial resync is then possible if that master continues the stream of this replica.
+        // The probe that found a surviving master has read its run id.
+        let master = master.filter(|it| self.leadership().is_none() || self.is_master_verified(it));
+        let master_info = master.and_then(|master| self.watched_info_of(&master));
+        let has_lost_writes = self.local.deposed
+            || master_info.is_some_and(|it| !info.shares_replid(&it) || lost_bytes(info, &it) > 0);
+        Facts {
+            link,
+            complete: copy_state(info) == CopyState::Complete,
+            deposed: self.local.deposed,
+            upstream_lost: self.is_upstream_lost(info),
+            needs_rescue: self.settings.has_rescue_dir
+                && has_lost_writes
+                && !self.orders.is_rescued(info),
+            paused: master.is_some_and(|master| self.is_blocked_by_pause(info, &master)),
+            master: match master {
+                None => MasterRank::Unusable,
+                // Ranking takes time, and a replica of the master has passed it already.
+                Some(_) if link == Link::Master => MasterRank::NotBelowCopy,
+                Some(master) => self.rank_master(&master),
+            },
+        }
+    }
+
+    /// Ranks the master's copy against the local one (rule 2.8).
+    fn rank_master(&self, master: &Master) -> MasterRank {
+        let yielded = self.step_downs.preferred_master == Some(master.run_id);
+        if yielded || ablated!(self, discard_unread) {
+            return MasterRank::NotBelowCopy;
+        }
+        let theirs = self.copy_of_master(master).filter(|it| it.info.role == RedisRole::Master);
+        let Some((own, theirs)) = self.local.copy().zip(theirs) else { return MasterRank::Unread };
+        let ranking = self.ranking();
+        let is_guarded = !ablated!(self, no_lineage_guard) || ranking.same_lineage(&own, &theirs);
+        match ranking.compare(&own, &theirs) {
+            Ordering::Greater if is_guarded => MasterRank::BelowCopy,
+            _ => MasterRank::NotBelowCopy,
+        }
+    }
+
+    /// Whether a pause forbids attaching the local Redis to `master`. A pause starts no full sync,
+    /// and keeps a master that an operator has chosen. It only lets a copy continue its stream,
+    /// also at a new master that a switchover or an election made just before the pause.
+    fn is_blocked_by_pause(&self, info: &ReplicationInfo, master: &Master) -> bool {
         let continues = |remote: ReplicationInfo| {
             info.replid == remote.replid2 && info.offset < remote.second_offset
         };
-        let can_resync_partially =
-            info.replid == master.replid || self.watched_info_of(&master).is_some_and(continues);
-        let complete = copy_state(info) == CopyState::Complete;
-        // A foreign Redis may have taken the master's address since the leader announced it.
-        let verified = self.leadership().is_none() || self.is_master_verified(&master);
-        if !can_resync_partially || !complete || !verified || master.addr == self.settings.redis {
-            return None;
-        }
-        if info.is_detached() {
-            return Some(RedisOrder::Follow(master.addr));
-        }
-        // Detach a replica of the hive's previous master. A master that an operator chose during
-        // the pause is left alone.
-        let master_changed =
-            self.local.replaceable_by.is_some_and(|run_id| run_id != master.run_id);
-        (master_changed && !self.local.is_replica_of(master.addr)).then_some(RedisOrder::Detach)
+        let resyncs_partially = copy_state(info) == CopyState::Complete
+            && (info.replid == master.replid
+                || self.watched_info_of(master).is_some_and(continues));
+        let master_changed = self.local.replaceable_by.is_some_and(|run| run != master.run_id);
+        self.pause.is_on() && !(resyncs_partially && (info.is_detached() || master_changed))
     }
 
-    /// The next order that the local Redis needs to become a replica of `master`. `None` if it
-    /// already is one, is that master itself, or must not replicate from it now. A complete copy is
-    /// detached first, so that it cannot grow after it was compared with the master's (rule 2.8).
-    fn order_to_follow(&self, master: &Master) -> Option<RedisOrder> {
-        let info = self.local.info()?;
-        if master.addr == self.settings.redis || info.run_id == master.run_id {
-            return None;
-        }
-        let complete = copy_state(&info) == CopyState::Complete;
-        if self.local.is_replica_of(master.addr) {
-            // Redis may have been told to replicate from this address while another Redis process
-            // with other data ran there. Detach it, so that the copies are compared first.
-            let compared = info.link_up || self.local.replaceable_by == Some(master.run_id);
-            return (complete && !compared).then_some(RedisOrder::Detach);
-        }
-        if !self.is_master_verified(master) {
-            return None;
-        }
-        if complete && !info.is_detached() {
-            let lost = self.watched_info_of(master).map_or(0, |remote| lost_bytes(&info, &remote));
-            let rescued = self.orders.is_rescued(&info);
-            let rescue = self.settings.has_rescue_dir && !rescued && lost > 0;
-            return Some(if rescue { RedisOrder::Rescue } else { RedisOrder::Detach });
-        }
-        (!self.must_stay_detached(master)).then_some(RedisOrder::Follow(master.addr))
-    }
-
-    /// Whether the local copy is, or may be, better than the master's. Redis then stays detached
-    /// until the leader steps down for it (rule 4.8).
-    fn must_stay_detached(&self, master: &Master) -> bool {
-        let own = self.local.copy().filter(|copy| copy.is_complete());
-        let (Some(own), Some(leadership)) = (own, self.leadership()) else { return false };
-        let yielded = self.step_downs.preferred_master == Some(master.run_id);
-        if yielded || ablated!(self, discard_unread) {
-            return false;
-        }
-        match self.copy_of_master(&leadership) {
-            Some(copy) if copy.info.role == RedisRole::Master => {
-                let same_lineage =
-                    own.lineage == Some(master.lineage) || directly_related(&own, &copy);
-                (same_lineage || !ablated!(self, no_lineage_guard))
-                    && self.ranking().compare(&own, &copy) == Ordering::Greater
+    /// Whether the local Redis replicates from an address that a foreign server may get or has got,
+    /// whose data it would then copy (rule 2.10).
+    fn is_upstream_lost(&self, info: &ReplicationInfo) -> bool {
+        match &self.role.current {
+            Role::Following(_) | Role::Leading(_) => self.should_detach_with_leader(info),
+            Role::Candidate(candidate) if !self.pause.is_on() => {
+                self.should_detach_without_leader(candidate.candidacy.is_some())
             }
-            // The master's copy has not been read since its promotion, so the two cannot be
-            // compared yet.
-            _ => true,
+            Role::Candidate(_) | Role::Starting => self.is_upstream_silent_or_foreign(),
         }
     }
 
@@ -333,9 +389,11 @@ impl Election {
         if let RedisOrder::Promote { .. } = order {
             let expected = self.role.candidacy().is_some_and(|candidacy| candidacy.is_promoting());
             // The candidacy ended while the promotion was running, so Redis is a master without a
-            // leadership. Marking it as deposed makes `reconcile` detach it again.
+            // leadership. Marking it as deposed makes `reconcile` detach it again. No client has
+            // written to it, so there is nothing to rescue.
             if result.is_ok() && !expected {
                 self.local.deposed = true;
+                self.orders.set_rescued(self.local.info());
             }
             if result.is_ok() {
                 let duration = now.since(sent_at);
@@ -589,5 +647,73 @@ mod tests {
         orders.writes_paused = true;
         orders.record_redis_gone();
         assert!(!orders.writes_paused);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::vec::Vec;
+
+    use super::*;
+
+    fn all_facts() -> Vec<Facts> {
+        use MasterRank::{BelowCopy, NotBelowCopy, Unread, Unusable};
+        let mut all = Vec::new();
+        for link in [Link::Master, Link::MasterAddress, Link::Detached, Link::Other] {
+            for master in [Unusable, Unread, BelowCopy, NotBelowCopy] {
+                all.extend((0..32).map(|bits| {
+                    let [complete, deposed, upstream_lost, needs_rescue, paused] =
+                        [1, 2, 4, 8, 16].map(|bit| bits & bit != 0);
+                    Facts { link, complete, deposed, upstream_lost, needs_rescue, paused, master }
+                }));
+            }
+        }
+        all
+    }
+
+    #[test]
+    fn no_complete_copy_is_attached_unranked() {
+        for facts in all_facts().into_iter().filter(|facts| facts.complete) {
+            let decision = decide(facts).0;
+            if decision == Decision::Follow {
+                assert_eq!(facts.link, Link::Detached, "{facts:?}");
+                assert_eq!(facts.master, MasterRank::NotBelowCopy, "{facts:?}");
+            }
+            if facts.link == Link::MasterAddress {
+                assert!(matches!(decision, Decision::Detach | Decision::Rescue), "{facts:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn nothing_is_attached_in_a_pause_or_to_an_unusable_master() {
+        let blocked = |facts: &Facts| facts.paused || facts.master == MasterRank::Unusable;
+        for facts in all_facts().into_iter().filter(blocked) {
+            assert_ne!(decide(facts).0, Decision::Follow, "{facts:?}");
+        }
+    }
+
+    #[test]
+    fn a_deposed_master_is_always_detached_and_rescued_if_needed() {
+        for facts in all_facts().into_iter().filter(|facts| facts.deposed) {
+            let expected = if facts.needs_rescue { Decision::Rescue } else { Decision::Detach };
+            assert_eq!(decide(facts).0, expected, "{facts:?}");
+        }
+    }
+
+    /// No combination may leave a Redis without its master for ever.
+    #[test]
+    fn a_redis_that_may_be_replaced_ends_as_a_replica() {
+        let free = |facts: &Facts| facts.master == MasterRank::NotBelowCopy && !facts.paused;
+        for start in all_facts().into_iter().filter(free) {
+            let end = (0..3).fold(start, |facts, _| match decide(facts).0 {
+                Decision::LeaveAlone => facts,
+                Decision::Follow => Facts { link: Link::Master, ..facts },
+                Decision::Detach | Decision::Rescue => {
+                    Facts { link: Link::Detached, deposed: false, upstream_lost: false, ..facts }
+                }
+            });
+            assert!(matches!(end.link, Link::Master | Link::MasterAddress), "{start:?}");
+        }
     }
 }

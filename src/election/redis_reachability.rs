@@ -471,7 +471,7 @@ impl Election {
         }
         self.orders.promotion_failed_at = Some(self.now());
         let reason = format!("in favour of {successor}: {reason}");
-        self.step_down_and_detach(Cause::BetterReach, reason, successor);
+        self.step_down_and_depose(Cause::BetterReach, reason, successor);
     }
 }
 

@@ -16,8 +16,8 @@ use crate::ranking::copy_state;
 use crate::role::Role;
 use crate::timers::{MAX_PROBE_AGE, PROBE_TIMEOUT};
 use crate::{
-    Action, CopyState, DataCopy, Election, Epoch, HexId, Leadership, Master, RedisAddr, RedisRole,
-    RedisState, ReplicationInfo, RunId, Time, Version,
+    Action, CopyState, DataCopy, Election, Epoch, HexId, Master, RedisAddr, RedisRole, RedisState,
+    ReplicationInfo, RunId, Time, Version,
 };
 
 /// Limits the probes that a search for the master runs at the same time. Likely masters go first,
@@ -100,15 +100,14 @@ impl Election {
         let own = self.local.copy();
         match own.filter(|own| own.info.run_id == leadership.master.run_id) {
             Some(own) => Some(own),
-            None => self.copy_of_master(&leadership),
+            None => self.copy_of_master(&leadership.master),
         }
     }
 
-    /// The copy of this leadership's remote master, from the permanent connection to it, a probe or
+    /// The copy of this remote master, from the permanent connection to it, a probe or
     /// a heartbeat. A reading from after its promotion is preferred, then the one with the highest
     /// offset.
-    pub(crate) fn copy_of_master(&self, leadership: &Leadership) -> Option<DataCopy> {
-        let master = leadership.master;
+    pub(crate) fn copy_of_master(&self, master: &Master) -> Option<DataCopy> {
         let watched = self.watch.info();
         let probed =
             self.probes.fresh(master.addr, self.now()).and_then(|probe| match probe.state {

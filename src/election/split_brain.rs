@@ -223,7 +223,7 @@ impl Election {
         if same_master {
             self.step_down(Cause::SplitBrain, reason, Some(winner.leader), false);
         } else {
-            self.step_down_and_detach(Cause::SplitBrain, reason, winner.leader);
+            self.step_down_and_depose(Cause::SplitBrain, reason, winner.leader);
         }
         // Allow the winner's master to replace the local copy. `step_down` records that too, but
         // only if this node hears the winner directly.
@@ -263,7 +263,7 @@ impl Election {
     /// unknown.
     fn bytes_lost_to(&self, rival: &Leadership) -> Option<u64> {
         let ours = self.master_copy()?.info;
-        let theirs = self.copy_of_master(rival).map(|copy| copy.info);
+        let theirs = self.copy_of_master(&rival.master).map(|copy| copy.info);
         if let Some(theirs) = theirs.filter(|theirs| ours.shares_replid(theirs)) {
             return Some(lost_bytes(&ours, &theirs));
         }

@@ -709,7 +709,7 @@ impl Election {
             lease_ms: self.lease_left_ms(),
         };
         self.send(successor, Message::TransferLeadership(transfer));
-        self.step_down_and_detach(
+        self.step_down_and_depose(
             Cause::BetterCopy,
             format!("{successor} has restored data"),
             successor,
