@@ -164,6 +164,7 @@ fn with_full_lists(bytes: &Bytes, nodes: usize) -> Bytes {
     let leadership = Leadership { epoch, leader, incarnation, master };
     let step_down = StepDown { epoch, leader, incarnation, successor: Some(leader) };
     let summary = LeaderSummary {
+        replid2: None,
         leadership,
         rival: leader,
         rival_incarnation: incarnation,

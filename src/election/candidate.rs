@@ -16,12 +16,13 @@ use alloc::vec::Vec;
 use core::cmp::Ordering;
 use core::time::Duration;
 
+use crate::compat::RankingVersion;
 use crate::frame::{
     TransferLeadership, Vote, VoteRefusal, VoteRefusalReason, VoteRequest, VoteRequestWithdrawal,
     VotedFor,
 };
 use crate::journal_events::{EventKind, Phase};
-use crate::ranking::{CandidateRank, copy_state};
+use crate::ranking::{CandidateRank, copy_state, new_lineage};
 use crate::role::{Role, TransitionReason};
 use crate::timers::{LOAD_STALL_TIMEOUT, PROMOTION_RETRY_DELAY};
 use crate::{
@@ -99,7 +100,10 @@ enum CandidacyStep {
     /// Promoting the local Redis. The field is its `INFO` from before the promotion (4.6c).
     Promoting(ReplicationInfo),
     /// The promotion succeeded, and Redis reported this `INFO` afterwards.
-    Promoted(ReplicationInfo),
+    Promoted {
+        info: ReplicationInfo,
+        was_empty: bool,
+    },
     Failed(String),
 }
 
@@ -445,7 +449,7 @@ impl Election {
         if epoch >= Epoch::MAX {
             return self.report_wait_reason(WaitKind::Epoch.with_text("no epoch is left"));
         }
-        let (surviving, ranks_by_term) = (self.surviving_master(), self.ranks_by_term());
+        let (surviving, ranking) = (self.surviving_master(), self.ranking_version());
         let Some(candidate) = self.role.candidate_mut() else { return };
         let reachable = self.peers.reachable(now).map(|(node, _, _)| node);
         let voters: BTreeSet<NodeId> =
@@ -456,7 +460,8 @@ impl Election {
             election_timestamp,
             copy,
             surviving_master: surviving,
-            ranks_by_term,
+            ranks_by_term: ranking > RankingVersion::ByOffset,
+            ranking: ranking as u8,
             term: None,
         };
         let sent_at = self.clock.boot;
@@ -602,7 +607,9 @@ impl Election {
                     self.compare_frozen_copies()
                 }
                 CandidacyStep::Probing(since) => self.probe_and_promote(since),
-                CandidacyStep::Promoted(info) => return self.lead_with_promoted_master(info),
+                CandidacyStep::Promoted { info, was_empty } => {
+                    return self.lead_with_promoted_master(info, was_empty);
+                }
                 CandidacyStep::Failed(reason) => {
                     self.orders.promotion_failed_at = Some(self.now());
                     return self.abandon_candidacy(reason, None);
@@ -631,7 +638,7 @@ impl Election {
         // On busy machines votes may come late. The candidate keeps waiting if it has too few
         // without them.
         let enough = self.is_quorum(candidacy.votes.keys().copied())
-            && self.vote_shortage_reason().is_none();
+            && self.vote_shortage_reason(|_| true).is_none();
         let late = enough && now.since(candidacy.started_at) >= self.settings.election_timeout;
         let Some(candidacy) = self.role.candidacy_mut() else { return };
         let peers = &self.peers;
@@ -662,7 +669,7 @@ impl Election {
         if self.sync.enabled && !self.has_stored_epoch(self.epochs.joined) {
             return;
         }
-        if let Some(reason) = self.vote_shortage_reason() {
+        if let Some(reason) = self.vote_shortage_reason(|_| true) {
             return self.abandon_candidacy(reason, None);
         }
         match surviving {
@@ -732,15 +739,18 @@ impl Election {
         if ablated!(self, no_frozen_copies | ignore_data_in_rank) {
             return None;
         }
-        let ranking = self.ranking_with(candidacy.request.ranks_by_term);
+        let ranking = self.ranking_with(self.ranking_version_of(&candidacy.request));
         let failed = |node: NodeId| {
             let heartbeat = self.peers.heartbeat(node, self.now());
             heartbeat.is_some_and(|heartbeat| heartbeat.failed_promotion)
         };
+        // A node that cannot be promoted is passed over, unless it may be the only one with a
+        // confirmed write.
+        let passes_over = self.vote_shortage_reason(|node| !failed(node)).is_none();
         let copies = candidacy.votes.iter().filter_map(|(node, copy)| Some((*node, (*copy)?)));
         let better = copies
             .filter(|(_, copy)| ranking.compare(copy, own) == Ordering::Greater)
-            .filter(|(node, _)| self.sync.enabled || !failed(*node));
+            .filter(|(node, _)| !(passes_over && failed(*node)));
         better.max_by(|(_, a), (_, b)| ranking.compare(a, b)).map(|(node, _)| node)
     }
 
@@ -797,7 +807,7 @@ impl Election {
                         "the promoted Redis does not continue its copy",
                     ))
                 } else {
-                    CandidacyStep::Promoted(info)
+                    CandidacyStep::Promoted { info, was_empty: empty }
                 }
             }
             Err(error) => {
@@ -806,18 +816,13 @@ impl Election {
         };
     }
 
-    /// Becomes the leader with the promoted Redis as master (4.6d). A copy without a lineage starts
-    /// one.
-    fn lead_with_promoted_master(&mut self, info: ReplicationInfo) {
+    /// Becomes the leader with the promoted Redis as master (4.6d). An empty Redis starts a lineage.
+    fn lead_with_promoted_master(&mut self, info: ReplicationInfo, was_empty: bool) {
         let epoch = self.epochs.joined;
-        if self.local.is_lineage_uncertain()
-            || self.local.copy().is_some_and(|copy| copy.lineage.is_none())
-        {
-            self.local.set_lineage(
-                self.local.copy().and_then(|copy| copy.lineage).unwrap_or(info.replid),
-            );
-        }
-        let lineage = self.local.copy().and_then(|copy| copy.lineage).unwrap_or(info.replid);
+        let lineage = match was_empty {
+            true => new_lineage(info.replid, self.has_silent_address(), self.clock.wall),
+            false => self.local.copy().and_then(|copy| copy.lineage).unwrap_or(info.replid),
+        };
         let master =
             Master { addr: self.settings.redis, run_id: info.run_id, replid: info.replid, lineage };
         self.finish_candidacy(epoch, master, "with its own copy");
@@ -994,6 +999,7 @@ impl Candidacy {
             copy: None,
             surviving_master: None,
             ranks_by_term: false,
+            ranking: 0,
             term: None,
         };
         let step = CandidacyStep::Promoting(frozen);

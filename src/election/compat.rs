@@ -1,30 +1,90 @@
-//! Rolling updates from the first release, whose nodes know no terms and rank copies of one lineage
-//! by offset alone (ELECTION 2.6).
+//! Rolling updates from the released versions, which rank copies differently (ELECTION 2.6).
 //!
 //! With two rankings in one hive, each candidate could refuse its vote to the other and no node
-//! would win. So all nodes use the old ranking while such a node takes part.
+//! would win. So all nodes use the oldest ranking that any node in reach needs.
 
-use core::cmp::Ordering;
+use core::cmp::{Ordering, Reverse};
 
-use crate::frame::LeaderSummary;
-use crate::ranking::{CopyRanking, LineageWeight, directly_related};
-use crate::{CopyState, DataCopy, Election, Message};
+use crate::frame::{Heartbeat, LeaderSummary, VoteRequest};
+use crate::ranking::{
+    CopyRank, CopyRanking, LineageWeight, data_weight, directly_related, master_copy_from,
+};
+use crate::{CopyState, DataCopy, Election, HexId, Message};
 
-impl Election {
-    /// Whether this node ranks copies by terms. That is false while this node or one of its peers
-    /// hears a node of the first release, which knows no terms.
-    pub(crate) fn ranks_by_term(&self) -> bool {
-        !ablated!(self, no_terms)
-            && self
-                .peers
-                .heartbeats(self.now())
-                .all(|(_, _, heartbeat)| heartbeat.peers_support_terms)
+/// The orders of copies, oldest first, with their numbers in the peer protocol.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum RankingVersion {
+    /// Before protocol 1.4: knows no terms.
+    ByOffset = 1,
+    /// Before protocol 1.9: knows neither superseded copies nor tentative lineages, and two leaders
+    /// are of one lineage only if their lineage ids are equal.
+    ByTerm = 2,
+    Current = 3,
+}
+
+impl RankingVersion {
+    /// The version that a message names. A node before protocol 1.9 sends the `number` 0, and only
+    /// says whether terms count.
+    fn from_message(number: u8, has_terms: bool) -> RankingVersion {
+        match (has_terms, number) {
+            (false, _) => RankingVersion::ByOffset,
+            (true, ..=2) => RankingVersion::ByTerm,
+            (true, _) => RankingVersion::Current,
+        }
     }
 
-    /// Whether all nodes that are heard report terms.
-    pub(crate) fn peers_support_terms(&self) -> bool {
-        let mut heartbeats = self.peers.heartbeats(self.now());
-        !ablated!(self, no_terms) && heartbeats.all(|(_, _, heartbeat)| heartbeat.supports_terms)
+    /// The rank without the criteria that this version does not know.
+    pub(crate) fn restrict(self, mut rank: CopyRank) -> CopyRank {
+        if self < RankingVersion::Current {
+            (rank.superseded, rank.tentative) = (Reverse(false), Reverse(false));
+        }
+        rank
+    }
+
+    /// The weight of a copy with this many keys and bytes.
+    pub(crate) fn weigh(self, keys: u64, bytes: u64) -> LineageWeight {
+        match self {
+            RankingVersion::ByOffset => legacy_weight(keys, bytes),
+            RankingVersion::ByTerm | RankingVersion::Current => data_weight(keys, bytes),
+        }
+    }
+}
+
+impl Election {
+    /// The newest ranking that this node knows. Only tests make it an older one.
+    pub(crate) fn newest_ranking(&self) -> RankingVersion {
+        match (ablated!(self, no_terms), ablated!(self, ranks_by_term_only)) {
+            (true, _) => RankingVersion::ByOffset,
+            (_, true) => RankingVersion::ByTerm,
+            _ => RankingVersion::Current,
+        }
+    }
+
+    /// The newest ranking that this node and all nodes that it hears know.
+    pub(crate) fn peers_ranking(&self) -> RankingVersion {
+        self.oldest_ranking(|it| RankingVersion::from_message(it.ranking, it.supports_terms))
+    }
+
+    /// The ranking that this node uses: the newest that its peers and all their peers know.
+    pub(crate) fn ranking_version(&self) -> RankingVersion {
+        self.oldest_ranking(|it| {
+            RankingVersion::from_message(it.peers_ranking, it.peers_support_terms)
+        })
+    }
+
+    fn oldest_ranking(&self, version_of: fn(&Heartbeat) -> RankingVersion) -> RankingVersion {
+        let heard = self.peers.heartbeats(self.now()).map(|(_, _, it)| version_of(it));
+        heard.fold(self.newest_ranking(), RankingVersion::min)
+    }
+
+    /// The ranking by which a vote request is judged.
+    pub(crate) fn ranking_version_of(&self, request: &VoteRequest) -> RankingVersion {
+        RankingVersion::from_message(request.ranking, request.ranks_by_term)
+            .min(self.newest_ranking())
+    }
+
+    pub(crate) fn ranks_by_term(&self) -> bool {
+        self.ranking_version() > RankingVersion::ByOffset
     }
 }
 
@@ -50,9 +110,25 @@ impl CopyRanking {
 }
 
 impl LeaderSummary {
-    /// The weight of the master's lineage, as the first release computes it.
-    pub(crate) fn legacy_weight(&self) -> LineageWeight {
-        legacy_weight(self.keys, self.dataset_bytes)
+    /// The ranking that the leader used when it made this summary.
+    pub(crate) fn ranking_version(&self) -> RankingVersion {
+        match (self.term, self.replid2) {
+            (None, _) => RankingVersion::ByOffset,
+            (Some(_), None) => RankingVersion::ByTerm,
+            (Some(_), Some(_)) => RankingVersion::Current,
+        }
+    }
+
+    /// The master's copy, with the facts that this version of the ranking uses.
+    pub(crate) fn copy(&self, version: RankingVersion) -> DataCopy {
+        let master = &self.leadership.master;
+        let mut copy = master_copy_from(master, self.offset, self.keys, self.dataset_bytes);
+        copy.term = self.term.filter(|_| version >= RankingVersion::ByTerm);
+        (copy.info.replid, copy.info.replid2) = match (version, self.replid2) {
+            (RankingVersion::Current, Some(replid2)) => (master.replid, replid2),
+            _ => (HexId::NONE, HexId::NONE),
+        };
+        copy
     }
 }
 
@@ -72,7 +148,7 @@ fn legacy_lineage_weight(copies: &[DataCopy], copy: &DataCopy) -> LineageWeight 
 }
 
 impl Message {
-    /// Moves the terms out of the copies before a message is sent. On the wire they follow all
+    /// Moves the terms, and the `replid2` of summaries, out of their structs. On the wire they follow all
     /// fields that older nodes read, so that those nodes can still decode the message.
     pub(crate) fn extract_terms(&mut self) {
         match self {
@@ -80,6 +156,8 @@ impl Message {
                 heartbeat.term = heartbeat.copy.as_mut().and_then(|copy| copy.term.take());
                 heartbeat.summary_terms =
                     heartbeat.summaries.iter_mut().map(|summary| summary.term.take()).collect();
+                heartbeat.summary_replid2s =
+                    heartbeat.summaries.iter_mut().map(|summary| summary.replid2.take()).collect();
             }
             Message::VoteRequest(request) => {
                 request.term = request.copy.as_mut().and_then(|copy| copy.term.take());
@@ -104,6 +182,10 @@ impl Message {
                 for (summary, term) in heartbeat.summaries.iter_mut().zip(&heartbeat.summary_terms)
                 {
                     summary.term = *term;
+                }
+                for (summary, id) in heartbeat.summaries.iter_mut().zip(&heartbeat.summary_replid2s)
+                {
+                    summary.replid2 = *id;
                 }
             }
             Message::VoteRequest(request) => set_term(&mut request.copy, request.term),

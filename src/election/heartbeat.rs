@@ -7,6 +7,7 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use crate::compat::RankingVersion;
 use crate::frame::{FollowedLeadership, Heartbeat, KnownLeader, LeaderSummary, StepDown, VotedFor};
 use crate::role::Role;
 use crate::timers::STEP_DOWN_GOSSIP_DURATION;
@@ -73,6 +74,7 @@ impl Election {
         let now = self.now();
         let candidate = self.role.candidate();
         let leaderless = self.leadership().is_none();
+        let (ranking, peers_ranking) = (self.newest_ranking(), self.peers_ranking());
         Heartbeat {
             epoch: self.epochs.highest,
             role: self.role.kind(),
@@ -104,8 +106,8 @@ impl Election {
             wall_time: self.clock.wall,
             version: self.settings.version,
             problems: self.heartbeats.problems,
-            supports_terms: !ablated!(self, no_terms),
-            peers_support_terms: self.peers_support_terms(),
+            supports_terms: ranking > RankingVersion::ByOffset,
+            peers_support_terms: peers_ranking > RankingVersion::ByOffset,
             term: None,
             master_term: self.master_term(),
             summary_terms: Vec::new(),
@@ -117,6 +119,10 @@ impl Election {
             peer_timeout_ms: u32::try_from(self.settings.peer_timeout.as_millis())
                 .unwrap_or(u32::MAX),
             handed_over: self.pause.is_handed_over(),
+            ranking: ranking as u8,
+            peers_ranking: peers_ranking as u8,
+            summary_replid2s: Vec::new(),
+            last_write: self.sync.last_write,
             backup_offer: Some(self.operations.backup_offer),
         }
     }

@@ -55,6 +55,9 @@ pub(crate) struct LeaderState {
     /// The replicas that may have been in sync in this epoch, and so share the master's term. If no
     /// node hears one of them any more, a new epoch begins.
     pub(crate) epoch_replicas: BTreeSet<NodeId>,
+    /// With `--sync-replicas`: the members that load a restore or an import, and when they were
+    /// last seen doing so.
+    pub(crate) loading_members: BTreeMap<NodeId, Time>,
     /// The running switchover (rule 6).
     pub(crate) switchover: Option<Switchover>,
     pub(crate) sidecar_check: SidecarCheck,
@@ -132,6 +135,7 @@ impl Election {
             rivals: RivalLeaders::default(),
             master_term,
             epoch_replicas: BTreeSet::new(),
+            loading_members: BTreeMap::new(),
             switchover: None,
             sidecar_check: SidecarCheck::default(),
         }));
@@ -183,7 +187,7 @@ impl Election {
             return;
         }
         self.resolve_split_brain();
-        self.switch_over_if_low_priority();
+        self.switch_over_if_unfit();
         self.switch_over_for_reach();
     }
 
@@ -205,6 +209,7 @@ impl Election {
     /// - A rival has stepped down for this leader, or a follower knows a later epoch. Proxies never
     ///   return to an older epoch, so they could not forward to this master (rule 5).
     /// - A replica is lost, and may lead alone with the current term (rule 4.8).
+    /// - A member may have restored data that this leader has not taken (rule 2.11).
     /// - A lost copy is in sync again, and only counts in a new epoch (rule 8.3).
     pub(crate) fn renew_epoch_if_needed(&mut self, no_rivals: bool) {
         let me = self.settings.me;
@@ -226,9 +231,12 @@ impl Election {
                 && self.epochs.is_plausible(heartbeat.epoch)
         });
         let ahead = ahead.map(|(node, _, _)| node);
-        // With `--sync-replicas`, new epochs serve to make lost copies count again. A replica that
-        // disappears does not start one (rule 8.3).
-        let lost = if no_rivals && !self.sync.enabled { self.find_lost_replica() } else { None };
+        // With `--sync-replicas`, a replica that disappears cannot lead alone.
+        let lost = match self.sync.enabled {
+            _ if !no_rivals => None,
+            true => self.find_abandoned_load(),
+            false => self.find_lost_replica(),
+        };
         let readmitted = if no_rivals { self.find_readmittable() } else { None };
         let reason = match (&conceded, ahead, lost) {
             (Some(conceded), _, _) => {
@@ -238,7 +246,7 @@ impl Election {
                 format!("{node} knows a later epoch: continuing in a new one")
             }
             (None, None, Some(node)) => {
-                format!("{node} is gone with its copy: continuing in a new epoch")
+                format!("{node} has left with its copy: continuing in a new epoch")
             }
             (None, None, None) => match readmitted {
                 Some(node) => format!("the copy of {node} counts again: continuing in a new epoch"),
@@ -253,6 +261,7 @@ impl Election {
         let cause = if conceded.is_some() { Cause::SplitBrain } else { Cause::NewEpoch };
         leader.rivals.handled_step_downs.extend(conceded);
         leader.epoch_replicas.clear();
+        leader.loading_members.retain(|node, _| Some(*node) != lost);
         let leadership = Leadership { epoch, ..leader.leadership };
         self.role.update_leadership(leadership);
         self.report_new_leader(EventKind::EpochRenewed, leadership, Some(cause), reason);
@@ -522,6 +531,7 @@ impl Election {
 
     /// Starts a switchover if the sidecar beside the master is dead, stopping or in a crash loop.
     /// The master's client list shows whether that sidecar is dead or only cut off from this node.
+    /// With `--sync-replicas` that makes no difference, because no write is confirmed without it.
     fn check_master_sidecar(&mut self) {
         let Some(leader) = self.role.leader() else { return };
         let (now, addr, check) = (self.now(), leader.leadership.master.addr, leader.sidecar_check);
@@ -530,7 +540,9 @@ impl Election {
         let stopping = master_node
             .and_then(|peer| peer.heartbeat.as_ref())
             .is_some_and(|heartbeat| heartbeat.stopping);
-        if master_node.is_some() && !stopping && !self.is_crash_looping(node) {
+        let blocks_writes =
+            self.sync.enabled && now.since(leader.started_at) >= SIDECAR_DEAD_TIMEOUT;
+        if master_node.is_some() && !stopping && !blocks_writes && !self.is_crash_looping(node) {
             return self.set_sidecar_check(SidecarCheck::default());
         }
         if check
@@ -541,7 +553,7 @@ impl Election {
             self.actions.push(Action::CheckSidecar { addr, node });
         }
         let dead = check.dead_since.is_some_and(|since| now.since(since) >= SIDECAR_DEAD_TIMEOUT);
-        if (dead || stopping || self.is_crash_looping(node))
+        if (dead || stopping || blocks_writes || self.is_crash_looping(node))
             && !self.is_auto_switchover_blocked()
             && self.start_switchover(None, SwitchoverInitiator::Automatic).is_err()
         {

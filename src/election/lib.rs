@@ -31,8 +31,9 @@
 //! | `local_redis` | the local Redis, its copy, and the metadata stored in it (2.1 to 2.4) |
 //! | `remote_redis` | the watched master, probes, and the search for a surviving master (4.3) |
 //! | `redis_reachability` | which node can use which Redis, and handing over for that reason (4.11) |
-//! | `ranking` | which copy, candidate or leader is better; lineages and terms (2.4, 2.6) |
-//! | `compat` | the ranking of the first release, for rolling updates |
+//! | `ranking` | which copy, candidate or leader is better, and lineages (2.4, 2.6) |
+//! | `terms` | when a copy gets a newer term (2.4) |
+//! | `compat` | the rankings of the released versions, for rolling updates |
 //! | **Roles** | |
 //! | `role` | the roles and their transitions, epochs, invariants (4, 4.10) |
 //! | `startup` | a node that starts, and the first master of an empty hive (4.9, 2.7) |
@@ -52,7 +53,9 @@
 //! | `lease` | how long a leader with a quorum may accept writes (8) |
 //! | `sync_replicas` | `--sync-replicas`: when enough copies have a write (8.3) |
 //! | **Outputs** | |
-//! | `reconcile` | which order the local Redis needs (2.8, 2.10, 7) |
+//! | `reconcile` | which order the local Redis needs (2.8, 2.10) |
+//! | `orders` | orders that are under way, and their results (7) |
+//! | `min_replicas` | `min-replicas-to-write` of the master |
 //! | `proxy_routes` | where the proxies send clients, and which sessions move |
 //! | `heartbeat` | what this node sends to its peers |
 //! | `report` | events and status, for people |
@@ -90,6 +93,8 @@ mod heartbeat;
 mod leader;
 mod lease;
 mod local_redis;
+mod min_replicas;
+mod orders;
 mod pause;
 mod peers;
 mod proxy_routes;
@@ -106,6 +111,7 @@ mod split_brain;
 mod startup;
 mod switchover;
 mod sync_replicas;
+mod terms;
 mod timers;
 mod voter;
 
@@ -131,12 +137,12 @@ use heartbeat::HeartbeatTracker;
 use leader::StepDownLog;
 use lease::Lease;
 use local_redis::{LocalRedis, MetadataCache};
+use orders::OrderTracker;
 use pause::PauseState;
 pub use peers::MAX_ADDRESSES;
 use peers::{KnownPeers, PeerAddresses};
 use proxy_routes::{HoldState, RoutingState, SessionTracker};
 pub use ranking::{copy_state, lost_bytes};
-use reconcile::OrderTracker;
 use redis_reachability::{ReachTracker, RedisReachability};
 use remote_redis::{MasterWatch, ProbeCache};
 use report::EventLog;

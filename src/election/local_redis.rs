@@ -10,7 +10,7 @@ use crate::ranking::copy_state;
 use crate::timers::FIRST_DATA_DELAY;
 use crate::{
     Action, CopyState, DataCopy, Election, LineageId, Master, RedisAddr, RedisOrder, RedisRole,
-    RedisState, ReplicationInfo, RunId, StoredCopy, StoredMetadata, Target, Term, Time,
+    RedisState, ReplId, ReplicationInfo, RunId, StoredCopy, StoredMetadata, Target, Term, Time,
 };
 
 /// Limits the number of Redis processes whose metadata is cached. A hive has a few dozen at most.
@@ -48,6 +48,10 @@ pub(crate) struct LocalRedis {
     /// The master's term, and an offset that the master had in that term. The local copy gets this
     /// term when it reaches that offset.
     term_target: Option<(Term, u64)>,
+    /// With `--sync-replicas`: the last stream of an elected master that this copy was part of.
+    pub(crate) elected_stream: Option<ReplId>,
+    /// The offset at which the copy has left `elected_stream`, if it has.
+    fork_offset: Option<u64>,
     /// When Redis last made progress in loading a data set.
     pub(crate) load_progress_at: Time,
     /// When the previous `INFO` arrived, if it showed the same offset and master as the latest one.
@@ -82,6 +86,9 @@ pub(crate) struct MetadataCache {
     /// The metadata last sent to the local Redis and to the watched master, so that it is not sent
     /// again.
     sent: [Option<(RunId, StoredMetadata)>; 2],
+    /// With `--sync-replicas`: since when the local Redis has had metadata to store, without
+    /// confirming any.
+    pub(crate) unconfirmed_since: Option<Time>,
 }
 
 impl Election {
@@ -173,7 +180,8 @@ impl Election {
         }
         if is_local {
             let known = self.metadata.local.is_some_and(|(stored_run, _)| stored_run == run_id);
-            self.metadata.local = Some((run_id, metadata));
+            (self.metadata.local, self.metadata.unconfirmed_since) =
+                (Some((run_id, metadata)), None);
             if known {
                 return;
             }
@@ -214,7 +222,8 @@ impl Election {
             && self.is_copy_recovered(info.run_id)
         {
             let complete = copy_state(&info) == CopyState::Complete;
-            let (replid, lineage) = (info.replid, self.local.certain_lineage());
+            let replid = self.local.elected_stream.unwrap_or(info.replid);
+            let lineage = self.local.certain_lineage();
             let copy = self.local.term.filter(|_| complete);
             let copy = copy.map(|term| StoredCopy { replid, term, lineage });
             let mut copy = copy.or_else(|| self.restored_copy());
@@ -263,6 +272,9 @@ impl Election {
 
     fn send_metadata(&mut self, target: Target, run_id: RunId, metadata: StoredMetadata) {
         if self.metadata.record_sent(target, run_id, metadata) {
+            if metadata.sync.is_some() {
+                self.metadata.unconfirmed_since.get_or_insert(self.clock.awake());
+            }
             self.actions.push(Action::StoreMetadata { target, run_id, metadata });
         }
     }
@@ -383,6 +395,9 @@ impl LocalRedis {
         let replica = info.role == RedisRole::Replica;
         let is_new_copy =
             previous_state != Some(CopyState::Complete) || (replid_changed && replica);
+        if is_new_copy {
+            (self.elected_stream, self.fork_offset) = (None, None);
+        }
         if is_new_copy && copy_state(info) == CopyState::Complete {
             self.term = match previous_state {
                 None => None,
@@ -430,6 +445,25 @@ impl LocalRedis {
         }
     }
 
+    /// Notes whether the copy is still in the stream of an elected master, given the `last_master`
+    /// that this node followed or led. A Redis that a person promotes begins a stream of its own.
+    /// No write in that stream was confirmed, so the copy ranks at the offset where it left (rule
+    /// 8.3).
+    pub(crate) fn track_stream(&mut self, last_master: Option<Master>) {
+        let complete = self.info().filter(|info| copy_state(info) == CopyState::Complete);
+        let Some(info) = complete else { return };
+        let stream = *self.elected_stream.get_or_insert(info.replid);
+        if stream == info.replid || last_master.is_some_and(|it| it.replid == info.replid) {
+            (self.elected_stream, self.fork_offset) = (Some(info.replid), None);
+        } else if stream == info.replid2 {
+            self.fork_offset = Some(info.second_offset.saturating_sub(1));
+        }
+    }
+
+    pub(crate) fn has_left_stream(&self) -> bool {
+        self.fork_offset.is_some()
+    }
+
     /// Sets a lineage that is known for certain (rule 2.4).
     pub(crate) fn set_lineage(&mut self, lineage: LineageId) {
         (self.lineage, self.provisional_lineage) = (Some(lineage), false);
@@ -464,7 +498,9 @@ impl LocalRedis {
                 (Some(origin.lineage), origin.offset, origin.term)
             }
             (CopyState::Loading, None) => (self.lineage, 0, None),
-            (CopyState::Complete, _) => (self.lineage, info.offset, self.term),
+            (CopyState::Complete, _) => {
+                (self.lineage, self.fork_offset.unwrap_or(info.offset), self.term)
+            }
         };
         let reached =
             self.sync_target_offset.is_some_and(|target_offset| info.offset >= target_offset);

@@ -123,12 +123,16 @@ impl Election {
             .map(|(node, _, _)| node)
     }
 
-    /// Whether a peer counts as a member: it is listed, no other node has its name, it does not
-    /// abstain, and its settings do not conflict with this node's.
+    /// Whether a peer counts as a member by this node's list.
     pub(crate) fn counts_by_name(&self, node: NodeId, heartbeat: &Heartbeat) -> bool {
+        self.membership.lists(&heartbeat.membership.name) && self.is_valid_by_name(node, heartbeat)
+    }
+
+    /// Whether a peer counts for a list that has its name: no other node has that name, it does not
+    /// abstain, and its settings do not conflict with this node's.
+    pub(crate) fn is_valid_by_name(&self, node: NodeId, heartbeat: &Heartbeat) -> bool {
         let theirs = &heartbeat.membership;
-        self.membership.lists(&theirs.name)
-            && self.membership.overlaps(theirs)
+        self.membership.overlaps(theirs)
             && !heartbeat.abstains
             && !self.is_name_taken(&theirs.name, node)
     }

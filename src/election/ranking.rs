@@ -8,17 +8,20 @@
 //! The *term* of a copy is the latest epoch in which it was in sync with another copy. A master
 //! that is cut off may continue to accept writes that no other node has. Its offset is then higher
 //! than that of its successor, but its data is worth less. So the term counts before the offset.
+//!
+//! [`CopyRank`] lists all criteria. `compat` holds what the released versions do differently.
 
 use alloc::string::ToString;
 use alloc::vec;
 use alloc::vec::Vec;
 use core::cmp::{Ordering, Reverse};
 
+use crate::compat::RankingVersion;
 use crate::frame::{Heartbeat, LeaderSummary};
-use crate::timers::{LOAD_STALL_TIMEOUT, NEW_REPLICA_TIMEOUT, PROMOTION_FAILURE_RETENTION};
+use crate::timers::{LOAD_STALL_TIMEOUT, PROMOTION_FAILURE_RETENTION};
 use crate::{
-    CopyState, DataCopy, Election, HexId, Leadership, LineageId, NodeId, NodeRole, RedisAddr,
-    RedisRole, ReplicationInfo, RunId, Term, Time, WallTime,
+    CopyState, DataCopy, Election, Epoch, HexId, LineageId, Master, NodeId, NodeRole, RedisAddr,
+    RedisRole, ReplId, ReplicationInfo, Term, Version, WallTime,
 };
 
 /// The state of the copy that this `INFO` shows (rule 2.2).
@@ -74,16 +77,16 @@ pub(crate) fn directly_related(a: &DataCopy, b: &DataCopy) -> bool {
 
 /// The order of copies (rule 2.6). It needs all known copies: a copy ranks with the newest term
 /// among the copies whose data it contains, and with the size of the best copy of its lineage.
-#[derive(Default)]
 pub(crate) struct CopyRanking {
     pub(crate) copies: Vec<DataCopy>,
-    /// Whether terms count; otherwise copies are ranked as in the first release.
-    ranks_by_term: bool,
+    version: RankingVersion,
+    /// With `--sync-replicas`: the term in which a write was last confirmed.
+    last_write: Term,
 }
 
 impl CopyRanking {
-    fn new(copies: Vec<DataCopy>, ranks_by_term: bool) -> CopyRanking {
-        CopyRanking { copies, ranks_by_term }
+    fn new(copies: Vec<DataCopy>, version: RankingVersion) -> CopyRanking {
+        CopyRanking { copies, version, last_write: Term::default() }
     }
 
     /// All known copies, with `updated` in place of older readings of the same Redis processes.
@@ -95,21 +98,57 @@ impl CopyRanking {
 
     /// The term by which a copy ranks: the newest among its own and those of the copies whose data
     /// it contains. If none of these is known, the copy gets the newest term of any copy, because
-    /// it may be that new.
+    /// it may be that new. Restored data that later writes have superseded gets the lowest term.
     pub(crate) fn effective_term(&self, copy: &DataCopy) -> Term {
-        effective_term(&self.with_updated(&[copy]), copy)
+        let rank = self.rank(&self.with_updated(&[copy]), copy, false);
+        if rank.superseded.0 { Term::default() } else { rank.term }
     }
 
     /// Compares two copies by their data. The greater one is better (rule 2.6).
     pub(crate) fn compare(&self, a: &DataCopy, b: &DataCopy) -> Ordering {
-        if !self.ranks_by_term {
+        if self.version == RankingVersion::ByOffset {
             return self.compare_by_offset(a, b);
         }
         let copies = self.with_updated(&[a, b]);
-        // Copies of one lineage share its weight (the amount of data), so the weight cannot decide
-        // between them and is not computed.
-        let use_weight = !directly_related(a, b);
-        copy_rank(&copies, a, use_weight).cmp(&copy_rank(&copies, b, use_weight))
+        // The criteria of a lineage cannot decide between two of its copies, and are not computed.
+        let with_lineage = !directly_related(a, b);
+        self.rank(&copies, a, with_lineage).cmp(&self.rank(&copies, b, with_lineage))
+    }
+
+    fn rank(&self, copies: &[DataCopy], copy: &DataCopy, with_lineage: bool) -> CopyRank {
+        let class = copy_class(copy);
+        if class != CopyClass::Known {
+            let (keys, offset) =
+                if class == CopyClass::Empty { disk_position(copies, copy) } else { (0, 0) };
+            return CopyRank { class, weight: (keys, 0), offset, ..CopyRank::default() };
+        }
+        let (term, last_write) = (effective_term(copies, copy), self.last_write);
+        let superseded = term.restores > last_write.restores && term.epoch < last_write.epoch;
+        let mut rank = CopyRank {
+            class,
+            superseded: Reverse(superseded),
+            restores: term.restores,
+            term,
+            offset: copy.offset,
+            complete: copy.is_complete(),
+            ..CopyRank::default()
+        };
+        if with_lineage {
+            let members = lineage_members(copies, copy);
+            rank.tentative = Reverse(is_tentative(copies, &members));
+            rank.weight = self.lineage_weight(copies, &members);
+        }
+        self.version.restrict(rank)
+    }
+
+    /// The weight of a lineage, measured at its best copy. Complete copies are preferred, because a
+    /// loading Redis reports only the part that it has loaded.
+    fn lineage_weight(&self, copies: &[DataCopy], members: &[&DataCopy]) -> LineageWeight {
+        let weights = members.iter().map(|copy| {
+            let weight = self.version.weigh(copy.info.keys, copy.info.dataset_bytes);
+            (copy.is_complete(), self.rank(copies, copy, false), weight)
+        });
+        weights.max().map(|(_, _, weight)| weight).unwrap_or_default()
     }
 
     /// Whether two copies are related, directly or through other known copies.
@@ -124,11 +163,16 @@ impl CopyRanking {
 /// The criteria that decide between two copies. The derived `Ord` compares them in the order of the
 /// fields (rule 2.6).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-struct CopyRank {
+pub(crate) struct CopyRank {
     class: CopyClass,
+    /// A restore or an import has made this copy, and the hive has confirmed a write to its earlier
+    /// data in a later epoch. That write would be lost if this copy won (rule 2.11).
+    pub(crate) superseded: Reverse<bool>,
     /// How often a restore or an import had replaced the data. It is also part of `term`, but has
     /// to be compared before `weight`.
     restores: u16,
+    /// The copy's lineage only stands in for an older one: see [`is_tentative`].
+    pub(crate) tentative: Reverse<bool>,
     /// How much data the copy's lineage has.
     weight: LineageWeight,
     /// How many nodes have this copy. Only two leaders compare it (rule 5); otherwise it is 0.
@@ -141,16 +185,12 @@ struct CopyRank {
 }
 
 impl CopyRank {
-    /// The rank of a complete copy. Copies of the same lineage can all be given the weight 0.
-    fn known(weight: LineageWeight, term: Term, holders: u32, offset: u64) -> CopyRank {
-        let (class, restores) = (CopyClass::Known, term.restores);
-        CopyRank { class, restores, weight, term, holders, offset, complete: true }
-    }
-
     /// Compares two ranks, and names the criterion that decides, for the log.
     fn compare_with_reason(&self, other: &CopyRank) -> (Ordering, &'static str) {
         let reason = if self.restores != other.restores {
             "its data was restored"
+        } else if self.tentative != other.tentative {
+            "this node began its data alone, while that history was out of reach"
         } else if self.weight != other.weight {
             "its history has more data"
         } else if self.holders != other.holders {
@@ -188,18 +228,6 @@ fn copy_class(copy: &DataCopy) -> CopyClass {
     }
 }
 
-fn copy_rank(copies: &[DataCopy], copy: &DataCopy, use_weight: bool) -> CopyRank {
-    let class = copy_class(copy);
-    if class != CopyClass::Known {
-        let (keys, offset) =
-            if class == CopyClass::Empty { disk_position(copies, copy) } else { (0, 0) };
-        return CopyRank { class, weight: (keys, 0), offset, ..CopyRank::default() };
-    }
-    let weight = if use_weight { lineage_weight(copies, copy) } else { LineageWeight::default() };
-    let complete = copy.is_complete();
-    CopyRank { complete, ..CopyRank::known(weight, effective_term(copies, copy), 0, copy.offset) }
-}
-
 /// Ranks the file that an otherwise empty Redis has loaded from its disk. Returns the number of
 /// keys in the newest file with the same replication id, and the offset of this file. So files with
 /// the same replication id are ordered by offset, and other files by their number of keys.
@@ -234,21 +262,52 @@ fn contains_copy(copy: &DataCopy, other: &DataCopy) -> bool {
 pub(crate) type LineageWeight = (u64, u64);
 
 /// The weight of a copy with this many keys and bytes.
-fn data_weight(keys: u64, bytes: u64) -> LineageWeight {
+pub(crate) fn data_weight(keys: u64, bytes: u64) -> LineageWeight {
     (keys.saturating_add(1).saturating_mul((bytes >> 20).saturating_add(1)), keys)
 }
 
-/// The weight of a lineage, measured at its best copy. Complete copies are preferred, because a
-/// loading Redis reports only the part that it has loaded.
-fn lineage_weight(copies: &[DataCopy], copy: &DataCopy) -> LineageWeight {
-    let weights = lineage_members(copies, copy).into_iter().map(|copy| {
-        let weight = data_weight(copy.info.keys, copy.info.dataset_bytes);
-        (copy_rank(copies, copy, false), weight)
+/// The first bytes of a lineage id that describes how the lineage began. The released versions use
+/// a plain replication id, which is random.
+const LINEAGE_TAG: [u8; 5] = *b"hive1";
+
+/// Makes the id of a new lineage: [`LINEAGE_TAG`], whether listed nodes were silent, the time, and
+/// the end of the replication id. Nodes of every version store and pass on the id, and with it
+/// these facts.
+pub(crate) fn new_lineage(replid: ReplId, nodes_silent: bool, now: WallTime) -> LineageId {
+    let mut id = replid.0;
+    id[..5].copy_from_slice(&LINEAGE_TAG);
+    id[5] = u8::from(nodes_silent);
+    id[6..12].copy_from_slice(&now.0.to_be_bytes()[2..]);
+    HexId(id)
+}
+
+/// When a lineage began, and whether listed nodes were silent then. A lineage whose id does not
+/// tell counts as older than all others.
+fn lineage_origin(members: &[&DataCopy]) -> (WallTime, bool) {
+    let ids = members.iter().filter_map(|copy| copy.lineage);
+    let origins = ids.filter(|id| id.0.starts_with(&LINEAGE_TAG)).map(|HexId(id)| {
+        let time = id[6..12].iter().fold(0, |time, byte| time << 8 | u64::from(*byte));
+        (WallTime(time), id[5] != 0)
     });
-    weights
-        .max_by_key(|(rank, weight)| (rank.complete, *rank, *weight))
-        .map(|(_, weight)| weight)
-        .unwrap_or_default()
+    origins.min().unwrap_or_default()
+}
+
+/// Whether the lineage of these copies must not replace another one, however much data it has. That
+/// is so if one node began it while listed nodes were silent, no second node ever held it, and two
+/// nodes have held an older lineage with keys. That node has most likely restarted empty behind a
+/// partition, and the older lineage is the data of the hive.
+fn is_tentative(copies: &[DataCopy], members: &[&DataCopy]) -> bool {
+    let was_replicated = |copy: &DataCopy| copy.term.is_none_or(|term| term.epoch > Epoch(0));
+    let (began_at, nodes_silent) = lineage_origin(members);
+    let is_established = |other: &DataCopy| {
+        other.is_complete()
+            && other.info.keys > 0
+            && was_replicated(other)
+            && lineage_origin(&lineage_members(copies, other)).0 < began_at
+    };
+    nodes_silent
+        && !members.iter().any(|copy| was_replicated(copy))
+        && copies.iter().any(is_established)
 }
 
 /// All known copies of the lineage of `copy`. Two copies that are related to the same third one
@@ -284,7 +343,7 @@ pub(crate) struct CandidateRank {
 }
 
 /// The rank of a peer, from its heartbeat.
-fn peer_rank(node: NodeId, heartbeat: &Heartbeat) -> CandidateRank {
+pub(crate) fn peer_rank(node: NodeId, heartbeat: &Heartbeat) -> CandidateRank {
     CandidateRank {
         node,
         sees_surviving_master: heartbeat.surviving_master.is_some(),
@@ -298,6 +357,30 @@ fn peer_rank(node: NodeId, heartbeat: &Heartbeat) -> CandidateRank {
     }
 }
 
+/// The copy of a master of which only these facts are known.
+pub(crate) fn master_copy_from(master: &Master, offset: u64, keys: u64, bytes: u64) -> DataCopy {
+    let info = ReplicationInfo {
+        run_id: master.run_id,
+        version: Version::default(),
+        role: RedisRole::Master,
+        loading: false,
+        loaded_bytes: 0,
+        has_backlog: true,
+        offset,
+        keys,
+        dataset_bytes: bytes,
+        replid: master.replid,
+        replid2: HexId::NONE,
+        second_offset: 0,
+        upstream: None,
+        link_up: false,
+        syncing: false,
+        replicas: 0,
+    };
+    let (state, lineage) = (CopyState::Complete, Some(master.lineage));
+    DataCopy { info, state, lineage, provisional_lineage: false, offset, in_sync: true, term: None }
+}
+
 /// Why the rival wins a split brain; `None` if it does not. The rival calls this with the summaries
 /// swapped, so exactly one leader steps down (rule 5).
 pub(crate) fn rival_win_reason(
@@ -305,21 +388,18 @@ pub(crate) fn rival_win_reason(
     ours: &LeaderSummary,
 ) -> Option<&'static str> {
     let node = |summary: &LeaderSummary| -> NodeId { summary.leadership.leader };
-    let same_lineage = theirs.lineage == ours.lineage;
-    let ranks_by_term = theirs.term.is_some() && ours.term.is_some();
-    let rank = |summary: &LeaderSummary| {
-        // If one leader ranks like the first release, both must, or they could disagree on the
-        // winner.
-        let weight = match ranks_by_term {
-            _ if same_lineage => (0, 0),
-            true => data_weight(summary.keys, summary.dataset_bytes),
-            false => summary.legacy_weight(),
-        };
-        let term = summary.term.filter(|_| ranks_by_term).unwrap_or_default();
-        CopyRank::known(weight, term, summary.holders, summary.offset)
-    };
+    // Both leaders must rank alike, or they could disagree on the winner.
+    let version = theirs.ranking_version().min(ours.ranking_version());
+    let copies = [theirs, ours].map(|summary| summary.copy(version));
+    let ranking = CopyRanking::new(copies.to_vec(), version);
+    let with_lineage = !ranking.same_lineage(&copies[0], &copies[1]);
+    let [their_rank, our_rank] =
+        [(theirs, &copies[0]), (ours, &copies[1])].map(|(summary, copy)| CopyRank {
+            holders: summary.holders,
+            ..ranking.rank(&copies, copy, with_lineage)
+        });
     let criteria = [
-        rank(theirs).compare_with_reason(&rank(ours)),
+        their_rank.compare_with_reason(&our_rank),
         (
             Reverse(theirs.election_timestamp).cmp(&Reverse(ours.election_timestamp)),
             "it was elected earlier",
@@ -336,14 +416,15 @@ impl Election {
 
     /// The order of the local copy and the copies of all heard peers.
     pub(crate) fn ranking(&self) -> CopyRanking {
-        self.ranking_with(self.ranks_by_term())
+        self.ranking_with(self.ranking_version())
     }
 
-    /// The order of the local copy and the copies of all heard peers. The caller chooses whether
-    /// terms count, because a voter must rank in the way that the vote request names.
-    pub(crate) fn ranking_with(&self, ranks_by_term: bool) -> CopyRanking {
+    /// The order of the local copy and the copies of all heard peers. The caller chooses the
+    /// version, because a voter must rank in the way that the vote request names.
+    pub(crate) fn ranking_with(&self, version: RankingVersion) -> CopyRanking {
         let others = self.peers.copies(self.now());
-        CopyRanking::new(others.chain(self.local.copy()).collect(), ranks_by_term)
+        let copies = others.chain(self.local.copy()).collect();
+        CopyRanking { last_write: self.sync.last_write, ..CopyRanking::new(copies, version) }
     }
 
     /// The best complete copy among this node and the reachable peers. Copies with
@@ -428,10 +509,11 @@ impl Election {
     }
 
     /// Whether the local Redis should become master only as a last resort: its promotion failed
-    /// recently, or other nodes cannot use it.
+    /// recently, other nodes cannot use it, or its writes could not be confirmed.
     pub(crate) fn should_avoid_promotion(&self) -> bool {
         self.orders.promotion_failed_within(PROMOTION_FAILURE_RETENTION, self.now())
             || self.is_redis_unreachable()
+            || self.cannot_confirm_writes()
     }
 
     fn is_local_load_stalled(&self) -> bool {
@@ -536,168 +618,12 @@ impl Election {
                         .is_some_and(|following| master(following.leadership.master.run_id))
             })
     }
-
-    // --- Terms ---
-
-    /// Updates the [`Term`] of the local copy, which says how recent the copy is. The master's term
-    /// advances to the current epoch once a replica is in sync in this epoch. A replica's term
-    /// advances once it has all that the master had at that moment, so it is never ahead of the
-    /// master's. If the master's own sidecar is dead, the acting leader does this for the master.
-    pub(crate) fn refresh_term(&mut self, now: Time) {
-        if ablated!(self, no_terms) {
-            self.local.term = None;
-            return;
-        }
-        if let Some(info) = self.local.info()
-            && self.local.term.is_none()
-            && copy_state(&info) == CopyState::Complete
-        {
-            self.local.term = self.stored_copy(&info).map(|copy| copy.term);
-        }
-        let Some(leadership) = self.leadership() else { return };
-        let master_term = self.term_of(leadership.master.run_id);
-        self.local.fill_origin_term(master_term);
-        let since = self.role.update_epoch_since(now);
-        let with_epoch =
-            |term: Option<Term>| Some(term.unwrap_or_default().with_epoch(leadership.epoch));
-        if self.has_in_sync_replica(&leadership, now) {
-            let read_in_epoch = self.local.read_at().is_some_and(|read_at| read_at > since);
-            if read_in_epoch && self.local.run_id() == Some(leadership.master.run_id) {
-                self.local.term = with_epoch(self.local.term);
-            }
-            if let Some(leader) = self.role.leader_mut() {
-                leader.master_term = with_epoch(leader.master_term);
-            }
-        }
-        if self.local.is_replica_of(leadership.master.addr)
-            && let Some(term) = self.term_of(leadership.master.run_id)
-            && term.epoch == leadership.epoch
-            && let Some((offset, at)) = self.reported_master_offset()
-            && at > since
-        {
-            self.local.record_term_offset(term, offset, at);
-        }
-    }
-
-    /// The term of the copy in this Redis process, if known. In this order: from a current
-    /// heartbeat, from this node's record as its leader, or from the last heartbeat of a silent
-    /// peer.
-    pub(crate) fn term_of(&self, run_id: RunId) -> Option<Term> {
-        if self.local.run_id() == Some(run_id) {
-            return self.local.term;
-        }
-        let mut heard = self.peers.heartbeats(self.now());
-        let reported = heard.find_map(|(_, _, heartbeat)| reported_term(heartbeat, run_id));
-        let as_leader = || {
-            self.role
-                .leader()
-                .filter(|leader| leader.leadership.master.run_id == run_id)?
-                .master_term
-        };
-        let last_reported = || {
-            let heartbeats = self.peers.iter().filter_map(|(_, peer)| peer.heartbeat.as_ref());
-            heartbeats.filter_map(|heartbeat| reported_term(heartbeat, run_id)).max()
-        };
-        reported.or_else(as_leader).or_else(last_reported)
-    }
-
-    pub(crate) fn master_term(&self) -> Option<Term> {
-        let leader = self.role.leader()?;
-        self.term_of(leader.leadership.master.run_id)
-    }
-
-    /// Whether a replica is in sync under this leader.
-    fn has_in_sync_replica(&self, leadership: &Leadership, now: Time) -> bool {
-        let local = self.local.responsive_copy();
-        local.is_some_and(|copy| is_complete_replica(&copy, leadership) && copy.in_sync)
-            || self.peers.reachable(now).any(|(_, _, heartbeat)| {
-                // A node whose Redis does not answer keeps reporting its last state, which may have
-                // been in sync with an earlier master.
-                let in_sync =
-                    |copy: DataCopy| is_complete_replica(&copy, leadership) && copy.in_sync;
-                heartbeat.follows(leadership)
-                    && heartbeat.redis_responsive
-                    && heartbeat.copy.is_some_and(in_sync)
-            })
-    }
-
-    /// Whether a replica is attached and will soon give the master the term of this epoch. Until
-    /// then the master's term is too old, so the leader must not step down for another copy (rule
-    /// 4.8).
-    pub(crate) fn is_awaiting_replica(&self) -> bool {
-        let Some(leader) = self.role.leader() else { return false };
-        let (now, leadership) = (self.now(), leader.leadership);
-        let fresh = now.since(self.role.epoch_since) < NEW_REPLICA_TIMEOUT && self.ranks_by_term();
-        fresh
-            && self.master_term().is_none_or(|term| term.epoch != leadership.epoch)
-            && self.peers.reachable(now).any(|(_, _, heartbeat)| {
-                let attached =
-                    |copy: DataCopy| is_complete_replica(&copy, &leadership) && copy.info.link_up;
-                heartbeat.follows(&leadership) && heartbeat.copy.is_some_and(attached)
-            })
-    }
-
-    /// A replica that may share the master's term and that no node hears any more. That replica may
-    /// be leading alone and accepting writes. This leader then needs a new epoch, so that its own
-    /// data gets a later term and wins the split brain.
-    pub(crate) fn find_lost_replica(&mut self) -> Option<NodeId> {
-        let now = self.now();
-        let leader = self.role.leader()?;
-        let leadership = leader.leadership;
-        let replicas = self
-            .peers
-            .heartbeats(now)
-            .filter(|(_, _, heartbeat)| may_share_term(heartbeat, &leadership));
-        let replicas: Vec<NodeId> = replicas.map(|(node, _, _)| node).collect();
-        let lost =
-            leader.epoch_replicas.iter().copied().find(|node| self.is_unheard_by_all(*node, now));
-        if let Some(leader) = self.role.leader_mut() {
-            leader.epoch_replicas.extend(replicas);
-        }
-        lost
-    }
-
-    /// Whether neither this node nor a reachable peer has heard `node` for `--peer-timeout`. A
-    /// sidecar that only restarts is back earlier.
-    fn is_unheard_by_all(&self, node: NodeId, now: Time) -> bool {
-        let peer = self.peers.get(node);
-        let mut others = self.peers.reachable(now).filter(|(other, _, _)| *other != node);
-        peer.is_none_or(|peer| now.since(peer.heard_at) >= self.settings.peer_timeout)
-            && !others.any(|(_, _, heartbeat)| {
-                heartbeat.heard_peers.iter().any(|heard| heard.node == node)
-            })
-    }
-}
-
-/// The term that this heartbeat reports for a Redis process: the sender's own, or the master of a
-/// sender that leads.
-fn reported_term(heartbeat: &Heartbeat, run_id: RunId) -> Option<Term> {
-    let own = heartbeat.copy.filter(|copy| copy.info.run_id == run_id);
-    let leading = heartbeat.following.filter(|_| heartbeat.role == NodeRole::Leader);
-    let as_leader = leading.filter(|following| following.leadership.master.run_id == run_id);
-    own.and_then(|copy| copy.term).or(as_leader.and(heartbeat.master_term))
-}
-
-/// Whether this is a complete copy that replicates from the master of this leader.
-fn is_complete_replica(copy: &DataCopy, leadership: &Leadership) -> bool {
-    copy.is_complete() && copy.info.upstream == Some(leadership.master.addr)
-}
-
-/// Whether the sender's copy has the term of this leadership's epoch, or may get it before the next
-/// heartbeat.
-fn may_share_term(heartbeat: &Heartbeat, leadership: &Leadership) -> bool {
-    let may_share = |copy: DataCopy| {
-        copy.info.run_id != leadership.master.run_id
-            && (copy.has_term_epoch(leadership.epoch)
-                || copy.info.upstream == Some(leadership.master.addr))
-    };
-    heartbeat.follows(leadership) && heartbeat.copy.is_some_and(may_share)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Epoch;
+    use crate::compat::RankingVersion::{ByOffset, ByTerm, Current};
 
     /// Each field has few possible values, so that copies often tie or are related.
     fn random_copy(seed: &mut u64, run: u8) -> DataCopy {
@@ -708,7 +634,10 @@ mod tests {
             (*seed >> 33) % end
         };
         let mut id = || HexId([below(4) as u8; 20]);
-        let (replid, replid2, lineage) = (id(), id(), id());
+        let (replid, replid2, mut lineage) = (id(), id(), id());
+        if below(2) == 0 {
+            lineage = new_lineage(lineage, below(2) == 0, WallTime(below(3)));
+        }
         let info = ReplicationInfo {
             run_id: HexId([run; 20]),
             version: Default::default(),
@@ -749,7 +678,9 @@ mod tests {
         for round in 0..20_000 {
             let copies: Vec<DataCopy> =
                 (1..=3 + round % 3).map(|run| random_copy(seed, run as u8)).collect();
-            let ranking = CopyRanking::new(copies.clone(), true);
+            let version = if round % 4 == 0 { ByTerm } else { Current };
+            let last_write = random_copy(seed, 0).term.unwrap_or_default();
+            let ranking = CopyRanking { last_write, ..CopyRanking::new(copies.clone(), version) };
             let rank = |a| copies.iter().map(|b| ranking.compare(a, b)).collect::<Vec<_>>();
             let ranks: Vec<Vec<Ordering>> = copies.iter().map(rank).collect();
             let all = 0..copies.len();
@@ -787,9 +718,9 @@ mod tests {
     #[test]
     fn a_later_term_outranks_a_higher_offset() {
         let (cut_off, later) = (copy(1, 1, 1, 900), copy(2, 2, 2, 100));
-        let ranks_by_term = CopyRanking::new(vec![cut_off, later], true);
+        let ranks_by_term = CopyRanking::new(vec![cut_off, later], Current);
         assert_eq!(ranks_by_term.compare(&later, &cut_off), Ordering::Greater);
-        let by_offset = CopyRanking::new(vec![cut_off, later], false);
+        let by_offset = CopyRanking::new(vec![cut_off, later], ByOffset);
         assert_eq!(by_offset.compare(&later, &cut_off), Ordering::Less);
     }
 
@@ -811,9 +742,45 @@ mod tests {
         let info = ReplicationInfo { keys: 200, ..old.info };
         let foreign = DataCopy { info, lineage: Some(HexId([8; 20])), ..old };
         for old in [old, foreign] {
-            let ranking = CopyRanking::new(vec![restored, old], true);
+            let ranking = CopyRanking::new(vec![restored, old], Current);
             assert_eq!(ranking.compare(&restored, &old), Ordering::Greater);
         }
+    }
+
+    #[test]
+    fn restored_data_loses_only_to_a_write_of_a_later_epoch() {
+        let restored =
+            DataCopy { term: Some(Term { restores: 1, epoch: Epoch(2) }), ..copy(1, 1, 0, 5) };
+        let old = copy(2, 2, 4, 900);
+        let compare = |version, last_write| {
+            let (ranking, last_write) =
+                (CopyRanking::new(vec![restored, old], version), Term::from_number(last_write));
+            CopyRanking { last_write, ..ranking }.compare(&restored, &old)
+        };
+        assert_eq!(compare(Current, 2), Ordering::Greater);
+        assert_eq!(compare(Current, 3), Ordering::Less);
+        assert_eq!(compare(ByTerm, 3), Ordering::Greater);
+    }
+
+    #[test]
+    fn a_lineage_that_one_node_began_beside_silent_nodes_loses_to_an_older_one() {
+        let began = |run, nodes_silent, at, term, keys| {
+            let copy = copy(run, run, term, 100);
+            let lineage = Some(new_lineage(copy.info.replid, nodes_silent, WallTime(at)));
+            DataCopy { info: ReplicationInfo { keys, ..copy.info }, lineage, ..copy }
+        };
+        let wins = |version, large: DataCopy, small: DataCopy| {
+            CopyRanking::new(vec![large, small], version).compare(&large, &small).is_gt()
+        };
+        let (alone, hive) = (began(1, true, 20, 0, 3_000), began(2, true, 10, 1, 1_000));
+        assert!(!wins(Current, alone, hive));
+        assert!(!wins(Current, alone, DataCopy { lineage: Some(HexId([7; 20])), ..hive }));
+        assert!(wins(ByTerm, alone, hive));
+        assert!(wins(Current, began(1, false, 20, 0, 3_000), hive), "no node was silent");
+        assert!(wins(Current, began(1, true, 20, 1, 3_000), hive), "it was replicated");
+        assert!(wins(Current, alone, began(2, true, 30, 1, 1_000)), "the other one is newer");
+        assert!(wins(Current, alone, began(2, true, 10, 0, 1_000)), "the other one was alone too");
+        assert!(wins(Current, alone, began(2, true, 10, 1, 0)), "the other one has no keys");
     }
 
     /// A full sync may bring the newest data. A file from the server's own disk is old, and only
@@ -830,7 +797,7 @@ mod tests {
         let complete = copy(2, 2, 1, 100);
         let empty = DataCopy { state: CopyState::Empty, lineage: None, ..copy(3, 3, 0, 0) };
         let ranked = [empty, own, complete, synced];
-        let ranking = CopyRanking::new(ranked.to_vec(), true);
+        let ranking = CopyRanking::new(ranked.to_vec(), Current);
         for pair in ranked.windows(2) {
             assert_eq!(ranking.compare(&pair[0], &pair[1]), Ordering::Less, "{pair:?}");
         }
@@ -853,13 +820,13 @@ mod tests {
         let partial =
             DataCopy { info: ReplicationInfo { upstream: from, ..partial.info }, ..partial };
         let ranked = [partial, empty, small, old, new, large];
-        let ranking = CopyRanking::new([&ranked[..], &[other]].concat(), true);
+        let ranking = CopyRanking::new([&ranked[..], &[other]].concat(), Current);
         assert_eq!(ranking.compare(&partial, &empty), Ordering::Equal);
         assert_eq!(ranking.compare(&empty, &other), Ordering::Equal, "other criteria decide");
         for pair in ranked[1..].windows(2) {
             assert_eq!(ranking.compare(&pair[0], &pair[1]), Ordering::Less, "{pair:?}");
         }
-        let by_offset = CopyRanking::new(ranked.to_vec(), false);
+        let by_offset = CopyRanking::new(ranked.to_vec(), ByOffset);
         assert_eq!(by_offset.compare(&small, &large), Ordering::Equal);
     }
 
@@ -868,7 +835,7 @@ mod tests {
         // The replica already has the new term and the master does not, but the master has all of
         // the replica's data.
         let (master, replica) = (copy(1, 1, 1, 500), copy(2, 1, 2, 400));
-        let ranking = CopyRanking::new(vec![master, replica], true);
+        let ranking = CopyRanking::new(vec![master, replica], Current);
         assert_eq!(ranking.compare(&master, &replica), Ordering::Greater);
         assert_eq!(ranking.effective_term(&master), Term::from_number(2));
     }
@@ -883,7 +850,7 @@ mod tests {
         let large = DataCopy { info, ..large };
         let loading =
             DataCopy { state: CopyState::Loading, lineage: large.lineage, ..copy(3, 2, 0, 900) };
-        let ranking = CopyRanking::new(vec![large, small, loading], true);
+        let ranking = CopyRanking::new(vec![large, small, loading], Current);
         assert!(!ranking.same_lineage(&large, &small));
         assert_eq!(ranking.compare(&large, &small), Ordering::Greater);
     }

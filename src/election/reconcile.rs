@@ -5,19 +5,15 @@
 //! same facts. Only votes, switchovers and the loading of a restore or an import attach or detach a
 //! Redis elsewhere.
 
-use alloc::format;
 use core::cmp::Ordering;
-use core::time::Duration;
 
 use crate::candidate::Candidacy;
 use crate::frame::SurvivingMaster;
 use crate::journal_events::EventKind;
 use crate::ranking::{copy_state, lost_bytes};
 use crate::role::Role;
-use crate::timers::{ORDER_RETRY_DELAY, ORDER_TIMEOUT, REPLICA_COUNT_DELAY, RESCUE_TIMEOUT};
 use crate::{
-    Action, CopyState, DataCopy, Election, Master, OrderError, RedisOrder, RedisRole, RedisState,
-    ReplicationInfo, RunId, Target, Time,
+    Action, CopyState, Election, Master, RedisOrder, RedisRole, RedisState, ReplicationInfo,
 };
 
 /// All that decides what happens to a Redis that is not the master of the hive.
@@ -93,32 +89,6 @@ fn decide(facts: Facts) -> (Decision, &'static str) {
     }
 }
 
-/// The unanswered order to the local Redis, and the earlier results on which later orders depend.
-#[derive(Debug, Default)]
-pub(crate) struct OrderTracker {
-    last_id: u64,
-    pending: Option<SentOrder>,
-    /// The last order that was refused or failed, and when.
-    last_failure: Option<(RedisOrder, Time)>,
-    /// When a promotion of the local Redis last failed, or this node stepped down for a better
-    /// connected one. The node ranks last for a while after that.
-    pub(crate) promotion_failed_at: Option<Time>,
-    /// The local Redis is, or may be, under `CLIENT PAUSE` (rules 6, 8).
-    pub(crate) writes_paused: bool,
-    /// The run id and offset of the copy that was last saved to `--rescue-dir`.
-    rescued: Option<(RunId, u64)>,
-    /// The master for which this node last set `min-replicas-to-write`, and the number.
-    min_replicas: Option<(RunId, u32)>,
-}
-
-/// An order that has no result yet.
-#[derive(Clone, Copy, Debug)]
-struct SentOrder {
-    id: u64,
-    order: RedisOrder,
-    sent_at: Time,
-}
-
 impl Election {
     /// Brings the local Redis, the permanent connection to the master, and `min-replicas-to-write`
     /// to the state that the role requires.
@@ -130,7 +100,7 @@ impl Election {
         if let Some((order, reason)) = self.desired_order()
             && self.orders.may_send(order, now)
         {
-            let _ = reason;
+            self.report(EventKind::RedisOrdered(order), self.epochs.highest, reason);
             self.send_local_order(order);
         }
     }
@@ -350,303 +320,6 @@ impl Election {
                 now.since(since) >= self.settings.peer_timeout
             }
         }
-    }
-
-    // --- Sending orders ---
-
-    /// Sends an order to the local Redis, in place of any unanswered one.
-    pub(crate) fn send_local_order(&mut self, order: RedisOrder) {
-        let Some(run_id) = self.local.run_id() else { return };
-        let id = self.orders.record_sent(order, self.now());
-        if let RedisOrder::Follow(_) = order {
-            self.record_sync_origin();
-            self.step_downs.preferred_master = None;
-            self.local.replaceable_by =
-                self.leadership().map(|leadership| leadership.master.run_id);
-            // `REPLICAOF` can replace the data, so store the metadata first. Otherwise a restarted
-            // sidecar would rank the new data by the old term.
-            self.store_metadata();
-        }
-        self.actions.push(Action::Redis { id, target: Target::Local, run_id, order });
-    }
-
-    pub(crate) fn record_order_done(
-        &mut self,
-        id: u64,
-        result: Result<ReplicationInfo, OrderError>,
-        now: Time,
-    ) {
-        if self.record_switchover_order_done(id, &result) {
-            return self.record_switchover_info(result, now);
-        }
-        let Some((order, sent_at)) = self.orders.complete(id, result.is_ok(), now) else { return };
-        if let Ok(info) = &result {
-            self.record_local_info(*info, now);
-        }
-        if order == RedisOrder::Rescue {
-            self.orders.set_rescued(self.local.info());
-        }
-        if let RedisOrder::Promote { .. } = order {
-            let expected = self.role.candidacy().is_some_and(|candidacy| candidacy.is_promoting());
-            // The candidacy ended while the promotion was running, so Redis is a master without a
-            // leadership. Marking it as deposed makes `reconcile` detach it again. No client has
-            // written to it, so there is nothing to rescue.
-            if result.is_ok() && !expected {
-                self.local.deposed = true;
-                self.orders.set_rescued(self.local.info());
-            }
-            if result.is_ok() {
-                let duration = now.since(sent_at);
-                self.report(EventKind::Promoted { duration }, self.epochs.joined, "");
-            }
-            self.record_promotion(result);
-        }
-    }
-
-    // --- `min-replicas-to-write` of the master ---
-
-    /// Sets `min-replicas-to-write` on the master to the number of replicas in sync. It is at most
-    /// `--min-replicas-to-write`, and at least what `--quorum` and `--sync-replicas` need
-    /// (docs/data-safety.md).
-    fn reconcile_min_replicas(&mut self) {
-        // With `--sync-replicas`, Redis should refuse a write that could not be confirmed (rule
-        // 8.3).
-        let sync = if self.sync.enabled { self.required_copies() } else { 0 };
-        let setting = self.orders.min_replicas.is_some_and(|(_, replicas)| replicas > 0);
-        if self.settings.min_replicas == 0 && sync == 0 && !setting {
-            return;
-        }
-        let Some(leadership) =
-            self.leadership().filter(|leadership| leadership.leader == self.settings.me)
-        else {
-            return self.reset_min_replicas();
-        };
-        let now = self.now();
-        let followers = self.peers.reachable(now).filter(|(_, peer, heartbeat)| {
-            let following = heartbeat
-                .following
-                .is_some_and(|following| following.leadership.leader == leadership.leader);
-            // Just after a change of the master, a replica may still be in sync with the previous
-            // one.
-            let is_in_sync =
-                |copy: DataCopy| copy.in_sync && copy.is_attached_to(&leadership.master);
-            let counted =
-                heartbeat.redis_responsive && now.since(peer.healthy_since) >= REPLICA_COUNT_DELAY;
-            following && counted && heartbeat.copy.is_some_and(is_in_sync)
-        });
-        let own = leadership.master.addr != self.settings.redis
-            && self.local.responsive
-            && now.since(self.local.responsive_since) >= REPLICA_COUNT_DELAY
-            && self
-                .local
-                .copy()
-                .is_some_and(|copy| copy.in_sync && copy.is_attached_to(&leadership.master));
-        let in_sync = followers.count() as u32 + u32::from(own);
-        // The replicas of a new master need a moment to attach. Until then the limit for
-        // `--sync-replicas` is not set, so that writes wait in the proxies instead of failing.
-        let covers_master =
-            |(run, replicas): (RunId, u32)| run == leadership.master.run_id && replicas >= sync;
-        let already_set = self.orders.min_replicas.is_some_and(covers_master);
-        let leader_for = self.role.leader().map(|leader| now.since(leader.started_at));
-        let delay_elapsed = leader_for >= Some(REPLICA_COUNT_DELAY);
-        let sync = if delay_elapsed || already_set { sync } else { 0 };
-        let configured = self.settings.min_replicas;
-        let replicas = configured.min(in_sync).max(self.min_replicas_floor()).max(sync);
-        let setting = Some((leadership.master.run_id, replicas));
-        if self.orders.min_replicas == setting {
-            return;
-        }
-        self.orders.min_replicas = setting;
-        if replicas < configured {
-            let text = format!(
-                "writes need only {replicas} replicas for now, not {configured}, \
-                 because {in_sync} are in sync"
-            );
-            self.report(EventKind::Warning, leadership.epoch, text);
-        }
-        let target = if leadership.master.addr == self.settings.redis {
-            Target::Local
-        } else {
-            Target::Watched
-        };
-        self.actions.push(Action::SetMinReplicas {
-            target,
-            run_id: leadership.master.run_id,
-            replicas,
-        });
-    }
-
-    /// Sets `min-replicas-to-write` back to 0 once a former master is a replica, so that it does
-    /// not refuse writes after its next promotion.
-    fn reset_min_replicas(&mut self) {
-        let own = self.local.info();
-        let is_own = |(run_id, _): &(RunId, u32)| own.is_some_and(|own| own.run_id == *run_id);
-        let Some((run_id, replicas)) = self.orders.min_replicas.filter(is_own) else {
-            self.orders.min_replicas = None;
-            return;
-        };
-        if own.is_some_and(|own| own.role == RedisRole::Replica) {
-            self.orders.min_replicas = None;
-            if replicas > 0 {
-                self.actions.push(Action::SetMinReplicas {
-                    target: Target::Local,
-                    run_id,
-                    replicas: 0,
-                });
-            }
-        }
-    }
-
-    /// The lowest `min-replicas-to-write`, however few replicas are in sync. With a quorum, a write
-    /// should be able to reach the other nodes of that quorum.
-    pub(crate) fn min_replicas_floor(&self) -> u32 {
-        self.settings.min_replicas.min(self.settings.quorum.saturating_sub(1))
-    }
-}
-
-impl OrderTracker {
-    /// Allocates an id for an order. Orders to the watched master and those of a switchover use it
-    /// too.
-    pub(crate) fn next_id(&mut self) -> u64 {
-        self.last_id += 1;
-        self.last_id
-    }
-
-    /// Notes an order to the local Redis, which replaces any unanswered one. Returns its id.
-    fn record_sent(&mut self, order: RedisOrder, now: Time) -> u64 {
-        let id = self.next_id();
-        self.pending = Some(SentOrder { id, order, sent_at: now });
-        id
-    }
-
-    /// The unanswered order to the local Redis.
-    pub(crate) fn pending(&self) -> Option<RedisOrder> {
-        self.pending.map(|pending| pending.order)
-    }
-
-    /// Notes that a switchover has sent an order to the local Redis, which replaces any unanswered
-    /// one.
-    pub(crate) fn record_switchover_order(&mut self, order: RedisOrder) {
-        self.pending = None;
-        match order {
-            RedisOrder::PauseWrites { .. } => self.writes_paused = true,
-            RedisOrder::ResumeWrites => self.writes_paused = false,
-            _ => {}
-        }
-    }
-
-    /// Forgets the unanswered order and the pause of writes, which ended with the Redis process.
-    pub(crate) fn record_redis_gone(&mut self) {
-        (self.pending, self.writes_paused) = (None, false);
-    }
-
-    /// Abandons an order that has had no result for too long.
-    fn expire_pending(&mut self, now: Time) {
-        let timeout = |pending: &SentOrder| {
-            if pending.order == RedisOrder::Rescue { RESCUE_TIMEOUT } else { ORDER_TIMEOUT }
-        };
-        self.pending.take_if(|pending| now.since(pending.sent_at) >= timeout(pending));
-    }
-
-    /// Records the result of the order with this id. Returns the order and when it was sent, or
-    /// `None` if another order has replaced it.
-    fn complete(&mut self, id: u64, succeeded: bool, now: Time) -> Option<(RedisOrder, Time)> {
-        let SentOrder { order, sent_at, .. } = self.pending.take_if(|pending| pending.id == id)?;
-        if !succeeded {
-            self.last_failure = Some((order, now));
-        }
-        // A failed `CLIENT UNPAUSE` is not repeated, because the pause ends by itself.
-        if order == RedisOrder::ResumeWrites {
-            self.writes_paused = false;
-        }
-        Some((order, sent_at))
-    }
-
-    /// Whether this order may be sent now: it is not already running, has not just failed, and
-    /// would not abort a rescue.
-    fn may_send(&self, order: RedisOrder, now: Time) -> bool {
-        let pending = self.pending();
-        !self.failed_within(order, ORDER_RETRY_DELAY, now)
-            && pending != Some(RedisOrder::Rescue)
-            && pending != Some(order)
-    }
-
-    /// Whether this is the last order that failed, and it failed within `window`.
-    pub(crate) fn failed_within(&self, order: RedisOrder, window: Duration, now: Time) -> bool {
-        self.last_failure.is_some_and(|(failed, at)| failed == order && now.since(at) < window)
-    }
-
-    pub(crate) fn promotion_failed_within(&self, window: Duration, now: Time) -> bool {
-        self.promotion_failed_at.is_some_and(|at| now.since(at) < window)
-    }
-
-    /// Notes that this copy was saved to `--rescue-dir`, or that saving it failed. It is not tried
-    /// again in either case.
-    fn set_rescued(&mut self, copy: Option<ReplicationInfo>) {
-        self.rescued = copy.map(|copy| (copy.run_id, copy.offset));
-    }
-
-    /// Whether saving this copy to `--rescue-dir` was already attempted, at the same offset.
-    fn is_rescued(&self, copy: &ReplicationInfo) -> bool {
-        self.rescued == Some((copy.run_id, copy.offset))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    const DETACH: RedisOrder = RedisOrder::Detach;
-
-    #[test]
-    fn only_the_result_of_the_newest_order_counts() {
-        let mut orders = OrderTracker::default();
-        let old = orders.record_sent(DETACH, Time(0));
-        let new = orders.record_sent(RedisOrder::ResumeWrites, Time(0));
-        assert_eq!(orders.complete(old, true, Time(1)), None);
-        assert_eq!(orders.pending(), Some(RedisOrder::ResumeWrites));
-        assert_eq!(orders.complete(new, true, Time(1)), Some((RedisOrder::ResumeWrites, Time(0))));
-        assert_eq!(orders.pending(), None);
-    }
-
-    #[test]
-    fn a_refused_order_waits_before_it_is_repeated() {
-        let mut orders = OrderTracker::default();
-        assert!(orders.may_send(DETACH, Time(0)));
-        let id = orders.record_sent(DETACH, Time(0));
-        assert!(!orders.may_send(DETACH, Time(0)), "the order is still unanswered");
-        orders.complete(id, false, Time(0));
-        assert!(!orders.may_send(DETACH, Time(0)));
-        assert!(
-            orders.may_send(RedisOrder::ResumeWrites, Time(0)),
-            "a different order does not wait"
-        );
-        assert!(orders.may_send(DETACH, Time(0) + ORDER_RETRY_DELAY));
-    }
-
-    #[test]
-    fn no_order_interrupts_a_rescue_before_its_long_timeout() {
-        let mut orders = OrderTracker::default();
-        orders.record_sent(RedisOrder::Rescue, Time(0));
-        assert!(!orders.may_send(DETACH, Time(0)));
-        orders.expire_pending(Time(0) + ORDER_TIMEOUT);
-        assert_eq!(orders.pending(), Some(RedisOrder::Rescue));
-        orders.expire_pending(Time(0) + RESCUE_TIMEOUT);
-        assert_eq!(orders.pending(), None);
-    }
-
-    #[test]
-    fn a_pause_of_writes_ends_with_the_order_or_with_redis() {
-        let mut orders = OrderTracker::default();
-        orders.record_switchover_order(RedisOrder::PauseWrites { ms: 1 });
-        orders.record_switchover_order(DETACH);
-        assert!(orders.writes_paused);
-        let id = orders.record_sent(RedisOrder::ResumeWrites, Time(0));
-        orders.complete(id, false, Time(0));
-        assert!(!orders.writes_paused, "a refused CLIENT UNPAUSE is not repeated");
-        orders.writes_paused = true;
-        orders.record_redis_gone();
-        assert!(!orders.writes_paused);
     }
 }
 

@@ -15,8 +15,7 @@ use crate::journal_events::EventKind;
 use crate::switchover::SwitchoverInitiator;
 use crate::timers::{
     IN_SYNC_WINDOW, PEER_PROBE_INTERVAL, PEER_PROBE_VALIDITY, REACH_SWITCHOVER_COOLDOWN,
-    REACH_SWITCHOVER_DELAY, RECEIVING_WINDOW, SELF_PROBE_INTERVAL, SELF_PROBE_RETRY_INTERVAL,
-    UNREACHABLE_GRACE,
+    RECEIVING_WINDOW, SELF_PROBE_INTERVAL, SELF_PROBE_RETRY_INTERVAL, UNREACHABLE_GRACE,
 };
 use crate::{
     Action, AdminResult, Cause, DataCopy, Election, NodeId, RedisAddr, RedisState, ReplicationInfo,
@@ -363,8 +362,7 @@ impl Election {
 
     // --- Handing over to a better connected follower ---
 
-    /// Hands over to a follower that has been better connected than this leader for
-    /// [`REACH_SWITCHOVER_DELAY`] (rule 4.11).
+    /// Hands over to a follower that has been better connected than this leader for a while (rule 4.11).
     pub(crate) fn switch_over_for_reach(&mut self) {
         let now = self.now();
         if self.pause.is_on() || self.shutdown.requested || self.switchover().is_some() {
@@ -385,14 +383,13 @@ impl Election {
         }
         let (_, since) = *self.reach.best_follower.insert(known.unwrap_or((node, now)));
         // After a failed switchover, wait before the next one, so that a slow follower can catch
-        // up. Skip the wait if the follower receives no data at all, unless `--sync-replicas` is
-        // on.
+        // up. Skip the wait if the follower receives no data at all.
         let cooling_down = self
             .reach
             .last_switchover_at
             .is_some_and(|switched_at| now.since(switched_at) < REACH_SWITCHOVER_COOLDOWN)
-            && (self.is_receiving_data(node) || self.sync.enabled);
-        if now.since(since) < REACH_SWITCHOVER_DELAY
+            && self.is_receiving_data(node);
+        if now.since(since) < self.settings.reach_switchover_delay()
             || cooling_down
             || self.is_auto_switchover_blocked()
         {
@@ -462,11 +459,9 @@ impl Election {
 
     /// Steps down for a better connected follower when a switchover is not possible. This node then
     /// ranks last for a while, even if it has more data, because other nodes could not replicate
-    /// from its Redis.
+    /// from its Redis. With `--sync-replicas` it stays if it may be the only node with a confirmed write.
     pub(crate) fn step_down_for_reach(&mut self, successor: NodeId, reason: String) {
-        // With `--sync-replicas`, writes that the successor lacks may have been acknowledged, so
-        // they must not be discarded (rule 8.3).
-        if self.sync.enabled {
+        if !self.others_have_confirmed_writes() {
             return;
         }
         self.orders.promotion_failed_at = Some(self.now());

@@ -12,12 +12,12 @@ use core::cmp::Ordering;
 use core::time::Duration;
 
 use crate::frame::SurvivingMaster;
-use crate::ranking::copy_state;
+use crate::ranking::{copy_state, master_copy_from};
 use crate::role::Role;
 use crate::timers::{MAX_PROBE_AGE, PROBE_TIMEOUT};
 use crate::{
     Action, CopyState, DataCopy, Election, Epoch, HexId, Master, RedisAddr, RedisRole, RedisState,
-    ReplicationInfo, RunId, Time, Version,
+    ReplicationInfo, RunId, Time,
 };
 
 /// Limits the probes that a search for the master runs at the same time. Likely masters go first,
@@ -417,6 +417,15 @@ impl Election {
         if info.role != RedisRole::Master || !complete || !self.belongs_to_hive(addr, info) {
             return None;
         }
+        // With `--sync-replicas`, a Redis that a person has promoted may lack confirmed writes,
+        // however high its offset is (rule 8.3).
+        let was_elected = || match addr == self.settings.redis {
+            true => !self.local.has_left_stream(),
+            false => self.known_masters().any(|(master, _)| master.replid == info.replid),
+        };
+        if self.sync.enabled && !was_elected() {
+            return None;
+        }
         let lineage = self.lineage_of(info);
         let copy = self.copy_from_info(*info, Some(lineage));
         if best_copy
@@ -424,8 +433,9 @@ impl Election {
         {
             return None;
         }
+        let as_master = self.known_masters().filter(|(master, _)| master.run_id == info.run_id);
         Some(SurvivingMaster {
-            epoch: self.last_epoch_as_master(info.run_id),
+            epoch: as_master.map(|(_, epoch)| epoch).max().unwrap_or_default(),
             master: Master { addr, run_id: info.run_id, replid: info.replid, lineage },
             offset: info.offset,
             dataset_bytes: info.dataset_bytes,
@@ -433,14 +443,10 @@ impl Election {
         })
     }
 
-    /// The highest epoch in which this Redis process was the master, as far as this node and its
-    /// peers know.
-    fn last_epoch_as_master(&self, run_id: HexId) -> Epoch {
-        let own = self
-            .role
-            .last_leadership
-            .filter(|last| last.master.run_id == run_id)
-            .map(|last| last.epoch);
+    /// The masters that this node and its peers know of, each with an epoch in which it was the
+    /// master.
+    fn known_masters(&self) -> impl Iterator<Item = (Master, Epoch)> {
+        let own = self.role.last_leadership.map(|last| (last.master, last.epoch));
         let others = self.peers.heartbeats(self.now()).flat_map(|(_, _, heartbeat)| {
             let surviving =
                 heartbeat.surviving_master.map(|surviving| (surviving.master, surviving.epoch));
@@ -449,8 +455,7 @@ impl Election {
                 .map(|following| (following.leadership.master, following.leadership.epoch));
             surviving.into_iter().chain(following)
         });
-        let others = others.filter(|(master, _)| master.run_id == run_id).map(|(_, epoch)| epoch);
-        others.chain(own).max().unwrap_or_default()
+        others.chain(own)
     }
 
     /// The copy of a surviving master. The report of its own node is preferred, then this node's
@@ -468,24 +473,8 @@ impl Election {
         {
             return self.copy_from_info(info, Some(surviving.master.lineage));
         }
-        let info = ReplicationInfo {
-            run_id,
-            version: Version::default(),
-            role: RedisRole::Master,
-            loading: false,
-            loaded_bytes: 0,
-            has_backlog: true,
-            offset: surviving.offset,
-            keys: surviving.keys,
-            dataset_bytes: surviving.dataset_bytes,
-            replid: surviving.master.replid,
-            replid2: HexId::NONE,
-            second_offset: 0,
-            upstream: None,
-            link_up: false,
-            syncing: false,
-            replicas: 0,
-        };
+        let SurvivingMaster { master, offset, keys, dataset_bytes, .. } = *surviving;
+        let info = master_copy_from(&master, offset, keys, dataset_bytes).info;
         self.copy_from_info(info, Some(surviving.master.lineage))
     }
 

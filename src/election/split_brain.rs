@@ -10,6 +10,7 @@ use alloc::vec::Vec;
 use core::cmp::Ordering;
 use core::time::Duration;
 
+use crate::compat::RankingVersion;
 use crate::frame::{LeaderSummary, StepDown};
 use crate::journal_events::EventKind;
 use crate::ranking::{lost_bytes, rival_win_reason};
@@ -162,6 +163,8 @@ impl Election {
             offset: copy.offset,
             election_timestamp,
             term,
+            replid2: (self.ranking_version() == RankingVersion::Current)
+                .then_some(copy.info.replid2),
         };
         if let Some(leader) = self.role.leader_mut() {
             leader.rivals.store_summary(summary);

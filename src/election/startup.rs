@@ -195,6 +195,12 @@ impl Election {
         Ok(())
     }
 
+    /// Whether a listed address may hold data that this node could not read.
+    pub(crate) fn has_silent_address(&self) -> bool {
+        let mut findings = self.addresses.listed().map(|(addr, _)| self.classify_address(addr));
+        findings.any(|finding| !matches!(finding, AddressFinding::NoData))
+    }
+
     fn classify_address(&self, addr: NodeId) -> AddressFinding {
         let node = self.addresses.node_at(addr);
         let redis = self.redis_addr_of(addr);

@@ -12,10 +12,10 @@ use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
-use core::cmp::Reverse;
 
 use crate::frame::{Heartbeat, Hold, TransferLeadership};
 use crate::journal_events::{EventKind, Phase};
+use crate::ranking::{CandidateRank, peer_rank};
 use crate::timers::{
     CATCH_UP_TIMEOUT, HOLD_ACK_TIMEOUT, ROLLBACK_RETRY_INTERVAL, ROLLBACK_TIMEOUT,
     SUCCESSOR_PROBE_INTERVAL, SUCCESSOR_PROBE_TIMEOUT, SUCCESSOR_SYNC_TIMEOUT, SWITCHOVER_PAUSE_MS,
@@ -24,7 +24,6 @@ use crate::timers::{
 use crate::{
     Action, AdminResult, Cause, DataCopy, Election, Epoch, Master, Message, NodeId, OrderError,
     RedisAddr, RedisOrder, RedisRole, RedisState, ReplicationInfo, RunId, Target, Term, Time,
-    Version,
 };
 
 /// How many bytes the successor may be behind when the other nodes are asked to hold their clients.
@@ -105,14 +104,17 @@ struct Rollback {
 
 /// A node that could take over, with the facts by which the leader chooses.
 struct EligibleSuccessor {
-    node: NodeId,
+    rank: CandidateRank,
     /// The node's Redis is attached to the master but not yet in sync. The switchover would have to
     /// wait for that.
     awaiting_sync: bool,
-    version: Version,
-    low_priority: bool,
     start_age_ms: u64,
-    priority: u32,
+}
+
+impl EligibleSuccessor {
+    fn has_low_priority(&self) -> bool {
+        self.rank.priority == 0
+    }
 }
 
 impl Election {
@@ -166,13 +168,14 @@ impl Election {
         Ok(())
     }
 
-    /// Makes a leader with `--priority 0` hand over as soon as another eligible node is in
-    /// sync (rule 2.6).
-    pub(crate) fn switch_over_if_low_priority(&mut self) {
+    /// Makes a leader that has `--priority 0`, or cannot confirm writes, hand over as soon as
+    /// another eligible node is in sync (rules 2.6, 8.3).
+    pub(crate) fn switch_over_if_unfit(&mut self) {
         let own = self
             .leadership()
             .is_some_and(|leadership| leadership.master.addr == self.settings.redis);
-        if self.settings.priority != 0 || !own || self.is_auto_switchover_blocked() {
+        let unfit = self.settings.priority == 0 || self.cannot_confirm_writes();
+        if !unfit || !own || self.is_auto_switchover_blocked() {
             return;
         }
         if let Ok(to) = self.choose_successor(None, SwitchoverInitiator::Automatic)
@@ -207,12 +210,15 @@ impl Election {
         true
     }
 
-    /// A follower whose detached copy comes from a later restore than the master's data.
+    /// A follower whose detached copy outranks the master's because it comes from a later restore.
     fn find_restored_peer(&self) -> Option<NodeId> {
         let restores = |term: Option<Term>| term.unwrap_or_default().restores;
-        let master_restores = restores(self.master_term());
+        let master = self.master_copy()?;
         let is_newer = |copy: DataCopy| {
-            copy.is_complete() && copy.info.is_detached() && restores(copy.term) > master_restores
+            copy.is_complete()
+                && copy.info.is_detached()
+                && restores(copy.term) > restores(master.term)
+                && self.ranking().compare(&copy, &master).is_gt()
         };
         let mut heartbeats = self.peers.reachable(self.now());
         let found = heartbeats.find(|(node, _, heartbeat)| {
@@ -234,7 +240,7 @@ impl Election {
 
     /// Checks the requested successor, or chooses one. The choice prefers the oldest Redis version,
     /// from which all others can replicate. Then it prefers the node that started last, which a
-    /// rolling update has already replaced, and then priority and address.
+    /// rolling update has already replaced, and then the better candidate.
     ///
     /// # Errors
     ///
@@ -245,7 +251,7 @@ impl Election {
         initiator: SwitchoverInitiator,
     ) -> Result<NodeId, String> {
         if let Some(to) = to {
-            let low_priority = self.check_eligibility(to)?.low_priority;
+            let low_priority = self.check_eligibility(to)?.has_low_priority();
             // If the leader itself chose this successor, it has already considered the priority.
             let by_operator =
                 matches!(initiator, SwitchoverInitiator::Admin | SwitchoverInitiator::Peer(..));
@@ -261,7 +267,7 @@ impl Election {
         let others = self.peers.heartbeats(now).map(|(node, _, _)| node);
         for node in others.chain(me.into_iter().filter(|_| self.is_acting_leader())) {
             match self.check_eligibility(node) {
-                Ok(candidate) if candidate.low_priority && !self.shutdown.requested => {
+                Ok(candidate) if candidate.has_low_priority() && !self.shutdown.requested => {
                     reasons.push(format!("{node} is a standby (priority 0)"));
                 }
                 Ok(candidate) => eligible.push(candidate),
@@ -269,16 +275,14 @@ impl Election {
             }
         }
         let key = |eligible: &EligibleSuccessor| {
-            let rank = (
-                eligible.version,
-                eligible.start_age_ms,
-                eligible.priority,
-                Reverse(eligible.node),
-            );
-            (eligible.low_priority, eligible.awaiting_sync, rank)
+            let version = eligible.rank.copy.map(|copy| copy.info.version);
+            (eligible.has_low_priority(), eligible.awaiting_sync, version, eligible.start_age_ms)
         };
-        match eligible.iter().min_by_key(|eligible| key(eligible)) {
-            Some(best) => Ok(best.node),
+        let order = |a: &&EligibleSuccessor, b: &&EligibleSuccessor| {
+            key(a).cmp(&key(b)).then_with(|| self.compare_ranks(&self.ranking(), &b.rank, &a.rank))
+        };
+        match eligible.iter().min_by(order) {
+            Some(best) => Ok(best.rank.node),
             None if reasons.is_empty() => Err(String::from("no other node is reachable")),
             None => Err(format!("no node can take over: {}", reasons.join("; "))),
         }
@@ -305,12 +309,9 @@ impl Election {
             return Err(format!("the copy of {node} is not in sync"));
         }
         Ok(EligibleSuccessor {
-            node,
+            rank: peer_rank(node, heartbeat),
             awaiting_sync: !copy.in_sync,
-            version: copy.info.version,
-            low_priority: heartbeat.priority == 0,
             start_age_ms: heartbeat.start_age_ms,
-            priority: heartbeat.priority,
         })
     }
 
@@ -327,6 +328,9 @@ impl Election {
         }
         if self.sync.enabled && heartbeat.sync.lost_until.is_some() {
             return Some(format!("the copy of {node} does not count yet"));
+        }
+        if self.sync.enabled && !self.is_listed_by_all(&heartbeat.membership.name) {
+            return Some(format!("{node} is not in the --members of all nodes"));
         }
         if self.has_conflicting_members(heartbeat) {
             return Some(format!(
@@ -358,24 +362,12 @@ impl Election {
         if !self.is_acting_leader() {
             return Err(format!("{me} is already the leader"));
         }
-        let copy = self.local.copy().filter(|copy| copy.in_sync && self.local.responsive);
-        match copy {
-            Some(copy)
-                if !self.settings.witness
-                    && !self.shutdown.requested
-                    && !self.should_avoid_promotion() =>
-            {
-                Ok(EligibleSuccessor {
-                    node: me,
-                    awaiting_sync: false,
-                    version: copy.info.version,
-                    low_priority: self.settings.priority == 0,
-                    start_age_ms: self.now().since(self.clock.started_at).as_millis() as u64,
-                    priority: self.settings.priority,
-                })
-            }
-            _ => Err(format!("the copy of {me} is not in sync")),
+        let rank = self.own_rank();
+        if rank.cannot_promote || rank.stopping || rank.copy.is_none_or(|copy| !copy.in_sync) {
+            return Err(format!("the copy of {me} is not in sync"));
         }
+        let start_age_ms = self.now().since(self.clock.started_at).as_millis() as u64;
+        Ok(EligibleSuccessor { rank, awaiting_sync: false, start_age_ms })
     }
 
     fn redis_run_of(&self, node: NodeId) -> Option<(RedisAddr, RunId)> {

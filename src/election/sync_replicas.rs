@@ -17,9 +17,10 @@ use core::cmp::Ordering;
 
 use crate::frame::{Heartbeat, MarkerAck};
 use crate::ranking::copy_state;
+use crate::timers::{LOAD_HANDOVER_TIMEOUT, METADATA_STORE_TIMEOUT};
 use crate::{
-    Action, CopyState, DataCopy, Election, Epoch, Frame, Leadership, Marker, Message, NodeId,
-    RedisRole, ReplId, RunId, StoredSyncState, SyncState, SyncStatus, Term, Time,
+    Action, CopyState, DataCopy, Election, Epoch, Frame, Leadership, Marker, Membership, Message,
+    NodeId, RedisRole, ReplId, RunId, StoredSyncState, SyncState, SyncStatus, Term, Time,
 };
 
 /// The state of `--sync-replicas`: which copies still have every write that they acknowledged, and
@@ -38,6 +39,11 @@ pub(crate) struct SyncTracker {
     /// stored values are outdated.
     set_by_leader: bool,
     raise: Option<PendingRaise>,
+    /// The master's number of restores and the epoch of the newest write that any node may have
+    /// confirmed. A copy that was restored before that epoch must not replace that write.
+    pub(crate) last_write: Term,
+    /// Every election will count this member's copy, so it may confirm writes.
+    may_confirm: bool,
     /// The members that reported a lost copy.
     lost_copies: BTreeMap<String, LostCopy>,
 }
@@ -83,7 +89,8 @@ struct MemberAck {
 }
 
 /// A data member that takes part in beginning an epoch.
-struct Participant {
+struct Participant<'a> {
+    name: &'a str,
     /// The member's copy has every write that the member has acknowledged.
     copy_counts: bool,
     /// How many data members may be missing or have lost their copies, according to this member.
@@ -117,14 +124,20 @@ impl Election {
         let Some(leadership) = self.leadership().filter(|_| self.sync.enabled) else { return };
         let always = ablated!(self, sync_confirms_always);
         let newest = leadership.epoch == marker.epoch && self.epochs.highest == leadership.epoch;
-        if leadership.master.run_id != marker.run_id
-            || !(newest && self.is_voting_data_member() || always)
+        if leadership.master.run_id != marker.run_id || !(newest && self.sync.may_confirm || always)
         {
             return;
         }
         let is_local_master = self.local.run_id() == Some(marker.run_id);
         if !is_local_master && newest {
             self.adopt_term_from_marker(marker.epoch, replid == leadership.master.replid);
+        }
+        if marker.number == Marker::WITHOUT_WRITES {
+            return;
+        }
+        self.record_write(&leadership);
+        if !self.has_stored_write(marker.epoch, replid) && !always {
+            return;
         }
         let required_copies =
             if is_local_master { self.master_ack_requirement(&leadership) } else { None };
@@ -153,6 +166,16 @@ impl Election {
         let has_term = master.is_some_and(|term| term.epoch == epoch);
         if complete && same_stream && has_term && self.local.term < master {
             self.local.raise_term(master);
+            self.clock.tick_requested = true;
+        }
+    }
+
+    /// Notes that a write waits for its confirmation in the epoch of this leadership.
+    fn record_write(&mut self, leadership: &Leadership) {
+        if self.sync.last_write.epoch < leadership.epoch
+            && let Some(term) = self.term_of(leadership.master.run_id)
+        {
+            self.sync.last_write = Term { epoch: leadership.epoch, ..term };
             self.clock.tick_requested = true;
         }
     }
@@ -241,6 +264,9 @@ impl Election {
         if configured > 0 {
             self.record_lost_copies();
             self.recover_copy_state();
+            self.local.track_stream(self.role.last_leadership.map(|last| last.master));
+            self.refresh_last_write();
+            self.refresh_may_confirm();
             self.refresh_copy_counted();
             self.refresh_required_copies();
         }
@@ -288,8 +314,57 @@ impl Election {
         if complete {
             let term = copy.map_or(Term::default(), |copy| copy.term);
             self.local.raise_term(Some(term));
+            self.local.elected_stream = copy.map(|copy| copy.replid);
         }
     }
+
+    /// Adopts the newest write that the local Redis has stored or a peer reports.
+    fn refresh_last_write(&mut self) {
+        let stored = self.local_metadata().and_then(|it| it.sync).map(|sync| sync.last_write);
+        let heard = self.peers.heartbeats(self.now()).map(|(_, _, it)| it.last_write);
+        let known = heard.chain(stored).filter(|write| write.epoch <= self.epochs.highest);
+        let newest = known.chain([self.sync.last_write]).max_by_key(|write| write.epoch);
+        self.sync.last_write = newest.unwrap_or_default();
+    }
+
+    // --- Changing the members ---
+
+    /// Updates whether this member may confirm writes. While `--members` is being changed, nodes
+    /// with another list could elect a leader without asking for this copy. That is ruled out if
+    /// this node hears a quorum that lists it: one of those nodes takes part in every election, and
+    /// an election satisfies the lists of all its nodes.
+    fn refresh_may_confirm(&mut self) {
+        let heard = self.peers.heartbeats(self.now()).map(|(node, _, _)| node);
+        let is_listed = self.is_listed_by_all(&self.membership.name) && self.is_quorum(heard);
+        self.sync.may_confirm =
+            self.is_voting_data_member() && (is_listed || ablated!(self, sync_own_list_only));
+    }
+
+    /// The member lists that may be in force: this node's, and those of the members that it hears.
+    fn member_lists(&self) -> impl Iterator<Item = &Membership> {
+        let heard = self.peers.heartbeats(self.now()).filter(|(node, _, heartbeat)| {
+            heartbeat.membership.members != self.membership.members
+                && self.counts_by_name(*node, heartbeat)
+                && !ablated!(self, sync_own_list_only)
+        });
+        heard.map(|(_, _, heartbeat)| &*heartbeat.membership).chain([&*self.membership])
+    }
+
+    pub(crate) fn is_listed_by_all(&self, name: &str) -> bool {
+        self.member_lists().all(|list| list.lists_with_redis(name))
+    }
+
+    /// Whether writes could not be confirmed with the local Redis as master: a member does not list
+    /// this node, or Redis does not store the metadata.
+    pub(crate) fn cannot_confirm_writes(&self) -> bool {
+        let refuses_metadata = self.metadata.unconfirmed_since.is_some_and(|since| {
+            let since = since.max(self.local.responsive_since);
+            self.local.responsive && self.now().since(since) >= METADATA_STORE_TIMEOUT
+        });
+        self.sync.enabled && (refuses_metadata || !self.is_listed_by_all(&self.membership.name))
+    }
+
+    // --- Lost copies ---
 
     /// Whether the metadata stored in this Redis process has been used to decide whether its copy
     /// counts for `--sync-replicas`. Until then that metadata must not be overwritten.
@@ -380,8 +455,7 @@ impl Election {
     /// A follower whose lost copy is in sync, and would count again in a new epoch.
     pub(crate) fn find_readmittable(&self) -> Option<NodeId> {
         let leadership = self.leadership().filter(|_| self.sync.enabled)?;
-        let heard = self.heard_data_members();
-        let readmittable = heard.iter().find(|(_, heartbeat)| {
+        let readmittable = self.heard_named_nodes().find(|(_, heartbeat)| {
             let is_following =
                 heartbeat.following.is_some_and(|it| it.leadership.epoch == leadership.epoch);
             let lost =
@@ -389,7 +463,21 @@ impl Election {
             let in_sync = heartbeat.copy.is_some_and(|copy| copy.in_sync);
             is_following && lost && in_sync && !heartbeat.stopping
         });
-        readmittable.map(|(node, _)| *node)
+        readmittable.map(|(node, _)| node)
+    }
+
+    /// A member that has stopped loading a restore or an import a while ago, or has vanished during
+    /// it. It may have a restored copy that this leader has not taken. Only writes of a later epoch
+    /// supersede that copy (rule 2.11).
+    pub(crate) fn find_abandoned_load(&mut self) -> Option<NodeId> {
+        let now = self.now();
+        let loading = self.peers.reachable(now).filter(|(_, _, heartbeat)| {
+            heartbeat.copy.is_some_and(|copy| copy.info.is_loading_from_sidecar())
+        });
+        let members = &mut self.role.leader_mut()?.loading_members;
+        members.extend(loading.map(|(node, _, _)| (node, now)));
+        let ended = members.iter().find(|(_, at)| now.since(**at) >= LOAD_HANDOVER_TIMEOUT);
+        ended.map(|(node, _)| *node)
     }
 
     // --- Changing K ---
@@ -512,11 +600,10 @@ impl Election {
     /// The members that take part in beginning `epoch`: this leader, and its followers that have
     /// stored the epoch and know no later one. A follower with a better copy than the master is
     /// left out, unless it is `next_leader`, which may have restored data.
-    fn epoch_participants(&self, epoch: Epoch, next_leader: NodeId) -> Vec<Participant> {
+    fn epoch_participants(&self, epoch: Epoch, next_leader: NodeId) -> Vec<Participant<'_>> {
         let master = self.master_copy();
         let ranking = self.ranking();
-        let heard = self.heard_data_members();
-        let others = heard.iter().filter(|(node, heartbeat)| {
+        let others = self.heard_named_nodes().filter(|(node, heartbeat)| {
             let is_following =
                 heartbeat.following.is_some_and(|it| it.leadership.leader == self.settings.me);
             let knows_epoch = epoch == Epoch(0)
@@ -535,31 +622,32 @@ impl Election {
         others.chain(self.own_participant(epoch)).collect()
     }
 
-    /// This node as a participant in beginning `epoch`; `None` unless it is a data member whose
+    /// This node as a participant in beginning `epoch`; `None` if it abstains, or unless its
     /// Redis answers and has stored the epoch.
-    fn own_participant(&self, epoch: Epoch) -> Option<Participant> {
+    fn own_participant(&self, epoch: Epoch) -> Option<Participant<'_>> {
         let copy = self.local.responsive_copy()?;
-        let participates = self.is_voting_data_member() && self.has_stored_epoch(epoch);
+        let participates = !self.abstains() && self.has_stored_epoch(epoch);
         let copy_counts = self.sync.lost_until.is_none() && copy.is_complete();
-        participates
-            .then_some(Participant { copy_counts, tolerated_losses: self.sync.tolerated_losses })
+        let (name, tolerated_losses) = (&self.membership.name, self.sync.tolerated_losses);
+        participates.then_some(Participant { name, copy_counts, tolerated_losses })
     }
 
     /// Why an acknowledged write might be missing from all copies of these members; `None` if at
     /// least one of them must have every such write.
     fn copy_shortage_reason(&self, participants: &[Participant]) -> Option<String> {
-        let total = self.data_member_count();
-        let counting = participants.iter().filter(|member| member.copy_counts).count();
-        let tolerated_losses =
-            participants.iter().map(|member| member.tolerated_losses).min().unwrap_or(0) as usize;
-        let enough =
-            participants.len() >= total || (counting > 0 && counting + tolerated_losses >= total);
-        let needed = total.saturating_sub(tolerated_losses);
-        (!enough).then(|| {
-            format!(
-                "the copies of {counting} members are in reach, \
-                 --sync-replicas needs {needed} of {total}"
-            )
+        self.member_lists().find_map(|list| {
+            let total = list.members.iter().filter(|member| !member.witness).count();
+            let listed = || participants.iter().filter(|it| list.lists_with_redis(it.name));
+            let counting = listed().filter(|member| member.copy_counts).count();
+            let tolerated_losses = listed().map(|member| member.tolerated_losses).min();
+            let needed = total.saturating_sub(tolerated_losses.unwrap_or(0) as usize);
+            let enough = listed().count() >= total || counting >= needed.max(1);
+            (!enough).then(|| {
+                format!(
+                    "the copies of {counting} members are in reach, \
+                     --sync-replicas needs {needed} of {total}"
+                )
+            })
         })
     }
 
@@ -571,21 +659,31 @@ impl Election {
         if !self.is_data_member(&self.membership.name) && !self.settings.witness {
             return Some(String::from("only --members lead with --sync-replicas"));
         }
-        let heard = self.heard_data_members();
-        let others = heard.iter().filter(|(node, _)| self.peers.is_reachable(*node, self.now()));
+        let others =
+            self.heard_named_nodes().filter(|(node, _)| self.peers.is_reachable(*node, self.now()));
         let others = others.filter_map(|(_, heartbeat)| to_participant(heartbeat, heartbeat.copy));
         self.copy_shortage_reason(&others.chain(self.own_participant(Epoch(0))).collect::<Vec<_>>())
     }
 
-    /// Why the votes so far come from too few copies; `None` if they are enough.
-    pub(crate) fn vote_shortage_reason(&self) -> Option<String> {
+    /// Whether this leader's followers alone could begin an epoch, so that one of them has every
+    /// confirmed write. That is always so without `--sync-replicas`, which confirms none.
+    pub(crate) fn others_have_confirmed_writes(&self) -> bool {
+        let mut others = self.epoch_participants(Epoch(0), self.settings.me);
+        others.retain(|member| member.name != self.membership.name);
+        !self.sync.enabled || self.copy_shortage_reason(&others).is_none()
+    }
+
+    /// Why the votes so far come from too few copies; `None` if they are enough. Only voters for
+    /// which `counts` is true are considered.
+    pub(crate) fn vote_shortage_reason(&self, counts: impl Fn(NodeId) -> bool) -> Option<String> {
         let candidacy = self.role.candidacy().filter(|_| self.sync.enabled)?;
         if ablated!(self, sync_any_epoch) {
             return None;
         }
-        let heard = self.heard_data_members();
-        let voters = heard.iter().filter_map(|(node, heartbeat)| {
-            let copy = candidacy.vote_of(*node)?;
+        let voters = self.heard_named_nodes().filter_map(|(node, heartbeat)| {
+            // An older heartbeat may not report the voter's last write yet.
+            let is_current = heartbeat.epoch >= candidacy.request.epoch;
+            let copy = candidacy.vote_of(node).filter(|_| is_current && counts(node))?;
             to_participant(heartbeat, copy)
         });
         let own = self.own_participant(candidacy.request.epoch);
@@ -607,7 +705,16 @@ impl Election {
             only_copy,
             tolerated_losses,
             required_copies,
+            last_write: self.sync.last_write,
         })
+    }
+
+    /// Whether the local Redis has stored that a write of this epoch may be confirmed in the stream
+    /// `replid`. A restarted sidecar would otherwise rank a copy without that write higher.
+    fn has_stored_write(&self, epoch: Epoch, replid: ReplId) -> bool {
+        let stored = self.local_metadata().and_then(|metadata| metadata.sync.zip(metadata.copy));
+        stored.is_some_and(|(sync, copy)| sync.last_write.epoch >= epoch && copy.replid == replid)
+            || ablated!(self, sync_forgets)
     }
 
     /// Whether the local Redis has stored that its copy counts and has the term of this epoch, so
@@ -653,7 +760,9 @@ impl Election {
         if replicas == 0 {
             return None;
         }
-        let leadership = self.leadership();
+        // No write is confirmed without the master's own node, so no copy counts under an acting
+        // leader.
+        let leadership = self.leadership().filter(|it| it.leader == self.node_of_master(it));
         let heard = self.heard_data_members();
         let confirming = heard.iter().filter(|(_, heartbeat)| {
             let has_term = |leadership: Leadership| {
@@ -662,10 +771,13 @@ impl Election {
                 copy.is_some_and(|copy| copy.has_term_epoch(leadership.epoch))
                     && heartbeat.epoch <= leadership.epoch
             };
-            heartbeat.sync.lost_until.is_none() && leadership.is_some_and(has_term)
+            heartbeat.sync.lost_until.is_none()
+                && leadership.is_some_and(has_term)
+                && self.is_listed_by_all(&heartbeat.membership.name)
         });
         let own = leadership.is_some_and(|leadership| {
             self.local.run_id() != Some(leadership.master.run_id)
+                && self.sync.may_confirm
                 && self.may_ack_as_replica(&leadership, leadership.master.replid)
         });
         Some(SyncStatus {
@@ -679,7 +791,14 @@ impl Election {
     // --- The members that have a Redis ---
 
     fn is_data_member(&self, name: &str) -> bool {
-        self.membership.members.iter().any(|member| !member.witness && member.name == name)
+        self.membership.lists_with_redis(name)
+    }
+
+    fn node_of_master(&self, leadership: &Leadership) -> NodeId {
+        match leadership.master.addr == self.settings.redis {
+            true => self.settings.me,
+            false => self.node_of_redis(leadership.master.addr),
+        }
     }
 
     /// Whether this node is a data member and does not abstain.
@@ -698,6 +817,12 @@ impl Election {
         let others =
             own.members.iter().filter(move |member| !member.witness && member.name != own.name);
         others.map(|member| member.name.as_str())
+    }
+
+    /// The heard nodes that may be members, by this node's list or by another one.
+    fn heard_named_nodes(&self) -> impl Iterator<Item = (NodeId, &Heartbeat)> {
+        let heard = self.peers.heartbeats(self.now()).map(|(node, _, it)| (node, it));
+        heard.filter(|(node, heartbeat)| self.is_valid_by_name(*node, heartbeat))
     }
 
     /// The heard members that have a Redis and count for the quorum, with their heartbeats. A
@@ -721,6 +846,8 @@ impl SyncTracker {
             required_copies: 0,
             set_by_leader: false,
             raise: None,
+            last_write: Term::default(),
+            may_confirm: false,
             lost_copies: BTreeMap::new(),
         }
     }
@@ -862,12 +989,13 @@ impl MarkerAcks {
 
 /// A peer as a participant in beginning an epoch. `None` if its Redis does not answer, because its
 /// copy is then neither available nor known to be lost.
-fn to_participant(heartbeat: &Heartbeat, copy: Option<DataCopy>) -> Option<Participant> {
+fn to_participant(heartbeat: &Heartbeat, copy: Option<DataCopy>) -> Option<Participant<'_>> {
     let copy = copy.filter(|_| heartbeat.redis_responsive)?;
     let same_run = heartbeat.copy.is_some_and(|reported| reported.info.run_id == copy.info.run_id);
     let counts = heartbeat.sync.replicas > 0 && heartbeat.sync.lost_until.is_none() && same_run;
     let copy_counts = counts && copy.is_complete();
-    Some(Participant { copy_counts, tolerated_losses: heartbeat.sync.tolerated_losses })
+    let (name, tolerated_losses) = (&heartbeat.membership.name, heartbeat.sync.tolerated_losses);
+    Some(Participant { name, copy_counts, tolerated_losses })
 }
 
 #[cfg(test)]

@@ -150,7 +150,7 @@ impl Election {
                 let leader = self.role.leader().filter(|_| self.is_acting_leader())?;
                 leader.sidecar_check.requested_at? + SIDECAR_CHECK_INTERVAL
             }
-            Timer::BetterReach => self.reach.best_follower?.1 + REACH_SWITCHOVER_DELAY,
+            Timer::BetterReach => self.reach.best_follower?.1 + settings.reach_switchover_delay(),
             Timer::SwitchoverStep => self.switchover_deadline()?,
             Timer::SwitchoverRetry => self.hold.retry_at?,
             Timer::SwitchoverRequest => self.pending_switchovers.deadline()?,
@@ -219,7 +219,7 @@ pub(crate) const PEER_PROBE_INTERVAL: Duration = Duration::from_secs(2);
 pub(crate) const PEER_PROBE_VALIDITY: Duration = Duration::from_secs(3);
 /// How long a follower must be better connected before the leader hands over, so that a short fault
 /// does not move the master.
-pub(crate) const REACH_SWITCHOVER_DELAY: Duration = Duration::from_secs(5);
+const REACH_SWITCHOVER_DELAY: Duration = Duration::from_secs(5);
 /// The minimum interval between two attempts to hand over to a better connected follower that still
 /// receives data.
 pub(crate) const REACH_SWITCHOVER_COOLDOWN: Duration = Duration::from_secs(60);
@@ -319,6 +319,14 @@ pub(crate) const ADMIN_REQUEST_TIMEOUT: Duration = Duration::from_secs(8);
 /// need not wait for this copy any more.
 pub(crate) const COPY_RETIRE_TIMEOUT: Duration = Duration::from_secs(2);
 
+// `--sync-replicas` (rule 8.3)
+
+/// A Redis that answers but has not stored its metadata for this long is taken to refuse it.
+pub(crate) const METADATA_STORE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long after a member has stopped loading a restore or an import the leader begins a new
+/// epoch. The switchover to the loaded copy takes less time.
+pub(crate) const LOAD_HANDOVER_TIMEOUT: Duration = Duration::from_secs(2);
+
 // Orders to a Redis (rule 7)
 
 /// The delay before a failed order is repeated.
@@ -349,6 +357,12 @@ impl Settings {
     /// `--peer-timeout` (rule 8).
     pub(crate) fn lease_duration(&self) -> Duration {
         self.peer_timeout * 6 / 10
+    }
+
+    /// How long a follower must be better connected before the leader hands over. A master that no
+    /// node can use gets no more time than one that does not answer.
+    pub(crate) fn reach_switchover_delay(&self) -> Duration {
+        REACH_SWITCHOVER_DELAY.min(self.redis_timeout)
     }
 
     /// How long a leader may be silent before its followers probe for the master. The answers are

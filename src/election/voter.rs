@@ -10,6 +10,7 @@ use core::cmp::Ordering;
 use core::mem;
 use core::time::Duration;
 
+use crate::compat::RankingVersion;
 use crate::frame::{
     SurvivingMaster, Vote, VoteRefusal, VoteRefusalReason, VoteRequest, VoteRequestWithdrawal,
     VotedFor,
@@ -180,10 +181,10 @@ impl Election {
         {
             return Err(VoteRefusalReason::SurvivingMaster(surviving));
         }
-        let ranks_by_term = request.ranks_by_term && !ablated!(self, no_terms);
+        let version = self.ranking_version_of(request);
         if request
             .surviving_master
-            .is_some_and(|proposed| self.outranks_surviving_master(&proposed, ranks_by_term))
+            .is_some_and(|proposed| self.outranks_surviving_master(&proposed, version))
         {
             return Err(VoteRefusalReason::BetterCandidate(self.settings.me));
         }
@@ -196,11 +197,15 @@ impl Election {
             priority: heartbeat.priority,
             election_timestamp: request.election_timestamp,
         };
-        self.validate_candidate_rank(&candidate, ranks_by_term)
+        self.validate_candidate_rank(&candidate, version)
     }
 
     /// Whether the local copy is better than the copy of the proposed surviving master (rule 4.3).
-    fn outranks_surviving_master(&self, proposed: &SurvivingMaster, ranks_by_term: bool) -> bool {
+    fn outranks_surviving_master(
+        &self,
+        proposed: &SurvivingMaster,
+        version: RankingVersion,
+    ) -> bool {
         let Some(own) = self.local.copy().filter(|own| own.is_complete()) else {
             return false;
         };
@@ -210,21 +215,21 @@ impl Election {
             return false;
         }
         let (ranking, master) =
-            (self.ranking_with(ranks_by_term), self.copy_of_surviving_master(proposed));
+            (self.ranking_with(version), self.copy_of_surviving_master(proposed));
         let comparable = ranking.same_lineage(&own, &master) || !ablated!(self, no_lineage_guard);
         comparable && ranking.compare(&own, &master) == Ordering::Greater
     }
 
     /// Refuses the vote if this node ranks higher and could lead itself. A starting node compares
-    /// only the data. `ranks_by_term` comes from the vote request, so that voter and candidate rank
+    /// only the data. `version` comes from the vote request, so that voter and candidate rank
     /// copies in the same way.
     fn validate_candidate_rank(
         &self,
         candidate: &CandidateRank,
-        ranks_by_term: bool,
+        version: RankingVersion,
     ) -> Result<(), VoteRefusalReason> {
         let own = self.own_rank();
-        let ranking = self.ranking_with(ranks_by_term);
+        let ranking = self.ranking_with(version);
         let better = match self.role.kind() {
             NodeRole::Candidate => {
                 self.compare_ranks(&ranking, &own, candidate) == Ordering::Greater
@@ -387,6 +392,7 @@ mod tests {
             copy: None,
             surviving_master: None,
             ranks_by_term: false,
+            ranking: 0,
             term: None,
         }
     }

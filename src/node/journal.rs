@@ -123,6 +123,7 @@ impl JournalRecorder {
             | EventKind::ClientsHeld
             | EventKind::VoteRequestWithdrawn
             | EventKind::Promoted { .. }
+            | EventKind::RedisOrdered(_)
             | EventKind::Waiting
             | EventKind::Leaderless { .. }
             | EventKind::Warning => {}
@@ -490,6 +491,9 @@ impl EventLogger {
                 reason,
                 "still no leader"
             ),
+            EventKind::RedisOrdered(order) => {
+                tracing::debug!(?order, reason, "the local Redis gets an order");
+            }
             EventKind::Warning => {
                 tracing::warn!(event = "warning", epoch, reason, "needs attention");
             }

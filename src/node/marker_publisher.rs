@@ -111,7 +111,8 @@ impl MarkerTask {
     /// longer the target, and `false` if the connection has failed.
     async fn send_markers(&mut self, connection: &MarkerConnection, run_id: RunId) -> bool {
         // Publish a marker at once, even without writes. It proves to each replica that its copy is
-        // in sync in this epoch, sooner than the offsets in heartbeats would.
+        // in sync in this epoch, sooner than the offsets in heartbeats would. It has no number
+        // then, so that the nodes do not take it for a write.
         let (mut due, mut timeout) = (true, MARKER_TIMEOUT);
         loop {
             let target = *self.target.borrow_and_update();
@@ -119,13 +120,17 @@ impl MarkerTask {
                 return true;
             };
             if due || self.tracker.has_request() {
-                let number = self.tracker.allocate_marker();
+                let number = match self.tracker.has_request() {
+                    true => self.tracker.allocate_marker(),
+                    false => Marker::WITHOUT_WRITES,
+                };
                 let MarkerTask { me: node, incarnation, .. } = *self;
                 let sent_at = Instant::now();
                 if !connection.publish(&Marker { node, incarnation, epoch, run_id, number }).await {
                     return false;
                 }
-                let confirmed = self.wait_for_confirmation(number, sent_at, timeout).await;
+                let confirmed = number == Marker::WITHOUT_WRITES
+                    || self.wait_for_confirmation(number, sent_at, timeout).await;
                 timeout =
                     if confirmed { MARKER_TIMEOUT } else { MAX_MARKER_TIMEOUT.min(timeout * 2) };
             }

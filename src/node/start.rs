@@ -244,17 +244,13 @@ async fn resolve_node_id(config: &Config, search: &DnsSearch) -> anyhow::Result<
 
 fn election_settings(config: &Config, me: NodeId, incarnation: Incarnation) -> Settings {
     let timing = config.timing;
-    // Only a member can confirm the writes of its master. A node that has left the list, as in the
-    // first step of shrinking a hive, would otherwise be chosen as successor and stop all writes.
-    let is_member = config.members.iter().any(|member| member.name == config.member_name);
-    let can_confirm = is_member || config.sync_replicas == 0;
     Settings {
         me,
         incarnation,
         version: own_version(),
         // Other nodes reach the local Redis at this node's address.
         redis: RedisAddr::new(me.ip, config.redis.port()),
-        priority: if can_confirm { config.priority } else { 0 },
+        priority: config.priority,
         witness: config.witness,
         fixed_peers: config.peers.clone(),
         uses_dns: !config.services.is_empty(),

@@ -227,14 +227,14 @@ pub fn decode_body(kind: u8, body: &[u8], minor: u16) -> Result<Option<Frame>, C
 /// | 1.6 | `sync` |
 /// | 1.7 | `place`, `pause_left_ms` |
 /// | 1.8 | `peer_timeout_ms`, `handed_over` |
-/// | 1.9 | `backup_offer` |
+/// | 1.9 | `backup_offer`, the rankings (also in vote requests), `summary_replid2s`, `last_write` |
 fn missing_fields_padding(kind: u8, minor: u16) -> &'static [u8] {
     const TERMS: usize = 1 + 1 + 1 + 1 + 8;
     const MEMBERS: usize = 8 + 4 + 8 + 1;
     const SYNC: usize = 4 + 4 + 4 + 1 + 8;
     const PLACE: usize = 8 + 8 + 1 + SINCE_MINOR_8;
     const SINCE_MINOR_8: usize = 4 + 1 + SINCE_MINOR_9;
-    const SINCE_MINOR_9: usize = 1;
+    const SINCE_MINOR_9: usize = 1 + 1 + 8 + 8 + 1;
     match (kind, minor) {
         (kind::HEARTBEAT, 0) => &[0; 2 + 8 + 6 + 4 + TERMS + MEMBERS + SYNC + PLACE],
         (kind::HEARTBEAT, 1) => &[0; 8 + 6 + 4 + TERMS + MEMBERS + SYNC + PLACE],
@@ -245,7 +245,8 @@ fn missing_fields_padding(kind: u8, minor: u16) -> &'static [u8] {
         (kind::HEARTBEAT, 6) => &[0; PLACE],
         (kind::HEARTBEAT, 7) => &[0; SINCE_MINOR_8],
         (kind::HEARTBEAT, 8) => &[0; SINCE_MINOR_9],
-        (kind::VOTE_REQUEST, ..=3) => &[0; 1 + 1],
+        (kind::VOTE_REQUEST, ..=3) => &[0; 1 + 1 + 1],
+        (kind::VOTE_REQUEST, ..=8) => &[0; 1],
         (kind::VOTE, ..=3) => &[0; 1],
         _ => &[],
     }
@@ -406,7 +407,7 @@ const MAX_MEMBERS: usize = 64;
 /// frame.
 macro_rules! wire {
     ($(#[$doc:meta])* $wire:ident is $value:ident { $($field:ident: $type:ty),* $(,)? }
-        $(but $elsewhere:ident)?) => {
+        $(but $($elsewhere:ident),+)?) => {
         $(#[$doc])*
         #[derive(Serialize, Deserialize)]
         struct $wire {
@@ -421,7 +422,7 @@ macro_rules! wire {
             fn unpack(wire: $wire) -> Result<$value, CodecError> {
                 Ok($value {
                     $($field: Wire::<$type>::unpack(wire.$field)?,)*
-                    $($elsewhere: None,)?
+                    $($($elsewhere: None,)+)?
                 })
             }
         }
@@ -494,6 +495,10 @@ wire!(
         peer_timeout_ms: u32,
         handed_over: bool,
         backup_offer: Option<WireBackupOffer>,
+        ranking: u8,
+        peers_ranking: u8,
+        summary_replid2s: BoundedList<Option<WireHexId>, MAX_LEADER_ENTRIES>,
+        last_write: u64,
     }
 );
 
@@ -512,6 +517,7 @@ wire!(
         surviving_master: Option<WireSurvivingMaster>,
         ranks_by_term: bool,
         term: Option<u64>,
+        ranking: u8,
     }
 );
 
@@ -648,7 +654,7 @@ wire!(WireLeaderSummary is LeaderSummary {
     holders: u32,
     offset: u64,
     election_timestamp: u64,
-} but term);
+} but term, replid2);
 
 wire!(WireHeardPeer is HeardPeer { node: WireAddr, incarnation: u64, seq: u64 });
 
@@ -863,7 +869,7 @@ macro_rules! wire_as_is {
     };
 }
 
-wire_as_is!(bool, u16, u32, u64);
+wire_as_is!(bool, u8, u16, u32, u64);
 wire_as_is!(Incarnation, WallTime of u64);
 wire_as_is!(NodeProblems of u32);
 

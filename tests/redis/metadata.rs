@@ -61,8 +61,13 @@ async fn a_stored_sync_state_is_reported_back_to_the_election() {
     let mut driver = Driver::for_addr(server.addr);
     let (run_id, metadata) = next_metadata(&mut driver).await;
     assert_eq!(metadata, None);
-    let sync =
-        StoredSyncState { lost: false, only_copy: false, tolerated_losses: 1, required_copies: 1 };
+    let sync = StoredSyncState {
+        lost: false,
+        only_copy: false,
+        tolerated_losses: 1,
+        required_copies: 1,
+        last_write: Term::from_number(7),
+    };
     let metadata = StoredMetadata { sync: Some(sync), ..ONLY_EPOCH };
     driver.redis.store_metadata(Target::Local, run_id, metadata);
     assert_eq!(next_metadata(&mut driver).await, (run_id, Some(metadata)));

@@ -11,8 +11,8 @@ use hive_simulation::world::{MS, SEC, SimConfig, World};
 
 use crate::executions::failover::{addresses_8_to_10, nine_before_ten};
 use crate::executions::{
-    empty_nodes, members, one_sync_replica, partitions, preferred_sync_mode, quorum, sync_replicas,
-    terms, unreadable_copies,
+    empty_nodes, import, lineages, members, one_sync_replica, partitions, preferred_sync_mode,
+    quorum, sync_replicas, terms, unreadable_copies,
 };
 
 /// Asserts that seeded runs notice the ablation: it violates an invariant in a seed that the intact
@@ -432,4 +432,21 @@ fn planted_empty_bootstraps_at_once() {
         w.start_node(C);
         w.assert_always(6 * SEC, "an isolated empty node waits", |w| !w.is_master(C));
     });
+}
+
+/// The simulator must notice if a copy confirms writes although some members do not list it
+/// (ELECTION 8.3).
+#[test]
+fn ablation_sync_own_list_only() {
+    let ablate = |config: &mut SimConfig| config.ablation.sync_own_list_only = true;
+    assert_caught_by_scenario(4, one_sync_replica, ablate, sync_replicas::split_while_growing);
+}
+
+/// Each of these executions fails with the ranking of protocol 1.8 (ELECTION 2.6).
+#[test]
+fn ablation_ranks_by_term_only() {
+    let ablate = |config: &mut SimConfig| config.ablation.ranks_by_term_only = true;
+    assert_caught_by_scenario(3, default_config, ablate, lineages::empty_node_leads_alone);
+    assert_caught_by_scenario(3, default_config, ablate, lineages::lineage_id_is_forgotten);
+    assert_caught_by_scenario(3, one_sync_replica, ablate, import::writes_follow_a_cut_off_import);
 }

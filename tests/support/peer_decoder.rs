@@ -68,6 +68,7 @@ impl AnnotatingReader<'_> {
                 surviving_master: self.option("living", Self::surviving_master)?,
                 ranks_by_term: self.bool("by_term")?,
                 term: self.option("term", Self::term)?,
+                ranking: self.u8("ranking")?,
             }),
             0x12 => Message::Vote(Vote {
                 epoch: self.epoch("epoch")?,
@@ -178,6 +179,11 @@ impl AnnotatingReader<'_> {
             peer_timeout_ms: self.u32("peer_timeout_ms")?,
             handed_over: self.bool("handed_over")?,
             backup_offer: self.option("backup_offer", Self::backup_offer)?,
+            ranking: self.u8("ranking")?,
+            peers_ranking: self.u8("peers_ranking")?,
+            summary_replid2s: self
+                .list("sheet_replid2s", 64, |it, name| it.option(name, Self::id))?,
+            last_write: self.term("last_write")?,
         })
     }
 
@@ -341,6 +347,7 @@ impl AnnotatingReader<'_> {
     fn leader_summary(&mut self, name: &str) -> ReadResult<LeaderSummary> {
         let field = |field: &str| format!("{name}.{field}");
         Ok(LeaderSummary {
+            replid2: None,
             leadership: self.leadership(&field("leadership"))?,
             rival: self.node(&field("against"))?,
             rival_incarnation: self.incarnation(&field("against_incarnation"))?,

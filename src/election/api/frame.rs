@@ -10,8 +10,8 @@ use core::fmt;
 use super::settings::{Membership, Place};
 use super::status::NodeProblems;
 use super::types::{
-    DataCopy, Epoch, Incarnation, Leadership, LineageId, Master, NodeId, NodeRole, RedisAddr, Term,
-    Version, WallTime,
+    DataCopy, Epoch, Incarnation, Leadership, LineageId, Master, NodeId, NodeRole, RedisAddr,
+    ReplId, Term, Version, WallTime,
 };
 use crate::string_enum;
 
@@ -140,6 +140,16 @@ pub struct Heartbeat {
     /// The backup with which the sender could start an empty hive (rule 2.13). Since protocol 1.9;
     /// `None` from an older node.
     pub backup_offer: Option<BackupOffer>,
+    /// The number of the newest order of copies that the sender knows (rule 2.6). Since protocol
+    /// 1.9; 0 from an older node.
+    pub ranking: u8,
+    /// The number of the newest order that the sender and all nodes that it hears know.
+    pub peers_ranking: u8,
+    /// The `replid2` of `summaries`, in the same order.
+    pub summary_replid2s: Vec<Option<ReplId>>,
+    /// With `--sync-replicas`: the master's number of restores and the epoch of the newest write
+    /// that a node may have confirmed (rule 2.11).
+    pub last_write: Term,
 }
 
 /// What a node has found in `--restore-from`.
@@ -246,6 +256,8 @@ pub struct LeaderSummary {
     pub election_timestamp: WallTime,
     /// The term of the master's copy; `None` if this leader does not rank by terms.
     pub term: Option<Term>,
+    /// The master's `master_replid2`; `None` if this leader ranks like a node before protocol 1.9.
+    pub replid2: Option<ReplId>,
 }
 
 /// A node that the sender hears.
@@ -301,6 +313,9 @@ pub struct VoteRequest {
     pub ranks_by_term: bool,
     /// The term of `copy`.
     pub term: Option<Term>,
+    /// The number of the order by which the candidate ranks copies. Since protocol 1.9; 0 from an
+    /// older node.
+    pub ranking: u8,
 }
 
 /// The sender agrees to a [`VoteRequest`] for this epoch (rule 4.5).

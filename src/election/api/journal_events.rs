@@ -5,6 +5,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use super::RedisOrder;
 use super::types::{CopyState, DataCopy, Epoch, Leadership, Master, NodeId, RedisAddr, WallTime};
 use crate::string_enum;
 
@@ -83,6 +84,8 @@ pub enum EventKind {
         /// How long clients were held; `None` if they were not, or this node has just started.
         held_for: Option<Duration>,
     },
+    /// This node attaches, detaches or rescues its Redis. [`Event::reason`] says why.
+    RedisOrdered(RedisOrder),
     /// Pause mode began or ended.
     Paused { on: bool },
     /// This node has no leader. [`Event::reason`] says what it waits for.

@@ -412,8 +412,13 @@ pub struct Marker {
     pub epoch: Epoch,
     /// The master to which the marker was sent.
     pub run_id: RunId,
-    /// Grows with every marker of this incarnation.
+    /// Grows with every marker of this incarnation, or is [`Marker::WITHOUT_WRITES`].
     pub number: u64,
+}
+
+impl Marker {
+    /// The number of a marker for which no reply waits. It only shows a replica that it is in sync.
+    pub const WITHOUT_WRITES: u64 = 0;
 }
 
 /// What a node stores in its Redis, so that it still knows it after a restart of the sidecar.
@@ -464,4 +469,6 @@ pub struct StoredSyncState {
     pub tolerated_losses: u32,
     /// How many copies besides the master's have every recently acknowledged write.
     pub required_copies: u32,
+    /// The master's number of restores and the epoch of the newest write that may be confirmed.
+    pub last_write: Term,
 }

@@ -96,6 +96,11 @@ impl Membership {
         self.members.iter().any(|member| member.name == name)
     }
 
+    /// Whether this name is on the member list, and not as a witness.
+    pub(crate) fn lists_with_redis(&self, name: &str) -> bool {
+        self.members.iter().any(|member| !member.witness && member.name == name)
+    }
+
     /// Whether every quorum under these settings shares a member with every quorum under `other`.
     /// Otherwise both sides could elect a leader while the members are being changed.
     pub fn overlaps(&self, other: &Membership) -> bool {
@@ -130,6 +135,8 @@ pub struct Ablation {
     pub discard_unread: bool,
     /// This node uses no terms, like a node of the first release (rule 2.6).
     pub no_terms: bool,
+    /// This node ranks copies like a node of protocol 1.8 (rule 2.6).
+    pub ranks_by_term_only: bool,
     /// A restarted sidecar does not read the stored term of its copy (rule 2.6).
     pub forget_terms: bool,
     /// A restarted sidecar does not read the stored lineage of its copy (rule 2.4).
@@ -154,6 +161,8 @@ pub struct Ablation {
     pub sync_raises_at_once: bool,
     /// Votes and acknowledgements are sent before Redis has stored the epoch (rule 8.3).
     pub sync_forgets: bool,
+    /// Confirmations and epochs only have to satisfy this node's own `--members` (rule 8.3).
+    pub sync_own_list_only: bool,
     /// Added bug: a node votes for every candidate of an epoch.
     pub vote_twice: bool,
     /// Added bug: the ranking of candidates ignores their data.

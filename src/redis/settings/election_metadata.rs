@@ -123,7 +123,7 @@ async fn write_metadata(connection: &RedisConnection, text: &str) -> Option<Resu
 }
 
 /// Writes `redis-hive-1.run-ID.epoch-7.copy-ID-6.next-ID-7.root-LINEAGE`, with `--sync-replicas`
-/// also `.sync-0-1-1`. The text must be a valid host name: letters, digits, dots and hyphens.
+/// also `.sync-0-1-1.w-0-7`. The text must be a valid host name: letters, digits, dots and hyphens.
 /// Readers ignore fields that they do not know.
 fn encode_metadata(run_id: RunId, metadata: &StoredMetadata) -> String {
     let mut text = format!("{METADATA_FORMAT}.run-{run_id}.epoch-{}", metadata.epoch);
@@ -132,11 +132,14 @@ fn encode_metadata(run_id: RunId, metadata: &StoredMetadata) -> String {
             let _ = write!(text, ".{name}-{replid}-{}", term.to_number());
         }
     }
-    if let Some(StoredSyncState { lost, only_copy, tolerated_losses, required_copies }) =
-        metadata.sync
-    {
+    if let Some(sync) = metadata.sync {
+        let StoredSyncState { lost, only_copy, tolerated_losses, required_copies, last_write } =
+            sync;
         let sync_state = if only_copy { SYNC_ONLY_COPY } else { u32::from(lost) };
         let _ = write!(text, ".sync-{sync_state}-{tolerated_losses}-{required_copies}");
+        if last_write != Term::default() {
+            let _ = write!(text, ".w-{}-{}", last_write.restores, last_write.epoch);
+        }
     }
     let lineage = |copy: Option<StoredCopy>| copy.and_then(|copy| copy.lineage);
     let (current, next) = (lineage(metadata.copy), lineage(metadata.next_copy));
@@ -175,6 +178,10 @@ fn parse_metadata(text: &str, run_id: RunId) -> Option<StoredMetadata> {
         })
     };
     let same_run = find("run").and_then(HexId::parse) == Some(run_id);
+    let last_write = || {
+        let (restores, written_in) = find("w")?.split_once('-')?;
+        Some(Term { restores: restores.parse().ok()?, epoch: epoch(written_in)? })
+    };
     let sync = || {
         let mut numbers = find("sync")?.split('-').map(|text| text.parse::<u32>().ok());
         let mut next = || numbers.next().flatten();
@@ -186,6 +193,7 @@ fn parse_metadata(text: &str, run_id: RunId) -> Option<StoredMetadata> {
             only_copy,
             tolerated_losses: next()?,
             required_copies: next()?,
+            last_write: last_write().unwrap_or_default(),
         })
     };
     let lineage = find("root").and_then(decode_base32_id);
@@ -242,6 +250,7 @@ mod tests {
                 only_copy: false,
                 tolerated_losses: 1,
                 required_copies: 2,
+                last_write: Term { restores: 1, epoch: Epoch(5) },
             }),
         };
         for metadata in [
@@ -264,6 +273,7 @@ mod tests {
                     only_copy: true,
                     tolerated_losses: 1,
                     required_copies: 1,
+                    last_write: Term::default(),
                 }),
                 ..full
             },
@@ -293,15 +303,15 @@ mod tests {
     /// Redis refuses a text that is not a valid host name.
     #[test]
     fn the_longest_text_fits_a_host_name() {
-        let max_epoch = Epoch(u64::MAX);
+        // `--members` has at most 64 names.
         let sync = Some(StoredSyncState {
             lost: true,
             only_copy: false,
-            tolerated_losses: u32::MAX,
-            required_copies: u32::MAX,
+            tolerated_losses: 63,
+            required_copies: 63,
+            last_write: Term::from_number(u64::MAX),
         });
-        let (old, new) =
-            (Term::from_number(u64::MAX), Term { restores: 999, epoch: Epoch(999_999_999) });
+        let (old, new) = (Term::from_number(u64::MAX), Term { restores: 9, epoch: Epoch(9_999) });
         let metadata = |epoch, term, sync| {
             let copy = copy(255, term, Some(id(255)));
             let text =
@@ -310,16 +320,16 @@ mod tests {
             assert!(text.chars().all(|c| c.is_ascii_alphanumeric() || ".-".contains(c)), "{text}");
             text
         };
-        metadata(max_epoch, old, sync);
+        metadata(Epoch::MAX, old, sync);
         let sync = Some(StoredSyncState {
             lost: true,
             only_copy: false,
-            tolerated_losses: 99,
-            required_copies: 99,
+            tolerated_losses: 9,
+            required_copies: 9,
+            last_write: new,
         });
-        assert!(
-            metadata(new.epoch, new, sync).contains(".root-"),
-            "a lineage fits after 999 restores"
-        );
+        assert!(metadata(new.epoch, new, sync).contains(".root-"), "the lineage fits");
+        let newer = Term { restores: 999, epoch: Epoch(999_999_999) };
+        assert!(metadata(newer.epoch, newer, None).contains(".root-"), "the lineage fits");
     }
 }

@@ -95,7 +95,8 @@ fn an_older_heartbeat_lacks_the_newer_fields() {
         let names = membership.members.iter().map(|member| 8 + member.name.len() + 1);
         let pause = 4 * usize::from(heartbeat.pause_left_ms.is_some());
         let offer = heartbeat.backup_offer.map(|it| 7 + 8 * usize::from(it.started_at.is_some()));
-        let since_1_9 = 1 + offer.unwrap_or(0);
+        let ids = heartbeat.summary_replid2s.iter().map(|id| 1 + 20 * usize::from(id.is_some()));
+        let since_1_9 = 1 + offer.unwrap_or(0) + 1 + 1 + 8 + ids.sum::<usize>() + 8;
         let last = 4 + 1 + since_1_9;
         let place_len =
             8 + heartbeat.place.pod.len() + 8 + heartbeat.place.machine.len() + 1 + pause + last;
@@ -103,7 +104,14 @@ fn an_older_heartbeat_lacks_the_newer_fields() {
             4 + 4 + 4 + 1 + 8 * usize::from(heartbeat.sync.lost_until.is_some()) + 8 + place_len;
         let members = 8 + membership.name.len() + 4 + 8 + names.sum::<usize>() + 1 + sync;
         let terms = terms + members;
-        let of_1_8 = Heartbeat { backup_offer: None, ..Heartbeat::clone(heartbeat) };
+        let of_1_8 = Heartbeat {
+            backup_offer: None,
+            ranking: 0,
+            peers_ranking: 0,
+            summary_replid2s: vec![],
+            last_write: Default::default(),
+            ..Heartbeat::clone(heartbeat)
+        };
         let of_1_7 = Heartbeat { peer_timeout_ms: 0, handed_over: false, ..of_1_8.clone() };
         let of_1_6 = Heartbeat { place: Default::default(), pause_left_ms: None, ..of_1_7.clone() };
         let of_1_5 = Heartbeat { sync: Default::default(), ..of_1_6.clone() };

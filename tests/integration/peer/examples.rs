@@ -35,6 +35,7 @@ pub fn golden_frames() -> Vec<(&'static str, Frame)> {
                 copy: Some(copy(2)),
                 surviving_master: None,
                 ranks_by_term: true,
+                ranking: 3,
                 term: Some(Term::from_number(7)),
             }),
         ),
@@ -46,6 +47,7 @@ pub fn golden_frames() -> Vec<(&'static str, Frame)> {
                 copy: None,
                 surviving_master: Some(surviving_master()),
                 ranks_by_term: false,
+                ranking: 1,
                 term: None,
             }),
         ),
@@ -140,6 +142,7 @@ pub fn largest_heartbeat() -> Frame {
     full.leaders = (0..64).map(|_| random.known_leader()).collect();
     full.summaries = (0..64).map(|_| random.leader_summary()).collect();
     full.summary_terms = vec![Some(Term::from_number(1)); 64];
+    full.summary_replid2s = vec![Some(HexId([1; 20])); 64];
     let name = || "x".repeat(255);
     let members = vec![Member { name: name(), witness: true }; 64];
     full.membership = Arc::new(Membership { name: name(), quorum: 33, members });
@@ -293,6 +296,10 @@ fn starting_heartbeat() -> Heartbeat {
         peer_timeout_ms: 0,
         handed_over: false,
         backup_offer: None,
+        ranking: 0,
+        peers_ranking: 0,
+        summary_replid2s: vec![],
+        last_write: Term::default(),
     }
 }
 
@@ -314,6 +321,7 @@ fn leader_heartbeat() -> Heartbeat {
             lease_ms: Some(600),
         }),
         summaries: vec![LeaderSummary {
+            replid2: None,
             leadership: leadership(7),
             rival: node(9),
             rival_incarnation: Incarnation(77),
@@ -367,6 +375,10 @@ fn leader_heartbeat() -> Heartbeat {
         pause_left_ms: Some(60_000),
         peer_timeout_ms: 1_000,
         handed_over: true,
+        ranking: 3,
+        peers_ranking: 2,
+        summary_replid2s: vec![Some(HexId([0x77; 20]))],
+        last_write: Term::from_number(5),
         backup_offer: Some(BackupOffer {
             searching: false,
             started_at: Some(1_767_225_600),

@@ -40,6 +40,7 @@ impl FrameGenerator {
                 copy: self.option(Self::copy),
                 surviving_master: self.option(Self::surviving_master),
                 ranks_by_term: self.bool(),
+                ranking: self.u32() as u8,
                 term: self.option(Self::term),
             }),
             3 => Message::Vote(Vote {
@@ -141,6 +142,10 @@ impl FrameGenerator {
             pause_left_ms: self.option(Self::u32),
             peer_timeout_ms: self.u32(),
             handed_over: self.bool(),
+            ranking: self.u32() as u8,
+            peers_ranking: self.u32() as u8,
+            summary_replid2s: self.list(64, |it| it.option(Self::id)),
+            last_write: self.term(),
             backup_offer: self.option(|it| BackupOffer {
                 searching: it.bool(),
                 started_at: it.option(Self::u64),
@@ -245,6 +250,7 @@ impl FrameGenerator {
 
     pub fn leader_summary(&mut self) -> LeaderSummary {
         LeaderSummary {
+            replid2: None,
             leadership: self.leadership(),
             rival: self.node(),
             rival_incarnation: Incarnation(self.u64()),

@@ -67,11 +67,12 @@ fn expected_from_1_3(name: &str) -> Frame {
         (heartbeat.membership, heartbeat.abstains, heartbeat.sync) = Default::default();
         (heartbeat.place, heartbeat.pause_left_ms) = Default::default();
         (heartbeat.peer_timeout_ms, heartbeat.handed_over) = Default::default();
-        heartbeat.backup_offer = None;
+        (heartbeat.backup_offer, heartbeat.last_write) = Default::default();
+        (heartbeat.ranking, heartbeat.peers_ranking, heartbeat.summary_replid2s) = (0, 0, vec![]);
     }
     match &mut frame.message {
         Message::VoteRequest(vote_request) => {
-            (vote_request.ranks_by_term, vote_request.term) = (false, None)
+            (vote_request.ranks_by_term, vote_request.term, vote_request.ranking) = (false, None, 0)
         }
         Message::Vote(vote) => vote.term = None,
         _ => {}

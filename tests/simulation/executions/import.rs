@@ -9,7 +9,7 @@ use hive_simulation::network::Ports;
 use hive_simulation::scenario::{A, B, C, LOADER_ADDR, default_config, run_scenario};
 use hive_simulation::world::{MS, SEC, World};
 
-use crate::executions::{one_sync_replica, quorum_of_two, two_sync_replicas};
+use crate::executions::{leader_first, one_sync_replica, quorum_of_two, two_sync_replicas};
 
 /// Executes writes on the source server, the host `old`. Returns its data.
 fn write_to_source(w: &mut World, old: usize, writes: usize) -> Dataset {
@@ -368,4 +368,59 @@ fn x85_a_hive_whose_data_is_taken_over_elects_no_master() {
             w.assert_always(3 * SEC, "the pause does not return", |w| !w.any_paused());
         });
     }
+}
+
+/// A replica of a durable hive takes over imported data, and is cut off before another node has
+/// them: with every second seed before it leads, otherwise after. Waits until the other two nodes
+/// serve the old data. Returns one of them and the imported data.
+fn cut_off_the_only_imported_copy(w: &mut World) -> (usize, Dataset) {
+    w.start_sync_hive();
+    let [old_master, importer, other] = leader_first(w, [A, B, C]);
+    let (source, _) = start_import(w, importer);
+    let imported = write_to_source(w, source, 20);
+    expect_imported(w, importer, imported);
+    w.run_for(SEC);
+    w.write_some(other, 10);
+    w.config.transfer_time = (SEC, 2 * SEC);
+    request_cutover(w, importer);
+    if w.config.seed.is_multiple_of(2) {
+        w.expect(2 * SEC, "the importing node leads", |w| w.leads(importer));
+        w.run_up_to(300 * MS);
+    }
+    w.partition_groups(&[importer], &[old_master, other]);
+    w.run_for(6 * SEC);
+    assert!(w.leads(old_master) || w.leads(other));
+    (other, imported)
+}
+
+/// The other nodes confirm writes to the old data meanwhile. With every third seed all sidecars restart afterwards.
+pub fn writes_follow_a_cut_off_import(w: &mut World) {
+    let (other, _) = cut_off_the_only_imported_copy(w);
+    w.invariants.restored_lineage = None;
+    let before = w.history.acknowledged();
+    w.write_some(other, 20);
+    assert!(w.history.acknowledged() > before, "writes are confirmed");
+    if w.config.seed.is_multiple_of(3) {
+        (A..=C).for_each(|host| w.crash_sidecar(host));
+        (A..=C).for_each(|host| w.start_sidecar(host));
+    }
+    w.heal_network();
+    w.assert_converges_without_loss(20 * SEC);
+}
+
+#[test]
+fn imported_data_in_one_copy_loses_to_writes_that_were_confirmed_since() {
+    run_scenario(3, one_sync_replica, writes_follow_a_cut_off_import);
+}
+
+/// After a forced promotion the imported copy may be the only one with that data, so neither time
+/// nor elections may discard it.
+#[test]
+fn imported_data_in_one_copy_wins_if_nothing_was_written_since() {
+    run_scenario(3, one_sync_replica, |w| {
+        let (_, imported) = cut_off_the_only_imported_copy(w);
+        w.run_for(30 * SEC);
+        w.heal_network();
+        w.expect_restored(imported);
+    });
 }

@@ -46,6 +46,10 @@ fn bare_heartbeat(epoch: Epoch, pause: Option<Pause>) -> Heartbeat {
         term: None,
         master_term: None,
         summary_terms: Vec::new(),
+        ranking: 3,
+        peers_ranking: 3,
+        summary_replid2s: Vec::new(),
+        last_write: Default::default(),
         membership: Default::default(),
         abstains: false,
         sync: Default::default(),
@@ -64,6 +68,7 @@ fn last_epoch_vote_request() -> VoteRequest {
         copy: None,
         surviving_master: None,
         ranks_by_term: true,
+        ranking: 3,
         term: None,
     }
 }

@@ -13,6 +13,8 @@ pub mod failover;
 pub mod freezes;
 pub mod import;
 pub mod large_epochs;
+pub mod lasting_faults;
+pub mod lineages;
 pub mod members;
 pub mod partitions;
 pub mod pause;

@@ -1,7 +1,7 @@
 //! Partitions and broken links, and how two leaders resolve a split brain (ELECTION 5).
 
 use hive_simulation::network::{PathState, Ports};
-use hive_simulation::scenario::{A, B, C, D, default_config, run_scenario};
+use hive_simulation::scenario::{A, B, C, D, E, default_config, run_scenario};
 use hive_simulation::world::{MS, SEC, SimConfig, World};
 
 /// The master gets 1,000 writes before its first replica attaches. Redis only counts them in its
@@ -229,4 +229,63 @@ fn two_leaders_report_the_lost_bytes() {
 #[test]
 fn lost_bytes_are_reported_after_a_second_change_of_master() {
     run_scenario(4, default_config, |w| assert_lost_bytes_reported(w, true));
+}
+
+/// A stopping node loses a split brain with the only copy of its data. That data is replaced in any
+/// case, so the node need not stay for it.
+#[test]
+fn the_loser_of_a_split_brain_may_stop() {
+    run_scenario(2, default_config, |w| {
+        w.partition(A, B, Ports::Both);
+        w.start_node(A);
+        w.start_node(B);
+        w.expect(15 * SEC, "both lead", |w| w.routes_to(A, A) && w.routes_to(B, B));
+        w.write_some(A, 20);
+        w.write_some(B, 10);
+        let expected = w.data(A);
+        w.stop_sidecar(B);
+        w.assert_always(2 * SEC, "B stays for its data", |w| w.role(B).is_some());
+        w.heal_network();
+        w.expect(5 * SEC, "B ends", |w| w.role(B).is_none());
+        w.assert_converges_to(5 * SEC, expected);
+    });
+}
+
+/// The smaller side of a partition has the longer copies. When its leader has lost the split brain,
+/// its replica must follow the winner too, instead of making it step down.
+#[test]
+fn the_replica_of_the_losing_side_discards_its_copy() {
+    run_scenario(5, default_config, |w| {
+        w.start_hive();
+        w.partition_groups(&[A, B, C], &[D, E]);
+        w.expect(5 * SEC, "two leaders", |w| w.leader_count() == 2);
+        w.run_for(2 * SEC);
+        w.write_some(D, 50);
+        w.write_some(A, 5);
+        let expected = w.data(A);
+        w.crash_sidecar(if w.leads(D) { E } else { D });
+        (D..=E).for_each(|host| w.start_sidecar(host));
+        w.heal_network();
+        w.assert_always(3 * SEC, "A stays the master", |w| w.is_master(A));
+        w.assert_converges_to(5 * SEC, expected);
+    });
+}
+
+/// The master dies while its last writes wait for a broken path to C. They arrive after B was
+/// chosen, and must neither replace what B has written since nor keep C from following.
+#[test]
+fn writes_that_arrive_after_the_choice_of_the_master_are_discarded() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
+        w.isolate(C, Ports::Both);
+        w.freeze_sidecar(C, 3 * SEC);
+        w.partition(A, B, Ports::Redis);
+        w.write_some(A, 3);
+        w.crash_node(A);
+        w.expect(3 * SEC, "B leads", |w| w.routes_to(B, B));
+        w.write_some(B, 50);
+        let expected = w.data(B);
+        w.heal_network();
+        w.assert_converges_to(8 * SEC, expected);
+    });
 }

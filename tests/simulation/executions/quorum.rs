@@ -307,3 +307,24 @@ fn x111_a_quorum_over_distant_sites_holds_nobody() {
         w.assert_converges_without_loss(2 * SEC);
     });
 }
+
+/// C has the last writes, but is stopping and reaches only A, so it cannot get a quorum. A and B
+/// must not wait for it: they elect the best copy that they can.
+#[test]
+fn a_better_copy_that_cannot_get_a_quorum_is_passed_over() {
+    run_scenario(3, quorum_of_two, |w| {
+        w.start_hive_at_once();
+        w.admin_request(A, AdminRequest::Switchover { to: Some(w.hosts[B].ip) });
+        w.expect(3 * SEC, "B leads", |w| w.agreed_master() == Some(B));
+        w.run_for(2 * SEC);
+        w.partition(A, B, Ports::Redis);
+        w.write_some(C, 2);
+        w.crash_node(B);
+        w.stop_sidecar(C);
+        w.run_for(2 * SEC);
+        w.heal_network();
+        w.partition(B, C, Ports::Both);
+        w.start_node(B);
+        w.expect(5 * SEC, "A leads", |w| w.leads(A));
+    });
+}

@@ -4,7 +4,7 @@
 use hive_election::frame::MarkerAck;
 use hive_election::{AdminRequest, Epoch, Frame, Input, Marker, Message};
 use hive_simulation::network::Ports;
-use hive_simulation::scenario::{A, B, C, run_scenario};
+use hive_simulation::scenario::{A, B, C, D, run_scenario};
 use hive_simulation::world::{MS, SEC, World};
 
 use crate::executions::{leader_first, one_sync_replica, preferred_sync_mode, two_sync_replicas};
@@ -153,6 +153,9 @@ fn x77_what_a_sidecar_confirmed_is_stored_before() {
 pub fn late_marker(w: &mut World) {
     w.start_sync_hive();
     let [leader, reader, requester] = leader_first(w, [A, B, C]);
+    // The first marker of an epoch is only recorded, not confirmed.
+    w.write_some(leader, 5);
+    w.run_for(200 * MS);
     let leadership =
         w.running_sidecar(leader).observed.leadership.expect("the leader has a leadership");
     let (node, incarnation) =
@@ -415,5 +418,129 @@ fn nobody_votes_within_a_peer_timeout_of_a_confirmation() {
         w.crash_sidecar(leader);
         w.assert_always(990 * MS, "no other node leads", |w| w.leader_count() == 0);
         w.expect(5 * SEC, "another node leads after the timeout", |w| w.leader_count() == 1);
+    });
+}
+
+/// A person promotes a replica, and writes more to it than the hive writes meanwhile. That copy
+/// lacks the writes that the hive has confirmed since, so its offset must not count.
+#[test]
+fn a_replica_that_is_promoted_by_hand_ranks_where_it_left() {
+    run_scenario(3, one_sync_replica, |w| {
+        w.config.rescue = true;
+        w.start_sync_hive();
+        let [leader, promoted, other] = leader_first(w, [A, B, C]);
+        let paused = w.config.seed.is_multiple_of(2);
+        w.start_writers();
+        if paused {
+            w.admin_request(leader, AdminRequest::Pause { duration: None });
+        }
+        w.run_up_to(SEC);
+        w.expect(SEC, "all know of the pause", |w| w.is_paused(promoted) == paused);
+        if w.config.seed.is_multiple_of(3) {
+            w.crash_sidecar(promoted);
+        }
+        w.promote_by_hand(promoted, 300_000);
+        w.run_up_to(SEC);
+        w.start_sidecar(promoted);
+        w.assert_always(3 * SEC, "the master stays", |w| w.is_master(leader));
+        assert_eq!(w.is_master(promoted), paused, "only a pause leaves it alone");
+        w.admin_request(other, AdminRequest::Resume);
+        w.assert_always(2 * SEC, "the master stays", |w| w.is_master(leader));
+        w.assert_converges_without_loss(5 * SEC);
+    });
+}
+
+/// The master dies while a replica that a person has promoted still has the role `master`. It must
+/// not pass for a surviving master, nor win by its offset.
+#[test]
+fn a_replica_that_is_promoted_by_hand_does_not_succeed_a_dead_master() {
+    run_scenario(3, one_sync_replica, |w| {
+        w.start_sync_hive();
+        let [leader, promoted, other] = leader_first(w, [A, B, C]);
+        w.crash_sidecar(promoted);
+        w.promote_by_hand(promoted, 300_000);
+        w.write_some(leader, 20);
+        w.crash_node(leader);
+        w.start_sidecar(promoted);
+        w.expect(5 * SEC, "the other replica leads", |w| w.agreed_master() == Some(other));
+        w.assert_converges_without_loss(5 * SEC);
+    });
+}
+
+/// No write is confirmed while the master's sidecar hangs, and the status must not say otherwise.
+#[test]
+fn no_copy_confirms_under_an_acting_leader() {
+    run_scenario(3, one_sync_replica, |w| {
+        w.start_sync_hive();
+        let [leader, one, two] = leader_first(w, [A, B, C]);
+        w.freeze_sidecar(leader, 60 * SEC);
+        let (acting, _) = expect_leader_among(w, one, two);
+        w.run_for(1_500 * MS);
+        assert_eq!((w.is_master(leader), w.sync_seen_by(acting).confirming), (true, 0));
+    });
+}
+
+/// Grows a hive from three members to four, one restart at a time. In the middle a new member
+/// leads, only the fourth node receives its stream, and then the network splits two and two.
+pub fn split_while_growing(w: &mut World) {
+    (A..=C).for_each(|host| w.start_node(host));
+    w.expect(30 * SEC, "all follow", World::copies_equal);
+    w.run_for(3 * SEC);
+    w.start_writers();
+    w.restart_with(D, 3, 4);
+    w.restart_with(C, 3, 4);
+    w.expect(10 * SEC, "all follow", World::copies_equal);
+    w.run_for(3 * SEC);
+    w.admin_request(C, AdminRequest::Switchover { to: Some(w.hosts[C].ip) });
+    w.expect(5 * SEC, "C leads", |w| w.agreed_master() == Some(C));
+    w.run_for(SEC);
+    [A, B].into_iter().for_each(|host| w.partition(host, C, Ports::Redis));
+    w.run_for(300 * MS);
+    w.partition_groups(&[A, B], &[C, D]);
+    w.run_for(6 * SEC);
+    w.heal_network();
+    w.assert_converges_without_loss(15 * SEC);
+}
+
+/// Two nodes with the old list are a quorum by that list. So a write must not be confirmed by a
+/// copy that the old list lacks.
+#[test]
+fn a_split_while_the_members_change_loses_nothing() {
+    run_scenario(4, one_sync_replica, split_while_growing);
+}
+
+/// Replaces each pod in turn, from the last one, to change the list of members.
+fn roll_out_members(w: &mut World, quorum: u32, members: usize) {
+    for host in (A..=D).rev() {
+        (w.hosts[host].quorum, w.hosts[host].members) = (quorum, members);
+        w.stop_sidecar(host);
+        w.expect(10 * SEC, "the sidecar ends", |w| w.hosts[host].sidecar.is_none());
+        w.crash_redis(host);
+        w.run_up_to(SEC);
+        w.start_node(host);
+        w.expect(15 * SEC, "the new copy counts", |w| {
+            let counts =
+                w.hosts[host].redis.metadata.and_then(|it| it.sync).is_some_and(|it| !it.lost);
+            w.agreed_leader().is_some() && counts
+        });
+        w.run_for(SEC);
+    }
+}
+
+/// Writes continue while a member is added and removed again.
+#[test]
+fn growing_and_shrinking_does_not_stop_writes() {
+    run_scenario(4, one_sync_replica, |w| {
+        w.config.write_interval = 40 * MS;
+        (A..=C).for_each(|host| w.start_node(host));
+        w.expect(30 * SEC, "all follow", World::copies_equal);
+        w.run_for(3 * SEC);
+        w.start_writers();
+        roll_out_members(w, 3, 4);
+        roll_out_members(w, 2, 3);
+        w.delete_pod(D);
+        w.run_for(5 * SEC);
+        assert!(w.clients.longest_gap < SEC, "no write for {} ms", w.clients.longest_gap / MS);
+        w.assert_converges_without_loss(5 * SEC);
     });
 }

@@ -1,7 +1,7 @@
 //! A copy hangs, is busy or is loading, or its state is reported late, so that the election cannot
 //! compare it in time. No copy may be discarded before it was compared (ELECTION 2.2, 2.8).
 
-use hive_election::{Input, RedisOrder};
+use hive_election::{Input, RedisOrder, StoredCopy, StoredMetadata, Term};
 use hive_simulation::history::Dataset;
 use hive_simulation::network::Ports;
 use hive_simulation::redis::ReplicaLink;
@@ -212,5 +212,29 @@ fn x116_a_detached_replica_is_not_ahead_of_its_master() {
         w.assert_always(SEC, "A leads", |w| w.leads(A));
         w.heal_network();
         w.assert_converges_to(5 * SEC, w.data(A));
+    });
+}
+
+/// Replicas get a new term one after the other. Here only C has it when B, whose copy is longer,
+/// hangs, B's sidecar restarts, and the master dies. C leads and continues its own stream, so B's
+/// last writes are lost. They were in one replica only, which is allowed without `--sync-replicas`.
+#[test]
+fn a_longer_copy_with_an_older_term_loses_if_it_cannot_be_read_in_time() {
+    run_scenario(3, default_config, |w| {
+        crash_master_with_b_ahead(w, |w| {
+            w.freeze_redis(B, 3 * SEC);
+            w.crash_sidecar(B);
+            let copy = w.hosts[C].redis.metadata.and_then(|metadata| metadata.copy);
+            let older = copy.map(|copy| StoredCopy { term: Term::default(), ..copy });
+            w.hosts[B].redis.metadata = w.hosts[C]
+                .redis
+                .metadata
+                .map(|metadata| StoredMetadata { copy: older, ..metadata });
+            w.start_sidecar(B);
+        });
+        w.expect(3 * SEC, "C leads", |w| w.is_master(C));
+        w.write_some(C, 5);
+        let expected = w.data(C);
+        w.assert_converges_to(12 * SEC, expected);
     });
 }

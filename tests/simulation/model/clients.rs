@@ -5,7 +5,7 @@
 //! frozen, its event loop is stalled, or its lease has ended. With `--sync-replicas` a reply also
 //! waits in the proxy until replicas have confirmed a marker that was sent behind the write.
 
-use hive_election::{Epoch, Input, Marker, Master, Route, RunId};
+use hive_election::{Epoch, Input, Marker, Master, RedisOrder, Route, RunId};
 
 use crate::history::{Dataset, WriteId};
 use crate::redis::{QueuedCommand, ReplicaLink};
@@ -252,6 +252,14 @@ impl World {
         self.schedule_in(delay, SimEvent::Reply { request, from: server, run_id, write });
     }
 
+    /// A person promotes the Redis of this host, and a client of that Redis writes `bytes` there.
+    pub fn promote_by_hand(&mut self, host: usize, bytes: u64) {
+        self.send_external_order(host, RedisOrder::Promote { was_empty: false });
+        let redis = &mut self.hosts[host].redis;
+        self.history.write(&mut redis.data);
+        redis.advance_offset(bytes);
+    }
+
     /// Lets this many keys of a master expire at once.
     pub fn expire_keys(&mut self, server: usize, keys: u32) {
         let redis = &mut self.hosts[server].redis;
@@ -436,10 +444,11 @@ impl World {
         let Some(Some((epoch, master))) = sidecar.sync_waits.master else {
             return self.schedule_marker(host, MARKER_RESEND_INTERVAL);
         };
-        sidecar.sync_waits.number += 1;
-        let (node, incarnation, number) =
-            (sidecar.me, sidecar.incarnation, sidecar.sync_waits.number);
+        let (node, incarnation, mut number) =
+            (sidecar.me, sidecar.incarnation, Marker::WITHOUT_WRITES);
         if !sidecar.sync_waits.replies.is_empty() {
+            sidecar.sync_waits.number += 1;
+            number = sidecar.sync_waits.number;
             self.schedule_marker(host, MARKER_RESEND_INTERVAL);
         }
         let marker = Marker { node, incarnation, epoch, run_id: master.run_id, number };

@@ -6,6 +6,7 @@ use hive_election::{AdminRequest, RedisAddr, RedisOrder};
 
 use crate::hosts::{ForeignRedis, host_ip};
 use crate::network::{DnsMode, NetworkConditions, PathState, Ports};
+use crate::redis::ReplicaLink;
 use crate::rng::Rng;
 use crate::world::{MS, Micros, SEC, World, host_name};
 
@@ -53,6 +54,8 @@ pub enum Fault {
     CrashDuringDrain,
     /// An operator requests a switchover, and pause mode a moment later.
     PauseInSwitchover,
+    /// An operator promotes a replica with `REPLICAOF NO ONE`, and writes to it.
+    ExternalPromotion,
 }
 
 impl Fault {
@@ -160,6 +163,7 @@ impl FaultMix {
             (Fault::RedisQuickRestart, 6),
             (Fault::AddressChange, 3),
             (Fault::Partition, 26),
+            (Fault::ExternalPromotion, 5),
         ])
     }
 
@@ -275,6 +279,12 @@ impl World {
             Fault::WrongDns => self.inject_dns_fault(host, rng),
             Fault::ExternalDetach if self.hosts[host].redis.is_serving(self.now) => {
                 self.send_external_order(host, RedisOrder::Follow(RedisAddr::DETACHED));
+            }
+            Fault::ExternalPromotion => {
+                let redis = &self.hosts[host].redis;
+                if redis.is_serving(self.now) && matches!(redis.link, ReplicaLink::Up { .. }) {
+                    self.promote_by_hand(host, rng.between(1, 300_000));
+                }
             }
             Fault::SlowOrders => self.hosts[host].order_delay = rng.between(1, 60) * MS,
             Fault::RedisQuickRestart => {

@@ -70,6 +70,8 @@ pub struct Host {
     pub name_index: usize,
     /// Its sidecar is of the first release, which knows neither terms nor members.
     pub old_version: bool,
+    /// Its sidecar ranks copies like a node of protocol 1.8.
+    pub ranks_by_term_only: bool,
     /// When a client of this host last got a successful reply.
     pub last_ack_at: Micros,
     pub(crate) redis_started_at: Micros,
@@ -128,6 +130,7 @@ impl World {
             rejects_metadata: false,
             name_index: number,
             old_version: false,
+            ranks_by_term_only: false,
             last_ack_at: 0,
             redis_started_at: 0,
             discardable_run: None,

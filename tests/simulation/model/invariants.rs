@@ -12,7 +12,7 @@ use hive_election::{
 
 use crate::history::{Dataset, WriteId};
 use crate::redis::{FullSync, ReplicaLink, dataset_bytes};
-use crate::sidecar::ObservedState;
+use crate::sidecar::{ObservedState, Sidecar};
 use crate::world::{MS, Micros, ProcessId, SEC, SimEvent, World, host_name};
 
 /// Two nodes that no fault has separated for this long must know each other's state.
@@ -429,7 +429,10 @@ impl World {
                 format!("promoted while empty, but {host_name} has a copy")
             });
         }
-        let eligible = redis.is_serving(self.now) && redis.is_complete() && !machine.cannot_promote;
+        let eligible = redis.is_serving(self.now)
+            && redis.is_complete()
+            && !machine.cannot_promote
+            && self.reaches_quorum(other);
         let same = self.history.lineage(winner.data) == self.history.lineage(redis.data);
         let ahead = same && self.ranks_first(other, (winner.data, winner.offset));
         if consulted
@@ -451,6 +454,18 @@ impl World {
                 format!("promoted, but {host_name} has its route open")
             });
         }
+    }
+
+    /// Whether this node could get the votes of a quorum. Without `--members`, the vote of a
+    /// stopping node does not count, not even its own.
+    fn reaches_quorum(&self, host: usize) -> bool {
+        let votes = |voter: &usize| {
+            let machine = &self.hosts[*voter];
+            let counts = |it: &Sidecar| self.config.members > 0 || it.stopping_since.is_none();
+            machine.sidecar.as_ref().is_some_and(counts) && self.net.can_reach_peer(host, *voter)
+        };
+        let quorum = self.config.quorum as usize;
+        quorum < 2 || (0..self.hosts.len()).filter(votes).count() >= quorum
     }
 
     /// If the promotion of this host's Redis is part of a switchover, the host of the old master.
@@ -569,7 +584,11 @@ impl World {
         }
         if self.history.lineage(own_data) != self.history.lineage(other_data) {
             let measure = |data| (dataset_bytes(data) / MIB, data.keys());
-            if measure(other_data) < measure(own_data) && !discardable {
+            // A lineage that no second node has held may lose to a smaller one (ELECTION 2.4).
+            let unreplicated = self.term_of(own_data).epoch == Epoch(0) && other_data.keys() > 0;
+            let tentative =
+                unreplicated && self.history.lineage(other_data) < self.history.lineage(own_data);
+            if measure(other_data) < measure(own_data) && !discardable && !tentative {
                 self.record_violation("INV-26", host, || {
                     format!("{lost} writes wiped by {host_name}")
                 });
@@ -615,7 +634,11 @@ impl World {
             ReplicaLink::Loading(sync) if sync.from.0 != host && !restores => (true, sync.data),
             _ => (redis.is_complete(), redis.data),
         };
+        // The data of a leader that lost a split brain is replaced even if its node stays.
+        let has_lost = self.invariants.discarded.contains(&own_data)
+            && machine.discardable_run == Some(redis.run_id);
         if !complete
+            || has_lost
             || own_data.keys() == 0
             || self.history.acked_missing_from(own_data, Dataset::EMPTY) == 0
         {

@@ -20,6 +20,7 @@ pub mod faults;
 pub mod history;
 pub mod hosts;
 pub mod invariants;
+pub mod lasting_faults;
 pub mod network;
 pub mod orders;
 pub mod queries;

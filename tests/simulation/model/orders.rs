@@ -108,6 +108,7 @@ impl World {
             self.start_rescue_save(host, generation, order_no, server);
         } else {
             self.store_metadata(host, generation);
+            self.check_order(server, command);
             let outcome = self.apply_order(server, command);
             self.send_order_reply(host, generation, order_no, outcome);
         }
@@ -248,6 +249,7 @@ impl World {
             redis.queued.push(QueuedCommand::Fence { host, generation, order_no });
         } else {
             self.log(server, || format!("redis is fenced: follows {to}"));
+            self.check_order(server, RedisOrder::Follow(to));
             let _ = self.apply_order(server, RedisOrder::Follow(to));
             if let Some(sidecar) = self.sidecar(host, generation) {
                 sidecar.fence = None;
@@ -366,7 +368,6 @@ impl World {
         server: usize,
         order: RedisOrder,
     ) -> Result<ReplicationInfo, OrderError> {
-        self.check_order(server, order);
         if matches!(order, RedisOrder::Promote { .. }) && self.hosts[server].cannot_promote {
             return Err(OrderError::Refused("NOPERM".into()));
         }

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use hive_election::Ablation;
 
 use crate::faults::FaultMix;
+use crate::lasting_faults::LastingFault;
 use crate::network::NetworkConditions;
 use crate::rng::Rng;
 use crate::scenario::catch_panic;
@@ -13,6 +14,10 @@ use crate::world::{MS, Micros, SEC, SimConfig, World};
 
 /// How long the nodes may take to agree on a leader after the faults have ended (INV-34).
 const CONVERGENCE_TIMEOUT: Micros = 15 * SEC;
+
+/// One in this many runs ends with a lasting fault, which makes a run half as long again. The number
+/// is odd, because the parity of a seed selects other things.
+const LASTING_FAULT_EVERY: u64 = 5;
 
 const THREADS: u64 = 2;
 
@@ -222,6 +227,9 @@ fn run_seed(plan: &FaultPlan, seed: u64, logging: bool) -> RunOutcome {
     world.restart_all();
     world.clear_faults();
     world.finish_admin_faults();
+    if !plan.lossless && seed.is_multiple_of(LASTING_FAULT_EVERY) {
+        world.strike_sound_hive(&mut rng);
+    }
     // If every copy is gone, the empty nodes first wait `--bootstrap-timeout` for silent addresses.
     let timeout = CONVERGENCE_TIMEOUT + 10 * SEC * u64::from(!world.has_any_copy());
     let mut outcome = world.audit(timeout);
@@ -273,6 +281,9 @@ fn build_world(plan: &FaultPlan, seed: u64, logging: bool, rng: &mut Rng) -> Wor
     if !plan.members && rng.chance(1, 6) {
         (0..hosts).for_each(|host| world.hosts[host].old_version = rng.chance(1, 2));
     }
+    if seed.is_multiple_of(7) {
+        (0..hosts).step_by(2).for_each(|host| world.hosts[host].ranks_by_term_only = true);
+    }
     // Clients delete keys with every second seed, but not if any node runs the first release,
     // because there an older copy with more keys can win. The choice uses the seed itself, because
     // one more random draw would shift all later draws.
@@ -306,6 +317,25 @@ impl World {
     fn run_until_stable(&mut self, timeout: Micros) -> bool {
         self.run_until(timeout, |world| world.agreed_leader().is_some())
             && self.run_until(2 * SEC + 500 * MS, |world| world.agreed_leader().is_some())
+    }
+
+    /// Waits until the hive is sound, and lets a lasting fault strike one node, mostly the leader.
+    fn strike_sound_hive(&mut self, rng: &mut Rng) {
+        let is_sound = |world: &World| {
+            world.copies_equal() && (world.config.sync_replicas == 0 || world.copies_missing() == 0)
+        };
+        // A slow command is no fault that the election could detect.
+        self.hosts.iter_mut().for_each(|host| host.command_delay = 0);
+        self.run_for(3 * SEC);
+        if !self.run_until(CONVERGENCE_TIMEOUT, is_sound) {
+            return;
+        }
+        self.run_for(2 * SEC);
+        let Some(leader) = self.agreed_leader() else { return };
+        let host = if rng.chance(2, 3) { leader } else { rng.pick(&self.own_hosts()) };
+        if self.can_spare(host) {
+            self.check_lasting_fault(host, rng.pick(&LastingFault::ALL));
+        }
     }
 
     /// Checks the end of a run: all nodes agree and all copies become equal (INV-34), and a write

@@ -150,6 +150,7 @@ impl World {
         let clocks = Clocks { now: Time(self.now + clock_offset), ..self.clocks(host) };
         let mut ablation = self.config.ablation;
         ablation.no_terms |= self.hosts[host].old_version;
+        ablation.ranks_by_term_only |= self.hosts[host].ranks_by_term_only;
         ablation.accepts_any_epoch |= self.hosts[host].accepts_any_epoch;
         let mut election = Election::new(settings, clocks).with_ablation(ablation);
         if self.config.with_problems {
