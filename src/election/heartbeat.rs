@@ -122,6 +122,7 @@ impl Election {
             ranking: ranking as u8,
             peers_ranking: peers_ranking as u8,
             summary_replid2s: Vec::new(),
+            handover: Some(self.pause.handover.newest),
             last_write: self.sync.last_write,
             backup_offer: Some(self.operations.backup_offer),
         }

@@ -45,7 +45,8 @@
 //! | **Operations** | |
 //! | `admin` | requests of operators, and their answers |
 //! | `switchover` | the planned change of the master (6) |
-//! | `pause` | pause mode (6, 2.14) |
+//! | `pause` | pause mode (6) |
+//! | `handover` | data that another hive has taken over (2.14) |
 //! | `shutdown` | when a stopping node may exit (6) |
 //! | `restore` | replacing the data by a backup or an import (2.11 to 2.13) |
 //! | **Durability** | |
@@ -89,6 +90,7 @@ mod compat;
 #[cfg(any(test, feature = "testing"))]
 pub mod examples;
 mod follower;
+mod handover;
 mod heartbeat;
 mod leader;
 mod lease;
@@ -345,8 +347,7 @@ impl Election {
         self.refresh_derived_state();
         self.handle_holds();
         self.handle_admin_requests();
-        self.pause_if_handed_over();
-        self.refresh_handed_over();
+        self.refresh_handover();
         self.refresh_pause();
         // A new role may have something to do at once. Three rounds cover the longest chain: a
         // leader steps down, is a candidate, and follows its successor.
@@ -449,8 +450,7 @@ impl Election {
                 {
                     self.event_log.transfer_target = Some((from, voted_for.epoch));
                 }
-                let ends = heartbeat.pause_left_ms.map(|ms| self.pause_end_after(ms));
-                self.pause.merge(heartbeat.pause, ends);
+                self.record_pause(from, &heartbeat);
                 self.record_leader_lease(from, frame.incarnation, &heartbeat);
                 if let Some(copy) = &heartbeat.copy {
                     self.sessions.record_if_demoted(&copy.info);

@@ -213,7 +213,7 @@ impl Election {
         if ablated!(self, no_terms) {
             return;
         }
-        let epoch = self.epochs.highest;
+        let (epoch, handovers) = (self.epochs.highest, self.pause.handover.newest.counter);
         if let Some(info) = self.local.info()
             && self.local.responsive
             && !info.loading
@@ -235,6 +235,7 @@ impl Election {
                 copy,
                 next_copy: self.incoming_copy(),
                 sync: self.sync_state_to_store(),
+                handovers,
             };
             self.send_metadata(Target::Local, info.run_id, metadata);
         }
@@ -250,8 +251,13 @@ impl Election {
             if self.peers.heard(sidecar, self.now()).is_none() {
                 let copy =
                     StoredCopy { replid: master.replid, term, lineage: Some(master.lineage) };
-                let metadata =
-                    StoredMetadata { epoch, copy: Some(copy), next_copy: None, sync: None };
+                let metadata = StoredMetadata {
+                    epoch,
+                    copy: Some(copy),
+                    next_copy: None,
+                    sync: None,
+                    handovers,
+                };
                 self.send_metadata(Target::Watched, master.run_id, metadata);
             }
         }
@@ -617,7 +623,13 @@ mod tests {
 
     #[test]
     fn metadata_is_sent_once_to_each_redis() {
-        let metadata = StoredMetadata { epoch: Epoch(1), copy: None, next_copy: None, sync: None };
+        let metadata = StoredMetadata {
+            epoch: Epoch(1),
+            copy: None,
+            next_copy: None,
+            sync: None,
+            handovers: 0,
+        };
         let mut cache = MetadataCache::default();
         assert!(
             cache.record_sent(Target::Local, RUN, metadata)

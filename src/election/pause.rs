@@ -8,6 +8,7 @@ use alloc::string::String;
 use core::time::Duration;
 
 use crate::frame::{Heartbeat, Pause, SurvivingMaster};
+use crate::handover::HandoverState;
 use crate::journal_events::EventKind;
 use crate::role::is_plausible;
 use crate::timers::MAX_PAUSE;
@@ -26,7 +27,7 @@ const EXPIRY_INCREMENT: u64 = 1;
 pub(crate) struct PauseState {
     pub(crate) newest: Option<Pause>,
     end: Option<PauseEnd>,
-    handed_over: bool,
+    pub(crate) handover: HandoverState,
     reported: bool,
 }
 
@@ -56,7 +57,9 @@ impl Election {
         self.respond(token, AdminResult::Done, message);
     }
 
+    /// Ends the pause, and takes the data back if another hive has taken it over.
     pub(crate) fn handle_resume(&mut self, token: u64) {
+        self.end_handover();
         let message = match self.pause.resume(self.settings.me) {
             true => "pause mode is off",
             false => "failovers were not paused",
@@ -64,8 +67,18 @@ impl Election {
         self.respond(token, AdminResult::Done, message);
     }
 
+    /// Adopts the pause and the handover of a peer if they are newer.
+    pub(crate) fn record_pause(&mut self, from: NodeId, heartbeat: &Heartbeat) {
+        self.record_handover(from, heartbeat);
+        // The pause of a handover that has ended, or is about other data, is none of this node's.
+        if !heartbeat.handed_over || self.pause.is_handed_over() {
+            let end = heartbeat.pause_left_ms.map(|ms| self.pause_end_after(ms));
+            self.pause.merge(heartbeat.pause, end);
+        }
+    }
+
     /// The end of a pause that has `ms` milliseconds left.
-    pub(crate) fn pause_end_after(&self, ms: u32) -> PauseEnd {
+    fn pause_end_after(&self, ms: u32) -> PauseEnd {
         let remaining_ms = u64::from(ms);
         PauseEnd {
             at: self.clock.boot + Duration::from_millis(remaining_ms),
@@ -134,7 +147,7 @@ impl Election {
             last.master.run_id == surviving.master.run_id || last.epoch < surviving.epoch
         };
         let same_master = self.role.last_leadership.is_none_or(same_master) && self.ranks_by_term();
-        same_master || redis == Some(surviving.master.addr)
+        !self.pause.is_handed_over() && (same_master || redis == Some(surviving.master.addr))
     }
 
     /// Whether the pause forbids electing a new master. The exception is a switchover whose
@@ -149,47 +162,6 @@ impl Election {
         let mut step_downs = last.into_iter().flat_map(|last| self.step_downs.ending(last));
         self.pause.is_on() && !step_downs.any(|it| it.successor.is_some_and(leaderless))
     }
-
-    // --- The pause after another hive has taken over the data ---
-
-    /// Begins a pause without an end if another hive has taken over the master's data (rule 2.14).
-    /// Otherwise the nodes would elect a new master, whose writes the other hive would not get.
-    ///
-    /// The other hive cannot talk to these nodes, so it signals the handover by making the master a
-    /// replica of [`RedisAddr::HANDED_OVER`]. Only an `INFO` from the current epoch counts, because
-    /// an older one may show a handover whose pause has already ended.
-    pub(crate) fn pause_if_handed_over(&mut self) {
-        let Some(master) = self.leadership().map(|leadership| leadership.master) else { return };
-        let since = self.role.update_epoch_since(self.now());
-        let own = self.local.info().zip(self.local.read_at());
-        let own = own.filter(|(own, _)| own.run_id == master.run_id);
-        let watched = self.watch.of_run(master.run_id).and_then(|it| it.info);
-        if own.into_iter().chain(watched).any(|(info, at)| at > since && info.is_handed_over()) {
-            self.pause.start(None, self.settings.me);
-        }
-    }
-
-    /// Remembers until the pause ends that another hive has taken over the data. A node that
-    /// restarts learns this from its peers' heartbeats.
-    pub(crate) fn refresh_handed_over(&mut self) {
-        let pause = self.pause.newest;
-        let mut others = self.peers.heartbeats(self.now());
-        let reported =
-            others.any(|(_, _, heartbeat)| heartbeat.handed_over && heartbeat.pause == pause);
-        let heard = self.peers.copies(self.now());
-        let mut copies = heard.chain(self.local.copy());
-        let observed = copies.any(|copy| copy.info.is_handed_over());
-        self.pause.record_handover(observed || reported, self.leadership().is_some());
-    }
-
-    /// Refuses to end or limit the pause after another hive has taken over the data. That hive
-    /// accepts the writes now, so this one must not accept any by mistake.
-    pub(crate) fn refuse_resume(&mut self, token: u64) {
-        let message = "another hive has taken over the data of this one, and serves the clients. \
-                       If that hive has failed, run `redis-hive resume --take-back`: \
-                       this hive then continues with its data from before";
-        self.respond(token, AdminResult::Conflict, message);
-    }
 }
 
 impl PauseState {
@@ -197,16 +169,19 @@ impl PauseState {
         self.newest.is_some_and(|pause| pause.paused)
     }
 
-    /// Whether the current pause is due to another hive having taken over the data.
+    /// Whether another hive has taken over the data. The pause is then on, and has no end.
     pub(crate) fn is_handed_over(&self) -> bool {
-        self.is_on() && self.handed_over
+        self.handover.newest.is_in_force()
     }
 
-    /// Notes whether a Redis or a peer shows (`observed`) that another hive has taken over the
-    /// data. That is remembered even after that Redis is gone, until the pause ends or a node leads
-    /// again.
-    fn record_handover(&mut self, observed: bool, has_leader: bool) {
-        self.handed_over = self.is_on() && !has_leader && (self.handed_over || observed);
+    /// The counter of the newest change; 0 if there was none.
+    pub(crate) fn counter(&self) -> u64 {
+        self.newest.map_or(0, |pause| pause.counter)
+    }
+
+    /// Drops the pause without telling the peers to end theirs.
+    pub(crate) fn forget(&mut self) {
+        (self.newest, self.end) = (None, None);
     }
 
     /// When the pause ends by itself, for display.
@@ -223,13 +198,12 @@ impl PauseState {
 
     /// Adopts a peer's pause state if it is newer: it has the higher counter, or the same counter
     /// and was set by the node with the higher address.
-    pub(crate) fn merge(&mut self, received: Option<Pause>, end: Option<PauseEnd>) {
+    fn merge(&mut self, received: Option<Pause>, end: Option<PauseEnd>) {
         // Ignore a counter so high that no later change could exceed it.
-        let known = self.newest.map_or(0, |pause| pause.counter);
-        let received = received.filter(|pause| is_plausible(pause.counter, known));
+        let received = received.filter(|pause| is_plausible(pause.counter, self.counter()));
         let key = |pause: Option<Pause>| pause.map(|pause| (pause.counter, pause.node));
         if key(received) > key(self.newest) {
-            (self.newest, self.end, self.handed_over) = (received, end, false);
+            (self.newest, self.end) = (received, end);
         } else if received.is_some() && key(received) == key(self.newest) {
             // A node of an older version passes a pause on without its end.
             self.end = self.end.or(end);
@@ -237,7 +211,7 @@ impl PauseState {
     }
 
     /// Begins a pause, or changes its end, in the name of `node`. Returns whether anything changed.
-    fn start(&mut self, end: Option<PauseEnd>, node: NodeId) -> bool {
+    pub(crate) fn start(&mut self, end: Option<PauseEnd>, node: NodeId) -> bool {
         let changed = !self.is_on() || end.is_some() || self.end.is_some();
         if changed {
             self.update(true, node, REQUEST_INCREMENT);
@@ -247,7 +221,7 @@ impl PauseState {
     }
 
     /// Ends the pause in the name of `node`. Returns whether there was one.
-    fn resume(&mut self, node: NodeId) -> bool {
+    pub(crate) fn resume(&mut self, node: NodeId) -> bool {
         let was_on = self.is_on();
         if was_on {
             self.update(false, node, REQUEST_INCREMENT);
@@ -263,7 +237,7 @@ impl PauseState {
     }
 
     fn update(&mut self, paused: bool, node: NodeId, increment: u64) {
-        let counter = self.newest.map_or(0, |pause| pause.counter).saturating_add(increment);
+        let counter = self.counter().saturating_add(increment);
         (self.newest, self.end) = (Some(Pause { counter, node, paused }), None);
     }
 

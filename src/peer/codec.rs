@@ -227,14 +227,14 @@ pub fn decode_body(kind: u8, body: &[u8], minor: u16) -> Result<Option<Frame>, C
 /// | 1.6 | `sync` |
 /// | 1.7 | `place`, `pause_left_ms` |
 /// | 1.8 | `peer_timeout_ms`, `handed_over` |
-/// | 1.9 | `backup_offer`, the rankings (also in vote requests), `summary_replid2s`, `last_write` |
+/// | 1.9 | `backup_offer`, the rankings (also in vote requests), `summary_replid2s`, `last_write`, `handover` |
 fn missing_fields_padding(kind: u8, minor: u16) -> &'static [u8] {
     const TERMS: usize = 1 + 1 + 1 + 1 + 8;
     const MEMBERS: usize = 8 + 4 + 8 + 1;
     const SYNC: usize = 4 + 4 + 4 + 1 + 8;
     const PLACE: usize = 8 + 8 + 1 + SINCE_MINOR_8;
     const SINCE_MINOR_8: usize = 4 + 1 + SINCE_MINOR_9;
-    const SINCE_MINOR_9: usize = 1 + 1 + 8 + 8 + 1;
+    const SINCE_MINOR_9: usize = 1 + 1 + 1 + 8 + 8 + 1;
     match (kind, minor) {
         (kind::HEARTBEAT, 0) => &[0; 2 + 8 + 6 + 4 + TERMS + MEMBERS + SYNC + PLACE],
         (kind::HEARTBEAT, 1) => &[0; 8 + 6 + 4 + TERMS + MEMBERS + SYNC + PLACE],
@@ -499,6 +499,7 @@ wire!(
         peers_ranking: u8,
         summary_replid2s: BoundedList<Option<WireHexId>, MAX_LEADER_ENTRIES>,
         last_write: u64,
+        handover: Option<WireHandover>,
     }
 );
 
@@ -675,6 +676,8 @@ wire!(WireSyncState is SyncState {
 wire!(WirePlace is Place { pod: String, machine: String });
 
 wire!(WireMember is Member { name: String, witness: bool });
+
+wire!(WireHandover is Handover { lineage: WireHexId, counter: u64 });
 
 wire!(WirePause is Pause { counter: u64, node: WireAddr, paused: bool });
 

@@ -11,7 +11,7 @@ use hive_test_support::wait;
 use crate::harness::{Driver, system_redis};
 
 const ONLY_EPOCH: StoredMetadata =
-    StoredMetadata { epoch: Epoch(7), copy: None, next_copy: None, sync: None };
+    StoredMetadata { handovers: 0, epoch: Epoch(7), copy: None, next_copy: None, sync: None };
 
 async fn next_metadata(driver: &mut Driver) -> (RunId, Option<StoredMetadata>) {
     let read = driver.expect("the metadata of the local Redis", |input| match input {

@@ -184,6 +184,10 @@ impl AnnotatingReader<'_> {
             summary_replid2s: self
                 .list("sheet_replid2s", 64, |it, name| it.option(name, Self::id))?,
             last_write: self.term("last_write")?,
+            handover: self.option("handover", |it, name| {
+                let lineage = it.id(&format!("{name}.lineage"))?;
+                Ok(Handover { lineage, counter: it.u64(&format!("{name}.counter"))? })
+            })?,
         })
     }
 

@@ -150,6 +150,8 @@ pub struct Heartbeat {
     /// With `--sync-replicas`: the master's number of restores and the epoch of the newest write
     /// that a node may have confirmed (rule 2.11).
     pub last_write: Term,
+    /// Since protocol 1.9; `None` only from an older node.
+    pub handover: Option<Handover>,
 }
 
 /// What a node has found in `--restore-from`.
@@ -278,6 +280,20 @@ pub struct Pause {
     /// The node that made the change.
     pub node: NodeId,
     pub paused: bool,
+}
+
+/// Whether another hive has taken over the data of a lineage (rule 2.14). The higher counter wins.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub struct Handover {
+    pub lineage: LineageId,
+    /// Grows by one when another hive takes the data over, and when this hive takes it back.
+    pub counter: u64,
+}
+
+impl Handover {
+    pub(crate) fn is_in_force(self) -> bool {
+        self.counter % 2 == 1
+    }
 }
 
 /// What a node reports for `--sync-replicas`.

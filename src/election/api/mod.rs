@@ -432,6 +432,8 @@ pub struct StoredMetadata {
     pub next_copy: Option<StoredCopy>,
     /// With `--sync-replicas` only.
     pub sync: Option<StoredSyncState>,
+    /// The counter of the copy's [`Handover`](frame::Handover).
+    pub handovers: u64,
 }
 
 impl StoredMetadata {

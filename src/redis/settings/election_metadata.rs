@@ -123,7 +123,8 @@ async fn write_metadata(connection: &RedisConnection, text: &str) -> Option<Resu
 }
 
 /// Writes `redis-hive-1.run-ID.epoch-7.copy-ID-6.next-ID-7.root-LINEAGE`, with `--sync-replicas`
-/// also `.sync-0-1-1.w-0-7`. The text must be a valid host name: letters, digits, dots and hyphens.
+/// also `.sync-0-1-1.w-0-7`, and after a handover `.over-1`.
+/// The text must be a valid host name: letters, digits, dots and hyphens.
 /// Readers ignore fields that they do not know.
 fn encode_metadata(run_id: RunId, metadata: &StoredMetadata) -> String {
     let mut text = format!("{METADATA_FORMAT}.run-{run_id}.epoch-{}", metadata.epoch);
@@ -140,6 +141,10 @@ fn encode_metadata(run_id: RunId, metadata: &StoredMetadata) -> String {
         if last_write != Term::default() {
             let _ = write!(text, ".w-{}-{}", last_write.restores, last_write.epoch);
         }
+    }
+    let handovers = format!(".over-{}", metadata.handovers);
+    if metadata.handovers > 0 && text.len() + handovers.len() <= MAX_METADATA_LEN {
+        text += &handovers;
     }
     let lineage = |copy: Option<StoredCopy>| copy.and_then(|copy| copy.lineage);
     let (current, next) = (lineage(metadata.copy), lineage(metadata.next_copy));
@@ -199,8 +204,9 @@ fn parse_metadata(text: &str, run_id: RunId) -> Option<StoredMetadata> {
     let lineage = find("root").and_then(decode_base32_id);
     let (copy, next) =
         (copy("copy", lineage), copy("next", find("onto").and_then(decode_base32_id).or(lineage)));
-    let metadata =
-        StoredMetadata { epoch: epoch(find("epoch")?)?, copy, next_copy: next, sync: sync() };
+    let handovers = find("over").and_then(|text| text.parse().ok()).unwrap_or(0);
+    let epoch = epoch(find("epoch")?)?;
+    let metadata = StoredMetadata { epoch, copy, next_copy: next, sync: sync(), handovers };
     same_run.then_some(metadata)
 }
 
@@ -243,6 +249,7 @@ mod tests {
         let restored = Term { restores: 2, epoch: Epoch(7) };
         let full = StoredMetadata {
             epoch: Epoch(7),
+            handovers: 1,
             copy: copy(2, Term::from_number(6), lineage_a),
             next_copy: copy(3, restored, lineage_a),
             sync: Some(StoredSyncState {
@@ -314,8 +321,10 @@ mod tests {
         let (old, new) = (Term::from_number(u64::MAX), Term { restores: 9, epoch: Epoch(9_999) });
         let metadata = |epoch, term, sync| {
             let copy = copy(255, term, Some(id(255)));
-            let text =
-                encode_metadata(id(255), &StoredMetadata { epoch, copy, next_copy: copy, sync });
+            let text = encode_metadata(
+                id(255),
+                &StoredMetadata { epoch, copy, next_copy: copy, sync, handovers: 0 },
+            );
             assert!(text.len() <= MAX_METADATA_LEN, "{}", text.len());
             assert!(text.chars().all(|c| c.is_ascii_alphanumeric() || ".-".contains(c)), "{text}");
             text

@@ -97,6 +97,7 @@ fn an_older_heartbeat_lacks_the_newer_fields() {
         let offer = heartbeat.backup_offer.map(|it| 7 + 8 * usize::from(it.started_at.is_some()));
         let ids = heartbeat.summary_replid2s.iter().map(|id| 1 + 20 * usize::from(id.is_some()));
         let since_1_9 = 1 + offer.unwrap_or(0) + 1 + 1 + 8 + ids.sum::<usize>() + 8;
+        let since_1_9 = since_1_9 + 1 + 28 * usize::from(heartbeat.handover.is_some());
         let last = 4 + 1 + since_1_9;
         let place_len =
             8 + heartbeat.place.pod.len() + 8 + heartbeat.place.machine.len() + 1 + pause + last;
@@ -106,6 +107,7 @@ fn an_older_heartbeat_lacks_the_newer_fields() {
         let terms = terms + members;
         let of_1_8 = Heartbeat {
             backup_offer: None,
+            handover: None,
             ranking: 0,
             peers_ranking: 0,
             summary_replid2s: vec![],

@@ -300,6 +300,7 @@ fn starting_heartbeat() -> Heartbeat {
         peers_ranking: 0,
         summary_replid2s: vec![],
         last_write: Term::default(),
+        handover: None,
     }
 }
 
@@ -379,6 +380,7 @@ fn leader_heartbeat() -> Heartbeat {
         peers_ranking: 2,
         summary_replid2s: vec![Some(HexId([0x77; 20]))],
         last_write: Term::from_number(5),
+        handover: Some(Handover { lineage: HexId([0x78; 20]), counter: 1 }),
         backup_offer: Some(BackupOffer {
             searching: false,
             started_at: Some(1_767_225_600),

@@ -146,6 +146,7 @@ impl FrameGenerator {
             peers_ranking: self.u32() as u8,
             summary_replid2s: self.list(64, |it| it.option(Self::id)),
             last_write: self.term(),
+            handover: self.option(|it| Handover { lineage: it.id(), counter: it.u64() }),
             backup_offer: self.option(|it| BackupOffer {
                 searching: it.bool(),
                 started_at: it.option(Self::u64),

@@ -50,6 +50,7 @@ fn bare_heartbeat(epoch: Epoch, pause: Option<Pause>) -> Heartbeat {
         peers_ranking: 3,
         summary_replid2s: Vec::new(),
         last_write: Default::default(),
+        handover: None,
         membership: Default::default(),
         abstains: false,
         sync: Default::default(),

@@ -11,6 +11,7 @@ pub mod address_reuse;
 pub mod empty_nodes;
 pub mod failover;
 pub mod freezes;
+pub mod handover;
 pub mod import;
 pub mod large_epochs;
 pub mod lasting_faults;
