@@ -253,8 +253,8 @@ fn giant_lengths_are_refused_without_allocation() {
     }
     let (_, frame) = examples::golden_frames().swap_remove(0);
     let heartbeat = codec::encode(&frame);
-    // The lengths of the five lists come right before the last 97 bytes of this heartbeat.
-    let lists = heartbeat.len() - 97 - 5 * 8;
+    // The lengths of the five lists come right before the last 117 bytes of this heartbeat.
+    let lists = heartbeat.len() - 117 - 5 * 8;
     for (list, length) in (0..5).flat_map(|list| [65, 257, 1 << 32, u64::MAX].map(|l| (list, l))) {
         let mut bytes = heartbeat.to_vec();
         bytes[lists + list * 8..][..8].copy_from_slice(&length.to_be_bytes());
