@@ -1,5 +1,4 @@
-//! Scripted runs, by subject. A test whose name begins with a number, such as `x9_`, is the
-//! execution X9 in section 9 of `docs/internals/election-rules.md`.
+//! Scripted runs, by subject. Each shows why a rule of `docs/internals/election-rules.md` exists.
 //!
 //! Unless a test says otherwise, A leads, its Redis is the master, and the other nodes follow. Each
 //! test runs with several seeds, which vary the timing, and fails on any violated invariant.

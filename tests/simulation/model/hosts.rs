@@ -34,10 +34,10 @@ pub struct Host {
     pub priority: u32,
     /// An ACL of its Redis forbids `REPLICAOF NO ONE`.
     pub cannot_promote: bool,
-    /// A fault: the sidecar's votes are never sent (X26 in `docs/internals/election-rules.md`).
+    /// A fault: the sidecar's votes are never sent.
     pub drops_votes: bool,
     /// A fault: the sidecar's vote requests are never sent, and its orders to promote a Redis are
-    /// never answered (X26 in `docs/internals/election-rules.md`).
+    /// never answered.
     pub drops_vote_requests: bool,
     /// Its CPU is throttled: the event loop wakes 110 to 190 ms late, and then runs briefly.
     pub throttled: bool,
