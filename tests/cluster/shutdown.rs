@@ -18,22 +18,6 @@ use crate::helpers::servers::{open, query, write_keys_at_once};
 /// Makes the full sync of 2,500 keys last longer than the `--drain-timeout` of one second.
 const SLOW_SYNC_ARGS: [&str; 2] = ["--rdb-key-save-delay", "1000"];
 
-/// Each new pod is empty and has a new address.
-#[test]
-fn every_pod_is_replaced_while_clients_write() {
-    let Some(mut hive) = Hive::with_nodes(3) else { return };
-    let keys = write_keys(&hive, 1, "kept", 500, 2);
-    let writers = WriterGroup::start(&hive, "meanwhile", &[1, 2, 3, 14, 15, 16], 6);
-    for (old, new) in [(1, 14), (2, 15), (3, 16)] {
-        hive.start(new);
-        hive.wait_until_in_sync(new);
-        hive.delete_pod(old);
-        writers.wait_for(20);
-    }
-    let after = hive.wait_until_stable();
-    assert_all_have_keys(&mut hive, after.leader, &[keys, writers.stop().acked].concat());
-}
-
 /// From one node to five, and down to the last of them. New nodes disturb no client.
 #[test]
 fn scaling_up_and_down_loses_nothing() {

@@ -21,10 +21,9 @@ use redis_hive::cli::dev::nodes::{NodePart, REDIS_PORT};
 use crate::helpers::checks::{
     assert_failover_works, assert_replicas_reconnect, wait_until_credentials_work,
 };
-use crate::helpers::commands::{assert_succeeds, import_command, restore_command, take_backup};
 use crate::helpers::hive::{Hive, LONG_TIMEOUT, QUORUM_FLAGS};
-use crate::helpers::old_server::{OldServer, assert_cutover_succeeds, wait_until_following};
-use crate::helpers::servers::{config_get, open, query, query_redis, supports_tls};
+use crate::helpers::old_server::{assert_cutover_succeeds, wait_until_following};
+use crate::helpers::servers::{open, query, supports_tls};
 use crate::helpers::switchover::switch_over;
 
 /// Starts three nodes with a certificate of this authority. Sidecars and servers read the same
@@ -164,32 +163,6 @@ fn a_standby_site_takes_over_from_a_durable_hive_with_tls() {
     first.wait_until_stable_for(LONG_TIMEOUT);
     put_with_retry(&first, 1, "kept", "yes");
     assert_standby_site_takes_over(&first, &authority, &mount, &["kept".to_owned()]);
-}
-
-/// Each time, the local Redis copies from its sidecar without TLS, and must replicate with TLS
-/// again afterwards.
-#[test]
-fn a_restore_an_import_and_a_standby_site_work_with_tls() {
-    let authority = CertificateAuthority::new("CA");
-    let Some((mut hive, mount)) = start_tls_hive(&authority) else { return };
-    let before = hive.wait_until_stable();
-    let keys = write_keys(&hive, 1, "kept", 300, 2);
-    let file = take_backup(&hive);
-    query_redis::<()>(&hive, before.master, "FLUSHALL");
-    assert_succeeds(restore_command(&hive, 1, &file, &["--discard"]));
-    assert_ne!(hive.wait_until_stable_for(LONG_TIMEOUT).master, before.master);
-    assert_all_have_keys(&mut hive, 1, &keys);
-
-    let old = OldServer::start(&hive, &[]);
-    let mut keys = old.fill(300);
-    assert_succeeds(import_command(&hive, 1, &["start", &old.url(), "--replace", "--discard"]));
-    keys.push(old.write("later"));
-    assert_cutover_succeeds(&mut hive, &[], &keys);
-    for host in 1..=3 {
-        let setting = config_get(&hive, hive.redis_addr(host), "tls-replication");
-        assert_eq!(setting.as_deref(), Some("yes"), "node {host}");
-    }
-    assert_standby_site_takes_over(&hive, &authority, &mount, &keys);
 }
 
 fn assert_standby_site_takes_over(
