@@ -129,6 +129,9 @@ fn spawn_job(
 ) -> std::io::Result<Option<RunSummary>> {
     let mut command = Command::new(std::env::current_exe()?);
     command.args(["--job", &job.to_string(), &seed.to_string()]).arg(server);
+    // The client library parses all certificates of the system for each TLS connection, although
+    // it then uses ours. That would take the CPU from the hive.
+    command.env("SSL_CERT_FILE", "/dev/null").env_remove("SSL_CERT_DIR");
     // The job exits when its input closes, so it cannot outlive this process.
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
     let mut summary = None;

@@ -188,9 +188,12 @@ fn add_filler_keys(server: &mut Connection) -> redis::RedisResult<()> {
     redis::cmd("DEBUG").arg(("POPULATE", FILLER_KEYS, "filler")).exec(server)
 }
 
-/// Servers that do not answer are left out: they are dead, and start without the setting.
+/// Only replicas become slow: a replaced master stays a master until it has saved its data, which
+/// must not take as long as a split brain. Dead servers start again without the setting.
 fn slow_down_full_syncs(hive: &ChaosHive, delay_us: u32) {
     for mut server in hive.data_hosts().into_iter().flat_map(|host| hive.redis(host)) {
+        let info = redis::cmd("INFO").arg("replication").query::<String>(&mut server);
+        let delay_us = if info.is_ok_and(|it| it.contains("role:slave")) { delay_us } else { 0 };
         let _ = redis::cmd("CONFIG").arg(("SET", "rdb-key-save-delay", delay_us)).exec(&mut server);
     }
 }
