@@ -171,7 +171,12 @@ fn write_while_isolated(master: u8) -> usize {
 
 /// Waits until one of these nodes leads with its own Redis, and the other one replicates it.
 fn wait_for_successor(chaos: &ChaosRun, nodes: &[u8]) -> StepResult<u8> {
-    let leads = |host: &u8| chaos.hive.status(*host).is_some_and(|s| s["role"] == "leader");
+    let leads = |host: &u8| {
+        chaos
+            .hive
+            .status(*host)
+            .is_some_and(|s| s["role"] == "leader" && s["redis"]["role"] == "master")
+    };
     let in_sync = |host: &u8| {
         chaos
             .hive

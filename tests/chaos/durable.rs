@@ -133,7 +133,9 @@ fn promote_by_hand(chaos: &mut ChaosRun, in_pause: bool) -> StepResult {
         // Both commands arrive in one packet, so the sidecar cannot come between them.
         let mut pipe = redis::pipe();
         pipe.cmd("REPLICAOF").arg(("NO", "ONE")).cmd("EVAL").arg((WRITE_SCRIPT, 0));
-        pipe.exec(&mut it.chaos.hive.redis(host)?)?;
+        let mut replica = it.chaos.hive.redis(host)?;
+        replica.set_read_timeout(Some(wait::TIMEOUT))?;
+        pipe.exec(&mut replica)?;
         let promoted_at = now_us();
         it.wait("the clients write", |it| {
             it.chaos.load.history.has_write_sent_after(promoted_at + 300_000)
