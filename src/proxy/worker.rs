@@ -37,12 +37,12 @@ const IO_BUFFER_BYTES: usize = 64 * 1024;
 /// The budget for what the sessions of all workers together buffer: incomplete requests, data for a
 /// full socket, and copies of blocking commands. A worker above its share reads in small parts and
 /// forwards incomplete requests, so that each further client adds only a few KiB.
-const BUFFER_BUDGET_BYTES: usize = 32 * 1024 * 1024;
+const BUFFER_BUDGET_BYTES: usize = 16 * 1024 * 1024;
 /// The most that one read receives while the worker is above its share of the budget.
 const LOW_MEMORY_READ_BYTES: usize = 4 * 1024;
 /// A worker with this many times its share closes the sessions that buffer more than
 /// [`LARGE_SESSION_BYTES`].
-const EXHAUSTED_BUDGET_FACTOR: usize = 3;
+const EXHAUSTED_BUDGET_FACTOR: usize = 6;
 const LARGE_SESSION_BYTES: usize = 4 * LOW_MEMORY_READ_BYTES;
 /// How often half-closed sessions are checked for progress.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
