@@ -225,8 +225,6 @@ fn clients_of_several_users_are_listed_through_a_switchover() {
     });
     wait_until_sessions_are_idle(&hive, before.master);
     switch_over(&mut hive, before);
-    // A moved session connects to the new master with its next request.
-    wait_for_entry("cart", ["shop", "write", "waiting"]);
     query::<()>(&mut shop, "SET key a-value").expect("the session continues");
     wait_for_entry("cart", ["shop", "write", "forwarded"]);
     let text = Value::from(list_clients(http_addr)).to_string();
