@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use hive_election::{HexId, ReplId};
+use hive_election::{HexId, ReplId, Version};
 use hive_redis::client::{
     Connector, RedisStream, StreamingConnection, StreamingError, protocol_error,
 };
@@ -38,6 +38,8 @@ pub struct ImportRelay {
     local: ControlConnection,
     /// The number of databases of the local Redis; `None` if unknown.
     databases: Option<u32>,
+    /// The version of the local server, if that is Valkey.
+    valkey_version: Option<Version>,
     fake_master: FakeMaster,
     first_stream: Option<ReplicationStream>,
     progress: watch::Sender<RelayProgress>,
@@ -57,8 +59,11 @@ impl ImportRelay {
         old_server: &OldServer,
         fake_master: FakeMaster,
     ) -> Result<ImportRelay, String> {
-        let first_stream = open_replication_stream(&old_server.server.connector, "?", "-1").await?;
-        let local = ControlConnection::new(old_server.local.connector.clone());
+        let mut local = ControlConnection::new(old_server.local.connector.clone());
+        let local_info = local.info().await?;
+        let valkey_version = local_info.valkey.then_some(local_info.replication.version);
+        let connector = &old_server.server.connector;
+        let first_stream = open_replication_stream(connector, valkey_version, "?", "-1").await?;
         let progress = watch::Sender::new(RelayProgress {
             replid: first_stream.replid,
             ..RelayProgress::default()
@@ -67,6 +72,7 @@ impl ImportRelay {
             locator: old_server.locator.clone(),
             local,
             databases: old_server.databases,
+            valkey_version,
             fake_master,
             first_stream: Some(first_stream),
             progress,
@@ -158,7 +164,7 @@ impl ImportRelay {
         let [_, id, offset] = psync else { return Err("Redis names no offset".to_owned()) };
         let connector = self.locator.resolve().await?;
         if self.progress.borrow().loaded_syncs == 0 {
-            return open_replication_stream(&connector, id, offset).await;
+            return open_replication_stream(&connector, self.valkey_version, id, offset).await;
         }
         let (old, local) =
             (ControlConnection::new(connector.clone()).info().await?, self.local.info().await?);
@@ -171,7 +177,7 @@ impl ImportRelay {
         {
             self.check_replaceable(&old, &local)?;
         }
-        let stream = open_replication_stream(&connector, id, offset).await?;
+        let stream = open_replication_stream(&connector, self.valkey_version, id, offset).await?;
         if stream.is_full_sync() {
             if old.replication.replid != stream.replid {
                 return Err("the old server is changing its role".to_owned());
@@ -248,12 +254,21 @@ impl ReplicationStream {
 /// discovers the local Redis as a replica and connects to it.
 async fn open_replication_stream(
     connector: &Connector,
+    valkey_version: Option<Version>,
     id: &str,
     offset: &str,
 ) -> Result<ReplicationStream, String> {
     let stream = async {
         let mut connection = StreamingConnection::open(connector, STREAM_IDLE_TIMEOUT).await?;
         connection.query(&["REPLCONF", "capa", "eof", "capa", "psync2"]).await?;
+        // Valkey gives a replica without a version an old format, which cannot hold all of its data.
+        // Redis refuses the option.
+        if let Some(version) = valkey_version {
+            match connection.query(&["REPLCONF", "version", &version.to_string()]).await {
+                Ok(_) | Err(StreamingError::Refused(_)) => {}
+                Err(error) => return Err(error),
+            }
+        }
         let first_line = connection.query(&["PSYNC", id, offset]).await?;
         let mut fields = first_line.split(' ');
         let replid = match (fields.next(), fields.next()) {
