@@ -816,7 +816,8 @@ impl Election {
         };
     }
 
-    /// Becomes the leader with the promoted Redis as master (4.6d). An empty Redis starts a lineage.
+    /// Becomes the leader with the promoted Redis as master (4.6d). An empty Redis starts a
+    /// lineage.
     fn lead_with_promoted_master(&mut self, info: ReplicationInfo, was_empty: bool) {
         let epoch = self.epochs.joined;
         let lineage = match was_empty {

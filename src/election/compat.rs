@@ -148,8 +148,8 @@ fn legacy_lineage_weight(copies: &[DataCopy], copy: &DataCopy) -> LineageWeight 
 }
 
 impl Message {
-    /// Moves the terms, and the `replid2` of summaries, out of their structs. On the wire they follow all
-    /// fields that older nodes read, so that those nodes can still decode the message.
+    /// Moves the terms, and the `replid2` of summaries, out of their structs. On the wire they
+    /// follow all fields that older nodes read, so that those nodes can still decode the message.
     pub(crate) fn extract_terms(&mut self) {
         match self {
             Message::Heartbeat(heartbeat) => {

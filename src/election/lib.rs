@@ -3,7 +3,7 @@
 //!
 //! It is a pure state machine. It has no clock, socket, thread or randomness of its own, so the
 //! simulator can replay every run from a seed. "ELECTION 4.5", or "(rule 4.5)" in this crate, cites
-//! a rule of docs/election-rules.md.
+//! a rule of docs/internals/election-rules.md.
 //!
 //! # Driving it
 //!

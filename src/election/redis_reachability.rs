@@ -362,7 +362,8 @@ impl Election {
 
     // --- Handing over to a better connected follower ---
 
-    /// Hands over to a follower that has been better connected than this leader for a while (rule 4.11).
+    /// Hands over to a follower that has been better connected than this leader for a while (rule
+    /// 4.11).
     pub(crate) fn switch_over_for_reach(&mut self) {
         let now = self.now();
         if self.pause.is_on() || self.shutdown.requested || self.switchover().is_some() {
@@ -459,7 +460,8 @@ impl Election {
 
     /// Steps down for a better connected follower when a switchover is not possible. This node then
     /// ranks last for a while, even if it has more data, because other nodes could not replicate
-    /// from its Redis. With `--sync-replicas` it stays if it may be the only node with a confirmed write.
+    /// from its Redis. With `--sync-replicas` it stays if it may be the only node with a confirmed
+    /// write.
     pub(crate) fn step_down_for_reach(&mut self, successor: NodeId, reason: String) {
         if !self.others_have_confirmed_writes() {
             return;

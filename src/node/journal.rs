@@ -363,7 +363,7 @@ fn upsert<T>(items: &mut Vec<T>, item: T, is_same: impl Fn(&T) -> bool) {
 }
 
 /// Writes the log lines about changes of the leader: a few lines for each change, with stable
-/// events and fields (docs/logs.md).
+/// events and fields (docs/reference/logs.md).
 #[derive(Default)]
 struct EventLogger {
     /// The hive has had a leader since this node started.

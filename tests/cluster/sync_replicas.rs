@@ -327,7 +327,7 @@ fn a_copy_that_was_declared_lost_is_not_waited_for() {
     assert!(DOCUMENTED_ERRORS.contains(&error.code().unwrap_or("closed")), "{error}");
 }
 
-/// The errors that `docs/endpoints.md` lists for writes, and the end of a connection with its node.
+/// The errors that `docs/reference/sessions.md` lists for writes, and the end of a connection with its node.
 const DOCUMENTED_ERRORS: [&str; 4] = ["MASTERDOWN", "NOREPLICAS", "UNCONFIRMED", "closed"];
 /// `--sync-replicas` at the start, and after each rollout.
 const SYNC_REPLICAS_STEPS: [u32; 4] = [1, 2, 0, 1];

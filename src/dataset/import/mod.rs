@@ -162,7 +162,7 @@ impl ImportTask {
                 );
                 if import.old_server.would_lock_clients_out().await {
                     text += ". Its clients cannot log in at the hive yet: see \"Move the \
-                             clients\" in docs/migrate.md";
+                             clients\" in docs/operate/migrate.md";
                 }
                 send_reply(reply, Ok(text));
                 self.run_import(import, requests).await;

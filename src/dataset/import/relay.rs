@@ -261,8 +261,8 @@ async fn open_replication_stream(
     let stream = async {
         let mut connection = StreamingConnection::open(connector, STREAM_IDLE_TIMEOUT).await?;
         connection.query(&["REPLCONF", "capa", "eof", "capa", "psync2"]).await?;
-        // Valkey gives a replica without a version an old format, which cannot hold all of its data.
-        // Redis refuses the option.
+        // Valkey gives a replica without a version an old format, which cannot hold all of its
+        // data. Redis refuses the option.
         if let Some(version) = valkey_version {
             match connection.query(&["REPLCONF", "version", &version.to_string()]).await {
                 Ok(_) | Err(StreamingError::Refused(_)) => {}

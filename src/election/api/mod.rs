@@ -378,9 +378,9 @@ impl Route {
     }
 }
 
-/// Which client connections to the previous master may continue on a new route (docs/endpoints.md,
-/// "Sessions"). A client that may have seen data which the next master does not have is
-/// disconnected. Times are on the driver's clock.
+/// Which client connections to the previous master may continue on a new route
+/// (docs/reference/sessions.md, "Sessions"). A client that may have seen data which the next master
+/// does not have is disconnected. Times are on the driver's clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum MovePolicy {
     /// No session may move.

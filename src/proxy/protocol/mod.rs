@@ -2,9 +2,9 @@
 //! and what the client has set. This module does no I/O.
 //!
 //! [`SessionState`] inspects all data before it is forwarded, and *releases* the bytes that may be
-//! sent now. It also decides whether the session can continue on another master (docs/endpoints.md,
-//! "Sessions"). A session whose protocol cannot be followed, such as TLS, becomes a *tunnel*: its
-//! bytes are forwarded without parsing, and it cannot move.
+//! sent now. It also decides whether the session can continue on another master
+//! (docs/reference/sessions.md, "Sessions"). A session whose protocol cannot be followed, such as
+//! TLS, becomes a *tunnel*: its bytes are forwarded without parsing, and it cannot move.
 //!
 //! A *plain* request, such as GET or SET, gets one reply and leaves nothing behind in the
 //! connection. It is only counted, in this file. `effects.rs` tracks all other requests,
@@ -162,7 +162,7 @@ string_enum! {
     }
 }
 
-/// How the master changed. The table in docs/endpoints.md, "Sessions", shows which sessions
+/// How the master changed. The table in docs/reference/sessions.md, shows which sessions
 /// continue after each kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MasterChangeKind {

@@ -6,7 +6,7 @@
 //! 2. The pool mode releases the upstream connection: a dedicated one is reset, and a pooled one
 //!    closes by itself.
 //! 3. [`move_session`]: the client waits without a master, and continues on the next one if it
-//!    cannot notice the change (docs/endpoints.md, "Sessions").
+//!    cannot notice the change (docs/reference/sessions.md).
 //!
 //! The connection to the next master is only opened when the client sends a request, or a moment
 //! later if the session has a name. So most idle sessions cost nothing, and the new master does not
