@@ -231,9 +231,10 @@ const VALUE_EFFECTS: &[ValueEffect] = &[
         ("Service/redis-hive-cache-peers/spec", "/ipFamilyPolicy", "\"RequireDualStack\""),
         ("NetworkPolicy/redis-hive-cache/spec", "/ingress/1/from/0/namespaceSelector/matchLabels/team", "\"a\""),
         ("NetworkPolicy/redis-hive-cache/spec", "/ingress/2/from/1/ipBlock/cidr", "\"2001:db8::10/128\""),
-        ("NetworkPolicy/redis-hive-cache/spec", "/ingress/4/from/1/ipBlock/cidr", "\"2001:db8::/32\""),
-        ("NetworkPolicy/redis-hive-cache/spec", "/ingress/4/ports", r#"[{"protocol": "TCP", "port": 6380}]"#),
-        ("NetworkPolicy/redis-hive-cache/spec", "/ingress/5/ports/0/port", "6380"),
+        ("NetworkPolicy/redis-hive-cache/spec", "/ingress/4/ports/0/port", "6391"),
+        ("NetworkPolicy/redis-hive-cache/spec", "/ingress/5/from/1/ipBlock/cidr", "\"2001:db8::/32\""),
+        ("NetworkPolicy/redis-hive-cache/spec", "/ingress/5/ports", r#"[{"protocol": "TCP", "port": 6380}]"#),
+        ("NetworkPolicy/redis-hive-cache/spec", "/ingress/6/ports/0/port", "6380"),
         ("NetworkPolicy/redis-hive-cache/spec", "/egress/3/to/0/ipBlock/cidr", "\"203.0.113.0/24\""),
     ]),
     (ALL_FEATURES_VALUES, KUBE_VERSION, &[
