@@ -102,9 +102,11 @@ pub fn lost_copy_comes_back(w: &mut World) {
     }
     w.isolate(leader, Ports::Both);
     w.run_for(500 * MS);
-    w.crash_node(leader);
+    // The kernel of a killed Redis would still deliver its last writes.
+    w.power_off(leader);
     w.heal_network();
     w.expect(15 * SEC, "the other node leads", |w| w.leads(other));
+    w.power_on(leader);
     w.start_node(leader);
     w.assert_converges_without_loss(20 * SEC);
 }
