@@ -138,7 +138,9 @@ fn isolate_leader(chaos: &mut ChaosRun) -> StepResult {
     // Without a quorum both sides accept writes. If the history does not show two masters, the
     // check that finds them is broken. The shared pool mode is exempt: there only every second
     // writer records which master executed its writes, and all of these writers may be on one side.
-    if chaos.load.history.overlapping_masters(start).is_empty() && !writer_uses_shared_pool(1) {
+    if chaos.load.history.overlapping_masters(start, false).is_empty()
+        && !writer_uses_shared_pool(1)
+    {
         return Err("the history does not show the two masters".into());
     }
     Ok(())

@@ -300,7 +300,9 @@ impl ChaosRun {
             violations.extend(observations.anomalies.iter().take(5).cloned());
         }
         if self.has_quorum {
-            violations.extend(self.histories().flat_map(|it| it.overlapping_masters(start)));
+            let durable = self.mode.is_durable();
+            violations
+                .extend(self.histories().flat_map(|it| it.overlapping_masters(start, durable)));
         }
         violations.extend(self.hive.monitor.take_violations());
         violations.extend(self.hive.panics());

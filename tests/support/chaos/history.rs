@@ -265,8 +265,9 @@ impl ClientHistory {
     }
 
     /// Returns a line for each pair of masters that acknowledged writes at the same time after
-    /// `since`.
-    pub fn overlapping_masters(&self, since: u64) -> Vec<String> {
+    /// `since`. With `late_replies`, as in the durable mode, a reply of the old master may wait until
+    /// the new one has the write. Then only a write that was sent after the new master opened counts.
+    pub fn overlapping_masters(&self, since: u64, late_replies: bool) -> Vec<String> {
         // For each promotion: the node, and the times of its first and last acknowledgement.
         let mut promotions: BTreeMap<u64, (u8, u64, u64)> = BTreeMap::new();
         for writer in &self.writers {
@@ -274,10 +275,11 @@ impl ClientHistory {
             let first = writes.acks.partition_point(|a| a.acked_at < since);
             for ack in writes.acks.get(first..).unwrap_or_default() {
                 let Some(id) = ack.promotion else { continue };
+                let last = if late_replies { ack.sent_at } else { ack.acked_at };
                 let promotion =
-                    promotions.entry(id).or_insert((ack.executed_by, ack.acked_at, ack.acked_at));
+                    promotions.entry(id).or_insert((ack.executed_by, ack.acked_at, last));
                 promotion.1 = promotion.1.min(ack.acked_at);
-                promotion.2 = promotion.2.max(ack.acked_at);
+                promotion.2 = promotion.2.max(last);
             }
         }
         let mut promotions: Vec<(u8, u64, u64)> = promotions.into_values().collect();
@@ -513,7 +515,7 @@ pub fn self_check_history() -> Result<(), String> {
             AckedWrite { number, sent_at: at, acked_at: at, via: 1, executed_by, promotion },
         );
     }
-    if !history.overlapping_masters(0).is_empty() {
+    if !history.overlapping_masters(0, false).is_empty() {
         return Err("one master after another is taken for two".into());
     }
     let outage = history.longest_outages(1_000, 10_000);
@@ -531,7 +533,7 @@ pub fn self_check_history() -> Result<(), String> {
             promotion: Some(0),
         },
     );
-    if history.overlapping_masters(0).len() != 1 {
+    if history.overlapping_masters(0, false).len() != 1 {
         return Err("two masters are not noticed".into());
     }
     Ok(())
