@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use hive_election::{AdminRequest, AdminResult, RedisAddr, RedisOrder};
 use hive_simulation::history::Dataset;
-use hive_simulation::network::Ports;
+use hive_simulation::network::{PathState, Ports};
 use hive_simulation::scenario::{A, B, C, LOADER_ADDR, default_config, run_scenario};
 use hive_simulation::world::{MS, SEC, World};
 
@@ -421,6 +421,28 @@ fn imported_data_in_one_copy_wins_if_nothing_was_written_since() {
         let (_, imported) = cut_off_the_only_imported_copy(w);
         w.run_for(30 * SEC);
         w.heal_network();
+        w.expect_restored(imported);
+    });
+}
+
+/// The new master has the only copy of the imported data, and no node can use its Redis. It must not
+/// step down for the old data: writes wait instead.
+#[test]
+fn imported_data_in_one_copy_is_not_discarded_for_a_blocked_port() {
+    run_scenario(3, one_sync_replica, |w| {
+        w.start_sync_hive();
+        let [old_master, importer, other] = leader_first(w, [A, B, C]);
+        let (source, _) = start_import(w, importer);
+        let imported = write_to_source(w, source, 20);
+        expect_imported(w, importer, imported);
+        for client in [old_master, other] {
+            w.block_redis_port(client, importer, PathState::Dropped);
+        }
+        request_cutover(w, importer);
+        w.run_for(20 * SEC);
+        for client in [old_master, other] {
+            w.block_redis_port(client, importer, PathState::Open);
+        }
         w.expect_restored(imported);
     });
 }
