@@ -435,6 +435,7 @@ fn imported_data_in_one_copy_is_not_discarded_for_a_blocked_port() {
         let (source, _) = start_import(w, importer);
         let imported = write_to_source(w, source, 20);
         expect_imported(w, importer, imported);
+        w.run_for(SEC);
         for client in [old_master, other] {
             w.block_redis_port(client, importer, PathState::Dropped);
         }
