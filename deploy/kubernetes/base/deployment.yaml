@@ -112,7 +112,7 @@ spec:
               readOnly: true
       containers:
         - name: hive
-          image: redis-hive:0.1.0
+          image: redis-hive:0.2.0
           imagePullPolicy: IfNotPresent
           args: [run]
           envFrom:

@@ -27,7 +27,7 @@ type ValueEffect =
 const VALUE_EFFECTS: &[ValueEffect] = &[
     ("{}", KUBE_VERSION, &[
         (DATA_POD_SPEC, "/initContainers/[redis]/restartPolicy", "\"Always\""),
-        (DATA_POD_SPEC, "/containers/[hive]/image", "\"redis-hive:0.1.0\""),
+        (DATA_POD_SPEC, "/containers/[hive]/image", "\"redis-hive:0.2.0\""),
         (DATA_DEPLOYMENT_SPEC, "/strategy/rollingUpdate/maxSurge", "1"),
         ("StatefulSet/redis-hive-witness", "", "null"),
         (DATA_POD_SPEC, "/topologySpreadConstraints/0/matchLabelKeys", r#"["pod-template-hash"]"#),
@@ -403,7 +403,8 @@ fn two_hives_of_one_chart_are_two_jobs() {
     let umbrella = temp_dir();
     std::fs::create_dir_all(umbrella.join("charts")).expect("a folder");
     symlink(chart_dir(), umbrella.join("charts/redis-hive")).expect("a link");
-    let hive = |alias| json!({"name": "redis-hive", "version": "0.1.0", "alias": alias});
+    let hive =
+        |alias| json!({"name": "redis-hive", "version": env!("CARGO_PKG_VERSION"), "alias": alias});
     let chart = json!({
         "apiVersion": "v2", "name": "shop", "version": "0.1.0",
         "dependencies": [hive("cache"), hive("sessions")],
