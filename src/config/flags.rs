@@ -230,6 +230,16 @@ pub struct Flags {
     #[arg(long, env = "HIVE_RESTORE_FROM", value_name = "DIR")]
     pub restore_from: Option<String>,
 
+    /// aof = the data outlives all nodes, in the append-only file of each Redis; it needs --members,
+    /// and Redis 7.0 or Valkey with `appendonly yes`. off = the data is only in memory
+    #[arg(long, env = "HIVE_PERSISTENCE", value_name = "off|aof", default_value = "off")]
+    pub persistence: String,
+
+    /// With --persistence aof: the directory of the local Redis (its `dir`), as this process sees it.
+    /// The node records there how recent the data is
+    #[arg(long, env = "HIVE_DATA_DIR", value_name = "DIR", default_value = "/data")]
+    pub data_dir: String,
+
     /// This hive is a standby site: it copies the data of the first site, and refuses clients until
     /// `redis-hive import cutover` promotes it. The address is redis://[USER@]HOST[:PORT], rediss:// for
     /// TLS, or redis+sentinel://HOST[:PORT]/NAME

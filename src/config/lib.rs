@@ -120,6 +120,8 @@ pub struct Config {
     /// The directory with backups from which an empty hive loads its first data; `None`: the hive
     /// starts empty.
     pub restore_from: Option<PathBuf>,
+    /// `--data-dir` with `--persistence aof`; `None` if the data is only in memory, and for a witness.
+    pub data_dir: Option<PathBuf>,
     /// `None` unless this hive is a standby site.
     pub standby: Option<Standby>,
     /// `None` if this node writes no backups.
@@ -149,6 +151,7 @@ impl Config {
         let peer_port = reader.port("--peer-port", &flags.peer_port);
         let redis = parse_redis_address(&mut reader, flags);
         let username = reader.optional("--redis-username", flags.redis_username.as_ref());
+        let witness = reader.boolean("--witness", flags.witness.as_ref());
         let config = Config {
             services: shared::parse_services(&mut reader, &flags.service),
             peers: shared::parse_peers(&mut reader, &flags.peer, peer_port),
@@ -208,9 +211,10 @@ impl Config {
             sync_reads: !reader.is_first_choice("--sync-reads", &flags.sync_reads, ["off", "on"]),
             rescue: parse_rescue(&mut reader, flags, outside),
             restore_from: parse_restore_from(&mut reader, flags),
+            data_dir: parse_data_dir(&mut reader, flags).filter(|_| !witness),
             standby: parse_standby(&mut reader, flags),
             backup: parse_backup(&mut reader, flags),
-            witness: reader.boolean("--witness", flags.witness.as_ref()),
+            witness,
             forwarding: shared::parse_forwarding(&mut reader, &flags.forwarding, outside),
             max_clients: reader.number("--max-clients", &flags.max_clients, 1..=1_000_000) as usize,
             max_clients_per_user: reader.number(
@@ -566,6 +570,29 @@ fn parse_restore_from(reader: &mut FlagReader<'_>, flags: &Flags) -> Option<Path
     let dir = reader.optional("--restore-from", flags.restore_from.as_ref())?;
     if dir.is_empty() {
         reader.add_error("--restore-from", "give the path of a directory with backups");
+    }
+    Some(PathBuf::from(dir))
+}
+
+/// Parses `--persistence` and `--data-dir`. Whether the directory is writable is only checked while
+/// the node runs, because a full disk must not keep the node from voting.
+fn parse_data_dir(reader: &mut FlagReader<'_>, flags: &Flags) -> Option<PathBuf> {
+    let dir = reader.text("--data-dir", &flags.data_dir);
+    if reader.is_first_choice("--persistence", &flags.persistence, ["off", "aof"]) {
+        if dir != reader.default_value("--data-dir") && !reader.has_error(&["--persistence"]) {
+            reader.warnings.push("--data-dir is not used without --persistence aof".to_owned());
+        }
+        return None;
+    }
+    if flags.members.iter().all(|member| member.trim().is_empty()) {
+        reader.add_error(
+            "--persistence",
+            "aof needs --members, the names of all nodes: after an outage the hive must know \
+             whose disks to wait for",
+        );
+    }
+    if dir.is_empty() {
+        reader.add_error("--data-dir", "give the path of the directory of Redis");
     }
     Some(PathBuf::from(dir))
 }

@@ -44,6 +44,24 @@ fn the_defaults_stay_as_released() {
     assert_eq!((config.advertise, config.name), (None, None));
 }
 
+#[test]
+fn persistence_needs_members_and_a_directory() {
+    let data_dir = |flags: &[&str]| {
+        let members = ["--peer=10.0.0.2", "--members=a,b,w:witness", "--quorum=2"];
+        let Checked { config, warnings } = parse_config(&[&members, flags].concat()).unwrap();
+        (config.data_dir, warnings.iter().any(|warning| warning.starts_with("--data-dir")))
+    };
+    assert_eq!(data_dir(&["--member-name=a"]), (None, false));
+    assert_eq!(data_dir(&["--member-name=a", "--data-dir=/x"]), (None, true));
+    assert_eq!(data_dir(&["--member-name=a", "--persistence=aof"]), (Some("/data".into()), false));
+    assert_eq!(data_dir(&["--member-name=w", "--witness", "--persistence=aof"]), (None, false));
+    assert_eq!(rejected_flags(&["--peer=10.0.0.2", "--persistence=rdb"]), ["--persistence"]);
+    assert_eq!(
+        rejected_flags(&["--peer=10.0.0.2", "--persistence=aof", "--data-dir="]),
+        ["--persistence", "--data-dir"]
+    );
+}
+
 /// `docker run --env-file` does not remove quotes.
 #[test]
 fn an_error_in_a_quoted_variable_points_out_the_quotes() {
