@@ -58,12 +58,54 @@ pub struct LocalRedisStatus {
     pub master_client_counts: Option<RedisClientCounts>,
     /// The names of the latest files in `--rescue-dir` that this node has written.
     pub rescue_files: Vec<String>,
+    /// `None` without `--persistence aof`, and before the first contact.
+    pub volume: Option<VolumeStatus>,
 }
 
 impl LocalRedisStatus {
     /// Whether this Redis denies replicas a command that they need for a sync.
     pub fn refuses_replicas(&self) -> bool {
         self.unreachable_problem.as_ref().is_some_and(|problem| problem.code == Code::CopyRights)
+    }
+}
+
+/// The disk of `--data-dir`. It is examined every second.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct VolumeStatus {
+    pub total_bytes: u64,
+    pub free_bytes: u64,
+    /// The size of all files of the AOF.
+    pub aof_bytes: u64,
+    /// Redis has `appendfsync always`.
+    pub fsync_always: bool,
+    /// Redis cannot write its AOF (`aof_last_write_status`).
+    pub write_fails: bool,
+    /// When the disk was given the work that it has not finished yet.
+    pub busy_since: Option<Instant>,
+    /// How long the latest record took.
+    pub record_duration: Duration,
+    /// The records that this process has written, and its failed attempts.
+    pub records: u64,
+    pub record_failures: u64,
+    /// Since when the position of the copy cannot be recorded, and why, as the end of a sentence.
+    /// After a full sync that is normal until Redis has rewritten its AOF.
+    pub not_recorded: Option<(Instant, String)>,
+    /// The directories of the AOFs that were kept when a better copy replaced them, oldest first.
+    pub rescued: Vec<String>,
+}
+
+impl VolumeStatus {
+    /// The promise for `appendfsync everysec` only holds while a record takes less than this.
+    pub const SLOW: Duration = Duration::from_secs(1);
+
+    /// Whether Redis cannot write, or the disk may have no room for the next rewrite of the AOF.
+    pub fn is_full(&self) -> bool {
+        self.write_fails || self.free_bytes < self.aof_bytes.max(self.total_bytes / 20)
+    }
+
+    pub fn is_slow(&self, now: Instant) -> bool {
+        let busy_for = self.busy_since.map(|since| now.saturating_duration_since(since));
+        self.record_duration.max(busy_for.unwrap_or_default()) >= VolumeStatus::SLOW
     }
 }
 
@@ -144,6 +186,7 @@ impl StatusRegistry {
             let old = self.status.borrow();
             status.problems.clone_from(&old.problems);
             status.rescue_files.clone_from(&old.rescue_files);
+            status.volume.clone_from(&old.volume);
             status.unreachable_problem.clone_from(&old.unreachable_problem);
             (status.client_counts, status.master_client_counts) =
                 (old.client_counts, old.master_client_counts);

@@ -37,7 +37,7 @@ mod timing;
 
 pub use config::{CHECK_CLIENT_NAME, CLIENT_NAME_PREFIX, RedisSettings};
 pub use controller::{RedisController, start};
-pub use diagnostics::{BootFenceState, LocalRedisStatus, RedisClientCounts};
+pub use diagnostics::{BootFenceState, LocalRedisStatus, RedisClientCounts, VolumeStatus};
 pub use direct_clients::DirectClients;
 pub use info::{
     AttachedReplica, ClientsInfo, InfoError, MIN_IMPORT_VERSION, MIN_REDIS_VERSION, MemoryInfo,
