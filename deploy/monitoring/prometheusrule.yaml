@@ -30,7 +30,7 @@ spec:
             description: >-
               Prometheus has read no metrics of any pod of this hive for five minutes. Either all pods and their
               data are gone, or Prometheus cannot reach them.
-            runbook_url: https://github.com/OWNER/redis-hive/blob/main/docs/runbook.md#redishiveabsent
+            runbook_url: docs/runbook.md#redishiveabsent
         - alert: RedisHiveNoWriteRoute
           expr: |-
             max by (namespace, job) (redis_hive_route{route="forward"}) == 0
@@ -43,7 +43,7 @@ spec:
             description: >-
               No node can forward clients to a master. Clients wait, and receive an error after --hold-timeout
               (10 s).
-            runbook_url: https://github.com/OWNER/redis-hive/blob/main/docs/runbook.md#redishivenowriteroute
+            runbook_url: docs/runbook.md#redishivenowriteroute
         - alert: RedisHiveTwoMasters
           expr: |-
             sum by (namespace, job) (redis_hive_role{role="leader"}) > 1
@@ -55,7 +55,7 @@ spec:
             description: >-
               Two nodes lead, or two Redis servers are masters, and both may accept writes. When they reach each
               other again, the writes of one of them are discarded.
-            runbook_url: https://github.com/OWNER/redis-hive/blob/main/docs/runbook.md#redishivetwomasters
+            runbook_url: docs/runbook.md#redishivetwomasters
         - alert: RedisHiveFailoversFlapping
           expr: |-
             max by (namespace, job) (
@@ -70,7 +70,7 @@ spec:
             description: >-
               There were more than three failovers, or more than ten changes of the leader, within half an hour.
               Each failover interrupts clients and may lose writes.
-            runbook_url: https://github.com/OWNER/redis-hive/blob/main/docs/runbook.md#redishivefailoversflapping
+            runbook_url: docs/runbook.md#redishivefailoversflapping
         - alert: RedisHiveWritesRefused
           expr: |-
             sum by (namespace, job) (
@@ -84,7 +84,7 @@ spec:
             description: >-
               Redis answers OOM (maxmemory is reached), MISCONF (it cannot save to disk) or BUSY (a script does not
               end). No other node takes over, because the master is alive.
-            runbook_url: https://github.com/OWNER/redis-hive/blob/main/docs/runbook.md#redishivewritesrefused
+            runbook_url: docs/runbook.md#redishivewritesrefused
         - alert: RedisHiveClientsHeld
           expr: sum by (namespace, job, pod) (redis_hive_proxy_connections{state="held"}) > 0
           for: 1m
@@ -94,7 +94,7 @@ spec:
             description: >-
               Clients of this pod have been waiting for a master for a minute. Other pods may still serve their
               clients: this node may be cut off, or have no lease.
-            runbook_url: https://github.com/OWNER/redis-hive/blob/main/docs/runbook.md#redishiveclientsheld
+            runbook_url: docs/runbook.md#redishiveclientsheld
         - alert: RedisHiveClientsRefused
           expr: sum by (namespace, job) (increase(redis_hive_proxy_connections_refused_total{reason="limit"}[5m])) > 0
           labels: {severity: warning}
@@ -103,7 +103,7 @@ spec:
             description: >-
               There are more connections than --max-clients or the maxclients of the master allows. Further
               clients receive an error.
-            runbook_url: https://github.com/OWNER/redis-hive/blob/main/docs/runbook.md#redishiveclientsrefused
+            runbook_url: docs/runbook.md#redishiveclientsrefused
         - alert: RedisHivePaused
           expr: |-
             max by (namespace, job) (redis_hive_paused) == 1
@@ -113,7 +113,7 @@ spec:
           annotations:
             summary: '{{ $labels.namespace }}/{{ $labels.job }} has been paused for an hour'
             description: During a pause there is no failover. If the master dies, clients cannot write.
-            runbook_url: https://github.com/OWNER/redis-hive/blob/main/docs/runbook.md#redishivepaused
+            runbook_url: docs/runbook.md#redishivepaused
 
     - name: redis-hive-data
       rules:
@@ -129,7 +129,7 @@ spec:
             description: >-
               No second Redis has had all the data for five minutes. If the pod of the master dies now, data is
               lost.
-            runbook_url: https://github.com/OWNER/redis-hive/blob/main/docs/runbook.md#redishiveonecopy
+            runbook_url: docs/runbook.md#redishiveonecopy
         - alert: RedisHiveWritesWait
           expr: |-
             max by (namespace, job) (redis_hive_write_copies{kind="confirming"})
@@ -140,7 +140,7 @@ spec:
           annotations:
             summary: '{{ $labels.namespace }}/{{ $labels.job }} has too few copies to confirm writes'
             description: With --sync-replicas a write is acknowledged only when enough replicas have it. Clients get errors.
-            runbook_url: https://github.com/OWNER/redis-hive/blob/main/docs/runbook.md#redishivewriteswait
+            runbook_url: docs/runbook.md#redishivewriteswait
         - alert: RedisHiveDataSetGivenUp
           expr: max by (namespace, job) (increase(redis_hive_given_up_bytes_total[10m])) > 10 * 1024 * 1024
           labels: {severity: critical}
@@ -149,14 +149,14 @@ spec:
             description: >-
               This is more than a single crash loses. Most likely there were two masters and the data of one was
               discarded, or a new master was far behind.
-            runbook_url: https://github.com/OWNER/redis-hive/blob/main/docs/runbook.md#redishivedatasetgivenup
+            runbook_url: docs/runbook.md#redishivedatasetgivenup
         - alert: RedisHiveWritesLost
           expr: max by (namespace, job) (increase(redis_hive_given_up_bytes_total[10m])) > 0
           labels: {severity: warning}
           annotations:
             summary: '{{ $labels.namespace }}/{{ $labels.job }} lost {{ $value | humanize1024 }}B of writes'
             description: The old master had reported writes that the new one does not have.
-            runbook_url: https://github.com/OWNER/redis-hive/blob/main/docs/runbook.md#redishivewriteslost
+            runbook_url: docs/runbook.md#redishivewriteslost
         - alert: RedisHiveNoBootFence
           expr: redis_hive_boot_fence == 0
           for: 2m
@@ -166,7 +166,7 @@ spec:
             description: >-
               If this Redis is the master and restarts quickly, its replicas delete their data and copy an empty
               data set.
-            runbook_url: https://github.com/OWNER/redis-hive/blob/main/docs/runbook.md#redishivenobootfence
+            runbook_url: docs/runbook.md#redishivenobootfence
         - alert: RedisHiveRedisDown
           expr: |-
             redis_hive_redis_up == 0
@@ -176,7 +176,7 @@ spec:
           annotations:
             summary: The Redis of {{ $labels.pod }} does not answer
             description: The sidecar has had no answer for two minutes. The hive has one copy less.
-            runbook_url: https://github.com/OWNER/redis-hive/blob/main/docs/runbook.md#redishiveredisdown
+            runbook_url: docs/runbook.md#redishiveredisdown
         - alert: RedisHiveCopyNotCurrent
           expr: |-
             redis_hive_copy_current == 0
@@ -188,7 +188,7 @@ spec:
           annotations:
             summary: The copy of {{ $labels.pod }} has not been in sync for 15 minutes
             description: If this pod became master, writes would be lost. Its read endpoint uses the master.
-            runbook_url: https://github.com/OWNER/redis-hive/blob/main/docs/runbook.md#redishivecopynotcurrent
+            runbook_url: docs/runbook.md#redishivecopynotcurrent
         - alert: RedisHiveReplicationLagGrows
           expr: |-
             redis_hive_replication_lag_bytes > 16 * 1024 * 1024
@@ -200,7 +200,7 @@ spec:
             description: >-
               The replica receives writes more slowly than the master accepts them. If it became master now,
               this much would be lost. If the lag exceeds the replication backlog, it needs a full copy.
-            runbook_url: https://github.com/OWNER/redis-hive/blob/main/docs/runbook.md#redishivereplicationlaggrows
+            runbook_url: docs/runbook.md#redishivereplicationlaggrows
         - alert: RedisHiveFullResyncLoop
           expr: |-
             max by (namespace, job) (increase(redis_hive_resyncs_total{kind="full"}[30m]))
@@ -215,7 +215,7 @@ spec:
             description: >-
               One Redis sent more full copies within half an hour than there are nodes. Copies are interrupted,
               or replication links do not last.
-            runbook_url: https://github.com/OWNER/redis-hive/blob/main/docs/runbook.md#redishivefullresyncloop
+            runbook_url: docs/runbook.md#redishivefullresyncloop
         - alert: RedisHiveStandbyBehind
           expr: |-
             (
@@ -230,7 +230,7 @@ spec:
             description: >-
               For ten minutes it has had no complete copy, no connection to the first site, or a copy that is more
               than 64 MiB behind. If the first site is lost now, so are these writes.
-            runbook_url: https://github.com/OWNER/redis-hive/blob/main/docs/runbook.md#redishivestandbybehind
+            runbook_url: docs/runbook.md#redishivestandbybehind
         - alert: RedisHiveBackupOld
           expr: |-
             time() - max by (namespace, job) (redis_hive_backup_timestamp_seconds)
@@ -242,7 +242,7 @@ spec:
             summary: '{{ $labels.namespace }}/{{ $labels.job }} has no recent backup'
             description: >-
               The newest file in --backup-dir is older than two intervals of --backup-every, or there is none.
-            runbook_url: https://github.com/OWNER/redis-hive/blob/main/docs/runbook.md#redishivebackupold
+            runbook_url: docs/runbook.md#redishivebackupold
 
     - name: redis-hive-surroundings
       rules:
@@ -255,7 +255,7 @@ spec:
             description: >-
               Prometheus could not read its /metrics for five minutes. The sidecar hangs, or the network blocks
               the port.
-            runbook_url: https://github.com/OWNER/redis-hive/blob/main/docs/runbook.md#redishivepodnotscraped
+            runbook_url: docs/runbook.md#redishivepodnotscraped
         - alert: RedisHivePeerSilent
           expr: max by (namespace, job) (redis_hive_peers{state="silent"}) > 0
           for: 5m
@@ -265,7 +265,7 @@ spec:
             description: >-
               A node has heard nothing from another node for five minutes. A partition can lead to two masters,
               or leave too few nodes for a quorum.
-            runbook_url: https://github.com/OWNER/redis-hive/blob/main/docs/runbook.md#redishivepeersilent
+            runbook_url: docs/runbook.md#redishivepeersilent
         - alert: RedisHiveDnsFailing
           expr: |-
             sum without (outcome) (increase(redis_hive_dns_lookups_total{outcome=~"complete|partly"}[5m])) == 0
@@ -277,7 +277,7 @@ spec:
             description: >-
               No lookup of the headless Service has succeeded for five minutes. Known nodes are kept, but new
               ones are not found, and a node that starts now does not lead.
-            runbook_url: https://github.com/OWNER/redis-hive/blob/main/docs/runbook.md#redishivednsfailing
+            runbook_url: docs/runbook.md#redishivednsfailing
         - alert: RedisHiveSecretUnreadable
           expr: redis_hive_secret_read_age_seconds > 60
           for: 1m
@@ -287,7 +287,7 @@ spec:
             description: >-
               The secret of the hive ("hive"), or the password or certificates for Redis ("redis"), are broken
               or missing. The previous content stays in use until the sidecar restarts.
-            runbook_url: https://github.com/OWNER/redis-hive/blob/main/docs/runbook.md#redishivesecretunreadable
+            runbook_url: docs/runbook.md#redishivesecretunreadable
         - alert: RedisHiveSecretsDiffer
           expr: |-
             sum by (namespace, job, pod) (
@@ -299,7 +299,7 @@ spec:
           annotations:
             summary: '{{ $labels.pod }} refuses connections with another secret'
             description: A node did not receive the new secret, or another program connects to the peer port.
-            runbook_url: https://github.com/OWNER/redis-hive/blob/main/docs/runbook.md#redishivesecretsdiffer
+            runbook_url: docs/runbook.md#redishivesecretsdiffer
         - alert: RedisHiveCredentialsRefused
           expr: redis_hive_redis_credentials_refused == 1
           for: 15m
@@ -309,7 +309,7 @@ spec:
             description: >-
               The previous password or certificate is still used. But a sidecar that starts now only knows the
               new one.
-            runbook_url: https://github.com/OWNER/redis-hive/blob/main/docs/runbook.md#redishivecredentialsrefused
+            runbook_url: docs/runbook.md#redishivecredentialsrefused
         - alert: RedisHiveCertificateEnds
           expr: |-
             min by (namespace, job, certificate) (redis_hive_certificate_expiry_timestamp_seconds) - time()
@@ -319,7 +319,7 @@ spec:
           annotations:
             summary: '{{ $labels.namespace }}/{{ $labels.job }}: a certificate ({{ $labels.certificate }}) expires in {{ $value | humanizeDuration }}'
             description: After that no new connection to Redis can be opened, and no replica can connect.
-            runbook_url: https://github.com/OWNER/redis-hive/blob/main/docs/runbook.md#redishivecertificateends
+            runbook_url: docs/runbook.md#redishivecertificateends
         - alert: RedisHiveCertificateEndsSoon
           expr: |-
             min by (namespace, job, certificate) (redis_hive_certificate_expiry_timestamp_seconds) - time()
@@ -329,7 +329,7 @@ spec:
           annotations:
             summary: '{{ $labels.namespace }}/{{ $labels.job }}: a certificate ({{ $labels.certificate }}) expires in {{ $value | humanizeDuration }}'
             description: It should have been renewed by now.
-            runbook_url: https://github.com/OWNER/redis-hive/blob/main/docs/runbook.md#redishivecertificateendssoon
+            runbook_url: docs/runbook.md#redishivecertificateendssoon
         - alert: RedisHiveVersionsDiffer
           expr: count by (namespace, job) (count by (namespace, job, version) (redis_hive_build_info)) > 1
           for: 2h
@@ -337,7 +337,7 @@ spec:
           annotations:
             summary: '{{ $labels.namespace }}/{{ $labels.job }} runs {{ $value }} versions'
             description: Nodes of different versions have run for two hours. A rollout is stuck.
-            runbook_url: https://github.com/OWNER/redis-hive/blob/main/docs/runbook.md#redishiveversionsdiffer
+            runbook_url: docs/runbook.md#redishiveversionsdiffer
         - alert: RedisHiveProblems
           expr: max by (namespace, job) (redis_hive_problems) > 0
           for: 1h
@@ -345,4 +345,4 @@ spec:
           annotations:
             summary: '{{ $labels.namespace }}/{{ $labels.job }} has reported problems for an hour ({{ $value }})'
             description: Run "redis-hive status". Its first lines name the problems.
-            runbook_url: https://github.com/OWNER/redis-hive/blob/main/docs/runbook.md#redishiveproblems
+            runbook_url: docs/runbook.md#redishiveproblems

@@ -91,7 +91,7 @@ tests:
               description: >-
                 Prometheus has read no metrics of any pod of this hive for five minutes. Either all pods and
                 their data are gone, or Prometheus cannot reach them.
-              runbook_url: https://github.com/OWNER/redis-hive/blob/main/docs/runbook.md#redishiveabsent
+              runbook_url: docs/runbook.md#redishiveabsent
       # 90 minutes after the last one.
       - {<<: *gone, eval_time: 165m}
 
@@ -158,7 +158,7 @@ tests:
               description: >-
                 Two nodes lead, or two Redis servers are masters, and both may accept writes. When they reach
                 each other again, the writes of one of them are discarded.
-              runbook_url: https://github.com/OWNER/redis-hive/blob/main/docs/runbook.md#redishivetwomasters
+              runbook_url: docs/runbook.md#redishivetwomasters
       - {alertname: RedisHiveTwoMasters, eval_time: 15m, exp_alerts: []}
       - {<<: *two, eval_time: 27m}
 
@@ -313,7 +313,7 @@ tests:
               description: >-
                 This is more than a single crash loses. Most likely there were two masters and the data of one
                 was discarded, or a new master was far behind.
-              runbook_url: https://github.com/OWNER/redis-hive/blob/main/docs/runbook.md#redishivedatasetgivenup
+              runbook_url: docs/runbook.md#redishivedatasetgivenup
     promql_expr_test:
       - expr: *firing
         eval_time: 6m
@@ -475,7 +475,7 @@ tests:
             exp_annotations:
               summary: 'shop/mail: a certificate (redis) expires in 1d 23h 50m 0s'
               description: After that no new connection to Redis can be opened, and no replica can connect.
-              runbook_url: https://github.com/OWNER/redis-hive/blob/main/docs/runbook.md#redishivecertificateends
+              runbook_url: docs/runbook.md#redishivecertificateends
     promql_expr_test:
       - expr: *firing
         eval_time: 58m

@@ -29,13 +29,12 @@ spec:
 {{- if .enabled }}
 ---
 {{- $file := $.Files.Get "files/monitoring/prometheusrule.yaml" }}
-{{- $runbook := "https://github.com/OWNER/redis-hive/blob/main/docs/runbook.md" }}
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
   {{- include "redis-hive.metadata" (dict "root" $ "labels" .labels) | nindent 2 }}
 spec:
-  {{- $file | replace $runbook (default $runbook .runbook) | fromYaml | dig "spec" dict | toYaml | nindent 2 }}
+  {{- $file | replace "runbook_url: docs/runbook.md" (print "runbook_url: " (default "docs/runbook.md" .runbook)) | fromYaml | dig "spec" dict | toYaml | nindent 2 }}
 {{- end }}
 {{- end }}
 {{- with $monitoring.dashboard }}

@@ -12,7 +12,7 @@ use crate::checkout::read_file;
 use crate::objects::parse_yaml;
 
 const SEVERITIES: [&str; 3] = ["critical", "warning", "info"];
-const RUNBOOK_URL: &str = "https://github.com/OWNER/redis-hive/blob/main/docs/runbook.md";
+const RUNBOOK_URL: &str = "docs/runbook.md";
 /// The parts that every entry of the runbook must have.
 const RUNBOOK_SECTIONS: [&str; 3] = ["- **Means**: ", "- **Look at**: ", "- **Do**: "];
 
