@@ -1,5 +1,6 @@
-# Makes a release of each tag: the files on its page and, if the variable IMAGE of the repository names a place
-# such as registry.example.com/team/redis-hive, the image there. The secrets IMAGE_USER and IMAGE_PASSWORD log in.
+# Makes a release of each tag: the files on its page, and the image and the chart among the packages of the repository.
+# If the variable IMAGE of the repository names a place such as registry.example.com/team/redis-hive, the image goes there
+# too. The secrets IMAGE_USER and IMAGE_PASSWORD log in.
 # The manual of the release goes to the branch gh-pages, from which GitHub Pages can serve it.
 name: release
 on:
@@ -13,13 +14,19 @@ jobs:
     timeout-minutes: 90
     permissions:
       contents: write
+      packages: write
     steps:
       - uses: actions/checkout@11bd71901bbe5b1630ceea73d27597364c9af683 # v4.2.2
         with:
           persist-credentials: false
       - name: Make the files
         run: deploy/release/run "$GITHUB_REF_NAME"
-      - name: Push the image
+      - name: Push the image and the chart
+        env:
+          REGISTRY_USER: ${{ github.actor }}
+          REGISTRY_PASSWORD: ${{ github.token }}
+        run: deploy/release/publish target/release-files
+      - name: Push the image to a second registry
         if: vars.IMAGE != ''
         env:
           IMAGE: ${{ vars.IMAGE }}
@@ -32,7 +39,7 @@ jobs:
       - name: Publish
         env:
           GH_TOKEN: ${{ github.token }}
-        run: gh release create "$GITHUB_REF_NAME" --verify-tag --generate-notes target/release-files/*
+        run: gh release create "$GITHUB_REF_NAME" --verify-tag --notes-file target/release-files/NOTES.md target/release-files/*
   site:
     needs: release
     runs-on: ubuntu-24.04
