@@ -18,12 +18,10 @@ use super::args::{ImportArgs, ImportStep};
 use super::error::{CommandError, EXIT_FAILED, EXIT_UNAVAILABLE, EXIT_USAGE};
 use super::node_api;
 use super::node_api::{FetchedResponse, normalize_addr};
+use super::restore::{while_node_answers, write_wait_notice};
 use super::terminal::{DEFAULT_WIDTH, ProgressReporter, format_bytes, print_line, sanitize, wrap};
 
 const IMPORT_POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// The timeout of a POST request. A cutover takes about a second, but up to half a minute if an
-/// election fails.
-const IMPORT_REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// How many nodes a request is sent to at most. The first node redirects it to the replica that
 /// will import. Further redirects only happen if the master changes meanwhile.
 const MAX_IMPORT_REDIRECTS: usize = 3;
@@ -133,13 +131,16 @@ async fn start_import(
         match import.state {
             ImportPhase::Following => {
                 progress.clear();
-                return Ok(vec![
-                    describe_import(&addr, &import),
+                let mut lines = describe_following(&addr, &import).await?;
+                lines.push(
                     "next: `redis-hive import cutover`, when the clients can use the hive"
                         .to_owned(),
-                ]);
+                );
+                return Ok(lines);
             }
-            state if state.is_running() => progress.show_step(&describe_import_progress(&import)),
+            state if state.is_running() => {
+                progress.show_step(&sanitize(&describe_import_progress(&import)))
+            }
             _ => {
                 progress.clear();
                 return Err((EXIT_FAILED, format!("nothing was imported: {}", import.text)));
@@ -149,9 +150,28 @@ async fn start_import(
     }
 }
 
+/// Describes an import that has its copy, and what its cutover will cost.
+async fn describe_following(
+    addr: &str,
+    import: &ImportStatus,
+) -> Result<Vec<String>, CommandError> {
+    let description = describe_import(addr, import);
+    if import.lacks_writes() {
+        return Err((EXIT_FAILED, description));
+    }
+    let notice = cutover_notice(addr).await.map(|notice| format!("at the cutover, {notice}"));
+    Ok([description].into_iter().chain(notice).collect())
+}
+
+async fn cutover_notice(importing_node: &str) -> Option<String> {
+    let status = node_api::fetch_status(importing_node).await?;
+    write_wait_notice(&status, status.redis.memory.map(|memory| memory.used))
+}
+
 fn describe_import_progress(import: &ImportStatus) -> String {
     match import.state {
         ImportPhase::Saving => "saving the data of the hive".to_owned(),
+        _ if !import.text.is_empty() => format!("waiting: {}", import.text),
         _ => format!("copying: {} received", format_bytes(import.received_bytes)),
     }
 }
@@ -178,7 +198,10 @@ fn describe_import(addr: &str, import: &ImportStatus) -> String {
             format!("nothing was imported from {from}: {text}")
         }
         ImportPhase::Saving | ImportPhase::Copying => {
-            format!("{addr} imports from {from}: {}{details}", describe_import_progress(import))
+            format!("{addr} imports from {from}: {}", describe_import_progress(import))
+        }
+        ImportPhase::Following if import.lacks_writes() => {
+            format!("{addr} has {keys} keys of {from}, and is not in sync: {text}")
         }
         ImportPhase::Following => {
             let lag = format_bytes(lag_bytes.unwrap_or_default());
@@ -198,6 +221,7 @@ async fn show_import_status(
         ImportPhase::Failed | ImportPhase::None => {
             Err((EXIT_FAILED, describe_import(&addr, &import)))
         }
+        ImportPhase::Following => describe_following(&addr, &import).await,
         _ => Ok(vec![describe_import(&addr, &import)]),
     }
 }
@@ -218,6 +242,9 @@ async fn end_import(
             EXIT_FAILED,
             if is_none { description } else { format!("no import runs: {description}") },
         ));
+    }
+    if path == CUTOVER_PATH {
+        cutover_notice(&addr).await.iter().for_each(|notice| print_line(notice));
     }
     let full_path = node_api::request_path(path, params, &args.change);
     match post_following_redirects(&addr, &full_path, "", secret).await {
@@ -293,10 +320,12 @@ async fn post_following_redirects(
     let mut addr = normalize_addr(addr);
     for _ in 0..MAX_IMPORT_REDIRECTS {
         let request = client::fetch(&addr, "POST", path, body, secret);
-        match node_api::with_timeout(&addr, IMPORT_REQUEST_TIMEOUT, request)
-            .await
-            .map_err(node_api::node_unavailable)?
-        {
+        let request = async {
+            node_api::with_timeout(&addr, Duration::MAX, request)
+                .await
+                .map_err(node_api::node_unavailable)
+        };
+        match while_node_answers(&addr, request).await? {
             FetchedResponse { redirect: Some(node), .. } => addr = node,
             response => {
                 let text = node_api::parse_outcome(&addr, &response, IMPORT_UNSUPPORTED)?;

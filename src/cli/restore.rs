@@ -8,14 +8,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use hive_dataset::restore::api::RESTORE_PATH;
 use hive_http::client::Upload;
-use hive_redis::rdb::validate_rdb;
+use hive_redis::rdb::{RdbMetadata, validate_rdb};
+use hive_status::Status;
 use secrecy::SecretString;
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
-use tokio::time::interval;
+use tokio::time::{interval, sleep};
 
 use super::args::RestoreArgs;
-use super::error::{CommandError, EXIT_FAILED, EXIT_USAGE};
+use super::error::{CommandError, EXIT_FAILED, EXIT_UNAVAILABLE, EXIT_USAGE};
 use super::node_api;
 use super::node_api::FetchedResponse;
 use super::terminal::{DEFAULT_WIDTH, ProgressReporter, print_line, wrap};
@@ -32,6 +33,13 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 const MAX_RESTORE_REDIRECTS: usize = 3;
 /// Completes the error "ADDR runs a version that ...".
 const RESTORE_UNSUPPORTED: &str = "restores no files";
+/// A node counts as lost if it leaves this many requests for its status unanswered, with this pause
+/// before each.
+const LIVENESS_ATTEMPTS: u32 = 4;
+const LIVENESS_INTERVAL: Duration = Duration::from_secs(2);
+/// The speed of a full sync on a busy machine, in bytes of memory a second.
+const SLOW_SYNC_RATE: u64 = 12 << 20;
+
 pub(super) async fn run(args: RestoreArgs) -> Result<(), CommandError> {
     let secret = node_api::load_secret(&args.change.hive)?;
     let from_stdin = args.file == Path::new("-");
@@ -71,7 +79,8 @@ async fn send_restore(
         let connecting = async { Upload::start(&addr, &path, secret).await.map(Some) };
         let connected = node_api::with_timeout(&addr, RESTORE_CONNECT_TIMEOUT, connecting).await;
         let (mut request, body) = connected.map_err(node_api::node_unavailable)?;
-        match read_response(&addr, &mut request, progress, "the node prepares itself").await? {
+        let response = read_response(&addr, &mut request, progress, "the node prepares itself");
+        match while_node_answers(&addr, response).await? {
             Some(FetchedResponse { redirect: Some(node), .. }) => {
                 addr = node;
                 progress.show_step(&format!("sending the file to {addr}"));
@@ -79,7 +88,14 @@ async fn send_restore(
             // Send the file only after `100 Continue`, which means that this node will not
             // redirect: standard input could not be read a second time.
             Some(FetchedResponse { code: 100, .. }) => {
-                return upload(&args.file, &addr, request, body, progress).await;
+                let uploaded = upload(&args.file, &addr, request, body, progress);
+                return while_node_answers(&addr, uploaded).await.map_err(|error| match error {
+                    (EXIT_UNAVAILABLE, reason) => {
+                        let advice = "`redis-hive explain` at another node shows whether the file was restored";
+                        (EXIT_FAILED, format!("{reason}: {advice}"))
+                    }
+                    error => error,
+                });
             }
             Some(response) => {
                 return node_api::parse_outcome(&addr, &response, RESTORE_UNSUPPORTED);
@@ -90,8 +106,38 @@ async fn send_restore(
     Err((EXIT_FAILED, "the nodes do not agree which one can load the file: try again".to_owned()))
 }
 
-/// Waits for the next response and shows `description` meanwhile. There is no timeout here, because
-/// the node limits each of its own steps.
+/// Waits for a request to the node at `addr`. A restore or a cutover may take as long as the data
+/// needs, so there is no timeout. But a node that is frozen or cut off would never respond.
+pub(super) async fn while_node_answers<T>(
+    addr: &str,
+    request: impl Future<Output = Result<T, CommandError>>,
+) -> Result<T, CommandError> {
+    let silence = async {
+        let mut unanswered = 0;
+        while unanswered < LIVENESS_ATTEMPTS {
+            sleep(LIVENESS_INTERVAL).await;
+            let answers = node_api::get(addr, "/status", None).await.is_ok();
+            unanswered = if answers { 0 } else { unanswered + 1 };
+        }
+    };
+    tokio::select! { biased;
+        result = request => result,
+        () = silence => Err((EXIT_UNAVAILABLE, format!("{addr} does not answer any more"))),
+    }
+}
+
+/// With `--sync-replicas`: says how long writes will wait after the hive has got new data that
+/// takes this much memory. Without the flag they only wait for the change of the master.
+pub(super) fn write_wait_notice(status: &Status, memory: Option<u64>) -> Option<String> {
+    status.sync.as_ref().filter(|sync| sync.needed > 0)?;
+    let estimate = match memory {
+        Some(memory) => format!("about {} s on a busy machine", 2 + memory / SLOW_SYNC_RATE),
+        None => format!("about 1 s for each {} MiB on a busy machine", SLOW_SYNC_RATE >> 20),
+    };
+    Some(format!("writes will wait until other nodes have copied the new data: {estimate}"))
+}
+
+/// Waits for the next response and shows `description` meanwhile.
 async fn read_response(
     addr: &str,
     request: &mut Upload,
@@ -125,8 +171,14 @@ async fn upload(
     let path = file.to_owned();
     let read_result = spawn_blocking(move || read_file_chunks(&path, &sender));
     let mut sent_bytes = 0;
+    let mut status = node_api::fetch_status(addr).await;
     let send_chunks = async {
         while let Some(chunk) = chunks.recv().await {
+            if let Some(status) = status.take() {
+                let memory = RdbMetadata::parse(&chunk).ok().and_then(|file| file.used_memory);
+                progress.clear();
+                write_wait_notice(&status, memory).iter().for_each(|notice| print_line(notice));
+            }
             sent_bytes += chunk.len() as u64;
             if body.send(chunk.into()).await.is_err() {
                 break;
@@ -150,7 +202,7 @@ async fn upload(
             // An empty chunk ends the body. A separate task sends it, because sending blocks
             // forever if the node has stopped reading.
             tokio::spawn(async move { body.send(Bytes::new()).await });
-            read_response(addr, &mut request, progress, "Redis loads the file").await?
+            read_response(addr, &mut request, progress, "the hive loads the file").await?
         }
     };
     match reply {
@@ -176,5 +228,19 @@ fn read_file_chunks(path: &Path, sender: &mpsc::Sender<Vec<u8>>) -> io::Result<(
         if count == 0 || sender.blocking_send(chunk).is_err() {
             return Ok(());
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The kernel accepts connections for a frozen node, which never reads them.
+    #[tokio::test(start_paused = true)]
+    async fn a_request_to_a_frozen_node_ends() {
+        let frozen = std::net::TcpListener::bind("127.0.0.1:0").expect("a port is free");
+        let addr = frozen.local_addr().expect("the socket is bound").to_string();
+        let result = while_node_answers::<()>(&addr, std::future::pending()).await;
+        assert_eq!(result, Err((EXIT_UNAVAILABLE, format!("{addr} does not answer any more"))));
     }
 }

@@ -6,31 +6,33 @@
 //! | [`restore`] | replaces the data by an RDB file: `PUT /restore` and `--restore-from` |
 //! | [`import`] | replicates from a server outside of the hive until a cutover: `/import` |
 //! | [`standby`] | `--standby-of`: keeps an import running, and refuses clients meanwhile |
-//! | `replacer` | the steps that a restore and an import share |
+//! | `local_node` | the clock, the election and the journal, for these operations |
 //! | `fake_master` | the port from which the local Redis loads a file or an import |
 //!
-//! Each of them is a task that reads the node's published [`Status`] and sends admin requests to
-//! the election. The node starts all tasks with [`DatasetServices::start`]. The `api.rs` of each
-//! folder turns HTTP requests into requests for the task.
+//! The steps and decisions of restore, import and standby site are in the crate `hive-operations`
+//! (the folder `operations/`), which has no I/O. The modules here give it sockets and files. The
+//! node starts all tasks with [`DatasetServices::start`]. The `api.rs` of each folder turns HTTP
+//! requests into requests for the task.
 
 pub mod backup;
 mod fake_master;
 pub mod import;
-mod replacer;
+mod local_node;
 pub mod restore;
 pub mod standby;
 
 use std::sync::Arc;
 
 use hive_config::Config;
-use hive_election::NodeId;
+use hive_election::{NodeId, OperationView};
+use hive_operations::first_backup::{self, BackupDirectory};
 use hive_redis::RedisController;
 use hive_secrets::Keyring;
 use hive_status::admin::AdminCall;
 use hive_status::journal::Journal;
 use hive_status::problem::Problem;
 use hive_status::{RestoreFromStatus, StandbyStatus, Status};
-use restore::empty_hive::InitialRestore;
+use restore::empty_hive::RestoreDirectory;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
@@ -38,8 +40,8 @@ use crate::backup::api::BackupEndpoint;
 use crate::backup::store::BackupStore;
 use crate::backup::{BackupHandle, BackupReport, BackupTask};
 use crate::import::api::ImportEndpoint;
-use crate::import::{ImportStatus, ImportTask, OldServerAddress, PeerHttpClient};
-use crate::replacer::DataReplacer;
+use crate::import::{ImportStatus, ImportTask, OldServerAddress};
+use crate::local_node::LocalNode;
 use crate::restore::api::RestoreEndpoint;
 use crate::standby::StandbyImporter;
 
@@ -86,6 +88,7 @@ pub struct DatasetReport {
 /// The running tasks. Dropping this value cancels them.
 pub struct DatasetServices {
     pub backups: BackupHandle,
+    view: watch::Sender<OperationView>,
     backup: watch::Sender<BackupReport>,
     import: watch::Sender<ImportStatus>,
     import_problem: watch::Sender<Option<Problem>>,
@@ -111,43 +114,51 @@ impl DatasetServices {
         let mut services = DatasetServices {
             backups: backup_task.handle(),
             backup,
+            view: watch::Sender::default(),
             import: watch::Sender::default(),
             import_problem: watch::Sender::default(),
             initial_restore: watch::Sender::default(),
             restore_problem: watch::Sender::default(),
             tasks: JoinSet::new(),
         };
-        let replacer = DataReplacer {
+        let node = LocalNode {
+            me,
             redis: redis.settings().clone(),
             redis_status: redis.status(),
             rescuer: redis.rescuer(),
-            status: status.clone(),
+            view: services.view.subscribe(),
             admin_calls,
             journal,
+            last_operation: Arc::default(),
         };
 
         let (backup_requests, receiver) = mpsc::channel(BACKUP_REQUEST_QUEUE_SIZE);
         services.tasks.spawn(backup_task.run(receiver));
 
         let (restore_requests, receiver) = mpsc::channel(1);
-        services.tasks.spawn(restore::run(replacer.clone(), receiver));
+        services.tasks.spawn(restore::run(node.clone(), hive_name.to_owned(), receiver));
 
         if let Some(dir) = config.restore_from.clone().filter(|_| !config.witness) {
-            let task = InitialRestore::new(
-                replacer.clone(),
+            let mut directory = RestoreDirectory {
+                node: node.clone(),
                 // This store is only read, so the node's name and the retention do not matter.
-                BackupStore::new(dir, hive_name, "", 1),
-                config.http_port,
-                services.initial_restore.clone(),
-                services.restore_problem.clone(),
-            );
-            services.tasks.spawn(task.run());
+                store: BackupStore::new(dir, hive_name, "", 1),
+                http_port: config.http_port,
+                status: services.initial_restore.clone(),
+                problem: services.restore_problem.clone(),
+            };
+            directory.publish(None);
+            let node = node.clone();
+            services.tasks.spawn(async move { first_backup::run(&node, &mut directory).await });
         }
 
         let (import_requests, receiver) = mpsc::channel(1);
         let task = ImportTask {
-            replacer,
-            peer_client: PeerHttpClient { keyring, port: config.http_port },
+            node: node.clone(),
+            redis_addr: (me.ip, config.redis.port()).into(),
+            keyring,
+            http_port: config.http_port,
+            has_standby_flag: config.standby.is_some(),
             status: services.import.clone(),
             problem: services.import_problem.clone(),
         };
@@ -156,13 +167,14 @@ impl DatasetServices {
         if let Some(standby) = config.standby.clone().filter(|_| !config.witness) {
             OldServerAddress::parse(&standby.of)
                 .map_err(|reason| anyhow::anyhow!("--standby-of: {reason}"))?;
-            let task = StandbyImporter {
+            let mut importer = StandbyImporter {
                 config: standby,
-                status,
                 import_status: services.import.clone(),
                 import_requests: import_requests.clone(),
             };
-            services.tasks.spawn(task.run());
+            services
+                .tasks
+                .spawn(async move { hive_operations::standby::run(&node, &mut importer).await });
         }
 
         let endpoints = DatasetEndpoints {
@@ -174,6 +186,11 @@ impl DatasetServices {
             },
         };
         Ok((services, endpoints))
+    }
+
+    /// Passes what the election knows to the operations.
+    pub fn set_view(&self, view: OperationView) {
+        self.view.send_replace(view);
     }
 
     /// The current state of the tasks. `primary_site` is the address of the primary site while this

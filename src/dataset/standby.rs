@@ -6,30 +6,20 @@
 //! running on one node.
 
 use std::path::Path;
-use std::sync::Arc;
-use std::time::Duration;
 
 use hive_election::{DataCopy, ElectionStatus, MovePolicy, Route};
+use hive_operations::standby::{ImportState, Importer, has_own_data};
 use hive_redis::client::PasswordList;
 use hive_secrets::{read_small_file, secret_from_env};
+use hive_status::StandbyStatus;
 use hive_status::admin::{Requester, RoutedReply};
-use hive_status::{RedisStatus, ReportedCopyState, ReportedRedisRole, StandbyStatus, Status};
 use secrecy::SecretString;
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::time::{Instant, sleep};
 
 use crate::import::{ImportCommand, ImportPhase, ImportRequest, ImportStatus, StartImport};
 
-/// How often a node checks whether it has to start or abort the import. This is also the shortest
-/// time between two attempts.
-const STANDBY_CHECK_INTERVAL: Duration = Duration::from_secs(2);
-/// The longest pause after imports that copied nothing. Each attempt may cost the master of the
-/// primary site a fork and a full sync, but the copy should still start soon after a repair.
-const MAX_IMPORT_BACKOFF: Duration = Duration::from_secs(300);
 /// The size limit of `--standby-ca-file`.
 const MAX_CA_FILE_BYTES: usize = 48 << 10;
-const NO_REPLICA_MESSAGE: &str =
-    "nothing is imported until a replica is in sync, so this hive needs at least two nodes";
 
 /// The number of a route, the route, and what happens to open sessions.
 type RouteUpdate = (u64, Route, MovePolicy);
@@ -92,14 +82,10 @@ impl StandbyGate {
         )
     }
 
-    /// Records whether the hive is still a standby site. It is not if its master has keys, or if
-    /// data was ever imported or restored, so `--standby-of` does no harm if it is still set after
-    /// the promotion. While there is no master, the last result is kept.
+    /// Records whether the hive is still a standby site. While there is no master, the last result
+    /// is kept.
     fn observe_master(&mut self, view: &ElectionStatus) {
-        if let Some(master) = master_copy(view) {
-            let imported = master.term.is_some_and(|term| term.restores > 0);
-            self.is_copying = Some(master.info.keys == 0 && !imported);
-        }
+        self.is_copying = master_copy(view).map(|master| !has_own_data(master)).or(self.is_copying);
     }
 
     /// The route that replaces `route`; `None` if clients may be served.
@@ -130,54 +116,30 @@ fn master_copy(view: &ElectionStatus) -> Option<&DataCopy> {
     copies.find(|copy| copy.info.run_id == run_id)
 }
 
-/// The task that starts an import from the primary site whenever no node of the hive runs one.
+/// Passes the requests of [`hive_operations::standby::run`] to the import task.
 pub(crate) struct StandbyImporter {
     pub config: hive_config::Standby,
-    pub status: watch::Receiver<Arc<Status>>,
     /// The status of the import task. While no import runs, the reason is written there.
     pub import_status: watch::Sender<ImportStatus>,
     pub import_requests: mpsc::Sender<ImportRequest>,
 }
 
-impl StandbyImporter {
-    pub async fn run(self) {
-        let mut started = false;
-        // The number of imports in a row that copied nothing, and the earliest next attempt.
-        let (mut failures, mut retry_at) = (0, Instant::now());
-        loop {
-            sleep(STANDBY_CHECK_INTERVAL).await;
-            let status = self.status.borrow().clone();
-            let state = self.import_status.borrow().state;
-            if state == ImportPhase::Following {
-                failures = 0;
-            } else if state == ImportPhase::Failed && started {
-                failures += 1;
-                retry_at = Instant::now() + import_backoff(failures);
-            }
-            started &= state.is_running();
-            let may_start =
-                status.standby.is_some() && !state.is_running() && Instant::now() >= retry_at;
-            let blocker =
-                match if may_start { choose_importer(&status) } else { ImportingNode::Other } {
-                    ImportingNode::Local => {
-                        let result = self.start_import().await;
-                        started = result == Ok(true);
-                        result.err()
-                    }
-                    ImportingNode::NoReplica => Some(NO_REPLICA_MESSAGE.to_owned()),
-                    ImportingNode::Other => None,
-                };
-            self.report_blocker(blocker.unwrap_or_default());
-            if status.standby.is_none() && status.master.is_some() && started {
-                // The hive has data of its own now, because a cutover ran on another node or a
-                // network partition has ended. So this node's import is obsolete.
-                let _ = self.send_command(ImportCommand::Abort).await;
-            }
+impl Importer for StandbyImporter {
+    fn state(&self) -> ImportState {
+        match self.import_status.borrow().state {
+            ImportPhase::None | ImportPhase::Done | ImportPhase::Aborted => ImportState::Idle,
+            ImportPhase::Saving | ImportPhase::Copying => ImportState::Copying,
+            ImportPhase::Following => ImportState::Following,
+            ImportPhase::Failed => ImportState::Failed,
         }
     }
 
-    /// Shows in the import status why no import can start. An empty `blocker` clears the reason.
-    fn report_blocker(&self, blocker: String) {
+    async fn abort(&mut self) {
+        self.send_command(ImportCommand::Abort).await;
+    }
+
+    fn publish_obstacle(&mut self, reason: Option<String>) {
+        let blocker = reason.unwrap_or_default();
         let new_status = match &*blocker {
             "" => ImportStatus::default(),
             reason => {
@@ -206,12 +168,7 @@ impl StandbyImporter {
         }
     }
 
-    /// Asks the import task to copy the primary site. Returns whether this node imports.
-    ///
-    /// # Errors
-    ///
-    /// Why the import cannot start, as a sentence.
-    async fn start_import(&self) -> Result<bool, String> {
+    async fn start(&mut self) -> Result<bool, String> {
         let ca = self
             .config
             .ca_file
@@ -232,46 +189,15 @@ impl StandbyImporter {
             Some(RoutedReply::Redirect(_)) | None => Ok(false),
         }
     }
+}
 
+impl StandbyImporter {
     async fn send_command(&self, command: ImportCommand) -> Option<RoutedReply> {
         let (reply, response) = oneshot::channel();
         let requester = Requester { by: "--standby-of".to_owned(), ..Requester::default() };
         self.import_requests.send(ImportRequest { command, requester, reply }).await.ok()?;
         response.await.ok()
     }
-}
-
-/// Which node has to run the import.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum ImportingNode {
-    Local,
-    Other,
-    NoReplica,
-}
-
-/// Chooses the node that imports: among the replicas that are in sync, the one with the lowest
-/// address. While any replica's copy is empty, that replica may be importing already, so no second
-/// import starts.
-fn choose_importer(status: &Status) -> ImportingNode {
-    let is_replica_in = |redis: &RedisStatus, state| {
-        redis.up && redis.role == Some(ReportedRedisRole::Replica) && redis.state == Some(state)
-    };
-    let in_sync =
-        |redis: &RedisStatus| is_replica_in(redis, ReportedCopyState::Complete) && redis.current;
-    let servers: Vec<_> = status.reachable_servers().collect();
-    if servers.iter().any(|(_, redis)| is_replica_in(redis, ReportedCopyState::Empty)) {
-        return ImportingNode::Other;
-    }
-    match servers.iter().filter(|(_, redis)| in_sync(redis)).map(|(ip, _)| *ip).min() {
-        Some(ip) if ip == status.node => ImportingNode::Local,
-        Some(_) => ImportingNode::Other,
-        None => ImportingNode::NoReplica,
-    }
-}
-
-/// The pause after `failures` imports in a row that copied nothing. It doubles with each failure.
-fn import_backoff(failures: u32) -> Duration {
-    STANDBY_CHECK_INTERVAL.saturating_mul(2_u32.saturating_pow(failures)).min(MAX_IMPORT_BACKOFF)
 }
 
 /// The password of the primary site. The file is read for every import, because it may change.
@@ -300,7 +226,7 @@ pub(crate) fn standby_status(primary_site: &str, import: &ImportStatus) -> Stand
 pub(crate) fn lag_reason(import: &ImportStatus) -> Option<String> {
     let is_healthy = match import.state {
         ImportPhase::Done => true,
-        state => state.is_running() && import.away_since.is_none(),
+        state => state.is_running() && import.away_since.is_none() && !import.lacks_writes(),
     };
     Some(import.text.clone()).filter(|reason| !is_healthy && !reason.is_empty())
 }
@@ -369,11 +295,5 @@ mod tests {
         assert!(!refuses(&mut StandbyGate::default(), &view));
         view.handed_over = true;
         assert!(refuses(&mut StandbyGate::default(), &view));
-    }
-
-    #[test]
-    fn failing_imports_back_off() {
-        assert_eq!([1, 2, 3].map(|failures| import_backoff(failures).as_secs()), [4, 8, 16]);
-        assert_eq!([8, 40, u32::MAX].map(import_backoff), [MAX_IMPORT_BACKOFF; 3]);
     }
 }

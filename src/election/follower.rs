@@ -328,7 +328,8 @@ impl Election {
         transfer: TransferLeadership,
         acked_seq: Option<u64>,
     ) {
-        let own = self.local.info();
+        // A Redis that loads a restore or an import may have lost its copy since the leader read it.
+        let own = self.local.info().filter(|_| self.restore.is_none());
         let own = own.filter(|own| own.run_id == transfer.master.run_id);
         let Some(own) =
             own.filter(|_| transfer.master.addr == self.settings.redis && !self.shutdown.requested)

@@ -62,7 +62,7 @@ enum Decision {
     LeaveAlone,
     Follow,
     Detach,
-    /// Save the copy to `--rescue-dir`, then detach. A detached Redis no longer serves its data.
+    /// Save the copy to `--rescue-dir`, then detach. A detached Redis can only be read key by key.
     Rescue,
 }
 
@@ -85,6 +85,7 @@ fn decide(facts: Facts) -> (Decision, &'static str) {
         Facts { master: MasterRank::Unread, .. } => (LeaveAlone, "the master is not read yet"),
         // The leader steps down for such a copy (rule 4.8).
         Facts { master: MasterRank::BelowCopy, .. } => (LeaveAlone, "its copy is the better one"),
+        Facts { needs_rescue: true, .. } => (Rescue, "its restored data has lost"),
         Facts { master: MasterRank::NotBelowCopy, .. } => (Follow, "the master's copy wins"),
     }
 }
@@ -186,8 +187,14 @@ impl Election {
         // The probe that found a surviving master has read its run id.
         let master = master.filter(|it| self.leadership().is_none() || self.is_master_verified(it));
         let master_info = master.and_then(|master| self.watched_info_of(&master));
-        let has_lost_writes = self.local.deposed
-            || master_info.is_some_and(|it| !info.shares_replid(&it) || lost_bytes(info, &it) > 0);
+        let has_lost_writes = match link {
+            // Reading every key takes long, so it is only done for data that no other node has had.
+            Link::Detached => self.has_superseded_copy(),
+            _ if self.local.deposed => true,
+            _ => {
+                master_info.is_some_and(|it| !info.shares_replid(&it) || lost_bytes(info, &it) > 0)
+            }
+        };
         Facts {
             link,
             complete: copy_state(info) == CopyState::Complete,
@@ -204,6 +211,12 @@ impl Election {
                 Some(master) => self.rank_master(&master),
             },
         }
+    }
+
+    /// Whether the local copy is restored data that later writes have superseded (rule 2.11).
+    fn has_superseded_copy(&self) -> bool {
+        let restored = self.local.copy().filter(|it| it.term.is_some_and(|term| term.restores > 0));
+        restored.is_some_and(|copy| self.ranking().effective_term(&copy).restores == 0)
     }
 
     /// Ranks the master's copy against the local one (rule 2.8).
@@ -382,9 +395,13 @@ mod tests {
             let end = (0..3).fold(start, |facts, _| match decide(facts).0 {
                 Decision::LeaveAlone => facts,
                 Decision::Follow => Facts { link: Link::Master, ..facts },
-                Decision::Detach | Decision::Rescue => {
-                    Facts { link: Link::Detached, deposed: false, upstream_lost: false, ..facts }
-                }
+                decision => Facts {
+                    link: Link::Detached,
+                    deposed: false,
+                    upstream_lost: false,
+                    needs_rescue: facts.needs_rescue && decision != Decision::Rescue,
+                    ..facts
+                },
             });
             assert!(matches!(end.link, Link::Master | Link::MasterAddress), "{start:?}");
         }

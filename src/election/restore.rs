@@ -8,189 +8,231 @@
 //!
 //! An import arrives in the same way and then keeps changing. It counts as empty until the cutover,
 //! when the outside server stops accepting writes.
+//!
+//! A node runs one such operation at a time: first as a [`PendingRestore`], then as a
+//! [`RestoredCopy`], until the copies of the hive show its [`Outcome`].
 
+use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
+use alloc::vec::Vec;
+use core::cmp::Reverse;
+use core::time::Duration;
 
+use crate::frame::Heartbeat;
 use crate::role::Role;
 use crate::{
-    AdminResult, BackupOffer, CopyState, Election, InitialData, LineageId, OperationRequest,
-    RedisAddr, RedisOrder, ReplId, ReplicationInfo, RunId, StoredCopy, Term, WaitKind, WaitReason,
+    AdminResult, BackupOffer, CopyState, DataCopy, DataSource, Election, FirstData, LineageId,
+    NodeId, NodeRole, OperationId, OperationRequest, OperationView, Outcome, RedisAddr, RedisOrder,
+    RedisRole, ReplId, ReplicationInfo, RunId, StoredCopy, Term, Time, WaitKind, WaitReason,
 };
+
+/// An operation ends if no master has its data for this long. An election normally takes less than
+/// a second.
+const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(30);
+/// How many outcomes are kept. The owner of an operation reads its outcome within seconds.
+const MAX_OUTCOMES: usize = 8;
+/// Limits the replication ids that are remembered for new data. Each failover adds one.
+const MAX_REPLIDS: usize = 32;
 
 const SUSPENDED_MESSAGE: &str =
     "this node was suspended for longer than --peer-timeout: restore the file again";
+const CANCELLED_MESSAGE: &str = "it was cancelled";
+const PAUSED_MESSAGE: &str = "failovers are paused: run `redis-hive resume` first";
 
-/// What this node knows of operations beyond the data that its Redis is loading.
+/// Why a request is refused. [`AdminResult::Ineligible`] means that a later attempt may succeed.
+type Refusal = (AdminResult, String);
+
+/// What this node knows of operations besides the one that is running.
 #[derive(Debug, Default)]
 pub(crate) struct Operations {
+    outcomes: Vec<(OperationId, Outcome)>,
+    /// The replication id of a restored copy that must not become the master any more.
+    revoked: Option<ReplId>,
+    /// This node's offer, for its heartbeats.
     pub(crate) backup_offer: BackupOffer,
+    /// The offers that the driver has reported since the hive last had data.
+    reported_offers: BTreeMap<NodeId, BackupOffer>,
+    /// Some node has offered a backup. The hive must not start empty, even if that node vanishes.
+    had_backup: bool,
 }
 
 /// A file or an import that the local Redis is loading.
 #[derive(Debug)]
 pub(crate) struct PendingRestore {
-    token: u64,
+    id: OperationId,
     /// The Redis process that loads the data.
     run_id: RunId,
     /// Where the sidecar serves the data.
     pub(crate) from: RedisAddr,
-    /// The replication id that the data gets. `None` for an import until
-    /// [`OperationRequest::Cutover`], because its data still changes.
+    /// The replication id that the data gets. `None` for an import until the cutover, because its
+    /// data still changes.
     replid: Option<ReplId>,
     lineage: LineageId,
-    kind: RestoreKind,
+    source: DataSource,
     /// The term that the data gets. It is set once Redis has all data.
     pub(crate) term: Option<Term>,
+    /// Why the operation must not complete, although Redis has all data.
+    cancelled: Option<&'static str>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum RestoreKind {
-    /// A file replaces the data of the hive (rule 2.11).
-    Restore,
-    /// The data of an outside server replaces the data of the hive (rule 2.12).
-    Import,
-    /// An empty hive starts from a backup (rule 2.13).
-    Bootstrap,
-}
-
-/// A restored copy in the local Redis that has not become the master yet.
-#[derive(Clone, Copy, Debug)]
+/// New data that takes part in the ranking, until it is known whether the hive keeps it.
+#[derive(Debug)]
 pub(crate) struct RestoredCopy {
+    id: OperationId,
     run_id: RunId,
-    /// The operator was told that the restore had failed.
-    reported_failed: bool,
+    /// The replication id with which the data was loaded.
+    replid: ReplId,
+    source: DataSource,
+    cancelled: Option<&'static str>,
+    /// The replication ids of the masters that have had this data; empty until the local Redis is
+    /// promoted. `replid` is not among them, because the earlier data of the hive may come from the
+    /// same old server.
+    master_replids: Vec<ReplId>,
+    /// When the master last had this data, or else when it was loaded.
+    served_at: Time,
+}
+
+impl RestoredCopy {
+    /// Only a file is revoked, and only before its promotion. An import or a backup may be the last
+    /// copy of its data.
+    fn is_revocable(&self) -> bool {
+        matches!(self.source, DataSource::File(_)) && self.master_replids.is_empty()
+    }
+
+    fn is_held_by(&self, copy: &DataCopy) -> bool {
+        let is_loader = copy.info.run_id == self.run_id && copy.info.replid == self.replid;
+        copy.is_complete() && (is_loader || self.master_replids.contains(&copy.info.replid))
+    }
+
+    /// Records the replication id that the data has got in this copy by a promotion, if any.
+    fn record_promotion(
+        &mut self,
+        ReplicationInfo { run_id, replid, replid2, .. }: ReplicationInfo,
+    ) {
+        let is_loader = run_id == self.run_id && replid2 == self.replid;
+        let continues = is_loader || self.master_replids.contains(&replid2);
+        let replids = &mut self.master_replids;
+        if continues && !replids.contains(&replid) && replids.len() < MAX_REPLIDS {
+            replids.push(replid);
+        }
+    }
 }
 
 impl Election {
     // --- Requests ---
 
     pub(crate) fn handle_operation(&mut self, token: u64, request: OperationRequest) {
-        match request {
-            OperationRequest::Restore { from, replid } => {
-                self.start_restore(token, from, Some(replid))
+        let result = match request {
+            OperationRequest::CheckImport => self.validate_import().map(drop),
+            OperationRequest::Load { id, from, source } => self.start_loading(id, from, source),
+            OperationRequest::Cutover { id, replid, dry_run } => self.cut_over(id, replid, dry_run),
+            OperationRequest::Cancel(id) => {
+                self.cancel_operation(id, CANCELLED_MESSAGE);
+                Ok(())
             }
-            OperationRequest::Import { from } => self.start_restore(token, from, None),
-            OperationRequest::CheckImport => self.handle_check_import(token),
-            OperationRequest::Cutover { replid, dry_run } => {
-                self.handle_cutover(token, replid, dry_run)
+            OperationRequest::OfferBackup { node, offer } => {
+                self.operations.reported_offers.insert(node, offer);
+                Ok(())
             }
-            OperationRequest::Bootstrap { data, compared_peers } => {
-                self.handle_bootstrap(token, data, compared_peers)
-            }
-            OperationRequest::EndRestore => self.handle_end_restore(token),
-        }
-    }
-
-    /// Lets the local Redis load the file that is served at `from`. Without a `replid` this is an
-    /// import, which follows an outside server until the cutover.
-    pub(crate) fn start_restore(&mut self, token: u64, from: RedisAddr, replid: Option<ReplId>) {
-        let (validated, kind) = match replid {
-            None => (self.validate_import(), RestoreKind::Import),
-            Some(_) => (self.validate_restore(), RestoreKind::Restore),
+            OperationRequest::StartWithoutBackup => self.start_without_backup(),
         };
-        match validated {
-            Ok((run_id, lineage)) => {
-                let term = None;
-                self.restore =
-                    Some(PendingRestore { token, run_id, from, replid, lineage, kind, term });
-            }
-            Err((result, message)) => self.respond(token, result, message),
-        }
-    }
-
-    /// Answers whether an import could start now.
-    pub(crate) fn handle_check_import(&mut self, token: u64) {
-        let (result, message) = match self.validate_import() {
-            Err(refusal) => refusal,
-            Ok(_) => (AdminResult::Done, String::from("the local Redis can follow another server")),
-        };
+        // Continue in this tick, because after a cutover the clients of the old server are waiting.
+        self.refresh_restore();
+        let (result, message) = result.err().unwrap_or((AdminResult::Done, String::new()));
         self.respond(token, result, message);
     }
 
-    /// Finishes an import, so that its data replaces the data of the hive.
-    pub(crate) fn handle_cutover(&mut self, token: u64, replid: ReplId, dry_run: bool) {
-        let (result, message) = match self.validate_cutover(replid) {
-            Err(refusal) => refusal,
-            Ok(()) => (AdminResult::Done, String::from("the local Redis has the data")),
-        };
-        if result == AdminResult::Done && !dry_run {
-            if let Some(restore) = &mut self.restore {
-                restore.replid = Some(replid);
-            }
-            // Continue in this tick: the outside server accepts no writes, so its clients are
-            // waiting.
-            self.refresh_restore();
-        }
-        self.respond(token, result, message);
-    }
-
-    /// Gives a hive without any copy its first data. The caller has compared the backups of all
-    /// nodes and chosen `data` (rule 2.13).
-    pub(crate) fn handle_bootstrap(
+    fn start_loading(
         &mut self,
-        token: u64,
-        data: InitialData,
-        compared_peers: usize,
-    ) {
-        let (result, message) = match (self.validate_bootstrap(compared_peers), data) {
-            (Err(reason), _) => (AdminResult::Conflict, reason),
-            (Ok(empty), InitialData::Backup { from, replid }) => {
-                let (run_id, lineage, replid) = (empty.run_id, replid, Some(replid));
-                let (kind, term) = (RestoreKind::Bootstrap, None);
-                self.restore =
-                    Some(PendingRestore { token, run_id, from, replid, lineage, kind, term });
-                return;
-            }
-            // The promotion gives the keys from the disk a backlog. The copy then counts as
-            // complete, and is elected like a master whose sidecar has restarted.
-            (Ok(empty), InitialData::Disk)
-                if empty.keys > 0 && !empty.is_loading_from_sidecar() =>
-            {
-                self.send_local_order(RedisOrder::Promote { was_empty: true });
-                (
-                    AdminResult::Done,
-                    String::from("the hive begins with the data of the local Redis"),
-                )
-            }
-            (Ok(empty), InitialData::Empty) if empty.keys == 0 => {
-                self.bootstrap_empty = true;
-                (AdminResult::Done, String::from("the hive begins without data"))
-            }
-            (Ok(_), _) => {
-                (AdminResult::Conflict, String::from("the local Redis has restarted meanwhile"))
-            }
+        id: OperationId,
+        from: RedisAddr,
+        source: DataSource,
+    ) -> Result<(), Refusal> {
+        let ((run_id, lineage), replid) = match source {
+            DataSource::File(replid) => (self.validate_restore()?, Some(replid)),
+            DataSource::Import => (self.validate_import()?, None),
+            DataSource::Backup(replid) => match self.validate_bootstrap()? {
+                (FirstData::Backup { node, .. }, empty) if node == self.settings.me => {
+                    ((empty.run_id, replid), Some(replid))
+                }
+                _ => return Err(conflict("another node has newer data by now")),
+            },
         };
-        self.respond(token, result, message);
+        let (term, cancelled) = (None, None);
+        self.restore =
+            Some(PendingRestore { id, run_id, from, replid, lineage, source, term, cancelled });
+        Ok(())
     }
 
-    /// Ends a restore or an import. If Redis does not have all data, it returns to its master. If
-    /// Redis has loaded the whole file but is not the master yet, the restored copy is revoked.
-    pub(crate) fn handle_end_restore(&mut self, token: u64) {
-        // Once Redis has all data and a term was assigned, the restore is not aborted. Redis may
-        // already be detaching, and its data could then win an election by size alone, without a
-        // lineage and a term.
-        if self.restore.as_ref().is_some_and(|restore| restore.term.is_none()) {
-            self.fail_restore("the file did not arrive completely");
+    fn cut_over(&mut self, id: OperationId, replid: ReplId, dry_run: bool) -> Result<(), Refusal> {
+        let import = self.restore.as_ref().filter(|it| it.id == id && it.replid.is_none());
+        let run_id = import.ok_or(conflict("the local Redis follows no other server"))?.run_id;
+        self.validate_data_replacement()?;
+        let info = self.local.info().filter(|_| self.local.responsive);
+        if !info.is_some_and(|it| it.run_id == run_id && it.replid == replid && !it.loading) {
+            let reason = "the local Redis does not have all data yet";
+            return Err((AdminResult::Ineligible, String::from(reason)));
         }
-        if let Some(restored) = &mut self.restored {
-            restored.reported_failed = true;
-            self.refresh_restored_copy();
+        if let Some(import) = self.restore.as_mut().filter(|_| !dry_run) {
+            import.replid = Some(replid);
         }
-        self.respond(token, AdminResult::Done, "the local Redis receives no file");
+        Ok(())
+    }
+
+    /// If Redis does not have all data of this operation, it returns to its master. A file that it
+    /// has loaded is revoked.
+    fn cancel_operation(&mut self, id: OperationId, reason: &'static str) {
+        if let Some(restore) = self.restore.as_mut().filter(|restore| restore.id == id) {
+            // Once Redis has all data it may already be detaching. If the operation were dropped
+            // now, its data could win an election by size alone, without a lineage and a term.
+            match restore.term {
+                Some(_) => restore.cancelled = Some(reason),
+                None => self.fail_restore(reason),
+            }
+        }
+        if let Some(restored) = self.restored.as_mut().filter(|restored| restored.id == id) {
+            restored.cancelled = Some(reason);
+        }
+    }
+
+    /// Cancels a restore after this process was suspended (rule 3). Clients have kept writing to
+    /// the old data, and the operator may no longer expect the restore. An import continues,
+    /// because its outside server refuses writes until the hive has the data.
+    pub(crate) fn invalidate_restore(&mut self) {
+        let file = self.restore.as_ref().filter(|it| matches!(it.source, DataSource::File(_)));
+        if let Some(id) = file.map(|restore| restore.id) {
+            self.cancel_operation(id, SUSPENDED_MESSAGE);
+        }
+        if self.restored.as_ref().is_some_and(RestoredCopy::is_revocable) {
+            self.revoke_restored_copy(SUSPENDED_MESSAGE);
+        }
+    }
+
+    pub fn operation_view(&self) -> OperationView {
+        let now = self.now();
+        let responsive = self.peers.reachable(now).filter(|(_, _, it)| it.redis_responsive);
+        let others = responsive.filter_map(|(node, _, heartbeat)| Some((node, heartbeat.copy?)));
+        let own = self.local.responsive_copy().map(|copy| (self.settings.me, copy));
+        let released = self.peers.heartbeats(now).filter(|(_, _, it)| it.backup_offer.is_none());
+        OperationView {
+            leadership: self.leadership(),
+            master: self.master_copy(),
+            copies: own.into_iter().chain(others).collect(),
+            required_copies: self.copies_needed(),
+            loading: self.restore.as_ref().map(|restore| restore.id),
+            outcomes: self.operations.outcomes.clone(),
+            first_data: self.awaits_first_data().then(|| self.choose_first_data()),
+            without_backup_offer: released.map(|(node, _, _)| node).collect(),
+        }
     }
 
     // --- What may prevent a request ---
 
     /// Checks that the local Redis may load a file now. Returns its run id and the lineage of its
     /// copy.
-    ///
-    /// # Errors
-    ///
-    /// A sentence for the operator. [`AdminResult::Ineligible`] means that a later attempt may
-    /// succeed, for example when all copies are in sync.
-    fn validate_restore(&self) -> Result<(RunId, LineageId), (AdminResult, String)> {
-        let refused = |reason: &str| Err((AdminResult::Conflict, String::from(reason)));
+    fn validate_restore(&self) -> Result<(RunId, LineageId), Refusal> {
+        let refused = |reason| Err(conflict(reason));
         let ineligible = |reason| Err((AdminResult::Ineligible, reason));
         let Some(leadership) = self.leadership().filter(|_| self.role.is_follower()) else {
             return ineligible(format!(
@@ -198,10 +240,13 @@ impl Election {
                 self.settings.me
             ));
         };
-        if self.restore.is_some() {
+        if self.restore.is_some() || self.restored.is_some() {
             return refused("the local Redis receives other data already");
         }
         self.validate_data_replacement()?;
+        if self.hold.active.is_some() {
+            return ineligible(String::from("the master is moving: try again"));
+        }
         let copy = self.local.copy().filter(|copy| copy.in_sync && self.local.responsive);
         let Some(copy) = copy else {
             return ineligible(format!("the copy of {} is not in sync", self.settings.me));
@@ -217,14 +262,14 @@ impl Election {
         }
     }
 
-    fn validate_import(&self) -> Result<(RunId, LineageId), (AdminResult, String)> {
+    fn validate_import(&self) -> Result<(RunId, LineageId), Refusal> {
         self.validate_spare_copy().and_then(|()| self.validate_restore())
     }
 
     /// Checks that `--sync-replicas` can do without the local copy during an import, which may take
     /// days (rule 8.3). A restore is not checked because it ends soon, and neither is a hive
     /// without keys, which has no writers.
-    fn validate_spare_copy(&self) -> Result<(), (AdminResult, String)> {
+    fn validate_spare_copy(&self) -> Result<(), Refusal> {
         let has_keys = self.master_copy().is_some_and(|copy| copy.info.keys > 0);
         let needs_all = self.sync.enabled && !self.settings.sync_preferred;
         match self.sync_status().filter(|_| has_keys && needs_all) {
@@ -243,10 +288,10 @@ impl Election {
 
     /// Checks that nothing forbids replacing the data: a pause, a shutdown, or a node of the first
     /// release.
-    fn validate_data_replacement(&self) -> Result<(), (AdminResult, String)> {
-        let refused = |reason: &str| Err((AdminResult::Conflict, String::from(reason)));
+    fn validate_data_replacement(&self) -> Result<(), Refusal> {
+        let refused = |reason| Err(conflict(reason));
         if self.pause.is_on() {
-            return refused("failovers are paused: run `redis-hive resume` first");
+            return refused(PAUSED_MESSAGE);
         }
         if self.shutdown.requested {
             return refused("this node is stopping");
@@ -259,75 +304,144 @@ impl Election {
         Ok(())
     }
 
-    fn validate_cutover(&self, replid: ReplId) -> Result<(), (AdminResult, String)> {
-        let refused = |reason: &str| Err((AdminResult::Conflict, String::from(reason)));
-        let Some(restore) = self.restore.as_ref().filter(|it| it.replid.is_none()) else {
-            return refused("the local Redis follows no other server");
-        };
-        self.validate_data_replacement()?;
-        let info = self.local.info().filter(|_| self.local.responsive);
-        let has_data = |it: &ReplicationInfo| it.run_id == restore.run_id && it.replid == replid;
-        match info.filter(|info| has_data(info) && !info.loading) {
-            Some(_) => Ok(()),
-            None => {
-                let reason = "the local Redis does not have all data yet";
-                Err((AdminResult::Ineligible, String::from(reason)))
+    // --- The first data of an empty hive ---
+
+    fn start_without_backup(&mut self) -> Result<(), Refusal> {
+        match self.validate_bootstrap()?.0 {
+            // The promotion gives the keys from the disk a backlog. The copy then counts as
+            // complete, and is elected like a master whose sidecar has restarted.
+            FirstData::Disk(node) if node == self.settings.me => {
+                self.send_local_order(RedisOrder::Promote { was_empty: true });
             }
+            FirstData::Empty => self.bootstrap_empty = true,
+            _ => return Err(conflict("a node has reported other data by now")),
         }
+        Ok(())
     }
 
-    /// Checks that the whole hive is empty, as far as that can be known. Returns the `INFO` of the
-    /// local Redis.
-    fn validate_bootstrap(&self, compared_peers: usize) -> Result<ReplicationInfo, String> {
+    /// Checks that the whole hive is empty, as far as that can be known. Returns the data with
+    /// which it has to start, and the `INFO` of the local Redis.
+    fn validate_bootstrap(&self) -> Result<(FirstData, ReplicationInfo), Refusal> {
         if !matches!(self.role.current, Role::Candidate(_)) {
-            return Err(String::from("this node has just started, or has a leader"));
+            return Err(conflict("this node has just started, or has a leader"));
         }
         if self.pause.is_on() || self.shutdown.requested {
-            return Err(String::from("failovers are paused, or this node is stopping"));
+            return Err(conflict("failovers are paused, or this node is stopping"));
         }
         if let Some(surviving) = self.surviving_master() {
-            return Err(format!("the master {} is alive", surviving.master.addr));
+            return Err(conflict(&format!("the master {} is alive", surviving.master.addr)));
         }
-        self.require_no_data_anywhere().map_err(|wait| wait.text)?;
-        // Comparing takes time, and a node that has appeared meanwhile may have a newer backup.
-        if self.peers.heartbeats(self.now()).count() != compared_peers {
-            return Err(String::from("the backups of all nodes have not been compared yet"));
+        self.require_no_data_anywhere().map_err(|wait| conflict(&wait.text))?;
+        let empty = self.local.responsive_copy().filter(|copy| copy.state == CopyState::Empty);
+        let empty = empty.ok_or(conflict("the local Redis has data, or does not answer"))?;
+        Ok((self.choose_first_data(), empty.info))
+    }
+
+    fn awaits_first_data(&self) -> bool {
+        self.settings.has_restore_source
+            && self.leadership().is_none()
+            && self.heard_copies().all(|(_, copy)| !copy.has_data())
+    }
+
+    /// Compares the disks and the backups of all nodes (rule 2.13).
+    fn choose_first_data(&self) -> FirstData {
+        let mut offers = Vec::from([(self.settings.me, self.operations.backup_offer)]);
+        for (node, _, heartbeat) in self.peers.heartbeats(self.now()) {
+            let reported = self.operations.reported_offers.get(&node).copied();
+            match heartbeat.backup_offer.or(reported) {
+                Some(offer) if heartbeat.role == NodeRole::Candidate => offers.push((node, offer)),
+                Some(_) => {
+                    return FirstData::Unknown(format!("{node} is starting, or has a master"));
+                }
+                None => return FirstData::Unknown(format!("{node} has not named its backups")),
+            }
         }
-        let copy = self.local.responsive_copy();
-        let empty = copy.filter(|copy| copy.state == CopyState::Empty);
-        empty
-            .map(|copy| copy.info)
-            .ok_or_else(|| String::from("the local Redis has data, or does not answer"))
+        let find = |is_wanted: fn(&BackupOffer) -> bool| {
+            offers.iter().filter(|(_, offer)| is_wanted(offer)).map(|(node, _)| *node).min()
+        };
+        if let Some(node) = find(|offer| offer.searching) {
+            return FirstData::Unknown(format!("{node} looks for backups"));
+        }
+        let ranking = self.ranking();
+        let disks = self
+            .heard_copies()
+            .filter(|(_, copy)| copy.info.keys > 0 && !copy.info.is_loading_from_sidecar());
+        if let Some((node, _)) =
+            disks.max_by(|a, b| ranking.compare(&a.1, &b.1).then(b.0.cmp(&a.0)))
+        {
+            return FirstData::Disk(node);
+        }
+        // Of the nodes with the newest backup, the node with the fewest failed loads goes first,
+        // because its Redis may be able to load the file.
+        let backups = offers.iter().filter_map(|(node, offer)| {
+            Some((offer.started_at?, Reverse(offer.failed_loads), Reverse(*node)))
+        });
+        if let Some((_, Reverse(failed_loads), Reverse(node))) = backups.max() {
+            return FirstData::Backup { node, has_failed: failed_loads > 0 };
+        }
+        let damaged = find(|offer| offer.failed_loads > 0).map(FirstData::Damaged);
+        let other_hive = find(|offer| offer.has_other_hives).map(FirstData::OtherHive);
+        let gone = self.operations.had_backup.then_some(FirstData::BackupGone);
+        damaged.or(other_hive).or(gone).unwrap_or(FirstData::Empty)
+    }
+
+    /// Forgets all offers while the hive has data. If that data is lost, the nodes must read their
+    /// directories again, because the files may have changed by then.
+    fn refresh_backup_offers(&mut self) {
+        // The permission to start without data ends for the same reason.
+        self.bootstrap_empty &= self.leadership().is_none();
+        if self.awaits_first_data() {
+            let heard = self.peers.heartbeats(self.now()).filter_map(|(_, _, it)| it.backup_offer);
+            let mut offers = heard.chain(self.operations.reported_offers.values().copied());
+            let has_backup = offers.any(|offer| offer.started_at.is_some());
+            drop(offers);
+            self.operations.had_backup |= has_backup;
+        } else {
+            self.operations.reported_offers.clear();
+            // A node that has loaded the backup may be lost before this node has a copy.
+            self.operations.had_backup &= !self.local.copy().is_some_and(|it| it.is_complete());
+        }
+        let searching = self.settings.has_restore_source && !self.settings.witness;
+        let unread = BackupOffer { searching, ..BackupOffer::default() };
+        let own = self.operations.reported_offers.get(&self.settings.me);
+        self.operations.backup_offer = own.copied().unwrap_or(unread);
     }
 
     // --- Loading the data ---
 
-    /// Advances a restore. Once Redis has loaded the data, the data's new term is stored. Once
-    /// Redis has been detached after that, the copy takes part in the ranking.
     pub(crate) fn refresh_restore(&mut self) {
+        self.refresh_backup_offers();
+        self.refresh_pending_restore();
         self.refresh_restored_copy();
-        // The permission to start without data ends when there is a leader. If all servers restart
-        // empty later, the backups are compared again.
-        self.bootstrap_empty &= self.leadership().is_none();
+        // The leader may have begun to hand over before it learned that the copy was revoked.
+        let replid = self.local.info().filter(|it| it.is_detached()).map(|it| it.replid);
+        self.operations.revoked = self.operations.revoked.filter(|it| Some(*it) == replid);
+        if self.operations.revoked.is_some() {
+            self.inbox.transfers.clear();
+        }
+    }
+
+    /// Once Redis has loaded the data, stores the data's new term. Once Redis has been detached
+    /// after that, lets the copy take part in the ranking.
+    fn refresh_pending_restore(&mut self) {
         let Some(restore) = &self.restore else { return };
-        let (replid, lineage, kind) = (restore.replid, restore.lineage, restore.kind);
-        let is_bootstrap = kind == RestoreKind::Bootstrap;
-        if is_bootstrap && restore.term.is_none() && self.hive_has_data() {
+        let PendingRestore { id, run_id, replid, lineage, source, term, cancelled, .. } = *restore;
+        let is_bootstrap = matches!(source, DataSource::Backup(_));
+        if is_bootstrap && term.is_none() && self.hive_has_data() {
             return self.fail_restore("the hive has data by now");
         }
-        let info = self.local.info();
-        let Some(info) = info.filter(|it| it.run_id == restore.run_id) else {
+        let Some(info) = self.local.info().filter(|it| it.run_id == run_id) else {
             return self.fail_restore("the local Redis has ended: see its log");
         };
         if replid != Some(info.replid) || info.loading {
             return;
         }
         // Loading takes a while, and a pause may have begun meanwhile.
-        let unranked = !is_bootstrap && restore.term.is_none();
+        let unranked = !is_bootstrap && term.is_none();
         if unranked && let Err((_, reason)) = self.validate_data_replacement() {
             return self.fail_restore(&reason);
         }
-        let term = match restore.term {
+        let term = match term {
             Some(term) => term,
             // The lowest term: any data that the hive had before is worth more than a backup.
             None if is_bootstrap => Term::default(),
@@ -336,26 +450,24 @@ impl Election {
         if info.is_detached() {
             self.local.set_lineage(lineage);
             self.local.term = Some(term);
-            let replaces = term.restores > 0;
-            if replaces {
+            if !is_bootstrap {
                 // The restore replaces all acknowledged writes on purpose, so this copy counts for
                 // `--sync-replicas` although it lacks them (rule 8.3).
                 self.sync.lost_until = None;
             }
-            if kind == RestoreKind::Restore && !replaces {
-                return self.fail_restore(SUSPENDED_MESSAGE);
-            }
-            // Remember a restored copy, so that it can be revoked if it does not become the master.
-            // An import is never revoked: unlike a file, it may be the last copy of that data.
-            if kind == RestoreKind::Restore {
-                self.restored = Some(RestoredCopy { run_id: info.run_id, reported_failed: false });
-            }
-            if let Some(restore) = self.restore.take() {
-                self.respond(
-                    restore.token,
-                    AdminResult::Done,
-                    "the local Redis has the data of the file",
-                );
+            let (replid, master_replids, served_at) = (info.replid, Vec::new(), self.now());
+            self.restore = None;
+            self.restored = Some(RestoredCopy {
+                id,
+                run_id,
+                replid,
+                source,
+                cancelled,
+                master_replids,
+                served_at,
+            });
+            if let (DataSource::File(_), Some(reason)) = (source, cancelled) {
+                self.revoke_restored_copy(reason);
             }
         } else if let Some(restore) = &mut self.restore {
             restore.term = Some(term);
@@ -365,45 +477,97 @@ impl Election {
         }
     }
 
-    /// Revokes a restored copy when a pause begins or the request has failed. The copy must become
-    /// the master at once or never, because it would replace whatever clients write meanwhile.
+    // --- The outcome ---
+
+    /// Ends the operation as soon as the copies of the hive show what has become of its data.
     fn refresh_restored_copy(&mut self) {
-        let Some(RestoredCopy { run_id, reported_failed }) = self.restored else { return };
-        let info = self.local.info();
-        let is_waiting = info.is_some_and(|it| it.run_id == run_id && it.is_detached());
-        // While clients are held, the leader is already handing over to this node, so it is too
-        // late to revoke.
-        let expired = (reported_failed || self.pause.is_on()) && self.hold.active.is_none();
-        if is_waiting && expired {
-            self.rank_local_copy_last();
+        let Some(mut restored) = self.restored.take() else { return };
+        let (now, master) = (self.now(), self.master_copy());
+        let copies: Vec<DataCopy> = self.heard_copies().map(|(_, it)| it).chain(master).collect();
+        copies.iter().for_each(|copy| restored.record_promotion(copy.info));
+        let serving =
+            master.filter(|it| it.info.role == RedisRole::Master && restored.is_held_by(it));
+        if serving.is_some() {
+            restored.served_at = now;
         }
-        if !is_waiting || expired {
-            self.restored = None;
-        }
+        let is_held = copies.iter().any(|copy| restored.is_held_by(copy));
+        let is_late = now.since(restored.served_at) >= TAKEOVER_TIMEOUT;
+        // A file must become the master at once or never, because it would replace whatever clients
+        // write meanwhile. While clients are held, the leader is already handing over to this node.
+        let revocation = restored
+            .cancelled
+            .or(self.pause.is_on().then_some(PAUSED_MESSAGE))
+            .or(is_late.then_some("the Redis with the file did not become the master in time"))
+            .filter(|_| restored.is_revocable() && self.hold.active.is_none());
+        let outcome = match serving {
+            Some(master) if self.has_enough_copies(&master) => {
+                Outcome::Replaced { keys: master.info.keys }
+            }
+            _ if !is_held && restored.master_replids.is_empty() => Outcome::Failed(String::from(
+                "the local Redis lost the data before it became the master",
+            )),
+            _ if !is_held && master.is_some() => Outcome::Lost,
+            _ if is_late && !restored.is_revocable() => Outcome::Undecided,
+            _ => {
+                self.restored = Some(restored);
+                return revocation.map_or((), |reason| self.revoke_restored_copy(reason));
+            }
+        };
+        self.record_outcome(restored.id, outcome);
     }
 
-    /// Revokes a restore after this process was suspended (rule 3). Clients have kept writing to
-    /// the old data, and the operator may no longer expect the restore. An import continues,
-    /// because its outside server refuses writes until the hive has the data.
-    pub(crate) fn invalidate_restore(&mut self) {
-        if let Some(restore) = self.restore.as_mut().filter(|it| it.kind == RestoreKind::Restore) {
-            match &mut restore.term {
-                // Redis may already be detaching, after which its copy takes part in the ranking.
-                // The lowest term keeps that copy from winning.
-                Some(term) => *term = Term::default(),
-                None => self.fail_restore(SUSPENDED_MESSAGE),
-            }
-        }
-        if self.restored.take().is_some() {
+    /// Whether enough members have the master's data to acknowledge a write (rule 8.3).
+    fn has_enough_copies(&self, master: &DataCopy) -> bool {
+        let Some(leadership) = self.leadership() else { return false };
+        let has_data = |copy: Option<DataCopy>| {
+            copy.is_some_and(|copy| {
+                copy.is_complete()
+                    && copy.info.replid == master.info.replid
+                    && copy.has_term_epoch(leadership.epoch)
+            })
+        };
+        let counts = |it: &Heartbeat| {
+            it.sync.lost_until.is_none() && self.membership.lists(&it.membership.name)
+        };
+        let others = self.peers.heartbeats(self.now());
+        let others = others.filter(|(_, _, it)| counts(it) && has_data(it.copy)).count();
+        let own = self.sync.lost_until.is_none() && has_data(self.local.copy());
+        let needed = self.copies_needed() as usize;
+        needed == 0 || others + usize::from(own) > needed
+    }
+
+    fn copies_needed(&self) -> u32 {
+        if self.sync.enabled { self.required_copies() } else { 0 }
+    }
+
+    /// The copies of this node and of all nodes that it hears.
+    fn heard_copies(&self) -> impl Iterator<Item = (NodeId, DataCopy)> {
+        let others = self.peers.heartbeats(self.now());
+        let others = others.filter_map(|(node, _, heartbeat)| Some((node, heartbeat.copy?)));
+        others.chain(self.local.copy().map(|copy| (self.settings.me, copy)))
+    }
+
+    fn revoke_restored_copy(&mut self, reason: &str) {
+        let Some(restored) = self.restored.take() else { return };
+        if self.local.copy().is_some_and(|copy| restored.is_held_by(&copy)) {
             self.rank_local_copy_last();
+            self.operations.revoked = Some(restored.replid);
         }
+        self.record_outcome(restored.id, Outcome::Failed(String::from(reason)));
     }
 
     fn fail_restore(&mut self, reason: &str) {
         if let Some(restore) = self.restore.take() {
-            self.respond(restore.token, AdminResult::Failed, reason);
+            self.record_outcome(restore.id, Outcome::Failed(String::from(reason)));
         }
     }
+
+    fn record_outcome(&mut self, id: OperationId, outcome: Outcome) {
+        self.operations.outcomes.insert(0, (id, outcome));
+        self.operations.outcomes.truncate(MAX_OUTCOMES);
+    }
+
+    // --- The term of the new data ---
 
     /// Gives the local copy the lowest term, so that it is replaced by the hive's data.
     fn rank_local_copy_last(&mut self) {
@@ -437,8 +601,10 @@ impl Election {
     /// lowest term: a restarted sidecar could not know how much clients have written to the old
     /// data since.
     pub(crate) fn is_restore_unadopted(&self) -> bool {
-        let ready = |it: &PendingRestore| it.kind == RestoreKind::Restore && it.term.is_some();
-        self.restored.is_some() || self.restore.as_ref().is_some_and(ready)
+        let ready =
+            |it: &PendingRestore| matches!(it.source, DataSource::File(_)) && it.term.is_some();
+        self.restored.as_ref().is_some_and(RestoredCopy::is_revocable)
+            || self.restore.as_ref().is_some_and(ready)
     }
 
     /// Keeps an empty node from becoming the first master while its Redis loads a backup or an
@@ -449,4 +615,8 @@ impl Election {
             Some(_) => Err(WaitKind::LocalNode.with_text("the local Redis receives other data")),
         }
     }
+}
+
+fn conflict(reason: &str) -> Refusal {
+    (AdminResult::Conflict, String::from(reason))
 }

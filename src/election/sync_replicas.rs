@@ -376,7 +376,10 @@ impl Election {
     /// it is in sync in an epoch that began after the leader knew of the loss.
     fn refresh_copy_counted(&mut self) {
         let copy = self.local.copy();
-        if copy.is_some_and(|copy| copy.state == CopyState::Empty) {
+        // Redis 6.2 looks empty while it receives a full sync. Like a copy that is loading, it takes
+        // part in nothing meanwhile, and has all of its master's writes afterwards.
+        let is_receiving = |it: &DataCopy| it.info.syncing && !it.info.is_loading_from_sidecar();
+        if copy.is_some_and(|copy| copy.state == CopyState::Empty && !is_receiving(&copy)) {
             self.sync.mark_copy_lost();
         }
         let retiring = self.is_retiring_copy();

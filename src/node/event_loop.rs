@@ -379,6 +379,7 @@ impl Node {
         self.route_publisher.set_successors(&successors);
         self.proxy.set_successors(successors);
         self.proxy.set_has_legacy_node(view.ranks_by_offset);
+        self.dataset.set_view(self.election.operation_view());
         let snapshot = self.snapshot(view, redis_status);
         let (peers, credentials) = (self.peers.counters(), self.redis.settings().access.metrics());
         self.metrics.publish(&snapshot, self.journal.counters(), peers, credentials);

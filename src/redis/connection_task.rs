@@ -639,7 +639,9 @@ impl ConnectionTask {
                 return Some(Duration::ZERO);
             }
             let connector = self.context.connector.for_purpose("rescue");
-            self.context.rescue_task = Some(RescueTask::spawn(pending.id, connector, rescue_dir));
+            let is_detached = self.context.replication.is_some_and(|it| it.is_detached());
+            self.context.rescue_task =
+                Some(RescueTask::spawn(pending.id, connector, is_detached, rescue_dir));
         }
         let rescue = self.context.rescue_task.as_mut()?;
         if !rescue.is_running() {

@@ -48,7 +48,6 @@ pub fn fixed_jobs(seed: u64) -> Result<Vec<Job>, String> {
     } else {
         jobs.push(Box::new(lasting_faults::run_sample));
         let (mut rng, mut rows) = (Rng::new(seed), table::table());
-        rows.retain(|row| !row.may_fail());
         jobs.extend((0..SAMPLE_ROWS).map(|_| row_job(rows.swap_remove(rng.below(rows.len())))));
     }
     if minutes() > 0 {

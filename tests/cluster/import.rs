@@ -15,21 +15,22 @@ use hive_test_support::keys::{assert_all_have_keys, assert_has_keys, missing_key
 use hive_test_support::prerequisites::{find_redis, find_server, skip};
 use hive_test_support::process::exe;
 use hive_test_support::redis_server::info_value;
-use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
 use hive_test_support::writer::Writer;
+use hive_test_support::{http, wait};
 use redis_hive::cli::dev::nodes::{NodePart, REDIS_PORT};
 use redis_hive::cli::dev::process::ChildProcess;
 
 use crate::helpers::checks::assert_secret_not_leaked;
 use crate::helpers::commands::{
-    assert_refused, assert_succeeds, hive_with_rescue_dir, import_command, pause_failovers,
+    SECRET, assert_refused, assert_succeeds, hive_with_rescue_dir, import_command, pause_failovers,
     rescue_dir, resume_failovers, run_to_end, sorted_files, start_with_rescue_dir,
     wait_for_explanation, write_file,
 };
 use crate::helpers::hive::{Hive, LONG_TIMEOUT, all_but};
 use crate::helpers::old_server::{
-    OLD_HOST, OldServer, Relay, assert_cutover_succeeds, wait_for_import_text, wait_until_following,
+    OLD_HOST, OldServer, Relay, assert_cutover_succeeds, bearer, wait_for_import_text,
+    wait_until_following,
 };
 use crate::helpers::problems::wait_for_status;
 use crate::helpers::servers::{
@@ -139,6 +140,16 @@ fn writers_of_the_old_server_can_be_held_after_the_cutover() {
     let error = query::<()>(&mut client, "SET late 1").expect_err("the old server took a write");
     assert!(error.is_io_error() && !error.is_timeout(), "{error}");
     old.assert_read_only();
+}
+
+#[test]
+fn a_node_answers_requests_while_it_holds_the_writers() {
+    let Some((mut hive, _old, _)) = start_import(&[]) else { return };
+    let importing_host = wait_until_following(&mut hive);
+    let addr = hive.http_addr(importing_host);
+    assert_succeeds(import_command(&hive, 1, &["cutover", "--hold", "60"]));
+    let response = http::request(addr, "POST", "/import/abort", &[&bearer(SECRET)], TIMEOUT);
+    assert_eq!(response.expect("the node answers").code, 409);
 }
 
 /// Clients keep their address, which leads to the hive after the cutover. The commands with which
@@ -259,7 +270,7 @@ fn a_denied_command_does_not_stop_the_writers_of_redis_6_0() {
 /// fails, the server accepts writes as before, and no new import begins.
 fn assert_denied_replicaof_is_harmless(program: &Path, cutover_args: &[&str]) {
     let Some(hive) = hive_with_rescue_dir(2) else { return };
-    let old = OldServer::start_program(&hive, program, OLD_HOST, &[]);
+    let old = OldServer::start_program(&hive, program, OLD_HOST, &["--replica-read-only", "no"]);
     old.fill(10);
     let set_rules =
         |rules: &str| old.query::<()>(&format!("ACL SETUSER mover {rules}")).expect(rules);
@@ -268,8 +279,26 @@ fn assert_denied_replicaof_is_harmless(program: &Path, cutover_args: &[&str]) {
     set_rules("-replicaof");
     assert_refused(import_command(&hive, 1, &[&["cutover"], cutover_args].concat()), "replicaof");
     old.write("later");
+    assert_eq!(config_get(&hive, old.addr, "replica-read-only").as_deref(), Some("no"));
     assert_succeeds(import_command(&hive, 1, &["abort"]));
     assert_refused(start_as_mover(&hive, &old), "replicaof");
+}
+
+/// The old server has a command that the hive's Redis lacks, as a newer version may. The importing
+/// Redis skips it, and has the right offset all the same.
+#[test]
+fn a_copy_that_has_skipped_a_write_is_only_taken_with_force() {
+    let Some((mut hive, old, keys)) = start_import(&["--rename-command", "APPEND", "EXTEND"])
+    else {
+        return;
+    };
+    old.query::<()>("EXTEND skipped value").expect("the old server accepts writes");
+    assert_refused(import_command(&hive, 1, &["cutover"]), "could not execute 1 of");
+    assert_refused(import_command(&hive, 1, &["status"]), "has 500 keys");
+    let keys = [keys, vec![old.write("later")]].concat();
+    let output = assert_cutover_succeeds(&mut hive, &["--force"], &keys);
+    assert!(output.contains("The hive lacks writes"), "{output}");
+    old.assert_read_only();
 }
 
 // --- Kinds of old servers ---
@@ -572,6 +601,24 @@ fn assert_death_in_cutover_is_undone(program: &Path) {
 }
 
 // --- The old server dies ---
+
+/// Each attempt costs the old server a fork. The import continues once the cause is removed.
+#[test]
+fn full_syncs_that_the_old_server_breaks_off_are_reported_and_paused() {
+    let Some(mut hive) = hive_with_rescue_dir(2) else { return };
+    let old = OldServer::start(&hive, &["--repl-diskless-sync", "no"]);
+    let keys = old.fill(10);
+    // Redis cannot rename its new file to the name of a directory.
+    fs::create_dir(old.dump_file()).expect("the directory is writable");
+    let start = start_command(&hive, &old.url(), &[]);
+    let start = thread::spawn(move || assert_succeeds(start));
+    wait_for_import_text(&hive, 1, "(attempt 3); it cannot write its RDB file");
+    let full_syncs = old.info_field("sync_full").and_then(|count| count.parse::<u32>().ok());
+    assert!(full_syncs <= Some(5), "{full_syncs:?} full syncs");
+    old.query::<()>("CONFIG SET repl-diskless-sync yes").expect("the old server answers");
+    start.join().expect("the import has its copy");
+    assert_cutover_succeeds(&mut hive, &[], &keys);
+}
 
 /// The server returns with the data of its last `SAVE`, and is imported with that.
 #[test]

@@ -1,7 +1,7 @@
 //! `redis-hive restore` replaces the data of a running hive, on all nodes or on none. With
 //! `--restore-from`, an empty hive begins with the newest good backup of any node.
 
-use std::thread::JoinHandle;
+use std::process::{Command, Stdio};
 use std::{fs, thread};
 
 use hive_status::problem::Code;
@@ -14,11 +14,11 @@ use redis_hive::cli::dev::nodes::NodePart;
 
 use crate::helpers::checks::assert_lacks_keys;
 use crate::helpers::commands::{
-    CliOutput, assert_refused, assert_succeeds, cli_command, create_dir, hive_with_rescue_dir,
-    rescue_dir, restore_command, run_to_end, sorted_files, start_with_rescue_dir, take_backup,
+    assert_refused, assert_succeeds, cli_command, create_dir, hive_with_rescue_dir, rescue_dir,
+    restore_command, run_to_end, sorted_files, start_with_rescue_dir, take_backup,
     wait_for_explanation, write_file,
 };
-use crate::helpers::hive::{Hive, LONG_TIMEOUT, SHORT_PEER_TIMEOUT_FLAG, all_but};
+use crate::helpers::hive::{Hive, LONG_TIMEOUT, QUORUM_FLAGS, SHORT_PEER_TIMEOUT_FLAG, all_but};
 use crate::helpers::old_server::OldServer;
 use crate::helpers::problems::{wait_for_first_problem, wait_for_problem, wait_for_status};
 use crate::helpers::servers::{
@@ -102,16 +102,16 @@ fn a_refused_restore_names_its_reason_and_changes_nothing() {
 }
 
 /// A restore whose file a replica is loading, until the test calls [`speed_up_loading`].
-struct SlowRestore {
+struct SlowRestore<T> {
     hive: Hive,
     before: Agreement,
     loading_host: u8,
     restored_keys: Vec<String>,
     old_keys: Vec<String>,
-    command: JoinHandle<CliOutput>,
+    command: T,
 }
 
-fn start_slow_restore() -> Option<SlowRestore> {
+fn start_slow_restore<T>(start: fn(Command) -> T) -> Option<SlowRestore<T>> {
     let mut hive = hive_with_rescue_dir(3).filter(|hive| !hive.is_too_old(SILENT_LOAD_REASON))?;
     let before = hive.wait_until_stable();
     let restored_keys = write_keys(&hive, 1, "restored", SLOW_KEY_COUNT, 2);
@@ -120,8 +120,7 @@ fn start_slow_restore() -> Option<SlowRestore> {
     let old_keys = write_keys(&hive, 1, "old", 100, 2);
     let replicas = all_but(before.master);
     replicas.into_iter().for_each(|host| slow_down_loading(&hive, host));
-    let command = restore_command(&hive, replicas[0], &file, &[]);
-    let command = thread::spawn(move || run_to_end(command));
+    let command = start(restore_command(&hive, replicas[0], &file, &[]));
     let loading_host = wait_for_loading_redis(&hive, &replicas);
     Some(SlowRestore { hive, before, loading_host, restored_keys, old_keys, command })
 }
@@ -129,7 +128,7 @@ fn start_slow_restore() -> Option<SlowRestore> {
 #[test]
 fn a_replica_that_dies_while_it_loads_the_file_changes_nothing() {
     let Some(SlowRestore { mut hive, before, loading_host, old_keys, command, .. }) =
-        start_slow_restore()
+        start_slow_restore(|command| thread::spawn(move || run_to_end(command)))
     else {
         return;
     };
@@ -140,11 +139,83 @@ fn a_replica_that_dies_while_it_loads_the_file_changes_nothing() {
     assert_all_have_keys(&mut hive, before.leader, &old_keys);
 }
 
+#[test]
+fn a_restore_whose_command_is_ended_does_not_complete() {
+    let start = |mut command: Command| command.stderr(Stdio::null()).spawn().expect("it starts");
+    let Some(SlowRestore { mut hive, before, loading_host, old_keys, mut command, .. }) =
+        start_slow_restore(start)
+    else {
+        return;
+    };
+    command.kill().and_then(|()| command.wait()).expect("the command runs");
+    wait::until("the node ends the restore", || {
+        hive.sidecar_log(loading_host).contains("the client has left")
+    });
+    all_but(before.master).into_iter().for_each(|host| speed_up_loading(&hive, host));
+    hive.assert_stable_as(before);
+    assert_all_have_keys(&mut hive, before.leader, &old_keys);
+}
+
+/// With `--sync-replicas`, the new master is frozen before another node has its data. The others
+/// confirm writes to the old data, so the restore must fail when that master returns.
+#[test]
+fn a_restored_master_without_a_replica_loses_to_later_writes() {
+    let Some(mut hive) = Hive::with_flags(0, &QUORUM_FLAGS) else { return };
+    let rescue_flag = format!("--rescue-dir={}", create_dir(&hive, "lost").display());
+    for host in 1..=3 {
+        let name = format!("--member-name=n{host}");
+        hive.start_with(
+            host,
+            &["--members=n1,n2,n3", &name, "--sync-replicas=1", &rescue_flag],
+            &[],
+        );
+    }
+    for host in 1..=3 {
+        wait_for_status(&hive, host, "writes are confirmed", |status| {
+            status.sync.as_ref().is_some_and(|sync| sync.in_force && sync.confirming == 2)
+        });
+    }
+    let before = hive.wait_until_stable();
+    let source = OldServer::start(&hive, &[]);
+    let restored_keys = source.fill(300);
+    source.query::<()>("SAVE").expect("the server saves");
+    let mut keys = write_keys(&hive, before.leader, "before", 50, 2);
+    let [receiver, other] = all_but(before.master);
+    // A full sync from the new master takes 6 s.
+    config_set(&hive, hive.redis_addr(receiver), "rdb-key-save-delay", "20000");
+    let command =
+        restore_command(&hive, receiver, &source.dump_file().to_string_lossy(), &["--discard"]);
+    let command = thread::spawn(move || run_to_end(command));
+    wait_for_status(&hive, receiver, "the receiver leads", |status| {
+        status.leader == Some(status.node)
+    });
+    config_set(&hive, hive.redis_addr(receiver), "rdb-key-save-delay", "0");
+    hive.freeze(receiver, NodePart::Both);
+
+    wait::until("the others agree", || hive.agreement(&[before.master, other]));
+    let writer = Writer::start(&hive, "later", &[hive.write_addr(other)]);
+    writer.wait_for(200);
+    keys.extend(writer.stop().acked);
+    hive.thaw(receiver, NodePart::Both);
+    let output = command.join().expect("no panic");
+    hive.wait_until_stable_for(LONG_TIMEOUT);
+    assert_all_have_keys(&mut hive, other, &keys);
+    assert_eq!(output.code, Some(1), "{output:?}");
+    for expected in ["writes will wait", "nothing was restored", "is rescued"] {
+        assert!(output.unwrapped().contains(expected), "{output:?}");
+    }
+    let is_rescued = (201..).zip(sorted_files(&hive.dir().join("lost"))).any(|(host, file)| {
+        let _server = hive.start_server_from_file(&file, host);
+        missing_keys_at(&hive, hive.redis_addr(host), &restored_keys).is_empty()
+    });
+    assert!(is_rescued, "no rescued copy has the restored keys");
+}
+
 /// The third node leads until the file is loaded, and then takes the restored data too.
 #[test]
 fn the_master_dies_while_a_replica_loads_the_file() {
     let Some(SlowRestore { mut hive, before, loading_host, restored_keys, command, .. }) =
-        start_slow_restore()
+        start_slow_restore(|command| thread::spawn(move || run_to_end(command)))
     else {
         return;
     };

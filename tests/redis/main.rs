@@ -4,7 +4,6 @@
 mod facts;
 mod fences;
 mod harness;
-mod import;
 mod metadata;
 mod orders;
 mod permissions;

@@ -17,13 +17,19 @@ fn assert_seeds_pass(name: &str, percent: u64) {
     let stats = sweep(&plan, 0, seeds, true);
     println!(
         "{name}: {} seeds, {} events, {} writes acknowledged, {} of them lost with their last copy \
-         or in a split brain, slowest agreement {} ms",
-        stats.runs, stats.events, stats.acknowledged, stats.lost, stats.slowest_convergence_ms
+         or in a split brain, {} restores and imports, slowest agreement {} ms",
+        stats.runs,
+        stats.events,
+        stats.acknowledged,
+        stats.lost,
+        stats.operations,
+        stats.slowest_convergence_ms
     );
     if let Some((seed, violation)) = stats.failures.first() {
         let log = run_catching_panics(&plan, *seed, true).log;
         panic!("{log}\nseed {seed}: {violation}\nreplay: {}", replay_command(name, *seed));
     }
+    assert!(!plan.operations || seeds < 100 || stats.operations > 0, "no operation has succeeded");
 }
 
 /// With every kind of fault, all invariants hold and the hive converges.

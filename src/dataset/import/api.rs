@@ -11,6 +11,7 @@ use std::time::Duration;
 use hive_http::admin;
 use hive_http::response::{HttpResponse, json_response, refusal_response};
 use hive_http::server::{HttpContext, query_parameter, read_body};
+use hive_operations::import::CutoverOptions;
 use hyper::body::Incoming;
 use hyper::{Method, Request, StatusCode};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -74,10 +75,10 @@ async fn parse_import_command(
         CUTOVER_PATH => {
             let hold = query_parameter(query, "hold").map_or(Ok(0), |hold| hold.parse());
             match hold.ok().filter(|hold| *hold <= MAX_HOLD_SECONDS) {
-                Some(hold) => Ok(ImportCommand::Cutover {
+                Some(hold) => Ok(ImportCommand::Cutover(CutoverOptions {
                     hold: Duration::from_secs(hold),
                     force: query_parameter(query, "force").as_deref() == Some("1"),
-                }),
+                })),
                 None => Err(bad_request(format!(
                     "hold must be a number of seconds, at most {MAX_HOLD_SECONDS}"
                 ))),

@@ -3,9 +3,9 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
 
 use hive_election::RunId;
+use hive_operations::old_server::REPLY_TIMEOUT;
 use hive_redis::client::{
     ConnectError, Connector, Endpoint, RedisAccess, RedisConnection, RedisReply,
 };
@@ -13,8 +13,6 @@ use hive_redis::{MIN_IMPORT_VERSION, RedisInfo, classify_reply};
 use hive_status::problem::Code;
 use tokio::time::timeout;
 
-/// How long a server may take to accept a connection or to answer a command.
-pub(super) const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 const DEFAULT_REDIS_PORT: u16 = 6379;
 const DEFAULT_SENTINEL_PORT: u16 = 26379;
 
@@ -194,7 +192,10 @@ impl ControlConnection {
     pub async fn info(&mut self) -> Result<RedisInfo, String> {
         let reply = match self.connection.as_ref().filter(|connection| !connection.is_closed()) {
             Some(connection) => {
-                timeout(REPLY_TIMEOUT, connection.info()).await.unwrap_or(RedisReply::Disconnected)
+                // The short form of `INFO` lacks the counter of skipped commands.
+                timeout(REPLY_TIMEOUT, connection.query(&["INFO"]))
+                    .await
+                    .unwrap_or(RedisReply::Disconnected)
             }
             None => self.connect().await?,
         };

@@ -3,8 +3,8 @@
 
 use std::fmt;
 use std::net::SocketAddr;
-use std::time::Duration;
 
+use hive_operations::import::CutoverOptions;
 use hive_status::admin::{Requester, RoutedReply};
 use secrecy::SecretString;
 use serde::{Deserialize, Serialize};
@@ -23,14 +23,7 @@ pub struct ImportRequest {
 pub enum ImportCommand {
     Start(Box<StartImport>),
     /// Stop the writes to the old server, and replace the data of the hive by the imported copy.
-    Cutover {
-        /// How long the writers of the old server wait after the cutover, before they are
-        /// disconnected.
-        hold: Duration,
-        /// Use the copy as it is, even if the old server cannot confirm that its writes have
-        /// stopped.
-        force: bool,
-    },
+    Cutover(CutoverOptions),
     /// Cancel the import. The old server and the hive keep their data.
     Abort,
     /// Watch the cutover of another node, and let the old server accept writes again if that node
@@ -89,9 +82,10 @@ pub struct ImportStatus {
     pub from: String,
     /// The number of bytes received from the old server.
     pub received_bytes: u64,
-    /// Bytes of writes that the local Redis lacks; `None` until it has the copy.
+    /// Bytes of writes that the local Redis lacks; `None` until it has the copy, and if it has
+    /// skipped writes.
     pub lag_bytes: Option<u64>,
-    /// The number of keys at the old server.
+    /// The number of keys in the copy; until that is complete, at the old server.
     pub keys: u64,
     /// Since when the old server has been unreachable or unusable; `None` while it works.
     #[serde(default)]
@@ -119,6 +113,15 @@ pub enum ImportPhase {
     Failed,
     /// The import was cancelled on request, and the hive keeps its old data.
     Aborted,
+}
+
+impl ImportStatus {
+    /// Whether the local Redis has a copy, but could not execute some writes of the old server.
+    pub fn lacks_writes(&self) -> bool {
+        self.state == ImportPhase::Following
+            && self.lag_bytes.is_none()
+            && self.away_since.is_none()
+    }
 }
 
 impl ImportPhase {

@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use hive_election::{HexId, ReplId, Version};
+use hive_operations::import::RelayProgress;
 use hive_redis::client::{
     Connector, RedisStream, StreamingConnection, StreamingError, protocol_error,
 };
@@ -14,8 +15,9 @@ use hive_redis::{MIN_RESYNC_BACKOFF, RedisInfo};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader, copy, split};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::connection::{ControlConnection, ServerLocator};
 use super::old_server::{OldServer, check_compatible};
@@ -30,10 +32,22 @@ const STREAM_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The pause between two attempts to connect to the old server. The waiting local Redis gets an
 /// empty line at the same interval, so that it does not time out.
 const STREAM_RETRY_INTERVAL: Duration = Duration::from_millis(500);
+/// The longest pause after full syncs that the old server broke off. Each one costs it a fork.
+const MAX_BROKEN_SYNC_PAUSE: Duration = Duration::from_secs(60);
 const RELAY_BUFFER_SIZE: usize = 64 << 10;
 
+/// A running relay. Dropping this value ends it.
+pub(super) struct RelayHandle {
+    pub progress: watch::Receiver<RelayProgress>,
+    /// Cancelling this token cuts the local Redis off from the old server, so that its copy stays
+    /// as it is. The relay still keeps Redis waiting for an answer, because Redis 6.2 discards its
+    /// copy if the connection closes during `PSYNC`.
+    pub disconnect: CancellationToken,
+    _task: AbortOnDropHandle<()>,
+}
+
 /// Connects each replication request of the local Redis to the old server.
-pub struct ImportRelay {
+pub(super) struct ImportRelay {
     locator: ServerLocator,
     local: ControlConnection,
     /// The number of databases of the local Redis; `None` if unknown.
@@ -44,6 +58,8 @@ pub struct ImportRelay {
     first_stream: Option<ReplicationStream>,
     progress: watch::Sender<RelayProgress>,
     attempts: LoadAttempts,
+    /// How many full syncs in a row the old server has broken off.
+    broken_syncs: u32,
     data_loss: Option<DataLoss>,
     /// Once cancelled, nothing more is requested from the old server.
     disconnect: CancellationToken,
@@ -55,10 +71,10 @@ impl ImportRelay {
     /// # Errors
     ///
     /// Why the old server sends no data, as a sentence.
-    pub async fn open(
+    pub async fn start(
         old_server: &OldServer,
         fake_master: FakeMaster,
-    ) -> Result<ImportRelay, String> {
+    ) -> Result<RelayHandle, String> {
         let mut local = ControlConnection::new(old_server.local.connector.clone());
         let local_info = local.info().await?;
         let valkey_version = local_info.valkey.then_some(local_info.replication.version);
@@ -68,35 +84,33 @@ impl ImportRelay {
             replid: first_stream.replid,
             ..RelayProgress::default()
         });
-        Ok(ImportRelay {
+        let disconnect = CancellationToken::new();
+        let relay = ImportRelay {
             locator: old_server.locator.clone(),
             local,
             databases: old_server.databases,
             valkey_version,
             fake_master,
             first_stream: Some(first_stream),
-            progress,
+            progress: progress.clone(),
             attempts: LoadAttempts::default(),
+            broken_syncs: 0,
             data_loss: None,
-            disconnect: CancellationToken::new(),
-        })
-    }
-
-    pub fn progress(&self) -> watch::Receiver<RelayProgress> {
-        self.progress.subscribe()
-    }
-
-    /// Cancelling this token cuts the local Redis off from the old server, so that its copy stays
-    /// as it is. The relay still keeps Redis waiting for an answer, because Redis 6.2 discards its
-    /// copy if the connection closes during `PSYNC`.
-    pub fn disconnect_token(&self) -> CancellationToken {
-        self.disconnect.clone()
+            disconnect: disconnect.clone(),
+        };
+        let receiver = progress.subscribe();
+        let task = tokio::spawn(async move {
+            let failure = Some(relay.run().await);
+            progress.send_modify(|progress| progress.failure = failure);
+        });
+        Ok(RelayHandle { progress: receiver, disconnect, _task: AbortOnDropHandle::new(task) })
     }
 
     /// Relays until the local Redis cannot follow any more, and returns the reason. After an outage
     /// or restart of the old server, the local Redis continues at its offset or gets a new full
     /// sync.
-    pub async fn run(mut self) -> String {
+    async fn run(mut self) -> String {
+        let mut old_server_closed = false;
         loop {
             let mut request = match self.fake_master.accept_replica().await {
                 Ok(request) => request,
@@ -109,8 +123,14 @@ impl ImportRelay {
             let id = request.psync.get(1);
             let needs_full_sync = id.is_some_and(|id| id == "?");
             self.progress
-                .send_modify(|progress| progress.record_psync(id.and_then(|id| HexId::parse(id))));
-            let has_copy = self.progress.borrow().loaded_syncs > 0;
+                .send_modify(|progress| record_psync(progress, id.and_then(|id| HexId::parse(id))));
+            let RelayProgress { loaded_syncs, full_syncs, .. } = *self.progress.borrow();
+            if loaded_syncs == full_syncs {
+                self.broken_syncs = 0;
+            } else if std::mem::take(&mut old_server_closed) {
+                self.pause_after_broken_sync(&mut request).await;
+            }
+            let has_copy = loaded_syncs > 0;
             let reason = || "the local Redis does not load the copy: see its log".to_owned();
             match self.attempts.next_action(needs_full_sync, has_copy) {
                 RelayAction::Send => {}
@@ -138,6 +158,28 @@ impl ImportRelay {
             let relayed = relay_stream(request.stream, stream, &self.progress);
             let local_closed = self.disconnect.run_until_cancelled(relayed).await;
             self.attempts.last_rejected = local_closed == Some(true) && is_full_sync;
+            old_server_closed = local_closed == Some(false) && is_full_sync;
+        }
+    }
+
+    /// Reports that the old server has broken off a full sync, and keeps the local Redis waiting,
+    /// which would otherwise request the next one at once. The pause doubles each time.
+    async fn pause_after_broken_sync(&mut self, request: &mut PsyncRequest) {
+        self.broken_syncs = self.broken_syncs.saturating_add(1);
+        let old = async { ControlConnection::new(self.locator.resolve().await?).info().await };
+        let cause = match old.await {
+            Ok(old) if !old.saves_ok => {
+                "it cannot write its RDB file: repair its disk, or run CONFIG SET repl-diskless-sync yes there"
+            }
+            _ => "its log has the reason",
+        };
+        let count = self.broken_syncs;
+        let reason = format!("the old server broke off the full sync (attempt {count}); {cause}");
+        self.progress.send_modify(|progress| progress.stream_error = Some(reason));
+        let pause = STREAM_RETRY_INTERVAL.saturating_mul(2_u32.saturating_pow(count));
+        let until = Instant::now() + pause.min(MAX_BROKEN_SYNC_PAUSE);
+        while Instant::now() < until && request.stream.write_all(b"\n").await.is_ok() {
+            sleep(STREAM_RETRY_INTERVAL).await;
         }
     }
 
@@ -204,35 +246,11 @@ impl ImportRelay {
     }
 }
 
-/// What the relay has sent to the local Redis.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct RelayProgress {
-    pub bytes: u64,
-    /// The number of full syncs that were started.
-    pub full_syncs: u32,
-    /// The number of the last full sync that the local Redis has certainly loaded, because it asked
-    /// for the writes after it; 0 if there is none.
-    pub loaded_syncs: u32,
-    /// The replication id of the stream. It changes when the old server restarts or fails over.
-    pub replid: ReplId,
-    /// Why the old server sends no stream at present.
-    pub stream_error: Option<String>,
-    /// Why full syncs are suspended although the old server is available.
-    pub load_error: Option<String>,
-}
-
-impl RelayProgress {
-    /// Whether the local Redis has certainly loaded the newest full sync.
-    pub fn is_loaded(&self) -> bool {
-        self.full_syncs > 0 && self.loaded_syncs == self.full_syncs
-    }
-
-    /// Records the replication id in a `PSYNC` of the local Redis. Redis knows the id of a full
-    /// sync only after it has loaded that data.
-    fn record_psync(&mut self, id: Option<ReplId>) {
-        if self.full_syncs > 0 && id == Some(self.replid) {
-            self.loaded_syncs = self.full_syncs;
-        }
+/// Records the replication id in a `PSYNC` of the local Redis. Redis knows the id of a full sync
+/// only after it has loaded that data.
+fn record_psync(progress: &mut RelayProgress, id: Option<ReplId>) {
+    if progress.full_syncs > 0 && id == Some(progress.replid) {
+        progress.loaded_syncs = progress.full_syncs;
     }
 }
 
@@ -408,23 +426,20 @@ mod tests {
     #[test]
     fn only_a_redis_that_knows_the_id_of_its_copy_has_loaded_it() {
         let mut progress = RelayProgress { replid: OLD, ..RelayProgress::default() };
-        progress.record_psync(Some(OLD));
-        assert!(!progress.is_loaded() && progress.loaded_syncs == 0, "nothing was sent");
+        record_psync(&mut progress, Some(OLD));
+        assert_eq!(progress.loaded_syncs, 0, "nothing was sent");
         progress.full_syncs = 1;
         // A `PSYNC` with another id or without one means that Redis still has the data of the hive,
         // or no data.
         for id in [Some(NEW), None] {
-            progress.record_psync(id);
-            assert!(!progress.is_loaded());
+            record_psync(&mut progress, id);
+            assert_eq!(progress.loaded_syncs, 0);
         }
-        progress.record_psync(Some(OLD));
-        assert!(progress.is_loaded());
+        record_psync(&mut progress, Some(OLD));
+        assert_eq!(progress.loaded_syncs, 1);
         (progress.full_syncs, progress.replid) = (2, NEW);
-        progress.record_psync(None);
-        assert!(
-            !progress.is_loaded() && progress.loaded_syncs == 1,
-            "Redis still has the first copy"
-        );
+        record_psync(&mut progress, None);
+        assert_eq!(progress.loaded_syncs, 1, "Redis still has the first copy");
     }
 
     #[test]

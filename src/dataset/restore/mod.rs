@@ -1,32 +1,25 @@
-//! Replaces the data of the hive by an RDB file: an upload ([`api`]), or a backup for an empty hive
-//! (`empty_hive`).
-//!
-//! The node of a replica saves the present data, and lets its Redis load the file as a full sync
-//! from the sidecar. The election then ranks the restored copy above all others, so that Redis
-//! becomes the master (ELECTION 2.11).
+//! The I/O of a restore, whose steps are in [`hive_operations::restore`]: an RDB file travels to
+//! the local Redis, from an upload ([`api`]) or from `--restore-from` (`empty_hive`).
 
 pub mod api;
 pub(crate) mod empty_hive;
 
-use std::time::Duration;
-
-use hive_election::{AdminRequest, AdminResult, HexId, RedisAddr, ReplId};
+use hive_election::{AdminResult, HexId, RedisAddr, ReplId};
+use hive_operations::restore::{RdbFile, nothing_restored, restore};
+use hive_operations::{Refusal, find_replica};
 use hive_redis::rdb::{
     self, ForwardRdbError, MAX_METADATA_BYTES, RdbChunk, RdbMetadata, RdbVersion, forward_validated,
 };
 use hive_redis::{LocalRedisStatus, MemoryInfo};
-use hive_status::admin::{AdminReply, Requester, RoutedReply};
-use tokio::sync::{mpsc, oneshot};
+use hive_status::admin::{Requester, RoutedReply};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::spawn_blocking;
-use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
+use crate::backup::store::{BackupFile, BackupStore};
 use crate::fake_master::FakeMaster;
-use crate::replacer::{DataChange, DataReplacer, flatten_reply};
+use crate::local_node::LocalNode;
 
-/// How long the election may take to notice the new data after Redis has received the file and
-/// closed the connection.
-const RESTORE_GRACE: Duration = Duration::from_secs(5);
 /// How many chunks of the file may wait in each queue between the client and Redis.
 const UPLOAD_QUEUE_CHUNKS: usize = 4;
 
@@ -46,147 +39,164 @@ pub struct RestoreRequest {
     pub reply: oneshot::Sender<RoutedReply>,
 }
 
-/// Serves restore requests, one at a time.
-pub(crate) async fn run(replacer: DataReplacer, mut requests: mpsc::Receiver<RestoreRequest>) {
+/// Serves the restore requests of the hive called `name`, one at a time.
+pub(crate) async fn run(
+    node: LocalNode,
+    name: String,
+    mut requests: mpsc::Receiver<RestoreRequest>,
+) {
     while let Some(request) = requests.recv().await {
-        handle_request(&replacer, request).await;
+        handle_request(&node, &name, request).await;
     }
 }
 
-async fn handle_request(replacer: &DataReplacer, request: RestoreRequest) {
+async fn handle_request(node: &LocalNode, name: &str, request: RestoreRequest) {
     let RestoreRequest { hive, file, requester, discard, start_upload, reply } = request;
-    let requester_name = requester.to_string();
-    let name = replacer.status.borrow().name.clone();
-    let replica = if matches_hive_name(&name, &hive) {
-        replacer.wait_for_replica().await
+    let from = requester.to_string();
+    let replica = if matches_hive_name(name, &hive) {
+        find_replica(node).await
     } else {
         let name = name.trim_end_matches('.');
-        let reason = format!("this hive has the name '{name}', not '{hive}'");
-        Err((AdminResult::Conflict, reason))
+        Err((AdminResult::Conflict, format!("this hive has the name '{name}', not '{hive}'")))
     };
     let result = match replica {
-        Err(refusal) => Err(refusal),
-        Ok(Some(other_node)) => {
-            let _ = reply.send(RoutedReply::Redirect(other_node));
-            return;
+        Err(refusal) => Err(nothing_restored(refusal)),
+        // The client may have disconnected.
+        Ok(replica) if replica != node.me => {
+            return drop(reply.send(RoutedReply::Redirect(replica.ip)));
         }
-        Ok(None) => {
-            tracing::info!(
-                event = "restore_began",
-                file,
-                from = requester_name,
-                "restoring a file"
-            );
-            let description = format!("{requester_name} restored {file}");
-            let change = DataChange { kind: "restored", description, requester };
-            restore(replacer, start_upload, discard, change).await
+        Ok(_) => {
+            tracing::info!(event = "restore_began", file, from, "restoring a file");
+            let mut upload =
+                FileTransfer::new(node, FileSource::Upload(Some(start_upload), &reply));
+            restore(node, &mut upload, discard).await.map(|replaced| {
+                node.record_change(
+                    "restored",
+                    &format!("{from} restored {file}"),
+                    Some(requester),
+                    &replaced,
+                )
+            })
         }
     };
     match &result {
-        Ok(text) => tracing::info!(event = "restored", reason = text, "restored a file"),
-        Err((_, reason)) => tracing::warn!(
-            event = "restore_failed",
-            file,
-            from = requester_name,
-            reason = reason,
-            "restored nothing"
-        ),
+        Ok(reason) => tracing::info!(event = "restored", reason, "restored a file"),
+        Err((_, reason)) => {
+            tracing::warn!(event = "restore_failed", file, from, reason, "restored nothing")
+        }
     }
-    let result =
-        result.map_err(|(result, reason)| (result, format!("nothing was restored: {reason}")));
-    // The client may have disconnected.
     let _ = reply.send(RoutedReply::Local(result));
 }
 
-/// Checks the file, saves the present data, loads the file, and waits until the local Redis is the
-/// master. Returns the result as a sentence.
-async fn restore(
-    replacer: &DataReplacer,
-    start_upload: oneshot::Sender<mpsc::Sender<RdbChunk>>,
-    discard: bool,
-    change: DataChange,
-) -> AdminReply {
-    let unusable = |reason: String| (AdminResult::Ineligible, reason);
-    let failed = |reason: String| (AdminResult::Failed, reason);
-    let status_before = replacer.status.borrow().clone();
-    replacer.check_may_replace(discard)?;
-    let fake_master = FakeMaster::listen(&replacer.redis.access).await.map_err(unusable)?;
-    let (chunks_tx, mut chunks) = upload_channel();
-    let client_left = || failed("the client has left".to_owned());
-    start_upload.send(chunks_tx).map_err(|_| client_left())?;
-    let head = read_file_head(&mut chunks).await.ok_or_else(client_left)?;
-    let metadata = RdbMetadata::parse(&head.bytes).map_err(|error| unusable(error.to_string()))?;
-    check_loadable(&replacer.redis_status.borrow(), &metadata, false).map_err(unusable)?;
-    let saved_file = replacer.save_existing_data(discard).await?;
-    let make_request = |from, replid| {
-        AdminRequest::Operation(hive_election::OperationRequest::Restore { from, replid })
-    };
-    load_file(replacer, fake_master, head, chunks, make_request).await?;
-    let takeover = replacer.wait_for_takeover(&status_before, change, saved_file.as_deref()).await;
-    if takeover.is_err() {
-        // The restored Redis did not become the master, so clients continue to write to the old
-        // data. End the restore, so that the restored copy cannot win a later election.
-        let _ = replacer
-            .submit(AdminRequest::Operation(hive_election::OperationRequest::EndRestore))
-            .await?
-            .await;
-    }
-    takeover
+enum FileSource<'a> {
+    /// The channels [`RestoreRequest::start_upload`] and [`RestoreRequest::reply`].
+    Upload(Option<oneshot::Sender<mpsc::Sender<RdbChunk>>>, &'a oneshot::Sender<RoutedReply>),
+    Backup(BackupStore, BackupFile),
 }
 
-/// Validates the file while the local Redis loads it. If that fails, Redis returns to its master.
-/// `make_request` builds the election's request from the address of `fake_master` and the new
-/// replication id.
-async fn load_file(
-    replacer: &DataReplacer,
+/// A file on its way to the local Redis. Dropping this value ends the transfer.
+pub(crate) struct FileTransfer<'a> {
+    node: LocalNode,
+    source: FileSource<'a>,
+    opened: Option<OpenedFile>,
+    sending: Option<AbortOnDropHandle<()>>,
+    result: watch::Sender<Option<Result<(), Refusal>>>,
+}
+
+struct OpenedFile {
     fake_master: FakeMaster,
+    replid: ReplId,
     head: FileHead,
-    mut chunks: mpsc::Receiver<RdbChunk>,
-    make_request: impl FnOnce(RedisAddr, ReplId) -> AdminRequest,
-) -> AdminReply {
-    let failed = |reason: String| (AdminResult::Failed, reason);
-    let from = fake_master.addr().map_err(failed)?;
-    let replid = random_id();
-    let (chunks_tx, unchecked) = upload_channel();
+    rest: mpsc::Receiver<RdbChunk>,
+}
+
+impl<'a> FileTransfer<'a> {
+    fn new(node: &LocalNode, source: FileSource<'a>) -> FileTransfer<'a> {
+        let node = node.clone();
+        FileTransfer { node, source, opened: None, sending: None, result: watch::Sender::default() }
+    }
+}
+
+impl RdbFile for FileTransfer<'_> {
+    async fn open(&mut self) -> Result<(RedisAddr, ReplId), Refusal> {
+        let failed = |reason: String| (AdminResult::Failed, reason);
+        let fake_master = FakeMaster::listen(&self.node.redis.access).await.map_err(failed)?;
+        let (chunks, mut rest) = upload_channel();
+        let head = match &mut self.source {
+            FileSource::Upload(start, _) => {
+                // If the client has left, the channel is dropped, and no head arrives.
+                drop(start.take().map(|start| start.send(chunks)));
+                read_file_head(&mut rest).await.ok_or("the client has left".to_owned())
+            }
+            FileSource::Backup(_, backup) if backup.age().is_none() => Err(
+                "its time is in the future: correct the clock, or write the right time into the \
+                 name of the file"
+                    .to_owned(),
+            ),
+            FileSource::Backup(store, backup) => {
+                let (store, backup) = (store.clone(), backup.clone());
+                let sent = spawn_blocking(move || store.send(&backup, &chunks));
+                match read_file_head(&mut rest).await {
+                    Some(head) => Ok(head),
+                    None => Err(match sent.await {
+                        Ok(Err(error)) => format!("it cannot be read: {error}"),
+                        _ => "it cannot be read".to_owned(),
+                    }),
+                }
+            }
+        };
+        let head = head.map_err(failed)?;
+        let metadata = RdbMetadata::parse(&head.bytes);
+        let metadata = metadata.map_err(|error| (AdminResult::Ineligible, error.to_string()))?;
+        // A backup that this Redis cannot load is not damaged, and must not be passed over.
+        let is_backup = matches!(self.source, FileSource::Backup(..));
+        let result = if is_backup { AdminResult::Failed } else { AdminResult::Ineligible };
+        check_loadable(&self.node.redis_status.borrow(), &metadata, is_backup)
+            .map_err(|reason| (result, reason))?;
+        let (from, replid) = (fake_master.addr().map_err(failed)?, random_id());
+        self.opened = Some(OpenedFile { fake_master, replid, head, rest });
+        Ok((from, replid))
+    }
+
+    fn send(&mut self) {
+        let (Some(file), result) = (self.opened.take(), self.result.clone()) else { return };
+        let sending = async move { drop(result.send_replace(Some(send_validated(file).await))) };
+        self.sending = Some(AbortOnDropHandle::new(tokio::spawn(sending)));
+    }
+
+    fn result(&mut self) -> Option<Result<(), Refusal>> {
+        self.result.borrow().clone()
+    }
+
+    fn is_cancelled(&self) -> bool {
+        matches!(self.source, FileSource::Upload(_, reply) if reply.is_closed())
+    }
+}
+
+/// Validates the file while the local Redis receives it, and waits until Redis disconnects.
+async fn send_validated(file: OpenedFile) -> Result<(), Refusal> {
+    let OpenedFile { fake_master, replid, head, mut rest } = file;
+    let (chunks, unchecked) = upload_channel();
     let (checked_tx, checked) = upload_channel();
     let check = spawn_blocking(move || forward_validated(unchecked, &checked_tx));
     let forward = async move {
-        let mut sent = chunks_tx.send(RdbChunk::Bytes(head.bytes)).await.is_ok();
+        let mut sent = chunks.send(RdbChunk::Bytes(head.bytes)).await.is_ok();
         if head.is_whole_file {
-            sent = sent && chunks_tx.send(RdbChunk::End).await.is_ok();
+            sent = sent && chunks.send(RdbChunk::End).await.is_ok();
         }
-        while sent && let Some(chunk) = chunks.recv().await {
-            sent = chunks_tx.send(chunk).await.is_ok();
+        while sent && let Some(chunk) = rest.recv().await {
+            sent = chunks.send(chunk).await.is_ok();
         }
     };
     let forward = AbortOnDropHandle::new(tokio::spawn(forward));
-    let mut loaded = replacer.start_loading(make_request(from, replid)).await?;
-    let send_result = tokio::select! { biased;
-        reply = &mut loaded => return flatten_reply(reply),
-        sent = fake_master.send_rdb(replid, random_id(), checked) => sent,
+    let Err(reason) = fake_master.send_rdb(replid, random_id(), checked).await else {
+        return Ok(());
     };
     drop(forward);
-    if send_result.is_ok()
-        && let Ok(reply) = timeout(RESTORE_GRACE, &mut loaded).await
-    {
-        return flatten_reply(reply);
-    }
-    // The connection is closed, so no more of the file can arrive: end the restore.
-    let _ = replacer
-        .submit(AdminRequest::Operation(hive_election::OperationRequest::EndRestore))
-        .await?
-        .await;
-    if let Ok(Ok(Ok(text))) = timeout(RESTORE_GRACE, loaded).await {
-        return Ok(text);
-    }
-    let check_error = check.await.ok().and_then(Result::err);
-    Err(match (send_result, check_error) {
-        (Ok(()), _) => failed("Redis could not load the file: see its log".to_owned()),
-        (Err(_), Some(ForwardRdbError::Damaged(error))) => {
-            (AdminResult::Ineligible, error.to_string())
-        }
+    Err(match check.await {
+        Ok(Err(ForwardRdbError::Damaged(error))) => (AdminResult::Ineligible, error.to_string()),
         // The file itself may be valid: the upload broke off, or Redis disconnected.
-        (Err(reason), _) => failed(reason),
+        _ => (AdminResult::Failed, reason),
     })
 }
 

@@ -16,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::atomic_file::{TEMP_SUFFIX, TempFile};
+use super::key_dump::dump_keys;
 use super::transfer::{FullSyncHeader, RdbChunk, receive_rdb};
 use crate::client::{Connector, Endpoint};
 use crate::diagnostics::StatusRegistry;
@@ -77,7 +78,12 @@ pub(crate) struct RescueTask {
 }
 
 impl RescueTask {
-    pub fn spawn(order_id: u64, connector: Connector, rescue_dir: RescueDirectory) -> RescueTask {
+    pub fn spawn(
+        order_id: u64,
+        connector: Connector,
+        is_detached: bool,
+        rescue_dir: RescueDirectory,
+    ) -> RescueTask {
         let (result_tx, result_rx) = oneshot::channel();
         let finished = CancellationToken::new();
         let endpoint = connector.endpoint.clone();
@@ -85,7 +91,10 @@ impl RescueTask {
         let task = async move {
             let write =
                 move |header, chunks| rescue_dir.write(header, SpacePolicy::EvictOldest, chunks);
-            let _ = result_tx.send(receive_rdb(connector, COPY_STALL_TIMEOUT, write).await);
+            let _ = result_tx.send(match is_detached {
+                true => dump_keys(connector, write).await,
+                false => receive_rdb(connector, COPY_STALL_TIMEOUT, write).await,
+            });
             drop(finished_guard);
         };
         RescueTask {

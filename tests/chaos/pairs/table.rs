@@ -108,15 +108,6 @@ impl Row {
         [mode.name(), operation.name(), fault.name(), way_in.name(), server.name()]
     }
 
-    /// Whether this row meets a known limit: in a durable hive, a fault while new data is in one
-    /// copy only stops writes or loses that data. Only a run of the whole table includes such rows.
-    pub fn may_fail(self) -> bool {
-        use Operation::{Import, Promotion, Restore};
-        self.mode.is_durable()
-            && matches!(self.operation, Restore | Import | Promotion)
-            && self.fault != Fault::None
-    }
-
     /// The value of `HIVE_PAIRS` that selects this row.
     pub fn name(self) -> String {
         self.names().join(",")

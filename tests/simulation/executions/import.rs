@@ -1,138 +1,115 @@
-//! A replica follows a source server outside of the hive, whose data replaces that of the hive at
-//! the cutover (ELECTION 2.12). Or another hive takes over the data of this hive (ELECTION 2.14).
+//! A replica follows an old server outside of the hive, whose data replaces that of the hive at the
+//! cutover (ELECTION 2.12). Or another hive takes over the data of this hive (ELECTION 2.14).
+//!
+//! A client writes to the old server all the time.
 
 use std::time::Duration;
 
 use hive_election::{AdminRequest, AdminResult, RedisAddr, RedisOrder};
-use hive_simulation::history::Dataset;
+use hive_operations::import::CutoverOptions;
 use hive_simulation::network::{PathState, Ports};
-use hive_simulation::scenario::{A, B, C, LOADER_ADDR, default_config, run_scenario};
+use hive_simulation::operations::Operation;
+use hive_simulation::scenario::{A, B, C, default_config, run_scenario};
 use hive_simulation::world::{MS, SEC, World};
 
 use crate::executions::{leader_first, one_sync_replica, quorum_of_two, two_sync_replicas};
 
-/// Executes writes on the source server, the host `old`. Returns its data.
-fn write_to_source(w: &mut World, old: usize, writes: usize) -> Dataset {
-    for _ in 0..writes {
-        let redis = &mut w.hosts[old].redis;
-        w.history.write(&mut redis.data);
-        redis.advance_offset(100);
-    }
-    w.send_stream_to_all(old);
-    w.hosts[old].redis.data
+const PLAIN: CutoverOptions = CutoverOptions { hold: Duration::ZERO, force: false };
+const FORCED: CutoverOptions = CutoverOptions { force: true, ..PLAIN };
+const HELD: CutoverOptions = CutoverOptions { hold: Duration::from_secs(2), ..PLAIN };
+
+/// Lets this host import, and waits until it follows the writes of the old server.
+fn start_import(w: &mut World, host: usize) -> Operation {
+    let import = w.import(host);
+    w.expect(10 * SEC, "the replica has the copy", |_| import.progress().is_complete);
+    // The stream may start a second after the load.
+    w.run_for(1_100 * MS);
+    import
 }
 
-/// Lets this host import from a new source server with ten keys. Returns the host of that server
-/// and the token of the request.
-fn start_import(w: &mut World, host: usize) -> (usize, u64) {
-    let (old, _) = w.add_loader(10);
-    w.expect_in_sync(host);
-    let token = w.admin_request(
-        host,
-        AdminRequest::Operation(hive_election::OperationRequest::Import { from: LOADER_ADDR }),
-    );
-    (old, token)
+/// Starts three nodes with some data, and an import on B.
+fn prepare_cutover(w: &mut World) -> Operation {
+    w.start_hive_at_once();
+    w.write_some(A, 30);
+    start_import(w, B)
 }
 
-fn expect_imported(w: &mut World, host: usize, data: Dataset) {
-    w.expect(5 * SEC, "the replica has all data of the source server", |w| {
-        w.hosts[host].redis.data == data && !w.hosts[host].redis.is_loading()
-    });
+/// Requests the cutover, and runs until it has detached the old server.
+fn detach_old_server(w: &mut World, import: &Operation, options: CutoverOptions) {
+    import.request_cutover(options);
+    w.expect(SEC, "the old server is detached", |w| w.is_detached(w.old_server().host));
 }
 
-/// Requests the cutover, and returns the token.
-fn request_cutover(w: &mut World, host: usize) -> u64 {
-    let replid = w.hosts[host].redis.replid;
-    w.admin_request(
-        host,
-        AdminRequest::Operation(hive_election::OperationRequest::Cutover {
-            replid,
-            dry_run: false,
-        }),
-    )
+/// Asserts that all nodes end with every write that the old server has acknowledged.
+fn assert_imported(w: &mut World) {
+    w.expect_restored(w.old_server().acknowledged);
+    w.assert_converges_without_loss(15 * SEC);
+    assert!(!w.old_server_accepts_writes());
 }
 
-/// Requests the cutover, and waits for its result.
-fn cut_over(w: &mut World, host: usize) -> Option<AdminResult> {
-    let token = request_cutover(w, host);
-    w.expect(SEC, "the request is answered", |w| w.admin_result(token).is_some());
-    w.admin_result(token)
+fn cut_over(w: &mut World, import: &Operation, options: CutoverOptions) {
+    import.request_cutover(options);
+    assert_eq!(w.expect_result(import), Ok(()));
 }
 
-/// A replica follows the source server while clients write to both sides. Its copy must not replace
-/// the data of the hive before the cutover, and must replace it afterwards.
+fn expect_refusal(w: &mut World, import: &Operation, reason: &str) {
+    w.expect(60 * SEC, "the cutover is refused", |_| import.refusal().is_some());
+    let refusal = import.refusal().unwrap_or_default();
+    assert!(refusal.contains(reason), "{refusal}");
+}
+
+/// Clients write to both sides. The copy must not replace the data of the hive before the cutover,
+/// and must replace it afterwards.
 #[test]
 fn x66_a_replica_follows_an_old_server_until_the_cutover() {
     run_scenario(3, default_config, |w| {
-        w.start_hive();
-        w.write_some(A, 30);
-        let (old, token) = start_import(w, B);
-        let data = write_to_source(w, old, 200);
-        expect_imported(w, B, data);
+        let import = prepare_cutover(w);
         w.write_some(A, 5);
         w.assert_always(3 * SEC, "the master stays", |w| w.is_master(A));
-        assert_eq!(w.admin_result(token), None);
-        let data = write_to_source(w, old, 20);
-        expect_imported(w, B, data);
-        w.run_for(300 * MS);
-        assert_eq!(cut_over(w, B), Some(AdminResult::Done));
-        w.expect(SEC, "the copy counts", |w| w.admin_result(token) == Some(AdminResult::Done));
-        w.expect_restored(data);
+        cut_over(w, &import, if w.config.seed.is_multiple_of(3) { HELD } else { PLAIN });
         assert!(w.is_master(B));
-        w.assert_converges_to(5 * SEC, data);
+        w.assert_always(5 * SEC, "the old server refuses writes", |w| {
+            !w.old_server_accepts_writes()
+        });
+        assert_imported(w);
     });
 }
 
-/// The importing node is cut off at the cutover, and the import is ended before any leader has
-/// taken over the imported data. A restored file would be discarded then, but imported data must
-/// still win, because the source server may be gone.
+/// The importing node is cut off at the cutover for longer than the command waits. A restored file
+/// would be discarded then, but imported data must still win, because the old server may be gone.
 #[test]
 fn imported_data_is_not_discarded() {
     run_scenario(3, quorum_of_two, |w| {
-        w.start_hive_at_once();
-        let (old, token) = start_import(w, B);
-        let data = write_to_source(w, old, 200);
-        expect_imported(w, B, data);
-        w.run_for(300 * MS);
-        [A, C].into_iter().for_each(|host| w.partition(host, B, Ports::Both));
-        assert_eq!(cut_over(w, B), Some(AdminResult::Done));
-        w.expect(SEC, "the copy counts", |w| w.admin_result(token) == Some(AdminResult::Done));
-        w.run_up_to(3 * SEC);
-        w.admin_request(B, AdminRequest::Operation(hive_election::OperationRequest::EndRestore));
-        w.run_up_to(SEC);
+        let import = prepare_cutover(w);
+        detach_old_server(w, &import, PLAIN);
+        w.partition_groups(&[A, C], &[B]);
+        w.expect_failure(&import, "If the hive keeps its earlier data");
+        assert_eq!(w.operations.closed_problems, [A]);
         w.heal_network();
-        w.expect_restored(data);
-        w.assert_converges_to(15 * SEC, data);
+        assert_imported(w);
+        w.expect(5 * SEC, "the problem ends", |w| w.operations.closed_problems.is_empty());
     });
 }
 
-/// An import with `--sync-replicas 1`. The other replica must keep confirming writes meanwhile, and
-/// no write after the cutover may be lost when a node dies.
+/// An import with `--sync-replicas 1`. The other replica must keep confirming writes meanwhile. The
+/// importing node dies as soon as the cutover has succeeded, so another node must have its data.
 #[test]
 fn x90_an_import_with_sync_replicas() {
     run_scenario(3, one_sync_replica, |w| {
         w.start_sync_hive();
-        let old = w.agreed_master().expect("there is a master");
-        let (importer, other) = ((old + 1) % 3, (old + 2) % 3);
+        let [old, importer, _] = leader_first(w, [A, B, C]);
         w.write_some(old, 30);
-        let (server, token) = start_import(w, importer);
-        let data = write_to_source(w, server, 200);
-        expect_imported(w, importer, data);
-        w.run_for(SEC);
+        let import = start_import(w, importer);
         let before = w.history.acknowledged();
         w.start_writer(old);
         w.run_for(SEC);
         assert!(w.history.acknowledged() > before + 20, "writes are acknowledged");
-        w.run_up_to(300 * MS);
-        assert_eq!(cut_over(w, importer), Some(AdminResult::Done));
-        w.expect(SEC, "the copy counts", |w| w.admin_result(token) == Some(AdminResult::Done));
-        w.expect(3 * SEC, "the importing node leads", |w| w.is_master(importer));
+        w.config.transfer_time = (SEC, 2 * SEC);
+        cut_over(w, &import, PLAIN);
+        w.crash_node(importer);
         w.run_up_to(SEC);
-        w.crash_node(other);
-        w.run_up_to(SEC);
-        w.start_node(other);
-        w.expect_restored(data);
-        w.assert_no_loss_in_lineage(10 * SEC);
+        w.start_node(importer);
+        assert_imported(w);
     });
 }
 
@@ -142,13 +119,11 @@ fn x90_an_import_with_sync_replicas() {
 fn an_import_does_not_stop_writes() {
     run_scenario(3, two_sync_replicas, |w| {
         w.start_sync_hive();
-        let old = w.agreed_master().expect("there is a master");
+        let [old, importer, _] = leader_first(w, [A, B, C]);
         w.write_some(old, 30);
-        let (_, token) = start_import(w, (old + 1) % 3);
-        w.expect(SEC, "the import is refused", |w| {
-            w.admin_result(token) == Some(AdminResult::Ineligible)
-        });
-        w.invariants.restored_lineage = None;
+        w.run_for(500 * MS);
+        let import = w.import(importer);
+        w.expect_failure(&import, "writes to the hive would wait");
         w.assert_converges_without_loss(5 * SEC);
     });
 }
@@ -158,50 +133,38 @@ fn an_import_does_not_stop_writes() {
 #[test]
 fn x67_the_master_dies_during_an_import() {
     run_scenario(3, default_config, |w| {
-        w.start_hive();
-        w.write_some(A, 30);
+        let import = prepare_cutover(w);
         let expected = w.data(A);
-        let (old, _) = start_import(w, B);
-        let data = write_to_source(w, old, 200);
-        expect_imported(w, B, data);
         w.run_up_to(SEC);
         w.crash_node(A);
         w.expect(10 * SEC, "C leads with the data of the hive", |w| w.is_master(C));
         assert!(w.history.is_prefix(expected, w.data(C)));
         w.start_node(A);
         w.run_for(5 * SEC);
-        assert!(
-            w.is_master(C) && w.hosts[B].redis.data == data,
-            "B still follows the source server"
-        );
-        assert_eq!(cut_over(w, B), Some(AdminResult::Done));
-        w.expect_restored(data);
-        w.assert_converges_to(10 * SEC, data);
+        assert!(w.is_master(C));
+        cut_over(w, &import, PLAIN);
+        assert_imported(w);
     });
 }
 
-/// The source server dies, and the import is ended without a cutover. The half-imported data must
-/// not replace anything, and a later cutover must be refused.
+/// The old server dies. Only `--force` takes the copy then, and an abort changes nothing.
 #[test]
 fn x68_an_import_that_ends_early_changes_nothing() {
     run_scenario(3, default_config, |w| {
-        w.start_hive();
-        w.write_some(A, 30);
-        let expected = w.data(A);
-        let (old, token) = start_import(w, B);
-        let data = write_to_source(w, old, 200);
-        expect_imported(w, B, data);
-        w.invariants.restored_lineage = None;
+        let import = prepare_cutover(w);
+        let mut expected = w.data(A);
+        w.crash_redis(w.old_server().host);
         w.run_up_to(SEC);
-        w.crash_redis(old);
-        w.run_up_to(SEC);
-        w.admin_request(B, AdminRequest::Operation(hive_election::OperationRequest::EndRestore));
-        w.expect(SEC, "the request is answered", |w| {
-            w.admin_result(token) == Some(AdminResult::Failed)
-        });
-        w.assert_always(3 * SEC, "the master stays", |w| w.is_master(A));
+        import.request_cutover(PLAIN);
+        expect_refusal(w, &import, "add --force");
+        if w.config.seed.is_multiple_of(3) {
+            expected = w.data(B);
+            cut_over(w, &import, FORCED);
+        } else {
+            import.cancel();
+            w.assert_always(3 * SEC, "the master stays", |w| w.is_master(A));
+        }
         w.assert_converges_to(5 * SEC, expected);
-        assert_eq!(cut_over(w, B), Some(AdminResult::Conflict));
     });
 }
 
@@ -211,91 +174,240 @@ fn x68_an_import_that_ends_early_changes_nothing() {
 fn x69_two_nodes_and_the_master_dies_during_an_import() {
     run_scenario(2, default_config, |w| {
         w.start_hive();
-        let (old, _) = start_import(w, B);
-        let data = write_to_source(w, old, 200);
-        expect_imported(w, B, data);
+        let import = start_import(w, B);
         w.run_up_to(SEC);
         w.crash_node(A);
         w.run_for(2 * SEC);
-        assert_eq!(cut_over(w, B), Some(AdminResult::Done));
-        w.expect(10 * SEC, "B leads", |w| w.is_master(B));
+        cut_over(w, &import, PLAIN);
         w.start_node(A);
-        w.expect_restored(data);
-        w.assert_converges_to(10 * SEC, data);
+        assert_imported(w);
     });
 }
 
-/// Starts three nodes, and lets B import all data of the source server. Returns that data.
-fn prepare_cutover(w: &mut World) -> Dataset {
-    w.start_hive_at_once();
-    w.write_some(A, 30);
-    let (old, _) = start_import(w, B);
-    let data = write_to_source(w, old, 200);
-    expect_imported(w, B, data);
-    w.run_for(SEC);
-    data
-}
-
-/// Clients of the source server wait during the cutover, so the leader must hand over directly,
+/// Clients of the old server wait during the cutover, so the leader must hand over directly,
 /// without the delay of an election.
 #[test]
 fn x80_the_cutover_takes_milliseconds() {
     for configure in [default_config, quorum_of_two] {
         run_scenario(3, configure, |w| {
-            let data = prepare_cutover(w);
+            let import = prepare_cutover(w);
             let vote_requests = w.invariants.vote_requests;
-            request_cutover(w, B);
+            detach_old_server(w, &import, PLAIN);
             w.expect(60 * MS, "B is the master", |w| w.is_master(B));
             assert_eq!(w.invariants.vote_requests, vote_requests, "no node requests votes");
-            w.expect_restored(data);
-            w.assert_converges_to(5 * SEC, data);
+            assert_imported(w);
         });
     }
 }
 
-/// The importing node dies at any moment of the cutover. The hive may keep either data set, but
-/// must not end without a master or with different copies.
+/// The importing node dies at any moment of the cutover. The hive may keep either data set. The old
+/// server must accept writes again if, and only if, the hive does not have its data.
 #[test]
 fn x81_the_importing_node_dies_in_the_cutover() {
     for configure in [default_config, quorum_of_two] {
         run_scenario(3, configure, |w| {
-            prepare_cutover(w);
-            request_cutover(w, B);
-            w.run_up_to(60 * MS);
+            let import = prepare_cutover(w);
+            import.request_cutover(if w.config.seed.is_multiple_of(3) { HELD } else { PLAIN });
+            w.expect(SEC, "the writes are paused", |w| !w.old_server_accepts_writes());
+            let longest = w.rng.pick(&[10 * MS, 150 * MS]);
+            w.run_up_to(longest);
             w.crash_node(B);
-            w.expect(10 * SEC, "another node leads", |w| w.is_master(A) || w.is_master(C));
+            w.run_up_to(3 * SEC);
             w.start_node(B);
-            w.expect(10 * SEC, "all have the same data", World::copies_equal);
+            w.run_for(10 * SEC);
+            w.assert_converges_without_loss(10 * SEC);
+            let is_imported = w.history.is_prefix(w.old_server().acknowledged, w.data(A));
+            assert_ne!(w.old_server_accepts_writes(), is_imported);
         });
     }
 }
 
 /// The master dies, or is cut off from the importing node, at any moment of the cutover. The
-/// imported data must win all the same, because the source server accepts no more writes.
+/// imported data must win all the same, because the old server accepts no more writes.
 #[test]
 fn x82_the_master_is_lost_in_the_cutover() {
     for configure in [default_config, quorum_of_two] {
         run_scenario(3, configure, |w| {
-            let data = prepare_cutover(w);
-            request_cutover(w, B);
+            let import = prepare_cutover(w);
+            detach_old_server(w, &import, PLAIN);
             w.run_up_to(40 * MS);
             w.crash_node(A);
-            w.expect(10 * SEC, "B leads", |w| w.is_master(B));
+            assert_eq!(w.expect_result(&import), Ok(()));
             w.start_node(A);
-            w.expect_restored(data);
-            w.assert_converges_to(10 * SEC, data);
+            assert_imported(w);
         });
         run_scenario(3, configure, |w| {
-            let data = prepare_cutover(w);
-            request_cutover(w, B);
+            let import = prepare_cutover(w);
+            detach_old_server(w, &import, PLAIN);
             w.run_up_to(40 * MS);
             w.partition(A, B, Ports::Both);
             w.run_for(3 * SEC);
             w.heal_network();
-            w.expect_restored(data);
-            w.assert_converges_to(15 * SEC, data);
+            assert_imported(w);
         });
     }
+}
+
+/// The importing sidecar is suspended in a cutover with `--hold`, just before it detaches the old
+/// server. The watcher ends the pause meanwhile, so that server accepts writes even as a replica.
+#[test]
+fn a_cutover_that_was_suspended_is_undone() {
+    run_scenario(3, default_config, |w| {
+        let import = prepare_cutover(w);
+        import.request_cutover(HELD);
+        let old = w.old_server().host;
+        w.expect(SEC, "the writers are held", |w| {
+            w.hosts[old].redis.paused_until > w.now + 60 * SEC
+        });
+        w.freeze_sidecar(B, 70 * SEC);
+        w.run_for(70 * SEC);
+        expect_refusal(w, &import, "the hive has not taken over");
+        assert!(w.is_master(old) && w.old_server_accepts_writes());
+    });
+}
+
+/// The election refuses the cutover after the old server was detached. That server must be as
+/// before, also if its owner has chosen `replica-read-only no`.
+#[test]
+fn a_cutover_that_is_undone_leaves_the_old_server_as_it_was() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
+        let (old, read_only) = (w.start_old_server(), w.config.seed.is_multiple_of(3));
+        w.operations.old_server.iter_mut().for_each(|old| old.read_only = read_only);
+        let import = start_import(w, B);
+        detach_old_server(w, &import, if read_only { HELD } else { PLAIN });
+        w.admin_request(B, AdminRequest::Pause { duration: None });
+        expect_refusal(w, &import, "failovers are paused");
+        assert!(w.is_master(old) && w.old_server_accepts_writes());
+        assert_eq!(w.old_server().read_only, read_only);
+    });
+}
+
+/// The importing Redis skips a command of the old server, long before the cutover or in it. Its
+/// offset is right all the same.
+#[test]
+fn a_copy_that_has_skipped_a_command_stops_the_cutover() {
+    run_scenario(3, default_config, |w| {
+        let import = prepare_cutover(w);
+        if w.config.seed.is_multiple_of(2) {
+            w.operations.skipped_commands += 1;
+            w.expect(SEC, "the copy is not in sync", |_| import.progress().lag_bytes.is_none());
+            assert!(import.progress().obstacle.contains("could not execute 1 of"));
+            w.operations.skipped_commands = 0;
+            import.request_cutover(PLAIN);
+        } else {
+            import.request_cutover(PLAIN);
+            w.expect(SEC, "the writes are paused", |w| !w.old_server_accepts_writes());
+            w.operations.skipped_commands += 1;
+        }
+        expect_refusal(w, &import, "the copy lacks writes");
+        assert!(w.is_master(A) && w.old_server_accepts_writes());
+        w.run_for(2 * SEC);
+        cut_over(w, &import, FORCED);
+        assert_imported(w);
+    });
+}
+
+/// The importing node of a standby site dies, and another one takes its place. The promotion loses
+/// no write of the primary site, and no node imports afterwards.
+#[test]
+fn a_standby_site_keeps_a_copy_until_it_is_promoted() {
+    for configure in [default_config, one_sync_replica] {
+        run_scenario(3, configure, |w| {
+            let expect_copy = |w: &mut World| {
+                let has_copy =
+                    |w: &World| w.running_import().is_some_and(|it| it.progress().is_complete);
+                w.expect(30 * SEC, "a node copies the primary site", has_copy);
+                w.running_import().expect("an import runs")
+            };
+            (A..=C).for_each(|host| w.start_node(host));
+            w.make_standby_site();
+            let first = expect_copy(w).host();
+            w.crash_node(first);
+            let import = expect_copy(w);
+            w.start_node(first);
+            w.run_for(5 * SEC);
+            cut_over(w, &import, PLAIN);
+            w.assert_always(10 * SEC, "no node imports", |w| w.running_import().is_none());
+            assert_imported(w);
+        });
+    }
+}
+
+/// A replica of a durable hive takes over imported data, and is cut off before another node has
+/// that data: with every second seed before it leads, otherwise after. Waits until the other two
+/// nodes serve the old data. Returns one of them, and the import.
+fn cut_off_the_only_imported_copy(w: &mut World) -> (usize, Operation) {
+    w.start_sync_hive();
+    let [old_master, importer, other] = leader_first(w, [A, B, C]);
+    let import = start_import(w, importer);
+    w.write_some(other, 10);
+    w.config.transfer_time = (SEC, 2 * SEC);
+    detach_old_server(w, &import, PLAIN);
+    if w.config.seed.is_multiple_of(2) {
+        w.expect(2 * SEC, "the importing node leads", |w| w.leads(importer));
+        w.run_up_to(300 * MS);
+    }
+    w.partition_groups(&[importer], &[old_master, other]);
+    w.run_for(6 * SEC);
+    assert!(w.leads(old_master) || w.leads(other));
+    (other, import)
+}
+
+/// The other nodes confirm writes to the old data meanwhile. With every third seed all sidecars
+/// restart afterwards. Otherwise the cutover reports the loss, and the old server is reopened.
+pub fn writes_follow_a_cut_off_import(w: &mut World) {
+    let (other, import) = cut_off_the_only_imported_copy(w);
+    let before = w.history.acknowledged();
+    w.write_some(other, 20);
+    assert!(w.history.acknowledged() > before, "writes are confirmed");
+    let expected = w.data(other);
+    w.heal_network();
+    if w.config.seed.is_multiple_of(3) {
+        (A..=C).for_each(|host| w.crash_sidecar(host));
+        (A..=C).for_each(|host| w.start_sidecar(host));
+    } else {
+        w.expect_failure(&import, "Let it accept writes again");
+        w.expect(10 * SEC, "the old server is reopened", World::old_server_accepts_writes);
+    }
+    w.assert_converges_to(20 * SEC, expected);
+}
+
+#[test]
+fn imported_data_in_one_copy_loses_to_writes_that_were_confirmed_since() {
+    run_scenario(3, one_sync_replica, writes_follow_a_cut_off_import);
+}
+
+/// After a forced promotion the imported copy may be the only one with that data, so neither time
+/// nor elections may discard it.
+#[test]
+fn imported_data_in_one_copy_wins_if_nothing_was_written_since() {
+    run_scenario(3, one_sync_replica, |w| {
+        cut_off_the_only_imported_copy(w);
+        w.run_for(30 * SEC);
+        w.heal_network();
+        assert_imported(w);
+    });
+}
+
+/// The new master has the only copy of the imported data, and no node can use its Redis. It must not
+/// step down for the old data: writes wait instead.
+#[test]
+fn imported_data_in_one_copy_is_not_discarded_for_a_blocked_port() {
+    run_scenario(3, one_sync_replica, |w| {
+        w.start_sync_hive();
+        let [old_master, importer, other] = leader_first(w, [A, B, C]);
+        let import = start_import(w, importer);
+        for client in [old_master, other] {
+            w.block_redis_port(client, importer, PathState::Dropped);
+        }
+        import.request_cutover(PLAIN);
+        w.run_for(20 * SEC);
+        for client in [old_master, other] {
+            w.block_redis_port(client, importer, PathState::Open);
+        }
+        assert_imported(w);
+    });
 }
 
 /// Another hive takes over the data, and an operator takes it back while C is away. C returns
@@ -368,82 +480,4 @@ fn x85_a_hive_whose_data_is_taken_over_elects_no_master() {
             w.assert_always(3 * SEC, "the pause does not return", |w| !w.any_paused());
         });
     }
-}
-
-/// A replica of a durable hive takes over imported data, and is cut off before another node has
-/// them: with every second seed before it leads, otherwise after. Waits until the other two nodes
-/// serve the old data. Returns one of them and the imported data.
-fn cut_off_the_only_imported_copy(w: &mut World) -> (usize, Dataset) {
-    w.start_sync_hive();
-    let [old_master, importer, other] = leader_first(w, [A, B, C]);
-    let (source, _) = start_import(w, importer);
-    let imported = write_to_source(w, source, 20);
-    expect_imported(w, importer, imported);
-    w.run_for(SEC);
-    w.write_some(other, 10);
-    w.config.transfer_time = (SEC, 2 * SEC);
-    request_cutover(w, importer);
-    if w.config.seed.is_multiple_of(2) {
-        w.expect(2 * SEC, "the importing node leads", |w| w.leads(importer));
-        w.run_up_to(300 * MS);
-    }
-    w.partition_groups(&[importer], &[old_master, other]);
-    w.run_for(6 * SEC);
-    assert!(w.leads(old_master) || w.leads(other));
-    (other, imported)
-}
-
-/// The other nodes confirm writes to the old data meanwhile. With every third seed all sidecars restart afterwards.
-pub fn writes_follow_a_cut_off_import(w: &mut World) {
-    let (other, _) = cut_off_the_only_imported_copy(w);
-    w.invariants.restored_lineage = None;
-    let before = w.history.acknowledged();
-    w.write_some(other, 20);
-    assert!(w.history.acknowledged() > before, "writes are confirmed");
-    if w.config.seed.is_multiple_of(3) {
-        (A..=C).for_each(|host| w.crash_sidecar(host));
-        (A..=C).for_each(|host| w.start_sidecar(host));
-    }
-    w.heal_network();
-    w.assert_converges_without_loss(20 * SEC);
-}
-
-#[test]
-fn imported_data_in_one_copy_loses_to_writes_that_were_confirmed_since() {
-    run_scenario(3, one_sync_replica, writes_follow_a_cut_off_import);
-}
-
-/// After a forced promotion the imported copy may be the only one with that data, so neither time
-/// nor elections may discard it.
-#[test]
-fn imported_data_in_one_copy_wins_if_nothing_was_written_since() {
-    run_scenario(3, one_sync_replica, |w| {
-        let (_, imported) = cut_off_the_only_imported_copy(w);
-        w.run_for(30 * SEC);
-        w.heal_network();
-        w.expect_restored(imported);
-    });
-}
-
-/// The new master has the only copy of the imported data, and no node can use its Redis. It must not
-/// step down for the old data: writes wait instead.
-#[test]
-fn imported_data_in_one_copy_is_not_discarded_for_a_blocked_port() {
-    run_scenario(3, one_sync_replica, |w| {
-        w.start_sync_hive();
-        let [old_master, importer, other] = leader_first(w, [A, B, C]);
-        let (source, _) = start_import(w, importer);
-        let imported = write_to_source(w, source, 20);
-        expect_imported(w, importer, imported);
-        w.run_for(SEC);
-        for client in [old_master, other] {
-            w.block_redis_port(client, importer, PathState::Dropped);
-        }
-        request_cutover(w, importer);
-        w.run_for(20 * SEC);
-        for client in [old_master, other] {
-            w.block_redis_port(client, importer, PathState::Open);
-        }
-        w.expect_restored(imported);
-    });
 }

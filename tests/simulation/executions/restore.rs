@@ -1,63 +1,64 @@
 //! A file replaces the data of the hive. Either all nodes take its data and no election brings the
 //! old data back, or the restore fails and changes nothing (ELECTION 2.11, 2.13).
 
-use hive_election::{AdminRequest, AdminResult, InitialData, WaitKind, WaitReason};
+use hive_election::{AdminRequest, WaitKind, WaitReason};
 use hive_simulation::history::Dataset;
 use hive_simulation::network::Ports;
-use hive_simulation::scenario::{A, B, C, D, E, LOADER_ADDR, default_config, run_scenario};
+use hive_simulation::operations::{BackupFile, Operation};
+use hive_simulation::redis::ReplicaLink;
+use hive_simulation::scenario::{A, B, C, D, E, default_config, run_scenario};
 use hive_simulation::world::{MS, SEC, SimConfig, World};
 
-use crate::executions::one_sync_replica;
+use crate::executions::{leader_first, one_sync_replica, two_sync_replicas};
 
-/// Asks this host to load the data of the loader `file`, once its copy is in sync. Returns the
-/// token.
-fn request_restore(w: &mut World, host: usize, file: usize) -> u64 {
-    w.expect_in_sync(host);
-    let replid = w.hosts[file].redis.replid;
-    w.admin_request(
-        host,
-        AdminRequest::Operation(hive_election::OperationRequest::Restore {
-            from: LOADER_ADDR,
-            replid,
-        }),
-    )
-}
-
-/// Starts a hive and a restore on B, and runs until a random moment of the restore. Returns the
-/// data of the file.
-fn start_restore(w: &mut World) -> Dataset {
+/// Starts a hive and a restore on B, and runs until a random moment of the restore.
+fn start_restore(w: &mut World) -> (Operation, Dataset) {
     w.start_hive();
-    let (file, data) = w.add_loader(10);
-    request_restore(w, B, file);
+    let started = w.restore(B, 10);
     w.run_up_to(1_500 * MS);
-    data
+    started
 }
 
 /// Lets B finish loading a file while it is cut off, so that no leader can take the restored copy.
-fn restore_on_isolated_replica(w: &mut World) {
+fn restore_on_isolated_replica(w: &mut World) -> Operation {
     w.start_hive_at_once();
-    let (file, _) = w.add_loader(500);
-    let token = request_restore(w, B, file);
+    let (restore, data) = w.restore(B, 500);
     w.expect(2 * SEC, "B loads the file", |w| w.hosts[B].redis.is_loading());
     [A, C].into_iter().for_each(|host| w.partition(host, B, Ports::Both));
-    w.expect(5 * SEC, "the file is loaded", |w| w.admin_result(token) == Some(AdminResult::Done));
+    w.expect(5 * SEC, "the file is loaded", |w| w.data(B) == data && w.is_detached(B));
+    restore
 }
 
 /// Writes through C to the current master, which may have the old data or already the restored
-/// `data`. Returns the master and its data after the writes.
-fn write_during_restore(w: &mut World, data: Dataset) -> (usize, Dataset) {
+/// data. Returns the master and its data after the writes.
+fn write_during_restore(w: &mut World) -> (usize, Dataset) {
     let master = [A, B, C].into_iter().find(|at| w.routes_to(C, *at)).expect("there is a master");
     w.write_some(C, 20);
-    let expected = w.data(master);
-    if !w.history.is_prefix(data, expected) {
-        w.invariants.restored_lineage = None;
-    }
-    (master, expected)
+    (master, w.data(master))
+}
+
+/// Asserts that the hive ends with the data of the file if, and only if, the restore succeeds.
+fn assert_result_is_true(w: &mut World, restore: &Operation, file: Dataset) {
+    let result = w.expect_result(restore);
+    w.run_for(3 * SEC);
+    w.assert_converges_without_loss(15 * SEC);
+    let data = w.data(w.agreed_master().expect("the nodes agree"));
+    assert_eq!(w.history.is_prefix(file, data), result.is_ok(), "{result:?}");
 }
 
 fn slow_restores(config: &mut SimConfig) {
     config.transfer_time = (300 * MS, 600 * MS);
     config.load_time = (300 * MS, 600 * MS);
+}
+
+fn slow_restores_with_quorum(config: &mut SimConfig) {
+    slow_restores(config);
+    config.quorum = 2;
+}
+
+fn slow_restores_with_sync(config: &mut SimConfig) {
+    one_sync_replica(config);
+    slow_restores(config);
 }
 
 /// A replica loads a file with less data than the hive has, while clients write. The restored data
@@ -67,17 +68,14 @@ fn x56_every_node_takes_the_data_of_the_file_while_clients_write() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
         w.write_some(A, 100);
-        let (file, data) = w.add_loader(10);
-        let token = request_restore(w, B, file);
+        let (restore, data) = w.restore(B, 10);
         w.write_some(A, 20);
-        w.expect(5 * SEC, "the file is loaded", |w| {
-            w.admin_result(token) == Some(AdminResult::Done)
-        });
-        w.expect_restored(data);
+        assert_eq!(w.expect_result(&restore), Ok(()));
         assert!(w.is_master(B));
+        w.expect_restored(data);
         w.write_some(C, 5);
         w.assert_always(3 * SEC, "B stays master", |w| w.is_master(B));
-        w.assert_converges_to(5 * SEC, data);
+        w.assert_converges_without_loss(5 * SEC);
     });
 }
 
@@ -87,10 +85,7 @@ fn x56_every_node_takes_the_data_of_the_file_while_clients_write() {
 fn x57_nodes_that_were_away_take_it_too() {
     run_scenario(5, default_config, |w| {
         w.start_hive();
-        for host in [A, B, C] {
-            w.partition(host, D, Ports::Both);
-            w.partition(host, E, Ports::Both);
-        }
+        w.partition_groups(&[A, B, C], &[D, E]);
         w.expect(10 * SEC, "two leaders", |w| w.leader_count() == 2);
         w.write_some(D, 200);
         w.run_for(2 * SEC);
@@ -103,9 +98,8 @@ fn x57_nodes_that_were_away_take_it_too() {
         });
         w.start_sidecar(old);
         w.run_for(2 * SEC);
-        let (file, data) = w.add_loader(3);
-        request_restore(w, B, file);
-        w.expect(10 * SEC, "the file is loaded", |w| w.is_master(B));
+        let (restore, data) = w.restore(B, 3);
+        assert_eq!(w.expect_result(&restore), Ok(()));
         w.run_up_to(2 * SEC);
         w.heal_network();
         w.expect_restored(data);
@@ -113,14 +107,17 @@ fn x57_nodes_that_were_away_take_it_too() {
     });
 }
 
-/// The master dies at any moment of the restore. The failover must not cancel the restore or
-/// overwrite the restored copy.
+/// The master dies at any moment of the load. The failover must not cancel the restore or overwrite
+/// the restored copy.
 #[test]
 fn x58_the_master_dies_while_a_replica_loads_the_file() {
     run_scenario(3, slow_restores, |w| {
-        let data = start_restore(w);
+        w.start_hive();
+        let (restore, data) = w.restore(B, 10);
+        w.run_for(50 * MS);
+        w.run_up_to(1_500 * MS);
         w.crash_node(A);
-        w.expect(20 * SEC, "B leads, and C has its data", |w| w.copies_equal() && w.is_master(B));
+        assert_eq!(w.expect_result(&restore), Ok(()));
         w.start_node(A);
         w.expect_restored(data);
         w.assert_converges_to(10 * SEC, data);
@@ -134,18 +131,13 @@ fn x59_a_file_that_breaks_off_changes_nothing() {
     run_scenario(3, slow_restores, |w| {
         w.start_hive();
         w.write_some(A, 20);
-        let expected = w.data(A);
-        let (file, _) = w.add_loader(10);
-        let token = request_restore(w, B, file);
+        let (restore, _) = w.restore(B, 10);
+        w.run_for(MS);
         w.run_up_to(250 * MS);
-        w.crash_redis(file);
-        w.admin_request(B, AdminRequest::Operation(hive_election::OperationRequest::EndRestore));
-        w.expect(SEC, "the request is answered", |w| {
-            w.admin_result(token) == Some(AdminResult::Failed)
-        });
-        assert!(w.is_master(A));
+        w.break_upload();
+        w.expect_failure(&restore, "nothing was restored: the file did not arrive");
         w.assert_always(3 * SEC, "the master stays", |w| w.is_master(A));
-        w.assert_converges_to(5 * SEC, expected);
+        w.assert_converges_without_loss(5 * SEC);
     });
 }
 
@@ -157,15 +149,12 @@ fn x65_the_sidecar_of_the_loading_redis_restarts() {
         w.start_hive();
         w.write_some(A, 5);
         let expected = w.data(A);
-        let (file, _) = w.add_loader(500);
-        request_restore(w, B, file);
+        w.restore(B, 500);
         w.expect(2 * SEC, "B loads the file", |w| w.hosts[B].redis.is_loading());
         w.crash_sidecar(B);
-        w.crash_redis(file);
         w.run_up_to(SEC);
         w.start_sidecar(B);
         w.assert_always(3 * SEC, "the master stays", |w| w.is_master(A));
-        w.invariants.restored_lineage = None;
         w.assert_converges_to(5 * SEC, expected);
     });
 }
@@ -175,30 +164,15 @@ fn x65_the_sidecar_of_the_loading_redis_restarts() {
 #[test]
 fn x97_a_pause_begins_while_a_file_is_loaded() {
     run_scenario(3, slow_restores, |w| {
-        w.start_hive();
-        let (file, _) = w.add_loader(10);
-        let token = request_restore(w, B, file);
-        w.run_up_to(1_500 * MS);
+        let (restore, data) = start_restore(w);
         let target = w.rng.below(3);
         w.admin_request(target, AdminRequest::Pause { duration: None });
-        w.run_for(3 * SEC);
-        assert!(w.admin_result(token).is_some(), "the request is answered");
-        let taken = w.is_master(B);
-        let master = if taken { B } else { A };
+        let master = if w.expect_result(&restore).is_ok() { B } else { A };
         w.write_some(master, 20);
-        let expected = w.data(master);
         w.assert_always(3 * SEC, "the master stays", |w| w.is_master(master));
-        if !taken {
-            w.invariants.restored_lineage = None;
-        }
         w.admin_request(target, AdminRequest::Resume);
-        w.assert_converges_to(15 * SEC, expected);
+        assert_result_is_true(w, &restore, data);
     });
-}
-
-fn slow_restores_with_quorum(config: &mut SimConfig) {
-    slow_restores(config);
-    config.quorum = 2;
 }
 
 /// The restored copy is cut off until the restore has been reported as failed. When it returns, it
@@ -206,209 +180,101 @@ fn slow_restores_with_quorum(config: &mut SimConfig) {
 #[test]
 fn x98_no_leader_takes_the_restored_data_in_time() {
     run_scenario(3, slow_restores_with_quorum, |w| {
-        restore_on_isolated_replica(w);
+        let restore = restore_on_isolated_replica(w);
         w.write_some(A, 20);
         let expected = w.data(A);
-        w.run_up_to(3 * SEC);
-        w.admin_request(B, AdminRequest::Operation(hive_election::OperationRequest::EndRestore));
+        w.expect_failure(&restore, "did not become the master in time");
         w.run_up_to(SEC);
-        w.invariants.restored_lineage = None;
         w.heal_network();
         w.assert_converges_to(15 * SEC, expected);
     });
 }
 
-fn slow_restores_with_sync(config: &mut SimConfig) {
-    one_sync_replica(config);
-    slow_restores(config);
-}
-
-/// A file is restored with `--sync-replicas`, and the restoring node dies once it leads. The
-/// restored copy must win although it lacks the old writes, and no write after it may be lost.
+/// The loaded file is dropped by a pause or by a restart of its Redis. Then that Redis becomes the
+/// master with the old data, which must not count as the success of the restore.
 #[test]
-fn x88_a_file_is_restored_with_sync_replicas() {
-    run_scenario(3, slow_restores_with_sync, |w| {
-        w.start_sync_hive();
-        let old = w.agreed_master().expect("there is a master");
-        w.start_writers();
-        w.run_for(500 * MS);
-        let (file, data) = w.add_loader(10);
-        let token = request_restore(w, (old + 1) % 3, file);
-        w.expect(5 * SEC, "the file is loaded", |w| {
-            w.admin_result(token) == Some(AdminResult::Done)
-        });
-        w.expect(5 * SEC, "the restoring node leads", |w| w.is_master((old + 1) % 3));
-        let before = w.history.acknowledged();
-        w.expect(5 * SEC, "writes are acknowledged", |w| w.history.acknowledged() > before + 20);
-        w.run_up_to(SEC);
-        w.crash_node((old + 1) % 3);
-        w.run_up_to(2 * SEC);
-        w.start_node((old + 1) % 3);
-        w.stop_writers();
-        w.expect_restored(data);
-        w.assert_no_loss_in_lineage(15 * SEC);
-    });
-}
-
-/// With `--sync-replicas`, each node in turn dies during a restore. The hive may end with the old
-/// or the restored data, but must not get stuck or lose an acknowledged write of that data.
-#[test]
-fn x89_nodes_die_while_a_file_is_restored_with_sync_replicas() {
-    run_scenario(3, slow_restores_with_sync, |w| {
-        w.start_sync_hive();
-        let old = w.agreed_master().expect("there is a master");
-        w.start_writers();
-        let (file, _) = w.add_loader(10);
-        request_restore(w, (old + 1) % 3, file);
-        for host in [old + 1, old, old + 2] {
-            w.run_up_to(2 * SEC);
-            w.crash_node(host % 3);
-            w.run_up_to(SEC);
-            w.start_node(host % 3);
-            w.expect(20 * SEC, "all copies are equal", World::copies_equal);
+fn a_restore_whose_copy_was_dropped_fails_although_its_node_becomes_master() {
+    run_scenario(3, slow_restores_with_quorum, |w| {
+        let restore = restore_on_isolated_replica(w);
+        let expected = w.data(A);
+        if w.config.seed.is_multiple_of(3) {
+            w.admin_request(B, AdminRequest::Pause { duration: None });
+            w.run_for(300 * MS);
+            w.admin_request(B, AdminRequest::Resume);
+        } else {
+            w.crash_redis(B);
+            w.start_redis(B);
         }
-        w.assert_no_loss_in_lineage(15 * SEC);
-    });
-}
-
-/// The nodes run with `--restore-from`.
-fn from_backup(config: &mut SimConfig) {
-    config.restores = true;
-    slow_restores(config);
-}
-
-/// Asks this host to load a backup as the first data of an empty hive. Returns the token.
-fn request_initial_restore(w: &mut World, host: usize, file: usize) -> u64 {
-    let replid = w.hosts[file].redis.replid;
-    request_bootstrap(w, host, InitialData::Backup { from: LOADER_ADDR, replid })
-}
-
-/// Gives an empty hive its first data, as a sidecar does that has just compared all backups.
-fn request_bootstrap(w: &mut World, host: usize, data: InitialData) -> u64 {
-    let peers = w.running_sidecar(host).election.status().peers;
-    let compared_peers = peers.iter().filter(|peer| peer.reachable).count();
-    w.admin_request(
-        host,
-        AdminRequest::Operation(hive_election::OperationRequest::Bootstrap {
-            data,
-            compared_peers,
-        }),
-    )
-}
-
-/// An empty hive with `--restore-from` starts, and the node that loads the backup dies at any
-/// moment. No empty node may lead meanwhile, or the backup would never be loaded.
-#[test]
-fn x83_an_empty_hive_begins_with_a_backup() {
-    run_scenario(3, from_backup, |w| {
-        (0..3).for_each(|host| w.start_node(host));
-        w.assert_always(12 * SEC, "no node leads without data", |w| w.leader_count() == 0);
-        let (file, data) = w.add_loader(50);
-        request_initial_restore(w, B, file);
-        w.run_up_to(1_500 * MS);
-        w.crash_node(B);
-        w.run_up_to(SEC);
-        w.start_node(B);
-        w.run_for(3 * SEC);
-        if w.agreed_leader().is_none() {
-            w.assert_always(3 * SEC, "no node leads without data", |w| w.leader_count() == 0);
-            request_initial_restore(w, B, file);
-        }
-        w.expect_restored(data);
-        w.assert_converges_to(10 * SEC, data);
-    });
-}
-
-/// All servers have restarted, and only the last node in the ranking has loaded data from its disk.
-/// That data must become the data of the hive, and no empty node may lead before.
-#[test]
-fn an_empty_hive_begins_with_data_from_a_disk() {
-    run_scenario(3, from_backup, |w| {
-        (0..3).for_each(|host| w.start_node(host));
-        w.run_for(3 * SEC);
-        let (_, data) = w.add_loader(50);
-        w.hosts[C].redis.data = data;
-        w.assert_always(3 * SEC, "no node leads before the first data is chosen", |w| {
-            w.leader_count() == 0
-        });
-        request_bootstrap(w, C, InitialData::Disk);
-        w.expect_restored(data);
-        w.assert_converges_to(10 * SEC, data);
-    });
-}
-
-/// An empty hive waits without a limit for a silent node, which may have a newer backup. The text
-/// of the wait reason must tell the operator the cause and the way out.
-#[test]
-fn an_empty_hive_names_the_node_whose_backups_it_waits_for() {
-    run_scenario(3, from_backup, |w| {
-        [A, B].into_iter().for_each(|host| w.partition(host, C, Ports::Both));
-        [A, B].into_iter().for_each(|host| w.start_node(host));
-        w.run_for(15 * SEC);
-        let WaitReason { kind, text } = w.running_sidecar(A).election.status().wait_reason;
-        assert_eq!(kind, WaitKind::Node, "{text}");
-        assert!(text.contains("is silent") && text.contains("remove its address"), "{text}");
-    });
-}
-
-/// C may have the newest backup. A must not choose the first data while it only reaches the empty
-/// Redis of C, nor by a comparison that it made before it heard C.
-#[test]
-fn an_empty_hive_does_not_begin_without_the_backups_of_a_late_node() {
-    run_scenario(3, from_backup, |w| {
-        let result_without_c = |w: &mut World| {
-            w.run_for(5 * SEC);
-            let request = AdminRequest::Operation(hive_election::OperationRequest::Bootstrap {
-                data: InitialData::Empty,
-                compared_peers: 1,
-            });
-            let token = w.admin_request(A, request);
-            w.run_for(SEC);
-            w.admin_result(token)
-        };
-        [A, B].into_iter().for_each(|host| w.partition(host, C, Ports::Peer));
-        (0..3).for_each(|host| w.start_node(host));
-        assert_eq!(result_without_c(w), Some(AdminResult::Conflict), "C is not heard");
+        w.run_for(300 * MS);
         w.heal_network();
-        assert_eq!(result_without_c(w), Some(AdminResult::Conflict), "C was not compared");
-        let token = request_bootstrap(w, A, InitialData::Empty);
-        w.run_for(SEC);
-        assert_eq!(w.admin_result(token), Some(AdminResult::Done));
+        w.expect(10 * SEC, "B has the old data again", World::copies_equal);
+        w.expect_in_sync(B);
+        w.admin_request(B, AdminRequest::Switchover { to: Some(w.hosts[B].ip) });
+        w.expect(10 * SEC, "B is the master", |w| w.agreed_master() == Some(B));
+        w.expect_failure(&restore, "nothing was restored");
+        w.assert_converges_to(5 * SEC, expected);
     });
 }
 
-/// The node with the data is cut off and missing from DNS, so the empty nodes load a backup. When
-/// that node returns, the older backup must not replace its data.
+/// The person ends the command while no leader can take the loaded copy.
 #[test]
-fn a_backup_does_not_replace_data() {
-    run_scenario(3, from_backup, |w| {
-        (0..3).for_each(|host| w.start_node(host));
-        w.run_for(3 * SEC);
-        (0..3).for_each(|host| _ = request_bootstrap(w, host, InitialData::Empty));
-        w.expect(10 * SEC, "the hive begins without data", World::copies_equal);
-        let old = w.agreed_master().expect("there is a master");
-        w.write_some(old, 100);
-        let expected = w.data(old);
-        w.hosts[old].listed = false;
-        let others = [A, B, C].into_iter().filter(|host| *host != old);
-        for host in others.clone() {
-            w.partition(old, host, Ports::Both);
-            w.crash_node(host);
-        }
-        w.run_for(2 * SEC);
-        others.clone().for_each(|host| w.start_node(host));
-        w.run_for(5 * SEC);
-        let (file, _) = w.add_loader(10);
-        w.invariants.restored_lineage = None;
-        request_initial_restore(
-            w,
-            others.clone().next_back().expect("there are two other nodes"),
-            file,
-        );
-        w.run_up_to(2 * SEC);
-        w.hosts[old].listed = true;
+fn a_restore_that_the_person_has_ended_does_not_complete_later() {
+    run_scenario(3, slow_restores_with_quorum, |w| {
+        let restore = restore_on_isolated_replica(w);
+        restore.cancel();
+        w.run_for(100 * MS);
+        w.write_some(A, 20);
+        let expected = w.data(A);
         w.heal_network();
+        w.expect_failure(&restore, "the client has left");
         w.assert_converges_to(15 * SEC, expected);
+    });
+}
+
+/// The person ends the command just when the leader may begin to hand over. With slow frames, the
+/// leader hands over before it hears that the copy is revoked.
+#[test]
+fn a_restore_that_is_ended_at_the_last_moment_has_a_true_result() {
+    run_scenario(3, slow_restores, |w| {
+        w.start_hive();
+        w.net.extra_latency = 40 * MS;
+        let (restore, data) = w.restore(B, 10);
+        w.expect(5 * SEC, "the file is loaded", |w| w.data(B) == data);
+        w.run_up_to(150 * MS);
+        restore.cancel();
+        assert_result_is_true(w, &restore, data);
+    });
+}
+
+/// An import has passed its checks when a restore begins on the same node, and then fails. Its end
+/// must not end the restore.
+#[test]
+fn a_failing_import_does_not_cancel_a_restore() {
+    run_scenario(3, slow_restores, |w| {
+        w.start_hive();
+        w.config.rescue = true;
+        let import = w.import(B);
+        w.run_for(50 * MS);
+        w.config.rescue = false;
+        let (restore, data) = w.restore(B, 10);
+        assert!(w.expect_result(&import).is_err());
+        assert!(w.hosts[B].redis.follows_loader(), "the import ends during the restore");
+        assert_eq!(w.expect_result(&restore), Ok(()));
+        w.expect_restored(data);
+    });
+}
+
+/// A restore and a switchover to the same node begin at about the same time. That node must not be
+/// promoted by an `INFO` from before the load.
+#[test]
+fn a_restore_begins_during_a_switchover_to_its_node() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
+        w.write_some(A, 20);
+        w.admin_request(A, AdminRequest::Switchover { to: Some(w.hosts[B].ip) });
+        w.run_up_to(15 * MS);
+        let (restore, data) = w.restore(B, 10);
+        assert_result_is_true(w, &restore, data);
     });
 }
 
@@ -417,10 +283,13 @@ fn a_backup_does_not_replace_data() {
 #[test]
 fn x114_the_node_that_loads_a_file_is_suspended() {
     run_scenario(3, slow_restores, |w| {
-        let data = start_restore(w);
+        w.start_hive();
+        w.restore(B, 10);
+        w.run_for(50 * MS);
+        w.run_up_to(1_500 * MS);
         w.freeze_sidecar(B, 30 * SEC);
         w.run_for(5 * SEC);
-        let (master, expected) = write_during_restore(w, data);
+        let (master, expected) = write_during_restore(w);
         w.run_for(25 * SEC);
         w.assert_always(3 * SEC, "the master stays", |w| w.is_master(master));
         w.assert_converges_to(15 * SEC, expected);
@@ -438,7 +307,6 @@ fn x115_the_sidecar_beside_the_restored_copy_restarts() {
         w.crash_sidecar(B);
         w.write_some(A, 20);
         let expected = w.data(A);
-        w.invariants.restored_lineage = None;
         w.heal_network();
         w.run_up_to(3 * SEC);
         w.start_sidecar(B);
@@ -451,12 +319,253 @@ fn x115_the_sidecar_beside_the_restored_copy_restarts() {
 #[test]
 fn x115_the_restoring_sidecar_restarts_at_any_moment() {
     run_scenario(3, slow_restores, |w| {
-        let data = start_restore(w);
+        start_restore(w);
         w.crash_sidecar(B);
         w.run_for(3 * SEC);
-        let (_, expected) = write_during_restore(w, data);
+        let (_, expected) = write_during_restore(w);
         w.start_sidecar(B);
         w.run_for(3 * SEC);
+        w.assert_converges_to(15 * SEC, expected);
+    });
+}
+
+// --- With `--sync-replicas` ---
+
+/// The restoring node dies as soon as the restore has succeeded. Other members must have its data
+/// by then, and no write after the restore may be lost.
+#[test]
+fn x88_a_file_is_restored_with_sync_replicas() {
+    let with_two = |config: &mut SimConfig| {
+        two_sync_replicas(config);
+        slow_restores(config);
+    };
+    for configure in [slow_restores_with_sync, with_two] {
+        run_scenario(3, configure, |w| {
+            w.start_sync_hive();
+            let [_, host, _] = leader_first(w, [A, B, C]);
+            w.start_writers();
+            w.run_for(500 * MS);
+            let (restore, data) = w.restore(host, 10);
+            assert_eq!(w.expect_result(&restore), Ok(()));
+            let holders = (A..=C).filter(|at| w.history.is_prefix(data, w.data(*at))).count();
+            assert!(holders > w.config.sync_replicas as usize, "{holders} copies");
+            w.crash_node(host);
+            w.run_up_to(2 * SEC);
+            w.start_node(host);
+            w.stop_writers();
+            w.expect_restored(data);
+            w.assert_converges_without_loss(15 * SEC);
+        });
+    }
+}
+
+/// Each node in turn dies during a restore. The hive may end with the old or the restored data, but
+/// must not get stuck or lose an acknowledged write.
+#[test]
+fn x89_nodes_die_while_a_file_is_restored_with_sync_replicas() {
+    run_scenario(3, slow_restores_with_sync, |w| {
+        w.start_sync_hive();
+        let [old, host, other] = leader_first(w, [A, B, C]);
+        w.start_writers();
+        w.restore(host, 10);
+        for host in [host, old, other] {
+            w.run_up_to(2 * SEC);
+            w.crash_node(host);
+            w.run_up_to(SEC);
+            w.start_node(host);
+            w.expect(20 * SEC, "all copies are equal", World::copies_equal);
+        }
+        w.assert_converges_without_loss(15 * SEC);
+    });
+}
+
+/// The new master is cut off before another node has its data, and the others confirm writes to the
+/// old data. The restore must not succeed, and these writes must stay.
+#[test]
+fn a_restored_master_is_cut_off_before_it_has_a_replica() {
+    run_scenario(3, slow_restores_with_sync, |w| {
+        w.config.rescue = true;
+        w.start_sync_hive();
+        let [old, host, other] = leader_first(w, [A, B, C]);
+        let (restore, _) = w.restore(host, 10);
+        w.expect(5 * SEC, "the restoring node leads", |w| w.leads(host));
+        w.run_up_to(250 * MS);
+        w.partition_groups(&[host], &[old, other]);
+        let before = w.history.acknowledged();
+        w.start_writers();
+        w.expect(10 * SEC, "writes are confirmed", |w| w.history.acknowledged() > before + 20);
+        assert_eq!(restore.result(), None);
+        w.heal_network();
+        w.expect_failure(&restore, "the loaded copy is rescued");
+        w.assert_converges_without_loss(15 * SEC);
+    });
+}
+
+/// The old master dies after the handover, so only the third node can confirm writes. With Redis 6.2
+/// its copy looks empty during the full sync. If it were lost for that, it could only count again in
+/// a new epoch, which needs the dead node.
+#[test]
+fn a_full_sync_of_redis_6_2_does_not_lose_the_copy() {
+    run_scenario(3, slow_restores_with_sync, |w| {
+        w.start_sync_hive();
+        let [old, host, other] = leader_first(w, [A, B, C]);
+        let (restore, data) = w.restore(host, 10);
+        w.expect(5 * SEC, "the third node copies the new master", |w| {
+            matches!(w.hosts[other].redis.link, ReplicaLink::Transfer(_))
+        });
+        w.hosts[other].redis.discard_backlog();
+        w.crash_node(old);
+        assert_eq!(w.expect_result(&restore), Ok(()));
+        let before = w.history.acknowledged();
+        w.start_writer(host);
+        w.expect(5 * SEC, "writes are confirmed", |w| w.history.acknowledged() > before);
+        w.start_node(old);
+        w.stop_writers();
+        w.expect_restored(data);
+        w.assert_converges_without_loss(15 * SEC);
+    });
+}
+
+// --- `--restore-from` ---
+
+fn from_backup(config: &mut SimConfig) {
+    config.restores = true;
+    slow_restores(config);
+}
+
+/// Gives a host a backup, whose number of keys is also its time.
+fn add_backup(w: &mut World, host: usize, keys: usize, damaged: bool) {
+    let file = BackupFile { started_at: keys as u64, keys, damaged };
+    w.operations.backups.entry(host).or_default().push(file);
+}
+
+fn start_searching_nodes(w: &mut World, hosts: &[usize]) {
+    w.search_backups();
+    hosts.iter().for_each(|host| w.start_node(*host));
+}
+
+fn expect_hive_with_keys(w: &mut World, keys: u64) {
+    w.expect(20 * SEC, "the hive begins", World::copies_equal);
+    assert_eq!(w.data(A).keys(), keys);
+}
+
+/// An empty hive starts, and the node that loads the backup dies at any moment, also as a master
+/// without a replica. No empty node may lead meanwhile, or the backup would never be loaded.
+#[test]
+fn x83_an_empty_hive_begins_with_a_backup() {
+    run_scenario(3, from_backup, |w| {
+        add_backup(w, B, 50, false);
+        start_searching_nodes(w, &[A, B, C]);
+        w.expect(5 * SEC, "B loads the backup", |w| w.hosts[B].redis.follows_loader());
+        if w.config.seed.is_multiple_of(2) {
+            w.expect(5 * SEC, "B leads", |w| w.leads(B));
+            w.run_up_to(250 * MS);
+        } else {
+            w.run_up_to(1_500 * MS);
+        }
+        w.crash_node(B);
+        w.run_up_to(15 * SEC);
+        w.start_node(B);
+        expect_hive_with_keys(w, 50);
+    });
+}
+
+#[test]
+fn an_empty_hive_begins_with_the_newest_backup_that_is_not_damaged() {
+    run_scenario(3, from_backup, |w| {
+        add_backup(w, A, 10, false);
+        add_backup(w, B, 30, true);
+        add_backup(w, B, 15, false);
+        add_backup(w, C, 20, false);
+        start_searching_nodes(w, &[A, B, C]);
+        expect_hive_with_keys(w, 20);
+        // After the loss of all servers, the nodes read their directories again.
+        add_backup(w, A, 40, false);
+        (A..=C).for_each(|host| w.crash_redis(host));
+        w.run_up_to(SEC);
+        (A..=C).for_each(|host| w.start_redis(host));
+        w.expect(20 * SEC, "the hive begins again", |w| w.copies_equal() && w.data(A).keys() > 0);
+        assert_eq!(w.data(A).keys(), 40);
+    });
+}
+
+#[test]
+fn an_empty_hive_with_only_a_damaged_backup_waits() {
+    run_scenario(3, from_backup, |w| {
+        add_backup(w, C, 30, true);
+        start_searching_nodes(w, &[A, B, C]);
+        w.assert_always(15 * SEC, "no node leads without data", |w| w.leader_count() == 0);
+        add_backup(w, A, 10, false);
+        expect_hive_with_keys(w, 10);
+    });
+}
+
+/// All servers have restarted, and only the last node in the ranking has loaded data from its disk.
+/// That data must become the data of the hive, although another node has a backup.
+#[test]
+fn an_empty_hive_begins_with_data_from_a_disk() {
+    run_scenario(3, from_backup, |w| {
+        add_backup(w, A, 80, false);
+        start_searching_nodes(w, &[A, B, C]);
+        let data = w.new_data(50);
+        w.hosts[C].redis.data = data;
+        w.expect_restored(data);
+        w.assert_converges_to(10 * SEC, data);
+    });
+}
+
+/// An empty hive waits without a limit for a silent node, which may have a newer backup. The text
+/// of the wait reason must tell the operator the cause and the way out.
+#[test]
+fn an_empty_hive_names_the_node_whose_backups_it_waits_for() {
+    run_scenario(3, from_backup, |w| {
+        w.partition_groups(&[A, B], &[C]);
+        start_searching_nodes(w, &[A, B]);
+        w.run_for(15 * SEC);
+        let WaitReason { kind, text } = w.running_sidecar(A).election.status().wait_reason;
+        assert_eq!(kind, WaitKind::Node, "{text}");
+        assert!(text.contains("is silent") && text.contains("remove its address"), "{text}");
+    });
+}
+
+/// C has the newest backup. The others must not begin while they only reach the empty Redis of C.
+#[test]
+fn an_empty_hive_does_not_begin_without_the_backups_of_a_late_node() {
+    run_scenario(3, from_backup, |w| {
+        if w.config.seed.is_multiple_of(3) {
+            add_backup(w, A, 10, false);
+        }
+        add_backup(w, C, 20, false);
+        [A, B].into_iter().for_each(|host| w.partition(host, C, Ports::Peer));
+        start_searching_nodes(w, &[A, B, C]);
+        w.assert_always(15 * SEC, "no node leads", |w| w.leader_count() == 0);
+        w.heal_network();
+        expect_hive_with_keys(w, 20);
+    });
+}
+
+/// The node with the data is cut off and missing from DNS, so the empty nodes load a backup. When
+/// that node returns, the older backup must not replace its data.
+#[test]
+fn a_backup_does_not_replace_data() {
+    run_scenario(3, from_backup, |w| {
+        start_searching_nodes(w, &[A, B, C]);
+        expect_hive_with_keys(w, 0);
+        let [old, second, third] = leader_first(w, [A, B, C]);
+        w.write_some(old, 100);
+        let expected = w.data(old);
+        add_backup(w, third, 10, false);
+        w.hosts[old].listed = false;
+        w.update_dns();
+        w.partition_groups(&[old], &[second, third]);
+        [second, third].into_iter().for_each(|host| w.crash_node(host));
+        w.run_for(2 * SEC);
+        [second, third].into_iter().for_each(|host| w.start_node(host));
+        w.expect(15 * SEC, "the backup is loaded", |w| w.hosts[third].redis.follows_loader());
+        w.run_up_to(2 * SEC);
+        w.hosts[old].listed = true;
+        w.update_dns();
+        w.heal_network();
         w.assert_converges_to(15 * SEC, expected);
     });
 }

@@ -54,6 +54,9 @@ pub enum Fault {
     CrashDuringDrain,
     /// An operator requests a switchover, and pause mode a moment later.
     PauseInSwitchover,
+    Restore,
+    /// An import with its cutover, or the promotion of a standby site.
+    Import,
     /// An operator promotes a replica with `REPLICAOF NO ONE`, and writes to it.
     ExternalPromotion,
 }
@@ -83,7 +86,7 @@ impl FaultMix {
     }
 
     /// Adds faults, or replaces their weights.
-    fn with(mut self, weights: &[(Fault, u64)]) -> FaultMix {
+    pub(crate) fn with(mut self, weights: &[(Fault, u64)]) -> FaultMix {
         self.0.extend(weights.iter().copied());
         self
     }
@@ -328,15 +331,17 @@ impl World {
                 self.inject_crash_during_drain(host, downtime, rng)
             }
             Fault::PauseInSwitchover => self.inject_pause_in_switchover(lossless, host, rng),
+            Fault::Restore => self.inject_restore(rng),
+            Fault::Import => self.inject_import(rng),
             _ => {}
         }
     }
 
     /// Whether the copy of this host may be destroyed. `--sync-replicas K` only promises to keep
     /// every write while at most K copies are missing at a time.
-    fn may_lose_copy(&self, host: usize) -> bool {
+    pub(crate) fn may_lose_copy(&self, host: usize) -> bool {
         let redis = &self.hosts[host].redis;
-        let gone = !redis.alive || !redis.counts_for_sync();
+        let gone = !redis.alive || !redis.counts_for_sync() || self.is_receiver(host);
         let max_missing = self.config.sync_replicas as usize;
         self.config.sync_replicas == 0 || gone || self.copies_missing() < max_missing
     }

@@ -147,19 +147,17 @@ impl WriteHistory {
             .count()
     }
 
-    /// How many acknowledged writes of its own lineage a copy lacks.
-    pub(crate) fn lost_in_lineage(&self, data: Dataset) -> usize {
-        let lineage = self.lineage(data);
-        (0..self.writes.len())
-            .filter(|&i| self.acked[i] && self.lineage(self.writes[i]) == lineage)
-            .filter(|&i| !self.is_prefix(self.writes[i], data))
-            .count()
-    }
-
     /// How many acknowledged writes a copy lacks.
     pub fn lost(&self, data: Dataset) -> usize {
-        (0..self.writes.len())
-            .filter(|&i| self.acked[i] && !self.is_prefix(self.writes[i], data))
-            .count()
+        self.lost_writes(data).count()
+    }
+
+    pub(crate) fn lost_writes(&self, data: Dataset) -> impl Iterator<Item = WriteId> {
+        let is_lost = move |i: &usize| self.acked[*i] && !self.is_prefix(self.writes[*i], data);
+        (0..self.writes.len()).filter(is_lost).map(|i| i as WriteId)
+    }
+
+    pub(crate) fn next_write(&self) -> WriteId {
+        self.writes.len() as WriteId
     }
 }

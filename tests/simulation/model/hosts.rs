@@ -29,6 +29,8 @@ pub struct Host {
     pub redis: SimRedis,
     /// Set if the host is no node of the hive, but runs an unrelated Redis on a reused address.
     pub(crate) foreign: Option<ForeignRedis>,
+    /// The host is the old server or the loader of [`crate::operations`].
+    pub(crate) outside: bool,
     /// How far its wall clock is ahead of virtual time.
     pub clock_skew_ms: i64,
     pub priority: u32,
@@ -109,6 +111,7 @@ impl World {
             sidecar_generation: 0,
             redis,
             foreign: None,
+            outside: false,
             clock_skew_ms: 0,
             priority: 100,
             cannot_promote: false,
@@ -155,10 +158,12 @@ impl World {
         self.hosts.iter().position(|host| host.powered && host.ip == ip)
     }
 
-    /// The hosts that belong to the hive: neither foreign nor deleted.
+    /// The hosts that belong to the hive: neither foreign, outside nor deleted.
     pub(crate) fn own_hosts(&self) -> Vec<usize> {
-        let is_own =
-            |host: &usize| self.hosts[*host].foreign.is_none() && !self.hosts[*host].deleted;
+        let is_own = |host: &usize| {
+            let machine = &self.hosts[*host];
+            machine.foreign.is_none() && !machine.outside && !machine.deleted
+        };
         (0..self.hosts.len()).filter(is_own).collect()
     }
 

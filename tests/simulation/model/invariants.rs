@@ -77,8 +77,6 @@ pub struct Invariants {
     /// The data that leaders had when they stepped down for a leader with more replicas, or for one
     /// that more nodes reach. Losing this data is no violation.
     discarded: Vec<Dataset>,
-    /// The lineage of restored or imported data, which must replace the data of the hive.
-    pub restored_lineage: Option<u32>,
     two_masters_since: Option<Micros>,
     /// How often the periodic checks have run.
     rounds: u64,
@@ -401,6 +399,7 @@ impl World {
         let redis = &self.hosts[host].redis;
         let promotable = redis.upstream.is_some() && !self.hosts[host].cannot_promote;
         if promotable && matches!(order, RedisOrder::Promote { .. }) {
+            self.record_promoted_data(host);
             let old = self.predecessor(host);
             (0..self.hosts.len())
                 .for_each(|other| self.check_promotion(host, other, old.is_some()));
@@ -422,7 +421,10 @@ impl World {
         let awake = self.is_awake(other) && !machine.throttled;
         let consulted = awake && !machine.drops_votes && !self.hosts[host].throttled;
         let redis = &machine.redis;
-        let has_copy = redis.alive && !redis.frozen && (redis.is_complete() || redis.is_loading());
+        let has_copy = redis.alive
+            && !redis.frozen
+            && !redis.follows_loader()
+            && (redis.is_complete() || redis.is_loading());
         let host_name = host_name(other);
         if !winner.is_complete() && has_copy && (awake || machine.listed) {
             return self.record_violation("INV-25", host, || {
@@ -497,7 +499,7 @@ impl World {
     /// it holds restored data.
     fn check_handover(&mut self, host: usize, old: usize) {
         let (own_data, other_data) = (self.hosts[host].redis.data, self.hosts[old].redis.data);
-        if self.invariants.restored_lineage == Some(self.history.lineage(own_data)) {
+        if self.replaces(own_data, other_data) {
             return;
         }
         let missing = self.history.acked_missing_from(other_data, own_data);
@@ -571,16 +573,15 @@ impl World {
         }
         let (own_data, other_data) = (redis.data, sync.data);
         let host_name = host_name(source);
-        let restored = |data| self.invariants.restored_lineage == Some(self.history.lineage(data));
         let discardable = self.hosts[host].discardable_run == Some(redis.run_id);
-        match (restored(own_data), restored(other_data)) {
-            (false, true) => return,
-            (true, false) => {
-                return self.record_violation("INV-48", host, || {
-                    format!("restored data wiped by {host_name}")
-                });
-            }
-            _ => {}
+        if self.replaces(own_data, other_data) && self.is_reported_as_restored(own_data) {
+            return self.record_violation("INV-48", host, || {
+                format!("restored data wiped by {host_name}")
+            });
+        }
+        // Until an operation has succeeded, either data set may win.
+        if self.replaces(own_data, other_data) || self.replaces(other_data, own_data) {
+            return;
         }
         if self.history.lineage(own_data) != self.history.lineage(other_data) {
             let measure = |data| (dataset_bytes(data) / MIB, data.keys());
@@ -627,11 +628,12 @@ impl World {
         let machine = &self.hosts[host];
         let stopping = machine.sidecar.as_ref().and_then(|sidecar| sidecar.stopping_since);
         let redis = &machine.redis;
-        let restores = redis.upstream.is_some_and(|from| from.ip == RedisAddr::LOADER_IP);
         let (complete, own_data) = match redis.link {
             // A Redis that is loading a full sync counts as having that copy, because the load
             // completes even if the master is gone.
-            ReplicaLink::Loading(sync) if sync.from.0 != host && !restores => (true, sync.data),
+            ReplicaLink::Loading(sync) if sync.from.0 != host && !redis.follows_loader() => {
+                (true, sync.data)
+            }
             _ => (redis.is_complete(), redis.data),
         };
         // The data of a leader that lost a split brain is replaced even if its node stays.
@@ -826,6 +828,7 @@ impl World {
         known: Option<WriteId>,
     ) {
         let read_data = self.history.dataset_after(write);
+        let known = known.filter(|it| !self.replaces(read_data, self.history.dataset_after(*it)));
         if let Some(known) = known
             .filter(|known| !self.history.is_prefix(self.history.dataset_after(*known), read_data))
         {

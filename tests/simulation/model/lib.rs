@@ -1,5 +1,5 @@
-//! A deterministic simulator for the election. The election and the peer codec are the real ones.
-//! Everything around them is a model on a virtual clock: the rest of the sidecar, Redis, the
+//! A deterministic simulator for the election. The election, the operations and the peer codec are
+//! the real ones. Everything around them is a model on a virtual clock: the rest of the sidecar, Redis, the
 //! network, DNS and clients. A seed determines a whole run, so every failure can be replayed.
 //!
 //! All state is in one [`world::World`], and each module adds the methods of its subject to it.
@@ -22,6 +22,7 @@ pub mod hosts;
 pub mod invariants;
 pub mod lasting_faults;
 pub mod network;
+pub mod operations;
 pub mod orders;
 pub mod queries;
 pub mod redis;
@@ -30,4 +31,5 @@ pub mod rng;
 pub mod scenario;
 pub mod seeded_run;
 pub mod sidecar;
+mod tasks;
 pub mod world;

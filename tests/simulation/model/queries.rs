@@ -31,6 +31,10 @@ impl World {
         self.hosts[host].redis.is_master()
     }
 
+    pub fn is_detached(&self, host: usize) -> bool {
+        self.hosts[host].redis.upstream == Some(hive_election::RedisAddr::DETACHED)
+    }
+
     pub fn data(&self, host: usize) -> Dataset {
         self.hosts[host].redis.data
     }
@@ -166,7 +170,7 @@ impl World {
     pub(crate) fn has_any_copy(&self) -> bool {
         let has_copy = |host: &usize| {
             let redis = &self.hosts[*host].redis;
-            redis.is_complete() || redis.is_loading()
+            redis.is_complete() || (redis.is_loading() && !redis.follows_loader())
         };
         self.own_hosts().iter().any(has_copy)
     }
@@ -175,7 +179,7 @@ impl World {
     pub fn copies_missing(&self) -> usize {
         let has_copy = |host: &usize| {
             let redis = &self.hosts[*host].redis;
-            let counts = redis.counts_for_sync();
+            let counts = redis.counts_for_sync() && !self.is_receiver(*host);
             redis.alive && redis.is_complete() && counts
         };
         let members = (0..self.config.members).filter(|host| !self.hosts[*host].witness);

@@ -186,7 +186,13 @@ impl SimRedis {
     pub fn is_complete(&self) -> bool {
         self.alive
             && !self.is_loading()
+            && !self.follows_loader()
             && (self.upstream.is_none() || self.backlog_start.is_some())
+    }
+
+    /// Whether it receives a restore or an import, or was left with a part of one.
+    pub fn follows_loader(&self) -> bool {
+        self.upstream.is_some_and(|from| from.ip == RedisAddr::LOADER_IP)
     }
 
     /// What a sidecar reads from `INFO`.
@@ -312,6 +318,11 @@ impl SimRedis {
     pub fn start_transfer(&mut self, sync: FullSync) {
         self.cached_master = false;
         self.link = ReplicaLink::Transfer(sync);
+    }
+
+    /// Redis 6.2 does this as soon as a transfer begins.
+    pub fn discard_backlog(&mut self) {
+        self.backlog_start = None;
     }
 
     /// The whole file has arrived, so the replica flushes its old data.

@@ -1,10 +1,10 @@
 //! Helpers for scripted tests: run a script with several seeds, start a hive, wait and assert.
 
 use hive_election::frame::TransferLeadership;
-use hive_election::{Frame, Input, Master, Message, RedisAddr};
+use hive_election::{Frame, Input, Master, Message};
 
 use crate::history::Dataset;
-use crate::hosts::{Host, REDIS_PORT};
+use crate::hosts::Host;
 use crate::world::{MS, Micros, SEC, SimConfig, World, host_name};
 
 pub const A: usize = 0;
@@ -16,9 +16,6 @@ pub const C: usize = 2;
 pub const D: usize = 3;
 
 pub const E: usize = 4;
-
-/// The address from which a Redis loads restored or imported data.
-pub const LOADER_ADDR: RedisAddr = RedisAddr { ip: RedisAddr::LOADER_IP, port: REDIS_PORT };
 
 /// How many seeds, and so how many different timings, each scenario is run with.
 const SEEDS_PER_SCENARIO: u64 = 12;
@@ -104,23 +101,6 @@ impl World {
             (0..w.hosts.len()).all(|host| w.sync_seen_by(host).in_force)
         });
         self.run_for(1_500 * MS);
-    }
-
-    /// Adds a host that stands for the loader, the part of a sidecar from which a Redis replicates
-    /// restored or imported data. It is a master with `keys` keys at [`LOADER_ADDR`]. The checks
-    /// then expect its data to replace the data of the hive. Returns the host and its data.
-    pub fn add_loader(&mut self, keys: usize) -> (usize, Dataset) {
-        let at = self.hosts.len();
-        self.add_host(at);
-        (self.hosts[at].ip, self.hosts[at].listed) = (LOADER_ADDR.ip, false);
-        self.start_redis(at);
-        let mut data = self.history.new_lineage();
-        (0..keys).for_each(|_| _ = self.history.write(&mut data));
-        let redis = &mut self.hosts[at].redis;
-        (redis.upstream, redis.data) = (None, data);
-        redis.open_backlog(&mut self.rng);
-        self.invariants.restored_lineage = Some(self.history.lineage(data));
-        (at, data)
     }
 
     /// Stops a sidecar gracefully, and restarts it with another `--quorum` and `--members`.
@@ -238,19 +218,12 @@ impl World {
         assert!(contains, "the master {} lacks the expected data", host_name(master));
     }
 
-    /// Asserts that all nodes agree in time, with equal copies that hold every acknowledged write.
+    /// Asserts that all nodes agree in time, with equal copies that hold every acknowledged write
+    /// that no restore or import has replaced.
     pub fn assert_converges_without_loss(&mut self, timeout: Micros) {
         let master = self.expect_convergence(timeout);
-        let lost = self.history.lost(self.data(master));
-        assert_eq!(lost, 0, "acknowledged writes were lost");
-    }
-
-    /// Asserts that all nodes agree in time, with equal copies that hold every acknowledged write
-    /// of their own lineage. Other lineages do not count, because a restore discards their writes
-    /// on purpose.
-    pub fn assert_no_loss_in_lineage(&mut self, timeout: Micros) {
-        let master = self.expect_convergence(timeout);
-        let lost = self.history.lost_in_lineage(self.data(master));
+        self.check_operations(self.data(master));
+        let lost = self.lost_writes(self.data(master));
         assert_eq!(lost, 0, "acknowledged writes were lost");
     }
 }

@@ -5,9 +5,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use hive_election::Ablation;
 
-use crate::faults::FaultMix;
+use crate::faults::{Fault, FaultMix};
 use crate::lasting_faults::LastingFault;
 use crate::network::NetworkConditions;
+use crate::operations::BackupFile;
 use crate::rng::Rng;
 use crate::scenario::catch_panic;
 use crate::world::{MS, Micros, SEC, SimConfig, World};
@@ -42,6 +43,9 @@ pub struct FaultPlan {
     pub sync: bool,
     /// The faults are mild, and no acknowledged write may be lost (INV-43).
     pub lossless: bool,
+    /// Every third seed has restores and imports among its faults. Some of these hives are standby
+    /// sites, and some have `--restore-from`.
+    pub operations: bool,
     /// Each node reports a different set of problems in its heartbeats.
     pub with_problems: bool,
     /// All actions and events of the elections are hashed, so that two runs can be compared.
@@ -63,6 +67,7 @@ impl FaultPlan {
             members: false,
             sync: false,
             lossless: false,
+            operations: true,
             with_problems: false,
             traced: false,
             ablation: Ablation::default(),
@@ -74,6 +79,7 @@ impl FaultPlan {
         FaultPlan {
             mix: FaultMix::quorum(),
             quorum: true,
+            operations: false,
             max_fault_interval: 2 * SEC,
             ..FaultPlan::general()
         }
@@ -86,7 +92,7 @@ impl FaultPlan {
 
     /// With `--sync-replicas`, no acknowledged write may be lost (ELECTION 8.3).
     pub fn sync() -> FaultPlan {
-        FaultPlan { mix: FaultMix::sync(), sync: true, ..FaultPlan::members() }
+        FaultPlan { mix: FaultMix::sync(), sync: true, operations: true, ..FaultPlan::members() }
     }
 
     /// Switchovers and rolling updates under load, which must lose no write.
@@ -97,6 +103,7 @@ impl FaultPlan {
             mix: FaultMix::changes(),
             duration,
             lossless: true,
+            operations: false,
             ..FaultPlan::general()
         }
     }
@@ -107,14 +114,19 @@ impl FaultPlan {
             hosts: (2, 9),
             mix: FaultMix::pauses(),
             max_fault_interval: SEC,
+            operations: false,
             ..FaultPlan::general()
         }
+    }
+
+    fn has_operations(&self, seed: u64) -> bool {
+        self.operations && seed % 3 == 2
     }
 
     /// A plan that switches off one rule of the election (`ablation`). `mix` holds only the faults
     /// against which that rule protects.
     pub fn with_mix(mix: FaultMix, ablation: Ablation) -> FaultPlan {
-        FaultPlan { hosts: (2, 6), mix, ablation, ..FaultPlan::general() }
+        FaultPlan { hosts: (2, 6), mix, ablation, operations: false, ..FaultPlan::general() }
     }
 }
 
@@ -124,6 +136,8 @@ pub struct RunOutcome {
     /// How many acknowledged writes the final data lacks.
     pub lost: usize,
     pub acknowledged: usize,
+    /// How many restores and imports have succeeded.
+    pub operations: usize,
     /// The time from the end of the faults until all nodes agreed.
     pub converged_after: Option<Micros>,
     /// How many events the world handled.
@@ -141,6 +155,8 @@ pub struct SweepStats {
     pub failures: Vec<(u64, String)>,
     pub lost: usize,
     pub acknowledged: usize,
+    /// How many restores and imports have succeeded.
+    pub operations: usize,
     pub events: u64,
     /// The hashes of all runs, combined so that the order in which they finish does not matter.
     pub trace_hash: u64,
@@ -152,6 +168,7 @@ impl SweepStats {
         self.runs += 1;
         self.lost += outcome.lost;
         self.acknowledged += outcome.acknowledged;
+        self.operations += outcome.operations;
         self.events += outcome.events;
         self.trace_hash ^= outcome.trace_hash.rotate_left(seed as u32);
         let took = outcome.converged_after.unwrap_or_default() / 1_000;
@@ -165,6 +182,7 @@ impl SweepStats {
         self.runs += other.runs;
         self.lost += other.lost;
         self.acknowledged += other.acknowledged;
+        self.operations += other.operations;
         self.events += other.events;
         self.trace_hash ^= other.trace_hash;
         self.slowest_convergence_ms = self.slowest_convergence_ms.max(other.slowest_convergence_ms);
@@ -212,9 +230,13 @@ pub fn run_catching_panics(plan: &FaultPlan, seed: u64, logging: bool) -> RunOut
 fn run_seed(plan: &FaultPlan, seed: u64, logging: bool) -> RunOutcome {
     let mut rng = Rng::new(seed ^ 0x5eed);
     let mut world = build_world(plan, seed, logging, &mut rng);
+    let mix = match plan.has_operations(seed) {
+        true => plan.mix.clone().with(&[(Fault::Restore, 30), (Fault::Import, 30)]),
+        false => plan.mix.clone(),
+    };
     let end = world.now + rng.between(plan.duration.0, plan.duration.1);
     while world.now < end && !world.invariants.is_violated() {
-        let fault = plan.mix.pick(&mut rng);
+        let fault = mix.pick(&mut rng);
         world.inject_fault(fault, plan.lossless, &mut rng);
         // A third of the faults follow the previous one in a burst.
         let pause = if rng.chance(1, 3) {
@@ -227,6 +249,7 @@ fn run_seed(plan: &FaultPlan, seed: u64, logging: bool) -> RunOutcome {
     world.restart_all();
     world.clear_faults();
     world.finish_admin_faults();
+    world.finish_operations();
     if !plan.lossless && seed.is_multiple_of(LASTING_FAULT_EVERY) {
         world.strike_sound_hive(&mut rng);
     }
@@ -268,6 +291,8 @@ fn build_world(plan: &FaultPlan, seed: u64, logging: bool, rng: &mut Rng) -> Wor
         config.transfer_time = (20 * MS, rng.between(30, 1_500) * MS);
         config.load_time = (20 * MS, rng.between(30, 2_500) * MS);
     }
+    config.restores = plan.has_operations(seed) && rng.chance(1, 4);
+    let is_standby = plan.has_operations(seed) && !config.restores && rng.chance(1, 4);
     let mut world = World::new(config, hosts);
     if witness {
         world.hosts[rng.below(hosts)].witness = true;
@@ -293,7 +318,18 @@ fn build_world(plan: &FaultPlan, seed: u64, logging: bool, rng: &mut Rng) -> Wor
         world.run_for(wait);
         world.start_node(host);
     }
-    world.start_writers();
+    if world.config.restores {
+        for host in 0..hosts {
+            let (started_at, keys) = (rng.between(1, 4), rng.between(6, 60) as usize);
+            let files = rng.chance(1, 2).then_some(BackupFile { started_at, keys, damaged: false });
+            world.operations.backups.insert(host, files.into_iter().collect());
+        }
+        world.search_backups();
+    }
+    match is_standby {
+        true => world.make_standby_site(),
+        false => world.start_writers(),
+    }
     if plan.lossless || rng.chance(3, 4) {
         world.run_until_stable(15 * SEC);
     }
@@ -345,6 +381,7 @@ impl World {
         RunOutcome {
             lost: converged.map_or(0, |(_, lost)| lost),
             acknowledged: self.history.acknowledged(),
+            operations: self.successful_operations(),
             converged_after: converged.map(|(took, _)| took),
             events: self.events_handled,
             trace_hash: self.trace.hash(),
@@ -376,7 +413,8 @@ impl World {
             return None;
         }
         let master = self.agreed_master()?;
-        let lost = self.history.lost(self.hosts[master].redis.data);
+        self.check_operations(self.data(master));
+        let lost = self.lost_writes(self.data(master));
         self.check_writes_on_all_hosts();
         Some((took, lost))
     }

@@ -17,6 +17,7 @@ use crate::history::{Dataset, WriteHistory, WriteId};
 use crate::hosts::Host;
 use crate::invariants::Invariants;
 use crate::network::{Network, SentFrame, SimDns};
+use crate::operations::Operations;
 use crate::rng::Rng;
 
 /// Virtual time, or a duration, in microseconds.
@@ -126,6 +127,7 @@ pub struct World {
     pub history: WriteHistory,
     pub clients: ClientStats,
     pub invariants: Invariants,
+    pub operations: Operations,
     pub(crate) run_log: RunLog,
     pub(crate) trace: ActionTrace,
     /// The buffer for the actions of one turn, kept to avoid an allocation for each input.
@@ -159,6 +161,7 @@ impl World {
             history: WriteHistory::default(),
             clients: ClientStats::default(),
             invariants: Invariants::default(),
+            operations: Operations::default(),
             run_log: RunLog::new(config.logging),
             trace: ActionTrace::new(config.traced),
             actions: Vec::new(),
@@ -309,6 +312,7 @@ impl World {
                 self.check_for_sidecar(host, generation, addr, node)
             }
             SimEvent::DrainEnd { host, generation } => self.handle_drain_end(host, generation),
+            SimEvent::Task(index) => self.run_task(index),
             SimEvent::PeriodicChecks => self.run_periodic_checks(),
             SimEvent::ThawSidecar { host } => self.thaw_sidecar(host),
             SimEvent::ThawRedis { host } => self.thaw_redis(host),
@@ -481,6 +485,7 @@ pub(crate) enum SimEvent {
         host: usize,
         generation: u32,
     },
+    Task(usize),
     PeriodicChecks,
     ThawSidecar {
         host: usize,
