@@ -90,6 +90,9 @@ pub enum Command {
     /// Allow failovers again after `pause`
     #[command(after_help = RESUME_HELP)]
     Resume(ResumeArgs),
+    /// Start a hive that waits for volumes without some members, and lose what only they have
+    #[command(after_help = START_WITHOUT_HELP)]
+    StartWithout(StartWithoutArgs),
     /// Write a new copy of the data to a local file (RDB)
     #[command(after_help = BACKUP_HELP)]
     Backup(BackupArgs),
@@ -120,6 +123,7 @@ impl Command {
             Command::Switchover(args) => &mut args.change.hive.http,
             Command::Pause(args) => &mut args.change.hive.http,
             Command::Resume(args) => &mut args.change.hive.http,
+            Command::StartWithout(args) => &mut args.change.hive.http,
             Command::Backup(args) => &mut args.hive.http,
             Command::Restore(args) => &mut args.change.hive.http,
             Command::Import(args) => &mut args.change.hive.http,
@@ -233,6 +237,18 @@ pub struct ResumeArgs {
     /// clients cannot reach that hive: its later writes are not copied
     #[arg(long)]
     pub take_back: bool,
+    /// The request.
+    #[command(flatten)]
+    pub change: ChangeArgs,
+}
+
+/// Arguments of `start-without`.
+#[derive(Args, Clone, Debug)]
+pub struct StartWithoutArgs {
+    /// The members that `redis-hive status` waits for, as in --members. Make sure that they are
+    /// switched off, and not only cut off
+    #[arg(value_name = "NAME", required = true)]
+    pub names: Vec<String>,
     /// The request.
     #[command(flatten)]
     pub change: ChangeArgs,
@@ -474,6 +490,17 @@ Examples:
   redis-hive resume --take-back           although another hive has the data
 
 Exit codes: 0 resumed, 1 refused (with the reason), 64 bad usage, 69 the node
+does not answer.";
+
+const START_WITHOUT_HELP: &str = "\
+Examples:
+  redis-hive start-without redis-2
+  redis-hive start-without redis-2 --http 10.0.0.1 --secret-file /run/hive/secret
+
+With --persistence, a hive without a running copy waits for all members, because
+any of them may have the newest volume. This command elects the best of the other
+volumes. A named member that returns later is rescued, and then overwritten.
+Exit codes: 0 started, 1 refused (with the reason), 64 bad usage, 69 the node
 does not answer.";
 
 const BACKUP_HELP: &str = "\

@@ -19,6 +19,7 @@ mod man_and_completions;
 mod node_api;
 mod pause;
 mod restore;
+mod start_without;
 mod status;
 mod switchover;
 mod terminal;
@@ -135,6 +136,7 @@ async fn execute(
         Command::Switchover(args) => switchover::run(args).await,
         Command::Pause(args) => pause::pause(args).await,
         Command::Resume(args) => pause::resume(args).await,
+        Command::StartWithout(args) => start_without::run(args).await,
         Command::Backup(args) => backup::run(args).await,
         Command::Restore(args) => restore::run(args).await,
         Command::Import(args) => import::run(args).await,

@@ -16,7 +16,7 @@ use serde::de::DeserializeOwned;
 
 use super::args::{AskArgs, ChangeArgs};
 use super::error::{CommandError, EXIT_FAILED, EXIT_UNAVAILABLE, EXIT_USAGE};
-use super::terminal::{ProgressReporter, sanitize};
+use super::terminal::{ProgressReporter, print_line, sanitize};
 
 /// The default of `--http-port`.
 pub(super) const DEFAULT_HTTP_PORT: u16 = 6391;
@@ -230,6 +230,23 @@ pub(super) fn request_path(
     }
     let query = query.finish();
     if query.is_empty() { path.to_owned() } else { format!("{path}?{query}") }
+}
+
+/// Sends a POST request, and prints the node's response and `next_step`.
+pub(super) async fn request_change(
+    args: ChangeArgs,
+    endpoint: &str,
+    params: &[(&str, Option<&str>)],
+    next_step: &str,
+) -> Result<(), CommandError> {
+    let path = request_path(endpoint, params, &args);
+    let describe_progress = |_| "waiting for an answer".to_owned();
+    let outcome =
+        post_with_progress(&args.hive, &path, &mut ProgressReporter::new(), describe_progress)
+            .await;
+    print_line(&outcome?);
+    print_line(next_step);
+    Ok(())
 }
 
 /// Sends a POST request and returns the node's sentence about the result. While waiting, polls the

@@ -47,6 +47,7 @@ impl Election {
                 }
                 AdminRequest::Pause { duration } => self.handle_pause(token, duration),
                 AdminRequest::Resume | AdminRequest::ForceResume => self.handle_resume(token),
+                AdminRequest::StartWithout(names) => self.handle_start_without(token, names),
                 AdminRequest::Operation(request) => self.handle_operation(token, request),
                 AdminRequest::Switchover { to } => {
                     if let Err((result, message)) = self.request_switchover(token, to) {

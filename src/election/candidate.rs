@@ -404,6 +404,9 @@ impl Election {
     /// Checks that this node can lead at all: with a surviving master, with its own complete copy,
     /// or as the first master of an empty hive (rule 2.7).
     fn require_electable(&self) -> Result<(), WaitReason> {
+        if self.surviving_master().is_none() {
+            self.require_disks(|_| true)?;
+        }
         if let Some(reason) = self.quorum_unreachable_reason() {
             return Err(WaitKind::Quorum.with_text(reason));
         }
@@ -782,6 +785,9 @@ impl Election {
         }
         self.set_candidacy_step(CandidacyStep::Promoting(copy.info));
         self.report_phase(Phase::Promote);
+        self.prepare_promotion(&copy);
+        // Like an empty Redis, one with a stored copy has no backlog yet.
+        let was_empty = was_empty || copy.stored.is_some();
         self.send_local_order(RedisOrder::Promote { was_empty });
     }
 
@@ -793,7 +799,8 @@ impl Election {
         let empty = copy_state(frozen) == CopyState::Empty;
         candidacy.step = match result {
             Ok(info) => {
-                let continues = info.replid2 == frozen.replid || info.replid == frozen.replid;
+                let continues = [info.replid, info.replid2].contains(&frozen.replid)
+                    || self.volume.promotion.is_some();
                 if info.run_id != frozen.run_id {
                     CandidacyStep::Failed(String::from(
                         "the local Redis restarted before its promotion",
@@ -826,11 +833,13 @@ impl Election {
         };
         let master =
             Master { addr: self.settings.redis, run_id: info.run_id, replid: info.replid, lineage };
-        self.finish_candidacy(epoch, master, "with its own copy");
+        let stored = self.cold_start.win_reason.take();
+        self.finish_candidacy(epoch, master, stored.as_deref().unwrap_or("with its own copy"));
     }
 
     fn lead_with_surviving_master(&mut self, epoch: Epoch, master: Master) {
         let description = if master.addr == self.settings.redis {
+            self.local.raise_term(self.term_above_missing_disks());
             "its Redis is already the master"
         } else {
             "as acting leader"

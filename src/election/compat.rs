@@ -5,7 +5,7 @@
 
 use core::cmp::{Ordering, Reverse};
 
-use crate::frame::{Heartbeat, LeaderSummary, VoteRequest};
+use crate::frame::{Heartbeat, LeaderSummary, Vote, VoteRequest};
 use crate::ranking::{
     CopyRank, CopyRanking, LineageWeight, data_weight, directly_related, master_copy_from,
 };
@@ -16,7 +16,7 @@ use crate::{CopyState, DataCopy, Election, HexId, Message};
 pub(crate) enum RankingVersion {
     /// Before protocol 1.4: knows no terms.
     ByOffset = 1,
-    /// Before protocol 1.9: knows neither superseded copies nor tentative lineages, and two leaders
+    /// Before protocol 1.9: knows no superseded or stored copies, no tentative lineages, and two leaders
     /// are of one lineage only if their lineage ids are equal.
     ByTerm = 2,
     Current = 3,
@@ -37,6 +37,7 @@ impl RankingVersion {
     pub(crate) fn restrict(self, mut rank: CopyRank) -> CopyRank {
         if self < RankingVersion::Current {
             (rank.superseded, rank.tentative) = (Reverse(false), Reverse(false));
+            (rank.running, rank.stored) = (true, None);
         }
         rank
     }
@@ -151,21 +152,39 @@ impl Message {
     /// Moves the terms, and the `replid2` of summaries, out of their structs. On the wire they
     /// follow all fields that older nodes read, so that those nodes can still decode the message.
     pub(crate) fn extract_terms(&mut self) {
+        let take_term = |copy: &mut Option<DataCopy>| {
+            let copy = copy.as_mut()?;
+            copy.stored = None;
+            copy.term.take()
+        };
         match self {
             Message::Heartbeat(heartbeat) => {
-                heartbeat.term = heartbeat.copy.as_mut().and_then(|copy| copy.term.take());
+                heartbeat.term = take_term(&mut heartbeat.copy);
                 heartbeat.summary_terms =
                     heartbeat.summaries.iter_mut().map(|summary| summary.term.take()).collect();
                 heartbeat.summary_replid2s =
                     heartbeat.summaries.iter_mut().map(|summary| summary.replid2.take()).collect();
             }
             Message::VoteRequest(request) => {
-                request.term = request.copy.as_mut().and_then(|copy| copy.term.take());
+                request.term = take_term(&mut request.copy);
             }
             Message::Vote(vote) => {
-                vote.term = vote.copy.as_mut().and_then(|copy| copy.term.take());
+                vote.term = take_term(&mut vote.copy);
             }
             _ => {}
+        }
+    }
+
+    /// Completes the copy in a vote or a vote request: only the heartbeat of its sender says
+    /// whether it is stored.
+    pub(crate) fn merge_stored_rank(&mut self, heartbeat: Option<&Heartbeat>) {
+        if let Message::VoteRequest(VoteRequest { copy: Some(copy), .. })
+        | Message::Vote(Vote { copy: Some(copy), .. }) = self
+        {
+            let reported = heartbeat.and_then(|heartbeat| heartbeat.copy);
+            let same = reported.filter(|it| it.info.run_id == copy.info.run_id);
+            copy.stored =
+                same.filter(|it| it.info.replid == copy.info.replid).and_then(|it| it.stored);
         }
     }
 
@@ -179,6 +198,10 @@ impl Message {
         match self {
             Message::Heartbeat(heartbeat) => {
                 set_term(&mut heartbeat.copy, heartbeat.term);
+                if let Some((copy, volume)) = heartbeat.copy.as_mut().zip(heartbeat.volume.as_ref())
+                {
+                    copy.stored = volume.stored;
+                }
                 for (summary, term) in heartbeat.summaries.iter_mut().zip(&heartbeat.summary_terms)
                 {
                     summary.term = *term;

@@ -52,6 +52,7 @@ pub fn copy(host: u8, replica_of: Option<u8>) -> DataCopy {
         state: CopyState::Complete,
         lineage: None,
         provisional_lineage: false,
+        stored: None,
         offset: 1_000,
         in_sync: true,
         term: None,
@@ -128,6 +129,7 @@ pub fn election_status(leader: u8, master: u8) -> ElectionStatus {
         ranks_by_offset: false,
         members: None,
         sync: None,
+        volume: None,
     }
 }
 

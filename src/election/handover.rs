@@ -135,6 +135,7 @@ impl Election {
         if let Some(stored) = run_id.and_then(|run_id| self.metadata.get(run_id)) {
             self.pause.handover.recovered = run_id;
             let counter = stored.filter(|_| own.is_some()).map_or(0, |stored| stored.handovers);
+            let counter = counter.max(self.volume.stored_record().map_or(0, |it| it.handovers));
             if counter > self.pause.handover.newest.counter && is_plausible(counter, 0) {
                 self.set_handover(Handover { counter, ..known });
             }

@@ -124,6 +124,7 @@ impl Election {
             summary_replid2s: Vec::new(),
             handover: Some(self.pause.handover.newest),
             last_write: self.sync.last_write,
+            volume: self.volume_state(),
             backup_offer: Some(self.operations.backup_offer),
         }
     }
@@ -268,6 +269,9 @@ fn without_volatile_fields(heartbeat: &Heartbeat) -> Heartbeat {
     }
     if let Some(surviving) = &mut stable.surviving_master {
         (surviving.offset, surviving.dataset_bytes, surviving.keys) = (0, 0, 0);
+    }
+    if let Some(position) = stable.volume.as_mut().and_then(|volume| volume.announced.as_mut()) {
+        position.offset = 0;
     }
     if let Some(copy) = &mut stable.copy {
         (copy.offset, copy.info.offset, copy.info.keys) = (0, 0, 0);

@@ -53,6 +53,8 @@
 //! | `quorum` | which nodes count for `--quorum` (8.1, 8.2) |
 //! | `lease` | how long a leader with a quorum may accept writes (8) |
 //! | `sync_replicas` | `--sync-replicas`: when enough copies have a write (8.3) |
+//! | `volume` | `--persistence`: the record on the volume, and the copy that Redis loads from it (9) |
+//! | `cold_start` | an election without a running copy, and `start-without` (9.4 to 9.6) |
 //! | **Outputs** | |
 //! | `reconcile` | which order the local Redis needs (2.8, 2.10) |
 //! | `orders` | orders that are under way, and their results (7) |
@@ -86,6 +88,7 @@ macro_rules! ablated {
 mod admin;
 mod api;
 mod candidate;
+mod cold_start;
 mod compat;
 #[cfg(any(test, feature = "testing"))]
 pub mod examples;
@@ -115,6 +118,7 @@ mod switchover;
 mod sync_replicas;
 mod terms;
 mod timers;
+mod volume;
 mod voter;
 
 use alloc::collections::BTreeMap;
@@ -130,11 +134,13 @@ pub use api::operation::*;
 pub use api::settings::*;
 pub use api::status::*;
 pub use api::types::*;
+pub use api::volume::*;
 pub use api::{
     Action, AdminRequest, Clocks, DialResult, Input, Marker, MovePolicy, OrderError, RedisOrder,
     RedisState, Route, StoredCopy, StoredMetadata, StoredSyncState, Target, frame, journal_events,
     types,
 };
+use cold_start::ColdStart;
 use heartbeat::HeartbeatTracker;
 use leader::StepDownLog;
 use lease::Lease;
@@ -154,6 +160,7 @@ use shutdown::ShutdownState;
 use sync_replicas::{MarkerAcks, SyncTracker};
 use timers::ElectionClock;
 pub use timers::{MAX_LATENESS, MAX_PAUSE};
+use volume::Volume;
 use voter::VoteRequestQueue;
 
 /// The state of the election on one node.
@@ -193,6 +200,8 @@ pub struct Election {
     lease: Lease,
     sync: SyncTracker,
     marker_acks: MarkerAcks,
+    volume: Volume,
+    cold_start: ColdStart,
 
     pending_switchovers: PendingSwitchovers,
     hold: HoldState,
@@ -277,6 +286,8 @@ impl Election {
             }),
             sync: SyncTracker::new(),
             marker_acks: MarkerAcks::default(),
+            volume: Volume::default(),
+            cold_start: ColdStart::default(),
             reach: ReachTracker::default(),
             clock,
             settings,
@@ -305,7 +316,7 @@ impl Election {
             }
             // With `--sync-replicas`, replies to clients wait for markers and their
             // acknowledgements, so these two inputs are handled at once, without a tick.
-            Input::Marker { marker, replid } => self.handle_marker(marker, replid),
+            Input::Marker { marker, replid, offset } => self.handle_marker(marker, replid, offset),
             Input::Frame(frame) if matches!(frame.message, Message::MarkerAck(_)) => {
                 self.handle_marker_ack(*frame);
             }
@@ -375,6 +386,8 @@ impl Election {
         self.probe_peer_redis();
         self.reconcile();
         self.store_metadata();
+        self.refresh_record();
+        self.finish_start_without();
         self.publish_lease();
         self.publish_awaited_master();
         self.send_heartbeat_if_due();
@@ -423,6 +436,7 @@ impl Election {
                 self.record_sidecar_check(addr, run_id, has_sidecar)
             }
             Input::Marker { .. } => {}
+            Input::Volume(input) => self.record_volume_input(input, now),
             Input::AdminRequest { token, request } => {
                 self.inbox.admin_requests.push((token, request))
             }
@@ -438,6 +452,7 @@ impl Election {
             return;
         }
         let from = frame.node;
+        frame.message.merge_stored_rank(self.peers.heartbeat(from, now));
         self.extend_leader_lease(from);
         match frame.message {
             Message::Heartbeat(heartbeat) => {

@@ -10,7 +10,8 @@ use crate::ranking::copy_state;
 use crate::timers::FIRST_DATA_DELAY;
 use crate::{
     Action, CopyState, DataCopy, Election, LineageId, Master, RedisAddr, RedisOrder, RedisRole,
-    RedisState, ReplId, ReplicationInfo, RunId, StoredCopy, StoredMetadata, Target, Term, Time,
+    RedisState, ReplId, ReplicationInfo, RunId, StoredCopy, StoredMetadata, StoredRank, Target,
+    Term, Time,
 };
 
 /// Limits the number of Redis processes whose metadata is cached. A hive has a few dozen at most.
@@ -45,6 +46,8 @@ pub(crate) struct LocalRedis {
     sync_origin: Option<SyncOrigin>,
     /// The term of the copy, if known (rule 2.6).
     pub(crate) term: Option<Term>,
+    /// Set while Redis has only loaded its copy from the volume (rule 9.3).
+    pub(crate) stored: Option<StoredRank>,
     /// The master's term, and an offset that the master had in that term. The local copy gets this
     /// term when it reaches that offset.
     term_target: Option<(Term, u64)>,
@@ -113,9 +116,12 @@ impl Election {
         if self.local.run_id().is_some_and(|run_id| run_id != info.run_id) {
             self.record_local_gone();
         }
+        if !self.has_read_volume(info.run_id) {
+            return;
+        }
         let before = self.local.info();
         let sync_started = info.syncing && !before.is_some_and(|before| before.syncing);
-        self.local.record_info(info, now);
+        self.record_info_with_volume(info, now);
         if sync_started {
             self.record_sync_origin();
         }
@@ -233,7 +239,9 @@ impl Election {
             let metadata = StoredMetadata {
                 epoch,
                 copy,
-                next_copy: self.incoming_copy(),
+                next_copy: self
+                    .incoming_copy()
+                    .or(self.volume.promotion.filter(|_| info.is_detached())),
                 sync: self.sync_state_to_store(),
                 handovers,
             };
@@ -289,7 +297,7 @@ impl Election {
 impl LocalRedis {
     /// Records an `INFO` reply, and updates everything that follows from the difference to the
     /// previous one.
-    fn record_info(&mut self, info: ReplicationInfo, now: Time) {
+    pub(crate) fn record_info(&mut self, info: ReplicationInfo, now: Time) {
         let before = self.info.map(|(info, _)| info);
         if before.is_none_or(|before| before.run_id != info.run_id) {
             *self = LocalRedis { load_progress_at: now, ..LocalRedis::default() };
@@ -342,6 +350,14 @@ impl LocalRedis {
         }
         (self.responsive, self.silent_since, self.gone) = (true, None, false);
         self.adopt_term_if_caught_up();
+    }
+
+    /// Forgets the position of a stored copy, because Redis has been promoted or has loaded other
+    /// data. The next `INFO` then shows a new copy.
+    pub(crate) fn end_stored_copy(&mut self) {
+        if let (Some(_), Some((info, _))) = (self.stored.take(), &mut self.info) {
+            (info.has_backlog, self.lineage) = (false, None);
+        }
     }
 
     /// The latest `INFO` of the current Redis process.
@@ -499,6 +515,7 @@ impl LocalRedis {
         let (info, _) = self.info?;
         let state = copy_state(&info);
         let (lineage, offset, term) = match (state, self.sync_origin) {
+            _ if self.stored.is_some() => (self.lineage, info.offset, self.term),
             (CopyState::Empty, _) => (None, info.offset, None),
             (CopyState::Loading, Some(origin)) => {
                 (Some(origin.lineage), origin.offset, origin.term)
@@ -515,8 +532,8 @@ impl LocalRedis {
                 RedisRole::Master => self.is_hive_master,
                 RedisRole::Replica => info.link_up && reached && self.loaded_offset.is_none(),
             };
-        let provisional_lineage = self.provisional_lineage;
-        Some(DataCopy { info, state, lineage, provisional_lineage, offset, in_sync, term })
+        let (provisional_lineage, stored) = (self.provisional_lineage, self.stored);
+        Some(DataCopy { info, state, lineage, provisional_lineage, offset, in_sync, term, stored })
     }
 
     /// The local copy; `None` while Redis does not answer, because it can then be neither detached

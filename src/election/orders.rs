@@ -39,7 +39,7 @@ impl Election {
         let id = self.orders.record_sent(order, self.now());
         if let RedisOrder::Follow(_) = order {
             self.record_sync_origin();
-            self.step_downs.preferred_master = None;
+            (self.step_downs.preferred_master, self.volume.promotion) = (None, None);
             self.local.replaceable_by =
                 self.leadership().map(|leadership| leadership.master.run_id);
             // `REPLICAOF` can replace the data, so store the metadata first. Otherwise a restarted

@@ -107,6 +107,7 @@ impl Election {
         }
         let (epoch, Master { addr: master, run_id, .. }) = (leadership.epoch, leadership.master);
         let should_hold = self.is_holding_for(&leadership) || self.is_holding_for_split_brain();
+        let should_hold = should_hold || self.awaits_first_record(&leadership);
         let route = if should_hold || self.should_wait_for_replicas(&leadership) {
             Route::Held { epoch, master, run_id }
         } else if self.switchover_may_have_demoted() {
@@ -161,7 +162,8 @@ impl Election {
         let others =
             self.peers.heartbeats(now).filter(|(_, _, heartbeat)| heartbeat.redis_responsive);
         let copies = others.filter_map(|(_, _, heartbeat)| heartbeat.copy).chain(own);
-        // An empty Redis is not waited for: it needs a full sync first, which may take long.
+        // An empty or stored copy is not waited for: it needs a full sync first, which may take long.
+        let copies = copies.filter(|copy| copy.stored.is_none());
         let complete =
             copies.filter(|copy| copy.is_complete() && copy.info.run_id != master.run_id);
         let (attached, detached): (Vec<DataCopy>, Vec<DataCopy>) =

@@ -21,7 +21,7 @@ use crate::frame::{Heartbeat, LeaderSummary};
 use crate::timers::{LOAD_STALL_TIMEOUT, PROMOTION_FAILURE_RETENTION};
 use crate::{
     CopyState, DataCopy, Election, Epoch, HexId, LineageId, Master, NodeId, NodeRole, RedisAddr,
-    RedisRole, ReplId, ReplicationInfo, Term, Version, WallTime,
+    RedisRole, ReplId, ReplicationInfo, StoredRank, Term, Version, WallTime,
 };
 
 /// The state of the copy that this `INFO` shows (rule 2.2).
@@ -115,6 +115,13 @@ impl CopyRanking {
         self.rank(&copies, a, with_lineage).cmp(&self.rank(&copies, b, with_lineage))
     }
 
+    /// The criterion by which the copy `winner` ranks above `other`, for people.
+    pub(crate) fn reason(&self, winner: &DataCopy, other: &DataCopy) -> &'static str {
+        let copies = self.with_updated(&[winner, other]);
+        let rank = |copy| self.rank(&copies, copy, !directly_related(winner, other));
+        rank(winner).compare_with_reason(&rank(other)).1
+    }
+
     fn rank(&self, copies: &[DataCopy], copy: &DataCopy, with_lineage: bool) -> CopyRank {
         let class = copy_class(copy);
         if class != CopyClass::Known {
@@ -123,13 +130,15 @@ impl CopyRanking {
             return CopyRank { class, weight: (keys, 0), offset, ..CopyRank::default() };
         }
         let (term, last_write) = (effective_term(copies, copy), self.last_write);
-        let superseded = term.restores > last_write.restores && term.epoch < last_write.epoch;
+        let superseded = term.is_restored_from(last_write) && term.epoch < last_write.epoch;
         let mut rank = CopyRank {
             class,
             superseded: Reverse(superseded),
             restores: term.restores,
             term,
             offset: copy.offset,
+            running: copy.stored.is_none(),
+            stored: copy.stored,
             complete: copy.is_complete(),
             ..CopyRank::default()
         };
@@ -180,6 +189,9 @@ pub(crate) struct CopyRank {
     /// The latest epoch in which the copy was in sync with another copy.
     term: Term,
     offset: u64,
+    /// A running copy ranks above one that Redis has only loaded from its volume.
+    pub(crate) running: bool,
+    pub(crate) stored: Option<StoredRank>,
     /// A copy that is still loading ranks below an otherwise equal one.
     complete: bool,
 }
@@ -187,7 +199,11 @@ pub(crate) struct CopyRank {
 impl CopyRank {
     /// Compares two ranks, and names the criterion that decides, for the log.
     fn compare_with_reason(&self, other: &CopyRank) -> (Ordering, &'static str) {
-        let reason = if self.restores != other.restores {
+        let reason = if self.class != other.class {
+            "the other Redis has no copy of known age"
+        } else if self.superseded != other.superseded {
+            "writes were confirmed after the restore that the other copy has"
+        } else if self.restores != other.restores {
             "its data was restored"
         } else if self.tentative != other.tentative {
             "this node began its data alone, while that history was out of reach"
@@ -197,8 +213,12 @@ impl CopyRank {
             "more nodes have its copy"
         } else if self.term != other.term {
             "its copy is of a later epoch"
-        } else {
+        } else if self.offset != other.offset {
             "its copy is further"
+        } else if self.stored != other.stored {
+            "its Redis was the master later"
+        } else {
+            "the copies are equal"
         };
         (self.cmp(other), reason)
     }
@@ -221,6 +241,7 @@ enum CopyClass {
 fn copy_class(copy: &DataCopy) -> CopyClass {
     match copy.state {
         CopyState::Empty => CopyClass::Empty,
+        CopyState::Loading if copy.stored.is_some() => CopyClass::Known,
         // A Redis cannot be detached while it loads a full sync, so this one loads from its disk.
         CopyState::Loading if copy.info.is_detached() => CopyClass::LoadingFromDisk,
         CopyState::Loading if copy.lineage.is_none() => CopyClass::LoadingUnknown,
@@ -249,7 +270,7 @@ fn effective_term(copies: &[DataCopy], copy: &DataCopy) -> Term {
 
 /// Whether `copy` has all data of `other`: it is at least as far in the same stream, or in the
 /// stream that continued it.
-fn contains_copy(copy: &DataCopy, other: &DataCopy) -> bool {
+pub(crate) fn contains_copy(copy: &DataCopy, other: &DataCopy) -> bool {
     let (ours, theirs) = (&copy.info, &other.info);
     let same = ours.replid == theirs.replid;
     let continued = ours.replid2 == theirs.replid && other.offset < ours.second_offset;
@@ -378,7 +399,16 @@ pub(crate) fn master_copy_from(master: &Master, offset: u64, keys: u64, bytes: u
         replicas: 0,
     };
     let (state, lineage) = (CopyState::Complete, Some(master.lineage));
-    DataCopy { info, state, lineage, provisional_lineage: false, offset, in_sync: true, term: None }
+    DataCopy {
+        info,
+        state,
+        lineage,
+        provisional_lineage: false,
+        offset,
+        in_sync: true,
+        term: None,
+        stored: None,
+    }
 }
 
 /// Why the rival wins a split brain; `None` if it does not. The rival calls this with the summaries
@@ -514,6 +544,7 @@ impl Election {
         self.orders.promotion_failed_within(PROMOTION_FAILURE_RETENTION, self.now())
             || self.is_redis_unreachable()
             || self.cannot_confirm_writes()
+            || self.is_passed_over()
     }
 
     fn is_local_load_stalled(&self) -> bool {
@@ -663,6 +694,7 @@ mod tests {
             state: states[below(4) as usize],
             lineage: (below(4) > 0).then_some(lineage),
             provisional_lineage: false,
+            stored: None,
             offset: below(4),
             in_sync: false,
             term: (below(4) > 0)

@@ -100,6 +100,10 @@ impl Election {
         self.orders.expire_pending(now);
         if let Some((order, reason)) = self.desired_order()
             && self.orders.may_send(order, now)
+            && match order {
+                RedisOrder::Follow(source) => self.prepare_volume(source),
+                _ => true,
+            }
         {
             self.report(EventKind::RedisOrdered(order), self.epochs.highest, reason);
             self.send_local_order(order);
@@ -168,7 +172,7 @@ impl Election {
 
     /// The master of this node's leader. A pause may prevent an election for long, so there a
     /// candidate uses the surviving master.
-    fn master_to_follow(&self) -> Option<Master> {
+    pub(crate) fn master_to_follow(&self) -> Option<Master> {
         match &self.role.current {
             Role::Candidate(_) if self.pause.is_on() => Some(self.surviving_master()?.master),
             _ => Some(self.leadership()?.master),
@@ -216,7 +220,8 @@ impl Election {
     /// Whether the local copy is restored data that later writes have superseded (rule 2.11).
     fn has_superseded_copy(&self) -> bool {
         let restored = self.local.copy().filter(|it| it.term.is_some_and(|term| term.restores > 0));
-        restored.is_some_and(|copy| self.ranking().effective_term(&copy).restores == 0)
+        let running = restored.filter(|copy| copy.stored.is_none());
+        running.is_some_and(|copy| self.ranking().effective_term(&copy).restores == 0)
     }
 
     /// Ranks the master's copy against the local one (rule 2.8).
@@ -243,6 +248,7 @@ impl Election {
             info.replid == remote.replid2 && info.offset < remote.second_offset
         };
         let resyncs_partially = copy_state(info) == CopyState::Complete
+            && self.local.stored.is_none()
             && (info.replid == master.replid
                 || self.watched_info_of(master).is_some_and(continues));
         let master_changed = self.local.replaceable_by.is_some_and(|run| run != master.run_id);

@@ -489,6 +489,7 @@ impl Election {
             offset: info.offset,
             in_sync: true,
             term: self.term_of(info.run_id).max(metadata),
+            stored: None,
         }
     }
 }

@@ -129,6 +129,11 @@ impl Election {
     /// Tracks the master's offset. When another Redis becomes the master, reports how many bytes of
     /// the previous master it lacks.
     pub(crate) fn report_lost_bytes(&mut self) {
+        // A master that starts from a volume begins a new stream, which shows nothing of the old.
+        if self.local.stored.is_some() && self.leadership().is_none() {
+            self.event_log.last_master = None;
+            return;
+        }
         let Some(last) = self.role.last_leadership else { return };
         let reported = self.peers.heartbeat(last.leader, self.now()).and_then(|leader| leader.copy);
         let reported = reported.map(|copy| copy.info);
@@ -236,10 +241,11 @@ impl Election {
             lease: self.lease_left().filter(|remaining| !remaining.is_zero()),
             members: self.membership_status(),
             sync: self.sync_status(),
+            volume: self.volume_status(),
             activity: self.describe_activity(),
             witness: self.settings.witness,
             redis_unreachable: self.is_redis_unreachable(),
-            is_usable: self.is_usable(),
+            is_usable: self.is_usable() && !self.is_unrecorded(),
             ranks_by_offset: !self.ranks_by_term(),
         }
     }

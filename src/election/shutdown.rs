@@ -1,8 +1,8 @@
 //! When a node that received a stop signal may exit (ELECTION 6).
 //!
 //! A leader hands over first. A node with the only copy of the data stays until another node has a
-//! copy in sync, or until `--last-copy-timeout` has passed without progress. A member without which
-//! the others could accept no writes stays until shortly before it would be killed.
+//! copy in sync, or until `--last-copy-timeout` has passed without progress, unless its volume keeps
+//! the data (rule 9.7). A member without which the others could accept no writes stays until shortly before it would be killed.
 
 use alloc::format;
 use alloc::string::String;
@@ -42,13 +42,14 @@ impl Election {
         let now = self.now();
         let since = self.shutdown.request_exit(now);
         self.shutdown.may_exit
+            && self.has_final_record(since)
             && (self.copy_needed_reason(since).is_none() || !self.is_within_last_copy_timeout(now))
     }
 
     /// The local Redis, if it has the best copy in reach and no other node will keep the data.
     pub fn last_copy(&self) -> Option<RunId> {
         let own = self.best_redis().filter(|best| Some(*best) == self.local.run_id());
-        own.filter(|_| !self.has_other_in_sync_copy(Time(0)))
+        own.filter(|_| self.local.stored.is_none() && !self.has_other_in_sync_copy(Time(0)))
     }
 
     /// The Redis with the best complete copy in reach (rule 2.6).
@@ -133,7 +134,7 @@ impl Election {
     fn copy_needed_reason(&self, since: Time) -> Option<String> {
         let own = self.local.copy()?;
         let is_loading = is_loading_from_master(&own);
-        if !own.is_complete() && !is_loading {
+        if (!own.is_complete() && !is_loading) || own.stored.is_some() {
             return None;
         }
         // Wait for a new `INFO`, because the last one may lack the latest writes. A hung Redis is
@@ -150,7 +151,7 @@ impl Election {
         if master == Some(own.info.run_id) {
             return Some(String::from("the Redis here is still the master of another leader"));
         }
-        if self.has_other_in_sync_copy(since) {
+        if self.has_other_in_sync_copy(since) || self.may_leave_copy_on_volume(&own) {
             return None;
         }
         Some(String::from(match is_loading {

@@ -135,6 +135,7 @@ impl Election {
                 self.settings.redis
             )));
         }
+        self.require_disks(|_| true)?;
         self.require_no_peer_data()?;
         self.require_no_redis_data()?;
         self.require_all_members()?;

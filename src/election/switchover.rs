@@ -168,13 +168,14 @@ impl Election {
         Ok(())
     }
 
-    /// Makes a leader that has `--priority 0`, or cannot confirm writes, hand over as soon as
-    /// another eligible node is in sync (rules 2.6, 8.3).
+    /// Makes a leader that has `--priority 0`, cannot confirm writes, or has a failing volume, hand
+    /// over as soon as another eligible node is in sync (rules 2.6, 8.3, 9.7).
     pub(crate) fn switch_over_if_unfit(&mut self) {
         let own = self
             .leadership()
             .is_some_and(|leadership| leadership.master.addr == self.settings.redis);
-        let unfit = self.settings.priority == 0 || self.cannot_confirm_writes();
+        let unfit =
+            self.settings.priority == 0 || self.cannot_confirm_writes() || self.is_volume_failing();
         if !unfit || !own || self.is_auto_switchover_blocked() {
             return;
         }
@@ -216,6 +217,7 @@ impl Election {
         let master = self.master_copy()?;
         let is_newer = |copy: DataCopy| {
             copy.is_complete()
+                && copy.is_running()
                 && copy.info.is_detached()
                 && restores(copy.term) > restores(master.term)
                 && self.ranking().compare(&copy, &master).is_gt()
@@ -308,6 +310,11 @@ impl Election {
         if !(copy.in_sync || attached) {
             return Err(format!("the copy of {node} is not in sync"));
         }
+        if heartbeat.volume.as_ref().is_some_and(|volume| !volume.recorded)
+            && !ablated!(self, volume_unrecorded_successor)
+        {
+            return Err(format!("the copy of {node} is not on its volume yet"));
+        }
         Ok(EligibleSuccessor {
             rank: peer_rank(node, heartbeat),
             awaiting_sync: !copy.in_sync,
@@ -365,6 +372,9 @@ impl Election {
         let rank = self.own_rank();
         if rank.cannot_promote || rank.stopping || rank.copy.is_none_or(|copy| !copy.in_sync) {
             return Err(format!("the copy of {me} is not in sync"));
+        }
+        if self.is_unrecorded() {
+            return Err(format!("the copy of {me} is not on its volume yet"));
         }
         let start_age_ms = self.now().since(self.clock.started_at).as_millis() as u64;
         Ok(EligibleSuccessor { rank, awaiting_sync: false, start_age_ms })

@@ -118,9 +118,9 @@ impl Election {
     }
 
     /// Acknowledges a marker that has arrived at the local Redis, if this copy counts and the
-    /// marker belongs to the newest known epoch. `replid` is the replication id that Redis had
-    /// afterwards.
-    pub(crate) fn handle_marker(&mut self, marker: Marker, replid: ReplId) {
+    /// marker belongs to the newest known epoch. `replid` and `offset` are the position that Redis
+    /// had afterwards.
+    pub(crate) fn handle_marker(&mut self, marker: Marker, replid: ReplId, offset: u64) {
         let Some(leadership) = self.leadership().filter(|_| self.sync.enabled) else { return };
         let always = ablated!(self, sync_confirms_always);
         let newest = leadership.epoch == marker.epoch && self.epochs.highest == leadership.epoch;
@@ -144,6 +144,9 @@ impl Election {
         if required_copies.is_none()
             && (is_local_master || !(self.may_ack_as_replica(&leadership, replid) || always))
         {
+            return;
+        }
+        if !self.await_record(marker, replid, offset) {
             return;
         }
         let Marker { incarnation, epoch, number, .. } = marker;
@@ -321,8 +324,10 @@ impl Election {
     /// Adopts the newest write that the local Redis has stored or a peer reports.
     fn refresh_last_write(&mut self) {
         let stored = self.local_metadata().and_then(|it| it.sync).map(|sync| sync.last_write);
+        let recorded = self.volume.stored_record().map(|record| record.last_write);
         let heard = self.peers.heartbeats(self.now()).map(|(_, _, it)| it.last_write);
-        let known = heard.chain(stored).filter(|write| write.epoch <= self.epochs.highest);
+        let known =
+            heard.chain(stored).chain(recorded).filter(|write| write.epoch <= self.epochs.highest);
         let newest = known.chain([self.sync.last_write]).max_by_key(|write| write.epoch);
         self.sync.last_write = newest.unwrap_or_default();
     }
@@ -644,7 +649,11 @@ impl Election {
             let counting = listed().filter(|member| member.copy_counts).count();
             let tolerated_losses = listed().map(|member| member.tolerated_losses).min();
             let needed = total.saturating_sub(tolerated_losses.unwrap_or(0) as usize);
-            let enough = listed().count() >= total || counting >= needed.max(1);
+            let mut members = list.members.iter().filter(|member| !member.witness);
+            let all_take_part = members.all(|member| {
+                listed().any(|it| it.name == member.name) || self.starts_without(&member.name)
+            });
+            let enough = all_take_part || counting >= needed.max(1);
             (!enough).then(|| {
                 format!(
                     "the copies of {counting} members are in reach, \
@@ -686,8 +695,14 @@ impl Election {
     /// Why the votes so far come from too few copies; `None` if they are enough. Only voters for
     /// which `counts` is true are considered.
     pub(crate) fn vote_shortage_reason(&self, counts: impl Fn(NodeId) -> bool) -> Option<String> {
-        let candidacy = self.role.candidacy().filter(|_| self.sync.enabled)?;
-        if ablated!(self, sync_any_epoch) {
+        let candidacy = self.role.candidacy()?;
+        if candidacy.request.surviving_master.is_none()
+            && let Err(reason) =
+                self.require_disks(|it| candidacy.vote_of(it).is_some() && counts(it))
+        {
+            return Some(reason.text);
+        }
+        if !self.sync.enabled || ablated!(self, sync_any_epoch) {
             return None;
         }
         let voters = self.heard_named_nodes().filter_map(|(node, heartbeat)| {

@@ -326,6 +326,17 @@ pub(crate) const METADATA_STORE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long after a member has stopped loading a restore or an import the leader begins a new
 /// epoch. The switchover to the loaded copy takes less time.
 pub(crate) const LOAD_HANDOVER_TIMEOUT: Duration = Duration::from_secs(2);
+/// How often a moving position is recorded on the volume, like `appendfsync everysec`. A master
+/// whose record takes longer than this is no longer waited for (rule 9.2).
+pub(crate) const RECORD_INTERVAL: Duration = Duration::from_secs(1);
+/// The delay before an order to the volume is repeated.
+pub(crate) const RECORD_RETRY_DELAY: Duration = Duration::from_millis(100);
+/// How long the volume of the master may fail or stall before the master moves.
+pub(crate) const VOLUME_FAILURE_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a stopping master waits for its last record. Its earlier one still ranks first.
+pub(crate) const FINAL_RECORD_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long `start-without` applies. It must not linger and allow an election much later.
+pub(crate) const START_WITHOUT_TIMEOUT: Duration = ADMIN_REQUEST_TIMEOUT;
 
 // Orders to a Redis (rule 7)
 

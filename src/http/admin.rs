@@ -1,9 +1,11 @@
-//! The endpoints for operators: `POST /switchover`, `/pause` and `/resume`, and `GET /clients`.
+//! The endpoints for operators: `POST /switchover`, `/pause`, `/resume` and `/start-without`, and
+//! `GET /clients`.
 //!
 //! Each parses its request, passes it to the event loop or the proxy through a channel, and turns
 //! the reply into a response. The endpoints for restore and import use the same helpers.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -39,7 +41,7 @@ const CLIENT_LIST_TIMEOUT: Duration = Duration::from_secs(2);
 /// The number of clients that are encoded before other tasks get their turn.
 const ENCODE_BATCH: usize = 100;
 
-/// `POST /switchover`, `/pause` and `/resume`: forwards them to the event loop.
+/// `POST /switchover`, `/pause`, `/resume` and `/start-without`: forwards them to the event loop.
 #[derive(Clone)]
 pub struct AdminEndpoint(pub mpsc::Sender<AdminCall>);
 
@@ -60,6 +62,10 @@ impl AdminEndpoint {
             "/resume" => match query_parameter(request.uri().query(), "take_back").as_deref() {
                 Some("1") => AdminRequest::ForceResume,
                 _ => AdminRequest::Resume,
+            },
+            "/start-without" => match parse_member_names(request.uri().query()) {
+                Ok(names) => AdminRequest::StartWithout(names),
+                Err(reason) => return refusal_response(StatusCode::BAD_REQUEST, reason),
             },
             _ => match parse_successor(request, status).await {
                 Ok(to) => AdminRequest::Switchover { to },
@@ -103,6 +109,16 @@ fn parse_pause_duration(query: Option<&str>) -> Result<Option<Duration>, String>
     let invalid =
         || format!("seconds: '{value}' is not a number from 1 to {}", MAX_PAUSE.as_secs());
     seconds.map(|seconds| Some(Duration::from_secs(seconds))).ok_or_else(invalid)
+}
+
+/// The names in `members` of the query, which commas separate.
+fn parse_member_names(query: Option<&str>) -> Result<Vec<String>, &'static str> {
+    let members = query_parameter(query, "members").unwrap_or_default();
+    let names: BTreeSet<&str> = members.split(',').map(str::trim).collect();
+    match names.contains("") {
+        true => Err("members: name the members to start without, separated by commas"),
+        false => Ok(names.into_iter().map(str::to_owned).collect()),
+    }
 }
 
 /// The body of `POST /switchover`.

@@ -111,7 +111,7 @@ fn access_rule(method: &Method, path: &str) -> Option<(&'static str, RequiredSec
             (READ_METHODS, RequiredSecret::None)
         }
         admin::CLIENTS_PATH => (READ_METHODS, RequiredSecret::View),
-        "/switchover" | "/pause" | "/resume" => ("POST", RequiredSecret::Hive),
+        "/switchover" | "/pause" | "/resume" | "/start-without" => ("POST", RequiredSecret::Hive),
         BACKUP_PATH => ("GET", RequiredSecret::Hive),
         RESTORE_PATH => ("PUT", RequiredSecret::Hive),
         IMPORT_PATH if method == Method::GET => ("GET, POST", RequiredSecret::View),
@@ -194,7 +194,7 @@ impl HttpHandler for NodeRouter {
             IMPORT_PATH | CUTOVER_PATH | ABORT_PATH | WATCH_PATH => {
                 sources.imports.handle(context, request).await
             }
-            "/switchover" | "/pause" | "/resume" => {
+            "/switchover" | "/pause" | "/resume" | "/start-without" => {
                 let status = status();
                 self.admin.handle(context, request, &status).await
             }

@@ -198,6 +198,9 @@ impl JournalRecorder {
             AdminRequest::ForceResume => {
                 ("resume", "to take the data back from the other hive".to_owned())
             }
+            AdminRequest::StartWithout(names) => {
+                ("start-without", format!("a start without {}", names.join(" and ")))
+            }
             // Restores and imports write their own entries.
             AdminRequest::Operation(_) => return,
         };

@@ -40,8 +40,8 @@ impl PendingRequests {
         }
         self.last_token += 1;
         let AdminCall { request, requester, reply } = call;
-        self.by_token
-            .insert(self.last_token, (PendingRequest { request, requester, epoch }, reply));
+        let pending = PendingRequest { request: request.clone(), requester, epoch };
+        self.by_token.insert(self.last_token, (pending, reply));
         Some(Input::AdminRequest { token: self.last_token, request })
     }
 

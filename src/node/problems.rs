@@ -200,7 +200,7 @@ fn waiting_problem(view: &ElectionStatus, me: IpAddr) -> Option<Problem> {
         WaitKind::Nothing | WaitKind::Resume => return None,
         WaitKind::Epoch => return Some(Problem::new(Code::NoEpoch, &[&me])),
         WaitKind::Dns => Code::WaitsForDns,
-        WaitKind::Node => Code::WaitsForNode,
+        WaitKind::Node | WaitKind::Disks => Code::WaitsForNode,
         WaitKind::LocalNode => Code::CannotLead,
         WaitKind::Quorum => Code::NoQuorum,
         WaitKind::Copies => Code::NoCopies,

@@ -271,6 +271,7 @@ fn election_settings(config: &Config, me: NodeId, incarnation: Incarnation) -> S
         // A witness has no copy to save.
         has_rescue_dir: config.rescue.is_some() && !config.witness,
         has_restore_source: config.restore_from.is_some() && !config.witness,
+        persistence: false,
         is_standby_site: config.standby.is_some(),
         seed: hive_net::random_u64(),
     }

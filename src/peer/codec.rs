@@ -16,7 +16,9 @@ use bincode::error::{DecodeError, EncodeError};
 use bytes::Bytes;
 use hive_election::frame::{Frame, Message, *};
 use hive_election::types::{Epoch, HexId, Incarnation, NodeId, RedisAddr, Term, WallTime, *};
-use hive_election::{Member, Membership, NodeProblems, Place, SyncState};
+use hive_election::{
+    Member, Membership, NodeProblems, Place, Position, StoredRank, SyncState, VolumeState,
+};
 use serde::de::{self, DeserializeOwned, Deserializer, SeqAccess, Visitor};
 use serde::{Deserialize, Serialize, Serializer};
 
@@ -227,14 +229,14 @@ pub fn decode_body(kind: u8, body: &[u8], minor: u16) -> Result<Option<Frame>, C
 /// | 1.6 | `sync` |
 /// | 1.7 | `place`, `pause_left_ms` |
 /// | 1.8 | `peer_timeout_ms`, `handed_over` |
-/// | 1.9 | `backup_offer`, the rankings (also in vote requests), `summary_replid2s`, `last_write`, `handover` |
+/// | 1.9 | `backup_offer`, the rankings (also in vote requests), `summary_replid2s`, `last_write`, `handover`, `volume` |
 fn missing_fields_padding(kind: u8, minor: u16) -> &'static [u8] {
     const TERMS: usize = 1 + 1 + 1 + 1 + 8;
     const MEMBERS: usize = 8 + 4 + 8 + 1;
     const SYNC: usize = 4 + 4 + 4 + 1 + 8;
     const PLACE: usize = 8 + 8 + 1 + SINCE_MINOR_8;
     const SINCE_MINOR_8: usize = 4 + 1 + SINCE_MINOR_9;
-    const SINCE_MINOR_9: usize = 1 + 1 + 1 + 8 + 8 + 1;
+    const SINCE_MINOR_9: usize = 1 + 1 + 1 + 8 + 8 + 1 + 1;
     match (kind, minor) {
         (kind::HEARTBEAT, 0) => &[0; 2 + 8 + 6 + 4 + TERMS + MEMBERS + SYNC + PLACE],
         (kind::HEARTBEAT, 1) => &[0; 8 + 6 + 4 + TERMS + MEMBERS + SYNC + PLACE],
@@ -500,8 +502,28 @@ wire!(
         summary_replid2s: BoundedList<Option<WireHexId>, MAX_LEADER_ENTRIES>,
         last_write: u64,
         handover: Option<WireHandover>,
+        volume: Option<WireVolumeState>,
     }
 );
+
+wire!(WireVolumeState is VolumeState {
+    stored: Option<WireStoredRank>,
+    recorded: bool,
+    master_records: bool,
+    announced: Option<WirePosition>,
+    members: BoundedList<String, MAX_MEMBERS>,
+    start_without: BoundedList<String, MAX_MEMBERS>,
+});
+
+wire!(WireStoredRank is StoredRank { epoch: u64, was_master: bool });
+
+wire!(WirePosition is Position {
+    lineage: WireHexId,
+    replid: WireHexId,
+    term: u64,
+    offset: u64,
+    epoch: u64,
+});
 
 wire!(WireBackupOffer is BackupOffer {
     searching: bool,
@@ -603,7 +625,7 @@ wire!(WireDataCopy is DataCopy {
     provisional_lineage: bool,
     offset: u64,
     in_sync: bool,
-} but term);
+} but term, stored);
 
 wire!(WireMaster is Master {
     addr: WireAddr,

@@ -120,14 +120,14 @@ async fn subscribe_to_markers(
         let read_at = boot_time_us();
         // A full sync may have replaced the data since the marker arrived. The replication id that
         // is read after the marker shows the election which data the replica has now.
-        let replid = match connection.query(info_command).await {
-            RedisReply::Text(text) => sound_replid(&text, skips),
+        let position = match connection.query(info_command).await {
+            RedisReply::Text(text) => sound_position(&text, skips),
             RedisReply::Busy(_) => None,
             _ => return Err(unreachable()),
         };
-        if let Some(replid) =
-            replid.filter(|_| Duration::from_micros(boot_time_us() - read_at) < MAX_MARKER_AGE)
-            && inputs.send(Input::Marker { marker, replid }).await.is_err()
+        if let Some((replid, offset)) =
+            position.filter(|_| Duration::from_micros(boot_time_us() - read_at) < MAX_MARKER_AGE)
+            && inputs.send(Input::Marker { marker, replid, offset }).await.is_err()
         {
             return Ok(());
         }
@@ -192,14 +192,14 @@ fn parse_marker(line: &str) -> Option<Marker> {
     })
 }
 
-/// The replication id in this `INFO`; `None` if Redis has skipped a write, because a marker then
+/// The replication id and the offset in this `INFO`; `None` if Redis has skipped a write, because a marker then
 /// does not prove that the earlier writes are there.
-fn sound_replid(info: &str, skips: &Mutex<SkipTracker>) -> Option<HexId> {
+fn sound_position(info: &str, skips: &Mutex<SkipTracker>) -> Option<(HexId, u64)> {
     let field = |name: &str| info.split_once(name)?.1.lines().next();
     let errors = parse_unexpected_errors(info);
     let offset = field("\nmaster_repl_offset:")?.parse().ok()?;
     let replid = HexId::parse(field("\nmaster_replid:")?)?;
-    lock(skips).confirm(errors.unwrap_or(0), offset).then_some(replid)
+    lock(skips).confirm(errors.unwrap_or(0), offset).then_some((replid, offset))
 }
 
 #[cfg(test)]
@@ -228,9 +228,9 @@ mod tests {
     fn only_a_redis_without_new_errors_confirms_a_marker() {
         let replid = |errors| {
             let info = format!("{REPLICA_INFO}unexpected_error_replies:{errors}\r\n");
-            sound_replid(&info, &Mutex::default())
+            sound_position(&info, &Mutex::default()).map(|(replid, _)| replid)
         };
         assert_eq!([replid(0), replid(1)], [Some(HexId([0x22; 20])), None]);
-        assert_eq!(sound_replid("role:master\r\n", &Mutex::default()), None);
+        assert_eq!(sound_position("role:master\r\n", &Mutex::default()), None);
     }
 }

@@ -54,7 +54,8 @@ pub struct Transition {
     /// lacks. `None` while unknown, or if the master is the same.
     #[serde(default)]
     pub bytes_given_up: Option<u64>,
-    /// For the kind `requested`: `switchover`, `pause`, `resume`, `import` or `import-abort`.
+    /// For the kind `requested`: `switchover`, `pause`, `resume`, `start-without`, `import` or
+    /// `import-abort`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub request: String,
     /// Set for the kinds `requested`, `restored` and `imported`.

@@ -188,6 +188,33 @@ impl AnnotatingReader<'_> {
                 let lineage = it.id(&format!("{name}.lineage"))?;
                 Ok(Handover { lineage, counter: it.u64(&format!("{name}.counter"))? })
             })?,
+            volume: self.option("volume", Self::volume)?,
+        })
+    }
+
+    fn volume(&mut self, name: &str) -> ReadResult<hive_election::VolumeState> {
+        let field = |field: &str| format!("{name}.{field}");
+        Ok(hive_election::VolumeState {
+            stored: self.option(&field("stored"), |it, name| {
+                let epoch = it.epoch(&format!("{name}.epoch"))?;
+                Ok(hive_election::StoredRank {
+                    epoch,
+                    was_master: it.bool(&format!("{name}.was_master"))?,
+                })
+            })?,
+            recorded: self.bool(&field("recorded"))?,
+            master_records: self.bool(&field("master_records"))?,
+            announced: self.option(&field("announced"), |it, name| {
+                Ok(hive_election::Position {
+                    lineage: it.id(&format!("{name}.lineage"))?,
+                    replid: it.id(&format!("{name}.replid"))?,
+                    term: it.term(&format!("{name}.term"))?,
+                    offset: it.u64(&format!("{name}.offset"))?,
+                    epoch: it.epoch(&format!("{name}.epoch"))?,
+                })
+            })?,
+            members: self.list(&field("members"), 64, Self::text)?,
+            start_without: self.list(&field("start_without"), 64, Self::text)?,
         })
     }
 
@@ -283,6 +310,7 @@ impl AnnotatingReader<'_> {
             },
             lineage: self.option(&field("root"), Self::id)?,
             provisional_lineage: self.bool(&field("provisional"))?,
+            stored: None,
             offset: self.u64(&field("offset"))?,
             in_sync: self.bool(&field("current"))?,
             term: None,

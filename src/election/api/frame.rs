@@ -13,6 +13,7 @@ use super::types::{
     DataCopy, Epoch, Incarnation, Leadership, LineageId, Master, NodeId, NodeRole, RedisAddr,
     ReplId, Term, Version, WallTime,
 };
+use super::volume::VolumeState;
 use crate::string_enum;
 
 /// A message with its sender and a sequence number.
@@ -152,6 +153,8 @@ pub struct Heartbeat {
     pub last_write: Term,
     /// Since protocol 1.9; `None` only from an older node.
     pub handover: Option<Handover>,
+    /// Since protocol 1.9; `None` without `--persistence`.
+    pub volume: Option<VolumeState>,
 }
 
 /// What a node has found in `--restore-from`.

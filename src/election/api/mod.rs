@@ -9,6 +9,7 @@ pub mod operation;
 pub mod settings;
 pub mod status;
 pub mod types;
+pub mod volume;
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -22,6 +23,7 @@ use types::{
     Epoch, Incarnation, LineageId, Master, NodeId, RedisAddr, ReplId, ReplicationInfo, RunId, Term,
     Time, WallTime,
 };
+use volume::{VolumeInput, VolumeOrder};
 
 /// Declares an enum whose variants each have a fixed name in JSON, metrics and the journal.
 #[macro_export]
@@ -142,7 +144,11 @@ pub enum Input {
         marker: Marker,
         /// The replication id of the local Redis, read after the marker arrived.
         replid: ReplId,
+        /// Its offset in the same reading.
+        offset: u64,
     },
+    /// With `--persistence` only.
+    Volume(VolumeInput),
     /// An operator's request. [`Action::AdminResponse`] follows within ten seconds.
     AdminRequest {
         /// Returned with the response.
@@ -202,7 +208,7 @@ pub enum OrderError {
 }
 
 /// A request that an operator may send to any node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AdminRequest {
     /// A planned change of the master.
     Switchover {
@@ -218,6 +224,8 @@ pub enum AdminRequest {
     Resume,
     /// End a pause even if another hive has taken over the data.
     ForceResume,
+    /// Elect a leader without the volumes of the members with these names (rule 9.6).
+    StartWithout(Vec<String>),
     /// A step of a restore, an import, or the start from a backup (rules 2.11 to 2.13).
     Operation(OperationRequest),
 }
@@ -276,6 +284,9 @@ pub enum Action {
     /// Store this metadata in a Redis, before any later order is executed there. Later metadata
     /// replaces earlier metadata.
     StoreMetadata { target: Target, run_id: RunId, metadata: StoredMetadata },
+    /// With `--persistence`: change the volume of this Redis process. [`VolumeInput::Done`] with
+    /// `id` follows.
+    Volume { id: u64, run_id: RunId, order: VolumeOrder },
     /// For `--sync-replicas`: the proxies hold each reply of this master until enough copies have
     /// the preceding writes, and put this epoch into their markers. With `None`, replies do not
     /// wait.
@@ -440,8 +451,7 @@ impl StoredMetadata {
     /// The stored description of the copy that this Redis has now. If both `copy` and `next_copy`
     /// match, the one with the older term is returned, so that the copy never ranks too high.
     pub(crate) fn copy_matching(&self, info: &ReplicationInfo) -> Option<StoredCopy> {
-        let matches_replid =
-            |id: ReplId| !id.is_none() && [info.replid, info.replid2].contains(&id);
+        let matches_replid = |id: ReplId| id.is_none() || [info.replid, info.replid2].contains(&id);
         let both = [self.copy, self.next_copy].into_iter().flatten();
         both.filter(|copy| matches_replid(copy.replid)).min_by_key(|copy| copy.term)
     }
@@ -450,7 +460,8 @@ impl StoredMetadata {
 /// What a restarted sidecar has to know of a copy, to compare it with others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct StoredCopy {
-    /// The replication id, by which `INFO` shows that Redis still has this copy.
+    /// The replication id, by which `INFO` shows that Redis still has this copy. All zeros match
+    /// any id, for a promotion that begins a new stream (rule 9.5).
     pub replid: ReplId,
     pub term: Term,
     /// `None` if the lineage was not certain. After two changes of the master, an old copy shares

@@ -58,6 +58,8 @@ pub struct Settings {
     pub has_restore_source: bool,
     /// `--standby-of` is given: an empty node is meant to copy another hive.
     pub is_standby_site: bool,
+    /// `--persistence`: the local Redis keeps its data on a volume.
+    pub persistence: bool,
     /// Seeds the random delay between two vote requests, the only randomness in the election.
     pub seed: u64,
 }
@@ -163,6 +165,30 @@ pub struct Ablation {
     pub sync_forgets: bool,
     /// Confirmations and epochs only have to satisfy this node's own `--members` (rule 8.3).
     pub sync_own_list_only: bool,
+    /// A replica records its own position, whatever the master has announced (rule 9.2).
+    pub volume_replica_records_first: bool,
+    /// Clients do not wait for the first record of a new master (rule 9.2).
+    pub volume_serves_unrecorded: bool,
+    /// The epoch of a record, and whether it is a master's, break no tie (rule 9.3).
+    pub volume_no_ties: bool,
+    /// A Redis loads other data although its record ranks higher (rule 9.3).
+    pub volume_follows_at_once: bool,
+    /// A stored copy is elected however many members are missing (rule 9.4).
+    pub volume_any_members: bool,
+    /// A stored copy keeps its term when it is promoted (rule 9.5).
+    pub volume_no_new_term: bool,
+    /// A starting node does not know the epoch of its record (rule 9.5).
+    pub volume_forgets_epoch: bool,
+    /// The winner of `start-without` does not outrank the missing disks (rule 9.6).
+    pub volume_no_new_count: bool,
+    /// A node whose volume lacks its copy may be the successor in a switchover (rule 9.7).
+    pub volume_unrecorded_successor: bool,
+    /// A stopping master exits although other copies still run (rule 9.7).
+    pub volume_master_stops_first: bool,
+    /// A marker is confirmed before its position is recorded (rule 9.8).
+    pub volume_confirms_unrecorded: bool,
+    /// A stored copy that has lost is overwritten without a rescue (rule 9.9).
+    pub volume_no_rescue: bool,
     /// Added bug: a node votes for every candidate of an epoch.
     pub vote_twice: bool,
     /// Added bug: the ranking of candidates ignores their data.

@@ -9,6 +9,7 @@ use core::time::Duration;
 use super::Route;
 use super::settings::{Membership, Place};
 use super::types::{DataCopy, Epoch, Leadership, NodeId, NodeRole, RedisAddr, Version, WallTime};
+use super::volume::VolumeStatus;
 use crate::string_enum;
 
 /// A snapshot of the election on this node.
@@ -47,6 +48,8 @@ pub struct ElectionStatus {
     pub members: Option<MembershipStatus>,
     /// `None` without `--sync-replicas`.
     pub sync: Option<SyncStatus>,
+    /// `None` without `--persistence`.
+    pub volume: Option<VolumeStatus>,
     /// A sentence about the running switchover, why a stopping node stays, or for which master this
     /// node is acting leader. Otherwise it is empty.
     pub activity: String,
@@ -58,7 +61,7 @@ pub struct ElectionStatus {
     /// 2.6).
     pub ranks_by_offset: bool,
     /// This node may count as ready: other nodes have used its Redis, and they still can or no
-    /// better Redis exists.
+    /// better Redis exists. With `--persistence`, its copy is recorded too.
     pub is_usable: bool,
 }
 
@@ -156,6 +159,8 @@ pub enum WaitKind {
     Quorum,
     /// Enough reachable copies for `--sync-replicas` (rule 8.3).
     Copies,
+    /// With `--persistence`: all members, or an operator who starts without some (rule 9.4).
+    Disks,
     /// An operator has to choose between two data sets.
     LineageConflict,
     /// All epoch numbers are used up.

@@ -6,6 +6,7 @@ use core::net::{IpAddr, Ipv4Addr};
 use core::ops::{Add, Sub};
 use core::time::Duration;
 
+use super::volume::StoredRank;
 use crate::string_enum;
 
 /// A time on the monotonic clock of this node, in microseconds since an arbitrary origin.
@@ -306,9 +307,18 @@ pub struct DataCopy {
     pub in_sync: bool,
     /// `None` if the term is not known.
     pub term: Option<Term>,
+    /// Set if Redis has only loaded this copy from its volume. The replication id and the offset in
+    /// `info` are then those of the record (rule 9.3).
+    pub stored: Option<StoredRank>,
 }
 
 impl DataCopy {
+    /// Whether the copy has data that has not merely been loaded from a disk.
+    pub(crate) fn is_running(&self) -> bool {
+        let loads_from_disk = self.info.loading && self.info.is_detached();
+        self.has_data() && self.stored.is_none() && !loads_from_disk
+    }
+
     pub(crate) fn is_complete(&self) -> bool {
         self.state == CopyState::Complete
     }
@@ -355,6 +365,17 @@ impl Term {
         // The cast loses nothing: only 16 bits remain after the shift.
         let restores = (number >> EPOCH_BITS) as u16;
         Term { restores, epoch: Epoch(number % Epoch::MAX.0) }
+    }
+
+    /// The term that `redis-hive start-without` gives to the winner. A missing disk may have had
+    /// restores that no other node knows of, so the count skips to its next upper byte (rule 9.6).
+    pub(crate) fn after_start_without(self, epoch: Epoch) -> Term {
+        Term { restores: (self.restores | 0xff).saturating_add(1), epoch }
+    }
+
+    /// Whether a restore or an import has made this term out of `earlier`, and no `start-without`.
+    pub(crate) fn is_restored_from(self, earlier: Term) -> bool {
+        self.restores > earlier.restores && self.restores >> 8 == earlier.restores >> 8
     }
 
     /// The term of the same data after it was in sync with another copy in this epoch.

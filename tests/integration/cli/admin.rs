@@ -38,6 +38,7 @@ async fn switchover_pause_and_resume_send_the_request_and_print_the_result() {
         (&["pause", "--for", "30m"], AdminRequest::Pause { duration: half_an_hour }),
         (&["resume"], AdminRequest::Resume),
         (&["resume", "--take-back"], AdminRequest::ForceResume),
+        (&["start-without", "a", "b"], AdminRequest::StartWithout(vec!["a".into(), "b".into()])),
     ] {
         let answer = async {
             let AdminCall { request, requester, reply } = node.next_admin_call().await;

@@ -19,7 +19,7 @@ async fn bash_completes_commands_and_flags() {
     let script = format!("exec 2>&1\n{}\n{calls}", output.stdout);
     let mut bash = Command::new("bash");
     let completions = run_for_stdout(bash.args(["--noprofile", "--norc"]), script.as_bytes());
-    assert_eq!(completions, "status\n--watch\n");
+    assert_eq!(completions, "status start-without\n--watch\n");
 }
 
 #[tokio::test]

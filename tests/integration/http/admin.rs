@@ -62,6 +62,8 @@ async fn an_admin_request_reaches_the_node_and_its_result_comes_back() {
     }
     assert_eq!(post_accepted(&mut node, "/pause", "", "").await, PAUSE);
     assert_eq!(post_accepted(&mut node, "/resume", "", "").await, AdminRequest::Resume);
+    let request = post_accepted(&mut node, "/start-without?members=b,a,b", "", "").await;
+    assert_eq!(request, AdminRequest::StartWithout(vec!["a".into(), "b".into()]));
 }
 
 #[tokio::test]
@@ -104,7 +106,7 @@ async fn a_pause_may_have_a_duration() {
 #[tokio::test]
 async fn requests_with_an_origin_or_another_method_are_refused() {
     let node = FakeNode::start();
-    for path in ["/switchover", "/pause", "/resume"] {
+    for path in ["/switchover", "/pause", "/resume", "/start-without?members=a"] {
         for method in ["GET", "HEAD", "PUT", "DELETE"] {
             let line = format!("{method} {path}");
             assert_eq!(request(node.addr, &line, "", "").await.code, 405, "{line}");

@@ -98,6 +98,13 @@ fn an_older_heartbeat_lacks_the_newer_fields() {
         let ids = heartbeat.summary_replid2s.iter().map(|id| 1 + 20 * usize::from(id.is_some()));
         let since_1_9 = 1 + offer.unwrap_or(0) + 1 + 1 + 8 + ids.sum::<usize>() + 8;
         let since_1_9 = since_1_9 + 1 + 28 * usize::from(heartbeat.handover.is_some());
+        let volume = heartbeat.volume.as_ref().map(|it| {
+            let names = it.members.iter().chain(&it.start_without).map(|name| 8 + name.len());
+            let options =
+                9 * usize::from(it.stored.is_some()) + 64 * usize::from(it.announced.is_some());
+            4 + options + 8 + 8 + names.sum::<usize>()
+        });
+        let since_1_9 = since_1_9 + 1 + volume.unwrap_or(0);
         let last = 4 + 1 + since_1_9;
         let place_len =
             8 + heartbeat.place.pod.len() + 8 + heartbeat.place.machine.len() + 1 + pause + last;
@@ -108,6 +115,7 @@ fn an_older_heartbeat_lacks_the_newer_fields() {
         let of_1_8 = Heartbeat {
             backup_offer: None,
             handover: None,
+            volume: None,
             ranking: 0,
             peers_ranking: 0,
             summary_replid2s: vec![],

@@ -250,6 +250,7 @@ fn copy(n: u8) -> DataCopy {
         state: CopyState::Complete,
         lineage: Some(id(5)),
         provisional_lineage: false,
+        stored: None,
         offset: 1_000_100,
         in_sync: false,
         term: None,
@@ -301,6 +302,7 @@ fn starting_heartbeat() -> Heartbeat {
         summary_replid2s: vec![],
         last_write: Term::default(),
         handover: None,
+        volume: None,
     }
 }
 
@@ -381,6 +383,20 @@ fn leader_heartbeat() -> Heartbeat {
         summary_replid2s: vec![Some(HexId([0x77; 20]))],
         last_write: Term::from_number(5),
         handover: Some(Handover { lineage: HexId([0x78; 20]), counter: 1 }),
+        volume: Some(hive_election::VolumeState {
+            stored: Some(hive_election::StoredRank { epoch: Epoch(4), was_master: true }),
+            recorded: false,
+            master_records: true,
+            announced: Some(hive_election::Position {
+                lineage: HexId([0x78; 20]),
+                replid: HexId([0x79; 20]),
+                term: Term::from_number(5),
+                offset: 4_096,
+                epoch: Epoch(6),
+            }),
+            members: vec!["redis-0".into(), "redis-1".into()],
+            start_without: vec!["redis-1".into()],
+        }),
         backup_offer: Some(BackupOffer {
             searching: false,
             started_at: Some(1_767_225_600),

@@ -147,6 +147,23 @@ impl FrameGenerator {
             summary_replid2s: self.list(64, |it| it.option(Self::id)),
             last_write: self.term(),
             handover: self.option(|it| Handover { lineage: it.id(), counter: it.u64() }),
+            volume: self.option(|it| hive_election::VolumeState {
+                stored: it.option(|it| hive_election::StoredRank {
+                    epoch: it.epoch(),
+                    was_master: it.bool(),
+                }),
+                recorded: it.bool(),
+                master_records: it.bool(),
+                announced: it.option(|it| hive_election::Position {
+                    lineage: it.id(),
+                    replid: it.id(),
+                    term: it.term(),
+                    offset: it.u64(),
+                    epoch: it.epoch(),
+                }),
+                members: it.list(8, Self::text),
+                start_without: it.list(8, Self::text),
+            }),
             backup_offer: self.option(|it| BackupOffer {
                 searching: it.bool(),
                 started_at: it.option(Self::u64),
@@ -203,6 +220,7 @@ impl FrameGenerator {
             state: self.pick(&[CopyState::Empty, CopyState::Loading, CopyState::Complete]),
             lineage: self.option(Self::id),
             provisional_lineage: self.bool(),
+            stored: None,
             offset: self.u64(),
             in_sync: self.bool(),
             term: None,

@@ -49,7 +49,8 @@ fn x132_a_follower_that_was_cut_off_learns_of_the_handover() {
         w.isolate(C, Ports::Both);
         w.expect(5 * SEC, "C leads alone", |w| w.leads(C));
         hand_over(w, A);
-        for request in [AdminRequest::Pause { duration: None }, AdminRequest::Resume].repeat(2) {
+        let requests = [AdminRequest::Pause { duration: None }, AdminRequest::Resume];
+        for request in requests.into_iter().cycle().take(4) {
             w.admin_request(C, request);
             w.run_up_to(SEC);
         }

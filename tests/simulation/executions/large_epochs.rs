@@ -51,6 +51,7 @@ fn bare_heartbeat(epoch: Epoch, pause: Option<Pause>) -> Heartbeat {
         summary_replid2s: Vec::new(),
         last_write: Default::default(),
         handover: None,
+        volume: None,
         membership: Default::default(),
         abstains: false,
         sync: Default::default(),
@@ -207,7 +208,7 @@ fn x39_one_frame_does_not_pause_for_ever() {
         w.run_for(SEC);
         for request in [AdminRequest::Pause { duration: None }, AdminRequest::Resume] {
             let target = w.rng.below(3);
-            let token = w.admin_request(target, request);
+            let token = w.admin_request(target, request.clone());
             w.expect(SEC, "the request is answered", |w| {
                 w.admin_result(token) == Some(AdminResult::Done)
             });

@@ -517,9 +517,9 @@ impl World {
         if !in_flight.published || !can_read || redis.frozen || redis.is_busy(self.now) {
             return self.schedule_in(MARKER_RETRY_DELAY, SimEvent::ReadMarker { host, in_flight });
         }
-        let (marker, replid) = (in_flight.marker, redis.replid);
+        let (marker, replid, offset) = (in_flight.marker, redis.replid, redis.offset);
         let generation = self.running_sidecar(host).generation;
-        self.deliver(host, generation, Input::Marker { marker, replid });
+        self.deliver(host, generation, Input::Marker { marker, replid, offset });
     }
 
     /// Releases the replies that the marker with this number covers.

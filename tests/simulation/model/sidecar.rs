@@ -246,6 +246,7 @@ impl World {
             sync_preferred: self.config.sync_preferred,
             has_rescue_dir: self.config.rescue,
             has_restore_source: self.config.restores,
+            persistence: false,
             is_standby_site: self.config.standby_site,
             seed: self.rng.next_u64(),
         }
@@ -556,6 +557,7 @@ impl World {
             Action::AdminResponse { token, result, message } => {
                 self.handle_admin_response(host, token, result, &message)
             }
+            Action::Volume { .. } => {}
             Action::Exit => self.start_drain(host),
             Action::CancelExit => self.cancel_drain(host),
         }
