@@ -4,7 +4,7 @@ kind: Service
 metadata:
   name: redis-hive-peers
   annotations:
-    config.linkerd.io/opaque-ports: "6379,6390"
+    config.linkerd.io/opaque-ports: "6379,6380,6381,6390"
 spec:
   type: ClusterIP
   clusterIP: None
@@ -20,6 +20,20 @@ spec:
     - name: tcp-redis
       port: 6379
       targetPort: 6379
+      protocol: TCP
+    # A service mesh with strict mTLS only passes connections to a pod's address on the ports that are listed here.
+    - name: tcp-write
+      port: 6380
+      targetPort: tcp-write
+      protocol: TCP
+    - name: tcp-read
+      port: 6381
+      targetPort: tcp-read
+      protocol: TCP
+    # As `http`, a mesh would route by the name of the host, and nodes are asked by address.
+    - name: tcp-http
+      port: 6391
+      targetPort: http
       protocol: TCP
 ---
 # Always the master.

@@ -4,7 +4,7 @@
 apiVersion: v1
 kind: Service
 metadata:
-  {{- $annotations := mergeOverwrite (dict "config.linkerd.io/opaque-ports" "6379,6390") .Values.services.peers.annotations }}
+  {{- $annotations := mergeOverwrite (dict "config.linkerd.io/opaque-ports" "6379,6380,6381,6390") .Values.services.peers.annotations }}
   {{- include "redis-hive.metadata" (dict "root" . "suffix" "-peers" "annotations" $annotations) | nindent 2 }}
 spec:
   type: ClusterIP
@@ -24,6 +24,26 @@ spec:
       port: 6379
       targetPort: 6379
       protocol: TCP
+    # A service mesh with strict mTLS only passes connections to a pod's address on the ports that are listed here.
+    - name: tcp-write
+      port: 6380
+      targetPort: tcp-write
+      protocol: TCP
+    - name: tcp-read
+      port: 6381
+      targetPort: tcp-read
+      protocol: TCP
+    # As `http`, a mesh would route by the name of the host, and nodes are asked by address.
+    - name: tcp-http
+      port: 6391
+      targetPort: http
+      protocol: TCP
+    {{- if .Values.sentinel.enabled }}
+    - name: tcp-sentinel
+      port: {{ int .Values.sentinel.port }}
+      targetPort: tcp-sentinel
+      protocol: TCP
+    {{- end }}
 ---
 # Always the master.
 {{ include "redis-hive.clientService" (dict "root" . "name" "write" "service" .Values.services.write "target" "tcp-write") }}

@@ -35,6 +35,12 @@ patches:
       - op: replace
         path: /spec/template/metadata/annotations/config.linkerd.io~1opaque-ports
         value: "6380,6381,6390,26379"
+  # Clients learn the addresses of the other Sentinels, and connect to them directly.
+  - target:
+      kind: Service
+      name: redis-hive-peers
+    patch: |-
+      - {op: add, path: /spec/ports/-, value: {name: tcp-sentinel, port: 26379, targetPort: tcp-sentinel, protocol: TCP}}
   # Who may read and write may ask where.
   - target:
       kind: NetworkPolicy

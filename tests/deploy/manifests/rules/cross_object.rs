@@ -32,6 +32,14 @@ pub const CROSS_OBJECT_RULES: &[CrossObjectRule] = &[
         },
     },
     CrossObjectRule {
+        reason: "a mesh with strict mTLS reaches a pod only on the ports of the headless Service",
+        violations: undeclared_ports,
+        inject_violation: |objects| {
+            let peers = objects.iter_mut().find(|object| object["spec"]["clusterIP"] == "None");
+            peers.and_then(|it| it["spec"]["ports"].as_array_mut()?.pop()).is_some()
+        },
+    },
+    CrossObjectRule {
         reason: "the budget counts every pod",
         violations: |objects| unselected_workloads(objects, BUDGET_SELECTOR),
         inject_violation: |objects| select_other_pods(objects, BUDGET_SELECTOR),
@@ -146,6 +154,17 @@ fn service_violations(objects: &[Value], service: &Value) -> Vec<String> {
 
 fn ports(container: &Value) -> &[Value] {
     as_slice(&container["ports"])
+}
+
+/// Nodes, application proxies and clients of Sentinel connect to the addresses of pods.
+fn undeclared_ports(objects: &[Value]) -> Vec<String> {
+    let headless = of_kind(objects, "Service").filter(|it| it["spec"]["clusterIP"] == "None");
+    let declared: Vec<&Value> =
+        headless.flat_map(|service| ports(&service["spec"])).map(|port| &port["port"]).collect();
+    let own = workloads(objects).flat_map(containers).filter(|it| it["name"] != "exporter");
+    let numbers = own.flat_map(ports).map(|port| &port["containerPort"]);
+    let missing = numbers.filter(|number| !declared.contains(number));
+    missing.map(|number| format!("the headless Service lacks port {number}")).collect()
 }
 
 fn monitor_violations(objects: &[Value]) -> Vec<String> {
