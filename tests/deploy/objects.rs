@@ -10,17 +10,22 @@ use serde_json::Value;
 
 /// Parses a stream of YAML documents, or returns `None` if PyYAML is not installed.
 ///
-/// PyYAML reads YAML 1.1 like Kubernetes, where an unquoted `on` is a boolean. Results are cached,
-/// because starting Python is slow and several tests parse the same text.
+/// PyYAML reads YAML 1.1 like Kubernetes, where an unquoted `on` is a boolean. A key that a
+/// mapping has twice is an error, as in kustomize and Flux. Results are cached, because starting
+/// Python is slow and several tests parse the same text.
 pub fn parse_yaml(text: &str) -> Option<Vec<Value>> {
     static YAML_CACHE: Mutex<BTreeMap<String, Vec<Value>>> = Mutex::new(BTreeMap::new());
     if let Some(parsed) = YAML_CACHE.lock().expect("the cache is not poisoned").get(text) {
         return Some(parsed.clone());
     }
-    const YAML_TO_JSON_SCRIPT: &str = "import json, sys, yaml\n\
-        loader = getattr(yaml, 'CSafeLoader', yaml.SafeLoader)\n\
-        found = yaml.load_all(sys.stdin, loader)\n\
-        json.dump([d for d in found if d is not None], sys.stdout)";
+    const YAML_TO_JSON_SCRIPT: &str = "
+import json, sys, yaml
+class Loader(getattr(yaml, 'CSafeLoader', yaml.SafeLoader)):
+    def construct_mapping(self, node, deep=False):
+        keys = [key.value for key, _ in node.value]
+        assert len(keys) == len(set(keys)), f'a key is there twice: {keys}'
+        return super().construct_mapping(node, deep)
+json.dump([d for d in yaml.load_all(sys.stdin, Loader) if d is not None], sys.stdout)";
     let python = find_tool("venv/bin/python")?;
     let json =
         run_for_stdout(Command::new(python).args(["-c", YAML_TO_JSON_SCRIPT]), text.as_bytes());

@@ -1,7 +1,8 @@
 # Every value that this chart knows. values.schema.json refuses any other; the manual lists them all.
 # A comment that begins with `# --` is the description in that list.
 
-# -- For parent charts. This chart ignores it
+# -- Values of a parent chart. `imageRegistry` applies to every image whose `registry` you have not changed, and
+# `imagePullSecrets` are added to this chart's
 global: {}
 # -- Replaces the chart's name in the names of objects
 nameOverride: ""
@@ -74,8 +75,8 @@ sites:
 auth:
   # -- Use a password for Redis and a secret between the nodes. Without them, any client that reaches a port has full access
   enabled: true
-  # -- Name of an existing Secret. Empty: the name of the release's objects; the chart creates that Secret if
-  # `auth.redisPassword` and `auth.hiveSecret` are set, otherwise you create it
+  # -- Name of an existing Secret, or a template such as `{{ .Release.Name }}-redis`. Empty:
+  # the name of the release's objects; the chart creates that Secret if `auth.redisPassword` and `auth.hiveSecret` are set, otherwise you create it
   existingSecret: ""
   keys:
     # -- Key of the Secret with the passwords of Redis, one per line. The first is used, all are accepted
@@ -95,7 +96,7 @@ auth:
 tls:
   # -- Redis accepts only TLS, from clients, replicas and redis-hive
   enabled: false
-  # -- Existing Secret with certificate, key and CA; empty: the name of the release's objects and `-tls`
+  # -- Existing Secret with certificate, key and CA, or a template; empty: the name of the release's objects and `-tls`
   existingSecret: ""
   keys:
     # -- Key of the Secret with the certificate
@@ -108,6 +109,15 @@ tls:
   serverName: ""
   # -- Client certificates: `required`, `optional` or `none`
   clientCertificates: optional
+  certManager:
+    # -- Switch TLS on, with a certificate that cert-manager issues and renews
+    enabled: false
+    # -- Your issuer, such as `{kind: ClusterIssuer, name: company}`; empty: a CA for this hive alone
+    issuerRef: {}
+    # -- More DNS names or IP addresses for the certificate, such as a load balancer's
+    extraNames: []
+    # -- DNS domain of the cluster, for the full names of the Services
+    clusterDomain: cluster.local
 
 # Every node can answer clients of Redis Sentinel.
 sentinel:
@@ -131,7 +141,7 @@ applicationProxies:
     - podSelector:
         matchLabels:
           redis-hive-proxy: "true"
-  # -- Existing Secret with the client secrets, one per line. The first is used, all are accepted; empty: a proxy needs none
+  # -- Existing Secret with the client secrets, one per line, or a template. The first is used, all are accepted; empty: a proxy needs none
   secret: ""
   # -- Key of that Secret
   key: client-secret
@@ -195,7 +205,7 @@ redis:
   config: |
     maxmemory-policy noeviction
   # -- `maxmemory` in percent of the container's memory limit, unless `redis.config` sets it; 0: no `maxmemory`.
-  # Copying the data to a new replica may need as much again
+  # Copying the data to a new replica may need as much again. With many writes use 33
   maxmemoryPercent: 50
   # -- More environment variables of Redis
   extraEnv: []
@@ -240,6 +250,8 @@ services:
     enabled: true
     # -- Send reads through redis-hive: to the local Redis while its copy is in sync, else to the master
     throughHive: false
+    # -- `PreferClose` sends readers to a pod in their own zone, if one is ready there. It needs Kubernetes 1.31
+    trafficDistribution: ""
     # -- Type of the Service for reads
     type: ClusterIP
     # -- Port of the Service for reads
@@ -275,7 +287,7 @@ podDisruptionBudget:
   # -- Let drains evict only one pod at a time
   enabled: true
 
-# -- Secrets for pulling images, each `{name: ...}`
+# -- Secrets for pulling images, each `{name: ...}`; a name may be a template
 imagePullSecrets: []
 # -- Priority class of the pods
 priorityClassName: ""

@@ -1,9 +1,11 @@
 {{/* What the schema cannot say: values that do not go together. Each refusal names the value and the reason. */}}
 {{- define "redis-hive.checks" -}}
+{{- include "redis-hive.checks.aliases" . -}}
 {{- include "redis-hive.checks.kind" . -}}
 {{- include "redis-hive.checks.quorum" . -}}
 {{- include "redis-hive.checks.copies" . -}}
 {{- include "redis-hive.checks.secrets" . -}}
+{{- include "redis-hive.checks.certificate" . -}}
 {{- include "redis-hive.checks.redis" . -}}
 {{- include "redis-hive.checks.sentinel" . -}}
 {{- include "redis-hive.checks.monitoring" . -}}
@@ -15,6 +17,21 @@
 {{- include "redis-hive.checks.network" . -}}
 {{- range $name := list "write" "read" -}}
 {{- include "redis-hive.checks.service" (dict "name" $name "service" (get $.Values.services $name)) -}}
+{{- end -}}
+{{- end -}}
+
+{{/* Two hives of one release must not share their objects or their pods. Shorter names would rename the objects of
+hives that work, so only a real collision is refused. `.Release` is the one map that all subcharts share, and each
+hive notes its names there. */}}
+{{- define "redis-hive.checks.aliases" -}}
+{{- $names := dict "fullnameOverride" (include "redis-hive.fullname" .) "nameOverride" (default .Chart.Name .Values.nameOverride) -}}
+{{- range $value, $name := $names -}}
+{{- $key := printf "redis-hive/%s/%s" $value $name -}}
+{{- $owner := get $.Release $key | default $.Template.BasePath -}}
+{{- if ne $owner $.Template.BasePath -}}
+{{- fail (printf "%s: the hives %s and %s would both be called '%s', and would be mixed up. Give each a %s of its own, of at most 44 characters" $value (dir $owner) (dir $.Template.BasePath) $name $value) -}}
+{{- end -}}
+{{- $_ := set $.Release $key $owner -}}
 {{- end -}}
 {{- end -}}
 
@@ -84,6 +101,20 @@
 {{- end -}}
 {{- if and .Values.auth.username (not .Values.auth.enabled) -}}
 {{- fail "auth.username: a user needs a password, and auth.enabled is false" -}}
+{{- end -}}
+{{- end -}}
+
+{{- define "redis-hive.checks.certificate" -}}
+{{- with .Values.tls -}}
+{{- if .certManager.enabled -}}
+{{- if or .existingSecret (ne (join " " (list .keys.ca .keys.cert .keys.key)) "ca.crt tls.crt tls.key") -}}
+{{- fail "tls.certManager.enabled: cert-manager writes a Secret of its own; leave tls.existingSecret and tls.keys out" -}}
+{{- else if and .certManager.issuerRef (not .certManager.issuerRef.name) -}}
+{{- fail "tls.certManager.issuerRef: give the name of the issuer, or leave it empty to get a CA for this hive" -}}
+{{- end -}}
+{{- else if or .certManager.issuerRef .certManager.extraNames -}}
+{{- fail "tls.certManager: issuerRef and extraNames are not used; set tls.certManager.enabled" -}}
+{{- end -}}
 {{- end -}}
 {{- end -}}
 

@@ -14,6 +14,49 @@ has dropped the default below it. Every template begins with this. */}}
 {{- else if not $redis.resources.limits -}}
 {{- $_ := set $redis.resources "limits" $defaults.redis.resources.limits -}}
 {{- end -}}
+{{- if .Values.tls.certManager.enabled }}{{ $_ := set .Values.tls "enabled" true }}{{ end -}}
+{{- include "redis-hive.inherit" (dict "root" . "defaults" $defaults) -}}
+{{- end -}}
+
+{{/* Applies `global` and expands the names of Secrets, so that other templates read plain values. A second call changes
+nothing. Takes a dict: root, defaults. */}}
+{{- define "redis-hive.inherit" -}}
+{{- $values := .root.Values -}}
+{{- range $part := list "hive" "redis" "exporter" -}}
+{{- $image := index $values $part "image" -}}
+{{- /* A registry that was chosen for one image is the only one known to have it. */ -}}
+{{- $chosen := or (ne $image.registry (index $.defaults $part "image" "registry")) (regexMatch `^[^/]+\.[^/]+/` $image.repository) -}}
+{{- if and $values.global.imageRegistry (not $chosen) -}}
+{{- $_ := set $image "registry" (toString $values.global.imageRegistry | trimSuffix "/") -}}
+{{- end -}}
+{{- end -}}
+{{- $global := $values.global.imagePullSecrets | default list -}}
+{{- if not (kindIs "slice" $global) }}{{ fail "global.imagePullSecrets: give a list of names, or of `{name: ...}`" }}{{ end -}}
+{{- $secrets := list -}}
+{{- range concat $values.imagePullSecrets $global -}}
+{{- $name := . }}{{ if kindIs "map" . }}{{ $name = .name }}{{ end -}}
+{{- with include "redis-hive.expandName" (dict "root" $.root "place" "imagePullSecrets" "name" $name) -}}
+{{- $secrets = append $secrets (dict "name" .) -}}
+{{- end -}}
+{{- end -}}
+{{- $_ := set $values "imagePullSecrets" (uniq $secrets) -}}
+{{- range $part, $key := dict "auth" "existingSecret" "tls" "existingSecret" "applicationProxies" "secret" -}}
+{{- $given := dict "root" $.root "place" (printf "%s.%s" $part $key) "name" (index $values $part $key) -}}
+{{- $_ := set (get $values $part) $key (include "redis-hive.expandName" $given) -}}
+{{- end -}}
+{{- end -}}
+
+{{/* The name of a Secret, which a parent chart may give as a template, because its values cannot know the release.
+Takes a dict: root, name, and place, the value for the refusal. */}}
+{{- define "redis-hive.expandName" -}}
+{{- $name := .name | default "" | toString -}}
+{{- if contains "{{" $name -}}
+{{- $name = tpl $name .root -}}
+{{- if not (regexMatch "^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$" $name) -}}
+{{- fail (printf "%s: '%s' gives '%s', which is not the name of a Secret. The template sees .Release, .Values.global and the values of this chart" .place .name $name) -}}
+{{- end -}}
+{{- end -}}
+{{- $name -}}
 {{- end -}}
 
 {{/* Puts defaults in place of nulls. An empty list stays empty, and below `resources`, `security` and `labels` null

@@ -33,9 +33,6 @@ app.kubernetes.io/part-of: redis-hive
 app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
 helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | trunc 63 }}
-{{- with .Values.commonLabels }}
-{{ toYaml . }}
-{{- end }}
 {{- end -}}
 
 {{/* Name, labels and annotations of an object. Takes a dict: root, suffix, and perhaps component, labels (further
@@ -44,13 +41,9 @@ ones), annotations. */}}
 name: {{ printf "%s%s" (include "redis-hive.fullname" .root) (default "" .suffix) | quote }}
 namespace: {{ .root.Release.Namespace | quote }}
 labels:
-  {{- include "redis-hive.labels" .root | nindent 2 }}
-  {{- with .component }}
-  app.kubernetes.io/component: {{ . }}
-  {{- end }}
-  {{- with .labels }}
-  {{- toYaml . | nindent 2 }}
-  {{- end }}
+  {{- $labels := include "redis-hive.labels" .root | fromYaml }}
+  {{- with .component }}{{ $_ := set $labels "app.kubernetes.io/component" . }}{{ end }}
+  {{- mergeOverwrite $labels .root.Values.commonLabels (default (dict) .labels) | toYaml | nindent 2 }}
 {{- with mergeOverwrite (dict) .root.Values.commonAnnotations (default (dict) .annotations) }}
 annotations:
   {{- toYaml . | nindent 2 }}
@@ -65,6 +58,10 @@ annotations:
 {{- else -}}
 {{- printf "%s:%s" $name (default .tag .image.tag) -}}
 {{- end -}}
+{{- end -}}
+
+{{- define "redis-hive.tlsSecretName" -}}
+{{- default (printf "%s-tls" (include "redis-hive.fullname" .)) .Values.tls.existingSecret -}}
 {{- end -}}
 
 {{- define "redis-hive.secretName" -}}

@@ -21,6 +21,10 @@ spec:
   loadBalancerSourceRanges:
     {{- toYaml . | nindent 4 }}
   {{- end }}
+  {{- /* It is only a preference, so clusters that do not know the field do without it. */}}
+  {{- if and $service.trafficDistribution (semverCompare ">=1.30.0-0" .root.Capabilities.KubeVersion.Version) }}
+  trafficDistribution: {{ $service.trafficDistribution }}
+  {{- end }}
   selector:
     {{- include "redis-hive.selectorLabels" .root | nindent 4 }}
     app.kubernetes.io/component: data

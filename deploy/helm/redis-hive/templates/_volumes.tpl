@@ -29,7 +29,7 @@ volume, so the view secret, which is added later, has one of its own. */}}
 {{- $keys := .Values.tls.keys -}}
 - name: tls
   secret:
-    secretName: {{ default (printf "%s-tls" (include "redis-hive.fullname" .)) .Values.tls.existingSecret | quote }}
+    secretName: {{ include "redis-hive.tlsSecretName" . | quote }}
     defaultMode: 0440
     {{- if ne (join " " (list $keys.ca $keys.cert $keys.key)) "ca.crt tls.crt tls.key" }}
     items:

@@ -1,8 +1,10 @@
 //! The Helm chart.
 
+mod certificate;
 mod conformance;
 mod kustomize_parity;
 mod rendering;
+mod subchart;
 mod upgrade;
 mod validation;
 mod values_file;

@@ -1,19 +1,16 @@
 //! What the values change in the rendered objects and in the installation notes.
 
-use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::process::Command;
 
-use hive_test_support::files::temp_dir;
 use hive_test_support::prerequisites::find_tool;
 use hive_test_support::process::run_for_stdout;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::helm::{
     ALL_FEATURES_VALUES, KUBE_VERSION, RELEASE, chart_dir, chart_objects, helm_binaries,
     newest_helm,
 };
-use crate::objects::{of_kind, parse_yaml};
 
 const DATA_DEPLOYMENT_SPEC: &str = "Deployment/redis-hive/spec";
 const DATA_POD_SPEC: &str = "Deployment/redis-hive/spec/template/spec";
@@ -137,6 +134,25 @@ const VALUE_EFFECTS: &[ValueEffect] = &[
     ]),
     ("services: {read: {type: LoadBalancer, throughHive: true, loadBalancerSourceRanges: [10.0.0.0/8]}}", KUBE_VERSION, &[
         ("NetworkPolicy/redis-hive/spec", "/ingress/4/ports", r#"[{"protocol": "TCP", "port": 6381}]"#),
+    ]),
+    ("services: {read: {trafficDistribution: PreferClose}}", KUBE_VERSION, &[
+        ("Service/redis-hive-read/spec", "/trafficDistribution", "\"PreferClose\""),
+        ("Service/redis-hive-write/spec", "/trafficDistribution", "null"),
+    ]),
+    ("services: {read: {trafficDistribution: PreferClose}}", "1.29.0", &[("Service/redis-hive-read/spec", "/trafficDistribution", "null")]),
+    // The more specific label wins.
+    ("{commonLabels: {team: a}, monitoring: {podMonitor: {enabled: true, labels: {team: b, app.kubernetes.io/part-of: prometheus}}}}", KUBE_VERSION, &[
+        ("PodMonitor/redis-hive/metadata", "/labels/team", "\"b\""),
+        ("PodMonitor/redis-hive/metadata", "/labels/app.kubernetes.io~1part-of", "\"prometheus\""),
+        ("Service/redis-hive-read/metadata", "/labels/team", "\"a\""),
+    ]),
+    ("tls: {serverName: cache, certManager: {enabled: true, issuerRef: {kind: ClusterIssuer, name: company}, clusterDomain: k8s, extraNames: [192.0.2.7, redis.example.com, '2001:db8::7']}}", KUBE_VERSION, &[
+        ("Certificate/redis-hive/spec", "/issuerRef", r#"{"kind": "ClusterIssuer", "name": "company"}"#),
+        ("Certificate/redis-hive/spec", "/ipAddresses", r#"["192.0.2.7", "2001:db8::7"]"#),
+        ("Certificate/redis-hive/spec", "/dnsNames/0", "\"cache\""),
+        ("Certificate/redis-hive/spec", "/dnsNames/4", "\"redis-hive-write.default.svc.k8s\""),
+        ("Certificate/redis-hive/spec", "/dnsNames/9", "\"redis.example.com\""),
+        ("Issuer/redis-hive-ca", "", "null"),
     ]),
     ("networkPolicy: {enabled: false}", KUBE_VERSION, &[("NetworkPolicy/redis-hive", "", "null")]),
     ("podDisruptionBudget: {enabled: false}", KUBE_VERSION, &[("PodDisruptionBudget/redis-hive", "", "null")]),
@@ -393,40 +409,5 @@ fn the_notes_give_next_steps_and_warnings() {
         for phrase in *unexpected {
             assert!(!notes.contains(phrase), "{values}: '{phrase}' in {notes}");
         }
-    }
-}
-
-/// An umbrella chart depends on this chart twice. The alerts count the masters of each `job`, so
-/// each of the two hives needs a job of its own.
-#[test]
-fn two_hives_of_one_chart_are_two_jobs() {
-    let umbrella = temp_dir();
-    std::fs::create_dir_all(umbrella.join("charts")).expect("a folder");
-    symlink(chart_dir(), umbrella.join("charts/redis-hive")).expect("a link");
-    let hive =
-        |alias| json!({"name": "redis-hive", "version": env!("CARGO_PKG_VERSION"), "alias": alias});
-    let chart = json!({
-        "apiVersion": "v2", "name": "shop", "version": "0.1.0",
-        "dependencies": [hive("cache"), hive("sessions")],
-    });
-    std::fs::write(umbrella.join("Chart.yaml"), chart.to_string()).expect("a file");
-    let values = json!({"monitoring": {"podMonitor": {"enabled": true}}});
-    let values = json!({"cache": values, "sessions": values}).to_string();
-    for helm in helm_binaries() {
-        let mut command = Command::new(&helm);
-        command.args(["template", "shop"]).arg(&umbrella).args(["--values", "-"]);
-        let manifests =
-            parse_yaml(&run_for_stdout(&mut command, values.as_bytes())).expect("a parser");
-        let job = |monitor: &Value| {
-            let relabeling = &monitor["spec"]["podMetricsEndpoints"][0]["relabelings"][0];
-            assert_eq!(relabeling["targetLabel"], "job", "{monitor}");
-            relabeling["replacement"].clone()
-        };
-        let jobs: Vec<Value> = of_kind(&manifests, "PodMonitor").map(job).collect();
-        assert_eq!(jobs, ["shop-cache", "shop-sessions"], "{}", helm.display());
-        // The documented configuration of Prometheus selects pods by this label.
-        let part =
-            |object: &Value| object["metadata"]["labels"]["app.kubernetes.io/part-of"].clone();
-        assert!(manifests.iter().all(|object| part(object) == "redis-hive"), "{}", helm.display());
     }
 }
