@@ -27,7 +27,8 @@ const BUILDER_INSTRUCTIONS: [&str; 7] = [
     "ENV CARGO_PROFILE_RELEASE_OVERFLOW_CHECKS=true",
 ];
 /// The programs that the pods' scripts and `compose.yaml` call, besides the server.
-const PROGRAMS: [&str; 8] = ["sh", "rm", "mkfifo", "sed", "tr", "tail", "cat", "sleep"];
+const PROGRAMS: [&str; 13] =
+    ["sh", "rm", "mkfifo", "sed", "tr", "tail", "cat", "sleep", "flock", "wc", "head", "dd", "mv"];
 /// The folders of programs and libraries. On newer systems, most are links into `/usr`.
 const SYSTEM_DIRS: [&str; 5] = ["usr", "bin", "sbin", "lib", "lib64"];
 

@@ -11,7 +11,7 @@ use hive_test_support::files::{TempDir, repo_root, temp_dir, write_script};
 use hive_test_support::ports::free_ports;
 use hive_test_support::prerequisites::find_server;
 use hive_test_support::process::{ChildGuard, run_for_stdout};
-use hive_test_support::redis_server::{send, unused_address};
+use hive_test_support::redis_server::{RedisServer, send, unused_address};
 use hive_test_support::wait;
 use redis_hive::cli::dev::nodes::BOOT_FENCE;
 use secrecy::ExposeSecret as _;
@@ -36,6 +36,8 @@ struct FakeContainer {
     dir: TempDir,
     /// The sidecar's ACL user, or empty for the default user.
     username: &'static str,
+    /// `HIVE_PERSISTENCE`
+    persistence: &'static str,
     ip: String,
     port: u16,
 }
@@ -48,7 +50,7 @@ impl FakeContainer {
         for folder in ["bin", "conf", "data", "secrets"] {
             std::fs::create_dir_all(dir.join(folder)).expect("a folder");
         }
-        for program in ["rm", "mkfifo", "sed", "tr"] {
+        for program in ["rm", "mkfifo", "sed", "tr", "flock", "wc", "head", "tail", "dd", "mv"] {
             let candidates = ["/usr/bin", "/bin"].map(|bin_dir| Path::new(bin_dir).join(program));
             let found = candidates.into_iter().find(|path| path.exists()).expect("a usual program");
             symlink(found, dir.join("bin").join(program)).expect("a link");
@@ -56,7 +58,8 @@ impl FakeContainer {
         if let Some((binary, name)) = server {
             symlink(binary, dir.join("bin").join(name)).expect("a link");
         }
-        let container = FakeContainer { dir, username: "", ip, port: 6379, child: None };
+        let container =
+            FakeContainer { dir, username: "", persistence: "", ip, port: 6379, child: None };
         container.write("conf/a.conf", &format!("bind {}\n", container.ip));
         container.write("secrets/redis-password", PASSWORD);
         container
@@ -77,6 +80,7 @@ impl FakeContainer {
             .env("REDIS_DATA", self.dir.join("data"))
             .env("REDIS_PASSWORD_FILE", self.dir.join("secrets/redis-password"))
             .env("HIVE_REDIS_USERNAME", self.username)
+            .env("HIVE_PERSISTENCE", self.persistence)
             .stdin(Stdio::null());
         command
     }
@@ -681,4 +685,129 @@ fn the_settings_must_not_define_the_sidecars_user() {
         container.write("conf/redis.conf", setting);
         assert_refused(&container, expected);
     }
+}
+
+// Volumes
+
+const INCR_FILE: &str = "data/appendonlydir/appendonly.aof.1.incr.aof";
+const MANIFEST: &str = "data/appendonlydir/appendonly.aof.manifest";
+
+impl FakeContainer {
+    /// A container with `HIVE_PERSISTENCE=aof` and this server, which is not started yet.
+    fn with_volume(name: &str) -> Option<FakeContainer> {
+        let path = std::fs::canonicalize(find_server(name)?).expect("a program");
+        let mut container = FakeContainer::new(Some((&path, "redis-server")));
+        container.persistence = "aof";
+        Some(container)
+    }
+
+    /// Starts the server, and promotes it when it has loaded its data.
+    fn start_as_master(&mut self) {
+        self.start();
+        let role = format!("{:?}", self.query(&[PASSWORD], &["ROLE"]));
+        assert!(role.contains("slave"), "the boot fence is missing: {role}");
+        wait::until("Redis is promoted", || self.query(&[PASSWORD], &["REPLICAOF", "NO", "ONE"]));
+    }
+
+    fn get(&self, key: &str) -> Option<String> {
+        redis::from_redis_value(self.query(&[PASSWORD], &["GET", key]).expect("a reply")).unwrap()
+    }
+
+    fn read(&self, file: &str) -> Vec<u8> {
+        std::fs::read(self.dir.join(file)).expect("the file exists")
+    }
+
+    #[track_caller]
+    fn await_log(&self, expected: &str) {
+        wait::until(expected, || String::from_utf8_lossy(&self.read("log")).contains(expected));
+    }
+}
+
+#[test]
+fn with_a_volume_the_data_returns_even_if_the_aof_ends_in_zeros() {
+    for name in ["redis-system", "redis-8.8", "valkey-9.1"] {
+        let Some(mut container) = FakeContainer::with_volume(name) else { continue };
+        container
+            .write("conf/redis.conf", "appendonly no\nAppendFsync ALWAYS\naof-load-truncated no");
+        container.start_as_master();
+        assert_eq!(container.config_get("appendfsync"), "always", "{name}");
+        container.query(&[PASSWORD], &["SET", "key", "a\0\0"]).expect("a write");
+        container.child = None;
+        let whole = container.read(INCR_FILE);
+        for (half_command, zeros) in [(&b""[..], 1), (b"*3\r\n$3\r\nSE", 70_001)] {
+            container.dir.write(INCR_FILE, [&whole, half_command, &vec![0; zeros]].concat());
+            container.start_as_master();
+            container.await_log(&format!("ends in {zeros} zeros"));
+            assert_eq!(container.get("key").as_deref(), Some("a\0\0"), "{name}");
+            assert_eq!(container.read(INCR_FILE), whole, "{name}");
+            container.child = None;
+        }
+    }
+}
+
+#[test]
+fn a_lone_dump_becomes_the_aof_and_a_dump_beside_an_aof_is_kept() {
+    let Some(binary) = find_server("redis-system") else { return };
+    let old = RedisServer::master(&binary);
+    old.query(&["SET", "key", "old"]);
+    old.query(&["SAVE"]);
+    let dump = std::fs::read(old.dir.join("dump.rdb")).expect("a file");
+    for name in ["redis-system", "redis-8.8", "valkey-9.1"] {
+        let Some(mut container) = FakeContainer::with_volume(name) else { continue };
+        container.dir.write("data/dump.rdb", &dump);
+        container.start_as_master();
+        assert_eq!(container.get("key").as_deref(), Some("old"), "{name}");
+        container.query(&[PASSWORD], &["SET", "key", "new"]).expect("a write");
+        container.child = None;
+        container.dir.write("data/dump.rdb", &dump);
+        container.start_as_master();
+        container.await_log("a dump.rdb, which is not");
+        assert_eq!(container.get("key").as_deref(), Some("new"), "{name}");
+        container.query(&[PASSWORD], &["SAVE"]).expect("a file is written");
+        assert_eq!(container.read("data/dump.rdb"), dump, "{name}");
+    }
+}
+
+#[test]
+fn a_damaged_aof_stays_as_it_is() {
+    let Some(mut container) = FakeContainer::with_volume("redis-system") else { return };
+    container.start_as_master();
+    container.query(&[PASSWORD], &["SET", "key", "value"]).expect("a write");
+    container.child = None;
+    let damaged = [b"damage", &container.read(INCR_FILE)[..]].concat();
+    container.dir.write(INCR_FILE, &damaged);
+    let output = container.run_to_exit();
+    assert!(!output.status.success());
+    assert!(String::from_utf8_lossy(&output.stdout).contains("appendonly.aof.1.incr.aof"));
+    std::fs::remove_file(container.dir.join(MANIFEST)).expect("the file exists");
+    assert_refused(&container, "appendonly.aof.manifest is missing");
+    assert_eq!(container.read(INCR_FILE), damaged);
+}
+
+/// A pod that is deleted by force still runs while its successor starts.
+#[test]
+fn a_second_redis_waits_for_the_volume() {
+    let Some(mut container) = FakeContainer::with_volume("redis-system") else { return };
+    container.start_as_master();
+    let first = container.child.take();
+    container.start();
+    container.await_log("another Redis uses");
+    container.query(&[PASSWORD], &["SET", "key", "last"]).expect("a write");
+    drop(first);
+    wait::until("Redis is promoted", || container.query(&[PASSWORD], &["REPLICAOF", "NO", "ONE"]));
+    assert_eq!(container.get("key").as_deref(), Some("last"));
+}
+
+#[test]
+fn wrong_settings_for_a_volume_are_refused_and_an_ignored_aof_is_reported() {
+    let mut container = config_echo_container();
+    container.write("conf/redis.conf", "appendonly yes\nappendfsync no\n");
+    let stderr = String::from_utf8(container.run_to_exit().stderr).expect("text");
+    assert!(stderr.contains("'appendonly yes', which is switched off"), "{stderr}");
+    container.persistence = "aof";
+    assert_refused(&container, "appendfsync is 'no'");
+    container.persistence = "yes";
+    assert_refused(&container, "set it to off or aof");
+    let Some(old) = FakeContainer::with_volume("redis-6.2") else { return };
+    assert_refused(&old, "needs Redis 7.0");
 }

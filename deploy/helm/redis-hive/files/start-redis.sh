@@ -1,6 +1,6 @@
 #!/bin/sh
-# Starts Redis or Valkey so that it can never be a master by accident: empty and parked. The hive beside
-# it decides what it becomes. The configuration goes in on standard input, so that no secret is ever an
+# Starts Redis or Valkey so that it can never be a master by accident: detached, and empty or with its AOF. The hive
+# beside it decides what it becomes. The configuration goes in on standard input, so that no secret is ever an
 # argument or in a file of the container.
 #
 # REDIS_CONF_DIR       more settings, *.conf: redis.conf, then the others by name; all of them are read
@@ -8,6 +8,8 @@
 # REDIS_PASSWORD_FILE  passwords, one a line: the first is used, all are accepted; empty: none is asked for
 # HIVE_REDIS_USERNAME  the ACL user as which hive and replicas log in, made here; empty: the default one
 # REDIS_DATA           the working directory of Redis
+# HIVE_PERSISTENCE     as the sidecar has it: aof keeps the data in REDIS_DATA; off or empty starts without data
+# REDIS_APPENDFSYNC    with aof: everysec or always; empty: as the settings have it, else everysec
 # REDIS_MODULES        the folders, separated by colons, whose modules (*.so) are loaded, as the official images of Redis and
 #                      valkey-bundle do; empty: none
 set -eu
@@ -17,12 +19,15 @@ conf_dir=${REDIS_CONF_DIR-/etc/redis-hive}
 password_file=${REDIS_PASSWORD_FILE-}
 username=${HIVE_REDIS_USERNAME-}
 data=${REDIS_DATA-/data}
+persistence=${HIVE_PERSISTENCE:-off}
 modules_dirs=${REDIS_MODULES-/usr/local/lib/redis/modules:/usr/lib/valkey}
 # The most passwords that the hive takes.
 passwords_max=4
 # The most characters of files that Redis does not read itself. A pipe holds 64 KiB.
 passed_max=32000
 passed=0
+# The most bytes of an AOF without data, as Redis writes it at its first start.
+empty_base_max=256
 # What the user of the hive may do: docs/reference/redis.md.
 rights='-@all +info +replicaof +config|get +config|set +client|setname +client|list +client|pause +client|unpause +client|kill +psync +sync +replconf +acl|users +@pubsub resetchannels &redis-hive:*'
 carriage_return=$(printf '\r')
@@ -30,8 +35,10 @@ byte_order_mark=$(printf '\357\273\277')
 line_end='
 '
 
+warn() { echo "start-redis: $1" >&2; }
+
 fail() {
-    echo "start-redis: $1" >&2
+    warn "$1"
     exit 64
 }
 
@@ -235,14 +242,106 @@ users() {
     [ "$count" -eq 1 ] || printf 'user default on ~* &* +@all%s\n' "$accepted"
 }
 
+# Deletes the data of an earlier Redis, which would be loaded as if it were fresh.
+prepare_memory() {
+    ! is_set appendonly yes ||
+        warn "$conf_dir has 'appendonly yes', which is switched off: the data is only in memory. To keep it on a volume, set HIVE_PERSISTENCE=aof for Redis and for the sidecar"
+    rm -f -- "$data"/*.rdb
+}
+
+# The number of bytes in these files, of which some may be missing.
+bytes_in() { # FILE...
+    total=0
+    for file; do
+        [ ! -f "$file" ] || total=$((total + $(wc -c <"$file")))
+    done
+    echo "$total"
+}
+
+ends_in_zeros() { # FILE COUNT
+    [ "$(tail -c "$2" "$1" | tr -d '\000' | head -c 1 | wc -c)" -eq 0 ]
+}
+
+# After a power cut a file can have its new length without the new bytes, and Redis refuses it. A whole command ends
+# in a line end, so no zero at the end belongs to one.
+remove_trailing_zeros() { # FILE
+    [ -s "$1" ] && [ -r "$1" ] && ends_in_zeros "$1" 1 || return 0
+    size=$(bytes_in "$1")
+    zeros=1
+    too_many=$((size + 1))
+    while [ $((too_many - zeros)) -gt 1 ]; do
+        count=$(((zeros + too_many) / 2))
+        if ends_in_zeros "$1" "$count"; then zeros=$count; else too_many=$count; fi
+    done
+    warn "$1 ends in $zeros zeros, as after a power cut: they are removed"
+    dd if=/dev/null of="$1" bs=1 seek=$((size - zeros)) 2>/dev/null || fail "$1 cannot be shortened: let this user write to it"
+}
+
+# Makes the volume ready to be loaded. Any file there may hold the only copy of the data, so only files that Redis has
+# never completed are deleted.
+prepare_volume() {
+    case $("$program" --version) in
+    *' v='[1-6].*) fail "HIVE_PERSISTENCE=aof needs Redis 7.0 or later, or Valkey" ;;
+    esac
+    appendfsync=${REDIS_APPENDFSYNC:-$(arguments_of '[Aa][Pp][Pp][Ee][Nn][Dd][Ff][Ss][Yy][Nn][Cc]' | tr '[:upper:]' '[:lower:]')}
+    case ${appendfsync:=everysec} in
+    everysec | always) ;;
+    *) fail "appendfsync is '$appendfsync': set REDIS_APPENDFSYNC to everysec or always" ;;
+    esac
+    aof_name=$(arguments_of '[Aa][Pp][Pp][Ee][Nn][Dd][Ff][Ii][Ll][Ee][Nn][Aa][Mm][Ee]')
+    aof_name=${aof_name:-appendonly.aof}
+    aof_dir=$(arguments_of '[Aa][Pp][Pp][Ee][Nn][Dd][Dd][Ii][Rr][Nn][Aa][Mm][Ee]')
+    aof_dir=$data/${aof_dir:-appendonlydir}
+    aof=$aof_dir/$aof_name
+    record=$data/redis-hive.record
+    [ -w "$data/." ] || fail "$data is not a directory that this user may write to: mount the volume there"
+    command -v flock >/dev/null || fail "HIVE_PERSISTENCE=aof needs the program flock: use an image that has it"
+    # The sidecar reads these files, and may be another user of the same group.
+    umask 027
+    # A pod that was deleted by force still runs while its successor starts. Redis inherits the lock.
+    exec 9>>"$data/redis.lock"
+    flock -n 9 || {
+        warn "another Redis uses $data: waiting until it has ended"
+        flock 9
+    }
+    if [ -s "$aof.manifest" ] || [ -f "$data/$aof_name" ]; then
+        [ ! -f "$data/dump.rdb" ] || [ -s "$record" ] ||
+            warn "$data has an AOF, which is loaded, and a dump.rdb, which is not"
+    elif [ "$(bytes_in "$aof" "$aof".*.incr.aof)" -gt 0 ] || [ "$(bytes_in "$aof".*.base.*)" -gt "$empty_base_max" ] ||
+        { [ -s "$record" ] && [ "$(bytes_in "$aof".*.base.*)" -gt 0 ]; }; then
+        fail "$aof.manifest is missing or empty, so Redis would start empty and overwrite the files beside it. Write it again, or move $aof_dir away: docs/operate/volumes.md#faults-of-disks"
+    elif [ -f "$data/dump.rdb" ] && [ ! -s "$record" ]; then
+        # With an AOF switched on, Redis ignores an RDB file, but it loads one under this name.
+        warn "$data has only a dump.rdb: it becomes the AOF"
+        mv -- "$data/dump.rdb" "$data/$aof_name"
+    fi
+    for file in "$aof".*.incr.aof; do
+        remove_trailing_zeros "$file"
+    done
+    rm -f -- "$data"/temp-*.rdb "$data"/temp-rewriteaof-*.aof "$aof_dir/temp-$aof_name.incr"
+}
+
+persistence_settings() {
+    if [ "$persistence" = off ]; then
+        printf '%s\n' 'appendonly no' 'dbfilename dump.rdb'
+        return 0
+    fi
+    # A full sync overwrites the RDB file, so it must not be a dump.rdb that somebody has put there.
+    printf '%s\n' \
+        'appendonly yes' \
+        "appendfsync $appendfsync" \
+        'no-appendfsync-on-rewrite no' \
+        'aof-load-truncated yes' \
+        'dbfilename full-sync.rdb'
+}
+
 settings() {
     each_conf pass_on
+    persistence_settings
     printf '%s\n' \
         'replicaof 127.0.0.1 1' \
         'replica-serve-stale-data no' \
         'save ""' \
-        'appendonly no' \
-        'dbfilename dump.rdb' \
         'repl-diskless-sync yes' \
         'repl-diskless-sync-delay 0' \
         'repl-backlog-ttl 0' \
@@ -270,8 +369,12 @@ if [ -n "$password_file" ]; then
 elif is_loopback_only "$bind"; then
     fail "$conf_dir has 'bind $bind', so no other node could connect to Redis: set a password, or write 'bind * -::*' to let everybody in without one"
 fi
-# A kept file would be loaded as if it were fresh.
-rm -f -- "$data"/*.rdb "$data/.settings"
+case $persistence in
+off) prepare_memory ;;
+aof) prepare_volume ;;
+*) fail "HIVE_PERSISTENCE is '$persistence': set it to off or aof" ;;
+esac
+rm -f -- "$data/.settings"
 # A pipe with a name: this process writes it and becomes the reader, so none stays behind.
 mkfifo "$data/.settings"
 exec 3<>"$data/.settings"
