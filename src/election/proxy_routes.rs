@@ -38,9 +38,9 @@ pub(crate) struct RoutingState {
     /// The latest epoch in which clients were routed. They never return to an older one.
     forwarded_epoch: Epoch,
     clients: ClientFlow,
-    /// The run id of the newest master, and since when clients have been held until its replicas
-    /// attach. The inner `None` means that clients are not held for that.
-    replica_wait: Option<(RunId, Option<Time>)>,
+    /// The run id of the newest master, and since when clients have been held until it is ready for
+    /// writes. The inner `None` means that clients are not held for that.
+    master_wait: Option<(RunId, Option<Time>)>,
 }
 
 /// Whether the clients of this node are served, for the events that report how long they were held.
@@ -107,8 +107,7 @@ impl Election {
         }
         let (epoch, Master { addr: master, run_id, .. }) = (leadership.epoch, leadership.master);
         let should_hold = self.is_holding_for(&leadership) || self.is_holding_for_split_brain();
-        let should_hold = should_hold || self.awaits_first_record(&leadership);
-        let route = if should_hold || self.should_wait_for_replicas(&leadership) {
+        let route = if should_hold || self.should_wait_for_new_master(&leadership) {
             Route::Held { epoch, master, run_id }
         } else if self.switchover_may_have_demoted() {
             Route::Hold
@@ -150,9 +149,15 @@ impl Election {
         }
     }
 
-    /// Whether to hold clients for a moment because a new master's replicas are about to attach.
-    /// Until then, `min-replicas-to-write` would make it refuse their writes.
-    fn should_wait_for_replicas(&mut self, leadership: &Leadership) -> bool {
+    /// Whether to hold clients for a moment because a new master is not ready for their writes.
+    fn should_wait_for_new_master(&mut self, leadership: &Leadership) -> bool {
+        let is_unready = self.awaits_replicas(leadership) || self.awaits_first_record(leadership);
+        self.routing.update_master_wait(leadership.master.run_id, is_unready, self.now())
+    }
+
+    /// Whether the replicas of a master are about to attach. Until then, `min-replicas-to-write`
+    /// would make it refuse writes.
+    fn awaits_replicas(&self, leadership: &Leadership) -> bool {
         let (now, needed, master) =
             (self.now(), self.min_replicas_floor() as usize, leadership.master);
         if needed == 0 {
@@ -168,8 +173,7 @@ impl Election {
             copies.filter(|copy| copy.is_complete() && copy.info.run_id != master.run_id);
         let (attached, detached): (Vec<DataCopy>, Vec<DataCopy>) =
             complete.partition(|copy| copy.is_attached_to(&master));
-        let are_missing = attached.len() < needed && needed <= attached.len() + detached.len();
-        self.routing.update_replica_wait(master.run_id, are_missing, now)
+        attached.len() < needed && needed <= attached.len() + detached.len()
     }
 
     // --- Holding clients for a switchover ---
@@ -191,9 +195,9 @@ impl Election {
         if self.hold.until().is_some_and(|until| now >= until) {
             self.end_hold();
         }
-        let waited = self.routing.replica_wait_deadline().is_some_and(|until| now >= until);
+        let waited = self.routing.master_wait_deadline().is_some_and(|until| now >= until);
         if waited && self.leadership().is_none() && self.routing.held_master().is_some() {
-            // The leader is lost, so `open_route` will not end the wait for replicas. Clients wait
+            // The leader is lost, so `open_route` will not end that wait. Clients wait
             // for the next master instead.
             self.set_route(Route::Hold);
         }
@@ -296,7 +300,7 @@ impl RoutingState {
     pub(crate) fn new() -> RoutingState {
         let clients = ClientFlow::New;
         let (route, forwarded_epoch) = (Route::Hold, Epoch(0));
-        RoutingState { route, id: 0, confirmed_id: 0, forwarded_epoch, clients, replica_wait: None }
+        RoutingState { route, id: 0, confirmed_id: 0, forwarded_epoch, clients, master_wait: None }
     }
 
     /// The master whose clients are held, if the route is [`Route::Held`].
@@ -351,19 +355,19 @@ impl RoutingState {
         self.is_confirmed(self.id)
     }
 
-    /// Whether clients still wait for the replicas of this master. They wait only once for each
+    /// Whether clients still wait for this master to be ready. They wait only once for each
     /// master, so a replica that fails later does not hold them again.
-    fn update_replica_wait(&mut self, run_id: RunId, are_missing: bool, now: Time) -> bool {
-        let known = self.replica_wait.filter(|(master, _)| *master == run_id);
+    fn update_master_wait(&mut self, run_id: RunId, is_unready: bool, now: Time) -> bool {
+        let known = self.master_wait.filter(|(master, _)| *master == run_id);
         let since = known.map_or(Some(now), |(_, since)| since);
-        let since = since.filter(|since| are_missing && now.since(*since) < REPLICA_ATTACH_TIMEOUT);
-        self.replica_wait = Some((run_id, since));
+        let since = since.filter(|since| is_unready && now.since(*since) < REPLICA_ATTACH_TIMEOUT);
+        self.master_wait = Some((run_id, since));
         since.is_some()
     }
 
-    /// When clients stop waiting for the replicas.
-    pub(crate) fn replica_wait_deadline(&self) -> Option<Time> {
-        self.replica_wait.and_then(|(_, since)| since).map(|since| since + REPLICA_ATTACH_TIMEOUT)
+    /// When clients stop waiting for a new master to be ready.
+    pub(crate) fn master_wait_deadline(&self) -> Option<Time> {
+        self.master_wait.and_then(|(_, since)| since).map(|since| since + REPLICA_ATTACH_TIMEOUT)
     }
 
     /// Returns `false` if clients were already forwarded in a later epoch. Otherwise records this
@@ -562,16 +566,16 @@ mod tests {
     fn clients_wait_for_the_replicas_of_each_master_once_and_not_for_long() {
         let mut route = RoutingState::new();
         let (one, two) = (HexId([1; 20]), HexId([2; 20]));
-        assert!(route.update_replica_wait(one, true, Time(5)));
-        assert_eq!(route.replica_wait_deadline(), Some(Time(5) + REPLICA_ATTACH_TIMEOUT));
-        assert!(!route.update_replica_wait(one, false, Time(6)));
+        assert!(route.update_master_wait(one, true, Time(5)));
+        assert_eq!(route.master_wait_deadline(), Some(Time(5) + REPLICA_ATTACH_TIMEOUT));
+        assert!(!route.update_master_wait(one, false, Time(6)));
         assert!(
-            !route.update_replica_wait(one, true, Time(7)),
+            !route.update_master_wait(one, true, Time(7)),
             "clients wait only once for each master"
         );
-        assert_eq!(route.replica_wait_deadline(), None);
-        assert!(route.update_replica_wait(two, true, Time(8)));
-        assert!(!route.update_replica_wait(two, true, Time(8) + REPLICA_ATTACH_TIMEOUT));
+        assert_eq!(route.master_wait_deadline(), None);
+        assert!(route.update_master_wait(two, true, Time(8)));
+        assert!(!route.update_master_wait(two, true, Time(8) + REPLICA_ATTACH_TIMEOUT));
     }
 
     #[test]

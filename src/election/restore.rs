@@ -500,7 +500,7 @@ impl Election {
             .or(is_late.then_some("the Redis with the file did not become the master in time"))
             .filter(|_| restored.is_revocable() && self.hold.active.is_none());
         let outcome = match serving {
-            Some(master) if self.has_enough_copies(&master) => {
+            Some(master) if self.has_enough_copies(&master) && !self.awaits_volume() => {
                 Outcome::Replaced { keys: master.info.keys }
             }
             _ if !is_held && restored.master_replids.is_empty() => Outcome::Failed(String::from(

@@ -159,7 +159,7 @@ impl Election {
             Timer::HoldAck => {
                 self.hold.pending_ack().and(self.sessions.held_since)? + HELD_OFFSET_TIMEOUT
             }
-            Timer::ReplicaWait => self.routing.replica_wait_deadline()?,
+            Timer::ReplicaWait => self.routing.master_wait_deadline()?,
         })
     }
 }
@@ -188,7 +188,8 @@ pub(crate) const LOAD_STALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// next acknowledgement takes up to a second, and the master recounts once a second.
 pub(crate) const REPLICA_COUNT_DELAY: Duration = Duration::from_millis(2_500);
 /// How long clients wait at most for the replicas of a new master, which refuses writes without
-/// them. Attaching takes milliseconds, and a replica that fails retries after a second.
+/// them. Attaching takes milliseconds, and a replica that fails retries after a second. The same
+/// limit applies to the first record of a new master (rule 9.2).
 pub(crate) const REPLICA_ATTACH_TIMEOUT: Duration = Duration::from_secs(1);
 
 // Addresses (rule 4.9)

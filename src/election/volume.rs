@@ -142,7 +142,8 @@ impl Election {
 
     /// The record that the running copy should have; `None` if there is no such copy or position.
     fn wanted_record(&mut self) -> Option<Record> {
-        let copy = self.local.responsive_copy();
+        // The record stays void from the moment when other data is about to be loaded.
+        let copy = self.local.responsive_copy().filter(|_| self.restore.is_none());
         let copy = copy.filter(|it| it.is_complete() && it.is_running() && !it.info.syncing)?;
         let written = self.volume.record.as_ref().map(|it| (it.position, it.was_master));
         let (position, was_master) = match (self.position_to_record(&copy), written) {
@@ -169,7 +170,7 @@ impl Election {
             marker.epoch == last.epoch && *replid == copy.info.replid
         });
         let marked = self.volume.markers.iter().map(|(_, _, offset)| *offset).max();
-        let is_master = self.local.is_hive_master && !copy.info.is_attached();
+        let is_master = copy.info.run_id == last.master.run_id && !copy.info.is_attached();
         let is_replica = copy.is_attached_to(&last.master);
         let goes_first = marked.is_some() || ablated!(self, volume_replica_records_first);
         if is_master || (is_replica && goes_first) {
@@ -320,7 +321,8 @@ impl Election {
     fn refresh_containing_copies(&mut self) {
         let Some(own) = self.local.copy().filter(|copy| copy.stored.is_some()) else { return };
         for copy in self.peers.copies(self.clock.awake()) {
-            if copy.stored.is_some() && contains_copy(&copy, &own) {
+            let contains = copy.info.replid == own.info.replid && copy.offset >= own.offset;
+            if copy.stored.is_some() && contains {
                 self.volume.contained_in.insert(copy.info.run_id);
             } else if copy.info.is_attached() {
                 self.volume.contained_in.remove(&copy.info.run_id);
@@ -334,6 +336,11 @@ impl Election {
     /// ready nor a successor (rule 9.7).
     pub(crate) fn is_unrecorded(&self) -> bool {
         self.settings.persistence && !self.settings.witness && !self.volume.recorded
+    }
+
+    /// Whether an outage would still undo a restore, because a sound volume lacks the new data.
+    pub(crate) fn awaits_volume(&self) -> bool {
+        self.is_unrecorded() && !self.is_volume_failing()
     }
 
     /// Whether the volume has failed or stalled for so long that the master should move.
