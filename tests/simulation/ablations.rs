@@ -12,7 +12,7 @@ use hive_simulation::world::{MS, SEC, SimConfig, World};
 use crate::executions::failover::{addresses_8_to_10, nine_before_ten};
 use crate::executions::{
     empty_nodes, import, lineages, members, one_sync_replica, partitions, preferred_sync_mode,
-    quorum, sync_replicas, terms, unreadable_copies,
+    quorum, sync_replicas, terms, unreadable_copies, volumes,
 };
 
 /// Asserts that seeded runs notice the ablation: it violates an invariant in a seed that the intact
@@ -70,7 +70,10 @@ fn assert_caught_by_scenario(
     for seed in 0..24 {
         let mut config = SimConfig::new(seed);
         configure(&mut config);
-        try_scenario(config.clone(), hosts, body).expect("the intact election passes");
+        if try_scenario(config.clone(), hosts, body).is_err() {
+            let log = try_scenario(SimConfig { logging: true, ..config }, hosts, body);
+            panic!("the intact election fails with seed {seed}:\n{}", log.unwrap_err());
+        }
         ablate(&mut config);
         failed = failed.or(try_scenario(config, hosts, body).err());
     }
@@ -449,4 +452,45 @@ fn ablation_ranks_by_term_only() {
     assert_caught_by_scenario(3, default_config, ablate, lineages::empty_node_leads_alone);
     assert_caught_by_scenario(3, default_config, ablate, lineages::lineage_id_is_forgotten);
     assert_caught_by_scenario(3, one_sync_replica, ablate, import::writes_follow_a_cut_off_import);
+}
+
+/// Declares a test for each rule of volumes: its execution passes, and fails without the rule
+/// (ELECTION 9).
+macro_rules! volume_ablations {
+    ($($test:ident: $configure:ident, $($switch:ident).+, $execution:ident;)*) => {
+        $(#[test]
+        fn $test() {
+            let ablate = |config: &mut SimConfig| config.$($switch).+ = true;
+            assert_caught_by_scenario(3, volumes::$configure, ablate, volumes::$execution);
+        })*
+    };
+}
+
+volume_ablations! {
+    ablation_volume_records_without_fsync:
+        volumes, records_without_fsync, power_cut_of_the_master_after_its_record;
+    ablation_volume_replica_records_first:
+        volumes, ablation.volume_replica_records_first, all_processes_end_under_load;
+    ablation_volume_serves_unrecorded:
+        volumes, ablation.volume_serves_unrecorded, all_processes_end_after_a_switchover;
+    ablation_volume_no_ties:
+        volumes, ablation.volume_no_ties, all_processes_end_under_load;
+    ablation_volume_follows_at_once:
+        volumes, ablation.volume_follows_at_once, restore_before_an_outage;
+    ablation_volume_any_members:
+        volumes, ablation.volume_any_members, the_oldest_disk_starts_first;
+    ablation_volume_no_new_term:
+        volumes, ablation.volume_no_new_term, two_outages_in_a_row;
+    ablation_volume_forgets_epoch:
+        volumes, ablation.volume_forgets_epoch, two_outages_in_a_row;
+    ablation_volume_no_new_count:
+        volumes, ablation.volume_no_new_count, missing_disks_return_after_start_without;
+    ablation_volume_unrecorded_successor:
+        volumes, ablation.volume_unrecorded_successor, switchover_during_a_rewrite;
+    ablation_volume_master_stops_first:
+        volumes, ablation.volume_master_stops_first, clean_stop_with_lagging_replicas;
+    ablation_volume_confirms_unrecorded:
+        durable_volumes, ablation.volume_confirms_unrecorded, confirmed_writes_and_a_lost_volume;
+    ablation_volume_no_rescue:
+        volumes, ablation.volume_no_rescue, a_crashed_master_returns;
 }

@@ -62,6 +62,24 @@ fn changes_seeds() {
     assert_seeds_pass("changes", 15);
 }
 
+/// With volumes, the invariants also hold through total outages, and the hive starts again.
+#[test]
+fn volumes_seeds() {
+    assert_seeds_pass("volumes", 8);
+}
+
+/// With `--sync-replicas` and `appendfsync always`, power cuts lose no acknowledged write.
+#[test]
+fn durable_volumes_seeds() {
+    assert_seeds_pass("durable-volumes", 8);
+}
+
+/// Clean stops, and the end of all processes at once, lose no write.
+#[test]
+fn clean_stops_seeds() {
+    assert_seeds_pass("clean-stops", 4);
+}
+
 /// The plan for a value of `HIVE_SIM_PLAN`.
 fn plan_by_name(name: &str) -> FaultPlan {
     match name {
@@ -69,6 +87,9 @@ fn plan_by_name(name: &str) -> FaultPlan {
         "members" => FaultPlan::members(),
         "sync" => FaultPlan::sync(),
         "changes" => FaultPlan::changes(),
+        "volumes" => FaultPlan::volumes(),
+        "durable-volumes" => FaultPlan::durable_volumes(),
+        "clean-stops" => FaultPlan::clean_stops(),
         "pauses" => FaultPlan::pauses(),
         _ => FaultPlan::general(),
     }

@@ -16,7 +16,7 @@ fn start_with_data(w: &mut World) {
     w.run_for(SEC);
 }
 
-fn hand_over(w: &mut World, master: usize) {
+pub fn hand_over(w: &mut World, master: usize) {
     w.send_external_order(master, RedisOrder::Follow(RedisAddr::HANDED_OVER));
     w.expect(SEC, "the handover is noticed", |w| is_handed_over(w, master));
     w.run_for(SEC);

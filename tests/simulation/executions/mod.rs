@@ -26,6 +26,7 @@ pub mod switchover;
 pub mod sync_replicas;
 pub mod terms;
 pub mod unreadable_copies;
+pub mod volumes;
 
 use hive_election::MovePolicy;
 use hive_simulation::world::{MS, SEC, SimConfig, World};

@@ -8,6 +8,7 @@ use crate::hosts::{ForeignRedis, host_ip};
 use crate::network::{DnsMode, NetworkConditions, PathState, Ports};
 use crate::redis::ReplicaLink;
 use crate::rng::Rng;
+use crate::volumes::Fsync;
 use crate::world::{MS, Micros, SEC, World, host_name};
 
 /// A kind of fault. [`FaultMix::pick`] depends on the order of the variants, so a new order changes
@@ -59,6 +60,15 @@ pub enum Fault {
     Import,
     /// An operator promotes a replica with `REPLICAOF NO ONE`, and writes to it.
     ExternalPromotion,
+    /// All processes are killed at once, and start again in any order.
+    TotalCrash,
+    /// The same with a power cut, which may also destroy one volume.
+    TotalPowerCut,
+    /// All nodes get SIGTERM in any order, and start again in any order.
+    TotalStop,
+    /// A volume begins or ceases to fail.
+    FailingVolume,
+    SlowVolume,
 }
 
 impl Fault {
@@ -167,6 +177,16 @@ impl FaultMix {
             (Fault::AddressChange, 3),
             (Fault::Partition, 26),
             (Fault::ExternalPromotion, 5),
+        ])
+    }
+
+    /// This mix with the faults that only a hive with volumes survives.
+    pub fn with_volume_faults(self) -> FaultMix {
+        self.with(&[
+            (Fault::TotalCrash, 15),
+            (Fault::TotalPowerCut, 25),
+            (Fault::FailingVolume, 5),
+            (Fault::SlowVolume, 5),
         ])
     }
 
@@ -331,6 +351,20 @@ impl World {
                 self.inject_crash_during_drain(host, downtime, rng)
             }
             Fault::PauseInSwitchover => self.inject_pause_in_switchover(lossless, host, rng),
+            Fault::TotalCrash => {
+                self.kill_all();
+                self.start_all(downtime);
+            }
+            Fault::TotalPowerCut => self.inject_total_power_cut(host, rng),
+            Fault::TotalStop => {
+                self.stop_all(rng.pick(&[MS, 500 * MS, 3 * SEC]));
+                self.start_all(downtime);
+            }
+            Fault::FailingVolume => self.hosts[host].volume.failing ^= true,
+            Fault::SlowVolume => {
+                self.hosts[host].volume.delay =
+                    rng.between(1, if lossless { 300 } else { 2_000 }) * MS
+            }
             Fault::Restore => self.inject_restore(rng),
             Fault::Import => self.inject_import(rng),
             _ => {}
@@ -343,7 +377,8 @@ impl World {
         let redis = &self.hosts[host].redis;
         let gone = !redis.alive || !redis.counts_for_sync() || self.is_receiver(host);
         let max_missing = self.config.sync_replicas as usize;
-        self.config.sync_replicas == 0 || gone || self.copies_missing() < max_missing
+        let is_kept = self.config.persistence == Some(Fsync::Always);
+        self.config.sync_replicas == 0 || is_kept || gone || self.copies_missing() < max_missing
     }
 
     /// In two of three cases, runs the world for `downtime` and then ends the fault. Otherwise the
@@ -508,6 +543,7 @@ impl World {
         for host in 0..self.hosts.len() {
             self.hosts[host].throttled = false;
             self.hosts[host].order_delay = 700;
+            (self.hosts[host].volume.failing, self.hosts[host].volume.delay) = (false, 8 * MS);
             let redis = &mut self.hosts[host].redis;
             redis.busy_until = redis.busy_until.min(self.now);
             self.thaw_sidecar(host);

@@ -6,8 +6,10 @@ use std::time::Duration;
 
 use hive_election::{Clocks, Input, NodeId, RedisAddr, RunId, Time, WallTime};
 
+use crate::history::Dataset;
 use crate::redis::{FullSync, ReplicaLink, SimRedis};
 use crate::sidecar::Sidecar;
+use crate::volumes::SimVolume;
 use crate::world::{MS, Micros, SimEvent, World};
 
 pub const PEER_PORT: u16 = 6390;
@@ -27,6 +29,8 @@ pub struct Host {
     pub sidecar: Option<Sidecar>,
     pub(crate) sidecar_generation: u32,
     pub redis: SimRedis,
+    /// Only used with `SimConfig::persistence`.
+    pub volume: SimVolume,
     /// Set if the host is no node of the hive, but runs an unrelated Redis on a reused address.
     pub(crate) foreign: Option<ForeignRedis>,
     /// The host is the old server or the loader of [`crate::operations`].
@@ -110,6 +114,7 @@ impl World {
             sidecar: None,
             sidecar_generation: 0,
             redis,
+            volume: SimVolume::default(),
             foreign: None,
             outside: false,
             clock_skew_ms: 0,
@@ -208,6 +213,7 @@ impl World {
         self.hosts[host].redis_started_at = self.now;
         self.net.record_host_fault(self.now, host);
         self.log(host, || format!("redis starts empty, run {run_id:?}"));
+        self.load_files(host);
         self.notify_redis_change(host, 2 * MS);
     }
 
@@ -226,6 +232,7 @@ impl World {
         if !self.hosts[host].redis.alive {
             return;
         }
+        self.write_files(host);
         let redis = &mut self.hosts[host].redis;
         redis.alive = false;
         redis.queued.clear();
@@ -244,6 +251,7 @@ impl World {
     /// Makes the machine vanish. No connection is closed or refused, so peers only notice silence.
     pub fn power_off(&mut self, host: usize) {
         self.log(host, || "host vanishes".into());
+        self.cut_volume_power(host);
         self.net.record_host_fault(self.now, host);
         self.hosts[host].powered = false;
         self.hosts[host].sidecar = None;
@@ -273,6 +281,11 @@ impl World {
         let data = self.data(host);
         self.crash_redis(host);
         self.start_redis(host);
+        self.load_from_disk(host, data, duration);
+    }
+
+    /// Lets a Redis that has just started load `data` for `duration`.
+    pub(crate) fn load_from_disk(&mut self, host: usize, data: Dataset, duration: Micros) {
         let (started, until) = (self.now, self.now + duration);
         let redis = &mut self.hosts[host].redis;
         let (generation, link_no, replid) = (redis.generation, redis.link_no, redis.replid);
@@ -469,6 +482,9 @@ impl World {
     /// Ends the sidecar. If its pod is being deleted, also ends the Redis and removes the host.
     pub(crate) fn exit_sidecar(&mut self, host: usize) {
         self.crash_sidecar(host);
+        if std::mem::take(&mut self.hosts[host].volume.stops_redis) {
+            self.shut_down_redis(host);
+        }
         if self.hosts[host].terminating && !self.hosts[host].deleted {
             self.crash_redis(host);
             self.hosts[host].deleted = true;

@@ -421,7 +421,12 @@ impl World {
         let awake = self.is_awake(other) && !machine.throttled;
         let consulted = awake && !machine.drops_votes && !self.hosts[host].throttled;
         let redis = &machine.redis;
-        let has_copy = redis.alive
+        // The plans with volumes check which stored copy wins, by the writes that are lost.
+        let is_stored =
+            self.config.persistence.is_some() && !winner.is_complete() && !winner.data.is_empty();
+        let consulted = consulted && !is_stored;
+        let has_copy = !is_stored
+            && redis.alive
             && !redis.frozen
             && !redis.follows_loader()
             && (redis.is_complete() || redis.is_loading());
@@ -625,6 +630,9 @@ impl World {
     /// INV-42: a stopping node with the last copy stays until another node has the data, or until
     /// `--last-copy-timeout` has passed without any node copying it.
     pub(crate) fn check_last_copy(&mut self, host: usize) {
+        if self.write_files(host) {
+            return;
+        }
         let machine = &self.hosts[host];
         let stopping = machine.sidecar.as_ref().and_then(|sidecar| sidecar.stopping_since);
         let redis = &machine.redis;

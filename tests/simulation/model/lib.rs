@@ -32,4 +32,5 @@ pub mod scenario;
 pub mod seeded_run;
 pub mod sidecar;
 mod tasks;
+pub mod volumes;
 pub mod world;

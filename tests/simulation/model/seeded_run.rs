@@ -11,6 +11,7 @@ use crate::network::NetworkConditions;
 use crate::operations::BackupFile;
 use crate::rng::Rng;
 use crate::scenario::catch_panic;
+use crate::volumes::Fsync;
 use crate::world::{MS, Micros, SEC, SimConfig, World};
 
 /// How long the nodes may take to agree on a leader after the faults have ended (INV-34).
@@ -46,6 +47,8 @@ pub struct FaultPlan {
     /// Every third seed has restores and imports among its faults. Some of these hives are standby
     /// sites, and some have `--restore-from`.
     pub operations: bool,
+    /// All nodes have `--persistence`.
+    pub persistence: Option<Fsync>,
     /// Each node reports a different set of problems in its heartbeats.
     pub with_problems: bool,
     /// All actions and events of the elections are hashed, so that two runs can be compared.
@@ -68,6 +71,7 @@ impl FaultPlan {
             sync: false,
             lossless: false,
             operations: true,
+            persistence: None,
             with_problems: false,
             traced: false,
             ablation: Ablation::default(),
@@ -116,6 +120,36 @@ impl FaultPlan {
             max_fault_interval: SEC,
             operations: false,
             ..FaultPlan::general()
+        }
+    }
+
+    /// With volumes and no quorum, every fault and total outages (ELECTION 9).
+    pub fn volumes() -> FaultPlan {
+        let mix = FaultMix::members().with_volume_faults();
+        let persistence = Some(Fsync::EverySec);
+        FaultPlan { mix, persistence, members: true, hosts: (1, 6), ..FaultPlan::general() }
+    }
+
+    /// With `--sync-replicas` and `appendfsync always`, no outage may lose an acknowledged write.
+    pub fn durable_volumes() -> FaultPlan {
+        let mix = FaultMix::sync().with_volume_faults();
+        FaultPlan { mix, persistence: Some(Fsync::Always), ..FaultPlan::sync() }
+    }
+
+    /// With volumes, neither a clean stop nor the end of all processes at once may lose a write.
+    pub fn clean_stops() -> FaultPlan {
+        let mix = FaultMix::new(&[
+            (Fault::Switchover, 6),
+            (Fault::TotalCrash, 3),
+            (Fault::TotalStop, 3),
+            (Fault::SlowVolume, 1),
+        ]);
+        FaultPlan {
+            mix,
+            members: true,
+            persistence: Some(Fsync::EverySec),
+            late_streams: true,
+            ..FaultPlan::changes()
         }
     }
 
@@ -276,6 +310,7 @@ fn build_world(plan: &FaultPlan, seed: u64, logging: bool, rng: &mut Rng) -> Wor
     let FaultPlan { ablation, with_problems, traced, .. } = *plan;
     let mut config =
         SimConfig { logging, quorum, ablation, with_problems, traced, ..SimConfig::new(seed) };
+    config.persistence = plan.persistence;
     config.members = if plan.members { hosts } else { 0 };
     if plan.sync {
         let max_sync = if witness { 1 } else { 2 };
@@ -306,7 +341,7 @@ fn build_world(plan: &FaultPlan, seed: u64, logging: bool, rng: &mut Rng) -> Wor
     if !plan.members && rng.chance(1, 6) {
         (0..hosts).for_each(|host| world.hosts[host].old_version = rng.chance(1, 2));
     }
-    if seed.is_multiple_of(7) {
+    if seed.is_multiple_of(7) && plan.persistence.is_none() {
         (0..hosts).step_by(2).for_each(|host| world.hosts[host].ranks_by_term_only = true);
     }
     // Clients delete keys with every second seed, but not if any node runs the first release,

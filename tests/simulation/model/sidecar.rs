@@ -246,7 +246,7 @@ impl World {
             sync_preferred: self.config.sync_preferred,
             has_rescue_dir: self.config.rescue,
             has_restore_source: self.config.restores,
-            persistence: false,
+            persistence: self.config.persistence.is_some() && !self.hosts[host].witness,
             is_standby_site: self.config.standby_site,
             seed: self.rng.next_u64(),
         }
@@ -557,7 +557,7 @@ impl World {
             Action::AdminResponse { token, result, message } => {
                 self.handle_admin_response(host, token, result, &message)
             }
-            Action::Volume { .. } => {}
+            Action::Volume { id, run_id, order } => self.send_volume_order(host, id, run_id, order),
             Action::Exit => self.start_drain(host),
             Action::CancelExit => self.cancel_drain(host),
         }
@@ -727,6 +727,7 @@ impl World {
         let RedisState::Up(info) = state else { return };
         let Some(sidecar) = self.sidecar(host, generation) else { return };
         if sidecar.known_run.replace(info.run_id) != Some(info.run_id) {
+            self.read_record(host, generation, info.run_id);
             self.deliver_metadata(host, generation, state, true);
         }
     }

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use hive_election::{
     Ablation, Action, HexId, Input, Marker, NodeId, OrderError, RedisAddr, ReplicationInfo, Route,
+    VolumeOrder,
 };
 
 use crate::clients::{ClientRequest, ClientStats, MarkerInFlight};
@@ -19,6 +20,7 @@ use crate::invariants::Invariants;
 use crate::network::{Network, SentFrame, SimDns};
 use crate::operations::Operations;
 use crate::rng::Rng;
+use crate::volumes::Fsync;
 
 /// Virtual time, or a duration, in microseconds.
 pub type Micros = u64;
@@ -81,6 +83,12 @@ pub struct SimConfig {
     pub restores: bool,
     /// Whether the sidecars that start from now on have `--standby-of`.
     pub standby_site: bool,
+    /// `--persistence`, with the `appendfsync` of all Redis servers.
+    pub persistence: Option<Fsync>,
+    /// How long the rewrite of the append-only files after a full sync takes.
+    pub rewrite_time: (Micros, Micros),
+    /// A planted bug: the sidecar does not sync the files before it writes a record (ELECTION 9.1).
+    pub records_without_fsync: bool,
     pub ablation: Ablation,
 }
 
@@ -110,6 +118,9 @@ impl SimConfig {
             traced: false,
             charges_cpu_time: false,
             fixed_peers: false,
+            persistence: None,
+            rewrite_time: (5 * MS, 300 * MS),
+            records_without_fsync: false,
             ablation: Default::default(),
         }
     }
@@ -311,6 +322,9 @@ impl World {
             SimEvent::CheckSidecar { host, generation, addr, node } => {
                 self.check_for_sidecar(host, generation, addr, node)
             }
+            SimEvent::VolumeOrder { host, generation, id, run_id, order } => {
+                self.execute_volume_order((host, generation), id, run_id, *order)
+            }
             SimEvent::DrainEnd { host, generation } => self.handle_drain_end(host, generation),
             SimEvent::Task(index) => self.run_task(index),
             SimEvent::PeriodicChecks => self.run_periodic_checks(),
@@ -480,6 +494,13 @@ pub(crate) enum SimEvent {
         generation: u32,
         addr: RedisAddr,
         node: NodeId,
+    },
+    VolumeOrder {
+        host: usize,
+        generation: u32,
+        id: u64,
+        run_id: HexId,
+        order: Box<VolumeOrder>,
     },
     DrainEnd {
         host: usize,

@@ -1,0 +1,264 @@
+//! The volumes of `--persistence`: append-only files, the record, and the faults that end all
+//! processes.
+//!
+//! The files follow the data of Redis, except between a full sync and the end of its rewrite. With
+//! `everysec` only a record syncs them, which is the worst that a power cut can find.
+
+use hive_election::{Input, Record, RunId, VolumeInput, VolumeOrder, VolumeResult};
+
+use crate::history::Dataset;
+use crate::redis::FullSync;
+use crate::rng::Rng;
+use crate::world::{MS, Micros, SEC, SimEvent, World};
+
+/// `appendfsync`
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fsync {
+    EverySec,
+    Always,
+}
+
+#[derive(Debug)]
+pub struct SimVolume {
+    pub record: Option<Record>,
+    /// The data in the files, as of the last call of `World::write_files`.
+    files: Dataset,
+    /// What a power cut leaves of `files`.
+    synced: Dataset,
+    /// After a full sync: when the rewrite ends. The files hold the earlier data until then.
+    rewritten_at: Option<Micros>,
+    pub rescued: Vec<Dataset>,
+    /// The longest time that an order takes.
+    pub delay: Micros,
+    /// A fault: every order fails.
+    pub failing: bool,
+    /// Redis is shut down when its sidecar has exited.
+    pub(crate) stops_redis: bool,
+}
+
+impl Default for SimVolume {
+    fn default() -> SimVolume {
+        SimVolume {
+            record: None,
+            files: Dataset::EMPTY,
+            synced: Dataset::EMPTY,
+            rewritten_at: None,
+            rescued: Vec::new(),
+            delay: 8 * MS,
+            failing: false,
+            stops_redis: false,
+        }
+    }
+}
+
+/// What Redis does with its files.
+impl World {
+    /// Brings the files up to date with the data of Redis. Returns whether they hold that data.
+    pub(crate) fn write_files(&mut self, host: usize) -> bool {
+        let (now, machine) = (self.now, &mut self.hosts[host]);
+        let (volume, redis) = (&mut machine.volume, &machine.redis);
+        let rewrites = volume.rewritten_at.is_some_and(|at| now < at);
+        let has_volume = self.config.persistence.is_some() && machine.foreign.is_none();
+        if !has_volume || !redis.alive || redis.is_loading() || rewrites {
+            return false;
+        }
+        volume.files = redis.data;
+        if volume.rewritten_at.take().is_some() || self.config.persistence == Some(Fsync::Always) {
+            volume.synced = volume.files;
+        }
+        true
+    }
+
+    /// A new Redis process loads the files, if there are any.
+    pub(crate) fn load_files(&mut self, host: usize) {
+        let volume = &mut self.hosts[host].volume;
+        volume.rewritten_at = None;
+        let files = volume.files;
+        if !files.is_empty() {
+            let (shortest, longest) = self.config.load_time;
+            let duration = self.rng.between(shortest, longest);
+            self.load_from_disk(host, files, duration);
+        }
+    }
+
+    /// Redis flushes its data for a full sync, and will rewrite the files when it has loaded.
+    pub(crate) fn begin_rewrite(&mut self, host: usize, sync: FullSync, loaded_at: Micros) {
+        if self.config.persistence.is_some() {
+            self.write_files(host);
+            self.check_overwrite(host, sync);
+            let (shortest, longest) = self.config.rewrite_time;
+            self.hosts[host].volume.rewritten_at =
+                Some(loaded_at + self.rng.between(shortest, longest));
+        }
+    }
+
+    /// INV-52: what only a former master has on its volume is rescued before it is overwritten.
+    /// INV-53: no record remains that would describe the data of a restore or of another lineage.
+    fn check_overwrite(&mut self, host: usize, sync: FullSync) {
+        let (volume, redis) = (&self.hosts[host].volume, &self.hosts[host].redis);
+        let Some(record) = &volume.record else { return };
+        let lost = self.history.acked_missing_from(redis.data, sync.data);
+        let is_stored = !redis.is_complete();
+        if is_stored && record.was_master && lost > 0 && !volume.rescued.contains(&redis.data) {
+            return self.record_violation("INV-52", host, || format!("{lost} writes are erased"));
+        }
+        if redis.follows_loader() {
+            self.record_violation("INV-53", host, || "loads a file under its old record".into());
+        }
+    }
+
+    /// Loses what the disk has not synced.
+    pub(crate) fn cut_volume_power(&mut self, host: usize) {
+        self.write_files(host);
+        let volume = &mut self.hosts[host].volume;
+        volume.files = volume.synced;
+    }
+
+    /// Ends Redis with SIGTERM, which syncs its files.
+    pub(crate) fn shut_down_redis(&mut self, host: usize) {
+        self.crash_redis(host);
+        let volume = &mut self.hosts[host].volume;
+        volume.synced = volume.files;
+    }
+}
+
+/// What the sidecar does with the volume.
+impl World {
+    pub(crate) fn read_record(&mut self, host: usize, generation: u32, run_id: RunId) {
+        if let Some(fsync) = self.config.persistence {
+            let record = self.hosts[host].volume.record.clone();
+            let always = VolumeInput::FsyncsAlways(fsync == Fsync::Always);
+            for input in [always, VolumeInput::Read { run_id, record }] {
+                self.deliver(host, generation, Input::Volume(input));
+            }
+        }
+    }
+
+    pub(crate) fn send_volume_order(
+        &mut self,
+        host: usize,
+        id: u64,
+        run_id: RunId,
+        order: VolumeOrder,
+    ) {
+        let (generation, longest) =
+            (self.running_sidecar(host).generation, self.hosts[host].volume.delay);
+        let delay = self.rng.between(longest / 2, longest);
+        let order = Box::new(order);
+        self.schedule_in(delay, SimEvent::VolumeOrder { host, generation, id, run_id, order });
+    }
+
+    pub(crate) fn execute_volume_order(
+        &mut self,
+        (host, generation): (usize, u32),
+        id: u64,
+        run_id: RunId,
+        order: VolumeOrder,
+    ) {
+        if self.sidecar(host, generation).is_none() {
+            return;
+        }
+        let is_written = self.write_files(host);
+        let machine = &mut self.hosts[host];
+        let (volume, redis) = (&mut machine.volume, &machine.redis);
+        let is_ready = is_written && redis.is_serving(self.now);
+        let result = match &order {
+            _ if redis.run_id != run_id => VolumeResult::Postponed,
+            _ if volume.failing => VolumeResult::Failed,
+            VolumeOrder::Write(_) if !is_ready => VolumeResult::Postponed,
+            VolumeOrder::Write(record) => {
+                volume.record = Some(record.clone());
+                if !self.config.records_without_fsync {
+                    volume.synced = volume.files;
+                }
+                VolumeResult::Done
+            }
+            VolumeOrder::Void => {
+                volume.record = None;
+                VolumeResult::Done
+            }
+            VolumeOrder::Rescue => {
+                volume.rescued.push(volume.files);
+                VolumeResult::Done
+            }
+        };
+        if self.config.sync_replicas == 0 || !matches!(order, VolumeOrder::Write(_)) {
+            self.log(host, || format!("volume: {result:?} {order:?}"));
+        }
+        self.deliver(host, generation, Input::Volume(VolumeInput::Done { id, result }));
+    }
+
+    /// Whether this node says that its volume has its copy, and a record of it.
+    pub fn is_recorded(&self, host: usize) -> bool {
+        let status = self.hosts[host].sidecar.as_ref().map(|sidecar| sidecar.election.status());
+        status.and_then(|status| status.volume).is_some_and(|volume| volume.recorded)
+    }
+}
+
+/// Stops and starts of the whole hive.
+impl World {
+    /// Sends SIGTERM to the sidecar, and to Redis when the sidecar has exited.
+    pub fn stop_node(&mut self, host: usize) {
+        match self.hosts[host].sidecar.as_ref().map(|sidecar| sidecar.stopping_since) {
+            None => self.shut_down_redis(host),
+            Some(Some(_)) => {}
+            Some(None) => {
+                self.hosts[host].volume.stops_redis = true;
+                self.stop_sidecar(host);
+            }
+        }
+    }
+
+    /// Stops all nodes cleanly, in a random order and up to `gap` apart, and waits for their end.
+    pub fn stop_all(&mut self, gap: Micros) {
+        for host in self.shuffled_hosts() {
+            self.stop_node(host);
+            self.run_up_to(gap);
+        }
+        self.expect(90 * SEC, "all nodes have stopped", |w| {
+            w.invariants.is_violated() || w.hosts.iter().all(|host| host.sidecar.is_none())
+        });
+    }
+
+    pub fn kill_all(&mut self) {
+        self.own_hosts().into_iter().for_each(|host| self.crash_node(host));
+    }
+
+    pub fn cut_all_power(&mut self) {
+        self.own_hosts().into_iter().for_each(|host| self.power_off(host));
+    }
+
+    /// Starts all nodes, in a random order and up to `gap` apart.
+    pub fn start_all(&mut self, gap: Micros) {
+        for host in self.shuffled_hosts() {
+            self.power_on(host);
+            self.start_node(host);
+            self.run_up_to(gap);
+        }
+    }
+
+    /// Replaces the volume of a host that is switched off by an empty one.
+    pub fn lose_volume(&mut self, host: usize) {
+        self.hosts[host].volume = SimVolume::default();
+        self.log(host, || "its volume is lost".into());
+    }
+
+    /// Cuts the power of all machines. In some runs a volume is lost too, if all are recorded.
+    pub(crate) fn inject_total_power_cut(&mut self, host: usize, rng: &mut Rng) {
+        let is_sound = |host: usize| self.hosts[host].witness || self.is_recorded(host);
+        let may_lose = self.own_hosts().into_iter().all(is_sound) && !self.config.sync_preferred;
+        self.cut_all_power();
+        if may_lose && rng.chance(1, 3) {
+            self.lose_volume(host);
+        }
+        self.start_all(rng.between(1, 2 * SEC));
+    }
+
+    fn shuffled_hosts(&mut self) -> Vec<usize> {
+        let mut hosts = self.own_hosts();
+        for end in (1..hosts.len()).rev() {
+            hosts.swap(end, self.rng.below(end + 1));
+        }
+        hosts
+    }
+}
