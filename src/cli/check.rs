@@ -8,6 +8,7 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::os::unix::fs::MetadataExt;
+use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use hive_config::{Checked, Config, choose_advertised_ip};
@@ -16,9 +17,10 @@ use hive_election::{RedisAddr, RedisRole, Version};
 use hive_net::is_local_ip;
 use hive_redis::client::{RedisAccess, RedisConnection, RedisReply};
 use hive_redis::{
-    CHECK_CLIENT_NAME, INSPECTED_SETTINGS, MARKER_CHANNEL, REQUIRED_SETTINGS, RedisConfigValues,
-    RedisInfo, check_own_address, query_local_redis, read_settings, refused_replication_commands,
-    replication_rights_problem, setting_warnings,
+    AOF_SETTINGS, CHECK_CLIENT_NAME, MARKER_CHANNEL, REQUIRED_SETTINGS, RedisConfigValues,
+    RedisInfo, VolumeReport, check_own_address, examine_volume, inspected_settings,
+    query_local_redis, read_settings, refused_replication_commands, replication_rights_problem,
+    setting_warnings,
 };
 use hive_secrets::Secret;
 use hive_status::problem::{Code, Problem};
@@ -27,6 +29,7 @@ use secrecy::ExposeSecret;
 use serde::Serialize;
 use tokio::time::timeout;
 
+use super::config_inputs::check_writable;
 use super::error::{CommandError, EXIT_FAILED};
 use super::node_api;
 use super::terminal::{DEFAULT_WIDTH, TextStyle, use_colours, wrap_with_label, write_stdout};
@@ -485,8 +488,12 @@ async fn check_redis(config: &Config, own_ip: Option<IpAddr>) -> Vec<Finding> {
     let has_sidecar =
         matches!(clients, RedisReply::Text(clients) if has_sidecar_connection(&clients));
     findings.push(check_boot_fence(config, &info, has_sidecar));
-    match fetch_settings(&connection, &info).await {
-        Ok(settings) => {
+    match fetch_settings(&connection, config, &info).await {
+        Ok(mut settings) => {
+            if let Some(dir) = &config.data_dir {
+                findings.extend(check_volume(config, dir, &settings));
+                settings.remove("appendonly");
+            }
             findings.extend(check_settings(config, &settings));
             findings.extend(check_tls_replication(config, &settings));
         }
@@ -600,9 +607,13 @@ fn check_boot_fence(config: &Config, info: &RedisInfo, has_sidecar: bool) -> Fin
 /// Reads the settings of Redis that [`check_settings`] and [`check_tls_replication`] examine.
 async fn fetch_settings(
     connection: &RedisConnection,
+    config: &Config,
     info: &RedisInfo,
 ) -> Result<RedisConfigValues, String> {
-    let names = REQUIRED_SETTINGS.iter().map(|(name, _)| *name).chain(INSPECTED_SETTINGS);
+    let has_volume = config.data_dir.is_some();
+    let names =
+        REQUIRED_SETTINGS.iter().map(|(name, _)| *name).chain(inspected_settings(has_volume));
+    let names = names.chain(AOF_SETTINGS.into_iter().filter(|_| has_volume));
     let names: Vec<&str> = names.chain(["maxclients", TLS_REPLICATION]).collect();
     let result =
         timeout(REDIS_CHECK_TIMEOUT, read_settings(connection, info.replication.version, &names))
@@ -640,6 +651,54 @@ fn check_settings(config: &Config, settings: &RedisConfigValues) -> Vec<Finding>
             "raise maxclients of Redis, or lower --max-clients",
         ));
     }
+    findings
+}
+
+/// Checks that `--data-dir` has the AOF of this Redis, and room for its record and its rewrites.
+fn check_volume(config: &Config, dir: &Path, settings: &RedisConfigValues) -> Vec<Finding> {
+    let report = check_writable(dir).and_then(|()| examine_volume(dir, settings));
+    let VolumeReport { status, record } = match report {
+        Ok(report) => report,
+        Err(reason) => {
+            return vec![Finding::bad(
+                "volume.unusable",
+                reason,
+                "the node cannot record how recent its data is, so it does not use this Redis",
+                "mount the volume of Redis at --data-dir, and run the sidecar as the user of Redis",
+            )];
+        }
+    };
+    let [aof, free] = [status.aof_bytes, status.free_bytes].map(|bytes| bytes.div_ceil(1_000_000));
+    let space = format!("{} has an AOF of {aof} MB, and {free} MB free", dir.display());
+    let mut findings = vec![match record {
+        Ok(Some(record)) => {
+            let (epoch, offset) = (record.position.epoch, record.position.offset);
+            Finding::ok("volume", format!("{space}; recorded: epoch {epoch}, offset {offset}"))
+        }
+        Ok(None) => Finding::ok("volume", format!("{space}; nothing is recorded yet")),
+        Err(reason) => Finding::warn(
+            "volume.void",
+            format!("the record does not describe the AOF: {reason}"),
+            "after a total outage, any disk with a record ranks before this one",
+            "find out what has changed the files; a running node records again by itself",
+        ),
+    }];
+    findings.extend(status.is_full().then(|| {
+        Finding::warn(
+            "volume.full",
+            space,
+            "a full sync or a rewrite of the AOF may fail, and a full disk stops Redis",
+            "enlarge the volume to four times maxmemory",
+        )
+    }));
+    findings.extend((config.sync_replicas > 0 && !status.fsync_always).then(|| {
+        Finding::warn(
+            "volume.fsync",
+            "--sync-replicas is given, and Redis does not have `appendfsync always`",
+            "a power cut of all nodes can lose the acknowledged writes of two seconds",
+            "set `appendfsync always` if no write may be lost",
+        )
+    }));
     findings
 }
 

@@ -126,7 +126,7 @@ fn tls_problems(flags: &Flags) -> Vec<(&'static str, String)> {
 }
 
 /// Checks that a directory is writable by creating and deleting a file.
-fn check_writable(dir: &Path) -> Result<(), String> {
+pub(super) fn check_writable(dir: &Path) -> Result<(), String> {
     let display = dir.display();
     let meta = std::fs::metadata(dir).map_err(|error| format!("cannot find {display}: {error}"))?;
     if !meta.is_dir() {

@@ -279,7 +279,7 @@ impl Node {
             Action::Probe(addr) if addr == self.local_redis => self.redis.probe_own_address(addr),
             Action::Probe(addr) => self.redis.probe(addr),
             Action::Exit => self.shutdown.release(Instant::now()),
-            Action::Volume { .. } => {}
+            Action::Volume { id, run_id, order } => self.redis.send_volume_order(id, run_id, order),
             Action::CancelExit => self.cancel_shutdown(),
         }
     }

@@ -271,7 +271,7 @@ fn election_settings(config: &Config, me: NodeId, incarnation: Incarnation) -> S
         // A witness has no copy to save.
         has_rescue_dir: config.rescue.is_some() && !config.witness,
         has_restore_source: config.restore_from.is_some() && !config.witness,
-        persistence: false,
+        persistence: config.data_dir.is_some(),
         is_standby_site: config.standby.is_some(),
         seed: hive_net::random_u64(),
     }
@@ -323,6 +323,7 @@ fn redis_settings(config: &Config, me: NodeId) -> anyhow::Result<RedisSettings> 
         node_name: me.to_string(),
         rescue: config.rescue.clone(),
         sync_replicas: config.sync_replicas > 0,
+        data_dir: config.data_dir.clone(),
     })
 }
 

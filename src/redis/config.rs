@@ -1,5 +1,6 @@
 //! What this crate takes from the flags of a node, and the names of its connections to Redis.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::client::{Connector, Endpoint, RedisAccess};
@@ -32,6 +33,8 @@ pub struct RedisSettings {
     pub rescue: Option<Rescue>,
     /// Whether `--sync-replicas` is given. Only then does the node subscribe to markers.
     pub sync_replicas: bool,
+    /// `--data-dir` with `--persistence aof`.
+    pub data_dir: Option<PathBuf>,
 }
 
 impl RedisSettings {

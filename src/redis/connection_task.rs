@@ -15,7 +15,9 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hive_election::{OrderError, RedisAddr, RedisOrder, RedisRole, RedisState, ReplicationInfo};
+use hive_election::{
+    OrderError, RedisAddr, RedisOrder, RedisRole, RedisState, ReplicationInfo, RunId,
+};
 use hive_status::problem::{Code, Problem};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -43,6 +45,7 @@ use crate::timing::{
     MEMORY_FULL_REPORT_PERIOD, REPLY_TIMEOUT, RESCUE_PAUSE_MS, RESCUE_PAUSE_RENEW_INTERVAL,
     SPARE_CONNECTION_TIMEOUT, UNDO_PROMOTION_TIMEOUT, UNUSABLE_RETRY_INTERVAL,
 };
+use crate::volume::NotDone;
 
 /// How many connections in a row may end without a reply before the task waits between attempts.
 const MAX_IMMEDIATE_RETRIES: u32 = 3;
@@ -255,6 +258,9 @@ impl ConnectionTask {
     /// Handles a valid `INFO`: reports the state of Redis, executes the pending order, and applies
     /// settings. Returns the time until the next poll.
     async fn handle_info(&mut self, mut info: RedisInfo, queried_at: Instant) -> Duration {
+        if let Err(delay) = self.read_volume(info.replication.run_id).await {
+            return delay;
+        }
         self.size_filter.smooth(&mut info.replication);
         self.resync.check(&mut self.context, &info).await;
         self.skips.check(&mut self.context, &info).await;
@@ -270,6 +276,28 @@ impl ConnectionTask {
         // If a new command of the controller interrupts `apply_settings`, poll again at once,
         // because commands are only executed after a poll.
         if self.apply_settings().await.is_ok() { delay } else { Duration::ZERO }
+    }
+
+    /// Reads the record of a new Redis process. Until that has worked the election cannot use this
+    /// Redis: it would rank last, and an older disk could overwrite it. Fails with the time until
+    /// the next poll.
+    async fn read_volume(&mut self, run_id: RunId) -> Result<(), Duration> {
+        let is_new = self.context.replication.is_none_or(|known| known.run_id != run_id);
+        let Some(volume) = self.context.volume.clone().filter(|_| is_new) else { return Ok(()) };
+        let (state, reason) = match self.context.await_reply(volume.read(run_id)).await {
+            WaitResult::Done(Ok(())) => return Ok(()),
+            WaitResult::Interrupted | WaitResult::Stopped => return Err(Duration::ZERO),
+            WaitResult::Done(Err(NotDone::Failed(reason))) => (RedisState::Unusable, reason),
+            WaitResult::Done(Err(NotDone::Postponed(reason))) => {
+                (RedisState::Silent, reason.into())
+            }
+            WaitResult::TimedOut => (RedisState::Silent, "its volume does not answer".into()),
+        };
+        let problem =
+            Problem::new(Code::RedisUnusable, &[&self.context.connector.endpoint, &reason]);
+        self.publish_problems(Some(problem));
+        self.context.report_state(state).await;
+        Err(self.context.heartbeat)
     }
 
     /// Records which Redis process has replied. Reads the metadata of a new process and checks its
@@ -303,7 +331,9 @@ impl ConnectionTask {
         let Some(connection) = context.connection.clone() else { return false };
         let access = context.connector.access.clone();
         let (masterauth_generation, _) = access.replication_password();
-        match context.await_reply(check_settings(&connection, &access, info, redis_timeout)).await {
+        let check =
+            check_settings(&connection, &access, info, redis_timeout, context.volume.is_some());
+        match context.await_reply(check).await {
             WaitResult::Done(Some(result)) => {
                 self.last_settings_check =
                     Some(LastSettingsCheck::new(run_id, &result.status.warnings));

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use hive_election::{
     Input, Master, NodeId, OrderError, RedisAddr, RedisOrder, RunId, StoredMetadata, Target,
+    VolumeOrder,
 };
 use hive_net::{boot_time_us, lock};
 use tokio::sync::{mpsc, watch};
@@ -24,6 +25,7 @@ use crate::sidecar_liveness::SidecarChecker;
 use crate::task_context::{
     Fence, OrderDeadline, PendingOrder, TaskCommand, TaskContext, TaskTarget,
 };
+use crate::volume::Volume;
 
 /// The handle through which a node controls Redis servers. No method waits: results reach the
 /// election as [`Input`]s. Dropping the controller ends its tasks and resets their connections,
@@ -42,6 +44,8 @@ pub struct RedisController {
     own_address_prober: Arc<OwnAddressProber>,
     sidecar_checker: SidecarChecker,
     rescue_dir: Option<RescueDirectory>,
+    /// `None` without `--persistence aof`.
+    volume: Option<Volume>,
     successors: SharedSuccessors,
     shutdown: CancellationToken,
 }
@@ -67,6 +71,7 @@ pub fn start(settings: RedisSettings, inputs: mpsc::Sender<Input>) -> RedisContr
         own_address_prober: OwnAddressProber::new(probe_timeout, inputs.clone(), registry.clone()),
         sidecar_checker: SidecarChecker::new(inputs.clone(), shutdown.clone()),
         rescue_dir: rescue.map(|rescue| RescueDirectory::new(rescue, &settings.node_name)),
+        volume: None,
         successors: SharedSuccessors::default(),
         settings,
         inputs,
@@ -79,6 +84,13 @@ pub fn start(settings: RedisSettings, inputs: mpsc::Sender<Input>) -> RedisContr
     }
     let settings = &controller.settings;
     if let Some(endpoint) = &settings.local {
+        if let Some(dir) = settings.data_dir.clone() {
+            let connector = settings.connector(endpoint.clone(), "volume-");
+            let (registry, inputs) = (controller.registry.clone(), controller.inputs.clone());
+            let (volume, task) = Volume::new(dir, connector, registry, inputs);
+            controller.spawn(task);
+            controller.volume = Some(volume);
+        }
         let target = TaskTarget::Local { redis_timeout: settings.redis_timeout };
         let connector = settings.connector(endpoint.clone(), "");
         controller.local = Some(controller.spawn_connection_task(connector, target));
@@ -101,6 +113,14 @@ impl RedisController {
                 // Sending only fails while the node is stopping.
                 let _ = inputs.send(Input::OrderDone { id, result: Err(OrderError::Gone) }).await;
             });
+        }
+    }
+
+    /// Sends an order for the volume of the Redis process with this run id. [`Input::Volume`] with
+    /// `id` reports the result.
+    pub fn send_volume_order(&self, id: u64, run_id: RunId, order: VolumeOrder) {
+        if let Some(volume) = &self.volume {
+            volume.send_order(id, run_id, order);
         }
     }
 
@@ -259,7 +279,9 @@ impl RedisController {
         };
         let (sender, commands) = mpsc::unbounded_channel();
         let (registry, inputs) = (self.registry.clone(), self.inputs.clone());
-        let context = TaskContext::new(connector, heartbeat, target, registry, inputs, commands);
+        let mut context =
+            TaskContext::new(connector, heartbeat, target, registry, inputs, commands);
+        context.volume = self.volume.clone().filter(|_| context.is_local());
         let task = ConnectionTask::new(context, self.rescue_dir.clone(), self.successors.clone());
         if self.settings.sync_replicas && matches!(target, TaskTarget::Local { .. }) {
             let (registry, inputs) = (self.registry.clone(), self.inputs.clone());

@@ -220,6 +220,14 @@ impl StatusRegistry {
         });
     }
 
+    /// Changes the facts of the volume, without waking the receivers.
+    pub fn update_volume(&self, change: impl FnOnce(&mut VolumeStatus)) {
+        self.status.send_if_modified(|status| {
+            change(status.volume.get_or_insert_default());
+            false
+        });
+    }
+
     /// Sets why other nodes cannot use the local Redis, and logs a new reason.
     pub fn set_unreachable_problem(&self, problem: Option<Problem>) {
         self.status.send_if_modified(|status| {

@@ -9,6 +9,7 @@
 //! |---|---|
 //! | `controller` | the handle of the node, which starts all tasks |
 //! | `connection_task` | the loop that polls one Redis and executes orders |
+//! | `volume` | with `--persistence aof`: the record of the AOF, and rescued AOFs |
 //! | `markers`, `probe`, `direct_clients`, `sidecar_liveness` | queries on connections of their own |
 //! | `settings`, `failing_full_syncs`, `skipped_writes` | what a connection task checks and sets between orders |
 //! | `task_context` | the shared state of a connection task, its waits, deadlines and fences |
@@ -34,6 +35,7 @@ mod sidecar_liveness;
 mod skipped_writes;
 mod task_context;
 mod timing;
+mod volume;
 
 pub use config::{CHECK_CLIENT_NAME, CLIENT_NAME_PREFIX, RedisSettings};
 pub use controller::{RedisController, start};
@@ -47,6 +49,7 @@ pub use markers::{MARKER_CHANNEL, MarkerConnection, MarkerPublisher, check_marke
 pub use probe::{
     check_own_address, query_local_redis, refused_replication_commands, replication_rights_problem,
 };
-pub use settings::checks::{INSPECTED_SETTINGS, REQUIRED_SETTINGS, setting_warnings};
+pub use settings::checks::{REQUIRED_SETTINGS, inspected_settings, setting_warnings};
 pub use settings::{RedisConfigValues, read_settings};
 pub use timing::{FILE_FINISH_TIMEOUT, MIN_RESYNC_BACKOFF};
+pub use volume::{AOF_SETTINGS, VolumeReport, examine_volume};

@@ -22,6 +22,7 @@ use crate::client::{Connector, RedisConnection, RedisReply, ServerKind, replicao
 use crate::diagnostics::StatusRegistry;
 use crate::rdb::RescueTask;
 use crate::timing::{BUSY_RETRY_INTERVAL, REPLY_TIMEOUT};
+use crate::volume::Volume;
 
 /// Maximum number of probes of one address that wait for the same reply.
 const MAX_PENDING_PROBES: usize = 8;
@@ -96,6 +97,8 @@ pub(crate) struct TaskContext {
     pub heartbeat: Duration,
     pub target: TaskTarget,
     pub registry: StatusRegistry,
+    /// The volume of the local Redis, with `--persistence aof`.
+    pub volume: Option<Volume>,
     inputs: mpsc::Sender<Input>,
     commands: mpsc::UnboundedReceiver<TaskCommand>,
     alarm: DeadlineTimer,
@@ -143,6 +146,7 @@ impl TaskContext {
             heartbeat,
             target,
             registry,
+            volume: None,
             inputs,
             commands,
             alarm: DeadlineTimer::new(),

@@ -15,3 +15,4 @@ mod settings_sync;
 mod sidecar_check;
 mod states;
 mod tls;
+mod volume;

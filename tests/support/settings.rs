@@ -90,6 +90,7 @@ pub fn redis_settings(addr: RedisAddr) -> RedisSettings {
         heartbeat: Duration::from_millis(200),
         node_name: "test".to_owned(),
         rescue: None,
+        data_dir: None,
         sync_replicas: false,
     }
 }

@@ -38,14 +38,13 @@ const PERSISTENCE_OFF: [(&str, &str); 2] = [("save", ""), ("appendonly", "no")];
 /// The setting for the milliseconds after which a running script makes Redis reply `-BUSY`: its
 /// current name, and its name before Redis 7.0.
 const BUSY_THRESHOLD_SETTINGS: [&str; 2] = ["busy-reply-threshold", "lua-time-limit"];
-/// Settings that may cause a warning, but are not corrected.
-pub const INSPECTED_SETTINGS: [&str; 5] = [
-    SERVE_STALE_SETTING,
-    PERSISTENCE_OFF[0].0,
-    PERSISTENCE_OFF[1].0,
-    BUSY_THRESHOLD_SETTINGS[0],
-    BUSY_THRESHOLD_SETTINGS[1],
-];
+
+/// Settings that may cause a warning, but are not corrected. With a volume, Redis is meant to save.
+pub fn inspected_settings(has_volume: bool) -> impl Iterator<Item = &'static str> {
+    let persistence =
+        PERSISTENCE_OFF.map(|(name, _)| name).into_iter().filter(move |_| !has_volume);
+    persistence.chain([SERVE_STALE_SETTING]).chain(BUSY_THRESHOLD_SETTINGS)
+}
 
 /// Before this version, a detached Redis that refuses stale data still answers `PING`. A replica
 /// that connects to that Redis then sends `PSYNC`, receives `-MASTERDOWN` and discards its own
@@ -69,6 +68,7 @@ pub(crate) async fn check_settings(
     access: &RedisAccess,
     info: &RedisInfo,
     redis_timeout: Duration,
+    has_volume: bool,
 ) -> Option<SettingsCheckResult> {
     let mut masterauth_refused = false;
     let mut status = LocalRedisStatus {
@@ -105,7 +105,7 @@ pub(crate) async fn check_settings(
         required.push(("masteruser", access.username().unwrap_or_default()));
     }
     let names: Vec<&str> =
-        required.iter().map(|(name, _)| *name).chain(INSPECTED_SETTINGS).collect();
+        required.iter().map(|(name, _)| *name).chain(inspected_settings(has_volume)).collect();
     match read_settings(connection, info.replication.version, &names).await? {
         Ok(values) => {
             for required in required {
@@ -155,7 +155,9 @@ impl LastSettingsCheck {
         let Some(connection) = context.connection.clone().filter(|_| is_due) else { return true };
         self.checked_at = Instant::now();
         let access = context.connector.access.clone();
-        match context.await_reply(check_settings(&connection, &access, info, redis_timeout)).await {
+        let check =
+            check_settings(&connection, &access, info, redis_timeout, context.volume.is_some());
+        match context.await_reply(check).await {
             WaitResult::Done(Some(result)) => {
                 let checked = LastSettingsCheck::new(self.run_id, &result.status.warnings);
                 let previous = std::mem::replace(self, checked);
@@ -168,7 +170,7 @@ impl LastSettingsCheck {
     }
 }
 
-/// Adds the warnings and missing flags for the [`INSPECTED_SETTINGS`].
+/// Adds the warnings and missing flags for the [`inspected_settings`].
 fn record_setting_warnings(
     status: &mut LocalRedisStatus,
     values: &RedisConfigValues,

@@ -12,7 +12,7 @@ use hive_test_support::dns::{FakeDns, Zone};
 use hive_test_support::files::{SecretMount, temp_dir};
 use hive_test_support::markdown::documented_acl_rules;
 use hive_test_support::ports::free_ports;
-use hive_test_support::prerequisites::{find_redis, installed_servers};
+use hive_test_support::prerequisites::{find_redis, find_server, installed_servers};
 use hive_test_support::redis_server::{PORT, RedisServer, send, unused_address};
 use hive_test_support::settings::port_flags;
 use redis_hive::cli::dev::nodes::BOOT_FENCE;
@@ -105,6 +105,27 @@ async fn nothing_is_wrong_with_a_fenced_redis() {
     assert!(report.passed(), "{report:#?}");
     report.assert_has("ok", "dns", "peers.test. lists 2 addresses");
     report.assert_has("ok", "fence", "detached");
+}
+
+#[tokio::test]
+async fn the_volume_must_have_the_aof_of_this_redis() {
+    let Some(binary) = find_server("redis-system") else { return };
+    let redis = RedisServer::start(&binary, &[&BOOT_FENCE[..], &["--appendonly", "yes"]].concat());
+    let check_dir = async |dir: &Path| {
+        let dir = format!("--data-dir={}", dir.display());
+        let members = ["--members=a,b,c", "--member-name=a", "--quorum=2", "--sync-replicas=1"];
+        check(redis.addr, &[&members[..], &["--persistence=aof", &dir]].concat(), &[]).await
+    };
+    let report = check_dir(&redis.dir).await;
+    report.assert_has("ok", "volume", "nothing is recorded yet");
+    report.assert_has("ok", "setting", "as it should be");
+    report.assert_has("warn", "volume.fsync", "appendfsync always");
+    redis.dir.write("redis-hive.record", "damaged");
+    check_dir(&redis.dir).await.assert_has("warn", "volume.void", "damaged");
+    check_dir(&temp_dir()).await.assert_has("bad", "volume.unusable", "manifest is missing");
+    check_dir(&redis.dir.join("none")).await.assert_has("bad", "volume.unusable", "cannot find");
+    redis.config_set("appendonly", "no");
+    check_dir(&redis.dir).await.assert_has("bad", "volume.unusable", "`appendonly yes`");
 }
 
 #[tokio::test]

@@ -1,0 +1,204 @@
+//! The append-only files of Redis 7.0 and Valkey: a base file and incremental files, which a
+//! manifest lists. All functions block.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+
+use crate::settings::RedisConfigValues;
+
+/// The settings of Redis that say whether and where it writes its AOF.
+pub const AOF_SETTINGS: [&str; 4] =
+    ["appendonly", "appendfsync", "appenddirname", "appendfilename"];
+
+/// Where the AOF of a Redis is.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Aof {
+    pub dir: PathBuf,
+    /// `appendfilename`, with which the names of all files begin.
+    name: String,
+}
+
+impl Aof {
+    /// # Errors
+    ///
+    /// This Redis writes no AOF that a node can use; the text says what to change.
+    pub fn locate(data_dir: &Path, settings: &RedisConfigValues) -> Result<Aof, String> {
+        let (Some(dir), Some(name)) =
+            (settings.get("appenddirname"), settings.get("appendfilename"))
+        else {
+            return Err("--persistence aof needs Redis 7.0 or later, or Valkey".to_owned());
+        };
+        if settings.get("appendonly").is_none_or(|value| value != "yes") {
+            return Err("--persistence aof needs `appendonly yes`: start Redis with it, or with \
+                        HIVE_PERSISTENCE=aof if start-redis.sh starts it"
+                .to_owned());
+        }
+        if !is_plain_name(name) {
+            return Err("appendfilename has blanks, quotes or special characters: give a name \
+                        such as appendonly.aof"
+                .to_owned());
+        }
+        Ok(Aof { dir: data_dir.join(dir), name: name.clone() })
+    }
+
+    /// A copy of this AOF in another directory.
+    pub fn in_dir(&self, dir: PathBuf) -> Aof {
+        Aof { dir, name: self.name.clone() }
+    }
+
+    pub fn manifest_name(&self) -> String {
+        format!("{}.manifest", self.name)
+    }
+
+    /// Whether the file exists to which Redis writes during the rewrite after a full sync. The
+    /// manifest still lists the files of the previous data then.
+    pub fn has_temp_file(&self) -> bool {
+        self.dir.join(format!("temp-{}.incr", self.name)).exists()
+    }
+
+    /// The files that Redis would load now.
+    pub fn list(&self) -> io::Result<AofFiles> {
+        let path = self.dir.join(self.manifest_name());
+        let manifest = fs::read_to_string(&path).map_err(|error| match error.kind() {
+            io::ErrorKind::NotFound => {
+                let advice = "--data-dir must be the `dir` of this Redis, as the sidecar sees it";
+                io::Error::new(error.kind(), format!("{} is missing: {advice}", path.display()))
+            }
+            _ => with_path(&path)(error),
+        })?;
+        let mut list = AofFiles::default();
+        let lines = manifest.lines().map(str::trim);
+        for line in lines.filter(|line| !line.is_empty() && !line.starts_with('#')) {
+            let words: Vec<&str> = line.split_whitespace().collect();
+            let field = |key: &str| {
+                let pair = words.chunks_exact(2).find(|pair| pair[0].eq_ignore_ascii_case(key));
+                pair.map(|pair| pair[1])
+            };
+            let name = field("file").map(|name| name.trim_matches('"'));
+            let number = field("seq").and_then(|text| text.parse().ok());
+            let name = match (name.filter(|name| is_plain_name(name)), number, field("type")) {
+                // A rewrite has replaced this file, and Redis is about to delete it.
+                (Some(_), Some(_), Some("h")) => continue,
+                (Some(name), Some(_), Some("i")) => name,
+                (Some(name), Some(number), Some("b")) => {
+                    list.base_number = number;
+                    name
+                }
+                _ => return Err(with_path(&path)(io::Error::other("a line cannot be read"))),
+            };
+            let file = self.dir.join(name);
+            let length = fs::metadata(&file).map_err(with_path(&file))?.len();
+            list.files.push((name.to_owned(), length));
+        }
+        Ok(list)
+    }
+
+    /// Brings `files` to the disk. `synced` are the files as they were last brought there.
+    pub fn sync(&self, files: &AofFiles, synced: &AofFiles) -> io::Result<()> {
+        for (name, _) in files.files.iter().filter(|file| !synced.files.contains(file)) {
+            sync_path(&self.dir.join(name))?;
+        }
+        if !files.has_names_of(synced) {
+            sync_path(&self.dir.join(self.manifest_name()))?;
+            self.dir.ancestors().take(2).try_for_each(sync_path)?;
+        }
+        Ok(())
+    }
+}
+
+/// The files of an AOF at one moment.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct AofFiles {
+    /// The number of the base file, which every rewrite raises.
+    pub base_number: u64,
+    /// The name and the length of each file.
+    pub files: Vec<(String, u64)>,
+}
+
+impl AofFiles {
+    pub fn bytes(&self) -> u64 {
+        self.files.iter().map(|(_, length)| length).sum()
+    }
+
+    pub fn has_names_of(&self, other: &AofFiles) -> bool {
+        self.files.iter().map(|(name, _)| name).eq(other.files.iter().map(|(name, _)| name))
+    }
+
+    /// What these files lack of the `earlier` ones; `None` if they contain everything.
+    pub fn find_loss(&self, earlier: &AofFiles) -> Option<String> {
+        let is_rewritten = self.base_number > earlier.base_number;
+        earlier.files.iter().find_map(|(name, recorded)| {
+            match self.files.iter().find(|(other, _)| other == name) {
+                Some((_, length)) if length < recorded => {
+                    Some(format!("{name} has {length} bytes, and had {recorded}"))
+                }
+                None if !is_rewritten => Some(format!("{name} is missing")),
+                _ => None,
+            }
+        })
+    }
+}
+
+/// Whether a name stands in the manifest as it is, and names a file of that directory.
+fn is_plain_name(name: &str) -> bool {
+    !name.is_empty() && name.bytes().all(|c| c.is_ascii_graphic() && !b"\"'\\/".contains(&c))
+}
+
+/// Brings a file or a directory to the disk.
+pub(super) fn sync_path(path: &Path) -> io::Result<()> {
+    File::open(path).and_then(|file| file.sync_data()).map_err(with_path(path))
+}
+
+/// Adds the path to an error, which does not name its file by itself.
+pub(super) fn with_path(path: &Path) -> impl Fn(io::Error) -> io::Error {
+    move |error| io::Error::new(error.kind(), format!("{}: {error}", path.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn files(base_number: u64, files: &[(&str, u64)]) -> AofFiles {
+        let files = files.iter().map(|(name, length)| ((*name).to_owned(), *length)).collect();
+        AofFiles { base_number, files }
+    }
+
+    #[test]
+    fn only_longer_or_rewritten_files_contain_the_earlier_ones() {
+        let earlier = files(1, &[("b1", 90), ("i1", 500), ("i2", 30)]);
+        let cases = [
+            (earlier.clone(), true),
+            (files(1, &[("b1", 90), ("i1", 500), ("i2", 31), ("i3", 0)]), true),
+            (files(2, &[("b2", 10), ("i2", 30)]), true),
+            (files(3, &[("b3", 10), ("i4", 0)]), true),
+            (files(1, &[("b1", 90), ("i1", 499), ("i2", 99)]), false),
+            (files(1, &[("b1", 90), ("i1", 500)]), false),
+            // The rewrite has kept the file that received the writes while it ran.
+            (files(2, &[("b2", 999), ("i2", 29)]), false),
+            (files(0, &[]), false),
+        ];
+        for (now, is_whole) in cases {
+            assert_eq!(now.find_loss(&earlier).is_none(), is_whole, "{now:?}");
+        }
+    }
+
+    #[test]
+    fn a_manifest_is_read_as_redis_reads_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let aof = Aof { dir: dir.path().to_owned(), name: "a".to_owned() };
+        fs::write(dir.path().join("b"), "123").unwrap();
+        fs::write(dir.path().join("i"), "").unwrap();
+        let list = |text: &str| {
+            fs::write(dir.path().join("a.manifest"), text).unwrap();
+            aof.list().map_err(|error| error.to_string())
+        };
+        let text = "# repaired\r\nfile old seq 1 type h\r\ntype b  seq 2 file \"b\"\r\n\
+                    file i seq 7 type i startoffset 1\n";
+        assert_eq!(list(text), Ok(files(2, &[("b", 3), ("i", 0)])));
+        for bad in ["file ../b seq 1 type b", "file b seq x type b", "file b seq 1", "\0\0"] {
+            assert!(list(bad).unwrap_err().ends_with("a.manifest: a line cannot be read"));
+        }
+        assert!(list("file gone seq 1 type i").unwrap_err().contains("gone: No such file"));
+    }
+}
