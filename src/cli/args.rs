@@ -358,6 +358,10 @@ pub struct DevArgs {
     #[arg(long, default_value_t = 7000, value_name = "PORT")]
     #[arg(value_parser = clap::value_parser!(u16).range(1..=65534))]
     pub base_port: u16,
+    /// aof = the nodes keep their data on disk, so it returns after all of them were killed
+    #[arg(long, default_value = "off", value_name = "off|aof")]
+    #[arg(value_parser = ["off", "aof"], hide_possible_values = true)]
+    pub persistence: String,
     /// Extra argument for every sidecar, such as --hive-arg=--sentinel-port=26379; may be repeated
     #[arg(long, value_name = "ARG", allow_hyphen_values = true)]
     pub hive_arg: Vec<String>,

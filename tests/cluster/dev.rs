@@ -12,7 +12,7 @@ use std::{fs, thread};
 use hive_test_support::client::{Auth, connect};
 use hive_test_support::files::{TempDir, temp_dir};
 use hive_test_support::ports::free_ports;
-use hive_test_support::prerequisites::find_redis;
+use hive_test_support::prerequisites::{find_redis, find_server};
 use hive_test_support::process::{ChildGuard, exe, send_signal};
 use hive_test_support::wait;
 use redis_hive::cli::dev::nodes::{LocalHive, LocalNode, NodePart};
@@ -155,6 +155,40 @@ fn dev_serves_survives_a_kill_and_leaves_nothing_behind() {
     let children = dev.wait_for_children(6);
     send_signal(dev.child.id(), Signal::INT);
     dev.assert_clean_exit(&children);
+}
+
+/// A user kills all nodes, the master last, and revives the master last.
+#[test]
+fn with_persistence_the_data_returns_after_all_nodes_were_killed() {
+    let Some(binary) = find_server("redis-system") else { return };
+    let Some(mut dev) = DevProcess::spawn(|port| {
+        let mut dev = Command::new(exe());
+        dev.args(["dev", "--persistence=aof", "--base-port", &port.to_string()]);
+        dev.env("PATH", binary.parent().expect("a directory"));
+        dev
+    }) else {
+        return;
+    };
+    let write = SocketAddr::from(([127, 0, 0, 1], dev.port));
+    let ask = |command: &str| {
+        wait::until(command, || {
+            connect(write, &Auth::None).and_then(|mut it| query::<Option<String>>(&mut it, command))
+        })
+    };
+    let line = dev.expect_line(&["hive leader"]);
+    let leader = line.split_whitespace().nth(1).expect("the line names a node");
+    ask("SET one value");
+    let mut nodes = ["1", "2", "3"];
+    nodes.sort_by_key(|node| *node == leader);
+    for (command, done) in [("kill", "killed"), ("revive", "started")] {
+        for node in nodes {
+            dev.send(&format!("{command} {node}\n"));
+            dev.expect_line(&[&format!("{done} node {node}")]);
+        }
+    }
+    assert_eq!(ask("GET one").as_deref(), Some("value"));
+    dev.send("quit\n");
+    dev.assert_clean_exit(&[]);
 }
 
 /// After SIGKILL `dev` cannot clean up, so the kernel has to end the children.

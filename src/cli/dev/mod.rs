@@ -71,11 +71,19 @@ fn run_local_hive(args: &DevArgs) -> Result<(), CommandError> {
         (bind_endpoint(port)?, bind_endpoint(port.saturating_add(1))?);
     let mut options = LocalHiveOptions::new(exe, redis_server);
     options.sidecar_args.clone_from(&args.hive_arg);
+    options.persistence = args.persistence == "aof";
+    if options.persistence {
+        let members: Vec<String> = (1..=args.nodes).map(|host| format!("node-{host}")).collect();
+        options.sidecar_args.push(format!("--members={}", members.join(",")));
+        options.sidecar_args.push(format!("--quorum={}", args.nodes / 2 + 1));
+    }
     let mut hive =
         reserve_local_hive(&options, args.nodes).map_err(|error| unavailable(error.to_string()))?;
     hive.set_peers(1..=args.nodes);
     for host in 1..=args.nodes {
-        hive.start(host).map_err(|error| (EXIT_FAILED, format!("node {host}: {error}")))?;
+        let name = format!("--member-name=node-{host}");
+        let started = hive.start_with(host, options.persistence.then_some(&*name).as_slice(), &[]);
+        started.map_err(|error| (EXIT_FAILED, format!("node {host}: {error}")))?;
     }
     match run_console(&mut hive, write_endpoint, read_endpoint, port) {
         // A closed output, as in `redis-hive dev | head`, is a normal end.
@@ -193,6 +201,7 @@ fn apply_node_action(hive: &mut LocalHive, action: NodeAction, part: NodePart, h
     };
     let (verb, result) = match action {
         NodeAction::Kill => ("killed", hive.kill(host, part)),
+        NodeAction::Restart if hive.options().persistence => ("started", hive.restart(host, part)),
         NodeAction::Restart => ("started, empty,", hive.restart(host, part)),
         NodeAction::Freeze => ("frozen", hive.freeze(host, part)),
         NodeAction::Thaw => ("thawed", hive.thaw(host, part)),

@@ -21,6 +21,8 @@ pub const PROXY_PORT: u16 = 6380;
 pub const READ_PORT: u16 = 6381;
 pub const PEER_PORT: u16 = 6390;
 pub const HTTP_PORT: u16 = 6391;
+/// The working directory of Redis, in the directory of its node.
+const DATA_DIR: &str = "redis";
 
 /// The flags with which every Redis starts. They make it a replica of an address where nothing
 /// listens, so that an empty Redis never starts as a master, and they switch persistence off.
@@ -58,13 +60,17 @@ pub struct LocalHiveOptions {
     pub sidecar_args: Vec<String>,
     /// Additional arguments for every Redis.
     pub redis_args: Vec<String>,
+    /// Runs the nodes with `--persistence aof`, so that a restarted Redis has its data. The
+    /// arguments must name the members.
+    pub persistence: bool,
 }
 
 impl LocalHiveOptions {
     /// Options with a random free network and no additional arguments.
     #[must_use]
     pub fn new(exe: PathBuf, redis_server: PathBuf) -> Self {
-        Self { exe, redis_server, network: None, sidecar_args: Vec::new(), redis_args: Vec::new() }
+        let (sidecar_args, redis_args) = (Vec::new(), Vec::new());
+        Self { exe, redis_server, network: None, sidecar_args, redis_args, persistence: false }
     }
 }
 
@@ -167,6 +173,7 @@ impl LocalHive {
         ensure_ports_free(ip)?;
         let dir = self.dir.path.join(format!("node-{host}"));
         create_private_dir(&dir)?;
+        let _ = fs::remove_dir_all(dir.join(DATA_DIR));
         let to_owned = |args: &[&str]| args.iter().map(|arg| (*arg).to_owned()).collect();
         self.nodes.push(LocalNode {
             host,
@@ -180,7 +187,8 @@ impl LocalHive {
         self.restart(host, NodePart::Both)
     }
 
-    /// Starts the selected processes that are not running. Redis starts empty and detached.
+    /// Starts the selected processes that are not running. Redis starts detached, and empty unless
+    /// the hive has [`LocalHiveOptions::persistence`].
     ///
     /// # Errors
     ///
@@ -389,10 +397,11 @@ pub fn find_redis_server() -> Result<PathBuf, String> {
         })
 }
 
-/// Starts the Redis of a node, empty and detached.
 fn launch_redis(options: &LocalHiveOptions, node: &LocalNode) -> io::Result<ChildProcess> {
-    let data_dir = node.dir.join("redis");
-    let _ = fs::remove_dir_all(&data_dir);
+    let data_dir = node.dir.join(DATA_DIR);
+    if !options.persistence {
+        let _ = fs::remove_dir_all(&data_dir);
+    }
     create_private_dir(&data_dir)?;
     let mut args: Vec<OsString> = Vec::new();
     let mut push = |key: &str, value: &str| args.extend([key.into(), value.into()]);
@@ -404,6 +413,9 @@ fn launch_redis(options: &LocalHiveOptions, node: &LocalNode) -> io::Result<Chil
     push("--protected-mode", "no");
     push("--dir", &data_dir.to_string_lossy());
     args.extend(BOOT_FENCE.iter().map(OsString::from));
+    if options.persistence {
+        args.extend(["--appendonly", "yes"].map(OsString::from));
+    }
     args.extend(options.redis_args.iter().chain(&node.redis_args).map(OsString::from));
     ChildProcess::start(&options.exe, &options.redis_server, args, node.redis_log())
 }
@@ -417,6 +429,10 @@ fn launch_sidecar(options: &LocalHiveOptions, node: &LocalNode) -> io::Result<Ch
         && let Some(index) = args.iter().position(|arg| arg == "--redis")
     {
         args.drain(index..index + 2);
+    }
+    if options.persistence {
+        args.extend(["--persistence=aof", "--data-dir"].map(OsString::from));
+        args.push(node.dir.join(DATA_DIR).into());
     }
     args.extend(extra_args().map(OsString::from));
     ChildProcess::start(&options.exe, &options.exe, args, node.sidecar_log())

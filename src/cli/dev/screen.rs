@@ -124,6 +124,10 @@ pub(super) fn banner_lines(hive: &LocalHive, port: u16) -> Vec<String> {
         lines.push(format!("  web page: http://{ip}:{HTTP_PORT}/"));
         lines.push(format!("  move the master: {exe} switchover --http {ip}:{HTTP_PORT}"));
     }
+    if hive.options().persistence {
+        lines
+            .push("  the data is on disk: kill all nodes, and revive them in any order".to_owned());
+    }
     lines.push(String::new());
     lines
 }
