@@ -56,7 +56,13 @@ fn main() -> Result<(), String> {
 fn measure(arguments: &Arguments, server: PathBuf, dir: &Path) -> Result<Vec<Metric>, String> {
     let to_text = |error: std::io::Error| error.to_string();
     let mut hive = ChaosHive::new(
-        HiveSettings { server, sidecar_args: Vec::new(), uses_shared_pool: |_| false, tls: false },
+        HiveSettings {
+            server,
+            sidecar_args: Vec::new(),
+            uses_shared_pool: |_| false,
+            tls: false,
+            volumes: None,
+        },
         dir.to_owned(),
     )
     .map_err(to_text)?;

@@ -6,6 +6,7 @@
 //!
 //! - `HIVE_PAIRS=all`: runs only the table. `HIVE_PAIRS=durable,restore` selects the rows with
 //!   these values, and five values run any combination.
+//! - `HIVE_OUTAGES=200`: runs only this many total outages of hives with volumes.
 //! - `HIVE_CHAOS_MINUTES=60`: adds the steps for long runs, and random operations and faults until
 //!   the time is over.
 //! - `HIVE_CHAOS_SEED=N`: the seed of the run; each random round adds its number.
@@ -24,6 +25,7 @@ mod durable;
 mod freezes;
 mod lasting_faults;
 mod network_faults;
+mod outages;
 mod pairs;
 mod plan;
 mod quorum;

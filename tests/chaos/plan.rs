@@ -7,8 +7,8 @@ use crate::pairs::table::{self, Mode};
 use crate::runner::{HiveSpec, Runner};
 use crate::step::ChaosStep;
 use crate::{
-    confirmed_writes, crashes, durable, freezes, lasting_faults, network_faults, pairs, quorum,
-    random_faults,
+    confirmed_writes, crashes, durable, freezes, lasting_faults, network_faults, outages, pairs,
+    quorum, random_faults,
 };
 
 /// The number of rows of the table in a short run.
@@ -31,6 +31,9 @@ pub fn fixed_jobs(seed: u64) -> Result<Vec<Job>, String> {
     if let Ok(values) = std::env::var("HIVE_PAIRS") {
         return Ok(table::select(&values)?.into_iter().map(row_job).collect());
     }
+    if let Ok(count) = std::env::var("HIVE_OUTAGES") {
+        return Ok(outages::jobs(count.parse().map_err(|_| "HIVE_OUTAGES must be a number")?));
+    }
     let mut jobs: Vec<Job> = vec![
         three_nodes("network", &network_faults::NETWORK_STEPS, &network_faults::LONG_NETWORK_STEPS),
         three_nodes("freezes", &freezes::FREEZE_STEPS, &freezes::LONG_FREEZE_STEPS),
@@ -38,6 +41,7 @@ pub fn fixed_jobs(seed: u64) -> Result<Vec<Job>, String> {
         Box::new(quorum::run_quorum),
         three_nodes("crashes", &crashes::CRASH_STEPS, &crashes::LONG_CRASH_STEPS),
         Box::new(confirmed_writes::run_confirmed_writes),
+        Box::new(outages::run_sample),
     ];
     if minutes() > 0 || std::env::var_os("HIVE_CHAOS_ONLY").is_some() {
         for mode in [Mode::Durable, Mode::Quorum] {

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use hive_test_support::chaos::hive::HiveSettings;
+use hive_test_support::chaos::hive::{HiveSettings, VolumeSettings};
 use hive_test_support::chaos::workload::LoadConfig;
 use hive_test_support::settings::forced_pool_mode;
 
@@ -46,6 +46,7 @@ pub struct HiveSpec<'a> {
     pub way_in: Option<WayIn>,
     /// Whether the nodes have a `--rescue-dir`.
     pub rescues: bool,
+    pub volumes: Option<VolumeSettings>,
     /// More flags for every sidecar.
     pub args: &'a [&'a str],
     pub load_config: LoadConfig,
@@ -56,14 +57,23 @@ impl HiveSpec<'_> {
     /// Three nodes with the default settings.
     pub fn new(seed: u64) -> Self {
         let (mode, load_config) = (Mode::Available, LIGHT_LOAD);
-        Self { mode, nodes: 3, way_in: None, rescues: false, args: &[], load_config, seed }
+        Self {
+            mode,
+            nodes: 3,
+            way_in: None,
+            rescues: false,
+            volumes: None,
+            args: &[],
+            load_config,
+            seed,
+        }
     }
 }
 
 /// The state of one job.
 pub struct Runner<'a> {
     pub server: PathBuf,
-    dir: &'a Path,
+    pub dir: &'a Path,
     pub seed: u64,
     filter: Option<String>,
     pub long_run: bool,
@@ -141,7 +151,7 @@ impl<'a> Runner<'a> {
     }
 
     /// Starts a hive and its load.
-    fn start_hive(&mut self, name: &str, spec: HiveSpec) -> StepResult<ChaosRun> {
+    pub fn start_hive(&mut self, name: &str, spec: HiveSpec) -> StepResult<ChaosRun> {
         self.hives_started += 1;
         let folder = name.replace(|c: char| !c.is_alphanumeric(), "-");
         let dir = self.dir.join(format!("{}-{folder}", self.hives_started));
@@ -161,6 +171,7 @@ impl<'a> Runner<'a> {
                 Some(_) => |_| false,
             },
             tls: spec.way_in == Some(WayIn::Tls),
+            volumes: spec.volumes,
         };
         let flags =
             if spec.args.is_empty() { spec.mode.name().to_owned() } else { spec.args.join(" ") };
@@ -169,8 +180,14 @@ impl<'a> Runner<'a> {
         ChaosRun::start(settings, dir, spec, self.long_run)
     }
 
+    /// Whether the server is too old for volumes.
+    pub fn has_redis_6(&self) -> bool {
+        let version = std::process::Command::new(&self.server).arg("--version").output();
+        version.is_ok_and(|output| String::from_utf8_lossy(&output.stdout).contains(" v=6."))
+    }
+
     /// Whether `HIVE_CHAOS_ONLY` selects this step.
-    fn is_selected(&self, hive: &str, step: &str) -> bool {
+    pub fn is_selected(&self, hive: &str, step: &str) -> bool {
         let matches = |text: &String| hive.contains(text.as_str()) || step.contains(text.as_str());
         self.filter.as_ref().is_none_or(matches)
     }

@@ -1,5 +1,6 @@
 //! The totals of a run: its steps, and the faults, writes and losses of each kind of hive.
 
+use std::collections::BTreeMap;
 use std::ops::AddAssign;
 
 use serde::{Deserialize, Serialize};
@@ -17,6 +18,34 @@ pub struct RunSummary {
     pub durable: Counters,
     /// Hives with `--sync-replicas 1` in which two copies were missing at a time.
     pub uncovered: Counters,
+    /// The total outages of hives with volumes, by their settings and the kind of outage.
+    pub outages: BTreeMap<String, OutageCounters>,
+}
+
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub struct OutageCounters {
+    pub outages: u64,
+    pub writes: u64,
+    pub lost: u64,
+    /// The longest time from the acknowledgement of a lost write to its outage.
+    pub longest_loss_ms: u64,
+}
+
+impl AddAssign for OutageCounters {
+    fn add_assign(&mut self, other: Self) {
+        self.outages += other.outages;
+        self.writes += other.writes;
+        self.lost += other.lost;
+        self.longest_loss_ms = self.longest_loss_ms.max(other.longest_loss_ms);
+    }
+}
+
+impl OutageCounters {
+    pub fn describe(&self) -> String {
+        let Self { writes, lost, longest_loss_ms, .. } = self;
+        let window = format!(", at most the last {longest_loss_ms} ms");
+        format!("{writes} acknowledged writes, {lost} lost{}", if *lost > 0 { &window } else { "" })
+    }
 }
 
 /// What the clients of one or more hives did, and what was lost.
@@ -59,6 +88,9 @@ impl AddAssign for RunSummary {
         self.available += other.available;
         self.durable += other.durable;
         self.uncovered += other.uncovered;
+        for (kind, counters) in other.outages {
+            *self.outages.entry(kind).or_default() += counters;
+        }
     }
 }
 
@@ -71,7 +103,11 @@ impl RunSummary {
             ("--sync-replicas 1, two copies missing at a time", &self.uncovered),
         ];
         let used = kinds.into_iter().filter(|(_, counters)| counters.faults > 0);
-        used.map(|(kind, counters)| format!("{kind}: {}\n", counters.describe())).collect()
+        let faults = used.map(|(kind, counters)| format!("{kind}: {}\n", counters.describe()));
+        let outages = self.outages.iter().map(|(kind, counters)| {
+            format!("{kind}: {} outages, {}\n", counters.outages, counters.describe())
+        });
+        faults.chain(outages).collect()
     }
 }
 

@@ -8,6 +8,7 @@ pub mod operations;
 pub mod scenario;
 pub mod table;
 
+use hive_test_support::chaos::hive::VolumeSettings;
 use hive_test_support::chaos::network::Ports;
 use hive_test_support::prerequisites::find_server;
 use hive_test_support::rng::Rng;
@@ -24,7 +25,7 @@ const OPERATIONS_PER_HIVE: usize = 5;
 
 impl Mode {
     pub fn is_durable(self) -> bool {
-        matches!(self, Mode::Durable | Mode::SyncReads)
+        matches!(self, Mode::Durable | Mode::SyncReads | Mode::Volumes)
     }
 
     /// The usual number of nodes with a Redis.
@@ -52,6 +53,7 @@ pub fn run_random_operations(runner: &mut Runner, seed: u64) {
     let mut rng = Rng::new(seed);
     let modes = if rng.chance(1, 2) { &[Mode::Durable, Mode::SyncReads] } else { Mode::ALL };
     let (mode, way_in) = (rng.pick(modes), rng.pick(WayIn::ALL));
+    let mode = if mode == Mode::Volumes && runner.has_redis_6() { Mode::Durable } else { mode };
     let (mut steps, mut has_grown) = (Vec::new(), false);
     while steps.len() < OPERATIONS_PER_HIVE {
         let (mut operation, fault) = (rng.pick(Operation::ALL), rng.pick(Fault::ALL));
@@ -73,7 +75,17 @@ pub fn run_random_operations(runner: &mut Runner, seed: u64) {
 
 fn hive_spec(mode: Mode, way_in: WayIn, seed: u64) -> HiveSpec<'static> {
     let (nodes, way_in) = (mode.data_nodes(), Some(way_in));
-    HiveSpec { mode, nodes, way_in, rescues: true, load_config: SLOW_LOAD, ..HiveSpec::new(seed) }
+    let volumes = VolumeSettings { appendfsync: "always", real_disks: false };
+    let volumes = Some(volumes).filter(|_| mode == Mode::Volumes);
+    HiveSpec {
+        mode,
+        nodes,
+        way_in,
+        volumes,
+        rescues: true,
+        load_config: SLOW_LOAD,
+        ..HiveSpec::new(seed)
+    }
 }
 
 fn operation_step(

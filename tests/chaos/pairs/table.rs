@@ -34,6 +34,8 @@ column!(Mode {
     SyncReads = "sync-reads",
     /// A quorum in which one member has no Redis.
     Witness = "witness",
+    /// The durable mode with `--persistence aof` and `appendfsync always`.
+    Volumes = "volumes",
 });
 
 column!(Operation {
@@ -87,6 +89,9 @@ column!(
 
 const COLUMNS: [&[&str]; 5] =
     [Mode::NAMES, Operation::NAMES, Fault::NAMES, WayIn::NAMES, Server::NAMES];
+
+/// The pair that no row has, because such a Redis does not start.
+const IMPOSSIBLE_PAIR: (Mode, Server) = (Mode::Volumes, Server::Redis6);
 
 /// The reason with which the program must refuse this operation in this mode, if any.
 pub fn refusal(mode: Mode, operation: Operation) -> Option<&'static str> {
@@ -146,6 +151,7 @@ fn all_combinations() -> Vec<Row> {
             }
         }
     }
+    rows.retain(|row| (row.mode, row.server) != IMPOSSIBLE_PAIR);
     rows
 }
 
@@ -189,7 +195,7 @@ pub fn select(values: &str) -> Result<Vec<Row>, String> {
 
 /// Tests that every pair of values occurs in a row that really runs, or is the refused pair itself.
 pub fn self_check_table() -> Result<(), String> {
-    let mut pairs = BTreeSet::new();
+    let mut pairs = BTreeSet::from([(IMPOSSIBLE_PAIR.0.name(), IMPOSSIBLE_PAIR.1.name())]);
     for row in table() {
         let names = row.names();
         let names = &names[..refusal(row.mode, row.operation).map_or(names.len(), |_| 2)];

@@ -16,6 +16,7 @@ use redis_hive::cli::dev::nodes::{BOOT_FENCE, HTTP_PORT, NodePart, PROXY_PORT, R
 use redis_hive::cli::dev::process::ChildProcess;
 use serde_json::Value;
 
+use super::disk::Disk;
 use super::membership::Membership;
 use super::monitor::Monitor;
 use super::network;
@@ -24,6 +25,7 @@ use super::workload::{LoadConfig, Workload, WriteService};
 use crate::certificates::{CertFiles, CertificateAuthority, cert_file_contents};
 use crate::client::ClientConfig;
 use crate::dns::{SERVICE, ServiceDns};
+use crate::files::repo_root;
 use crate::hive::{Agreement, fetch_status, find_panics};
 use crate::process::exe;
 use crate::redis_server::{info_value, is_linked_to};
@@ -45,6 +47,16 @@ pub struct HiveSettings {
     pub uses_shared_pool: fn(u8) -> bool,
     /// Whether the servers accept only TLS.
     pub tls: bool,
+    /// `None` if the data is only in memory.
+    pub volumes: Option<VolumeSettings>,
+}
+
+/// `--persistence aof`. `start-redis.sh` then starts every Redis.
+#[derive(Clone, Copy, Debug)]
+pub struct VolumeSettings {
+    pub appendfsync: &'static str,
+    /// Whether each pod has a [`Disk`] instead of a directory.
+    pub real_disks: bool,
 }
 
 /// Dropping the hive ends its processes. The namespaces are removed with the last site.
@@ -126,7 +138,9 @@ impl ChaosHive {
         let dir = self.dir.join(format!("node-{host}"));
         std::fs::create_dir_all(&dir)?;
         let sidecar_args = self.sidecar_args(host);
-        let pod = Pod { dir, redis: None, sidecar: None, sidecar_args, fenced: true };
+        let has_disk = self.settings.volumes.is_some_and(|volumes| volumes.real_disks);
+        let disk = has_disk.then(|| Disk::new(&self.data_dir(host))).transpose()?;
+        let pod = Pod { dir, redis: None, sidecar: None, sidecar_args, fenced: true, disk };
         self.nodes.insert(host, pod);
         self.restart(host, NodePart::Both)?;
         self.add_to_service(host);
@@ -154,6 +168,10 @@ impl ChaosHive {
         args.extend(["--bind=0.0.0.0".to_owned(), format!("--pool-mode={pool_mode}")]);
         args.extend(self.certificates.iter().flat_map(CertFiles::sidecar_flags));
         args.extend(self.membership.flags(host));
+        if self.settings.volumes.is_some() {
+            args.push("--persistence=aof".to_owned());
+            args.push(format!("--data-dir={}", self.data_dir(host).display()));
+        }
         args.extend(self.settings.sidecar_args.iter().cloned());
         args
     }
@@ -219,8 +237,45 @@ impl ChaosHive {
         Ok(args)
     }
 
-    /// Starts a pod's Redis with an empty directory.
+    fn data_dir(&self, host: u8) -> PathBuf {
+        self.dir.join(format!("node-{host}/redis"))
+    }
+
+    /// Starts a pod's Redis with the data on its volume, as a container does.
+    fn start_redis_on_volume(&mut self, host: u8, appendfsync: &str) -> io::Result<()> {
+        let (dir, data) = (self.pod_mut(host)?.dir.clone(), self.data_dir(host));
+        std::fs::create_dir_all(&data)?;
+        let args = self.redis_args(host, REDIS_PORT, &data)?;
+        let conf: Vec<_> = args.iter().map(|arg| arg.to_string_lossy()).collect();
+        std::fs::write(
+            dir.join("redis.conf"),
+            format!(" {}", conf.join(" ")).replace(" --", "\n"),
+        )?;
+        if !dir.join("redis-server").exists() {
+            let server = std::fs::canonicalize(&self.settings.server)?;
+            std::os::unix::fs::symlink(server, dir.join("redis-server"))?;
+        }
+        let script = repo_root().join("deploy/kubernetes/base/config/start-redis.sh");
+        let args = [
+            format!("PATH={}:/usr/bin:/bin", dir.display()),
+            format!("REDIS_CONF_DIR={}", dir.display()),
+            format!("REDIS_DATA={}", data.display()),
+            format!("REDIS_APPENDFSYNC={appendfsync}"),
+            "HIVE_PERSISTENCE=aof".to_owned(),
+            "sh".to_owned(),
+            script.display().to_string(),
+        ];
+        let args = args.map(OsString::from).into();
+        self.pod_mut(host)?.redis =
+            Some(launch(host, Path::new("env"), args, dir.join("redis.log"))?);
+        Ok(())
+    }
+
+    /// Starts a pod's Redis: with its volume if it has one, otherwise with an empty directory.
     fn start_redis(&mut self, host: u8) -> io::Result<()> {
+        if let Some(volumes) = self.settings.volumes {
+            return self.start_redis_on_volume(host, volumes.appendfsync);
+        }
         let Pod { dir, fenced, .. } = self.pod_mut(host)?;
         // The first five words of `BOOT_FENCE` are the fence itself: `--replicaof` and
         // `--replica-serve-stale-data` with their values.
@@ -242,7 +297,7 @@ impl ChaosHive {
         }
     }
 
-    /// Starts the processes of `part` that do not run. Redis always starts empty.
+    /// Starts the processes of `part` that do not run.
     pub fn restart(&mut self, host: u8, part: NodePart) -> io::Result<()> {
         let dead =
             |p: &mut Option<ChildProcess>| p.as_mut().is_none_or(|p| p.exit_status().is_some());
@@ -267,6 +322,39 @@ impl ChaosHive {
         pod.processes(part).for_each(ChildProcess::freeze);
         pod.processes(part).for_each(ChildProcess::kill);
         self.update_network_state(host)
+    }
+
+    /// Kills these pods at the same moment.
+    pub fn kill_at_once(&mut self, hosts: &[u8]) -> io::Result<()> {
+        self.freeze_at_once(hosts)?;
+        hosts.iter().try_for_each(|host| self.kill(*host, NodePart::Both))
+    }
+
+    /// Cuts the power of these pods at the same moment. Their disks keep only what was synced.
+    pub fn cut_power(&mut self, hosts: &[u8]) -> io::Result<()> {
+        self.freeze_at_once(hosts)?;
+        hosts.iter().try_for_each(|host| self.disk(*host)?.cut_power())?;
+        self.kill_at_once(hosts)?;
+        hosts.iter().try_for_each(|host| self.disk(*host)?.remount())
+    }
+
+    fn freeze_at_once(&mut self, hosts: &[u8]) -> io::Result<()> {
+        for host in hosts {
+            self.pod_mut(*host)?.processes(NodePart::Both).for_each(ChildProcess::freeze);
+        }
+        Ok(())
+    }
+
+    pub fn disk(&self, host: u8) -> io::Result<&Disk> {
+        let disk = self.nodes.get(&host).and_then(|pod| pod.disk.as_ref());
+        disk.ok_or_else(|| io::Error::other(format!("node {host} has no disk")))
+    }
+
+    /// Gives a pod that does not run an empty disk.
+    pub fn replace_disk(&mut self, host: u8) -> io::Result<()> {
+        self.pod_mut(host)?.disk = None;
+        self.pod_mut(host)?.disk = Some(Disk::new(&self.data_dir(host))?);
+        Ok(())
     }
 
     /// Sends SIGTERM to the processes of `part`.
@@ -475,6 +563,7 @@ struct Pod {
     sidecar: Option<ChildProcess>,
     sidecar_args: Vec<String>,
     fenced: bool,
+    disk: Option<Disk>,
 }
 
 impl Pod {

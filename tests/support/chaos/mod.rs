@@ -4,6 +4,7 @@
 //! it too.
 
 pub mod data_types;
+pub mod disk;
 pub mod history;
 pub mod hive;
 pub mod membership;

@@ -356,7 +356,7 @@ fn run_ip_ignoring_errors(lines: &[String]) {
     }
 }
 
-fn run_program(program: &str, args: &[&str], input: &str) -> io::Result<()> {
+pub(super) fn run_program(program: &str, args: &[&str], input: &str) -> io::Result<()> {
     let mut command = Command::new(program);
     command.args(args).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
     let mut child = command.spawn()?;
