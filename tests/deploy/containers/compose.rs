@@ -145,4 +145,17 @@ fn compose_starts_three_nodes_that_fail_over() {
     }
     compose.run(NEXT_REDIS_IMAGE, &["down"]);
     assert_eq!(engine.podman(&["ps", "--all", "--quiet"]), "");
+
+    // With volumes, the data outlives all containers.
+    let with_volumes = |args: &[&str]| {
+        compose.run(REDIS_IMAGE, &[&["-f", "compose.yaml", "-f", "volumes.yaml"], args].concat());
+    };
+    with_volumes(&["up", "-d"]);
+    compose.wait_for_leader(&[1, 2, 3]);
+    let keys = write_replicated(&mut client.connect(at(7001)).expect("a connection"), "kept", 1, 2);
+    (1..=3).for_each(|node| compose.kill(node));
+    with_volumes(&["down"]);
+    with_volumes(&["up", "-d"]);
+    compose.wait_for_leader(&[1, 2, 3]);
+    assert_eq!(missing_keys(&client, at(7002), &keys), [""; 0]);
 }

@@ -147,6 +147,28 @@ fn a_stack_lists_the_addresses_of_its_tasks() {
 }
 
 #[test]
+fn with_volumes_each_sidecar_shares_the_user_and_the_volume_of_its_redis() {
+    let (Some(base), Some(file)) =
+        (read_compose_file("compose.yaml"), read_compose_file("volumes.yaml"))
+    else {
+        return;
+    };
+    for node in 1..=3 {
+        let [redis, sidecar] = ["redis", "hive"].map(|part| format!("{part}-{node}"));
+        for service in [&redis, &sidecar].map(|name| &file["services"][name]) {
+            assert_eq!(as_slice(&service["volumes"]), [format!("data-{node}:/data")]);
+            assert_eq!(service["environment"]["HIVE_PERSISTENCE"], "aof");
+        }
+        assert_eq!(file["services"][&sidecar]["user"], base["services"][&redis]["user"]);
+        let mut settings = service_env(&base["services"][&sidecar]);
+        settings.extend(service_env(&file["services"][&sidecar]));
+        settings.insert("HIVE_SYNC_REPLICAS".into(), "1".into());
+        assert_eq!(settings["HIVE_MEMBER_NAME"], format!("node-{node}"));
+        assert_eq!(env_violations(&settings), [""; 0]);
+    }
+}
+
+#[test]
 fn the_settings_cause_no_warning() {
     for (name, sidecar_count) in [("compose.yaml", 3), ("stack.yaml", 1)] {
         let Some(file) = read_compose_file(name) else { return };
