@@ -65,6 +65,13 @@ impl Exchange {
         self
     }
 
+    /// Appends `WAITAOF 1 1 0`, which waits for the disks of the master and of a replica.
+    pub fn with_waitaof(mut self) -> Exchange {
+        self.request.extend(encode_request(&[b"WAITAOF", b"1", b"1", b"0"]));
+        self.reply.extend(b"*2\r\n:1\r\n:".iter().chain(&[ANY_BYTE, b'\r', b'\n']));
+        self
+    }
+
     /// Runs the exchange on a new, blocking connection. A wrong reply is an error.
     pub fn run_once(&self, addr: SocketAddr) -> io::Result<()> {
         let mut stream = open_connection(addr)?;
