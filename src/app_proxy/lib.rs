@@ -131,6 +131,7 @@ impl AppProxy {
             splice: config.forwarding.splice,
             shared_pool: config.forwarding.share,
             move_sessions: config.forwarding.move_sessions,
+            notifications: config.forwarding.notifications,
             origin: clock_origin,
             needs_refresh: true,
             sync_replicas: false,
@@ -268,6 +269,17 @@ impl AppProxy {
         self.renew_lease();
     }
 
+    /// Holds the clients when the lease has ended and no node reports the master any more. The
+    /// ended lease alone stops sessions that have a connection, but without a time limit.
+    fn hold_after_lease(&mut self) {
+        if self.lease.is_some_and(|end| end < boot_time_us())
+            && let Some((route, move_policy)) =
+                self.selector.hold_if_unreported(&self.links.reports())
+        {
+            self.set_route(&route, move_policy);
+        }
+    }
+
     /// Logs why the route is no longer updated, once for each time that this begins.
     fn log_outdated_route(&mut self) {
         let reports = self.links.reports();
@@ -365,6 +377,7 @@ impl AppProxy {
         self.select_route();
         if self.selector.has_report() {
             self.log_outdated_route();
+            self.hold_after_lease();
         } else if let Some(reason) = self.no_route_reason()
             && let Some((route, move_policy)) = self.selector.refuse(reason)
         {

@@ -106,6 +106,17 @@ impl RouteSelector {
         self.set_route(PublishedRoute::Refuse(reason), None, ProxyClock { now: 0, origin: 0 })
     }
 
+    /// Gives up the master if no node reports a usable route.
+    pub fn hold_if_unreported(
+        &mut self,
+        reports: &[&NodeReport],
+    ) -> Option<(PublishedRoute, MovePolicy)> {
+        if self.route.master().is_none() || !self.eligible_reports(reports).is_empty() {
+            return None;
+        }
+        self.set_route(PublishedRoute::Hold, None, ProxyClock { now: 0, origin: 0 })
+    }
+
     fn set_route(
         &mut self,
         route: PublishedRoute,

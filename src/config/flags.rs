@@ -368,6 +368,11 @@ pub struct ForwardingFlags {
     /// clients are disconnected
     #[arg(long, env = "HIVE_MOVE_SESSIONS", value_name = "on|off", default_value = "on")]
     pub move_sessions: String,
+
+    /// on = client libraries that ask for it are notified while they wait for a master, and extend
+    /// their timeouts; off = CLIENT MAINT_NOTIFICATIONS is refused, as by Redis
+    #[arg(long, env = "HIVE_MAINT_NOTIFICATIONS", value_name = "on|off", default_value = "on")]
+    pub maint_notifications: String,
 }
 
 /// What every process needs that runs for long.

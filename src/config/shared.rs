@@ -26,6 +26,8 @@ pub struct Forwarding {
     pub share: bool,
     /// Clients stay connected when the master changes, if nothing they have seen is lost.
     pub move_sessions: bool,
+    /// Clients may ask for notifications while they wait for a master.
+    pub notifications: bool,
 }
 
 /// The settings of the log and of DNS, which both long-running commands have.
@@ -130,6 +132,11 @@ pub(crate) fn parse_forwarding(
         move_sessions: reader.is_first_choice(
             "--move-sessions",
             &flags.move_sessions,
+            ["on", "off"],
+        ),
+        notifications: reader.is_first_choice(
+            "--maint-notifications",
+            &flags.maint_notifications,
             ["on", "off"],
         ),
     }

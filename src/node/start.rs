@@ -366,6 +366,7 @@ fn start_proxies(
         splice: config.forwarding.splice,
         shared_pool: config.forwarding.share,
         move_sessions: config.forwarding.move_sessions,
+        notifications: config.forwarding.notifications,
         needs_refresh: true,
         sync_replicas: config.sync_replicas > 0,
         sync_reads: config.sync_reads,

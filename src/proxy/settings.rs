@@ -24,6 +24,8 @@ pub struct ProxySettings {
     pub shared_pool: bool,
     /// `--move-sessions`: whether sessions continue on another master if possible.
     pub move_sessions: bool,
+    /// `--maint-notifications`: whether clients may ask for `FAILING_OVER` and `FAILED_OVER`.
+    pub notifications: bool,
     /// The zero of the control plane's clock, from which the times in a move policy count.
     pub origin: Instant,
     /// Whether data is only forwarded until the time given to [`crate::Proxy::refresh_gate`].

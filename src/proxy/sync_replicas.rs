@@ -6,16 +6,10 @@
 //! delivered when enough replicas have confirmed the marker. One marker serves all replies that
 //! arrived since the previous one.
 
-use std::cell::Cell;
-use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use hive_election::Time;
 use tokio::sync::Notify;
-
-/// Limit on the replies that wait for markers at one worker. Above it the worker stops reading
-/// replies, so they stay in the sockets.
-const MAX_UNCONFIRMED_BYTES: usize = 32 * 1024 * 1024;
 
 /// The marker numbers, shared by the workers and the control plane.
 #[derive(Debug)]
@@ -90,42 +84,11 @@ impl MarkerTracker {
     }
 }
 
-/// The wait of some replies for a marker. Their size counts in [`UnconfirmedBytes`] until this
-/// value is dropped.
+/// The wait of some replies for a marker.
 #[derive(Debug)]
 pub(crate) struct MarkerWait {
     pub(crate) marker: u64,
     pub(crate) since: Time,
-    total_bytes: Rc<Cell<usize>>,
-    bytes: usize,
-}
-
-impl MarkerWait {
-    pub(crate) fn new(
-        marker: u64,
-        since: Time,
-        total_bytes: &UnconfirmedBytes,
-        bytes: usize,
-    ) -> MarkerWait {
-        total_bytes.0.set(total_bytes.0.get() + bytes);
-        MarkerWait { marker, since, total_bytes: total_bytes.0.clone(), bytes }
-    }
-}
-
-impl Drop for MarkerWait {
-    fn drop(&mut self) {
-        self.total_bytes.set(self.total_bytes.get().saturating_sub(self.bytes));
-    }
-}
-
-/// The total size of the replies that wait for markers at one worker.
-#[derive(Debug, Default)]
-pub(crate) struct UnconfirmedBytes(Rc<Cell<usize>>);
-
-impl UnconfirmedBytes {
-    pub(crate) fn is_full(&self) -> bool {
-        self.0.get() > MAX_UNCONFIRMED_BYTES
-    }
 }
 
 #[cfg(test)]
@@ -143,14 +106,5 @@ mod tests {
         markers.confirm(marker);
         assert!(markers.is_confirmed(early) && !markers.is_confirmed(late));
         assert!(!markers.has_request());
-    }
-
-    #[test]
-    fn unconfirmed_bytes_are_released_on_drop() {
-        let total_bytes = UnconfirmedBytes::default();
-        let wait = MarkerWait::new(1, Time(0), &total_bytes, MAX_UNCONFIRMED_BYTES + 1);
-        assert!(total_bytes.is_full());
-        drop(wait);
-        assert!(!total_bytes.is_full());
     }
 }

@@ -30,13 +30,14 @@ use crate::script_cache::ScriptCache;
 use crate::settings::{ProxySettings, ProxyTimers};
 use crate::socket::ListenerSet;
 use crate::splice::PipePool;
-use crate::sync_replicas::{MarkerTracker, MarkerWait, UnconfirmedBytes};
+use crate::sync_replicas::{MarkerTracker, MarkerWait};
 
 /// Size of the buffer that the sessions of a worker share, and so the most that one read receives.
 const IO_BUFFER_BYTES: usize = 64 * 1024;
 /// The budget for what the sessions of all workers together buffer: incomplete requests, data for a
-/// full socket, and copies of blocking commands. A worker above its share reads in small parts and
-/// forwards incomplete requests, so that each further client adds only a few KiB.
+/// full socket, replies that wait for replicas, and copies of blocking commands. A worker above its
+/// share reads in small parts and forwards incomplete requests, so that each further client adds
+/// only a few KiB.
 const BUFFER_BUDGET_BYTES: usize = 16 * 1024 * 1024;
 /// The most that one read receives while the worker is above its share of the budget.
 const LOW_MEMORY_READ_BYTES: usize = 4 * 1024;
@@ -304,7 +305,6 @@ pub(crate) struct Worker {
     hold: WorkerHold,
     pub(crate) listing: ClientCollector,
     marker_waiters: MarkerWaiters,
-    pub(crate) unconfirmed_bytes: UnconfirmedBytes,
     /// What the sessions buffer together, and this worker's share of [`BUFFER_BUDGET_BYTES`].
     buffered_bytes: Cell<usize>,
     buffer_budget: usize,
@@ -371,7 +371,6 @@ impl Worker {
             hold: WorkerHold::default(),
             listing: ClientCollector::default(),
             marker_waiters: MarkerWaiters::default(),
-            unconfirmed_bytes: UnconfirmedBytes::default(),
             buffered_bytes: Cell::new(0),
             draining: Cell::new(false),
         }
@@ -578,9 +577,9 @@ impl Worker {
         }
     }
 
-    /// Makes replies of this size, which arrived before `now`, wait for the next marker.
-    pub(crate) fn new_marker_wait(&self, now: Time, bytes: usize) -> MarkerWait {
-        MarkerWait::new(self.shared.markers.next_marker(), now, &self.unconfirmed_bytes, bytes)
+    /// Makes replies that arrived before `now` wait for the next marker.
+    pub(crate) fn new_marker_wait(&self, now: Time) -> MarkerWait {
+        MarkerWait { marker: self.shared.markers.next_marker(), since: now }
     }
 
     /// Whether this marker is confirmed. If it is not, requests the marker, and arranges that this
@@ -696,6 +695,16 @@ impl Worker {
         spawn_local(async move {
             tokio::time::sleep(worker.timers().late_reply_timeout).await;
             worker.tasks.borrow_mut().set_flag_and_wake(task_id, TaskFlag::LateReplyTimeout, true);
+        });
+    }
+
+    /// Wakes this task after `delay`. If a later session has the task id by then, it is woken in
+    /// vain.
+    pub(crate) fn wake_after(self: &Rc<Worker>, task_id: u32, delay: Duration) {
+        let worker = self.clone();
+        spawn_local(async move {
+            tokio::time::sleep(delay).await;
+            worker.tasks.borrow().get(task_id).inspect(|task| task.waker.wake_by_ref());
         });
     }
 
@@ -1004,6 +1013,7 @@ mod tests {
             max_clients_per_user: 0,
             splice: false,
             shared_pool: false,
+            notifications: true,
             move_sessions: true,
             origin: std::time::Instant::now(),
             needs_refresh: false,

@@ -185,9 +185,15 @@ fn clients_wait_without_a_lease() {
     thread::sleep(SHORT_LEASE + SHORT_HOLD_TIMEOUT);
     writer.wait_for(20);
     writer.stop().assert_no_errors();
+    let login = ClientConfig { skip_handshake: true, ..hive.login() };
+    let mut connected = login.clone().with_timeout(TIMEOUT).connect(proxy.addr).expect("a client");
+    query::<()>(&mut connected, "PING").expect("the client is served");
     // The master lives, but no node can renew the lease.
     (1..=3).for_each(|host| hive.freeze(host, NodePart::Sidecar));
-    let login = ClientConfig { skip_handshake: true, ..hive.login() };
+    let error = wait::until("a connected client gets an error", || {
+        query::<()>(&mut connected, "SET late 1").err()
+    });
+    assert!(!error.is_timeout(), "the client was left waiting");
     wait::until("a write is held and then fails", || {
         let started = Instant::now();
         let reply = login.connect(proxy.addr).and_then(|mut it| query::<()>(&mut it, "SET late 1"));

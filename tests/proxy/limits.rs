@@ -209,8 +209,31 @@ fn the_buffers_of_all_clients_share_one_budget() {
     };
     let clients: Vec<RespClient> = (0..2000).map(block).collect();
     await_blocked_clients(&server, clients.len());
-    let status = std::fs::read_to_string(format!("/proc/{}/status", proxy.process.id())).unwrap();
-    let line = status.lines().find(|line| line.starts_with("RssAnon:")).unwrap();
-    let kib: u64 = line.split_whitespace().nth(1).unwrap().parse().unwrap();
-    assert!(kib < 64 * 1024, "{line}");
+    assert!(proxy.resident_mib() < 64, "{} MiB", proxy.resident_mib());
+}
+
+/// Each client waits for a reply, and has sent 60 KB of further requests whose replies it never
+/// reads. All requests together would take 90 MB.
+#[test]
+fn pooled_clients_that_do_not_read_share_the_budget_too() {
+    let Some(binary) = hive_test_support::prerequisites::find_redis() else { return };
+    hive_test_support::process::raise_open_files();
+    let server = hive_test_support::redis_server::RedisServer::master(&binary);
+    let mut proxy = ChildProxy::sharing();
+    proxy.forward_to(server.socket_addr());
+    let mut clients: Vec<_> =
+        (0..1500).map(|_| RespClient::new(dial_with_small_buffers(proxy.addr))).collect();
+    clients.iter_mut().for_each(|client| assert_eq!(client.call(&["PING"]), "PONG"));
+    server.freeze();
+    clients.iter_mut().for_each(|client| client.send(&["PING"]));
+    proxy.run("settle");
+    let requests = encode_request(&["ECHO", &"x".repeat(1000)]).repeat(60);
+    clients.iter_mut().for_each(|client| client.stream.write_all(&requests).unwrap());
+    proxy.run("settle");
+    assert!(proxy.resident_mib() < 56, "requests take {} MiB", proxy.resident_mib());
+    server.thaw();
+    wait::until("Redis has answered most requests", || {
+        server.info_field("total_net_output_bytes").parse::<u64>().unwrap() > 75_000_000
+    });
+    assert!(proxy.resident_mib() < 56, "replies take {} MiB", proxy.resident_mib());
 }

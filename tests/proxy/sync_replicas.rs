@@ -3,6 +3,7 @@
 
 use std::io::Write;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use hive_election::{MovePolicy, Route};
 use hive_proxy::ProxySettings;
@@ -177,4 +178,54 @@ fn a_push_message_in_two_parts_does_not_disturb_a_pooled_connection() {
     let mut client = proxy.pinged_client();
     assert_eq!(client.call(&["GET", "a"]), "nil");
     assert_eq!(client.call(&["EXISTS", "a"]), "0");
+}
+
+/// A reply that is too large for the pool is requested again on a dedicated connection.
+#[test]
+fn reads_and_refused_transactions_do_not_wait() {
+    let Some(binary) = find_redis() else { return };
+    let server = RedisServer::master(&binary);
+    let large = "x".repeat(20_000);
+    server.query(&["SET", "large", &large]);
+    server.query(&["ACL", "SETUSER", "reader", "on", "nopass", "~*", "+@read", "+@transaction"]);
+    for shares in [false, true] {
+        let proxy = durable_proxy(server.socket_addr(), |settings| settings.shared_pool = shares);
+        let mut client = proxy.resp_client();
+        assert_eq!(client.call(&["GET", "large"]), large);
+        client.send_pipeline(&[&["MULTI"], &["GET", "a"], &["EXEC"]]);
+        assert_eq!([(); 3].map(|()| client.reply()), ["OK", "QUEUED", "[nil]"]);
+        client.call_ok(&["MULTI"]);
+        assert_eq!(client.call(&["INCR", "a"]), "QUEUED");
+        client.call_ok(&["DISCARD"]);
+        client.call_ok(&["AUTH", "reader", "any"]);
+        client.send_pipeline(&[&["MULTI"], &["INCR", "a"], &["EXEC"]]);
+        for start in ["OK", "-NOPERM", "-EXECABORT"] {
+            assert!(client.reply().starts_with(start), "{start}");
+        }
+        assert!(!proxy.markers().has_request());
+    }
+}
+
+/// The master never answers, like a leader that makes the reply to `redis-hive proxy` wait for
+/// replicas. So only the limit that began with the hold can end the wait.
+#[test]
+fn a_held_write_has_one_time_limit() {
+    std::thread::scope(|scope| {
+        for shares in [false, true] {
+            scope.spawn(move || {
+                let master = FakeMaster::never_answering("INCR");
+                let proxy = durable_proxy(master.addr, |settings| {
+                    (settings.shared_pool, settings.hold_timeout) =
+                        (shares, Duration::from_secs(3));
+                });
+                let mut client = proxy.pinged_client();
+                proxy.set_route_with_policy(Route::Hold, proxy.failover_policy());
+                client.send(&["INCR", "n"]);
+                proxy.wait_for("the write is held", |c| c.held == 1);
+                proxy.set_route_with_policy(forward_route(2, master.addr), proxy.failover_policy());
+                expect_unconfirmed(&mut client);
+                client.expect_eof();
+            });
+        }
+    });
 }

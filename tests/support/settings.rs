@@ -72,6 +72,7 @@ pub fn proxy_settings() -> ProxySettings {
         splice: true,
         shared_pool: false,
         move_sessions: true,
+        notifications: true,
         origin: Instant::now(),
         needs_refresh: false,
         sync_replicas: false,

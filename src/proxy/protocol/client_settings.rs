@@ -62,14 +62,41 @@ impl SessionState {
         for name in
             NAME_SETTINGS.iter().filter(|name| settings.is_some_and(|it| it.contains(**name)))
         {
-            requests.extend_from_slice(&encode_request(&[name.prefix(), &[b""]].concat()));
+            requests.extend_from_slice(&encode_request(&[self.prefix_of(*name), &[b""]].concat()));
             replies += 1;
         }
         (requests, replies)
     }
 
     fn requests_for(&self, settings: &[SessionSetting]) -> SetupRequests {
-        self.protocol.settings().map(|values| values.requests(settings)).unwrap_or_default()
+        let Some(values) = self.protocol.settings() else { return SetupRequests::default() };
+        let entries = || settings.iter().filter_map(|setting| values.entry(*setting));
+        let length = entries().map(|entry| max_request_len(self.request_args(entry))).sum();
+        let mut out = Zeroizing::new(Vec::with_capacity(length));
+        for entry in entries() {
+            append_request(&mut out, self.request_args(entry).count(), self.request_args(entry));
+        }
+        (out, entries().count() as u32)
+    }
+
+    /// The arguments of the request that repeats this setting, starting with the command.
+    fn request_args<'a>(
+        &self,
+        entry: SessionSettingEntry<'a>,
+    ) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+        self.prefix_of(entry.setting).iter().copied().chain(entry.args())
+    }
+
+    /// The request that changes this setting, without the value. It is a command that the client
+    /// has used itself, so that its user has the right.
+    fn prefix_of(&self, setting: SessionSetting) -> &'static [&'static [u8]] {
+        let uses_hello = setting == SessionSetting::Name
+            && self.protocol.extended().is_some_and(|extended| extended.is_named_by_hello);
+        match (uses_hello, self.protocol.resp3) {
+            (true, true) => &[b"HELLO", b"3", b"SETNAME"],
+            (true, false) => &[b"HELLO", b"2", b"SETNAME"],
+            (false, _) => setting.prefix(),
+        }
     }
 
     pub(crate) fn has_login(&self) -> bool {
@@ -166,17 +193,6 @@ impl SessionSettings {
             encode_entries(|setting| self.entry(setting).filter(|_| retained.contains(&setting)));
     }
 
-    /// The requests that repeat the given settings, and their number.
-    fn requests(&self, settings: &[SessionSetting]) -> (Zeroizing<Vec<u8>>, u32) {
-        let entries = || settings.iter().filter_map(|setting| self.entry(*setting));
-        let length = entries().map(|entry| max_request_len(entry.request_args())).sum();
-        let mut out = Zeroizing::new(Vec::with_capacity(length));
-        for entry in entries() {
-            append_request(&mut out, entry.request_args().count(), entry.request_args());
-        }
-        (out, entries().count() as u32)
-    }
-
     pub(super) fn contains(&self, setting: SessionSetting) -> bool {
         self.entry(setting).is_some()
     }
@@ -215,11 +231,6 @@ struct SessionSettingEntry<'a> {
 }
 
 impl<'a> SessionSettingEntry<'a> {
-    /// The arguments of the request that repeats this setting, starting with the command.
-    fn request_args(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
-        self.setting.prefix().iter().copied().chain(self.args())
-    }
-
     fn args(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
         let mut rest = self.encoded_args;
         (0..self.arg_count).map_while(move |_| {

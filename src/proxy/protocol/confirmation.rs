@@ -6,9 +6,9 @@
 
 use hive_resp::{REPLICATION_ALPN, Replies, Reply, Request, args};
 
-use super::effects::PendingEffect;
+use super::effects::{PendingEffect, request_effect};
 use super::{CloseReason, ProtocolState, SessionState, split_requests};
-use crate::commands::{DataAccess, data_access};
+use crate::commands::{CommandEffect, DataAccess, data_access};
 
 /// What a client gets instead of a reply that the replicas have not confirmed in time.
 const UNCONFIRMED_ERROR: &[u8] =
@@ -20,10 +20,11 @@ const MAX_UNANSWERED_ERRORS: u64 = 256;
 
 /// The beginnings of the errors with which Redis or Valkey refuses a request before it executes
 /// anything. The code alone is not enough, because a script can write and then return any code.
-const REFUSALS: [&str; 14] = [
+const REFUSALS: [&str; 18] = [
     "-BUSY Redis is busy",
     "-BUSY Valkey is busy",
     "-ERR unknown command",
+    "-ERR wrong number of arguments for",
     "-EXECABORT Transaction discarded",
     "-LOADING Redis is loading",
     "-LOADING Valkey is loading",
@@ -31,6 +32,9 @@ const REFUSALS: [&str; 14] = [
     "-MISCONF Redis is configured",
     "-MISCONF Valkey is configured",
     "-NOAUTH Authentication required",
+    "-NOPERM No permissions",
+    "-NOPERM User ",
+    "-NOPERM this user has no",
     "-NOREPLICAS Not enough good",
     "-NOSCRIPT No matching script",
     "-OOM command not allowed",
@@ -53,21 +57,47 @@ pub(super) enum WaitRule {
     Never,
 }
 
+/// Where a session is in its stream of requests.
+#[derive(Clone, Copy)]
+pub(crate) struct RequestPosition {
+    sent: u64,
+    mid_request: bool,
+    in_transaction: bool,
+}
+
 impl SessionState {
+    pub(crate) fn request_position(&self) -> RequestPosition {
+        let ProtocolState { sent, mid_request, sent_transaction, open_transaction, .. } =
+            self.protocol;
+        let in_transaction = sent_transaction.multi || open_transaction.multi;
+        RequestPosition { sent, mid_request, in_transaction }
+    }
+
     /// With `--sync-replicas`, marks the replies to the requests in `sent` as having to wait for
     /// replicas, if any of these requests may write. With `sync_reads` they also wait if any
     /// request may return data.
     ///
-    /// `sent_before` and `mid_request` are the state before these bytes were inspected.
+    /// `before` is the position before these bytes were inspected.
     pub(crate) fn record_sync_requests(
         &mut self,
-        sent_before: u64,
-        mid_request: bool,
+        before: RequestPosition,
         sent: &[u8],
         sync_reads: bool,
     ) {
+        let RequestPosition { sent: sent_before, mid_request, .. } = before;
         let threshold = if sync_reads { DataAccess::Read } else { DataAccess::Write };
-        let must_wait = || split_requests(sent).any(|request| request_access(request) >= threshold);
+        // The requests of a transaction that is sent whole are checked one by one, so its EXEC adds
+        // no write.
+        let mut has_multi = false;
+        let mut must_wait = || {
+            split_requests(sent).any(|request| {
+                let access = request_access(request);
+                let is = |effect| request_effect(request.1) == Some(effect);
+                has_multi |= access == DataAccess::None && is(CommandEffect::Multi);
+                let is_checked = has_multi && !before.in_transaction && is(CommandEffect::Exec);
+                (if is_checked { DataAccess::Read } else { access }) >= threshold
+            })
+        };
         if self.protocol.wait_rule() == WaitRule::ByRequest && (mid_request || must_wait()) {
             self.protocol.extend_sync_range(sent_before.saturating_sub(u64::from(mid_request)));
         }
@@ -89,12 +119,28 @@ impl SessionState {
         // Without messages, data that answers no request shows that replies were miscounted.
         let is_doubtful =
             if self.receives_messages() { sync_reads } else { self.outstanding() == 0 };
-        let has_only_refusals = || {
-            replies.starts_with(b"-")
-                && self.reply_scanner.is_at_boundary()
-                && replies.split_inclusive(|byte| *byte == b'\n').all(is_refusal)
-        };
-        (is_doubtful || self.protocol.has_outstanding_sync_request()) && !has_only_refusals()
+        (is_doubtful || self.protocol.has_outstanding_sync_request())
+            && !self.shows_nothing_executed(replies)
+    }
+
+    /// Whether these replies only refuse requests, begin a transaction, or queue requests in it.
+    fn shows_nothing_executed(&self, replies: &[u8]) -> bool {
+        let protocol = &self.protocol;
+        let answers_multi = protocol.next_tracked.0 == protocol.answered
+            && matches!(
+                protocol.extended().and_then(|it| it.tracked().next()),
+                Some(PendingEffect::Multi)
+            );
+        let after_multi = replies.strip_prefix(b"+OK\r\n").filter(|_| answers_multi);
+        // Outside of a transaction, `+QUEUED` is the result of a script.
+        let mut is_queueing = protocol.open_transaction.multi || after_multi.is_some();
+        let rest = after_multi.unwrap_or(replies);
+        (is_queueing || replies.starts_with(b"-"))
+            && self.reply_scanner.is_at_boundary()
+            && rest.split_inclusive(|byte| *byte == b'\n').all(|line| {
+                is_queueing &= !line.starts_with(b"-EXECABORT");
+                (is_queueing && line == b"+QUEUED\r\n") || is_refusal(line)
+            })
     }
 
     /// Handles replies that the replicas have not confirmed in time. Returns the bytes for the
@@ -254,9 +300,9 @@ mod tests {
     }
 
     fn send(state: &mut SessionState, requests: &str, sync_reads: bool) {
-        let (requests, sent_before) = (format!("{requests}\r\n").into_bytes(), state.sent());
+        let (requests, before) = (format!("{requests}\r\n").into_bytes(), state.request_position());
         let released = state.inspect_requests(&requests, 0).released;
-        state.record_sync_requests(sent_before, false, &requests[..released], sync_reads);
+        state.record_sync_requests(before, &requests[..released], sync_reads);
     }
 
     /// What the client gets instead of these replies, and whether its session continues.
@@ -272,6 +318,8 @@ mod tests {
             ("SET a 1", DataAccess::Write),
             ("PING\r\nEXEC", DataAccess::Write),
             ("UNKNOWN", DataAccess::Write),
+            ("MULTI\r\nINCR a\r\nEXEC", DataAccess::Write),
+            ("MULTI\r\nGET a\r\nEXEC", DataAccess::Read),
             ("FUNCTION LOAD x", DataAccess::Write),
             ("FUNCTION", DataAccess::Write),
             ("get a\r\nPING", DataAccess::Read),
@@ -337,6 +385,26 @@ mod tests {
             let state = session(&["EVAL x 0", "EVAL x 0"], false);
             assert_eq!(state.needs_confirmation(replies.as_bytes(), false), waits, "{replies}");
         }
+    }
+
+    #[test]
+    fn a_transaction_waits_from_its_execution_on() {
+        let aborted = "-EXECABORT Transaction discarded because of previous errors.\r\n";
+        for (replies, waits) in [
+            ("+OK\r\n+QUEUED\r\n", false),
+            (&format!("+OK\r\n-BUSY Redis is busy running a script.\r\n{aborted}"), false),
+            ("+OK\r\n+QUEUED\r\n*1\r\n:1\r\n", true),
+            (&format!("+OK\r\n+QUEUED\r\n{aborted}+QUEUED\r\n"), true),
+        ] {
+            let state = session(&["MULTI\r\nINCR a\r\nEXEC\r\nEVAL x 0"], false);
+            assert_eq!(state.needs_confirmation(replies.as_bytes(), false), waits, "{replies}");
+        }
+        // Redis ignores a second MULTI, so this EXEC executes the write.
+        let mut state = session(&["MULTI\r\nINCR a"], false);
+        state.inspect_replies(b"+OK\r\n+QUEUED\r\n", false);
+        send(&mut state, "MULTI\r\nEXEC", false);
+        state.inspect_replies(b"-ERR MULTI calls can not be nested\r\n", false);
+        assert!(state.needs_confirmation(b"*1\r\n:1\r\n", false));
     }
 
     #[test]

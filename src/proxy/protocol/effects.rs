@@ -619,6 +619,7 @@ impl ProtocolState {
             PendingEffect::Hello { values, has_unknown_option, .. } => {
                 self.pinned |= has_unknown_option;
                 self.resp3 = frame.kind == b'%';
+                self.extended_mut().is_named_by_hello |= values.contains(SessionSetting::Name);
                 self.extended_mut().settings.apply(&values);
             }
             PendingEffect::Multi => self.open_transaction.multi = true,

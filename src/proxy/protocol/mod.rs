@@ -30,7 +30,7 @@ use hive_election::string_enum;
 use hive_resp::{Replies, Reply, Request, Requests};
 pub use retry::RetryAction;
 use retry::{ReplyRefusal, RetryRequest};
-pub use rewrite::{Rewrite, WAIT_BARRIER_REQUEST};
+pub use rewrite::{OWN_REPLY, Rewrite, WAIT_BARRIER_REQUEST};
 use rewrite::{WaitBarrier, transaction_may_wait};
 
 use crate::clients::ClientState;
@@ -303,11 +303,14 @@ impl SessionState {
 
     /// Whether this request has to wait until all earlier requests are answered, including those
     /// that the proxy has added. A login waits because Redis 8 does not answer a refused login if
-    /// it has another reply to send. Replies could then no longer be matched to requests.
+    /// it has another reply to send. Replies could then no longer be matched to requests. A request
+    /// that the proxy answers itself waits, so that its reply is the next one.
     fn must_defer(&self, effect: CommandEffect, is_login: bool) -> bool {
         matches!(self.protocol.wait_barrier, WaitBarrier::Sent { .. })
             || (self.outstanding() > 0
-                && (is_login || self.protocol.needs_wait_barrier(effect, is_login)))
+                && (is_login
+                    || effect == CommandEffect::MaintNotifications
+                    || self.protocol.needs_wait_barrier(effect, is_login)))
     }
 
     /// Records bytes of a request that were forwarded without parsing.
@@ -536,11 +539,6 @@ impl SessionState {
         self.protocol.is_blocked()
     }
 
-    /// Whether the beginning of a request was sent, and not yet its end.
-    pub(crate) fn is_mid_request(&self) -> bool {
-        self.protocol.mid_request
-    }
-
     /// Whether the master has to learn at once that the client has closed, because it would
     /// otherwise keep waiting for the rest of a request, or pop an element for a blocked client.
     pub(crate) fn needs_eof_forwarded(&self) -> bool {
@@ -715,6 +713,8 @@ struct ExtendedState {
     retry: Option<Box<RetryRequest>>,
     /// The number of subscriptions of each [`crate::commands::ChannelKind`].
     subscriptions: [u32; 3],
+    /// The client has set a name with HELLO, so its user may lack the right for CLIENT SETNAME.
+    is_named_by_hello: bool,
     /// The client has sent `CLIENT MAINT_NOTIFICATIONS ON`.
     wants_notifications: bool,
     /// The requests whose replies wait for replicas, as `(first, one past the last)`. Requests are

@@ -16,11 +16,10 @@ pub const WAIT_BARRIER_REQUEST: &[u8] = b"*3\r\n$6\r\nSWAPDB\r\n$1\r\n0\r\n$1\r\
 /// Replaces CLIENT CAPA, so that Valkey does not redirect the client. Valkey ignores the unknown
 /// capability `-`.
 const EMPTY_CAPA_REQUEST: &[u8] = b"*3\r\n$6\r\nCLIENT\r\n$4\r\nCAPA\r\n$1\r\n-\r\n";
-/// Sent to Redis in place of CLIENT MAINT_NOTIFICATIONS. Redis would refuse the original, and
-/// clients that require notifications would then disconnect. Every server answers this CLIENT REPLY
-/// ON with `+OK`, and it changes nothing, because replies are on already.
-const ACCEPT_NOTIFICATIONS_REQUEST: &[u8] = b"*3\r\n$6\r\nCLIENT\r\n$5\r\nREPLY\r\n$2\r\nON\r\n";
-/// Replaces CLIENT MAINT_NOTIFICATIONS if not all nodes support it. Redis answers with an error.
+/// The proxy's reply to CLIENT MAINT_NOTIFICATIONS. Redis would refuse the command, and clients
+/// that require notifications would then disconnect.
+pub const OWN_REPLY: &[u8] = b"+OK\r\n";
+/// Replaces CLIENT MAINT_NOTIFICATIONS if the proxy does not accept it. Redis answers with an error.
 const REFUSE_NOTIFICATIONS_REQUEST: &[u8] = b"*2\r\n$6\r\nCLIENT\r\n$19\r\nMAINT_NOTIFICATIONS\r\n";
 
 /// A change that the proxy makes to the stream, directly after the bytes that may be forwarded.
@@ -30,6 +29,14 @@ pub struct Rewrite {
     pub remove: usize,
     /// What is sent in their place.
     pub insert: &'static [u8],
+}
+
+impl Rewrite {
+    /// Whether a request is dropped, and the caller has to treat [`OWN_REPLY`] as the next data of
+    /// the master.
+    pub fn is_answered_by_proxy(self) -> bool {
+        self.insert.is_empty()
+    }
 }
 
 /// Whether `WAIT` needs [`WAIT_BARRIER_REQUEST`] first, because the session has written on another
@@ -52,11 +59,9 @@ pub(super) enum WaitBarrier {
 }
 
 impl SessionState {
-    /// Makes Redis refuse a CLIENT MAINT_NOTIFICATIONS that the proxy would have accepted. This is
-    /// used while a node runs the first release of redis-hive, which refuses the command: some
-    /// clients cannot connect to such a node after another node has accepted the command.
+    /// Makes Redis refuse a CLIENT MAINT_NOTIFICATIONS that the proxy would have accepted.
     pub fn refuse_notifications(&mut self, rewrite: Rewrite) -> Rewrite {
-        if rewrite.insert != ACCEPT_NOTIFICATIONS_REQUEST {
+        if !rewrite.is_answered_by_proxy() {
             return rewrite;
         }
         self.protocol.extended_mut().wants_notifications = false;
@@ -110,7 +115,7 @@ impl ProtocolState {
         {
             self.extended_mut().wants_notifications = enabled;
             self.count_request();
-            return Some(Rewrite { remove: request.len(), insert: ACCEPT_NOTIFICATIONS_REQUEST });
+            return Some(Rewrite { remove: request.len(), insert: b"" });
         }
         None
     }

@@ -24,7 +24,7 @@ use super::{
     master_change, update_hold_notification,
 };
 use crate::clients::DedicatedReason;
-use crate::protocol::{CloseReason, MasterChangeKind, SessionState};
+use crate::protocol::{CloseReason, MasterChangeKind, OWN_REPLY, Rewrite, SessionState};
 use crate::splice::SplicePipe;
 use crate::sync_replicas::MarkerWait;
 use crate::upstream::{PoolHandle, Upstream};
@@ -75,7 +75,11 @@ impl DedicatedTask {
             session.slot.set_dedicated(DedicatedReason::Mode);
         }
         let worker = session.slot.worker();
-        if reason != ReconnectReason::New && worker.shared.routes.stamp().syncs_replicas() {
+        // A repeated request is not inspected again, so it counts as a write. Only reads are
+        // repeated for the size of their replies.
+        let repeats_no_write = reason == ReconnectReason::New
+            || (reason == ReconnectReason::ReplyTooLarge && !worker.shared.settings.sync_reads);
+        if !repeats_no_write && worker.shared.routes.stamp().syncs_replicas() {
             session.state.require_confirmation_of_all();
         }
         let requests = Flow::new([&retry[..], &unsent_requests].concat(), retry.len(), force_read);
@@ -101,7 +105,8 @@ impl Future for DedicatedTask {
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         let task = self.get_mut();
         let Some(inner) = &mut task.inner else { return Poll::Ready(()) };
-        let mut end = inner.poll_session(cx);
+        let end = inner.poll_session(cx);
+        let mut end = inner.session.unless_overdue(end);
         let buffered = inner.requests.allocated_bytes()
             + inner.replies.allocated_bytes()
             + inner.session.state.tracked_request_bytes();
@@ -203,6 +208,7 @@ impl DedicatedSession {
                 state,
                 last_released_at,
                 budget: POLL_BUDGET_BYTES,
+                owes_reply: false,
             },
         )
     }
@@ -214,8 +220,17 @@ impl DedicatedSession {
         // Only the time of the last reply decides whether a session may move to another master. So
         // the time of the last request is written to a temporary and dropped.
         let last_released_at = &mut Time(0);
-        self.requests
-            .poll(cx, &mut DirectionIo { from, to, filter, state, last_released_at, budget })
+        let mut io =
+            DirectionIo { from, to, filter, state, last_released_at, budget, owes_reply: false };
+        let result = self.requests.poll(cx, &mut io);
+        if io.owes_reply && !self.replies.ends_session() {
+            // All earlier requests are answered, so this reply is the next one.
+            let (mut bytes, released) = self.replies.take();
+            bytes.splice(released..released, OWN_REPLY.iter().copied());
+            self.replies.put_back(bytes, released, None);
+            cx.waker().wake_by_ref();
+        }
+        result
     }
 
     /// Whether this client has to send its long pipeline in small parts, because others use the
@@ -247,6 +262,9 @@ impl DedicatedSession {
             }
             Ok(()) | Err(SessionEnd::UpstreamClosed) if self.session.unanswered_end().is_some() => {
                 return self.session.unanswered_end();
+            }
+            Ok(()) if self.session.slot.hold_notified.get() => {
+                return Some(SessionEnd::UpstreamClosed);
             }
             // Both directions have ended, so closing the socket sends the end of file.
             Ok(()) if self.requests.done => {}
@@ -363,7 +381,7 @@ impl DedicatedSession {
             SessionEnd::Complete | SessionEnd::ClientGone if self.session.state.is_answered() => {
                 socket::reset_on_close(&self.upstream);
             }
-            SessionEnd::Complete | SessionEnd::UpstreamClosed => {}
+            SessionEnd::Complete | SessionEnd::UpstreamClosed => self.session.close(end),
             // The client is gone, but its requests still have to be executed.
             SessionEnd::ClientGone => drain_upstream(self.upstream, self.session.slot),
             SessionEnd::Reconnect(reason @ ReconnectReason::SwitchUpstream(_)) => {
@@ -376,7 +394,7 @@ impl DedicatedSession {
                 master_change::move_session(self.into_waiting(reason).0);
             }
             // An error must not land in the middle of a reply.
-            SessionEnd::Unanswered(_) if !self.replies.is_empty() => {
+            SessionEnd::Unanswered(_) if self.replies.has_released() => {
                 socket::reset_on_close(&self.upstream);
                 self.session.close(SessionEnd::Cut(CloseReason::Outstanding));
             }
@@ -503,7 +521,7 @@ impl AttachedSession for DedicatedSession {
 
     fn start_marker_wait(&mut self, now: Time) {
         let (bytes, released) = self.replies.take();
-        let marker_wait = self.session.worker().new_marker_wait(now, bytes.len());
+        let marker_wait = self.session.worker().new_marker_wait(now);
         self.replies.put_back(bytes, released, Some(marker_wait));
     }
 
@@ -634,6 +652,8 @@ struct DirectionIo<'a> {
     last_released_at: &'a mut Time,
     /// Bytes that may be moved before other sessions get their turn.
     budget: usize,
+    /// Set if a request was not forwarded, because the proxy answers it with [`OWN_REPLY`].
+    owes_reply: bool,
 }
 
 impl Flow {
@@ -782,6 +802,7 @@ impl Flow {
         self.body_remaining = body_remaining;
         if io.filter.direction == Direction::Requests {
             record_dedicated_send(io.filter.slot, &input[..released]);
+            io.owes_reply |= rewrite.is_some_and(Rewrite::is_answered_by_proxy);
         }
         let input = match rewrite {
             Some(rewrite) => {

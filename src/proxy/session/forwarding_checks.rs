@@ -116,13 +116,6 @@ impl<'a> ForwardFilter<'a> {
         {
             return Poll::Pending;
         }
-        if self.direction == Direction::Replies
-            && stamp.syncs_replicas()
-            && self.worker.unconfirmed_bytes.is_full()
-        {
-            self.worker.schedule_recheck(self.task_id);
-            return Poll::Pending;
-        }
         Poll::Ready(())
     }
 
@@ -206,8 +199,7 @@ impl<'a> ForwardFilter<'a> {
         if !must_wait || !state.needs_confirmation(replies, shared.settings.sync_reads) {
             return Poll::Ready(true);
         }
-        let marker_wait =
-            marker_wait.get_or_insert_with(|| self.worker.new_marker_wait(now, replies.len()));
+        let marker_wait = marker_wait.get_or_insert_with(|| self.worker.new_marker_wait(now));
         if self.worker.check_marker(self.task_id, marker_wait.marker) {
             // If the master has changed, the replicas of the new master may have confirmed the
             // marker without having this data.
@@ -266,19 +258,16 @@ impl<'a> ForwardFilter<'a> {
             Direction::Requests => {
                 let now = permit.now.0 / 1_000;
                 state.set_low_memory(self.worker.is_low_on_memory());
-                let sent_before =
-                    permit.sync_replicas.then(|| (state.sent(), state.is_mid_request()));
+                let before = permit.sync_replicas.then(|| state.request_position());
                 let decision = if permit.held {
                     state.inspect_held_requests(input, now)
                 } else {
                     state.inspect_requests(input, now)
                 };
-                if let Some((sent_before, mid_request)) =
-                    sent_before.filter(|_| decision.released > 0)
-                {
+                if let Some(before) = before.filter(|_| decision.released > 0) {
                     let sent = input.get(..decision.released).unwrap_or_default();
                     let sync_reads = self.worker.shared.settings.sync_reads;
-                    state.record_sync_requests(sent_before, mid_request, sent, sync_reads);
+                    state.record_sync_requests(before, sent, sync_reads);
                 }
                 if let Some(from) = decision.first_script_at {
                     self.worker.cache_scripts(
@@ -294,9 +283,10 @@ impl<'a> ForwardFilter<'a> {
                         sent.and_then(|sent| self.worker.retry_buffer.borrow_mut().push(sent)),
                     );
                 }
-                let has_legacy_node = || self.worker.shared.has_legacy_node.load(Ordering::Relaxed);
                 let rewrite = match decision.rewrite {
-                    Some(rewrite) if has_legacy_node() => Some(state.refuse_notifications(rewrite)),
+                    Some(rewrite) if !self.may_accept_notifications(state) => {
+                        Some(state.refuse_notifications(rewrite))
+                    }
                     rewrite => rewrite,
                 };
                 ForwardDecision {
@@ -321,6 +311,15 @@ impl<'a> ForwardFilter<'a> {
                 }
             }
         }
+    }
+
+    /// Whether the proxy may answer `CLIENT MAINT_NOTIFICATIONS` itself. Its reply must not land in
+    /// the middle of a message.
+    fn may_accept_notifications(&self, state: &SessionState) -> bool {
+        let shared = &self.worker.shared;
+        shared.settings.notifications
+            && !shared.has_legacy_node.load(Ordering::Relaxed)
+            && state.reply_scanner().is_none()
     }
 
     /// Counts the client for its user, and returns `false` if that user has too many clients. The

@@ -142,7 +142,7 @@ fn poll_deliver_last_replies(
 /// when enough replicas of the next master have the data that they show. Otherwise the client gets
 /// errors instead, so that it does not assume that its writes are durable.
 fn poll_unconfirmed_replies(attached: &mut impl AttachedSession) -> Poll<Result<(), SessionEnd>> {
-    let Some(&MarkerWait { marker, since, .. }) = attached.marker_wait() else {
+    let Some(&MarkerWait { marker, since }) = attached.marker_wait() else {
         return Poll::Ready(Ok(()));
     };
     let (generation, session) = (attached.generation(), attached.session());
@@ -227,7 +227,7 @@ fn leave_master(attached: &mut impl AttachedSession) -> SessionEnd {
 pub(super) fn move_session(waiting: WaitingSession) {
     let mut moving = MovingSession::new(waiting);
     if moving.closed_by.is_some() && !moving.worker().shared.settings.move_sessions {
-        return;
+        return moving.waiting.session.close(SessionEnd::UpstreamClosed);
     }
     match moving.check_move() {
         Ok(()) => {
@@ -314,6 +314,8 @@ impl MovingSession {
                 Ok(_) if !notify_hold_ended(&self.waiting.session) => return,
                 Ok((upstream, retry)) => {
                     self.worker().counters().moved.add(u64::from(self.moved));
+                    let has_request = !retry.is_empty() || !self.waiting.unsent_requests.is_empty();
+                    self.hold.limit_confirmation(&self.waiting.session, has_request);
                     return self.waiting.start(upstream, retry, true);
                 }
                 Err(ConnectFailure::Retry) => {}

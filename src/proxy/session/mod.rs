@@ -45,8 +45,8 @@ use crate::worker::{RouteSnapshot, TaskFlag, Worker};
 
 /// The task id of a session that has no upstream connection.
 const NO_TASK_ID: u32 = u32::MAX;
-/// The master gets at least this long to prepare a connection, even if the client has used up
-/// `--hold-timeout`.
+/// The master gets at least this long to prepare a connection, and its replicas to confirm a write,
+/// even if the client has used up `--hold-timeout`.
 const MIN_PREPARE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a client that received an error may take to close. Until then its data is read and
 /// discarded: closing a socket with unread data causes a reset, which may arrive before the error.
@@ -88,6 +88,7 @@ impl ClientIntake {
             dedicated: Cell::new(None),
             poolable_sends: Cell::new(0),
             buffered_bytes: Cell::new(0),
+            held_request: Cell::new(None),
         });
         if let Ok(client) = client {
             let state = SessionState::default();
@@ -104,6 +105,7 @@ async fn serve_client(session: Session) {
     loop {
         match connect_or_hold(&session, &mut route_rx, &mut hold).await {
             Ok((upstream, generation)) => {
+                hold.limit_confirmation(&session, false);
                 let waiting = WaitingSession {
                     session,
                     generation,
@@ -212,6 +214,25 @@ impl Session {
         self.state.unanswered_writes().map(SessionEnd::Unanswered)
     }
 
+    /// Passes on the result of a poll, unless a write that was held has used up `--hold-timeout`.
+    #[inline]
+    fn unless_overdue(&self, end: Poll<SessionEnd>) -> Poll<SessionEnd> {
+        let Some(held) = self.slot.held_request.get().filter(|_| end.is_pending()) else {
+            return end;
+        };
+        let is_answered = self.state.answered() > held.answered_before;
+        let (now, task_id) = (self.worker().now(), self.slot.task_id.get());
+        if !is_answered && now < held.deadline {
+            if held.timer_task_id != task_id {
+                self.worker().wake_after(task_id, held.deadline.since(now));
+                self.slot.held_request.set(Some(HeldRequest { timer_task_id: task_id, ..held }));
+            }
+            return Poll::Pending;
+        }
+        self.slot.held_request.set(None);
+        self.unanswered_end().filter(|_| !is_answered).map_or(Poll::Pending, Poll::Ready)
+    }
+
     fn close(self, end: SessionEnd) {
         // A library that misses `FAILED_OVER` keeps its long timeout on later connections.
         let was_notified = self.slot.hold_notified.get();
@@ -219,6 +240,8 @@ impl Session {
             return;
         }
         match end {
+            // Closing with an unread request causes a reset, which could overtake the notification.
+            SessionEnd::UpstreamClosed if was_notified => self.close_with_errors(String::new()),
             SessionEnd::Complete
             | SessionEnd::ClientGone
             | SessionEnd::UpstreamClosed
@@ -419,6 +442,18 @@ struct ClientSlot {
     poolable_sends: Cell<u8>,
     /// What this session counts towards the worker's budget for buffers.
     buffered_bytes: Cell<usize>,
+    held_request: Cell<Option<HeldRequest>>,
+}
+
+/// A request that has waited for a master, and has only the rest of `--hold-timeout` to wait for
+/// replicas (`--sync-replicas`).
+#[derive(Clone, Copy)]
+struct HeldRequest {
+    deadline: Time,
+    /// How many requests of the session were answered before this one.
+    answered_before: u64,
+    /// The task that a timer wakes at the deadline, or [`NO_TASK_ID`].
+    timer_task_id: u32,
 }
 
 impl ClientSlot {
@@ -562,6 +597,25 @@ impl ClientHold {
         let elapsed = self.since.map_or(Duration::ZERO, |since| since.elapsed());
         let rest = settings.hold_timeout.saturating_sub(elapsed).max(MIN_PREPARE_TIMEOUT);
         settings.timers.setup_timeout.unwrap_or(rest)
+    }
+
+    /// Called when the client has got its master. Makes the wait so far count towards the time for
+    /// which its write may wait for replicas. `has_request` is set if a request was already read.
+    fn limit_confirmation(&self, session: &Session, has_request: bool) {
+        let shared = &session.worker().shared;
+        let Some(since) = self.since.filter(|_| shared.routes.stamp().syncs_replicas()) else {
+            return;
+        };
+        if has_request || self.expects_reply || matches!(socket::peek_now(&session.client), Ok(1..))
+        {
+            let timeout = shared.settings.hold_timeout;
+            let rest = timeout.saturating_sub(since.elapsed()).max(MIN_PREPARE_TIMEOUT);
+            session.slot.held_request.set(Some(HeldRequest {
+                deadline: session.worker().now() + rest,
+                answered_before: session.state.answered(),
+                timer_task_id: NO_TASK_ID,
+            }));
+        }
     }
 
     /// Runs `future`, which gets a master for the client. Meanwhile the client appears in lists.

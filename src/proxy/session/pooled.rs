@@ -29,7 +29,7 @@ use super::{
 };
 use crate::clients::DedicatedReason;
 use crate::commands::PoolableKind;
-use crate::protocol::{CloseReason, SetupRequests, split_requests};
+use crate::protocol::{CloseReason, OWN_REPLY, SetupRequests, split_requests};
 use crate::sync_replicas::MarkerWait;
 use crate::upstream::{PoolHandle, PooledClient, Upstream, UpstreamError};
 use crate::{commands, socket};
@@ -72,7 +72,6 @@ impl PooledTask {
         pool_handle: PoolHandle,
         force_read: bool,
     ) -> PooledTask {
-        waiting.session.slot.set_buffered_bytes(0);
         PooledTask(Rc::new(PooledSessionCell(RefCell::new(Some(PooledSession {
             // Redis has already served a session that has a login, database or protocol version.
             // The pooled connections repeat these settings when they are opened, which shows
@@ -102,12 +101,13 @@ impl Future for PooledTask {
         let mut cell = self.0.0.borrow_mut();
         let Some(pooled) = cell.as_mut() else { return Poll::Ready(()) };
         let end = pooled.poll_session(cx, &self.0);
-        pooled.session.report_to_worker(None);
+        let end = pooled.session.unless_overdue(end);
+        pooled.report_to_worker();
         let end = ready!(end);
         let pooled = cell.take();
         drop(cell);
         if let Some(pooled) = pooled {
-            pooled.finish(end);
+            pooled.finish(end, &self.0);
         }
         Poll::Ready(())
     }
@@ -161,7 +161,8 @@ enum ChunkState {
     Sent,
     /// All replies have arrived, and wait to be delivered.
     Answered,
-    /// The replies exceed [`MAX_POOLED_REPLY_BYTES`], and the rest of them was dropped.
+    /// The replies exceed [`MAX_POOLED_REPLY_BYTES`] or a limit of Redis, and the rest of them was
+    /// dropped.
     TooLarge,
     /// The session has to leave the pool, which its task does when it runs next.
     Ended(SessionEnd),
@@ -203,6 +204,14 @@ impl PooledSession {
                 }
             }
         }
+    }
+
+    /// Also counts the buffers towards the worker's budget, beyond what an idle session keeps.
+    #[inline]
+    fn report_to_worker(&mut self) {
+        let allocated = self.input.capacity() + self.replies.capacity();
+        self.session.slot.set_buffered_bytes(allocated.saturating_sub(2 * IDLE_BUFFER_CAPACITY));
+        self.session.report_to_worker(None);
     }
 
     /// Receives once from the client. Pending if it has sent nothing, or if enough input is
@@ -322,6 +331,11 @@ impl PooledSession {
             return None;
         }
         let sent = match decision.rewrite {
+            Some(rewrite) if rewrite.is_answered_by_proxy() => {
+                self.replies.extend_from_slice(OWN_REPLY);
+                self.set_state_and_wake(ChunkState::Answered);
+                return None;
+            }
             // The whole chunk is replaced by a request of the proxy.
             Some(rewrite) if rewrite.remove == chunk.len() => rewrite.insert,
             None if decision.released == chunk.len() => chunk,
@@ -347,8 +361,8 @@ impl PooledSession {
     /// Whether this many more bytes of replies may be buffered. Only reads are limited, because
     /// only they can be repeated on a dedicated connection.
     fn accept_reply_bytes(&mut self, bytes: usize) -> bool {
-        let fits =
-            self.kind != PoolableKind::Read || self.replies.len() + bytes <= MAX_POOLED_REPLY_BYTES;
+        let limit = MAX_POOLED_REPLY_BYTES.min(self.session.worker().max_read_len());
+        let fits = self.kind != PoolableKind::Read || self.replies.len() + bytes <= limit;
         if !fits {
             self.set_state_and_wake(ChunkState::TooLarge);
         }
@@ -397,7 +411,7 @@ impl PooledSession {
             return false;
         };
         let delivery = self.deliver_when_confirmed(&permit);
-        self.session.report_to_worker(None);
+        self.report_to_worker();
         match delivery {
             Poll::Ready(Some(end)) => self.chunk_state = ChunkState::Ended(end),
             Poll::Ready(None) => {}
@@ -524,8 +538,9 @@ impl PooledSession {
         }
     }
 
-    fn finish(mut self, end: SessionEnd) {
+    fn finish(mut self, end: SessionEnd, client: &Rc<PooledSessionCell>) {
         self.session.slot.unregister_task();
+        self.session.slot.intake.upstream.clear_names(self.generation, client);
         let has_dedicated = self.session.slot.has_dedicated();
         let needs_dedicated = match end {
             SessionEnd::Reconnect(ReconnectReason::SwitchUpstream(reason)) => {
@@ -638,7 +653,7 @@ impl AttachedSession for PooledSession {
     }
 
     fn start_marker_wait(&mut self, now: Time) {
-        self.marker_wait = Some(self.session.worker().new_marker_wait(now, self.replies.len()));
+        self.marker_wait = Some(self.session.worker().new_marker_wait(now));
     }
 
     fn release_replies(&mut self, permit: &ForwardPermit) -> Result<(), SessionEnd> {
@@ -721,9 +736,18 @@ impl PooledClient for PooledSessionCell {
     }
 
     fn handle_connection_lost(&self, was_sent: bool) {
-        let chunk_state =
-            if was_sent { ChunkState::Ended(SessionEnd::UpstreamClosed) } else { ChunkState::Idle };
-        self.with_session(|pooled| pooled.set_state_and_wake(chunk_state));
+        self.with_session(|pooled| {
+            // Redis closes a connection whose replies together exceed `client-output-buffer-limit`.
+            // Reads are repeated on dedicated connections, where the limit applies to each client.
+            let may_repeat = pooled.kind == PoolableKind::Read
+                && pooled.session.worker().shared.routes.stamp().generation() == pooled.generation
+                && pooled.session.unanswered_end().is_none();
+            pooled.set_state_and_wake(match () {
+                () if !was_sent => ChunkState::Idle,
+                () if may_repeat => ChunkState::TooLarge,
+                () => ChunkState::Ended(SessionEnd::UpstreamClosed),
+            });
+        });
     }
 
     fn handle_connect_error(&self, error: UpstreamError) {

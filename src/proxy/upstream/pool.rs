@@ -34,9 +34,9 @@ use crate::socket;
 const MAX_POOLED_CONNECTIONS: usize = 128;
 /// Pause before the next attempt to connect, while the master is too busy for new connections.
 const POOL_RETRY_INTERVAL: Duration = Duration::from_millis(100);
-/// Finds out whether a new connection may be used without a login. PING would not do, because Redis
-/// refuses it while it cannot save its data.
-const ECHO_REQUEST: Pipeline<'_> = (b"*2\r\n$4\r\nECHO\r\n$0\r\n\r\n", 1);
+/// Finds out whether a new connection may be used without a login. Unlike PING and ECHO, HELLO
+/// needs no right.
+const HELLO_REQUEST: Pipeline<'_> = (b"*2\r\n$5\r\nHELLO\r\n$1\r\n2\r\n", 1);
 /// Tests the right to run the barrier for `WAIT`. Redis checks rights before arguments, and the
 /// invalid arguments keep the request from being replicated.
 const BARRIER_RIGHT_REQUEST: Pipeline<'_> = (b"*3\r\n$6\r\nSWAPDB\r\n$1\r\n-\r\n$1\r\n-\r\n", 1);
@@ -346,10 +346,10 @@ impl<C: PooledClient> PooledConnection<C> {
     ) -> Result<(TcpStream, bool), UpstreamError> {
         let group = &*self.group;
         let setup = match group.setup.1 {
-            // The ECHO that tests whether Redis requires a login is not needed for a group of new
+            // The HELLO that tests whether Redis requires a login is not needed for a group of new
             // clients: the replies to their own requests show that.
             _ if group.awaits_admission => RESET_REQUEST,
-            0 => ECHO_REQUEST,
+            0 => HELLO_REQUEST,
             replies => (&group.setup.0[..], replies),
         };
         let stream = master.open_with_setup(setup).await?;

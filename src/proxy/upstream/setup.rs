@@ -10,8 +10,9 @@ use hive_election::Route;
 use hive_resp::{Replies, Reply, encode_request};
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
+use tokio::task::spawn_local;
 
-use super::{PooledClient, UpstreamError, UpstreamMaster, open_connection};
+use super::{PooledClient, UpstreamError, UpstreamMaster, UpstreamState, open_connection};
 use crate::protocol::{CloseReason, SessionState, SetupRequests};
 use crate::script_cache::ScriptSha;
 use crate::socket;
@@ -281,6 +282,30 @@ struct IdleConnection {
     clear_names: SetupRequests,
 }
 
+impl IdleConnection {
+    fn was_used_by(&self, client: &Rc<impl PooledClient>) -> bool {
+        std::ptr::addr_eq(self.last_client.as_ptr(), Rc::as_ptr(client))
+    }
+}
+
+impl UpstreamState {
+    /// Removes the names of a client that leaves the pool from its last setup connection, because
+    /// `CLIENT LIST` would still show them.
+    pub(crate) fn clear_names(self: &Rc<Self>, generation: u64, client: &Rc<impl PooledClient>) {
+        let mut idle = self.setup_pool.idle.borrow_mut();
+        let index = idle.iter().position(|idle| idle.clear_names.1 > 0 && idle.was_used_by(client));
+        let Some(mut connection) = index.and_then(|index| idle.remove(index)) else { return };
+        let upstream = self.clone();
+        spawn_local(async move {
+            let (requests, replies) = std::mem::take(&mut connection.clear_names);
+            let master = upstream.master(generation);
+            if master.query(&connection.stream, (&requests, replies)).await.is_ok() {
+                upstream.setup_pool.store(connection);
+            }
+        });
+    }
+}
+
 impl Default for SetupPool {
     fn default() -> SetupPool {
         SetupPool { permits: Semaphore::new(MAX_SETUP_CONNECTIONS), idle: RefCell::default() }
@@ -298,8 +323,12 @@ impl SetupPool {
     ) {
         let last_client = Rc::downgrade(client);
         let (pool_setup, clear_names) = (state.pool_setup(), state.clear_name_requests());
+        self.store(IdleConnection { stream, generation, last_client, pool_setup, clear_names });
+    }
+
+    fn store(&self, connection: IdleConnection) {
         let mut idle = self.idle.borrow_mut();
-        idle.push_back(IdleConnection { stream, generation, last_client, pool_setup, clear_names });
+        idle.push_back(connection);
         if idle.len() > MAX_SETUP_CONNECTIONS {
             let index = find_surplus(&idle).unwrap_or_default();
             idle.remove(index);
@@ -312,9 +341,7 @@ impl SetupPool {
         generation: u64,
         client: &Rc<impl PooledClient>,
     ) -> Option<TcpStream> {
-        let is_last_client = |idle: &IdleConnection| {
-            std::ptr::addr_eq(idle.last_client.as_ptr(), Rc::as_ptr(client))
-        };
+        let is_last_client = |idle: &IdleConnection| idle.was_used_by(client);
         self.take_idle(generation, |connections| connections.iter().position(is_last_client))
             .map(|idle| idle.stream)
     }

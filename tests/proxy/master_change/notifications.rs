@@ -144,3 +144,48 @@ fn notifications_are_refused_while_the_hive_has_a_legacy_node() {
         client.call_ok(on);
     }
 }
+
+#[test]
+fn notifications_can_be_switched_off() {
+    for share in [false, true] {
+        let master = master_without_notifications(&Keyspace::default());
+        let (proxy, mut client) = proxy_with_client_using(&master, |settings| {
+            (settings.shared_pool, settings.notifications) = (share, false);
+        });
+        client.call(&["HELLO", "3"]);
+        assert!(client.call(&["CLIENT", "MAINT_NOTIFICATIONS", "ON"]).starts_with("-ERR"));
+        proxy.set_route_with_policy(Route::Hold, proxy.failover_policy());
+        client.send(&["INCR", "count"]);
+        proxy.wait_for("the request is held", |c| c.held == 1);
+        proxy.set_route_with_policy(forward_route(2, master.addr), proxy.failover_policy());
+        assert_eq!(client.reply(), "1", "shared: {share}");
+    }
+}
+
+#[test]
+fn the_reply_to_the_opt_in_keeps_its_place_in_a_pipeline() {
+    for share in [false, true] {
+        let (_masters, _proxy, mut client) = opted_in_client(share);
+        let (incr, on) = (&["INCR", "n"][..], &["CLIENT", "MAINT_NOTIFICATIONS", "ON"][..]);
+        client.send_pipeline(&[incr, on, incr, on, on, incr]);
+        assert_eq!([(); 6].map(|()| client.reply()), ["1", "OK", "2", "OK", "OK", "3"]);
+    }
+}
+
+#[test]
+fn a_hold_is_notified_to_its_end_if_the_master_closes_the_session() {
+    for moves in [false, true] {
+        let master = master_without_notifications(&Keyspace::default());
+        let (proxy, mut client) = proxy_with_client_using(&master, |settings| {
+            (settings.shared_pool, settings.move_sessions) = (false, moves);
+        });
+        client.call(&["HELLO", "3"]);
+        client.call_ok(&["CLIENT", "MAINT_NOTIFICATIONS", "ON"]);
+        proxy.set_route(held_route(1, master.addr));
+        client.send(&["INCR", "count"]);
+        assert_eq!(client.reply(), FAILING_OVER);
+        master.close_all();
+        assert_eq!(client.reply(), FAILED_OVER, "moves: {moves}");
+        client.expect_eof();
+    }
+}

@@ -22,6 +22,7 @@ use crate::support::*;
 on_every_server!(
     requests_that_end_a_connection_end_only_that_of_their_client,
     a_reused_connection_has_no_names_of_earlier_clients,
+    the_output_limit_of_redis_applies_to_each_reader_alone,
     a_script_can_be_killed,
     wait_includes_the_writes_on_pooled_connections,
     wait_includes_the_writes_on_a_closed_connection,
@@ -152,7 +153,8 @@ fn a_reused_connection_has_no_names_of_earlier_clients(binary: &Path) {
         other
     });
     drop(others);
-    proxy.wait_for("the clients have left", |c| c.clients == 0);
+    wait::until("Redis lists no client that has left", || !server.client_list().contains("theirs"));
+    proxy.settle();
     let before = accepted_connections(&server);
     let mut client = proxy.resp_client();
     client.call_ok(&["SELECT", "1"]);
@@ -162,6 +164,22 @@ fn a_reused_connection_has_no_names_of_earlier_clients(binary: &Path) {
     assert_eq!(client.call(&["EXEC"]), "[]");
     let info = client.call(&["CLIENT", "INFO"]);
     assert!(info.contains(" db=1 ") && !info.contains("theirs"), "{info}");
+}
+
+/// Redis is frozen meanwhile, so that it reads all requests at once.
+fn the_output_limit_of_redis_applies_to_each_reader_alone(binary: &Path) {
+    let server = RedisServer::master(binary);
+    let value = "x".repeat(10_000);
+    server.query(&["SET", "a", &value]);
+    server.config_set("client-output-buffer-limit", "normal 256kb 0 0");
+    let proxy = shared_proxy_for(&server);
+    let mut clients = [(); 40].map(|()| proxy.pinged_client());
+    assert_eq!(clients[0].call(&["GET", "a"]), value);
+    server.freeze();
+    clients.iter_mut().for_each(|client| client.send(&["GET", "a"]));
+    proxy.settle();
+    server.thaw();
+    clients.iter_mut().for_each(|client| assert_eq!(client.reply(), value));
 }
 
 /// While a script runs, Redis refuses almost all requests, including those with which the proxy
@@ -348,12 +366,12 @@ fn closed_connections_are_replaced_for_old_and_new_clients() {
 }
 
 #[test]
-fn a_broken_connection_ends_only_sessions_that_wait_for_replies() {
-    let master = FakeMaster::never_answering("GET");
+fn a_broken_connection_ends_only_sessions_that_wait_for_replies_to_writes() {
+    let master = FakeMaster::never_answering("INCR");
     let (proxy, mut idle) = proxy_with_client_using(&master, enable_sharing);
     let mut waiting_client = proxy.pinged_client();
-    waiting_client.send(&["GET", "a"]);
-    master.await_request("GET a");
+    waiting_client.send(&["INCR", "a"]);
+    master.await_request("INCR a");
     master.close_all();
     waiting_client.expect_closed();
     assert_eq!(idle.call(&["PING"]), "PONG");

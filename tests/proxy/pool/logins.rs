@@ -19,6 +19,7 @@ on_every_server!(
     what_libraries_send_at_connect_does_not_prevent_sharing,
     a_refused_login_behind_other_requests_is_answered,
     a_refused_login_gives_no_rights,
+    a_user_needs_no_rights_beyond_its_own_requests,
     a_long_request_without_a_login_ends_only_its_own_client,
     a_new_password_applies_only_to_new_logins,
     a_client_with_an_old_password_gets_its_own_connection,
@@ -106,6 +107,31 @@ fn what_libraries_send_at_connect_does_not_prevent_sharing(binary: &Path) {
         assert_eq!(dedicated_count(&proxy), 1);
         drop(client);
         proxy.wait_for("the client has left", |c| c.clients == 0);
+    }
+}
+
+/// The one exception is the barrier for WAIT, without which a user's writes cannot be shared.
+fn a_user_needs_no_rights_beyond_its_own_requests(binary: &Path) {
+    let servers = [(); 2].map(|()| RedisServer::master(binary));
+    for server in &servers {
+        server.query(&["ACL", "SETUSER", "app", "on", ">secret", "~*", "+get", "+set"]);
+    }
+    for shares in [false, true] {
+        let proxy = TestProxy::forwarding_with(servers[0].socket_addr(), |settings| {
+            settings.shared_pool = shares;
+        });
+        let mut client = proxy.resp_client();
+        client.call(&["HELLO", "3", "AUTH", "app", "secret", "SETNAME", "cart"]);
+        client.call_ok(&["CLIENT", "MAINT_NOTIFICATIONS", "ON"]);
+        client.call_ok(&["SET", "a", "1"]);
+        proxy.switch_to(2, servers[1].socket_addr());
+        client.call_ok(&["SET", "a", "2"]);
+        assert!(servers[1].client_list().contains(" name=cart "), "shared: {shares}");
+        for server in &servers {
+            let log = direct_client(server).call(&["ACL", "LOG"]);
+            let allowed = if shares { log.matches("object swapdb").count() } else { 0 };
+            assert_eq!(log.matches("object ").count(), allowed, "{log}");
+        }
     }
 }
 

@@ -57,6 +57,9 @@ impl TrackedClient {
             while let Some(rewrite) = decision.rewrite {
                 self.harness.pending_requests.drain(..rewrite.remove);
                 self.harness.to_master.extend_from_slice(rewrite.insert);
+                if rewrite.is_answered_by_proxy() {
+                    self.harness.master_sends(hive_proxy::protocol::OWN_REPLY);
+                }
                 decision = self.harness.client_sends(b"");
             }
             assert_eq!(decision.cut, None);

@@ -132,10 +132,7 @@ fn the_master_is_not_asked_for_notifications() {
     for value in ["ON moving-endpoint-type internal-fqdn", "off"] {
         let notifications_request = encode_command(&format!("CLIENT MAINT_NOTIFICATIONS {value}"));
         let rewrite = session.client_sends(&notifications_request).rewrite;
-        assert_eq!(
-            describe_rewrite(rewrite),
-            Some((notifications_request.len(), "CLIENT REPLY ON".into()))
-        );
+        assert_eq!(describe_rewrite(rewrite), Some((notifications_request.len(), String::new())));
         let refused = rewrite.map(|rewrite| session.state.refuse_notifications(rewrite));
         assert_eq!(
             describe_rewrite(refused),

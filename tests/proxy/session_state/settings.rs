@@ -75,16 +75,16 @@ fn the_options_of_hello_are_settings() {
     session.round_trip("HELLO", HELLO_3);
     assert_eq!(
         session.replayed_commands(),
-        ["AUTH default secret", "HELLO 3", "CLIENT SETNAME me"]
+        ["AUTH default secret", "HELLO 3", "HELLO 3 SETNAME me"]
     );
     session.round_trip("HELLO 2 SETNAME other", HELLO_2);
-    assert_eq!(session.replayed_commands(), ["AUTH default secret", "CLIENT SETNAME other"]);
+    assert_eq!(session.replayed_commands(), ["AUTH default secret", "HELLO 2 SETNAME other"]);
     session.round_trip(
         "HELLO 9 AUTH user pass SETNAME x",
         "-NOPROTO unsupported protocol version\r\n",
     );
     session.round_trip("HELLO 3 SETNAME", "-ERR Syntax error in HELLO option 'setname'\r\n");
-    assert_eq!(session.replayed_commands(), ["AUTH default secret", "CLIENT SETNAME other"]);
+    assert_eq!(session.replayed_commands(), ["AUTH default secret", "HELLO 2 SETNAME other"]);
     session.assert_movable();
 }
 

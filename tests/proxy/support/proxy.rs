@@ -307,6 +307,8 @@ pub struct ChildProxy {
 /// Makes [`run_child_proxy`] start a proxy. With the value `true` that proxy has one worker and no
 /// pool.
 const CHILD_VARIABLE: &str = "HIVE_TEST_CHILD_PROXY";
+/// Makes the proxy of [`run_child_proxy`] use the pool in any case.
+const SHARING_VARIABLE: &str = "HIVE_TEST_CHILD_SHARES";
 /// The limit of [`ChildProxy::with_few_files`].
 pub const FEW_FILES: usize = 64;
 
@@ -330,6 +332,19 @@ impl ChildProxy {
     pub fn with_few_files(is_simple: bool) -> ChildProxy {
         let script = format!("ulimit -n {FEW_FILES}; exec \"$0\" \"$@\"");
         ChildProxy::start(Command::new("sh").args(["-c", &script]), is_simple)
+    }
+
+    /// Starts a proxy with one worker and a pool.
+    pub fn sharing() -> ChildProxy {
+        ChildProxy::start(Command::new("env").env(SHARING_VARIABLE, "1"), true)
+    }
+
+    /// The memory that the child has allocated and touched, in MiB.
+    pub fn resident_mib(&self) -> u64 {
+        let status =
+            std::fs::read_to_string(format!("/proc/{}/status", self.process.id())).unwrap();
+        let line = status.lines().find(|line| line.starts_with("RssAnon:")).unwrap();
+        line.split_whitespace().nth(1).unwrap().parse::<u64>().unwrap() / 1024
     }
 
     /// Lets the child execute one of the commands of [`run_child_proxy`], and returns its answer.
@@ -365,6 +380,7 @@ fn run_child_proxy() {
         if is_simple == "true" {
             (settings.threads, settings.shared_pool) = (1, false);
         }
+        settings.shared_pool |= std::env::var_os(SHARING_VARIABLE).is_some();
     });
     proxy.refresh_gate(boot_time() + HOUR);
     println!("answer={}", proxy.addr());
@@ -378,6 +394,7 @@ fn run_child_proxy() {
                 files.extend(std::iter::from_fn(|| std::fs::File::open("/dev/null").ok()));
                 answer = files.len().to_string();
             }
+            ("settle", _) => proxy.settle(),
             ("spliced-bytes", _) => answer = proxy.counters().bytes_spliced.to_string(),
             ("worker-thread", _) => answer = first_worker_thread(),
             _ => panic!("unknown command: {line}"),

@@ -269,8 +269,15 @@ fn sample_values(flag: &str) -> Vec<Value> {
         "priority" | "proxy-threads" | "max-clients" | "max-clients-per-user" => &[NUMBER_SAMPLES],
         // Paths and addresses can only be checked in the pod.
         "rescue-dir" | "standby-of" | "standby-password-file" | "standby-ca-file" => &[],
-        "splice" | "pool-mode" | "move-sessions" | "sync-mode" | "sync-reads" | "log-format"
-        | "log-level" | "bind" => &[KEYWORD_SAMPLES],
+        "splice"
+        | "pool-mode"
+        | "move-sessions"
+        | "sync-mode"
+        | "sync-reads"
+        | "log-format"
+        | "log-level"
+        | "bind"
+        | "maint-notifications" => &[KEYWORD_SAMPLES],
         _ => &[DURATION_SAMPLES],
     };
     let texts = lists.concat().into_iter().map(Value::from);
