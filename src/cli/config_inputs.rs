@@ -40,6 +40,10 @@ pub(super) fn for_run(flags: &Flags, matches: &ArgMatches, cli: &Command) -> Out
         host_name: std::fs::read_to_string("/proc/sys/kernel/hostname").ok(),
         password,
         password_file: password_file.map(|result| result.and_then(first_password)),
+        users_file: flag_path(&flags.users_file).map(|path| {
+            let file = hive_redis::UsersFile::read(&path, flags.redis_username.as_deref());
+            file.map(|file| file.errors)
+        }),
         odd: [warnings, common.odd].concat(),
         redis_tls: tls_problems(flags),
         secret: read_given_secret("HIVE_SECRET", &flags.secret_file),

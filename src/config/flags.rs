@@ -71,6 +71,11 @@ pub struct Flags {
     #[arg(long, env = "HIVE_REDIS_PASSWORD_FILE", value_name = "FILE")]
     pub redis_password_file: Option<String>,
 
+    /// File with the users of applications, as lines `user NAME on password-file=PATH RULES`. The
+    /// local Redis gets these users, and loses others. Changes are noticed at run time
+    #[arg(long, env = "HIVE_USERS_FILE", value_name = "FILE")]
+    pub users_file: Option<String>,
+
     /// Use TLS for all Redis servers, also for replication: the port in --redis is their tls-port
     #[arg(long, env = "HIVE_REDIS_TLS", value_name = "true|false")]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
@@ -403,6 +408,8 @@ pub struct Outside {
     pub password: Option<Result<SecretString, SecretsError>>,
     /// The first line of `--redis-password-file`, or why it could not be read.
     pub password_file: Option<Result<SecretString, String>>,
+    /// The errors in the lines of `--users-file`, or why it could not be read.
+    pub users_file: Option<Result<Vec<String>, String>>,
     /// Warnings about passwords and variables, as sentences.
     pub odd: Vec<String>,
     /// Errors in the files for TLS to Redis: the flag and the problem.

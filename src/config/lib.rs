@@ -82,6 +82,8 @@ pub struct Config {
     /// The file from which the password is read again when it changes; `None` if the password came
     /// from a variable.
     pub redis_password_file: Option<PathBuf>,
+    /// The file with the users of the local Redis; `None`: the node leaves the users alone.
+    pub users_file: Option<PathBuf>,
     /// The files for TLS to Redis; `None` for connections without TLS.
     pub redis_tls: Option<TlsFiles>,
     /// The secrets that other nodes and HTTP clients must present; empty if none is required.
@@ -171,6 +173,7 @@ impl Config {
             redis_password: parse_redis_password(&mut reader, outside),
             redis_password_file: reader
                 .file("--redis-password-file", flags.redis_password_file.as_ref()),
+            users_file: parse_users_file(&mut reader, flags, outside),
             redis_tls: parse_redis_tls(&mut reader, flags, outside),
             secrets: shared::parse_secrets(
                 &mut reader,
@@ -409,6 +412,22 @@ fn parse_redis_password(reader: &mut FlagReader<'_>, outside: &Outside) -> Optio
         (Some(Ok(password)), None) | (None, Some(Ok(password))) => Some(password.clone()),
         (None, None) => None,
     }
+}
+
+/// A bad line is only a warning, because a typo must not keep a node with data from starting.
+fn parse_users_file(
+    reader: &mut FlagReader<'_>,
+    flags: &Flags,
+    outside: &Outside,
+) -> Option<PathBuf> {
+    match &outside.users_file {
+        Some(Ok(errors)) => {
+            reader.warnings.extend(errors.iter().map(|error| format!("--users-file: {error}")));
+        }
+        Some(Err(reason)) => reader.add_error("--users-file", reason.clone()),
+        None => {}
+    }
+    reader.file("--users-file", flags.users_file.as_ref())
 }
 
 fn parse_redis_tls(

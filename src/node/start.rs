@@ -317,6 +317,7 @@ fn redis_settings(config: &Config, me: NodeId) -> anyhow::Result<RedisSettings> 
     Ok(RedisSettings {
         local: (!config.witness).then(|| redis.into()),
         access: redis_access(config)?,
+        users_file: config.users_file.clone(),
         redis_timeout: config.timing.redis_timeout,
         election_timeout: config.timing.election_timeout,
         heartbeat: config.timing.heartbeat,

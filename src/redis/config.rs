@@ -20,6 +20,8 @@ pub struct RedisSettings {
     pub local: Option<Endpoint>,
     /// Credentials and TLS for all Redis servers of the hive.
     pub access: RedisAccess,
+    /// `--users-file`: the users of the local Redis.
+    pub users_file: Option<std::path::PathBuf>,
     /// `--redis-timeout`. A warning is reported if Redis can stay silent for longer while it runs a
     /// script.
     pub redis_timeout: Duration,

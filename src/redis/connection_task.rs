@@ -35,6 +35,7 @@ use crate::settings::copy_to_replicas::{SettingsSync, SharedSuccessors};
 use crate::settings::credential_rotation::CredentialRotation;
 use crate::settings::election_metadata::MetadataStore;
 use crate::settings::from_election::PendingSettings;
+use crate::settings::users::UserSync;
 use crate::skipped_writes::SkipSupervisor;
 use crate::task_context::{
     OrderDeadline, PendingOrder, ServeStaleState, TaskContext, TaskTarget, WaitInterrupted,
@@ -72,6 +73,7 @@ pub(crate) struct ConnectionTask {
     pending_settings: PendingSettings,
     metadata: MetadataStore,
     credential_rotation: CredentialRotation,
+    users: Option<UserSync>,
     settings_sync: SettingsSync,
     resync: ResyncSupervisor,
     pub skips: SkipSupervisor,
@@ -92,6 +94,7 @@ impl ConnectionTask {
         context: TaskContext,
         rescue_dir: Option<RescueDirectory>,
         successors: SharedSuccessors,
+        users: Option<UserSync>,
     ) -> ConnectionTask {
         ConnectionTask {
             context,
@@ -107,6 +110,7 @@ impl ConnectionTask {
             pending_settings: PendingSettings::default(),
             metadata: MetadataStore::default(),
             credential_rotation: CredentialRotation::default(),
+            users,
             settings_sync: SettingsSync::new(successors),
             resync: ResyncSupervisor::default(),
             skips: SkipSupervisor::default(),
@@ -270,6 +274,11 @@ impl ConnectionTask {
         if !self.record_info(&info, queried_at).await {
             return Duration::ZERO;
         }
+        if let Some(users) = &mut self.users
+            && !users.advance(&mut self.context, info.replication.run_id).await
+        {
+            return Duration::ZERO;
+        }
         self.context.report_state(RedisState::Up(info.replication)).await;
         self.context.next_report_at = queried_at + self.context.heartbeat;
         let delay = self.run_orders().await;
@@ -408,6 +417,7 @@ impl ConnectionTask {
                 .chain(self.resync.problem.clone())
                 .chain(self.skips.problem.clone())
                 .chain(self.credential_rotation.problems())
+                .chain(self.users.as_ref().and_then(UserSync::problem))
                 .chain(self.settings_sync.problems());
             self.context.registry.set_problems(problems.collect());
         }
@@ -855,7 +865,7 @@ mod tests {
         let (heartbeat, target) = (Duration::from_millis(200), TaskTarget::Watched(addr));
         let (registry, _) = StatusRegistry::new();
         let context = TaskContext::new(connector, heartbeat, target, registry, inputs, commands);
-        tokio::spawn(ConnectionTask::new(context, None, SharedSuccessors::default()).run());
+        tokio::spawn(ConnectionTask::new(context, None, SharedSuccessors::default(), None).run());
         let pending =
             PendingOrder { id: 1, run_id: HexId([0x11; 20]), order: RedisOrder::Detach, deadline };
         assert!(command_tx.send(TaskCommand::Order(pending)).is_ok());

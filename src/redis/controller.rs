@@ -21,6 +21,7 @@ use crate::markers::{MarkerPublisher, run_marker_reader};
 use crate::probe::{OwnAddressProber, RedisProber};
 use crate::rdb::{RescueDirectory, Rescuer};
 use crate::settings::copy_to_replicas::SharedSuccessors;
+use crate::settings::users::UserSync;
 use crate::sidecar_liveness::SidecarChecker;
 use crate::task_context::{
     Fence, OrderDeadline, PendingOrder, TaskCommand, TaskContext, TaskTarget,
@@ -282,7 +283,10 @@ impl RedisController {
         let mut context =
             TaskContext::new(connector, heartbeat, target, registry, inputs, commands);
         context.volume = self.volume.clone().filter(|_| context.is_local());
-        let task = ConnectionTask::new(context, self.rescue_dir.clone(), self.successors.clone());
+        let users_file = self.settings.users_file.clone().filter(|_| context.is_local());
+        let users = users_file.map(|path| UserSync::start(path, self.settings.access.username()));
+        let task =
+            ConnectionTask::new(context, self.rescue_dir.clone(), self.successors.clone(), users);
         if self.settings.sync_replicas && matches!(target, TaskTarget::Local { .. }) {
             let (registry, inputs) = (self.registry.clone(), self.inputs.clone());
             let connector = self.settings.connector(endpoint, "marker-");

@@ -40,6 +40,9 @@ pub struct LocalRedisStatus {
     /// Why other nodes cannot use this Redis, according to the latest test at the address that they
     /// use.
     pub unreachable_problem: Option<Problem>,
+    /// Why this Redis has never had all users of `--users-file`. The next test of its address makes
+    /// this the `unreachable_problem`.
+    pub users_problem: Option<Problem>,
     /// Redis saves its data to disk (`save` or `appendonly`).
     pub persistent: bool,
     /// `busy-reply-threshold` (`lua-time-limit` before 7.0).
@@ -63,9 +66,10 @@ pub struct LocalRedisStatus {
 }
 
 impl LocalRedisStatus {
-    /// Whether this Redis denies replicas a command that they need for a sync.
+    /// Whether this Redis denies replicas a command that they need for a sync, or lacks users.
     pub fn refuses_replicas(&self) -> bool {
-        self.unreachable_problem.as_ref().is_some_and(|problem| problem.code == Code::CopyRights)
+        let code = self.unreachable_problem.as_ref().map(|problem| problem.code);
+        matches!(code, Some(Code::CopyRights | Code::UsersMissing))
     }
 }
 
@@ -188,6 +192,7 @@ impl StatusRegistry {
             status.rescue_files.clone_from(&old.rescue_files);
             status.volume.clone_from(&old.volume);
             status.unreachable_problem.clone_from(&old.unreachable_problem);
+            status.users_problem.clone_from(&old.users_problem);
             (status.client_counts, status.master_client_counts) =
                 (old.client_counts, old.master_client_counts);
         }
@@ -238,6 +243,14 @@ impl StatusRegistry {
             status.unreachable_problem = problem;
             changed
         });
+    }
+
+    pub fn users_problem(&self) -> Option<Problem> {
+        self.status.borrow().users_problem.clone()
+    }
+
+    pub fn set_users_problem(&self, problem: Option<Problem>) {
+        self.status.send_modify(|status| status.users_problem = problem);
     }
 
     /// Sets the current problems, and logs the new ones.

@@ -50,6 +50,7 @@ pub use probe::{
     check_own_address, query_local_redis, refused_replication_commands, replication_rights_problem,
 };
 pub use settings::checks::{REQUIRED_SETTINGS, inspected_settings, setting_warnings};
+pub use settings::users::UsersFile;
 pub use settings::{RedisConfigValues, read_settings};
 pub use timing::{FILE_FINISH_TIMEOUT, MIN_RESYNC_BACKOFF};
 pub use volume::{AOF_SETTINGS, VolumeReport, examine_volume};

@@ -157,12 +157,14 @@ impl OwnAddressProber {
         let rights = self.check_rights_if_due(&result).await;
         let OwnAddressProbe { state, problem } =
             diagnose_own_address(local, &external, result).await;
-        self.registry.set_unreachable_problem(
-            problem.or_else(|| replication_rights_problem(&addr, &rights.as_ref()?.refused)),
-        );
+        // A Redis that lacks users is as unfit to be the master as one that refuses replicas.
+        let users_problem = self.registry.users_problem();
+        let has_users = users_problem.is_none();
+        let rights_problem = || replication_rights_problem(&addr, &rights.as_ref()?.refused);
+        self.registry.set_unreachable_problem(problem.or(users_problem).or_else(rights_problem));
         // Sending only fails while the node is stopping.
         if let Some(RightsCheck { run_id, refused, .. }) = rights {
-            let allowed = refused.is_empty();
+            let allowed = refused.is_empty() && has_users;
             let _ = self.inputs.send(Input::ReplicationAccess { run_id, allowed }).await;
         }
         let _ = self.inputs.send(Input::ProbeResult { addr, state }).await;

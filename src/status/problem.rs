@@ -417,6 +417,11 @@ problems! {
         means "if this Redis is the master, its replicas receive no data. While another node can take its place, this node is not ready and does not become master"
         advice "run `ACL SETUSER USER +psync +sync +replconf` on that Redis, and write the same into its ACL file; remove `rename-command` for these commands"
         see "reference/redis.md#the-redis-user-of-the-hive";
+    UsersMissing "users-missing" Risk
+        says "this Redis lacks users, because --users-file has an error: {}"
+        means "this Redis is new, and has only the users of the good lines. While another node can take its place, this node is not ready and does not become master"
+        advice "correct that line, or the value `users` or the Secret that it comes from"
+        see "connect/users.md#if-a-rule-is-wrong";
     RedisSilent "redis-silent" Risk
         says "the Redis of {} does not answer"
         means "Redis hangs, is stopped, or cannot be used. A master is replaced after `--redis-timeout`, unless it is busy with a script"
@@ -549,6 +554,11 @@ problems! {
         means "after a change of the master these users cannot log in, can log in again, or have other rights. redis-hive does not copy users, because users that were removed on purpose could return"
         advice "run the same `ACL SETUSER` or `ACL DELUSER` on every Redis, and change its ACL file"
         see "reference/redis.md#settings-made-at-run-time";
+    UsersFile "users-file" Notice
+        says "--users-file: {}; the previous users stay in force"
+        means "the file or a password file has an error, so no user was added, changed or removed"
+        advice "correct that line, or the value `users` or the Secret that it comes from, before a pod is replaced"
+        see "connect/users.md#if-a-rule-is-wrong";
     MasterAuth "master-auth" Notice
         says "Redis refused CONFIG SET masterauth: it cannot replicate from a master with a password"
         means "this Redis cannot log in to a master, so it receives no copy. The node tries again every minute"

@@ -1,7 +1,7 @@
 //! Hives whose Redis servers require a login, and a change of the password at run time.
 
 use hive_status::problem::Code;
-use hive_test_support::client::Auth;
+use hive_test_support::client::{Auth, connect};
 use hive_test_support::files::SecretMount;
 use hive_test_support::keys::{assert_all_have_keys, put_with_retry};
 use hive_test_support::markdown::documented_acl_rules;
@@ -15,7 +15,7 @@ use crate::helpers::checks::{
 };
 use crate::helpers::hive::Hive;
 use crate::helpers::problems::wait_for_problem;
-use crate::helpers::servers::{config_get, query_redis};
+use crate::helpers::servers::{config_get, query, query_redis};
 use crate::helpers::switchover::switch_over;
 
 /// Three nodes that log in as an ACL user with exactly the rules of `docs/reference/redis.md`.
@@ -86,5 +86,33 @@ fn a_password_is_changed_while_clients_write() {
     for host in 1..=3 {
         let log = hive.sidecar_log(host);
         assert!(!log.contains("old-password") && !log.contains("new-password"), "node {host}");
+    }
+}
+
+#[test]
+fn users_of_a_file_exist_on_every_master_and_on_a_restarted_redis() {
+    let shop = "user shop on password-file=shop ~* +@all\n";
+    let mount = SecretMount::new(&[("users.acl", shop), ("shop", "sesame")]);
+    let flag = format!("--users-file={}", mount.path("users.acl").display());
+    let Some(mut hive) = Hive::with_flags(2, &[&flag]) else { return };
+    let shop = Auth::User { name: "shop".into(), password: "sesame".into() };
+    let before = hive.wait_until_stable();
+    let follower = hive.follower(before);
+    assert!(connect(hive.write_addr(follower), &shop).is_ok(), "the first master has the user");
+    hive.kill(follower, NodePart::Redis);
+    hive.restart(follower, NodePart::Redis);
+    let before = hive.wait_until_stable();
+    switch_over(&mut hive, before);
+    assert!(connect(hive.write_addr(follower), &shop).is_ok(), "the new master has the user");
+
+    mount.swap(&[("users.acl", "user shop on +gte\n")]);
+    wait_for_problem(&hive, follower, Code::UsersFile, "line 1");
+    let mut client = connect(hive.write_addr(follower), &shop).expect("the user is unchanged");
+    mount.swap(&[("users.acl", "")]);
+    wait::until("the client is disconnected", || query::<()>(&mut client, "PING").is_err());
+    for host in 1..=2 {
+        wait::until("the user is removed", || {
+            query_redis::<Vec<String>>(&hive, host, "ACL USERS") == ["default"]
+        });
     }
 }

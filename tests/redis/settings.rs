@@ -1,5 +1,7 @@
 //! The settings of a Redis that the driver checks, corrects, or sets for the election.
 
+mod users;
+
 use std::time::Duration;
 
 use hive_election::{HexId, RedisOrder, RedisState, Target};

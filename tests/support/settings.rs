@@ -86,6 +86,7 @@ pub fn redis_settings(addr: RedisAddr) -> RedisSettings {
     RedisSettings {
         local: Some(Endpoint::from(addr)),
         access: RedisAccess::none(),
+        users_file: None,
         redis_timeout: Duration::from_secs(7),
         election_timeout: TIMEOUT,
         heartbeat: Duration::from_millis(200),

@@ -683,6 +683,10 @@ async fn read_users(connection: &RedisConnection, query: UserQuery) -> Option<Ac
 fn parse_acl_line(line: &str) -> Option<(String, Option<u64>)> {
     let mut tokens = line.split(' ').skip(1);
     let name = tokens.next()?.to_owned();
+    // This user has another password in each pod.
+    if name == super::users::EXPORTER_USER {
+        return Some((name, Some(0)));
+    }
     // Redis lists passwords in the order in which they were set, which must not count as a
     // difference.
     let (mut passwords, rules): (Vec<&str>, Vec<&str>) =

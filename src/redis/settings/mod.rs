@@ -6,6 +6,7 @@ pub(crate) mod copy_to_replicas;
 pub(crate) mod credential_rotation;
 pub(crate) mod election_metadata;
 pub(crate) mod from_election;
+pub(crate) mod users;
 
 use std::collections::BTreeMap;
 

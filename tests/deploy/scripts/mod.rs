@@ -9,6 +9,7 @@ mod secret_rotation;
 mod start_redis;
 mod stop_order;
 mod to_statefulset;
+mod users;
 
 use std::path::Path;
 

@@ -148,7 +148,6 @@ fn the_password_is_rotated_as_documented() {
         }
         // Applications use the whole file as their password, so it must have no line end.
         assert_eq!(shell.mounted_secret("redis-password"), NEW_SECRET, "TLS {tls}");
-        assert!(shell.mounted_secret("exporter-passwords.json").contains(NEW_SECRET), "TLS {tls}");
         assert_eq!(shell.mounted_secret("view-secret"), OLD_SECRET, "other keys stay");
     }
 }

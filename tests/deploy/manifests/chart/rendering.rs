@@ -95,7 +95,7 @@ const VALUE_EFFECTS: &[ValueEffect] = &[
         ("Secret/redis-hive", "/stringData/hive-secret", "\"0123456789abcdef\""),
     ]),
     // The line end of a password file that was written by `echo` is removed.
-    ("{auth: {redisPassword: \"p \\r\\n\", hiveSecret: 0123456789abcdef}, exporter: {enabled: true}}", KUBE_VERSION, &[
+    ("{auth: {redisPassword: \"p \\r\\n\", hiveSecret: 0123456789abcdef}, exporter: {enabled: true, passwordsKey: exporter-passwords.json}}", KUBE_VERSION, &[
         ("Secret/redis-hive", "/stringData/redis-password", "\"p \""),
         ("Secret/redis-hive", "/stringData/exporter-passwords.json", r#""{\"redis://127.0.0.1:6379\":\"p \"}""#),
     ]),
@@ -352,7 +352,8 @@ const NOTES_CASES: &[(&str, &[&str], &[&str])] = &[
     ),
     ("{}", &["--from-file=application-password=redis-password"], &["standby"]),
     ("hive: {settings: {standby-of: 'redis://first'}}", &["import status"], &["helm test"]),
-    ("exporter: {enabled: true}", &["exporter-passwords.json=exporter-passwords"], &["WARNING"]),
+    ("exporter: {enabled: true}", &[], &["WARNING", "exporter-passwords"]),
+    ("exporter: {enabled: true, passwordsKey: own}", &["own=exporter-passwords"], &["WARNING"]),
     ("auth: {existingSecret: mine}", &["create secret generic mine"], &["WARNING"]),
     ("auth: {enabled: false}", &["WARNING: auth.enabled is false"], &["create secret"]),
     ("networkPolicy: {enabled: false}", &["WARNING: networkPolicy.enabled is false"], &[]),

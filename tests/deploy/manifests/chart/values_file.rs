@@ -185,7 +185,7 @@ const EXCLUDED_FLAGS: &[&str] = &[
     "proxy-port", "quorum", "read-port", "redis", "redis-ca", "redis-cert", "redis-key",
     "redis-memory-limit", "redis-password-file", "redis-tls", "redis-tls-server-name",
     "redis-username", "restore-from", "secret-file", "sentinel-announce", "sentinel-name", "sentinel-port",
-    "service", "sync-replicas", "view-secret-file", "witness",
+    "service", "sync-replicas", "users-file", "view-secret-file", "witness",
 ];
 
 /// `hive.settings` must have every flag except the [`EXCLUDED_FLAGS`].

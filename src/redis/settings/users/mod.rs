@@ -1,0 +1,183 @@
+//! `--users-file`: gives the local Redis the users of a file, and removes all others.
+//!
+//! Redis does not replicate users, so each node applies the file to its own Redis: before the
+//! election learns of a new Redis process, and whenever the file changes. A file with an error
+//! changes no user. Only a Redis that has no users yet gets the last good version of the file, or
+//! else the good lines, so that one typo does not lock out all applications after a restart.
+
+mod file;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use file::User;
+pub use file::UsersFile;
+use hive_election::RunId;
+use hive_status::problem::{Code, Problem};
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use crate::client::{RedisConnection, RedisReply, sanitize_text};
+use crate::task_context::TaskContext;
+use crate::timing::SETTINGS_CHECK_INTERVAL;
+
+/// The user that `start-redis.sh` creates for the exporter, with another password in each pod.
+pub(super) const EXPORTER_USER: &str = "redis-hive-exporter";
+/// Rules are tested on this user, which is switched off and deleted in the same batch.
+const TRIAL_USER: &str = "redis-hive-trial";
+
+/// The part of the local connection task that applies the file.
+pub(crate) struct UserSync {
+    file: watch::Receiver<Arc<UsersFile>>,
+    /// The newest version of the file that a Redis has accepted as a whole.
+    last_good: Option<Arc<UsersFile>>,
+    last_attempt: Option<Attempt>,
+}
+
+struct Attempt {
+    run_id: RunId,
+    file: Arc<UsersFile>,
+    at: Instant,
+    error: Option<String>,
+    /// This Redis process has never had a whole version of the file.
+    lacks_users: bool,
+}
+
+impl UserSync {
+    /// `own_user` is `--redis-username`. Must be called within a tokio runtime.
+    pub fn start(path: PathBuf, own_user: Option<&str>) -> UserSync {
+        let file = UsersFile::watch(path, own_user.map(str::to_owned));
+        UserSync { file, last_good: None, last_attempt: None }
+    }
+
+    pub fn problem(&self) -> Option<Problem> {
+        let attempt = self.last_attempt.as_ref().filter(|attempt| !attempt.lacks_users)?;
+        Some(Problem::new(Code::UsersFile, &[attempt.error.as_ref()?]))
+    }
+
+    /// Applies the file if it or the Redis process is new, and repeats a failed attempt. Returns
+    /// `false` if a new process did not reply, so that it must not get clients yet.
+    pub async fn advance(&mut self, context: &mut TaskContext, run_id: RunId) -> bool {
+        let file = self.file.borrow().clone();
+        let last = self.last_attempt.as_ref().filter(|last| last.run_id == run_id);
+        // An order goes first, because clients may be waiting for it.
+        if let Some(last) = last {
+            let is_retry_due = last.error.is_some() && last.at.elapsed() >= SETTINGS_CHECK_INTERVAL;
+            if context.pending_order.is_some() || (last.file == file && !is_retry_due) {
+                return true;
+            }
+        }
+        let Some(connection) = context.connection.clone() else { return false };
+        let access = context.connector.access.clone();
+        let fallback = last.is_none().then(|| self.last_good.as_deref().unwrap_or(&file));
+        let applying = apply(&connection, &file, fallback, access.username());
+        let Ok(Some(Some(outcome))) = context.try_query(applying).await else {
+            return last.is_some();
+        };
+        let (error, lacks_users) = match outcome {
+            Outcome::Applied => {
+                let users = file.users.len();
+                tracing::info!(event = "users_applied", users, "applied --users-file to Redis");
+                self.last_good = Some(file.clone());
+                (None, false)
+            }
+            Outcome::Unchanged(error) => (Some(error), last.is_some_and(|last| last.lacks_users)),
+            Outcome::FellBack(error) => (Some(error), self.last_good.is_none()),
+        };
+        let missing = error.as_ref().filter(|_| lacks_users);
+        context
+            .registry
+            .set_users_problem(missing.map(|it| Problem::new(Code::UsersMissing, &[it])));
+        self.last_attempt = Some(Attempt { run_id, file, at: Instant::now(), error, lacks_users });
+        true
+    }
+}
+
+/// What has become of the users of a Redis, with the first error of the file.
+enum Outcome {
+    Applied,
+    Unchanged(String),
+    FellBack(String),
+}
+
+/// Gives Redis the users of `file`. If that has an error and Redis has no users, Redis gets those
+/// users of `fallback` that it accepts. Returns `None` if Redis does not reply.
+async fn apply(
+    connection: &RedisConnection,
+    file: &UsersFile,
+    fallback: Option<&UsersFile>,
+    own_user: Option<&str>,
+) -> Option<Outcome> {
+    let mut trials: Vec<_> = file.users.iter().map(|user| set_user(TRIAL_USER, user)).collect();
+    trials.iter_mut().for_each(|trial| trial.push("off"));
+    trials.extend([vec!["ACL", "DELUSER", TRIAL_USER], vec!["ACL", "USERS"]]);
+    let replies = query_unless_busy(connection, &trials).await?;
+    let mut existing = match replies.last() {
+        Some(RedisReply::List(names)) => names.iter().map(String::as_str).collect(),
+        _ => Vec::new(),
+    };
+    existing.retain(|name| !is_reserved(name, own_user));
+    let error = file.errors.first().cloned().or_else(|| first_refusal(&file.users, &replies));
+    let source = match (&error, fallback) {
+        (None, _) => file,
+        (Some(_), Some(fallback)) if existing.is_empty() => fallback,
+        (Some(error), _) => return Some(Outcome::Unchanged(error.clone())),
+    };
+    let mut commands: Vec<_> = source.users.iter().map(|user| set_user(&user.name, user)).collect();
+    existing.retain(|name| source.users.iter().all(|user| user.name != *name));
+    commands.extend(existing.iter().map(|name| vec!["ACL", "DELUSER", name]));
+    let replies = query_unless_busy(connection, &commands).await?;
+    Some(match error {
+        Some(error) => Outcome::FellBack(error),
+        None => first_refusal(&file.users, &replies).map_or(Outcome::Applied, Outcome::Unchanged),
+    })
+}
+
+async fn query_unless_busy(
+    connection: &RedisConnection,
+    commands: &[Vec<&str>],
+) -> Option<Vec<RedisReply>> {
+    if commands.is_empty() {
+        return Some(Vec::new());
+    }
+    let replies = connection.query_all(commands).await?;
+    replies.iter().all(|reply| !matches!(reply, RedisReply::Busy(_))).then_some(replies)
+}
+
+/// Replaces all rules in one step, so the user's clients stay connected. Redis 6.2 allows all
+/// channels after `reset`, and later versions none.
+fn set_user<'a>(name: &'a str, user: &'a User) -> Vec<&'a str> {
+    let rules = user.rules.iter().map(|rule| rule.as_str());
+    ["ACL", "SETUSER", name, "reset", "resetchannels"].into_iter().chain(rules).collect()
+}
+
+/// Describes the first error among `replies`, which begin with one reply for each user. An error of
+/// Redis quotes the refused word, and anybody can read problems. So only words that are clearly no
+/// password are shown.
+fn first_refusal(users: &[User], replies: &[RedisReply]) -> Option<String> {
+    let (index, text) = replies.iter().enumerate().find_map(|(index, reply)| match reply {
+        RedisReply::Error(text) | RedisReply::Denied(text) => Some((index, text)),
+        _ => None,
+    })?;
+    let is_about_rules = !text.starts_with("NOPERM") && !text.starts_with("ERR unknown command");
+    let Some(user) = users.get(index).filter(|_| is_about_rules) else {
+        return Some(
+            "the Redis user of the hive needs +acl|setuser +acl|deluser +acl|users".into(),
+        );
+    };
+    let quoted = text.split_once("modifier '").and_then(|(_, rest)| rest.rsplit_once("': "));
+    let detail = match quoted {
+        Some((rule, reason)) if rule.starts_with(['+', '-', '~', '%', '&']) => {
+            format!("`{rule}`: {reason}")
+        }
+        Some((_, reason)) => format!("a word that may be a password: {reason}"),
+        None => "these rules".to_owned(),
+    };
+    Some(format!("line {}: user {}: Redis refuses {detail}", user.line, sanitize_text(&user.name)))
+}
+
+/// Whether the file can neither change nor remove this user. A wrong rule for `default` or for the
+/// user of the hive would cut all nodes off from their servers at once.
+fn is_reserved(name: &str, own_user: Option<&str>) -> bool {
+    ["default", EXPORTER_USER, TRIAL_USER].contains(&name) || Some(name) == own_user
+}
