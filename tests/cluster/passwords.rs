@@ -1,8 +1,11 @@
 //! Hives whose Redis servers require a login, and a change of the password at run time.
 
+use std::time::Duration;
+
 use hive_status::problem::Code;
 use hive_test_support::client::{Auth, connect};
 use hive_test_support::files::SecretMount;
+use hive_test_support::hive::http_code;
 use hive_test_support::keys::{assert_all_have_keys, put_with_retry};
 use hive_test_support::markdown::documented_acl_rules;
 use hive_test_support::wait;
@@ -108,7 +111,14 @@ fn users_of_a_file_exist_on_every_master_and_on_a_restarted_redis() {
     mount.swap(&[("users.acl", "user shop on +gte\n")]);
     wait_for_problem(&hive, follower, Code::UsersFile, "line 1");
     let mut client = connect(hive.write_addr(follower), &shop).expect("the user is unchanged");
+    // A rollout must stop at a new pod, which cannot get this user.
+    hive.kill(before.master, NodePart::Both);
+    hive.restart(before.master, NodePart::Both);
+    wait_for_problem(&hive, before.master, Code::UsersMissing, "line 1");
+    let readiness = || http_code(hive.ip(before.master), "/readyz");
+    wait::holds_for("the new pod is not ready", Duration::from_secs(2), || readiness() != 200);
     mount.swap(&[("users.acl", "")]);
+    wait::until("the new pod is ready", || readiness() == 200);
     wait::until("the client is disconnected", || query::<()>(&mut client, "PING").is_err());
     for host in 1..=2 {
         wait::until("the user is removed", || {

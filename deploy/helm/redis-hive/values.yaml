@@ -93,6 +93,10 @@ auth:
   # default user
   username: ""
 
+# -- Users of applications, by name: `shop: {rules: "~shop:* +@all -@dangerous"}`. The passwords, one per line, are in the
+# Secret `secret` (default: the name of the release's objects and `-users`) under `key` (default: the user's name)
+users: {}
+
 tls:
   # -- Redis accepts only TLS, from clients, replicas and redis-hive
   enabled: false
@@ -342,8 +346,8 @@ exporter:
     # -- When the image is pulled: `Always`, `IfNotPresent` or `Never`
     pullPolicy: IfNotPresent
   # -- Key of the Secret with the exporter's passwords: `{"redis://127.0.0.1:6379": "PASSWORD"}`, with `rediss` for
-  # TLS
-  passwordsKey: exporter-passwords.json
+  # TLS. Empty: each pod makes a user for its exporter; with an `aclfile` or a login in `extraEnv`, `exporter-passwords.json`
+  passwordsKey: ""
   # -- More environment variables of the exporter
   extraEnv: []
   # -- Requests and limits of the exporter

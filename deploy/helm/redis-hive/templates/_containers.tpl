@@ -16,7 +16,10 @@
   {{- $env = append $env (dict "name" "HIVE_REDIS_USERNAME" "value" .) }}
   {{- end }}
   {{- end }}
-  {{- with concat $env .Values.redis.extraEnv }}
+  {{- if include "redis-hive.createsExporterUser" . }}
+  {{- $env = append $env (dict "name" "REDIS_EXPORTER_LOGIN_FILE" "value" "/run/exporter/passwords.json") }}
+  {{- end }}
+  {{- with concat $env (include "redis-hive.usersEnv" . | fromYamlArray) .Values.redis.extraEnv }}
   env:
     {{- toYaml . | nindent 4 }}
   {{- end }}
@@ -60,6 +63,10 @@
       readOnly: true
     {{- end }}
     {{- include "redis-hive.tlsMount" . | nindent 4 }}
+    {{- if include "redis-hive.createsExporterUser" . }}
+    - name: exporter-login
+      mountPath: /run/exporter
+    {{- end }}
     {{- with .Values.redis.extraVolumeMounts }}
     {{- toYaml . | nindent 4 }}
     {{- end }}
@@ -143,6 +150,9 @@
     - name: HIVE_MEMBER_NAME
       value: {{ . }}$(HIVE_POD_NAME)
     {{- end }}
+    {{- with and $isData (include "redis-hive.usersEnv" .root) }}
+    {{- . | nindent 4 }}
+    {{- end }}
     {{- with $values.hive.extraEnv }}
     {{- toYaml . | nindent 4 }}
     {{- end }}
@@ -199,7 +209,7 @@
   {{- $mounts = append $mounts (dict "name" "backup" "mountPath" "/backup") }}
   {{- end }}
   {{- if $isData }}
-  {{- $mounts = concat $mounts $values.hive.extraVolumeMounts }}
+  {{- $mounts = concat $mounts (include "redis-hive.usersMounts" .root | fromYamlArray) $values.hive.extraVolumeMounts }}
   {{- end }}
   {{- with $mounts }}
   volumeMounts:
@@ -207,7 +217,7 @@
   {{- end }}
 {{- end -}}
 
-{{/* redis_exporter. Its file of passwords is JSON, so it is a key of its own. */}}
+{{/* redis_exporter. Its file of passwords is JSON, which start-redis.sh writes, or a key of the Secret holds. */}}
 {{- define "redis-hive.exporter" -}}
 - name: exporter
   {{- include "redis-hive.imageLines" (dict "image" .Values.exporter.image) | nindent 2 }}
@@ -223,7 +233,12 @@
     - name: REDIS_EXPORTER_TLS_CLIENT_KEY_FILE
       value: /etc/redis-hive-tls/tls.key
     {{- end }}
-    {{- if .Values.auth.enabled }}
+    {{- if include "redis-hive.createsExporterUser" . }}
+    - name: REDIS_USER
+      value: redis-hive-exporter
+    - name: REDIS_PASSWORD_FILE
+      value: /run/exporter/passwords.json
+    {{- else if .Values.auth.enabled }}
     - name: REDIS_PASSWORD_FILE
       value: /etc/redis-hive-secrets/exporter-passwords.json
     {{- end }}
@@ -239,7 +254,11 @@
   {{- include "redis-hive.containerSecurity" . | nindent 2 }}
   {{- if or .Values.auth.enabled .Values.tls.enabled }}
   volumeMounts:
-    {{- if .Values.auth.enabled }}
+    {{- if include "redis-hive.createsExporterUser" . }}
+    - name: exporter-login
+      mountPath: /run/exporter
+      readOnly: true
+    {{- else if .Values.auth.enabled }}
     - name: exporter-secrets
       mountPath: /etc/redis-hive-secrets
       readOnly: true

@@ -5,7 +5,8 @@
 {{- $users := dict -}}
 {{- range $name, $user := .Values.users -}}
 {{- if $user -}}
-{{- $secret := tpl (default "" $user.secret) $ | default (printf "%s-users" (include "redis-hive.fullname" $)) -}}
+{{- $secret := include "redis-hive.expandName" (dict "root" $ "place" (printf "users.%s.secret" $name) "name" $user.secret) -}}
+{{- $secret = default (printf "%s-users" (include "redis-hive.fullname" $)) $secret -}}
 {{- $_ := set $users $name (dict "rules" (regexReplaceAll `\s+` (trim $user.rules) " ") "secret" $secret "key" (default $name $user.key)) -}}
 {{- end -}}
 {{- end -}}

@@ -4,7 +4,7 @@
     "redis-password" .root.Values.auth.keys.redisPassword
     "hive-secret" .root.Values.auth.keys.hiveSecret
     "view-secret" .root.Values.auth.keys.viewSecret
-    "exporter-passwords.json" .root.Values.exporter.passwordsKey -}}
+    "exporter-passwords.json" (include "redis-hive.exporterPasswordsKey" .root) -}}
 - name: {{ .name }}
   secret:
     secretName: {{ include "redis-hive.secretName" .root | quote }}

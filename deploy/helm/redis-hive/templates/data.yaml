@@ -57,7 +57,11 @@ spec:
         {{- if $values.auth.enabled }}
         {{- include "redis-hive.secretVolume" (dict "root" . "name" "redis-secrets" "files" (list "redis-password")) | nindent 8 }}
         {{- include "redis-hive.hiveSecretVolumes" (dict "root" . "files" (list "redis-password" "hive-secret")) | nindent 8 }}
-        {{- if $values.exporter.enabled }}
+        {{- if include "redis-hive.createsExporterUser" . }}
+        - name: exporter-login
+          emptyDir:
+            medium: Memory
+        {{- else if $values.exporter.enabled }}
         {{- include "redis-hive.secretVolume" (dict "root" . "name" "exporter-secrets" "files" (list "exporter-passwords.json")) | nindent 8 }}
         {{- end }}
         {{- end }}
@@ -70,6 +74,9 @@ spec:
         {{- if or $values.backup.enabled $values.backup.restore }}
         - name: backup
           {{- toYaml $values.backup.volume | nindent 10 }}
+        {{- end }}
+        {{- with include "redis-hive.usersVolumes" . }}
+        {{- . | nindent 8 }}
         {{- end }}
         {{- with $values.extraVolumes }}
         {{- toYaml . | nindent 8 }}

@@ -10,8 +10,8 @@ type: Opaque
 stringData:
   {{ .Values.auth.keys.redisPassword | quote }}: {{ $password | quote }}
   {{ .Values.auth.keys.hiveSecret | quote }}: {{ .Values.auth.hiveSecret | quote }}
-  {{- if .Values.exporter.enabled }}
+  {{- if and .Values.exporter.enabled (include "redis-hive.exporterPasswordsKey" .) }}
   {{- $first := splitList "\n" $password | first | trimSuffix "\r" }}
-  {{ .Values.exporter.passwordsKey | quote }}: {{ dict (include "redis-hive.exporterTarget" .) $first | toRawJson | quote }}
+  {{ include "redis-hive.exporterPasswordsKey" . | quote }}: {{ dict (include "redis-hive.exporterTarget" .) $first | toRawJson | quote }}
   {{- end }}
 {{- end }}

@@ -7,6 +7,8 @@
 #                      before what follows here, so that they cannot undo it. `dir` and `logfile` have no effect
 # REDIS_PASSWORD_FILE  passwords, one a line: the first is used, all are accepted; empty: none is asked for
 # HIVE_REDIS_USERNAME  the ACL user as which hive and replicas log in, made here; empty: the default one
+# HIVE_USERS_FILE      as the sidecar has it; if it is set, the user of the hive may change users
+# REDIS_EXPORTER_LOGIN_FILE  where the password of a user for redis_exporter is written, as JSON; empty: there is no such user
 # REDIS_DATA           the working directory of Redis
 # HIVE_PERSISTENCE     as the sidecar has it: aof keeps the data in REDIS_DATA; off or empty starts without data
 # REDIS_APPENDFSYNC    with aof: everysec or always; empty: as the settings have it, else everysec
@@ -30,6 +32,10 @@ passed=0
 empty_base_max=256
 # What the user of the hive may do: docs/reference/redis.md.
 rights='-@all +info +replicaof +config|get +config|set +client|setname +client|list +client|pause +client|unpause +client|kill +psync +sync +replconf +acl|users +@pubsub resetchannels &redis-hive:*'
+[ -z "${HIVE_USERS_FILE-}" ] || rights="$rights +acl|setuser +acl|deluser"
+# What redis_exporter runs, also with its options for keys, clients and scripts.
+exporter_rights='~* -@all +@read +ping +select +info +config|get +client|setname +client|list +slowlog +latency +eval'
+exporter_file=${REDIS_EXPORTER_LOGIN_FILE-}
 carriage_return=$(printf '\r')
 byte_order_mark=$(printf '\357\273\277')
 line_end='
@@ -228,6 +234,20 @@ modules() (
     done
 )
 
+# The exporter reads its file only at its start, so a restarted Redis keeps the password. Its versions look the password
+# up by the address with or without the user.
+read_exporter_password() {
+    if [ ! -s "$exporter_file" ]; then
+        read -r random </proc/sys/kernel/random/uuid
+        entries=
+        for start in redis:// rediss:// redis://redis-hive-exporter@ rediss://redis-hive-exporter@; do
+            entries="$entries, \"${start}127.0.0.1:6379\": \"$random\""
+        done
+        (umask 027 && printf '{%s}\n' "${entries#, }" >"$exporter_file")
+    fi
+    exporter_password=$(sed 's/.*"\([^"]*\)"}$/\1/' "$exporter_file")
+}
+
 # As whom this Redis logs in to its master, and who may log in here.
 users() {
     printf 'masterauth "%s"\n' "$first"
@@ -237,6 +257,7 @@ users() {
     own=$(printf '%s' "${username:-default}" | tr '[:upper:]' '[:lower:]')
     ! is_set user "$own" || fail "$conf_dir has the user $own, who is made of $password_file"
     [ -z "$username" ] || printf 'user "%s" on%s %s\n' "$(quoted "$username")" "$accepted" "$rights"
+    [ -z "$exporter_file" ] || printf 'user redis-hive-exporter on >%s %s\n' "$exporter_password" "$exporter_rights"
     ! is_set user default || return 0
     printf 'requirepass "%s"\n' "$first"
     [ "$count" -eq 1 ] || printf 'user default on ~* &* +@all%s\n' "$accepted"
@@ -365,6 +386,7 @@ case $acl_file in
 esac
 if [ -n "$password_file" ]; then
     read_passwords
+    [ -z "$exporter_file" ] || read_exporter_password
     [ -z "$acl_file" ] || check_acl_file
 elif is_loopback_only "$bind"; then
     fail "$conf_dir has 'bind $bind', so no other node could connect to Redis: set a password, or write 'bind * -::*' to let everybody in without one"
