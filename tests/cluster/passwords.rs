@@ -117,7 +117,7 @@ fn users_of_a_file_exist_on_every_master_and_on_a_restarted_redis() {
     wait_for_problem(&hive, before.master, Code::UsersMissing, "line 1");
     let readiness = || http_code(hive.ip(before.master), "/readyz");
     wait::holds_for("the new pod is not ready", Duration::from_secs(2), || readiness() != 200);
-    mount.swap(&[("users.acl", "")]);
+    mount.swap(&[("users.acl", "# No users.\n")]);
     wait::until("the new pod is ready", || readiness() == 200);
     wait::until("the client is disconnected", || query::<()>(&mut client, "PING").is_err());
     for host in 1..=2 {

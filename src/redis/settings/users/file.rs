@@ -41,10 +41,14 @@ impl UsersFile {
     ///
     /// # Errors
     ///
-    /// The file cannot be read as text.
+    /// The file cannot be read as text, or is empty.
     pub fn read(path: &Path, own_user: Option<&str>) -> Result<UsersFile, String> {
         let bytes = read_small_file(path, MAX_FILE_BYTES).map_err(|error| error.to_string())?;
         let text = DecodedText::decode(&bytes).map_err(|error| error.to_string())?;
+        // A failed command leaves such a file, which would lock out all applications.
+        if text.content.trim().is_empty() {
+            return Err("it is empty: to have no users, leave a comment (`# ...`) in it".to_owned());
+        }
         let mut file = UsersFile::default();
         for (number, line) in text.numbered_lines() {
             let line = line.trim();
@@ -170,8 +174,9 @@ mod tests {
 
     #[test]
     fn a_half_written_file_is_not_used() {
+        assert!(read("\n").is_err_and(|error| error.contains("empty")));
         let [old, half, new] =
-            ["user a on", "", "user b on"].map(|text| Arc::new(read(text).unwrap()));
+            ["user a on", "# Users", "user b on"].map(|text| Arc::new(read(text).unwrap()));
         let (mut current, mut last_read) = (old.clone(), old);
         let accepted = [&half, &new, &new, &new]
             .map(|file| accept_if_stable(&mut current, &mut last_read, file.clone()));
