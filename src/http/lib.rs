@@ -9,6 +9,7 @@ pub mod admin;
 pub mod auth;
 pub mod client;
 pub mod events;
+pub mod help;
 pub mod page;
 pub mod response;
 pub mod server;

@@ -1,17 +1,16 @@
-//! The web page at `/`, and the help texts to which it links. Both are compiled into the program.
+//! The web page at `/`, which is compiled into the program.
 //!
 //! The page sends requests only to this node, by relative paths, so that it also works behind a
 //! reverse proxy. Its content security policy forbids loading anything from other hosts and running
 //! any other script. Text from the network never becomes markup.
 
 use bytes::Bytes;
-use hive_status::problem::{Code, ProblemInfo};
 use hyper::StatusCode;
 use hyper::header::{
     CONTENT_SECURITY_POLICY, HeaderName, HeaderValue, REFERRER_POLICY, X_FRAME_OPTIONS,
 };
 
-use crate::response::{HttpResponse, build_response, text_response};
+use crate::response::{HttpResponse, build_response};
 
 const PAGE_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; \
     img-src 'self'; connect-src 'self'; base-uri 'none'; form-action 'none'; \
@@ -20,7 +19,7 @@ const PAGE_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style
 /// A file of the web page: its path, media type and content.
 pub type PageAsset = (&'static str, &'static str, &'static str);
 
-const HTML: &str = "text/html; charset=utf-8";
+pub(crate) const HTML: &str = "text/html; charset=utf-8";
 const CSS: &str = "text/css; charset=utf-8";
 const JAVASCRIPT: &str = "text/javascript; charset=utf-8";
 
@@ -38,14 +37,20 @@ const PAGE_ASSETS: [PageAsset; 11] = [
     ("/page/text.js", JAVASCRIPT, include_str!("page/text.js")),
 ];
 
+/// Only `/help` loads this file.
+const HELP_STYLE: PageAsset = ("/page/help.css", CSS, include_str!("page/help.css"));
+
 pub fn find_asset(path: &str) -> Option<PageAsset> {
-    PAGE_ASSETS.into_iter().find(|(name, ..)| *name == path)
+    PAGE_ASSETS.into_iter().chain([HELP_STYLE]).find(|(name, ..)| *name == path)
 }
 
-/// Serves a file of the page, with the headers that keep other sites from framing or reading it.
 pub fn asset_response((_, content_type, content): PageAsset) -> HttpResponse {
-    let mut response =
-        build_response(StatusCode::OK, content_type, Bytes::from_static(content.as_bytes()));
+    page_response(content_type, Bytes::from_static(content.as_bytes()))
+}
+
+/// A response for a browser, with the headers that keep other sites from framing or reading it.
+pub(crate) fn page_response(content_type: &'static str, content: Bytes) -> HttpResponse {
+    let mut response = build_response(StatusCode::OK, content_type, content);
     let headers = response.headers_mut();
     headers.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static(PAGE_SECURITY_POLICY));
     headers.insert(REFERRER_POLICY, HeaderValue::from_static("no-referrer"));
@@ -54,64 +59,6 @@ pub fn asset_response((_, content_type, content): PageAsset) -> HttpResponse {
         headers.insert(HeaderName::from_static(name), HeaderValue::from_static("same-origin"));
     }
     response
-}
-
-/// `GET /help?problem=CODE` explains a problem as plain text.
-pub const HELP_PATH: &str = "/help";
-
-macro_rules! documents {
-    ($($name:literal)+) => {
-        /// The files of `docs/` to which [`ProblemInfo::docs_link`] can point.
-        const DOCUMENTS: &[(&str, &str)] =
-            &[$(($name, include_str!(concat!("../../docs/", $name)))),+];
-    };
-}
-
-documents! {
-    "connect/tls.md" "operate/backup.md" "operate/maintenance.md" "operate/migrate.md"
-    "operate/restore.md" "operate/rotation.md" "operate/standby.md" "operate/troubleshooting.md"
-    "operate/upgrade.md" "reference/guarantees.md" "reference/redis.md" "start/install.md"
-    "start/production.md" "start/should-i-use-it.md"
-}
-
-/// The explanation of the problem with this code, and its section of the documentation. The
-/// documentation is compiled in, so it fits the version and needs no internet.
-pub fn help_response(problem: &str) -> HttpResponse {
-    match Code::entries().iter().find(|entry| entry.id == problem) {
-        Some(entry) => text_response(StatusCode::OK, &explain_problem(entry)),
-        None => text_response(StatusCode::NOT_FOUND, "there is no such problem\n"),
-    }
-}
-
-fn explain_problem(entry: &ProblemInfo) -> String {
-    let ProblemInfo { template, meaning, advice, docs_link, .. } = entry;
-    let template = template.replace("{}", "...");
-    let mut explanation = format!("{template}\n\nMeaning: {meaning}.\n\nWhat to do: {advice}.\n");
-    if let Some(section) = docs_section(docs_link) {
-        explanation += &format!("\nFrom docs/{docs_link}:\n\n{section}");
-    }
-    explanation
-}
-
-/// The section of a document that a link such as `operate/standby.md#promote` leads to.
-fn docs_section(docs_link: &str) -> Option<String> {
-    let (name, anchor) = docs_link.split_once('#').unwrap_or((docs_link, ""));
-    let (_, document) = DOCUMENTS.iter().find(|(file, _)| *file == name)?;
-    let level = |line: &str| line.split(' ').next().filter(|it| it.starts_with('#')).map(str::len);
-    let mut lines = document.lines().skip_while(|line| {
-        level(line).is_none_or(|_| !anchor.is_empty() && heading_anchor(line) != anchor)
-    });
-    let heading = lines.next()?;
-    let heading_level = level(heading)?;
-    let rest = lines.take_while(|line| level(line).is_none_or(|it| it > heading_level));
-    Some([heading].into_iter().chain(rest).map(|line| format!("{line}\n")).collect())
-}
-
-/// The anchor that GitHub and other Markdown viewers derive from a heading.
-fn heading_anchor(heading: &str) -> String {
-    let title = heading.trim_start_matches('#').trim().to_lowercase();
-    let allowed = title.chars().filter(|c| c.is_alphanumeric() || " -_".contains(*c));
-    allowed.map(|c| if c == ' ' { '-' } else { c }).collect()
 }
 
 #[cfg(test)]
@@ -181,29 +128,5 @@ mod tests {
             assert!(!PAGE_SECURITY_POLICY.contains(word), "{word}");
         }
         assert!(PAGE_SECURITY_POLICY.contains("frame-ancestors 'none'"));
-    }
-
-    #[test]
-    fn every_problem_has_the_section_that_it_names() {
-        for entry in Code::entries() {
-            let explanation = explain_problem(entry);
-            assert!(explanation.contains(entry.advice), "{explanation}");
-            assert_eq!(
-                explanation.contains("From docs/"),
-                !entry.docs_link.is_empty(),
-                "{}",
-                entry.docs_link
-            );
-        }
-    }
-
-    #[test]
-    fn a_section_ends_with_the_next_of_its_level() {
-        let section = docs_section("operate/maintenance.md#pause-failovers").expect("a section");
-        assert!(
-            section.starts_with("## Pause failovers\n") && section.contains("redis-hive pause")
-        );
-        assert_eq!(section.matches("\n## ").count(), 0, "{section}");
-        assert_eq!(heading_anchor("### `--sync-replicas`: two modes"), "--sync-replicas-two-modes");
     }
 }

@@ -106,7 +106,7 @@ pub fn refusal_response(code: StatusCode, text: &str) -> HttpResponse {
 /// The response to `GET /metrics`: OpenMetrics if the client accepts it, otherwise the Prometheus
 /// text format.
 pub fn metrics_response(metrics: &impl MetricsSource, headers: &HeaderMap) -> HttpResponse {
-    let open_metrics = wants_open_metrics(headers);
+    let open_metrics = accepts(headers, "application/openmetrics-text");
     let mut page = MetricsPage::new(open_metrics);
     metrics.write(&mut page);
     build_response(
@@ -116,14 +116,12 @@ pub fn metrics_response(metrics: &impl MetricsSource, headers: &HeaderMap) -> Ht
     )
 }
 
-/// Whether the client accepts OpenMetrics (`q=0` means that it does not).
-fn wants_open_metrics(headers: &HeaderMap) -> bool {
+/// Whether the client asks for this media type by name (`q=0` means that it refuses it).
+pub(crate) fn accepts(headers: &HeaderMap, media_type: &str) -> bool {
     let accepted = headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
     accepted.flat_map(|value| value.split(',')).any(|range| {
         let mut parts = range.split(';').map(str::trim);
-        let named = parts
-            .next()
-            .is_some_and(|name| name.eq_ignore_ascii_case("application/openmetrics-text"));
+        let named = parts.next().is_some_and(|name| name.eq_ignore_ascii_case(media_type));
         let refused = parts
             .filter_map(|part| part.strip_prefix("q="))
             .any(|q| q.trim().parse::<f32>().is_ok_and(|q| q <= 0.0));

@@ -20,7 +20,7 @@ use hive_http::response::{
     not_found, probe_response, text_response,
 };
 use hive_http::server::{HttpContext, HttpHandler, HttpServer, query_parameter};
-use hive_http::{admin, page};
+use hive_http::{admin, help, page};
 use hive_secrets::Keyring;
 use hive_status::admin::AdminCall;
 use hive_status::chart_history::ChartHistory;
@@ -107,7 +107,7 @@ fn access_rule(method: &Method, path: &str) -> Option<(&'static str, RequiredSec
         "/livez" | "/readyz" | "/readyz/read" | "/status" | "/metrics" | "/transitions" => {
             (READ_METHODS, RequiredSecret::None)
         }
-        "/events" | "/page/history" | page::HELP_PATH | ROUTE_PATH => {
+        "/events" | "/page/history" | help::HELP_PATH | ROUTE_PATH => {
             (READ_METHODS, RequiredSecret::None)
         }
         admin::CLIENTS_PATH => (READ_METHODS, RequiredSecret::View),
@@ -179,9 +179,7 @@ impl HttpHandler for NodeRouter {
             "/page/history" => compact_json_response(
                 &sources.history.snapshot(&status().incarnation, Instant::now()),
             ),
-            page::HELP_PATH => {
-                page::help_response(&query_parameter(query, "problem").unwrap_or_default())
-            }
+            help::HELP_PATH => help::help_response(query, headers),
             ROUTE_PATH => {
                 sources.routes.handle(context, headers, &self.authorizer.keyring.secrets())
             }

@@ -1,6 +1,7 @@
 //! The documents match the program, and their links lead somewhere.
 
 mod generated_tables;
+mod help;
 mod json;
 mod links;
 mod logs;
