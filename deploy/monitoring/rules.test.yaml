@@ -19,6 +19,7 @@ tests:
       - {series: 'redis_hive_redis_role{namespace="shop", job="cache", pod="cache-2", instance="10.0.0.2:6391", role="master"}', values: 0x200 1x600}
       - {series: 'redis_hive_leader_changes_total{namespace="shop", job="cache", pod="cache-2", instance="10.0.0.2:6391", kind="failover", reason="redis_lost"}', values: 0x200 1x600}
       - {series: 'redis_hive_problem{namespace="shop", job="cache", pod="cache-1", instance="10.0.0.1:6391", code="no-leader", level="outage"}', values: _x200 1 stale}
+      - {series: 'redis_hive_writable{namespace="shop", job="cache", pod="cache-1", instance="10.0.0.1:6391"}', values: 1x200 0 1x600}
       # Held for a moment.
       - {series: 'redis_hive_proxy_connections{namespace="shop", job="cache", pod="cache-1", instance="10.0.0.1:6391", endpoint="write", state="held"}', values: 0x200 40 0x600}
       - {series: 'redis_hive_proxy_connections_refused_total{namespace="shop", job="cache", pod="cache-1", instance="10.0.0.1:6391", endpoint="write", reason="limit"}', values: 0x800}
@@ -135,6 +136,18 @@ tests:
         exp_samples:
           - {labels: '{alertname="RedisHiveNoWriteRoute", severity="critical"}', value: 1}
           - {labels: '{alertname="RedisHiveClientsHeld", severity="warning"}', value: 1}
+
+  - name: a node keeps its route although it cannot write, and then another one too
+    interval: 15s
+    input_series:
+      - *alive
+      - {series: 'redis_hive_route{namespace="shop", job="cache", pod="cache-1", instance="10.0.0.1:6391", route="forward"}', values: 1x100}
+      - {series: 'redis_hive_writable{namespace="shop", job="cache", pod="cache-1", instance="10.0.0.1:6391"}', values: 1x20 0x80}
+      - {series: 'redis_hive_writable{namespace="shop", job="cache", pod="cache-2", instance="10.0.0.2:6391"}', values: 1x40 0x60}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 5m, exp_samples: []}
+      - {expr: *firing, eval_time: 7m, exp_samples: [{labels: '{alertname="RedisHiveClientsHeld", severity="warning"}', value: 1}]}
+      - {expr: *firing, eval_time: 12m, exp_samples: [{labels: '{alertname="RedisHiveNoWriteRoute", severity="critical"}', value: 1}]}
 
   - name: two leaders, and two masters
     interval: 15s

@@ -60,22 +60,40 @@ fn hide_env_values(command: clap::Command) -> clap::Command {
     command.mut_args(|arg| arg.hide_env_values(true)).mut_subcommands(hide_env_values)
 }
 
+/// Leaves only the flags that a first start needs in `-h`. `--help` shows all.
+fn shorten_help(arg: clap::Arg) -> clap::Arg {
+    const BASIC_FLAGS: [&str; 10] = [
+        "service",
+        "peer",
+        "redis",
+        "redis-password-file",
+        "secret-file",
+        "quorum",
+        "members",
+        "sync-replicas",
+        "backup-dir",
+        "json",
+    ];
+    let is_basic = arg.get_long().is_some_and(|flag| BASIC_FLAGS.contains(&flag));
+    arg.hide_short_help(!is_basic)
+}
+
 /// The subcommands.
 #[derive(Subcommand, Debug)]
 pub enum Command {
     /// Run the sidecar
-    #[command(after_help = RUN_HELP)]
+    #[command(after_help = RUN_HELP, mut_args(shorten_help))]
     Run(Box<Flags>),
     /// Check the configuration for `run`, and suggest fixes; takes the same flags
-    #[command(after_help = CHECK_HELP)]
+    #[command(after_help = CHECK_HELP, mut_args(shorten_help))]
     Check(Box<CheckArgs>),
     /// Run a proxy beside an application, which forwards its clients to the current master
     #[command(after_help = PROXY_HELP)]
     Proxy(Box<BesideFlags>),
-    /// Show problems, the leader, the master, and the state of all nodes
+    /// Show whether writes work, the problems, and the state of all nodes
     #[command(after_help = STATUS_HELP)]
     Status(StatusArgs),
-    /// List the clients of a node, with their users, libraries and states
+    /// List the clients of all nodes, with their users, libraries and states
     #[command(after_help = CLIENTS_HELP)]
     Clients(ClientsArgs),
     /// Explain the last change of the master, or the change that began an epoch
@@ -186,10 +204,10 @@ pub struct ClientsArgs {
     /// The node that receives the request.
     #[command(flatten)]
     pub hive: AskArgs,
-    /// Print the answer as JSON: docs/reference/json.md
+    /// Print the clients of this node only, as JSON: docs/reference/json.md
     #[arg(long)]
     pub json: bool,
-    /// Maximum number of clients to list, up to 10000: the first ones by address
+    /// Maximum number of clients to list for each node, up to 10000: the first ones by address
     #[arg(long, value_name = "N", default_value_t = 1_000)]
     #[arg(value_parser = clap::value_parser!(u32).range(0..=10_000))]
     pub limit: u32,
@@ -414,7 +432,8 @@ Examples:
   redis-hive run --peer 10.0.0.2 --peer 10.0.0.3 --redis 127.0.0.1:6379
   redis-hive run --service redis-hive-peers --quorum 2 --witness
 
-Every flag can also be set as a variable: --peer-port is HIVE_PEER_PORT.
+-h shows the basic flags, and --help all. Every flag can also be set as a
+variable: --peer-port is HIVE_PEER_PORT.
 Exit codes: 0 stopped by a signal, 1 failure, 64 invalid flags (all listed).";
 
 const PROXY_HELP: &str = "\
@@ -443,7 +462,7 @@ Examples:
   redis-hive status --all                 with the details of a node
   redis-hive status --json
 
-Exit codes: 0 healthy, 1 degraded (see the first line), 64 bad usage, 69 the
+Exit codes: 0 healthy, 1 there is a problem, 64 bad usage, 69 the
 node does not answer. With --watch: 0 when it is interrupted.";
 
 const CLIENTS_HELP: &str = "\

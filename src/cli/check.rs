@@ -106,6 +106,7 @@ async fn run_checks(checked: Checked) -> Vec<Finding> {
     } else {
         findings.extend(check_redis(&config, advertised_address(&config, &listed)).await);
     }
+    findings.extend(check_backup_dirs(&config));
     findings.extend(check_ports(&config).await);
 
     findings
@@ -377,6 +378,30 @@ fn check_quorum(config: &Config, listed: &[IpAddr]) -> Option<Finding> {
         "quorum",
         format!("{observed}: {} of them may be lost", nodes - quorum as usize),
     ))
+}
+
+/// Checks `--backup-dir` and `--restore-from`. `run` starts although they cannot be used, because a
+/// file server may return later.
+fn check_backup_dirs(config: &Config) -> Vec<Finding> {
+    let backup = config.backup.as_ref().map(|backup| match check_writable(&backup.dir) {
+        Ok(()) => Finding::ok("backup", format!("{} is writable", backup.dir.display())),
+        Err(reason) => Finding::bad(
+            "backup.unwritable",
+            format!("--backup-dir: {reason}"),
+            "this node writes no backups",
+            "mount the directory, and let the user of the sidecar write there (`fsGroup` in Kubernetes)",
+        ),
+    });
+    let unreadable = config.restore_from.iter().filter_map(|path| {
+        let error = std::fs::File::open(path).err()?;
+        Some(Finding::bad(
+            "backup.unreadable",
+            format!("--restore-from: cannot read {}: {error}", path.display()),
+            "an empty hive cannot begin with the backups there",
+            "mount it, and let the user of the sidecar read it",
+        ))
+    });
+    backup.into_iter().chain(unreadable).filter(|_| !config.witness).collect()
 }
 
 /// Checks that the peer port is protected by a secret that is long enough and not readable by every

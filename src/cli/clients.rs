@@ -1,15 +1,20 @@
-//! `redis-hive clients`: the clients of a node as a table, or as JSON.
+//! `redis-hive clients`: the clients of all nodes as tables, or those of one node as JSON.
 
 use std::io::{self, IsTerminal};
+use std::net::SocketAddr;
 
 use hive_http::admin::CLIENTS_PATH;
 use hive_status::admin::{ClientList, ClientListEntry};
+use hive_status::node_names::NodeDirectory;
+use hive_status::{Reachability, Status};
+use secrecy::SecretString;
+use tokio::task::JoinSet;
 
 use super::args::ClientsArgs;
 use super::error::CommandError;
 use super::node_api;
 use super::terminal::{
-    Column, TableLayout, TextStyle, format_bytes, format_millis, number_column, sanitize,
+    Column, TableLayout, TextStyle, format_bytes, format_count, format_millis, number_column, sanitize,
     terminal_size, text_column, truncate_line, use_colours, write_stdout,
 };
 
@@ -35,19 +40,68 @@ pub(super) async fn run(args: ClientsArgs) -> Result<(), CommandError> {
     let addr = args.hive.http.as_str();
     let secret = node_api::load_secret(&args.hive)?;
     let path = format!("{CLIENTS_PATH}?limit={}", args.limit);
-    let response =
-        node_api::get(addr, &path, secret.as_ref()).await.map_err(node_api::node_unavailable)?;
-    let clients = node_api::parse_success_json(addr, &response, "has no list of clients")?;
+    let (clients, json) = fetch_clients(addr, &path, secret.as_ref()).await?;
+    if args.json {
+        write_stdout(json);
+        return Ok(());
+    }
     // Lines are only truncated on a terminal: a pipe gets all columns.
     let width = if io::stdout().is_terminal() { terminal_size().0 } else { usize::MAX };
-    let text = if args.json { response.body } else { render_clients(&clients, width) };
-    write_stdout(text);
+    // `redis-hive proxy` has no status, and no peers.
+    let status = node_api::fetch_status(addr).await;
+    let names = status.as_ref().map(Status::directory).unwrap_or_default();
+    let mut sections = vec![render_clients(&clients, &names, width)];
+    let mut requests = JoinSet::new();
+    for peer in status.iter().flat_map(|status| node_api::peer_http_addrs(addr, status)) {
+        let (path, secret) = (path.clone(), secret.clone());
+        requests.spawn(async move { (peer, fetch_peer_clients(peer, &path, secret).await) });
+    }
+    let mut responses = requests.join_all().await;
+    responses.sort_by_key(|(peer, _)| *peer);
+    sections.extend(responses.into_iter().map(|(_, response)| match response {
+        Ok(clients) => render_clients(&clients, &names, width),
+        Err(sentence) => sanitize(&names.insert_names(&sentence)) + "\n",
+    }));
+    let peers = status.iter().flat_map(|status| &status.peers);
+    sections.extend(peers.filter(|peer| peer.reachability() == Reachability::Silent).map(|peer| {
+        let sentence = format!("the clients of {} are unknown: it is silent", peer.addr.ip());
+        sanitize(&names.insert_names(&sentence)) + "\n"
+    }));
+    write_stdout(sections.join("\n"));
     Ok(())
 }
 
-fn render_clients(clients: &ClientList, width: usize) -> String {
+/// The list of one node, and its JSON.
+async fn fetch_clients(
+    addr: &str,
+    path: &str,
+    secret: Option<&SecretString>,
+) -> Result<(ClientList, String), CommandError> {
+    let response = node_api::get(addr, path, secret).await.map_err(node_api::node_unavailable)?;
+    Ok((node_api::parse_success_json(addr, &response, "has no list of clients")?, response.body))
+}
+
+/// The list of another node, or a sentence instead. Without a secret a node only lists its clients
+/// in its own pod, but its status still has their number.
+async fn fetch_peer_clients(
+    peer: SocketAddr,
+    path: &str,
+    secret: Option<SecretString>,
+) -> Result<ClientList, String> {
+    let (addr, ip) = (peer.to_string(), peer.ip());
+    let Some(Status { proxy, .. }) = node_api::fetch_status(&addr).await else {
+        return Err(format!("the clients of {ip} are unknown: its HTTP port does not answer"));
+    };
+    let total = format_count(proxy.clients + proxy.read.map_or(0, |read| read.clients), "client");
+    match fetch_clients(&addr, path, secret.as_ref()).await {
+        Ok((clients, _)) => Ok(clients),
+        Err((_, reason)) => Err(format!("{total} of {ip}, not listed: {reason}")),
+    }
+}
+
+fn render_clients(clients: &ClientList, names: &NodeDirectory<'_>, width: usize) -> String {
     let colours = use_colours(&io::stdout());
-    let mut lines = vec![(TextStyle::Bold, clients_summary(clients))];
+    let mut lines = vec![(TextStyle::Bold, sanitize(&names.insert_names(&clients_summary(clients))))];
     let rows: Vec<[String; CLIENT_COLUMNS.len()]> =
         clients.clients.iter().map(client_row).collect();
     if !rows.is_empty() {
@@ -66,14 +120,13 @@ fn render_clients(clients: &ClientList, width: usize) -> String {
 
 /// The number of clients, and the users with the most clients.
 fn clients_summary(clients: &ClientList) -> String {
-    let noun = if clients.total == 1 { "client" } else { "clients" };
     let users = clients.users.iter().take(MAX_SUMMARY_USERS);
     let users: Vec<String> =
         users.map(|it| format!("{} {}", sanitize(&it.user), it.clients)).collect();
     let ellipsis = if clients.users.len() > MAX_SUMMARY_USERS { ", ..." } else { "" };
     let users =
         if users.is_empty() { String::new() } else { format!(": {}{ellipsis}", users.join(", ")) };
-    format!("{} {noun} of {}{users}", clients.total, clients.node)
+    format!("{} of {}{users}", format_count(clients.total, "client"), clients.node)
 }
 
 fn client_row(client: &ClientListEntry) -> [String; CLIENT_COLUMNS.len()] {
@@ -132,7 +185,7 @@ mod tests {
 
     #[test]
     fn the_table_has_a_row_for_each_client() {
-        let text = render_clients(&example_clients(), usize::MAX);
+        let text = render_clients(&example_clients(), &NodeDirectory::default(), usize::MAX);
         let lines: Vec<&str> = text.lines().collect();
         assert_eq!(lines[0], "12 clients of 10.0.0.1: shop 12");
         let first = "10.0.0.9:40001  shop  forwarded  2 h   3 s  2.0 KiB  12 B  write   0  shared      redis-py  5.0.1    -";
@@ -144,7 +197,7 @@ mod tests {
 
     #[test]
     fn no_line_is_wider_than_the_terminal() {
-        let text = render_clients(&example_clients(), 40);
+        let text = render_clients(&example_clients(), &NodeDirectory::default(), 40);
         assert!(text.lines().all(|line| line.chars().count() <= 40), "{text}");
         assert!(text.contains('…'), "{text}");
     }
@@ -158,6 +211,6 @@ mod tests {
             clients: vec![],
             ..example_clients()
         };
-        assert_eq!(render_clients(&empty, 80), "0 clients of 10.0.0.1\n");
+        assert_eq!(render_clients(&empty, &NodeDirectory::default(), 80), "0 clients of 10.0.0.1\n");
     }
 }

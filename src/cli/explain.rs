@@ -1,19 +1,19 @@
-//! `redis-hive explain`: describes the last change of the master, or the change that began an
-//! epoch, in sentences built from the journals of the nodes.
+//! `redis-hive explain`: says whether writes work, and describes the last change of the master, or
+//! the change that began an epoch, in sentences built from the journals of the nodes.
 
 use std::fmt::Write;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use hive_status::journal::{CandidateCopy, Transition, VoteRecord};
-use hive_status::{Status, SyncReplicasStatus, SyncWait};
+use hive_status::{Outage, Status, SyncReplicasStatus};
 use serde::de::DeserializeOwned;
 
 use super::args::ExplainArgs;
 use super::error::{CommandError, EXIT_FAILED};
 use super::node_api;
-use super::status::{leader_changes, master_since, primary_cause};
-use super::terminal::{DEFAULT_WIDTH, print_line, sanitize, wrap};
+use super::status::{leader_changes, master_since, primary_cause, writes_line};
+use super::terminal::{DEFAULT_WIDTH, format_count, format_millis, print_line, sanitize, wrap};
 
 /// The most journal entries that are fetched from a node. No journal is this long; the limit only
 /// stops a server that sends entries endlessly.
@@ -33,6 +33,7 @@ pub(super) async fn run(args: ExplainArgs) -> Result<(), CommandError> {
     let mut transitions = fetch_journal(&args.http).await.map_err(node_api::node_unavailable)?;
     let (peer_entries, silent) = fetch_peer_entries(&args.http, &status).await;
     transitions.extend(peer_entries);
+    print_line(explain_present(&status, &transitions).trim_end());
     let Some(explanation) = explain_change(&status, &transitions, args.epoch) else {
         let subject = match args.epoch {
             Some(epoch) => format!("epoch {epoch} (known: {})", format_epoch_range(&transitions)),
@@ -117,6 +118,26 @@ fn format_epoch_range(transitions: &[Transition]) -> String {
     }
 }
 
+/// Whether writes work and why not, which Redis is the master, and the last outage.
+fn explain_present(status: &Status, transitions: &[Transition]) -> String {
+    let mut sentences = Vec::new();
+    let is_down = !status.is_writable() && status.standby.is_none();
+    if let Some(cause) = primary_cause(status).filter(|_| is_down) {
+        sentences.push(format!("Cause: {} [{}].", cause.text, cause.code));
+        let effects = status.diagnosis.iter().filter(|it| it.is_outage() && it.text != cause.text);
+        sentences.extend(effects.map(|effect| format!("So: {}.", effect.text)));
+        sentences.push(format!("What to do: {}.", cause.advice));
+    }
+    sentences.push(describe_current_master(status, transitions));
+    if let Some(Outage { since, until: Some(_), ms, why }) = &status.last_outage {
+        sentences.push(format!("At {since} writes went down for {}: {why}.", format_millis(*ms)));
+    }
+    let first = sanitize(&writes_line(status));
+    let heading = if is_down { "\nEarlier:\n" } else { "" };
+    let heading = if leader_changes(transitions).next().is_some() { heading } else { "" };
+    format!("{first}\n{}{heading}", wrap_sentences(status, &sentences))
+}
+
 /// The whole explanation of the change that [`select_transition`] selects; `None` if the journal
 /// has no such change.
 fn explain_change(
@@ -125,7 +146,7 @@ fn explain_change(
     epoch: Option<u64>,
 ) -> Option<String> {
     let transition = select_transition(transitions, epoch)?;
-    let mut sentences = vec![describe_current_master(status, transitions)];
+    let mut sentences = Vec::new();
     if epoch.is_none() {
         sentences.extend(describe_requests(transitions));
     }
@@ -187,12 +208,10 @@ fn describe_requests(transitions: &[Transition]) -> impl Iterator<Item = String>
     pairs.into_iter().flatten().flatten().map(|it| format!("{}: {}.", it.at, it.reason))
 }
 
-/// Names the current master and since when it has been the master, or explains why there is none.
+/// Names the current master and since when it has been the master.
 fn describe_current_master(status: &Status, transitions: &[Transition]) -> String {
     let Some(master) = status.master else {
-        let explanation = primary_cause(status)
-            .map(|cause| format!(": {}. What to do: {}", cause.text, cause.advice));
-        return format!("{} knows no master now{}.", status.node, explanation.unwrap_or_default());
+        return format!("{} knows no master now.", status.node);
     };
     let since = master_since(status.master, transitions);
     let since = since.map_or(String::new(), |it| format!(" since {}", it.at));
@@ -203,8 +222,8 @@ fn describe_transition(status: &Status, transition: &Transition) -> String {
     let name = |addr: Option<SocketAddr>| addr.map_or("none".to_owned(), |a| a.to_string());
     let (from, to) = (name(transition.from), name(transition.to));
     let leader = transition.leader.map_or(String::new(), |leader| match leader == status.node {
-        true => format!(". The leader is {leader}, this node"),
-        false => format!(". The leader is {leader}"),
+        true => format!(". This node, {leader}, became the leader"),
+        false => format!(". {leader} became the leader"),
     });
     let (at, epoch) = (&transition.at, transition.epoch);
     match transition.kind.as_str() {
@@ -279,11 +298,11 @@ fn describe_candidates(candidates: &[CandidateCopy]) -> Option<String> {
         None => format!("{} without a copy", candidate.node),
         Some("blank") => format!("{} with an empty copy", candidate.node),
         Some(state) => format!(
-            "{} with a {} copy, offset {}, {} keys, priority {}",
+            "{} with a {} copy, offset {}, {}, priority {}",
             candidate.node,
             if state == "coming" { "partial" } else { state },
             candidate.offset,
-            candidate.keys,
+            format_count(candidate.keys, "key"),
             candidate.priority
         ),
     });
@@ -370,20 +389,14 @@ fn describe_sync_replicas(sync: &SyncReplicasStatus) -> String {
     let took = sync
         .confirm_us
         .map_or(String::new(), |us| format!(", the last time in {}", format_micros(us)));
-    let needed = match sync.needed {
-        1 => "1 replica has".to_owned(),
-        count => format!("{count} replicas have"),
-    };
-    let current = format!(
-        "A write is acknowledged when {needed} it; {} confirm writes now{took}.",
-        sync.confirming
-    );
+    let needed = format_count(sync.needed.into(), "replica");
+    let current = format!("A write waits for {needed}; {} can confirm it now{took}.", sync.confirming);
     match &sync.last_wait {
         None => current,
-        Some(SyncWait { since, until: Some(until), why: reason }) => {
+        Some(Outage { since, until: Some(until), why: reason, .. }) => {
             format!("{current} Writes last waited from {since} to {until}: {reason}.")
         }
-        Some(SyncWait { since, until: None, why: reason }) => {
+        Some(Outage { since, until: None, why: reason, .. }) => {
             format!("{current} Writes have waited since {since}: {reason}.")
         }
     }
@@ -450,7 +463,7 @@ mod tests {
     #[test]
     fn sync_replicas_are_described_with_the_last_wait() {
         let reason = "10.0.0.2 does not answer".to_owned();
-        let last_wait = Some(SyncWait { since: "6:00".to_owned(), until: None, why: reason });
+        let last_wait = Some(Outage { since: "6:00".to_owned(), until: None, ms: 0, why: reason });
         let (needed, in_force, confirm_us) = (1, true, Some(700));
         let sync = SyncReplicasStatus {
             needed,
@@ -461,7 +474,7 @@ mod tests {
         };
         assert_eq!(
             describe_sync_replicas(&sync),
-            "A write is acknowledged when 1 replica has it; 0 confirm writes now, the last time in 0.7 ms. \
+            "A write waits for 1 replica; 0 can confirm it now, the last time in 0.7 ms. \
              Writes have waited since 6:00: 10.0.0.2 does not answer."
         );
         assert!(
@@ -474,11 +487,12 @@ mod tests {
         let text = explain_change(&example_status(), &[failover()], None)
             .expect("the journal has the change");
         assert_eq!(
-            text,
-            "The master is 10.0.0.1:6379 since 2026-11-21T06:00:07.000Z, epoch 7 (asked\n\
+            explain_present(&example_status(), &[failover()]) + &text,
+            "Writes work.\n\
+             The master is 10.0.0.1:6379 since 2026-11-21T06:00:07.000Z, epoch 7 (asked\n\
              10.0.0.2).\n\
              Epoch 7 began with a failover (unplanned) at 2026-11-21T06:00:07.000Z: the\n\
-             master moved from 10.0.0.3:6379 to 10.0.0.1:6379. The leader is 10.0.0.1.\n\
+             master moved from 10.0.0.3:6379 to 10.0.0.1:6379. 10.0.0.1 became the leader.\n\
              Why: 10.0.0.3:6390 is silent or gone.\n\
              Candidates: 10.0.0.1 with a complete copy, offset 99, 7 keys, priority 100.\n\
              10.0.0.2 voted for 10.0.0.1 in epoch 7.\n\
@@ -495,12 +509,12 @@ mod tests {
         let quorum = Problem::new(Code::NoQuorum, &[&"10.0.0.2", &"only 1 node is reachable"]);
         let diagnoses = sort_by_cause(vec![Problem::new(Code::NoLeader, &[]), quorum]);
         status.diagnosis = diagnoses.iter().map(Diagnosis::from).collect();
-        let text = explain_change(&status, &[failover()], None)
-            .expect("the journal has the change")
-            .replace('\n', " ");
-        let first = "10.0.0.2 knows no master now: 10.0.0.2 cannot lead without a quorum: only 1 node is \
-                     reachable. What to do: restore the missing nodes";
-        assert!(text.starts_with(first), "{text}");
+        status.last_outage = Some(Outage { ms: 45_000, ..Outage::default() });
+        let text = explain_present(&status, &[failover()]).replace('\n', " ");
+        let first = "Writes have been down for 45.0 s at 10.0.0.2. Cause: 10.0.0.2 cannot lead without a \
+                     quorum: only 1 node is reachable [no-quorum]. So: there is no leader: no Redis \
+                     accepts writes. What to do: restore the missing nodes";
+        assert!(text.starts_with(first) && text.ends_with(" Earlier: "), "{text}");
     }
 
     #[test]
@@ -601,6 +615,7 @@ mod tests {
             .expect("the journal has the change")
             .replace('\n', " ");
         assert!(text.contains("with the same master, 10.0.0.1:6379"), "{text}");
+        let text = explain_present(&example_status(), &journal);
         assert!(text.contains("master is 10.0.0.1:6379 since 2026-11-21T06:00:07.000Z"), "{text}");
         let split = Transition {
             cause: "two_leaders".to_owned(),

@@ -4,7 +4,8 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use hive_status::{Reachability, ReportedRole, Status};
+use hive_status::problem::Code;
+use hive_status::{Reachability, ReportedRedisRole, ReportedRole, Status};
 
 use super::args::SwitchoverArgs;
 use super::error::CommandError;
@@ -12,7 +13,7 @@ use super::explain;
 use super::node_api::{
     self, PROGRESS_DELAY, STATUS_POLL_INTERVAL, post_with_progress, request_path,
 };
-use super::terminal::{DEFAULT_WIDTH, ProgressReporter, print_line, sanitize, wrap};
+use super::terminal::{DEFAULT_WIDTH, ProgressReporter, print_line, sanitize, wrap, wrap_with_label};
 
 /// How long the command waits for the replicas after the switchover. Then it reports how many are
 /// in sync, and still succeeds.
@@ -31,6 +32,7 @@ pub(super) async fn run(args: SwitchoverArgs) -> Result<(), CommandError> {
     print_line(&names.insert_names(&outcome?));
     if let Some(before) = &before {
         wait_for_replicas(&target.http, before, &mut progress).await;
+        warn_of_differences(&target.http, before).await;
     }
     print_line(
         "next: `redis-hive status` shows the new state, `redis-hive explain` the details of the change",
@@ -88,6 +90,34 @@ async fn wait_for_replicas(addr: &str, before: &Status, progress: &mut ProgressR
         None => format!("{addr} has not answered for {seconds} s"),
     };
     print_line(&before.directory().insert_names(&summary));
+}
+
+/// Prints the users and settings that the old master had and its successor lacks. Only the node of
+/// the old master knows them.
+async fn warn_of_differences(addr: &str, before: &Status) {
+    let Some(old_master) = before.master.map(|master| master.ip()) else { return };
+    let latest = node_api::fetch_status(addr).await;
+    if latest.is_none_or(|latest| latest.master == before.master) {
+        return;
+    }
+    let peer = node_api::peer_http_addrs(addr, before).into_iter().find(|it| it.ip() == old_master);
+    let addr = peer.map_or(addr.to_owned(), |peer| peer.to_string());
+    let timer = ProgressReporter::new();
+    while let Some(status) = node_api::fetch_status(&addr).await {
+        // An older status may be from before the node compared the servers.
+        let is_outdated =
+            status.node == old_master && status.redis.role == Some(ReportedRedisRole::Master);
+        if is_outdated && timer.elapsed() < REPLICA_SYNC_TIMEOUT {
+            tokio::time::sleep(STATUS_POLL_INTERVAL).await;
+            continue;
+        }
+        let codes = [Code::UsersDiffer, Code::SettingsStay].map(|code| code.entry().id);
+        for it in status.diagnosis.iter().filter(|it| codes.contains(&it.code.as_str())) {
+            let text = format!("the old master reports: {}. To fix it, {}", it.text, it.advice);
+            print_line(&wrap_with_label("warning: ", 9, &sanitize(&text), DEFAULT_WIDTH).join("\n"));
+        }
+        return;
+    }
 }
 
 /// The durations of the phases of the last switchover after `epoch`, if the node's journal has

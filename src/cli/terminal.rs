@@ -133,6 +133,15 @@ pub(super) fn format_bytes(count: u64) -> String {
     if integer < 10 { format!("{integer}.{tenth} {unit}") } else { format!("{integer} {unit}") }
 }
 
+/// Formats a number with its noun: `1 key`, `2 keys`, `2 addresses`.
+pub(super) fn format_count(count: u64, noun: &str) -> String {
+    match count {
+        1 => format!("1 {noun}"),
+        _ if noun.ends_with('s') => format!("{count} {noun}es"),
+        _ => format!("{count} {noun}s"),
+    }
+}
+
 /// Formats a duration: `87 ms`, `5.2 s`, `12 min`, `3 h`.
 pub(super) fn format_millis(ms: u64) -> String {
     match ms {

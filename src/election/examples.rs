@@ -117,6 +117,8 @@ pub fn election_status(leader: u8, master: u8) -> ElectionStatus {
         stopping: false,
         wait_reason: WaitReason::default(),
         master_offset: None,
+        master_responsive: true,
+        min_replicas: 0,
         election_timestamp: WallTime(0),
         paused: false,
         handed_over: false,

@@ -54,12 +54,13 @@ impl Election {
         let others = self.peers.reachable(now).filter(|(node, _, _)| counted.contains(node));
         let (reachable, quorum) =
             (others.count() + self.own_vote_count(), self.settings.quorum as usize);
-        let unit = match self.uses_member_list() {
-            true => format!("of the {} --members", self.membership.members.len()),
-            false => String::from("nodes"),
-        };
-        (reachable < quorum)
-            .then(|| format!("{reachable} {unit} are reachable, --quorum {quorum} are needed"))
+        (reachable < quorum).then(|| match self.uses_member_list() {
+            true => {
+                let listed = self.membership.members.len();
+                format!("--quorum is {quorum}, and it reaches {reachable} of the {listed} members")
+            }
+            false => format!("--quorum needs {quorum} nodes, and it reaches {reachable}"),
+        })
     }
 
     // --- Counting addresses ---

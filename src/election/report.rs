@@ -16,7 +16,7 @@ use crate::timers::{
     LEADERLESS_REPORT_DELAY, LEADERLESS_REPORT_DELAY_AT_START, LEADERLESS_REPORT_INTERVAL,
 };
 use crate::{
-    Cause, DataCopy, Election, ElectionStatus, Epoch, Leadership, NodeId, NodeRole, PeerState,
+    Cause, DataCopy, Election, ElectionStatus, Epoch, Leadership, Master, NodeId, NodeRole, PeerState,
     RedisRole, ReplicationInfo, Time, Version, WaitReason,
 };
 
@@ -234,6 +234,11 @@ impl Election {
             stopping: self.shutdown.requested,
             wait_reason: self.event_log.wait_reason.clone(),
             master_offset: self.master_copy().map(|copy| copy.info.offset),
+            master_responsive: leadership.is_some_and(|it| self.master_answers(&it.master)),
+            min_replicas: match self.orders.min_replicas {
+                Some((run_id, replicas)) if Some(run_id) == self.local.run_id() => replicas,
+                _ => 0,
+            },
             election_timestamp: self.role.leaderless_since,
             paused: self.pause.is_on(),
             handed_over: self.pause.is_handed_over(),
@@ -255,6 +260,17 @@ impl Election {
         let leadership = self.leadership();
         let epoch = leadership.map_or(self.epochs.highest, |leadership| leadership.epoch);
         (self.role.kind(), epoch, leadership)
+    }
+
+    /// A Redis that is busy with a script is heard, but sends no `INFO`.
+    fn master_answers(&self, master: &Master) -> bool {
+        if master.addr == self.settings.redis {
+            return self.local.responsive;
+        }
+        self.watch.of_run(master.run_id).is_none_or(|watched| {
+            let info_at = watched.info.map(|(_, at)| at);
+            !watched.gone && watched.silent_since.is_none() && info_at == watched.heard_at
+        })
     }
 
     fn unheard_addresses(&self) -> Vec<(NodeId, Duration)> {

@@ -786,14 +786,15 @@ impl Election {
             return None;
         }
         // No write is confirmed without the master's own node, so no copy counts under an acting
-        // leader.
+        // leader. A replica that has skipped a write reports its link as down.
         let leadership = self.leadership().filter(|it| it.leader == self.node_of_master(it));
         let heard = self.heard_data_members();
         let confirming = heard.iter().filter(|(_, heartbeat)| {
             let has_term = |leadership: Leadership| {
                 let copy =
                     heartbeat.copy.filter(|copy| copy.info.run_id != leadership.master.run_id);
-                copy.is_some_and(|copy| copy.has_term_epoch(leadership.epoch))
+                copy.is_some_and(|copy| copy.has_term_epoch(leadership.epoch) && copy.info.link_up)
+                    && heartbeat.redis_responsive
                     && heartbeat.epoch <= leadership.epoch
             };
             heartbeat.sync.lost_until.is_none()
@@ -803,6 +804,7 @@ impl Election {
         let own = leadership.is_some_and(|leadership| {
             self.local.run_id() != Some(leadership.master.run_id)
                 && self.sync.may_confirm
+                && self.local.responsive_copy().is_some_and(|copy| copy.info.link_up)
                 && self.may_ack_as_replica(&leadership, leadership.master.replid)
         });
         Some(SyncStatus {

@@ -385,6 +385,7 @@ impl Node {
         let (peers, credentials) = (self.peers.counters(), self.redis.settings().access.metrics());
         self.metrics.publish(&snapshot, self.journal.counters(), peers, credentials);
         let (status, own_problems) = self.status_builder.build(snapshot);
+        self.journal.record_outage(&status);
         self.history.record(&status, now);
         self.status_tx.send_replace(Arc::new(status));
         self.election.set_problems(own_problems);
@@ -405,6 +406,7 @@ impl Node {
             synced_run_id: self.synced_run_id,
             dataset: self.dataset.report(self.standby.primary_site()),
             confirm_latency: self.markers.as_ref().and_then(MarkerService::confirm_latency),
+            unconfirmed_for: self.markers.as_ref().and_then(MarkerService::unconfirmed_for),
         }
     }
 

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use hive_election::journal_events::{CopySummary, Event, EventKind, NewLeader, Phase};
 use hive_election::{AdminRequest, Cause, ElectionStatus, Epoch, Time};
-use hive_status::format_timestamp;
 use hive_status::journal::{CandidateCopy, Journal, Transition, TransitionPhase, VoteRecord};
 use hive_status::metrics::{
     HistogramBuckets, MetricFamily, MetricsPage, by_label, to_labels, unlabelled,
 };
 use hive_status::node_names::{NodeDirectory, NodeNames};
+use hive_status::{Status, format_timestamp};
 
 use super::pending_requests::PendingRequest;
 use super::status::{peer_names, redis_socket_addr};
@@ -177,8 +177,20 @@ impl JournalRecorder {
         change.observe_phases(&mut self.counters.phases);
         self.entries.amend(newest, |entry| {
             entry.phases.extend(change.phases());
-            entry.held_us = held_us;
+            entry.held_us = entry.held_us.max(held_us);
         });
+    }
+
+    /// If an outage ends with this status, adds its length to the change of the leader that ended
+    /// it. The election only measures how long it held clients, but clients also wait while their
+    /// route leads to a dead master, or has no lease.
+    pub fn record_outage(&self, status: &Status) {
+        let ended = status.last_outage.as_ref().filter(|it| it.until.as_ref() == Some(&status.at));
+        let change = status.transitions.iter().find(|it| Some(it.seq) == self.last_leader_entry);
+        if let Some((outage, change)) = ended.zip(change).filter(|(it, change)| change.at >= it.since) {
+            let held_us = Some(outage.ms.saturating_mul(1000));
+            self.entries.amend(change.seq, |entry| entry.held_us = entry.held_us.max(held_us));
+        }
     }
 
     /// Records an admin request and its answer. `epoch` is the epoch at the time of the answer.

@@ -7,11 +7,11 @@
 //! the election counts these copies, and the event loop passes `Action::MarkerConfirmed` to the
 //! proxy's [`MarkerTracker`], which this task shares.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use hive_election::{Epoch, Incarnation, Marker, Master, NodeId, RunId};
+use hive_net::lock;
 use hive_proxy::MarkerTracker;
 use hive_redis::{MarkerConnection, MarkerPublisher};
 use tokio::sync::watch;
@@ -28,10 +28,19 @@ const MASTER_REDIAL_DELAY: Duration = Duration::from_millis(50);
 
 type MarkerTarget = Option<(Epoch, Master)>;
 
+/// What the task has measured, for the status.
+#[derive(Default)]
+struct MarkerTimes {
+    latency: Option<Duration>,
+    /// The first marker of the newest series that was not confirmed in time, and when it was sent.
+    overdue: Option<(u64, Instant)>,
+}
+
 /// The event loop's handle to the task that publishes markers.
 pub(super) struct MarkerService {
     target: watch::Sender<MarkerTarget>,
-    latency_micros: Arc<AtomicU64>,
+    tracker: Arc<MarkerTracker>,
+    times: Arc<Mutex<MarkerTimes>>,
 }
 
 impl MarkerService {
@@ -43,17 +52,17 @@ impl MarkerService {
         publisher: MarkerPublisher,
     ) -> MarkerService {
         let (target, target_rx) = watch::channel(None);
-        let latency_micros = Arc::<AtomicU64>::default();
+        let times = Arc::<Mutex<MarkerTimes>>::default();
         let task = MarkerTask {
             me,
             incarnation,
-            tracker,
+            tracker: tracker.clone(),
             publisher,
             target: target_rx,
-            latency_micros: latency_micros.clone(),
+            times: times.clone(),
         };
         tokio::spawn(task.run());
-        MarkerService { target, latency_micros }
+        MarkerService { target, tracker, times }
     }
 
     /// Sets the master on which markers are published, and the epoch that they carry.
@@ -63,8 +72,14 @@ impl MarkerService {
 
     /// How long the newest marker took to be confirmed; `None` before the first confirmation.
     pub fn confirm_latency(&self) -> Option<Duration> {
-        let micros = self.latency_micros.load(Ordering::Relaxed);
-        (micros > 0).then(|| Duration::from_micros(micros))
+        lock(&self.times).latency
+    }
+
+    /// How long replies have been waiting without any confirmation; `None` if none is overdue.
+    pub fn unconfirmed_for(&self) -> Option<Duration> {
+        let (number, sent_at) = lock(&self.times).overdue?;
+        let is_awaited = self.target.borrow().is_some() && !self.tracker.is_confirmed(number);
+        is_awaited.then(|| sent_at.elapsed())
     }
 }
 
@@ -74,7 +89,7 @@ struct MarkerTask {
     tracker: Arc<MarkerTracker>,
     publisher: MarkerPublisher,
     target: watch::Receiver<MarkerTarget>,
-    latency_micros: Arc<AtomicU64>,
+    times: Arc<Mutex<MarkerTimes>>,
 }
 
 impl MarkerTask {
@@ -157,11 +172,15 @@ impl MarkerTask {
             tokio::select! {
                 biased;
                 () = self.tracker.wait_for_confirmation() => {}
-                () = sleep_until(sent_at + timeout) => return false,
+                () = sleep_until(sent_at + timeout) => {
+                    let overdue = &mut lock(&self.times).overdue;
+                    overdue.take_if(|(first, _)| self.tracker.is_confirmed(*first));
+                    overdue.get_or_insert((number, sent_at));
+                    return false;
+                }
             }
         }
-        let micros = u64::try_from(sent_at.elapsed().as_micros()).unwrap_or(u64::MAX);
-        self.latency_micros.store(micros.max(1), Ordering::Relaxed);
+        lock(&self.times).latency = Some(sent_at.elapsed());
         true
     }
 }

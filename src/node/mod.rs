@@ -22,6 +22,7 @@ mod journal;
 mod marker_publisher;
 mod maxclients_budget;
 mod metrics;
+mod outages;
 mod pending_requests;
 mod problems;
 mod read_endpoint;

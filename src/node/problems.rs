@@ -5,7 +5,7 @@
 //! node's heartbeats ([`NodeProblems`]), so that every node can name the affected nodes. The texts
 //! and causes of the problems are in `hive_status::problem`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::net::IpAddr;
 use std::time::Duration;
@@ -34,6 +34,12 @@ const MIB: u64 = 1 << 20;
 /// fewer than this many copies are in sync.
 const MIN_COPIES_IN_SYNC: usize = 3;
 
+/// A confirmation normally takes a millisecond. One that takes this long counts as an outage.
+const MAX_CONFIRMATION_DELAY: Duration = Duration::from_secs(2);
+/// The default of `min-replicas-max-lag`: the master does not count a replica that is silent for
+/// longer.
+const MAX_REPLICA_SILENCE: Duration = Duration::from_secs(10);
+
 /// How many nodes a problem's sentence names before it says "and N more".
 const MAX_NAMED_NODES: usize = 3;
 /// How long a listed address may stay without a first heartbeat before that is reported.
@@ -45,6 +51,8 @@ const NODE_RETURN_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 /// The settings of a node that decide what counts as a problem.
 pub(super) struct ProblemDetector {
     me: IpAddr,
+    /// `--machine-name`; may be empty.
+    machine: String,
     requirements: HiveRequirements,
     /// Other machines can reach the peer port without a secret.
     is_unprotected: bool,
@@ -64,6 +72,7 @@ impl ProblemDetector {
     pub fn new(me: IpAddr, config: &Config) -> ProblemDetector {
         ProblemDetector {
             me,
+            machine: config.place.machine.clone(),
             requirements: HiveRequirements { quorum: config.quorum, members: config.members.len() },
             is_unprotected: config.is_open(),
             memory_limit: config.redis_memory_limit,
@@ -96,6 +105,7 @@ impl ProblemDetector {
                         || unusable),
             ),
             (NodeProblem::Backup, snapshot.dataset.backup.problem.is_some()),
+            (NodeProblem::Writes, master_refuses_writes(&snapshot.view, redis_status)),
         ];
         let detected =
             detected.into_iter().filter_map(|(problem, applies)| applies.then_some(problem));
@@ -139,6 +149,11 @@ impl ProblemDetector {
         );
         problems.extend(view.members.iter().flat_map(|members| member_problems(members, me)));
         problems.extend(view.sync.and_then(sync_problem));
+        problems.extend(snapshot.unconfirmed_for.filter(|it| *it >= MAX_CONFIRMATION_DELAY).map(
+            |waited| Problem::new(Code::WritesUnconfirmed, &[&me, &waited.as_secs()]),
+        ));
+        problems.extend(replica_shortage(view, &snapshot.redis));
+        problems.extend(machine_problems(view, &self.machine, self.requirements));
         problems.extend(silent_node_problems(view, &replaced));
         problems.extend(address_limit_problem(
             snapshot.dns.iter().flat_map(|service| &service.addresses),
@@ -159,15 +174,19 @@ fn service_problems(
     is_standby: bool,
 ) -> Vec<Problem> {
     let mut problems = Vec::new();
-    if view.leadership.is_none() {
-        problems.push(Problem::new(Code::NoLeader, &[]));
+    match view.leadership.map(|leadership| leadership.master.addr) {
+        None => problems.push(Problem::new(Code::NoLeader, &[])),
+        Some(master) if !view.master_responsive => {
+            problems.push(Problem::new(Code::MasterSilent, &[&master]).with_nodes([master.ip]));
+        }
+        Some(_) => {}
     }
     match view.route {
-        Route::Hold => problems.push(Problem::new(Code::ClientsHeld, &[&me])),
+        Route::Hold | Route::Held { .. } => problems.push(Problem::new(Code::ClientsHeld, &[&me])),
         Route::Refuse { .. } if !is_standby => {
             problems.push(Problem::new(Code::ClientsRefused, &[&me]));
         }
-        Route::Refuse { .. } | Route::Forward { .. } | Route::Held { .. } => {}
+        Route::Refuse { .. } | Route::Forward { .. } => {}
     }
     if quorum > 1 && view.leadership.is_some() && view.lease.is_none() {
         problems.push(Problem::new(Code::NoLease, &[&quorum]));
@@ -215,6 +234,58 @@ fn sync_problem(sync: SyncStatus) -> Option<Problem> {
     }
     let too_few = sync.confirming < sync.required_copies;
     too_few.then(|| Problem::new(Code::WritesWait, &[&sync.confirming, &sync.required_copies]))
+}
+
+/// Whether the local Redis is the master, and answers writes with an error.
+fn master_refuses_writes(view: &ElectionStatus, redis_status: &LocalRedisStatus) -> bool {
+    let is_refusal = |it: &Problem| matches!(it.code, Code::MemoryFull | Code::MisConf);
+    view.leadership.is_some_and(|it| Some(it.master.run_id) == redis_status.run_id)
+        && (redis_status.problems.iter().any(is_refusal)
+            || replica_shortage(view, redis_status).is_some())
+}
+
+/// Reports that `min-replicas-to-write` stops the local master, unless [`sync_problem`] reports
+/// the same shortage. Only the master notices a link that loses all packets.
+fn replica_shortage(view: &ElectionStatus, redis_status: &LocalRedisStatus) -> Option<Problem> {
+    let ages = redis_status.replica_ack_ages.iter();
+    let connected = ages.filter(|(_, age)| *age <= MAX_REPLICA_SILENCE).count();
+    let is_reported = view.sync.is_some_and(|sync| sync.confirming < sync.required_copies);
+    let is_master = view.leadership.is_some_and(|it| Some(it.master.run_id) == redis_status.run_id);
+    (is_master && connected < view.min_replicas as usize && !is_reported)
+        .then(|| Problem::new(Code::NoReplicas, &[&connected, &view.min_replicas]))
+}
+
+/// Reports each machine whose loss would cost more than the mode allows for the loss of one node.
+fn machine_problems(
+    view: &ElectionStatus,
+    own_machine: &str,
+    requirements: HiveRequirements,
+) -> Vec<Problem> {
+    let peers = view.peers.iter().filter(|peer| peer.reachable && !peer.stopping);
+    let own = (!view.stopping).then_some((own_machine, view.witness));
+    let nodes: Vec<_> = peers.map(|it| (&*it.place.machine, it.witness)).chain(own).collect();
+    let mut machines: BTreeMap<&str, (usize, usize)> = BTreeMap::new();
+    for (machine, is_witness) in nodes.iter().filter(|(machine, _)| !machine.is_empty()) {
+        let (voters, copies) = machines.entry(*machine).or_default();
+        (*voters, *copies) = (*voters + 1, *copies + usize::from(!is_witness));
+    }
+    let all_voters = nodes.len().max(requirements.members);
+    let all_copies = nodes.iter().filter(|(_, is_witness)| !is_witness).count();
+    let quorum = requirements.quorum as usize;
+    let shared = machines.into_iter().filter(|(_, (voters, _))| *voters > 1);
+    let problems = shared.filter_map(|(machine, (voters, copies))| {
+        let effect = if copies == all_copies {
+            "takes every copy of the data"
+        } else if quorum > 1 && all_voters - voters < quorum {
+            "leaves no quorum, and stops all writes"
+        } else if view.sync.is_some_and(|sync| copies > sync.replicas as usize) {
+            "can take every copy of an acknowledged write"
+        } else {
+            return None;
+        };
+        Some(Problem::new(Code::SameMachine, &[&voters, &machine, &effect]))
+    });
+    problems.collect()
 }
 
 fn member_problems(members: &MembershipStatus, me: IpAddr) -> Vec<Problem> {
@@ -301,6 +372,12 @@ impl RedisInstance {
         self.up && self.copy.is_some_and(|copy| copy.info.is_loading_from_sidecar())
     }
 
+    /// Whether an import or a restore is on its way into this Redis, or follows the old server.
+    fn is_import_moving(&self) -> bool {
+        let is_moving = |it: DataCopy| it.info.link_up || it.info.syncing || it.info.loading;
+        self.is_importing() && self.copy.is_some_and(is_moving)
+    }
+
     /// Whether this Redis has finished its full sync, and receives every write.
     fn is_linked(&self) -> bool {
         self.up && self.copy.is_some_and(|copy| copy.info.link_up)
@@ -320,8 +397,8 @@ fn redis_instances(view: &ElectionStatus, me: IpAddr) -> Vec<RedisInstance> {
 
 /// Reports each Redis that is silent, out of sync or lagging, and reports if too few copies are in
 /// sync. Without a leader no copy can be in sync, so only silence is reported. On a standby site
-/// the number of copies is not checked, because the primary site has the data, and the replica that
-/// imports from there is out of sync on purpose.
+/// the number of copies is not checked, because the primary site has the data. A replica that
+/// imports is out of sync on purpose.
 fn copy_problems(
     instances: &[RedisInstance],
     view: &ElectionStatus,
@@ -336,16 +413,17 @@ fn copy_problems(
         return problems;
     }
     let is_needed = |peer: &&PeerState| !peer.witness && !replaced.contains(&peer.node);
+    let is_busy = |it: &&RedisInstance| it.is_import_moving() || is_standby && it.is_importing();
+    let (importing, instances): (Vec<_>, Vec<_>) = instances.iter().partition(is_busy);
     let possible_copies = instances.len() + missing_peers(view).filter(is_needed).count();
+    let has_keys = instances.iter().any(|it| it.copy.is_some_and(|copy| copy.info.keys > 0));
     match instances.iter().filter(|instance| instance.is_in_sync()).count() {
-        _ if is_standby => {}
+        _ if is_standby || (!importing.is_empty() && !has_keys) => {}
         0 | 1 => problems.push(Problem::new(Code::NoCopy, &[])),
         2 if possible_copies > 2 => problems.push(Problem::new(Code::OneCopy, &[])),
         _ => {}
     }
-    for instance in
-        instances.iter().filter(|instance| instance.up && !(is_standby && instance.is_importing()))
-    {
+    for instance in instances.iter().filter(|instance| instance.up) {
         let Some(copy) = instance.copy else { continue };
         let lag = view.master_offset.map_or(0, |offset| offset.saturating_sub(copy.offset));
         if !copy.in_sync {
@@ -362,7 +440,7 @@ fn copy_problems(
 fn out_of_sync_reason(copy: &DataCopy) -> &'static str {
     match copy.state {
         CopyState::Empty if copy.info.is_loading_from_sidecar() => {
-            "it receives the data of a file, or of the server that `redis-hive import status` shows"
+            "it waits for the data of a file, or of the server that `redis-hive import status` shows"
         }
         CopyState::Empty => "it has no data yet",
         CopyState::Loading => "it is being copied",
@@ -503,14 +581,16 @@ impl ReportedProblems {
 
     /// Builds one problem for each flag, naming the nodes that have set it. Two cases are left out,
     /// because other problems describe them better: a flag of this node if its status has a more
-    /// detailed problem about it, and `NodeProblem::Redis` of a node whose Redis does not answer.
+    /// detailed problem about it, and `NodeProblem::Redis` of a Redis that is silent or refuses
+    /// writes.
     fn problems(&self) -> impl Iterator<Item = Problem> {
         NodeProblem::ALL.into_iter().filter_map(|problem| {
             let is_affected = |(ip, problems, redis_answers): &(IpAddr, NodeProblems, bool)| {
                 let has_detail = has_local_detail(problem) && *ip == self.me;
                 problems.contains(problem)
                     && !has_detail
-                    && (problem != NodeProblem::Redis || *redis_answers)
+                    && (problem != NodeProblem::Redis
+                        || (*redis_answers && !problems.contains(NodeProblem::Writes)))
             };
             let nodes: Vec<IpAddr> =
                 self.nodes.iter().filter(|it| is_affected(it)).map(|it| it.0).collect();
@@ -527,6 +607,7 @@ fn has_local_detail(problem: NodeProblem) -> bool {
         NodeProblem::BootFence | NodeProblem::Memory | NodeProblem::Dns | NodeProblem::NoSecret => {
             false
         }
+        NodeProblem::Writes => false,
         NodeProblem::SecretFile | NodeProblem::Credentials => true,
         NodeProblem::Settings | NodeProblem::Redis | NodeProblem::Backup => true,
     }
@@ -552,6 +633,7 @@ fn problem_code(problem: NodeProblem) -> Code {
         NodeProblem::Settings => Code::SettingsElsewhere,
         NodeProblem::Redis => Code::RedisElsewhere,
         NodeProblem::Backup => Code::BackupElsewhere,
+        NodeProblem::Writes => Code::MasterRefuses,
     }
 }
 
@@ -605,8 +687,8 @@ pub(super) fn own_version() -> Version {
 #[cfg(test)]
 mod tests {
 
-    use hive_election::RedisAddr;
     use hive_election::examples::{copy, election_status, node_id, peer};
+    use hive_election::{Place, RedisAddr};
 
     use super::{MAX_LAG_MIB, MIB, copy_problems, redis_instances, *};
 
@@ -742,6 +824,76 @@ mod tests {
             !problem_texts(&view).concat().contains("10.0.0.3"),
             "a silent node is reported as silent only"
         );
+    }
+
+    #[test]
+    fn a_replica_that_imports_is_no_problem_while_the_import_moves() {
+        let importing = |modify: fn(&mut ElectionStatus)| {
+            let mut view = healthy();
+            if let Some(copy) = &mut view.peers[1].copy {
+                (copy.state, copy.in_sync, copy.info.link_up) = (CopyState::Empty, false, true);
+                copy.info.upstream = Some(RedisAddr::new(RedisAddr::LOADER_IP, 7000));
+            }
+            view.peers[0].copy.iter_mut().for_each(|copy| copy.info.keys = 5);
+            modify(&mut view);
+            problem_texts(&view).concat()
+        };
+        assert_eq!(importing(|_| {}), "");
+        let broken =
+            importing(|it| it.peers[1].copy.iter_mut().for_each(|it| it.info.link_up = false));
+        assert!(broken.contains("10.0.0.3 is not in sync: it waits for the data"), "{broken}");
+        assert!(importing(|it| it.witness = true).starts_with("no replica is in sync"));
+        let empty_hive_of_two = |it: &mut ElectionStatus| {
+            it.witness = true;
+            it.peers[0].copy.iter_mut().for_each(|copy| copy.info.keys = 0);
+        };
+        assert_eq!(importing(empty_hive_of_two), "");
+    }
+
+    #[test]
+    fn a_machine_is_reported_if_the_hive_does_not_survive_its_loss() {
+        // Each letter is a node on that machine, a capital one a witness. The first is this node.
+        for (placement, quorum, sync_replicas, expected) in [
+            ("abc", 2, 1, ""),
+            ("aab", 1, 0, ""),
+            ("aab", 2, 1, "2 nodes run on the machine a: its loss leaves no quorum"),
+            ("baa", 2, 0, "2 nodes run on the machine a: its loss leaves no quorum"),
+            ("abB", 2, 0, "2 nodes run on the machine b: its loss leaves no quorum"),
+            ("aaB", 2, 0, "2 nodes run on the machine a: its loss takes every copy of the data"),
+            ("aaa", 1, 0, "3 nodes run on the machine a: its loss takes every copy of the data"),
+            ("aabcd", 3, 1, "2 nodes run on the machine a: its loss can take every copy of an"),
+            ("aabcd", 3, 2, ""),
+            ("---", 2, 1, ""),
+        ] {
+            let name = |letter: char| letter.to_lowercase().to_string().replace('-', "");
+            let peers = placement.chars().zip(1..).skip(1).map(|(letter, host)| PeerState {
+                witness: letter.is_uppercase(),
+                place: Place { pod: String::new(), machine: name(letter) }.into(),
+                ..peer(host, Some(1))
+            });
+            let sync = SyncStatus { replicas: sync_replicas, ..SyncStatus::default() };
+            let sync = (sync_replicas > 0).then_some(sync);
+            let view = ElectionStatus { peers: peers.collect(), sync, ..healthy() };
+            let own: String = placement.chars().take(1).map(name).collect();
+            let found = machine_problems(&view, &own, HiveRequirements { quorum, members: 0 });
+            let text: String = found.iter().map(ToString::to_string).collect();
+            let is_right = text.starts_with(expected) && text.is_empty() == expected.is_empty();
+            assert!(is_right, "{placement}, quorum {quorum}: {text}");
+        }
+    }
+
+    #[test]
+    fn a_master_whose_replicas_fell_silent_refuses_writes() {
+        let view = ElectionStatus { min_replicas: 1, ..election_status(1, 1) };
+        let refuses = |seconds| {
+            let redis_status = LocalRedisStatus {
+                run_id: view.leadership.map(|it| it.master.run_id),
+                replica_ack_ages: vec![("10.0.0.2:6379".to_owned(), Duration::from_secs(seconds))],
+                ..LocalRedisStatus::default()
+            };
+            master_refuses_writes(&view, &redis_status)
+        };
+        assert_eq!([refuses(10), refuses(11)], [false, true]);
     }
 
     /// Every node names the same two nodes, whichever node is asked.
@@ -924,7 +1076,7 @@ mod tests {
         assert!(sentence.starts_with("the Redis of 10.0.0.1, 10.0.0.2 has no"), "{sentence}");
         let healthy = reported(&[], NodeProblems::default());
         assert!(NodeProblem::ALL.into_iter().all(|problem| healthy.sentence(problem).is_none()));
-        let newer = reported(&[], NodeProblems(!0x1ff));
+        let newer = reported(&[], NodeProblems(!0x3ff));
         assert!(NodeProblem::ALL.into_iter().all(|problem| newer.sentence(problem).is_none()));
     }
 

@@ -1,7 +1,7 @@
 //! Builds the answer of `/status` from a snapshot of the node.
 
 use std::net::SocketAddr;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use hive_config::Config;
 use hive_discovery::{LookupOutcome, ServiceState};
@@ -16,11 +16,15 @@ use hive_status::problem::{Code, sort_by_cause};
 use hive_status::{
     Diagnosis, DnsStatus, MembersStatus, MemoryStatus, PeerStatus, ProxyStatus, ReadEndpointStatus,
     Readiness, RedisStatus, ReportedCopyState, ReportedRedisRole, ReportedRole, RouteKind, Status,
-    SyncReplicasStatus, SyncWait, format_timestamp, timestamp_now,
+    SyncReplicasStatus, format_timestamp, timestamp_now,
 };
 
+use super::outages::OutageTracker;
 use super::problems::{ProblemDetector, is_stopping};
 use super::status_snapshot::NodeSnapshot;
+
+/// A shorter outage, such as a switchover, does not displace the last one from the status.
+const MIN_REMEMBERED_OUTAGE: Duration = Duration::from_secs(1);
 
 /// Builds the status. It holds the values that come from flags, and remembers the few past events
 /// that a status reports.
@@ -40,7 +44,11 @@ pub(super) struct StatusBuilder {
     /// `--redis-memory-limit` in bytes; 0 if not set.
     memory_limit: u64,
     detector: ProblemDetector,
-    sync_waits: SyncWaitTracker,
+    outages: OutageTracker,
+    /// Clients could write at some time. The wait at the start is not remembered as an outage.
+    was_writable: bool,
+    /// The outages in which too few copies confirmed writes.
+    sync_waits: OutageTracker,
     no_route_since: Option<Instant>,
     had_route: bool,
 }
@@ -69,7 +77,9 @@ impl StatusBuilder {
             redis: (!config.witness).then(|| SocketAddr::new(me.ip, config.redis.port())),
             memory_limit: config.redis_memory_limit,
             detector: ProblemDetector::new(me.ip, config),
-            sync_waits: SyncWaitTracker::default(),
+            outages: OutageTracker::default(),
+            was_writable: false,
+            sync_waits: OutageTracker::default(),
             no_route_since: Some(Instant::now()),
             had_route: false,
         }
@@ -107,6 +117,7 @@ impl StatusBuilder {
             members: None,
             sync: None,
             route: RouteKind::Hold,
+            last_outage: None,
             redis: RedisStatus { addr: self.redis, ..RedisStatus::default() },
             peers: Vec::new(),
             proxy: ProxyStatus::default(),
@@ -204,8 +215,21 @@ impl StatusBuilder {
             },
             ..self.initial_status()
         };
-        self.sync_waits.update(&mut status);
+        self.track_outages(&mut status);
         (status, own_problems)
+    }
+
+    fn track_outages(&mut self, status: &mut Status) {
+        let time = (&*status.at, Instant::now());
+        let min_length = if self.was_writable { MIN_REMEMBERED_OUTAGE } else { Duration::MAX };
+        status.last_outage = self.outages.update(status.outage_cause(), time, min_length);
+        self.was_writable |= status.is_writable();
+        let writes_wait = status.diagnosis.iter().any(|it| it.code == Code::WritesWait.entry().id);
+        let cause = status.outage_cause().filter(|_| writes_wait);
+        let last_wait = self.sync_waits.update(cause, time, Duration::ZERO);
+        if let Some(sync) = &mut status.sync {
+            sync.last_wait = last_wait;
+        }
     }
 }
 
@@ -337,34 +361,6 @@ fn dns_status(services: &[ServiceState]) -> DnsStatus {
     }
 }
 
-/// Remembers the last period in which writes waited because too few copies confirmed them.
-#[derive(Default)]
-struct SyncWaitTracker(Option<SyncWait>);
-
-impl SyncWaitTracker {
-    /// Starts or ends the remembered period of waiting writes, depending on the problems in
-    /// `status`, and stores that period in `status.sync.last_wait`.
-    fn update(&mut self, status: &mut Status) {
-        let Some(sync) = &mut status.sync else { return };
-        let problems = &status.diagnosis;
-        let code = |code: &str| problems.iter().find(|problem| problem.code == code);
-        match code(Code::WritesWait.entry().id) {
-            Some(writes_wait) => {
-                let cause = writes_wait.cause.as_deref().and_then(code).unwrap_or(writes_wait);
-                let ongoing = self.0.take().filter(|last| last.until.is_none());
-                let since = ongoing.map_or_else(|| status.at.clone(), |last| last.since);
-                self.0 = Some(SyncWait { since, until: None, why: cause.text.clone() });
-            }
-            None => {
-                if let Some(last) = &mut self.0 {
-                    last.until.get_or_insert_with(|| status.at.clone());
-                }
-            }
-        }
-        sync.last_wait.clone_from(&self.0);
-    }
-}
-
 pub(super) fn redis_socket_addr(addr: RedisAddr) -> SocketAddr {
     SocketAddr::new(addr.ip, addr.port)
 }
@@ -372,9 +368,6 @@ pub(super) fn redis_socket_addr(addr: RedisAddr) -> SocketAddr {
 #[cfg(test)]
 mod tests {
     use hive_election::examples::{copy, election_status};
-    use hive_status::problem::{Problem, sort_by_cause};
-    use hive_status::{Diagnosis, SyncReplicasStatus};
-    use hive_test_support::settings::follower_status;
 
     use super::*;
 
@@ -387,40 +380,5 @@ mod tests {
         };
         assert_eq!(lag(CopyState::Complete), Some(500));
         assert_eq!(lag(CopyState::Loading), None);
-    }
-
-    fn last_wait_after(
-        tracker: &mut SyncWaitTracker,
-        at: &str,
-        problems: Vec<Problem>,
-    ) -> Option<SyncWait> {
-        let mut status = follower_status();
-        status.at = at.to_owned();
-        status.sync = Some(SyncReplicasStatus::default());
-        status.diagnosis = sort_by_cause(problems).iter().map(Diagnosis::from).collect();
-        tracker.update(&mut status);
-        status.sync.and_then(|sync| sync.last_wait)
-    }
-
-    #[test]
-    fn the_last_wait_stays_with_its_cause() {
-        let mut tracker = SyncWaitTracker::default();
-        assert_eq!(last_wait_after(&mut tracker, "1", vec![]), None);
-        let too_few = || Problem::new(Code::WritesWait, &[&0, &1]);
-        let silent = || Problem::new(Code::NodeSilent, &[&"10.0.0.2", &"9 s"]);
-        let reason = silent().to_string();
-        let first =
-            last_wait_after(&mut tracker, "2", vec![too_few(), silent()]).expect("writes wait");
-        assert_eq!(first, SyncWait { since: "2".to_owned(), until: None, why: reason });
-        assert_eq!(
-            last_wait_after(&mut tracker, "3", vec![too_few(), silent()]),
-            Some(first.clone())
-        );
-        let ended = SyncWait { until: Some("4".to_owned()), ..first };
-        assert_eq!(last_wait_after(&mut tracker, "4", vec![]), Some(ended.clone()));
-        assert_eq!(last_wait_after(&mut tracker, "5", vec![]), Some(ended));
-        let next_wait =
-            last_wait_after(&mut tracker, "6", vec![too_few()]).expect("writes wait again");
-        assert_eq!((next_wait.since.as_str(), next_wait.why), ("6", too_few().to_string()));
     }
 }

@@ -34,4 +34,6 @@ pub(super) struct NodeSnapshot {
     pub dataset: DatasetReport,
     /// With `--sync-replicas`: how long the newest marker took to be confirmed.
     pub confirm_latency: Option<Duration>,
+    /// With `--sync-replicas`: how long replies have been waiting without any confirmation.
+    pub unconfirmed_for: Option<Duration>,
 }

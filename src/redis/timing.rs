@@ -53,6 +53,9 @@ pub const USERS_READ_INTERVAL: Duration = Duration::from_secs(10);
 /// The successors are compared with the master at least this often, because their own users and
 /// settings may change too.
 pub const SUCCESSOR_COMPARE_INTERVAL: Duration = Duration::from_secs(60);
+/// After a switchover the old master still reports its differences for this long, so that the
+/// command can show them. By then the new master has compared the servers itself.
+pub const DIFFERENCES_REPORT_PERIOD: Duration = Duration::from_secs(15);
 /// The time limit for copying settings to one successor.
 pub const SETTINGS_SYNC_TIMEOUT: Duration = Duration::from_secs(3);
 /// The time limit for copying settings during a switchover, while clients are held.

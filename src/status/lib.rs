@@ -87,6 +87,10 @@ pub struct Status {
     #[serde(default)]
     pub sync: Option<SyncReplicasStatus>,
     pub route: RouteKind,
+    /// The current period in which clients of this node cannot write. Otherwise the latest one that
+    /// lasted a second or longer.
+    #[serde(default)]
+    pub last_outage: Option<Outage>,
     /// The local Redis.
     pub redis: RedisStatus,
     /// The other nodes that this node knows.
@@ -117,6 +121,16 @@ pub struct Status {
 }
 
 impl Status {
+    /// Whether clients of this node can write, as far as the node knows.
+    pub fn is_writable(&self) -> bool {
+        self.route == RouteKind::Forward && self.master.is_some() && self.outage_cause().is_none()
+    }
+
+    /// The root cause of the problems that stop writes, if there are any.
+    pub fn outage_cause(&self) -> Option<&Diagnosis> {
+        self.diagnosis.first().filter(|_| self.diagnosis.iter().any(Diagnosis::is_outage))
+    }
+
     /// The names of this node and of the others.
     pub fn directory(&self) -> NodeDirectory<'_> {
         let peers = self.peers.iter().map(|peer| (peer.addr.ip(), &peer.names));
@@ -210,15 +224,18 @@ pub struct SyncReplicasStatus {
     pub reads: bool,
     /// The latest period in which too few copies confirmed writes.
     #[serde(default)]
-    pub last_wait: Option<SyncWait>,
+    pub last_wait: Option<Outage>,
 }
 
-/// A period in which writes got no reply, or an error, because too few copies confirmed them.
+/// A period in which writes got no reply, or an error.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SyncWait {
+pub struct Outage {
     pub since: String,
     /// `None` while the period lasts.
     pub until: Option<String>,
+    /// The length, or the length so far.
+    #[serde(default)]
+    pub ms: u64,
     /// The cause, as a sentence.
     pub why: String,
 }

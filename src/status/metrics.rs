@@ -235,6 +235,8 @@ impl NodeScrape {
             MetricFamily::new("route", "What the proxy does with clients: that series is 1"),
             by_label("route", routes),
         );
+        let help = "Whether clients of this node can write";
+        page.simple_gauge("writable", help, u64::from(status.is_writable()));
         page.simple_gauge("paused", "Whether failovers are paused", u64::from(status.paused));
         let problems = status.problems.len() as u64;
         page.simple_gauge("problems", "Number of problems that /status reports", problems);

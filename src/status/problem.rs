@@ -203,6 +203,12 @@ impl From<&DiagnosedProblem> for Diagnosis {
     }
 }
 
+impl Diagnosis {
+    pub fn is_outage(&self) -> bool {
+        self.level == Severity::Outage.as_str()
+    }
+}
+
 /// Declares [`Code`] and a [`ProblemInfo`] for each of its variants.
 macro_rules! problems {
     ($(
@@ -287,12 +293,33 @@ problems! {
         advice "bring the other members back; if their data are lost for good, see the page"
         see "reference/guarantees.md#--sync-replicas"
         because PeerRefused MemberTwice NodeSilent NodeDeaf;
+    MasterSilent "master-silent" Outage
+        says "the master {} does not answer this node"
+        means "requests of clients hang, or get `-BUSY`. A master that hangs is replaced after `--redis-timeout`, but not during a script or a pause, and not if only this node is cut off from it"
+        advice "run `redis-hive status` in the pod of the master; if all is well there, check the network from this pod to port 6379"
+        because RedisBusy RedisFull RedisHangs RedisLogin RedisSilent;
     WritesWait "writes-wait" Outage
-        says "writes wait: {} copies confirm them, {} are needed"
+        says "writes wait, because too few replicas confirm them: {} of the {} that a write needs"
         means "clients get `-NOREPLICAS` or `-UNCONFIRMED` instead of an acknowledgement that may not last"
         advice "bring the replicas back, or wait until they have copied the data"
         see "reference/guarantees.md#--sync-replicas"
-        because MemberTwice NodeSilent NodeDeaf SyncRights;
+        because NoLeader MemberTwice NodeSilent NodeDeaf SyncRights CopySkips RedisSilent CopyBehind;
+    WritesUnconfirmed "writes-unconfirmed" Outage
+        says "no replica has confirmed the writes of the clients of {} for {} s"
+        means "clients get `-UNCONFIRMED` after `--hold-timeout`"
+        advice "check the CPU of the replicas, and the network from them to the master (port 6379) and to this node (port 6390)"
+        see "reference/guarantees.md#--sync-replicas"
+        because WritesWait NoLease MasterSilent SyncRights;
+    MasterRefuses "master-refuses" Outage
+        says "the master at {} refuses writes"
+        means "clients get `-OOM`, `-MISCONF` or `-NOREPLICAS`"
+        advice "run `redis-hive status` in the pod of the master: it has the reason"
+        because MemoryFull MisConf NoReplicas;
+    NoReplicas "no-replicas" Outage
+        says "too few replicas are connected to the master: {} of the {} that a write needs"
+        means "clients get `-NOREPLICAS`, because `--min-replicas-to-write` and `--sync-replicas` do not let the master write alone"
+        advice "bring the replicas back, and check that they reach port 6379 of the master"
+        because NodeSilent RedisSilent CopyBehind;
     MemoryFull "memory-full" Outage
         says "Redis has reached maxmemory: it refuses writes with OOM"
         means "clients can read and delete, but not write. No other node takes over, because its Redis has the same data"
@@ -514,6 +541,11 @@ problems! {
         advice "leave it running: it stops when another node has taken over"
         see "operate/troubleshooting.md#a-pod-does-not-stop"
         because OneCopy NoCopy;
+    SameMachine "same-machine" Risk
+        says "{} nodes run on the machine {}: its loss {}"
+        means "the hive survives the loss of a pod, but not the loss of this machine"
+        advice "make room on another machine, then delete one pod of this machine, so that it moves. In a test cluster with one machine, ignore this"
+        see "operate/troubleshooting.md#nodes-share-a-machine";
     NoBootFence "no-boot-fence" Risk
         says "the Redis of {} has no boot fence (--replicaof 127.0.0.1 1)"
         means "if this Redis is master and restarts quickly, it returns as an empty master, and the replicas delete their data to copy it"

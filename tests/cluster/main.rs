@@ -30,6 +30,7 @@ mod failover;
 mod frozen_nodes;
 mod import;
 mod logs;
+mod outages;
 mod passwords;
 mod pause;
 mod quorum;

@@ -15,13 +15,14 @@ use redis_hive::cli::dev::nodes::NodePart;
 
 use crate::helpers::checks::assert_hive_works;
 use crate::helpers::commands::{
-    CliOutput, assert_refused, cli_command, run_cli, wait_for_explanation,
+    CliOutput, assert_refused, cli_command, run_cli, secret_flag, wait_for_explanation,
 };
 use crate::helpers::hive::{Hive, SHORT_PEER_TIMEOUT_FLAG};
 use crate::helpers::problems::{
     has_problem, problems_with, read_status, wait_for_first_problem, wait_for_problem,
     wait_for_status, wait_until_healthy,
 };
+use crate::helpers::servers::{open, query};
 use crate::helpers::switchover::run_switchover;
 
 /// Two data nodes and a witness; then a third data node comes and goes.
@@ -208,6 +209,27 @@ fn nodes_are_shown_and_addressed_by_their_names() {
     // Only the old leader logs the steps of a switchover.
     let log = hive.sidecar_log(before.leader);
     assert!(log.contains(&format!("redis-{to} (")), "{log}");
+}
+
+/// The user is younger than the regular comparison of the servers.
+#[test]
+fn a_switchover_warns_of_a_lost_user_and_clients_of_all_nodes_are_listed() {
+    let Some(mut hive) = Hive::with_nodes(0) else { return };
+    let secret = secret_flag(&hive);
+    let before = hive.start_nodes(2, &[&secret]);
+    let follower = hive.follower(before);
+    let mut client = open(&hive, hive.write_addr(before.master));
+    query::<()>(&mut client, "CLIENT SETNAME cart").expect("a name");
+    wait::until("the other node lists the client", || {
+        let text = run_cli(&hive, follower, &["clients"]).unwrapped();
+        let heading = format!("1 client of {}", hive.ip(before.master));
+        if text.contains(&heading) && text.ends_with(" cart") { Ok(()) } else { Err(text) }
+    });
+
+    query::<()>(&mut client, "ACL SETUSER bob on nopass +get").expect("a user");
+    let text = run_switchover(|| cli_command(&hive, follower, &["switchover"]));
+    let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
+    assert!(text.contains("warning: ") && text.contains("bob is missing there"), "{text}");
 }
 
 /// Every node names the old and the new master, the kind of change, its duration and what was lost.

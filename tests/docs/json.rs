@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use hive_status::admin::{ClientList, ClientListEntry, UserClientCount};
 use hive_status::problem::{Code, Problem, sort_by_cause};
 use hive_status::{
-    Diagnosis, MembersStatus, RestoreFromStatus, StandbyStatus, SyncReplicasStatus, SyncWait,
+    Diagnosis, MembersStatus, Outage, RestoreFromStatus, StandbyStatus, SyncReplicasStatus,
 };
 use hive_test_support::files::repo_root;
 use serde_json::Value;
@@ -53,7 +53,8 @@ fn every_field_of_a_status_is_listed_and_no_other() {
     status.diagnosis = sort_by_cause(vec![problem]).iter().map(Diagnosis::from).collect();
     let name = "redis-0".to_owned();
     status.members = Some(MembersStatus { name, listed: vec![], counted: 1, in_force: true });
-    let last_wait = Some(SyncWait::default());
+    let last_wait = Some(Outage::default());
+    status.last_outage.clone_from(&last_wait);
     status.sync = Some(SyncReplicasStatus { last_wait, ..SyncReplicasStatus::default() });
     status.restore_from = Some(RestoreFromStatus::default());
     status.standby = Some(StandbyStatus::default());

@@ -91,7 +91,13 @@ def master() -> tuple[str, str]:
 def wait_until_stable() -> None:
     """Waits until the rollout is complete and every copy is in sync."""
     kubectl("rollout", "status", workload(), f"--timeout={TIMEOUT}s")
-    wait_until("the hive is healthy", lambda: status().returncode == 0)
+    wait_until("the hive is healthy", is_healthy)
+
+
+def is_healthy() -> bool:
+    """The cluster has three machines, so pods have to share one after a drain, or if there are four."""
+    answer = status().stdout
+    return bool(answer) and all(problem["code"] == "same-machine" for problem in json.loads(answer)["diagnosis"])
 
 
 def query_apps(path: str, cut_off_node: str | None = None) -> dict[str, dict]:

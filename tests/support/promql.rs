@@ -43,6 +43,12 @@ pub struct QueryReferences {
     pub groupings: BTreeSet<String>,
 }
 
+/// The rules as a file for Prometheus, extracted as docs/operate/monitoring.md describes.
+pub fn plain_rules_file() -> String {
+    let (_, spec) = ALERT_RULES.split_once("\nspec:\n").expect("a specification");
+    spec.lines().map(|line| format!("{}\n", line.strip_prefix("  ").unwrap_or(line))).collect()
+}
+
 /// The queries of all alerts and of the dashboard.
 pub fn all_queries() -> Vec<PromQuery> {
     let mut all = alert_queries();

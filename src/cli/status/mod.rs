@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use hive_status::{Status, timestamp_now};
 use text::{DetailLevel, StyledLine, render_status, status_lines};
-pub(super) use text::{leader_changes, master_since, primary_cause};
+pub(super) use text::{leader_changes, master_since, primary_cause, writes_line};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinSet;
 

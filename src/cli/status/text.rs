@@ -1,8 +1,8 @@
 //! Formats a status as text.
 //!
-//! A healthy hive takes four lines by default. Otherwise the page has the problems, each cause with
-//! its consequences and advice, then the table of all nodes, and with `--all` the details of the
-//! node that answered.
+//! The first line says whether writes work. A summary of a healthy hive follows. Otherwise the page
+//! has the problems, each cause with its consequences and advice, then the table of all nodes, and
+//! with `--all` the details of the node that answered.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -15,7 +15,7 @@ use hive_status::{
 };
 
 use crate::cli::terminal::{
-    Column, TableLayout, TextStyle, format_bytes, format_millis, number_column, sanitize,
+    Column, TableLayout, TextStyle, format_bytes, format_count, format_millis, number_column, sanitize,
     text_column, truncate_line, wrap, wrap_with_label,
 };
 
@@ -23,7 +23,7 @@ use crate::cli::terminal::{
 const MAX_SHOWN_TRANSITIONS: usize = 5;
 /// The column at which the values begin in the details of a node.
 const DETAILS_INDENT: usize = 8;
-/// The column at which the values begin in the four-line summary.
+/// The column at which the values begin in the summary.
 const BRIEF_INDENT: usize = 10;
 /// The maximum number of root problems that are printed. Further ones are only counted, so that the
 /// table of nodes stays visible. `--json` has all.
@@ -53,7 +53,7 @@ pub(super) type StyledLine = (TextStyle, String);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum DetailLevel {
-    /// Four lines if the hive is healthy, otherwise the problems and the table of all nodes.
+    /// A summary if the hive is healthy, otherwise the problems and the table of all nodes.
     Brief,
     /// The problems and the table of all nodes.
     Nodes,
@@ -74,10 +74,17 @@ pub(super) fn render_status(
 /// The whole page, for a terminal of this width.
 pub(super) fn status_lines(status: &Status, detail: DetailLevel, width: usize) -> Vec<StyledLine> {
     let groups = group_problems(status);
-    let lines = match detail {
-        DetailLevel::Brief if groups.is_empty() => brief_lines(status, width),
+    let style = match status.is_writable() {
+        true => TextStyle::Good,
+        false if status.standby.is_some() => TextStyle::Plain,
+        false => TextStyle::Bad,
+    };
+    let first = wrap(&sanitize(&writes_line(status)), width).into_iter();
+    let mut lines: Vec<StyledLine> = first.map(|line| (style, line)).collect();
+    match detail {
+        DetailLevel::Brief if groups.is_empty() => lines.extend(brief_lines(status, width)),
         _ => {
-            let mut lines = problem_lines(&groups, width);
+            lines.extend(problem_lines(&groups, width));
             lines.extend(header_lines(status, groups.len(), width));
             lines.push(plain_line(""));
             lines.extend(node_table_lines(status, width));
@@ -85,13 +92,32 @@ pub(super) fn status_lines(status: &Status, detail: DetailLevel, width: usize) -
                 lines.push(plain_line(""));
                 lines.extend(node_detail_lines(status, width));
             }
-            lines
         }
-    };
+    }
     lines
         .into_iter()
         .map(|(style, line)| (style, truncate_line(sanitize(&line).trim_end(), width)))
         .collect()
+}
+
+/// Whether clients can write, as a sentence. A node that is cut off cannot speak for the others, so
+/// an outage names the node that reports it.
+pub(crate) fn writes_line(status: &Status) -> String {
+    if status.is_writable() {
+        return "Writes work.".to_owned();
+    }
+    if status.standby.is_some() {
+        return "Writes are refused: this hive is a standby site.".to_owned();
+    }
+    let node = node_name(status, status.node);
+    match status.last_outage.as_ref().filter(|outage| outage.until.is_none()) {
+        Some(outage) => format!("Writes have been down for {} at {node}.", format_millis(outage.ms)),
+        None => format!("Writes are down at {node}."),
+    }
+}
+
+fn node_name(status: &Status, ip: IpAddr) -> String {
+    status.directory().name(ip).map_or(ip.to_string(), str::to_owned)
 }
 
 fn header_lines(status: &Status, problems: usize, width: usize) -> [StyledLine; 2] {
@@ -133,8 +159,7 @@ fn plain_line(text: impl Into<String>) -> StyledLine {
     (TextStyle::Plain, text.into())
 }
 
-/// The summary of a healthy hive: health, master, replicas and clients. A standby site has a fifth
-/// line about the first site.
+/// The summary of a healthy hive.
 fn brief_lines(status: &Status, width: usize) -> Vec<StyledLine> {
     let labelled_line = |name: &str, parts: &[String]| {
         let mut text = format!("{name:BRIEF_INDENT$}");
@@ -151,8 +176,16 @@ fn brief_lines(status: &Status, width: usize) -> Vec<StyledLine> {
         (TextStyle::Good, health_line(status, 0, width)),
         labelled_line("master", &master_summary(status)),
         labelled_line("replicas", &replicas_summary(status)),
+        labelled_line("mode", &[describe_mode(status)]),
+        labelled_line("backups", &[describe_backups(status)]),
         labelled_line("clients", &clients_summary(status)),
     ];
+    let importing = status.reachable_servers().find(|(_, redis)| redis.imports);
+    lines.extend(importing.filter(|_| status.standby.is_none()).map(|(ip, _)| {
+        let name = node_name(status, ip);
+        let parts = [format!("{name} receives new data"), "; see redis-hive import status".to_owned()];
+        labelled_line("import", &parts)
+    }));
     lines.extend(status.standby.as_ref().map(|site| {
         let lag = site.lag_bytes.map(|lag| format!(", {} behind", format_bytes(lag)));
         let parts = [format!("has a copy of {}", site.of), lag.unwrap_or_default()];
@@ -201,12 +234,44 @@ fn replicas_summary(status: &Status) -> Vec<String> {
     parts
 }
 
+/// The mode, and what a failover can lose in it.
+fn describe_mode(status: &Status) -> String {
+    match (&status.sync, status.quorum) {
+        (Some(sync), _) if sync.in_force && sync.needed > 0 => {
+            let replicas = format_count(sync.needed.into(), "replica");
+            format!("durable: every write waits for {replicas}")
+        }
+        (Some(_), _) => "durable, but writes wait for no replica now".to_owned(),
+        (None, 0 | 1) => "available: a failover can lose the last writes".to_owned(),
+        (None, quorum) => format!("quorum of {quorum}: a failover can lose the last writes"),
+    }
+}
+
+fn describe_backups(status: &Status) -> String {
+    let peer_with = |flag: &str| {
+        let mut peers = status.peers.iter().filter(|peer| peer.reachable);
+        let peer = peers.find(|peer| peer.backups.iter().any(|it| it == flag))?;
+        Some(node_name(status, peer.addr.ip()))
+    };
+    let own_age = status.backup.as_ref().and_then(|backup| backup.age_seconds);
+    let own = own_age.map(|age| format!("{} old", format_millis(age.saturating_mul(1000))));
+    match (own, peer_with("fresh")) {
+        (Some(own), None) => format!("the last one is {own}"),
+        (Some(own), Some(peer)) => format!("{own} here, and a recent one at {peer}"),
+        (None, Some(peer)) => format!("a recent one at {peer}"),
+        (None, None) => match peer_with("kept") {
+            Some(peer) => format!("an overdue one at {peer}"),
+            None if status.backup.is_some() || peer_with("able").is_some() => "none yet".to_owned(),
+            None => "off: no node has --backup-dir".to_owned(),
+        },
+    }
+}
+
 fn clients_summary(status: &Status) -> Vec<String> {
     let proxy = &status.proxy;
     let total = proxy.clients + proxy.read.map_or(0, |read| read.clients);
-    let names = status.directory();
-    let node_name = names.name(status.node).map_or(status.node.to_string(), str::to_owned);
-    vec![format!("{total} at {node_name}"), "; all nodes: redis-hive status --all".to_owned()]
+    let node = node_name(status, status.node);
+    vec![format!("{total} at {node}"), "; all nodes: redis-hive clients".to_owned()]
 }
 
 /// The root cause of the most severe problem, or `None` if the hive is healthy. If the hive has no
@@ -282,7 +347,11 @@ impl ProblemGroup {
                 .into_iter()
                 .map(move |line| (style, line))
         };
-        let mut lines: Vec<StyledLine> = indented(TextStyle::Bad, "! ", &self.cause.text).collect();
+        let cause = match self.cause.code.as_str() {
+            "" => self.cause.text.clone(),
+            code => format!("{} [{code}]", self.cause.text),
+        };
+        let mut lines: Vec<StyledLine> = indented(TextStyle::Bad, "! ", &cause).collect();
         if !self.cause.means.is_empty() {
             lines.extend(indented(TextStyle::Plain, "  ", &self.cause.means));
         }
@@ -467,6 +536,8 @@ fn node_detail_lines(status: &Status, width: usize) -> Vec<StyledLine> {
     if let Some(since) = master_since(status.master, &status.transitions) {
         add_detail("since", &format!("{}: {}", since.at, since.kind));
     }
+    add_detail("mode", &describe_mode(status));
+    add_detail("backups", &describe_backups(status));
     add_detail("redis", &redis_details(status));
     add_detail("proxy", &proxy_details(status));
     if status.quorum > 1 {
@@ -481,7 +552,7 @@ fn node_detail_lines(status: &Status, width: usize) -> Vec<StyledLine> {
         add_detail("members", &format!("{counted}: {}", members.listed.join(", ")));
     }
     if let Some(sync) = &status.sync {
-        let copies = format!("{} copies confirm writes, {} needed", sync.confirming, sync.needed);
+        let copies = format!("replicas that confirm writes: {}, needed: {}", sync.confirming, sync.needed);
         add_detail("sync", if sync.in_force { &copies } else { "not yet in force" });
     }
     let is_reported = status.problems.iter().any(|problem| problem.contains(&status.change));
@@ -489,8 +560,8 @@ fn node_detail_lines(status: &Status, width: usize) -> Vec<StyledLine> {
         add_detail("change", &status.change);
     }
     if let Some(dns) = &status.dns {
-        let (count, age) = (dns.addresses.len(), format_millis(dns.age_ms));
-        add_detail("dns", &format!("{}, {count} addresses, {age} ago", dns.outcome));
+        let count = format_count(dns.addresses.len() as u64, "address");
+        add_detail("dns", &format!("{}, {count}, {} ago", dns.outcome, format_millis(dns.age_ms)));
     }
     lines.extend(transition_lines(status, width));
     lines
@@ -525,8 +596,8 @@ fn proxy_details(status: &Status) -> String {
     });
     let read = read.unwrap_or_default();
     format!(
-        "{route}, {} clients, {} held, {} moved{read}",
-        proxy.clients, proxy.held, proxy.migrated
+        "{route}, {}, {} held, {} moved{read}",
+        format_count(proxy.clients, "client"), proxy.held, proxy.migrated
     )
 }
 
@@ -640,7 +711,8 @@ mod tests {
     fn a_healthy_hive_is_shown_with_all_details() {
         assert_eq!(
             render_page(&example_status()),
-            "redis-peers.shop.svc.cluster.local: healthy\n\
+            "Writes work.\n\
+             redis-peers.shop.svc.cluster.local: healthy\n\
              master 10.0.0.1:6379, epoch 7\n\
              \n\
             \x20 NODE      ROLE       EPOCH  REDIS    COPY            LAG\n\
@@ -650,6 +722,8 @@ mod tests {
              \n\
              details of 10.0.0.2; for another node use --http\n\
              since   2026-11-18T11:06:40.000Z: follows\n\
+             mode    available: a failover can lose the last writes\n\
+             backups the last one is 5 h old\n\
              redis   8.0.2, offset 123456, 12 MiB of 128 MiB in use\n\
              proxy   forwards, 12 clients, 0 held, 0 moved, 3 read from the local copy\n\
              dns     complete, 3 addresses, 300 ms ago\n\
@@ -666,6 +740,7 @@ mod tests {
         assert_eq!(group_problems(&status).len(), 1);
         status.standby = Some(StandbyStatus::default());
         assert_eq!(group_problems(&status).len(), 0);
+        assert_eq!(writes_line(&status), "Writes are refused: this hive is a standby site.");
     }
 
     /// The same hive with the names of pods and machines, as in Kubernetes.
@@ -684,15 +759,18 @@ mod tests {
     }
 
     #[test]
-    fn a_healthy_hive_has_four_lines() {
+    fn a_healthy_hive_is_summarized() {
         let brief =
             |status: &Status, width| render_status(status, DetailLevel::Brief, width, false);
         assert_eq!(
             brief(&example_status(), DEFAULT_WIDTH),
-            "redis-peers.shop.svc.cluster.local: healthy\n\
+            "Writes work.\n\
+             redis-peers.shop.svc.cluster.local: healthy\n\
              master    10.0.0.1:6379, since 2026-11-18 11:06 UTC\n\
              replicas  2 of 2 in sync, at most 1.0 KiB behind\n\
-             clients   15 at 10.0.0.2; all nodes: redis-hive status --all\n"
+             mode      available: a failover can lose the last writes\n\
+             backups   the last one is 5 h old\n\
+             clients   15 at 10.0.0.2; all nodes: redis-hive clients\n"
         );
         let wide = brief(&status_with_names(), 120);
         let master =
@@ -700,16 +778,36 @@ mod tests {
         assert!(wide.contains(master), "{wide}");
         for width in [20, 40, 80] {
             let page = brief(&status_with_names(), width);
-            assert_eq!(page.lines().count(), 4, "{page}");
+            assert_eq!(page.lines().count(), 7, "{page}");
             assert!(page.lines().all(|line| line.chars().count() <= width), "{page}");
         }
+    }
+
+    #[test]
+    fn the_summary_names_the_mode_the_backups_and_an_import() {
+        let mut status = example_status();
+        let mut assert_shows = |modify: fn(&mut Status), expected: &str| {
+            modify(&mut status);
+            let page = render_status(&status, DetailLevel::Brief, DEFAULT_WIDTH, false);
+            assert!(page.contains(expected), "{page}");
+        };
+        assert_shows(|it| it.backup = Some(Default::default()), "\nbackups   none yet\n");
+        assert_shows(|it| it.backup = None, "\nbackups   off: ");
+        assert_shows(|it| it.peers[0].backups.push("kept".into()), "an overdue one at 10.0.0.1\n");
+        assert_shows(|it| it.peers[1].backups.push("fresh".into()), "a recent one at 10.0.0.3\n");
+        assert_shows(|it| it.quorum = 2, "\nmode      quorum of 2: ");
+        assert_shows(
+            |it| it.sync = Some(SyncReplicasStatus { needed: 1, in_force: true, ..Default::default() }),
+            "\nmode      durable: every write waits for 1 replica\n",
+        );
+        assert_shows(|it| it.redis.imports = true, "\nimport    10.0.0.2 receives new data; ");
     }
 
     #[test]
     fn a_wide_terminal_shows_addresses_and_machines() {
         let page = |width| render_status(&status_with_names(), DetailLevel::Nodes, width, false);
         let row = page(120);
-        let row = row.lines().nth(4).unwrap_or_default();
+        let row = row.lines().nth(5).unwrap_or_default();
         let expected = "* redis-hive-7d9f8b6c5d-x0x4q  10.0.0.1  worker-0  leader         7  master   in sync           -";
         assert_eq!(row, expected);
         let narrow = page(DEFAULT_WIDTH);
@@ -743,11 +841,12 @@ mod tests {
         let page = render_page(&status);
         assert!(
             page.starts_with(
-                "! paused: no failover until `redis-hive resume`\n\
+                "Writes are down at 10.0.0.2.\n\
+                 ! paused: no failover until `redis-hive resume` [paused]\n\
                 \x20 if the master dies during a pause, no other Redis takes its place\n\
                 \x20 so: there is no leader: no Redis accepts writes\n\
                 \x20 -> `redis-hive resume` when the work is done\n\
-                 ! the clock of a is 7 s ahead of the clock of b\n"
+                 ! the clock of a is 7 s ahead of the clock of b [clocks-differ]\n"
             ),
             "{page}"
         );
@@ -795,7 +894,7 @@ mod tests {
         status.problems = vec!["the sky falls".to_owned()];
         (status.master, status.route) = (None, RouteKind::Hold);
         let page = render_page(&status);
-        assert!(page.starts_with("! there is no leader"), "{page}");
+        assert!(page.starts_with("Writes are down at 10.0.0.2.\n! there is no leader"), "{page}");
         assert!(page.contains("\n  so: clients of 10.0.0.2 wait for a master\n"), "{page}");
         assert!(
             page.contains("\n! the sky falls\n  -> see docs/operate/troubleshooting.md"),
@@ -931,7 +1030,7 @@ mod tests {
         };
         status.sync = Some(sync.clone());
         assert!(
-            render_page(&status).contains("\nsync    2 copies confirm writes, 1 needed\n"),
+            render_page(&status).contains("\nsync    replicas that confirm writes: 2, needed: 1\n"),
             "{}",
             render_page(&status)
         );
@@ -976,7 +1075,7 @@ mod tests {
                 .into_iter()
                 .map(|(style, _)| style)
                 .collect();
-        assert_eq!(styles[0], TextStyle::Bold);
-        assert_eq!(styles[4], TextStyle::Good);
+        assert_eq!(styles[1], TextStyle::Bold);
+        assert_eq!(styles[5], TextStyle::Good);
     }
 }

@@ -35,6 +35,10 @@ pub struct ElectionStatus {
     pub wait_reason: WaitReason,
     /// The replication offset that the master last reported, if known.
     pub master_offset: Option<u64>,
+    /// The master of the leadership has executed this node's last request, or was not asked yet.
+    pub master_responsive: bool,
+    /// The `min-replicas-to-write` that this node has set on the local master; otherwise 0.
+    pub min_replicas: u32,
     /// When this node last lost its leader.
     pub election_timestamp: WallTime,
     pub paused: bool,
@@ -199,6 +203,8 @@ string_enum! {
         Redis = "redis",
         /// The node cannot write backups.
         Backup = "backup",
+        /// Redis is the master, and refuses writes.
+        Writes = "writes",
     }
 }
 
@@ -291,7 +297,7 @@ mod tests {
         for (index, problem) in NodeProblem::ALL.into_iter().enumerate() {
             assert_eq!([problem].into_iter().collect::<NodeProblems>(), NodeProblems(1 << index));
         }
-        assert_eq!(NodeProblem::ALL.into_iter().collect::<NodeProblems>(), NodeProblems(0x1ff));
+        assert_eq!(NodeProblem::ALL.into_iter().collect::<NodeProblems>(), NodeProblems(0x3ff));
     }
 
     #[test]
@@ -300,12 +306,12 @@ mod tests {
         assert_eq!(flags, NodeProblems(0xf_0000));
         assert_eq!(flags.iter().count(), 0);
         assert!(flags.backup_flags().eq(BackupFlag::ALL));
-        assert_eq!(NodeProblems(0x1ff).backup_flags().count(), 0);
+        assert_eq!(NodeProblems(0x3ff).backup_flags().count(), 0);
     }
 
     #[test]
     fn bits_of_a_newer_version_are_ignored() {
-        let newer = NodeProblems(!0xf_01ff);
+        let newer = NodeProblems(!0xf_03ff);
         assert_eq!(newer.iter().count(), 0);
         assert_eq!(newer.backup_flags().count(), 0);
         assert!(NodeProblem::ALL.into_iter().all(|problem| !newer.contains(problem)));

@@ -148,7 +148,8 @@ function showProblems(all) {
   const found = model.problems(status, all);
   const outage = found.some((it) => it.outage);
   const state = outage ? 'bad' : found.length > 0 ? 'warn' : 'good';
-  const words = found.length === 0 ? '✓ No problems' : `${outage ? '✕' : '▲'} ${count(found.length, 'problem')}`;
+  const mark = { good: '✓', warn: '▲', bad: '✕' }[state];
+  const words = `${mark} ${model.writesWords(status, outage)} · ${found.length ? count(found.length, 'problem') : 'no problems'}`;
   find('problems').dataset.state = state;
   setText(find('summary'), words);
   const items = found.map((it) => ({ ...it, key: it.text.replace(/\d+ s$/, '') }));
@@ -161,14 +162,14 @@ function showProblems(all) {
     setText(advice.firstChild, it.advice ? `→ ${it.advice.replaceAll('`', '')} ` : '');
     const more = advice.lastChild;
     more.hidden = !it.codes[0];
-    if (!more.hidden) more.setAttribute('href', `help?problem=${it.codes[0]}`);
+    if (!more.hidden) setText(more, `Help on ${it.codes[0]}`).setAttribute('href', `help?problem=${it.codes[0]}`);
   });
   if (link.state !== 'lost') document.title = `${words} · ${status.name.replace(/\.$/, '')}`;
 }
 
 /** A problem with its meaning, its consequences and advice. */
 function problemItem() {
-  return el('li', {}, el('span'), el('p'), el('ul'), el('p', {}, el('span'), el('a', {}, 'Documentation')));
+  return el('li', {}, el('span'), el('p'), el('ul'), el('p', {}, el('span'), el('a')));
 }
 
 function unique(items) {
@@ -199,8 +200,7 @@ function showAnswers(all, history) {
   setText(find('memory'), used.words).dataset.state = used.state;
   setText(find('keys'), master?.redis?.keys === undefined ? 'unknown' : master.redis.keys.toLocaleString('en'));
   const backup = model.backup(status);
-  /** @type {HTMLElement} */ (find('backup').parentElement).hidden = backup === null;
-  setText(find('backup'), backup ?? '');
+  setText(find('backup'), backup ?? 'backups are off');
   // The last known state does not show what is safe now.
   setText(find('drain'), link.state === 'lost' ? UNKNOWN : model.drainWords(all, status));
   const { proxy } = status;

@@ -146,7 +146,7 @@ export function canDrain(it, all, status) {
   if (it.role === 'draining') return no('it is already stopping');
   if (!status.master) return no('there is no master now');
   const stopping = all.find((other) => other.role === 'draining' && !other.gone);
-  if (stopping) return no(`wait: ${nameOf(stopping.ip)} is stopping`);
+  if (stopping) return no(`${nameOf(stopping.ip)} is stopping`);
   if (status.paused && (it.leads || it.master)) return no('during a pause the master does not move');
   const [left, noun] = quorumWithout(it, all, status);
   if (status.quorum > 1 && left < status.quorum) {
@@ -159,7 +159,7 @@ export function canDrain(it, all, status) {
   // Draining now would leave two copies missing.
   const impaired = all.find((other) => other !== it && !other.noSidecar && !other.gone
     && (other.silent || (other.redis !== null && !other.current && !(it.standbySite && other.redis.imports))));
-  if (impaired) return no(`wait: ${nameOf(impaired.ip)} ${impaired.silent ? 'does not answer' : 'has no copy in sync'}`);
+  if (impaired) return no(`${nameOf(impaired.ip)} ${impaired.silent ? 'does not answer' : 'has no copy in sync'}`);
   const last = copies === 1 && it.current ? LAST_COPY : '';
   const first = it.leads ? 'its leadership moves first' : 'it is not the master';
   return { safe: true, why: `${it.master ? 'the master moves first' : first}${last}` };
@@ -204,6 +204,14 @@ export function problems(status, all) {
     found.push({ outage: false, text: `${nameOf(it.ip)}: ${it.problem}`, means: '', advice: '', effects: [], codes: [] });
   }
   return found;
+}
+
+/** Whether clients can write, in the words of `redis-hive status`. */
+export function writesWords(status, outage) {
+  if (status.standby) return 'Writes are refused: standby site';
+  if (!outage && status.route === 'forward') return 'Writes work';
+  const last = status.last_outage;
+  return `Writes ${last && !last.until ? `have been down for ${duration(last.ms)}` : 'are down'} at ${nameOf(status.node)}`;
 }
 
 /** Why there is no master: the cause, if the node knows it. */
@@ -253,7 +261,7 @@ export function copies(sync) {
   if (!sync.in_force) return { state: 'warn', words: 'not yet confirmed: some members lack the setting' };
   const enough = sync.confirming >= sync.needed;
   const took = enough && sync.confirm_us ? ` in ${(sync.confirm_us / 1000).toFixed(1)} ms` : '';
-  const now = `${count(sync.needed, 'replica')} needed, ${sync.confirming} confirm${took}`;
+  const now = `${count(sync.needed, 'replica')} needed, ${sync.confirming} can confirm${took}`;
   const last = sync.last_wait;
   if (!last) return { state: enough ? 'good' : 'bad', words: now };
   const time = last.until ? `waited from ${clockTime(last.since)} to ${clockTime(last.until)}` : `have waited since ${clockTime(last.since)}`;

@@ -27,7 +27,7 @@ use crate::client::{Connector, RedisConnection, RedisReply, sanitize_text};
 use crate::info::RedisInfo;
 use crate::task_context::{TaskContext, WaitInterrupted, WaitResult};
 use crate::timing::{
-    FINAL_SETTINGS_SYNC_TIMEOUT, SETTINGS_READ_INTERVAL, SETTINGS_SYNC_TIMEOUT,
+    DIFFERENCES_REPORT_PERIOD, FINAL_SETTINGS_SYNC_TIMEOUT, SETTINGS_READ_INTERVAL, SETTINGS_SYNC_TIMEOUT,
     SUCCESSOR_COMPARE_INTERVAL, USERS_READ_INTERVAL,
 };
 
@@ -147,6 +147,8 @@ pub(crate) struct SettingsSync {
     users_read_at: Option<Instant>,
     /// When the successors were last compared with the master.
     compared_at: Option<Instant>,
+    /// When writes were last paused for a switchover.
+    switchover_at: Option<Instant>,
     tasks: BTreeMap<SuccessorId, AbortOnDropHandle<Option<SuccessorSyncResult>>>,
     /// How much the node's user may read about ACL users. It is tested once for each Redis process.
     user_query: Option<UserQuery>,
@@ -254,7 +256,8 @@ impl SettingsSync {
         };
         let read = read_users(connection, user_query);
         let users = context.try_query(read).await?.flatten();
-        self.user_query = users.map(|users| UserQuery::supported_by(&users));
+        self.user_query = users.as_ref().map(UserQuery::supported_by);
+        self.tracker.compared_users = users.unwrap_or_default();
         Ok(())
     }
 
@@ -288,7 +291,8 @@ impl SettingsSync {
     }
 
     /// Copies the latest changes of settings to the successors before a switchover continues.
-    /// Clients are held at this point, so the settings cannot change any more.
+    /// Clients are held at this point, so the settings cannot change any more. The users are only
+    /// compared if they have changed or differ, because that makes the pause longer.
     pub async fn sync_for_switchover(
         &mut self,
         context: &mut TaskContext,
@@ -300,19 +304,22 @@ impl SettingsSync {
         if self.run_id != Some(replication.run_id) {
             return WaitResult::Done(());
         }
-        let read =
-            read_snapshot(connection, replication.version, COPIED_SETTINGS, UserQuery::Nothing);
+        let user_query = self.user_query.unwrap_or(UserQuery::Nothing);
+        let read = read_snapshot(connection, replication.version, COPIED_SETTINGS, user_query);
         match context.wait_during_order(FINAL_SETTINGS_SYNC_TIMEOUT, read).await {
-            WaitResult::Done(Some(snapshot)) => self.tracker.observe_partial(snapshot, false),
+            WaitResult::Done(Some(snapshot)) => self.tracker.observe_partial(snapshot, true),
             WaitResult::Done(None) | WaitResult::TimedOut => return WaitResult::Done(()),
             WaitResult::Interrupted => return WaitResult::Interrupted,
             WaitResult::Stopped => return WaitResult::Stopped,
         }
-        self.settings_read_at = Some(Instant::now());
+        (self.settings_read_at, self.switchover_at) = (Some(Instant::now()), Some(Instant::now()));
+        let users_changed = self.tracker.current.users != self.tracker.compared_users
+            || !self.tracker.differences.users.is_empty();
+        let compare = users_changed.then_some((user_query, replication.version));
         let successors = lock(&self.successors).clone().into_iter();
         let pending = successors.map(|successor| (successor, self.tracker.pending_for(successor)));
         let pending: Vec<_> = pending
-            .filter(|(successor, it)| successor.1 != replication.run_id && !it.is_empty())
+            .filter(|(successor, it)| successor.1 != replication.run_id && (users_changed || !it.is_empty()))
             .collect();
         if pending.is_empty() {
             return WaitResult::Done(());
@@ -320,7 +327,7 @@ impl SettingsSync {
         let tasks = pending.into_iter().map(|(successor, pending)| {
             let connector = context.connector_to(successor.0, "settings");
             tokio::spawn(timeout(FINAL_SETTINGS_SYNC_TIMEOUT, async move {
-                (successor, sync_successor(connector, successor, pending, None).await)
+                (successor, sync_successor(connector, successor, pending, compare).await)
             }))
         });
         let tasks: Vec<_> = tasks.collect();
@@ -349,7 +356,9 @@ impl SettingsSync {
     /// Stops comparing, because the local Redis is a replica. If it becomes the master again, the
     /// next comparison is due at once.
     fn reset_for_replica(&mut self) {
-        self.tracker.clear_comparisons();
+        if is_due(self.switchover_at, DIFFERENCES_REPORT_PERIOD) {
+            self.tracker.clear_comparisons();
+        }
         self.tasks.clear();
         (self.users_read_at, self.compared_at) = (None, None);
     }
@@ -492,7 +501,7 @@ struct SettingsTracker {
     applied: BTreeMap<SuccessorId, RedisConfigValues>,
     /// The settings and users of each successor at the last comparison.
     successor_snapshots: BTreeMap<SuccessorId, SettingsSnapshot>,
-    /// The users of the master at the last comparison.
+    /// The users of the master at the last comparison, or at its start.
     compared_users: AclUsers,
     differences: SettingsDifferences,
 }

@@ -1,6 +1,7 @@
 //! What several files of these tests share. Helpers that other test programs need too are in
 //! `tests/support`.
 
+pub mod alerts;
 pub mod app_proxy;
 pub mod checks;
 pub mod commands;

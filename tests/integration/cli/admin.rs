@@ -87,6 +87,9 @@ async fn an_unreachable_node_and_bad_arguments_have_their_exit_codes() {
 #[tokio::test]
 async fn a_switchover_prints_its_progress_into_a_pipe() {
     let mut node = FakeNode::start();
+    // The command asks the node of the old master at the end, so that has to be the fake node.
+    let old_master = "10.0.0.2:6379".parse().ok();
+    node.set_status(|status| status.master = old_master);
     let mut cli = RunningCli::start(&["switchover", &node.http_flag()]);
     let mut expect_step = async |text: &str| {
         let lines = read_until_match(&mut cli.stderr, text, |line| line.ends_with(text)).await;
@@ -95,7 +98,7 @@ async fn a_switchover_prints_its_progress_into_a_pipe() {
     let call = node.next_admin_call().await;
     expect_step("waiting for the leader, 10.0.0.1").await;
     let change = "the master moves to 10.0.0.3:6390: waiting for its offset";
-    node.set_status(|status| status.change = change.to_owned());
+    node.set_status(|status| (status.change, status.master) = (change.to_owned(), old_master));
     expect_step(change).await;
     node.set_status(|status| {
         (status.epoch, status.master) = (8, "10.0.0.3:6379".parse().ok());
@@ -159,12 +162,15 @@ async fn explain_reads_a_long_journal_from_its_oldest_to_its_newest_entry() {
 /// A node with both secrets, and three clients whose name would clear a terminal.
 fn node_with_clients() -> FakeNode {
     let client = |port| ClientListEntry { name: "cart\x1b[2J".to_owned(), ..sample_client(port) };
-    FakeNode::start_with(FakeNodeOptions {
+    let node = FakeNode::start_with(FakeNodeOptions {
         secret: Some(SECRET),
         view_secret: Some(VIEW_SECRET),
         clients: Some((1..=3).map(client).collect()),
         ..FakeNodeOptions::default()
-    })
+    });
+    // The command would also ask the peers for their clients.
+    node.set_status(|status| status.peers.clear());
+    node
 }
 
 #[tokio::test]

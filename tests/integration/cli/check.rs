@@ -225,6 +225,21 @@ async fn check_with_password_file(redis: &RedisServer, content: &str) -> (Report
 }
 
 #[tokio::test]
+async fn directories_for_backups_are_tried() {
+    let Some(redis) = fenced_redis(&[]) else { return };
+    let dir = temp_dir();
+    let [missing, file] = [dir.join("missing"), dir.write("file", "")];
+    for bad in [&missing, &file].map(|path| path.display().to_string()) {
+        let report = check(redis.addr, &["--backup-dir", &bad], &[]).await;
+        report.assert_has("bad", "backup.unwritable", &bad);
+    }
+    let flags = [format!("--backup-dir={}", dir.display()), format!("--restore-from={}", missing.display())];
+    let report = check(redis.addr, &[&flags[0], &flags[1]], &[]).await;
+    report.assert_has("ok", "backup", "is writable");
+    report.assert_has("bad", "backup.unreadable", "missing");
+}
+
+#[tokio::test]
 async fn a_missing_and_a_wrong_password_are_reported() {
     let Some(redis) = fenced_redis(&["--requirepass", "sesame"]) else { return };
     check(redis.addr, &[], &[]).await.assert_has("bad", "redis.auth", "NOAUTH");

@@ -57,3 +57,12 @@ async fn groff_reads_the_man_pages_without_a_warning() {
     assert_eq!((output.code, output.stdout.as_str()), (Some(64), ""));
     assert!(output.stderr.contains("redis-hive --help"), "{output:?}");
 }
+
+#[tokio::test]
+async fn the_short_help_has_only_the_basic_flags() {
+    for command in ["run", "check"] {
+        let (short, long) = (run_cli(&[command, "-h"], &[]).await, run_cli(&[command, "--help"], &[]).await);
+        assert!(short.stdout.contains("--service") && long.stdout.contains("--heartbeat"), "{long:?}");
+        assert!(short.stdout.lines().count() <= 50 && !short.stdout.contains("--heartbeat"), "{short:?}");
+    }
+}

@@ -229,9 +229,10 @@ async fn without_events_the_page_polls() {
         assert_eq!(more, "help?problem=paused");
         assert_eq!(browser.text("#why"), cause);
         assert_eq!(browser.text("#master"), "none");
-        assert!(browser.eval("document.title").to_string().contains('✕'));
+        assert_eq!(browser.text("#summary"), "✕ Writes are down at 10.0.0.2 · 1 problem");
         node.set_status(|_| {});
         browser.wait_until("document.querySelector('#master').innerText === '10.0.0.1:6379'");
+        assert_eq!(browser.text("#summary"), "✓ Writes work · no problems");
         assert_eq!(browser.eval("document.querySelectorAll('#timeline li').length"), 1);
         drop(streams);
         browser.wait_until("document.querySelector('#live').dataset.state === 'live'");
@@ -281,8 +282,8 @@ async fn a_drain_is_called_safe_only_where_it_is() {
         );
         assert_eq!(
             advice_for(|status| status.peers[0].reachable = false),
-            "no: 10.0.0.1 (it does not answer), 10.0.0.2 (wait: 10.0.0.1 does not answer), \
-             10.0.0.3 (wait: 10.0.0.1 does not answer)"
+            "no: 10.0.0.1 (it does not answer), 10.0.0.2 (10.0.0.1 does not answer), \
+             10.0.0.3 (10.0.0.1 does not answer)"
         );
         assert_eq!(
             advice_for(|status| {
@@ -293,8 +294,8 @@ async fn a_drain_is_called_safe_only_where_it_is() {
             }),
             "yes, except 10.0.0.3 (it has the only copy of the first site)"
         );
-        let third = "yes, except 10.0.0.1 (wait: 10.0.0.3 has no copy in sync), \
-                     10.0.0.2 (wait: 10.0.0.3 has no copy in sync)";
+        let third = "yes, except 10.0.0.1 (10.0.0.3 has no copy in sync), \
+                     10.0.0.2 (10.0.0.3 has no copy in sync)";
         assert_eq!(
             advice_for(|status| status.peers[1]
                 .redis
@@ -320,7 +321,7 @@ async fn a_drain_is_called_safe_only_where_it_is() {
         );
         assert_eq!(
             advice_for(|status| status.peers[1].role = Some(ReportedRole::Draining)),
-            "no: 10.0.0.1 (wait: 10.0.0.3 is stopping), 10.0.0.2 (wait: 10.0.0.3 is stopping), \
+            "no: 10.0.0.1 (10.0.0.3 is stopping), 10.0.0.2 (10.0.0.3 is stopping), \
              10.0.0.3 (it is already stopping)"
         );
         assert_eq!(

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use hive_test_support::files::temp_dir;
 use hive_test_support::process::combined_output;
-use hive_test_support::promql::{ALERT_RULES, alert_queries, parse_references};
+use hive_test_support::promql::{ALERT_RULES, alert_queries, parse_references, plain_rules_file};
 use serde_json::Value;
 
 use super::{monitoring_file, promtool};
@@ -15,12 +15,6 @@ const SEVERITIES: [&str; 3] = ["critical", "warning", "info"];
 const RUNBOOK_URL: &str = "docs/runbook.md";
 /// The parts that every entry of the runbook must have.
 const RUNBOOK_SECTIONS: [&str; 3] = ["- **Means**: ", "- **Look at**: ", "- **Do**: "];
-
-/// The rules as a file for Prometheus, extracted as docs/operate/monitoring.md describes.
-fn plain_rules_file() -> String {
-    let (_, spec) = ALERT_RULES.split_once("\nspec:\n").expect("a specification");
-    spec.lines().map(|line| format!("{}\n", line.strip_prefix("  ").unwrap_or(line))).collect()
-}
 
 /// Returns `None` if PyYAML is not installed.
 fn alerts() -> Option<Vec<Value>> {
@@ -58,7 +52,7 @@ fn the_unit_tests_of_the_alerts_detect_a_fault() {
     let tests = monitoring_file("rules.test.yaml");
     let (first_tests, _) =
         tests.split_once("\n  - name: two leaders").expect("a test `two leaders`");
-    let (right, wrong) = ("(redis_hive_route{route=\"forward\"}) == 0", "(up) == 7");
+    let (right, wrong) = ("redis_hive_writable == 1\n", "redis_hive_writable == 0\n");
     assert!(plain_rules_file().contains(right));
     let rules = plain_rules_file().replace(right, wrong);
     let Some((passed, printed)) = run_rule_tests(&rules, first_tests) else { return };

@@ -14,6 +14,41 @@ metadata:
     app.kubernetes.io/part-of: redis-hive
 spec:
   groups:
+    # With a scrape every 15 s, an outage of 45 s raises these alerts, and a failover of 10 s does not.
+    - name: redis-hive-outages
+      interval: 5s
+      rules:
+        # A hive stays known for five minutes after its nodes fell silent. Nodes of 0.1.0 only report their route.
+        - alert: RedisHiveNoWriteRoute
+          expr: |-
+            group by (namespace, job) (last_over_time(redis_hive_route{route="forward"}[5m]))
+            unless on (namespace, job) redis_hive_writable == 1
+            unless on (namespace, job) (
+              redis_hive_route{route="forward"} == 1 unless on (namespace, job, instance) redis_hive_writable
+            )
+            unless on (namespace, job) last_over_time(redis_hive_standby[5m]) == 1
+            unless on (namespace, job) redis_hive_problem{code="handed-over"}
+          for: 15s
+          labels: {severity: critical}
+          annotations:
+            summary: No client of {{ $labels.namespace }}/{{ $labels.job }} can write
+            description: >-
+              No node reports that writes work: there is no master, it does not answer or refuses writes, too few
+              replicas confirm them, or no node answers at all.
+            runbook_url: docs/runbook.md#redishivenowriteroute
+        - alert: RedisHiveClientsHeld
+          expr: |-
+            sum by (namespace, job, pod) (redis_hive_proxy_connections{state="held"}) > 0
+            or (max by (namespace, job, pod) (redis_hive_writable) == 0 and on (namespace, job) redis_hive_writable == 1)
+          for: 20s
+          labels: {severity: warning}
+          annotations:
+            summary: Clients wait at {{ $labels.pod }}
+            description: >-
+              Clients of this pod cannot write. Other pods may still serve their clients: this node may be cut off,
+              or have no lease.
+            runbook_url: docs/runbook.md#redishiveclientsheld
+
     - name: redis-hive-service
       rules:
         - alert: RedisHiveAbsent
@@ -31,19 +66,6 @@ spec:
               Prometheus has read no metrics of any pod of this hive for five minutes. Either all pods and their
               data are gone, or Prometheus cannot reach them.
             runbook_url: docs/runbook.md#redishiveabsent
-        - alert: RedisHiveNoWriteRoute
-          expr: |-
-            max by (namespace, job) (redis_hive_route{route="forward"}) == 0
-            unless on (namespace, job) max by (namespace, job) (redis_hive_standby) == 1
-            unless on (namespace, job) redis_hive_problem{code="handed-over"}
-          for: 30s
-          labels: {severity: critical}
-          annotations:
-            summary: No client of {{ $labels.namespace }}/{{ $labels.job }} can write
-            description: >-
-              No node can forward clients to a master. Clients wait, and receive an error after --hold-timeout
-              (10 s).
-            runbook_url: docs/runbook.md#redishivenowriteroute
         - alert: RedisHiveTwoMasters
           expr: |-
             sum by (namespace, job) (redis_hive_role{role="leader"}) > 1
@@ -74,7 +96,7 @@ spec:
         - alert: RedisHiveWritesRefused
           expr: |-
             sum by (namespace, job) (
-              increase(redis_hive_proxy_errors_total{endpoint="write", error=~"OOM|MISCONF|BUSY"}[2m])
+              increase(redis_hive_proxy_errors_total{endpoint="write", error=~"OOM|MISCONF|BUSY|NOREPLICAS"}[2m])
             ) > 0
           # Longer than the span: once is no alert.
           for: 3m
@@ -82,19 +104,9 @@ spec:
           annotations:
             summary: The master of {{ $labels.namespace }}/{{ $labels.job }} refuses requests
             description: >-
-              Redis answers OOM (maxmemory is reached), MISCONF (it cannot save to disk) or BUSY (a script does not
-              end). No other node takes over, because the master is alive.
+              Redis answers OOM (maxmemory is reached), MISCONF (it cannot save to disk), BUSY (a script does not
+              end) or NOREPLICAS. No other node takes over, because the master is alive.
             runbook_url: docs/runbook.md#redishivewritesrefused
-        - alert: RedisHiveClientsHeld
-          expr: sum by (namespace, job, pod) (redis_hive_proxy_connections{state="held"}) > 0
-          for: 1m
-          labels: {severity: warning}
-          annotations:
-            summary: Clients wait at {{ $labels.pod }}
-            description: >-
-              Clients of this pod have been waiting for a master for a minute. Other pods may still serve their
-              clients: this node may be cut off, or have no lease.
-            runbook_url: docs/runbook.md#redishiveclientsheld
         - alert: RedisHiveClientsRefused
           expr: sum by (namespace, job) (increase(redis_hive_proxy_connections_refused_total{reason="limit"}[5m])) > 0
           labels: {severity: warning}
