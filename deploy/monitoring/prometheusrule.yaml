@@ -243,6 +243,30 @@ spec:
               For ten minutes it has had no complete copy, no connection to the first site, or a copy that is more
               than 64 MiB behind. If the first site is lost now, so are these writes.
             runbook_url: docs/runbook.md#redishivestandbybehind
+        - alert: RedisHiveDiskFull
+          expr: redis_hive_problem{code="disk-full"}
+          for: 1m
+          labels: {severity: critical}
+          annotations:
+            summary: The disk of {{ $labels.pod }} is full
+            description: Redis cannot write its AOF, or has no room to rewrite it. The other disks are probably as full.
+            runbook_url: docs/runbook.md#redishivediskfull
+        - alert: RedisHiveDiskSlow
+          expr: last_over_time(redis_hive_problem{code="disk-slow"}[2m])
+          for: 5m
+          labels: {severity: warning}
+          annotations:
+            summary: The disk of {{ $labels.pod }} is slow
+            description: It takes more than a second again and again, so a power cut can lose more than the last two seconds.
+            runbook_url: docs/runbook.md#redishivediskslow
+        - alert: RedisHiveNotRecorded
+          expr: redis_hive_problem{code="not-recorded"}
+          for: 5m
+          labels: {severity: warning}
+          annotations:
+            summary: The copy on the disk of {{ $labels.pod }} is not recorded
+            description: If all pods stop now, this disk counts as older than it is, or as a disk without a record.
+            runbook_url: docs/runbook.md#redishivenotrecorded
         - alert: RedisHiveBackupOld
           expr: |-
             time() - max by (namespace, job) (redis_hive_backup_timestamp_seconds)

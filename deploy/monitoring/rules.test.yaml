@@ -257,6 +257,22 @@ tests:
         eval_time: 11m
         exp_samples: [{labels: '{alertname="RedisHiveClientsRefused", severity="warning"}', value: 1}]
 
+  - name: a disk is slow once, and later full, slow every minute, and not recorded
+    interval: 30s
+    input_series:
+      - *alive
+      - {series: 'redis_hive_problem{namespace="shop", job="cache", pod="cache-1", instance="10.0.0.1:6391", code="disk-full", level="risk"}', values: _x20 1x20}
+      - {series: 'redis_hive_problem{namespace="shop", job="cache", pod="cache-1", instance="10.0.0.1:6391", code="not-recorded", level="risk"}', values: 1 stale _x18 1x20}
+      - {series: 'redis_hive_problem{namespace="shop", job="cache", pod="cache-1", instance="10.0.0.1:6391", code="disk-slow", level="risk"}', values: 1 stale _x18 1 stale 1 stale 1 stale 1 stale 1 stale 1 stale 1 stale}
+    promql_expr_test:
+      - {expr: 'count(count_over_time(ALERTS{alertstate="firing"}[9m]))', eval_time: 9m, exp_samples: []}
+      - expr: *firing
+        eval_time: 16m
+        exp_samples:
+          - {labels: '{alertname="RedisHiveDiskFull", severity="critical"}', value: 1}
+          - {labels: '{alertname="RedisHiveDiskSlow", severity="warning"}', value: 1}
+          - {labels: '{alertname="RedisHiveNotRecorded", severity="warning"}', value: 1}
+
   - name: a pause that was forgotten
     interval: 15s
     input_series:

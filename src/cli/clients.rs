@@ -14,8 +14,8 @@ use super::args::ClientsArgs;
 use super::error::CommandError;
 use super::node_api;
 use super::terminal::{
-    Column, TableLayout, TextStyle, format_bytes, format_count, format_millis, number_column, sanitize,
-    terminal_size, text_column, truncate_line, use_colours, write_stdout,
+    Column, TableLayout, TextStyle, format_bytes, format_count, format_millis, number_column,
+    sanitize, terminal_size, text_column, truncate_line, use_colours, write_stdout,
 };
 
 /// The most important columns come first, because a narrow terminal cuts the others.
@@ -101,7 +101,8 @@ async fn fetch_peer_clients(
 
 fn render_clients(clients: &ClientList, names: &NodeDirectory<'_>, width: usize) -> String {
     let colours = use_colours(&io::stdout());
-    let mut lines = vec![(TextStyle::Bold, sanitize(&names.insert_names(&clients_summary(clients))))];
+    let mut lines =
+        vec![(TextStyle::Bold, sanitize(&names.insert_names(&clients_summary(clients))))];
     let rows: Vec<[String; CLIENT_COLUMNS.len()]> =
         clients.clients.iter().map(client_row).collect();
     if !rows.is_empty() {
@@ -211,6 +212,9 @@ mod tests {
             clients: vec![],
             ..example_clients()
         };
-        assert_eq!(render_clients(&empty, &NodeDirectory::default(), 80), "0 clients of 10.0.0.1\n");
+        assert_eq!(
+            render_clients(&empty, &NodeDirectory::default(), 80),
+            "0 clients of 10.0.0.1\n"
+        );
     }
 }

@@ -390,7 +390,8 @@ fn describe_sync_replicas(sync: &SyncReplicasStatus) -> String {
         .confirm_us
         .map_or(String::new(), |us| format!(", the last time in {}", format_micros(us)));
     let needed = format_count(sync.needed.into(), "replica");
-    let current = format!("A write waits for {needed}; {} can confirm it now{took}.", sync.confirming);
+    let current =
+        format!("A write waits for {needed}; {} can confirm it now{took}.", sync.confirming);
     match &sync.last_wait {
         None => current,
         Some(Outage { since, until: Some(until), why: reason, .. }) => {

@@ -13,7 +13,9 @@ use super::explain;
 use super::node_api::{
     self, PROGRESS_DELAY, STATUS_POLL_INTERVAL, post_with_progress, request_path,
 };
-use super::terminal::{DEFAULT_WIDTH, ProgressReporter, print_line, sanitize, wrap, wrap_with_label};
+use super::terminal::{
+    DEFAULT_WIDTH, ProgressReporter, print_line, sanitize, wrap, wrap_with_label,
+};
 
 /// How long the command waits for the replicas after the switchover. Then it reports how many are
 /// in sync, and still succeeds.
@@ -114,7 +116,9 @@ async fn warn_of_differences(addr: &str, before: &Status) {
         let codes = [Code::UsersDiffer, Code::SettingsStay].map(|code| code.entry().id);
         for it in status.diagnosis.iter().filter(|it| codes.contains(&it.code.as_str())) {
             let text = format!("the old master reports: {}. To fix it, {}", it.text, it.advice);
-            print_line(&wrap_with_label("warning: ", 9, &sanitize(&text), DEFAULT_WIDTH).join("\n"));
+            print_line(
+                &wrap_with_label("warning: ", 9, &sanitize(&text), DEFAULT_WIDTH).join("\n"),
+            );
         }
         return;
     }

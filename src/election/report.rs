@@ -16,8 +16,8 @@ use crate::timers::{
     LEADERLESS_REPORT_DELAY, LEADERLESS_REPORT_DELAY_AT_START, LEADERLESS_REPORT_INTERVAL,
 };
 use crate::{
-    Cause, DataCopy, Election, ElectionStatus, Epoch, Leadership, Master, NodeId, NodeRole, PeerState,
-    RedisRole, ReplicationInfo, Time, Version, WaitReason,
+    Cause, DataCopy, Election, ElectionStatus, Epoch, Leadership, Master, NodeId, NodeRole,
+    PeerState, RedisRole, ReplicationInfo, Time, Version, WaitReason,
 };
 
 /// The events that the driver has not taken yet, and the facts that later events need.

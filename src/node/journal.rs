@@ -187,7 +187,9 @@ impl JournalRecorder {
     pub fn record_outage(&self, status: &Status) {
         let ended = status.last_outage.as_ref().filter(|it| it.until.as_ref() == Some(&status.at));
         let change = status.transitions.iter().find(|it| Some(it.seq) == self.last_leader_entry);
-        if let Some((outage, change)) = ended.zip(change).filter(|(it, change)| change.at >= it.since) {
+        if let Some((outage, change)) =
+            ended.zip(change).filter(|(it, change)| change.at >= it.since)
+        {
             let held_us = Some(outage.ms.saturating_mul(1000));
             self.entries.amend(change.seq, |entry| entry.held_us = entry.held_us.max(held_us));
         }

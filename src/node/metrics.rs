@@ -118,6 +118,7 @@ impl MetricsSource for Measurements {
         let family = MetricFamily::new("dns_lookups", "DNS lookups of --service");
         page.counter(family, by_label("outcome", outcomes));
         self.write_secrets(page);
+        self.write_disk(page);
         self.write_backups(page);
         write_metrics(page, &self.write, self.read.as_ref())
     }
@@ -213,6 +214,20 @@ impl Measurements {
         )
     }
 
+    fn write_disk(&self, page: &mut MetricsPage) {
+        let volume = self.redis.volume.as_ref();
+        let sizes = volume
+            .map(|it| [("total", it.total_bytes), ("free", it.free_bytes), ("aof", it.aof_bytes)]);
+        let family = MetricFamily::bytes("disk", "The disk of --data-dir, and the AOF on it");
+        page.gauge(family, by_label("kind", sizes.into_iter().flatten()));
+        let outcomes = volume.map(|it| [("written", it.records), ("failed", it.record_failures)]);
+        let family =
+            MetricFamily::new("records", "Records of the position of the copy on the disk");
+        page.counter(family, by_label("outcome", outcomes.into_iter().flatten()));
+        let family = MetricFamily::seconds("record_duration", "How long the latest record took");
+        page.gauge(family, unlabelled(volume.map(|it| it.record_duration.as_secs_f64())))
+    }
+
     fn write_backups(&self, page: &mut MetricsPage) {
         let help = "Copies that this node has requested from a Redis for backups";
         page.counter(
@@ -243,7 +258,7 @@ fn newest_ack_ages(ages: &[(String, Duration)]) -> impl Iterator<Item = (&str, D
 
 #[cfg(test)]
 mod tests {
-    use hive_redis::SyncCounters;
+    use hive_redis::{SyncCounters, VolumeStatus};
     use hive_status::metrics::render_metrics;
     use hive_status::{Diagnosis, StandbyStatus, Status, SyncReplicasStatus};
     use hive_test_support::metrics as documented;
@@ -276,6 +291,7 @@ mod tests {
                 syncs: Some(SyncCounters::default()),
                 master_silence: seconds(1),
                 replica_ack_ages: acknowledged,
+                volume: Some(VolumeStatus { free_bytes: 9, ..VolumeStatus::default() }),
                 ..LocalRedisStatus::default()
             }),
             dns: LookupCounts::default(),
@@ -345,6 +361,7 @@ mod tests {
             "redis_hive_proxy_request_duration_seconds_sum{endpoint=\"write\"} 0.5",
             "redis_hive_proxy_request_duration_seconds_count{endpoint=\"write\"} 3",
             "redis_hive_boot_fence 1",
+            "redis_hive_disk_bytes{kind=\"free\"} 9",
             "redis_hive_standby 1",
             "redis_hive_standby_follows 1",
             "redis_hive_standby_lag_bytes 70",

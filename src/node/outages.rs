@@ -30,7 +30,8 @@ impl OutageTracker {
         min_length: Duration,
     ) -> Option<Outage> {
         let Some(cause) = cause else {
-            if let Some(ended) = self.ongoing.take().filter(|it| now - it.started_at >= min_length) {
+            if let Some(ended) = self.ongoing.take().filter(|it| now - it.started_at >= min_length)
+            {
                 let ms = (now - ended.started_at).as_millis() as u64;
                 self.last = Some(Outage { until: Some(timestamp.to_owned()), ms, ..ended.outage });
             }

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::net::IpAddr;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use hive_config::Config;
 use hive_discovery::{LookupOutcome, ServiceState};
@@ -16,7 +16,7 @@ use hive_election::{
     CopyState, DataCopy, ElectionStatus, MAX_ADDRESSES, MembershipStatus, NodeId, NodeProblem,
     NodeProblems, PeerState, Route, SyncStatus, Version, WaitKind,
 };
-use hive_redis::{BootFenceState, LocalRedisStatus, MemoryInfo};
+use hive_redis::{BootFenceState, LocalRedisStatus, MemoryInfo, VolumeStatus};
 use hive_status::problem::{Code, Problem, Severity};
 use hive_status::{StandbyStatus, format_timestamp};
 
@@ -39,6 +39,9 @@ const MAX_CONFIRMATION_DELAY: Duration = Duration::from_secs(2);
 /// The default of `min-replicas-max-lag`: the master does not count a replica that is silent for
 /// longer.
 const MAX_REPLICA_SILENCE: Duration = Duration::from_secs(10);
+
+/// After a full sync nothing is recorded until Redis has rewritten its AOF, so that gets some time.
+const MAX_UNRECORDED_TIME: Duration = Duration::from_secs(10);
 
 /// How many nodes a problem's sentence names before it says "and N more".
 const MAX_NAMED_NODES: usize = 3;
@@ -106,6 +109,7 @@ impl ProblemDetector {
             ),
             (NodeProblem::Backup, snapshot.dataset.backup.problem.is_some()),
             (NodeProblem::Writes, master_refuses_writes(&snapshot.view, redis_status)),
+            (NodeProblem::Disk, !self.disk_problems(redis_status).is_empty()),
         ];
         let detected =
             detected.into_iter().filter_map(|(problem, applies)| applies.then_some(problem));
@@ -113,6 +117,11 @@ impl ProblemDetector {
             .collect::<NodeProblems>()
             .with_backup_flags(snapshot.dataset.backup.flags())
             .with_all_replaced(has_seen_all_replaced(&snapshot.view, self.requirements))
+    }
+
+    fn disk_problems(&self, redis_status: &LocalRedisStatus) -> Vec<Problem> {
+        let volume = redis_status.volume.as_ref();
+        volume.map(|volume| disk_problems(volume, self.me, Instant::now())).unwrap_or_default()
     }
 
     /// All problems, in no particular order. `own_problems` comes from
@@ -132,6 +141,7 @@ impl ProblemDetector {
         if !view.witness {
             problems.extend(local_redis_problems(&snapshot.redis).map(|it| it.with_nodes([me])));
         }
+        problems.extend(self.disk_problems(&snapshot.redis));
         problems.extend(isolation_problem(view, &snapshot.redis, me));
         problems.extend(snapshot.access_problems.iter().cloned().map(|it| it.with_nodes([me])));
         problems.extend(snapshot.secret_problem.iter().cloned().map(|it| it.with_nodes([me])));
@@ -149,9 +159,12 @@ impl ProblemDetector {
         );
         problems.extend(view.members.iter().flat_map(|members| member_problems(members, me)));
         problems.extend(view.sync.and_then(sync_problem));
-        problems.extend(snapshot.unconfirmed_for.filter(|it| *it >= MAX_CONFIRMATION_DELAY).map(
-            |waited| Problem::new(Code::WritesUnconfirmed, &[&me, &waited.as_secs()]),
-        ));
+        problems.extend(
+            snapshot
+                .unconfirmed_for
+                .filter(|it| *it >= MAX_CONFIRMATION_DELAY)
+                .map(|waited| Problem::new(Code::WritesUnconfirmed, &[&me, &waited.as_secs()])),
+        );
         problems.extend(replica_shortage(view, &snapshot.redis));
         problems.extend(machine_problems(view, &self.machine, self.requirements));
         problems.extend(silent_node_problems(view, &replaced));
@@ -241,6 +254,7 @@ fn master_refuses_writes(view: &ElectionStatus, redis_status: &LocalRedisStatus)
     let is_refusal = |it: &Problem| matches!(it.code, Code::MemoryFull | Code::MisConf);
     view.leadership.is_some_and(|it| Some(it.master.run_id) == redis_status.run_id)
         && (redis_status.problems.iter().any(is_refusal)
+            || redis_status.volume.as_ref().is_some_and(|volume| volume.write_fails)
             || replica_shortage(view, redis_status).is_some())
 }
 
@@ -308,6 +322,22 @@ fn local_redis_problems(redis_status: &LocalRedisStatus) -> impl Iterator<Item =
     let flags = redis_status.missing_flags.iter();
     let flags = flags.map(|flag| Problem::new(Code::MissingFlag, &[flag]));
     redis_status.problems.iter().chain(&redis_status.warnings).cloned().chain(flags)
+}
+
+fn disk_problems(volume: &VolumeStatus, me: IpAddr, now: Instant) -> Vec<Problem> {
+    let full = volume.is_full().then(|| {
+        let (free, aof) = (volume.free_bytes / MIB, volume.aof_bytes / MIB);
+        let failure = if volume.write_fails { "Redis cannot write its AOF; " } else { "" };
+        let detail = format!("{failure}{free} MiB are free, and the AOF has {aof} MiB");
+        Problem::new(Code::DiskFull, &[&me, &detail])
+    });
+    let slow = volume.is_slow(now).then(|| Problem::new(Code::DiskSlow, &[&me]));
+    let unrecorded = volume.not_recorded.as_ref().and_then(|(since, reason)| {
+        let time = now.saturating_duration_since(*since);
+        (time >= MAX_UNRECORDED_TIME)
+            .then(|| Problem::new(Code::NotRecorded, &[&me, &time.as_secs(), reason]))
+    });
+    [full, slow, unrecorded].into_iter().flatten().map(|it| it.with_nodes([me])).collect()
 }
 
 /// Reports that other nodes cannot reach the local Redis or replicate from it. This node is then
@@ -608,7 +638,7 @@ fn has_local_detail(problem: NodeProblem) -> bool {
             false
         }
         NodeProblem::Writes => false,
-        NodeProblem::SecretFile | NodeProblem::Credentials => true,
+        NodeProblem::SecretFile | NodeProblem::Credentials | NodeProblem::Disk => true,
         NodeProblem::Settings | NodeProblem::Redis | NodeProblem::Backup => true,
     }
 }
@@ -634,6 +664,7 @@ fn problem_code(problem: NodeProblem) -> Code {
         NodeProblem::Redis => Code::RedisElsewhere,
         NodeProblem::Backup => Code::BackupElsewhere,
         NodeProblem::Writes => Code::MasterRefuses,
+        NodeProblem::Disk => Code::DiskElsewhere,
     }
 }
 
@@ -896,6 +927,29 @@ mod tests {
         assert_eq!([refuses(10), refuses(11)], [false, true]);
     }
 
+    #[test]
+    fn a_disk_that_is_full_slow_or_not_recorded_is_reported() {
+        let start = Instant::now();
+        let sound =
+            VolumeStatus { total_bytes: 100 * MIB, free_bytes: 50 * MIB, ..Default::default() };
+        let codes = |volume: VolumeStatus, seconds| -> Vec<Code> {
+            let now = start + Duration::from_secs(seconds);
+            disk_problems(&volume, node_id(ME).ip, now).iter().map(|it| it.code).collect()
+        };
+        assert_eq!(codes(sound.clone(), 99), []);
+        assert_eq!(
+            codes(VolumeStatus { aof_bytes: 51 * MIB, ..sound.clone() }, 0),
+            [Code::DiskFull]
+        );
+        assert_eq!(
+            codes(VolumeStatus { busy_since: Some(start), ..sound.clone() }, 1),
+            [Code::DiskSlow]
+        );
+        let rewriting = VolumeStatus { not_recorded: Some((start, String::new())), ..sound };
+        assert_eq!(codes(rewriting.clone(), 9), []);
+        assert_eq!(codes(rewriting, 10), [Code::NotRecorded]);
+    }
+
     /// Every node names the same two nodes, whichever node is asked.
     #[test]
     fn clocks_are_compared_with_each_other() {
@@ -1076,7 +1130,7 @@ mod tests {
         assert!(sentence.starts_with("the Redis of 10.0.0.1, 10.0.0.2 has no"), "{sentence}");
         let healthy = reported(&[], NodeProblems::default());
         assert!(NodeProblem::ALL.into_iter().all(|problem| healthy.sentence(problem).is_none()));
-        let newer = reported(&[], NodeProblems(!0x3ff));
+        let newer = reported(&[], NodeProblems(!0x7ff));
         assert!(NodeProblem::ALL.into_iter().all(|problem| newer.sentence(problem).is_none()));
     }
 

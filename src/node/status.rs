@@ -14,9 +14,9 @@ use hive_redis::{LocalRedisStatus, MemoryInfo};
 use hive_status::node_names::{NodeDirectory, NodeNames};
 use hive_status::problem::{Code, sort_by_cause};
 use hive_status::{
-    Diagnosis, DnsStatus, MembersStatus, MemoryStatus, PeerStatus, ProxyStatus, ReadEndpointStatus,
-    Readiness, RedisStatus, ReportedCopyState, ReportedRedisRole, ReportedRole, RouteKind, Status,
-    SyncReplicasStatus, format_timestamp, timestamp_now,
+    Diagnosis, DiskStatus, DnsStatus, MembersStatus, MemoryStatus, PeerStatus, ProxyStatus,
+    ReadEndpointStatus, Readiness, RedisStatus, ReportedCopyState, ReportedRedisRole, ReportedRole,
+    RouteKind, Status, SyncReplicasStatus, format_timestamp, timestamp_now,
 };
 
 use super::outages::OutageTracker;
@@ -125,6 +125,7 @@ impl StatusBuilder {
             problems: Vec::new(),
             diagnosis: Vec::new(),
             troubles: Vec::new(),
+            disk: None,
             backup: None,
             restore_from: None,
             standby: None,
@@ -199,6 +200,13 @@ impl StatusBuilder {
             problems: diagnosis.iter().map(|it| it.text.clone()).collect(),
             diagnosis,
             troubles: problem_names(own_problems),
+            disk: snapshot.redis.volume.as_ref().map(|volume| DiskStatus {
+                total_bytes: volume.total_bytes,
+                free_bytes: volume.free_bytes,
+                aof_bytes: volume.aof_bytes,
+                fsync_always: volume.fsync_always,
+                rescued: volume.rescued.clone(),
+            }),
             backup: snapshot.dataset.backup.status(),
             restore_from: snapshot.dataset.initial_restore,
             standby: snapshot.dataset.standby,

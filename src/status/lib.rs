@@ -106,6 +106,9 @@ pub struct Status {
     /// The problems that this node reports to the other nodes in its heartbeat, as fixed words.
     #[serde(default)]
     pub troubles: Vec<String>,
+    /// `None` without `--persistence`.
+    #[serde(default)]
+    pub disk: Option<DiskStatus>,
     /// `None` without `--backup-dir`.
     #[serde(default)]
     pub backup: Option<BackupStatus>,
@@ -431,6 +434,19 @@ pub struct DnsStatus {
     /// Milliseconds since the latest lookup.
     pub age_ms: u64,
     pub addresses: Vec<IpAddr>,
+}
+
+/// The disk of `--data-dir`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DiskStatus {
+    pub total_bytes: u64,
+    pub free_bytes: u64,
+    /// The size of all files of the AOF.
+    pub aof_bytes: u64,
+    /// Whether Redis has `appendfsync always`.
+    pub fsync_always: bool,
+    /// The directories of the AOFs that were kept when a better copy replaced them, oldest first.
+    pub rescued: Vec<String>,
 }
 
 /// The backups that a node finds in its `--backup-dir`.

@@ -314,7 +314,7 @@ problems! {
         says "the master at {} refuses writes"
         means "clients get `-OOM`, `-MISCONF` or `-NOREPLICAS`"
         advice "run `redis-hive status` in the pod of the master: it has the reason"
-        because MemoryFull MisConf NoReplicas;
+        because MemoryFull MisConf NoReplicas DiskFull;
     NoReplicas "no-replicas" Outage
         says "too few replicas are connected to the master: {} of the {} that a write needs"
         means "clients get `-NOREPLICAS`, because `--min-replicas-to-write` and `--sync-replicas` do not let the master write alone"
@@ -491,6 +491,26 @@ problems! {
         says "The last save of Redis to disk failed: while persistence is on, Redis refuses writes with MISCONF"
         means "the disk is full or slow"
         advice "turn persistence off, or free space on the disk";
+    DiskFull "disk-full" Risk
+        says "the disk of {} is full: {}"
+        means "Redis needs room for a second AOF during a rewrite. If it cannot write, it refuses writes or exits, and another node takes over"
+        advice "enlarge the volume, or delete rescued copies that you no longer need. Never delete the files of the AOF"
+        see "runbook.md#redishivediskfull";
+    DiskSlow "disk-slow" Risk
+        says "the disk of {} takes more than a second to store the AOF"
+        means "with `appendfsync everysec` a power cut can lose more than the last two seconds; with `always` every write is this slow"
+        advice "use a faster storage class, or keep other load and backups off this disk"
+        see "runbook.md#redishivediskslow";
+    NotRecorded "not-recorded" Risk
+        says "the position of the copy on the disk of {} has not been recorded for {} s: {}"
+        means "if all pods stop now, this disk counts as older than it is. After a full sync that is normal until Redis has rewritten its AOF"
+        advice "wait; if it lasts, fix the stated reason, and keep the other pods running meanwhile"
+        see "runbook.md#redishivenotrecorded"
+        because DiskFull DiskSlow;
+    DiskElsewhere "disk-elsewhere" Risk
+        says "the disk of {} needs attention: `status` of that node has the reason"
+        means "that disk is full or slow, or the position of its copy is not recorded"
+        advice "run `redis-hive status` in the pod of that node";
     ResyncFails "resync-fails" Risk
         says "{} began a full resync {} times and never completed it{}: for the data set and the rate of writes {}, or the connection breaks, or a server has too little memory"
         means "the copy breaks off again and again. The message names the settings that may be too small; the node raises them on the running server. After six failures the replica pauses between its attempts, because each one makes the master fork"

@@ -111,7 +111,12 @@ fn every_outage_of_the_durable_mode_is_reported_and_a_failover_raises_no_alert()
     pause_failovers(&mut hive, master);
     hive.freeze(master, NodePart::Sidecar);
     let during = record_outage(&mut hive, Code::WritesWait);
-    replay.expect_alert("a sidecar hangs", OUTAGE_ALERT, OUTAGE_SECONDS, [&healthy, &during, &healthy]);
+    replay.expect_alert(
+        "a sidecar hangs",
+        OUTAGE_ALERT,
+        OUTAGE_SECONDS,
+        [&healthy, &during, &healthy],
+    );
     hive.thaw(master, NodePart::Sidecar);
     hive.wait_until_stable_for(LONG_TIMEOUT);
     resume_failovers(&mut hive, master);
@@ -120,7 +125,12 @@ fn every_outage_of_the_durable_mode_is_reported_and_a_failover_raises_no_alert()
     let master = hive.wait_until_stable().master;
     all_but(master).into_iter().for_each(|host| hive.freeze(host, NodePart::Redis));
     let during = record_outage(&mut hive, Code::WritesWait);
-    replay.expect_alert("no replica answers", OUTAGE_ALERT, OUTAGE_SECONDS, [&healthy, &during, &healthy]);
+    replay.expect_alert(
+        "no replica answers",
+        OUTAGE_ALERT,
+        OUTAGE_SECONDS,
+        [&healthy, &during, &healthy],
+    );
     all_but(master).into_iter().for_each(|host| hive.thaw(host, NodePart::Redis));
     let before = record_health(&mut hive);
 
@@ -158,6 +168,11 @@ fn every_outage_of_the_durable_mode_is_reported_and_a_failover_raises_no_alert()
     }
     all_but(master).into_iter().for_each(|host| wait_for_problem(&hive, host, Code::CopySkips, ""));
     let during = record_outage(&mut hive, Code::WritesWait);
-    replay.expect_alert("replicas skip writes", OUTAGE_ALERT, OUTAGE_SECONDS, [&after, &during, &after]);
+    replay.expect_alert(
+        "replicas skip writes",
+        OUTAGE_ALERT,
+        OUTAGE_SECONDS,
+        [&after, &during, &after],
+    );
     replay.assert_passes();
 }

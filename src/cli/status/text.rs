@@ -15,8 +15,8 @@ use hive_status::{
 };
 
 use crate::cli::terminal::{
-    Column, TableLayout, TextStyle, format_bytes, format_count, format_millis, number_column, sanitize,
-    text_column, truncate_line, wrap, wrap_with_label,
+    Column, TableLayout, TextStyle, format_bytes, format_count, format_millis, number_column,
+    sanitize, text_column, truncate_line, wrap, wrap_with_label,
 };
 
 /// The details show only this many of the newest journal entries.
@@ -111,7 +111,9 @@ pub(crate) fn writes_line(status: &Status) -> String {
     }
     let node = node_name(status, status.node);
     match status.last_outage.as_ref().filter(|outage| outage.until.is_none()) {
-        Some(outage) => format!("Writes have been down for {} at {node}.", format_millis(outage.ms)),
+        Some(outage) => {
+            format!("Writes have been down for {} at {node}.", format_millis(outage.ms))
+        }
         None => format!("Writes are down at {node}."),
     }
 }
@@ -177,13 +179,15 @@ fn brief_lines(status: &Status, width: usize) -> Vec<StyledLine> {
         labelled_line("master", &master_summary(status)),
         labelled_line("replicas", &replicas_summary(status)),
         labelled_line("mode", &[describe_mode(status)]),
+        labelled_line("disk", &[describe_disk(status)]),
         labelled_line("backups", &[describe_backups(status)]),
         labelled_line("clients", &clients_summary(status)),
     ];
     let importing = status.reachable_servers().find(|(_, redis)| redis.imports);
     lines.extend(importing.filter(|_| status.standby.is_none()).map(|(ip, _)| {
         let name = node_name(status, ip);
-        let parts = [format!("{name} receives new data"), "; see redis-hive import status".to_owned()];
+        let parts =
+            [format!("{name} receives new data"), "; see redis-hive import status".to_owned()];
         labelled_line("import", &parts)
     }));
     lines.extend(status.standby.as_ref().map(|site| {
@@ -244,6 +248,20 @@ fn describe_mode(status: &Status) -> String {
         (Some(_), _) => "durable, but writes wait for no replica now".to_owned(),
         (None, 0 | 1) => "available: a failover can lose the last writes".to_owned(),
         (None, quorum) => format!("quorum of {quorum}: a failover can lose the last writes"),
+    }
+}
+
+fn describe_disk(status: &Status) -> String {
+    match &status.disk {
+        None if status.role == ReportedRole::Witness => "none at a witness".to_owned(),
+        None => "off: the data is only in memory".to_owned(),
+        Some(disk) => format!(
+            "an AOF of {}, appendfsync {}; {} of {} free",
+            format_bytes(disk.aof_bytes),
+            if disk.fsync_always { "always" } else { "everysec" },
+            format_bytes(disk.free_bytes),
+            format_bytes(disk.total_bytes)
+        ),
     }
 }
 
@@ -537,6 +555,10 @@ fn node_detail_lines(status: &Status, width: usize) -> Vec<StyledLine> {
         add_detail("since", &format!("{}: {}", since.at, since.kind));
     }
     add_detail("mode", &describe_mode(status));
+    add_detail("disk", &describe_disk(status));
+    for dir in status.disk.iter().flat_map(|disk| &disk.rescued) {
+        add_detail("rescued", dir);
+    }
     add_detail("backups", &describe_backups(status));
     add_detail("redis", &redis_details(status));
     add_detail("proxy", &proxy_details(status));
@@ -552,7 +574,8 @@ fn node_detail_lines(status: &Status, width: usize) -> Vec<StyledLine> {
         add_detail("members", &format!("{counted}: {}", members.listed.join(", ")));
     }
     if let Some(sync) = &status.sync {
-        let copies = format!("replicas that confirm writes: {}, needed: {}", sync.confirming, sync.needed);
+        let copies =
+            format!("replicas that confirm writes: {}, needed: {}", sync.confirming, sync.needed);
         add_detail("sync", if sync.in_force { &copies } else { "not yet in force" });
     }
     let is_reported = status.problems.iter().any(|problem| problem.contains(&status.change));
@@ -597,7 +620,9 @@ fn proxy_details(status: &Status) -> String {
     let read = read.unwrap_or_default();
     format!(
         "{route}, {}, {} held, {} moved{read}",
-        format_count(proxy.clients, "client"), proxy.held, proxy.migrated
+        format_count(proxy.clients, "client"),
+        proxy.held,
+        proxy.migrated
     )
 }
 
@@ -723,6 +748,7 @@ mod tests {
              details of 10.0.0.2; for another node use --http\n\
              since   2026-11-18T11:06:40.000Z: follows\n\
              mode    available: a failover can lose the last writes\n\
+             disk    off: the data is only in memory\n\
              backups the last one is 5 h old\n\
              redis   8.0.2, offset 123456, 12 MiB of 128 MiB in use\n\
              proxy   forwards, 12 clients, 0 held, 0 moved, 3 read from the local copy\n\
@@ -769,6 +795,7 @@ mod tests {
              master    10.0.0.1:6379, since 2026-11-18 11:06 UTC\n\
              replicas  2 of 2 in sync, at most 1.0 KiB behind\n\
              mode      available: a failover can lose the last writes\n\
+             disk      off: the data is only in memory\n\
              backups   the last one is 5 h old\n\
              clients   15 at 10.0.0.2; all nodes: redis-hive clients\n"
         );
@@ -778,7 +805,7 @@ mod tests {
         assert!(wide.contains(master), "{wide}");
         for width in [20, 40, 80] {
             let page = brief(&status_with_names(), width);
-            assert_eq!(page.lines().count(), 7, "{page}");
+            assert_eq!(page.lines().count(), 8, "{page}");
             assert!(page.lines().all(|line| line.chars().count() <= width), "{page}");
         }
     }
@@ -795,9 +822,13 @@ mod tests {
         assert_shows(|it| it.backup = None, "\nbackups   off: ");
         assert_shows(|it| it.peers[0].backups.push("kept".into()), "an overdue one at 10.0.0.1\n");
         assert_shows(|it| it.peers[1].backups.push("fresh".into()), "a recent one at 10.0.0.3\n");
+        assert_shows(|it| it.disk = Some(Default::default()), "0 B, appendfsync everysec; ");
         assert_shows(|it| it.quorum = 2, "\nmode      quorum of 2: ");
         assert_shows(
-            |it| it.sync = Some(SyncReplicasStatus { needed: 1, in_force: true, ..Default::default() }),
+            |it| {
+                it.sync =
+                    Some(SyncReplicasStatus { needed: 1, in_force: true, ..Default::default() })
+            },
             "\nmode      durable: every write waits for 1 replica\n",
         );
         assert_shows(|it| it.redis.imports = true, "\nimport    10.0.0.2 receives new data; ");

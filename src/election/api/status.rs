@@ -205,6 +205,8 @@ string_enum! {
         Backup = "backup",
         /// Redis is the master, and refuses writes.
         Writes = "writes",
+        /// The disk of `--data-dir` is full or slow, or the copy on it is not recorded.
+        Disk = "disk",
     }
 }
 
@@ -297,7 +299,7 @@ mod tests {
         for (index, problem) in NodeProblem::ALL.into_iter().enumerate() {
             assert_eq!([problem].into_iter().collect::<NodeProblems>(), NodeProblems(1 << index));
         }
-        assert_eq!(NodeProblem::ALL.into_iter().collect::<NodeProblems>(), NodeProblems(0x3ff));
+        assert_eq!(NodeProblem::ALL.into_iter().collect::<NodeProblems>(), NodeProblems(0x7ff));
     }
 
     #[test]
@@ -306,12 +308,12 @@ mod tests {
         assert_eq!(flags, NodeProblems(0xf_0000));
         assert_eq!(flags.iter().count(), 0);
         assert!(flags.backup_flags().eq(BackupFlag::ALL));
-        assert_eq!(NodeProblems(0x3ff).backup_flags().count(), 0);
+        assert_eq!(NodeProblems(0x7ff).backup_flags().count(), 0);
     }
 
     #[test]
     fn bits_of_a_newer_version_are_ignored() {
-        let newer = NodeProblems(!0xf_03ff);
+        let newer = NodeProblems(!0xf_07ff);
         assert_eq!(newer.iter().count(), 0);
         assert_eq!(newer.backup_flags().count(), 0);
         assert!(NodeProblem::ALL.into_iter().all(|problem| !newer.contains(problem)));

@@ -27,8 +27,8 @@ use crate::client::{Connector, RedisConnection, RedisReply, sanitize_text};
 use crate::info::RedisInfo;
 use crate::task_context::{TaskContext, WaitInterrupted, WaitResult};
 use crate::timing::{
-    DIFFERENCES_REPORT_PERIOD, FINAL_SETTINGS_SYNC_TIMEOUT, SETTINGS_READ_INTERVAL, SETTINGS_SYNC_TIMEOUT,
-    SUCCESSOR_COMPARE_INTERVAL, USERS_READ_INTERVAL,
+    DIFFERENCES_REPORT_PERIOD, FINAL_SETTINGS_SYNC_TIMEOUT, SETTINGS_READ_INTERVAL,
+    SETTINGS_SYNC_TIMEOUT, SUCCESSOR_COMPARE_INTERVAL, USERS_READ_INTERVAL,
 };
 
 /// The settings that are copied. Not every server has all of them, so unknown names are skipped.
@@ -319,7 +319,9 @@ impl SettingsSync {
         let successors = lock(&self.successors).clone().into_iter();
         let pending = successors.map(|successor| (successor, self.tracker.pending_for(successor)));
         let pending: Vec<_> = pending
-            .filter(|(successor, it)| successor.1 != replication.run_id && (users_changed || !it.is_empty()))
+            .filter(|(successor, it)| {
+                successor.1 != replication.run_id && (users_changed || !it.is_empty())
+            })
             .collect();
         if pending.is_empty() {
             return WaitResult::Done(());

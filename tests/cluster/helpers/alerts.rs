@@ -37,7 +37,8 @@ pub fn scrape(hive: &mut Hive) -> Scrape {
         let samples = page.lines().filter(|line| !line.starts_with('#')).filter_map(|line| {
             let (series, value) = line.rsplit_once(' ')?;
             let (name, labels) = series.split_once('{').unwrap_or((series, "}"));
-            let target = format!(r#"namespace="shop",job="cache",pod="n{host}",instance="n{host}""#);
+            let target =
+                format!(r#"namespace="shop",job="cache",pod="n{host}",instance="n{host}""#);
             ALERT_RULES.contains(name).then(|| (format!("{name}{{{target},{labels}"), value.into()))
         });
         (host, samples.collect())
@@ -90,13 +91,13 @@ impl AlertReplay {
         let Some(promtool) = find_tool("promtool") else { return };
         let interval = format!("{STEP_SECONDS}s");
         assert!(ALERT_RULES.contains(&format!(" interval: {interval}\n")));
-        let tests =
-            json!({ "rule_files": ["rules.yaml"], "evaluation_interval": interval, "tests": self.0 });
+        let tests = json!({ "rule_files": ["rules.yaml"], "evaluation_interval": interval, "tests": self.0 });
         let folder = temp_dir();
         folder.write("rules.yaml", plain_rules_file());
         folder.write("tests.yaml", tests.to_string());
         let mut command = Command::new(promtool);
-        let output = run_command(command.args(["test", "rules", "tests.yaml"]).current_dir(&folder), b"");
+        let output =
+            run_command(command.args(["test", "rules", "tests.yaml"]).current_dir(&folder), b"");
         assert!(output.status.success(), "{}", combined_output(&output));
     }
 }

@@ -233,7 +233,10 @@ async fn directories_for_backups_are_tried() {
         let report = check(redis.addr, &["--backup-dir", &bad], &[]).await;
         report.assert_has("bad", "backup.unwritable", &bad);
     }
-    let flags = [format!("--backup-dir={}", dir.display()), format!("--restore-from={}", missing.display())];
+    let flags = [
+        format!("--backup-dir={}", dir.display()),
+        format!("--restore-from={}", missing.display()),
+    ];
     let report = check(redis.addr, &[&flags[0], &flags[1]], &[]).await;
     report.assert_has("ok", "backup", "is writable");
     report.assert_has("bad", "backup.unreadable", "missing");

@@ -61,8 +61,15 @@ async fn groff_reads_the_man_pages_without_a_warning() {
 #[tokio::test]
 async fn the_short_help_has_only_the_basic_flags() {
     for command in ["run", "check"] {
-        let (short, long) = (run_cli(&[command, "-h"], &[]).await, run_cli(&[command, "--help"], &[]).await);
-        assert!(short.stdout.contains("--service") && long.stdout.contains("--heartbeat"), "{long:?}");
-        assert!(short.stdout.lines().count() <= 50 && !short.stdout.contains("--heartbeat"), "{short:?}");
+        let (short, long) =
+            (run_cli(&[command, "-h"], &[]).await, run_cli(&[command, "--help"], &[]).await);
+        assert!(
+            short.stdout.contains("--service") && long.stdout.contains("--heartbeat"),
+            "{long:?}"
+        );
+        assert!(
+            short.stdout.lines().count() <= 50 && !short.stdout.contains("--heartbeat"),
+            "{short:?}"
+        );
     }
 }
