@@ -518,7 +518,7 @@ does not answer.";
 const START_WITHOUT_HELP: &str = "\
 Examples:
   redis-hive start-without redis-2
-  redis-hive start-without redis-2 --http 10.0.0.1 --secret-file /run/hive/secret
+  redis-hive start-without redis-2 --http 10.0.0.1 --secret-file secret
 
 With --persistence, a hive without a running copy waits for all members, because
 any of them may have the newest volume. This command elects the best of the other

@@ -32,7 +32,10 @@ pub(super) async fn run(args: ExplainArgs) -> Result<(), CommandError> {
         get_json(&args.http, "/status").await.map_err(node_api::node_unavailable)?;
     let mut transitions = fetch_journal(&args.http).await.map_err(node_api::node_unavailable)?;
     let (peer_entries, silent) = fetch_peer_entries(&args.http, &status).await;
-    transitions.extend(peer_entries);
+    let (local_entries, mut wins): (Vec<_>, Vec<_>) =
+        peer_entries.into_iter().partition(|it| NODE_LOCAL_KINDS.contains(&it.kind.as_str()));
+    wins.extend(transitions.iter().filter(|it| it.leader == Some(status.node)).cloned());
+    transitions.extend(local_entries);
     print_line(explain_present(&status, &transitions).trim_end());
     let Some(explanation) = explain_change(&status, &transitions, args.epoch) else {
         let subject = match args.epoch {
@@ -43,7 +46,11 @@ pub(super) async fn run(args: ExplainArgs) -> Result<(), CommandError> {
         let reason = format!("{node} does not know {subject}; ask another node with --http");
         return Err((EXIT_FAILED, reason));
     };
-    print_line((explanation + &describe_silent_nodes(&status, &silent)).trim_end());
+    let win = select_transition(&transitions, args.epoch).and_then(|it| describe_win(it, &wins));
+    let rescued = status.disk.iter().filter_map(|disk| disk.rescued.last());
+    let rescued = rescued.map(|dir| format!("{} keeps data that has lost in {dir}.", status.node));
+    let last = wrap_sentences(&status, &win.into_iter().chain(rescued).collect::<Vec<_>>());
+    print_line((explanation + &last + &describe_silent_nodes(&status, &silent)).trim_end());
     Ok(())
 }
 
@@ -64,25 +71,25 @@ pub(super) async fn fetch_journal(addr: &str) -> Result<Vec<Transition>, String>
     Ok(entries)
 }
 
-/// Fetches the entries of [`NODE_LOCAL_KINDS`] from all peers. Also returns the peers that did not
-/// answer.
+/// Fetches the entries of [`NODE_LOCAL_KINDS`] from all peers, and those in which a peer became the
+/// leader. Also returns the peers that did not answer.
 async fn fetch_peer_entries(addr: &str, status: &Status) -> (Vec<Transition>, Vec<IpAddr>) {
     let mut tasks = tokio::task::JoinSet::new();
     for peer in node_api::peer_http_addrs(addr, status) {
         tasks.spawn(async move {
             let result =
                 tokio::time::timeout(PEER_JOURNAL_TIMEOUT, fetch_journal(&peer.to_string())).await;
-            result.ok().and_then(Result::ok).ok_or(peer.ip())
+            let is_wanted = |it: &Transition| {
+                it.leader == Some(peer.ip()) || NODE_LOCAL_KINDS.contains(&it.kind.as_str())
+            };
+            let entries = result.ok().and_then(Result::ok).ok_or(peer.ip());
+            entries.map(|entries| entries.into_iter().filter(is_wanted).collect::<Vec<_>>())
         });
     }
     let (mut peer_entries, mut silent) = (Vec::new(), Vec::new());
     for result in tasks.join_all().await {
         match result {
-            Ok(entries) => {
-                peer_entries.extend(
-                    entries.into_iter().filter(|it| NODE_LOCAL_KINDS.contains(&it.kind.as_str())),
-                );
-            }
+            Ok(entries) => peer_entries.extend(entries),
             Err(ip) => silent.push(ip),
         }
     }
@@ -189,7 +196,8 @@ fn wrap_sentences(status: &Status, sentences: &[String]) -> String {
     text
 }
 
-/// One sentence each for the last requests to pause, resume, import and abort an import.
+/// One sentence each for the last requests to pause, resume, import, abort an import, and start
+/// without a member.
 fn describe_requests(transitions: &[Transition]) -> impl Iterator<Item = String> {
     let last = |request: &str| {
         let requests =
@@ -205,7 +213,8 @@ fn describe_requests(transitions: &[Transition]) -> impl Iterator<Item = String>
                 last(end_request).filter(|it| started.is_none_or(|started| started.at <= it.at));
             [started, ended]
         });
-    pairs.into_iter().flatten().flatten().map(|it| format!("{}: {}.", it.at, it.reason))
+    let requests = pairs.into_iter().flatten().chain([last("start-without")]);
+    requests.flatten().map(|it| format!("{}: {}.", it.at, it.reason))
 }
 
 /// Names the current master and since when it has been the master.
@@ -257,6 +266,17 @@ fn describe_cause(transition: &Transition) -> String {
         ("this node had just started", _) => format!("Why: {cause_text}."),
         (cause_text, reason) => format!("Why: {cause_text}: {reason}."),
     }
+}
+
+/// Why the master of `transition` was chosen, such as the comparison of the disks. Only the winner
+/// knows that, and it may have continued in later epochs since. `wins` has the entries in which
+/// nodes became the leader.
+fn describe_win(transition: &Transition, wins: &[Transition]) -> Option<String> {
+    let made_master = wins
+        .iter()
+        .filter(|it| it.to == transition.to && (it.from != it.to || it.kind == "failover"));
+    let win = made_master.filter(|it| it.epoch <= transition.epoch).max_by_key(|it| it.epoch)?;
+    Some(format!("The winner of epoch {}, {}, {}.", win.epoch, win.leader?, win.reason))
 }
 
 /// Names the user who requested a switchover.
@@ -593,6 +613,21 @@ mod tests {
                 .contains("Ada")
         };
         assert!(names_requester(None) && !names_requester(Some(9)));
+    }
+
+    #[test]
+    fn the_reason_of_the_winner_is_found_behind_its_later_epochs() {
+        let entry = |epoch, from, reason: &str| Transition {
+            reason: reason.to_owned(),
+            ..transition(epoch, "leads", from, 1)
+        };
+        let wins = [entry(2, 3, "old"), entry(5, 0, "has the best disk"), entry(6, 1, "continues")];
+        let text = |epoch, to| describe_win(&transition(epoch, "follows", 0, to), &wins);
+        assert_eq!(
+            text(6, 1).as_deref(),
+            Some("The winner of epoch 5, 10.0.0.1, has the best disk.")
+        );
+        assert_eq!((text(1, 1), text(6, 2)), (None, None));
     }
 
     #[test]

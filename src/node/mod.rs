@@ -16,6 +16,7 @@
 //! | `status`, `problems`, `metrics` | `/status`, its list of problems, and `/metrics` |
 //! | `journal` | turns the election's events into log lines, journal entries and counters |
 
+mod awaited_disks;
 mod event_loop;
 pub mod http_routes;
 mod journal;

@@ -20,6 +20,7 @@ use hive_redis::{BootFenceState, LocalRedisStatus, MemoryInfo, VolumeStatus};
 use hive_status::problem::{Code, Problem, Severity};
 use hive_status::{StandbyStatus, format_timestamp};
 
+use super::awaited_disks::awaited_disks_problem;
 use super::status_snapshot::NodeSnapshot;
 
 /// Clocks that differ by this much are reported, because the logs of the nodes become hard to
@@ -56,6 +57,7 @@ pub(super) struct ProblemDetector {
     me: IpAddr,
     /// `--machine-name`; may be empty.
     machine: String,
+    member_name: String,
     requirements: HiveRequirements,
     /// Other machines can reach the peer port without a secret.
     is_unprotected: bool,
@@ -75,6 +77,7 @@ impl ProblemDetector {
     pub fn new(me: IpAddr, config: &Config) -> ProblemDetector {
         ProblemDetector {
             me,
+            member_name: config.member_name.clone(),
             machine: config.place.machine.clone(),
             requirements: HiveRequirements { quorum: config.quorum, members: config.members.len() },
             is_unprotected: config.is_open(),
@@ -138,6 +141,8 @@ impl ProblemDetector {
         let replaced = replaced_nodes(view, self.requirements);
         let mut problems = service_problems(view, me, self.requirements.quorum, standby.is_some());
         problems.extend(waiting_problem(view, me));
+        let fsync_always = snapshot.redis.volume.as_ref().is_some_and(|it| it.fsync_always);
+        problems.extend(awaited_disks_problem(view, &self.member_name, fsync_always));
         if !view.witness {
             problems.extend(local_redis_problems(&snapshot.redis).map(|it| it.with_nodes([me])));
         }
@@ -228,11 +233,11 @@ fn waiting_problem(view: &ElectionStatus, me: IpAddr) -> Option<Problem> {
     let reason = &view.wait_reason.text;
     let code = match view.wait_reason.kind {
         _ if reason.is_empty() => return None,
-        // A pause is reported by `service_problems`.
-        WaitKind::Nothing | WaitKind::Resume => return None,
+        // `service_problems` reports a pause, and `awaited_disks_problem` the disks.
+        WaitKind::Nothing | WaitKind::Resume | WaitKind::Disks => return None,
         WaitKind::Epoch => return Some(Problem::new(Code::NoEpoch, &[&me])),
         WaitKind::Dns => Code::WaitsForDns,
-        WaitKind::Node | WaitKind::Disks => Code::WaitsForNode,
+        WaitKind::Node => Code::WaitsForNode,
         WaitKind::LocalNode => Code::CannotLead,
         WaitKind::Quorum => Code::NoQuorum,
         WaitKind::Copies => Code::NoCopies,

@@ -298,6 +298,7 @@ fn redis_status(view: &ElectionStatus, copy: &DataCopy, up: bool) -> RedisStatus
         replid: Some(info.replid.to_string()),
         offset: info.offset,
         imports: info.is_loading_from_sidecar(),
+        stored: copy.stored.is_some(),
         keys: info.keys,
         restores: copy.term.unwrap_or_default().restores.into(),
         link_up: info.link_up,

@@ -267,6 +267,9 @@ pub struct RedisStatus {
     /// that this standby site copies.
     #[serde(default)]
     pub imports: bool,
+    /// Whether Redis has only loaded its copy from its disk. `offset` is then that of the record.
+    #[serde(default)]
+    pub stored: bool,
     /// The number of keys in all databases.
     #[serde(default)]
     pub keys: u64,

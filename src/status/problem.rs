@@ -260,7 +260,7 @@ problems! {
         says "there is no leader: no Redis accepts writes"
         means "clients wait, and receive an error after `--hold-timeout`"
         advice "wait for a second; if there is still no leader, check the pods: `kubectl get pods`"
-        because HandedOver NoQuorum NoCopies WaitsForDns WaitsForNode OtherBackups BackupAwaited CannotLead OtherHistory NoEpoch Paused RedisLogin;
+        because HandedOver WaitsForDisks DisksUnranked NoQuorum NoCopies WaitsForDns WaitsForNode OtherBackups BackupAwaited CannotLead OtherHistory NoEpoch Paused RedisLogin;
     HandedOver "handed-over" Outage
         says "another hive has taken over the data of this one"
         means "clients are refused, and no node becomes master until somebody ends the pause"
@@ -281,6 +281,16 @@ problems! {
         means "no request is forwarded to the master, so that there are never two masters"
         advice "restore the missing nodes, or the network between the nodes; do not lower `--quorum`"
         because PeerRefused MemberTwice MembersConflict NodeSilent NodeDeaf MemberUnlisted;
+    WaitsForDisks "waits-for-disks" Outage
+        says "the hive waits for the disk of {}, which may have the newest data. In reach: {}. `redis-hive start-without {}` would lose {}"
+        means "no Redis has kept running, so the hive compares the disks of all members before it starts. It waits without a limit"
+        advice "start the missing members. Only if they are switched off and will not return soon, run that command; it needs a quorum"
+        see "operate/troubleshooting.md#the-hive-waits-for-a-disk";
+    DisksUnranked "disks-unranked" Outage
+        says "the hive does not start: {}. In reach: {}"
+        means "the hive cannot tell which disk has the newest data, so a person has to choose"
+        advice "find out which member was the master last, and name the others to `redis-hive start-without`"
+        see "operate/troubleshooting.md#the-hive-waits-for-a-disk";
     NoQuorum "no-quorum" Outage
         says "{} cannot lead without a quorum: {}"
         means "no node leads until enough nodes reach each other"

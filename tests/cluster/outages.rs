@@ -10,7 +10,7 @@ use redis_hive::cli::dev::nodes::NodePart;
 use crate::helpers::alerts::{AlertReplay, Scrape, scrape};
 use crate::helpers::commands::{pause_failovers, resume_failovers, run_cli, wait_for_explanation};
 use crate::helpers::hive::{Hive, LONG_TIMEOUT, QUORUM_FLAGS, all_but};
-use crate::helpers::problems::{has_problem, read_status, wait_for_problem};
+use crate::helpers::problems::{has_problem, read_status, wait_for_problem, wait_for_status};
 use crate::helpers::servers::{open, query, query_redis};
 
 const OUTAGE_ALERT: &str = "RedisHiveNoWriteRoute";
@@ -134,8 +134,7 @@ fn every_outage_of_the_durable_mode_is_reported_and_a_failover_raises_no_alert()
     all_but(master).into_iter().for_each(|host| hive.thaw(host, NodePart::Redis));
     let before = record_health(&mut hive);
 
-    // The last node keeps its route to the dead master. For a few seconds, the metrics are those
-    // of a normal failover.
+    // For a few seconds, the metrics of a lost quorum are also those of a normal failover.
     let master = hive.wait_until_stable().master;
     let [survivor, other] = all_but(master);
     hive.freeze(other, NodePart::Sidecar);
@@ -145,9 +144,10 @@ fn every_outage_of_the_durable_mode_is_reported_and_a_failover_raises_no_alert()
     hive.thaw(other, NodePart::Sidecar);
     hive.wait_until_stable_for(LONG_TIMEOUT);
     wait_for_explanation(&hive, survivor, &[], &["Writes work. ", " writes went down for "]);
-    let status = read_status(&hive, survivor);
-    let waited_us = status.transitions.iter().filter_map(|it| it.held_us).max();
-    assert!(waited_us >= status.last_outage.map(|it| it.ms * 1000), "{waited_us:?}");
+    wait_for_status(&hive, survivor, "the journal has the whole wait of the clients", |status| {
+        let waited_us = status.transitions.iter().filter_map(|it| it.held_us).max();
+        waited_us >= status.last_outage.as_ref().map(|it| it.ms * 1000)
+    });
     hive.restart(master, NodePart::Both);
     let after = record_health(&mut hive);
     replay.expect_silence("a failover", FAILOVER_SECONDS, [&before, &during, &after]);

@@ -519,6 +519,7 @@ fn redis_cells(redis: &RedisStatus) -> (&'static str, String, String) {
     let copy = match redis.state {
         _ if redis.current => "in sync",
         _ if redis.imports => "importing",
+        _ if redis.stored => "stored",
         Some(ReportedCopyState::Complete) if !redis.link_up => "no link",
         Some(ReportedCopyState::Complete) => "behind",
         Some(ReportedCopyState::Syncing) => "syncing",
@@ -1003,6 +1004,10 @@ mod tests {
         assert_eq!(
             cells_for(|it| (it.current, it.link_up) = (false, false)),
             "replica no link 1.0 KiB"
+        );
+        assert_eq!(
+            cells_for(|it| (it.current, it.stored) = (false, true)),
+            "replica stored 1.0 KiB"
         );
         assert_eq!(cells_for(|it| it.up = false), "down - -");
         assert_eq!(cells_for(|it| it.lag_bytes = None), "replica in sync unknown");

@@ -114,6 +114,7 @@ function redisWords(it) {
   if (it.master) return good('master');
   if (redis.imports && it.standbySite && redis.link_up) return good('copies first site');
   if (redis.imports) return warn('importing', 'receives data from outside of the hive');
+  if (redis.stored) return warn('loaded from disk', 'has only the data of its disk');
   if (redis.state === 'coming') return warn('copying', 'is receiving a full copy', 'copying');
   if (redis.state !== 'complete') return warn('empty', 'is empty and waits for a copy');
   if (redis.role === 'master') return warn('unused master', 'is a master without replicas');

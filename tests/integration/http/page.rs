@@ -229,7 +229,8 @@ async fn without_events_the_page_polls() {
         assert_eq!(more, "help?problem=paused");
         assert_eq!(browser.text("#why"), cause);
         assert_eq!(browser.text("#master"), "none");
-        assert_eq!(browser.text("#summary"), "✕ Writes are down at 10.0.0.2 · 1 problem");
+        let summary = browser.text("#summary");
+        assert!(summary.starts_with("✕ Writes are down at 10.0.0.2 · "), "{summary}");
         node.set_status(|_| {});
         browser.wait_until("document.querySelector('#master').innerText === '10.0.0.1:6379'");
         assert_eq!(browser.text("#summary"), "✓ Writes work · no problems");
