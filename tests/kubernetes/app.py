@@ -16,12 +16,12 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from threading import Lock, Thread
 
 from redis import Redis
-from redis.backoff import NoBackoff
+from redis.backoff import ConstantBackoff, NoBackoff
 from redis.exceptions import RedisError
 from redis.retry import Retry
 
 # In seconds. The load is low because the whole cluster shares this machine.
-WRITE_INTERVAL = 0.01
+WRITE_INTERVAL = 0.04
 WRITERS = 2
 # The number of keys in one EXISTS.
 BATCH_SIZE = 1000
@@ -85,6 +85,8 @@ class Writer(Thread):
         with self.lock:
             numbers = [number for number in range(self.next) if number not in self.unacknowledged]
         client, missing = connect(), 0
+        # After an outage, the Service needs a moment to lead to the new pods.
+        client.set_retry(Retry(ConstantBackoff(1), 30))
         for start in range(0, len(numbers), BATCH_SIZE):
             batch = [f"{self.prefix}{number}" for number in numbers[start : start + BATCH_SIZE]]
             missing += len(batch) - client.exists(*batch)

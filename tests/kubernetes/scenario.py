@@ -18,19 +18,21 @@ from collections import Counter
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
+from tempfile import mkdtemp
 
 from redis import Redis
 from redis.backoff import NoBackoff
 from redis.exceptions import RedisError
 from redis.retry import Retry
 
-ROOT = Path(__file__).parents[2]
+ROOT = Path(__file__).resolve().parents[2]
 CHART = str(ROOT / "deploy/helm/redis-hive")
 DURABLE = f"--values={CHART}/examples/durable.yaml"
+VOLUMES_PAGE = "docs/operate/volumes-kubernetes.md"
 DATA_PODS = "--selector=app.kubernetes.io/component=data"
 PASSWORD = secrets.token_hex(32)
 # The limit for any command or wait, in seconds. A rollout takes less than two minutes.
-TIMEOUT = 300
+TIMEOUT = 600
 # The longest time without a write in a planned change, in seconds. Clients time out after 1 s, so
 # an outage shows here and not as a refusal.
 MAX_GAP = 5
@@ -58,6 +60,23 @@ def list_pods(*arguments: str) -> list[dict]:
 
 def kubectl(*arguments: str, stdin: str | None = None) -> str:
     return run("kubectl", *arguments, stdin=stdin)
+
+
+def run_documented(page: str, heading: str, **placeholders: str) -> None:
+    """Runs the commands of a section of the manual. In placeholders, `_` stands for `-`."""
+    section = (ROOT / page).read_text().partition(f"\n## {heading}\n")[2].partition("\n## ")[0]
+    blocks = re.findall(r"^```sh \w+\n(.*?)^```", section, re.DOTALL | re.MULTILINE)
+    if not blocks:
+        sys.exit(f"FAILED: {page} has no commands under {heading}")
+    for block in blocks:
+        for placeholder, value in placeholders.items():
+            block = block.replace(placeholder.replace("_", "-"), value)
+        run("bash", "-ec", block)
+
+
+def use_values(example: str) -> None:
+    """Makes an example of the chart the file that the manual's commands use."""
+    Path("my-values.yaml").write_text(Path(CHART, "examples", example).read_text())
 
 
 def wait_until(description: str, condition: Callable[[], bool]) -> None:
@@ -148,15 +167,19 @@ def refusals(reports: list[dict]) -> list[str]:
     return [text for text in errors if not text.startswith(("ConnectionError", "TimeoutError"))]
 
 
+def create_secret(namespace: str) -> None:
+    data = {"redis-password": PASSWORD, "hive-secret": secrets.token_hex(32)}
+    secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "redis-hive"}, "stringData": data}
+    kubectl("apply", f"--namespace={namespace}", "--filename=-", stdin=json.dumps(secret))
+
+
 def install(*values: str) -> None:
     for namespace in ("shop", "app"):
         kubectl("create", "namespace", namespace)
     kubectl("label", "namespace", "shop", "pod-security.kubernetes.io/enforce=restricted")
     kubectl("config", "set-context", "--current", "--namespace=shop")
-    data = {"redis-password": PASSWORD, "hive-secret": secrets.token_hex(32)}
-    secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "redis-hive"}, "stringData": data}
-    for namespace in ("shop", "app"):
-        kubectl("apply", f"--namespace={namespace}", "--filename=-", stdin=json.dumps(secret))
+    create_secret("shop")
+    create_secret("app")
     run("helm", "install", "redis-hive", CHART, *values, "--wait", f"--timeout={TIMEOUT}s")
     run("helm", "test", "redis-hive")
     script = str(Path(__file__).with_name("app.py"))
@@ -199,22 +222,25 @@ def to_statefulset() -> None:
     upgrade("--set=kind=StatefulSet")
 
 
-def kill_pod() -> None:
-    """Kills the master's Redis and its sidecar at once.
+def kill_pods(*arguments: str) -> None:
+    """Kills the Redis and the sidecar of these pods at once.
 
     `kubectl delete pod --force` would give them two seconds, which is enough for a switchover.
     """
-    uid = kubectl("get", "pod", master()[0], "--output=jsonpath={.metadata.uid}")
-    killed = set()
+    uids = kubectl("get", "pods", *arguments, "--no-headers", "--output=custom-columns=UID:.metadata.uid").split()
+    found = []
     for process in Path("/proc").glob("[0-9]*"):
         # A process may end while it is being read.
         with suppress(OSError):
             name = (process / "comm").read_text().strip()
-            if f"/pod{uid}/" in (process / "cgroup").read_text() and name in ("redis-server", "redis-hive"):
-                os.kill(int(process.name), signal.SIGKILL)
-                killed.add(name)
-    if len(killed) != 2:
-        sys.exit(f"FAILED: killed only {killed}")
+            cgroup = (process / "cgroup").read_text()
+            if name in ("redis-server", "redis-hive") and any(f"/pod{uid}/" in cgroup for uid in uids):
+                found.append(int(process.name))
+    if len(found) < 2 * len(uids):
+        sys.exit(f"FAILED: found only {len(found)} processes of {len(uids)} pods")
+    for pid in found:
+        with suppress(ProcessLookupError):
+            os.kill(pid, signal.SIGKILL)
 
 
 def admit_documented_pod() -> None:
@@ -273,6 +299,84 @@ def upgrade_beside_dead_machine() -> str:
     return dead
 
 
+def claims_in_use() -> list[str]:
+    claims = "--output=jsonpath={.items[*].spec.volumes[*].persistentVolumeClaim.claimName}"
+    return kubectl("get", "pods", DATA_PODS, claims).split()
+
+
+def switch_volumes_on() -> None:
+    use_values("persistent.yaml")
+    if "change-volumes" not in refusal_of("helm", "upgrade", "redis-hive", CHART, "--values=my-values.yaml"):
+        sys.exit("FAILED: the refusal does not name the script")
+    run_documented(VOLUMES_PAGE, "Switch volumes on")
+    if len(claims_in_use()) != 3:
+        sys.exit(f"FAILED: the pods have only {claims_in_use()}")
+
+
+def switch_volumes_off() -> None:
+    use_values("durable.yaml")
+    run_documented(VOLUMES_PAGE, "Switch volumes off")
+    if claims_in_use():
+        sys.exit(f"FAILED: the pods still have {claims_in_use()}")
+
+
+def delete_all_by_force() -> None:
+    """The new pods start while the old processes still run."""
+    kubectl("delete", "pods", DATA_PODS, "--force", "--grace-period=0")
+
+
+def scale(replicas: int) -> None:
+    kubectl("scale", "statefulset/redis-hive", f"--replicas={replicas}")
+    wait_until(f"there are {replicas} pods", lambda: len(list_pods(DATA_PODS)) == replicas)
+
+
+def scale_to_zero_and_back() -> None:
+    scale(0)
+    scale(3)
+
+
+def replace_volume() -> None:
+    pod = master()[0]
+    query = ["get", "persistentvolumeclaim", f"data-{pod}", "--output=jsonpath={.spec.volumeName}"]
+    old_volume = kubectl(*query)
+    run_documented(VOLUMES_PAGE, "Replace a lost volume", POD=pod)
+    wait_until_stable()
+    if kubectl(*query) == old_volume:
+        sys.exit("FAILED: the pod has its old volume")
+
+
+def lose_volume_in_outage() -> None:
+    """The master's volume is gone after all pods have stopped."""
+    pod = master()[0]
+    scale(0)
+    kubectl("delete", "persistentvolumeclaim", f"data-{pod}")
+    scale(3)
+
+
+def start_without_member() -> None:
+    """The volume of one member is on a node that stays away, and returns after more writes."""
+    nodes = {pod["metadata"]["name"]: pod["spec"]["nodeName"] for pod in list_pods(DATA_PODS)}
+    absent = next(pod for pod, node in nodes.items() if list(nodes.values()).count(node) == 1)
+    present = next(pod for pod in nodes if pod != absent)
+    scale(0)
+    kubectl("cordon", nodes[absent])
+    scale(3)
+    command = ["kubectl", "exec", present, "--container=hive", "--", "redis-hive"]
+
+    def waits_for_it() -> bool:
+        text = subprocess.run([*command, "status"], capture_output=True, text=True, timeout=TIMEOUT).stdout
+        return f"the volume of {absent} may" in " ".join(text.split())
+
+    wait_until("the hive says for which member it waits", waits_for_it)
+    query_apps("report")
+    time.sleep(15)
+    if any(report["writes"] for report in query_apps("report").values()):
+        sys.exit("FAILED: the hive began without a member")
+    run(*command, "start-without", absent)
+    wait_until("writes resume", lambda: all(report["writes"] for report in query_apps("report").values()))
+    kubectl("uncordon", nodes[absent])
+
+
 def all_proxies_write() -> bool:
     try:
         return all(
@@ -294,7 +398,7 @@ def lose_all_pods() -> None:
     wait_until("every proxy serves the old hive", all_proxies_write)
     old_epoch = json.loads(status().stdout)["epoch"]
     started = time.monotonic()
-    kubectl("delete", "pods", DATA_PODS, "--force", "--grace-period=0")
+    delete_all_by_force()
     wait_until_stable()
     if json.loads(status().stdout)["epoch"] >= old_epoch:
         sys.exit("FAILED: the hive did not begin anew, so this shows nothing")
@@ -304,12 +408,8 @@ def lose_all_pods() -> None:
 
 def uninstall() -> None:
     """The commands in docs/start/install.md must remove all of the hive."""
-    page = (ROOT / "docs/start/install.md").read_text()
-    section = page.partition("\n## Uninstall\n")[2].partition("\n## ")[0]
-    blocks = [part.partition("\n```")[0] for part in section.split("```sh cluster\n")[1:]]
     started = time.monotonic()
-    for block in blocks:
-        run("bash", "-ec", block)
+    run_documented("docs/start/install.md", "Uninstall")
     kinds = "all,configmaps,secrets,networkpolicies,poddisruptionbudgets,persistentvolumeclaims"
 
     def leftovers() -> list[str]:
@@ -336,7 +436,7 @@ def changes() -> None:
 
 
 def failures() -> None:
-    step("the master's pod is killed", kill_pod, planned=False)
+    step("the master's pod is killed", lambda: kill_pods(master()[0]), planned=False)
     step("the master's node is cut off", cut_off, planned=False)
 
 
@@ -345,21 +445,93 @@ def resize() -> None:
     step("from 4 to 3 members", shrink)
 
 
+def volumes() -> None:
+    step("volumes are switched on", switch_volumes_on)
+    step("all pods are deleted by force", delete_all_by_force, planned=False)
+    step("all processes are killed", lambda: kill_pods(DATA_PODS), planned=False)
+    step("scale to 0 and back", scale_to_zero_and_back, planned=False)
+    step("the master's volume is replaced", replace_volume)
+    step("a volume is lost at 0 pods", lose_volume_in_outage, planned=False)
+    step("redis-hive start-without", start_without_member, planned=False)
+    step("volumes are switched off", switch_volumes_off)
+
+
+def tls() -> None:
+    """The manual's commands make a certificate, install the chart with it, and run `helm test`."""
+    create_secret("default")
+    use_values("durable.yaml")
+    run_documented("docs/connect/tls.md", "Create the certificate")
+    wait_until_stable()
+    kubectl("exec", workload(), "--container=hive", "--", "redis-hive", "switchover")
+    run("helm", "test", "redis-hive")
+    kubectl("delete", "secret", "redis-hive-tls")
+    uninstall()
+
+
+def other_chart() -> None:
+    """The hive begins with the volume of another Redis, and all pods get its data."""
+    image = re.findall(r'image: "(.*/redis:.*)"', run("helm", "template", CHART))[0]
+    manifests = Path(__file__).with_name("other-chart.yaml").read_text()
+    kubectl("apply", "--filename=-", stdin=manifests.replace("REDIS_IMAGE", image))
+    kubectl("wait", "--for=condition=Ready", "pod/old-redis", f"--timeout={TIMEOUT}s")
+    kubectl("exec", "old-redis", "--", "redis-cli", "-r", "1000", "INCR", "counter")
+    kubectl("delete", "pod", "old-redis")
+    create_secret("default")
+    use_values("persistent.yaml")
+    run_documented(VOLUMES_PAGE, "Begin with the volume of another chart", OLD_CLAIM="old-redis")
+    wait_until_stable()
+    found = [Redis(host=pod["status"]["podIP"], password=PASSWORD).get("counter") for pod in list_pods(DATA_PODS)]
+    if found != [b"1000"] * 3:
+        sys.exit(f"FAILED: the pods have {found}")
+    uninstall()
+
+
+def release() -> None:
+    """Publishes image and chart in a registry of the cluster, and installs from there."""
+    program = os.environ["HIVE_BINARY"]
+    if "=>" in subprocess.run(["ldd", program], capture_output=True, text=True).stdout:
+        print(f"==== SKIPPED: release: {program} is not static", flush=True)
+        return
+    run(str(ROOT / "tests/release/install"), program)
+
+
+# These change one hive, to which the applications write.
 SCENARIOS: dict[str, Callable[[], None]] = {
     "changes": changes,
     "failures": failures,
     "dead-machine": lambda: step("helm upgrade beside a dead machine", upgrade_beside_dead_machine, planned=False),
     "resize": resize,
+    "volumes": volumes,
     # This is the last one, because it loses the keys that every step looks for.
     "new-hive": lose_all_pods,
 }
+# Each of these installs a hive of its own.
+INSTALLATIONS: dict[str, Callable[[], None]] = {"tls": tls, "other-chart": other_chart, "release": release}
 
-selected = sys.argv[1:] or list(SCENARIOS)
-if unknown := set(selected) - set(SCENARIOS):
-    sys.exit(f"there is no scenario {', '.join(unknown)}: choose from {', '.join(SCENARIOS)}")
-install(*([] if "changes" in selected else [DURABLE]))
-admit_documented_pod()
-for scenario, play in SCENARIOS.items():
-    if scenario in selected:
-        play()
-uninstall()
+
+def main() -> None:
+    names = [*SCENARIOS, *INSTALLATIONS]
+    selected = set(sys.argv[1:] or names)
+    if unknown := selected - set(names):
+        sys.exit(f"there is no scenario {', '.join(unknown)}: choose from {', '.join(names)}")
+    # The manual's commands run in the root of a checkout, and write files there. /run ends with the cluster.
+    os.chdir(mkdtemp(dir="/run"))
+    Path("deploy").symlink_to(ROOT / "deploy")
+    if selected & set(SCENARIOS):
+        install(*([] if "changes" in selected else [DURABLE]))
+        admit_documented_pod()
+        for name, play in SCENARIOS.items():
+            if name in selected:
+                play()
+        uninstall()
+        kubectl("delete", "namespace", "app", "--wait=false")
+    kubectl("config", "set-context", "--current", "--namespace=default")
+    for name, play in INSTALLATIONS.items():
+        if name in selected:
+            started = time.monotonic()
+            play()
+            print(f"{name:34} {time.monotonic() - started:5.0f} s", flush=True)
+
+
+if __name__ == "__main__":
+    main()

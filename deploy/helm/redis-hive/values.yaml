@@ -1,8 +1,8 @@
 # Every value that this chart knows. values.schema.json refuses any other; the manual lists them all.
 # A comment that begins with `# --` is the description in that list.
 
-# -- Values of a parent chart. `imageRegistry` applies to every image whose `registry` you have not changed, and
-# `imagePullSecrets` are added to this chart's
+# -- Values of a parent chart. `imageRegistry` applies to every image whose `registry` you have not changed,
+# `imagePullSecrets` are added to this chart's, and `defaultStorageClass` or `storageClass` applies to the volumes
 global: {}
 # -- Replaces the chart's name in the names of objects
 nameOverride: ""
@@ -14,7 +14,7 @@ commonLabels: {}
 commonAnnotations: {}
 
 # -- `Deployment` or `StatefulSet`. `auto` keeps the kind that the release has; a new one gets a StatefulSet with a
-# `quorum` above 1 or a witness, else a Deployment
+# `quorum` above 1, a witness or `persistence`, else a Deployment
 kind: auto
 # -- Number of pods with a Redis and a sidecar
 replicas: 3
@@ -23,8 +23,8 @@ replicas: 3
 quorum: 1
 # -- Number of replicas that must be connected for the master to accept writes
 minReplicasToWrite: 0
-# -- Number of other nodes that must have a write before its reply goes out; 0: none. With 1 no acknowledged write is lost while
-# one copy at a time is missing. Needs a `quorum`
+# -- Number of other nodes that must have a write before its reply goes out; 0: none. With 1, acknowledged writes survive
+# the loss of any one pod. Needs a `quorum`
 syncReplicas: 0
 # -- How Redis is made to stop last: `always` runs it as a native sidecar, `never` gives it a preStop hook that waits
 # for redis-hive, `auto` means `always` from Kubernetes 1.29 on
@@ -37,6 +37,21 @@ minReadySeconds: 5
 revisionHistoryLimit: 10
 # -- Seconds after which a rollout counts as stuck
 progressDeadlineSeconds: 3600
+
+persistence:
+  # -- Give each pod a volume, so that the data outlives all pods. Needs a `quorum`, and Redis 7.0 or newer, or Valkey
+  enabled: false
+  # -- Size of each volume: at least four times `maxmemory`
+  size: 8Gi
+  # -- Storage class of the volumes; empty: that of `global`, else the cluster's default; `-`: no class
+  storageClass: ""
+  # -- When Redis writes to the disk: `everysec`, or `always` before it replies
+  appendfsync: everysec
+  retention:
+    # -- `Retain` keeps the volumes after `helm uninstall`, `Delete` deletes them with the data
+    whenDeleted: Retain
+    # -- `Retain` keeps the volume of a pod that is scaled away. With `Delete`, scaling to 0 deletes all data
+    whenScaled: Retain
 
 witness:
   # -- A node without a Redis that only votes. Two data nodes and a witness with quorum 2 survive the loss of any one
@@ -215,7 +230,7 @@ redis:
   extraEnv: []
   # -- More mounts of Redis
   extraVolumeMounts: []
-  # -- Requests and limits of Redis; ephemeral storage is at least twice `maxmemory`
+  # -- Requests and limits of Redis; without `persistence`, ephemeral storage is at least twice `maxmemory`
   resources:
     requests:
       cpu: 100m

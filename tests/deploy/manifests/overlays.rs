@@ -29,6 +29,7 @@ fn every_overlay_is_there() {
         "overlays/multi-site/site-b",
         "overlays/multi-site/site-c",
         "overlays/old-clusters",
+        "overlays/persistent",
         "overlays/read-through-hive",
         "overlays/scrape-annotations",
         "overlays/sentinel",

@@ -208,7 +208,7 @@ fn the_members_are_the_pods() {
         let sites = if name.contains("multi-site") { 3 } else { 1 };
         assert_eq!(members.split(',').count(), pods * sites, "{name}");
     }
-    assert_eq!(checked_count, 6, "strict, durable, two-and-witness and three sites");
+    assert_eq!(checked_count, 7, "strict, durable, persistent, two-and-witness and three sites");
 }
 
 /// The quorum must be a majority even while a rollout runs an extra pod.

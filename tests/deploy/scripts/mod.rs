@@ -1,6 +1,7 @@
 //! The shell scripts of `deploy/` and the commands in the documents, run with real Redis servers.
 //! Programs that need a cluster, such as `kubectl`, are replaced by scripts.
 
+mod change_volumes;
 mod compose_secrets;
 mod documented_commands;
 mod helm_test;

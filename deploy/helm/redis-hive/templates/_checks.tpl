@@ -10,6 +10,7 @@
 {{- include "redis-hive.checks.sentinel" . -}}
 {{- include "redis-hive.checks.monitoring" . -}}
 {{- include "redis-hive.checks.memory" . -}}
+{{- include "redis-hive.checks.persistence" . -}}
 {{- include "redis-hive.checks.env" . -}}
 {{- include "redis-hive.checks.settings" . -}}
 {{- include "redis-hive.checks.labels" . -}}
@@ -59,7 +60,7 @@ hive notes its names there. */}}
 {{- fail "sites.members: the pods of a Deployment have no fixed names. Move them to a StatefulSet: docs/operate/upgrade.md#from-a-deployment-to-a-statefulset" -}}
 {{- end -}}
 {{- end -}}
-{{- if and (gt $quorum 1) (or $members (not $elsewhere)) -}}
+{{- if and (or (gt $quorum 1) .Values.persistence.enabled) (or $members (not $elsewhere)) -}}
 {{- if le (mul 2 $quorum | int) $hives -}}
 {{- fail (printf "quorum: %d is not more than half of %d hives (%s), so nobody would lead: give %d" $quorum $hives $what (add 1 (div $hives 2))) -}}
 {{- else if gt $quorum $hives -}}

@@ -87,7 +87,7 @@ sites have to be given. */}}
 {{- range until (int .Values.replicas) }}{{ $members = append $members (printf "%s-%d" $name .) }}{{ end -}}
 {{- if .Values.witness.enabled }}{{ $members = append $members (printf "%s-witness-0:witness" $name) }}{{ end -}}
 {{- end -}}
-{{- if and (gt (int .Values.quorum) 1) (eq (include "redis-hive.kind" .) "StatefulSet") -}}
+{{- if and (or (gt (int .Values.quorum) 1) .Values.persistence.enabled) (eq (include "redis-hive.kind" .) "StatefulSet") -}}
 {{- join "," $members -}}
 {{- end -}}
 {{- end -}}

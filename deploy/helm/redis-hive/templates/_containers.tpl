@@ -19,6 +19,10 @@
   {{- if include "redis-hive.createsExporterUser" . }}
   {{- $env = append $env (dict "name" "REDIS_EXPORTER_LOGIN_FILE" "value" "/run/exporter/passwords.json") }}
   {{- end }}
+  {{- if .Values.persistence.enabled }}
+  {{- $env = append $env (dict "name" "HIVE_PERSISTENCE" "value" "aof") }}
+  {{- $env = append $env (dict "name" "REDIS_APPENDFSYNC" "value" .Values.persistence.appendfsync) }}
+  {{- end }}
   {{- with concat $env (include "redis-hive.usersEnv" . | fromYamlArray) .Values.redis.extraEnv }}
   env:
     {{- toYaml . | nindent 4 }}
@@ -134,6 +138,11 @@
     {{- end }}
     {{- end }}
     {{- end }}
+    {{- if and $isData $values.persistence.enabled }}
+    # Not among the shared settings: an older pod without a volume would read them when its container restarts.
+    - name: HIVE_PERSISTENCE
+      value: aof
+    {{- end }}
     {{- if and $isData $values.backup.enabled }}
     - name: HIVE_BACKUP_DIR
       value: /backup
@@ -204,6 +213,9 @@
   {{- end }}
   {{- if and $isData $values.tls.enabled }}
   {{- $mounts = append $mounts (dict "name" "tls" "mountPath" "/etc/redis-hive-tls" "readOnly" true) }}
+  {{- end }}
+  {{- if and $isData $values.persistence.enabled }}
+  {{- $mounts = append $mounts (dict "name" "data" "mountPath" "/data") }}
   {{- end }}
   {{- if and $isData (or $values.backup.enabled $values.backup.restore) }}
   {{- $mounts = append $mounts (dict "name" "backup" "mountPath" "/backup") }}

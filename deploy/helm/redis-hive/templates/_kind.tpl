@@ -2,7 +2,7 @@
 
 {{/* "true" where nodes are counted: a leader needs the votes of a quorum. */}}
 {{- define "redis-hive.counted" -}}
-{{- if or (gt (int .Values.quorum) 1) .Values.witness.enabled }}true{{ end -}}
+{{- if or (gt (int .Values.quorum) 1) .Values.witness.enabled .Values.persistence.enabled }}true{{ end -}}
 {{- end -}}
 
 {{/* The kind of the data pods. While the pod of a dead machine is still listed, a Deployment starts one more: a node

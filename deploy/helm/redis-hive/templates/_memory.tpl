@@ -47,7 +47,8 @@
 {{- fail "redis.maxmemoryPercent: a share of what? Set redis.resources.limits.memory" -}}
 {{- end -}}
 {{- $maxmemory := include "redis-hive.maxmemory" . | int64 -}}
-{{- range $place, $times := dict "limits.memory" 1 "requests.ephemeral-storage" 2 "limits.ephemeral-storage" 2 -}}
+{{- $onDisk := ternary 0 2 .Values.persistence.enabled -}}
+{{- range $place, $times := dict "limits.memory" 1 "requests.ephemeral-storage" $onDisk "limits.ephemeral-storage" $onDisk -}}
 {{- $parts := splitn "." 2 $place -}}
 {{- $name := printf "redis.resources.%s" $place -}}
 {{- $quantity := dig $parts._0 $parts._1 "" $resources -}}

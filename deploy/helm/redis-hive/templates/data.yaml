@@ -12,6 +12,9 @@ spec:
   revisionHistoryLimit: {{ int $values.revisionHistoryLimit }}
   minReadySeconds: {{ int $values.minReadySeconds }}
   {{- include (ternary "redis-hive.statefulSet" "redis-hive.strategy" (eq $kind "StatefulSet")) . | nindent 2 }}
+  {{- if $values.persistence.enabled }}
+  {{- include "redis-hive.claimTemplates" . | nindent 2 }}
+  {{- end }}
   selector:
     matchLabels:
       {{- include "redis-hive.selectorLabels" . | nindent 6 }}
@@ -47,9 +50,11 @@ spec:
         {{- toYaml . | nindent 8 }}
         {{- end }}
       volumes:
+        {{- if not $values.persistence.enabled }}
         # Without sizeLimit: a pod over its limit is evicted, and its copy with it.
         - name: data
           emptyDir: {}
+        {{- end }}
         - name: config
           configMap:
             name: {{ include "redis-hive.fullname" . | quote }}

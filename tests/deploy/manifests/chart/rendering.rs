@@ -140,6 +140,21 @@ const VALUE_EFFECTS: &[ValueEffect] = &[
         ("Service/redis-hive-write/spec", "/trafficDistribution", "null"),
     ]),
     ("services: {read: {trafficDistribution: PreferClose}}", "1.29.0", &[("Service/redis-hive-read/spec", "/trafficDistribution", "null")]),
+    ("{quorum: 2, global: {defaultStorageClass: slow}, persistence: {enabled: true, size: 3Gi, storageClass: fast, retention: {whenDeleted: Delete}}}", KUBE_VERSION, &[
+        ("StatefulSet/redis-hive/spec", "/volumeClaimTemplates/0/spec", r#"{"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "3Gi"}}, "storageClassName": "fast"}"#),
+        ("StatefulSet/redis-hive/spec", "/persistentVolumeClaimRetentionPolicy", r#"{"whenDeleted": "Delete", "whenScaled": "Retain"}"#),
+        ("StatefulSet/redis-hive/spec/template/spec", "/initContainers/[redis]/env/[REDIS_APPENDFSYNC]/value", "\"everysec\""),
+    ]),
+    ("{quorum: 2, replicas: 2, witness: {enabled: true}, global: {defaultStorageClass: slow, storageClass: old}, persistence: {enabled: true}}", KUBE_VERSION, &[
+        ("StatefulSet/redis-hive/spec", "/volumeClaimTemplates/0/spec/storageClassName", "\"slow\""),
+        ("StatefulSet/redis-hive-witness/spec", "/volumeClaimTemplates", "null"),
+        ("StatefulSet/redis-hive-witness/spec/template/spec", "/containers/[hive]/env/[HIVE_PERSISTENCE]", "null"),
+    ]),
+    // The data of 2 GiB is on the volume, so the default ephemeral storage is enough.
+    ("{replicas: 1, global: {storageClass: '-'}, persistence: {enabled: true}, redis: {resources: {limits: {memory: 4Gi}}}}", KUBE_VERSION, &[
+        ("StatefulSet/redis-hive/spec", "/volumeClaimTemplates/0/spec/storageClassName", "\"\""),
+        ("ConfigMap/redis-hive-settings/data", "/HIVE_MEMBERS", "\"redis-hive-0\""),
+    ]),
     // The more specific label wins.
     ("{commonLabels: {team: a}, monitoring: {podMonitor: {enabled: true, labels: {team: b, app.kubernetes.io/part-of: prometheus}}}}", KUBE_VERSION, &[
         ("PodMonitor/redis-hive/metadata", "/labels/team", "\"b\""),
@@ -378,6 +393,11 @@ const NOTES_CASES: &[(&str, &[&str], &[&str])] = &[
     ("quorum: 2", &["StatefulSet", "statefulset/redis-hive"], &["WARNING"]),
     ("{quorum: 2, kind: Deployment}", &["WARNING: nodes vote", "deployment/redis-hive"], &[]),
     ("replicas: 1", &["WARNING: there is one replica"], &[]),
+    (
+        "{replicas: 1, persistence: {enabled: true, retention: {whenScaled: Delete}}}",
+        &["Scaling to 0 deletes all data"],
+        &["there is one replica"],
+    ),
     ("witness: {enabled: true}", &["WARNING: the witness decides nothing"], &[]),
     (
         ALL_FEATURES_VALUES,

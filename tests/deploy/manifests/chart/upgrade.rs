@@ -157,6 +157,30 @@ fn an_upgrade_keeps_the_existing_kind() {
     }
 }
 
+/// The API server would refuse the StatefulSet only after Helm has applied the other objects.
+#[test]
+fn a_change_of_the_volumes_is_refused_with_the_way_to_make_it() {
+    let Some(helm) = newest_helm() else { return };
+    let claims = json!([{"spec": {"resources": {"requests": {"storage": "8Gi"}}}}]);
+    let with_volumes = json!({"volumeClaimTemplates": claims});
+    for (spec, persistence, refusal) in [
+        (&json!({}), "enabled: true", Some("has no volumes")),
+        (&with_volumes, "enabled: false", Some("to no volumes")),
+        (&with_volumes, "enabled: true, size: 9Gi", Some("to volumes of 9216Mi")),
+        (&with_volumes, "enabled: true, storageClass: fast", Some("in the class 'fast'")),
+        (&with_volumes, "enabled: true, size: 8192Mi, appendfsync: always", None),
+    ] {
+        let running = existing_object("statefulsets", RELEASE, json!({"spec": spec}));
+        let values = format!("{{quorum: 2, persistence: {{{persistence}}}}}");
+        match (render_beside(&helm, Vec::from_iter(running), &values, None), refusal) {
+            (Ok(_), None) => {}
+            (Err(error), Some(part))
+                if error.contains(part) && error.contains("change-volumes") => {}
+            (result, _) => panic!("{values}: {:?}", result.err()),
+        }
+    }
+}
+
 /// The number of data pods and the member list in rendered manifests.
 fn pods_and_members(manifests: &str) -> (u32, String) {
     let value = |text: &str, key| {

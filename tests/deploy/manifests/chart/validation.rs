@@ -70,6 +70,8 @@ const SCHEMA_VIOLATIONS: &[(&str, &[&str])] = &[
     ("imagePullSecrets: [mine]", &["imagePullSecrets", "0", "string", "object"]),
     ("topologySpreadConstraints: [{maxSkew: 1}]", &["topologySpread", "topologyKey"]),
     ("extraVolumes: [{emptyDir: {}}]", &["extraVolumes", "0", "name"]),
+    ("persistence: {appendfsync: 'no'}", &["appendfsync", "everysec", "always"]),
+    ("persistence: {size: 8GB}", &["size", "pattern"]),
     ("exporter: {enable: true}", &["exporter", "enable", "not allowed"]),
 ];
 
@@ -102,6 +104,13 @@ const CONFLICTING_VALUES: &[(&str, &[&str])] = &[
     ),
     ("auth: {enabled: false, username: hive}", &["auth.username", "password"]),
     ("auth: {existingSecret: '{{ .Values.global.no }}'}", &["auth.existingSecret", "gives ''"]),
+    ("persistence: {enabled: true}", &["quorum: 1 is not more than half of 3", "give 2"]),
+    (
+        "{quorum: 2, kind: Deployment, persistence: {enabled: true}}",
+        &["persistence", "StatefulSet"],
+    ),
+    ("{quorum: 2, sites: {peers: [192.0.2.10]}, persistence: {enabled: true}}", &["sites.members"]),
+    ("{quorum: 2, persistence: {enabled: true, size: 2G}}", &["persistence.size: 2G", "2048Mi"]),
     ("global: {imagePullSecrets: pull}", &["global.imagePullSecrets", "a list"]),
     ("tls: {existingSecret: mine, certManager: {enabled: true}}", &["tls.existingSecret"]),
     ("tls: {certManager: {enabled: true, issuerRef: {kind: Issuer}}}", &["issuerRef", "name"]),

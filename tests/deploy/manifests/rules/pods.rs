@@ -73,7 +73,7 @@ pub const POD_RULES: &[Rule] = &[
     Rule { scope: Kind("Deployment"), pointer: "/spec/strategy/rollingUpdate/maxUnavailable", expect: Equals("1"), bad_value: "0", reason: "a rollout must be able to replace unready pods" },
     Rule { scope: Kind("StatefulSet"), pointer: "/spec/podManagementPolicy", expect: Equals("\"Parallel\""), bad_value: "null", reason: "an ordered StatefulSet cannot recover from a broken rollout" },
     Rule { scope: Kind("StatefulSet"), pointer: "/spec/updateStrategy/type", expect: Equals("\"RollingUpdate\""), bad_value: "\"OnDelete\"", reason: "a changed template must reach the pods" },
-    Rule { scope: Kind("StatefulSet"), pointer: "/spec/volumeClaimTemplates", expect: Absent, bad_value: "[]", reason: "an old disk holds an old copy" },
+    Rule { scope: DataWorkload, pointer: "/spec", expect: Satisfies(persistence_is_complete), bad_value: r#"{"volumeClaimTemplates": [{}], "template": {"metadata": {"labels": {"app.kubernetes.io/component": "data"}}}}"#, reason: "a volume needs Redis to write it and the sidecar to record its age, or an old copy could win" },
     Rule { scope: DataWorkload, pointer: "/spec/template/metadata/annotations/kubectl.kubernetes.io~1default-container", expect: Equals("\"redis\""), bad_value: "null", reason: "kubectl exec needs the container that has a shell" },
     Rule { scope: Workload, pointer: "/spec/template/metadata/annotations/config.linkerd.io~1opaque-ports", expect: Satisfies(is_set), bad_value: "null", reason: "otherwise Linkerd waits for the client to send first" },
 ];
@@ -86,7 +86,20 @@ fn is_non_root(value: &Value) -> bool {
     value.as_u64().is_some_and(|id| id > 0)
 }
 
-/// Only backups may be on a persistent volume. A Redis would load outdated data from one.
+/// Whether the claim, the setting of both containers and the sidecar's mount are all there, or none.
+fn persistence_is_complete(workload: &Value) -> bool {
+    let pod = &workload["template"]["spec"];
+    let has = |list: &Value, name: &str| as_slice(list).iter().any(|it| it["name"] == name);
+    let all = || ["initContainers", "containers"].into_iter().flat_map(|key| as_slice(&pod[key]));
+    let found = (
+        all().filter(|it| has(&it["env"], "HIVE_PERSISTENCE")).count(),
+        all().filter(|it| has(&it["volumeMounts"], "data")).count(),
+        has(&pod["volumes"], "data"),
+    );
+    found == if workload["volumeClaimTemplates"].is_null() { (0, 1, true) } else { (2, 2, false) }
+}
+
+/// Only backups may be on a claim that pods share. Each Redis needs a directory of its own.
 fn only_harmless_volumes(volumes: &Value) -> bool {
     let harmless = ["name", "emptyDir", "configMap", "secret", "projected"];
     as_slice(volumes).iter().filter_map(Value::as_object).all(|volume| {

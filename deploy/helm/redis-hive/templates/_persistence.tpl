@@ -1,0 +1,61 @@
+{{/* A volume for each data pod. */}}
+
+{{/* The `spec` of each claim. */}}
+{{- define "redis-hive.claim" -}}
+{{- $class := coalesce .Values.persistence.storageClass .Values.global.defaultStorageClass .Values.global.storageClass -}}
+accessModes: [ReadWriteOnce]
+resources:
+  requests:
+    storage: {{ .Values.persistence.size }}
+{{- with $class }}
+storageClassName: {{ ternary "" . (eq (toString .) "-") | quote }}
+{{- end }}
+{{- end -}}
+
+{{/* The fields of the StatefulSet. A claim template can never change, so it has none of the labels that may. */}}
+{{- define "redis-hive.claimTemplates" -}}
+{{- if semverCompare ">=1.27.0-0" .Capabilities.KubeVersion.Version -}}
+persistentVolumeClaimRetentionPolicy:
+  {{- toYaml .Values.persistence.retention | nindent 2 }}
+{{ end -}}
+volumeClaimTemplates:
+  - apiVersion: v1
+    kind: PersistentVolumeClaim
+    metadata:
+      name: data
+    spec:
+      {{- include "redis-hive.claim" . | nindent 6 }}
+{{- end -}}
+
+{{/* Size and class of a claim in words, equal for equal claims. Takes its `spec`, or an empty one for none. */}}
+{{- define "redis-hive.describeClaim" -}}
+{{- if . -}}
+{{- $bytes := include "redis-hive.bytes" (dict "name" "persistence.size" "quantity" .resources.requests.storage) -}}
+volumes of {{ div $bytes 1048576 }}Mi{{ if hasKey . "storageClassName" }} in the class '{{ .storageClassName }}'{{ end }}
+{{- else -}}
+no volumes
+{{- end -}}
+{{- end -}}
+
+{{- define "redis-hive.checks.persistence" -}}
+{{- $claim := dict -}}
+{{- if .Values.persistence.enabled -}}
+{{- $claim = include "redis-hive.claim" . | fromYaml -}}
+{{- if eq (include "redis-hive.kind" .) "Deployment" -}}
+{{- fail "persistence.enabled: only the pods of a StatefulSet keep their volumes. Move a running hive first: docs/operate/upgrade.md#from-a-deployment-to-a-statefulset" -}}
+{{- else if not (include "redis-hive.members" .) -}}
+{{- fail "persistence.enabled: with nodes elsewhere it needs sites.members, because after an outage the hive waits for the volume of every member" -}}
+{{- end -}}
+{{- $least := mul 4 (include "redis-hive.maxmemory" .) -}}
+{{- if lt (include "redis-hive.bytes" (dict "name" "persistence.size" "quantity" .Values.persistence.size) | int64) $least -}}
+{{- fail (printf "persistence.size: %s is too little for two append-only files, a full sync and a rescued copy: give four times maxmemory, at least %dMi" .Values.persistence.size (div (add $least 1048575) 1048576)) -}}
+{{- end -}}
+{{- end -}}
+{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace (include "redis-hive.fullname" .) -}}
+{{- $old := dig "spec" "volumeClaimTemplates" list . | first | default dict | dig "spec" dict | include "redis-hive.describeClaim" -}}
+{{- $new := include "redis-hive.describeClaim" $claim -}}
+{{- if ne $old $new -}}
+{{- fail (printf "persistence: the hive has %s, and Kubernetes cannot change that to %s in an upgrade. Run this upgrade through deploy/kubernetes/change-volumes: docs/operate/volumes-kubernetes.md" $old $new) -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}

@@ -1,0 +1,83 @@
+//! The order of the steps of `deploy/kubernetes/change-volumes`, and its refusals.
+//! `tests/kubernetes` runs the script in a cluster.
+
+use std::process::Command;
+
+use hive_test_support::files::{repo_root, temp_dir, write_script};
+use hive_test_support::process::{combined_output, run_command};
+
+use super::path_with;
+
+/// Files stand for objects: `statefulset` holds its claim templates, `hive-N` is the claim of a
+/// pod, and `down` means that a member is missing. Changes and waits are logged to `calls`.
+const FAKE_KUBECTL: &str = r#"#!/bin/sh
+case $1 in delete | create | wait | rollout) echo "$1 $2" >>calls ;; esac
+case "$*" in
+    exec*) [ ! -e down ] ;;
+    "get statefulset/hive") [ -e statefulset ] ;;
+    "get statefulset/hive"*replicas*) [ ! -e statefulset ] || echo 3 ;;
+    "get statefulset/hive"*Templates*) cat statefulset ;;
+    "get statefulset/hive"*json) [ ! -e statefulset ] || echo '{}' ;;
+    "get pod/"*) [ ! -e "${2#pod/}" ] || echo claim ;;
+    "get persistentvolumeclaims"*) ls | sed 's|^|persistentvolumeclaim/data-|' ;;
+    "delete statefulset/hive --cascade=orphan") rm statefulset ;;
+    "delete pod/"*) touch "${2#pod/}" ;;
+    create*) cat >statefulset ;;
+esac
+"#;
+
+const SWITCH_ON: &str = "echo templates >statefulset";
+const SWITCH_OFF: &str = ": >statefulset";
+
+/// Runs the script on the files that `setup` makes. Returns the exit code, the calls and the output.
+fn change_volumes(setup: &str, command: &str) -> (Option<i32>, String, String) {
+    let dir = temp_dir();
+    write_script(&dir.join("kubectl"), FAKE_KUBECTL);
+    let mut shell = Command::new("sh");
+    shell.args(["-c", &format!(r#": >calls; {setup}; exec "$0" hive sh -c "$1""#)]);
+    shell.arg(repo_root().join("deploy/kubernetes/change-volumes")).arg(command);
+    let output = run_command(shell.current_dir(&dir).env("PATH", path_with(&dir)), b"");
+    let calls = std::fs::read_to_string(dir.join("calls")).expect("the log exists");
+    let calls = calls.lines().collect::<Vec<_>>().join(", ").replace("--for=condition=", "");
+    (output.status.code(), calls, combined_output(&output))
+}
+
+#[test]
+fn only_pods_that_lack_a_volume_are_deleted_lowest_first() {
+    let all_volumes = format!("{SWITCH_ON}; touch hive-0 hive-1 hive-2");
+    for (setup, command, pods) in [
+        (
+            SWITCH_OFF,
+            SWITCH_ON,
+            "delete pod/hive-0, wait Ready, delete pod/hive-1, wait Ready, delete pod/hive-2, wait Ready, ",
+        ),
+        // The first run was interrupted.
+        (
+            &format!("{SWITCH_ON}; touch hive-0 hive-1"),
+            SWITCH_ON,
+            "wait Ready, wait Ready, delete pod/hive-2, wait Ready, ",
+        ),
+        // The controller replaces these pods, and a second one must not stop at the same time.
+        (&all_volumes, SWITCH_OFF, ""),
+    ] {
+        let (code, calls, output) = change_volumes(setup, command);
+        let expected = format!("delete statefulset/hive, {pods}rollout status");
+        assert_eq!((code, calls), (Some(0), expected), "{output}");
+    }
+}
+
+#[test]
+fn a_refusal_or_a_failed_command_leaves_the_hive_as_it_was() {
+    let restored = "delete statefulset/hive, create --filename";
+    for (setup, command, expected_code, expected_calls, message) in [
+        ("touch statefulset down", SWITCH_ON, 75, "", "all members in sync"),
+        ("touch statefulset hive-1", SWITCH_ON, 65, "", "persistentvolumeclaim/data-hive-1"),
+        (SWITCH_OFF, "helm upgrade --wait", 64, "", "leave out --wait"),
+        (SWITCH_OFF, "exit 3", 3, restored, ""),
+        (SWITCH_OFF, "true", 65, restored, "has not created"),
+    ] {
+        let (code, calls, output) = change_volumes(setup, command);
+        assert_eq!((code, &*calls), (Some(expected_code), expected_calls), "{output}");
+        assert!(output.contains(message), "{output}");
+    }
+}
