@@ -326,6 +326,8 @@ pub enum ImportStep {
     Cutover,
     /// End the import; the server and the hive keep their data
     Abort,
+    /// For a managed server: write its keys to standard output, as a file for `restore`
+    Dump,
 }
 
 /// Arguments of `import`.
@@ -334,15 +336,15 @@ pub struct ImportArgs {
     /// The step
     #[arg(value_enum, value_name = "STEP")]
     pub step: ImportStep,
-    /// For start: the server, redis://[USER@]HOST[:PORT], rediss:// for TLS, or
+    /// For start and dump: the server, redis://[USER@]HOST[:PORT], rediss:// for TLS, or
     /// redis+sentinel://HOST[:PORT]/NAME
     #[arg(value_name = "ADDRESS")]
     pub from: Option<String>,
-    /// For start: file with the password of the server, - = standard input; or set
+    /// For start and dump: file with the password of the server, and that of its Sentinel in a second line, - = standard input; or set
     /// HIVE_IMPORT_PASSWORD
     #[arg(long, value_name = "FILE")]
     pub password_file: Option<PathBuf>,
-    /// For start: PEM file with the CA certificates of the server, for rediss://, - = standard
+    /// For start and dump: PEM file with the CA certificates of the server, for rediss://, - = standard
     /// input, after the password
     #[arg(long, value_name = "FILE")]
     pub ca_file: Option<PathBuf>,
@@ -551,6 +553,7 @@ Examples:
   redis-hive import status
   redis-hive import cutover --hold 10
   redis-hive import abort
+  redis-hive import dump rediss://managed:6380 --ca-file ca.pem >dump.rdb
 
 Only the cutover changes something for clients: those of the old server wait for
 a moment with their writes, and then have to use the hive.

@@ -1,15 +1,20 @@
-//! `redis-hive import start|status|cutover|abort`: finds the node that imports the data of another
-//! Redis server, sends it the request, and shows the progress.
+//! `redis-hive import`: finds the node that imports the data of another Redis server, sends it the
+//! request, and shows the progress. Only the step `dump` needs no node.
 
-use std::io::Read;
+use std::fs::File;
+use std::io::{self, IsTerminal, Read};
 use std::path::Path;
 use std::time::Duration;
 
 use hive_dataset::import::api::{ABORT_PATH, CUTOVER_PATH, IMPORT_PATH};
-use hive_dataset::import::{ImportPhase, ImportStatus, OldServerAddress, REOPEN_COMMANDS};
+use hive_dataset::import::credentials::{
+    MAX_CA_BYTES, MAX_PASSWORD_BYTES, decode_ca, parse_passwords, passwords_from_env,
+};
+use hive_dataset::import::{
+    ImportPhase, ImportStatus, OldServerAddress, REOPEN_COMMANDS, StartImport, dump,
+};
 use hive_http::client;
-use hive_redis::client::PasswordList;
-use hive_secrets::{SecretsError, read_small_file, secret_from_env};
+use hive_secrets::file_encoding::TextSource;
 use secrecy::{ExposeSecret, SecretString};
 use tokio::time::sleep;
 use zeroize::Zeroizing;
@@ -19,7 +24,9 @@ use super::error::{CommandError, EXIT_FAILED, EXIT_UNAVAILABLE, EXIT_USAGE};
 use super::node_api;
 use super::node_api::{FetchedResponse, normalize_addr};
 use super::restore::{while_node_answers, write_wait_notice};
-use super::terminal::{DEFAULT_WIDTH, ProgressReporter, format_bytes, print_line, sanitize, wrap};
+use super::terminal::{
+    DEFAULT_WIDTH, ProgressReporter, format_bytes, print_error, print_line, sanitize, wrap,
+};
 
 const IMPORT_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How many nodes a request is sent to at most. The first node redirects it to the replica that
@@ -27,12 +34,11 @@ const IMPORT_POLL_INTERVAL: Duration = Duration::from_millis(500);
 const MAX_IMPORT_REDIRECTS: usize = 3;
 /// Completes the error "ADDR runs a version that ...".
 const IMPORT_UNSUPPORTED: &str = "imports nothing";
-/// The limit on `--ca-file`, whose content is sent in the body of the request.
-const MAX_CA_BYTES: usize = 48 << 10;
-/// The limit on a password from standard input.
-const MAX_PASSWORD_BYTES: usize = 4 << 10;
 /// How a certificate begins in a PEM file.
-const PEM_PREFIX: &str = "-----BEGIN ";
+const PEM_PREFIX: &[u8] = b"-----BEGIN ";
+/// How many lines before the certificates on standard input are passwords: those of the server and
+/// of its Sentinel. Further lines are comments of the CA file.
+const PASSWORD_LINES_BEFORE_CA: usize = 2;
 
 /// The HTTP address of a node, and the status of its import.
 type NodeImportStatus = (String, ImportStatus);
@@ -49,6 +55,7 @@ pub(super) async fn run(args: ImportArgs) -> Result<(), CommandError> {
             let params = [("hold", Some(&*hold)), ("force", force)];
             end_import(&args, CUTOVER_PATH, &params, secret.as_ref()).await
         }
+        ImportStep::Dump => dump_to_stdout(&args).await.map(|()| Vec::new()),
         ImportStep::Abort => end_import(&args, ABORT_PATH, &[], secret.as_ref()).await,
     };
     let lines = result.map_err(|(code, reason)| (code, sanitize(&reason)))?;
@@ -61,24 +68,33 @@ pub(super) async fn run(args: ImportArgs) -> Result<(), CommandError> {
 
 /// Rejects arguments that belong to another step, which would otherwise be ignored silently.
 fn validate_import_args(args: &ImportArgs) -> Result<(), String> {
-    let start_only_args = [
-        ("ADDRESS", args.from.is_some()),
-        ("--password-file", args.password_file.is_some()),
-        ("--ca-file", args.ca_file.is_some()),
-        ("--replace", args.replace),
-        ("--discard", args.discard),
+    use ImportStep::{Cutover, Dump, Start};
+    let owners: [(&str, bool, &[ImportStep]); 7] = [
+        ("ADDRESS", args.from.is_some(), &[Start, Dump]),
+        ("--password-file", args.password_file.is_some(), &[Start, Dump]),
+        ("--ca-file", args.ca_file.is_some(), &[Start, Dump]),
+        ("--replace", args.replace, &[Start]),
+        ("--discard", args.discard, &[Start]),
+        ("--hold", args.hold > 0, &[Cutover]),
+        ("--force", args.force, &[Cutover]),
     ];
-    if args.step != ImportStep::Start
-        && let Some((name, _)) = start_only_args.iter().find(|(_, is_set)| *is_set)
-    {
-        return Err(format!("{name} belongs to `redis-hive import start`"));
+    match owners.iter().find(|(_, is_set, steps)| *is_set && !steps.contains(&args.step)) {
+        Some((name, _, [Cutover])) => Err(format!("{name} belongs to `redis-hive import cutover`")),
+        Some((name, _, _)) => Err(format!("{name} belongs to `redis-hive import start`")),
+        None => Ok(()),
     }
-    if args.step != ImportStep::Cutover && args.hold > 0 {
-        return Err("--hold belongs to `redis-hive import cutover`".to_owned());
+}
+
+async fn dump_to_stdout(args: &ImportArgs) -> Result<(), CommandError> {
+    if io::stdout().is_terminal() {
+        let reason = "the file is binary: redirect standard output, with >dump.rdb";
+        return Err((EXIT_USAGE, reason.to_owned()));
     }
-    if args.step != ImportStep::Cutover && args.force {
-        return Err("--force belongs to `redis-hive import cutover`".to_owned());
-    }
+    let (_, options) = read_old_server(args).map_err(|reason| (EXIT_USAGE, reason))?;
+    let dumped = dump(&options, io::stdout()).await;
+    let text =
+        dumped.map_err(|reason| (EXIT_FAILED, format!("the file is not complete: {reason}")))?;
+    print_error(&sanitize(&text));
     Ok(())
 }
 
@@ -87,22 +103,15 @@ async fn start_import(
     args: &ImportArgs,
     secret: Option<&SecretString>,
 ) -> Result<Vec<String>, CommandError> {
-    let usage_error = |reason: String| (EXIT_USAGE, reason);
-    let from = args.from.as_deref().ok_or("name the old server: redis://HOST:PORT".to_owned());
-    let from = from.map_err(usage_error)?;
-    let address = OldServerAddress::parse(from).map_err(usage_error)?.to_string();
-    let (password_line, ca) = read_stdin_credentials(args).map_err(usage_error)?;
-    let password =
-        read_import_password(args.password_file.as_deref(), &password_line).map_err(usage_error)?;
-    let ca = args.ca_file.as_deref().map(|file| read_ca_certificates(file, ca)).transpose();
-    let ca = ca.map_err(|reason| usage_error(format!("--ca-file: {reason}")))?;
+    let (address, options) = read_old_server(args).map_err(|reason| (EXIT_USAGE, reason))?;
+    let StartImport { from, password, ca, replace, discard } = options;
     let body = Zeroizing::new(
         serde_json::json!({
             "from": from,
             "password": password.as_ref().map(ExposeSecret::expose_secret),
             "ca": ca,
-            "replace": args.replace,
-            "discard": args.discard,
+            "replace": replace,
+            "discard": discard,
         })
         .to_string(),
     );
@@ -336,63 +345,87 @@ async fn post_following_redirects(
     Err((EXIT_FAILED, "the nodes do not agree which one can import: try again".to_owned()))
 }
 
-/// Reads standard input if `--password-file` or `--ca-file` is `-`. Returns the password, which
-/// comes first, and the CA certificates.
-fn read_stdin_credentials(args: &ImportArgs) -> Result<(Zeroizing<String>, String), String> {
-    let [password, ca] = [&args.password_file, &args.ca_file].map(|file| is_stdin(file.as_deref()));
-    let mut text = Zeroizing::new(String::new());
-    if password || ca {
-        // Read one byte more than a CA file may have, to detect one that is too long. Reserve the
-        // space first: a reallocation would leave a copy of the password in memory.
-        let max = MAX_PASSWORD_BYTES + if ca { MAX_CA_BYTES + 1 } else { 0 };
-        text.reserve_exact(max);
-        let result = std::io::stdin().take(max as u64).read_to_string(&mut text);
-        result.map_err(|error| format!("standard input: {error}"))?;
+/// Reads the address of the old server, its passwords and its CA. Also returns the address as nodes
+/// show it. A password is never an argument, because other users of the machine can read arguments.
+fn read_old_server(args: &ImportArgs) -> Result<(String, StartImport), String> {
+    let from = args.from.clone().ok_or("name the old server: redis://HOST:PORT")?;
+    let address = OldServerAddress::parse(&from)?.to_string();
+    let (password_file, ca_file) = (args.password_file.as_deref(), args.ca_file.as_deref());
+    let mut password = passwords_from_env()?;
+    if password.is_some() && password_file.is_some() {
+        return Err("HIVE_IMPORT_PASSWORD is set too: give the password in one place only".into());
     }
-    // Split at the first certificate, because the password may lack a line end.
-    let pem_start = text.find(PEM_PREFIX).filter(|_| ca).unwrap_or(text.len());
-    let ca = text.split_off(pem_start);
-    Ok((text, ca))
+    let ca = ca_file.map(|file| read_input("--ca-file", file, MAX_CA_BYTES)).transpose()?;
+    let mut ca = ca.as_ref().map(|bytes| bytes.as_slice());
+    if let Some(file) = password_file {
+        let bytes = match ca.filter(|_| is_stdin(file) && ca_file.is_some_and(is_stdin)) {
+            Some(input) => {
+                let (passwords, certificates) = split_passwords_from_ca(input);
+                ca = Some(certificates);
+                Zeroizing::new(passwords.to_vec())
+            }
+            None => read_input("--password-file", file, MAX_PASSWORD_BYTES)?,
+        };
+        let parsed = parse_passwords(&input_source(file), &bytes);
+        let (passwords, warnings) = parsed.map_err(|it| format!("--password-file: {it}"))?;
+        warnings.iter().for_each(|warning| print_error(warning));
+        password = Some(passwords);
+    }
+    if let Some(file) = ca_file.filter(|_| ca.is_some_and(<[u8]>::is_empty)) {
+        return Err(format!("--ca-file: there is no certificate in {}", input_source(file)));
+    }
+    let (ca, replace, discard) = (ca.map(decode_ca), args.replace, args.discard);
+    Ok((address, StartImport { from, password, ca, replace, discard }))
 }
 
-/// Whether a flag names standard input instead of a file.
-fn is_stdin(file: Option<&Path>) -> bool {
-    file == Some(Path::new("-"))
+/// Splits `cat password ca.pem` at the first certificate, because the password may lack a line end.
+fn split_passwords_from_ca(input: &[u8]) -> (&[u8], &[u8]) {
+    let start = input.windows(PEM_PREFIX.len()).position(|bytes| bytes == PEM_PREFIX);
+    let (before, certificates) = input.split_at(start.unwrap_or(input.len()));
+    let before = before.strip_suffix("\u{feff}".as_bytes()).unwrap_or(before);
+    let lines = before.split_inclusive(|byte| *byte == b'\n').take(PASSWORD_LINES_BEFORE_CA);
+    (before.split_at(lines.map(<[u8]>::len).sum()).0, certificates)
 }
 
-/// Reads the CA certificates (PEM) of the source server from `file`, or takes `input` if the file
-/// is `-`.
-fn read_ca_certificates(file: &Path, input: String) -> Result<String, String> {
-    if !is_stdin(Some(file)) {
-        let content = read_small_file(file, MAX_CA_BYTES).map_err(|error| error.to_string())?;
-        return Ok(String::from_utf8_lossy(&content).into_owned());
-    }
-    match input.len() {
-        0 => Err("there is no certificate on standard input".to_owned()),
-        1..=MAX_CA_BYTES => Ok(input),
-        _ => Err(SecretsError::FileTooLong(MAX_CA_BYTES).to_string()),
+/// Reads a file, a pipe or standard input.
+fn read_input(flag: &str, file: &Path, max: usize) -> Result<Zeroizing<Vec<u8>>, String> {
+    // A buffer that grows would leave copies of a password in memory.
+    let (mut bytes, limit) = (Zeroizing::new(Vec::with_capacity(max + 1)), max as u64 + 1);
+    let length = match is_stdin(file) {
+        true => io::stdin().take(limit).read_to_end(&mut bytes),
+        false => File::open(file).and_then(|file| file.take(limit).read_to_end(&mut bytes)),
+    };
+    let source = input_source(file);
+    match length {
+        Ok(length) if length <= max => Ok(bytes),
+        Ok(_) => Err(format!("{flag}: {source} is longer than {max} bytes")),
+        Err(error) => Err(format!("{flag}: cannot read {source}: {error}")),
     }
 }
 
-/// Reads the password of the source server from a file, standard input or a variable. It is never
-/// an argument, because other users of the machine can read arguments.
-fn read_import_password(file: Option<&Path>, input: &str) -> Result<Option<SecretString>, String> {
-    let from_env =
-        secret_from_env("HIVE_IMPORT_PASSWORD").transpose().map_err(|error| error.to_string())?;
-    match (file, from_env) {
-        (Some(_), Some(_)) => {
-            Err("HIVE_IMPORT_PASSWORD is set too: give the password in one place only".to_owned())
-        }
-        (None, from_env) => Ok(from_env),
-        (Some(_), None) if is_stdin(file) => {
-            let line = input.lines().next().filter(|line| !line.is_empty());
-            let line = line.ok_or("--password-file -: there is no password on standard input")?;
-            Ok(Some(SecretString::from(line)))
-        }
-        (Some(file), None) => {
-            let passwords =
-                PasswordList::read(file).map_err(|reason| format!("--password-file: {reason}"))?;
-            Ok(passwords.passwords.into_iter().next())
+fn is_stdin(file: &Path) -> bool {
+    file == Path::new("-")
+}
+
+fn input_source(file: &Path) -> TextSource {
+    TextSource::file(if is_stdin(file) { Path::new("standard input") } else { file })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn passwords_are_split_from_the_certificates_behind_them() {
+        let pem = "-----BEGIN CERTIFICATE-----\n";
+        for (before, passwords) in [
+            ("sesame", "sesame"),
+            ("sesame\r\n\u{feff}", "sesame\r\n"),
+            ("server\nsentinel\n# Bundle of CAs\n#\n# First CA\n", "server\nsentinel\n"),
+        ] {
+            let input = format!("{before}{pem}");
+            let expected = (passwords.as_bytes(), pem.as_bytes());
+            assert_eq!(split_passwords_from_ca(input.as_bytes()), expected);
         }
     }
 }

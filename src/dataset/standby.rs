@@ -9,17 +9,17 @@ use std::path::Path;
 
 use hive_election::{DataCopy, ElectionStatus, MovePolicy, Route};
 use hive_operations::standby::{ImportState, Importer, has_own_data};
-use hive_redis::client::PasswordList;
-use hive_secrets::{read_small_file, secret_from_env};
+use hive_secrets::file_encoding::TextSource;
+use hive_secrets::read_small_file;
 use hive_status::StandbyStatus;
 use hive_status::admin::{Requester, RoutedReply};
 use secrecy::SecretString;
 use tokio::sync::{mpsc, oneshot, watch};
 
+use crate::import::credentials::{
+    MAX_CA_BYTES, MAX_PASSWORD_BYTES, decode_ca, parse_passwords, passwords_from_env,
+};
 use crate::import::{ImportCommand, ImportPhase, ImportRequest, ImportStatus, StartImport};
-
-/// The size limit of `--standby-ca-file`.
-const MAX_CA_FILE_BYTES: usize = 48 << 10;
 
 /// The number of a route, the route, and what happens to open sessions.
 type RouteUpdate = (u64, Route, MovePolicy);
@@ -173,18 +173,21 @@ impl Importer for StandbyImporter {
             .config
             .ca_file
             .as_deref()
-            .map(|file| read_small_file(file, MAX_CA_FILE_BYTES))
+            .map(|file| read_small_file(file, MAX_CA_BYTES))
             .transpose();
         let ca = ca.map_err(|error| format!("--standby-ca-file: {error}"))?;
         let options = StartImport {
             from: self.config.of.clone(),
             password: primary_site_password(self.config.password_file.as_deref())?,
-            ca: ca.map(|ca| String::from_utf8_lossy(&ca).into_owned()),
+            ca: ca.map(|ca| decode_ca(&ca)),
             replace: false,
             discard: false,
         };
         match self.send_command(ImportCommand::Start(Box::new(options))).await {
-            Some(RoutedReply::Local(reply)) => reply.map(|_| true).map_err(|(_, reason)| reason),
+            Some(RoutedReply::Local(reply)) => reply.map(|_| true).map_err(|(_, reason)| {
+                let reason = reason.replace("--ca-file", "--standby-ca-file");
+                reason.replace("--password-file", "--standby-password-file")
+            }),
             // A redirect is not followed, because the other node starts an import by itself.
             Some(RoutedReply::Redirect(_)) | None => Ok(false),
         }
@@ -202,14 +205,11 @@ impl StandbyImporter {
 
 /// The password of the primary site. The file is read for every import, because it may change.
 fn primary_site_password(file: Option<&Path>) -> Result<Option<SecretString>, String> {
-    let Some(file) = file else {
-        return secret_from_env("HIVE_IMPORT_PASSWORD")
-            .transpose()
-            .map_err(|error| error.to_string());
-    };
-    let passwords =
-        PasswordList::read(file).map_err(|reason| format!("--standby-password-file: {reason}"))?;
-    Ok(passwords.passwords.into_iter().next())
+    let Some(file) = file else { return passwords_from_env() };
+    let bytes = read_small_file(file, MAX_PASSWORD_BYTES).map_err(|error| error.to_string());
+    let parsed = bytes.and_then(|bytes| parse_passwords(&TextSource::file(file), &bytes));
+    let (passwords, _) = parsed.map_err(|reason| format!("--standby-password-file: {reason}"))?;
+    Ok(Some(passwords))
 }
 
 /// Whether this node copies `primary_site`, and by how many bytes the copy lags, for `/status`.

@@ -454,6 +454,8 @@ impl Election {
                 // The restore replaces all acknowledged writes on purpose, so this copy counts for
                 // `--sync-replicas` although it lacks them (rule 8.3).
                 self.sync.lost_until = None;
+                // No leader would hand over to a node that has failed as master a moment ago.
+                self.orders.promotion_failed_at = None;
             }
             let (replid, master_replids, served_at) = (info.replid, Vec::new(), self.now());
             self.restore = None;
@@ -605,6 +607,11 @@ impl Election {
             |it: &PendingRestore| matches!(it.source, DataSource::File(_)) && it.term.is_some();
         self.restored.as_ref().is_some_and(RestoredCopy::is_revocable)
             || self.restore.as_ref().is_some_and(ready)
+    }
+
+    /// Whether the local Redis has loaded a file, and the outcome is not known yet.
+    pub(crate) fn is_restoring_file(&self) -> bool {
+        self.restored.as_ref().is_some_and(|it| matches!(it.source, DataSource::File(_)))
     }
 
     /// Keeps an empty node from becoming the first master while its Redis loads a backup or an

@@ -678,17 +678,19 @@ impl Election {
     }
 
     /// Whether this leader's followers alone could begin an epoch, so that one of them has every
-    /// confirmed write, and has the data of the last restore. That is always so without
+    /// confirmed write, and has the data of the last import. That is always so without
     /// `--sync-replicas`, which confirms none.
     pub(crate) fn others_have_confirmed_writes(&self) -> bool {
         let mut others = self.epoch_participants(Epoch(0), self.settings.me);
         others.retain(|member| member.name != self.membership.name);
-        // Restored data that no follower has yet may exist nowhere else (rule 2.11).
+        // Imported data that no follower has yet may exist nowhere else. A file does, and its restore
+        // has not been reported as done (rule 2.11).
         let restores = |term: Option<Term>| term.unwrap_or_default().restores;
         let has_restored_data = |copy: DataCopy| {
             copy.is_complete() && restores(copy.term) >= restores(self.master_term())
         };
-        let is_copied = self.peers.copies(self.now()).any(has_restored_data);
+        let is_copied =
+            self.is_restoring_file() || self.peers.copies(self.now()).any(has_restored_data);
         !self.sync.enabled || (is_copied && self.copy_shortage_reason(&others).is_none())
     }
 

@@ -644,7 +644,7 @@ problems! {
     OldServerClosed "old-server-closed" Notice
         says "the server {} refuses writes, and the hive does not have its data, because {} was lost in the cutover"
         means "clients of that server cannot write. It still has all its data"
-        advice "if that node is lost for good, run `REPLICAOF NO ONE` and `CLIENT UNPAUSE` at the old server, and import again"
+        advice "if that node is lost for good, run `REPLICAOF NO ONE`, `CLIENT UNPAUSE` and `CONFIG REWRITE` at the old server, and import again"
         see "operate/migrate.md#when-something-fails";
     BackupFails "backup-fails" Notice
         says "{} cannot write a backup: {}"

@@ -10,6 +10,7 @@ use std::time::Duration;
 use std::{fs, thread};
 
 use hive_test_support::certificates::{CertificateAuthority, cert_file_contents};
+use hive_test_support::chaos::data_types::{Digest, write_all_types};
 use hive_test_support::files::repo_root;
 use hive_test_support::keys::{assert_all_have_keys, assert_has_keys, missing_keys_at, write_keys};
 use hive_test_support::prerequisites::{find_redis, find_server, skip};
@@ -24,7 +25,7 @@ use redis_hive::cli::dev::process::ChildProcess;
 use crate::helpers::checks::assert_secret_not_leaked;
 use crate::helpers::commands::{
     SECRET, assert_refused, assert_succeeds, hive_with_rescue_dir, import_command, pause_failovers,
-    rescue_dir, resume_failovers, run_to_end, sorted_files, start_with_rescue_dir,
+    rescue_dir, restore_command, resume_failovers, run_to_end, sorted_files, start_with_rescue_dir,
     wait_for_explanation, write_file,
 };
 use crate::helpers::hive::{Hive, LONG_TIMEOUT, all_but};
@@ -306,7 +307,8 @@ fn a_copy_that_has_skipped_a_write_is_only_taken_with_force() {
 /// Starts an import as the ACL user `mover`.
 fn start_as_mover(hive: &Hive, old: &OldServer) -> Command {
     let mut command = start_command(hive, &format!("redis://mover@{}", old.addr), &[]);
-    command.env("HIVE_IMPORT_PASSWORD", OLD_PASSWORD);
+    // A Secret that was made with `echo` has a line end.
+    command.env("HIVE_IMPORT_PASSWORD", format!("{OLD_PASSWORD}\n"));
     command
 }
 
@@ -320,8 +322,13 @@ fn a_server_with_a_password_is_imported_and_the_password_stays_secret() {
         start_command(&hive, &old.url(), &["--password-file", &file])
     };
     assert_refused(start_command(&hive, &old.url(), &[]), "NOAUTH");
-    assert_refused(start_with_password("wrong"), "WRONGPASS");
-    let output = assert_succeeds(start_with_password(OLD_PASSWORD));
+    assert_refused(start_with_password("wrong"), "give its password");
+    // A password on standard input is read like a file, here as Windows saves one.
+    let utf16 = format!("\u{feff}{OLD_PASSWORD}\r\n");
+    let utf16: Vec<u8> = utf16.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let mut start = start_command(&hive, &old.url(), &["--password-file", "-"]);
+    start.stdin(fs::File::open(write_file(&hive, "input", utf16)).expect("the file exists"));
+    let output = assert_succeeds(start);
     assert!(output.contains("clients cannot log in at the hive"), "{output}");
     assert_cutover_succeeds(&mut hive, &[], &keys);
     wait::until("the import is logged", || {
@@ -350,6 +357,7 @@ fn the_documented_acl_rules_suffice_for_an_import() {
     );
 }
 
+/// The advice of each refusal is followed, and leads to the next one.
 #[test]
 fn a_server_with_tls_is_imported() {
     let Some(mut hive) = hive_with_rescue_dir(2) else { return };
@@ -357,12 +365,12 @@ fn a_server_with_tls_is_imported() {
         return skip("this server was built without TLS");
     }
     let authority = CertificateAuthority::new("old");
-    let identity = authority.identity(&[hive.ip(OLD_HOST).into()]);
+    let identity = authority.identity(&[]);
     let [ca, cert, key] = cert_file_contents(&authority.pem, &identity)
         .map(|(name, text)| write_file(&hive, name, text));
     let args = format!(
         "--tls-port 6400 --tls-cert-file {cert} --tls-key-file {key} --tls-ca-cert-file {ca} \
-         --tls-auth-clients no --requirepass {OLD_PASSWORD}"
+         --requirepass {OLD_PASSWORD}"
     );
     let old = OldServer::start(&hive, &args.split(' ').collect::<Vec<_>>());
     let keys = old.fill(100);
@@ -373,16 +381,25 @@ fn a_server_with_tls_is_imported() {
         start_command(&hive, &url, &["--ca-file", &other_ca]),
         "signed by no CA of --ca-file",
     );
+    assert_refused(start_command(&hive, &url, &["--ca-file", &ca]), "add the certificate itself");
+    // The bundle of a system has about this size.
+    let other = CertificateAuthority::new("public").pem;
+    let bundle = other.repeat(300_000 / other.len()) + &identity.cert;
+    let bundle_file = write_file(&hive, "bundle.pem", &bundle);
+    let advice = "CONFIG SET tls-auth-clients no";
+    assert_refused(start_command(&hive, &url, &["--ca-file", &bundle_file]), advice);
+    old.query::<()>(advice).expect("the old server answers");
     // No file can be put into a container without a shell, so both come from the standard input:
     // `cat old-password ca.pem | kubectl exec -i ...`
-    let input = write_file(&hive, "input", OLD_PASSWORD.to_owned() + &authority.pem);
+    let input = write_file(&hive, "input", OLD_PASSWORD.to_owned() + &bundle);
     let mut start = start_command(&hive, &url, &["--password-file", "-", "--ca-file", "-"]);
     start.stdin(fs::File::open(input).expect("the file exists"));
     assert_succeeds(start);
     assert_cutover_succeeds(&mut hive, &[], &keys);
 }
 
-/// The Sentinel must forget the server before the cutover, or it would promote a replica.
+/// The Sentinel must forget the server before the cutover, or it would promote a replica. Each has
+/// its own password, or none.
 #[test]
 fn a_server_is_found_through_its_sentinel() {
     let Some(mut hive) = hive_with_rescue_dir(2) else { return };
@@ -394,17 +411,28 @@ fn a_server_is_found_through_its_sentinel() {
     let (server, log) = (&hive.options().redis_server, hive.dir().join("sentinel.log"));
     let _sentinel =
         ChildProcess::start(&exe(), server, [&config, "--sentinel"], log).expect("it starts");
-    let is_watched = || {
-        old.query::<Vec<String>>("PUBSUB CHANNELS __sentinel__:*").is_ok_and(|it| !it.is_empty())
+    let is_watched = |server: &mut redis::Connection| {
+        query::<Vec<String>>(server, "PUBSUB CHANNELS __sentinel__:*")
+            .is_ok_and(|it| !it.is_empty())
     };
-    wait::until("the Sentinel watches the server", is_watched);
+    wait::until("the Sentinel watches the server", || is_watched(&mut old.connect()));
     let url_of = |name: &str| format!("redis+sentinel://{ip}:{port}/{name}");
     assert_refused(start_command(&hive, &url_of("other"), &[]), "knows no master 'other'");
-    assert_succeeds(start_command(&hive, &url_of("mymaster"), &[]));
+    let run = |step: &str, passwords: &str| {
+        let file = write_file(&hive, "old-password", passwords);
+        import_command(&hive, 1, &[step, &url_of("mymaster"), "--password-file", &file])
+    };
+    let mut sentinel = open(&hive, (ip, port).into());
+    query::<()>(&mut sentinel, "ACL SETUSER default >watchword").expect("the Sentinel answers");
+    assert_refused(run("start", OLD_PASSWORD), "as a second line");
+    assert!(assert_succeeds(run("dump", "watchword")).contains("wrote 100 keys"));
+    let mut server = old.connect();
+    query::<()>(&mut server, &format!("CONFIG SET requirepass {OLD_PASSWORD}"))
+        .expect("it answers");
+    assert_succeeds(run("start", &format!("{OLD_PASSWORD}\nwatchword\n")));
     assert_refused(import_command(&hive, 1, &["cutover"]), "SENTINEL REMOVE");
-    query::<()>(&mut open(&hive, (ip, port).into()), "SENTINEL REMOVE mymaster")
-        .expect("it is known");
-    wait::until("the Sentinel has left", || !is_watched());
+    query::<()>(&mut sentinel, "SENTINEL REMOVE mymaster").expect("it is known");
+    wait::until("the Sentinel has left", || !is_watched(&mut server));
     assert_cutover_succeeds(&mut hive, &[], &keys);
 }
 
@@ -458,6 +486,89 @@ fn wait_until_copy_has(hive: &Hive, importing_host: u8, keys: &[String]) {
     wait::until("the importing Redis has all writes", || {
         missing_keys_at(hive, hive.redis_addr(importing_host), keys).is_empty()
     });
+}
+
+/// A managed server forbids replication, `CONFIG` and `MIGRATE`. Its user has exactly the rights of
+/// `docs/operate/migrate.md`. In the second round it hides its functions too.
+#[test]
+fn a_managed_server_is_dumped_and_restored() {
+    let Some(server) = find_redis() else { return };
+    // The digest needs `DEBUG`. Redis 6 always allows it, and does not know this option.
+    let version = Command::new(server).arg("--version").output().expect("the server exists");
+    let is_redis_6 = String::from_utf8_lossy(&version.stdout).contains(" v=6.");
+    let debug: &[&str] = if is_redis_6 { &[] } else { &["--enable-debug-command", "yes"] };
+    let Some(mut hive) = hive_with_redis_args(debug) else { return };
+    let page =
+        fs::read_to_string(repo_root().join("docs/operate/migrate.md")).expect("the page exists");
+    let rules = page.split('`').find(|code| code.starts_with("~* ")).expect("the page has rules");
+    let rules = if is_redis_6 { rules.trim_end_matches(" +function|dump") } else { rules };
+    let old = OldServer::start(&hive, debug);
+    let set_rules = |rules: &str| old.query::<()>(&format!("ACL SETUSER mover {rules}"));
+    set_rules(&format!("on >{OLD_PASSWORD} {rules}")).expect(rules);
+    assert_refused(start_as_mover(&hive, &old), "use `redis-hive import dump`");
+
+    let (binary_key, value) = (&b"\xff\0 \"a\"\r\nb"[..], vec![0xfe_u8; 200_000]);
+    let mut set_binary = redis::cmd("SETEX");
+    set_binary.arg(binary_key).arg(10_000).arg(value.as_slice());
+    set_binary.exec(&mut old.connect()).expect("the old server accepts writes");
+    let keys = old.fill(1_000);
+    let mut client = old.connect();
+    write_all_types(&mut client, "managed").expect("the old server answers");
+    // The file has the time that a key had left, so its expiry moves by some milliseconds.
+    query::<()>(&mut client, "PERSIST expiring").expect("the old server answers");
+    let digest = Digest::read(&mut client).expect("the old server answers");
+    let (url, file) = (format!("redis://mover@{}", old.addr), hive.dir().join("managed.rdb"));
+    let dump_command = |hive: &Hive| {
+        let mut dump = import_command(hive, 1, &["dump", &url]);
+        dump.env("HIVE_IMPORT_PASSWORD", OLD_PASSWORD);
+        dump.stdout(fs::File::create(&file).expect("the directory is writable"));
+        dump
+    };
+    let restore = |hive: &Hive| restore_command(hive, 1, &file.to_string_lossy(), &["--discard"]);
+    assert!(!assert_succeeds(dump_command(&hive)).contains("no functions"));
+    assert_succeeds(restore(&hive));
+    let master = hive.wait_until_stable_for(LONG_TIMEOUT).master;
+    assert_all_have_keys(&mut hive, 1, &keys);
+    let mut master = open(&hive, hive.redis_addr(master));
+    let restored_value = redis::cmd("GET").arg(binary_key).query::<Vec<u8>>(&mut master);
+    assert!(restored_value.is_ok_and(|it| it == value));
+    let ttl: i64 = redis::cmd("TTL").arg(binary_key).query(&mut master).expect("Redis answers");
+    assert!((9_000..=10_000).contains(&ttl), "{ttl}");
+    let restored = Digest::read(&mut master).expect("Redis answers");
+    assert_eq!(restored.compare(&digest), Ok(()));
+
+    let header = |file: &Path| fs::read(file).expect("the file exists")[..9].to_vec();
+    let expected_header = header(&file);
+    assert!(is_redis_6 || set_rules("-function").is_ok());
+    assert_eq!(assert_succeeds(dump_command(&hive)).contains("no functions"), !is_redis_6);
+    assert_eq!(header(&file), expected_header);
+    set_rules("resetkeys ~old:*").expect("the old server answers");
+    assert_refused(dump_command(&hive), "give the user the rights");
+    assert!(matches!(run_to_end(restore(&hive)).code, Some(1..)), "the file is cut");
+}
+
+/// The cutover stores in the old server's configuration file that it is detached. The documented
+/// way back must undo that too.
+#[test]
+fn the_way_back_lasts_over_a_restart_of_the_old_server() {
+    let Some(mut hive) = hive_with_rescue_dir(2) else { return };
+    let mut old = OldServer::start(&hive, &[]);
+    old.args.insert(0, write_file(&hive, "old.conf", ""));
+    old.restart();
+    let keys = old.fill(10);
+    assert_succeeds(start_command(&hive, &old.url(), &[]));
+    assert!(!assert_cutover_succeeds(&mut hive, &[], &keys).contains("until it restarts"));
+    old.restart();
+    old.assert_read_only();
+    let page =
+        fs::read_to_string(repo_root().join("docs/operate/migrate.md")).expect("the page exists");
+    let advice = page.split("To go back, ").nth(1).and_then(|text| text.split('.').next());
+    for command in advice.expect("the page has the advice").split('`').skip(1).step_by(2) {
+        old.query::<()>(command).expect(command);
+    }
+    old.write("back");
+    old.restart();
+    old.write("still-back");
 }
 
 // --- Memory ---

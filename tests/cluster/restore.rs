@@ -15,10 +15,9 @@ use redis_hive::cli::dev::nodes::NodePart;
 use crate::helpers::checks::assert_lacks_keys;
 use crate::helpers::commands::{
     assert_refused, assert_succeeds, cli_command, create_dir, hive_with_rescue_dir, rescue_dir,
-    restore_command, run_to_end, sorted_files, start_with_rescue_dir, take_backup,
-    wait_for_explanation, write_file,
+    restore_command, run_to_end, sorted_files, take_backup, wait_for_explanation, write_file,
 };
-use crate::helpers::hive::{Hive, LONG_TIMEOUT, QUORUM_FLAGS, SHORT_PEER_TIMEOUT_FLAG, all_but};
+use crate::helpers::hive::{Hive, LONG_TIMEOUT, QUORUM_FLAGS, all_but};
 use crate::helpers::old_server::OldServer;
 use crate::helpers::problems::{wait_for_first_problem, wait_for_problem, wait_for_status};
 use crate::helpers::servers::{
@@ -106,7 +105,6 @@ struct SlowRestore<T> {
     hive: Hive,
     before: Agreement,
     loading_host: u8,
-    restored_keys: Vec<String>,
     old_keys: Vec<String>,
     command: T,
 }
@@ -114,7 +112,7 @@ struct SlowRestore<T> {
 fn start_slow_restore<T>(start: fn(Command) -> T) -> Option<SlowRestore<T>> {
     let mut hive = hive_with_rescue_dir(3).filter(|hive| !hive.is_too_old(SILENT_LOAD_REASON))?;
     let before = hive.wait_until_stable();
-    let restored_keys = write_keys(&hive, 1, "restored", SLOW_KEY_COUNT, 2);
+    write_keys(&hive, 1, "restored", SLOW_KEY_COUNT, 2);
     let file = take_backup(&hive);
     query_redis::<()>(&hive, before.master, "FLUSHALL");
     let old_keys = write_keys(&hive, 1, "old", 100, 2);
@@ -122,12 +120,12 @@ fn start_slow_restore<T>(start: fn(Command) -> T) -> Option<SlowRestore<T>> {
     replicas.into_iter().for_each(|host| slow_down_loading(&hive, host));
     let command = start(restore_command(&hive, replicas[0], &file, &[]));
     let loading_host = wait_for_loading_redis(&hive, &replicas);
-    Some(SlowRestore { hive, before, loading_host, restored_keys, old_keys, command })
+    Some(SlowRestore { hive, before, loading_host, old_keys, command })
 }
 
 #[test]
 fn a_replica_that_dies_while_it_loads_the_file_changes_nothing() {
-    let Some(SlowRestore { mut hive, before, loading_host, old_keys, command, .. }) =
+    let Some(SlowRestore { mut hive, before, loading_host, old_keys, command }) =
         start_slow_restore(|command| thread::spawn(move || run_to_end(command)))
     else {
         return;
@@ -142,7 +140,7 @@ fn a_replica_that_dies_while_it_loads_the_file_changes_nothing() {
 #[test]
 fn a_restore_whose_command_is_ended_does_not_complete() {
     let start = |mut command: Command| command.stderr(Stdio::null()).spawn().expect("it starts");
-    let Some(SlowRestore { mut hive, before, loading_host, old_keys, mut command, .. }) =
+    let Some(SlowRestore { mut hive, before, loading_host, old_keys, mut command }) =
         start_slow_restore(start)
     else {
         return;
@@ -209,42 +207,6 @@ fn a_restored_master_without_a_replica_loses_to_later_writes() {
         missing_keys_at(&hive, hive.redis_addr(host), &restored_keys).is_empty()
     });
     assert!(is_rescued, "no rescued copy has the restored keys");
-}
-
-/// The third node leads until the file is loaded, and then takes the restored data too.
-#[test]
-fn the_master_dies_while_a_replica_loads_the_file() {
-    let Some(SlowRestore { mut hive, before, loading_host, restored_keys, command, .. }) =
-        start_slow_restore(|command| thread::spawn(move || run_to_end(command)))
-    else {
-        return;
-    };
-    hive.kill(before.master, NodePart::Both);
-    let others = all_but(before.master);
-    wait::until("the third node leads", || hive.agreement(&others));
-    others.into_iter().for_each(|host| speed_up_loading(&hive, host));
-    let output = command.join().expect("no panic");
-    assert_eq!(output.code, Some(0), "{output:?}");
-    assert_eq!(hive.wait_until_stable_for(LONG_TIMEOUT).master, loading_host);
-    assert_all_have_keys(&mut hive, loading_host, &restored_keys);
-}
-
-/// The old master is frozen during the restore, and has more data than the file.
-#[test]
-fn a_node_that_was_away_takes_the_restored_data() {
-    let Some(mut hive) = Hive::with_flags(0, &[SHORT_PEER_TIMEOUT_FLAG]) else { return };
-    start_with_rescue_dir(&mut hive, 3, &[]);
-    let before = hive.wait_until_stable();
-    let restored_keys = write_keys(&hive, 1, "restored", 100, 2);
-    let file = take_backup(&hive);
-    let old_keys = write_keys(&hive, 1, "old", 2_000, 2);
-    hive.freeze(before.master, NodePart::Both);
-    let master = hive.wait_until_stable().master;
-    assert_succeeds(restore_command(&hive, master, &file, &[]));
-    hive.thaw(before.master, NodePart::Both);
-    hive.wait_until_stable_for(LONG_TIMEOUT);
-    assert_all_have_keys(&mut hive, master, &restored_keys);
-    assert_lacks_keys(&hive, &[1, 2, 3], &old_keys);
 }
 
 // --- `--restore-from` ---

@@ -16,6 +16,7 @@ use hyper::body::Incoming;
 use hyper::{Method, Request, StatusCode};
 use tokio::sync::{mpsc, oneshot, watch};
 
+use super::credentials::MAX_CA_BYTES;
 use super::messages::{ImportCommand, ImportRequest, ImportStatus};
 
 pub const IMPORT_PATH: &str = "/import";
@@ -25,8 +26,8 @@ pub const ABORT_PATH: &str = "/import/abort";
 pub const WATCH_PATH: &str = "/import/watch";
 /// The upper limit of `--hold`: how long the writers of the old server may wait after the cutover.
 pub const MAX_HOLD_SECONDS: u64 = 60;
-/// The size limit of a request body, which is enough for a few certificates.
-const MAX_IMPORT_BODY_BYTES: usize = 64 << 10;
+/// The size limit of a request body. JSON makes a CA file somewhat longer.
+const MAX_IMPORT_BODY_BYTES: usize = 2 * MAX_CA_BYTES;
 
 /// Passes requests to the import task, and serves its status.
 #[derive(Clone, Debug)]

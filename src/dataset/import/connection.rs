@@ -13,6 +13,8 @@ use hive_redis::{MIN_IMPORT_VERSION, RedisInfo, classify_reply};
 use hive_status::problem::Code;
 use tokio::time::timeout;
 
+use super::StartImport;
+
 const DEFAULT_REDIS_PORT: u16 = 6379;
 const DEFAULT_SENTINEL_PORT: u16 = 26379;
 
@@ -120,49 +122,98 @@ fn parse_endpoint(host_port: &str, default_port: u16) -> Option<Endpoint> {
 pub(super) struct ServerLocator {
     /// Connects to the given address, which is the server or a Sentinel.
     pub connector: Connector,
-    /// The credentials of `connector` without the password. Most Sentinels have no password, and
-    /// reject a login that sends one.
-    pub anonymous_access: RedisAccess,
+    /// The passwords without the user, which a Sentinel may not know.
+    default_user_access: RedisAccess,
+    /// No login at all. A server or a Sentinel without a password rejects a login that sends one.
+    anonymous_access: RedisAccess,
     pub address: OldServerAddress,
 }
 
 impl ServerLocator {
+    /// `node_access` has the client certificate, for an old server that demands one.
+    ///
+    /// # Errors
+    ///
+    /// What is wrong with the address or the CA, as a sentence.
+    pub fn new(
+        options: &StartImport,
+        node_access: &RedisAccess,
+        client_name: String,
+    ) -> Result<ServerLocator, String> {
+        let address = OldServerAddress::parse(&options.from)?;
+        let ca = options.ca.as_deref().map(str::as_bytes).filter(|_| address.tls);
+        if address.tls && ca.is_none() {
+            return Err("give the CA that signed its certificate with --ca-file".to_owned());
+        }
+        let access = |username, password| {
+            let access = node_access.for_external_server(username, password, ca);
+            access.map_err(|reason| format!("--ca-file: {reason}"))
+        };
+        let connector = Connector {
+            endpoint: address.endpoint.clone(),
+            access: access(address.username.clone(), options.password.clone())?,
+            server: None,
+            client_name,
+        };
+        let default_user_access = access(None, options.password.clone())?;
+        let anonymous_access = access(None, None)?;
+        Ok(ServerLocator { connector, default_user_access, anonymous_access, address })
+    }
+
     /// A connector to the old server itself.
     ///
     /// # Errors
     ///
     /// Why the Sentinel names no master, as a sentence.
     pub async fn resolve(&self) -> Result<Connector, String> {
-        let endpoint = match &self.address.master_name {
-            None => return Ok(self.connector.clone()),
-            Some(name) => self.query_sentinel(name).await?,
-        };
-        Ok(Connector { endpoint, ..self.connector.clone() })
+        let Some(name) = &self.address.master_name else { return Ok(self.connector.clone()) };
+        let endpoint = self.query_sentinel(name).await?;
+        // Only the Sentinel may have a password.
+        let server = Connector { endpoint, ..self.connector.clone() };
+        let accepted = find_login(&server, &[&server.access, &self.anonymous_access]).await;
+        Ok(accepted.unwrap_or(server))
     }
 
-    /// Asks the Sentinel for the address of the master `name`, first with the password and then
-    /// without.
+    /// Asks the Sentinel for the address of the master `name`.
     async fn query_sentinel(&self, name: &str) -> Result<Endpoint, String> {
-        let endpoint = &self.connector.endpoint;
-        let mut last_error = String::new();
-        for access in [&self.connector.access, &self.anonymous_access] {
-            let mut sentinel = ControlConnection::new(Connector {
-                access: access.clone(),
-                ..self.connector.clone()
-            });
-            match sentinel.query(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", name]).await {
-                Ok(reply) => {
-                    let fields =
-                        if let RedisReply::List(fields) = reply { fields } else { Vec::new() };
-                    let port = fields.get(1).and_then(|port| port.parse().ok());
-                    let unknown = || format!("the Sentinel at {endpoint} knows no master '{name}'");
-                    let (host, port) = fields.into_iter().next().zip(port).ok_or_else(unknown)?;
-                    return Ok(Endpoint { host, port });
-                }
-                Err(reason) => last_error = reason,
-            }
+        let Connector { endpoint, access, .. } = &self.connector;
+        let logins = [access, &self.default_user_access, &self.anonymous_access];
+        let sentinel = find_login(&self.connector, &logins).await.ok_or_else(|| {
+            format!(
+                "the Sentinel at {endpoint} refuses the login: if it has its own password, add that \
+                 as a second line to --password-file"
+            )
+        })?;
+        let mut sentinel = ControlConnection::new(sentinel);
+        let reply = sentinel.query(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", name]).await?;
+        let fields = if let RedisReply::List(fields) = reply { fields } else { Vec::new() };
+        let port = fields.get(1).and_then(|port| port.parse().ok());
+        let unknown = || format!("the Sentinel at {endpoint} knows no master '{name}'");
+        let (host, port) = fields.into_iter().next().zip(port).ok_or_else(unknown)?;
+        Ok(Endpoint { host, port })
+    }
+}
+
+/// The connector with the first of these credentials that its server does not refuse.
+async fn find_login(connector: &Connector, logins: &[&RedisAccess]) -> Option<Connector> {
+    for access in logins {
+        let connector = Connector { access: RedisAccess::clone(access), ..connector.clone() };
+        let login = timeout(REPLY_TIMEOUT, connector.connect()).await;
+        if !matches!(login, Ok(Err(ConnectError::Failed(RedisReply::Denied(_))))) {
+            return Some(connector);
         }
-        Err(last_error)
+    }
+    None
+}
+
+/// Names the server in the reason of a failure, and adds the cure for a refused login.
+pub(super) fn explain_failure(endpoint: &Endpoint, reason: &str) -> String {
+    match ["NOAUTH", "WRONGPASS"].iter().any(|code| reason.contains(code)) {
+        true => format!(
+            "{endpoint}: {}: give its password with --password-file, and its user, if any, in the address",
+            reason.trim_end_matches('.')
+        ),
+        false => format!("{endpoint}: {reason}"),
     }
 }
 
@@ -237,9 +288,7 @@ impl ControlConnection {
     }
 
     fn error_message(&self, reason: &str) -> String {
-        // The errors of `hive_redis` name the node's flag, but an import has a flag of its own.
-        let reason = reason.replace("--redis-ca", "--ca-file");
-        format!("{}: {reason}", self.connector.endpoint)
+        explain_failure(&self.connector.endpoint, reason)
     }
 
     /// Connects, logs in, and returns the answer to the first `INFO`.

@@ -33,11 +33,14 @@ pub(super) async fn request_watcher(
     hold: Duration,
 ) -> Result<(), String> {
     let OldServer { task, options, .. } = old_server;
+    // The password may be that of a Sentinel only.
+    let has_password = old_server.server.connector.access.has_password();
+    let password = options.password.as_ref().filter(|_| has_password);
     let body = Zeroizing::new(
         serde_json::json!({
             "old": {
                 "from": old_server.address().to_string_with_user(),
-                "password": options.password.as_ref().map(ExposeSecret::expose_secret),
+                "password": password.map(ExposeSecret::expose_secret),
                 "ca": options.ca,
             },
             "redis": task.redis_addr,

@@ -37,6 +37,7 @@ pub enum ImportCommand {
 pub struct StartImport {
     /// The URL of the old server, without a password.
     pub from: String,
+    /// One password on each line. All are tried, at the old server and at its Sentinel.
     #[serde(default, deserialize_with = "deserialize_secret")]
     pub password: Option<SecretString>,
     /// The CA certificates that sign the old server's certificate (PEM).

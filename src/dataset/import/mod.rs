@@ -3,11 +3,13 @@
 //! This file holds the task that passes requests to a running import. `messages` has these requests
 //! and the status, and [`api`] their HTTP endpoint. `old_server` checks the old server and sends it
 //! commands, over a `connection`. `relay` carries the replication stream. `cutover_rollback` serves
-//! the second node that watches a cutover.
+//! the second node that watches a cutover. `dump` reads a server that cannot be followed.
 
 pub mod api;
 mod connection;
+pub mod credentials;
 mod cutover_rollback;
+mod dump;
 mod messages;
 mod old_server;
 mod relay;
@@ -15,6 +17,7 @@ mod relay;
 use std::net::SocketAddr;
 
 pub use connection::OldServerAddress;
+pub use dump::dump;
 use hive_election::AdminResult;
 use hive_operations::import::{
     self, CutoverError, CutoverOptions, Import, ImportOptions, Imported, POLL_INTERVAL,

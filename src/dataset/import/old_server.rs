@@ -25,6 +25,7 @@ const SENTINEL_CHANNEL: &str = "__sentinel__:hello";
 /// raising this setting to `IMPOSSIBLE_REPLICA_COUNT`.
 const MIN_REPLICAS_TO_WRITE: &str = "min-replicas-to-write";
 const IMPOSSIBLE_REPLICA_COUNT: &str = "2147483647";
+const MANAGED_SERVER_ADVICE: &str = "For a managed server, use `redis-hive import dump` instead";
 const READ_ONLY_SETTING: &str = "replica-read-only";
 
 /// The old server, with a connection to it and one to the local Redis.
@@ -55,24 +56,11 @@ impl OldServer {
     /// Why the data cannot be imported, as a sentence that says what to do. It contains no
     /// password.
     pub async fn connect(task: &ImportTask, options: StartImport) -> Result<OldServer, String> {
-        let (redis, address) = (&task.node.redis, OldServerAddress::parse(&options.from)?);
-        let ca = options.ca.as_deref().map(str::as_bytes);
-        if address.tls && ca.is_none() {
-            return Err("give the CA that signed its certificate with --ca-file".to_owned());
-        }
-        let ca = ca.filter(|_| address.tls);
-        let access = |password| {
-            let access = redis.access.for_external_server(address.username.clone(), password, ca);
-            access.map_err(|reason| format!("--ca-file: {reason}"))
-        };
-        let connector = redis.connector(address.endpoint.clone(), "import-");
-        let locator = ServerLocator {
-            connector: Connector { access: access(options.password.clone())?, ..connector },
-            anonymous_access: access(None)?,
-            address: address.clone(),
-        };
-        let local = redis.local.clone().ok_or("this node has no Redis")?;
-        let mut local = ControlConnection::new(redis.connector(local, "import-"));
+        let redis = &task.node.redis;
+        let local =
+            redis.connector(redis.local.clone().ok_or("this node has no Redis")?, "import-");
+        let locator = ServerLocator::new(&options, &redis.access, local.client_name.clone())?;
+        let mut local = ControlConnection::new(local);
         let databases =
             local.get_setting("databases").await.ok().and_then(|count| count.parse().ok());
         let (mut server, server_info, local_info) =
@@ -105,7 +93,7 @@ impl OldServer {
     /// Whether the local Redis rejects the password with which clients log in as the default user
     /// at the old server.
     pub async fn would_lock_clients_out(&self) -> bool {
-        let access = self.locator.connector.access.clone();
+        let access = self.server.connector.access.clone();
         let connector = Connector { access, ..self.local.connector.clone() };
         let query = connector.connect_and_info();
         let denied = matches!(
@@ -131,7 +119,8 @@ impl OldServer {
         let refusal_message = |reason: String| {
             format!(
                 "the cutover would fail, because the old server refuses a command ({reason}): \
-                 give the user the rights in docs/operate/migrate.md, and remove `rename-command`"
+                 give the user the rights in docs/operate/migrate.md, and remove `rename-command`. \
+                 {MANAGED_SERVER_ADVICE}"
             )
         };
         // The master of another hive is stopped by a handover instead of the commands that are
@@ -148,9 +137,7 @@ impl OldServer {
         // `REPLICAOF` with an invalid port tests the permission without changing the server's role.
         // A valid command could undo a role change that a Sentinel is making just now.
         let reply = self.server.query(&["REPLICAOF", "NO", "PORT"]).await;
-        let is_denied =
-            |reason: &String| reason.contains("NOPERM") || reason.contains("unknown command");
-        if let Some(reason) = reply.err().filter(is_denied) {
+        if let Some(reason) = reply.err().filter(|reason| is_forbidden(reason)) {
             return Err(refusal_message(reason));
         }
         self.execute(Command::ResumeWrites).await.map_err(refusal_message)
@@ -297,7 +284,11 @@ impl ImportSource for OldServer {
     async fn open_relay(&mut self) -> Result<RedisAddr, String> {
         let fake_master = FakeMaster::listen(&self.task.node.redis.access).await?;
         let from = fake_master.addr()?;
-        self.relay = Some(ImportRelay::start(self, fake_master).await?);
+        let relay = ImportRelay::start(self, fake_master).await;
+        self.relay = Some(relay.map_err(|reason| match is_forbidden(&reason) {
+            true => format!("{reason}. {MANAGED_SERVER_ADVICE}"),
+            false => reason,
+        })?);
         Ok(from)
     }
 
@@ -330,6 +321,11 @@ impl ImportSource for OldServer {
     }
 }
 
+/// Whether an error says that the user may not send a command, or that the command was renamed.
+fn is_forbidden(reason: &str) -> bool {
+    reason.contains("NOPERM") || reason.contains("unknown command")
+}
+
 fn summarize(info: &RedisInfo) -> ServerInfo {
     let RedisInfo { replication, uptime, unexpected_errors, .. } = *info;
     ServerInfo { replication, uptime, skipped_commands: unexpected_errors.unwrap_or(0) }
@@ -358,7 +354,7 @@ fn check_source(
         return Err(match old.replication.upstream {
             Some(RedisAddr::DETACHED | RedisAddr::HANDED_OVER) => {
                 "it accepts no writes since an earlier import: if it has the newest data, \
-                                        run REPLICAOF NO ONE there first"
+                                        run REPLICAOF NO ONE and CONFIG REWRITE there first"
                     .to_owned()
             }
             Some(master) => format!("it is a replica: import from its master, redis://{master}"),

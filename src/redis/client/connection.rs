@@ -234,7 +234,7 @@ impl Connector {
         let Some(tls) = &credentials.tls else { return Ok(Box::new(socket)) };
         let handshake = tls.handshake(&self.endpoint.host, socket).await;
         let (stream, certificate) = handshake.map_err(|error| {
-            ConnectError::Failed(match explain_tls_error(&error) {
+            ConnectError::Failed(match explain_tls_error(&error, tls.is_external) {
                 Some(refusal) => RedisReply::TlsRefused(refusal),
                 None => RedisReply::Disconnected,
             })
@@ -307,9 +307,15 @@ impl RedisConnection {
         let (closed, final_reply) =
             (CancellationToken::new(), Arc::<OnceLock<RedisReply>>::default());
         let (task_closed, task_final_reply) = (closed.clone(), final_reply.clone());
+        let is_external = credentials.tls.as_ref().is_some_and(|tls| tls.is_external);
         tokio::spawn(async move {
             task_closed
-                .run_until_cancelled(run_connection(stream, request_rx, &task_final_reply))
+                .run_until_cancelled(run_connection(
+                    stream,
+                    is_external,
+                    request_rx,
+                    &task_final_reply,
+                ))
                 .await;
             task_closed.cancel();
         });
@@ -462,6 +468,7 @@ fn supports_sections(info: &str) -> bool {
 /// the senders of the missing replies, so that their receivers find the reason.
 async fn run_connection(
     mut stream: RedisStream,
+    is_external: bool,
     mut requests: mpsc::UnboundedReceiver<ConnectionRequest>,
     final_reply: &OnceLock<RedisReply>,
 ) {
@@ -488,7 +495,7 @@ async fn run_connection(
                 Ok(count @ 1..) => buffer.get(..count).unwrap_or_default(),
                 Ok(0) => break RedisReply::Disconnected,
                 // With TLS 1.3, a server refuses a client certificate only after the handshake.
-                Err(error) => break match explain_tls_error(&error).filter(|_| !has_replied) {
+                Err(error) => break match explain_tls_error(&error, is_external).filter(|_| !has_replied) {
                     Some(refusal) => RedisReply::TlsRefused(refusal),
                     None => RedisReply::Disconnected,
                 },

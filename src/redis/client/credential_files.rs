@@ -12,8 +12,8 @@ use zeroize::Zeroizing;
 use super::tls::{CredentialsError, PemFile, RedisTls, TlsMaterial};
 
 const PASSWORD_FILE_FLAG: &str = "--redis-password-file";
-/// Maximum size of a PEM file. The certificates of a private CA are smaller.
-const MAX_PEM_BYTES: usize = 256 << 10;
+/// Maximum size of a PEM file. The CA bundle of a system is smaller.
+const MAX_PEM_BYTES: usize = 1 << 20;
 
 /// The maximum size of a password file.
 const MAX_PASSWORD_FILE_BYTES: usize = 4096;
@@ -73,7 +73,7 @@ pub struct Credentials {
 
 impl Credentials {
     /// Credentials for a server outside of the hive, with the client certificate of `self`. With
-    /// `ca`, they use TLS and trust these PEM certificates.
+    /// `ca`, they use TLS and trust these PEM certificates. `password` may have several lines.
     pub fn for_external_server(
         &self,
         username: Option<String>,
@@ -90,8 +90,8 @@ impl Credentials {
         let tls = tls.transpose().map_err(|errors| {
             errors.into_iter().map(|error| error.problem).collect::<Vec<_>>().join("; ")
         })?;
-        let (passwords, raw) =
-            (password.into_iter().collect(), RawCredentials { passwords: None, tls: None });
+        let passwords = password.iter().flat_map(|it| PasswordList::from_variable(it).passwords);
+        let (passwords, raw) = (passwords.collect(), RawCredentials { passwords: None, tls: None });
         Ok(Credentials { generation: 0, username, passwords, tls, raw })
     }
 

@@ -78,6 +78,8 @@ impl CredentialsError {
 pub(crate) struct RedisTls {
     connector: TlsConnector,
     server_name: Option<ServerName<'static>>,
+    /// The server is the source of an import.
+    pub is_external: bool,
     /// Validity of the CA certificate that expires last.
     pub ca_validity: Option<CertificateValidity>,
     /// Validity of the client certificate.
@@ -117,6 +119,7 @@ impl RedisTls {
         Ok(RedisTls {
             connector: TlsConnector::from(Arc::new(config)),
             server_name,
+            is_external: material.is_external,
             ca_validity,
             client_validity,
         })
@@ -510,11 +513,35 @@ fn parse_der_time(der: &[u8]) -> Option<(u64, &[u8])> {
 
 /// Explains why a TLS connection to a Redis failed and how to fix it. Returns `None` if the error
 /// is not a TLS error.
-pub(super) fn explain_tls_error(error: &io::Error) -> Option<String> {
+pub(super) fn explain_tls_error(error: &io::Error, is_external: bool) -> Option<String> {
     let error = error.get_ref()?.downcast_ref::<Error>()?;
-    let refusal = |description: &str, advice: &str| Some(format!("{description}: {advice}"));
+    let (description, advice) = describe_tls_error(error);
+    if !is_external {
+        return Some(format!("{description}: {advice}"));
+    }
+    // The flags of the node do not apply to the source of an import.
+    let advice = match error {
+        Error::InvalidCertificate(
+            CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
+        ) => {
+            "write a name of that certificate in the address; or add the certificate itself to \
+             --ca-file, which is then trusted under any name"
+        }
+        Error::InvalidMessage(_) => "write redis:// in the address, or name its port for TLS",
+        _ if advice.contains("--redis-cert") => {
+            "run CONFIG SET tls-auth-clients no there, or import from a port without TLS. Only a \
+             hive with TLS has a certificate to show, whose CA that server must trust"
+        }
+        _ => advice,
+    };
+    Some(format!("{description}: {advice}").replace("--redis-ca", "--ca-file"))
+}
+
+/// What has failed, and the advice for a Redis of the hive.
+fn describe_tls_error(error: &Error) -> (String, &'static str) {
+    let refusal = |description: &str, advice: &'static str| (description.to_owned(), advice);
     match error {
-        Error::InvalidCertificate(cause) => Some(explain_certificate_error(cause)),
+        Error::InvalidCertificate(cause) => explain_certificate_error(cause),
         Error::AlertReceived(AlertDescription::CertificateRequired) => refusal(
             "it demands a certificate of its clients",
             "give --redis-cert and --redis-key, signed by a CA in the tls-ca-cert-file of Redis",
@@ -548,8 +575,8 @@ pub(super) fn explain_tls_error(error: &io::Error) -> Option<String> {
 }
 
 /// Why the certificate of a Redis is not trusted.
-fn explain_certificate_error(cause: &CertificateError) -> String {
-    let (description, advice) = match cause {
+fn explain_certificate_error(cause: &CertificateError) -> (String, &'static str) {
+    match cause {
         CertificateError::Expired | CertificateError::ExpiredContext { .. } => (
             "its certificate has expired".to_owned(),
             "renew it, and let Redis read it: CONFIG SET tls-cert-file with the same name",
@@ -593,8 +620,7 @@ fn explain_certificate_error(cause: &CertificateError) -> String {
             format!("its certificate is not accepted: {other:?}").chars().take(200).collect(),
             "give Redis a certificate for servers, signed by a CA of --redis-ca",
         ),
-    };
-    format!("{description}: {advice}")
+    }
 }
 
 #[cfg(test)]

@@ -1,10 +1,10 @@
-//! Builds an RDB file from the keys of a replica that has no master.
+//! Builds an RDB file from the keys of a server that refuses `PSYNC`: a managed server, or a replica
+//! without a master, which must not be promoted.
 //!
-//! Such a replica refuses `PSYNC`, and promoting it would make a second master. But its data does
-//! not change, and `DUMP` returns each value as an RDB file stores it. Data that a module keeps
+//! `DUMP` returns each value as an RDB file stores it. Data that a module keeps
 //! outside of keys, such as the definition of a search index, is not in the file.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
 use std::mem;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -63,6 +63,60 @@ pub async fn dump_keys<T: Send + 'static>(
     }
 }
 
+/// What [`export_keys`] has written.
+pub struct KeyExport {
+    pub keys: u64,
+    /// The keys that `INFO` has shown, including expired ones that the server has not deleted yet.
+    pub keys_at_start: u64,
+    /// Why the functions are missing, if the server may have some.
+    pub functions_refusal: Option<String>,
+}
+
+/// Sends the data of a server outside of the hive to `chunks`. Only the keyspace in its `INFO` is
+/// relied on, because managed servers leave out or invent other fields. Writes to that server may
+/// be missed meanwhile.
+pub async fn export_keys(
+    connector: &Connector,
+    chunks: mpsc::Sender<RdbChunk>,
+) -> Result<KeyExport, StreamingError> {
+    let mut dump = KeyDump::open(connector, chunks).await?;
+    let info = dump.connection.query_text(&["INFO"], MAX_BUFFERED_BYTES).await?;
+    let key_counts = parse_keyspace(&info).map_err(|it| StreamingError::Failed(it.to_owned()))?;
+    let has_functions = !(1..7).any(|major| info.contains(&format!("\nredis_version:{major}.")));
+    let mut functions_refusal = None;
+    let (functions, version) = match dump.read_functions().await {
+        Err(StreamingError::Refused(reason)) => {
+            functions_refusal = has_functions.then_some(reason);
+            (Vec::new(), dump.read_value_version(key_counts.keys().copied()).await?)
+        }
+        result => result?,
+    };
+    dump.write_header(version, &functions);
+    for database in key_counts.keys() {
+        dump.write_database(*database).await?;
+    }
+    dump.finish().await?;
+    let keys_at_start = key_counts.into_values().fold(0, u64::saturating_add);
+    Ok(KeyExport { keys: dump.keys, keys_at_start, functions_refusal })
+}
+
+/// The number of keys in database 0, and in each other database that `INFO` lists.
+fn parse_keyspace(info: &str) -> Result<BTreeMap<u32, u64>, &'static str> {
+    if info.lines().any(|line| line == "cluster_enabled:1") {
+        return Err("it is a node of a Redis Cluster, and has only a part of the keys");
+    }
+    if !info.contains("# Keyspace") {
+        return Err("its INFO does not list its databases");
+    }
+    let databases = info.lines().filter_map(|line| {
+        let (number, rest) = line.strip_prefix("db")?.split_once(":keys=")?;
+        Some((number.parse::<u32>().ok()?, rest.split(',').next()?.parse::<u64>().unwrap_or(0)))
+    });
+    let mut key_counts = BTreeMap::from([(0, 0)]);
+    key_counts.extend(databases);
+    Ok(key_counts)
+}
+
 fn describe(error: StreamingError) -> String {
     match error {
         StreamingError::Busy => "Redis is busy".to_owned(),
@@ -86,32 +140,78 @@ struct KeyDump {
     /// The bytes of the file that were not passed on yet.
     buffer: Vec<u8>,
     chunks: mpsc::Sender<RdbChunk>,
+    /// How many keys were written.
+    keys: u64,
 }
 
 impl KeyDump {
+    async fn open(
+        connector: &Connector,
+        chunks: mpsc::Sender<RdbChunk>,
+    ) -> Result<KeyDump, StreamingError> {
+        let connection = StreamingConnection::open(connector, COPY_STALL_TIMEOUT).await?;
+        Ok(KeyDump { connection, buffer: Vec::new(), chunks, keys: 0 })
+    }
+
     /// Connects, and writes the header and the functions.
     async fn start(
         connector: &Connector,
         info: &RedisInfo,
     ) -> Result<(KeyDump, mpsc::Receiver<RdbChunk>), StreamingError> {
-        let connection = StreamingConnection::open(connector, COPY_STALL_TIMEOUT).await?;
         let (chunks, receiver) = mpsc::channel(4);
-        let mut dump = KeyDump { connection, buffer: Vec::new(), chunks };
+        let mut dump = KeyDump::open(connector, chunks).await?;
         // Fail before a client has been promised a file, if the user may not read keys.
         dump.connection.query(&["PTTL", "redis-hive"]).await?;
-        let (mut functions, mut version) = (Vec::new(), RDB_VERSION_6_2);
-        if info.replication.version.major >= 7 {
-            dump.connection.send(&encode_request(&["FUNCTION", "DUMP"])).await?;
-            functions = dump.read_bulk().await?;
-            let footer = functions.split_off(functions.len().saturating_sub(DUMP_FOOTER_LEN));
-            version = u16::from_le_bytes(*footer.first_chunk().ok_or_else(protocol_error)?);
+        let (functions, version) = match info.replication.version.major {
+            7.. => dump.read_functions().await?,
+            _ => (Vec::new(), RDB_VERSION_6_2),
+        };
+        dump.write_header(version, &functions);
+        Ok((dump, receiver))
+    }
+
+    /// The functions as an RDB file stores them, and the server's RDB version.
+    async fn read_functions(&mut self) -> Result<(Vec<u8>, u16), StreamingError> {
+        self.connection.send(&encode_request(&["FUNCTION", "DUMP"])).await?;
+        let mut functions = self.read_bulk().await?;
+        let footer = functions.split_off(functions.len().saturating_sub(DUMP_FOOTER_LEN));
+        Ok((functions, footer_version(&footer)?))
+    }
+
+    /// The server's RDB version, from the first value in these databases.
+    async fn read_value_version(
+        &mut self,
+        databases: impl Iterator<Item = u32>,
+    ) -> Result<u16, StreamingError> {
+        for database in databases {
+            self.connection.query(&["SELECT", &database.to_string()]).await?;
+            let mut cursor = b"0".to_vec();
+            loop {
+                for key in self.scan(&mut cursor).await? {
+                    self.connection.send(&encode_request(&[b"DUMP", &*key])).await?;
+                    let Ok(length) = usize::try_from(self.read_number('$').await?) else {
+                        continue;
+                    };
+                    let mut remaining = length.saturating_sub(DUMP_FOOTER_LEN);
+                    while remaining > 0 {
+                        remaining -= self.read_exact(remaining.min(CHUNK_SIZE)).await?.len();
+                    }
+                    return footer_version(&self.read_exact(DUMP_FOOTER_LEN + 2).await?);
+                }
+                if cursor == b"0" {
+                    break;
+                }
+            }
         }
+        Ok(RDB_VERSION_6_2)
+    }
+
+    fn write_header(&mut self, version: u16, functions: &[u8]) {
         let header = match version {
             ..FIRST_VALKEY_VERSION => format!("REDIS{version:04}"),
             _ => format!("VALKEY{version:03}"),
         };
-        dump.buffer = [header.as_bytes(), &functions].concat();
-        Ok((dump, receiver))
+        self.buffer = [header.as_bytes(), functions].concat();
     }
 
     async fn write_data(
@@ -130,6 +230,10 @@ impl KeyDump {
             let reason = "the data changed while it was read: try again";
             return Err(StreamingError::Failed(reason.to_owned()));
         }
+        self.finish().await
+    }
+
+    async fn finish(&mut self) -> Result<(), StreamingError> {
         self.buffer.extend(END_OF_FILE);
         self.flush().await?;
         self.pass_on(RdbChunk::End).await
@@ -141,13 +245,8 @@ impl KeyDump {
         push_length(&mut self.buffer, database as usize);
         let (mut cursor, mut recent) = (b"0".to_vec(), RecentKeys::default());
         loop {
-            self.connection.send(&encode_request(&[b"SCAN", &*cursor, b"COUNT", b"256"])).await?;
-            self.read_number('*').await?;
-            cursor = self.read_bulk().await?;
-            let mut keys = Vec::new();
-            for _ in 0..self.read_number('*').await? {
-                keys.extend(Some(self.read_bulk().await?).filter(|key| recent.insert(key)));
-            }
+            let mut keys = self.scan(&mut cursor).await?;
+            keys.retain(|key| recent.insert(key));
             for keys in keys.chunks(KEYS_PER_REQUEST) {
                 let commands = keys.iter().flat_map(|key| [[b"PTTL", &**key], [b"DUMP", &**key]]);
                 let request: Vec<u8> =
@@ -163,6 +262,18 @@ impl KeyDump {
         }
     }
 
+    /// Returns the next keys, and advances the cursor.
+    async fn scan(&mut self, cursor: &mut Vec<u8>) -> Result<Vec<Vec<u8>>, StreamingError> {
+        self.connection.send(&encode_request(&[b"SCAN", &**cursor, b"COUNT", b"256"])).await?;
+        self.read_number('*').await?;
+        *cursor = self.read_bulk().await?;
+        let mut keys = Vec::new();
+        for _ in 0..self.read_number('*').await? {
+            keys.push(self.read_bulk().await?);
+        }
+        Ok(keys)
+    }
+
     /// Reads the replies to `PTTL` and `DUMP`, and writes the key unless it has expired.
     async fn write_key(&mut self, key: &[u8]) -> Result<(), StreamingError> {
         let ttl_ms = self.read_number(':').await?;
@@ -173,6 +284,7 @@ impl KeyDump {
             self.buffer.push(OPCODE_EXPIRE_MS);
             self.buffer.extend((now.as_millis() as u64).saturating_add(ttl_ms).to_le_bytes());
         }
+        self.keys += 1;
         // In a file the name stands between the type and the value.
         let value_type = self.read_exact(1).await?;
         self.buffer.extend(value_type);
@@ -229,6 +341,10 @@ impl KeyDump {
     }
 }
 
+fn footer_version(footer: &[u8]) -> Result<u16, StreamingError> {
+    Ok(u16::from_le_bytes(*footer.first_chunk().ok_or_else(protocol_error)?))
+}
+
 /// Appends a length in the encoding of RDB.
 fn push_length(buffer: &mut Vec<u8>, length: usize) {
     match length {
@@ -263,6 +379,14 @@ impl RecentKeys {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_server_that_lists_all_its_keys_is_exported() {
+        let info = "# Keyspace\r\ndb3:keys=7,expires=0\r\ndb12:keys=1\r\ndbx:keys=2\r\n";
+        assert_eq!(parse_keyspace(info), Ok(BTreeMap::from([(0, 0), (3, 7), (12, 1)])));
+        assert!(parse_keyspace(&format!("cluster_enabled:1\r\n{info}")).is_err());
+        assert!(parse_keyspace("# Server\r\n").is_err());
+    }
 
     #[test]
     fn a_repeated_key_is_noticed_across_generations() {

@@ -13,7 +13,7 @@ pub use format::{
     MAX_METADATA_BYTES, RdbError, RdbMetadata, RdbValidator, RdbVersion, can_load_from,
     can_read_file, server_label, validate_rdb,
 };
-pub use key_dump::dump_keys;
+pub use key_dump::{KeyExport, dump_keys, export_keys};
 pub use rescued_copies::{Rescue, Rescuer};
 pub(crate) use rescued_copies::{RescueDirectory, RescueTask};
 pub use transfer::{ForwardRdbError, FullSyncHeader, RdbChunk, forward_validated, receive_rdb};

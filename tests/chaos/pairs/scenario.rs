@@ -112,6 +112,8 @@ pub struct Scenario<'a> {
     pub victim: Option<u8>,
     /// The fault hit the node that had loaded new data, or had just become the master.
     pub hit_successor: bool,
+    /// The operation's new data may exist nowhere else.
+    pub imports: bool,
     phase: Phase,
     errors: Vec<String>,
 }
@@ -131,6 +133,7 @@ impl<'a> Scenario<'a> {
             replaced_pod: None,
             victim: None,
             hit_successor: false,
+            imports: false,
             phase: plan.map_or(Phase::Idle, Phase::Planned),
             errors: Vec::new(),
         };
@@ -313,7 +316,12 @@ impl<'a> Scenario<'a> {
         if now < due {
             return Ok(());
         }
-        let sound_nodes = self.sound_nodes();
+        // A durable hive does not give up imported data whose only node it can still hear.
+        let guards_import = self.imports
+            && self.hit_successor
+            && self.chaos.mode.is_durable()
+            && matches!(active.fault, NodeFault::Cut(Ports::Redis | Ports::RedisInbound));
+        let sound_nodes = self.sound_nodes().filter(|_| !guards_import);
         if sound_nodes.is_some() != active.sound.0 {
             let is_first_check = active.sound == (true, active.start);
             active.sound = (sound_nodes.is_some(), if is_first_check { active.start } else { now });

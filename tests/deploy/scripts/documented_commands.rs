@@ -121,8 +121,7 @@ impl Sandbox {
             .env("KUBECONFIG", "/dev/null")
             .env("OLD", self.old.addr.ip.to_string())
             .env("NEW", self.new.addr.ip.to_string())
-            .env("OLD_PASSWORD", PASSWORDS[0])
-            .env("NEW_PASSWORD", PASSWORDS[1]);
+            .env("OLD_PASSWORD", PASSWORDS[0]);
         let output = run_command(&mut bash, block.text.as_bytes());
         output.status.success().then_some(()).ok_or_else(|| combined_output(&output))
     }

@@ -3,7 +3,7 @@
 
 use hive_election::{AdminRequest, WaitKind, WaitReason};
 use hive_simulation::history::Dataset;
-use hive_simulation::network::Ports;
+use hive_simulation::network::{PathState, Ports};
 use hive_simulation::operations::{BackupFile, Operation};
 use hive_simulation::redis::ReplicaLink;
 use hive_simulation::scenario::{A, B, C, D, E, default_config, run_scenario};
@@ -398,6 +398,32 @@ fn a_restored_master_is_cut_off_before_it_has_a_replica() {
         w.heal_network();
         w.expect_failure(&restore, "the loaded copy is rescued");
         w.assert_converges_without_loss(15 * SEC);
+    });
+}
+
+/// No node can copy the new master, because its Redis port is blocked. Writes must resume with the
+/// old data, and the same node must be able to restore the file once the port is open.
+#[test]
+fn a_restore_fails_if_no_node_can_copy_its_master() {
+    run_scenario(3, slow_restores_with_sync, |w| {
+        w.start_sync_hive();
+        let [old, host, other] = leader_first(w, [A, B, C]);
+        let set_port = |w: &mut World, state: PathState| {
+            [old, other].into_iter().for_each(|client| w.block_redis_port(client, host, state));
+        };
+        let (restore, _) = w.restore(host, 10);
+        w.expect(5 * SEC, "the restoring node leads", |w| w.leads(host));
+        set_port(w, PathState::Dropped);
+        let before = w.history.acknowledged();
+        w.start_writer(other);
+        w.expect(10 * SEC, "writes are confirmed", |w| w.history.acknowledged() > before);
+        w.stop_writers();
+        set_port(w, PathState::Open);
+        w.expect_failure(&restore, "nothing was restored");
+        w.assert_converges_without_loss(15 * SEC);
+        let (restore, data) = w.restore(host, 10);
+        assert_eq!(w.expect_result(&restore), Ok(()));
+        w.expect_restored(data);
     });
 }
 
