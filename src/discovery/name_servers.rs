@@ -28,7 +28,7 @@ use hickory_resolver::net::tcp::TcpClientStream;
 use hickory_resolver::net::udp::UdpClientStream;
 use hickory_resolver::net::xfer::DnsExchange;
 use hickory_resolver::net::{DnsError, NetError};
-use hickory_resolver::proto::op::ResponseCode;
+use hickory_resolver::proto::op::{Message, ResponseCode};
 use hickory_resolver::proto::rr::{Name, RecordType};
 use hickory_resolver::{ConnectionProvider, PoolContext, Resolver};
 use tokio::net::UdpSocket;
@@ -47,6 +47,8 @@ const NEGATIVE_ANSWER_DELAY: Duration = Duration::from_millis(600);
 const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 /// A datagram may be lost, so a query is sent again after this time.
 const RESEND_INTERVAL: Duration = Duration::from_secs(1);
+/// The longest response over UDP without EDNS.
+const MAX_PLAIN_RESPONSE_LEN: usize = 512;
 
 /// The addresses of one family, or why there are none.
 pub(crate) type DnsAnswer = Result<Vec<IpAddr>, DnsFailure>;
@@ -364,16 +366,19 @@ impl DnsUdpSocket for DnsSocket {
     }
 }
 
-/// Repairs two kinds of responses that glibc understands, but that hickory would ignore until its
+/// Repairs responses that glibc understands, but that hickory would ignore until its
 /// timeout. Each is replaced by the request, with the id and the flags of the response:
 ///
 /// - one that is longer than `max_len`, from a server that never truncates: it gets the TC flag;
+/// - one that a server or a firewall has cut in the middle of a record: the same;
 /// - an error without the question, which some servers send to a client that they refuse.
 fn repair_response(response: Vec<u8>, request: &[u8], max_len: usize) -> Vec<u8> {
     const TRUNCATED: u8 = 0x02;
     let [id0, id1, flags, code, questions0, questions1, ..] = response[..] else { return response };
     let is_failure = !matches!(code & 0x0f, 0 | 3); // Neither NOERROR nor NXDOMAIN.
-    let flags = match (response.len() > max_len, [questions0, questions1]) {
+    let is_cut = (flags & TRUNCATED != 0 || response.len() >= MAX_PLAIN_RESPONSE_LEN)
+        && Message::from_vec(&response).is_err();
+    let flags = match (response.len() > max_len || is_cut, [questions0, questions1]) {
         (true, _) => flags | TRUNCATED,
         (false, [0, 0]) if is_failure => flags,
         _ => return response,
@@ -383,7 +388,6 @@ fn repair_response(response: Vec<u8>, request: &[u8], max_len: usize) -> Vec<u8>
 
 #[cfg(test)]
 mod tests {
-    use hickory_resolver::proto::op::Message;
     use hickory_resolver::proto::rr::rdata::{A, NS};
     use hickory_resolver::proto::rr::{RData, Record};
 
@@ -404,6 +408,15 @@ mod tests {
     /// Asks a server that leaves the first `lost` datagrams unanswered, and then sends what
     /// `respond` makes of each request.
     async fn ask_server(lost: usize, respond: fn(Message) -> Message) -> DnsAnswer {
+        ask_cutting_server(lost, usize::MAX, respond).await
+    }
+
+    /// Like [`ask_server`], but a response without EDNS is cut after `max_len` bytes.
+    async fn ask_cutting_server(
+        lost: usize,
+        max_len: usize,
+        respond: fn(Message) -> Message,
+    ) -> DnsAnswer {
         let socket = UdpSocket::bind("127.0.0.1:0").await.expect("a free port");
         let servers = NameServers::new(vec![socket.local_addr().expect("an address")]);
         tokio::spawn(async move {
@@ -411,7 +424,9 @@ mod tests {
             for number in 0.. {
                 let (len, client) = socket.recv_from(&mut buffer).await.expect("a datagram");
                 let request = Message::from_vec(&buffer[..len]).expect("a query");
-                let response = respond(request.into_response()).to_vec().expect("a message");
+                let max_len = if request.edns.is_some() { usize::MAX } else { max_len };
+                let mut response = respond(request.into_response()).to_vec().expect("a message");
+                response.truncate(max_len);
                 if number >= lost {
                     socket.send_to(&response, client).await.expect("a client");
                 }
@@ -439,6 +454,19 @@ mod tests {
     async fn a_server_that_never_truncates_is_understood() {
         let answer = ask_server(0, |response| with_addresses(response, 60)).await;
         assert_eq!(answer.map(|addresses| addresses.len()), Ok(60));
+    }
+
+    #[tokio::test]
+    async fn an_answer_that_is_cut_inside_a_record_is_asked_for_again() {
+        let flagged = |mut response: Message| {
+            response.metadata.truncation = response.edns.is_none();
+            with_addresses(response, 60)
+        };
+        let unflagged = |response| with_addresses(response, 60);
+        for (max_len, respond) in [(512, flagged as fn(_) -> _), (499, flagged), (512, unflagged)] {
+            let answer = ask_cutting_server(0, max_len, respond).await;
+            assert_eq!(answer.map(|addresses| addresses.len()), Ok(60), "{max_len}");
+        }
     }
 
     #[tokio::test]

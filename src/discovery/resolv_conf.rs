@@ -179,12 +179,15 @@ impl DnsSearch {
 }
 
 /// The absolute name, with its final dot, that a service most likely means. It is the default name
-/// of the hive, and the first candidate for DNS.
+/// of the hive.
 ///
 /// It depends only on the name and the search list, so that all nodes of a namespace get the same
 /// result whatever DNS answers.
 pub fn absolute_name(service: &str, search: &DnsSearch) -> String {
-    candidate_names(service, search).swap_remove(0)
+    // Released versions read `ndots:0` as 1. With another name, a new node could not join their
+    // hive, and would not find its backups.
+    let search = DnsSearch { ndots: search.ndots.max(1), ..search.clone() };
+    candidate_names(service, &search).swap_remove(0)
 }
 
 /// All absolute names that a service may mean, the most likely first; between 1 and 8.
@@ -199,7 +202,7 @@ pub(crate) fn candidate_names(service: &str, search: &DnsSearch) -> Vec<String> 
     let as_given = format!("{service}.");
     let completed = search.domains.iter().map(|domain| format!("{service}.{domain}."));
     let mut all: Vec<String> = completed.take(7).collect();
-    if service.matches('.').count() >= search.ndots.max(1) {
+    if service.matches('.').count() >= search.ndots {
         all.insert(0, as_given);
     } else {
         all.push(as_given);
@@ -322,5 +325,13 @@ mod tests {
         assert_eq!(candidate_names("a.b", &search), ["a.b.", "a.b.example.org."]);
         assert_eq!(candidate_names("redis", &DnsSearch::default()), ["redis."]);
         assert_eq!(candidate_names("redis.", &search), ["redis."]);
+    }
+
+    /// Docker gives its containers `ndots:0` and the search list of the host.
+    #[test]
+    fn with_ndots_0_the_name_is_first_tried_as_it_is_and_the_hive_keeps_its_name() {
+        let search = DnsSearch { domains: vec!["example.org".to_owned()], ndots: 0 };
+        assert_eq!(candidate_names("redis", &search), ["redis.", "redis.example.org."]);
+        assert_eq!(absolute_name("redis", &search), "redis.example.org.");
     }
 }

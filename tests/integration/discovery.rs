@@ -518,16 +518,21 @@ async fn a_failing_family_keeps_its_previous_addresses() {
 /// With Docker on a laptop, the company's domain is in the search list, and its servers may be
 /// unreachable.
 #[tokio::test]
-async fn the_name_that_lists_this_node_is_chosen() {
+async fn a_failing_search_domain_is_passed_over_with_ndots_0_or_if_a_name_lists_this_node() {
     let dns = start_dns().await;
     dns.set("peers.", healthy_zone());
     let domains = vec!["corp.example".to_owned(), "wild.example".to_owned()];
-    let search = DnsSearch { domains, ndots: 0 };
-    let settings = DiscoverySettings { search, ..resolver_settings(vec![dns.addr], &["peers"]) };
+    let search = DnsSearch { domains: domains.clone(), ndots: 1 };
+    let node = DiscoverySettings { search, ..resolver_settings(vec![dns.addr], &["peers"]) };
+    // DNS does not list an application proxy.
+    let (search, own_ip) = (DnsSearch { domains, ndots: 0 }, Some([192, 0, 2, 1].into()));
+    let unlisted = DiscoverySettings { search, own_ip, ..node.clone() };
     dns.set("peers.wild.example.", Zone::with_addresses(&["192.0.2.80"]));
     for reply in [DnsReply::ServFail, DnsReply::Drop, DnsReply::NxDomain] {
         dns.set("peers.corp.example.", Zone::with_reply(reply));
-        let states = resolve_once(&settings).await;
-        assert_eq!(states[0].resolved_name.as_deref(), Some("peers."));
+        for settings in [&node, &unlisted] {
+            let states = resolve_once(settings).await;
+            assert_eq!(states[0].resolved_name.as_deref(), Some("peers."));
+        }
     }
 }
