@@ -43,6 +43,8 @@ x-hive: &hive
   command: [run]
   environment:
     HIVE_SERVICE: redis-hive-peers
+    # ./secrets writes it into .env for a new hive. Without it, the name depends on the search domains of this machine.
+    HIVE_NAME: ${HIVE_NAME:-}
     HIVE_REDIS_PASSWORD_FILE: /run/secrets/redis-password
     HIVE_SECRET_FILE: /run/secrets/hive-secret
     # The mem_limit of Redis.

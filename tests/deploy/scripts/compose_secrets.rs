@@ -52,6 +52,21 @@ fn secrets_are_created_once_in_a_private_folder() {
     assert_eq!(mode & 0o777, 0o700);
 }
 
+#[test]
+fn only_a_new_hive_gets_a_fixed_name() {
+    let settings_after_run = |files: &[(&str, &str)]| {
+        let secrets = SecretsScript::new("");
+        std::fs::create_dir(secrets.0.join("secret")).expect("a folder");
+        files.iter().for_each(|(name, text)| drop(secrets.0.write(name, text)));
+        assert!(secrets.run().status.success());
+        std::fs::read_to_string(secrets.0.join(".env")).unwrap_or_default()
+    };
+    let without_line_end = settings_after_run(&[(".env", "HIVE_PORTS=8")]);
+    assert_eq!(without_line_end, "HIVE_PORTS=8\nHIVE_NAME=redis-hive-peers.\n");
+    assert_eq!(settings_after_run(&[(".env", "HIVE_NAME=shop\n")]), "HIVE_NAME=shop\n");
+    assert_eq!(settings_after_run(&[("secret/redis-password", "of a running hive")]), "");
+}
+
 /// In a second folder, Compose would take the running containers for its own and replace them all.
 #[test]
 fn a_second_folder_gets_no_secrets_while_the_hive_runs() {
