@@ -10,6 +10,7 @@
 mod advertise;
 mod app_proxy;
 mod env_warnings;
+mod first_release;
 mod flag_values;
 mod flags;
 mod shared;
@@ -21,6 +22,8 @@ use std::time::Duration;
 pub use advertise::{choose_advertised_ip, default_route_address, has_several_addresses};
 pub use app_proxy::AppProxyConfig;
 pub use env_warnings::{is_quoted, quoted_variable_warnings, unknown_variable_warnings};
+#[doc(hidden)]
+pub use first_release::{RedisTls, defaults};
 use flag_values::FlagReader;
 pub use flag_values::{
     ConfigError, ConfigErrors, env_var_name, format_duration, parse_duration, parse_size,
@@ -139,6 +142,17 @@ pub struct Config {
     /// `None` if the node has no port for clients of Redis Sentinel.
     pub sentinel: Option<Sentinel>,
     pub process: ProcessConfig,
+
+    // The fields of `forwarding` and `process` under their names in the first release. Only
+    // `first_release.rs` reads them.
+    pub proxy_threads: usize,
+    pub splice: bool,
+    pub move_sessions: bool,
+    pub log_format: LogFormat,
+    pub log_level: tracing::Level,
+    pub dns_server: Option<SocketAddr>,
+    #[doc(hidden)]
+    pub as_parsed: (Forwarding, ProcessConfig),
 }
 
 impl Config {
@@ -154,6 +168,8 @@ impl Config {
         let redis = parse_redis_address(&mut reader, flags);
         let username = reader.optional("--redis-username", flags.redis_username.as_ref());
         let witness = reader.boolean("--witness", flags.witness.as_ref());
+        let forwarding = shared::parse_forwarding(&mut reader, &flags.forwarding, outside);
+        let process = shared::parse_process_config(&mut reader, &flags.process, outside);
         let config = Config {
             services: shared::parse_services(&mut reader, &flags.service),
             peers: shared::parse_peers(&mut reader, &flags.peer, peer_port),
@@ -218,7 +234,7 @@ impl Config {
             standby: parse_standby(&mut reader, flags),
             backup: parse_backup(&mut reader, flags),
             witness,
-            forwarding: shared::parse_forwarding(&mut reader, &flags.forwarding, outside),
+            forwarding,
             max_clients: reader.number("--max-clients", &flags.max_clients, 1..=1_000_000) as usize,
             max_clients_per_user: reader.number(
                 "--max-clients-per-user",
@@ -226,7 +242,14 @@ impl Config {
                 0..=1_000_000,
             ) as usize,
             sentinel: parse_sentinel(&mut reader, flags),
-            process: shared::parse_process_config(&mut reader, &flags.process, outside),
+            process,
+            proxy_threads: forwarding.threads,
+            splice: forwarding.splice,
+            move_sessions: forwarding.move_sessions,
+            log_format: process.log_format,
+            log_level: process.log_level,
+            dns_server: process.dns_server,
+            as_parsed: (forwarding, process),
         };
         validate_flag_relations(&mut reader, &config);
         validate_sync_replicas(&mut reader, &config);

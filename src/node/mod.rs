@@ -43,7 +43,8 @@ pub(crate) use start::{discovery_settings, redis_access};
 ///
 /// The node cannot start, for example because a port is in use, its own address is unknown, or
 /// there is no name server. The error names the flag. All tasks have ended by then.
-pub async fn run(config: Config) -> anyhow::Result<()> {
+pub async fn run(mut config: Config) -> anyhow::Result<()> {
+    config.apply_first_release_fields();
     let Some(mut node) = Node::start(config).await? else { return Ok(()) };
     node.run_until_stopped().await;
     node.shut_down().await;

@@ -5,6 +5,7 @@ mod config;
 mod corpus;
 mod discovery;
 mod fake_node;
+mod first_release_api;
 mod http;
 mod linearizability;
 mod peer;
