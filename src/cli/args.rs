@@ -310,6 +310,9 @@ pub struct RestoreArgs {
     /// Do not save the present data first; it is lost
     #[arg(long)]
     pub discard: bool,
+    /// Take a file that seems too large for maxmemory, or is only the base of an append-only file
+    #[arg(long)]
+    pub force: bool,
     /// The request.
     #[command(flatten)]
     pub change: ChangeArgs,
@@ -407,7 +410,9 @@ pub struct AskArgs {
 /// Checks only the characters of a node's name or address: the nodes know whether it exists.
 fn parse_node_name(text: &str) -> Result<String, String> {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || ".:-_[]".contains(c);
-    match text.chars().all(is_allowed) && !text.is_empty() {
+    let looks_like_ip = text.contains('.') && text.chars().all(|c| c.is_ascii_digit() || c == '.');
+    let is_wrong_ip = looks_like_ip && text.parse::<std::net::Ipv4Addr>().is_err();
+    match text.chars().all(is_allowed) && !text.is_empty() && !is_wrong_ip {
         true => Ok(text.to_owned()),
         false => Err("give the name, the pod or the IP address of a node".to_owned()),
     }

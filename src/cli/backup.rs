@@ -1,7 +1,10 @@
 //! `redis-hive backup`: receives a new copy of the data from a node, and writes it to a file.
 
+use std::fs::{File, Metadata};
 use std::future::pending;
 use std::io::{self, IsTerminal, Write};
+use std::os::fd::AsFd;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -29,27 +32,25 @@ const MAX_ERROR_BODY_BYTES: usize = 16 << 10;
 
 pub(super) async fn run(args: BackupArgs) -> Result<(), CommandError> {
     let secret = node_api::load_secret(&args.hive)?;
-    let to_stdout = args.file == Path::new("-");
-    if to_stdout && io::stdout().is_terminal() {
+    // Create the file before requesting the backup, so that a wrong path is noticed before Redis
+    // has to fork.
+    let output = BackupOutput::open(&args.file).map_err(|error| {
+        (EXIT_FAILED, format!("cannot write to {}: {error}", args.file.display()))
+    })?;
+    if matches!(&output, BackupOutput::Stream(stream, _) if stream.is_terminal()) {
         let reason = "the copy is binary: redirect standard output to a file, or name a file";
         return Err((EXIT_USAGE, reason.to_owned()));
     }
-    // Create the file before requesting the backup, so that a wrong path is noticed before Redis
-    // has to fork.
-    let output = if to_stdout {
-        BackupOutput::Stdout(RdbValidator::default())
-    } else {
-        BackupOutput::create_file(&args.file)?
-    };
+    let is_file = matches!(output, BackupOutput::File(..));
     let mut progress = ProgressReporter::new();
     let result = tokio::select! { biased;
         // Dropping the transfer deletes the unfinished file.
-        () = wait_for_stop_signal(), if !to_stdout => Err((EXIT_FAILED, "stopped: there is no new file".to_owned())),
+        () = wait_for_stop_signal(), if is_file => Err((EXIT_FAILED, "stopped: there is no new file".to_owned())),
         result = download_backup(&args.hive.http, secret.as_ref(), output, &mut progress) => result,
     };
     progress.clear();
     let size = result?;
-    if !to_stdout {
+    if is_file {
         print_line(&format!(
             "wrote {}: {}, complete and checked",
             args.file.display(),
@@ -146,34 +147,48 @@ async fn read_refusal_reason(addr: &str, mut download: Download) -> String {
 /// Where the backup is written. Both variants validate the RDB data while it arrives.
 enum BackupOutput {
     File(Box<RdbWriter>, PathBuf),
-    Stdout(RdbValidator),
+    /// Standard output, a pipe or a device.
+    Stream(File, RdbValidator),
 }
 
 impl BackupOutput {
-    fn create_file(path: &Path) -> Result<BackupOutput, CommandError> {
-        let to_failure = |reason: String| (EXIT_FAILED, reason);
-        let name = path.file_name().map(|name| name.to_string_lossy().into_owned());
-        let name = name.ok_or_else(|| to_failure(format!("{} is not a file", path.display())))?;
-        let draft = path.with_file_name(format!("{name}.{}", std::process::id()));
-        let draft = RdbWriter::create(draft)
-            .map_err(|error| to_failure(format!("cannot write to {}: {error}", path.display())))?;
-        Ok(BackupOutput::File(Box::new(draft), path.to_owned()))
+    /// Only a regular file is replaced. A link stays, and the file behind it is replaced.
+    fn open(path: &Path) -> io::Result<BackupOutput> {
+        let stream = |file| Ok(BackupOutput::Stream(file, RdbValidator::default()));
+        let stdout = File::from(io::stdout().as_fd().try_clone_to_owned()?);
+        let identity = |file: Metadata| (file.dev(), file.ino());
+        let is_stdout = path.metadata().map(identity).ok() == Some(identity(stdout.metadata()?));
+        if path == Path::new("-") || is_stdout {
+            return stream(stdout);
+        }
+        match path.metadata() {
+            Ok(target) if !target.is_file() => {
+                return stream(File::options().write(true).open(path)?);
+            }
+            // A circle of links is among these errors, so the loop below ends.
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            _ => {}
+        }
+        let mut path = path.to_owned();
+        while let Ok(target) = path.read_link() {
+            path = path.with_file_name("").join(target);
+        }
+        let mut draft = path.clone().into_os_string();
+        draft.push(format!(".{}", std::process::id()));
+        Ok(BackupOutput::File(Box::new(RdbWriter::create(draft.into())?), path))
     }
 
     fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         match self {
             BackupOutput::File(draft, _) => draft.write(bytes),
-            BackupOutput::Stdout(reader) => {
-                let verified = reader.push(bytes).map_err(io::Error::other)?;
-                io::stdout().write_all(&verified)
-            }
+            BackupOutput::Stream(stream, validator) => stream.write_all(&validator.push(bytes)?),
         }
     }
 
     fn length(&self) -> u64 {
         match self {
             BackupOutput::File(draft, _) => draft.length(),
-            BackupOutput::Stdout(reader) => reader.length(),
+            BackupOutput::Stream(_, validator) => validator.length(),
         }
     }
 
@@ -181,11 +196,9 @@ impl BackupOutput {
     fn finish(self) -> io::Result<u64> {
         match self {
             BackupOutput::File(draft, path) => draft.finish(&path),
-            BackupOutput::Stdout(reader) => {
-                let length = reader.length();
-                let mut out = io::stdout();
-                out.write_all(&reader.finish().map_err(io::Error::other)?)?;
-                out.flush()?;
+            BackupOutput::Stream(mut stream, validator) => {
+                let length = validator.length();
+                stream.write_all(&validator.finish()?)?;
                 Ok(length)
             }
         }

@@ -1,31 +1,38 @@
 //! `redis-hive restore`: checks a file and sends it to a node, which replaces the data of the hive.
 
+use std::fmt::Display;
 use std::fs::File;
-use std::io::{self, IsTerminal, Read};
+use std::io::{self, IsTerminal, Read, Seek, SeekFrom};
+use std::os::fd::AsFd;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use hive_dataset::restore::api::RESTORE_PATH;
 use hive_http::client::Upload;
-use hive_redis::rdb::{RdbMetadata, validate_rdb};
+use hive_redis::rdb::{RdbChunk, RdbReader, ReadError};
 use hive_status::Status;
 use secrecy::SecretString;
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
-use tokio::time::{interval, sleep};
+use tokio::time::{interval, sleep, timeout};
 
 use super::args::RestoreArgs;
 use super::error::{CommandError, EXIT_FAILED, EXIT_UNAVAILABLE, EXIT_USAGE};
 use super::node_api;
 use super::node_api::FetchedResponse;
-use super::terminal::{DEFAULT_WIDTH, ProgressReporter, print_line, wrap};
+use super::terminal::{DEFAULT_WIDTH, ProgressReporter, print_error, print_line, wrap};
 
 /// How long a node may take to accept the connection and the request.
 const RESTORE_CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// The size of one read from the file, and the number of reads ahead of the network.
-const UPLOAD_CHUNK_BYTES: usize = 64 << 10;
+/// The number of reads from the file ahead of the network.
 const READ_AHEAD_CHUNKS: usize = 4;
+/// After a failure, standard input is read for at most this long, because it may never end. It has
+/// stalled if fewer than [`DISCARD_BYTES`] arrive within [`DISCARD_STALL_TIMEOUT`].
+const DISCARD_TIMEOUT: Duration = Duration::from_secs(15);
+const DISCARD_STALL_TIMEOUT: Duration = Duration::from_secs(2);
+const DISCARD_BYTES: u64 = 256 << 10;
 /// How often the progress is shown.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 /// How many nodes a request is sent to at most. The first node redirects it to the replica that
@@ -41,20 +48,61 @@ const LIVENESS_INTERVAL: Duration = Duration::from_secs(2);
 const SLOW_SYNC_RATE: u64 = 12 << 20;
 
 pub(super) async fn run(args: RestoreArgs) -> Result<(), CommandError> {
-    let secret = node_api::load_secret(&args.change.hive)?;
     let from_stdin = args.file == Path::new("-");
-    if from_stdin && io::stdin().is_terminal() {
+    let input = match from_stdin {
+        true => io::stdin().as_fd().try_clone_to_owned().map(File::from),
+        false => File::open(&args.file),
+    };
+    let input = Arc::new(input.map_err(|error| nothing_restored(&args, error))?);
+    if input.is_terminal() {
         let reason = "name a file, or redirect standard input from one";
         return Err((EXIT_USAGE, reason.to_owned()));
     }
-    if !from_stdin {
-        let checked = File::open(&args.file).and_then(validate_rdb);
-        let describe_error =
-            |error| format!("nothing was restored: {}: {error}", args.file.display());
-        checked.map_err(|error| (EXIT_FAILED, describe_error(error)))?;
+    let is_file = input.metadata().is_ok_and(|it| it.is_file() || it.is_dir());
+    match restore(&args, &input, is_file).await {
+        Err((code, reason)) if from_stdin && !is_file => {
+            reason.lines().for_each(print_error);
+            let _ = timeout(DISCARD_TIMEOUT, discard_rest(input)).await;
+            Err((code, String::new()))
+        }
+        result => result,
+    }
+}
+
+fn nothing_restored(args: &RestoreArgs, error: impl Display) -> CommandError {
+    let name = args.file.to_string_lossy();
+    let name = if name == "-" { "standard input" } else { &name };
+    (EXIT_FAILED, format!("nothing was restored: {name}: {error}"))
+}
+
+/// Reads until the input ends or stalls. If a command leaves its input unread, `kubectl exec -i`
+/// can hang, and `docker exec -i` reports an error of its own.
+async fn discard_rest(input: Arc<File>) {
+    loop {
+        let input = Arc::clone(&input);
+        let read =
+            spawn_blocking(move || io::copy(&mut input.take(DISCARD_BYTES), &mut io::sink()));
+        if !matches!(timeout(DISCARD_STALL_TIMEOUT, read).await, Ok(Ok(Ok(DISCARD_BYTES)))) {
+            return;
+        }
+    }
+}
+
+/// Checks a whole file, and returns to where it began. A pipe can be read only once, so it is
+/// checked on its way to the node.
+fn verify(mut file: Arc<File>, force: bool) -> Result<(), ReadError> {
+    let start = file.stream_position()?;
+    RdbReader::open(Arc::clone(&file), force)?.verify()?;
+    Ok(file.seek(SeekFrom::Start(start)).map(drop)?)
+}
+
+async fn restore(args: &RestoreArgs, input: &Arc<File>, is_file: bool) -> Result<(), CommandError> {
+    let secret = node_api::load_secret(&args.change.hive)?;
+    if is_file {
+        verify(Arc::clone(input), args.force).map_err(|error| nothing_restored(args, error))?;
     }
     let mut progress = ProgressReporter::new();
-    let result = send_restore(&args, secret.as_ref(), &mut progress).await;
+    let result = send_restore(args, input, secret.as_ref(), &mut progress).await;
     progress.clear();
     wrap(&result?, DEFAULT_WIDTH).iter().for_each(|line| print_line(line));
     print_line("next: `redis-hive status` shows when all nodes have the data");
@@ -64,6 +112,7 @@ pub(super) async fn run(args: RestoreArgs) -> Result<(), CommandError> {
 /// Sends the file to the node that can load it, and returns the result as a sentence.
 async fn send_restore(
     args: &RestoreArgs,
+    input: &Arc<File>,
     secret: Option<&SecretString>,
     progress: &mut ProgressReporter,
 ) -> Result<String, CommandError> {
@@ -72,6 +121,7 @@ async fn send_restore(
         ("hive", Some(&*args.hive)),
         ("file", Some(&*name)),
         ("discard", args.discard.then_some("yes")),
+        ("force", args.force.then_some("yes")),
     ];
     let path = node_api::request_path(RESTORE_PATH, &params, &args.change);
     let mut addr = node_api::normalize_addr(&args.change.hive.http);
@@ -88,7 +138,7 @@ async fn send_restore(
             // Send the file only after `100 Continue`, which means that this node will not
             // redirect: standard input could not be read a second time.
             Some(FetchedResponse { code: 100, .. }) => {
-                let uploaded = upload(&args.file, &addr, request, body, progress);
+                let uploaded = upload(args, Arc::clone(input), &addr, (request, body), progress);
                 return while_node_answers(&addr, uploaded).await.map_err(|error| match error {
                     (EXIT_UNAVAILABLE, reason) => {
                         let advice = "`redis-hive explain` at another node shows whether the file was restored";
@@ -159,51 +209,43 @@ async fn read_response(
 }
 
 /// Sends the file and returns the result. Stops sending if the node responds early, as it does for
-/// an invalid file.
+/// a file that its Redis cannot load.
 async fn upload(
-    file: &Path,
+    args: &RestoreArgs,
+    input: Arc<File>,
     addr: &str,
-    mut request: Upload,
-    body: mpsc::Sender<Bytes>,
+    (mut request, body): (Upload, mpsc::Sender<Bytes>),
     progress: &mut ProgressReporter,
 ) -> Result<String, CommandError> {
-    let (sender, mut chunks) = mpsc::channel::<Vec<u8>>(READ_AHEAD_CHUNKS);
-    let path = file.to_owned();
-    let read_result = spawn_blocking(move || read_file_chunks(&path, &sender));
-    let mut sent_bytes = 0;
-    let mut status = node_api::fetch_status(addr).await;
-    let send_chunks = async {
+    let status = node_api::fetch_status(addr).await;
+    let send_file = async {
+        let force = args.force;
+        let reader = spawn_blocking(move || RdbReader::open(input, force));
+        let reader = reader.await.map_err(io::Error::other)??;
+        let notice = status.and_then(|it| write_wait_notice(&it, reader.metadata.used_memory));
+        progress.clear();
+        notice.iter().for_each(|notice| print_line(notice));
+        let (sender, mut chunks) = mpsc::channel(READ_AHEAD_CHUNKS);
+        let reading = spawn_blocking(move || reader.send_to(&sender));
+        let mut sent_bytes = 0;
         while let Some(chunk) = chunks.recv().await {
-            if let Some(status) = status.take() {
-                let memory = RdbMetadata::parse(&chunk).ok().and_then(|file| file.used_memory);
-                progress.clear();
-                write_wait_notice(&status, memory).iter().for_each(|notice| print_line(notice));
-            }
-            sent_bytes += chunk.len() as u64;
-            if body.send(chunk.into()).await.is_err() {
-                break;
+            // An empty chunk ends the body. Without it, the node discards what it has received.
+            let bytes = if let RdbChunk::Bytes(bytes) = chunk { bytes } else { Vec::new() };
+            sent_bytes += bytes.len() as u64;
+            if body.send(bytes.into()).await.is_err() {
+                return Ok(());
             }
             progress.show_bytes("sent", sent_bytes);
         }
+        reading.await.map_err(io::Error::other)?
     };
     let early_reply = tokio::select! {
         reply = request.next_response() => Some(reply),
-        () = send_chunks => None,
+        sent = send_file => sent.map(|()| None).map_err(|error| nothing_restored(args, error))?,
     };
-    drop(chunks);
     let reply = match early_reply {
         Some(reply) => reply.map_err(|error| (EXIT_FAILED, error.to_string()))?,
-        None => {
-            // After an error in reading the file, return without sending the empty chunk that ends
-            // the body. The node then discards the partial file.
-            let read_result =
-                read_result.await.map_err(io::Error::other).and_then(|read_result| read_result);
-            read_result.map_err(|error| (EXIT_FAILED, format!("{}: {error}", file.display())))?;
-            // An empty chunk ends the body. A separate task sends it, because sending blocks
-            // forever if the node has stopped reading.
-            tokio::spawn(async move { body.send(Bytes::new()).await });
-            read_response(addr, &mut request, progress, "the hive loads the file").await?
-        }
+        None => read_response(addr, &mut request, progress, "the hive loads the file").await?,
     };
     match reply {
         Some(response) => node_api::parse_outcome(addr, &response, RESTORE_UNSUPPORTED),
@@ -212,21 +254,6 @@ async fn upload(
                 "{addr} ended before it reported a result: ask another node with `redis-hive status`"
             );
             Err((EXIT_FAILED, reason))
-        }
-    }
-}
-
-fn read_file_chunks(path: &Path, sender: &mpsc::Sender<Vec<u8>>) -> io::Result<()> {
-    let mut file: Box<dyn Read> = match path == Path::new("-") {
-        true => Box::new(io::stdin()),
-        false => Box::new(File::open(path)?),
-    };
-    loop {
-        let mut chunk = vec![0; UPLOAD_CHUNK_BYTES];
-        let count = file.read(&mut chunk)?;
-        chunk.truncate(count);
-        if count == 0 || sender.blocking_send(chunk).is_err() {
-            return Ok(());
         }
     }
 }

@@ -213,7 +213,8 @@ pub struct Flags {
     pub rescue_dir: Option<String>,
 
     /// Maximum size of all files in --rescue-dir together, such as 512MB or 2GiB: the oldest files
-    /// are deleted when a new one is complete, and a copy that is larger is not saved
+    /// are deleted when a new one is complete, and a copy that is larger is not saved. The default
+    /// grows to four times the largest copy
     #[arg(long, env = "HIVE_RESCUE_MAX_BYTES", value_name = "SIZE", default_value = "1GiB")]
     pub rescue_max_bytes: String,
 
@@ -231,7 +232,7 @@ pub struct Flags {
     pub backup_keep: String,
 
     /// Directory with backups. If all nodes are empty, the hive loads the newest backup that any node
-    /// has there
+    /// has there, or else another RDB file
     #[arg(long, env = "HIVE_RESTORE_FROM", value_name = "DIR")]
     pub restore_from: Option<String>,
 

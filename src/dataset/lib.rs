@@ -142,7 +142,9 @@ impl DatasetServices {
             let mut directory = RestoreDirectory {
                 node: node.clone(),
                 // This store is only read, so the node's name and the retention do not matter.
-                store: BackupStore::new(dir, hive_name, "", 1),
+                store: BackupStore::new(dir.clone(), hive_name, "", 1),
+                source: dir,
+                found: Default::default(),
                 http_port: config.http_port,
                 status: services.initial_restore.clone(),
                 problem: services.restore_problem.clone(),

@@ -67,6 +67,8 @@ pub struct RedisInfo {
     pub buffer_bytes: u64,
     /// One more than the number of the last database with keys.
     pub databases: u32,
+    /// A Valkey has hash fields that expire, which only its own format can hold.
+    pub has_expiring_fields: bool,
     /// `None` if the reply lacks `connected_clients` or `maxclients`.
     pub clients: Option<ClientsInfo>,
     /// `None` if the reply lacks the section `stats`.
@@ -221,6 +223,7 @@ impl RedisInfo {
             memory,
             buffer_bytes: fields.bytes("mem_clients_normal") + fields.bytes("mem_clients_slaves"),
             databases: fields.databases(),
+            has_expiring_fields: fields.has_expiring_fields(),
             clients: fields.clients(),
             syncs: fields.syncs(),
             unexpected_errors: fields.number("unexpected_error_replies"),
@@ -436,6 +439,12 @@ impl<'a> InfoFields<'a> {
         let number = |field: &str| field.strip_prefix("db")?.parse::<u32>().ok();
         let last = self.pairs().filter_map(|(field, _)| number(field)).max();
         last.map_or(0, |last| last.saturating_add(1))
+    }
+
+    fn has_expiring_fields(&self) -> bool {
+        let databases = self.pairs().filter(|(field, _)| is_numbered_field(field, "db"));
+        let mut counts = databases.flat_map(|(_, counts)| counts.split(','));
+        counts.any(|it| it.strip_prefix("keys_with_volatile_items=").is_some_and(|n| n != "0"))
     }
 }
 

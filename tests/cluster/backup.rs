@@ -157,6 +157,23 @@ fn the_command_saves_exactly_the_data_from_a_replica() {
     assert_eq!(to_stdout.code, Some(0), "{to_stdout:?}");
     assert!(["REDIS", "VALKEY"].iter().any(|magic| to_stdout.text.starts_with(magic)));
 
+    // A link stays, even if its target is missing, and a pipe stays too.
+    let (link, pipe) = (hive.dir().join("latest.rdb"), hive.dir().join("pipe"));
+    std::os::unix::fs::symlink("target.rdb", &link).expect("a link");
+    rustix::fs::mkfifoat(rustix::fs::CWD, &pipe, rustix::fs::Mode::RWXU).expect("a pipe");
+    let reader = std::thread::spawn({
+        let pipe = pipe.clone();
+        move || std::fs::read(pipe).expect("the pipe is readable")
+    });
+    for path in [&link, &pipe] {
+        assert_succeeds(cli_command(&hive, 1, &["backup", &path.to_string_lossy()]));
+        assert!(!path.symlink_metadata().expect("it exists").is_file(), "{path:?} was replaced");
+    }
+    let length = |path: &Path| path.metadata().expect("the file exists").len();
+    let piped = reader.join().expect("no panic").len() as u64;
+    // Only numbers in the header differ.
+    assert!(piped.abs_diff(length(&link)) < 20 && piped.abs_diff(length(&file)) < 20);
+
     let mut unauthorized = cli_command(&hive, 1, &args);
     unauthorized.env("HIVE_SECRET", "another-secret-that-is-wrong");
     assert_refused(unauthorized, "secret");

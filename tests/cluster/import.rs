@@ -436,27 +436,6 @@ fn a_server_is_found_through_its_sentinel() {
     assert_cutover_succeeds(&mut hive, &[], &keys);
 }
 
-/// A server is imported if the hive's Redis can read its format, and otherwise refused.
-#[test]
-fn other_versions_are_imported_or_refused() {
-    for name in ["redis-6.2", "redis-8.8", "valkey-9.1"] {
-        let Some(program) = find_server(name) else { continue };
-        let Some(mut hive) = hive_with_rescue_dir(2) else { return };
-        let old = OldServer::start_program(&hive, &program, OLD_HOST, &[]);
-        let mut keys = old.fill(300);
-        let output = run_to_end(start_command(&hive, &old.url(), &[]));
-        if output.code == Some(0) {
-            keys.push(old.write("later"));
-            assert_cutover_succeeds(&mut hive, &[], &keys);
-        } else {
-            assert!(
-                output.unwrapped().contains("use the same version in the hive"),
-                "{name}: {output:?}"
-            );
-        }
-    }
-}
-
 /// The old server is the write endpoint of another hive, whose master moves and then dies.
 #[test]
 fn the_old_server_is_a_hive_that_changes_its_master() {

@@ -24,6 +24,7 @@ mod app_proxy;
 mod backup;
 mod bad_input;
 mod client_limits;
+mod copies;
 mod dev;
 mod dns;
 mod failover;

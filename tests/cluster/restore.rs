@@ -1,9 +1,12 @@
 //! `redis-hive restore` replaces the data of a running hive, on all nodes or on none. With
 //! `--restore-from`, an empty hive begins with the newest good backup of any node.
 
+use std::io::{self, Write as _};
 use std::process::{Command, Stdio};
 use std::{fs, thread};
 
+use flate2::Compression;
+use flate2::write::GzEncoder;
 use hive_status::problem::Code;
 use hive_test_support::dns::DnsFault;
 use hive_test_support::hive::Agreement;
@@ -21,7 +24,7 @@ use crate::helpers::hive::{Hive, LONG_TIMEOUT, QUORUM_FLAGS, all_but};
 use crate::helpers::old_server::OldServer;
 use crate::helpers::problems::{wait_for_first_problem, wait_for_problem, wait_for_status};
 use crate::helpers::servers::{
-    SILENT_LOAD_REASON, SLOW_KEY_COUNT, config_set, query, query_redis, slow_down_loading,
+    SILENT_LOAD_REASON, SLOW_KEY_COUNT, config_set, open, query, query_redis, slow_down_loading,
     speed_up_loading, wait_for_loading_redis,
 };
 
@@ -82,22 +85,116 @@ fn a_refused_restore_names_its_reason_and_changes_nothing() {
     ] {
         let bad_file = write_file(&hive, "bad.rdb", contents);
         assert_refused(restore_command(&hive, 1, &bad_file, &[]), reason);
-        // The command cannot check its standard input in advance, so the node has to notice.
+        // A pipe cannot be checked in advance.
         let mut piped = restore_command(&hive, 1, "-", &[]);
-        piped.stdin(fs::File::open(&bad_file).expect("the file exists"));
+        feed(&mut piped, contents.to_vec());
         assert_refused(piped, reason);
         hive.wait_until_stable();
     }
 
-    for host in [1, 2] {
-        config_set(&hive, hive.redis_addr(host), "maxmemory", "500000");
-        wait_for_status(&hive, host, "the limit is known", |status| {
-            status.redis.memory.is_some_and(|memory| memory.max == 500_000)
-        });
-    }
+    // The command returns although the pipe stays open, and takes all that is written to it.
+    let mut piped = cli_command(&hive, 1, &["restore", "-", "--hive", "another"]);
+    let (reader, mut writer) = io::pipe().expect("a pipe");
+    piped.stdin(reader);
+    let feeder = thread::spawn(move || writer.write_all(&vec![0; 1 << 20]).map(|()| writer));
+    assert_refused(piped, "not 'another'");
+    feeder.join().expect("no panic").expect("the command has read its input");
+
+    set_maxmemory(&hive, 500_000);
     assert_refused(restore_command(&hive, 1, &file, &[]), "maxmemory");
     hive.assert_stable_as(before);
     assert_all_have_keys(&mut hive, 1, &keys);
+}
+
+/// Gives a command these bytes through a pipe.
+fn feed(command: &mut Command, bytes: Vec<u8>) {
+    let (reader, mut writer) = io::pipe().expect("a pipe");
+    command.stdin(reader);
+    thread::spawn(move || writer.write_all(&bytes));
+}
+
+fn set_maxmemory(hive: &Hive, bytes: u64) {
+    for host in [1, 2] {
+        config_set(hive, hive.redis_addr(host), "maxmemory", &bytes.to_string());
+        wait_for_status(hive, host, "the limit is known", |status| {
+            status.redis.memory.is_some_and(|memory| memory.max == bytes)
+        });
+    }
+}
+
+fn gzip(bytes: &[u8]) -> Vec<u8> {
+    let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
+    encoder.write_all(bytes).and_then(|()| encoder.finish()).expect("memory is enough")
+}
+
+/// An RDB file of Redis 2.4, which has no checksum, with the key `ancient`.
+const RDB_VERSION_2: &[u8] = b"REDIS0002\xfe\x00\x00\x07ancient\x011\xff";
+
+#[test]
+fn files_are_restored_as_people_have_them() {
+    let Some(mut hive) = hive_with_rescue_dir(2) else { return };
+    let old = OldServer::start(&hive, &["--appendonly", "yes"]);
+    let keys = old.fill(300);
+    old.query::<()>("SAVE").expect("the server saves");
+    // `redis-cli --rdb -` leaves the mark that ends the transfer.
+    let marked = [fs::read(old.dump_file()).expect("a file"), vec![b'7'; 40]].concat();
+    let mut piped = restore_command(&hive, 1, "/dev/stdin", &[]);
+    feed(&mut piped, gzip(&marked));
+    assert_succeeds(piped);
+    hive.wait_until_stable_for(LONG_TIMEOUT);
+    assert_all_have_keys(&mut hive, 1, &keys);
+
+    old.query::<()>("BGREWRITEAOF").expect("the server rewrites its file");
+    wait::until("the file is rewritten", || {
+        old.info_field("aof_rewrite_in_progress").as_deref() == Some("0")
+    });
+    old.write("later");
+    // Redis 6.2 has one file, and later versions have a directory.
+    let dir = old.dump_file().with_file_name("appendonlydir");
+    let files =
+        if dir.exists() { sorted_files(&dir) } else { vec![dir.with_file_name("appendonly.aof")] };
+    for file in files.iter().filter(|file| file.metadata().is_ok_and(|it| it.len() > 0)) {
+        assert_refused(restore_command(&hive, 1, &file.to_string_lossy(), &[]), "append-only file");
+    }
+
+    let ancient = write_file(&hive, "ancient.rdb", RDB_VERSION_2);
+    assert_succeeds(restore_command(&hive, 1, &ancient, &[]));
+    hive.wait_until_stable_for(LONG_TIMEOUT);
+    assert_all_have_keys(&mut hive, 1, &["ancient".to_owned()]);
+}
+
+#[test]
+fn data_that_fits_is_restored_whatever_memory_its_server_reported() {
+    let Some(mut hive) = hive_with_rescue_dir(2) else { return };
+    set_maxmemory(&hive, 8 << 20);
+    let mut client = open(&hive, hive.write_addr(1));
+    let fill = |n: &u32| query::<()>(&mut client, &format!("SETRANGE full:{n} 30000 x")).is_ok();
+    let full: Vec<String> = (0..1_000).take_while(fill).map(|n| format!("full:{n}")).collect();
+    assert!(full.len() < 1_000, "the hive is not full");
+    assert_all_have_keys(&mut hive, 1, &full);
+    assert_succeeds(restore_command(&hive, 1, &take_backup(&hive), &[]));
+    hive.wait_until_stable_for(LONG_TIMEOUT);
+
+    // The memory of this server is mostly a reply that a client does not read.
+    let old = OldServer::start(&hive, &[]);
+    let keys = old.fill(300);
+    let dump = old.dump_file().display().to_string();
+    old.query::<()>("SETRANGE large 30000000 x").expect("the server accepts writes");
+    old.query::<()>("SAVE").expect("the server saves");
+    let too_large = write_file(&hive, "large.rdb", fs::read(&dump).expect("a file"));
+    let mut slow_client = old.connect();
+    let commands = redis::pipe().get("large").del("large").get_packed_pipeline();
+    slow_client.send_packed_command(&commands).expect("the server listens");
+    wait::until("the key is deleted", || old.query::<u8>("EXISTS large").is_ok_and(|it| it == 0));
+    old.query::<()>("SAVE").expect("the server saves");
+    assert_succeeds(restore_command(&hive, 1, &dump, &[]));
+    hive.wait_until_stable_for(LONG_TIMEOUT);
+    assert_all_have_keys(&mut hive, 1, &keys);
+
+    assert_refused(restore_command(&hive, 1, &too_large, &[]), "restore --force");
+    assert!(
+        assert_succeeds(restore_command(&hive, 1, &too_large, &["--force"])).contains("301 keys")
+    );
 }
 
 /// A restore whose file a replica is loading, until the test calls [`speed_up_loading`].
@@ -280,6 +377,20 @@ fn an_empty_hive_begins_with_the_newest_good_backup_of_any_node() {
     (1..=3).for_each(|host| hive.restart(host, NodePart::Redis));
     hive.wait_until_stable_for(LONG_TIMEOUT);
     assert_all_have_keys(&mut hive, 1, &keys);
+}
+
+#[test]
+fn an_empty_hive_begins_with_a_file_of_another_name_or_waits_and_names_it() {
+    let Some(mut hive) = Hive::with_nodes(0) else { return };
+    create_dir(&hive, "from-1");
+    write_file(&hive, "from-1/dump.rdb.gz", gzip(RDB_VERSION_2));
+    let second = write_file(&hive, "from-1/other.rdb", RDB_VERSION_2);
+    start_restoring_node(&mut hive, 1, &[]);
+    wait_for_problem(&hive, 1, Code::BackupAwaited, "dump.rdb.gz, other.rdb");
+    assert_eq!(hive.agreement(&[1]), None, "the hive has begun");
+    fs::remove_file(second).expect("the file exists");
+    hive.wait_until_stable_for(LONG_TIMEOUT);
+    assert_all_have_keys(&mut hive, 1, &["ancient".to_owned()]);
 }
 
 /// Withholds DNS until all nodes that `start` starts are running. Otherwise the first node might

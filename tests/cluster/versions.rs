@@ -4,14 +4,23 @@
 //! `HIVE_RELEASED_BIN` names the released program; the default is the one that `tests/released`
 //! builds. `HIVE_VERSIONS_ROUNDS` is the number of upgrades, each with a downgrade (default 1).
 
+use std::fs;
+use std::path::{Path, PathBuf};
+
 use hive_test_support::keys::{assert_all_have_keys, write_keys};
 use hive_test_support::process::exe;
+use hive_test_support::wait;
 use hive_test_support::writer::WriterGroup;
 use redis_hive::cli::dev::nodes::NodePart;
 
 use crate::helpers::checks::assert_failover_works;
-use crate::helpers::hive::Hive;
+use crate::helpers::commands::{
+    assert_succeeds, create_dir, rescue_dir, restore_command, sorted_files, start_with_rescue_dir,
+    take_backup,
+};
+use crate::helpers::hive::{Hive, LONG_TIMEOUT};
 use crate::helpers::releases::released_exe;
+use crate::helpers::servers::query_redis;
 use crate::helpers::switchover::switch_over_to;
 
 #[test]
@@ -34,6 +43,58 @@ fn the_released_version_and_this_one_form_one_hive() {
         keys.extend(assert_failover_works(&mut hive, &format!("replaced:{}", hosts[0])));
     }
     assert_all_have_keys(&mut hive, hosts[0], &keys);
+}
+
+/// The name `a_b` gives backups other file names now than in the release.
+#[test]
+#[ignore = "needs 215ae6a2 in HIVE_RELEASED_BIN: a part of `tests/run matrix`"]
+fn what_the_released_version_has_stored_is_used() {
+    let Some(released) = released_exe() else { return };
+    let Some(mut hive) = Hive::with_options(0, |options| options.exe = released) else { return };
+    let dir = create_dir(&hive, "backups");
+    let dir_flag = format!("--backup-dir={}", dir.display());
+    let flags = ["--name=a_b", &dir_flag, "--backup-every=10s", "--backup-keep=1"];
+    start_with_rescue_dir(&mut hive, 2, &flags);
+    hive.wait_until_stable();
+    let keys = write_keys(&hive, 1, "kept", 100, 1);
+    let file = take_backup(&hive);
+    let rescued_keys = write_keys(&hive, 1, "rescued", 100, 1);
+    assert_succeeds(restore_command(&hive, 1, &file, &[]));
+    let before = hive.wait_until_stable_for(LONG_TIMEOUT);
+    let rescued = sorted_files(&rescue_dir(&hive)).pop().expect("a rescued copy");
+    // The first backup may be older than the last key.
+    let first = wait_for_backup_other_than(&dir, Path::new(""));
+    let backup = wait_for_backup_other_than(&dir, &first);
+    let mut empty_hive = hive.second_hive();
+    let from = create_dir(&empty_hive, "from");
+    fs::copy(&backup, from.join(backup.file_name().expect("a name"))).expect("a copy");
+
+    // Only the text in each Redis shows a new sidecar the epoch, and the number of restores.
+    (1..=2).for_each(|host| hive.kill(host, NodePart::Sidecar));
+    hive.set_sidecar_exe(exe());
+    (1..=2).for_each(|host| hive.restart(host, NodePart::Sidecar));
+    let after = hive.wait_until_stable_for(LONG_TIMEOUT);
+    assert!(after.master == before.master && after.epoch > before.epoch, "{before:?} {after:?}");
+
+    wait::within("the backups of the release are pruned", LONG_TIMEOUT, || {
+        let names = sorted_files(&dir).into_iter().map(|file| file.display().to_string());
+        let names: Vec<String> = names.filter(|name| name.ends_with(".rdb")).collect();
+        matches!(&names[..], [only] if !only.contains("backup_a-b_"))
+    });
+    query_redis::<()>(&hive, after.master, "FLUSHALL");
+    assert_succeeds(restore_command(&hive, 1, &rescued.to_string_lossy(), &[]));
+    hive.wait_until_stable_for(LONG_TIMEOUT);
+    assert_all_have_keys(&mut hive, 1, &rescued_keys);
+
+    empty_hive.start_nodes(1, &["--name=a_b", "--restore-from", &from.to_string_lossy()]);
+    assert_all_have_keys(&mut empty_hive, 1, &keys);
+}
+
+fn wait_for_backup_other_than(dir: &Path, old: &Path) -> PathBuf {
+    wait::within("a backup is written", LONG_TIMEOUT, || {
+        let is_new = |file: &PathBuf| file != old && file.extension().is_some_and(|it| it == "rdb");
+        sorted_files(dir).into_iter().find(is_new)
+    })
 }
 
 /// Replaces each old node by an empty new one, while clients write. The first new node runs

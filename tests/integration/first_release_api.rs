@@ -37,7 +37,7 @@ fn the_moved_fields_are_read_under_their_first_names() {
     let tls: Option<RedisTls> = config.redis_tls;
     assert_eq!(tls.map(|RedisTls { ca, pair, server_name }| (ca, pair, server_name)), None);
     assert_eq!(config.peer_port.to_string(), defaults::PEER_PORT);
-    assert_eq!(parse_duration(defaults::PEER_TIMEOUT).ok(), Some(config.timing.peer_timeout));
+    assert_eq!(parse_duration(defaults::PEER_TIMEOUT), Some(config.timing.peer_timeout));
 }
 
 #[test]

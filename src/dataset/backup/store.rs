@@ -111,7 +111,8 @@ impl BackupStore {
         let names = fs::read_dir(&self.dir)?.flatten().map(|entry| entry.file_name());
         let names: Vec<_> = names.filter_map(|name| name.into_string().ok()).collect();
         let others = names.iter().filter(|name| !name.starts_with(&self.prefix));
-        Ok(others.filter_map(|name| Some(parse_backup_name(name)?.0.to_owned())).collect())
+        let others = others.filter_map(|name| parse_backup_name(name.trim_end_matches(".gz")));
+        Ok(others.map(|(hive, _)| hive.to_owned()).collect())
     }
 
     /// Deletes abandoned unfinished files, and tests whether a backup can be written.

@@ -386,9 +386,10 @@ pub(crate) fn check_compatible(
     if rdb::can_load_from(local_info, old) {
         return Ok(());
     }
+    let detail = if old.has_expiring_fields { " with hash fields that expire" } else { "" };
     Err(format!(
-        "it is {}, whose data the {} of this node cannot read: use the same version in the hive, \
-         or a newer one",
+        "it is {}{detail}, whose data the {} of this node cannot read: use the same version in the \
+         hive, or a newer one",
         rdb::server_label(old),
         rdb::server_label(local_info)
     ))

@@ -8,11 +8,10 @@ use std::time::Duration;
 
 use hive_election::{HexId, ReplId, Version};
 use hive_operations::import::RelayProgress;
-use hive_redis::client::{
-    Connector, RedisStream, StreamingConnection, StreamingError, protocol_error,
-};
+use hive_redis::client::{Connector, StreamingError};
+use hive_redis::rdb::{AcceptedSync, SyncTarget, request_sync};
 use hive_redis::{MIN_RESYNC_BACKOFF, RedisInfo};
-use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader, copy, split};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, copy, split};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -55,7 +54,7 @@ pub(super) struct ImportRelay {
     /// The version of the local server, if that is Valkey.
     valkey_version: Option<Version>,
     fake_master: FakeMaster,
-    first_stream: Option<ReplicationStream>,
+    first_stream: Option<AcceptedSync>,
     progress: watch::Sender<RelayProgress>,
     attempts: LoadAttempts,
     /// How many full syncs in a row the old server has broken off.
@@ -149,7 +148,7 @@ impl ImportRelay {
                     None => continue,
                 },
             };
-            let is_full_sync = stream.is_full_sync();
+            let is_full_sync = stream.full_sync_offset.is_some();
             self.progress.send_modify(|progress| {
                 progress.full_syncs += u32::from(is_full_sync);
                 (progress.replid, progress.stream_error, progress.load_error) =
@@ -185,7 +184,7 @@ impl ImportRelay {
 
     /// Repeats the `PSYNC` of the local Redis at the old server until it succeeds. `None`: the
     /// local Redis has disconnected.
-    async fn reconnect(&mut self, request: &mut PsyncRequest) -> Option<ReplicationStream> {
+    async fn reconnect(&mut self, request: &mut PsyncRequest) -> Option<AcceptedSync> {
         let disconnect = self.disconnect.clone();
         loop {
             match disconnect.run_until_cancelled(self.request_stream(&request.psync)).await {
@@ -202,7 +201,7 @@ impl ImportRelay {
         }
     }
 
-    async fn request_stream(&mut self, psync: &[String]) -> Result<ReplicationStream, String> {
+    async fn request_stream(&mut self, psync: &[String]) -> Result<AcceptedSync, String> {
         let [_, id, offset] = psync else { return Err("Redis names no offset".to_owned()) };
         let connector = self.locator.resolve().await?;
         if self.progress.borrow().loaded_syncs == 0 {
@@ -220,7 +219,7 @@ impl ImportRelay {
             self.check_replaceable(&old, &local)?;
         }
         let stream = open_replication_stream(&connector, self.valkey_version, id, offset).await?;
-        if stream.is_full_sync() {
+        if stream.full_sync_offset.is_some() {
             if old.replication.replid != stream.replid {
                 return Err("the old server is changing its role".to_owned());
             }
@@ -254,53 +253,15 @@ fn record_psync(progress: &mut RelayProgress, id: Option<ReplId>) {
     }
 }
 
-/// A connection on which the old server has accepted `PSYNC`.
-struct ReplicationStream {
-    stream: BufReader<RedisStream>,
-    /// The reply to `PSYNC`: `+FULLRESYNC ...` or `+CONTINUE ...`.
-    first_line: String,
-    replid: ReplId,
-}
-
-impl ReplicationStream {
-    fn is_full_sync(&self) -> bool {
-        self.first_line.starts_with("+FULLRESYNC")
-    }
-}
-
-/// Sends `PSYNC id offset`. No listening port is announced, so that nothing, such as a Sentinel,
-/// discovers the local Redis as a replica and connects to it.
+/// Sends `PSYNC replid offset` to the old server.
 async fn open_replication_stream(
     connector: &Connector,
     valkey_version: Option<Version>,
-    id: &str,
+    replid: &str,
     offset: &str,
-) -> Result<ReplicationStream, String> {
-    let stream = async {
-        let mut connection = StreamingConnection::open(connector, STREAM_IDLE_TIMEOUT).await?;
-        connection.query(&["REPLCONF", "capa", "eof", "capa", "psync2"]).await?;
-        // Valkey gives a replica without a version an old format, which cannot hold all of its
-        // data. Redis refuses the option.
-        if let Some(version) = valkey_version {
-            match connection.query(&["REPLCONF", "version", &version.to_string()]).await {
-                Ok(_) | Err(StreamingError::Refused(_)) => {}
-                Err(error) => return Err(error),
-            }
-        }
-        let first_line = connection.query(&["PSYNC", id, offset]).await?;
-        let mut fields = first_line.split(' ');
-        let replid = match (fields.next(), fields.next()) {
-            (Some("+FULLRESYNC"), Some(replid)) => HexId::parse(replid),
-            (Some("+CONTINUE"), replid) => HexId::parse(replid.unwrap_or(id)),
-            _ => None,
-        };
-        Ok(ReplicationStream {
-            replid: replid.ok_or_else(protocol_error)?,
-            first_line,
-            stream: connection.into_stream(),
-        })
-    };
-    stream.await.map_err(|error| {
+) -> Result<AcceptedSync, String> {
+    let target = SyncTarget::Replica { valkey_version, replid, offset };
+    request_sync(connector, STREAM_IDLE_TIMEOUT, target).await.map_err(|error| {
         let endpoint = &connector.endpoint;
         match error {
             StreamingError::Busy => format!("{endpoint}: it is busy"),
@@ -314,14 +275,14 @@ async fn open_replication_stream(
 /// Redis.
 async fn relay_stream(
     redis: TcpStream,
-    stream: ReplicationStream,
+    stream: AcceptedSync,
     progress: &watch::Sender<RelayProgress>,
 ) -> bool {
     let (mut from_redis, mut to_redis) = split(redis);
-    let (mut from_old, mut to_old) = split(stream.stream);
+    let (mut from_old, mut to_old) = split(stream.connection.into_stream());
     let to_replica = async {
         let mut buffer = vec![0; RELAY_BUFFER_SIZE];
-        if to_redis.write_all(format!("{}\r\n", stream.first_line).as_bytes()).await.is_err() {
+        if to_redis.write_all(format!("{}\r\n", stream.reply).as_bytes()).await.is_err() {
             return true;
         }
         while let Ok(Ok(count @ 1..)) =

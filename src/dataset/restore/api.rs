@@ -52,12 +52,13 @@ impl RestoreEndpoint {
         let requester = admin::requester(query, context.remote);
         let (start_upload, mut start_rx) = oneshot::channel();
         let (reply, mut result) = oneshot::channel();
-        let discard = query_parameter(query, "discard").as_deref() == Some("yes");
+        let is_set = |name| query_parameter(query, name).as_deref() == Some("yes");
         let restore_request = RestoreRequest {
             hive: hive.into_owned(),
             file,
             requester,
-            discard,
+            discard: is_set("discard"),
+            force: is_set("force"),
             start_upload,
             reply,
         };

@@ -1,8 +1,7 @@
 //! The directory `--restore-from`, and what operators see of the search for the first backup.
 
-use std::collections::BTreeSet;
-use std::io;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use hive_election::{BackupOffer, FirstData, NodeId};
@@ -14,6 +13,7 @@ use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
+use super::first_files::{self, FirstFiles};
 use super::{FileSource, FileTransfer};
 use crate::backup::store::{BackupFile, BackupStore};
 use crate::local_node::LocalNode;
@@ -23,7 +23,11 @@ const PEER_STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) struct RestoreDirectory {
     pub node: LocalNode,
+    /// The value of the flag: a directory, or one file.
+    pub source: PathBuf,
     pub store: BackupStore,
+    /// The result of the last search.
+    pub found: FirstFiles,
     /// The HTTP port, which is the same on all nodes.
     pub http_port: u16,
     pub status: watch::Sender<Option<RestoreFromStatus>>,
@@ -34,22 +38,21 @@ impl BackupDirectory for RestoreDirectory {
     type File = FileTransfer<'static>;
 
     async fn list(&mut self) -> Result<(Vec<Backup>, Vec<String>), String> {
-        let store = self.store.clone();
-        let read = move || {
-            let files = store.list()?;
-            let other_hives = if files.is_empty() { store.other_hives()? } else { BTreeSet::new() };
-            let to_backup =
-                |BackupFile { name, started_at, bytes }| Backup { started_at, name, bytes };
-            Ok((files.into_iter().map(to_backup).collect(), other_hives.into_iter().collect()))
-        };
-        let read = spawn_blocking(read).await.map_err(|error| error.to_string())?;
-        read.map_err(|error: io::Error| format!("--restore-from cannot be read: {error}"))
+        let (source, store) = (self.source.clone(), self.store.clone());
+        let found = spawn_blocking(move || first_files::find(&source, &store)).await;
+        let found = found.map_err(|error| error.to_string())?;
+        self.found = found.map_err(|error| format!("--restore-from cannot be read: {error}"))?;
+        let backups = self.found.files.iter().map(|(file, _)| {
+            let BackupFile { name, started_at, bytes } = file.clone();
+            Backup { started_at, name, bytes }
+        });
+        Ok((backups.collect(), self.found.other_hives.iter().cloned().collect()))
     }
 
     fn file(&mut self, backup: &Backup) -> Self::File {
-        let Backup { started_at, name, bytes } = backup.clone();
-        let source = FileSource::Backup(self.store.clone(), BackupFile { name, started_at, bytes });
-        FileTransfer::new(&self.node, source)
+        let found = self.found.files.iter().find(|(file, _)| file.name == backup.name);
+        let path = found.map_or(Err("it is gone".to_owned()), |(_, path)| path.clone());
+        FileTransfer::new(&self.node, FileSource::Backup(path))
     }
 
     /// Before protocol 1.9, a node only has its offer in `/status`.

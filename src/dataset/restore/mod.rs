@@ -3,25 +3,28 @@
 
 pub mod api;
 pub(crate) mod empty_hive;
+mod first_files;
+
+use std::fs::File;
+use std::path::PathBuf;
 
 use hive_election::{AdminResult, HexId, RedisAddr, ReplId};
 use hive_operations::restore::{RdbFile, nothing_restored, restore};
 use hive_operations::{Refusal, find_replica};
-use hive_redis::rdb::{
-    self, ForwardRdbError, MAX_METADATA_BYTES, RdbChunk, RdbMetadata, RdbVersion, forward_validated,
-};
-use hive_redis::{LocalRedisStatus, MemoryInfo};
+use hive_redis::LocalRedisStatus;
+use hive_redis::rdb::{self, ChunkInput, RdbChunk, RdbReader, RdbVersion, ReadError};
 use hive_status::admin::{Requester, RoutedReply};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::spawn_blocking;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::backup::store::{BackupFile, BackupStore};
 use crate::fake_master::FakeMaster;
 use crate::local_node::LocalNode;
 
 /// How many chunks of the file may wait in each queue between the client and Redis.
 const UPLOAD_QUEUE_CHUNKS: usize = 4;
+/// The buffers of replication, which do not shrink with `maxmemory`.
+const SMALL_SERVER_BUFFER_BYTES: u64 = 4 << 20;
 
 /// A client's request to restore a file.
 #[derive(Debug)]
@@ -33,6 +36,8 @@ pub struct RestoreRequest {
     pub requester: Requester,
     /// The present data may be discarded without saving it.
     pub discard: bool,
+    /// The file is taken even if it seems too large, or is the base of an append-only file.
+    pub force: bool,
     /// Receives the channel for the file's content once the task is ready to read it.
     pub start_upload: oneshot::Sender<mpsc::Sender<RdbChunk>>,
     /// Receives the result. The channel is closed when the client no longer waits.
@@ -51,7 +56,7 @@ pub(crate) async fn run(
 }
 
 async fn handle_request(node: &LocalNode, name: &str, request: RestoreRequest) {
-    let RestoreRequest { hive, file, requester, discard, start_upload, reply } = request;
+    let RestoreRequest { hive, file, requester, discard, force, start_upload, reply } = request;
     let from = requester.to_string();
     let replica = if matches_hive_name(name, &hive) {
         find_replica(node).await
@@ -67,8 +72,8 @@ async fn handle_request(node: &LocalNode, name: &str, request: RestoreRequest) {
         }
         Ok(_) => {
             tracing::info!(event = "restore_began", file, from, "restoring a file");
-            let mut upload =
-                FileTransfer::new(node, FileSource::Upload(Some(start_upload), &reply));
+            let source = FileSource::Upload { start: Some(start_upload), reply: &reply, force };
+            let mut upload = FileTransfer::new(node, source);
             restore(node, &mut upload, discard).await.map(|replaced| {
                 node.record_change(
                     "restored",
@@ -89,9 +94,14 @@ async fn handle_request(node: &LocalNode, name: &str, request: RestoreRequest) {
 }
 
 enum FileSource<'a> {
-    /// The channels [`RestoreRequest::start_upload`] and [`RestoreRequest::reply`].
-    Upload(Option<oneshot::Sender<mpsc::Sender<RdbChunk>>>, &'a oneshot::Sender<RoutedReply>),
-    Backup(BackupStore, BackupFile),
+    /// The fields of a [`RestoreRequest`].
+    Upload {
+        start: Option<oneshot::Sender<mpsc::Sender<RdbChunk>>>,
+        reply: &'a oneshot::Sender<RoutedReply>,
+        force: bool,
+    },
+    /// A file of `--restore-from`, or why it must not be loaded.
+    Backup(Result<PathBuf, String>),
 }
 
 /// A file on its way to the local Redis. Dropping this value ends the transfer.
@@ -106,8 +116,7 @@ pub(crate) struct FileTransfer<'a> {
 struct OpenedFile {
     fake_master: FakeMaster,
     replid: ReplId,
-    head: FileHead,
-    rest: mpsc::Receiver<RdbChunk>,
+    reader: RdbReader,
 }
 
 impl<'a> FileTransfer<'a> {
@@ -121,40 +130,32 @@ impl RdbFile for FileTransfer<'_> {
     async fn open(&mut self) -> Result<(RedisAddr, ReplId), Refusal> {
         let failed = |reason: String| (AdminResult::Failed, reason);
         let fake_master = FakeMaster::listen(&self.node.redis.access).await.map_err(failed)?;
-        let (chunks, mut rest) = upload_channel();
-        let head = match &mut self.source {
-            FileSource::Upload(start, _) => {
-                // If the client has left, the channel is dropped, and no head arrives.
-                drop(start.take().map(|start| start.send(chunks)));
-                read_file_head(&mut rest).await.ok_or("the client has left".to_owned())
+        let server = self.node.redis_status.borrow().clone();
+        let opened = match &mut self.source {
+            FileSource::Upload { start, force, .. } => {
+                let ((sender, chunks), force) = (upload_channel(), *force);
+                // If the client has left, the channel is dropped, and reading fails.
+                drop(start.take().map(|start| start.send(sender)));
+                spawn_blocking(move || {
+                    let reader =
+                        RdbReader::open(ChunkInput::new(chunks), force).map_err(refusal)?;
+                    check_loadable(&server, reader, force, AdminResult::Ineligible)
+                })
             }
-            FileSource::Backup(_, backup) if backup.age().is_none() => Err(
-                "its time is in the future: correct the clock, or write the right time into the \
-                 name of the file"
-                    .to_owned(),
-            ),
-            FileSource::Backup(store, backup) => {
-                let (store, backup) = (store.clone(), backup.clone());
-                let sent = spawn_blocking(move || store.send(&backup, &chunks));
-                match read_file_head(&mut rest).await {
-                    Some(head) => Ok(head),
-                    None => Err(match sent.await {
-                        Ok(Err(error)) => format!("it cannot be read: {error}"),
-                        _ => "it cannot be read".to_owned(),
-                    }),
-                }
+            FileSource::Backup(path) => {
+                let path = path.clone().map_err(failed)?;
+                spawn_blocking(move || {
+                    let file = File::open(path).map_err(ReadError::Unreadable);
+                    let reader = file.and_then(|it| RdbReader::open(it, false)).map_err(refusal)?;
+                    // A backup that this Redis cannot load is not damaged, and must not be passed
+                    // over.
+                    check_loadable(&server, reader, false, AdminResult::Failed)
+                })
             }
         };
-        let head = head.map_err(failed)?;
-        let metadata = RdbMetadata::parse(&head.bytes);
-        let metadata = metadata.map_err(|error| (AdminResult::Ineligible, error.to_string()))?;
-        // A backup that this Redis cannot load is not damaged, and must not be passed over.
-        let is_backup = matches!(self.source, FileSource::Backup(..));
-        let result = if is_backup { AdminResult::Failed } else { AdminResult::Ineligible };
-        check_loadable(&self.node.redis_status.borrow(), &metadata, is_backup)
-            .map_err(|reason| (result, reason))?;
+        let reader = opened.await.map_err(|error| failed(error.to_string()))??;
         let (from, replid) = (fake_master.addr().map_err(failed)?, random_id());
-        self.opened = Some(OpenedFile { fake_master, replid, head, rest });
+        self.opened = Some(OpenedFile { fake_master, replid, reader });
         Ok((from, replid))
     }
 
@@ -169,98 +170,65 @@ impl RdbFile for FileTransfer<'_> {
     }
 
     fn is_cancelled(&self) -> bool {
-        matches!(self.source, FileSource::Upload(_, reply) if reply.is_closed())
+        matches!(self.source, FileSource::Upload { reply, .. } if reply.is_closed())
     }
+}
+
+fn refusal(error: ReadError) -> Refusal {
+    let is_invalid = matches!(error, ReadError::Invalid(_));
+    (if is_invalid { AdminResult::Ineligible } else { AdminResult::Failed }, error.to_string())
 }
 
 /// Validates the file while the local Redis receives it, and waits until Redis disconnects.
 async fn send_validated(file: OpenedFile) -> Result<(), Refusal> {
-    let OpenedFile { fake_master, replid, head, mut rest } = file;
-    let (chunks, unchecked) = upload_channel();
-    let (checked_tx, checked) = upload_channel();
-    let check = spawn_blocking(move || forward_validated(unchecked, &checked_tx));
-    let forward = async move {
-        let mut sent = chunks.send(RdbChunk::Bytes(head.bytes)).await.is_ok();
-        if head.is_whole_file {
-            sent = sent && chunks.send(RdbChunk::End).await.is_ok();
-        }
-        while sent && let Some(chunk) = rest.recv().await {
-            sent = chunks.send(chunk).await.is_ok();
-        }
-    };
-    let forward = AbortOnDropHandle::new(tokio::spawn(forward));
-    let Err(reason) = fake_master.send_rdb(replid, random_id(), checked).await else {
-        return Ok(());
-    };
-    drop(forward);
-    Err(match check.await {
-        Ok(Err(ForwardRdbError::Damaged(error))) => (AdminResult::Ineligible, error.to_string()),
-        // The file itself may be valid: the upload broke off, or Redis disconnected.
-        _ => (AdminResult::Failed, reason),
-    })
+    let OpenedFile { fake_master, replid, reader } = file;
+    let ((sender, chunks), (error_tx, mut read_error)) = (upload_channel(), oneshot::channel());
+    // The error is there before `sender` is dropped, which is what ends the transfer.
+    spawn_blocking(move || reader.send_to(&sender).map_err(|error| error_tx.send(error)).is_ok());
+    let sent = fake_master.send_rdb(replid, random_id(), chunks).await;
+    sent.map_err(|reason| read_error.try_recv().map_or((AdminResult::Failed, reason), refusal))
 }
 
-/// Checks that the local Redis can read the file's format and has enough `maxmemory`. With
-/// `is_last_resort`, the data may exceed `maxmemory` a little: the hive has no other data then, and
-/// a Redis that refuses some writes is better than an empty one.
-///
-/// # Errors
-///
-/// Why the file cannot be loaded, as a sentence that says what to do.
+/// Checks that the local Redis can read the file's format, and unless `force` is set, that it has
+/// enough `maxmemory`. Otherwise the refusal has this `result`. Blocks.
 fn check_loadable(
-    status: &LocalRedisStatus,
-    file: &RdbMetadata,
-    is_last_resort: bool,
-) -> Result<(), String> {
-    let server = status.version.unwrap_or_default();
-    if !rdb::can_read_file(server, status.valkey, file.version) {
-        let format = match file.version {
+    server: &LocalRedisStatus,
+    mut file: RdbReader,
+    force: bool,
+    result: AdminResult,
+) -> Result<RdbReader, Refusal> {
+    let version = server.version.unwrap_or_default();
+    let writer = file.metadata.server.clone().unwrap_or("the server that wrote it".to_owned());
+    if !rdb::can_read_file(version, server.valkey, file.metadata.version) {
+        let format = match file.metadata.version {
             RdbVersion::Redis(version) => format!("Redis format {version}"),
             RdbVersion::Valkey(version) => format!("Valkey format {version}"),
         };
-        return Err(format!(
-            "the file has {format}, which the Redis of this node ({server}) cannot read: \
-             use the version that wrote the file, or a newer one"
-        ));
+        let product = rdb::product_name(server.valkey);
+        let reason = format!(
+            "the file has {format}, which the {product} {version} of this node cannot read: use \
+             {writer} in the hive, or a newer version of it"
+        );
+        return Err((result, reason));
     }
-    match file.used_memory {
-        Some(memory) if exceeds_maxmemory(memory, &status.memory, is_last_resort) => Err(format!(
-            "the data of the file takes {} MiB of memory, and maxmemory of this node is {} MiB: \
-             raise it",
-            memory.div_ceil(1 << 20),
-            status.memory.max >> 20
-        )),
-        _ => Ok(()),
+    let max = server.memory.max;
+    if max > 0 && !force && file.may_exceed(max_reported_memory(max)).map_err(refusal)? {
+        let reason = format!(
+            "the data of the file took up to {} MiB of memory, and maxmemory of this node is {} \
+             MiB: raise it. If that memory was mostly buffers, `redis-hive restore --force` skips \
+             this check",
+            file.metadata.used_memory.unwrap_or(0).div_ceil(1 << 20),
+            max >> 20
+        );
+        return Err((result, reason));
     }
+    Ok(file)
 }
 
-/// Whether a file's data is too large for the `maxmemory` of this server. `memory` is the total
-/// memory use of the server that wrote the file. It includes buffers, so a full server reports a
-/// little more than its `maxmemory`. Therefore 10% more is allowed if this server evicts keys. A
-/// server that does not evict might refuse writes, so it gets the 10% only with `is_last_resort`.
-fn exceeds_maxmemory(memory: u64, server: &MemoryInfo, is_last_resort: bool) -> bool {
-    let MemoryInfo { max, evicts, .. } = *server;
-    let tolerance = if evicts || is_last_resort { max / 10 } else { 0 };
-    max > 0 && memory > max + tolerance
-}
-
-/// The beginning of an RDB file, which contains its metadata.
-struct FileHead {
-    bytes: Vec<u8>,
-    /// The file is so short that `bytes` is all of it.
-    is_whole_file: bool,
-}
-
-/// Reads enough of the file to parse its metadata; `None` if the file breaks off before that.
-async fn read_file_head(chunks: &mut mpsc::Receiver<RdbChunk>) -> Option<FileHead> {
-    let mut head = FileHead { bytes: Vec::new(), is_whole_file: false };
-    while head.bytes.len() < MAX_METADATA_BYTES && !head.is_whole_file {
-        match chunks.recv().await? {
-            RdbChunk::Bytes(bytes) => head.bytes.extend(bytes),
-            RdbChunk::End => head.is_whole_file = true,
-        }
-    }
-    Some(head)
+/// The memory that a full server with this `maxmemory` may report, because a hive must take its own
+/// backups. Its buffers come on top of the limit, and weigh more in a small server.
+fn max_reported_memory(maxmemory: u64) -> u64 {
+    maxmemory.saturating_add(maxmemory / 10 + SMALL_SERVER_BUFFER_BYTES.min(maxmemory / 2))
 }
 
 fn upload_channel() -> (mpsc::Sender<RdbChunk>, mpsc::Receiver<RdbChunk>) {
@@ -289,22 +257,6 @@ fn random_id() -> HexId {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn only_a_cache_takes_slightly_more_than_its_limit() {
-        let server = |max, evicts| MemoryInfo { max, evicts, ..MemoryInfo::default() };
-        let (cache, store) = (server(512 << 20, true), server(512 << 20, false));
-        assert!(
-            !exceeds_maxmemory(513 << 20, &cache, false)
-                && exceeds_maxmemory(600 << 20, &cache, false)
-        );
-        assert!(
-            !exceeds_maxmemory(512 << 20, &store, false)
-                && exceeds_maxmemory(513 << 20, &store, false)
-        );
-        assert!(!exceeds_maxmemory(513 << 20, &store, true), "all data is lost otherwise");
-        assert!(!exceeds_maxmemory(u64::MAX, &server(0, false), false), "no limit");
-    }
 
     #[test]
     fn a_hive_is_meant_by_its_name_as_people_see_it() {

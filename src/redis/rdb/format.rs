@@ -1,5 +1,5 @@
-//! The parts of the RDB format that a node needs: checking that a file is whole, reading its
-//! header, and knowing which server can load which version of the format.
+//! The parts of the RDB format that a node needs: checking that a file is whole, and knowing which
+//! server can load which version of the format.
 
 use std::io::{self, Read};
 
@@ -9,23 +9,28 @@ use crate::info::RedisInfo;
 
 /// The length of the magic bytes and the version: `REDIS0011`, or `VALKEY080` since Valkey 9.
 const HEADER_LEN: usize = 9;
-/// Files have a checksum since this version. Redis 6.2, the oldest that a hive uses, writes 9.
-const MIN_RDB_VERSION: u32 = 5;
+/// Files have a checksum since this version, which came with Redis 2.6.
+const FIRST_CHECKSUM_VERSION: u32 = 5;
 const CHECKSUM_LEN: usize = 8;
 /// The opcode that ends the data. Only the checksum follows it.
-const OPCODE_EOF: u8 = 0xff;
+pub(super) const OPCODE_EOF: u8 = 0xff;
+/// The length of the random mark that ends a transfer of unknown length. `redis-cli --rdb -` leaves
+/// it behind the file.
+pub(super) const EOF_MARK_LEN: usize = 40;
+/// The end of a file is searched in this many last bytes. They may include that mark, or a message
+/// of the program that copied the file.
+const TAIL_LEN: usize = 512;
 /// The size of one read from a file.
 const CHECK_CHUNK_SIZE: usize = 256 << 10;
-
-/// The opcode of an auxiliary field, which is a name and a value.
-const OPCODE_AUX: u8 = 0xfa;
-/// How many bytes are searched for auxiliary fields. A server writes them first, in far fewer
-/// bytes.
-pub const MAX_METADATA_BYTES: usize = 1 << 10;
 
 /// The newest RDB version that [`max_rdb_version`] knows. A newer Redis than those listed there may
 /// write a newer version.
 const NEWEST_RDB_VERSION: u32 = 14;
+
+/// The first Valkey with a format of its own, and the first that can still write the format of
+/// Redis for an older replica.
+const VALKEY_9_0: Version = Version { major: 9, minor: 0, patch: 0 };
+const VALKEY_9_1: Version = Version { major: 9, minor: 1, patch: 0 };
 
 const CRC64_POLYNOMIAL: u64 = 0x95ac_9329_ac4b_c9b5;
 
@@ -33,9 +38,6 @@ const CRC64_POLYNOMIAL: u64 = 0x95ac_9329_ac4b_c9b5;
 pub enum RdbError {
     #[error("it is not an RDB file")]
     NotRdb,
-    /// Files of this version have no checksum.
-    #[error("its RDB version {0} is too old")]
-    TooOld(u32),
     #[error("its end is missing")]
     Truncated,
     #[error("its checksum does not match its data")]
@@ -52,17 +54,16 @@ impl From<RdbError> for io::Error {
 #[derive(Debug, Default)]
 pub struct RdbValidator {
     header: Vec<u8>,
-    /// The last bytes, which may be the checksum.
+    /// The last bytes, in which the file ends.
     tail: Vec<u8>,
+    /// The checksum of all bytes before `tail`.
     crc: u64,
-    /// The last byte before `tail`.
-    last_byte: u8,
     length: u64,
 }
 
 impl RdbValidator {
-    /// Takes the next bytes, and returns the bytes that can be forwarded. The last eight are held
-    /// back, because they may be the checksum.
+    /// Takes the next bytes, and returns the bytes that can be forwarded. The last ones are held
+    /// back, because the file may end in them.
     ///
     /// # Errors
     ///
@@ -76,32 +77,43 @@ impl RdbValidator {
         }
         self.length += chunk.len() as u64;
         self.tail.extend_from_slice(chunk);
-        let rest = self.tail.split_off(self.tail.len().saturating_sub(CHECKSUM_LEN));
+        let rest = self.tail.split_off(self.tail.len().saturating_sub(TAIL_LEN));
         let validated = std::mem::replace(&mut self.tail, rest);
         self.crc = update_crc64(self.crc, &validated);
-        self.last_byte = validated.last().copied().unwrap_or(self.last_byte);
         Ok(validated)
     }
 
-    /// Checks the end, and returns the last bytes, which are the checksum. A server with
-    /// `rdbchecksum no` sends 0 instead: then it is filled in, so that later damage is noticed.
+    /// Finds the end, and returns the last bytes of the file. Like Redis, it ignores bytes that
+    /// follow the checksum. A server with `rdbchecksum no` writes 0 as the checksum: then it is
+    /// filled in, so that later damage is noticed.
     ///
     /// # Errors
     ///
     /// The bytes are not a whole RDB file.
-    pub fn finish(self) -> Result<[u8; CHECKSUM_LEN], RdbError> {
-        if self.header.len() < HEADER_LEN {
-            return Err(RdbError::NotRdb);
+    pub fn finish(self) -> Result<Vec<u8>, RdbError> {
+        let (version, _) = parse_rdb_version(&self.header)?;
+        let checksum_len = match version {
+            RdbVersion::Redis(..FIRST_CHECKSUM_VERSION) => 0,
+            _ => CHECKSUM_LEN,
+        };
+        let (mut crc, mut error) = (self.crc, RdbError::Truncated);
+        for (end, byte) in (1..).zip(&self.tail) {
+            crc = update_crc64(crc, &[*byte]);
+            let (data, rest) = self.tail.split_at(end);
+            let rest = rest.split_at_checked(checksum_len).filter(|_| *byte == OPCODE_EOF);
+            let Some((stored, trailer)) = rest else { continue };
+            // Without a checksum, these bytes could also be a part of a value.
+            let is_at_end = trailer.is_empty()
+                || (trailer.len() == EOF_MARK_LEN && trailer.iter().all(u8::is_ascii_hexdigit));
+            let checksum = crc.to_le_bytes();
+            if stored == checksum || (is_at_end && stored.iter().all(|byte| *byte == 0)) {
+                return Ok([data, checksum.get(..checksum_len).unwrap_or_default()].concat());
+            }
+            if is_at_end {
+                error = RdbError::ChecksumMismatch;
+            }
         }
-        let checksum: [u8; CHECKSUM_LEN] = self.tail.try_into().map_err(|_| RdbError::Truncated)?;
-        if self.last_byte != OPCODE_EOF {
-            return Err(RdbError::Truncated);
-        }
-        let stored = u64::from_le_bytes(checksum);
-        if stored != 0 && stored != self.crc {
-            return Err(RdbError::ChecksumMismatch);
-        }
-        Ok(self.crc.to_le_bytes())
+        Err(error)
     }
 
     /// The number of bytes that were pushed.
@@ -115,7 +127,7 @@ impl RdbValidator {
 /// # Errors
 ///
 /// An error of the disk, or a [`RdbError`] as `InvalidData`.
-pub fn validate_rdb(mut file: impl Read) -> io::Result<u64> {
+pub(super) fn validate_rdb(mut file: impl Read) -> io::Result<u64> {
     let (mut validator, mut chunk) = (RdbValidator::default(), vec![0; CHECK_CHUNK_SIZE]);
     loop {
         match file.read(&mut chunk) {
@@ -142,7 +154,7 @@ pub enum RdbVersion {
 }
 
 /// Reads the version, and returns it with the rest of the bytes.
-fn parse_rdb_version(input: &[u8]) -> Result<(RdbVersion, &[u8]), RdbError> {
+pub(super) fn parse_rdb_version(input: &[u8]) -> Result<(RdbVersion, &[u8]), RdbError> {
     let (header, rest) = input.split_at_checked(HEADER_LEN).ok_or(RdbError::NotRdb)?;
     let (digits, is_redis) = match (header.strip_prefix(b"REDIS"), header.strip_prefix(b"VALKEY")) {
         (Some(digits), _) => (digits, true),
@@ -152,85 +164,17 @@ fn parse_rdb_version(input: &[u8]) -> Result<(RdbVersion, &[u8]), RdbError> {
     let digits = std::str::from_utf8(digits).ok();
     let digits = digits.filter(|digits| digits.bytes().all(|digit| digit.is_ascii_digit()));
     match digits.and_then(|digits| digits.parse().ok()) {
-        None => Err(RdbError::NotRdb),
-        Some(version) if version < MIN_RDB_VERSION => Err(RdbError::TooOld(version)),
+        None | Some(0) => Err(RdbError::NotRdb),
         Some(version) if is_redis => Ok((RdbVersion::Redis(version), rest)),
         Some(version) => Ok((RdbVersion::Valkey(version), rest)),
     }
 }
 
-/// What the header of an RDB file states.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct RdbMetadata {
-    pub version: RdbVersion,
-    /// `used_memory` of the server that wrote the file, in bytes; `None` if another program wrote
-    /// it.
-    pub used_memory: Option<u64>,
-}
-
-impl RdbMetadata {
-    /// Reads the first [`MAX_METADATA_BYTES`] bytes of a file, or all of a shorter one.
-    ///
-    /// # Errors
-    ///
-    /// The bytes do not begin like an RDB file.
-    pub fn parse(input: &[u8]) -> Result<RdbMetadata, RdbError> {
-        let (version, mut rest) = parse_rdb_version(input)?;
-        let mut used_memory = None;
-        while let Some((&OPCODE_AUX, fields)) = rest.split_first()
-            && let Some((name, after)) = parse_rdb_string(fields)
-            && let Some((value, after)) = parse_rdb_string(after)
-        {
-            if name.bytes == b"used-mem" {
-                used_memory = parse_rdb_integer(value);
-            }
-            rest = after;
-        }
-        Ok(RdbMetadata { version, used_memory })
-    }
-}
-
-/// A value in the string encoding of RDB, which stores small numbers in binary.
-#[derive(Clone, Copy)]
-struct RdbString<'a> {
-    /// The bytes are a little-endian number.
-    is_integer: bool,
-    bytes: &'a [u8],
-}
-
-/// Returns the first string and the bytes after it. Returns `None` if the string is cut off, or is
-/// compressed, which no auxiliary field is.
-fn parse_rdb_string(input: &[u8]) -> Option<(RdbString<'_>, &[u8])> {
-    let (&first, rest) = input.split_first()?;
-    let (is_integer, length, rest) = match first >> 6 {
-        0 => (false, usize::from(first), rest),
-        1 => {
-            let (&second, rest) = rest.split_first()?;
-            (false, usize::from(first & 0x3f) << 8 | usize::from(second), rest)
-        }
-        3 if first & 0x3f < 3 => (true, 1 << (first & 0x3f), rest),
-        _ => return None,
-    };
-    let (bytes, rest) = rest.split_at_checked(length)?;
-    Some((RdbString { is_integer, bytes }, rest))
-}
-
-fn parse_rdb_integer(value: RdbString<'_>) -> Option<u64> {
-    if value.is_integer {
-        // The number is signed, but never negative: a size above 2 GiB is written as text.
-        let mut padded = [0; 8];
-        padded.get_mut(..value.bytes.len())?.copy_from_slice(value.bytes);
-        return Some(u64::from_le_bytes(padded));
-    }
-    std::str::from_utf8(value.bytes).ok()?.parse().ok()
-}
-
-/// The highest RDB version that a server writes and reads; `None` if the server is newer than all
+/// The highest version of Redis's format that a server writes and reads; `None` if the server is newer than all
 /// releases listed here.
 fn max_rdb_version(version: Version, valkey: bool) -> Option<u32> {
     Some(match (valkey, version.major, version.minor) {
-        // Valkey writes this format for replicas that do not announce a newer one, and reads no
-        // newer format of Redis.
+        // Valkey reads no format that Redis has introduced since they parted.
         (true, ..) => 11,
         (false, ..7, _) => 9,
         (false, 7, 0 | 1) => 10,
@@ -249,8 +193,7 @@ pub fn can_read_file(server: Version, valkey: bool, file: RdbVersion) -> bool {
         RdbVersion::Redis(version) => {
             max_rdb_version(server, valkey).is_none_or(|newest| version <= newest)
         }
-        // Valkey writes this format since version 9.
-        RdbVersion::Valkey(_) => valkey && server.major >= 9,
+        RdbVersion::Valkey(_) => valkey && server >= VALKEY_9_0,
     }
 }
 
@@ -258,7 +201,12 @@ pub fn can_read_file(server: Version, valkey: bool, file: RdbVersion) -> bool {
 /// refuses the format of a newer one, discards its own data, and asks for a full sync again at
 /// once.
 pub fn can_load_from(replica: &RedisInfo, master: &RedisInfo) -> bool {
-    is_rdb_compatible(rdb_version_of(replica), rdb_version_of(master))
+    let is_valkey_9 =
+        |server: &RedisInfo| server.valkey && server.replication.version >= VALKEY_9_0;
+    let needs_valkey_format = is_valkey_9(master)
+        && (master.replication.version < VALKEY_9_1 || master.has_expiring_fields);
+    (is_valkey_9(replica) || !needs_valkey_format)
+        && is_rdb_compatible(rdb_version_of(replica), rdb_version_of(master))
 }
 
 fn rdb_version_of(info: &RedisInfo) -> Option<u32> {
@@ -277,8 +225,11 @@ pub(crate) fn may_be_too_old(replica: &RedisInfo, master: &RedisInfo) -> bool {
 
 /// The product and the version of a server, such as `Redis 7.2.4`.
 pub fn server_label(info: &RedisInfo) -> String {
-    let product = if info.valkey { "Valkey" } else { "Redis" };
-    format!("{product} {}", info.replication.version)
+    format!("{} {}", product_name(info.valkey), info.replication.version)
+}
+
+pub fn product_name(valkey: bool) -> &'static str {
+    if valkey { "Valkey" } else { "Redis" }
 }
 
 /// Lookup tables with which the CRC processes eight bytes in each step, one table for each byte
@@ -363,13 +314,13 @@ mod tests {
         let mut without_eof = valid.clone();
         let at = without_eof.len() - CHECKSUM_LEN - 1;
         without_eof[at] = 0;
-        let longer = [&valid[..], b"more"].concat();
+        let longer = [&rdb_file("REDIS0011", b"data", false)[..], b"more"].concat();
         for (input, expected) in [
             (&b""[..], RdbError::NotRdb),
             (b"REDIS001", RdbError::NotRdb),
             (b"REDIS00x1 and more of it", RdbError::NotRdb),
             (b"-ERR no such command, sorry", RdbError::NotRdb),
-            (b"REDIS0004 and more of it", RdbError::TooOld(4)),
+            (b"REDIS0004\xff and more of it", RdbError::Truncated),
             (b"REDIS0011", RdbError::Truncated),
             (b"REDIS0011\xff", RdbError::Truncated),
             (&without_eof, RdbError::Truncated),
@@ -377,6 +328,22 @@ mod tests {
         ] {
             assert_eq!(validate_chunks(&[input]), Err(expected), "{input:?}");
         }
+    }
+
+    #[test]
+    fn bytes_after_the_end_are_dropped() {
+        let (file, mark) = (rdb_file("REDIS0011", b"\xffdata", true), [b'7'; EOF_MARK_LEN]);
+        for trailer in [&mark[..], b"\n", b"pod \"rescue\" deleted\r\n", &[0; 100]] {
+            assert_eq!(validate_chunks(&[&file, trailer]), Ok(file.clone()));
+        }
+        let without_checksum = rdb_file("REDIS0011", b"\xffdata", false);
+        assert_eq!(validate_chunks(&[&without_checksum, &mark]), Ok(file));
+    }
+
+    #[test]
+    fn the_oldest_formats_get_no_checksum() {
+        let file = b"REDIS0002\xfe\x00\x00\x01k\x01\xff\xff";
+        assert_eq!(validate_chunks(&[file]), Ok(file.to_vec()));
     }
 
     #[test]
@@ -389,7 +356,7 @@ mod tests {
     proptest! {
         #[test]
         fn any_chunking_of_a_file_gives_the_same_file(
-            content in proptest::collection::vec(any::<u8>(), 0..200),
+            content in proptest::collection::vec(any::<u8>(), 0..2 * TAIL_LEN),
             cuts in proptest::collection::vec(any::<prop::sample::Index>(), 0..6),
         ) {
             let file = rdb_file("REDIS0011", &content, true);
@@ -410,6 +377,8 @@ mod tests {
             let at = at.index(file.len());
             let mut changed = file.clone();
             changed[at] ^= change;
+            // An older version in the header would switch the checksum off.
+            prop_assume!(!changed.starts_with(b"REDIS000"));
             prop_assert!(validate_chunks(&[&changed]).is_err(), "byte {} of {:?}", at, changed);
             prop_assert!(validate_chunks(&[&file[..at]]).is_err(), "cut at {}", at);
         }
@@ -421,30 +390,6 @@ mod tests {
                 let _ = validator.finish();
             }
         }
-    }
-
-    #[test]
-    fn the_memory_is_found_however_it_is_written() {
-        let metadata = |value: &[u8]| {
-            let other_fields = b"\xfa\x09redis-ver\x057.0.1\xfa\x0aredis-bits\xc0\x40";
-            let file = [
-                b"REDIS0010",
-                &other_fields[..],
-                b"\xfa\x08used-mem",
-                value,
-                b"\xfa\x01x\x01y\xfe",
-            ];
-            RdbMetadata::parse(&file.concat()).map(|metadata| metadata.used_memory)
-        };
-        assert_eq!(metadata(b"\xc2\x00\x00\x10\x00"), Ok(Some(1 << 20)));
-        assert_eq!(metadata(b"\x0a5000000000"), Ok(Some(5_000_000_000)));
-        assert_eq!(metadata(b"\xc3"), Ok(None), "not a number");
-        assert_eq!(
-            RdbMetadata::parse(b"REDIS0010\xfa\x40"),
-            RdbMetadata::parse(b"REDIS0010"),
-            "cut off"
-        );
-        assert_eq!(RdbMetadata::parse(b"GIF89a...").map(|_| ()), Err(RdbError::NotRdb));
     }
 
     /// Each case was observed with real servers. It lists the master, the replica, and whether the
@@ -481,6 +426,25 @@ mod tests {
             !is_rdb_compatible(server(redis, 8, 6), unknown)
                 && !is_rdb_compatible(server(valkey, 9, 1), unknown)
         );
+    }
+
+    #[test]
+    fn only_valkey_9_loads_what_valkey_cannot_write_in_the_format_of_redis() {
+        let info = include_str!("../../../tests/corpus/info/valkey-9-1-master");
+        let server = |valkey, major, minor| {
+            let mut server = RedisInfo::parse(info).expect("a valid INFO");
+            (server.valkey, server.replication.version) =
+                (valkey, Version { major, minor, patch: 0 });
+            server
+        };
+        let expiring = info.replace("keys_with_volatile_items=0", "keys_with_volatile_items=10");
+        let expiring = RedisInfo::parse(&expiring).expect("a valid INFO");
+        for replica in [server(false, 7, 4), server(false, 8, 8), server(true, 8, 1)] {
+            assert!(can_load_from(&replica, &server(true, 9, 1)));
+            assert!(!can_load_from(&replica, &server(true, 9, 0)));
+            assert!(!can_load_from(&replica, &expiring));
+        }
+        assert!(can_load_from(&server(true, 9, 0), &expiring));
     }
 
     /// The standard check value of this CRC, which the tests of Redis use too.

@@ -1,19 +1,25 @@
-//! RDB files: the format, the transfer from a Redis, files that are either complete or absent, and
-//! the copies that are rescued before a Redis discards its data.
+//! RDB files: the format, the transfer from a Redis, the reader of files that people give, files
+//! that are either complete or absent, and the copies that are rescued before a Redis discards its
+//! data.
 
 mod atomic_file;
+mod contents;
 mod format;
+mod handshake;
 mod key_dump;
+mod reader;
 mod rescued_copies;
 mod transfer;
 
 pub use atomic_file::{RdbWriter, TEMP_SUFFIX};
+pub use contents::RdbMetadata;
 pub(crate) use format::may_be_too_old;
 pub use format::{
-    MAX_METADATA_BYTES, RdbError, RdbMetadata, RdbValidator, RdbVersion, can_load_from,
-    can_read_file, server_label, validate_rdb,
+    RdbValidator, RdbVersion, can_load_from, can_read_file, product_name, server_label,
 };
+pub use handshake::{AcceptedSync, SyncTarget, request_sync};
 pub use key_dump::{KeyExport, dump_keys, export_keys};
-pub use rescued_copies::{Rescue, Rescuer};
+pub use reader::{ChunkInput, RdbReader, ReadError};
+pub use rescued_copies::{Rescue, Rescuer, is_rescued_copy};
 pub(crate) use rescued_copies::{RescueDirectory, RescueTask};
-pub use transfer::{ForwardRdbError, FullSyncHeader, RdbChunk, forward_validated, receive_rdb};
+pub use transfer::{FullSyncHeader, RdbChunk, forward_validated, receive_rdb};

@@ -26,6 +26,11 @@ use crate::timing::{
 
 const RESCUE_PREFIX: &str = "redis-hive_";
 const RESCUE_SUFFIX: &str = ".rdb";
+/// The default of `--rescue-max-bytes`. A fixed default would refuse every restore of a larger
+/// hive, so it grows to [`DEFAULT_COPIES`] times the largest copy.
+const DEFAULT_MAX_BYTES: u64 = 1 << 30;
+/// A restore saves two copies, and so does a second one that undoes it.
+const DEFAULT_COPIES: u64 = 4;
 
 /// `--rescue-dir` and `--rescue-max-bytes`
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -234,26 +239,22 @@ impl RescueDirectory {
         policy: SpacePolicy,
         mut chunks: mpsc::Receiver<RdbChunk>,
     ) -> Result<(), String> {
-        let max = self.config.max_bytes;
-        let existing_bytes: u64 = match policy {
-            SpacePolicy::EvictOldest => 0,
-            SpacePolicy::FreeSpaceOnly => {
-                self.list().map_err(error_text)?.iter().map(|it| it.bytes).sum()
-            }
+        let saved = match policy {
+            SpacePolicy::EvictOldest => Vec::new(),
+            SpacePolicy::FreeSpaceOnly => self.list().map_err(error_text)?,
         };
+        let existing_bytes: u64 = saved.iter().map(|it| it.bytes).sum();
         let mut size: u64 = 0;
         loop {
             match chunks.blocking_recv() {
                 Some(RdbChunk::Bytes(bytes)) => {
                     size += bytes.len() as u64;
+                    let max = self.max_bytes(&saved, size);
                     if size > max {
                         return Err(format!("it is larger than --rescue-max-bytes {max}"));
                     }
-                    if policy == SpacePolicy::FreeSpaceOnly
-                        && existing_bytes > 0
-                        && existing_bytes + 2 * size > max
-                    {
-                        return Err(self.no_space_message(existing_bytes));
+                    if existing_bytes > 0 && existing_bytes + 2 * size > max {
+                        return Err(self.no_space_message(existing_bytes, max));
                     }
                     match temp.write(&bytes) {
                         Err(error)
@@ -272,8 +273,17 @@ impl RescueDirectory {
         }
     }
 
-    fn no_space_message(&self, existing_bytes: u64) -> String {
-        let Rescue { dir, max_bytes } = &self.config;
+    /// The limit for the `saved` copies together with a new one of `incoming` bytes.
+    fn max_bytes(&self, saved: &[RescueFile], incoming: u64) -> u64 {
+        if self.config.max_bytes != DEFAULT_MAX_BYTES {
+            return self.config.max_bytes;
+        }
+        let largest = saved.iter().map(|it| it.bytes).fold(incoming, u64::max);
+        DEFAULT_MAX_BYTES.max(largest.saturating_mul(DEFAULT_COPIES))
+    }
+
+    fn no_space_message(&self, existing_bytes: u64, max_bytes: u64) -> String {
+        let dir = &self.config.dir;
         format!(
             "this node and the master save one copy each, and --rescue-max-bytes {max_bytes} has no room for both \
              beside the {existing_bytes} bytes of saved copies in {}: raise it, or move these files to another place",
@@ -289,9 +299,9 @@ impl RescueDirectory {
     fn evict_oldest(&self, incoming: u64, newest: Option<&str>) -> bool {
         let saved = self.list().unwrap_or_default();
         let mut total = incoming + saved.iter().map(|it| it.bytes).sum::<u64>();
-        let mut deleted = false;
+        let (max, mut deleted) = (self.max_bytes(&saved, incoming), false);
         for old in saved.iter().take_while(|it| Some(&*it.name) != newest) {
-            if total <= self.config.max_bytes {
+            if total <= max {
                 break;
             }
             let path = self.path(&old.name);
@@ -353,6 +363,10 @@ struct RescueFile {
 
 fn error_text(error: io::Error) -> String {
     error.to_string()
+}
+
+pub fn is_rescued_copy(file_name: &str) -> bool {
+    rescue_timestamp(file_name).is_some()
 }
 
 /// The time in the name of a saved copy; `None` for other files.
@@ -485,6 +499,34 @@ mod tests {
         let own = save(&dir, SpacePolicy::FreeSpaceOnly, 300).expect("saved");
         let master_copy = save(&dir, SpacePolicy::EvictOldest, 299).expect("saved");
         assert_eq!(file_names(&dir), [master_copy, own, file_of_day(1)]);
+    }
+
+    #[test]
+    fn only_the_default_limit_grows_with_the_copies() {
+        let dir = tempdir().expect("a temporary directory");
+        let add_copy = |day| {
+            let file = File::create(dir.path().join(file_of_day(day)));
+            file.and_then(|file| file.set_len(3 << 30)).expect("a sparse file");
+        };
+        let with_limit = |max_bytes| {
+            RescueDirectory::new(Rescue { dir: dir.path().to_owned(), max_bytes }, "10.0.0.1:6390")
+        };
+        let save_for_restore = |max_bytes| {
+            let (sender, chunks) = mpsc::channel(2);
+            for chunk in [RdbChunk::Bytes(vec![0]), RdbChunk::End] {
+                sender.try_send(chunk).expect("space in the channel");
+            }
+            let header = FullSyncHeader { replid: HexId([7; 20]), offset: 42 };
+            with_limit(max_bytes).write(header, SpacePolicy::FreeSpaceOnly, chunks)
+        };
+        assert_eq!(with_limit(DEFAULT_MAX_BYTES).max_bytes(&[], 3 << 30), 12 << 30);
+        (1..=2).for_each(add_copy);
+        assert!(save_for_restore(2 << 30).is_err_and(|reason| reason.contains("no room")));
+        let saved = save_for_restore(DEFAULT_MAX_BYTES).expect("the restore can be undone");
+        assert_eq!(file_names(&dir), [saved.clone(), file_of_day(1), file_of_day(2)]);
+        (3..=4).for_each(add_copy);
+        with_limit(DEFAULT_MAX_BYTES).evict_oldest(0, Some(&saved));
+        assert_eq!(file_names(&dir), [saved, file_of_day(2), file_of_day(3), file_of_day(4)]);
     }
 
     #[test]

@@ -3,19 +3,18 @@
 
 use std::time::Duration;
 
-use hive_election::{HexId, ReplId};
+use hive_election::ReplId;
 use tokio::sync::mpsc;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::format::{RdbError, RdbValidator};
+use super::format::{EOF_MARK_LEN, RdbError, RdbValidator};
+use super::handshake::{AcceptedSync, SyncTarget, request_sync};
 use crate::client::{Connector, StreamingConnection, StreamingError, protocol_error};
 use crate::timing::{COPY_CLOSE_TIMEOUT, COPY_RETRY_INTERVAL, COPY_STALL_TIMEOUT};
 
 /// The number of chunks that can wait between the socket and the disk.
 const CHUNK_QUEUE_LEN: usize = 4;
-/// The length of the random mark that ends a transfer of unknown length.
-const EOF_MARK_LEN: usize = 40;
 
 /// The position in the replication stream at which Redis took the snapshot, from `+FULLRESYNC`.
 #[derive(Clone, Copy, Debug)]
@@ -121,32 +120,9 @@ fn describe_transfer_error(error: StreamingError) -> String {
 
 /// Asks for a full sync, and reads everything before the first byte of the RDB file.
 async fn request_full_sync(connector: &Connector) -> Result<RdbTransfer, StreamingError> {
-    let mut connection = StreamingConnection::open(connector, COPY_STALL_TIMEOUT).await?;
-    // Without `capa eof` Redis would first write a file. No port is announced, so that this
-    // connection does not count as a replica.
-    connection.query(&["REPLCONF", "capa", "eof", "capa", "psync2"]).await?;
-    // Valkey gives a replica without a version an old format, and fails on data that this format
-    // cannot hold, such as hash fields that expire. A file may have any format. Redis refuses the
-    // option.
-    match connection.query(&["REPLCONF", "version", "255.0.0"]).await {
-        Ok(_) | Err(StreamingError::Refused(_)) => {}
-        Err(error) => return Err(error),
-    }
-    // With `rdb-only`, Redis buffers no later writes for this connection. Redis 6.2 refuses the
-    // option.
-    let server_closes = match connection.query(&["REPLCONF", "rdb-only", "1"]).await {
-        Ok(_) => true,
-        Err(StreamingError::Refused(_)) => false,
-        Err(error) => return Err(error),
-    };
-    let reply = connection.query(&["PSYNC", "?", "-1"]).await?;
-    let mut fields = reply.split(' ');
-    let header = match (fields.next(), fields.next().and_then(HexId::parse), fields.next()) {
-        (Some("+FULLRESYNC"), Some(replid), Some(offset)) => {
-            FullSyncHeader { replid, offset: offset.parse().map_err(|_| protocol_error())? }
-        }
-        _ => return Err(protocol_error()),
-    };
+    let AcceptedSync { mut connection, replid, full_sync_offset, server_closes, .. } =
+        request_sync(connector, COPY_STALL_TIMEOUT, SyncTarget::File).await?;
+    let header = FullSyncHeader { replid, offset: full_sync_offset.ok_or_else(protocol_error)? };
     let length_line = connection.read_line().await?;
     let framing = match length_line.strip_prefix("$EOF:") {
         Some(eof_mark) if eof_mark.len() == EOF_MARK_LEN => {
@@ -245,7 +221,7 @@ pub fn forward_validated(
         match chunks.blocking_recv() {
             Some(RdbChunk::Bytes(bytes)) => send(RdbChunk::Bytes(validator.push(&bytes)?))?,
             Some(RdbChunk::End) => {
-                send(RdbChunk::Bytes(validator.finish()?.to_vec()))?;
+                send(RdbChunk::Bytes(validator.finish()?))?;
                 return send(RdbChunk::End);
             }
             None => return Err(ForwardRdbError::Incomplete),

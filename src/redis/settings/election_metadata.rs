@@ -296,6 +296,26 @@ mod tests {
         }
     }
 
+    /// The text has all fields that `215ae6a2` writes. A sidecar reads it after an upgrade, and
+    /// writes it for that version in case of a rollback.
+    #[test]
+    fn the_text_of_the_released_version_keeps_its_meaning() {
+        let (run, current, next, root) = (id(1), id(2), id(3), "040g2081".repeat(4));
+        let text = format!(
+            "redis-hive-1.run-{run}.epoch-7.copy-{current}-6.next-{next}-281474976710663\
+             .sync-2-1-3.root-{root}"
+        );
+        let metadata = parse_metadata(&text, run).expect("the text is valid");
+        let restored = Term { restores: 1, epoch: Epoch(7) };
+        assert_eq!(metadata.epoch, Epoch(7));
+        assert_eq!(metadata.copy, copy(2, Term { restores: 0, epoch: Epoch(6) }, Some(id(1))));
+        assert_eq!(metadata.next_copy, copy(3, restored, Some(id(1))));
+        let sync = metadata.sync.expect("the state of --sync-replicas");
+        assert!(sync.only_copy && !sync.lost);
+        assert_eq!((sync.tolerated_losses, sync.required_copies), (1, 3));
+        assert_eq!(encode_metadata(run, &metadata), text);
+    }
+
     /// Older sidecars write no lineage.
     #[test]
     fn a_text_without_a_lineage_is_read() {

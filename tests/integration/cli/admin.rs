@@ -76,9 +76,11 @@ async fn an_unreachable_node_and_bad_arguments_have_their_exit_codes() {
         let output = run_cli(&[command, "--http", &start_foreign_server(reply).await], &[]).await;
         assert_eq!(output.code, Some(69), "{output:?}");
     }
-    for (command, flag, value) in
-        [("switchover", "--to", "redis 1"), ("clients", "--limit", "10001")]
-    {
+    for (command, flag, value) in [
+        ("switchover", "--to", "redis 1"),
+        ("switchover", "--to", "10.0.0"),
+        ("clients", "--limit", "10001"),
+    ] {
         let output = run_cli(&[command, flag, value, &nobody], &[]).await;
         assert!(output.code == Some(64) && output.stderr.contains(flag), "{output:?}");
     }

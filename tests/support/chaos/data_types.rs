@@ -50,7 +50,7 @@ const READS: &[&str] = &[
     "VEMB vectors other",
     "VGETATTR vectors other",
     "ARGET array 1001",
-    "FCALL_RO tag 0",
+    "FUNCTION LIST WITHCODE",
 ];
 
 /// The digest of each key, and the reply to each of the [`READS`].
