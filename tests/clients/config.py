@@ -7,6 +7,7 @@ import sys
 from dataclasses import dataclass
 
 HERE = pathlib.Path(__file__).parent
+ROOT = HERE.resolve().parents[1]
 
 
 @dataclass(frozen=True)

@@ -2,11 +2,12 @@
 
 import json
 import os
+import pathlib
 import queue
 import random
-import shutil
 import socket
 import subprocess
+import tempfile
 import threading
 import time
 import urllib.request
@@ -17,24 +18,32 @@ from process import guarded, terminate
 NODES = (1, 2, 3)
 # On a busy machine, the defaults could replace a slow node or fail a held request. A killed node is
 # still noticed at once, because its connections close.
-SIDECAR_FLAGS = ["--peer-timeout=10s", f"--hold-timeout={2 * TIMEOUT}s"]
+SIDECAR_FLAGS = [f"--hold-timeout={2 * TIMEOUT}s"]
+AVAILABLE_FLAGS = ["--peer-timeout=10s"]
+# In this mode every failover takes as long as the timeout.
+DURABLE_FLAGS = ["--peer-timeout=4s", "--quorum=2", "--sync-replicas=1"]
 
 
 class Hive:
     """Starts the nodes and waits until they are stable. They end with the `with` block."""
 
-    def __init__(self, config, *flags, pool_mode=None):
+    def __init__(self, config, *flags, pool_mode=None, durable=False, password=None):
         self.binary = config.binary
         self.pool_mode = pool_mode or config.pool_mode
         # Like a Service, this address leads to any running node.
         self.endpoint = ("127.0.0.1", free_port_pair())
         # `dev` runs the first `redis-server` in PATH.
-        server_dir = config.work_dir / "server"
-        shutil.rmtree(server_dir, ignore_errors=True)
-        server_dir.mkdir(parents=True)
-        (server_dir / "redis-server").symlink_to(config.server)
+        self.files = tempfile.TemporaryDirectory(dir=config.work_dir)
+        server_dir = pathlib.Path(self.files.name)
+        login = f"--requirepass {password} --masterauth {password}" if password else ""
+        (server_dir / "redis-server").write_text(f'#!/bin/sh\nexec "{config.server}" "$@" {login}\n')
+        (server_dir / "redis-server").chmod(0o755)
+        if password:
+            (server_dir / "password").write_text(password)
+            flags = [*flags, f"--redis-password-file={server_dir}/password"]
         command = [self.binary, "dev", "--nodes", len(NODES), "--base-port", self.endpoint[1]]
-        flags = [*SIDECAR_FLAGS, f"--pool-mode={self.pool_mode}", *flags]
+        mode = DURABLE_FLAGS if durable else AVAILABLE_FLAGS
+        flags = [*SIDECAR_FLAGS, *mode, f"--pool-mode={self.pool_mode}", *flags]
         self.dev = subprocess.Popen(
             guarded([*command, *(f"--hive-arg={flag}" for flag in flags)]),
             env={**os.environ, "PATH": f"{server_dir}:{os.environ['PATH']}"},
@@ -58,6 +67,7 @@ class Hive:
 
     def __exit__(self, *_):
         terminate(self.dev)
+        self.files.cleanup()
 
     def ip(self, node):
         return self.http[node - 1][0]

@@ -10,7 +10,18 @@ import time
 
 from checks import Checks
 from config import Config
-from parts import connect, failover, features, jobs, notifications, relaxed_timeout, sentinel, switchover
+from parts import (
+    connect,
+    failover,
+    features,
+    job_queues,
+    jobs,
+    notifications,
+    relaxed_timeout,
+    sentinel,
+    sharding,
+    switchover,
+)
 
 PARTS = {
     "connect": connect.run,
@@ -22,7 +33,12 @@ PARTS = {
     "notifications": notifications.run,
     "jobs": jobs.run,
     "sentinel": sentinel.run,
+    "twemproxy": sharding.run_twemproxy,
+    "redis-cluster": sharding.run_redis_cluster,
+    "job-queues": job_queues.run,
 }
+# The last part needs Ruby and much CPU time, so it runs only when it is named.
+DEFAULT_PARTS = [name for name in PARTS if name != "job-queues"]
 
 
 def main(work_dir, *names):
@@ -33,7 +49,7 @@ def main(work_dir, *names):
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("ended by SIGTERM"))
     config = Config(work_dir)
     started = time.monotonic()
-    results = [run_part(name, config) for name in names or PARTS]
+    results = [run_part(name, config) for name in names or DEFAULT_PARTS]
     passed = sum(checks.passed for checks in results)
     failed = sum(checks.failed for checks in results)
     counts = f"{passed} passed; {failed} failed; finished in {time.monotonic() - started:.1f} s"

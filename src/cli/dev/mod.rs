@@ -72,18 +72,14 @@ fn run_local_hive(args: &DevArgs) -> Result<(), CommandError> {
     let mut options = LocalHiveOptions::new(exe, redis_server);
     options.sidecar_args.clone_from(&args.hive_arg);
     options.persistence = args.persistence == "aof";
-    if options.persistence {
-        let members: Vec<String> = (1..=args.nodes).map(|host| format!("node-{host}")).collect();
-        options.sidecar_args.push(format!("--members={}", members.join(",")));
-        options.sidecar_args.push(format!("--quorum={}", args.nodes / 2 + 1));
-    }
     let mut hive =
         reserve_local_hive(&options, args.nodes).map_err(|error| unavailable(error.to_string()))?;
     hive.set_peers(1..=args.nodes);
     for host in 1..=args.nodes {
-        let name = format!("--member-name=node-{host}");
-        let started = hive.start_with(host, options.persistence.then_some(&*name).as_slice(), &[]);
-        started.map_err(|error| (EXIT_FAILED, format!("node {host}: {error}")))?;
+        let member_args = member_args(args, host);
+        let member_args: Vec<&str> = member_args.iter().map(String::as_str).collect();
+        hive.start_with(host, &member_args, &[])
+            .map_err(|error| (EXIT_FAILED, format!("node {host}: {error}")))?;
     }
     match run_console(&mut hive, write_endpoint, read_endpoint, port) {
         // A closed output, as in `redis-hive dev | head`, is a normal end.
@@ -92,6 +88,24 @@ fn run_local_hive(args: &DevArgs) -> Result<(), CommandError> {
         }
         _ => Ok(()),
     }
+}
+
+/// The durable mode and volumes need a list of members and a quorum. All nodes share one host name,
+/// so each gets a name of its own.
+fn member_args(args: &DevArgs, host: u8) -> Vec<String> {
+    let has = |flag: &str| args.hive_arg.iter().any(|arg| arg.split('=').next() == Some(flag));
+    if !(args.persistence == "aof" || has("--sync-replicas") || has("--members")) {
+        return Vec::new();
+    }
+    let name = |host: u8| format!("node-{host}");
+    let names: Vec<String> = (1..=args.nodes).map(name).collect();
+    let defaults = [
+        ("--member-name", name(host)),
+        ("--members", names.join(",")),
+        ("--quorum", (args.nodes / 2 + 1).to_string()),
+    ];
+    let missing = defaults.into_iter().filter(|(flag, _)| !has(flag));
+    missing.map(|(flag, value)| format!("{flag}={value}")).collect()
 }
 
 /// Reserves the first loopback network on which the nodes' ports are free, starting with 127.0.0.

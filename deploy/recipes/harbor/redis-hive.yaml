@@ -1,0 +1,10 @@
+# Values of redis-hive below Harbor, for 1 GiB of data. Harbor keeps its jobs in Redis, so the mode is durable.
+kind: StatefulSet
+quorum: 2
+syncReplicas: 1
+redis:
+  config: |
+    maxmemory-policy noeviction
+  resources:
+    requests: {memory: 2Gi, ephemeral-storage: 2Gi}
+    limits: {memory: 2Gi, ephemeral-storage: 2Gi}

@@ -1,0 +1,7 @@
+# Values of redis-hive below a job queue, for 512 MiB of jobs. When Redis is full, it refuses new jobs and drops no old ones.
+kind: StatefulSet
+quorum: 2
+syncReplicas: 1
+redis:
+  config: |
+    maxmemory-policy noeviction
