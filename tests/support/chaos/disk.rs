@@ -40,7 +40,9 @@ impl Disk {
     /// The processes that used the disk must have been killed.
     pub fn remount(&self) -> io::Result<()> {
         self.unmount()?;
-        self.mount()
+        self.mount()?;
+        // This fails if another mount has kept the file system that was shut down.
+        File::open(&self.dir)?.sync_all()
     }
 
     /// Takes all free space.

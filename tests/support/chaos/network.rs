@@ -103,6 +103,9 @@ fn path_with_sbin() -> OsString {
 /// Mounts a private `/run`. The names of network namespaces are files in `/run/netns`, so other
 /// runs would otherwise see ours.
 fn prepare_namespaces() -> io::Result<()> {
+    // Every pod has a copy of the mounts. Unless those follow ours, a disk whose power was cut stays
+    // mounted in the other pods, and never works again.
+    run_program("mount", &["--make-rshared", "/"], "")?;
     run_program("mount", &["-t", "tmpfs", "redis-hive-chaos", "/run"], "")?;
     std::fs::create_dir_all("/run/netns")
 }
