@@ -58,7 +58,7 @@ impl World {
         let (now, machine) = (self.now, &mut self.hosts[host]);
         let (volume, redis) = (&mut machine.volume, &machine.redis);
         let rewrites = volume.rewritten_at.is_some_and(|at| now < at);
-        let has_volume = self.config.persistence.is_some() && machine.foreign.is_none();
+        let has_volume = self.config.persistence.is_some() && !machine.outside;
         if !has_volume || !redis.alive || redis.is_loading() || rewrites {
             return false;
         }
