@@ -15,7 +15,6 @@ use hive_status::admin::{AdminCall, Requester};
 use hive_status::journal::{Journal, Transition};
 use hive_status::timestamp_now;
 use tokio::sync::{mpsc, oneshot, watch};
-use tracing::{info, warn};
 
 #[derive(Clone)]
 pub struct LocalNode {
@@ -75,34 +74,46 @@ impl Node for LocalNode {
     fn report(&self, event: Event<'_>) {
         match event {
             Event::BackupAwaited(reason) => {
-                warn!(
+                tracing::warn!(
                     event = "backup_awaited",
-                    reason, "the hive is empty, and does not begin yet"
+                    reason,
+                    "the hive is empty, and does not begin yet"
                 );
             }
-            Event::DataKept { has_backup } => warn!(
+            Event::DataKept { has_backup } => tracing::warn!(
                 event = "data_kept",
                 backups = has_backup,
                 "the hive begins with the data that Redis has loaded from its disk"
             ),
             Event::NoBackup => {
-                info!(event = "no_backup", "no backup was found, so the hive begins empty");
+                tracing::info!(
+                    event = "no_backup",
+                    "no backup was found, so the hive begins empty"
+                );
             }
             Event::BackupLoaded(name, replaced) => {
                 let ip = self.me.ip;
                 let description =
                     format!("{ip} loaded {name} into the empty hive (--restore-from)");
                 let reason = self.record_change("restored", &description, None, replaced);
-                info!(event = "restored", reason, "restored a file");
+                tracing::info!(event = "restored", reason, "restored a file");
             }
             Event::CutoverUnwatched(reason) => {
-                warn!(event = "import_unwatched", reason, "no other node watches the cutover");
+                tracing::warn!(
+                    event = "import_unwatched",
+                    reason,
+                    "no other node watches the cutover"
+                );
             }
             Event::CutoverUndone(reason) => {
-                warn!(event = "import_undone", reason, "the old server accepts writes again");
+                tracing::warn!(
+                    event = "import_undone",
+                    reason,
+                    "the old server accepts writes again"
+                );
             }
             Event::CutoverCutOff(reason) => {
-                warn!(event = "import_cut_off", reason, "the old server refuses writes");
+                tracing::warn!(event = "import_cut_off", reason, "the old server refuses writes");
             }
         }
     }
