@@ -105,12 +105,12 @@ fn a_pause_outlives_restarts() {
     assert_all_have_keys(&mut hive, before.leader, &keys);
     assert_eq!(hive.full_sync_counts(&[1, 2, 3]), full_syncs);
 
-    // If the pause causes an outage, `status` begins with the pause and with its cure.
+    // If the pause causes an outage, `status` names the pause and its cure right after the outage.
     hive.kill(before.leader, NodePart::Both);
     wait_for_problem(&hive, others[0], Code::NoLeader, "");
     wait_for_first_problem(&hive, others[0], Code::Paused);
     let output = run_cli(&hive, others[0], &["status"]).text;
-    assert!(output.lines().next().is_some_and(|it| it.contains("redis-hive resume")), "{output}");
+    assert!(output.lines().nth(1).is_some_and(|it| it.contains("redis-hive resume")), "{output}");
     resume_failovers(&mut hive, others[0]);
     hive.wait_until_stable();
 }

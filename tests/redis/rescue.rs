@@ -223,7 +223,7 @@ async fn a_failed_save_is_reported_and_the_server_is_still_detached() {
 }
 
 #[tokio::test]
-async fn a_replica_is_saved_while_its_link_is_up_and_not_afterwards() {
+async fn a_replica_is_saved_with_and_without_its_link() {
     let Some(binary) = system_redis() else { return };
     let (master, replica) = (RedisServer::master(&binary), RedisServer::fenced(&binary));
     replica.follow(&master);
@@ -232,10 +232,14 @@ async fn a_replica_is_saved_while_its_link_is_up_and_not_afterwards() {
     let dir = temp_dir();
     let (mut driver, run_id) = start_driver(&replica, &dir, NO_LIMIT).await;
     rescue(&mut driver, run_id).await;
-    assert_eq!(file_names(&dir).len(), 1);
+    let [saved] = &file_names(&dir)[..] else { panic!("{:?}", file_names(&dir)) };
+    std::fs::remove_file(dir.join(saved)).expect("the file is removed");
+    // Redis is detached now, so it is read key by key, which it must allow.
+    rescue(&mut driver, run_id).await;
+    assert_rescue_failed(&driver, "replica-serve-stale-data");
+    replica.query(&["CONFIG", "SET", "replica-serve-stale-data", "yes"]);
     rescue(&mut driver, run_id).await;
     assert_eq!(file_names(&dir).len(), 1);
-    assert_rescue_failed(&driver, "sends no copies");
 }
 
 #[tokio::test]

@@ -15,8 +15,8 @@ const BUILTIN_METRICS: [&str; 1] = ["up"];
 /// Keywords that are followed by a list of labels in parentheses.
 const GROUPINGS: [&str; 6] = ["by", "without", "on", "ignoring", "group_left", "group_right"];
 /// Keywords that would be taken for metrics, because no parenthesis need follow them directly.
-const OPERATORS: [&str; 11] =
-    ["and", "or", "unless", "offset", "bool", "sum", "min", "max", "avg", "count", "topk"];
+const OPERATORS: [&str; 12] =
+    ["and", "or", "unless", "offset", "bool", "sum", "min", "max", "avg", "count", "group", "topk"];
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PromQuery {
