@@ -96,7 +96,9 @@ impl RdbValidator {
             RdbVersion::Redis(..FIRST_CHECKSUM_VERSION) => 0,
             _ => CHECKSUM_LEN,
         };
-        let (mut crc, mut error) = (self.crc, RdbError::Truncated);
+        // The last possible end counts. If the last value ends in the byte 0xff, as a listpack does,
+        // then in one of 256 files the checksum also fits one byte earlier.
+        let (mut crc, mut result) = (self.crc, Err(RdbError::Truncated));
         for (end, byte) in (1..).zip(&self.tail) {
             crc = update_crc64(crc, &[*byte]);
             let (data, rest) = self.tail.split_at(end);
@@ -107,13 +109,12 @@ impl RdbValidator {
                 || (trailer.len() == EOF_MARK_LEN && trailer.iter().all(u8::is_ascii_hexdigit));
             let checksum = crc.to_le_bytes();
             if stored == checksum || (is_at_end && stored.iter().all(|byte| *byte == 0)) {
-                return Ok([data, checksum.get(..checksum_len).unwrap_or_default()].concat());
-            }
-            if is_at_end {
-                error = RdbError::ChecksumMismatch;
+                result = Ok([data, checksum.get(..checksum_len).unwrap_or_default()].concat());
+            } else if is_at_end && result.is_err() {
+                result = Err(RdbError::ChecksumMismatch);
             }
         }
-        Err(error)
+        result
     }
 
     /// The number of bytes that were pushed.
@@ -338,6 +339,15 @@ mod tests {
         }
         let without_checksum = rdb_file("REDIS0011", b"\xffdata", false);
         assert_eq!(validate_chunks(&[&without_checksum, &mark]), Ok(file));
+    }
+
+    #[test]
+    fn a_last_value_that_ends_like_a_file_does_not_shorten_it() {
+        for [high, low] in (0..4096_u16).map(u16::to_be_bytes) {
+            let file = rdb_file("REDIS0011", &[high, low, OPCODE_EOF], true);
+            assert_eq!(validate_chunks(&[&file]), Ok(file.clone()));
+            assert_eq!(validate_chunks(&[&file, &[b'7'; EOF_MARK_LEN]]), Ok(file));
+        }
     }
 
     #[test]
