@@ -505,6 +505,9 @@ fn a_managed_server_is_dumped_and_restored() {
     };
     let restore = |hive: &Hive| restore_command(hive, 1, &file.to_string_lossy(), &["--discard"]);
     assert!(!assert_succeeds(dump_command(&hive)).contains("no functions"));
+    let dumped = hive_redis::rdb::RdbReader::open(fs::File::open(&file).expect("a file"), false);
+    let used_memory = dumped.ok().and_then(|it| it.metadata.used_memory);
+    assert!(used_memory > Some(100_000), "a hive with too little memory can refuse the file");
     assert_succeeds(restore(&hive));
     let master = hive.wait_until_stable_for(LONG_TIMEOUT).master;
     assert_all_have_keys(&mut hive, 1, &keys);

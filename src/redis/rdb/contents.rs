@@ -7,7 +7,7 @@ use super::format::{OPCODE_EOF, RdbError, RdbVersion, parse_rdb_version};
 /// bytes.
 pub(super) const MAX_METADATA_BYTES: usize = 1 << 10;
 /// The opcode of an auxiliary field, which is a name and a value.
-const OPCODE_AUX: u8 = 0xfa;
+pub(super) const OPCODE_AUX: u8 = 0xfa;
 
 /// The memory of a Redis without keys.
 const EMPTY_SERVER_BYTES: u64 = 1 << 20;

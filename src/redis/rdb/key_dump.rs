@@ -15,6 +15,7 @@ use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
+use super::contents::OPCODE_AUX;
 use super::{FullSyncHeader, RdbChunk};
 use crate::client::{Connector, StreamingConnection, StreamingError, protocol_error};
 use crate::info::{RedisInfo, classify_reply};
@@ -91,7 +92,8 @@ pub async fn export_keys(
         }
         result => result?,
     };
-    dump.write_header(version, &functions);
+    let used_memory = info.lines().find_map(|line| line.strip_prefix("used_memory:")?.parse().ok());
+    dump.write_header(version, used_memory.unwrap_or(0), &functions);
     for database in key_counts.keys() {
         dump.write_database(*database).await?;
     }
@@ -166,7 +168,7 @@ impl KeyDump {
             7.. => dump.read_functions().await?,
             _ => (Vec::new(), RDB_VERSION_6_2),
         };
-        dump.write_header(version, &functions);
+        dump.write_header(version, info.memory.used, &functions);
         Ok((dump, receiver))
     }
 
@@ -206,12 +208,18 @@ impl KeyDump {
         Ok(RDB_VERSION_6_2)
     }
 
-    fn write_header(&mut self, version: u16, functions: &[u8]) {
+    /// A restore compares `used_memory` with the `maxmemory` of its hive.
+    fn write_header(&mut self, version: u16, used_memory: u64, functions: &[u8]) {
         let header = match version {
             ..FIRST_VALKEY_VERSION => format!("REDIS{version:04}"),
             _ => format!("VALKEY{version:03}"),
         };
-        self.buffer = [header.as_bytes(), functions].concat();
+        self.buffer = [header.as_bytes(), &[OPCODE_AUX]].concat();
+        for text in ["used-mem", &used_memory.to_string()] {
+            push_length(&mut self.buffer, text.len());
+            self.buffer.extend(text.as_bytes());
+        }
+        self.buffer.extend(functions);
     }
 
     async fn write_data(
