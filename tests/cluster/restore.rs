@@ -329,6 +329,14 @@ fn backup_bytes(hive: &Hive) -> Vec<u8> {
 }
 
 #[test]
+fn an_empty_hive_names_the_path_that_it_cannot_read() {
+    let Some(mut hive) = Hive::with_nodes(0) else { return };
+    let missing = hive.dir().join("dmp.rdb");
+    hive.start_with(1, &["--restore-from", &missing.to_string_lossy()], &[]);
+    wait_for_problem(&hive, 1, Code::BackupAwaited, "dmp.rdb cannot be read");
+}
+
+#[test]
 fn an_empty_hive_begins_with_the_newest_good_backup_of_any_node() {
     let Some(mut hive) = Hive::with_nodes(0) else { return };
     // Without any backup the hive begins empty.

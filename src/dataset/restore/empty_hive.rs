@@ -41,7 +41,12 @@ impl BackupDirectory for RestoreDirectory {
         let (source, store) = (self.source.clone(), self.store.clone());
         let found = spawn_blocking(move || first_files::find(&source, &store)).await;
         let found = found.map_err(|error| error.to_string())?;
-        self.found = found.map_err(|error| format!("--restore-from cannot be read: {error}"))?;
+        self.found = found.map_err(|error| {
+            let reason =
+                format!("--restore-from {} cannot be read: {error}", self.source.display());
+            self.problem.send_replace(Some(Problem::new(Code::BackupAwaited, &[&reason])));
+            reason
+        })?;
         let backups = self.found.files.iter().map(|(file, _)| {
             let BackupFile { name, started_at, bytes } = file.clone();
             Backup { started_at, name, bytes }

@@ -216,7 +216,7 @@ fn check_loadable(
         let reason = format!(
             "the data of the file took up to {} MiB of memory, and maxmemory of this node is {} \
              MiB: raise it. If that memory was mostly buffers, `redis-hive restore --force` skips \
-             this check",
+             this check in a hive that has started",
             file.metadata.used_memory.unwrap_or(0).div_ceil(1 << 20),
             max >> 20
         );
