@@ -105,9 +105,11 @@ async fn a_new_node_with_a_bad_file_has_the_good_lines_and_lets_others_lead() {
     let Some(binary) = system_redis() else { return };
     let bad = format!("{MAIL}user shop on >open sesame\n");
     let mount = SecretMount::new(&[("users.acl", &bad), ("shop", "old")]);
-    let (server, mut driver) = start(&binary, &mount, USER_RIGHTS);
+    let with_older_user = format!("{USER_RIGHTS} --user older on >word");
+    let (server, mut driver) = start(&binary, &mount, &with_older_user);
     driver.expect_run().await;
     assert!(log_in(&server, "mail", "letter").is_some());
+    assert!(log_in(&server, "older", "word").is_some(), "a bad file removes nobody");
     assert!(!is_eligible(&mut driver, &server).await);
     let problem = driver.status().unreachable_problem.expect("a problem");
     assert!(problem.code == Code::UsersMissing && problem.contains("line 2"), "{problem}");

@@ -2,8 +2,8 @@
 //!
 //! Redis does not replicate users, so each node applies the file to its own Redis: before the
 //! election learns of a new Redis process, and whenever the file changes. A file with an error
-//! changes no user. Only a Redis that has no users yet gets the last good version of the file, or
-//! else the good lines, so that one typo does not lock out all applications after a restart.
+//! changes no user. Only a Redis that has none of its users yet gets the last good version of the
+//! file, or else the good lines, so that one typo does not lock out all applications after a restart.
 
 mod file;
 
@@ -100,8 +100,8 @@ enum Outcome {
     FellBack(String),
 }
 
-/// Gives Redis the users of `file`. If that has an error and Redis has no users, Redis gets those
-/// users of `fallback` that it accepts. Returns `None` if Redis does not reply.
+/// Gives Redis the users of `file`. If that has an error and Redis has no user of `fallback`, Redis
+/// gets those that it accepts, and loses none. Returns `None` if Redis does not reply.
 async fn apply(
     connection: &RedisConnection,
     file: &UsersFile,
@@ -118,13 +118,14 @@ async fn apply(
     };
     existing.retain(|name| !is_reserved(name, own_user));
     let error = file.errors.first().cloned().or_else(|| first_refusal(&file.users, &replies));
+    let is_new = |user: &User| !existing.contains(&user.name.as_str());
     let source = match (&error, fallback) {
         (None, _) => file,
-        (Some(_), Some(fallback)) if existing.is_empty() => fallback,
+        (Some(_), Some(fallback)) if fallback.users.iter().all(is_new) => fallback,
         (Some(error), _) => return Some(Outcome::Unchanged(error.clone())),
     };
     let mut commands: Vec<_> = source.users.iter().map(|user| set_user(&user.name, user)).collect();
-    existing.retain(|name| source.users.iter().all(|user| user.name != *name));
+    existing.retain(|name| error.is_none() && file.users.iter().all(|user| user.name != *name));
     commands.extend(existing.iter().map(|name| vec!["ACL", "DELUSER", name]));
     let replies = query_unless_busy(connection, &commands).await?;
     Some(match error {
