@@ -614,7 +614,7 @@ problems! {
     UsersDiffer "users-differ" Notice
         says "the next master has other users than the master: {}"
         means "after a change of the master these users cannot log in, can log in again, or have other rights. redis-hive does not copy users, because users that were removed on purpose could return"
-        advice "run the same `ACL SETUSER` or `ACL DELUSER` on every Redis, and change its ACL file"
+        advice "give every node the same `--users-file` (`users` in the chart), or run the same `ACL SETUSER` or `ACL DELUSER` on every Redis and change its ACL file"
         see "reference/redis.md#settings-made-at-run-time";
     UsersFile "users-file" Notice
         says "--users-file: {}; the previous users stay in force"

@@ -698,13 +698,12 @@ fn parse_acl_line(line: &str) -> Option<(String, Option<u64>)> {
     if name == super::users::EXPORTER_USER {
         return Some((name, Some(0)));
     }
-    // Redis lists passwords in the order in which they were set, which must not count as a
-    // difference.
-    let (mut passwords, rules): (Vec<&str>, Vec<&str>) =
-        tokens.partition(|token| token.starts_with('#'));
-    passwords.sort_unstable();
+    // The order must not count: Redis lists passwords as they were set, and up to 7.0 it lists
+    // commands in another order in each process.
+    let mut rules: Vec<&str> = tokens.collect();
+    rules.sort_unstable();
     let mut hasher = DefaultHasher::new();
-    (passwords, rules).hash(&mut hasher);
+    rules.hash(&mut hasher);
     Some((name, Some(hasher.finish())))
 }
 
@@ -856,8 +855,8 @@ mod tests {
 
     #[test]
     fn users_are_compared_by_name_rules_and_passwords() {
-        let local = users(&["user ada on #11 #22 ~* +@all", "user bob on nopass +get"]);
-        let same = users(&["user ada on #22 #11 ~* +@all", "user bob on nopass +get"]);
+        let local = users(&["user ada on #11 #22 ~* +@all", "user bob on nopass +get +set"]);
+        let same = users(&["user ada on #22 #11 ~* +@all", "user bob on nopass +set +get"]);
         assert_eq!(user_differences(&local, &same), [""; 0]);
         let other = users(&["user ada on #33 ~* +@all", "user eve off"]);
         let expected = ["ada has other rules or passwords there", "bob is missing there"];
