@@ -523,6 +523,7 @@ fn redis_cells(redis: &RedisStatus) -> (&'static str, String, String) {
         Some(ReportedCopyState::Complete) if !redis.link_up => "no link",
         Some(ReportedCopyState::Complete) => "behind",
         Some(ReportedCopyState::Syncing) => "syncing",
+        Some(ReportedCopyState::Empty) if redis.keys > 0 => "unranked",
         Some(ReportedCopyState::Empty) => "empty",
         None => "unknown",
     };
@@ -1011,12 +1012,15 @@ mod tests {
         );
         assert_eq!(cells_for(|it| it.up = false), "down - -");
         assert_eq!(cells_for(|it| it.lag_bytes = None), "replica in sync unknown");
-        for (state, label) in
-            [(ReportedCopyState::Syncing, "syncing"), (ReportedCopyState::Empty, "empty")]
-        {
+        for (state, keys, label) in [
+            (ReportedCopyState::Syncing, 0, "syncing"),
+            (ReportedCopyState::Empty, 0, "empty"),
+            (ReportedCopyState::Empty, 300, "unranked"),
+        ] {
             let mut status = example_status();
             let redis = status.peers[1].redis.as_mut().expect("its Redis");
             (redis.current, redis.complete, redis.state) = (false, false, Some(state));
+            redis.keys = keys;
             assert!(render_node_table(&status).contains(&format!("replica  {label}")));
         }
     }

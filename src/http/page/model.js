@@ -116,6 +116,7 @@ function redisWords(it) {
   if (redis.imports) return warn('importing', 'receives data from outside of the hive');
   if (redis.stored) return warn('loaded from disk', 'has only the data of its disk');
   if (redis.state === 'coming') return warn('copying', 'is receiving a full copy', 'copying');
+  if (redis.state !== 'complete' && redis.keys > 0) return warn('unranked', 'has keys of unknown age');
   if (redis.state !== 'complete') return warn('empty', 'is empty and waits for a copy');
   if (redis.role === 'master') return warn('unused master', 'is a master without replicas');
   if (redis.current) return good('replica, in sync', 'good');
