@@ -754,14 +754,17 @@ fn a_lone_dump_becomes_the_aof_and_a_dump_beside_an_aof_is_kept() {
     let dump = std::fs::read(old.dir.join("dump.rdb")).expect("a file");
     for name in ["redis-system", "redis-8.8", "valkey-9.1"] {
         let Some(mut container) = FakeContainer::with_volume(name) else { continue };
-        container.dir.write("data/dump.rdb", &dump);
+        container.dir.write("data/redis.rdb", &dump);
+        assert_refused(&container, "redis.rdb: rename that file to dump.rdb");
+        let [from, to] = ["data/redis.rdb", "data/dump.rdb"].map(|file| container.dir.join(file));
+        std::fs::rename(from, to).expect("the file is still there");
         container.start_as_master();
         assert_eq!(container.get("key").as_deref(), Some("old"), "{name}");
         container.query(&[PASSWORD], &["SET", "key", "new"]).expect("a write");
         container.child = None;
         container.dir.write("data/dump.rdb", &dump);
         container.start_as_master();
-        container.await_log("a dump.rdb, which is not");
+        container.await_log("dump.rdb is not loaded");
         assert_eq!(container.get("key").as_deref(), Some("new"), "{name}");
         container.query(&[PASSWORD], &["SAVE"]).expect("a file is written");
         assert_eq!(container.read("data/dump.rdb"), dump, "{name}");

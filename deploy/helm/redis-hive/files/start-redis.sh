@@ -326,8 +326,7 @@ prepare_volume() {
         flock 9
     }
     if [ -s "$aof.manifest" ] || [ -f "$data/$aof_name" ]; then
-        [ ! -f "$data/dump.rdb" ] || [ -s "$record" ] ||
-            warn "$data has an AOF, which is loaded, and a dump.rdb, which is not"
+        : # Redis loads this AOF.
     elif [ "$(bytes_in "$aof" "$aof".*.incr.aof)" -gt 0 ] || [ "$(bytes_in "$aof".*.base.*)" -gt "$empty_base_max" ] ||
         { [ -s "$record" ] && [ "$(bytes_in "$aof".*.base.*)" -gt 0 ]; }; then
         fail "$aof.manifest is missing or empty, so Redis would start empty and overwrite the files beside it. Write it again, or move $aof_dir away: docs/operate/volumes.md#faults-of-disks"
@@ -336,6 +335,12 @@ prepare_volume() {
         warn "$data has only a dump.rdb: it becomes the AOF"
         mv -- "$data/dump.rdb" "$data/$aof_name"
     fi
+    for file in "$data"/*.rdb; do
+        case ${file##*/} in '*.rdb' | full-sync.rdb | temp-*) continue ;; esac
+        [ -s "$aof.manifest" ] || [ -f "$data/$aof_name" ] || [ -s "$record" ] ||
+            fail "Redis would start empty beside $file: rename that file to dump.rdb, or move it away"
+        warn "$file is not loaded: \`redis-hive restore\` loads such a file"
+    done
     for file in "$aof".*.incr.aof; do
         remove_trailing_zeros "$file"
     done
