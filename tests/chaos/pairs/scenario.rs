@@ -358,8 +358,11 @@ impl<'a> Scenario<'a> {
         let hosts = self.chaos.hive.hosts();
         let mut sound = self.statuses();
         sound.retain(|(host, status)| {
+            // In a durable hive, a new copy counts only after an epoch that the faulty node may block.
             let is_unready = Some(*host) == self.replaced_pod
-                && (status["readiness"]["draining"] == true || !self.chaos.hive.is_ready(*host));
+                && (self.chaos.mode.is_durable()
+                    || status["readiness"]["draining"] == true
+                    || !self.chaos.hive.is_ready(*host));
             hosts.contains(host) && !is_unready
         });
         let suffice = |membership: &Membership| {
