@@ -33,7 +33,7 @@ FROM ${FINAL_IMAGE}
 ARG VERSION=0.2.0
 ARG REVISION=unknown
 LABEL org.opencontainers.image.title="redis-hive" \
-      org.opencontainers.image.description="One small binary beside every Redis: finds its peers, elects a leader without a quorum, proxies clients to the master" \
+      org.opencontainers.image.description="One small binary beside every Redis: finds its peers, elects a leader, proxies clients to the master" \
       org.opencontainers.image.licenses="MIT OR Apache-2.0" \
       org.opencontainers.image.version="${VERSION}" \
       org.opencontainers.image.revision="${REVISION}"
