@@ -253,7 +253,7 @@ const VALUE_EFFECTS: &[ValueEffect] = &[
         ("PodMonitor/redis-hive-cache/spec", "/podMetricsEndpoints/1/port", "\"http-metrics\""),
         ("PodMonitor/redis-hive-cache/spec", "/podMetricsEndpoints/1/interval", "\"30s\""),
         ("PrometheusRule/redis-hive-cache/metadata", "/labels/release", "\"prometheus\""),
-        ("PrometheusRule/redis-hive-cache/spec", "/groups/0/rules/0/annotations/runbook_url", "\"https://wiki.example.com/hive#redishiveabsent\""),
+        ("PrometheusRule/redis-hive-cache/spec", "/groups/0/rules/0/annotations/runbook_url", "\"https://wiki.example.com/hive#redishivenowriteroute\""),
         ("ConfigMap/redis-hive-cache-dashboard/metadata", "/labels/dashboards", "\"yes\""),
         ("ConfigMap/redis-hive-cache-dashboard/metadata", "/annotations/grafana_folder", "\"Data\""),
         ("ConfigMap/redis-hive-cache-settings/data", "/HIVE_SENTINEL_NAME", "\"cache\""),

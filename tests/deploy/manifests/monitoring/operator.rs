@@ -15,7 +15,7 @@ use crate::objects::of_kind;
 /// The fields of monitoring.coreos.com/v1 that the manifests use.
 const POD_MONITOR_FIELDS: [&str; 3] = ["jobLabel", "selector", "podMetricsEndpoints"];
 const ENDPOINT_FIELDS: [&str; 4] = ["port", "path", "interval", "relabelings"];
-const GROUP_FIELDS: [&str; 2] = ["name", "rules"];
+const GROUP_FIELDS: [&str; 3] = ["name", "interval", "rules"];
 const RULE_FIELDS: [&str; 5] = ["alert", "expr", "for", "labels", "annotations"];
 
 fn unknown_fields(object: &Value, known: &[&str]) -> Vec<String> {
