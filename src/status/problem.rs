@@ -522,10 +522,11 @@ problems! {
         means "that disk is full or slow, or the position of its copy is not recorded"
         advice "run `redis-hive status` in the pod of that node";
     ResyncFails "resync-fails" Risk
-        says "{} began a full resync {} times and never completed it{}: for the data set and the rate of writes {}, or the connection breaks, or a server has too little memory"
+        says "{} began a full resync {} times and never completed it{}: for the data set and the rate of writes {}, or the connection breaks, or a server has too little memory or disk space"
         means "the copy breaks off again and again. The message names the settings that may be too small; the node raises them on the running server. After six failures the replica pauses between its attempts, because each one makes the master fork"
         advice "put the larger values into the configuration of Redis, and give it more memory"
-        see "operate/troubleshooting.md#a-full-sync-never-ends";
+        see "operate/troubleshooting.md#a-full-sync-never-ends"
+        because DiskFull DiskElsewhere;
     CopyFormat "copy-format" Risk
         says "{} cannot load a copy of {}: it receives no data"
         means "the replica is older than its master, or is a different product, and does not know the format. It tries again every minute"
@@ -540,7 +541,8 @@ problems! {
         says "{} ends each time it receives a copy of the data: its log has the reason"
         means "this Redis has no copy. It may lack a module or the setting `databases` of the master, or memory"
         advice "start it with the modules and `databases` of the master, and give it as much memory"
-        see "operate/troubleshooting.md#a-full-sync-never-ends";
+        see "operate/troubleshooting.md#a-full-sync-never-ends"
+        because DiskFull DiskElsewhere;
     NoCopy "no-copy" Risk
         says "no replica is in sync: the data is in one place"
         means "if the master dies now, data is lost"
