@@ -6,7 +6,9 @@ use alloc::vec::Vec;
 use crate::frame::Heartbeat;
 use crate::ranking::copy_state;
 use crate::timers::NEW_REPLICA_TIMEOUT;
-use crate::{CopyState, DataCopy, Election, Leadership, NodeId, NodeRole, RunId, Term, Time};
+use crate::{
+    CopyState, DataCopy, Election, Leadership, NodeId, NodeRole, ReplicationInfo, RunId, Term, Time,
+};
 
 impl Election {
     /// Updates the [`Term`] of the local copy, which says how recent the copy is. The master's term
@@ -22,7 +24,8 @@ impl Election {
             && self.local.term.is_none()
             && copy_state(&info) == CopyState::Complete
         {
-            self.local.term = self.stored_copy(&info).map(|copy| copy.term);
+            let stored = self.stored_copy(&info).map(|copy| copy.term);
+            self.local.term = stored.or_else(|| self.term_before_restore(&info, now));
         }
         let Some(leadership) = self.leadership() else { return };
         let master_term = self.term_of(leadership.master.run_id);
@@ -47,6 +50,18 @@ impl Election {
         {
             self.local.record_term_offset(term, offset, at);
         }
+    }
+
+    /// The term of an earlier copy in this Redis, if the hive has had a restore since then with which
+    /// the present copy shares no stream. Without a term, the copy would rank like the restored data,
+    /// whose offsets began anew, and win by its offset (rule 2.11).
+    fn term_before_restore(&self, info: &ReplicationInfo, now: Time) -> Option<Term> {
+        let earlier = self.local_metadata()?.copy?.term;
+        let is_later = |copy: &DataCopy| copy.term.is_some_and(|it| it.restores > earlier.restores);
+        let mut restored = self.peers.copies(now).filter(is_later).peekable();
+        let has_missed_it =
+            restored.peek().is_some() && restored.all(|copy| !copy.info.shares_replid(info));
+        has_missed_it.then_some(earlier)
     }
 
     /// The term of the copy in this Redis process, if known. In this order: from a current

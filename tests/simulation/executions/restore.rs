@@ -107,6 +107,31 @@ fn x57_nodes_that_were_away_take_it_too() {
     });
 }
 
+/// A Redis without a sidecar copies the first restore from its master, but misses the second. Its
+/// stored term describes neither, and its offset is the largest.
+#[test]
+fn a_copy_of_unknown_term_does_not_undo_a_restore() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
+        w.crash_sidecar(C);
+        w.run_for(3 * SEC);
+        let (first, data) = w.restore(B, 10);
+        assert_eq!(w.expect_result(&first), Ok(()));
+        w.write_some(B, 500);
+        w.expect(10 * SEC, "C has copied the new data through A", |w| {
+            w.history.is_prefix(data, w.data(C)) && w.data(C) == w.data(B)
+        });
+        w.run_for(SEC);
+        w.partition_groups(&[A, B], &[C]);
+        let (second, data) = w.restore(A, 3);
+        assert_eq!(w.expect_result(&second), Ok(()));
+        w.start_sidecar(C);
+        w.run_up_to(500 * MS);
+        w.heal_network();
+        w.assert_converges_to(15 * SEC, data);
+    });
+}
+
 /// The master dies at any moment of the load. The failover must not cancel the restore or overwrite
 /// the restored copy.
 #[test]
