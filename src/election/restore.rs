@@ -414,7 +414,8 @@ impl Election {
         self.refresh_pending_restore();
         self.refresh_restored_copy();
         // The leader may have begun to hand over before it learned that the copy was revoked.
-        let replid = self.local.info().filter(|it| it.is_detached()).map(|it| it.replid);
+        // That holds until a full sync has replaced the copy.
+        let replid = self.local.info().map(|it| it.replid);
         self.operations.revoked = self.operations.revoked.filter(|it| Some(*it) == replid);
         if self.operations.revoked.is_some() {
             self.inbox.transfers.clear();
