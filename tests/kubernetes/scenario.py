@@ -15,10 +15,10 @@ import sys
 import time
 import urllib.request
 from collections import Counter
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
-from tempfile import mkdtemp
+from tempfile import TemporaryDirectory, mkdtemp
 
 from redis import Redis
 from redis.backoff import NoBackoff
@@ -29,6 +29,8 @@ ROOT = Path(__file__).resolve().parents[2]
 CHART = str(ROOT / "deploy/helm/redis-hive")
 DURABLE = f"--values={CHART}/examples/durable.yaml"
 VOLUMES_PAGE = "docs/operate/volumes-kubernetes.md"
+INSTALL_PAGE = "docs/start/install.md"
+RESTORE_PAGE = "docs/operate/restore.md"
 DATA_PODS = "--selector=app.kubernetes.io/component=data"
 PASSWORD = secrets.token_hex(32)
 # The limit for any command or wait, in seconds. A rollout takes less than two minutes.
@@ -62,16 +64,25 @@ def kubectl(*arguments: str, stdin: str | None = None) -> str:
     return run("kubectl", *arguments, stdin=stdin)
 
 
-def run_documented(page: str, heading: str, **placeholders: str) -> None:
-    """Runs the commands of a section of the manual. In placeholders, `_` stands for `-`."""
-    section = (ROOT / page).read_text().partition(f"\n## {heading}\n")[2].partition("\n## ")[0]
-    blocks = re.findall(r"^```sh \w+\n(.*?)^```", section, re.DOTALL | re.MULTILINE)
+def documented(page: str, heading: str, language: str = "sh") -> list[str]:
+    """The blocks of code in a section of the manual. The title of a page is a heading too."""
+    section = f"\n{(ROOT / page).read_text()}".partition(f"# {heading}\n")[2].partition("\n## ")[0]
+    blocks = re.findall(rf"^```{language}[ \w]*\n(.*?)^```", section, re.DOTALL | re.MULTILINE)
     if not blocks:
-        sys.exit(f"FAILED: {page} has no commands under {heading}")
-    for block in blocks:
-        for placeholder, value in placeholders.items():
-            block = block.replace(placeholder.replace("_", "-"), value)
-        run("bash", "-ec", block)
+        sys.exit(f"FAILED: {page} has no block of {language} under {heading}")
+    return blocks
+
+
+def run_block(block: str, **placeholders: str) -> str:
+    """Runs commands of the manual, and returns their output. In placeholders, `_` stands for `-`."""
+    for placeholder, value in placeholders.items():
+        block = block.replace(placeholder.replace("_", "-"), value)
+    # `status` fails whenever two pods share a machine. `wait_until_stable` checks for all other problems.
+    return run("bash", "-ec", block.replace("redis-hive status\n", "redis-hive status || true\n"))
+
+
+def run_documented(page: str, heading: str, **placeholders: str) -> str:
+    return "".join(run_block(block, **placeholders) for block in documented(page, heading))
 
 
 def use_values(example: str) -> None:
@@ -84,6 +95,9 @@ def wait_until(description: str, condition: Callable[[], bool]) -> None:
     while not condition():
         if time.monotonic() > deadline:
             print(kubectl("get", "events", "--sort-by=.lastTimestamp"), file=sys.stderr)
+            for pod in kubectl("get", "pods", DATA_PODS, "--output=name").split():
+                subprocess.run(["kubectl", "exec", pod, "--container=hive", "--", "redis-hive", "status"],
+                               timeout=TIMEOUT)
             sys.exit(f"FAILED: not within {TIMEOUT} s: {description}")
         time.sleep(0.5)
 
@@ -245,7 +259,7 @@ def kill_pods(*arguments: str) -> None:
 
 def admit_documented_pod() -> None:
     """Pod security must admit the pod with which docs/operate/restore.md restores keys."""
-    page = (ROOT / "docs/operate/restore.md").read_text()
+    page = (ROOT / RESTORE_PAGE).read_text()
     pod = page.partition("kubectl apply --filename - <<'YAML'\n")[2].partition("\nYAML\n")[0]
     kubectl("apply", "--dry-run=server", "--filename=-", stdin=pod)
 
@@ -365,7 +379,7 @@ def start_without_member() -> None:
 
     def waits_for_it() -> bool:
         text = subprocess.run([*command, "status"], capture_output=True, text=True, timeout=TIMEOUT).stdout
-        return f"the volume of {absent} may" in " ".join(text.split())
+        return f"waits for the disk of {absent}," in " ".join(text.split())
 
     wait_until("the hive says for which member it waits", waits_for_it)
     query_apps("report")
@@ -409,7 +423,7 @@ def lose_all_pods() -> None:
 def uninstall() -> None:
     """The commands in docs/start/install.md must remove all of the hive."""
     started = time.monotonic()
-    run_documented("docs/start/install.md", "Uninstall")
+    run_documented(INSTALL_PAGE, "Uninstall")
     kinds = "all,configmaps,secrets,networkpolicies,poddisruptionbudgets,persistentvolumeclaims"
 
     def leftovers() -> list[str]:
@@ -454,6 +468,82 @@ def volumes() -> None:
     step("a volume is lost at 0 pods", lose_volume_in_outage, planned=False)
     step("redis-hive start-without", start_without_member, planned=False)
     step("volumes are switched off", switch_volumes_off)
+
+
+@contextmanager
+def task(name: str) -> Iterator[None]:
+    """Prints how long a task of the manual takes until the hive is healthy."""
+    started = time.monotonic()
+    yield
+    wait_until_stable()
+    print(f"{name:34} {time.monotonic() - started:5.0f} s", flush=True)
+
+
+def expect_reply(expected: str, command: str, user: str = "default") -> None:
+    """Sends a command through the write Service, with the password that the manual has left in a file."""
+    password = Path("redis-password" if user == "default" else f"{user}-password").read_text()
+    reply = kubectl("exec", workload(), "--container=redis", "--", "env", f"REDISCLI_AUTH={password}",
+                    "redis-cli", "-h", "redis-hive-write", "--user", user, *command.split())
+    if not reply.startswith(expected):
+        sys.exit(f"FAILED: {command} as {user}: {reply}")
+
+
+def add_backup_volume(folder: str) -> None:
+    """All nodes see the same /tmp, so a folder there is a volume that every pod can mount."""
+    Path(folder).chmod(0o777)
+    spec = {"storageClassName": "local", "accessModes": ["ReadWriteMany"], "capacity": {"storage": "20Gi"},
+            "hostPath": {"path": folder}}
+    volume = {"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": "backups"}, "spec": spec}
+    kubectl("apply", "--filename=-", stdin=json.dumps(volume))
+    claim, values = documented("docs/operate/backup.md", "Back up to a volume", "yaml")
+    kubectl("apply", "--filename=-", stdin=claim)
+    with Path("my-values.yaml").open("a") as file:
+        file.write(values)
+    run_documented("docs/operate/upgrade.md", "Upgrade and scale")
+    wait_until("there is a backup", lambda: any(Path(folder).glob("backup_*.rdb")))
+
+
+def restore_from_volume() -> None:
+    expect_reply("OK", "SET shop:1 wrong")
+    listing = run_documented(RESTORE_PAGE, "Open the backup volume")
+    oldest = min(re.findall(r"backup_\S+\.rdb", listing))
+    run_block(documented(RESTORE_PAGE, "Restore all data")[1], NAME_OF_THE_FILE=oldest, NAMESPACE="default")
+    expect_reply("first", "GET shop:1")
+    kubectl("delete", "pod", "rescue", "--now")
+
+
+def switch_off_overnight() -> None:
+    """The last write is in no regular backup. It returns first from the backup volume, and then from a file."""
+    evening, morning, save, load = documented("docs/operate/maintenance.md", "Shut everything down")
+    expect_reply("OK", "SET shop:1 last")
+    for block in (save, evening, morning):
+        run_block(block)
+    expect_reply("last", "GET shop:1")
+    wait_until_stable()
+    expect_reply("OK", "FLUSHALL")
+    run_block(load, NAMESPACE="default")
+    expect_reply("last", "GET shop:1")
+
+
+def tasks() -> None:
+    """Everyday tasks, one after the other on one hive, with only the commands of the manual."""
+    with task("install"):
+        run_documented(INSTALL_PAGE, "Create the Secret")
+        run_documented(INSTALL_PAGE, "Install the chart")
+        expect_reply("OK", "SET shop:1 first")
+    with TemporaryDirectory(dir="/tmp") as folder:
+        with task("add a backup volume"):
+            add_backup_volume(folder)
+        with task("restore from the volume"):
+            restore_from_volume()
+        with task("switch off overnight"):
+            switch_off_overnight()
+        with task("add two users"):
+            run_documented("docs/connect/users.md", "Give applications their own users")
+            expect_reply("last", "GET shop:1", user="shop")
+            expect_reply("NOPERM", "GET shop:1", user="mail")
+        kubectl("delete", "secret/redis-hive-users", "persistentvolumeclaim/redis-hive-backups", "--wait=false")
+        uninstall()
 
 
 def tls() -> None:
@@ -506,7 +596,12 @@ SCENARIOS: dict[str, Callable[[], None]] = {
     "new-hive": lose_all_pods,
 }
 # Each of these installs a hive of its own.
-INSTALLATIONS: dict[str, Callable[[], None]] = {"tls": tls, "other-chart": other_chart, "release": release}
+INSTALLATIONS: dict[str, Callable[[], None]] = {
+    "tasks": tasks,
+    "tls": tls,
+    "other-chart": other_chart,
+    "release": release,
+}
 
 
 def main() -> None:
