@@ -49,22 +49,22 @@ hive notes its names there. */}}
 
 {{- define "redis-hive.checks.quorum" -}}
 {{- $quorum := int .Values.quorum -}}
-{{- $hives := add .Values.replicas (ternary 1 0 .Values.witness.enabled) | int -}}
+{{- $nodes := add .Values.replicas (ternary 1 0 .Values.witness.enabled) | int -}}
 {{- $elsewhere := or .Values.sites.peers .Values.sites.services -}}
 {{- $what := "replicas and witness" -}}
 {{- $members := .Values.sites.members -}}
 {{- if $members -}}
-{{- $hives = len $members -}}
+{{- $nodes = len $members -}}
 {{- $what = "sites.members" -}}
 {{- if eq (include "redis-hive.kind" .) "Deployment" -}}
 {{- fail "sites.members: the pods of a Deployment have no fixed names. Move them to a StatefulSet: docs/operate/upgrade.md#from-a-deployment-to-a-statefulset" -}}
 {{- end -}}
 {{- end -}}
 {{- if and (or (gt $quorum 1) .Values.persistence.enabled) (or $members (not $elsewhere)) -}}
-{{- if le (mul 2 $quorum | int) $hives -}}
-{{- fail (printf "quorum: %d is not more than half of %d hives (%s), so nobody would lead: give %d" $quorum $hives $what (add 1 (div $hives 2))) -}}
-{{- else if gt $quorum $hives -}}
-{{- fail (printf "quorum: %d hives would have to follow, but there are only %d (%s)" $quorum $hives $what) -}}
+{{- if le (mul 2 $quorum | int) $nodes -}}
+{{- fail (printf "quorum: %d is not more than half of %d nodes (%s), so nobody would lead: give %d" $quorum $nodes $what (add 1 (div $nodes 2))) -}}
+{{- else if gt $quorum $nodes -}}
+{{- fail (printf "quorum: %d nodes would have to follow, but there are only %d (%s)" $quorum $nodes $what) -}}
 {{- end -}}
 {{- end -}}
 {{- if gt (int .Values.minReplicasToWrite) (sub .Values.replicas 1 | int) -}}

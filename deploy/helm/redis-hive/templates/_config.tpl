@@ -33,7 +33,7 @@ wait-for-hive.sh: |
 {{- end }}
 {{- end -}}
 
-{{/* Settings that all hives share, witnesses too: the flags of `redis-hive run`. */}}
+{{/* Settings that all nodes share, witnesses too: the flags of `redis-hive run`. */}}
 {{- define "redis-hive.settings" -}}
 {{- $name := include "redis-hive.fullname" . -}}
 {{- $all := dict "log-format" "json" -}}

@@ -109,7 +109,7 @@
     - name: HIVE_WITNESS
       value: "true"
     {{- if $values.tls.enabled }}
-    # The shared settings name files of hives with a Redis.
+    # The shared settings name files of nodes with a Redis.
     {{- range list "TLS" "CA" "CERT" "KEY" "TLS_SERVER_NAME" }}
     - name: HIVE_REDIS_{{ . }}
       value: ""

@@ -40,7 +40,7 @@ spec:
     {{- end }}
     {{- end }}
     {{- with .Values.sites.peers }}
-    # The hives of other sites.
+    # The nodes of other sites.
     - from:
         {{- include "redis-hive.hosts" . | nindent 8 }}
       ports:

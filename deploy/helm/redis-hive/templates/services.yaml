@@ -1,6 +1,6 @@
 {{- include "redis-hive.defaults" . }}
 {{- include "redis-hive.checks" . }}
-# The hives find each other here, ready or not.
+# The nodes find each other here, ready or not.
 apiVersion: v1
 kind: Service
 metadata:
