@@ -570,11 +570,13 @@ impl Election {
     }
 
     /// Step 3: pauses writes on the master, once all nodes hold their clients or the wait for them
-    /// has timed out.
+    /// has timed out. Restored data takes over before the old master is detached, so then no node may
+    /// be left with a lease for that master.
     fn pause_writes_when_held(&mut self, missing: &BTreeSet<NodeId>, now: Time) {
-        let late = self
-            .switchover()
-            .is_some_and(|switchover| now.since(switchover.started_at) >= HOLD_ACK_TIMEOUT);
+        let late = self.switchover().is_some_and(|switchover| {
+            let needs_all = switchover.replaces_data && self.needs_quorum();
+            !needs_all && now.since(switchover.started_at) >= HOLD_ACK_TIMEOUT
+        });
         if !self.routing.is_applied() {
             return;
         }

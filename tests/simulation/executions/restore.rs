@@ -107,6 +107,24 @@ fn x57_nodes_that_were_away_take_it_too() {
     });
 }
 
+/// C learns late of the handover, and still has a lease for the old master, which stays a master
+/// while its data is rescued.
+#[test]
+fn a_node_that_misses_the_handover_does_not_keep_the_old_master() {
+    let config = |config: &mut SimConfig| {
+        slow_restores_with_quorum(config);
+        config.rescue = true;
+    };
+    run_scenario(3, config, |w| {
+        w.start_hive_at_once();
+        let (restore, data) = w.restore(B, 10);
+        w.expect(5 * SEC, "the file is loaded", |w| w.data(B) == data);
+        [A, B].into_iter().for_each(|host| w.delay_frames(host, C, 400 * MS));
+        assert_eq!(w.expect_result(&restore), Ok(()));
+        w.assert_converges_to(10 * SEC, data);
+    });
+}
+
 /// A Redis without a sidecar copies the first restore from its master, but misses the second. Its
 /// stored term describes neither, and its offset is the largest.
 #[test]
