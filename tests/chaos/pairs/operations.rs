@@ -144,8 +144,11 @@ fn import(it: &mut Scenario) -> Attempt {
     start_next_load(it);
     if output.result().is_err() {
         it.finish_fault()?;
-        // This is refused if the import has ended already.
-        it.command(&["import", "abort"])?;
+        // This is refused if the import has ended already, and by a node that does not hear the
+        // importing one yet.
+        for host in it.chaos.hive.hosts() {
+            it.command_on(host, &["import", "abort"])?;
+        }
     }
     let result = check_replacement(it, &output, digest)?;
     let accepts_writes = || redis::cmd("SET").arg("probe").arg(1).exec(&mut old.connect()?);

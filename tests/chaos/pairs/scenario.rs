@@ -191,7 +191,12 @@ impl<'a> Scenario<'a> {
     /// that has no fault yet.
     pub fn command_at(&mut self, hosts: &[u8], args: &[&str]) -> StepResult<CommandOutput> {
         let hosts: Vec<u8> = hosts.iter().copied().filter(|h| Some(*h) != self.victim).collect();
-        let node = format!("--http={}", network::node_ip(self.chaos.rng.pick(&hosts)));
+        let host = self.chaos.rng.pick(&hosts);
+        self.command_on(host, args)
+    }
+
+    pub fn command_on(&mut self, host: u8, args: &[&str]) -> StepResult<CommandOutput> {
+        let node = format!("--http={}", network::node_ip(host));
         let secret = format!("--secret-file={}", self.chaos.dir.join(SECRET_FILE).display());
         self.run_program(&[args, &[&node, &secret]].concat())
     }
@@ -365,11 +370,16 @@ impl<'a> Scenario<'a> {
                     || !self.chaos.hive.is_ready(*host));
             hosts.contains(host) && !is_unready
         });
+        // Data from before a restore or an import is no copy of the data after it.
+        let restores = |status: &Value| status["redis"]["restores"].as_u64();
+        let copies = || sound.iter().filter(|(_, status)| has_complete_copy(status));
+        let newest = copies().map(|(_, status)| restores(status)).max();
         let suffice = |membership: &Membership| {
-            let members = || sound.iter().filter(|(host, _)| membership.counts(*host));
-            members().count() >= membership.quorum()
-                && members().filter(|(_, it)| has_complete_copy(it)).count()
-                    > membership.sync_replicas
+            let members = sound.iter().filter(|(host, _)| membership.counts(*host));
+            let copies = copies().filter(|(host, status)| {
+                membership.counts(*host) && Some(restores(status)) == newest
+            });
+            members.count() >= membership.quorum() && copies.count() > membership.sync_replicas
         };
         let is_paused = sound.iter().any(|(_, status)| status["paused"] == true);
         (!is_paused
