@@ -4,6 +4,9 @@ x-redis: &redis
   HIVE_PERSISTENCE: aof
   REDIS_APPENDFSYNC: ${REDIS_APPENDFSYNC:-everysec}
 
+# Podman would keep the volume without a name beside the new one, so the whole list is replaced.
+x-config: &config ../kubernetes/base/config:/etc/redis-hive:ro,z
+
 x-hive: &hive
   HIVE_PERSISTENCE: aof
   HIVE_MEMBERS: node-1,node-2,node-3
@@ -14,7 +17,7 @@ x-hive: &hive
 services:
   redis-1:
     environment: *redis
-    volumes: ["data-1:/data"]
+    volumes: !override ["data-1:/data", *config]
   hive-1:
     user: "999"
     environment: {<<: *hive, HIVE_MEMBER_NAME: node-1}
@@ -22,7 +25,7 @@ services:
 
   redis-2:
     environment: *redis
-    volumes: ["data-2:/data"]
+    volumes: !override ["data-2:/data", *config]
   hive-2:
     user: "999"
     environment: {<<: *hive, HIVE_MEMBER_NAME: node-2}
@@ -30,7 +33,7 @@ services:
 
   redis-3:
     environment: *redis
-    volumes: ["data-3:/data"]
+    volumes: !override ["data-3:/data", *config]
   hive-3:
     user: "999"
     environment: {<<: *hive, HIVE_MEMBER_NAME: node-3}

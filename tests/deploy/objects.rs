@@ -25,6 +25,7 @@ class Loader(getattr(yaml, 'CSafeLoader', yaml.SafeLoader)):
         keys = [key.value for key, _ in node.value]
         assert len(keys) == len(set(keys)), f'a key is there twice: {keys}'
         return super().construct_mapping(node, deep)
+Loader.add_constructor('!override', Loader.construct_sequence)
 json.dump([d for d in yaml.load_all(sys.stdin, Loader) if d is not None], sys.stdout)";
     let python = find_tool("venv/bin/python")?;
     let json =

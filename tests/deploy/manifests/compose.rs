@@ -156,9 +156,10 @@ fn with_volumes_each_sidecar_shares_the_user_and_the_volume_of_its_redis() {
     for node in 1..=3 {
         let [redis, sidecar] = ["redis", "hive"].map(|part| format!("{part}-{node}"));
         for service in [&redis, &sidecar].map(|name| &file["services"][name]) {
-            assert_eq!(as_slice(&service["volumes"]), [format!("data-{node}:/data")]);
+            assert_eq!(service["volumes"][0], format!("data-{node}:/data"));
             assert_eq!(service["environment"]["HIVE_PERSISTENCE"], "aof");
         }
+        assert_eq!(file["services"][&redis]["volumes"][1], base["services"][&redis]["volumes"][1]);
         assert_eq!(file["services"][&sidecar]["user"], base["services"][&redis]["user"]);
         let mut settings = service_env(&base["services"][&sidecar]);
         settings.extend(service_env(&file["services"][&sidecar]));
