@@ -460,8 +460,8 @@ impl Election {
 
     /// Steps down for a better connected follower when a switchover is not possible. This node then
     /// ranks last for a while, even if it has more data, because other nodes could not replicate
-    /// from its Redis. With `--sync-replicas` it stays if it may be the only node with a confirmed
-    /// write.
+    /// from its Redis. It stays if it may be the only node with a confirmed write, or with the data of
+    /// a restore or an import.
     pub(crate) fn step_down_for_reach(&mut self, successor: NodeId, reason: String) {
         if !self.others_have_confirmed_writes() {
             return;

@@ -678,8 +678,7 @@ impl Election {
     }
 
     /// Whether this leader's followers alone could begin an epoch, so that one of them has every
-    /// confirmed write, and has the data of the last import. That is always so without
-    /// `--sync-replicas`, which confirms none.
+    /// confirmed write, and has the data of the last import or restore.
     pub(crate) fn others_have_confirmed_writes(&self) -> bool {
         let mut others = self.epoch_participants(Epoch(0), self.settings.me);
         others.retain(|member| member.name != self.membership.name);
@@ -691,7 +690,7 @@ impl Election {
         };
         let is_copied =
             self.is_restoring_file() || self.peers.copies(self.now()).any(has_restored_data);
-        !self.sync.enabled || (is_copied && self.copy_shortage_reason(&others).is_none())
+        is_copied && (!self.sync.enabled || self.copy_shortage_reason(&others).is_none())
     }
 
     /// Why the votes so far come from too few copies; `None` if they are enough. Only voters for

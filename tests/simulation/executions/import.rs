@@ -394,20 +394,27 @@ fn imported_data_in_one_copy_wins_if_nothing_was_written_since() {
 /// step down for the old data: writes wait instead.
 #[test]
 fn imported_data_in_one_copy_is_not_discarded_for_a_blocked_port() {
-    run_scenario(3, one_sync_replica, |w| {
-        w.start_sync_hive();
+    let scenario = |w: &mut World| {
+        if w.config.sync_replicas > 0 {
+            w.start_sync_hive();
+        } else {
+            w.start_hive_at_once();
+        }
         let [old_master, importer, other] = leader_first(w, [A, B, C]);
         let import = start_import(w, importer);
         for client in [old_master, other] {
             w.block_redis_port(client, importer, PathState::Dropped);
         }
         import.request_cutover(PLAIN);
-        w.run_for(20 * SEC);
+        w.run_for(3 * SEC);
+        w.assert_always(17 * SEC, "the old data does not return", |w| w.leads(importer));
         for client in [old_master, other] {
             w.block_redis_port(client, importer, PathState::Open);
         }
         assert_imported(w);
-    });
+    };
+    run_scenario(3, one_sync_replica, scenario);
+    run_scenario(3, default_config, scenario);
 }
 
 /// Another hive takes over the data, and an operator takes it back while C is away. C returns
