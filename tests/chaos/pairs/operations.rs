@@ -34,7 +34,6 @@ const MAX_BACKUP_LAG_US: u64 = 1_000_000;
 type Attempt = StepResult<Result<(), String>>;
 
 pub fn run(it: &mut Scenario, operation: Operation) -> Attempt {
-    it.imports = matches!(operation, Operation::Import | Operation::Promotion);
     match operation {
         Operation::Switchover => switch_over(it),
         Operation::Rollout => roll_out(it, true).map(Ok),

@@ -112,8 +112,6 @@ pub struct Scenario<'a> {
     pub victim: Option<u8>,
     /// The fault hit the node that had loaded new data, or had just become the master.
     pub hit_successor: bool,
-    /// The operation's new data may exist nowhere else.
-    pub imports: bool,
     phase: Phase,
     errors: Vec<String>,
 }
@@ -133,7 +131,6 @@ impl<'a> Scenario<'a> {
             replaced_pod: None,
             victim: None,
             hit_successor: false,
-            imports: false,
             phase: plan.map_or(Phase::Idle, Phase::Planned),
             errors: Vec::new(),
         };
@@ -321,12 +318,13 @@ impl<'a> Scenario<'a> {
         if now < due {
             return Ok(());
         }
-        // A durable hive does not give up imported data whose only node it can still hear.
-        let guards_import = self.imports
-            && self.hit_successor
-            && self.chaos.mode.is_durable()
-            && matches!(active.fault, NodeFault::Cut(Ports::Redis | Ports::RedisInbound));
-        let sound_nodes = self.sound_nodes().filter(|_| !guards_import);
+        // A hive does not give up restored or imported data whose only node it can still hear.
+        let guards_data =
+            matches!(active.fault, NodeFault::Cut(Ports::Redis | Ports::RedisInbound))
+                && self.chaos.hive.status(active.host).is_some_and(|victim| {
+                    self.statuses().iter().all(|(_, other)| restores(other) < restores(&victim))
+                });
+        let sound_nodes = self.sound_nodes().filter(|_| !guards_data);
         if sound_nodes.is_some() != active.sound.0 {
             let is_first_check = active.sound == (true, active.start);
             active.sound = (sound_nodes.is_some(), if is_first_check { active.start } else { now });
@@ -371,7 +369,6 @@ impl<'a> Scenario<'a> {
             hosts.contains(host) && !is_unready
         });
         // Data from before a restore or an import is no copy of the data after it.
-        let restores = |status: &Value| status["redis"]["restores"].as_u64();
         let copies = || sound.iter().filter(|(_, status)| has_complete_copy(status));
         let newest = copies().map(|(_, status)| restores(status)).max();
         let suffice = |membership: &Membership| {
@@ -424,6 +421,10 @@ impl<'a> Scenario<'a> {
 pub fn masters(statuses: &[(u8, Value)]) -> Vec<u8> {
     let masters = statuses.iter().filter(|(_, status)| status["redis"]["role"] == "master");
     masters.map(|(host, _)| *host).collect()
+}
+
+fn restores(status: &Value) -> Option<u64> {
+    status["redis"]["restores"].as_u64()
 }
 
 /// Whether the node's Redis has the data of its hive. The nodes of a standby site have none.
