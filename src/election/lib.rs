@@ -316,7 +316,7 @@ impl Election {
             }
             // With `--sync-replicas`, replies to clients wait for markers and their
             // acknowledgements, so these two inputs are handled at once, without a tick.
-            Input::Marker { marker, replid, offset } => self.handle_marker(marker, replid, offset),
+            Input::Marker { marker, position } => self.record_marker(marker, position),
             Input::Frame(frame) if matches!(frame.message, Message::MarkerAck(_)) => {
                 self.handle_marker_ack(*frame);
             }

@@ -117,6 +117,21 @@ impl Election {
         }
     }
 
+    /// Whether [`crate::Input::Marker`] can have any effect. If not, the driver may drop markers.
+    pub fn uses_markers(&self) -> bool {
+        self.sync.enabled && self.sync.may_confirm
+    }
+
+    /// Handles a marker that has arrived at the local Redis. Only the master's own node may lack
+    /// the `position`, and only without a volume: a record needs the offset of the marker.
+    pub(crate) fn record_marker(&mut self, marker: Marker, position: Option<(ReplId, u64)>) {
+        let master = self.local.info().filter(|info| info.run_id == marker.run_id);
+        let polled = master.filter(|_| !self.settings.persistence);
+        if let Some((replid, offset)) = position.or(polled.map(|it| (it.replid, it.offset))) {
+            self.handle_marker(marker, replid, offset);
+        }
+    }
+
     /// Acknowledges a marker that has arrived at the local Redis, if this copy counts and the
     /// marker belongs to the newest known epoch. `replid` and `offset` are the position that Redis
     /// had afterwards.

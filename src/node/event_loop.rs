@@ -133,7 +133,11 @@ impl Node {
                 }
                 Some(input) = self.inputs.recv() => {
                     self.handle_input(input);
-                    self.process_pending().await;
+                    // Markers and their acknowledgements need no tick, and each confirmed write
+                    // would pay for the two polls of the kernel before it.
+                    if self.is_tick_due() {
+                        self.process_pending().await;
+                    }
                 }
                 Some((endpoint, id)) = self.applied_routes.recv() => {
                     self.handle_route_applied(endpoint, id);
@@ -189,6 +193,7 @@ impl Node {
             read_endpoint.tick(fresh_until, local, &self.proxy);
         }
         self.allow_stale_reads_once_synced();
+        self.redis.set_reports_markers(self.election.uses_markers());
         if self.shutdown.should_log_delay(Instant::now()) {
             let change = self.election.status().activity;
             if !change.is_empty() {
@@ -444,6 +449,9 @@ impl Node {
 
     /// Returns whether the process may exit. Starts to drain the clients when that phase begins.
     fn poll_shutdown(&mut self) -> bool {
+        if !self.shutdown.is_draining() && !self.shutdown.is_forced() {
+            return false;
+        }
         let clients = self.proxies().map(|proxy| proxy.counters().clients).sum();
         let phase = self.shutdown.phase(Instant::now(), clients);
         if matches!(phase, ShutdownPhase::Drain | ShutdownPhase::Exit) {

@@ -1,6 +1,7 @@
 //! The handle through which a node uses Redis servers. It starts the tasks of this crate and passes
 //! the requests of the election on to them.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use hive_election::{
@@ -17,7 +18,7 @@ use crate::config::RedisSettings;
 use crate::connection_task::ConnectionTask;
 use crate::diagnostics::{LocalRedisStatus, StatusRegistry};
 use crate::direct_clients::DirectClients;
-use crate::markers::{MarkerPublisher, run_marker_reader};
+use crate::markers::{MarkerPublisher, MarkerReader};
 use crate::probe::{OwnAddressProber, RedisProber};
 use crate::rdb::{RescueDirectory, Rescuer};
 use crate::settings::copy_to_replicas::SharedSuccessors;
@@ -48,6 +49,7 @@ pub struct RedisController {
     /// `None` without `--persistence aof`.
     volume: Option<Volume>,
     successors: SharedSuccessors,
+    reports_markers: Arc<AtomicBool>,
     shutdown: CancellationToken,
 }
 
@@ -74,6 +76,7 @@ pub fn start(settings: RedisSettings, inputs: mpsc::Sender<Input>) -> RedisContr
         rescue_dir: rescue.map(|rescue| RescueDirectory::new(rescue, &settings.node_name)),
         volume: None,
         successors: SharedSuccessors::default(),
+        reports_markers: Arc::default(),
         settings,
         inputs,
         registry,
@@ -223,6 +226,11 @@ impl RedisController {
         }
     }
 
+    /// Sets whether markers are reported. A node that cannot confirm them saves their `INFO`.
+    pub fn set_reports_markers(&self, enabled: bool) {
+        self.reports_markers.store(enabled, Ordering::Relaxed);
+    }
+
     pub fn marker_publisher(&self) -> MarkerPublisher {
         MarkerPublisher(self.settings.clone())
     }
@@ -290,7 +298,15 @@ impl RedisController {
         if self.settings.sync_replicas && matches!(target, TaskTarget::Local { .. }) {
             let (registry, inputs) = (self.registry.clone(), self.inputs.clone());
             let connector = self.settings.connector(endpoint, "marker-");
-            self.spawn(run_marker_reader(connector, registry, task.skips.tracker.clone(), inputs));
+            let reader = MarkerReader {
+                connector,
+                registry,
+                skips: task.skips.tracker.clone(),
+                has_volume: self.settings.data_dir.is_some(),
+                is_wanted: self.reports_markers.clone(),
+                inputs,
+            };
+            self.spawn(reader.run());
         }
         self.spawn(task.run());
         sender

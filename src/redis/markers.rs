@@ -7,6 +7,7 @@
 //! not see sharded messages.
 
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -27,7 +28,7 @@ use crate::timing::{MARKER_IDLE_TIMEOUT, MARKER_TIMEOUT, MAX_MARKER_AGE, RESUBSC
 
 pub const MARKER_CHANNEL: &str = "redis-hive:marker";
 const MARKER_PREFIX: &str = "redis-hive-marker";
-/// The `INFO` that follows every marker.
+/// The `INFO` with which a replica follows the markers that it has read.
 const MARKER_INFO_COMMAND: [&str; 3] = ["INFO", "replication", "stats"];
 /// The first version with `SPUBLISH` and `SSUBSCRIBE`.
 const SHARDED_PUBSUB_SINCE: Version = Version { major: 7, minor: 0, patch: 0 };
@@ -73,65 +74,95 @@ impl MarkerConnection {
     }
 }
 
-/// Subscribes to the markers at the local Redis and reports them to the election, until the node
-/// stops.
-pub(crate) async fn run_marker_reader(
-    connector: Connector,
-    registry: StatusRegistry,
-    skips: Arc<Mutex<SkipTracker>>,
-    inputs: mpsc::Sender<Input>,
-) {
-    while !inputs.is_closed() {
-        match subscribe_to_markers(&connector, &registry, &skips, &inputs).await {
-            Err(StreamingError::Refused(reason)) => {
-                registry
-                    .add_warning(Problem::new(Code::SyncRights, &[&connector.endpoint, &reason]));
+/// Subscribes to the markers at the local Redis, and reports them to the election.
+pub(crate) struct MarkerReader {
+    pub connector: Connector,
+    pub registry: StatusRegistry,
+    pub skips: Arc<Mutex<SkipTracker>>,
+    /// The master's node needs the position of a marker too, for its record (ELECTION 9.8).
+    pub has_volume: bool,
+    /// Whether this node can confirm markers.
+    pub is_wanted: Arc<AtomicBool>,
+    pub inputs: mpsc::Sender<Input>,
+}
+
+impl MarkerReader {
+    /// Runs until the node stops.
+    pub async fn run(self) {
+        while !self.inputs.is_closed() {
+            match self.subscribe().await {
+                Err(StreamingError::Refused(reason)) => {
+                    let endpoint = &self.connector.endpoint;
+                    self.registry.add_warning(Problem::new(Code::SyncRights, &[endpoint, &reason]));
+                }
+                result => tracing::debug!(ended = ?result, "the subscription to markers has ended"),
             }
-            result => tracing::debug!(ended = ?result, "the subscription to markers has ended"),
+            sleep(RESUBSCRIBE_DELAY).await;
         }
-        sleep(RESUBSCRIBE_DELAY).await;
+    }
+
+    async fn subscribe(&self) -> Result<(), StreamingError> {
+        let unreachable = || StreamingError::Failed("it cannot be reached".to_owned());
+        let Ok(Ok(connection)) = timeout(MARKER_TIMEOUT, self.connector.connect()).await else {
+            return Err(unreachable());
+        };
+        let mut subscription = StreamingConnection::open(&self.connector, MARKER_TIMEOUT).await?;
+        // Redis 6.2 accepts only one section, but has both among its default sections.
+        let info_command: &[&str] = match connection.query(&MARKER_INFO_COMMAND).await {
+            RedisReply::Text(_) => &MARKER_INFO_COMMAND,
+            _ => &["INFO"],
+        };
+        // The older connection still answers, so both lead to the process with this run id.
+        let run_id = match connection.query(&["INFO", "server"]).await {
+            RedisReply::Text(text) => info_field(&text, "\nrun_id:").and_then(HexId::parse),
+            _ => None,
+        };
+        query_sharded_or_plain(&mut subscription, &["SSUBSCRIBE", MARKER_CHANNEL]).await?;
+        self.registry.remove_warnings(|problem| problem.code == Code::SyncRights);
+        subscription.set_idle_timeout(MARKER_IDLE_TIMEOUT);
+        loop {
+            let markers = newest_markers(&subscription.read_lines().await?);
+            if !self.is_wanted.load(Ordering::Relaxed) {
+                continue;
+            }
+            // The master has executed the writes itself, so its `INFO` would prove nothing more.
+            let needs_info = |marker: &Marker| self.has_volume || Some(marker.run_id) != run_id;
+            let mut position = None;
+            if markers.iter().any(needs_info) {
+                // The boot-time clock also runs while the machine sleeps.
+                let read_at = boot_time_us();
+                // A full sync may have replaced the data since the markers arrived. The replication
+                // id that is read after them shows the election which data the replica has now.
+                position = match connection.query(info_command).await {
+                    RedisReply::Text(text) => sound_position(&text, &self.skips),
+                    RedisReply::Busy(_) => None,
+                    _ => return Err(unreachable()),
+                };
+                let age = Duration::from_micros(boot_time_us() - read_at);
+                if position.is_none() || age >= MAX_MARKER_AGE {
+                    continue;
+                }
+            }
+            for marker in markers {
+                if self.inputs.send(Input::Marker { marker, position }).await.is_err() {
+                    return Ok(());
+                }
+            }
+        }
     }
 }
 
-async fn subscribe_to_markers(
-    connector: &Connector,
-    registry: &StatusRegistry,
-    skips: &Mutex<SkipTracker>,
-    inputs: &mpsc::Sender<Input>,
-) -> Result<(), StreamingError> {
-    let unreachable = || StreamingError::Failed("it cannot be reached".to_owned());
-    let Ok(Ok(connection)) = timeout(MARKER_TIMEOUT, connector.connect()).await else {
-        return Err(unreachable());
-    };
-    let mut subscription = StreamingConnection::open(connector, MARKER_TIMEOUT).await?;
-    // Redis 6.2 accepts only one section, but has both among its default sections.
-    let info_command: &[&str] = match connection.query(&MARKER_INFO_COMMAND).await {
-        RedisReply::Text(_) => &MARKER_INFO_COMMAND,
-        _ => &["INFO"],
-    };
-    query_sharded_or_plain(&mut subscription, &["SSUBSCRIBE", MARKER_CHANNEL]).await?;
-    registry.remove_warnings(|problem| problem.code == Code::SyncRights);
-    subscription.set_idle_timeout(MARKER_IDLE_TIMEOUT);
-    loop {
-        let line = subscription.read_line().await?;
-        let Some(marker) = parse_marker(&line) else { continue };
-        // Measure the marker's age on the boot-time clock, which also runs while the machine
-        // sleeps.
-        let read_at = boot_time_us();
-        // A full sync may have replaced the data since the marker arrived. The replication id that
-        // is read after the marker shows the election which data the replica has now.
-        let position = match connection.query(info_command).await {
-            RedisReply::Text(text) => sound_position(&text, skips),
-            RedisReply::Busy(_) => None,
-            _ => return Err(unreachable()),
-        };
-        if let Some((replid, offset)) =
-            position.filter(|_| Duration::from_micros(boot_time_us() - read_at) < MAX_MARKER_AGE)
-            && inputs.send(Input::Marker { marker, replid, offset }).await.is_err()
-        {
-            return Ok(());
+/// The markers in these lines of a subscription. Of those that differ only in their number, only
+/// the highest is returned, because its confirmation includes the others.
+fn newest_markers(lines: &str) -> Vec<Marker> {
+    let mut markers: Vec<Marker> = Vec::new();
+    for marker in lines.lines().filter_map(parse_marker) {
+        match markers.iter_mut().find(|it| Marker { number: it.number, ..marker } == **it) {
+            Some(known) => known.number = known.number.max(marker.number),
+            None => markers.push(marker),
         }
     }
+    markers
 }
 
 /// Tests at the start whether the local Redis allows the commands for markers. Returns the refusal,
@@ -192,13 +223,17 @@ fn parse_marker(line: &str) -> Option<Marker> {
     })
 }
 
-/// The replication id and the offset in this `INFO`; `None` if Redis has skipped a write, because a marker then
-/// does not prove that the earlier writes are there.
+/// The rest of the line that follows `prefix` in the reply to `INFO`.
+fn info_field<'a>(info: &'a str, prefix: &str) -> Option<&'a str> {
+    info.split_once(prefix)?.1.lines().next()
+}
+
+/// The replication id and the offset in this `INFO`; `None` if Redis has skipped a write, because a
+/// marker then does not prove that the earlier writes are there.
 fn sound_position(info: &str, skips: &Mutex<SkipTracker>) -> Option<(HexId, u64)> {
-    let field = |name: &str| info.split_once(name)?.1.lines().next();
     let errors = parse_unexpected_errors(info);
-    let offset = field("\nmaster_repl_offset:")?.parse().ok()?;
-    let replid = HexId::parse(field("\nmaster_replid:")?)?;
+    let offset = info_field(info, "\nmaster_repl_offset:")?.parse().ok()?;
+    let replid = HexId::parse(info_field(info, "\nmaster_replid:")?)?;
     lock(skips).confirm(errors.unwrap_or(0), offset).then_some((replid, offset))
 }
 
@@ -222,6 +257,20 @@ mod tests {
         }
         assert_eq!(parse_marker("$17"), None);
         assert_eq!(parse_marker("redis-hive-marker 10.0.0.1:6390 1"), None);
+    }
+
+    #[test]
+    fn only_the_highest_marker_of_each_sender_and_epoch_is_reported() {
+        let marker = |incarnation, epoch, number| Marker {
+            node: NodeId::new([10, 0, 0, 1].into(), 6390),
+            incarnation: Incarnation(incarnation),
+            epoch: Epoch(epoch),
+            run_id: HexId([0xab; 20]),
+            number,
+        };
+        let read = [marker(1, 1, 6), marker(2, 1, 3), marker(1, 1, 5), marker(1, 2, 7)];
+        let lines = read.map(|marker| format!("$99\r\n{}\r\n", format_marker(&marker))).concat();
+        assert_eq!(newest_markers(&lines), [read[0], read[1], read[3]]);
     }
 
     #[test]

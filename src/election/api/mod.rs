@@ -142,10 +142,9 @@ pub enum Input {
     /// A marker has arrived at the local Redis.
     Marker {
         marker: Marker,
-        /// The replication id of the local Redis, read after the marker arrived.
-        replid: ReplId,
-        /// Its offset in the same reading.
-        offset: u64,
+        /// The replication id and the offset of the local Redis, read after the marker arrived.
+        /// Without `--persistence` it may be `None` if the marker names this very Redis.
+        position: Option<(ReplId, u64)>,
     },
     /// With `--persistence` only.
     Volume(VolumeInput),

@@ -674,6 +674,16 @@ impl StreamingConnection {
         }
     }
 
+    /// Reads the next line, and all further complete lines that have arrived with it.
+    pub(crate) async fn read_lines(&mut self) -> Result<String, StreamingError> {
+        let first = self.read_line().await?;
+        let rest = self.stream.buffer();
+        let count = rest.iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);
+        let lines = first + "\n" + &String::from_utf8_lossy(rest.get(..count).unwrap_or_default());
+        self.consume(count);
+        Ok(lines)
+    }
+
     /// Waits for at least one byte, and returns the buffered bytes. The same bytes are returned
     /// again until [`StreamingConnection::consume`] removes them.
     pub(crate) async fn fill_buf(&mut self) -> Result<&[u8], StreamingError> {

@@ -167,7 +167,7 @@ pub fn late_marker(w: &mut World) {
         let marker = Marker { node, incarnation, epoch, run_id, number: 1 << 40 };
         let (before, replid) = (w.invariants.confirmations, w.hosts[reader].redis.replid);
         let generation = w.running_sidecar(reader).generation;
-        w.deliver(reader, generation, Input::Marker { marker, replid, offset: 0 });
+        w.deliver(reader, generation, Input::Marker { marker, position: Some((replid, 0)) });
         w.run_for(100 * MS);
         assert_eq!(
             w.invariants.confirmations - before,

@@ -514,12 +514,15 @@ impl World {
         let can_read = self.is_awake(host);
         // If the sidecar cannot read the marker yet, it tries again. It then reports the
         // replication id that its Redis has at that later time.
-        if !in_flight.published || !can_read || redis.frozen || redis.is_busy(self.now) {
+        let needs_info =
+            redis.run_id != in_flight.marker.run_id || self.config.persistence.is_some();
+        let waits_for_info = needs_info && (redis.frozen || redis.is_busy(self.now));
+        if !in_flight.published || !can_read || waits_for_info {
             return self.schedule_in(MARKER_RETRY_DELAY, SimEvent::ReadMarker { host, in_flight });
         }
-        let (marker, replid, offset) = (in_flight.marker, redis.replid, redis.offset);
+        let position = needs_info.then_some((redis.replid, redis.offset));
         let generation = self.running_sidecar(host).generation;
-        self.deliver(host, generation, Input::Marker { marker, replid, offset });
+        self.deliver(host, generation, Input::Marker { marker: in_flight.marker, position });
     }
 
     /// Releases the replies that the marker with this number covers.
