@@ -255,7 +255,10 @@ impl Node {
                 self.proxy.set_sync_replicas(master.is_some());
                 self.markers.iter().for_each(|markers| markers.set_target(master));
             }
-            Action::MarkerConfirmed(number) => self.proxy.confirm_marker(number),
+            Action::MarkerConfirmed(number) => {
+                self.proxy.confirm_marker(number);
+                self.markers.iter().for_each(|markers| markers.record_confirmation(number));
+            }
             Action::CheckSidecar { addr, node } => self.redis.check_sidecar(addr, node),
             Action::Lease(until) => {
                 self.proxy.set_lease(until);

@@ -75,7 +75,7 @@ use route::{Gate, RouteTable};
 use server::spawn_worker;
 pub use settings::{ProxySettings, ProxyTimers};
 use socket::{AcceptorHandle, ListenerSet};
-pub use sync_replicas::MarkerTracker;
+pub use sync_replicas::{MarkerAppender, MarkerTracker};
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 use worker::{ProxyShared, SharedCounters, WorkerHandle, WorkerJob};

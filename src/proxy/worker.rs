@@ -30,7 +30,7 @@ use crate::script_cache::ScriptCache;
 use crate::settings::{ProxySettings, ProxyTimers};
 use crate::socket::ListenerSet;
 use crate::splice::PipePool;
-use crate::sync_replicas::{MarkerTracker, MarkerWait};
+use crate::sync_replicas::MarkerTracker;
 
 /// Size of the buffer that the sessions of a worker share, and so the most that one read receives.
 const IO_BUFFER_BYTES: usize = 64 * 1024;
@@ -575,11 +575,6 @@ impl Worker {
             // `false`.
             self.route_tx.send_modify(|_| {});
         }
-    }
-
-    /// Makes replies that arrived before `now` wait for the next marker.
-    pub(crate) fn new_marker_wait(&self, now: Time) -> MarkerWait {
-        MarkerWait { marker: self.shared.markers.next_marker(), since: now }
     }
 
     /// Whether this marker is confirmed. If it is not, requests the marker, and arranges that this

@@ -45,7 +45,9 @@ pub use info::{
     AttachedReplica, ClientsInfo, InfoError, MIN_IMPORT_VERSION, MIN_REDIS_VERSION, MemoryInfo,
     REQUIRED_INFO_FIELDS, RedisInfo, SyncCounters, classify_reply,
 };
-pub use markers::{MARKER_CHANNEL, MarkerConnection, MarkerPublisher, check_marker_rights};
+pub use markers::{
+    MARKER_CHANNEL, MarkerConnection, MarkerEncoder, MarkerPublisher, check_marker_rights,
+};
 pub use probe::{
     check_own_address, query_local_redis, refused_replication_commands, replication_rights_problem,
 };

@@ -6,6 +6,7 @@
 //! Markers use sharded Pub/Sub where Redis has it, because clients that subscribe to a pattern do
 //! not see sharded messages.
 
+use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -16,8 +17,9 @@ use hive_election::{
 };
 use hive_net::{boot_time_us, lock};
 use hive_status::problem::{Code, Problem};
-use tokio::sync::mpsc;
-use tokio::time::{sleep, timeout};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+use zeroize::Zeroizing;
 
 use crate::client::{Connector, RedisConnection, RedisReply, StreamingConnection, StreamingError};
 use crate::config::RedisSettings;
@@ -49,28 +51,62 @@ impl MarkerPublisher {
                 replication.run_id == master.run_id && replication.role == RedisRole::Master;
             let command =
                 if replication.version >= SHARDED_PUBSUB_SINCE { "SPUBLISH" } else { "PUBLISH" };
-            is_expected_master.then_some(MarkerConnection { connection, command })
+            let user = self.0.access.username().unwrap_or("default").to_owned();
+            let (encoder, replies) = (MarkerEncoder { command, user }, VecDeque::new());
+            is_expected_master.then_some(MarkerConnection { connection, encoder, replies })
         };
         timeout(MARKER_TIMEOUT, connect).await.ok().flatten()
+    }
+}
+
+/// How markers are published on one master.
+#[derive(Clone)]
+pub struct MarkerEncoder {
+    command: &'static str,
+    /// The Redis user of the nodes.
+    user: String,
+}
+
+impl MarkerEncoder {
+    /// Whether a connection of this user is known to have the right to publish markers.
+    pub fn permits(&self, user: &[u8]) -> bool {
+        user == self.user.as_bytes()
+    }
+
+    /// The request that publishes this marker. It gets one reply.
+    pub fn encode(&self, marker: &Marker) -> Zeroizing<Vec<u8>> {
+        hive_resp::encode_request(&[self.command, MARKER_CHANNEL, &format_marker(marker)])
     }
 }
 
 /// A connection to one Redis process that was a master when the connection was opened.
 pub struct MarkerConnection {
     connection: Arc<RedisConnection>,
-    command: &'static str,
+    pub encoder: MarkerEncoder,
+    /// The outstanding replies, each with its deadline.
+    replies: VecDeque<(Instant, oneshot::Receiver<RedisReply>)>,
 }
 
 impl MarkerConnection {
-    /// Publishes a marker. Returns `false` if the master refused it or did not reply in time.
-    pub async fn publish(&self, marker: &Marker) -> bool {
-        let command = [self.command, MARKER_CHANNEL, &format_marker(marker)];
-        // On success Redis replies with the number of subscribers, and `RedisReply` represents
-        // every number as `Unexpected`.
-        matches!(
-            timeout(MARKER_TIMEOUT, self.connection.query(&command)).await,
-            Ok(RedisReply::Unexpected)
-        )
+    /// Publishes a marker, without waiting for the reply.
+    pub fn publish(&mut self, marker: &Marker) {
+        let (reply_tx, reply) = oneshot::channel();
+        self.connection.send(self.encoder.encode(marker), vec![reply_tx]);
+        self.replies.push_back((Instant::now() + MARKER_TIMEOUT, reply));
+    }
+
+    /// Returns when the master has refused a marker, has not replied in time, or has closed the
+    /// connection. The future may be dropped before that.
+    pub async fn wait_for_failure(&mut self) {
+        while let Some((deadline, reply)) = self.replies.front_mut() {
+            // On success Redis replies with the number of subscribers, and `RedisReply` represents
+            // every number as `Unexpected`.
+            if !matches!(timeout_at(*deadline, reply).await, Ok(Ok(RedisReply::Unexpected))) {
+                return;
+            }
+            self.replies.pop_front();
+        }
+        self.connection.wait_closed().await;
     }
 }
 

@@ -2,6 +2,8 @@
 //! has died.
 
 use std::collections::BTreeSet;
+use std::io::{BufRead, BufReader, Write};
+use std::net::{SocketAddr, TcpStream};
 use std::thread;
 use std::time::Duration;
 
@@ -195,6 +197,32 @@ fn a_standby_site_takes_over_and_causes_no_markers() {
     assert_cutover_succeeds(&mut site, &[], &keys);
 }
 
+/// Encoded requests that write. Only the first ones find no marker under way, and so get their own.
+fn forms_of_a_write() -> [String; 8] {
+    let encode = |requests: &[&[&str]]| -> String {
+        let encode = |args| String::from_utf8_lossy(&hive_resp::encode_request(args)).into_owned();
+        requests.iter().map(|args| encode(*args)).collect()
+    };
+    let incr: &[&str] = &["INCR", "other"];
+    [
+        encode(&[incr]),
+        encode(&[incr; 100]),
+        encode(&[&["APPEND", "large", &"x".repeat(200_000)]]),
+        encode(&[&["MULTI"], incr, &["EXEC"]]),
+        encode(&[&["EVAL", "return redis.call('INCR', 'other')", "0"]]),
+        encode(&[incr, &["WAIT", "0", "0"]]),
+        encode(&[&["AUTH", "app", "any"], incr]),
+        "INCR other\r\n".to_owned(),
+    ]
+}
+
+fn send_raw(addr: SocketAddr, requests: &str) -> BufReader<TcpStream> {
+    let mut stream = TcpStream::connect(addr).expect("the node accepts clients");
+    stream.set_read_timeout(Some(LONG_TIMEOUT)).expect("a timeout");
+    stream.write_all(requests.as_bytes()).expect("the node reads requests");
+    BufReader::new(stream)
+}
+
 #[test]
 fn one_frozen_replica_blocks_no_write_and_two_cause_errors() {
     let flags = [SHORT_HOLD_TIMEOUT_FLAG, "--sync-reads=on"];
@@ -206,10 +234,31 @@ fn one_frozen_replica_blocks_no_write_and_two_cause_errors() {
     for expected in 2..50 {
         assert_eq!(query(&mut writer, "INCR n"), Ok(expected), "one copy is enough");
     }
+    let clients: String = query_redis(&hive, before.master, "CLIENT LIST");
+    let has_marker = |line: &str| line.contains("publish ") && !line.contains("redis-hive-marker");
+    assert!(clients.lines().any(has_marker), "no marker travels behind a write: {clients}");
+    query::<()>(&mut writer, "ACL SETUSER app on nopass ~* +@all").expect("a new user");
+    let blocked = send_raw(hive.write_addr(before.leader), "BLPOP queue 0\r\n");
     hive.freeze(replicas[1], NodePart::Redis);
+    let mut pending = vec![("BLPOP".to_owned(), blocked)];
+    for requests in forms_of_a_write() {
+        for host in [before.leader, replicas[0]] {
+            pending.push((format!("{requests:.60}"), send_raw(hive.write_addr(host), &requests)));
+        }
+    }
+    query_redis::<()>(&hive, before.master, "RPUSH queue job");
     for (client, command) in [(&mut writer, "INCR n"), (&mut reader, "GET n")] {
         let error = query::<u64>(client, command).expect_err("no replica has the value");
         assert_eq!(error.code(), Some("UNCONFIRMED"), "{command}: {error}");
+    }
+    for (requests, replies) in pending {
+        // Only `AUTH` and `MULTI` may be answered with `OK`, because every write here returns data.
+        let mut lines = replies.lines().map(|line| line.expect("a reply"));
+        let result = lines.find(|line| !matches!(line.as_str(), "+OK" | "+QUEUED"));
+        assert!(
+            result.as_ref().is_some_and(|it| it.starts_with("-UNCONFIRMED")),
+            "{requests}: {result:?}"
+        );
     }
     query::<()>(&mut reader, "PING").expect("a command that shows no data is answered");
     replicas.into_iter().for_each(|host| hive.thaw(host, NodePart::Redis));

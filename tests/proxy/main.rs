@@ -21,3 +21,4 @@ mod splice;
 mod support;
 mod sync_replicas;
 mod tls;
+mod trailing_markers;

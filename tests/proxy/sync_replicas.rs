@@ -13,7 +13,7 @@ use hive_test_support::wait;
 
 use crate::support::*;
 
-fn durable_proxy(master: SocketAddr, configure: impl FnOnce(&mut ProxySettings)) -> TestProxy {
+pub fn durable_proxy(master: SocketAddr, configure: impl FnOnce(&mut ProxySettings)) -> TestProxy {
     TestProxy::forwarding_with(master, |settings| {
         (settings.sync_replicas, settings.hold_timeout) = (true, HOUR);
         configure(settings);
@@ -21,12 +21,12 @@ fn durable_proxy(master: SocketAddr, configure: impl FnOnce(&mut ProxySettings))
 }
 
 #[track_caller]
-fn await_held_reply(proxy: &TestProxy) {
+pub fn await_held_reply(proxy: &TestProxy) {
     wait::until("a reply waits for a marker", || proxy.markers().has_request());
 }
 
 #[track_caller]
-fn expect_unconfirmed(client: &mut RespClient) {
+pub fn expect_unconfirmed(client: &mut RespClient) {
     let reply = client.reply();
     assert!(reply.starts_with("-UNCONFIRMED "), "{reply:.80}");
 }

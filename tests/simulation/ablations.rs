@@ -128,6 +128,14 @@ fn ablation_sync_confirms_always() {
     assert_caught_by_scenario(3, one_sync_replica, ablate, sync_replicas::late_marker);
 }
 
+/// The simulator must notice if a reply always relies on the marker behind its request
+/// (ELECTION 8.3).
+#[test]
+fn ablation_trusts_overtaken_markers() {
+    let ablate = |config: &mut SimConfig| config.trusts_overtaken_markers = true;
+    assert_caught_by_scenario(3, one_sync_replica, ablate, sync_replicas::overtaken_writes);
+}
+
 /// The simulator must notice if elections rely on a raised `--sync-replicas` at once, before the
 /// earlier writes are in that many copies (ELECTION 8.3).
 #[test]

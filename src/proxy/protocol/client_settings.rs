@@ -120,7 +120,7 @@ impl SessionState {
     }
 
     /// The user of the last successful login, or the default user.
-    fn user(&self) -> &[u8] {
+    pub(crate) fn user(&self) -> &[u8] {
         self.protocol.extended().and_then(logged_in_user).unwrap_or(DEFAULT_USER)
     }
 

@@ -103,6 +103,12 @@ impl SessionState {
         }
     }
 
+    /// Whether an outstanding reply will wait for replicas, and a further request would get an
+    /// ordinary reply: there is no transaction, subscription or blocking command.
+    pub(crate) fn has_plain_sync_request(&self) -> bool {
+        self.protocol.has_outstanding_sync_request() && self.protocol.is_plain()
+    }
+
     /// Makes the replies to all outstanding requests wait for replicas.
     pub(crate) fn require_confirmation_of_all(&mut self) {
         self.protocol.extend_sync_range(self.protocol.answered);

@@ -8,17 +8,19 @@
 //! body of a large value goes through a pipe.
 
 use std::borrow::Cow;
+use std::num::NonZeroU64;
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use hive_election::Time;
+use hive_resp::Replies;
 use tokio::net::TcpStream;
 use tokio::task::spawn_local;
 
 use super::forwarding_checks::{Direction, ForwardDecision, ForwardFilter, ForwardPermit};
 use super::master_change::{AttachedSession, poll_master_change, reconnect_or_cut};
-use super::pooled::{has_enough_poolable_sends, record_dedicated_send};
+use super::pooled::{has_enough_poolable_sends, has_only_ordinary_requests, record_dedicated_send};
 use super::{
     ClientSlot, ReconnectReason, Session, SessionEnd, WaitingSession, discard_until_eof,
     master_change, update_hold_notification,
@@ -26,7 +28,7 @@ use super::{
 use crate::clients::DedicatedReason;
 use crate::protocol::{CloseReason, MasterChangeKind, OWN_REPLY, Rewrite, SessionState};
 use crate::splice::SplicePipe;
-use crate::sync_replicas::MarkerWait;
+use crate::sync_replicas::{MarkerReplyFilter, MarkerWait};
 use crate::upstream::{PoolHandle, Upstream};
 use crate::worker::TaskFlag;
 use crate::{socket, splice};
@@ -209,6 +211,7 @@ impl DedicatedSession {
                 last_released_at,
                 budget: POLL_BUDGET_BYTES,
                 owes_reply: false,
+                has_no_replies: false,
             },
         )
     }
@@ -220,8 +223,17 @@ impl DedicatedSession {
         // Only the time of the last reply decides whether a session may move to another master. So
         // the time of the last request is written to a temporary and dropped.
         let last_released_at = &mut Time(0);
-        let mut io =
-            DirectionIo { from, to, filter, state, last_released_at, budget, owes_reply: false };
+        let (owes_reply, has_no_replies) = (false, self.replies.is_empty());
+        let mut io = DirectionIo {
+            from,
+            to,
+            filter,
+            state,
+            last_released_at,
+            budget,
+            owes_reply,
+            has_no_replies,
+        };
         let result = self.requests.poll(cx, &mut io);
         if io.owes_reply && !self.replies.ends_session() {
             // All earlier requests are answered, so this reply is the next one.
@@ -356,6 +368,7 @@ impl DedicatedSession {
             && self.is_idle()
             && state.is_poolable()
             && !state.is_request_deferred()
+            && !self.session.slot.expects_marker_reply()
     }
 
     /// Whether the session can be closed now because it was asked to end, and no request is
@@ -502,7 +515,8 @@ impl AttachedSession for DedicatedSession {
                 Poll::Pending => return self.wait_for_late_replies(),
             }
             let mut buffer = self.session.worker().buffer.borrow_mut();
-            match socket::recv(&self.upstream, &mut buffer) {
+            let received = socket::recv(&self.upstream, &mut buffer);
+            match received.and_then(|it| self.session.slot.filter_replies(&mut buffer[..it])) {
                 Ok(received @ 1..) => {
                     let (mut bytes, _) = self.replies.take();
                     bytes.extend_from_slice(&buffer[..received]);
@@ -521,7 +535,7 @@ impl AttachedSession for DedicatedSession {
 
     fn start_marker_wait(&mut self, now: Time) {
         let (bytes, released) = self.replies.take();
-        let marker_wait = self.session.worker().new_marker_wait(now);
+        let marker_wait = self.session.slot.new_marker_wait(now);
         self.replies.put_back(bytes, released, Some(marker_wait));
     }
 
@@ -571,7 +585,8 @@ impl AttachedSession for DedicatedSession {
         self.replies.put_back(released, released_len, None);
         let mut buffer = self.session.worker().buffer.borrow_mut();
         let received = socket::recv_now(&self.upstream, &mut buffer).unwrap_or(0);
-        uninspected.extend_from_slice(buffer.get(..received).unwrap_or_default());
+        let received = self.session.slot.filter_replies(&mut buffer[..received]).unwrap_or(0);
+        uninspected.extend_from_slice(&buffer[..received]);
         Some(uninspected)
     }
 
@@ -654,6 +669,33 @@ struct DirectionIo<'a> {
     budget: usize,
     /// Set if a request was not forwarded, because the proxy answers it with [`OWN_REPLY`].
     owes_reply: bool,
+    /// This is the direction of requests, and no data of the master waits in the other one.
+    has_no_replies: bool,
+}
+
+impl DirectionIo<'_> {
+    /// Whether the next requests may get a trailing marker. The next data of the master must be
+    /// their replies, because the reply to the marker is found by counting.
+    fn may_append_marker(&self) -> bool {
+        self.has_no_replies
+            && self.filter.worker.shared.markers.wants_trailing_marker()
+            && self.state.outstanding() == 0
+            && self.state.is_idle()
+            && !self.filter.slot.expects_marker_reply()
+    }
+
+    /// Appends a trailing marker to these released requests, if they need one and can have one.
+    fn append_marker(&self, requests: &mut Cow<'_, [u8]>) {
+        if self.state.has_plain_sync_request()
+            && has_only_ordinary_requests(requests)
+            && let Some(marker) = self.filter.append_marker(self.state, requests.to_mut())
+        {
+            let (scanner, replies_before) = (Replies::default(), self.state.outstanding());
+            let filter = Box::new(MarkerReplyFilter { scanner, replies_before });
+            self.filter.slot.marker_reply.replace(Some(filter));
+            self.filter.slot.trailing_marker.set(NonZeroU64::new(marker));
+        }
+    }
 }
 
 impl Flow {
@@ -727,6 +769,7 @@ impl Flow {
         if !self.force_read
             && self.body_remaining >= MIN_SPLICE_BYTES
             && io.filter.worker.shared.settings.splice
+            && !io.filter.slot.expects_marker_reply()
         {
             let pipe = io.filter.worker.pipes.borrow_mut().acquire();
             if let Some(pipe) = pipe {
@@ -748,7 +791,10 @@ impl Flow {
         // adds no requests, so it may exceed the budget.
         let max_len = free.len().min(io.budget.max(self.body_remaining as usize));
         let free = &mut free[..max_len.min(io.filter.worker.max_read_len())];
-        let received = socket::recv_or_force(io.from, free, &mut self.force_read);
+        let mut received = socket::recv_or_force(io.from, free, &mut self.force_read);
+        if io.filter.direction == Direction::Replies {
+            received = received.and_then(|it| io.filter.slot.filter_replies(&mut free[..it]));
+        }
         match received {
             Ok(0) => self.eof = true,
             Ok(received) if prefix_len < buffered.len() => {
@@ -769,7 +815,7 @@ impl Flow {
     /// bytes that were stored before.
     fn forward(
         &mut self,
-        input: Cow<'_, [u8]>,
+        mut input: Cow<'_, [u8]>,
         mut marker_wait: Option<MarkerWait>,
         io: &mut DirectionIo<'_>,
     ) -> Poll<Result<usize, SessionEnd>> {
@@ -797,6 +843,7 @@ impl Flow {
                 }
             }
         }
+        let may_append_marker = permit.sync_replicas && io.may_append_marker();
         let ForwardDecision { mut released, body_remaining, end, block_timed_out, rewrite } =
             io.filter.inspect_and_measure(io.state, &input, &permit);
         self.body_remaining = body_remaining;
@@ -804,23 +851,22 @@ impl Flow {
             record_dedicated_send(io.filter.slot, &input[..released]);
             io.owes_reply |= rewrite.is_some_and(Rewrite::is_answered_by_proxy);
         }
-        let input = match rewrite {
-            Some(rewrite) => {
-                let mut bytes = input.into_owned();
-                let rest = bytes.split_off(released.min(bytes.len()));
-                bytes.extend_from_slice(rewrite.insert);
-                released = bytes.len();
-                bytes.extend_from_slice(rest.get(rewrite.remove..).unwrap_or_default());
-                Cow::Owned(bytes)
-            }
-            None => input,
-        };
+        // The metrics do not count a trailing marker as data of the client.
+        let mut max_counted = usize::MAX;
+        if let Some(Rewrite { insert, remove }) = rewrite {
+            let removed = released.min(input.len())..(released + remove).min(input.len());
+            released = removed.start + insert.len();
+            input.to_mut().splice(removed, insert.iter().copied());
+        } else if may_append_marker && released == input.len() && end.is_none() {
+            io.append_marker(&mut input);
+            (max_counted, released) = (released, input.len());
+        }
         let sent = if released == 0 { Ok(0) } else { socket::send(io.to, &input[..released]) };
         let sent = sent.map_err(|_| io.filter.direction.end_on_write_error())?;
         if released > 0 && !block_timed_out {
             *io.last_released_at = permit.now;
         }
-        self.record_sent(sent, io);
+        self.record_sent(sent.min(max_counted), io);
         if sent == input.len() && end.is_none() {
             self.buffered = None;
             return Poll::Ready(Ok(sent));
@@ -1024,5 +1070,6 @@ mod tests {
     #[test]
     fn an_idle_session_is_small() {
         assert!(size_of::<DedicatedTask>() <= 288, "{} bytes", size_of::<DedicatedTask>());
+        assert!(size_of::<ClientSlot>() <= 96, "{} bytes", size_of::<ClientSlot>());
     }
 }

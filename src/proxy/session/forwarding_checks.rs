@@ -199,7 +199,7 @@ impl<'a> ForwardFilter<'a> {
         if !must_wait || !state.needs_confirmation(replies, shared.settings.sync_reads) {
             return Poll::Ready(true);
         }
-        let marker_wait = marker_wait.get_or_insert_with(|| self.worker.new_marker_wait(now));
+        let marker_wait = marker_wait.get_or_insert_with(|| self.slot.new_marker_wait(now));
         if self.worker.check_marker(self.task_id, marker_wait.marker) {
             // If the master has changed, the replicas of the new master may have confirmed the
             // marker without having this data.
@@ -213,6 +213,19 @@ impl<'a> ForwardFilter<'a> {
         Poll::Pending
     }
 
+    /// Appends a trailing marker to `requests`, which contain all outstanding requests of the
+    /// session, and returns its number. `None` if this connection cannot publish markers.
+    pub(super) fn append_marker(
+        &self,
+        state: &SessionState,
+        requests: &mut Vec<u8>,
+    ) -> Option<u64> {
+        let (markers, active) =
+            (&self.worker.shared.markers, &self.worker.route_tx.borrow().active);
+        let run_id = active.route.run_id().filter(|_| active.generation == self.generation)?;
+        markers.appender.get()?(markers, run_id, state.user(), requests)
+    }
+
     /// Lets the session state inspect data that is about to be forwarded, updates the metrics, and
     /// enforces `--max-clients-per-user`.
     pub(super) fn inspect_and_measure(
@@ -223,6 +236,7 @@ impl<'a> ForwardFilter<'a> {
     ) -> ForwardDecision {
         let (stats, requests) = (&self.slot.stats, &self.worker.counters().requests);
         stats.record_activity(permit.now);
+        self.slot.trailing_marker.set(None);
         let is_reply = self.direction == Direction::Replies;
         let (outstanding, answered) = (state.outstanding(), state.answered());
         let is_sampled =

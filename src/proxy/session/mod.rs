@@ -14,11 +14,12 @@ mod forwarding_checks;
 mod master_change;
 mod pooled;
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::convert::Infallible;
 use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
+use std::num::NonZeroU64;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
@@ -40,6 +41,7 @@ use crate::metrics::ClientStats;
 use crate::protocol::{CloseReason, SessionState, unconfirmed_errors};
 use crate::settings::ProxySettings;
 use crate::socket;
+use crate::sync_replicas::{MarkerReplyFilter, MarkerWait};
 use crate::upstream::{ConnectionPool, PoolHandle, Upstream, UpstreamState};
 use crate::worker::{RouteSnapshot, TaskFlag, Worker};
 
@@ -89,6 +91,8 @@ impl ClientIntake {
             poolable_sends: Cell::new(0),
             buffered_bytes: Cell::new(0),
             held_request: Cell::new(None),
+            trailing_marker: Cell::new(None),
+            marker_reply: RefCell::new(None),
         });
         if let Ok(client) = client {
             let state = SessionState::default();
@@ -217,19 +221,21 @@ impl Session {
     /// Passes on the result of a poll, unless a write that was held has used up `--hold-timeout`.
     #[inline]
     fn unless_overdue(&self, end: Poll<SessionEnd>) -> Poll<SessionEnd> {
-        let Some(held) = self.slot.held_request.get().filter(|_| end.is_pending()) else {
-            return end;
-        };
+        let held = if end.is_pending() { self.slot.held_request.take() } else { None };
+        held.map_or(end, |held| self.poll_overdue(held))
+    }
+
+    #[cold]
+    fn poll_overdue(&self, mut held: Box<HeldRequest>) -> Poll<SessionEnd> {
         let is_answered = self.state.answered() > held.answered_before;
         let (now, task_id) = (self.worker().now(), self.slot.task_id.get());
         if !is_answered && now < held.deadline {
-            if held.timer_task_id != task_id {
+            if std::mem::replace(&mut held.timer_task_id, task_id) != task_id {
                 self.worker().wake_after(task_id, held.deadline.since(now));
-                self.slot.held_request.set(Some(HeldRequest { timer_task_id: task_id, ..held }));
             }
+            self.slot.held_request.set(Some(held));
             return Poll::Pending;
         }
-        self.slot.held_request.set(None);
         self.unanswered_end().filter(|_| !is_answered).map_or(Poll::Pending, Poll::Ready)
     }
 
@@ -380,6 +386,9 @@ impl WaitingSession {
     /// `retry` is sent first, and is already counted in the session state. `force_read` is set if
     /// the client may have sent data for which the runtime will not report readiness again.
     fn start(self, upstream: Upstream, retry: Vec<u8>, force_read: bool) {
+        // A trailing marker says nothing about a request that is repeated on another connection.
+        self.session.slot.trailing_marker.set(None);
+        self.session.slot.marker_reply.take();
         match upstream {
             Upstream::Dedicated(stream) => {
                 drop(spawn_local(DedicatedTask::new(self, stream, retry, force_read)))
@@ -442,12 +451,16 @@ struct ClientSlot {
     poolable_sends: Cell<u8>,
     /// What this session counts towards the worker's budget for buffers.
     buffered_bytes: Cell<usize>,
-    held_request: Cell<Option<HeldRequest>>,
+    held_request: Cell<Option<Box<HeldRequest>>>,
+    /// The marker that was sent directly behind all outstanding requests, until the session
+    /// forwards anything else.
+    trailing_marker: Cell<Option<NonZeroU64>>,
+    /// Set until the reply to a trailing marker has arrived on the dedicated connection.
+    marker_reply: RefCell<Option<Box<MarkerReplyFilter>>>,
 }
 
 /// A request that has waited for a master, and has only the rest of `--hold-timeout` to wait for
 /// replicas (`--sync-replicas`).
-#[derive(Clone, Copy)]
 struct HeldRequest {
     deadline: Time,
     /// How many requests of the session were answered before this one.
@@ -512,6 +525,29 @@ impl ClientSlot {
         if before != bytes {
             self.worker().update_buffered_bytes(before, bytes);
         }
+    }
+
+    /// Makes replies that arrived before `now` wait for a marker.
+    fn new_marker_wait(&self, now: Time) -> MarkerWait {
+        let trailing = self.trailing_marker.take().map(NonZeroU64::get);
+        MarkerWait { marker: self.worker().shared.markers.marker_for_reply(trailing), since: now }
+    }
+
+    fn expects_marker_reply(&self) -> bool {
+        self.marker_reply.borrow().is_some()
+    }
+
+    /// Must get all data from the dedicated connection. Removes the reply to a trailing marker,
+    /// and returns the remaining length, or `WouldBlock` if nothing else was received.
+    #[inline]
+    fn filter_replies(&self, data: &mut [u8]) -> io::Result<usize> {
+        let mut marker_reply = self.marker_reply.borrow_mut();
+        let Some(filter) = marker_reply.as_mut().filter(|_| !data.is_empty()) else {
+            return Ok(data.len());
+        };
+        let (length, is_done) = filter.apply(data)?;
+        marker_reply.take_if(|_| is_done);
+        if length == 0 { Err(io::ErrorKind::WouldBlock.into()) } else { Ok(length) }
     }
 
     /// Hands a client of the read endpoint to the proxy of the write endpoint.
@@ -610,11 +646,11 @@ impl ClientHold {
         {
             let timeout = shared.settings.hold_timeout;
             let rest = timeout.saturating_sub(since.elapsed()).max(MIN_PREPARE_TIMEOUT);
-            session.slot.held_request.set(Some(HeldRequest {
+            session.slot.held_request.set(Some(Box::new(HeldRequest {
                 deadline: session.worker().now() + rest,
                 answered_before: session.state.answered(),
                 timer_task_id: NO_TASK_ID,
-            }));
+            })));
         }
     }
 

@@ -13,6 +13,7 @@
 
 use std::cell::RefCell;
 use std::net::{IpAddr, SocketAddr};
+use std::num::NonZeroU64;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker, ready};
@@ -653,7 +654,7 @@ impl AttachedSession for PooledSession {
     }
 
     fn start_marker_wait(&mut self, now: Time) {
-        self.marker_wait = Some(self.session.worker().new_marker_wait(now));
+        self.marker_wait = Some(self.session.slot.new_marker_wait(now));
     }
 
     fn release_replies(&mut self, permit: &ForwardPermit) -> Result<(), SessionEnd> {
@@ -696,6 +697,18 @@ impl PooledSessionCell {
 impl PooledClient for PooledSessionCell {
     fn append_to_batch(&self, batch: &mut Vec<u8>) -> Option<u64> {
         self.with_session(|pooled| pooled.append_to_batch(batch))
+    }
+
+    fn follow_with_marker(&self, batch: &mut Vec<u8>, marker: &mut Option<u64>) {
+        self.with_session(|pooled| {
+            let Session { slot, state, .. } = &pooled.session;
+            // A master that pauses writes also holds a marker, and all reads behind it.
+            if marker.is_none() && pooled.kind == PoolableKind::Write {
+                let filter = ForwardFilter::new(slot, pooled.generation, Direction::Requests);
+                *marker = filter.append_marker(state, batch);
+            }
+            slot.trailing_marker.set(marker.and_then(NonZeroU64::new));
+        });
     }
 
     fn handle_reply(&self, head: &[u8], rest: &[u8]) -> bool {
@@ -831,6 +844,15 @@ fn classify_request(request: &[u8]) -> Option<PoolableKind> {
     (kind == PoolableKind::Setup || !argv.any(|arg| needs_dedicated(&arg))).then_some(kind)
 }
 
+/// Whether these are only known reads and writes, each of which gets exactly one reply.
+pub(super) fn has_only_ordinary_requests(requests: &[u8]) -> bool {
+    split_requests(requests).all(|(_, request)| is_ordinary_request(request))
+}
+
+fn is_ordinary_request(request: &[u8]) -> bool {
+    matches!(classify_request(request), Some(PoolableKind::Read | PoolableKind::Write))
+}
+
 fn complete_requests(input: &[u8]) -> impl Iterator<Item = &[u8]> {
     split_requests(input)
         .filter_map(|(scanned, it)| matches!(scanned, Request::Complete { .. }).then_some(it))
@@ -897,8 +919,7 @@ fn is_poolable_send(sent: &[u8]) -> Result<bool, DedicatedReason> {
         if argv.next().is_some_and(|name| commands::pins_connection(&name, || argv.next())) {
             return Err(DedicatedReason::Bound);
         }
-        poolable = poolable
-            && matches!(classify_request(request), Some(PoolableKind::Read | PoolableKind::Write));
+        poolable = poolable && is_ordinary_request(request);
     }
     Ok(poolable)
 }

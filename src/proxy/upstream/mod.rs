@@ -68,6 +68,10 @@ pub(crate) trait PooledClient: 'static {
     /// expect, or `None` if the chunk may not be sent.
     fn append_to_batch(&self, batch: &mut Vec<u8>) -> Option<u64>;
 
+    /// Lets the client's replies wait for the trailing `marker` of its complete batch. If there is
+    /// none yet and the client can publish one, it is appended.
+    fn follow_with_marker(&self, batch: &mut Vec<u8>, marker: &mut Option<u64>);
+
     /// Takes a complete reply, which consists of `head` and `rest`. Returns `false` if the replies
     /// are too large, so that the pool drops this one and the remaining ones of the chunk.
     fn handle_reply(&self, head: &[u8], rest: &[u8]) -> bool;

@@ -682,11 +682,20 @@ impl<'a, C: PooledClient> Multiplexer<'a, C> {
             self.pending
                 .push_back(PendingReplies { client: None, remaining: self.batch_prefix.1.into() });
         }
+        let first = self.pending.len();
         while self.batch.len() < MAX_BATCH_BYTES {
-            let Some(client) = self.queue.ready.borrow_mut().pop_front() else { return };
+            let Some(client) = self.queue.ready.borrow_mut().pop_front() else { break };
             if let Some(remaining) = client.append_to_batch(&mut self.batch) {
                 self.pending.push_back(PendingReplies { client: Some(client), remaining });
             }
+        }
+        let shared = &self.master.upstream.worker.shared;
+        if shared.routes.stamp().syncs_replicas() && shared.markers.wants_trailing_marker() {
+            let mut marker = None;
+            for client in self.pending.range(first..).filter_map(|it| it.client.as_ref()) {
+                client.follow_with_marker(&mut self.batch, &mut marker);
+            }
+            self.pending.extend(marker.map(|_| PendingReplies { client: None, remaining: 1 }));
         }
     }
 

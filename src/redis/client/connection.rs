@@ -391,7 +391,12 @@ impl RedisConnection {
         Some(replies)
     }
 
-    fn send(&self, commands: Zeroizing<Vec<u8>>, senders: Vec<oneshot::Sender<RedisReply>>) {
+    /// Sends encoded commands. Each of the `senders` gets the reply to one of them.
+    pub(crate) fn send(
+        &self,
+        commands: Zeroizing<Vec<u8>>,
+        senders: Vec<oneshot::Sender<RedisReply>>,
+    ) {
         // If the connection has ended, this drops the senders, which their receivers notice.
         let _ = self.requests.send(ConnectionRequest::Query(commands, senders));
     }

@@ -185,6 +185,28 @@ fn a_marker_of_an_older_epoch_confirms_nothing() {
     run_scenario(3, one_sync_replica, late_marker);
 }
 
+/// The master executes some writes late, after markers that were sent later than the marker behind
+/// them. Then it is cut off.
+pub fn overtaken_writes(w: &mut World) {
+    w.start_sync_hive();
+    let [leader, ..] = leader_first(w, [A, B, C]);
+    w.hosts[leader].command_delay = 300 * MS;
+    w.config.write_interval = 10 * MS;
+    w.start_writer(leader);
+    w.run_for(SEC);
+    w.isolate(leader, Ports::Both);
+    w.run_for(4 * SEC);
+    w.hosts[leader].command_delay = 0;
+    w.heal_network();
+    w.assert_converges_without_loss(15 * SEC);
+}
+
+/// A confirmation includes all lower markers, so it would cover a write that was not executed yet.
+#[test]
+fn a_write_that_a_later_marker_overtook_waits_for_a_new_one() {
+    run_scenario(3, one_sync_replica, overtaken_writes);
+}
+
 /// Switchovers happen while replies wait for their confirmation. No acknowledged write may be lost,
 /// and the new master must confirm writes again.
 #[test]
@@ -216,7 +238,7 @@ fn x73_two_nodes_with_one_name_confirm_nothing() {
         w.write_some(leader, 10);
         let twin = w.new_pod_named(other);
         w.expect(10 * SEC, "neither node with that name counts", |w| {
-            w.sync_seen_by(leader).confirming == 1
+            [leader, other].map(|host| w.sync_seen_by(host).confirming) == [1, 1]
         });
         assert!(!is_write_acked(w, leader), "one copy is missing");
         w.delete_pod(twin);

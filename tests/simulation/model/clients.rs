@@ -33,6 +33,9 @@ const RETRANSMIT_INTERVAL: Micros = 100 * MS;
 /// How often a proxy sends another marker while replies are waiting.
 const MARKER_RESEND_INTERVAL: Micros = 20 * MS;
 
+/// Up to this many waiting replies get a marker each at once. Further ones wait for the next resend.
+const MAX_MARKERS_UNDER_WAY: usize = 4;
+
 /// How often a marker is retried while a Redis or a sidecar cannot process it.
 const MARKER_RETRY_DELAY: Micros = 10 * MS;
 
@@ -64,6 +67,8 @@ pub(crate) struct ClientRequest {
     pub generation: u32,
     pub route_no: u32,
     pub kind: RequestKind,
+    /// The marker that the proxy has sent directly behind the request, on the same connection.
+    trailing: Option<Marker>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -137,11 +142,12 @@ impl World {
             sidecar.queued_requests = (sidecar.queued_requests + 1).min(MAX_QUEUED_REQUESTS);
             return;
         }
-        let request = ClientRequest {
+        let mut request = ClientRequest {
             host,
             generation: sidecar.generation,
             route_no: sidecar.route_no,
             kind,
+            trailing: None,
         };
         let (open, route) = (sidecar.can_forward(now), sidecar.route.clone());
         match route {
@@ -154,6 +160,7 @@ impl World {
                     self.clients.errors += 1;
                     return;
                 };
+                request.trailing = self.trailing_marker(host, run_id);
                 let (delay, generation) =
                     (self.net.delay(&mut self.rng), self.hosts[server].redis.generation);
                 self.schedule_in(
@@ -207,18 +214,29 @@ impl World {
     }
 
     pub(crate) fn execute_request(&mut self, request: ClientRequest, server: usize) {
-        if request.kind != RequestKind::Write {
-            return self.execute_read(request, server);
+        let redis = &mut self.hosts[server].redis;
+        if request.kind == RequestKind::Write && redis.paused_until > self.now {
+            return redis.paused_requests.push(request);
         }
+        // Redis also publishes the marker if it refuses the request. Other commands may come in
+        // between, because Redis may read the two in separate parts.
+        if let Some(marker) = request.trailing {
+            let (host, generation, delay) =
+                (request.host, redis.generation, self.rng.between(1, 50));
+            self.schedule_in(delay, SimEvent::ExecuteMarker { host, server, generation, marker });
+        }
+        match request.kind {
+            RequestKind::Write => self.execute_write(request, server),
+            RequestKind::Read { .. } => self.execute_read(request, server),
+        }
+    }
+
+    fn execute_write(&mut self, request: ClientRequest, server: usize) {
         let now = self.now;
         let foreign = self.hosts[server].foreign.is_some();
         let attached = self.replica_count(server);
         let redis = &mut self.hosts[server].redis;
         let attached = attached.min(redis.good_replicas);
-        if redis.paused_until > now {
-            redis.paused_requests.push(request);
-            return;
-        }
         let too_few_replicas = attached < redis.min_replicas;
         self.clients.refused += u64::from(too_few_replicas && redis.is_master());
         if foreign || !redis.is_serving(now) || !redis.is_master() || too_few_replicas {
@@ -372,6 +390,8 @@ pub(crate) struct SyncWaits {
     master: Option<Option<(Epoch, Master)>>,
     /// The number of the newest marker.
     number: u64,
+    /// The newest marker that enough copies have.
+    confirmed: u64,
     /// Each waiting reply, with the number of the first marker that confirms it.
     replies: Vec<(u64, PendingReply)>,
     marker_scheduled: bool,
@@ -409,9 +429,34 @@ impl World {
         // released after a change of master, so the new master must have the write (INV-45).
         self.record_session_ack(host, run, write);
         let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
-        let number = sidecar.sync_waits.number + 1;
-        sidecar.sync_waits.replies.push((number, (request, run, write)));
-        self.schedule_marker(host, 500);
+        let waits = &mut sidecar.sync_waits;
+        let is_usable =
+            |it: &Marker| it.number == waits.number || self.config.trusts_overtaken_markers;
+        let trailing = request.trailing.filter(is_usable).map(|marker| marker.number);
+        waits.replies.push((trailing.unwrap_or(waits.number + 1), (request, run, write)));
+        let (confirmed, has_room) = (waits.confirmed, waits.replies.len() <= MAX_MARKERS_UNDER_WAY);
+        if trailing.is_some_and(|number| number <= confirmed) {
+            return self.release_confirmed(host, confirmed);
+        }
+        if trailing.is_none() && has_room {
+            self.publish_marker(host);
+        }
+        self.schedule_marker(host, MARKER_RESEND_INTERVAL);
+    }
+
+    /// The marker that a proxy sends directly behind a request to the master `run_id`. Half of all
+    /// requests get one. A real proxy only tries that while no marker is under way, but its threads
+    /// do not exclude each other, so safety must not depend on that.
+    fn trailing_marker(&mut self, host: usize, run_id: RunId) -> Option<Marker> {
+        let sidecar = self.hosts[host].sidecar.as_mut()?;
+        let (epoch, master) = sidecar.sync_waits.master??;
+        if master.run_id != run_id || self.rng.chance(1, 2) {
+            return None;
+        }
+        sidecar.sync_waits.number += 1;
+        let (node, incarnation, number) =
+            (sidecar.me, sidecar.incarnation, sidecar.sync_waits.number);
+        Some(Marker { node, incarnation, epoch, run_id, number })
     }
 
     fn schedule_marker(&mut self, host: usize, max_delay: Micros) {
@@ -434,22 +479,28 @@ impl World {
         self.schedule_marker(host, MS);
     }
 
-    /// Sends one marker to the master, which covers all replies that are waiting.
+    /// Sends a scheduled marker, and schedules the next one while replies wait.
     pub(crate) fn send_marker(&mut self, host: usize, generation: u32) {
         let Some(sidecar) = self.sidecar(host, generation) else { return };
         sidecar.sync_waits.marker_scheduled = false;
-        if sidecar.frozen {
-            return self.schedule_marker(host, MARKER_RESEND_INTERVAL);
+        let can_send = !sidecar.frozen && sidecar.sync_waits.master.flatten().is_some();
+        if !can_send || !sidecar.sync_waits.replies.is_empty() {
+            self.schedule_marker(host, MARKER_RESEND_INTERVAL);
         }
-        let Some(Some((epoch, master))) = sidecar.sync_waits.master else {
-            return self.schedule_marker(host, MARKER_RESEND_INTERVAL);
-        };
+        if can_send {
+            self.publish_marker(host);
+        }
+    }
+
+    /// Sends one marker to the master, which covers all replies that are waiting.
+    fn publish_marker(&mut self, host: usize) {
+        let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
+        let Some(Some((epoch, master))) = sidecar.sync_waits.master else { return };
         let (node, incarnation, mut number) =
             (sidecar.me, sidecar.incarnation, Marker::WITHOUT_WRITES);
         if !sidecar.sync_waits.replies.is_empty() {
             sidecar.sync_waits.number += 1;
             number = sidecar.sync_waits.number;
-            self.schedule_marker(host, MARKER_RESEND_INTERVAL);
         }
         let marker = Marker { node, incarnation, epoch, run_id: master.run_id, number };
         let Some(server) = self.host_at(master.addr.ip) else { return };
@@ -528,6 +579,9 @@ impl World {
     /// Releases the replies that the marker with this number covers.
     pub(crate) fn release_confirmed(&mut self, host: usize, number: u64) {
         let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
+        if number != u64::MAX {
+            sidecar.sync_waits.confirmed = number;
+        }
         let (ready, waiting) = std::mem::take(&mut sidecar.sync_waits.replies)
             .into_iter()
             .partition(|(before, _)| *before <= number);

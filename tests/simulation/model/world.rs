@@ -89,6 +89,9 @@ pub struct SimConfig {
     pub rewrite_time: (Micros, Micros),
     /// A planted bug: the sidecar does not sync the files before it writes a record (ELECTION 9.1).
     pub records_without_fsync: bool,
+    /// A planted bug: a reply waits for the marker behind its request even if a higher marker was
+    /// sent before the reply arrived (ELECTION 8.3).
+    pub trusts_overtaken_markers: bool,
     pub ablation: Ablation,
 }
 
@@ -121,6 +124,7 @@ impl SimConfig {
             persistence: None,
             rewrite_time: (5 * MS, 300 * MS),
             records_without_fsync: false,
+            trusts_overtaken_markers: false,
             ablation: Default::default(),
         }
     }
