@@ -186,6 +186,8 @@ impl World {
         for order in &mut sidecar.orders {
             *order = order.take().filter(|order| order.order_no != order_no);
         }
+        // Polls and orders share one connection, so an order does not overtake an earlier poll.
+        self.deliver_poll(host, generation);
         self.deliver(host, generation, Input::OrderDone { id, result: outcome });
     }
 

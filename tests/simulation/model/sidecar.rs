@@ -96,6 +96,8 @@ pub struct Sidecar {
     pub(crate) fence: Option<PendingFence>,
     pub(crate) fence_no: u32,
     local_silent_since: Option<Micros>,
+    /// The result of a poll of the local Redis that the election has not got yet.
+    polled_state: Option<RedisState>,
     pub observed: ObservedState,
     /// The highest epoch of any of its routes.
     pub(crate) routed_epoch: Epoch,
@@ -196,6 +198,7 @@ impl World {
             fence: None,
             fence_no: 0,
             local_silent_since: None,
+            polled_state: None,
             observed: ObservedState {
                 role: status.role,
                 epoch: status.epoch,
@@ -611,6 +614,14 @@ impl World {
         }
     }
 
+    /// Passes the result of the last poll to the election, unless that has happened already.
+    pub(crate) fn deliver_poll(&mut self, host: usize, generation: u32) {
+        let sidecar = self.sidecar(host, generation);
+        if let Some(state) = sidecar.and_then(|sidecar| sidecar.polled_state.take()) {
+            self.deliver(host, generation, Input::LocalRedis(state));
+        }
+    }
+
     /// Reads `INFO` from the local Redis and from the watched master, and retries pending settings.
     pub(crate) fn poll_redis(&mut self, host: usize, generation: u32) {
         // A sidecar does not poll while it is frozen, or while inputs such as the last answer wait
@@ -629,7 +640,9 @@ impl World {
             self.read_metadata_of_new_run(host, generation, local);
             let Some(sidecar) = self.sidecar(host, generation) else { return };
             if let Some(state) = debounce_silence(local, &mut sidecar.local_silent_since, now) {
-                self.schedule_input(300, host, generation, Input::LocalRedis(state));
+                sidecar.polled_state = Some(state);
+                let delay = self.rng.between(150, 301);
+                self.schedule_in(delay, SimEvent::PollReply { host, generation });
             }
         }
         let Some(addr) = watched else { return };

@@ -255,6 +255,7 @@ impl World {
             SimEvent::Wake { host, generation } => self.handle_wake(host, generation),
             SimEvent::PollTimer { host, generation } => self.handle_poll_timer(host, generation),
             SimEvent::Poll { host, generation } => self.poll_redis(host, generation),
+            SimEvent::PollReply { host, generation } => self.deliver_poll(host, generation),
             SimEvent::Input { host, generation, input } => self.deliver(host, generation, *input),
             SimEvent::Actions { host, generation, actions } => {
                 self.execute_late_actions(host, generation, actions)
@@ -352,6 +353,10 @@ pub(crate) enum SimEvent {
         generation: u32,
     },
     PollTimer {
+        host: usize,
+        generation: u32,
+    },
+    PollReply {
         host: usize,
         generation: u32,
     },
