@@ -70,9 +70,8 @@ impl DeadlineTimer {
 /// calls this before it evaluates timeouts, so that a peer whose message has arrived does not count
 /// as silent (ELECTION 3).
 ///
-/// The event loop is the main future of its runtime. After the first `yield_now` the runtime has
-/// polled the kernel, but continues with the main future before the tasks that are ready. The
-/// second call lets those tasks run.
+/// After the first `yield_now` the runtime has polled the kernel. If the caller is the main future
+/// of the runtime, it continues before the tasks that are ready. The second call lets those run.
 pub async fn yield_to_readers() {
     for _ in 0..2 {
         tokio::task::yield_now().await;
@@ -203,9 +202,14 @@ mod tests {
         assert!(Instant::now() >= deadline);
     }
 
-    /// The bytes arrive while the main future is busy, as the event loop is after a stall.
     #[tokio::test(flavor = "current_thread")]
     async fn tasks_with_pending_data_have_read_it() {
+        assert_readers_run().await;
+        tokio::spawn(assert_readers_run()).await.expect("the same holds in a task");
+    }
+
+    /// The bytes arrive while the caller is busy, as the event loop is after a stall.
+    async fn assert_readers_run() {
         let (mut writer, stream) = std::os::unix::net::UnixStream::pair().expect("a pair");
         stream.set_nonblocking(true).expect("a nonblocking socket");
         let mut stream = UnixStream::from_std(stream).expect("a socket in the runtime");

@@ -36,6 +36,7 @@ mod status_snapshot;
 use event_loop::Node;
 use hive_config::Config;
 pub(crate) use start::{discovery_settings, redis_access};
+use tokio_util::task::AbortOnDropHandle;
 
 /// Runs a node until SIGTERM or SIGINT. A second signal ends it at once.
 ///
@@ -46,7 +47,11 @@ pub(crate) use start::{discovery_settings, redis_access};
 pub async fn run(mut config: Config) -> anyhow::Result<()> {
     config.apply_first_release_fields();
     let Some(mut node) = Node::start(config).await? else { return Ok(()) };
-    node.run_until_stopped().await;
-    node.shut_down().await;
-    Ok(())
+    // Before tokio continues with the main future of a runtime, it polls the kernel once more. In a
+    // task, the event loop saves that system call for each marker and acknowledgement.
+    let event_loop = AbortOnDropHandle::new(tokio::spawn(async move {
+        node.run_until_stopped().await;
+        node.shut_down().await;
+    }));
+    Ok(event_loop.await?)
 }
