@@ -111,10 +111,17 @@ pub(crate) fn is_open_and_idle(stream: &TcpStream) -> bool {
     peek_now(stream).is_err_and(|error| is_retryable(&error))
 }
 
+/// Whether tokio considers the socket readable. Unlike `poll_read_ready` this takes no lock.
+#[inline]
+pub(crate) fn is_readable(stream: &TcpStream) -> bool {
+    stream.try_io(Interest::READABLE, || Ok(())).is_ok()
+}
+
 /// Receives once if the socket is ready. Returns 0 at the end of file.
 ///
 /// A read that does not fill the buffer has emptied the socket. Its readiness is then cleared at
 /// once, which saves the system call that would only return `WouldBlock`.
+#[inline]
 pub(crate) fn recv(stream: &TcpStream, buffer: &mut [u8]) -> io::Result<usize> {
     let capacity = buffer.len();
     let mut received = 0;
@@ -147,6 +154,7 @@ pub(crate) fn recv_or_force(
 /// Sends once if the socket is ready, and returns 0 if it is not. A short write means that the
 /// socket's buffer is full. Its readiness is then cleared at once, which saves the system call that
 /// would only return `WouldBlock`.
+#[inline]
 pub(crate) fn send(stream: &TcpStream, bytes: &[u8]) -> io::Result<usize> {
     let mut sent = 0;
     let result = stream.try_io(Interest::WRITABLE, || {

@@ -545,6 +545,7 @@ impl Worker {
 
     /// Arranges that this task is woken when the gate opens. If the gate has opened in the
     /// meantime, returns the current time instead.
+    #[cold]
     pub(crate) fn block_on_gate(&self, task_id: u32) -> Option<Time> {
         let mut tasks = self.tasks.borrow_mut();
         if !tasks.has_gate_waiters() {

@@ -175,27 +175,38 @@ pub enum MasterChangeKind {
 impl SessionState {
     /// Inspects data from the client before it is sent. The released bytes count as sent from now
     /// on. `now` is in milliseconds of any steady clock.
+    #[inline]
     pub fn inspect_requests(&mut self, input: &[u8], now: u64) -> RequestDecision {
-        self.release_requests(input, now, |_| false)
+        // Fast path: the input has only complete plain requests.
+        let is_simple = self.buffered == 0 && self.protocol.is_plain();
+        let released = if is_simple { self.release_plain(input) } else { 0 };
+        if is_simple && released == input.len() {
+            self.request_deferred = false;
+            return RequestDecision { released, retryable: true, ..RequestDecision::default() };
+        }
+        self.release_requests(input, released, now, |_| false)
     }
 
     /// Inspects data from the client while clients are held for a switchover. Releases only the
     /// rest of a request or transaction that has begun, and no new request.
     pub fn inspect_held_requests(&mut self, input: &[u8], now: u64) -> RequestDecision {
-        self.release_requests(input, now, |state| !state.is_mid_request_or_transaction())
+        self.release_requests(input, 0, now, |state| !state.is_mid_request_or_transaction())
     }
 
     /// Releases complete requests, and the beginning of a large one, until `should_stop` is true.
+    /// The first `released` bytes are already counted.
+    #[inline(never)]
     fn release_requests(
         &mut self,
         input: &[u8],
+        released: usize,
         now: u64,
         should_stop: impl Fn(&SessionState) -> bool,
     ) -> RequestDecision {
-        let mut decision = RequestDecision::default();
+        let mut decision = RequestDecision { released, ..RequestDecision::default() };
         let was_mid_request = self.protocol.mid_request;
         self.request_deferred = false;
-        let mut parsed = self.buffered as usize;
+        let mut parsed = released + self.buffered as usize;
         debug_assert!(parsed <= input.len(), "the input starts with the held-back bytes");
         parsed = parsed.min(input.len());
         while parsed < input.len() && self.protocol.tunnel.is_none() && !should_stop(self) {
@@ -349,6 +360,9 @@ impl SessionState {
                 at += protocol.skip_plain_replies(&self.reply_scanner, &input[at..], plain_until);
             }
             let rest = &input[at..];
+            if rest.is_empty() && at > 0 {
+                break;
+            }
             if self.reply_scanner.is_at_boundary() {
                 if protocol.expects_barrier_reply(rest) {
                     return ReplyDecision {

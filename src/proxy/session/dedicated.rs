@@ -16,7 +16,7 @@ use std::time::Duration;
 use hive_election::Time;
 use hive_resp::Replies;
 use tokio::net::TcpStream;
-use tokio::task::spawn_local;
+use tokio::task::{coop, spawn_local};
 
 use super::forwarding_checks::{Direction, ForwardDecision, ForwardFilter, ForwardPermit};
 use super::master_change::{AttachedSession, poll_master_change, reconnect_or_cut};
@@ -173,14 +173,14 @@ impl DedicatedSession {
         // Replies come first, so that data that a master sent before its connection broke is
         // delivered.
         if !self.replies.done
-            && let Poll::Ready(result) = self.poll_replies(cx)
+            && let Poll::Ready(result) = self.poll_flow(cx, Direction::Replies)
             && let Some(end) = self.handle_replies_done(result)
         {
             return Poll::Ready(end);
         }
         if !self.requests.done
             && !self.is_over_budget()
-            && let Poll::Ready(result) = self.poll_requests(cx)
+            && let Poll::Ready(result) = self.poll_flow(cx, Direction::Requests)
             && let Some(end) = self.handle_requests_done(result)
         {
             return Poll::Ready(end);
@@ -197,45 +197,27 @@ impl DedicatedSession {
         }
     }
 
-    fn poll_replies(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), SessionEnd>> {
-        let filter = ForwardFilter::new(&self.session.slot, self.generation, Direction::Replies);
-        let (from, to, state) = (&self.upstream, &self.session.client, &mut self.session.state);
-        let last_released_at = &mut self.session.last_reply_at;
-        self.replies.poll(
-            cx,
-            &mut DirectionIo {
-                from,
-                to,
-                filter,
-                state,
-                last_released_at,
-                budget: POLL_BUDGET_BYTES,
-                owes_reply: false,
-                has_no_replies: false,
-            },
-        )
-    }
-
-    fn poll_requests(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), SessionEnd>> {
-        let budget = if self.is_throttled() { THROTTLED_BUDGET_BYTES } else { POLL_BUDGET_BYTES };
-        let filter = ForwardFilter::new(&self.session.slot, self.generation, Direction::Requests);
-        let (from, to, state) = (&self.session.client, &self.upstream, &mut self.session.state);
-        // Only the time of the last reply decides whether a session may move to another master. So
-        // the time of the last request is written to a temporary and dropped.
-        let last_released_at = &mut Time(0);
-        let (owes_reply, has_no_replies) = (false, self.replies.is_empty());
-        let mut io = DirectionIo {
-            from,
-            to,
-            filter,
-            state,
-            last_released_at,
-            budget,
-            owes_reply,
-            has_no_replies,
+    /// Moves the data of one direction. Inlined, so that `direction` is a constant.
+    #[inline(always)]
+    fn poll_flow(&mut self, cx: &mut Context<'_>, direction: Direction) -> FlowPoll<()> {
+        let is_requests = direction == Direction::Requests;
+        let has_no_replies = is_requests && self.replies.is_empty();
+        let is_throttled = is_requests && self.is_throttled();
+        let Session { client, slot, state, last_reply_at } = &mut self.session;
+        let (flow, from, to) = match direction {
+            Direction::Requests => (&mut self.requests, &*client, &self.upstream),
+            Direction::Replies => (&mut self.replies, &self.upstream, &*client),
         };
-        let result = self.requests.poll(cx, &mut io);
-        if io.owes_reply && !self.replies.ends_session() {
+        let filter = ForwardFilter::new(slot, self.generation, direction);
+        // Most wake-ups are for one direction, and the other socket still has the task's waker.
+        if flow.awaits_data && flow.is_empty() && !socket::is_readable(from) {
+            ready!(filter.poll_may_read(state));
+            return Poll::Pending;
+        }
+        let budget = if is_throttled { THROTTLED_BUDGET_BYTES } else { POLL_BUDGET_BYTES };
+        let mut io = DirectionIo { from, to, filter, state, last_reply_at, budget, has_no_replies };
+        let result = flow.poll(cx, &mut io);
+        if std::mem::take(&mut flow.owes_reply) && !self.replies.ends_session() {
             // All earlier requests are answered, so this reply is the next one.
             let (mut bytes, released) = self.replies.take();
             bytes.splice(released..released, OWN_REPLY.iter().copied());
@@ -266,6 +248,7 @@ impl DedicatedSession {
             && self.is_throttled()
     }
 
+    #[cold]
     fn handle_replies_done(&mut self, result: Result<(), SessionEnd>) -> Option<SessionEnd> {
         match result {
             Ok(()) if self.session.state.has_quit() => return Some(SessionEnd::Complete),
@@ -291,6 +274,7 @@ impl DedicatedSession {
         None
     }
 
+    #[cold]
     fn handle_requests_done(&mut self, result: Result<(), SessionEnd>) -> Option<SessionEnd> {
         match result {
             Ok(()) if self.discards_replies => return Some(SessionEnd::ClientGone),
@@ -386,6 +370,7 @@ impl DedicatedSession {
             }
     }
 
+    #[cold]
     fn finish(self, end: SessionEnd) {
         self.unregister();
         match end {
@@ -628,6 +613,10 @@ struct Flow {
     /// Read without waiting for readiness until the socket is empty, because an earlier task may
     /// have consumed the readiness.
     force_read: bool,
+    /// The socket had no data, and wakes the task when it has.
+    awaits_data: bool,
+    /// A request was not forwarded, because the proxy answers it with [`OWN_REPLY`].
+    owes_reply: bool,
     eof: bool,
     progressed: bool,
     /// This direction has ended, with an end of file or an error.
@@ -657,18 +646,18 @@ struct FlowBuffer {
     marker_wait: Option<MarkerWait>,
 }
 
+/// The result of a step of a [`Flow`]. An error ends its direction.
+type FlowPoll<T> = Poll<Result<T, SessionEnd>>;
+
 /// What a [`Flow`] borrows from its session for one poll.
 struct DirectionIo<'a> {
     from: &'a TcpStream,
     to: &'a TcpStream,
     filter: ForwardFilter<'a>,
     state: &'a mut SessionState,
-    /// Set to the current time whenever data is released.
-    last_released_at: &'a mut Time,
+    last_reply_at: &'a mut Time,
     /// Bytes that may be moved before other sessions get their turn.
     budget: usize,
-    /// Set if a request was not forwarded, because the proxy answers it with [`OWN_REPLY`].
-    owes_reply: bool,
     /// This is the direction of requests, and no data of the master waits in the other one.
     has_no_replies: bool,
 }
@@ -685,6 +674,7 @@ impl DirectionIo<'_> {
     }
 
     /// Appends a trailing marker to these released requests, if they need one and can have one.
+    #[inline(never)]
     fn append_marker(&self, requests: &mut Cow<'_, [u8]>) {
         if self.state.has_plain_sync_request()
             && has_only_ordinary_requests(requests)
@@ -709,11 +699,8 @@ impl Flow {
 
     /// Moves available data. Ready at the end of file, when everything before it is written, or
     /// when the direction cannot continue.
-    fn poll(
-        &mut self,
-        cx: &mut Context<'_>,
-        io: &mut DirectionIo<'_>,
-    ) -> Poll<Result<(), SessionEnd>> {
+    fn poll(&mut self, cx: &mut Context<'_>, io: &mut DirectionIo<'_>) -> FlowPoll<()> {
+        self.awaits_data = false;
         let mut budget = io.budget;
         while budget > 0 {
             if self.eof && self.buffered.is_none() {
@@ -728,11 +715,8 @@ impl Flow {
         Poll::Pending
     }
 
-    fn poll_step(
-        &mut self,
-        cx: &mut Context<'_>,
-        io: &mut DirectionIo<'_>,
-    ) -> Poll<Result<usize, SessionEnd>> {
+    #[inline(always)]
+    fn poll_step(&mut self, cx: &mut Context<'_>, io: &mut DirectionIo<'_>) -> FlowPoll<usize> {
         let Some(buffered) = &mut self.buffered else { return self.poll_receive(cx, io) };
         if buffered.sent < buffered.released || buffered.pipe.is_some() {
             return self.poll_write(cx, io);
@@ -756,15 +740,14 @@ impl Flow {
         self.poll_receive(cx, io)
     }
 
-    fn poll_receive(
-        &mut self,
-        cx: &mut Context<'_>,
-        io: &mut DirectionIo<'_>,
-    ) -> Poll<Result<usize, SessionEnd>> {
+    #[inline(always)]
+    fn poll_receive(&mut self, cx: &mut Context<'_>, io: &mut DirectionIo<'_>) -> FlowPoll<usize> {
         ready!(io.filter.poll_may_read(io.state));
-        if !self.force_read {
-            ready!(io.from.poll_read_ready(cx))
-                .map_err(|_| io.filter.direction.end_on_read_error())?;
+        if !self.force_read && !socket::is_readable(io.from) {
+            let readiness = io.from.poll_read_ready(cx);
+            // A task that has used up tokio's budget gets `Pending` without leaving its waker.
+            self.awaits_data = readiness.is_pending() && coop::has_budget_remaining();
+            ready!(readiness).map_err(|_| io.filter.direction.end_on_read_error())?;
         }
         if !self.force_read
             && self.body_remaining >= MIN_SPLICE_BYTES
@@ -781,7 +764,7 @@ impl Flow {
 
     /// Receives once, into the worker's buffer. If only a few bytes are stored from earlier reads,
     /// they are copied in front of the new ones, which saves an allocation.
-    fn read_and_forward(&mut self, io: &mut DirectionIo<'_>) -> Poll<Result<usize, SessionEnd>> {
+    fn read_and_forward(&mut self, io: &mut DirectionIo<'_>) -> FlowPoll<usize> {
         let mut buffer = io.filter.worker.buffer.borrow_mut();
         let buffered = self.buffered.as_ref().map_or(&[][..], |buffered| &buffered.bytes);
         let prefix_len = if buffered.len() <= buffer.len() / 2 { buffered.len() } else { 0 };
@@ -818,7 +801,7 @@ impl Flow {
         mut input: Cow<'_, [u8]>,
         mut marker_wait: Option<MarkerWait>,
         io: &mut DirectionIo<'_>,
-    ) -> Poll<Result<usize, SessionEnd>> {
+    ) -> FlowPoll<usize> {
         let permit = match io.filter.poll_permit(io.state, false) {
             Poll::Ready(Ok(permit)) => permit,
             other => {
@@ -849,7 +832,7 @@ impl Flow {
         self.body_remaining = body_remaining;
         if io.filter.direction == Direction::Requests {
             record_dedicated_send(io.filter.slot, &input[..released]);
-            io.owes_reply |= rewrite.is_some_and(Rewrite::is_answered_by_proxy);
+            self.owes_reply |= rewrite.is_some_and(Rewrite::is_answered_by_proxy);
         }
         // The metrics do not count a trailing marker as data of the client.
         let mut max_counted = usize::MAX;
@@ -863,8 +846,8 @@ impl Flow {
         }
         let sent = if released == 0 { Ok(0) } else { socket::send(io.to, &input[..released]) };
         let sent = sent.map_err(|_| io.filter.direction.end_on_write_error())?;
-        if released > 0 && !block_timed_out {
-            *io.last_released_at = permit.now;
+        if io.filter.direction == Direction::Replies && released > 0 && !block_timed_out {
+            *io.last_reply_at = permit.now;
         }
         self.record_sent(sent.min(max_counted), io);
         if sent == input.len() && end.is_none() {
@@ -896,12 +879,13 @@ impl Flow {
     }
 
     /// Replaces replies that were not confirmed within `--hold-timeout` by errors.
+    #[cold]
     fn fail_unconfirmed(
         &mut self,
         input: &[u8],
         permit: &ForwardPermit,
         io: &mut DirectionIo<'_>,
-    ) -> Poll<Result<usize, SessionEnd>> {
+    ) -> FlowPoll<usize> {
         let sync_reads = io.filter.worker.shared.settings.sync_reads;
         let (bytes, may_continue) = io.state.replace_unconfirmed(input, permit.held, sync_reads);
         let (released, end) = (bytes.len(), (!may_continue).then_some(SessionEnd::Unconfirmed));
@@ -909,11 +893,8 @@ impl Flow {
         Poll::Ready(Ok(0))
     }
 
-    fn splice(
-        &mut self,
-        mut pipe: SplicePipe,
-        io: &mut DirectionIo<'_>,
-    ) -> Poll<Result<usize, SessionEnd>> {
+    #[inline(never)]
+    fn splice(&mut self, mut pipe: SplicePipe, io: &mut DirectionIo<'_>) -> FlowPoll<usize> {
         match pipe.fill(io.from, self.body_remaining) {
             Ok(0) => self.eof = true,
             Ok(moved) => {
@@ -932,11 +913,8 @@ impl Flow {
         Poll::Ready(Ok(0))
     }
 
-    fn poll_write(
-        &mut self,
-        cx: &mut Context<'_>,
-        io: &mut DirectionIo<'_>,
-    ) -> Poll<Result<usize, SessionEnd>> {
+    #[inline(never)]
+    fn poll_write(&mut self, cx: &mut Context<'_>, io: &mut DirectionIo<'_>) -> FlowPoll<usize> {
         ready!(io.to.poll_write_ready(cx)).map_err(|_| io.filter.direction.end_on_write_error())?;
         if self.buffered.as_ref().is_some_and(|buffered| buffered.pipe.is_some()) {
             return self.write_pipe(io);
@@ -952,7 +930,7 @@ impl Flow {
         Poll::Ready(Ok(sent))
     }
 
-    fn write_pipe(&mut self, io: &mut DirectionIo<'_>) -> Poll<Result<usize, SessionEnd>> {
+    fn write_pipe(&mut self, io: &mut DirectionIo<'_>) -> FlowPoll<usize> {
         ready!(io.filter.poll_permit(io.state, true))?;
         let pipe = self.buffered.as_mut().and_then(|buffered| buffered.pipe.as_mut());
         let Some(pipe) = pipe else { return Poll::Ready(Ok(0)) };

@@ -97,6 +97,7 @@ impl<'a> ForwardFilter<'a> {
 
     /// Pending if there is no point in reading, because the data could not be forwarded now. The
     /// worker wakes the task when that changes.
+    #[inline(always)]
     pub(super) fn poll_may_read(&self, state: &SessionState) -> Poll<()> {
         let stamp = self.worker.shared.routes.stamp();
         if stamp.is_held() && self.is_blocked_by_hold(state, false) {
@@ -123,6 +124,7 @@ impl<'a> ForwardFilter<'a> {
     /// (the control plane is stalled or the lease has ended), or while the next request waits for
     /// earlier replies. Fails if the master has changed. `already_released` is set for bytes that
     /// the session state has inspected and approved before.
+    #[inline(always)]
     pub(super) fn poll_permit(
         &self,
         state: &SessionState,
@@ -152,6 +154,7 @@ impl<'a> ForwardFilter<'a> {
     /// woken when the hold ends. A hold stops new requests, but not the rest of a request or
     /// transaction that has begun. A session that is not parsed has no known boundaries, so it
     /// stops at any byte.
+    #[cold]
     pub(super) fn is_blocked_by_hold(&self, state: &SessionState, already_released: bool) -> bool {
         let mid_request =
             || state.is_mid_request_or_transaction() || (already_released && !state.is_tunnel());
@@ -228,6 +231,7 @@ impl<'a> ForwardFilter<'a> {
 
     /// Lets the session state inspect data that is about to be forwarded, updates the metrics, and
     /// enforces `--max-clients-per-user`.
+    #[inline(always)]
     pub(super) fn inspect_and_measure(
         &self,
         state: &mut SessionState,
@@ -262,6 +266,7 @@ impl<'a> ForwardFilter<'a> {
 
     /// Lets the session state inspect the data, and stores the scripts and requests that another
     /// master may need.
+    #[inline(always)]
     fn inspect(
         &self,
         state: &mut SessionState,
@@ -338,6 +343,7 @@ impl<'a> ForwardFilter<'a> {
 
     /// Counts the client for its user, and returns `false` if that user has too many clients. The
     /// user is known after a login, or when a request is sent without a login.
+    #[inline(never)]
     fn check_user_limit(&self, state: &SessionState) -> bool {
         let Some(user) = state.user_for_limit() else { return true };
         let user_permit = &self.slot.user_permit;
@@ -371,6 +377,7 @@ impl<'a> ForwardFilter<'a> {
 /// Lets the session state inspect replies, and counts the errors among them. If the master has
 /// refused the outstanding requests in a switchover, copies those requests from the worker's retry
 /// buffer for the next master. If they cannot be repeated, the client gets the master's errors.
+#[inline(always)]
 pub(super) fn inspect_master_replies(
     worker: &Worker,
     state: &mut SessionState,
@@ -383,7 +390,7 @@ pub(super) fn inspect_master_replies(
         let sent = input.get(..decision.released).unwrap_or_default();
         worker.counters().requests.record_errors(scanner.unwrap_or_default(), sent);
     }
-    let Some(span) = state.refused_span().filter(|_| decision.not_executed) else {
+    let Some(span) = decision.not_executed.then(|| state.refused_span()).flatten() else {
         return decision;
     };
     if state.prepare_retry(worker.retry_buffer.borrow().get(span)) {

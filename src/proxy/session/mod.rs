@@ -201,6 +201,7 @@ impl Session {
     /// Called after each poll. Tells the worker whether replies are outstanding and which scripts
     /// the session uses, and adds the client to the client list if one is being collected.
     /// `upstream` is the session's dedicated connection, if it has one.
+    #[inline(always)]
     fn report_to_worker(&mut self, upstream: Option<&TcpStream>) {
         self.slot.set_busy(!self.state.is_idle());
         if self.worker().listing.is_collecting() {
@@ -476,7 +477,7 @@ impl ClientSlot {
 
     /// Enters the session into the worker's table of tasks, so that it is woken when the master
     /// changes. Further calls do nothing.
-    #[inline]
+    #[inline(always)]
     fn register_task(&self, waker: &Waker) {
         if self.task_id.get() == NO_TASK_ID {
             let worker = self.worker();
@@ -859,12 +860,11 @@ fn notify_hold_ended(session: &Session) -> bool {
 /// connection during a long switchover. Must be called before replies are forwarded. `is_waiting`
 /// says whether the client has an unsent request and no outstanding reply. Returns `false` if the
 /// client has to be disconnected.
+#[inline(always)]
 fn update_hold_notification(session: &Session, is_waiting: impl FnOnce() -> bool) -> bool {
-    let is_long_hold = session.worker().is_long_hold();
-    send_hold_notification(
-        session,
-        is_long_hold && session.state.wants_notifications() && is_waiting(),
-    )
+    let is_due = session.worker().is_long_hold() && session.state.wants_notifications();
+    let is_waiting = is_due && is_waiting();
+    session.slot.hold_notified.get() == is_waiting || send_hold_notification(session, is_waiting)
 }
 
 /// Sends `FAILING_OVER` when `is_waiting` becomes true, and `FAILED_OVER` when it becomes false. If

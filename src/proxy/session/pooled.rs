@@ -221,7 +221,8 @@ impl PooledSession {
         if self.eof || self.input.len() > MAX_POOLED_INPUT_BYTES {
             return Poll::Pending;
         }
-        if !self.force_read && ready!(self.session.client.poll_read_ready(cx)).is_err() {
+        let is_ready = self.force_read || socket::is_readable(&self.session.client);
+        if !is_ready && ready!(self.session.client.poll_read_ready(cx)).is_err() {
             (self.eof, self.discards_replies) = (true, true);
             return Poll::Ready(());
         }
@@ -539,6 +540,7 @@ impl PooledSession {
         }
     }
 
+    #[cold]
     fn finish(mut self, end: SessionEnd, client: &Rc<PooledSessionCell>) {
         self.session.slot.unregister_task();
         self.session.slot.intake.upstream.clear_names(self.generation, client);
