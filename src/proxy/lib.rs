@@ -65,6 +65,7 @@ use std::thread::JoinHandle;
 
 use clients::ListRequest;
 pub use clients::{ClientInfo, ClientListing, ClientState, DedicatedReason};
+use hive_election::{MovePolicy, RedisAddr, Route, RunId, Time};
 use hive_net::lock;
 use limits::UserLimiter;
 pub use limits::fit_max_clients;
@@ -197,12 +198,7 @@ impl Proxy {
     /// With any other route the sessions lose their master. `policy` says which of them may
     /// continue on the next master (docs/reference/sessions.md), and the others are closed. Its
     /// times count from [`ProxySettings::origin`].
-    pub fn set_route(
-        &self,
-        id: u64,
-        route: hive_election::Route,
-        policy: hive_election::MovePolicy,
-    ) {
+    pub fn set_route(&self, id: u64, route: Route, policy: MovePolicy) {
         self.shared.routes.set(id, route, policy);
         self.shared.wake_workers();
         if self.shared.stop.is_cancelled() {
@@ -213,17 +209,17 @@ impl Proxy {
     /// Shows that the control plane is alive. Data is forwarded only before `until`, in
     /// microseconds of the boot-time clock. Each call replaces the previous one, even if that one
     /// allowed more time.
-    pub fn refresh_gate(&self, until: hive_election::Time) {
+    pub fn refresh_gate(&self, until: Time) {
         self.shared.gate.refresh(until);
-        self.shared.workers.iter().for_each(WorkerHandle::notify_gate_changed);
+        self.shared.workers.iter().for_each(|handle| handle.gate_changed.notify());
     }
 
     /// Stops all forwarding at `until`, in microseconds of the boot-time clock, and holds new
     /// clients from then on. `None` means no lease. Each call replaces the previous one, and a
     /// later time lets the stopped sessions continue.
-    pub fn set_lease(&self, until: Option<hive_election::Time>) {
+    pub fn set_lease(&self, until: Option<Time>) {
         self.shared.gate.set_lease(until);
-        self.shared.workers.iter().for_each(WorkerHandle::notify_gate_changed);
+        self.shared.workers.iter().for_each(|handle| handle.gate_changed.notify());
     }
 
     /// Sets whether replies to writes wait for [`Proxy::confirm_marker`] (`--sync-replicas`).
@@ -241,7 +237,7 @@ impl Proxy {
     /// have received it.
     pub fn confirm_marker(&self, marker: u64) {
         self.shared.markers.confirm(marker);
-        self.shared.workers.iter().for_each(WorkerHandle::notify_confirmed);
+        self.shared.workers.iter().for_each(|handle| handle.marker_confirmed.notify());
     }
 
     /// The marker numbers, for the task that sends markers to the master.
@@ -259,11 +255,13 @@ impl Proxy {
 
     /// Sets the replicas that may become the next master. The scripts that sessions run by their
     /// SHA-1 are loaded into these replicas in advance.
-    pub fn set_successors(
-        &self,
-        successors: Vec<(hive_election::RedisAddr, hive_election::RunId)>,
-    ) {
-        self.shared.set_successors(successors);
+    pub fn set_successors(&self, successors: Vec<(RedisAddr, RunId)>) {
+        let mut current = lock(&self.shared.successors);
+        if self.shared.settings.move_sessions && **current != successors {
+            *current = Arc::new(successors);
+            drop(current);
+            self.shared.wake_workers();
+        }
     }
 
     /// Sets whether a node of the hive runs the first release of redis-hive. Such a node refuses
@@ -364,11 +362,8 @@ impl ClientLister {
     pub async fn list(&self, limit: usize) -> ClientListing {
         let request_list = |handle: &WorkerHandle| {
             let (reply_to, receiver) = oneshot::channel();
-            handle
-                .inbox
-                .send(WorkerJob::ListClients(ListRequest { limit, reply_to }))
-                .ok()
-                .map(|()| receiver)
+            handle.inbox.send(WorkerJob::ListClients(ListRequest { limit, reply_to })).ok()?;
+            Some(receiver)
         };
         let receivers: Vec<_> = self.0.workers.iter().filter_map(request_list).collect();
         let mut merged = ClientListing::default();

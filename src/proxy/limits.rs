@@ -1,7 +1,6 @@
 //! Limits on the number of clients: by the limit on open files, and for each user.
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use hive_net::lock;
@@ -45,13 +44,8 @@ fn clients_within_fd_limit(limit: u64, reserved: u64) -> usize {
 pub(crate) struct UserLimiter {
     /// Maximum number of clients of a user; 0: no limit, and nothing is counted.
     limit: usize,
-    entries: Mutex<HashMap<Box<[u8]>, Arc<UserEntry>>>,
-}
-
-#[derive(Debug)]
-struct UserEntry {
-    name: Box<[u8]>,
-    clients: AtomicUsize,
+    /// Each client holds a clone of its user's name, so the reference count is their number plus 1.
+    entries: Mutex<HashMap<Box<[u8]>, UserPermit>>,
 }
 
 impl UserLimiter {
@@ -68,37 +62,15 @@ impl UserLimiter {
     pub(crate) fn try_acquire(&self, name: &[u8]) -> Option<UserPermit> {
         let mut entries = lock(&self.entries);
         if entries.len() >= USER_CLEANUP_THRESHOLD {
-            entries.retain(|_, user| user.clients.load(Ordering::Relaxed) > 0);
+            entries.retain(|_, user| Arc::strong_count(user) > 1);
         }
-        let user = match entries.get(name) {
-            Some(user) => user.clone(),
-            None => {
-                let user = Arc::new(UserEntry { name: name.into(), clients: AtomicUsize::new(0) });
-                entries.insert(name.into(), user.clone());
-                user
-            }
-        };
-        let increment = |clients| (clients < self.limit).then_some(clients + 1);
-        user.clients.fetch_update(Ordering::Relaxed, Ordering::Relaxed, increment).ok()?;
-        Some(UserPermit(user))
+        let user = entries.entry(name.into()).or_insert_with(|| Arc::new(name.into()));
+        (Arc::strong_count(user) <= self.limit).then(|| user.clone())
     }
 }
 
-/// Counts one client for its user until it is dropped.
-#[derive(Debug)]
-pub(crate) struct UserPermit(Arc<UserEntry>);
-
-impl UserPermit {
-    pub(crate) fn is_for_user(&self, name: &[u8]) -> bool {
-        *self.0.name == *name
-    }
-}
-
-impl Drop for UserPermit {
-    fn drop(&mut self) {
-        self.0.clients.fetch_sub(1, Ordering::Relaxed);
-    }
-}
+/// The name of a user. Counts one client for that user until it is dropped.
+pub(crate) type UserPermit = Arc<Box<[u8]>>;
 
 #[cfg(test)]
 mod tests {
@@ -112,7 +84,7 @@ mod tests {
         assert!(users.try_acquire(b"shop").is_none());
         assert!(users.try_acquire(b"jobs").is_some());
         drop(first);
-        assert!(users.try_acquire(b"shop").is_some_and(|permit| permit.is_for_user(b"shop")));
+        assert!(users.try_acquire(b"shop").is_some_and(|permit| permit[..] == *b"shop"));
     }
 
     #[test]

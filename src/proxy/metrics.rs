@@ -231,13 +231,8 @@ impl RequestTimer {
     /// Stops the timer and returns its microseconds. `None` if it was not running.
     #[inline]
     pub(crate) fn take_elapsed(&self, now: Time) -> Option<u64> {
-        match self.0.get() {
-            0 => None,
-            started_at => {
-                self.0.set(0);
-                Some(u64::from((now.0 as u32).wrapping_sub(started_at)))
-            }
-        }
+        let started_at = self.0.take();
+        (started_at != 0).then(|| u64::from((now.0 as u32).wrapping_sub(started_at)))
     }
 }
 

@@ -341,7 +341,7 @@ impl Gate {
 
     pub(crate) fn refresh(&self, until: Time) {
         // SeqCst orders this store before the read of the workers' flag in
-        // `WorkerHandle::notify_gate_changed`, so that no wake-up is lost.
+        // `ConditionalWake::notify`, so that no wake-up is lost.
         self.fresh_until.store(until.0, Ordering::SeqCst);
     }
 

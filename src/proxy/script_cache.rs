@@ -144,14 +144,8 @@ impl ScriptLru {
 }
 
 fn script_sha(text: &[u8]) -> ScriptSha {
-    let mut hex = [b'0'; 40];
-    let digest = Sha1::from(text).digest().bytes();
-    for (pair, byte) in hex.chunks_exact_mut(2).zip(digest) {
-        for (digit, nibble) in pair.iter_mut().zip([byte >> 4, byte & 15]) {
-            *digit = if nibble < 10 { b'0' + nibble } else { b'a' + nibble - 10 };
-        }
-    }
-    hex
+    let hex = Sha1::from(text).digest().to_string();
+    hex.as_bytes().try_into().unwrap_or([b'0'; 40])
 }
 
 #[cfg(test)]

@@ -23,6 +23,10 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 /// long, or if the peer's receive window stays closed.
 #[cfg(target_os = "linux")]
 const USER_TIMEOUT: Duration = Duration::from_secs(90);
+// Several probes fit into the user timeout, so that one lost probe does not close a connection.
+#[cfg(target_os = "linux")]
+const _: () =
+    assert!(KEEPALIVE_IDLE.as_secs() + 2 * KEEPALIVE_INTERVAL.as_secs() <= USER_TIMEOUT.as_secs());
 /// Length of the accept queue; `somaxconn` limits it.
 const BACKLOG: i32 = 4096;
 
@@ -200,13 +204,5 @@ pub(crate) mod tests {
         listener.set_nonblocking(false).unwrap();
         let (accepted, _) = listener.accept().unwrap();
         assert_options_set(SockRef::from(&accepted));
-    }
-
-    /// Several probes fit into the user timeout, so that one lost probe does not close a
-    /// connection.
-    #[cfg(target_os = "linux")]
-    #[test]
-    fn an_idle_peer_gets_several_keepalive_probes() {
-        assert!(KEEPALIVE_IDLE + KEEPALIVE_INTERVAL * 2 <= USER_TIMEOUT);
     }
 }

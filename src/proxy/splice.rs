@@ -3,7 +3,6 @@
 //! There are few pipes, and each is used for one value at a time. The kernel limits the pages in
 //! pipes for each user of the machine, so it may refuse new ones. Then data is copied.
 
-use std::cell::Cell;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
@@ -25,7 +24,8 @@ const SPLICE_FLAGS: SpliceFlags = SpliceFlags::MOVE.union(SpliceFlags::NONBLOCK)
 
 pub(crate) struct PipePool {
     idle: Vec<SplicePipe>,
-    open_count: Rc<Cell<usize>>,
+    /// Each open pipe holds a clone, so the reference count is their number plus 1.
+    open_count: Rc<()>,
     disabled: bool,
     create_pipe: fn() -> io::Result<(OwnedFd, OwnedFd)>,
 }
@@ -43,19 +43,11 @@ impl PipePool {
         if let Some(pipe) = self.idle.pop() {
             return Some(pipe);
         }
-        if self.open_count.get() >= MAX_PIPES {
+        if Rc::strong_count(&self.open_count) > MAX_PIPES {
             return None;
         }
-        match (self.create_pipe)() {
-            Ok((read, write)) => {
-                self.open_count.set(self.open_count.get() + 1);
-                Some(SplicePipe { read, write, buffered: 0, open_count: self.open_count.clone() })
-            }
-            Err(error) => {
-                self.disable(&error);
-                None
-            }
-        }
+        let (read, write) = (self.create_pipe)().inspect_err(|error| self.disable(error)).ok()?;
+        Some(SplicePipe { read, write, buffered: 0, _counted: self.open_count.clone() })
     }
 
     /// Puts a pipe back for reuse. A pipe that still has data is closed, so that no other session
@@ -83,7 +75,7 @@ pub(crate) struct SplicePipe {
     read: OwnedFd,
     write: OwnedFd,
     buffered: usize,
-    open_count: Rc<Cell<usize>>,
+    _counted: Rc<()>,
 }
 
 impl SplicePipe {
@@ -134,12 +126,6 @@ impl SplicePipe {
     }
 }
 
-impl Drop for SplicePipe {
-    fn drop(&mut self) {
-        self.open_count.set(self.open_count.get() - 1);
-    }
-}
-
 /// Whether the error comes from the pipe and not from the socket. Then data can be copied instead.
 pub(crate) fn is_splice_unavailable(error: &io::Error) -> bool {
     let code = error.raw_os_error().map(Errno::from_raw_os_error);
@@ -155,6 +141,8 @@ fn create_pipe() -> io::Result<(OwnedFd, OwnedFd)> {
 
 #[cfg(test)]
 mod tests {
+    use std::cell::Cell;
+
     use super::*;
 
     #[test]
@@ -170,7 +158,7 @@ mod tests {
         pipes.release(full);
         assert!(pipes.idle.is_empty(), "a pipe with data is not reused");
         drop(acquired);
-        assert_eq!(pipes.open_count.get(), 0);
+        assert_eq!(Rc::strong_count(&pipes.open_count), 1);
     }
 
     #[test]

@@ -167,20 +167,6 @@ impl ProxyShared {
         lock(&self.successors).clone()
     }
 
-    /// Sets the replicas that may become the next master, and wakes all workers if they have
-    /// changed. Does nothing if sessions are never moved.
-    pub(crate) fn set_successors(&self, successors: Vec<SuccessorRedis>) {
-        if !self.settings.move_sessions {
-            return;
-        }
-        let mut current = lock(&self.successors);
-        if **current != successors {
-            *current = Arc::new(successors);
-            drop(current);
-            self.wake_workers();
-        }
-    }
-
     /// Adds up the counters of all workers.
     pub(crate) fn sum_counters(&self) -> ProxyCounters {
         let mut sum = ProxyCounters {
@@ -204,17 +190,13 @@ impl ProxyShared {
 pub(crate) struct WorkerHandle {
     pub(crate) wake: Notify,
     pub(crate) inbox: mpsc::UnboundedSender<WorkerJob>,
-    /// Notified when a marker is confirmed for which a session of this worker may wait.
-    confirm_notify: Notify,
-    /// Set before a session waits for a marker, so that the next confirmation wakes this worker.
-    awaits_marker: AtomicBool,
+    pub(crate) marker_confirmed: ConditionalWake,
+    /// For a refresh of the gate, or a new lease.
+    pub(crate) gate_changed: ConditionalWake,
     pub(crate) clients: AtomicUsize,
     /// Asks the worker to disconnect one in this many of the clients that the read endpoint has
     /// handed over, so that they reconnect there; 0 means none.
     pub(crate) evict_one_in: AtomicU32,
-    /// Set before a session waits for the gate, so that the next refresh or lease wakes this
-    /// worker.
-    awaits_gate: AtomicBool,
     counters: WorkerCounters,
 }
 
@@ -242,45 +224,35 @@ impl WorkerHandle {
             let handle = WorkerHandle {
                 wake: Notify::new(),
                 inbox,
-                confirm_notify: Notify::new(),
-                awaits_marker: AtomicBool::new(false),
+                marker_confirmed: ConditionalWake::default(),
+                gate_changed: ConditionalWake::default(),
                 clients: AtomicUsize::new(0),
                 evict_one_in: AtomicU32::new(0),
-                awaits_gate: AtomicBool::new(false),
                 counters: WorkerCounters::default(),
             };
             (handle, jobs)
         };
         (0..workers).map(create).unzip()
     }
+}
 
-    /// Asks for a wake-up when the gate changes. The caller must check the gate once more
-    /// afterwards.
-    fn mark_awaiting_gate(&self) {
-        self.awaits_gate.store(true, Ordering::SeqCst);
+/// Wakes a worker for a change that happens often, but only while a session waits for that change.
+/// No wake-up is lost: either [`ConditionalWake::notify`] sees the request, or the session, which
+/// checks once more after its request, sees the change.
+#[derive(Default)]
+pub(crate) struct ConditionalWake {
+    is_requested: AtomicBool,
+    signal: Notify,
+}
+
+impl ConditionalWake {
+    fn request(&self) {
+        self.is_requested.store(true, Ordering::SeqCst);
     }
 
-    /// Wakes the worker if a session may be waiting for the gate. No wake-up is lost: either this
-    /// call sees the flag, or the session, which sets the flag before its last check, sees the open
-    /// gate.
-    pub(crate) fn notify_gate_changed(&self) {
-        if self.awaits_gate.swap(false, Ordering::SeqCst) {
-            self.wake.notify_one();
-        }
-    }
-
-    /// Asks for a wake-up when a marker is confirmed. The caller must check its marker once more
-    /// afterwards.
-    fn mark_awaiting_marker(&self) {
-        self.awaits_marker.store(true, Ordering::SeqCst);
-    }
-
-    /// Wakes the worker if a session may be waiting for a marker. No wake-up is lost: either this
-    /// call sees the flag, or the session, which sets the flag before its last check, sees the
-    /// confirmed marker.
-    pub(crate) fn notify_confirmed(&self) {
-        if self.awaits_marker.swap(false, Ordering::SeqCst) {
-            self.confirm_notify.notify_one();
+    pub(crate) fn notify(&self) {
+        if self.is_requested.swap(false, Ordering::SeqCst) {
+            self.signal.notify_one();
         }
     }
 }
@@ -421,10 +393,11 @@ impl Worker {
             tokio::select! {
                 biased;
                 () = self.handle().wake.notified() => self.handle_wakeup(&on_wakeup),
+                () = self.handle().gate_changed.signal.notified() => self.wake_gate_waiters(),
                 () = sleep_until_or_forever(hold_ack_deadline) => self.ack_pending_hold(),
                 () = sleep_until_or_forever(long_hold_at) => self.handle_long_hold(),
-                () = self.handle().confirm_notify.notified() => self.wake_confirmed(),
-                () = sleep_until_or_forever(recheck_at) => self.wake_marker_waiters(),
+                () = self.handle().marker_confirmed.signal.notified() => self.wake_marker_waiters(false),
+                () = sleep_until_or_forever(recheck_at) => self.wake_marker_waiters(true),
                 () = yield_now(), if self.tasks.borrow().is_waking() => {
                     self.tasks.borrow_mut().wake_next_batch();
                 }
@@ -434,8 +407,7 @@ impl Worker {
     }
 
     /// Handles a wake-up from another thread. Its cause is not recorded, so this checks all of
-    /// them: a new route, readers to evict, other successors, an open gate, and the start or end of
-    /// draining.
+    /// them: a new route, readers to evict, other successors, and the start or end of draining.
     fn handle_wakeup(&self, on_wakeup: impl Fn(bool)) {
         let (sequence, active) = self.shared.routes.latest();
         let old = self.route_tx.borrow().active.clone();
@@ -459,7 +431,6 @@ impl Worker {
             0 => {}
             one_in => self.tasks.borrow_mut().evict_redirected_readers(one_in),
         }
-        self.wake_gate_waiters();
         let draining = self.shared.draining.load(Ordering::SeqCst);
         if self.draining.replace(draining) != draining {
             self.route_tx.send_modify(|_| {});
@@ -532,15 +503,16 @@ impl Worker {
     /// Whether the gate is open, for a client without an upstream connection. If the gate is
     /// closed, [`Worker::watch_route`] reports a change when it opens.
     pub(crate) fn check_gate(&self) -> bool {
-        if self.shared.gate.is_open() {
-            return true;
-        }
-        self.handle().mark_awaiting_gate();
-        let open = self.shared.gate.is_open();
-        if !open {
-            self.gate_awaited.set(true);
-        }
+        let open = self.is_gate_open_or_wake_later();
+        self.gate_awaited.set(self.gate_awaited.get() || !open);
         open
+    }
+
+    fn is_gate_open_or_wake_later(&self) -> bool {
+        self.shared.gate.is_open() || {
+            self.handle().gate_changed.request();
+            self.shared.gate.is_open()
+        }
     }
 
     /// Arranges that this task is woken when the gate opens. If the gate has opened in the
@@ -549,7 +521,7 @@ impl Worker {
     pub(crate) fn block_on_gate(&self, task_id: u32) -> Option<Time> {
         let mut tasks = self.tasks.borrow_mut();
         if !tasks.has_gate_waiters() {
-            self.handle().mark_awaiting_gate();
+            self.handle().gate_changed.request();
             if let Some(now) = self.shared.gate.now_if_open() {
                 return Some(now);
             }
@@ -561,14 +533,9 @@ impl Worker {
     /// Wakes the sessions that wait for the gate, if it is open.
     fn wake_gate_waiters(&self) {
         let mut tasks = self.tasks.borrow_mut();
-        if !tasks.has_gate_waiters() && !self.gate_awaited.get() {
+        let is_awaited = tasks.has_gate_waiters() || self.gate_awaited.get();
+        if !is_awaited || !self.is_gate_open_or_wake_later() {
             return;
-        }
-        if !self.shared.gate.is_open() {
-            self.handle().mark_awaiting_gate();
-            if !self.shared.gate.is_open() {
-                return;
-            }
         }
         tasks.wake_blocked(BlockedOn::Gate);
         if self.gate_awaited.take() {
@@ -586,7 +553,7 @@ impl Worker {
             return true;
         }
         self.add_marker_waiter(task_id, marker);
-        self.handle().mark_awaiting_marker();
+        self.handle().marker_confirmed.request();
         markers.request(marker);
         markers.is_confirmed(marker)
     }
@@ -603,38 +570,25 @@ impl Worker {
         if self.marker_waiters.recheck_at.get().is_none() {
             self.marker_waiters.recheck_at.set(Some(Instant::now() + MARKER_RECHECK_INTERVAL));
             // Wakes `run_events`, so that it starts a timer for the new deadline.
-            self.handle().confirm_notify.notify_one();
+            self.handle().marker_confirmed.signal.notify_one();
         }
     }
 
-    /// Wakes the sessions whose markers are confirmed, or all of them if `--sync-replicas` was
-    /// switched off.
-    fn wake_confirmed(&self) {
-        if self.marker_waiters.waiters.borrow().is_empty() {
-            return;
+    /// Wakes the sessions whose markers are confirmed. Wakes all of them if it is time to `recheck`
+    /// their timeouts, or if `--sync-replicas` was switched off.
+    fn wake_marker_waiters(&self, recheck: bool) {
+        if recheck {
+            self.marker_waiters.recheck_at.set(None);
         }
-        self.handle().mark_awaiting_marker();
-        let markers = &self.shared.markers;
-        self.wake_marker_waiters_if(|marker| {
-            markers.is_confirmed(marker) || !self.shared.routes.stamp().syncs_replicas()
-        });
-    }
-
-    /// Wakes all sessions that wait for markers, so that they check their timeouts.
-    fn wake_marker_waiters(&self) {
-        self.marker_waiters.recheck_at.set(None);
-        self.wake_marker_waiters_if(|_| true);
-    }
-
-    fn wake_marker_waiters_if(&self, predicate: impl Fn(u64) -> bool) {
-        let mut tasks = self.tasks.borrow_mut();
-        self.marker_waiters.waiters.borrow_mut().retain(|(marker, task_id)| {
-            let should_wake = predicate(*marker);
-            if should_wake {
-                tasks.set_flag_and_wake(*task_id, TaskFlag::AwaitsMarker, false);
-            }
-            !should_wake
-        });
+        let mut waiters = self.marker_waiters.waiters.borrow_mut();
+        if !waiters.is_empty() {
+            self.handle().marker_confirmed.request();
+        }
+        let wakes_all = recheck || !self.shared.routes.stamp().syncs_replicas();
+        let is_due = |(marker, _): &mut _| wakes_all || self.shared.markers.is_confirmed(*marker);
+        for (_, task_id) in waiters.extract_if(.., is_due) {
+            self.tasks.borrow_mut().set_flag_and_wake(task_id, TaskFlag::AwaitsMarker, false);
+        }
     }
 
     fn sweep(&self) {
@@ -793,9 +747,7 @@ impl TaskTable {
         let old = self.entries.get_mut(task_id as usize).and_then(Option::take);
         let Some(old) = old else { return false };
         self.free_ids.push(task_id);
-        for (blocked, _) in
-            self.blocked.iter_mut().zip(old.blocked).filter(|(_, is_blocked)| *is_blocked)
-        {
+        for (blocked, _) in self.blocked.iter_mut().zip(old.blocked).filter(|(_, is_in)| *is_in) {
             blocked.retain(|&other| other != task_id);
         }
         true
@@ -850,11 +802,8 @@ impl TaskTable {
     }
 
     fn wake_half_closed(&self) {
-        let half_closed = self
-            .entries
-            .iter()
-            .flatten()
-            .filter(|entry| entry.flags[TaskFlag::HalfClosed as usize]);
+        let tasks = self.entries.iter().flatten();
+        let half_closed = tasks.filter(|entry| entry.flags[TaskFlag::HalfClosed as usize]);
         half_closed.for_each(|entry| entry.waker.wake_by_ref());
     }
 

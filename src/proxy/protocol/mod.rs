@@ -364,34 +364,21 @@ impl SessionState {
                 break;
             }
             if self.reply_scanner.is_at_boundary() {
+                let stop = ReplyDecision { released: at, ..ReplyDecision::default() };
                 if protocol.expects_barrier_reply(rest) {
-                    return ReplyDecision {
-                        released: at,
-                        rewrite: protocol.consume_barrier_reply(rest),
-                        ..ReplyDecision::default()
-                    };
+                    return ReplyDecision { rewrite: protocol.consume_barrier_reply(rest), ..stop };
                 }
                 match protocol.classify_refusal(rest, held) {
                     ReplyRefusal::NotRefused => {}
-                    ReplyRefusal::Incomplete => {
-                        return ReplyDecision { released: at, ..ReplyDecision::default() };
-                    }
+                    ReplyRefusal::Incomplete => return stop,
                     ReplyRefusal::Retryable => {
                         if !protocol.may_be_refused() {
                             protocol.prepare_blocking_retry();
                         }
-                        return ReplyDecision {
-                            released: at,
-                            not_executed: true,
-                            ..ReplyDecision::default()
-                        };
+                        return ReplyDecision { not_executed: true, ..stop };
                     }
                     ReplyRefusal::NotRetryable => {
-                        return ReplyDecision {
-                            released: at,
-                            cut: Some(CloseReason::Blocked),
-                            ..ReplyDecision::default()
-                        };
+                        return ReplyDecision { cut: Some(CloseReason::Blocked), ..stop };
                     }
                 }
             }

@@ -131,7 +131,7 @@ impl Drop for DedicatedTask {
             // The task is dropped before its session has ended, so the worker is shutting down.
             socket::reset_on_close(&inner.upstream);
             socket::reset_on_close(&inner.session.client);
-            inner.unregister();
+            inner.session.slot.unregister_task();
         }
     }
 }
@@ -307,7 +307,8 @@ impl DedicatedSession {
         self.session.slot.set_flag(TaskFlag::HalfClosed, true);
         if worker.sweep_count() != self.last_sweep {
             self.last_sweep = worker.sweep_count();
-            let progressed = self.requests.take_progressed() | self.replies.take_progressed();
+            let progressed = self.requests.progressed || self.replies.progressed;
+            (self.requests.progressed, self.replies.progressed) = (false, false);
             self.idle_sweeps = if progressed { 0 } else { self.idle_sweeps + 1 };
         }
         if self.idle_sweeps > MAX_IDLE_SWEEPS {
@@ -372,7 +373,7 @@ impl DedicatedSession {
 
     #[cold]
     fn finish(self, end: SessionEnd) {
-        self.unregister();
+        self.session.slot.unregister_task();
         match end {
             // The master has answered everything, so a reset loses nothing and avoids TIME_WAIT.
             // The client's socket is closed normally, so it still delivers its data.
@@ -418,11 +419,6 @@ impl DedicatedSession {
             reason,
         };
         (waiting, self.upstream)
-    }
-
-    /// Removes the session from the worker's table of tasks.
-    fn unregister(&self) {
-        self.session.slot.unregister_task();
     }
 
     /// Whether replies are outstanding, and the session might be able to move to the next master
@@ -618,6 +614,7 @@ struct Flow {
     /// A request was not forwarded, because the proxy answers it with [`OWN_REPLY`].
     owes_reply: bool,
     eof: bool,
+    /// Data was forwarded since the last sweep.
     progressed: bool,
     /// This direction has ended, with an end of file or an error.
     done: bool,
@@ -1009,11 +1006,6 @@ impl Flow {
     fn ends_session(&self) -> bool {
         let end = self.buffered.as_ref().and_then(|buffered| buffered.end);
         end.is_some_and(|end| !matches!(end, SessionEnd::Reconnect(_)))
-    }
-
-    /// Whether data was forwarded since the last call.
-    fn take_progressed(&mut self) -> bool {
-        std::mem::take(&mut self.progressed)
     }
 
     fn take_buffered(&mut self) -> Vec<u8> {

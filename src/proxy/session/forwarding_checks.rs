@@ -25,18 +25,16 @@ pub(super) enum Direction {
 
 impl Direction {
     pub(super) fn end_on_read_error(self) -> SessionEnd {
-        if self == Direction::Requests {
-            SessionEnd::ClientGone
-        } else {
-            SessionEnd::UpstreamClosed
+        match self {
+            Direction::Requests => SessionEnd::ClientGone,
+            Direction::Replies => SessionEnd::UpstreamClosed,
         }
     }
 
     pub(super) fn end_on_write_error(self) -> SessionEnd {
-        if self == Direction::Requests {
-            SessionEnd::UpstreamClosed
-        } else {
-            SessionEnd::ClientGone
+        match self {
+            Direction::Requests => SessionEnd::UpstreamClosed,
+            Direction::Replies => SessionEnd::ClientGone,
         }
     }
 }
@@ -76,23 +74,12 @@ pub(super) struct ForwardFilter<'a> {
     /// Identifies the master to which the session is connected. The session may forward data only
     /// while the route has the same generation.
     generation: u64,
-    task_id: u32,
     pub(super) direction: Direction,
 }
 
 impl<'a> ForwardFilter<'a> {
-    pub(super) fn new(
-        slot: &'a ClientSlot,
-        generation: u64,
-        direction: Direction,
-    ) -> ForwardFilter<'a> {
-        ForwardFilter {
-            worker: slot.worker(),
-            slot,
-            generation,
-            task_id: slot.task_id.get(),
-            direction,
-        }
+    pub(super) fn new(slot: &'a ClientSlot, generation: u64, direction: Direction) -> Self {
+        ForwardFilter { worker: slot.worker(), slot, generation, direction }
     }
 
     /// Pending if there is no point in reading, because the data could not be forwarded now. The
@@ -109,11 +96,11 @@ impl<'a> ForwardFilter<'a> {
         // known whether the master changes.
         if self.direction == Direction::Replies && state.is_tunnel() && self.worker.has_acked_hold()
         {
-            self.worker.tasks.borrow_mut().block_on(self.task_id, BlockedOn::Hold);
+            self.wake_after_hold();
             return Poll::Pending;
         }
         if self.worker.tasks.borrow().has_gate_waiters()
-            && self.worker.block_on_gate(self.task_id).is_none()
+            && self.worker.block_on_gate(self.slot.task_id.get()).is_none()
         {
             return Poll::Pending;
         }
@@ -142,7 +129,11 @@ impl<'a> ForwardFilter<'a> {
         if !already_released && self.is_blocked_by_replies(state) {
             return Poll::Pending;
         }
-        match shared.gate.now_if_open().or_else(|| self.worker.block_on_gate(self.task_id)) {
+        match shared
+            .gate
+            .now_if_open()
+            .or_else(|| self.worker.block_on_gate(self.slot.task_id.get()))
+        {
             Some(now) => {
                 Poll::Ready(Ok(ForwardPermit { now, held, sync_replicas: stamp.syncs_replicas() }))
             }
@@ -160,9 +151,13 @@ impl<'a> ForwardFilter<'a> {
             || state.is_mid_request_or_transaction() || (already_released && !state.is_tunnel());
         let blocked = self.direction == Direction::Requests && !mid_request();
         if blocked {
-            self.worker.tasks.borrow_mut().block_on(self.task_id, BlockedOn::Hold);
+            self.wake_after_hold();
         }
         blocked
+    }
+
+    fn wake_after_hold(&self) {
+        self.worker.tasks.borrow_mut().block_on(self.slot.task_id.get(), BlockedOn::Hold);
     }
 
     /// Whether the next request has to wait for earlier replies, whose arrival wakes the task.
@@ -178,7 +173,7 @@ impl<'a> ForwardFilter<'a> {
         }
         let held = self.worker.shared.routes.stamp().is_held();
         if held {
-            self.worker.tasks.borrow_mut().block_on(self.task_id, BlockedOn::Hold);
+            self.wake_after_hold();
         }
         !held
     }
@@ -203,13 +198,13 @@ impl<'a> ForwardFilter<'a> {
             return Poll::Ready(true);
         }
         let marker_wait = marker_wait.get_or_insert_with(|| self.slot.new_marker_wait(now));
-        if self.worker.check_marker(self.task_id, marker_wait.marker) {
+        if self.worker.check_marker(self.slot.task_id.get(), marker_wait.marker) {
             // If the master has changed, the replicas of the new master may have confirmed the
             // marker without having this data.
             if shared.routes.stamp().generation() == self.generation {
                 return Poll::Ready(true);
             }
-            self.worker.schedule_recheck(self.task_id);
+            self.worker.schedule_recheck(self.slot.task_id.get());
         } else if now.since(marker_wait.since) >= shared.settings.hold_timeout {
             return Poll::Ready(false);
         }
@@ -347,7 +342,7 @@ impl<'a> ForwardFilter<'a> {
     fn check_user_limit(&self, state: &SessionState) -> bool {
         let Some(user) = state.user_for_limit() else { return true };
         let user_permit = &self.slot.user_permit;
-        let current = user_permit.take().filter(|user_permit| user_permit.is_for_user(user));
+        let current = user_permit.take().filter(|name| name[..] == *user);
         let next = current.or_else(|| self.worker.shared.users.try_acquire(user));
         let is_allowed = next.is_some();
         user_permit.set(next);

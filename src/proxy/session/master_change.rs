@@ -269,7 +269,8 @@ impl MovingSession {
         // received.
         let wants_notifications =
             waiting.unsent_replies.is_empty() && waiting.session.state.wants_notifications();
-        let hold = ClientHold::new(waiting.reason.expects_reply(), wants_notifications);
+        let expects_reply = waiting.reason.expects_reply();
+        let hold = ClientHold { since: None, expects_reply, wants_notifications };
         let moved = !waiting.reason.is_same_master();
         let change = MasterChangeKind::Switchover;
         MovingSession { waiting, change, closed_by, alive_since: None, needs_upstream, hold, moved }

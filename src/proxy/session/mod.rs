@@ -254,10 +254,7 @@ impl Session {
             | SessionEnd::UpstreamClosed
             | SessionEnd::Reconnect(_) => {}
             SessionEnd::Drained => self.close_with_errors(String::new()),
-            SessionEnd::Unconfirmed => {
-                self.worker().counters().cut[CloseReason::Outstanding as usize].add(1);
-                self.close_with_errors(String::new());
-            }
+            SessionEnd::Unconfirmed => self.close(SessionEnd::Unanswered(0)),
             SessionEnd::Unanswered(requests) => {
                 self.worker().counters().cut[CloseReason::Outstanding as usize].add(1);
                 self.close_with_errors(
@@ -618,10 +615,6 @@ struct ClientHold {
 }
 
 impl ClientHold {
-    fn new(expects_reply: bool, wants_notifications: bool) -> ClientHold {
-        ClientHold { since: None, expects_reply, wants_notifications }
-    }
-
     /// Whether the client had to wait for a master. If so, the wait has consumed the readiness of
     /// its socket, and an end of file means that the client gave up.
     fn was_held(&self) -> bool {

@@ -569,14 +569,8 @@ impl PooledSession {
 
     /// Continues the session on `dedicated`, or lets it wait for a new connection.
     fn reconnect(self, reason: ReconnectReason, dedicated: Option<Upstream>) {
-        let PooledSession {
-            mut session,
-            generation,
-            input: mut unsent_requests,
-            chunk_len,
-            replies,
-            ..
-        } = self;
+        let PooledSession { mut session, generation, chunk_len, replies, .. } = self;
+        let mut unsent_requests = self.input;
         if session.slot.has_dedicated() && dedicated.is_none() {
             // The session has lost its dedicated connection. `WAIT` on the next connection would
             // miss the writes made there, so they are recorded like writes on a pooled connection.
@@ -587,10 +581,9 @@ impl PooledSession {
                 session.slot.set_dedicated(dedicated_reason)
             }
             ReconnectReason::NotExecuted | ReconnectReason::ReplyTooLarge => {
-                session.slot.set_dedicated(if reason == ReconnectReason::ReplyTooLarge {
-                    DedicatedReason::Large
-                } else {
-                    DedicatedReason::Moved
+                session.slot.set_dedicated(match reason {
+                    ReconnectReason::ReplyTooLarge => DedicatedReason::Large,
+                    _ => DedicatedReason::Moved,
                 });
                 // The session state has a copy of this chunk and sends it again itself, so remove
                 // the chunk from the input.

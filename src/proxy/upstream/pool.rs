@@ -381,8 +381,8 @@ impl<C: PooledClient> PooledConnection<C> {
         multiplexer.may_retire = !group.has_login;
         if group.awaits_admission {
             let (requests, replies) = RESET_REQUEST;
-            multiplexer
-                .set_batch_prefix([requests, &group.setup.0].concat(), replies + group.setup.1);
+            let prefix = [requests, &group.setup.0].concat();
+            multiplexer.batch_prefix = (prefix, replies + group.setup.1);
         } else {
             // This names the connection in `CLIENT LIST`. Unlike CLIENT SETNAME it needs no right.
             let version = if group.is_resp3 { "3" } else { "2" };
@@ -535,7 +535,7 @@ struct Multiplexer<'a, C> {
     scanner: Replies,
     /// The beginning of a reply whose rest has not arrived.
     partial_reply: Vec<u8>,
-    /// Requests that are sent before each batch, and the number of their replies.
+    /// Requests that are sent before each batch, and the number of their replies, which are dropped.
     batch_prefix: (Vec<u8>, u32),
     batch: Vec<u8>,
     /// How much of `batch` was already sent.
@@ -578,11 +578,6 @@ impl<'a, C: PooledClient> Multiplexer<'a, C> {
     fn send_first(&mut self, request: &[u8]) {
         self.batch.extend_from_slice(request);
         self.pending.push_back(PendingReplies { client: None, remaining: 1 });
-    }
-
-    /// Sends these requests before each batch, and drops their replies.
-    fn set_batch_prefix(&mut self, requests: Vec<u8>, replies: u32) {
-        self.batch_prefix = (requests, replies);
     }
 
     /// Serves clients until the connection is lost, or its master was replaced and has had

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::rc::{Rc, Weak};
 
 use hive_election::Route;
-use hive_resp::{Replies, Reply, encode_request};
+use hive_resp::{Replies, Reply, append_request, encode_request};
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio::task::spawn_local;
@@ -30,6 +30,9 @@ const MAX_SETUP_REPLY_BYTES: usize = 64 * 1024;
 /// Limit on the setup requests that a worker runs at a time, and on its idle setup connections.
 /// Most requests take less than a millisecond.
 const MAX_SETUP_CONNECTIONS: usize = 16;
+
+/// Redis has answered with another error, or with something that is no reply to these requests.
+const REFUSED: UpstreamError = UpstreamError::Cut(CloseReason::Refused);
 
 /// Encoded requests, and the number of their replies.
 pub(super) type Pipeline<'a> = (&'a [u8], u32);
@@ -146,22 +149,18 @@ impl<'a> SetupClient<'a> {
         let reply = self.query((&encode_request(&args.collect::<Vec<_>>()), 1)).await?;
         let exists: Vec<bool> = parse_integers(&reply).map(|integer| integer == b"1").collect();
         if exists.len() != shas.len() {
-            return if self.ignores_errors {
-                Ok(())
-            } else {
-                Err(UpstreamError::Cut(CloseReason::Refused))
-            };
+            return self.ignores_errors.then_some(()).ok_or(REFUSED);
         }
         let missing = shas.iter().zip(exists).filter_map(|(sha, exists)| (!exists).then_some(sha));
         let (mut load_requests, mut count) = (Vec::new(), 0);
         for sha in missing {
             match self.worker.shared.scripts.get(sha) {
                 Some(text) => {
-                    load_requests.extend_from_slice(&encode_request(&[
-                        &b"SCRIPT"[..],
-                        b"LOAD",
-                        &text,
-                    ]));
+                    append_request(
+                        &mut load_requests,
+                        3,
+                        [b"SCRIPT", &b"LOAD"[..], &text].into_iter(),
+                    );
                     count += 1;
                 }
                 None if self.ignores_errors => {}
@@ -209,16 +208,14 @@ impl<'a> SetupClient<'a> {
                         // A push message answers no request. More replies than requests are an
                         // error.
                         let reply = u32::from(frame.kind != b'>');
-                        replies = replies
-                            .checked_sub(reply)
-                            .ok_or(UpstreamError::Cut(CloseReason::Refused))?;
+                        replies = replies.checked_sub(reply).ok_or(REFUSED)?;
                     }
                     Reply::Partial { .. } => at = received_bytes.len(),
-                    Reply::Invalid => return Err(UpstreamError::Cut(CloseReason::Refused)),
+                    Reply::Invalid => return Err(REFUSED),
                 }
             }
             if received_bytes.len() > MAX_SETUP_REPLY_BYTES {
-                return Err(UpstreamError::Cut(CloseReason::Refused));
+                return Err(REFUSED);
             }
         }
         Ok(received_bytes)
@@ -245,7 +242,7 @@ fn classify_error(error: &[u8]) -> UpstreamError {
     match () {
         () if is_one_of(&DENIED_ERRORS) => UpstreamError::Denied,
         () if is_one_of(&BUSY_ERRORS) => UpstreamError::Busy,
-        () => UpstreamError::Cut(CloseReason::Refused),
+        () => REFUSED,
     }
 }
 
