@@ -207,6 +207,25 @@ fn a_write_that_a_later_marker_overtook_waits_for_a_new_one() {
     run_scenario(3, one_sync_replica, overtaken_writes);
 }
 
+/// The master's node reads no `INFO` after a marker. So it may confirm markers that waited in its
+/// socket although its Redis has meanwhile lost the data.
+#[test]
+fn the_masters_node_confirms_markers_of_a_redis_that_is_gone() {
+    run_scenario(3, one_sync_replica, |w| {
+        w.start_sync_hive();
+        let [leader, ..] = leader_first(w, [A, B, C]);
+        w.config.write_interval = 10 * MS;
+        w.start_writers();
+        w.run_up_to(SEC);
+        w.freeze_sidecar(leader, 200 * MS);
+        w.run_up_to(150 * MS);
+        w.crash_redis(leader);
+        w.start_redis(leader);
+        w.run_for(3 * SEC);
+        w.assert_converges_without_loss(15 * SEC);
+    });
+}
+
 /// Switchovers happen while replies wait for their confirmation. No acknowledged write may be lost,
 /// and the new master must confirm writes again.
 #[test]

@@ -549,10 +549,10 @@ impl World {
     pub(crate) fn read_marker(&mut self, host: usize, mut in_flight: MarkerInFlight) {
         let redis = &self.hosts[host].redis;
         in_flight.tries += 1;
-        if !redis.alive
-            || redis.generation != in_flight.generation
-            || in_flight.tries > MAX_MARKER_TRIES
-        {
+        // Without `INFO`, the master's node reads a marker from its socket even if Redis has died.
+        let needs_info = host != in_flight.from.0 || self.config.persistence.is_some();
+        let is_gone = !redis.alive || redis.generation != in_flight.generation;
+        if (needs_info && is_gone) || in_flight.tries > MAX_MARKER_TRIES {
             return;
         }
         if !in_flight.published && !redis.frozen {
@@ -565,8 +565,6 @@ impl World {
         let can_read = self.is_awake(host);
         // If the sidecar cannot read the marker yet, it tries again. It then reports the
         // replication id that its Redis has at that later time.
-        let needs_info =
-            redis.run_id != in_flight.marker.run_id || self.config.persistence.is_some();
         let waits_for_info = needs_info && (redis.frozen || redis.is_busy(self.now));
         if !in_flight.published || !can_read || waits_for_info {
             return self.schedule_in(MARKER_RETRY_DELAY, SimEvent::ReadMarker { host, in_flight });
