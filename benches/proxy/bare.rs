@@ -67,7 +67,7 @@ pub fn serve(listen: SocketAddr, redis: SocketAddr) -> io::Result<()> {
 }
 
 /// Adds the socket to the epoll, and returns the number by which events identify it.
-fn register(epoll: &OwnedFd, socket: SockRef<'_>, flags: EventFlags) -> io::Result<usize> {
+pub fn register(epoll: &OwnedFd, socket: SockRef<'_>, flags: EventFlags) -> io::Result<usize> {
     let fd = socket.as_raw_fd() as usize;
     epoll::add(epoll, &*socket, EventData::new_u64(fd as u64), EventFlags::IN | flags)?;
     Ok(fd)

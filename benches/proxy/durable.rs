@@ -1,19 +1,26 @@
 //! What it costs that a reply waits for a replica: hives with and without `--sync-replicas`,
-//! compared with clients that send `WAIT` themselves.
+//! compared with clients that send `WAIT` themselves, and with the least that markers can cost.
 
 use std::io;
 use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use hive_test_support::prerequisites::redis_binary;
+use hive_test_support::process::built_exe;
 use hive_test_support::wait;
 use redis_hive::cli::dev::nodes::{LocalHive, LocalHiveOptions, PROXY_PORT, REDIS_PORT};
+use redis_hive::cli::dev::process::ChildProcess;
 
-use crate::report::{CPU_REPLICATED, Measurement, P50_HEADLINE, P99, REQUESTS, Report, Sample};
+use crate::bare_durable::{CONFIRM_FLAG, RELAY_FLAG};
+use crate::report::{
+    CPU_REPLICATED, Measurement, P50_HEADLINE, P99, REQUESTS, Report, SYSCALLS, Sample,
+};
+use crate::scenarios::syscalls_per_request;
 use crate::support::exchange::{self, Exchange, SMALL_VALUE_BYTES};
 use crate::support::load::LoadGenerator;
 use crate::support::usage;
-use crate::systems::Setup;
+use crate::systems::{BARE, Setup};
 
 /// The name in `--rows`.
 pub const DURABLE_SCENARIO: &str = "durable";
@@ -23,213 +30,212 @@ pub const BASELINE: &str = "WAIT 1";
 
 /// `--sync-replicas` requires a quorum and a list of members.
 const HOSTS: [u8; 3] = [1, 2, 3];
-const MEMBER_FLAGS: &str = "--quorum=2 --members=n1,n2,n3";
+const MEMBER_FLAGS: [&str; 2] = ["--quorum=2", "--members=n1,n2,n3"];
 /// How long a hive may take until its master has both replicas.
-const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
+pub const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
+/// Where the bare relay listens for clients, and for confirmations.
+const BARE_PORTS: [u16; 2] = [7100, 7101];
+/// How many writes strace counts.
+const TRACED_WRITES: u64 = 2000;
 
-/// Each load's name, connections, pipeline depth, and whether it writes.
-const LOADS: [(&str, usize, usize, bool); 6] = [
-    ("1 connection, GET", 1, 1, false),
+/// A load's name, connections, pipeline depth, and whether it writes.
+pub type Load = (&'static str, usize, usize, bool);
+
+/// The bare relay only serves the first three.
+const LOADS: [Load; 6] = [
     ("1 connection, SET", 1, 1, true),
-    ("50 connections, GET", 50, 1, false),
     ("50 connections, SET", 50, 1, true),
-    ("200 connections, SET", 200, 1, true),
+    ("500 connections, SET", 500, 1, true),
     ("50 connections, pipeline 16, SET", 50, 16, true),
+    ("1 connection, GET", 1, 1, false),
+    ("50 connections, GET", 50, 1, false),
 ];
 
-/// The flags of each hive, and the paths through which it is measured.
-const HIVES: [(&str, &[AccessPath]); 3] = [
-    (
-        "--min-replicas-to-write=1",
-        &[
-            AccessPath { name: "min-replicas 1", endpoint: Endpoint::Redis, sends_wait: false },
-            AccessPath { name: BASELINE, endpoint: Endpoint::Redis, sends_wait: true },
-            AccessPath { name: "K=0", endpoint: Endpoint::MasterSidecar, sends_wait: false },
-            AccessPath {
-                name: "K=0, replica's node",
-                endpoint: Endpoint::ReplicaSidecar,
-                sends_wait: false,
-            },
-        ],
-    ),
-    (
-        "--sync-replicas=1",
-        &[
-            AccessPath { name: "K=1", endpoint: Endpoint::MasterSidecar, sends_wait: false },
-            AccessPath {
-                name: "K=1, replica's node",
-                endpoint: Endpoint::ReplicaSidecar,
-                sends_wait: false,
-            },
-        ],
-    ),
-    (
-        "--sync-replicas=1 --sync-reads=on",
-        &[
-            AccessPath { name: "K=1, reads", endpoint: Endpoint::MasterSidecar, sends_wait: false },
-            AccessPath {
-                name: "K=1, reads, replica's node",
-                endpoint: Endpoint::ReplicaSidecar,
-                sends_wait: false,
-            },
-        ],
-    ),
-];
+/// The name and the flags of each hive with `--sync-replicas`.
+const DURABLE_HIVES: [(&str, &[&str]); 3] =
+    [("K=1", &[]), ("K=1, shared", &["--pool-mode=shared"]), ("K=1, reads", &["--sync-reads=on"])];
 
-/// How clients reach the master. Each path is a column of the table.
-struct AccessPath {
-    name: &'static str,
-    endpoint: Endpoint,
-    /// Whether the client sends `WAIT 1 0` after its writes.
-    sends_wait: bool,
+/// One way in which clients reach a master: a column of the table.
+#[derive(Clone)]
+pub struct AccessPath {
+    pub name: String,
+    pub addr: SocketAddr,
+    pub loads: &'static [Load],
+    /// The processes for each of [`CPU_REPLICATED`]. Without any, CPU time is not measured.
+    pub pids: Vec<Vec<u32>>,
 }
 
-#[derive(Clone, Copy)]
-enum Endpoint {
-    /// The master's Redis, without a proxy.
-    Redis,
-    MasterSidecar,
-    ReplicaSidecar,
-}
-
-struct RunningHive {
-    paths: &'static [AccessPath],
-    hive: LocalHive,
-    /// The hosts of the master and of one replica.
-    master: u8,
-    replica: u8,
-}
-
-/// Measures every path once in each round. Another hive goes first in each round.
-pub fn measure(setup: &Setup, rounds: usize, duration: Duration) -> io::Result<Report> {
-    let mut hives = Vec::new();
-    for (flags, paths) in HIVES {
-        match RunningHive::start(flags, paths, setup)? {
-            Ok(running) => hives.push(running),
-            Err(reason) => println!("- SKIPPED: {flags}: {reason}"),
-        }
+/// Measures on loopback. `also` has further hives as `NAME=[BINARY][,ARGUMENT...]`. With a
+/// `calls_dir`, system calls are counted too, and strace writes its tables there.
+pub fn measure(
+    setup: &Setup,
+    also: &[String],
+    (rounds, duration): (usize, Duration),
+    calls_dir: Option<&Path>,
+) -> io::Result<Report> {
+    let mut plain = RunningHive::start(&setup.binary, &["--min-replicas-to-write=1"], setup)?;
+    let mut paths = Vec::new();
+    for name in ["min-replicas 1", BASELINE] {
+        paths.push(plain.path(name, plain.master, REDIS_PORT)?);
     }
-    let mut report = Report { threads: setup.threads, ..Report::default() };
-    let names = hives.iter().flat_map(|running| running.paths).map(|path| path.name.to_owned());
-    report.systems = names.collect();
-    for round in 0..rounds {
-        for turn in 0..hives.len() {
-            let index = (turn + round) % hives.len();
-            let running = &mut hives[index];
-            for path in running.paths {
-                for measurement in running.measure_path(path, duration)? {
-                    report.samples.push(Sample {
-                        round,
-                        system: path.name.to_owned(),
-                        measurement,
-                    });
-                }
-            }
+    paths.extend(plain.node_paths("K=0")?);
+    let (bare_path, _relays) = plain.start_bare()?;
+    paths.push(bare_path);
+
+    let own = DURABLE_HIVES.map(|(name, flags)| (name, setup.binary.clone(), flags.to_vec()));
+    let others = also.iter().filter_map(|also| also.split_once('=')).map(|(name, command)| {
+        let mut args = command.split(',');
+        let binary = args.next().filter(|binary| !binary.is_empty());
+        (name, binary.map_or_else(|| setup.binary.clone(), PathBuf::from), args.collect())
+    });
+    let mut hives = Vec::new();
+    for (name, binary, mut flags) in own.into_iter().chain(others) {
+        flags.push("--sync-replicas=1");
+        let mut hive = RunningHive::start(&binary, &flags, setup)?;
+        paths.extend(hive.node_paths(name)?);
+        hives.push(hive);
+    }
+
+    let mut report = measure_paths(&paths, setup, rounds, duration)?;
+    if let Some(dir) = calls_dir {
+        std::fs::create_dir_all(dir)?;
+        for path in paths.iter().filter(|path| path.addr.port() != REDIS_PORT) {
+            let file = dir.join(format!("{}.calls", path.name.replace([',', ' ', '\''], "-")));
+            let (pids, set) = (&path.pids[2], Exchange::set(SMALL_VALUE_BYTES));
+            let value = syscalls_per_request(pids, path.addr, 1, TRACED_WRITES, &set, &file)?;
+            let measurement = Measurement { load: LOADS[0].0.to_owned(), metric: &SYSCALLS, value };
+            report.samples.push(Sample { round: 0, system: path.name.clone(), measurement });
         }
-        eprintln!("{:3} {DURABLE_SCENARIO}", round + 1);
     }
     Ok(report)
 }
 
-impl RunningHive {
-    /// Starts the nodes, and waits until the master has both replicas. The inner error means that
-    /// this version of the sidecar lacks one of the flags.
-    fn start(
-        flags: &str,
-        paths: &'static [AccessPath],
-        setup: &Setup,
-    ) -> io::Result<Result<RunningHive, String>> {
-        let help = std::process::Command::new(&setup.binary).args(["run", "--help"]).output()?;
-        let help = String::from_utf8_lossy(&help.stdout).into_owned();
-        let names = flags.split(' ').filter_map(|flag| flag.split('=').next());
-        if let Some(unknown) = names.into_iter().find(|name| !help.contains(name)) {
-            return Ok(Err(format!("this redis-hive has no {unknown}")));
+/// In each round, measures one load after the other on every path, so that the figures of a ratio
+/// are close in time. Another path goes first in each round.
+pub fn measure_paths(
+    paths: &[AccessPath],
+    setup: &Setup,
+    rounds: usize,
+    duration: Duration,
+) -> io::Result<Report> {
+    let systems = paths.iter().map(|path| path.name.clone()).collect();
+    let mut report = Report { threads: setup.threads, systems, ..Report::default() };
+    for round in 0..rounds {
+        for index in 0..LOADS.len() {
+            for path in paths.iter().cycle().skip(round).take(paths.len()) {
+                let Some(load) = path.loads.get(index) else { continue };
+                let sample = |measurement| Sample { round, system: path.name.clone(), measurement };
+                report.samples.extend(path.measure(*load, duration)?.into_iter().map(sample));
+            }
         }
+        eprintln!("{:3} of {rounds} rounds", round + 1);
+    }
+    Ok(report)
+}
+
+impl AccessPath {
+    fn measure(&self, load: Load, duration: Duration) -> io::Result<Vec<Measurement>> {
+        let (name, connections, depth, is_write) = load;
+        let single = if is_write { Exchange::set } else { Exchange::get };
+        let pipeline = single(SMALL_VALUE_BYTES).pipelined(depth);
+        let sends_wait = is_write && self.name == BASELINE;
+        let exchange = if sends_wait { pipeline.with_wait() } else { pipeline };
+        let cpu_seconds = || Vec::from_iter(self.pids.iter().map(|pids| usage::cpu_seconds(pids)));
+
+        let mut clients = LoadGenerator::connect(self.addr, connections)?;
+        clients.run_for(&exchange, duration / 8)?;
+        let before = cpu_seconds();
+        let mut result = clients.run_for(&exchange, duration)?;
+        let requests = result.exchanges as f64 * depth as f64;
+        let cpu = cpu_seconds().into_iter().zip(before).map(|(after, before)| after - before);
+        let mut values = vec![
+            (&REQUESTS, requests / result.seconds),
+            (&P50_HEADLINE, result.quantile(0.5)),
+            (&P99, result.quantile(0.99)),
+        ];
+        values.extend(CPU_REPLICATED.iter().zip(cpu.map(|seconds| seconds / requests * 1e6)));
+        let measurement = |(metric, value)| Measurement { load: name.to_owned(), metric, value };
+        Ok(values.into_iter().map(measurement).collect())
+    }
+}
+
+/// Whether the Redis at this address is a master with two replicas, and its node accepts a write.
+pub fn is_ready_master(ip: std::net::Ipv4Addr) -> bool {
+    let replicas = exchange::info_number((ip, REDIS_PORT).into(), "connected_slaves");
+    replicas.is_ok_and(|count| count == 2)
+        && Exchange::set(SMALL_VALUE_BYTES).run_once((ip, PROXY_PORT).into()).is_ok()
+}
+
+struct RunningHive {
+    hive: LocalHive,
+    master: u8,
+    replicas: Vec<u8>,
+}
+
+impl RunningHive {
+    /// Starts the nodes, and waits until the master has both replicas.
+    fn start(binary: &Path, flags: &[&str], setup: &Setup) -> io::Result<RunningHive> {
         let server = redis_binary().map_err(io::Error::other)?;
-        let mut options = LocalHiveOptions::new(setup.binary.clone(), server);
+        let mut options = LocalHiveOptions::new(binary.to_owned(), server);
         options.sidecar_args = setup.hive_args.clone();
-        let args = MEMBER_FLAGS.split(' ').chain(flags.split(' ')).map(str::to_owned);
-        options.sidecar_args.extend(args);
+        options.sidecar_args.extend(MEMBER_FLAGS.iter().chain(flags).map(|it| (*it).to_owned()));
         options.sidecar_args.push(format!("--proxy-threads={}", setup.threads));
         let mut hive = LocalHive::new(options)?;
         hive.set_peers(HOSTS);
         for host in HOSTS {
             hive.start_with(host, &[&format!("--member-name=n{host}")], &[])?;
         }
-        let is_master = |host: &u8| {
-            let addr = |port| std::net::SocketAddr::from((hive.ip(*host), port));
-            exchange::info_number(addr(REDIS_PORT), "connected_slaves")
-                .is_ok_and(|count| count == 2)
-                && Exchange::set(SMALL_VALUE_BYTES).run_once(addr(PROXY_PORT)).is_ok()
-        };
-        let description = format!("{flags}: a master with two replicas");
-        let master =
-            wait::try_within(&description, STARTUP_TIMEOUT, || HOSTS.into_iter().find(is_master))
-                .map_err(io::Error::other)?;
-        let replica = if master == HOSTS[0] { HOSTS[1] } else { HOSTS[0] };
-        Ok(Ok(RunningHive { paths, hive, master, replica }))
+        let description = format!("{flags:?}: a master with two replicas");
+        let find_master = || HOSTS.into_iter().find(|host| is_ready_master(hive.ip(*host)));
+        let master = wait::try_within(&description, STARTUP_TIMEOUT, find_master)
+            .map_err(io::Error::other)?;
+        let replicas = HOSTS.into_iter().filter(|host| *host != master).collect();
+        Ok(RunningHive { hive, master, replicas })
     }
 
-    fn measure_path(
-        &mut self,
-        path: &AccessPath,
-        duration: Duration,
-    ) -> io::Result<Vec<Measurement>> {
-        let addr = self.addr(path.endpoint)?;
-        let mut measurements = Vec::new();
-        for (load, connections, depth, is_write) in LOADS {
-            let single = if is_write {
-                Exchange::set(SMALL_VALUE_BYTES)
-            } else {
-                Exchange::get(SMALL_VALUE_BYTES)
+    /// The paths through the master's node and through a replica's node.
+    fn node_paths(&mut self, name: &str) -> io::Result<[AccessPath; 2]> {
+        Ok([
+            self.path(name, self.master, PROXY_PORT)?,
+            self.path(&format!("{name}, replica's node"), self.replicas[0], PROXY_PORT)?,
+        ])
+    }
+
+    fn path(&mut self, name: &str, host: u8, port: u16) -> io::Result<AccessPath> {
+        let mut pids = vec![Vec::new(); 3];
+        for other in HOSTS {
+            let [server, sidecar] = self.hive.node(other)?.pids()[..] else {
+                return Err(io::Error::other(format!("a process of node {other} has ended")));
             };
-            let pipeline = single.pipelined(depth);
-            let exchange =
-                if path.sends_wait && is_write { pipeline.with_wait() } else { pipeline };
-            let mut clients = LoadGenerator::connect(addr, connections)?;
-            clients.run_for(&exchange, duration / 8)?;
-            let before = self.cpu_seconds()?;
-            let mut result = clients.run_for(&exchange, duration)?;
-            let after = self.cpu_seconds()?;
-            let requests = result.exchanges as f64 * depth as f64;
-            let mut add = |metric, value| {
-                measurements.push(Measurement { load: load.to_owned(), metric, value });
-            };
-            add(&REQUESTS, requests / result.seconds);
-            add(&P50_HEADLINE, result.quantile(0.5));
-            add(&P99, result.quantile(0.99));
-            for (metric, (after, before)) in CPU_REPLICATED.iter().zip(after.iter().zip(before)) {
-                add(metric, (after - before) / requests * 1e6);
-            }
+            pids[0].extend((other == self.master).then_some(server));
+            pids[1].extend((other == self.replicas[0]).then_some(server));
+            pids[2].extend(usage::process_tree(sidecar));
         }
-        Ok(measurements)
+        let addr = (self.hive.ip(host), port).into();
+        Ok(AccessPath { name: name.to_owned(), addr, loads: &LOADS, pids })
     }
 
-    fn addr(&mut self, endpoint: Endpoint) -> io::Result<SocketAddr> {
-        let (host, port) = match endpoint {
-            Endpoint::Redis => (self.master, REDIS_PORT),
-            Endpoint::MasterSidecar => (self.master, PROXY_PORT),
-            Endpoint::ReplicaSidecar => (self.replica, PROXY_PORT),
-        };
-        Ok(self.hive.node(host)?.addr(port))
-    }
-
-    /// The CPU time so far of the master's Redis, of one replica's Redis, and of all sidecars.
-    fn cpu_seconds(&mut self) -> io::Result<[f64; 3]> {
-        let mut sidecars = Vec::new();
-        let mut redis = [0.0; 2];
-        for host in HOSTS {
-            let node = self.hive.node(host)?;
-            let [server, sidecar] = node.pids()[..] else {
-                return Err(io::Error::other(format!("a process of node {host} has ended")));
-            };
-            sidecars.extend(usage::process_tree(sidecar));
-            if host == self.master {
-                redis[0] = usage::cpu_seconds(&[server]);
-            } else if host == self.replica {
-                redis[1] = usage::cpu_seconds(&[server]);
-            }
+    /// Starts the bare relay beside the master, and a process that confirms beside each replica.
+    fn start_bare(&mut self) -> io::Result<(AccessPath, Vec<ChildProcess>)> {
+        let mut path = self.path(BARE, self.master, BARE_PORTS[0])?;
+        let addr = |host, port| SocketAddr::from((self.hive.ip(host), port)).to_string();
+        let [listen, acks] = BARE_PORTS.map(|port| addr(self.master, port));
+        let mut commands =
+            vec![vec![RELAY_FLAG.to_owned(), listen, addr(self.master, REDIS_PORT), acks.clone()]];
+        for replica in &self.replicas {
+            commands.push(vec![CONFIRM_FLAG.to_owned(), addr(*replica, REDIS_PORT), acks.clone()]);
         }
-        Ok([redis[0], redis[1], usage::cpu_seconds(&sidecars)])
+        let (guard, program) = (built_exe(), std::env::current_exe()?);
+        let mut processes = Vec::new();
+        for (index, args) in commands.into_iter().enumerate() {
+            let log = self.hive.dir().join(format!("bare-{index}.log"));
+            processes.push(ChildProcess::start(&guard, &program, args, log)?);
+        }
+        let write = || Exchange::set(SMALL_VALUE_BYTES).run_once(path.addr);
+        wait::try_within("the bare relay serves", wait::TIMEOUT, write)
+            .map_err(io::Error::other)?;
+        path.pids[2] = processes.iter().flat_map(|it| usage::process_tree(it.id())).collect();
+        path.loads = &LOADS[..3];
+        Ok((path, processes))
     }
 }

@@ -4,7 +4,9 @@
 //! On the command line, a scenario is called a row, and a system a peer.
 
 mod bare;
+mod bare_durable;
 mod competitors;
+mod delay;
 mod durable;
 mod report;
 mod scenarios;
@@ -37,7 +39,7 @@ struct Arguments {
     #[arg(long, default_value_t = 8)]
     rounds: usize,
     /// Only these: latency, many, pipeline, bulk, connect, pubsub, fair, beside, idle, unread,
-    /// calls, instructions, lease, durable
+    /// calls, instructions, lease, durable, delay
     #[arg(long, value_delimiter = ',')]
     rows: Vec<String>,
     /// Only these: direct, haproxy, nginx, envoy, twemproxy, bare, hive, hive-shared
@@ -75,7 +77,7 @@ impl Arguments {
         let scenarios: Vec<&str> = SCENARIOS
             .iter()
             .map(|scenario| scenario.name)
-            .chain([durable::DURABLE_SCENARIO])
+            .chain([durable::DURABLE_SCENARIO, delay::DELAY_SCENARIO])
             .collect();
         let competitors = COMPETITORS.iter().map(|competitor| competitor.name);
         let systems: Vec<&str> = competitors.chain(BUILTIN_SYSTEMS).collect();
@@ -110,11 +112,8 @@ impl Arguments {
 }
 
 fn main() {
-    if let [_, flag, listen, redis] = &std::env::args().collect::<Vec<_>>()[..]
-        && let (bare::BARE_FLAG, Ok(listen), Ok(redis)) =
-            (flag.as_str(), listen.parse(), redis.parse())
-    {
-        return eprintln!("{:?}", bare::serve(listen, redis));
+    if let Some(result) = run_as_bare_proxy() {
+        return eprintln!("{result:?}");
     }
     let arguments = Arguments::parse_and_validate().unwrap_or_else(|reason| {
         eprintln!("{reason}");
@@ -134,9 +133,14 @@ fn main() {
         if SCENARIOS.iter().any(|scenario| arguments.is_selected(scenario.name)) {
             reports.push(measure(&arguments, &setup, &mut failures));
         }
+        let (rounds, duration) = (arguments.rounds, Duration::from_millis(arguments.span));
         if arguments.is_selected(durable::DURABLE_SCENARIO) {
-            let duration = Duration::from_millis(arguments.span);
-            reports.push(durable::measure(&setup, arguments.rounds, duration));
+            let dir = arguments.out.join(format!("threads-{threads}"));
+            let calls_dir = arguments.is_selected("calls").then_some(dir.as_path());
+            reports.push(durable::measure(&setup, &arguments.also, (rounds, duration), calls_dir));
+        }
+        if arguments.is_selected(delay::DELAY_SCENARIO) {
+            reports.push(delay::measure(&setup, rounds, duration));
         }
         for report in reports {
             match report {
@@ -147,6 +151,21 @@ fn main() {
     }
     failures.iter().for_each(|failure| println!("FAILED: {failure}"));
     std::process::exit(i32::from(!failures.is_empty()));
+}
+
+/// Runs this program as one of the bare proxies; `None` if its arguments do not ask for that.
+fn run_as_bare_proxy() -> Option<io::Result<()>> {
+    let mut args = std::env::args().skip(1);
+    let flag = args.next()?;
+    let addresses: Vec<_> = args.map(|arg| arg.parse().ok()).collect::<Option<_>>()?;
+    Some(match (flag.as_str(), &addresses[..]) {
+        (bare::BARE_FLAG, &[listen, redis]) => bare::serve(listen, redis),
+        (bare_durable::RELAY_FLAG, &[listen, redis, acks]) => {
+            bare_durable::serve(listen, redis, acks)
+        }
+        (bare_durable::CONFIRM_FLAG, &[redis, acks]) => bare_durable::confirm(redis, acks),
+        _ => return None,
+    })
 }
 
 /// Raises the limit on open files as far as `idle` connections need and the machine allows. Returns

@@ -176,7 +176,7 @@ impl Report {
         let format_row = |cells: Vec<&str>| format!("| {} |\n", cells.join(" | "));
         let mut names = vec!["median"];
         names.extend(columns.iter().map(|name| name.as_str()));
-        let has_competitors = !self.systems.iter().all(|system| is_hive(system));
+        let has_competitors = self.systems.iter().any(|system| system != BARE && !is_hive(system));
         names.extend(has_competitors.then_some("hive : best peer"));
         let mut out = format_row(names.clone());
         out.push_str(&format!("|---|{}\n", "---:|".repeat(names.len() - 1)));
@@ -189,9 +189,15 @@ impl Report {
                 keys.iter().map(|key| format_key(*key)).collect::<Vec<_>>().join(" / ")
             };
             for system in &columns {
-                let median =
-                    |key: MetricKey| format_value(median(self.values(system, key)), metric.digits);
-                cells.push(joined(&median));
+                cells.push(joined(&|key| {
+                    let value = format_value(median(self.values(system, key)), metric.digits);
+                    let ratio = self.ratio(system, durable::BASELINE, key);
+                    match ratio.filter(|_| metric.higher_is_better && *system != durable::BASELINE)
+                    {
+                        Some(ratio) => format!("{value} x{ratio:.2}"),
+                        None => value,
+                    }
+                }));
             }
             if has_competitors {
                 cells.push(joined(&|key| {

@@ -5,9 +5,12 @@ mod fairness;
 mod memory;
 mod profiling;
 mod throughput;
+
 use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
+
+pub use profiling::syscalls_per_request;
 
 use crate::competitors::TWEMPROXY;
 use crate::report::{Measurement, Metric, P50, P99};

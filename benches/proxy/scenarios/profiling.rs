@@ -2,6 +2,7 @@
 //! Other load on the machine hardly changes these numbers.
 
 use std::io::{BufRead as _, BufReader};
+use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -34,7 +35,9 @@ pub fn syscalls(params: &RunParams, system: &mut System) -> io::Result<Vec<Measu
     for (name, connections, times, exchange) in loads {
         let file = format!("{} {name}.calls", system.name).replace(", ", "-").replace(' ', "-");
         let file = params.out_dir.join(file);
-        let per_request = syscalls_per_request(system, connections, times, &exchange, &file)?;
+        let pids = if system.is_proxy() { system.processes() } else { vec![system.redis_pid] };
+        let per_request =
+            syscalls_per_request(&pids, system.addr, connections, times, &exchange, &file)?;
         measurements.extend(
             LoadResults::new(format!("system calls: {name}"))
                 .add(&SYSCALLS, per_request)
@@ -44,17 +47,18 @@ pub fn syscalls(params: &RunParams, system: &mut System) -> io::Result<Vec<Measu
     Ok(measurements)
 }
 
-fn syscalls_per_request(
-    system: &mut System,
+/// Counts the calls of these processes while clients use `addr`. strace writes its table to `file`.
+pub fn syscalls_per_request(
+    pids: &[u32],
+    addr: SocketAddr,
     connections: usize,
     times: u64,
     exchange: &Exchange,
     file: &Path,
 ) -> io::Result<f64> {
-    let pids = if system.is_proxy() { system.processes() } else { vec![system.redis_pid] };
-    let mut load = LoadGenerator::connect(system.addr, connections)?;
+    let mut load = LoadGenerator::connect(addr, connections)?;
     load.run_times(exchange, times / 8)?;
-    let mut strace = Strace::attach(&pids, file)?;
+    let mut strace = Strace::attach(pids, file)?;
     let result = load.run_times(exchange, times)?;
     strace.detach()?;
     Ok(total_calls(&fs::read_to_string(file)?)? / result.exchanges as f64)
