@@ -321,6 +321,8 @@ struct PendingHoldAck {
 #[derive(Default)]
 struct MarkerWaiters {
     waiters: RefCell<Vec<(u64, u32)>>,
+    /// The highest marker for which a session has waited.
+    highest: Cell<u64>,
     /// When all of these sessions are woken to check their timeouts.
     recheck_at: Cell<Option<Instant>>,
 }
@@ -396,11 +398,12 @@ impl Worker {
                 () = self.handle().gate_changed.signal.notified() => self.wake_gate_waiters(),
                 () = sleep_until_or_forever(hold_ack_deadline) => self.ack_pending_hold(),
                 () = sleep_until_or_forever(long_hold_at) => self.handle_long_hold(),
-                () = self.handle().marker_confirmed.signal.notified() => self.wake_marker_waiters(false),
-                () = sleep_until_or_forever(recheck_at) => self.wake_marker_waiters(true),
                 () = yield_now(), if self.tasks.borrow().is_waking() => {
                     self.tasks.borrow_mut().wake_next_batch();
                 }
+                // Under load this is ready in every poll, so it must come after the yield.
+                () = self.handle().marker_confirmed.signal.notified() => self.wake_marker_waiters(false),
+                () = sleep_until_or_forever(recheck_at) => self.wake_marker_waiters(true),
                 _ = sweep.tick() => self.sweep(),
             }
         }
@@ -545,17 +548,16 @@ impl Worker {
         }
     }
 
-    /// Whether this marker is confirmed. If it is not, requests the marker, and arranges that this
-    /// task is woken when it is confirmed.
+    /// Whether this marker is confirmed. If it is not, arranges that this task is woken when it is.
+    /// The marker is only requested after the sessions that are ready now have run, so that it
+    /// serves their replies too.
     pub(crate) fn check_marker(&self, task_id: u32, marker: u64) -> bool {
-        let markers = &self.shared.markers;
-        if markers.is_confirmed(marker) {
-            return true;
+        let is_confirmed = self.shared.markers.is_confirmed(marker);
+        if !is_confirmed {
+            self.marker_waiters.highest.set(self.marker_waiters.highest.get().max(marker));
+            self.add_marker_waiter(task_id, marker);
         }
-        self.add_marker_waiter(task_id, marker);
-        self.handle().marker_confirmed.request();
-        markers.request(marker);
-        markers.is_confirmed(marker)
+        is_confirmed
     }
 
     /// Wakes this task within [`MARKER_RECHECK_INTERVAL`].
@@ -569,13 +571,12 @@ impl Worker {
         }
         if self.marker_waiters.recheck_at.get().is_none() {
             self.marker_waiters.recheck_at.set(Some(Instant::now() + MARKER_RECHECK_INTERVAL));
-            // Wakes `run_events`, so that it starts a timer for the new deadline.
-            self.handle().marker_confirmed.signal.notify_one();
         }
+        self.handle().marker_confirmed.signal.notify_one();
     }
 
-    /// Wakes the sessions whose markers are confirmed. Wakes all of them if it is time to `recheck`
-    /// their timeouts, or if `--sync-replicas` was switched off.
+    /// Wakes the sessions whose markers are confirmed, and requests the other markers. Wakes all
+    /// sessions if it is time to `recheck` their timeouts, or if `--sync-replicas` was switched off.
     fn wake_marker_waiters(&self, recheck: bool) {
         if recheck {
             self.marker_waiters.recheck_at.set(None);
@@ -583,6 +584,7 @@ impl Worker {
         let mut waiters = self.marker_waiters.waiters.borrow_mut();
         if !waiters.is_empty() {
             self.handle().marker_confirmed.request();
+            self.shared.markers.request(self.marker_waiters.highest.get());
         }
         let wakes_all = recheck || !self.shared.routes.stamp().syncs_replicas();
         let is_due = |(marker, _): &mut _| wakes_all || self.shared.markers.is_confirmed(*marker);
