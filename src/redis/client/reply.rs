@@ -1,6 +1,8 @@
 //! Decodes the replies of a Redis within a memory limit, and classifies its errors by what the
 //! caller can do about them.
 
+use std::string::FromUtf8Error;
+
 use hive_resp::{Replies, Reply};
 use redis::Value;
 
@@ -61,7 +63,9 @@ impl RedisReply {
             Value::Okay => RedisReply::Text("OK".to_owned()),
             Value::SimpleString(text) => RedisReply::Text(text),
             Value::BulkString(bytes) => {
-                RedisReply::Text(String::from_utf8_lossy(&bytes).into_owned())
+                // `from_utf8` is many times faster, and each marker costs an `INFO`.
+                let lossy = |it: FromUtf8Error| String::from_utf8_lossy(it.as_bytes()).into_owned();
+                RedisReply::Text(String::from_utf8(bytes).unwrap_or_else(lossy))
             }
             Value::Array(items) => {
                 let text = |item| match RedisReply::from_value(item) {
