@@ -11,7 +11,9 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 
 use hive_resp::{Replies, Reply, encode_request};
 use hive_test_support::wait;
+use rustix::buffer::spare_capacity;
 use rustix::event::epoll::{self, CreateFlags, Event, EventFlags};
+use rustix::io::retry_on_intr;
 use socket2::SockRef;
 
 use crate::bare::register;
@@ -46,7 +48,8 @@ pub fn serve(listen: SocketAddr, redis: SocketAddr, acks: SocketAddr) -> io::Res
     let mut events: Vec<Event> = Vec::with_capacity(1024);
     loop {
         events.clear();
-        epoll::wait(&epoll, rustix::buffer::spare_capacity(&mut events), None)?;
+        // strace interrupts the wait when it attaches.
+        retry_on_intr(|| epoll::wait(&epoll, spare_capacity(&mut events), None))?;
         for fd in events.iter().map(|event| event.data.u64() as usize) {
             if fd == listener_fd {
                 let (client, _) = listener.accept()?;
