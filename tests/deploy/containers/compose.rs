@@ -1,6 +1,7 @@
 //! Runs `deploy/compose/compose.yaml` with podman-compose: start, failover, upgrade and shutdown.
 
 use std::ffi::OsStr;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -8,8 +9,9 @@ use hive_test_support::files::repo_root;
 use hive_test_support::keys::{missing_keys, write_replicated};
 use hive_test_support::markdown::code_blocks;
 use hive_test_support::prerequisites::find_tool;
-use hive_test_support::process::{run_command, run_for_stdout};
-use hive_test_support::wait;
+use hive_test_support::process::run_for_stdout;
+use hive_test_support::wait::TIMEOUT;
+use hive_test_support::{http, wait};
 use serde_json::Value;
 
 use super::applications::{application_client, start_applications, stop_applications};
@@ -21,6 +23,7 @@ use crate::checkout::read_file;
 const REDIS_IMAGE: &str = "localhost/redis:compose";
 const NEXT_REDIS_IMAGE: &str = "localhost/redis:next";
 const HIVE_IMAGE: &str = "localhost/redis-hive:compose";
+const HTTP_PORT: u16 = 6391;
 
 /// A copy of `deploy/compose`, and the podman-compose that runs it.
 struct ComposeProject<'a> {
@@ -53,25 +56,31 @@ impl ComposeProject<'_> {
         std::fs::read_to_string(self.dir.join("secret").join(name)).expect("a secret")
     }
 
-    /// The output of `redis-hive status --json` in the node's container.
-    fn status(&self, node: u16) -> Option<Value> {
-        let container = format!("redis-hive_hive-{node}_1");
-        let mut command = self.engine.command("podman");
-        command.args(["exec", &container, "/redis-hive", "status", "--json"]);
-        let output = run_command(&mut command, b"");
-        serde_json::from_slice(&output.stdout).ok()
+    fn http_addr(&self, node: u16) -> SocketAddr {
+        let format = "{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}";
+        let pod = format!("redis-hive_pod-{node}_1");
+        let ip = self.engine.podman(&["inspect", "--format", format, &pod]);
+        SocketAddr::new(ip.parse().expect("an address"), HTTP_PORT)
     }
 
-    /// Waits until `nodes` agree on a leader and are in sync, and returns the leader.
+    /// Waits until `nodes` agree on a leader and are in sync, and returns the leader. It asks over
+    /// HTTP, because on a busy machine each `podman exec` takes seconds.
+    #[track_caller]
     fn wait_for_leader(&self, nodes: &[u16]) -> u16 {
-        wait::until("the nodes agree on a leader and are in sync", || {
-            let statuses: Vec<Value> =
-                nodes.iter().map(|node| self.status(*node)).collect::<Option<_>>()?;
+        let addrs = Vec::from_iter(nodes.iter().map(|node| self.http_addr(*node)));
+        let status = |addr: &SocketAddr| {
+            let (_, body) = http::get(*addr, "/status", TIMEOUT).map_err(|it| it.to_string())?;
+            serde_json::from_str(&body).map_err(|_| body)
+        };
+        // The containers may still be starting.
+        wait::within("the nodes agree on a leader and are in sync", 3 * TIMEOUT, || {
+            let statuses: Vec<Value> = addrs.iter().map(status).collect::<Result<_, String>>()?;
             let leader = &statuses[0]["leader"];
             let agree = statuses.iter().all(|status| status["leader"] == *leader);
             let in_sync = statuses.iter().all(|status| status["redis"]["current"] == true);
-            let index = statuses.iter().position(|status| status["node"] == *leader)?;
-            (agree && in_sync).then(|| nodes[index])
+            let index = statuses.iter().position(|status| status["node"] == *leader);
+            let leader = index.filter(|_| agree && in_sync).map(|index| nodes[index]);
+            leader.ok_or_else(|| Value::from(statuses).to_string())
         })
     }
 
@@ -106,6 +115,8 @@ fn compose_starts_three_nodes_that_fail_over() {
     let compose = ComposeProject { engine: &engine, program, dir: copy_files(&engine) };
     compose.run(REDIS_IMAGE, &["up", "-d"]);
     let lost = compose.wait_for_leader(&[1, 2, 3]);
+    let status = engine.podman(&["exec", "redis-hive_hive-1_1", "/redis-hive", "status", "--json"]);
+    assert!(serde_json::from_str::<Value>(&status).expect("JSON")["leader"].is_string());
 
     let others: Vec<u16> = (1..=3).filter(|node| *node != lost).collect();
     let password = compose.secret("redis-password");
