@@ -319,10 +319,14 @@ impl<'a> Scenario<'a> {
             return Ok(());
         }
         // A hive does not give up restored or imported data whose only node it can still hear.
+        // Each site counts its own restores.
+        let hosts = self.chaos.hive.hosts();
         let guards_data =
             matches!(active.fault, NodeFault::Cut(Ports::Redis | Ports::RedisInbound))
+                && hosts.contains(&active.host)
                 && self.chaos.hive.status(active.host).is_some_and(|victim| {
-                    self.statuses().iter().all(|(_, other)| restores(other) < restores(&victim))
+                    let mut site = self.statuses().into_iter().filter(|it| hosts.contains(&it.0));
+                    site.all(|(_, other)| restores(&other) < restores(&victim))
                 });
         let sound_nodes = self.sound_nodes().filter(|_| !guards_data);
         if sound_nodes.is_some() != active.sound.0 {
