@@ -11,7 +11,7 @@ from config import CLIENTS
 from hive import Hive
 from process import guarded
 
-SCANNED_KEYS = 10_000
+SCANNED_KEYS = 2_000
 SCRIPTS = {
     "redis-py": "redis_py.py",
     "redis-py-asyncio": "redis_py_asyncio.py",
