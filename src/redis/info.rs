@@ -500,6 +500,11 @@ impl DatasetSizeFilter {
     }
 }
 
+/// The value of one field in the reply to `INFO`.
+pub(crate) fn info_field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
+    info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
+}
+
 #[cfg(test)]
 pub(crate) mod tests {
     use hive_election::{HexId, RedisAddr};

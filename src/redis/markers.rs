@@ -24,7 +24,7 @@ use zeroize::Zeroizing;
 use crate::client::{Connector, RedisConnection, RedisReply, StreamingConnection, StreamingError};
 use crate::config::RedisSettings;
 use crate::diagnostics::StatusRegistry;
-use crate::info::classify_reply;
+use crate::info::{classify_reply, info_field};
 use crate::skipped_writes::{SkipTracker, parse_unexpected_errors};
 use crate::timing::{MARKER_IDLE_TIMEOUT, MARKER_TIMEOUT, MAX_MARKER_AGE, RESUBSCRIBE_DELAY};
 
@@ -150,7 +150,7 @@ impl MarkerReader {
         };
         // The older connection still answers, so both lead to the process with this run id.
         let run_id = match connection.query(&["INFO", "server"]).await {
-            RedisReply::Text(text) => info_field(&text, "\nrun_id:").and_then(HexId::parse),
+            RedisReply::Text(text) => info_field(&text, "run_id").and_then(HexId::parse),
             _ => None,
         };
         query_sharded_or_plain(&mut subscription, &["SSUBSCRIBE", MARKER_CHANNEL]).await?;
@@ -259,17 +259,12 @@ fn parse_marker(line: &str) -> Option<Marker> {
     })
 }
 
-/// The rest of the line that follows `prefix` in the reply to `INFO`.
-fn info_field<'a>(info: &'a str, prefix: &str) -> Option<&'a str> {
-    info.split_once(prefix)?.1.lines().next()
-}
-
 /// The replication id and the offset in this `INFO`; `None` if Redis has skipped a write, because a
 /// marker then does not prove that the earlier writes are there.
 fn sound_position(info: &str, skips: &Mutex<SkipTracker>) -> Option<(HexId, u64)> {
     let errors = parse_unexpected_errors(info);
-    let offset = info_field(info, "\nmaster_repl_offset:")?.parse().ok()?;
-    let replid = HexId::parse(info_field(info, "\nmaster_replid:")?)?;
+    let offset = info_field(info, "master_repl_offset")?.parse().ok()?;
+    let replid = HexId::parse(info_field(info, "master_replid")?)?;
     lock(skips).confirm(errors.unwrap_or(0), offset).then_some((replid, offset))
 }
 

@@ -17,6 +17,7 @@ use tokio::time::Instant;
 use crate::client::{RedisReply, replicaof_command};
 use crate::failing_full_syncs::query_remote_info;
 use crate::info::RedisInfo;
+use crate::info::info_field;
 use crate::rdb::{can_load_from, may_be_too_old, server_label};
 use crate::task_context::{TaskContext, WaitResult};
 use crate::timing::{MIN_RESYNC_BACKOFF, REPLY_TIMEOUT};
@@ -91,7 +92,7 @@ impl SkipSupervisor {
 }
 
 pub(crate) fn parse_unexpected_errors(info: &str) -> Option<u64> {
-    info.split_once("\nunexpected_error_replies:")?.1.lines().next()?.parse().ok()
+    info_field(info, "unexpected_error_replies")?.parse().ok()
 }
 
 fn skip_problem(info: &RedisInfo, obstacle: &str) -> Problem {

@@ -26,6 +26,7 @@ use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
 use crate::client::{Connector, RedisConnection, RedisReply};
 use crate::diagnostics::StatusRegistry;
+use crate::info::info_field;
 use crate::settings::{RedisConfigValues, read_settings};
 use crate::timing::REPLY_TIMEOUT;
 
@@ -365,10 +366,6 @@ impl VolumeTask {
 
 fn fsyncs_always(settings: &RedisConfigValues) -> bool {
     settings.get("appendfsync").is_some_and(|value| value == "always")
-}
-
-fn info_field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
-    info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
 }
 
 /// What `INFO persistence` shows of the AOF.
