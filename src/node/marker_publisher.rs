@@ -25,8 +25,8 @@ const MARKER_TIMEOUT: Duration = Duration::from_millis(10);
 /// While markers stay unconfirmed, the timeout doubles up to this limit, because more markers would
 /// only slow down a busy machine.
 const MAX_MARKER_TIMEOUT: Duration = Duration::from_millis(80);
-/// One marker may be under way for each such part of the fastest confirmation. Every marker costs
-/// all nodes CPU time, so more markers only pay where the network is what replies wait for.
+/// The fastest confirmation divided by this is how many markers may be under way. Every marker
+/// costs all nodes CPU time, so several markers only help on a slow network.
 const MARKER_SPACING: Duration = Duration::from_micros(250);
 /// With this many markers under way, a reply waits little longer than its own marker takes.
 const MAX_MARKERS_UNDER_WAY: u128 = 4;

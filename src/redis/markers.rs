@@ -188,8 +188,8 @@ impl MarkerReader {
     }
 }
 
-/// The markers in these lines of a subscription. Of those that differ only in their number, only
-/// the highest is returned, because its confirmation includes the others.
+/// Parses the lines of a subscription, and keeps the highest marker of each sender and epoch.
+/// Confirming that marker confirms the lower ones too.
 fn newest_markers(lines: &str) -> Vec<Marker> {
     let mut markers: Vec<Marker> = Vec::new();
     for marker in lines.lines().filter_map(parse_marker) {

@@ -318,7 +318,7 @@ impl<'a> Scenario<'a> {
         if now < due {
             return Ok(());
         }
-        // A hive does not give up restored or imported data whose only node it can still hear.
+        // If only one node has the restored or imported data, writes wait for its Redis port.
         // Each site counts its own restores.
         let hosts = self.chaos.hive.hosts();
         let guards_data =
