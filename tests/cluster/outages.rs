@@ -84,6 +84,9 @@ fn every_outage_of_the_default_mode_is_reported() {
     client.send_packed_command(&script).expect("the script is sent");
     expect_alert("a script does not end", record_outage(&mut hive, Code::MasterSilent));
     query_redis::<()>(&hive, master, "SCRIPT KILL");
+    // Redis stays busy until it has replied to the script.
+    let reply = client.recv_response().expect("the script ends");
+    assert!(matches!(reply, redis::Value::ServerError(_)), "{reply:?}");
     query_redis::<()>(&hive, master, "CONFIG SET lua-time-limit 5000");
 
     pause_failovers(&mut hive, master);
