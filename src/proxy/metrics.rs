@@ -245,6 +245,8 @@ pub(crate) struct ClientStats {
     last_active_at: Cell<u32>,
     pub(crate) bytes_up: SingleWriterCounter,
     pub(crate) bytes_down: SingleWriterCounter,
+    /// What the client counts towards the worker's budget for buffers.
+    pub(crate) buffered_bytes: Cell<u32>,
     pub(crate) request_timer: RequestTimer,
 }
 

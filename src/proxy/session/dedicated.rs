@@ -679,7 +679,7 @@ impl DirectionIo<'_> {
         {
             let (scanner, replies_before) = (Replies::default(), self.state.outstanding());
             let filter = Box::new(MarkerReplyFilter { scanner, replies_before });
-            self.filter.slot.marker_reply.replace(Some(filter));
+            self.filter.slot.marker_reply.set(Some(filter));
             self.filter.slot.trailing_marker.set(NonZeroU64::new(marker));
         }
     }
@@ -1040,6 +1040,6 @@ mod tests {
     #[test]
     fn an_idle_session_is_small() {
         assert!(size_of::<DedicatedTask>() <= 288, "{} bytes", size_of::<DedicatedTask>());
-        assert!(size_of::<ClientSlot>() <= 96, "{} bytes", size_of::<ClientSlot>());
+        assert!(size_of::<ClientSlot>() <= 80, "{} bytes", size_of::<ClientSlot>());
     }
 }

@@ -14,7 +14,7 @@ mod forwarding_checks;
 mod master_change;
 mod pooled;
 
-use std::cell::{Cell, RefCell};
+use std::cell::Cell;
 use std::convert::Infallible;
 use std::future::poll_fn;
 use std::io;
@@ -89,10 +89,9 @@ impl ClientIntake {
             user_permit: Cell::new(None),
             dedicated: Cell::new(None),
             poolable_sends: Cell::new(0),
-            buffered_bytes: Cell::new(0),
             held_request: Cell::new(None),
             trailing_marker: Cell::new(None),
-            marker_reply: RefCell::new(None),
+            marker_reply: Cell::new(None),
         });
         if let Ok(client) = client {
             let state = SessionState::default();
@@ -447,14 +446,12 @@ struct ClientSlot {
     /// How many writes in a row on the dedicated connection had only requests that could have used
     /// the pool. After enough of them the session returns to the pool.
     poolable_sends: Cell<u8>,
-    /// What this session counts towards the worker's budget for buffers.
-    buffered_bytes: Cell<usize>,
     held_request: Cell<Option<Box<HeldRequest>>>,
     /// The marker that was sent directly behind all outstanding requests, until the session
     /// forwards anything else.
     trailing_marker: Cell<Option<NonZeroU64>>,
     /// Set until the reply to a trailing marker has arrived on the dedicated connection.
-    marker_reply: RefCell<Option<Box<MarkerReplyFilter>>>,
+    marker_reply: Cell<Option<Box<MarkerReplyFilter>>>,
 }
 
 /// A request that has waited for a master, and has only the rest of `--hold-timeout` to wait for
@@ -519,9 +516,10 @@ impl ClientSlot {
 
     #[inline]
     fn set_buffered_bytes(&self, bytes: usize) {
-        let before = self.buffered_bytes.replace(bytes);
+        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
+        let before = self.stats.buffered_bytes.replace(bytes);
         if before != bytes {
-            self.worker().update_buffered_bytes(before, bytes);
+            self.worker().update_buffered_bytes(before as usize, bytes as usize);
         }
     }
 
@@ -532,19 +530,20 @@ impl ClientSlot {
     }
 
     fn expects_marker_reply(&self) -> bool {
-        self.marker_reply.borrow().is_some()
+        let filter = self.marker_reply.take();
+        let is_expected = filter.is_some();
+        self.marker_reply.set(filter);
+        is_expected
     }
 
     /// Must get all data from the dedicated connection. Removes the reply to a trailing marker,
     /// and returns the remaining length, or `WouldBlock` if nothing else was received.
     #[inline]
     fn filter_replies(&self, data: &mut [u8]) -> io::Result<usize> {
-        let mut marker_reply = self.marker_reply.borrow_mut();
-        let Some(filter) = marker_reply.as_mut().filter(|_| !data.is_empty()) else {
-            return Ok(data.len());
-        };
+        let filter = if data.is_empty() { None } else { self.marker_reply.take() };
+        let Some(mut filter) = filter else { return Ok(data.len()) };
         let (length, is_done) = filter.apply(data)?;
-        marker_reply.take_if(|_| is_done);
+        self.marker_reply.set((!is_done).then_some(filter));
         if length == 0 { Err(io::ErrorKind::WouldBlock.into()) } else { Ok(length) }
     }
 
