@@ -137,8 +137,8 @@ pub use api::types::*;
 pub use api::volume::*;
 pub use api::{
     Action, AdminRequest, Clocks, DialResult, Input, Marker, MovePolicy, OrderError, RedisOrder,
-    RedisState, Route, StoredCopy, StoredMetadata, StoredSyncState, Target, frame, journal_events,
-    types,
+    RedisState, ReplicationFault, Route, StoredCopy, StoredMetadata, StoredSyncState, Target,
+    frame, journal_events, types,
 };
 use cold_start::ColdStart;
 use heartbeat::HeartbeatTracker;
@@ -424,6 +424,7 @@ impl Election {
             Input::LocalRedis(state) => self.record_local_state(state, now),
             Input::WatchedMaster { addr, state } => self.record_watched_state(addr, state, now),
             Input::ProbeResult { addr, state } => self.record_probe_result(addr, state, now),
+            Input::ReplicationFault(fault) => self.local.fault = Some(fault),
             Input::ReplicationAccess { run_id, allowed } => {
                 self.reachability.record_replication_access(run_id, allowed)
             }

@@ -10,8 +10,8 @@ use crate::ranking::copy_state;
 use crate::timers::FIRST_DATA_DELAY;
 use crate::{
     Action, CopyState, DataCopy, Election, LineageId, Master, RedisAddr, RedisOrder, RedisRole,
-    RedisState, ReplId, ReplicationInfo, RunId, StoredCopy, StoredMetadata, StoredRank, Target,
-    Term, Time,
+    RedisState, ReplId, ReplicationFault, ReplicationInfo, RunId, StoredCopy, StoredMetadata,
+    StoredRank, Target, Term, Time,
 };
 
 /// Limits the number of Redis processes whose metadata is cached. A hive has a few dozen at most.
@@ -24,6 +24,8 @@ pub(crate) struct LocalRedis {
     info: Option<(ReplicationInfo, Time)>,
     /// When the previous `INFO` arrived. The latest one was requested after that time.
     previous_read_at: Option<Time>,
+    /// What the driver has reported with the latest `INFO`.
+    pub(crate) fault: Option<ReplicationFault>,
     /// Redis answers, so it can execute orders.
     pub(crate) responsive: bool,
     /// When Redis last began to answer.
@@ -302,6 +304,7 @@ impl LocalRedis {
         if before.is_none_or(|before| before.run_id != info.run_id) {
             *self = LocalRedis { load_progress_at: now, ..LocalRedis::default() };
         }
+        self.fault = None;
         self.deposed &= info.role == RedisRole::Master;
         let is_unchanged = |previous: &ReplicationInfo| {
             previous.upstream == info.upstream && previous.offset == info.offset

@@ -13,7 +13,8 @@ use crate::journal_events::EventKind;
 use crate::ranking::{copy_state, lost_bytes};
 use crate::role::Role;
 use crate::{
-    Action, CopyState, Election, Master, RedisOrder, RedisRole, RedisState, ReplicationInfo,
+    Action, CopyState, Election, Master, RedisOrder, RedisRole, RedisState, ReplicationFault,
+    ReplicationInfo,
 };
 
 /// All that decides what happens to a Redis that is not the master of the hive.
@@ -30,6 +31,7 @@ struct Facts {
     needs_rescue: bool,
     /// A pause forbids attaching it to the master.
     paused: bool,
+    fault: Option<ReplicationFault>,
     master: MasterRank,
 }
 
@@ -62,13 +64,15 @@ enum Decision {
     LeaveAlone,
     Follow,
     Detach,
+    DetachForFullSync,
     /// Save the copy to `--rescue-dir`, then detach. A detached Redis can only be read key by key.
     Rescue,
 }
 
 /// Decides what happens to a Redis, and gives the reason. The first row that matches applies.
 fn decide(facts: Facts) -> (Decision, &'static str) {
-    use Decision::{Detach, Follow, LeaveAlone, Rescue};
+    use Decision::{Detach, DetachForFullSync, Follow, LeaveAlone, Rescue};
+    use ReplicationFault::{FailingFullSyncs, SkippedWrite};
     let detach = if facts.needs_rescue { Rescue } else { Detach };
     match facts {
         Facts { deposed: true, .. } => (detach, "another copy has won"),
@@ -76,6 +80,16 @@ fn decide(facts: Facts) -> (Decision, &'static str) {
         Facts { link: Link::MasterAddress, complete: true, .. } => {
             (Detach, "another Redis may run at the address of its master")
         }
+        Facts {
+            link: Link::Master | Link::MasterAddress, fault: Some(FailingFullSyncs), ..
+        } => (Detach, "its full syncs keep failing"),
+        Facts {
+            link: Link::Master,
+            fault: Some(SkippedWrite),
+            master: MasterRank::NotBelowCopy,
+            paused: false,
+            ..
+        } => (DetachForFullSync, "it has skipped a write"),
         Facts { link: Link::Master | Link::MasterAddress, .. } => (LeaveAlone, "it replicates"),
         Facts { master: MasterRank::Unusable, .. } => (LeaveAlone, "no master answers"),
         Facts { paused: true, .. } => (LeaveAlone, "failovers are paused"),
@@ -152,6 +166,7 @@ impl Election {
             Decision::LeaveAlone => return None,
             Decision::Follow => RedisOrder::Follow(master?.addr),
             Decision::Detach => RedisOrder::Detach,
+            Decision::DetachForFullSync => RedisOrder::DetachForFullSync,
             Decision::Rescue => RedisOrder::Rescue,
         };
         Some((order, reason))
@@ -208,6 +223,7 @@ impl Election {
                 && has_lost_writes
                 && !self.orders.is_rescued(info),
             paused: master.is_some_and(|master| self.is_blocked_by_pause(info, &master)),
+            fault: self.local.fault,
             master: match master {
                 None => MasterRank::Unusable,
                 // Ranking takes time, and a replica of the master has passed it already.
@@ -350,17 +366,29 @@ mod tests {
 
     fn all_facts() -> Vec<Facts> {
         use MasterRank::{BelowCopy, NotBelowCopy, Unread, Unusable};
+        use ReplicationFault::{FailingFullSyncs, SkippedWrite};
         let mut all = Vec::new();
         for link in [Link::Master, Link::MasterAddress, Link::Detached, Link::Other] {
             for master in [Unusable, Unread, BelowCopy, NotBelowCopy] {
                 all.extend((0..32).map(|bits| {
                     let [complete, deposed, upstream_lost, needs_rescue, paused] =
                         [1, 2, 4, 8, 16].map(|bit| bits & bit != 0);
-                    Facts { link, complete, deposed, upstream_lost, needs_rescue, paused, master }
+                    let fault = None;
+                    Facts {
+                        link,
+                        complete,
+                        deposed,
+                        upstream_lost,
+                        needs_rescue,
+                        paused,
+                        fault,
+                        master,
+                    }
                 }));
             }
         }
-        all
+        let faults = [None, Some(FailingFullSyncs), Some(SkippedWrite)];
+        all.into_iter().flat_map(|facts| faults.map(|fault| Facts { fault, ..facts })).collect()
     }
 
     #[test]
@@ -378,10 +406,12 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_attached_in_a_pause_or_to_an_unusable_master() {
+    fn no_copy_is_replaced_in_a_pause_or_without_a_usable_master() {
         let blocked = |facts: &Facts| facts.paused || facts.master == MasterRank::Unusable;
         for facts in all_facts().into_iter().filter(blocked) {
-            assert_ne!(decide(facts).0, Decision::Follow, "{facts:?}");
+            let replaces =
+                matches!(decide(facts).0, Decision::Follow | Decision::DetachForFullSync);
+            assert!(!replaces, "{facts:?}");
         }
     }
 
@@ -400,7 +430,7 @@ mod tests {
         for start in all_facts().into_iter().filter(free) {
             let end = (0..3).fold(start, |facts, _| match decide(facts).0 {
                 Decision::LeaveAlone => facts,
-                Decision::Follow => Facts { link: Link::Master, ..facts },
+                Decision::Follow => Facts { link: Link::Master, fault: None, ..facts },
                 decision => Facts {
                     link: Link::Detached,
                     deposed: false,

@@ -82,7 +82,9 @@ impl ReadEndpoint {
     pub fn handle_order(&mut self, order: &RedisOrder, local_copy: Option<LocalCopyState>) {
         match order {
             RedisOrder::Promote { .. } => self.selector.promoting = true,
-            RedisOrder::Detach | RedisOrder::Follow(_) => self.selector.promoting = false,
+            RedisOrder::Detach | RedisOrder::DetachForFullSync | RedisOrder::Follow(_) => {
+                self.selector.promoting = false
+            }
             _ => return,
         }
         self.update_target(None, local_copy);

@@ -16,7 +16,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hive_election::{
-    OrderError, RedisAddr, RedisOrder, RedisRole, RedisState, ReplicationInfo, RunId,
+    Input, OrderError, RedisAddr, RedisOrder, RedisRole, RedisState, ReplicationFault,
+    ReplicationInfo, RunId,
 };
 use hive_status::problem::{Code, Problem};
 use tokio::time::{Instant, sleep, timeout};
@@ -267,7 +268,13 @@ impl ConnectionTask {
         }
         self.size_filter.smooth(&mut info.replication);
         self.resync.check(&mut self.context, &info).await;
-        self.skips.check(&mut self.context, &info).await;
+        let fault = if self.skips.check(&mut self.context, &info).await {
+            Some(ReplicationFault::SkippedWrite)
+        } else {
+            let failing =
+                info.replication.upstream.filter(|it| self.resync.is_backing_off_from(*it));
+            failing.map(|_| ReplicationFault::FailingFullSyncs)
+        };
         self.skips.correct(&mut info.replication);
         let problem = self.write_problem(&info).map(|code| Problem::new(code, &[]));
         self.publish_problems(problem);
@@ -280,6 +287,9 @@ impl ConnectionTask {
             return Duration::ZERO;
         }
         self.context.report_state(RedisState::Up(info.replication)).await;
+        if let Some(fault) = fault {
+            self.context.send_input(Input::ReplicationFault(fault)).await;
+        }
         self.context.next_report_at = queried_at + self.context.heartbeat;
         let delay = self.run_orders().await;
         // If a new command of the controller interrupts `apply_settings`, poll again at once,
@@ -495,15 +505,28 @@ impl ConnectionTask {
         self.pending_settings.set_tls_replication(&mut self.context, Some(master)).await
     }
 
+    /// Why this order must not be sent now.
+    fn refusal(&self, order: RedisOrder) -> Option<&'static str> {
+        match order {
+            RedisOrder::Follow(master) if self.resync.is_backing_off_from(master) => {
+                Some("the copies of that master failed, and the next attempt has to wait")
+            }
+            // If the order were repeated, the copy would lose the id of its master's stream.
+            RedisOrder::DetachForFullSync
+                if !self.context.replication.is_some_and(|it| it.is_attached()) =>
+            {
+                Some("it is no longer attached")
+            }
+            _ => None,
+        }
+    }
+
     async fn execute_order(
         &mut self,
         connection: &Arc<RedisConnection>,
         pending: PendingOrder,
     ) -> OrderProgress {
-        if let RedisOrder::Follow(master) = pending.order
-            && self.resync.is_backing_off_from(master)
-        {
-            let reason = "the copies of that master failed, and the next attempt has to wait";
+        if let Some(reason) = self.refusal(pending.order) {
             return self.finish_order(pending, Err(OrderError::Refused(reason.to_owned()))).await;
         }
         let (replication, deadline) = (self.context.replication, OrderDeadline::start());
@@ -517,8 +540,8 @@ impl ConnectionTask {
         if deadline.is_overdue() {
             return self.finish_order(pending, Err(OrderError::Silent)).await;
         }
-        let command = order_command(pending.order);
-        match self.context.wait_during_order(REPLY_TIMEOUT, connection.query(&command)).await {
+        let reply = send_order(connection, pending.order);
+        match self.context.wait_during_order(REPLY_TIMEOUT, reply).await {
             WaitResult::Done(RedisReply::Text(_)) => self.complete_order(connection, pending).await,
             WaitResult::Done(RedisReply::Busy(_)) => self.retry_order(pending),
             WaitResult::Done(
@@ -568,6 +591,7 @@ impl ConnectionTask {
                 }
             }
             RedisOrder::ResumeWrites => self.paused_by_order = false,
+            RedisOrder::DetachForFullSync => self.skips.record_detached(),
             _ => {}
         }
         let paused = self.paused_for_rescue || self.paused_by_order;
@@ -724,10 +748,26 @@ impl ConnectionTask {
     }
 }
 
+/// Returns the first reply that is not a success, or else the last one.
+async fn send_order(connection: &RedisConnection, order: RedisOrder) -> RedisReply {
+    let command = order_command(order);
+    if order != RedisOrder::DetachForFullSync {
+        return connection.query(&command).await;
+    }
+    // In one write, so that no client finds Redis as a master in between.
+    let commands = [vec!["REPLICAOF", "NO", "ONE"], command.iter().map(String::as_str).collect()];
+    let replies = connection.query_all(&commands).await.into_iter().flatten();
+    let reply = replies
+        .reduce(|first, next| if matches!(first, RedisReply::Text(_)) { next } else { first });
+    reply.unwrap_or(RedisReply::Disconnected)
+}
+
 fn order_command(order: RedisOrder) -> Vec<String> {
     let args = |args: &[&str]| args.iter().map(|arg| (*arg).to_owned()).collect();
     match order {
-        RedisOrder::Detach | RedisOrder::Rescue => replicaof_command(RedisAddr::DETACHED),
+        RedisOrder::Detach | RedisOrder::DetachForFullSync | RedisOrder::Rescue => {
+            replicaof_command(RedisAddr::DETACHED)
+        }
         RedisOrder::Follow(addr) => replicaof_command(addr),
         RedisOrder::Promote { .. } => args(&["REPLICAOF", "NO", "ONE"]),
         RedisOrder::PauseWrites { ms } => args(&["CLIENT", "PAUSE", &ms.to_string(), "WRITE"]),
@@ -753,7 +793,10 @@ async fn resume_and_query_info(
             connection.query(&unpause).await;
             (connection.info().await, true)
         }
-        RedisOrder::Detach | RedisOrder::Rescue | RedisOrder::Follow(_) => {
+        RedisOrder::Detach
+        | RedisOrder::DetachForFullSync
+        | RedisOrder::Rescue
+        | RedisOrder::Follow(_) => {
             let reply = connection.info().await;
             // A writable replica stays paused: it would acknowledge the blocked writes, and lose
             // them.

@@ -2,8 +2,8 @@
 //! the master or the replica.
 //!
 //! [`ResyncTracker`] detects the failures from `INFO`, without I/O. [`ResyncSupervisor`] explains
-//! them, raises the settings that may cause them, and detaches a failing replica for a while,
-//! because every attempt costs the master a fork.
+//! them, raises the settings that may cause them, and tells the election when a failing replica
+//! should stay detached for a while, because every attempt costs the master a fork.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use hive_election::{RedisAddr, RedisRole, ReplicationInfo, RunId, Version};
 use hive_status::problem::{Code, Problem};
 use tokio::time::Instant;
 
-use crate::client::{RedisConnection, RedisReply, replicaof_command};
+use crate::client::{RedisConnection, RedisReply};
 use crate::info::{AttachedReplica, MemoryInfo, RedisInfo};
 use crate::rdb::{can_load_from, may_be_too_old, server_label};
 use crate::settings::{get_setting, set_setting};
@@ -55,7 +55,7 @@ pub(crate) struct ResyncSupervisor {
 
 impl ResyncSupervisor {
     /// Processes an `INFO` of the local Redis. If it shows a repeated failure, finds the reason,
-    /// and raises settings or detaches the replica.
+    /// and raises settings or starts a backoff.
     pub async fn check(&mut self, context: &mut TaskContext, info: &RedisInfo) {
         if !context.is_local() {
             return;
@@ -102,7 +102,7 @@ impl ResyncSupervisor {
             {
                 let names = [server_label(replica), server_label(master)];
                 self.problem = Some(Problem::new(Code::CopyFormat, &[&names[0], &names[1]]));
-                return self.start_backoff(context, info, MIN_RESYNC_BACKOFF).await;
+                return self.start_backoff(&info.replication, MIN_RESYNC_BACKOFF);
             }
         }
         if failure.attempts == 0 {
@@ -117,28 +117,15 @@ impl ResyncSupervisor {
             self.problem = Some(tuning.problem);
         }
         if let Some(delay) = delay {
-            self.start_backoff(context, info, delay).await;
+            self.start_backoff(&info.replication, delay);
         }
     }
 
-    /// Detaches the local replica for this long, because its full syncs keep failing.
-    async fn start_backoff(
-        &mut self,
-        context: &mut TaskContext,
-        info: &RedisInfo,
-        duration: Duration,
-    ) {
-        let (Some(master), Some(connection)) =
-            (info.replication.upstream, context.connection.clone())
-        else {
-            return;
-        };
-        let until = Instant::now() + duration;
-        self.backoff =
-            Some(ResyncBackoff { run_id: info.replication.run_id, master, until, duration });
-        // The reply is not checked: if Redis stays attached, the next failed full sync sends the
-        // command again.
-        context.await_reply(connection.query(&replicaof_command(RedisAddr::DETACHED))).await;
+    fn start_backoff(&mut self, replica: &ReplicationInfo, duration: Duration) {
+        if let Some(master) = replica.upstream {
+            let until = Instant::now() + duration;
+            self.backoff = Some(ResyncBackoff { run_id: replica.run_id, master, until, duration });
+        }
     }
 
     /// Whether the local Redis has to wait before it follows this master again.

@@ -14,7 +14,7 @@ use hive_net::lock;
 use hive_status::problem::{Code, Problem};
 use tokio::time::Instant;
 
-use crate::client::{RedisReply, replicaof_command};
+use crate::client::RedisReply;
 use crate::failing_full_syncs::query_remote_info;
 use crate::info::RedisInfo;
 use crate::info::info_field;
@@ -30,6 +30,8 @@ pub(crate) struct SkipSupervisor {
     /// The master from which a full sync was last considered, and when. Every full sync costs the
     /// master a fork, and the next write of the same kind is skipped again.
     last_attempt: Option<(RedisAddr, Instant)>,
+    /// The replica can load a copy of that master, and has not been detached for it yet.
+    is_full_sync_due: bool,
     pub problem: Option<Problem>,
 }
 
@@ -52,37 +54,38 @@ impl SkipSupervisor {
         lock(&self.tracker).observe(&info.replication, errors);
     }
 
-    /// Processes an `INFO` of the local Redis, and prepares a full sync if one is due.
-    pub async fn check(&mut self, context: &mut TaskContext, info: &RedisInfo) {
+    /// Processes an `INFO` of the local Redis, and returns whether a full sync is due.
+    pub async fn check(&mut self, context: &mut TaskContext, info: &RedisInfo) -> bool {
         self.observe(context, info).await;
         let state = lock(&self.tracker).state;
         if state == SkipState::Sound {
-            self.problem = None;
-            return;
+            (self.problem, self.is_full_sync_due) = (None, false);
+            return false;
         }
         self.problem.get_or_insert_with(|| skip_problem(info, ""));
         let is_ready = state == SkipState::Skipped && info.replication.link_up;
-        let Some(addr) = info.replication.upstream.filter(|_| is_ready) else { return };
-        if self.last_attempt.is_some_and(|(it, at)| it == addr && at.elapsed() < MIN_RESYNC_BACKOFF)
+        let Some(addr) = info.replication.upstream.filter(|_| is_ready) else { return false };
+        if self.last_attempt.is_none_or(|(it, at)| it != addr || at.elapsed() >= MIN_RESYNC_BACKOFF)
         {
-            return;
+            let Some(master) = query_remote_info(context, Some(addr)).await else { return false };
+            self.last_attempt = Some((addr, Instant::now()));
+            // A replica discards its data before it finds out that it cannot read the new copy.
+            self.is_full_sync_due = can_load_from(info, &master)
+                && !may_be_too_old(info, &master)
+                && info.replication.version.major >= master.replication.version.major;
+            if !self.is_full_sync_due {
+                let obstacle =
+                    format!(", and it cannot load a new copy of {}", server_label(&master));
+                self.problem = Some(skip_problem(info, &obstacle));
+            }
         }
-        let Some(master) = query_remote_info(context, Some(addr)).await else { return };
-        // An order may be about to make this copy the master.
-        if context.pending_order.is_some() {
-            return;
-        }
-        self.last_attempt = Some((addr, Instant::now()));
-        // A replica discards its data before it finds out that it cannot read the new copy.
-        let is_readable = can_load_from(info, &master)
-            && !may_be_too_old(info, &master)
-            && info.replication.version.major >= master.replication.version.major;
-        if !is_readable {
-            let obstacle = format!(", and it cannot load a new copy of {}", server_label(&master));
-            self.problem = Some(skip_problem(info, &obstacle));
-        } else if detach_for_full_sync(context).await {
-            lock(&self.tracker).state = SkipState::AwaitsFullSync;
-        }
+        self.is_full_sync_due
+    }
+
+    /// Notes that Redis has executed [`hive_election::RedisOrder::DetachForFullSync`].
+    pub fn record_detached(&mut self) {
+        self.is_full_sync_due = false;
+        lock(&self.tracker).state = SkipState::AwaitsFullSync;
     }
 
     /// Reduces the replication state of the local Redis to what its data bears out.
@@ -97,17 +100,6 @@ pub(crate) fn parse_unexpected_errors(info: &str) -> Option<u64> {
 
 fn skip_problem(info: &RedisInfo, obstacle: &str) -> Problem {
     Problem::new(Code::CopySkips, &[&server_label(info), &obstacle])
-}
-
-/// Gives the replica a replication id that no master knows, and detaches it. The election attaches
-/// it again like any other copy, and only a full sync can then bring the link up. The commands are
-/// sent together, so that no client finds Redis as a master in between.
-async fn detach_for_full_sync(context: &mut TaskContext) -> bool {
-    let Some(connection) = context.connection.clone() else { return false };
-    let detach = replicaof_command(RedisAddr::DETACHED);
-    let commands = [vec!["REPLICAOF", "NO", "ONE"], detach.iter().map(String::as_str).collect()];
-    let result = context.wait_during_order(REPLY_TIMEOUT, connection.query_all(&commands)).await;
-    matches!(result, WaitResult::Done(Some(replies)) if matches!(replies[..], [RedisReply::Text(_), _]))
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use hive_election::{RedisOrder, RedisState, ReplicationInfo, Target};
+use hive_election::{Input, RedisOrder, RedisState, ReplicationFault, ReplicationInfo, Target};
 use hive_redis::{LocalRedisStatus, RedisSettings};
 use hive_status::problem::Code;
 use hive_test_support::fake_redis::MeteredRelay;
@@ -13,13 +13,20 @@ use hive_test_support::prerequisites::{find_server, installed_servers};
 use hive_test_support::process::StopOnDrop;
 use hive_test_support::redis_server::{RedisServer, boot_flags, send};
 use hive_test_support::settings::redis_settings;
-use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
 
 use crate::harness::{Driver, find, finish_load, prepare_slow_load, system_redis, write_keys};
 
 fn full_syncs(server: &RedisServer) -> u32 {
     server.info_field("sync_full").parse().expect("a number")
+}
+
+/// Waits until the driver reports this fault, and sends the order with which the election answers.
+async fn detach_after(driver: &mut Driver, fault: ReplicationFault, order: RedisOrder) {
+    let is_fault = |input: &Input| (*input == Input::ReplicationFault(fault)).then_some(());
+    driver.expect("the fault", is_fault).await;
+    let run_id = driver.expect_run().await;
+    assert!(driver.order(run_id, order).await.expect("Redis accepts the order").is_detached());
 }
 
 /// A driver that polls often, so that it hardly misses a short attempt.
@@ -77,8 +84,7 @@ async fn assert_small_output_buffer_is_reported_and_raised(name: &str) {
     // Four more attempts have to fail first.
     let status = replica_driver.expect_status_within("the backoff", TIMEOUT * 4, backs_off).await;
     assert!(status.changed_settings.is_empty(), "no setting of the replica helps: {status:?}");
-    wait::until_async("the replica is detached", async || replica.replication_info().is_detached())
-        .await;
+    detach_after(&mut replica_driver, ReplicationFault::FailingFullSyncs, RedisOrder::Detach).await;
 
     drop(replica_driver);
     let (mut master_driver, mut replica_driver) =
@@ -156,7 +162,36 @@ async fn a_replica_that_skips_a_write_of_a_newer_master_keeps_its_copy() {
         find(&status.problems, Code::CopySkips).is_some_and(|it| it.contains("cannot load"))
     };
     driver.expect_status("the obstacle is reported", names_obstacle).await;
+    for _ in 0..3 {
+        let is_state = |input: &Input| {
+            assert!(!matches!(input, Input::ReplicationFault(_)), "a full sync was requested");
+            matches!(input, Input::LocalRedis(_)).then_some(())
+        };
+        driver.expect("a state", is_state).await;
+    }
     assert_eq!((full_syncs(&master), replica.replication_info().keys), (0, 1));
+}
+
+#[tokio::test]
+async fn a_replica_that_skips_a_write_gets_one_new_replication_id_and_a_full_sync() {
+    let Some(binary) = system_redis() else { return };
+    let flags = [&boot_flags(&binary)[..], &["--rename-command", "APPEND", "NOT-APPEND"]].concat();
+    let (master, replica) = (RedisServer::master(&binary), RedisServer::start(&binary, &flags));
+    master.query(&["SET", "text", "a"]);
+    replica.follow(&master);
+    let mut driver = attentive_driver(&replica);
+    let run_id = driver.expect_up("the link is up", |it| it.link_up).await.run_id;
+    master.query(&["APPEND", "text", "b"]);
+    let order = RedisOrder::DetachForFullSync;
+    detach_after(&mut driver, ReplicationFault::SkippedWrite, order).await;
+    driver.order(run_id, order).await.expect_err("the order is not repeated");
+    assert_eq!(replica.replication_info().replid2, master.replication_info().replid);
+    driver.order(run_id, RedisOrder::Follow(master.addr)).await.expect("Redis follows");
+    driver.expect_up("the copy is sound", |it| it.link_up).await;
+    assert_eq!(
+        (full_syncs(&master), replica.query(&["GET", "text"])),
+        (2, master.query(&["GET", "text"]))
+    );
 }
 
 /// An older Redis discards its data, fails to load the RDB file of a newer one, and asks again at
@@ -174,6 +209,7 @@ async fn an_unreadable_rdb_format_is_reported_and_the_replica_backs_off() {
     driver.order(run_id, follow).await.expect("Redis follows");
     let problem = driver.expect_problem(Code::CopyFormat).await;
     assert!(problem.contains("Redis 6.2.6 cannot load a copy of Redis 8.8.0"), "{problem}");
+    detach_after(&mut driver, ReplicationFault::FailingFullSyncs, RedisOrder::Detach).await;
     let attempts = full_syncs(&master);
     driver.order(run_id, follow).await.expect_err("the next attempt has to wait");
     driver.expect_problem(Code::CopyFormat).await;

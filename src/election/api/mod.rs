@@ -90,6 +90,9 @@ pub enum Input {
     Frame(Box<Frame>),
     /// The state of the local Redis, reported at every change and at every heartbeat interval.
     LocalRedis(RedisState),
+    /// Follows each [`RedisState::Up`] of the local Redis while the fault lasts, and holds until the
+    /// next one.
+    ReplicationFault(ReplicationFault),
     /// The state of the watched master ([`Action::Watch`]), reported at every change and at every
     /// second heartbeat interval.
     WatchedMaster {
@@ -189,6 +192,15 @@ pub enum RedisState {
     /// The server answers but cannot be used: the password is wrong, or it is no Redis, a Cluster
     /// node, or older than 6.2.
     Unusable,
+}
+
+/// Why a replica should not stay attached to its master, although that master is sound (rule 2.8).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReplicationFault {
+    /// Its full syncs fail again and again, and each costs the master a fork.
+    FailingFullSyncs,
+    /// It could not execute a write of its master, and a full sync would repair that now.
+    SkippedWrite,
 }
 
 /// Why an order did not succeed. The driver reads the role of that Redis again before anything else
@@ -328,6 +340,10 @@ pub enum RedisOrder {
     /// master that has keys but no backlog gets a backlog first, so that its offset counts (rule
     /// 2.5).
     Detach,
+    /// `REPLICAOF NO ONE` and [`RedisOrder::Detach`] in one write. The replica gets a replication
+    /// id that no master knows, so its next link begins with a full sync. Refused unless the replica
+    /// is attached.
+    DetachForFullSync,
     /// `REPLICAOF host port`
     Follow(RedisAddr),
     /// `REPLICAOF NO ONE`

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use hive_election::{AdminRequest, AdminResult};
+use hive_election::{AdminRequest, AdminResult, Input, ReplicationFault};
 use hive_simulation::network::Ports;
 use hive_simulation::scenario::{A, B, C, default_config, run_scenario};
 use hive_simulation::world::{MS, Micros, SEC, SimConfig, World, host_name};
@@ -356,5 +356,21 @@ fn x102_the_same_with_a_quorum() {
     run_scenario(3, quorum_of_two, |w| {
         w.start_hive_at_once();
         leader_is_lost_in_pause(w);
+    });
+}
+
+/// A pause starts no full sync, so the replica could not be attached again.
+#[test]
+fn a_replica_that_has_skipped_a_write_stays_attached_in_a_pause() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
+        w.write_some(A, 10);
+        pause_via_random_node(w);
+        let fault = Input::ReplicationFault(ReplicationFault::SkippedWrite);
+        w.deliver(B, w.running_sidecar(B).generation, fault);
+        let master = Some(w.redis_addr(A));
+        w.assert_always(2 * SEC, "B stays attached", |w| {
+            w.hosts[B].redis.replication_info(w.now, 0).upstream == master
+        });
     });
 }

@@ -2,7 +2,7 @@
 //! (ELECTION 8.3).
 
 use hive_election::frame::MarkerAck;
-use hive_election::{AdminRequest, Epoch, Frame, Input, Marker, Message};
+use hive_election::{AdminRequest, Epoch, Frame, Input, Marker, Message, ReplicationFault};
 use hive_simulation::network::Ports;
 use hive_simulation::scenario::{A, B, C, D, run_scenario};
 use hive_simulation::world::{MS, SEC, World};
@@ -585,5 +585,38 @@ fn growing_and_shrinking_does_not_stop_writes() {
         w.run_for(5 * SEC);
         assert!(w.clients.longest_gap < SEC, "no write for {} ms", w.clients.longest_gap / MS);
         w.assert_converges_without_loss(5 * SEC);
+    });
+}
+
+fn report_fault(w: &mut World, host: usize, fault: ReplicationFault) {
+    w.deliver(host, w.running_sidecar(host).generation, Input::ReplicationFault(fault));
+}
+
+/// Each replica has confirmed writes when it is detached. The master may die at any point of the
+/// repair.
+#[test]
+fn replicas_with_a_fault_are_detached_and_lose_no_write() {
+    run_scenario(3, one_sync_replica, |w| {
+        w.start_sync_hive();
+        let [leader, one, two] = leader_first(w, [A, B, C]);
+        w.start_writer(leader);
+        w.run_up_to(SEC);
+        let full_syncs = w.invariants.full_syncs;
+        report_fault(w, one, ReplicationFault::FailingFullSyncs);
+        w.expect(SEC, "it is detached", |w| {
+            w.hosts[one].redis.replication_info(w.now, 0).is_detached()
+        });
+        w.expect_in_sync(one);
+        report_fault(w, two, ReplicationFault::SkippedWrite);
+        w.expect(SEC, "it gets a full sync", |w| w.invariants.full_syncs == full_syncs + 1);
+        w.expect_in_sync(two);
+
+        report_fault(w, one, ReplicationFault::SkippedWrite);
+        let delay = w.rng.between(0, 60) * MS;
+        w.run_for(delay);
+        w.crash_node(leader);
+        w.run_up_to(3 * SEC);
+        w.start_node(leader);
+        w.assert_converges_without_loss(20 * SEC);
     });
 }

@@ -378,6 +378,13 @@ impl World {
             RedisOrder::PauseWrites { ms } => self.pause_writes(server, Micros::from(ms) * MS),
             RedisOrder::ResumeWrites => self.resume_writes(server),
             RedisOrder::Detach | RedisOrder::Rescue => self.detach(server),
+            RedisOrder::DetachForFullSync => {
+                if !self.hosts[server].redis.replication_info(self.now, 0).is_attached() {
+                    return Err(OrderError::Refused("it is no longer attached".into()));
+                }
+                self.promote(server, false);
+                self.detach(server);
+            }
             RedisOrder::Follow(to) => self.follow(server, to),
             RedisOrder::Promote { was_empty } => self.promote(server, was_empty),
         }
