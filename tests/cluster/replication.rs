@@ -1,12 +1,17 @@
 //! The replicas stay copies of the master: after changes by hand, after a broken link, and in the
 //! settings that clients change at run time.
 
+use std::time::Duration;
+
+use hive_status::problem::Code;
 use hive_test_support::keys::{assert_all_have_keys, put, write_keys};
+use hive_test_support::prerequisites::find_server;
 use hive_test_support::wait;
 use hive_test_support::writer::Writer;
 use redis_hive::cli::dev::nodes::{NodePart, REDIS_PORT};
 
 use crate::helpers::hive::{Hive, all_but};
+use crate::helpers::problems::wait_for_problem;
 use crate::helpers::servers::{config_get, config_set, query_redis};
 use crate::helpers::switchover::switch_over;
 
@@ -53,6 +58,28 @@ fn a_value_above_the_buffer_limit_breaks_the_link_and_loses_nothing() {
         hive.assert_stable_as(before);
         assert_eq!(sync_counts(&hive) > earlier, breaks_link, "{key}");
     }
+}
+
+/// The older Redis asks for a full sync again as soon as one has failed, and each makes the master
+/// fork.
+#[test]
+fn a_replica_that_cannot_load_the_copy_stays_detached_while_writes_continue() {
+    let (Some(newer), Some(older)) = (find_server("redis-8.8"), find_server("redis-6.2")) else {
+        return;
+    };
+    let Some(mut hive) = Hive::with_options(1, |options| options.redis_server = newer) else {
+        return;
+    };
+    put(&hive, hive.write_addr(1), "kept", "value").expect("the master takes the value");
+    hive.options_mut().redis_server = older;
+    hive.start(2);
+    wait_for_problem(&hive, 2, Code::CopyFormat, "Redis 6.2.6 cannot load a copy of Redis 8.8.0");
+    let is_detached = || hive.info_field(2, "master_port").as_deref() == Some("1");
+    wait::until("the replica is detached", is_detached);
+    let writer = Writer::start(&hive, "meanwhile", &[hive.write_addr(2)]);
+    wait::holds_for("the replica stays detached", Duration::from_secs(2), is_detached);
+    writer.wait_for(20);
+    writer.stop().assert_no_errors();
 }
 
 /// Applications set `notify-keyspace-events` through the write endpoint when they start.
