@@ -231,7 +231,8 @@ impl Report {
             .collect()
     }
 
-    /// The rows of the Markdown table. Keys that differ only in GET and SET are one group.
+    /// The rows of the Markdown table. Keys that differ only in GET and SET are one group, with GET
+    /// first.
     fn grouped_keys(&self) -> Vec<Vec<MetricKey<'_>>> {
         let mut groups: Vec<Vec<MetricKey>> = Vec::new();
         for load in self.loads() {
@@ -250,6 +251,7 @@ impl Report {
                 }
             }
         }
+        groups.iter_mut().for_each(|group| group.sort_by_key(|(load, _)| *load));
         groups
     }
 
