@@ -479,6 +479,13 @@ def task(name: str) -> Iterator[None]:
     print(f"{name:34} {time.monotonic() - started:5.0f} s", flush=True)
 
 
+def wait_for_service() -> None:
+    """kube-proxy refuses connections to a Service for a moment after its first pod has become ready."""
+    ping = ["kubectl", "exec", workload(), "--container=redis", "--", "redis-cli", "-h", "redis-hive-write", "PING"]
+    wait_until("the write Service accepts connections",
+               lambda: subprocess.run(ping, capture_output=True, timeout=TIMEOUT).returncode == 0)
+
+
 def expect_reply(expected: str, command: str, user: str = "default") -> None:
     """Sends a command through the write Service, with the password that the manual has left in a file."""
     password = Path("redis-password" if user == "default" else f"{user}-password").read_text()
@@ -518,6 +525,7 @@ def switch_off_overnight() -> None:
     expect_reply("OK", "SET shop:1 last")
     for block in (save, evening, morning):
         run_block(block)
+    wait_for_service()
     expect_reply("last", "GET shop:1")
     wait_until_stable()
     expect_reply("OK", "FLUSHALL")
@@ -530,6 +538,7 @@ def tasks() -> None:
     with task("install"):
         run_documented(INSTALL_PAGE, "Create the Secret")
         run_documented(INSTALL_PAGE, "Install the chart")
+        wait_for_service()
         expect_reply("OK", "SET shop:1 first")
     with TemporaryDirectory(dir="/tmp") as folder:
         with task("add a backup volume"):
