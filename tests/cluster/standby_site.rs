@@ -13,10 +13,12 @@ use redis_hive::cli::dev::nodes::NodePart;
 
 use crate::helpers::commands::{
     assert_refused, assert_succeeds, cli_command, hive_with_rescue_dir, import_command,
-    pause_failovers, rescue_dir, resume_failovers, sorted_files, start_with_rescue_dir,
-    wait_for_explanation,
+    pause_failovers, rescue_dir, resume_failovers, secret_flag, sorted_files,
+    start_with_rescue_dir, wait_for_explanation,
 };
-use crate::helpers::hive::{Hive, LONG_TIMEOUT, all_but};
+use crate::helpers::hive::{
+    Hive, LONG_TIMEOUT, SHORT_PEER_TIMEOUT, SHORT_PEER_TIMEOUT_FLAG, all_but,
+};
 use crate::helpers::old_server::{
     OLD_HOST, assert_cutover_succeeds, wait_for_import_text, wait_until_following,
 };
@@ -102,6 +104,61 @@ fn a_standby_site_takes_over_from_a_running_hive() {
     assert_refused(cli_command(&first, other, &["resume"]), "another hive has taken over the data");
     assert_succeeds(cli_command(&first, other, &["resume", "--take-back"]));
     wait_for_reply_to_write(&first, other, "+OK");
+}
+
+/// A follower of the first site misses the promotion and then leads alone. When it hears the others
+/// again, no node of that site may accept writes.
+#[test]
+fn a_node_that_missed_the_promotion_does_not_open_the_first_site_again() {
+    let flags = [SHORT_PEER_TIMEOUT_FLAG, "--bootstrap-timeout=3s", "--redis-timeout=3s"];
+    let Some(mut first) = Hive::with_flags(0, &flags) else { return };
+    start_with_rescue_dir(&mut first, 3, &[]);
+    let leader = first.wait_until_stable().leader;
+    let keys = write_keys(&first, 1, "kept", 20, 2);
+    let mut site = start_standby_site(&first, 2);
+    let absent = if leader == 3 { 2 } else { 3 };
+    let others = all_but(absent);
+    first.kill(absent, NodePart::Sidecar);
+    assert_cutover_succeeds(&mut site, &[], &keys);
+    for host in others {
+        wait_for_reply_to_write(&first, host, "another hive has taken over");
+    }
+
+    others.into_iter().for_each(|host| first.freeze(host, NodePart::Both));
+    first.restart(absent, NodePart::Sidecar);
+    wait_for_reply_to_write(&first, absent, "+OK");
+    others.into_iter().for_each(|host| first.thaw(host, NodePart::Both));
+    wait::until("the node learns of the promotion", || {
+        reply_to_write(&first, absent).is_some_and(|it| it.contains("another hive has taken over"))
+    });
+    wait::holds_for("no node accepts a write", SHORT_PEER_TIMEOUT, || {
+        (1..=3).all(|host| reply_to_write(&first, host).as_deref() != Some("+OK"))
+    });
+}
+
+/// "Go back" in `docs/operate/standby.md`, with new nodes that still hear the old ones.
+#[test]
+fn the_first_site_becomes_the_standby_site_at_once_and_is_promoted() {
+    let Some(mut first) = hive_with_rescue_dir(2) else { return };
+    let mut second = start_standby_site(&first, 2);
+    assert_cutover_succeeds(&mut second, &[], &[]);
+    wait_for_reply_to_write(&first, 1, "another hive has taken over");
+    let keys = write_keys(&second, 1, "later", 20, 1);
+
+    let flags = [&*secret_flag(&first), &standby_flag(second.write_addr(1))];
+    for host in [3, 4] {
+        first.start_with(host, &flags, &[]);
+        wait_for_status(&first, host, "it hears the old nodes", |status| {
+            status.peers.iter().filter(|peer| peer.reachable).count() >= 2
+        });
+    }
+    [1, 2].into_iter().for_each(|host| first.remove(host));
+    wait_until_following(&mut first);
+    assert_succeeds(import_command(&first, 3, &["cutover"]));
+    first.wait_until_stable_for(LONG_TIMEOUT);
+    assert_all_have_keys(&mut first, 3, &keys);
+    wait_for_reply_to_write(&first, 4, "+OK");
+    wait_for_reply_to_write(&second, 1, "another hive has taken over");
 }
 
 #[test]
