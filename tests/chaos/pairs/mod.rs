@@ -113,6 +113,13 @@ fn run_operation(chaos: &mut ChaosRun, operation: Operation, fault: Fault) -> St
     let mut result = Scenario::run(chaos, plan, |it| operations::run(it, operation))?;
     if let (Err(reason), Some(_)) = (&result, plan) {
         chaos.notes.push(format!("repeated after: {reason}"));
+        // The fault may have cost writes, which the step judges. The second attempt only has to
+        // keep those of new clients.
+        if !chaos.mode.is_durable() {
+            chaos.load.finish();
+            let next = chaos.hive.start_load(chaos.load_config);
+            chaos.follow_load_with(next);
+        }
         result = Scenario::run(chaos, None, |it| operations::run(it, operation))?;
     }
     Ok(result.map_err(|reason| format!("it fails without a fault: {reason}"))?)
