@@ -6,11 +6,13 @@
 
 use std::ffi::OsString;
 use std::hash::{BuildHasher as _, Hasher as _};
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
+use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fs, io};
+
+use tokio::net::TcpSocket;
 
 use super::process::ChildProcess;
 
@@ -456,7 +458,11 @@ pub fn base_sidecar_args(ip: Ipv4Addr) -> Vec<OsString> {
 /// An error that names the first port in use.
 pub(super) fn ensure_ports_free(ip: Ipv4Addr) -> io::Result<()> {
     for port in [REDIS_PORT, PROXY_PORT, READ_PORT, PEER_PORT, HTTP_PORT] {
-        TcpListener::bind((ip, port)).map_err(|error| {
+        // The socket does not listen. A process that another thread starts has it until `exec`, and
+        // a listener would keep the port from the node for that time.
+        let socket = TcpSocket::new_v4()?;
+        socket.set_reuseaddr(true)?;
+        socket.bind((ip, port).into()).map_err(|error| {
             io::Error::new(error.kind(), format!("port {port} of {ip} cannot be used: {error}"))
         })?;
     }
@@ -530,4 +536,18 @@ fn create_private_dir(path: &Path) -> io::Result<()> {
 /// A random number without a further dependency: the keys of `RandomState` come from the kernel.
 fn random_u64() -> u64 {
     std::hash::RandomState::new().build_hasher().finish()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_port_with_a_listener_is_named() {
+        let network = LoopbackNetwork::reserve_random().expect("a network is free");
+        let ip = network.ip(1);
+        let _listener = std::net::TcpListener::bind((ip, READ_PORT)).expect("the port is free");
+        let error = ensure_ports_free(ip).expect_err("the port is in use");
+        assert!(error.to_string().starts_with(&format!("port {READ_PORT} of {ip} ")), "{error}");
+    }
 }
