@@ -32,6 +32,7 @@ const MAX_SPLIT_BRAIN: Duration = Duration::from_secs(3);
 struct RoleProbe {
     at: Instant,
     is_master: bool,
+    offset: String,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -218,8 +219,12 @@ fn record_probe(
     let field = |name: &str| info_value(info, name).unwrap_or_default().to_owned();
     let run = field("run_id");
     let mut state = lock(state);
-    let master = field("role") == "master";
-    state.probes.insert(host, RoleProbe { at: Instant::now(), is_master: master });
+    // A former master keeps its role while its copy is rescued, but its writes are paused.
+    let offset = field("master_repl_offset");
+    let is_rescued = field("rdb_bgsave_in_progress") == "1"
+        && state.probes.get(&host).is_some_and(|previous| previous.offset == offset);
+    let is_master = field("role") == "master" && !is_rescued;
+    state.probes.insert(host, RoleProbe { at: Instant::now(), is_master, offset });
     let same = canary_run.as_ref() == Some(&run);
     match canary {
         Some(true) => *canary_run = Some(run),
