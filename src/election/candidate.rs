@@ -747,12 +747,18 @@ impl Election {
             let heartbeat = self.peers.heartbeat(node, self.now());
             heartbeat.is_some_and(|heartbeat| heartbeat.failed_promotion)
         };
+        let is_better = |copy: &DataCopy| ranking.compare(copy, own) == Ordering::Greater;
+        let is_passed_over = |node: NodeId| {
+            failed(node)
+                && candidacy.votes.get(&node).is_some_and(|it| it.is_some_and(|it| is_better(&it)))
+        };
         // A node that cannot be promoted is passed over, unless it may be the only one with a
-        // confirmed write.
-        let passes_over = self.vote_shortage_reason(|node| !failed(node)).is_none();
+        // confirmed write. A copy that is not better still counts, even on such a node: the local
+        // copy has its writes.
+        let passes_over = self.vote_shortage_reason(|node| !is_passed_over(node)).is_none();
         let copies = candidacy.votes.iter().filter_map(|(node, copy)| Some((*node, (*copy)?)));
         let better = copies
-            .filter(|(_, copy)| ranking.compare(copy, own) == Ordering::Greater)
+            .filter(|(_, copy)| is_better(copy))
             .filter(|(node, _)| !(passes_over && failed(*node)));
         better.max_by(|(_, a), (_, b)| ranking.compare(a, b)).map(|(node, _)| node)
     }

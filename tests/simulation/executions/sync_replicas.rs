@@ -620,3 +620,26 @@ fn replicas_with_a_fault_are_detached_and_lose_no_write() {
         w.assert_converges_without_loss(20 * SEC);
     });
 }
+
+/// The first master still ranks last when the second one steps down. Its copy has to count, or the
+/// third node could not pass over the longer copy of the second.
+#[test]
+fn the_redis_ports_of_two_masters_in_a_row_are_blocked() {
+    run_scenario(3, one_sync_replica, |w| {
+        w.start_sync_hive();
+        let [first, one, two] = leader_first(w, [A, B, C]);
+        w.start_writer(first);
+        w.run_for(3 * SEC);
+        [one, two].into_iter().for_each(|host| w.partition(first, host, Ports::Redis));
+        w.expect(15 * SEC, "another node leads", |w| w.leads(one) || w.leads(two));
+        w.heal_network();
+        let (second, third) = if w.leads(one) { (one, two) } else { (two, one) };
+        w.start_writer(second);
+        w.expect_in_sync(first);
+        w.run_up_to(SEC);
+        [first, third].into_iter().for_each(|host| w.partition(second, host, Ports::Redis));
+        w.expect(15 * SEC, "the master moves again", |w| w.leads(first) || w.leads(third));
+        w.heal_network();
+        w.assert_converges_without_loss(10 * SEC);
+    });
+}
