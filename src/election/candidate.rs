@@ -749,8 +749,7 @@ impl Election {
         };
         let is_better = |copy: &DataCopy| ranking.compare(copy, own) == Ordering::Greater;
         let is_passed_over = |node: NodeId| {
-            failed(node)
-                && candidacy.votes.get(&node).is_some_and(|it| it.is_some_and(|it| is_better(&it)))
+            failed(node) && candidacy.vote_of(node).flatten().is_some_and(|copy| is_better(&copy))
         };
         // A node that cannot be promoted is passed over, unless it may be the only one with a
         // confirmed write. A copy that is not better still counts, even on such a node: the local
