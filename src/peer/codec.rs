@@ -14,10 +14,11 @@ use bincode::config::{BigEndian, Configuration, Fixint, Limit};
 use bincode::enc::write::Writer;
 use bincode::error::{DecodeError, EncodeError};
 use bytes::Bytes;
-use hive_election::frame::{Frame, Message, *};
-use hive_election::types::{Epoch, HexId, Incarnation, NodeId, RedisAddr, Term, WallTime, *};
-use hive_election::{
-    Member, Membership, NodeProblems, Place, Position, StoredRank, SyncState, VolumeState,
+use hive_election_api::frame::{Frame, Message, *};
+use hive_election_api::types::{Epoch, HexId, Incarnation, NodeId, RedisAddr, Term, WallTime, *};
+use hive_election_api::{
+    DataSetState, Member, Membership, NodeProblems, Place, Position, StoredRank, SyncState,
+    VolumeState, WriteLevel,
 };
 use serde::de::{self, DeserializeOwned, Deserializer, SeqAccess, Visitor};
 use serde::{Deserialize, Serialize, Serializer};
@@ -27,7 +28,7 @@ pub const MAGIC: u16 = 0x5248;
 /// The major version of the protocol. Nodes with different major versions do not communicate.
 pub const PROTOCOL_MAJOR: u8 = 1;
 /// The minor version of the protocol. A newer one may append fields and add kinds.
-pub const PROTOCOL_MINOR: u16 = 9;
+pub const PROTOCOL_MINOR: u16 = 10;
 pub const HEADER_LEN: usize = 8;
 /// Maximum length of the body of a frame, in bytes.
 pub const MAX_BODY: usize = 64 * 1024;
@@ -91,7 +92,7 @@ pub enum CodecError {
     /// An enum has a value that this version does not know.
     #[error("unknown {field} {tag}")]
     UnknownTag { field: &'static str, tag: u8 },
-    /// An epoch above [`hive_election::Epoch::MAX`].
+    /// An epoch above [`hive_election_api::Epoch::MAX`].
     #[error("epoch {0} is out of range")]
     EpochTooHigh(u64),
     /// The frame breaks another rule of the format.
@@ -230,13 +231,15 @@ pub fn decode_body(kind: u8, body: &[u8], minor: u16) -> Result<Option<Frame>, C
 /// | 1.7 | `place`, `pause_left_ms` |
 /// | 1.8 | `peer_timeout_ms`, `handed_over` |
 /// | 1.9 | `backup_offer`, the rankings (also in vote requests), `summary_replid2s`, `last_write`, `handover`, `volume` |
+/// | 1.10 | `data_set` |
 fn missing_fields_padding(kind: u8, minor: u16) -> &'static [u8] {
     const TERMS: usize = 1 + 1 + 1 + 1 + 8;
     const MEMBERS: usize = 8 + 4 + 8 + 1;
     const SYNC: usize = 4 + 4 + 4 + 1 + 8;
     const PLACE: usize = 8 + 8 + 1 + SINCE_MINOR_8;
     const SINCE_MINOR_8: usize = 4 + 1 + SINCE_MINOR_9;
-    const SINCE_MINOR_9: usize = 1 + 1 + 1 + 8 + 8 + 1 + 1;
+    const SINCE_MINOR_9: usize = 1 + 1 + 1 + 8 + 8 + 1 + 1 + SINCE_MINOR_10;
+    const SINCE_MINOR_10: usize = 1;
     match (kind, minor) {
         (kind::HEARTBEAT, 0) => &[0; 2 + 8 + 6 + 4 + TERMS + MEMBERS + SYNC + PLACE],
         (kind::HEARTBEAT, 1) => &[0; 8 + 6 + 4 + TERMS + MEMBERS + SYNC + PLACE],
@@ -247,6 +250,7 @@ fn missing_fields_padding(kind: u8, minor: u16) -> &'static [u8] {
         (kind::HEARTBEAT, 6) => &[0; PLACE],
         (kind::HEARTBEAT, 7) => &[0; SINCE_MINOR_8],
         (kind::HEARTBEAT, 8) => &[0; SINCE_MINOR_9],
+        (kind::HEARTBEAT, 9) => &[0; SINCE_MINOR_10],
         (kind::VOTE_REQUEST, ..=3) => &[0; 1 + 1 + 1],
         (kind::VOTE_REQUEST, ..=8) => &[0; 1],
         (kind::VOTE, ..=3) => &[0; 1],
@@ -501,10 +505,15 @@ wire!(
         peers_ranking: u8,
         summary_replid2s: BoundedList<Option<WireHexId>, MAX_LEADER_ENTRIES>,
         last_write: u64,
-        handover: Option<WireHandover>,
+        handover: Option<WireSiteTakeover>,
         volume: Option<WireVolumeState>,
+        data_set: Option<WireDataSetState>,
     }
 );
+
+wire!(WireDataSetState is DataSetState { writes: u8, held_back: Option<WireHexId> });
+
+tags!(WriteLevel as "write level" { Unwritten = 1, Written = 2, Confirmed = 3 });
 
 wire!(WireVolumeState is VolumeState {
     stored: Option<WireStoredRank>,
@@ -699,7 +708,7 @@ wire!(WirePlace is Place { pod: String, machine: String });
 
 wire!(WireMember is Member { name: String, witness: bool });
 
-wire!(WireHandover is Handover { lineage: WireHexId, counter: u64 });
+wire!(WireSiteTakeover is SiteTakeover { lineage: WireHexId, counter: u64 });
 
 wire!(WirePause is Pause { counter: u64, node: WireAddr, paused: bool });
 

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use hive_election::NodeId;
+use hive_election_api::NodeId;
 use hive_net::{LogLimiter, lock};
 use tokio::time::Instant;
 

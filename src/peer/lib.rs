@@ -20,7 +20,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use hive_election::{Frame, Incarnation, Input, Message, NodeId};
+use hive_election_api::{Frame, Incarnation, Input, Message, NodeId};
 use hive_net::Listener;
 use tokio::sync::mpsc;
 use tokio::time::timeout;

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
-use hive_election::{DialResult, Frame, Incarnation, Input, NodeId};
+use hive_election_api::{DialResult, Frame, Incarnation, Input, NodeId};
 use hive_net::lock;
 use hive_secrets::Secret;
 use snow::TransportState;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use hive_election::NodeId;
+use hive_election_api::NodeId;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 

@@ -4,7 +4,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use hive_election::{Incarnation, NodeId};
+use hive_election_api::{Incarnation, NodeId};
 use hive_secrets::Keyring;
 
 /// How long the other side may take to complete a handshake.

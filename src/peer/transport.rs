@@ -10,7 +10,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use hive_election::{DialResult, Input, NodeId};
+use hive_election_api::{DialResult, Input, NodeId};
 use hive_net::{Listener, lock};
 use hive_secrets::Secrets;
 use socket2::SockRef;

@@ -1,0 +1,154 @@
+//! The role of this node as the rules see it. `roles/role.rs` decides when it changes.
+
+use crate::facts::Facts;
+use crate::{Epoch, Leadership, Master, NodeRole, RunId, Term, Time, WallTime};
+
+/// The current role, and what outlives a change of the role.
+#[derive(Debug)]
+pub(crate) struct OwnRole {
+    kind: NodeRole,
+    since: Time,
+    last_leadership: Option<Leadership>,
+    leader_lost_at: Time,
+    leaderless_since: WallTime,
+    /// The epoch of the newest leadership, and since when this node has known it.
+    epoch: (Epoch, Time),
+    /// The term of the master's copy, which an acting leader tracks in place of the master's own
+    /// node (rule 2.6).
+    master_term: Option<Term>,
+    stopping: bool,
+}
+
+impl Facts {
+    /// Notes the new role of this node.
+    pub(crate) fn record_role(&mut self, kind: NodeRole, leadership: Option<Leadership>) {
+        let own = leadership.filter(|_| kind == NodeRole::Leader);
+        let master_term = own.and_then(|own| self.term_of(own.master.run_id));
+        let (now, role) = (self.clock.awake(), &mut self.role);
+        (role.kind, role.since, role.master_term) = (kind, now, master_term);
+        if kind == NodeRole::Candidate {
+            role.leaderless_since = self.clock.wall();
+        }
+        match leadership {
+            Some(_) => role.last_leadership = leadership,
+            None => role.leader_lost_at = now,
+        }
+    }
+
+    /// The leadership that this node follows or leads.
+    pub(crate) fn leadership(&self) -> Option<Leadership> {
+        self.role.last_leadership().filter(|_| self.role.is_leader() || self.role.is_follower())
+    }
+
+    /// The master of that leadership.
+    pub(crate) fn master(&self) -> Option<Master> {
+        self.leadership().map(|leadership| leadership.master)
+    }
+
+    pub(crate) fn has_local_master(&self) -> bool {
+        self.master().is_some_and(|master| master.addr == self.settings.redis)
+    }
+
+    pub(crate) fn is_acting_leader(&self) -> bool {
+        self.role.is_leader() && !self.has_local_master()
+    }
+}
+
+impl OwnRole {
+    pub(crate) fn new(now: Time, wall: WallTime) -> OwnRole {
+        OwnRole {
+            kind: NodeRole::Starting,
+            since: now,
+            last_leadership: None,
+            leader_lost_at: now,
+            leaderless_since: wall,
+            epoch: (Epoch(0), now),
+            master_term: None,
+            stopping: false,
+        }
+    }
+
+    pub(crate) fn kind(&self) -> NodeRole {
+        self.kind
+    }
+
+    pub(crate) fn is_leader(&self) -> bool {
+        self.kind == NodeRole::Leader
+    }
+
+    pub(crate) fn is_follower(&self) -> bool {
+        self.kind == NodeRole::Follower
+    }
+
+    /// When this node became a candidate, if it is one.
+    pub(crate) fn candidate_since(&self) -> Option<Time> {
+        (self.kind == NodeRole::Candidate).then_some(self.since)
+    }
+
+    /// When this node became the leader, if it is.
+    pub(crate) fn leader_since(&self) -> Option<Time> {
+        self.is_leader().then_some(self.since)
+    }
+
+    /// The leadership that this node leads.
+    pub(crate) fn own_leadership(&self) -> Option<Leadership> {
+        self.last_leadership.filter(|_| self.is_leader())
+    }
+
+    /// The current leadership, or the last one that this node followed or led.
+    pub(crate) fn last_leadership(&self) -> Option<Leadership> {
+        self.last_leadership
+    }
+
+    pub(crate) fn last_master(&self) -> Option<Master> {
+        self.last_leadership.map(|last| last.master)
+    }
+
+    /// When this node last lost its leader, started or woke.
+    pub(crate) fn leader_lost_at(&self) -> Time {
+        self.leader_lost_at
+    }
+
+    /// When this node last became a candidate. The earlier time wins between equal candidates.
+    pub(crate) fn leaderless_since(&self) -> WallTime {
+        self.leaderless_since
+    }
+
+    /// Notes that this leader has a new epoch, or its master a new replication id.
+    pub(crate) fn update_leadership(&mut self, leadership: Leadership) {
+        if self.is_leader() {
+            self.last_leadership = Some(leadership);
+        }
+    }
+
+    /// Notes when this epoch began for this node.
+    pub(crate) fn record_epoch(&mut self, epoch: Epoch, now: Time) {
+        if epoch != self.epoch.0 {
+            self.epoch = (epoch, now);
+        }
+    }
+
+    pub(crate) fn epoch_since(&self) -> Time {
+        self.epoch.1
+    }
+
+    /// The term that this node has tracked for this Redis process, if it leads with it.
+    pub(crate) fn tracked_term(&self, run_id: RunId) -> Option<Term> {
+        self.own_leadership().filter(|own| own.master.run_id == run_id).and(self.master_term)
+    }
+
+    /// Notes that a replica is in sync with this leader's master.
+    pub(crate) fn advance_master_term(&mut self) {
+        if let Some(own) = self.own_leadership() {
+            self.master_term = Some(self.master_term.unwrap_or_default().with_epoch(own.epoch));
+        }
+    }
+
+    pub(crate) fn record_stop_signal(&mut self) {
+        self.stopping = true;
+    }
+
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.stopping
+    }
+}

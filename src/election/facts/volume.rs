@@ -1,0 +1,203 @@
+//! `--persistence`: the record on this node's volume, and the order under way (ELECTION 9).
+//!
+//! A copy that Redis has only loaded from the volume is *stored*. It takes the position of its
+//! record, and is then a detached copy like any other.
+
+use crate::facts::Facts;
+use crate::timers::{RECORD_INTERVAL, RECORD_RETRY_DELAY, VOLUME_FAILURE_TIMEOUT};
+use crate::{
+    HexId, Record, RedisRole, ReplicationInfo, RunId, StoredCopy, StoredRank, Time, VolumeOrder,
+    VolumeResult,
+};
+
+/// What this node knows of its volume. All but `fsyncs_always` is reset when Redis restarts.
+#[derive(Debug, Default)]
+pub(crate) struct Volume {
+    /// The Redis process for which the record has been read.
+    run_id: Option<RunId>,
+    record: Option<Record>,
+    /// Redis holds nothing but what it has loaded from the volume, which may be nothing.
+    is_stored: bool,
+    recorded: bool,
+    fsyncs_always: bool,
+    pending: Option<(u64, VolumeOrder)>,
+    /// When the last order was sent.
+    ordered_at: Time,
+    /// Since when no order has succeeded, and whether the disk is at fault for the last one.
+    unsuccessful: Option<(Time, VolumeResult)>,
+    promotion: Option<StoredCopy>,
+}
+
+impl Facts {
+    /// Takes the record that was read for this Redis process. Returns `false` if it was known.
+    pub(crate) fn record_volume_read(&mut self, run_id: RunId, record: Option<Record>) -> bool {
+        if self.volume.run_id == Some(run_id) {
+            return false;
+        }
+        // This node may have led in that epoch, and a promoted copy needs a later one.
+        let epoch = record.as_ref().map(|it| it.position.epoch.max(it.last_write.epoch));
+        if let Some(epoch) = epoch.filter(|epoch| self.epochs.is_plausible(*epoch))
+            && !ablated!(self, volume_forgets_epoch)
+        {
+            self.epochs.join(epoch);
+        }
+        let (run_id, fsyncs_always) = (Some(run_id), self.volume.fsyncs_always);
+        self.volume =
+            Volume { run_id, record, is_stored: true, fsyncs_always, ..Volume::default() };
+        true
+    }
+
+    /// Records an `INFO` of the local Redis. While the copy is stored, the position of the record
+    /// replaces the one in `INFO`, which starts anew with every process (rule 9.3).
+    pub(crate) fn record_info_with_volume(&mut self, mut info: ReplicationInfo, now: Time) {
+        let loads_other_data =
+            info.is_loading_from_sidecar() || (info.loading && !info.is_detached());
+        self.volume.is_stored &=
+            info.role == RedisRole::Replica && !info.has_backlog && !loads_other_data;
+        self.volume.recorded &= !info.syncing && !info.loading;
+        self.volume.promotion.take_if(|_| info.is_attached());
+        let record = self.volume.stored_record();
+        let stored = record.map(|it| (it.position, it.was_master));
+        if let Some((position, _)) = stored {
+            (info.replid, info.offset, info.has_backlog) = (position.replid, position.offset, true);
+            (info.replid2, info.second_offset) = (HexId::NONE, 0);
+        } else {
+            self.local.end_stored_copy();
+        }
+        self.local.record_info(info, now);
+        if let Some((position, was_master)) = stored {
+            let rank = StoredRank { epoch: position.epoch, was_master };
+            let rank = if ablated!(self, volume_no_ties) { StoredRank::default() } else { rank };
+            self.local.record_stored_copy(position, rank);
+        } else if let Some(promotion) = self.volume.promotion
+            && info.role == RedisRole::Master
+        {
+            self.local.raise_term(Some(promotion.term));
+            promotion.lineage.into_iter().for_each(|lineage| self.local.set_lineage(lineage));
+        }
+    }
+
+    /// Whether the record has been read for this Redis process, or there is no volume.
+    pub(crate) fn has_read_volume(&self, run_id: RunId) -> bool {
+        !self.settings.persistence || self.volume.run_id == Some(run_id)
+    }
+
+    /// Whether this node confirms only what it has recorded (rule 9.8).
+    pub(crate) fn confirms_by_record(&self) -> bool {
+        self.settings.persistence
+            && self.volume.fsyncs_always
+            && !ablated!(self, volume_confirms_unrecorded)
+    }
+
+    /// Whether the disk itself has failed or stalled for a while.
+    pub(crate) fn is_volume_failing(&self) -> bool {
+        let failed = self.volume.unsuccessful.filter(|(_, it)| *it == VolumeResult::Failed);
+        let stalled = self.volume.pending.as_ref().map(|_| self.volume.ordered_at);
+        let since = failed.map(|(since, _)| since).or(stalled);
+        since.is_some_and(|since| self.elapsed(since) >= VOLUME_FAILURE_TIMEOUT)
+    }
+
+    /// The record of the stored copy, unless that copy must not rank.
+    pub(crate) fn ranking_record(&self) -> Option<&Record> {
+        self.volume.stored_record().filter(|_| self.local.admission().ranks())
+    }
+}
+
+impl Volume {
+    pub(crate) fn record(&self) -> Option<&Record> {
+        self.record.as_ref()
+    }
+
+    pub(crate) fn is_stored(&self) -> bool {
+        self.is_stored
+    }
+
+    /// The record, while it describes the copy in Redis.
+    pub(crate) fn stored_record(&self) -> Option<&Record> {
+        self.record.as_ref().filter(|_| self.is_stored)
+    }
+
+    /// Whether the last order has succeeded, and the current one is not overdue.
+    pub(crate) fn keeps_up(&self, now: Time) -> bool {
+        self.unsuccessful.is_none()
+            && (self.pending.is_none() || now.since(self.ordered_at) < RECORD_INTERVAL)
+    }
+
+    pub(crate) fn recorded_tolerated_losses(&self) -> u32 {
+        self.record.as_ref().map_or(0, |record| record.tolerated_losses)
+    }
+
+    /// Records the result of the order with this id, and returns that order.
+    pub(crate) fn complete(
+        &mut self,
+        id: u64,
+        result: VolumeResult,
+        now: Time,
+    ) -> Option<VolumeOrder> {
+        let (_, order) = self.pending.take_if(|(pending, _)| *pending == id)?;
+        if result != VolumeResult::Done {
+            self.unsuccessful = Some((self.unsuccessful.map_or(now, |(since, _)| since), result));
+            self.recorded = false;
+            return Some(order);
+        }
+        self.unsuccessful = None;
+        match &order {
+            VolumeOrder::Write(record) => {
+                (self.record, self.recorded) = (Some(record.clone()), true)
+            }
+            VolumeOrder::Void => (self.record, self.recorded) = (None, false),
+            VolumeOrder::Rescue { .. } => {}
+        }
+        Some(order)
+    }
+
+    /// Whether the files hold the running copy of Redis, and the last record has been written.
+    pub(crate) fn holds_running_copy(&self) -> bool {
+        self.recorded
+    }
+
+    pub(crate) fn pending_order(&self) -> Option<&VolumeOrder> {
+        self.pending.as_ref().map(|(_, order)| order)
+    }
+
+    pub(crate) fn ordered_at(&self) -> Time {
+        self.ordered_at
+    }
+
+    pub(crate) fn has_failed(&self) -> bool {
+        self.unsuccessful.is_some()
+    }
+
+    /// Since when orders have failed, or the current one has had no result.
+    pub(crate) fn unsuccessful_since(&self) -> Option<Time> {
+        let stalled = self.pending.as_ref().map(|_| self.ordered_at);
+        self.unsuccessful.map(|(since, _)| since).or(stalled)
+    }
+
+    /// The Redis process for the next order, unless one is under way or has just failed.
+    pub(crate) fn ready_for_order(&self, now: Time) -> Option<RunId> {
+        let backs_off = self.has_failed() && now.since(self.ordered_at) < RECORD_RETRY_DELAY;
+        self.run_id.filter(|_| self.pending.is_none() && !backs_off)
+    }
+
+    pub(crate) fn record_order(&mut self, id: u64, order: VolumeOrder, now: Time) {
+        (self.pending, self.ordered_at) = (Some((id, order)), now);
+    }
+
+    pub(crate) fn record_erased(&mut self) {
+        self.record = None;
+    }
+
+    pub(crate) fn record_fsync_policy(&mut self, always: bool) {
+        self.fsyncs_always = always;
+    }
+
+    pub(crate) fn plan_promotion(&mut self, promotion: Option<StoredCopy>) {
+        self.promotion = promotion;
+    }
+
+    /// The term and lineage that the local copy gets by the promotion that was ordered last.
+    pub(crate) fn promotion(&self) -> Option<StoredCopy> {
+        self.promotion
+    }
+}

@@ -1,0 +1,759 @@
+//! The planned change of the master, on the leader's side (ELECTION 6). It loses no write:
+//!
+//! 1. Check that the successor's copy is in sync.
+//! 2. Hold the clients on all nodes (`proxy_routes` has the followers' side).
+//! 3. Pause writes on the master, detach it, and wait until the successor has its last byte.
+//! 4. Transfer the leadership to the successor, which promotes its Redis.
+//!
+//! Steps 1 to 3 have deadlines and are rolled back on any failure. Step 4 is never rolled back,
+//! because the successor may already accept writes.
+
+use alloc::collections::BTreeSet;
+use alloc::format;
+use alloc::string::String;
+
+use crate::frame::Hold;
+use crate::journal_events::{EventKind, Phase};
+use crate::outputs::report::describe_version_risk;
+use crate::rules::{MoveReason, successor};
+use crate::timers::{
+    CATCH_UP_TIMEOUT, HOLD_ACK_TIMEOUT, ROLLBACK_RETRY_INTERVAL, ROLLBACK_TIMEOUT,
+    SUCCESSOR_PROBE_INTERVAL, SUCCESSOR_PROBE_TIMEOUT, SUCCESSOR_SYNC_TIMEOUT, SWITCHOVER_PAUSE_MS,
+    SWITCHOVER_TIMEOUT,
+};
+use crate::{
+    AdminResult, Cause, Election, Epoch, Master, Message, NodeId, OrderError, RedisAddr,
+    RedisOrder, RedisRole, RedisState, ReplicationInfo, RunId, Time,
+};
+
+/// How many bytes the successor may be behind when the other nodes are asked to hold their clients.
+const MAX_SUCCESSOR_LAG: u64 = 1 << 20;
+
+/// A running switchover.
+#[derive(Debug)]
+pub(crate) struct Switchover {
+    successor: NodeId,
+    redis: RedisAddr,
+    run_id: RunId,
+    initiator: SwitchoverInitiator,
+    /// When the switchover began. It is set again when the clients are held, and the later
+    /// deadlines count from then.
+    started_at: Time,
+    step: SwitchoverStep,
+    /// The nodes that were asked to hold their clients.
+    held_peers: BTreeSet<NodeId>,
+    /// The successor's Redis has reported its offset.
+    successor_probed: bool,
+    /// The id of the unanswered order to the master.
+    pending_order: Option<u64>,
+    /// When the last order to the master was sent.
+    order_sent_at: Time,
+    order_result: Option<Result<ReplicationInfo, OrderError>>,
+}
+
+/// Who started a switchover, and so has to be told if it fails.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum SwitchoverInitiator {
+    /// The leader itself. The switchover continues even if this reason ends meanwhile.
+    Leader(MoveReason),
+    /// An operator, through this node.
+    Admin,
+    /// An operator, through another node. The fields are the follower that forwarded the request,
+    /// and the epoch in that request.
+    Peer(NodeId, Epoch),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum SwitchoverStep {
+    /// Checking how far the successor's Redis is behind. No clients are held yet.
+    CheckingSuccessor,
+    /// Waiting for these peers and for the local proxies to hold their clients.
+    HoldingClients(BTreeSet<NodeId>),
+    /// The master's writes are being paused.
+    PausingWrites,
+    /// Waiting for the successor to reach the paused master's offset. The fields are that offset
+    /// and the start of the wait.
+    CatchingUp(u64, Time),
+    /// Detaching the master. It does not follow the successor yet: if the successor failed with a
+    /// byte missing, the master would receive a full copy that is older than its own.
+    Demoting,
+    /// Waiting for the successor to reach the detached master's final offset. The fields are that
+    /// offset and the start of the wait.
+    AwaitingFinalOffset(u64, Time),
+    /// Undoing the demotion of the master. The `Time` is when the rollback began.
+    RollingBack(Rollback, Time),
+}
+
+/// The orders that a rollback still has to send to the master.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Rollback {
+    /// The master still needs `REPLICAOF NO ONE`.
+    needs_promote: bool,
+    /// The master still needs `CLIENT UNPAUSE`.
+    needs_resume: bool,
+    /// When the last attempt was sent.
+    tried_at: Option<Time>,
+}
+
+impl Election {
+    // --- Starting a switchover ---
+
+    /// Starts a switchover to `to`, or to the best successor.
+    ///
+    /// # Errors
+    ///
+    /// The result and a sentence for the operator, if it cannot start.
+    pub(crate) fn start_switchover(
+        &mut self,
+        to: Option<NodeId>,
+        initiator: SwitchoverInitiator,
+    ) -> Result<(), (AdminResult, String)> {
+        let conflict = |text: String| Err((AdminResult::Conflict, text));
+        if self.pause.is_on() {
+            return conflict(String::from("failovers are paused: run `redis-hive resume` first"));
+        }
+        let Some(leader) = self.role.leader() else {
+            return conflict(format!("{} is not the leader", self.facts.settings.me));
+        };
+        if leader.switchover.is_some() {
+            return conflict(String::from("another switchover is in progress"));
+        }
+        if leader.rivals.any() {
+            return conflict(String::from(
+                "there is another leader: one of the two steps down first",
+            ));
+        }
+        let master_role = self.facts.master_copy().map(|copy| copy.info.role);
+        if master_role != Some(RedisRole::Master) || !self.facts.is_master_responsive() {
+            return conflict(String::from("the master does not answer, or is busy with a script"));
+        }
+        let by_operator = !matches!(initiator, SwitchoverInitiator::Leader(_));
+        let to = successor::choose(&self.facts, &self.sync, &self.pause, to, by_operator)
+            .map_err(|reason| (AdminResult::Ineligible, reason))?;
+        let Some((redis, run_id)) = self.facts.redis_run_of(to) else {
+            return Err((AdminResult::Ineligible, format!("the Redis of {to} does not answer")));
+        };
+        let switchover = Switchover::new(to, redis, run_id, initiator, self.facts.now());
+        if let Some(leader) = self.role.leader_mut() {
+            leader.switchover = Some(switchover);
+        }
+        // The next tick takes the first step. Without this request it might not come before the
+        // next heartbeat.
+        self.facts.clock.request_tick();
+        let description =
+            format!("the master moves to {to}{}", describe_version_risk(&self.facts, to));
+        self.report_phase(Phase::Prepare);
+        self.report(EventKind::SwitchoverStep, self.facts.epochs.joined(), description);
+        Ok(())
+    }
+
+    /// Starts a switchover to the best successor for a reason of this leader. After a refusal, the
+    /// next attempt has to wait.
+    pub(crate) fn switch_over(&mut self, reason: MoveReason) -> Result<(), String> {
+        self.start_switchover(None, SwitchoverInitiator::Leader(reason)).map_err(|(_, refusal)| {
+            self.hold.record_failure(self.facts.now());
+            refusal
+        })
+    }
+
+    /// Makes a leader that has `--priority 0`, cannot confirm writes, or cannot record, hand
+    /// over as soon as another eligible node is in sync (rules 2.6, 8.3, 9.7).
+    pub(crate) fn switch_over_if_unfit(&mut self) {
+        let reasons = self.move_reasons();
+        if reasons.iter().any(|it| it.cause() == Cause::Unfit)
+            && !self.is_auto_switchover_blocked()
+            && successor::choose(&self.facts, &self.sync, &self.pause, None, false).is_ok()
+            && self.switch_over(reasons[0].clone()).is_ok()
+            && reasons.contains(&MoveReason::CannotRecord)
+        {
+            self.recorder.record_switchover(&self.facts);
+        }
+    }
+
+    /// Starts a switchover to a follower with restored data, which ranks above all other data and
+    /// so needs no election (rule 2.11). Returns whether it has started. If this is not possible,
+    /// the leader steps down for that copy (rule 4.8).
+    pub(crate) fn switch_over_to_restored(&mut self) -> bool {
+        if self.facts.is_acting_leader()
+            || !self.facts.is_master_responsive()
+            || self.is_auto_switchover_blocked()
+        {
+            return false;
+        }
+        let Some(successor) = successor::find_restored_peer(&self.facts, &self.sync) else {
+            return false;
+        };
+        let Some((redis, run_id)) = self.facts.redis_run_of(successor) else { return false };
+        let (initiator, now) = (SwitchoverInitiator::Leader(MoveReason::Restore), self.facts.now());
+        if let Some(leader) = self.role.leader_mut() {
+            leader.switchover = Some(Switchover::new(successor, redis, run_id, initiator, now));
+        }
+        let description = format!("the master moves to {successor}, which has restored data");
+        self.report(EventKind::SwitchoverStep, self.facts.epochs.joined(), description);
+        self.broadcast_hold(self.facts.now());
+        true
+    }
+
+    /// Whether no automatic switchover may start now: failovers are paused, one is running, or one
+    /// has just failed.
+    pub(crate) fn is_auto_switchover_blocked(&self) -> bool {
+        self.pause.is_on()
+            || self.switchover().is_some()
+            || self.hold.is_backing_off(self.facts.now())
+    }
+
+    // --- The steps ---
+
+    /// Continues the current switchover as far as possible. Returns `true` if this node is no
+    /// longer the leader.
+    pub(crate) fn advance_switchover(&mut self) -> bool {
+        loop {
+            let now = self.facts.now();
+            let Some(switchover) = self.switchover() else {
+                return !self.facts.role.is_leader();
+            };
+            let before = switchover.step.clone();
+            let rollback = matches!(before, SwitchoverStep::RollingBack(..));
+            if !rollback && let Some(reason) = self.switchover_failure_reason(now) {
+                self.roll_back_switchover(reason, false);
+                continue;
+            }
+            match before.clone() {
+                SwitchoverStep::CheckingSuccessor => self.check_successor_lag(now),
+                SwitchoverStep::HoldingClients(missing) => {
+                    self.pause_writes_when_held(&missing, now)
+                }
+                SwitchoverStep::PausingWrites => {
+                    if self.advance_after_pause(now) {
+                        return true;
+                    }
+                }
+                SwitchoverStep::CatchingUp(offset, _)
+                    if self.poll_successor_offset(offset, now) =>
+                {
+                    self.send_master_order(RedisOrder::Detach);
+                    self.set_switchover_step(SwitchoverStep::Demoting);
+                }
+                SwitchoverStep::Demoting => {
+                    if let Some(Ok(info)) =
+                        self.switchover_mut().and_then(|it| it.order_result.take())
+                    {
+                        self.set_switchover_step(SwitchoverStep::AwaitingFinalOffset(
+                            info.offset,
+                            now,
+                        ));
+                    }
+                }
+                SwitchoverStep::AwaitingFinalOffset(offset, _)
+                    if self.poll_ready_to_transfer(offset, now) =>
+                {
+                    self.transfer_leadership();
+                    return true;
+                }
+                SwitchoverStep::RollingBack(rollback, since) => {
+                    if self.advance_rollback(rollback, since, now) {
+                        return true;
+                    }
+                }
+                SwitchoverStep::CatchingUp(..) | SwitchoverStep::AwaitingFinalOffset(..) => {}
+            }
+            if self.switchover().is_some_and(|switchover| switchover.step == before) {
+                return false;
+            }
+        }
+    }
+
+    /// Why the switchover must be rolled back; `None` if it can continue.
+    fn switchover_failure_reason(&self, now: Time) -> Option<String> {
+        let switchover = self.switchover()?;
+        if self.pause.is_on() {
+            return Some(String::from("failovers were paused meanwhile"));
+        }
+        let elapsed = now.since(switchover.started_at);
+        if switchover.step != SwitchoverStep::CheckingSuccessor && elapsed >= SWITCHOVER_TIMEOUT {
+            return Some(String::from("it took too long"));
+        }
+        let to = switchover.successor;
+        if to != self.facts.settings.me {
+            let same_run =
+                self.facts.peer_copy(to).is_some_and(|it| it.info.run_id == switchover.run_id);
+            if !same_run || !self.facts.is_reachable(to) {
+                return Some(format!("{to} is no longer reachable, or its Redis has restarted"));
+            }
+        }
+        if let Some(Err(error)) = &switchover.order_result {
+            return Some(format!("the master does not accept commands: {error:?}"));
+        }
+        let late = |since: Time| now.since(since) >= CATCH_UP_TIMEOUT;
+        let checking_for =
+            |limit| switchover.step == SwitchoverStep::CheckingSuccessor && elapsed >= limit;
+        Some(match switchover.step {
+            _ if checking_for(SUCCESSOR_SYNC_TIMEOUT) => format!("the copy of {to} is not in sync"),
+            _ if checking_for(SUCCESSOR_PROBE_TIMEOUT) && !switchover.successor_probed => {
+                format!("the Redis of {to} does not answer")
+            }
+            SwitchoverStep::CatchingUp(_, since) if late(since) => {
+                format!("{to} did not catch up in time")
+            }
+            SwitchoverStep::AwaitingFinalOffset(_, since) if late(since) => {
+                format!("{to} did not receive the last bytes in time")
+            }
+            _ => return None,
+        })
+    }
+
+    /// Step 1: probes how far the successor is behind. Its heartbeat is not used, because that
+    /// offset may be half a second old.
+    fn check_successor_lag(&mut self, now: Time) {
+        let Some(switchover) = self.switchover() else { return };
+        let Switchover { redis, run_id, started_at, successor, .. } = *switchover;
+        let Some(master_offset) = self.facts.master_copy().map(|copy| copy.info.offset) else {
+            return;
+        };
+        let own = self.facts.local.info().filter(|_| redis == self.facts.settings.redis);
+        let offset = match (own, self.facts.probed_since(redis, started_at)) {
+            (Some(info), _) => info.offset,
+            (None, Some(RedisState::Up(info))) if info.run_id == run_id => info.offset,
+            // The probe timed out. Another one may still be answered in time.
+            (None, Some(RedisState::Silent)) => {
+                return self.probe(redis, now - SUCCESSOR_PROBE_INTERVAL);
+            }
+            _ => return self.probe(redis, started_at),
+        };
+        let lag = master_offset.saturating_sub(offset);
+        if lag > MAX_SUCCESSOR_LAG {
+            return self.roll_back_switchover(format!("its Redis is {lag} bytes behind"), true);
+        }
+        if let Some(switchover) = self.switchover_mut() {
+            switchover.successor_probed = true;
+        }
+        // A new replica is attached up to a second before the master sends it data.
+        if self.facts.copies_by_node().any(|(node, copy)| node == successor && copy.in_sync) {
+            return self.broadcast_hold(now);
+        }
+        // Keep probing, so that the offset is recent when the successor is in sync.
+        self.probe(redis, now - SUCCESSOR_PROBE_INTERVAL * 5);
+    }
+
+    /// Step 2: asks all reachable nodes to hold their clients, and holds the local ones.
+    fn broadcast_hold(&mut self, now: Time) {
+        let epoch = self.facts.epochs.joined();
+        let others: BTreeSet<NodeId> = self.facts.reachable().map(|(node, _, _)| node).collect();
+        let hold = Hold { epoch, hold: true };
+        others.iter().for_each(|node| self.send(*node, Message::Hold(hold)));
+        if let Some(switchover) = self.switchover_mut() {
+            switchover.started_at = now;
+            switchover.step = SwitchoverStep::HoldingClients(others.clone());
+            switchover.held_peers = others;
+        }
+        self.report_phase(Phase::Hold);
+        if let Some(leadership) = self.facts.leadership() {
+            self.open_route(leadership);
+        }
+    }
+
+    /// Records that a peer holds its clients.
+    pub(crate) fn record_held(&mut self, from: NodeId, epoch: Epoch) {
+        let joined = self.facts.epochs.joined();
+        if let Some(Switchover { step: SwitchoverStep::HoldingClients(missing), .. }) =
+            self.switchover_mut()
+            && epoch == joined
+        {
+            missing.remove(&from);
+        }
+    }
+
+    /// Step 3: pauses writes on the master, once all nodes hold their clients or the wait for them
+    /// has timed out. Restored data takes over before the old master is detached, so then no node may
+    /// be left with a lease for that master.
+    fn pause_writes_when_held(&mut self, missing: &BTreeSet<NodeId>, now: Time) {
+        let late = self.switchover().is_some_and(|switchover| {
+            let needs_all = switchover.is_for(MoveReason::Restore) && self.facts.needs_quorum();
+            !needs_all && now.since(switchover.started_at) >= HOLD_ACK_TIMEOUT
+        });
+        if !self.routing.is_applied() {
+            return;
+        }
+        self.mark_sessions_held();
+        if missing.is_empty() || late {
+            self.send_master_order(RedisOrder::PauseWrites { ms: SWITCHOVER_PAUSE_MS });
+            self.set_switchover_step(SwitchoverStep::PausingWrites);
+        }
+    }
+
+    /// Once writes are paused, starts to wait for the successor to reach the master's offset.
+    /// Returns `true` if this node is no longer the leader, because a successor with restored data
+    /// takes over at once.
+    fn advance_after_pause(&mut self, now: Time) -> bool {
+        let result = self.switchover_mut().and_then(|switchover| switchover.order_result.take());
+        if let Some(Ok(info)) = result {
+            if self.switchover().is_some_and(|switchover| switchover.is_for(MoveReason::Restore)) {
+                self.transfer_to_restored();
+                if let Some(switchover) = self.switchover_mut() {
+                    // With `--sync-replicas` the transfer waits until the members have stored the
+                    // epoch. Keep the result, so that the next tick tries again.
+                    switchover.order_result = Some(Ok(info));
+                }
+                return !self.facts.role.is_leader();
+            }
+            self.set_switchover_step(SwitchoverStep::CatchingUp(info.offset, now));
+            // With `--sync-replicas` the members must store the next epoch first. Announce it now,
+            // while the successor catches up.
+            if let Some(successor) = self.switchover().map(|switchover| switchover.successor) {
+                self.try_begin_epoch(successor);
+            }
+            self.probe_successor(now);
+        }
+        false
+    }
+
+    /// Whether the successor's Redis has reached this offset. If not, probes it again.
+    fn poll_successor_offset(&mut self, offset: u64, now: Time) -> bool {
+        let Some(switchover) = self.switchover() else { return false };
+        let (redis, run_id) = (switchover.redis, switchover.run_id);
+        let replid = self.facts.master().map(|master| master.replid);
+        // Offsets of another stream are not comparable: a Redis that followed another master a
+        // moment ago may have a higher offset in that stream.
+        let reached = |info: &ReplicationInfo| {
+            info.run_id == run_id && Some(info.replid) == replid && info.offset >= offset
+        };
+        let probed =
+            matches!(self.facts.probed_state(redis), Some(RedisState::Up(info)) if reached(&info));
+        let own = redis == self.facts.settings.redis
+            && self.facts.local.info().is_some_and(|info| reached(&info));
+        if probed || own {
+            return true;
+        }
+        self.probe_successor(now);
+        false
+    }
+
+    /// Whether the successor has every byte, and its epoch may begin.
+    fn poll_ready_to_transfer(&mut self, offset: u64, now: Time) -> bool {
+        let successor = self.switchover().map(|switchover| switchover.successor);
+        let epoch_ready =
+            successor.is_some_and(|successor| self.try_begin_epoch(successor).is_some());
+        self.poll_successor_offset(offset, now) && epoch_ready
+    }
+
+    fn probe_successor(&mut self, now: Time) {
+        if let Some(redis) = self.switchover().map(|switchover| switchover.redis)
+            && redis != self.facts.settings.redis
+        {
+            self.probe(redis, now);
+        }
+    }
+
+    /// Step 4: transfers the leadership and steps down. No timeout undoes this, because the
+    /// successor may already accept writes.
+    fn transfer_leadership(&mut self) {
+        let Some(leadership) = self.facts.leadership() else { return };
+        let Some(switchover) = self.switchover() else { return };
+        let Switchover { successor, redis, run_id, .. } = *switchover;
+        let (cause, motive) = match &switchover.initiator {
+            SwitchoverInitiator::Leader(it) => (it.cause(), format!("{}, and ", it.describe())),
+            _ => (Cause::Planned, String::new()),
+        };
+        let Some(epoch) = self.try_begin_epoch(successor) else { return };
+        if epoch >= Epoch::MAX {
+            return self.roll_back_switchover(String::from("no epoch is left"), false);
+        }
+        let master = Master { addr: redis, run_id, ..leadership.master };
+        let transfer = self.send_transfer(successor, epoch, master);
+        if self.facts.is_acting_leader() {
+            // The old master may have no sidecar that could attach it to the successor, so this
+            // acting leader does it. That is safe now, because both servers have the same data.
+            self.send_master_order(RedisOrder::Follow(redis));
+        }
+        let reason = format!("{motive}hands the leadership to {successor}, which has every byte");
+        self.step_down(cause, reason, Some(successor), false);
+        self.facts.epochs.join(epoch);
+        if let Some(transfer) = transfer.filter(|_| successor == self.facts.settings.me) {
+            self.promote_for_transfer(transfer);
+        }
+    }
+
+    /// Transfers the leadership to the node with restored data, and detaches the old master.
+    fn transfer_to_restored(&mut self) {
+        let Some((leadership, switchover)) = self.facts.leadership().zip(self.switchover()) else {
+            return;
+        };
+        let Switchover { successor, redis, run_id, .. } = *switchover;
+        let Some(epoch) = self.try_begin_epoch(successor).filter(|epoch| *epoch < Epoch::MAX)
+        else {
+            return;
+        };
+        let master = Master { addr: redis, run_id, ..leadership.master };
+        self.send_transfer(successor, epoch, master);
+        let reason = format!("{successor} has restored data");
+        self.step_down_and_depose(MoveReason::Restore.cause(), reason, successor);
+        self.facts.epochs.join(epoch);
+    }
+
+    /// Sends the master an order whose result the switchover waits for.
+    fn send_master_order(&mut self, order: RedisOrder) {
+        let (id, now) = (self.order_master(order), self.facts.now());
+        if let Some(it) = self.switchover_mut() {
+            (it.pending_order, it.order_result, it.order_sent_at) = (id, None, now);
+        }
+        if self.facts.has_local_master() {
+            self.facts.orders.record_switchover_order(order);
+        }
+    }
+
+    /// Records the result of an order if the switchover was waiting for it. Returns whether it was.
+    pub(crate) fn record_switchover_order_done(
+        &mut self,
+        id: u64,
+        result: &Result<ReplicationInfo, OrderError>,
+    ) -> bool {
+        let now = self.facts.now();
+        let awaiting = self.switchover_mut().filter(|it| it.pending_order == Some(id));
+        let Some(switchover) = awaiting else { return false };
+        (switchover.pending_order, switchover.order_result) = (None, Some(result.clone()));
+        let (sent_at, Ok(info)) = (switchover.order_sent_at, result) else { return true };
+        self.sessions.record_reading(info, sent_at);
+        if self.facts.local.run_id() == Some(info.run_id) {
+            self.record_local_info(*info, now);
+        } else {
+            self.facts.watch.record_info(*info, now);
+        }
+        true
+    }
+
+    // --- Rolling back ---
+
+    /// Aborts the switchover before the transfer. If the master may have been demoted,
+    /// [`Election::advance_rollback`] promotes it again. `is_lagging` says that the successor is too
+    /// far behind.
+    fn roll_back_switchover(&mut self, reason: String, is_lagging: bool) {
+        let demoted = self.switchover_may_have_demoted();
+        let now = self.facts.now();
+        let epoch = self.facts.epochs.joined();
+        let Some(switchover) = self.switchover_mut() else { return };
+        let (needs_resume, result) = match switchover.step {
+            SwitchoverStep::CheckingSuccessor => (false, AdminResult::Ineligible),
+            SwitchoverStep::HoldingClients(_) => (false, AdminResult::Failed),
+            _ => (true, AdminResult::Failed),
+        };
+        let Switchover { successor, run_id, .. } = *switchover;
+        let initiator = switchover.initiator.clone();
+        let is_for_reach = switchover.is_for(MoveReason::BetterReach);
+        let rollback = Rollback { needs_promote: demoted, needs_resume, tried_at: None };
+        switchover.step = SwitchoverStep::RollingBack(rollback, now);
+        (switchover.pending_order, switchover.order_result) = (None, None);
+        if !demoted {
+            // The result is not waited for. If the order is lost, the pause of writes ends by
+            // itself.
+            if needs_resume {
+                self.send_master_order(RedisOrder::ResumeWrites);
+            }
+            self.end_switchover();
+        }
+        let text = format!("the switchover to {successor} was undone: {reason}");
+        self.report(EventKind::SwitchoverRolledBack, epoch, text.clone());
+        self.notify_initiator(initiator, result, text);
+        self.hold.record_failure(now);
+        // If the switchover to a better connected node fails, the leader may step down instead.
+        // That discards the writes that the successor lacks, which is not justified if the
+        // successor has died or is merely slow.
+        let successor_present = self.facts.is_reachable(successor)
+            && self.facts.redis_run_of(successor).is_some_and(|(_, run)| run == run_id);
+        let slow = is_lagging && self.reach.is_receiving_data(&self.facts, successor);
+        if is_for_reach && !self.pause.is_on() && !demoted && successor_present && !slow {
+            self.step_down_for_reach(successor, "it could not be handed the leadership");
+        }
+    }
+
+    /// Promotes the master again and resumes its writes, with retries. Returns `true` if that has
+    /// failed and this node has stepped down.
+    fn advance_rollback(&mut self, rollback: Rollback, since: Time, now: Time) -> bool {
+        let Some(switchover) = self.switchover_mut() else { return false };
+        let outcome = switchover.order_result.take();
+        let (order_pending, duration) =
+            (switchover.pending_order.is_some(), now.since(switchover.order_sent_at));
+        let mut remaining = rollback;
+        match outcome {
+            Some(Ok(_)) if remaining.needs_promote => {
+                (remaining.needs_promote, remaining.tried_at) = (false, None)
+            }
+            // A failed `CLIENT UNPAUSE` is not repeated, because the pause ends by itself.
+            Some(_) if !remaining.needs_promote => remaining.needs_resume = false,
+            _ => {}
+        }
+        if rollback.needs_promote && !remaining.needs_promote {
+            self.report(EventKind::Promoted { duration }, self.facts.epochs.joined(), "");
+        }
+        let is_late = now.since(since) >= ROLLBACK_TIMEOUT;
+        if !remaining.needs_promote && (!remaining.needs_resume || is_late) {
+            self.end_switchover();
+            return false;
+        }
+        if is_late {
+            let reason = String::from("the master cannot be promoted again");
+            self.step_down(Cause::RedisLost, reason, None, true);
+            return true;
+        }
+        let is_due = remaining.tried_at.is_none_or(|at| now.since(at) >= ROLLBACK_RETRY_INTERVAL);
+        if is_due && !order_pending {
+            remaining.tried_at = Some(now);
+            let order = match remaining.needs_promote {
+                true => RedisOrder::Promote { was_empty: false },
+                false => RedisOrder::ResumeWrites,
+            };
+            self.send_master_order(order);
+        }
+        self.set_switchover_step(SwitchoverStep::RollingBack(remaining, since));
+        false
+    }
+
+    /// Ends the switchover without a new master, and releases the clients on all nodes.
+    fn end_switchover(&mut self) {
+        let epoch = self.facts.epochs.joined();
+        let Some((leader, leadership)) = self.role.leader_mut().zip(self.facts.leadership()) else {
+            return;
+        };
+        if let Some(switchover) = leader.switchover.take() {
+            let hold = Hold { epoch, hold: false };
+            switchover.held_peers.iter().for_each(|node| self.send(*node, Message::Hold(hold)));
+        }
+        self.open_route(leadership);
+    }
+
+    // --- The running switchover ---
+
+    pub(crate) fn switchover(&self) -> Option<&Switchover> {
+        self.role.leader()?.switchover.as_ref()
+    }
+
+    fn switchover_mut(&mut self) -> Option<&mut Switchover> {
+        self.role.leader_mut()?.switchover.as_mut()
+    }
+
+    fn set_switchover_step(&mut self, step: SwitchoverStep) {
+        if let Some(switchover) = self.switchover_mut() {
+            switchover.step = step;
+        }
+    }
+
+    /// When the running switchover began to hold clients; `None` before that step.
+    pub(crate) fn switchover_hold_started_at(&self) -> Option<Time> {
+        self.switchover()
+            .filter(|switchover| switchover.step != SwitchoverStep::CheckingSuccessor)
+            .map(|switchover| switchover.started_at)
+    }
+
+    /// Whether the running switchover has ordered the master to detach, and has not undone that.
+    pub(crate) fn switchover_may_have_demoted(&self) -> bool {
+        self.switchover().is_some_and(|switchover| match &switchover.step {
+            SwitchoverStep::Demoting | SwitchoverStep::AwaitingFinalOffset(..) => true,
+            SwitchoverStep::RollingBack(rollback, _) => rollback.needs_promote,
+            SwitchoverStep::CheckingSuccessor
+            | SwitchoverStep::HoldingClients(_)
+            | SwitchoverStep::PausingWrites
+            | SwitchoverStep::CatchingUp(..) => false,
+        })
+    }
+
+    /// When the current step of the switchover times out or is repeated.
+    pub(crate) fn switchover_deadline(&self) -> Option<Time> {
+        let switchover = self.switchover()?;
+        Some(match &switchover.step {
+            SwitchoverStep::CheckingSuccessor => self.facts.now() + SUCCESSOR_PROBE_INTERVAL,
+            SwitchoverStep::HoldingClients(_) => switchover.started_at + HOLD_ACK_TIMEOUT,
+            SwitchoverStep::CatchingUp(_, since)
+            | SwitchoverStep::AwaitingFinalOffset(_, since) => *since + CATCH_UP_TIMEOUT,
+            SwitchoverStep::PausingWrites | SwitchoverStep::Demoting => {
+                switchover.started_at + SWITCHOVER_TIMEOUT
+            }
+            SwitchoverStep::RollingBack(rollback, since) => match rollback.tried_at {
+                Some(tried_at) if switchover.pending_order.is_none() => {
+                    tried_at + ROLLBACK_RETRY_INTERVAL
+                }
+                _ => *since + ROLLBACK_TIMEOUT,
+            },
+        })
+    }
+
+    /// Hands over to a follower that has been better connected than this leader for a while (rule
+    /// 4.11).
+    pub(crate) fn switch_over_for_reach(&mut self) {
+        if self.pause.is_on() || self.facts.role.is_stopping() || self.switchover().is_some() {
+            return;
+        }
+        let Some((node, reason)) = self.reach.due_follower(&self.facts) else { return };
+        if self.is_auto_switchover_blocked() {
+            return;
+        }
+        let text = format!("{node} {reason}");
+        self.report(EventKind::SwitchoverStep, self.facts.epochs.joined(), text.clone());
+        let initiator = SwitchoverInitiator::Leader(MoveReason::BetterReach);
+        let result = self.start_switchover(Some(node), initiator);
+        let is_conflict = matches!(result, Err((AdminResult::Conflict, _)));
+        self.reach.record_attempt((!is_conflict).then_some(self.facts.now()));
+        if let Some((_, refusal)) = result.err().filter(|_| !is_conflict) {
+            self.step_down_for_reach(node, &format!("{text}; {refusal}"));
+        }
+    }
+
+    /// Steps down for a better connected follower when a switchover is not possible. This node then
+    /// ranks last for a while, even if it has more data, because other nodes could not replicate
+    /// from its Redis. It stays if it may be the only node with a confirmed write, or with the data of
+    /// a restore or an import.
+    fn step_down_for_reach(&mut self, successor: NodeId, reason: &str) {
+        if !self.sync.others_have_confirmed_writes(&self.facts, self.operations.is_restoring_file())
+        {
+            return;
+        }
+        self.facts.orders.record_failed_promotion(self.facts.now());
+        let reason = format!("in favour of {successor}: {reason}");
+        self.step_down_and_depose(Cause::BetterReach, reason, successor);
+    }
+}
+
+impl Switchover {
+    fn new(
+        successor: NodeId,
+        redis: RedisAddr,
+        run_id: RunId,
+        initiator: SwitchoverInitiator,
+        now: Time,
+    ) -> Switchover {
+        Switchover {
+            successor,
+            redis,
+            run_id,
+            initiator,
+            started_at: now,
+            step: SwitchoverStep::CheckingSuccessor,
+            held_peers: BTreeSet::new(),
+            successor_probed: false,
+            pending_order: None,
+            order_sent_at: now,
+            order_result: None,
+        }
+    }
+
+    fn is_for(&self, reason: MoveReason) -> bool {
+        self.initiator == SwitchoverInitiator::Leader(reason)
+    }
+
+    /// The current step and the leader's reason, for the status.
+    pub(crate) fn describe(&self) -> String {
+        let step = match self.step {
+            SwitchoverStep::CheckingSuccessor => "checking its copy",
+            SwitchoverStep::HoldingClients(_) => "clients are being held",
+            SwitchoverStep::PausingWrites => "writes are being paused",
+            SwitchoverStep::CatchingUp(..) | SwitchoverStep::AwaitingFinalOffset(..) => {
+                "waiting for its offset"
+            }
+            SwitchoverStep::Demoting => "the old master is being detached",
+            SwitchoverStep::RollingBack(..) => "it is being undone",
+        };
+        let reason = match &self.initiator {
+            SwitchoverInitiator::Leader(it) => format!(", because this node {}", it.describe()),
+            _ => String::new(),
+        };
+        format!("the master moves to {}{reason}: {step}", self.successor)
+    }
+}

@@ -1,0 +1,186 @@
+//! What this node sends to Redis servers and to its volume: orders (ELECTION 7), probes and metadata.
+
+use crate::facts::Facts;
+use crate::journal_events::EventKind;
+use crate::rules::{RecordFate, ranking, volume};
+use crate::{
+    Action, Election, OrderError, RedisAddr, RedisOrder, ReplicationInfo, RunId, StoredCopy,
+    StoredMetadata, Target, Term, Time, VolumeOrder,
+};
+
+impl Election {
+    /// Stores the current metadata in the local Redis. An acting leader also does this for its
+    /// master while no sidecar runs there.
+    pub(crate) fn store_metadata(&mut self) {
+        if ablated!(self.facts, no_terms) {
+            return;
+        }
+        let (epoch, site_takeovers) = (self.facts.epochs.highest(), self.pause.takeover().counter);
+        let bare =
+            StoredMetadata { epoch, copy: None, next_copy: None, sync: None, site_takeovers };
+        let facts = &self.facts;
+        if let Some(info) = facts.local.responsive_info().filter(|info| !info.loading)
+            // Never overwrite metadata that has not been read yet.
+            && facts.metadata.get(info.run_id).is_some()
+            && self.sync.is_copy_recovered(facts, info.run_id)
+        {
+            let is_unadopted = self.operations.is_restore_unadopted();
+            let mut copy = facts.local.copy_to_store().or_else(|| self.operations.restored_copy());
+            if let Some(copy) = copy.as_mut().filter(|_| is_unadopted) {
+                copy.term = Term::default();
+            }
+            let promoted = facts.volume.promotion().filter(|_| info.is_detached());
+            let sync = self.sync.state_to_store(facts, self.is_leaving(), is_unadopted);
+            let next_copy = facts.incoming_copy().or(promoted);
+            self.send_metadata(
+                Target::Local,
+                info.run_id,
+                StoredMetadata { copy, next_copy, sync, ..bare },
+            );
+        }
+        if let Some(master) = self.facts.master().filter(|_| self.facts.is_acting_leader())
+            // With `--sync-replicas`, store nothing: that would overwrite metadata that only the
+            // master's own node knows.
+            && self.facts.settings.sync_replicas == 0
+            && let Some(term) = self.facts.master_term()
+            && self.facts.heard(self.facts.node_of_redis(master.addr)).is_none()
+        {
+            let copy =
+                Some(StoredCopy { replid: master.replid, term, lineage: Some(master.lineage) });
+            self.send_metadata(Target::Watched, master.run_id, StoredMetadata { copy, ..bare });
+        }
+    }
+
+    fn send_metadata(&mut self, target: Target, run_id: RunId, metadata: StoredMetadata) {
+        if self.facts.metadata.record_sent(target, run_id, metadata) {
+            if metadata.sync.is_some() {
+                self.facts.metadata.await_confirmation(self.facts.clock.awake());
+            }
+            self.actions.push(Action::StoreMetadata { target, run_id, metadata });
+        }
+    }
+
+    /// Probes one Redis, unless a probe is running or one that was sent at `not_before` or later
+    /// has an answer.
+    pub(crate) fn probe(&mut self, addr: RedisAddr, not_before: Time) {
+        if self.facts.probes.request(addr, not_before, self.facts.now(), None) {
+            self.actions.push(Action::Probe(addr));
+        }
+    }
+
+    /// Probes every target that has not answered a probe sent at `not_before` or later.
+    pub(crate) fn probe_all(&mut self, not_before: Time) {
+        self.probe_each(|_, _| not_before);
+    }
+
+    /// Probes every target that has not answered a probe sent at the time `not_before` gives for it.
+    pub(crate) fn probe_each(&mut self, not_before: impl Fn(&Facts, RedisAddr) -> Time) {
+        let started = self.facts.start_probes(ranking::best_copy(&self.facts, None), not_before);
+        self.actions.extend(started.into_iter().map(Action::Probe));
+    }
+
+    /// Brings the record up to date.
+    pub(crate) fn refresh_record(&mut self) {
+        if !self.facts.settings.persistence {
+            return;
+        }
+        self.rescue.refresh_related_runs(&self.facts);
+        let may_exit = self.shutdown.may_exit();
+        if let Some(record) =
+            self.recorder.due_record(&self.facts, &self.sync, &self.pause, may_exit)
+        {
+            self.send_volume_order(VolumeOrder::Write(record));
+        }
+    }
+
+    fn send_volume_order(&mut self, order: VolumeOrder) {
+        let now = self.facts.now();
+        if let Some(run_id) = self.facts.volume.ready_for_order(now) {
+            let id = self.facts.orders.next_id();
+            self.facts.volume.record_order(id, order.clone(), now);
+            self.actions.push(Action::Volume { id, run_id, order });
+        }
+    }
+
+    /// Whether Redis may replicate from `source` now. If not, this does what is needed first: it
+    /// rescues the copy, and voids a record that would overstate the new data (rules 9.3, 9.9).
+    pub(crate) fn prepare_volume(&mut self, source: RedisAddr) -> bool {
+        if !self.facts.settings.persistence {
+            return true;
+        }
+        let master = self.pause.master_to_follow(&self.facts, &self.sync);
+        let master = master.filter(|master| master.addr == source);
+        if self.facts.local.admission().is_held_back() {
+            return false;
+        }
+        let order = match self.rescue.required_rescue(&self.facts, master.as_ref()) {
+            Some(rescue) => rescue,
+            None => match volume::record_fate(&self.facts, master) {
+                RecordFate::Stays => return self.facts.volume.pending_order().is_none(),
+                RecordFate::AwaitsAnnouncement => return false,
+                RecordFate::Void => VolumeOrder::Void,
+            },
+        };
+        self.send_volume_order(order);
+        false
+    }
+
+    /// Sends an order to the local Redis, in place of any unanswered one.
+    pub(crate) fn send_local_order(&mut self, order: RedisOrder) {
+        let Some(run_id) = self.facts.local.run_id() else { return };
+        let id = self.facts.orders.record_sent(order, self.facts.now());
+        if let RedisOrder::Follow(_) = order {
+            self.facts.record_sync_origin();
+            self.facts.step_downs.prefer(None);
+            self.facts.volume.plan_promotion(None);
+            self.facts.local.allow_replacement(self.facts.master().map(|master| master.run_id));
+            // `REPLICAOF` can replace the data, so store the metadata first. Otherwise a restarted
+            // sidecar would rank the new data by the old term.
+            self.store_metadata();
+        }
+        self.actions.push(Action::Redis { id, target: Target::Local, run_id, order });
+    }
+
+    /// Sends an order to the master of this leader, and returns its id.
+    pub(crate) fn order_master(&mut self, order: RedisOrder) -> Option<u64> {
+        let (run_id, id) = (self.facts.master()?.run_id, self.facts.orders.next_id());
+        let target = if self.facts.has_local_master() { Target::Local } else { Target::Watched };
+        self.actions.push(Action::Redis { id, target, run_id, order });
+        Some(id)
+    }
+
+    pub(crate) fn record_order_done(
+        &mut self,
+        id: u64,
+        result: Result<ReplicationInfo, OrderError>,
+        now: Time,
+    ) {
+        if self.record_switchover_order_done(id, &result) {
+            return;
+        }
+        let Some((order, sent_at)) = self.facts.orders.complete(id, result.is_ok(), now) else {
+            return;
+        };
+        if let Ok(info) = &result {
+            self.record_local_info(*info, now);
+        }
+        if order == RedisOrder::Rescue {
+            self.facts.orders.set_rescued(self.facts.local.info());
+        }
+        if let RedisOrder::Promote { .. } = order {
+            let expected = self.role.candidacy().is_some_and(|candidacy| candidacy.is_promoting());
+            // The candidacy ended while the promotion was running, so Redis is a master without a
+            // leadership. Marking it as deposed makes `reconcile` detach it again. No client has
+            // written to it, so there is nothing to rescue.
+            if result.is_ok() && !expected {
+                self.facts.local.depose();
+                self.facts.orders.set_rescued(self.facts.local.info());
+            }
+            if result.is_ok() {
+                let duration = now.since(sent_at);
+                self.report(EventKind::Promoted { duration }, self.facts.epochs.joined(), "");
+            }
+            self.record_promotion(result);
+        }
+    }
+}

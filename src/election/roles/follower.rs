@@ -1,0 +1,311 @@
+//! The follower: when its leader counts as lost (ELECTION 4.1), which leader a node follows (rule
+//! 4.7), and how it takes over when its leader transfers the leadership (rules 4.3, 6).
+
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::cmp::Ordering;
+use core::mem;
+use core::time::Duration;
+
+use crate::facts::Facts;
+use crate::frame::{StepDown, TransferLeadership};
+use crate::journal_events::EventKind;
+use crate::roles::role::{Role, TransitionReason};
+use crate::rules::{SyncReplicas, ranking};
+use crate::{Action, Cause, Election, Leadership, Master, NodeId, RedisRole, WaitKind};
+
+/// Why a node does not follow a leader at once.
+enum FollowObstacle {
+    /// The local copy ranks above the master's. The node waits a while for the leader to step
+    /// down (rule 4.8).
+    BetterLocalCopy,
+    /// The local copy is of another lineage and may be better. Following would destroy it, so the
+    /// node does not follow (rule 2.8).
+    ProtectedLineage,
+}
+
+impl Election {
+    // --- Losing the leader ---
+
+    /// Becomes a candidate if the leader is lost, and otherwise keeps the route up to date. `gap`
+    /// is how long this process was suspended.
+    pub(crate) fn tick_follower(&mut self, gap: Duration) {
+        let Some(leadership) = self.facts.leadership() else { return };
+        if gap >= self.facts.settings.peer_timeout {
+            // Another leader may have been elected meanwhile, so nothing is forwarded until a
+            // leader is heard again.
+            return self.restart_after_suspend();
+        }
+        if ablated!(self.facts, leave_heard_leader)
+            && let Some(other) =
+                self.followable_leaders().into_iter().max_by(Leadership::precedence)
+            && other.precedence(&leadership) == Ordering::Greater
+        {
+            return self.follow(other);
+        }
+        match leader_loss_reason(&self.facts, &leadership) {
+            Some((cause, reason)) => {
+                // A new pod may have replaced the lost leader.
+                self.actions.push(Action::Resolve);
+                self.become_candidate(TransitionReason::LeaderLost, cause, reason);
+            }
+            None => {
+                let newest = latest_leadership(&self.facts, &leadership);
+                if newest != leadership {
+                    self.follow(newest);
+                } else {
+                    self.open_route(leadership);
+                }
+                self.probe_if_leader_silent(&leadership);
+            }
+        }
+    }
+
+    /// Probes for the master shortly before a silent leader counts as lost. The campaign then finds
+    /// the answers ready, which shortens the failover.
+    fn probe_if_leader_silent(&mut self, leadership: &Leadership) {
+        let now = self.facts.now();
+        let delay = self.facts.settings.early_probe_delay();
+        let peer = self.facts.heard(leadership.leader);
+        if let Some(silence) =
+            peer.map(|peer| now.since(peer.heard_at)).filter(|silence| *silence >= delay)
+        {
+            self.probe_all(now - (silence - delay));
+        }
+    }
+
+    // --- Finding a leader ---
+
+    /// Follows the best leader that is heard, unless a vote or the local copy forbids it (rule
+    /// 4.7). Returns whether this node follows now.
+    pub(crate) fn try_follow(&mut self) -> bool {
+        let best = self.followable_leaders().into_iter().max_by(Leadership::precedence);
+        let Some(leadership) = best else { return false };
+        if let Some(vote) = self.voter.voted_for()
+            && (vote.candidate != leadership.leader || vote.epoch > leadership.epoch)
+        {
+            return false;
+        }
+        match follow_obstacle(&self.facts, &leadership) {
+            Some(FollowObstacle::ProtectedLineage) => {
+                let reason = format!(
+                    "the local copy has another history and more data than the copy of {leader}: \
+                     not following it",
+                    leader = leadership.leader
+                );
+                self.report_wait_reason(WaitKind::LineageConflict.with_text(reason));
+                return false;
+            }
+            Some(FollowObstacle::BetterLocalCopy) if !has_waited_for_step_down(&self.facts) => {
+                return false;
+            }
+            Some(FollowObstacle::BetterLocalCopy) | None => {}
+        }
+        self.follow(leadership);
+        true
+    }
+
+    /// The leaders that a node without a leader may follow. Each is heard directly, or by a peer
+    /// that has replied to this node's campaign.
+    pub(crate) fn followable_leaders(&self) -> Vec<Leadership> {
+        let facts = &self.facts;
+        let now = facts.now();
+        let me = facts.settings.me;
+        // After a suspension, frames that waited in the socket may name a leader that no longer
+        // exists.
+        let direct = facts.peers.all_heard(now).filter(|(_, peer)| facts.is_heard_since_wake(peer));
+        let direct = direct.filter(|(node, _)| {
+            !ablated!(facts, no_one_way_deference) || facts.is_reachable(*node)
+        });
+        let direct = direct.filter_map(|(node, peer)| {
+            peer.own_leadership(node)
+                .filter(|leadership| facts.is_epoch_credible(peer, leadership.epoch))
+        });
+        let first_seq = self.role.campaign_first_seq();
+        let indirect = facts.reachable().filter_map(|(_, peer, heartbeat)| {
+            let fresh = facts.peers.acked_seq(heartbeat) >= Some(first_seq)
+                && facts.is_heard_since_wake(peer);
+            let leadership = facts.leadership_heard_by(peer, heartbeat).filter(|_| fresh)?;
+            if !facts.is_epoch_credible(peer, leadership.epoch) {
+                return None;
+            }
+            // If this node hears the leader itself, the leader's own heartbeat counts, not the
+            // peer's report.
+            facts.heard(leadership.leader).is_none().then_some(leadership)
+        });
+        direct.chain(indirect).filter(|it| it.leader != me && !facts.has_ended(it)).collect()
+    }
+
+    /// Becomes a follower of this leadership, and routes clients to its master.
+    fn follow(&mut self, leadership: Leadership) {
+        let before = self.facts.role.last_leadership();
+        self.sync.reset_lost_until_for_leader(&self.facts, leadership.leader, leadership.epoch);
+        self.facts.epochs.join(leadership.epoch);
+        self.withdraw_vote_request(None);
+        let is_new = before.is_none_or(|before| {
+            before.leader != leadership.leader || before.master.run_id != leadership.master.run_id
+        });
+        if is_new || !self.facts.role.is_follower() {
+            let reason =
+                format!("following {} with master {}", leadership.leader, leadership.master.addr);
+            self.report_new_leader(EventKind::FollowedLeader, leadership, None, reason);
+        }
+        let other = before.is_some_and(|previous| {
+            (previous.leader, previous.epoch) != (leadership.leader, leadership.epoch)
+        });
+        if other {
+            self.close_route_if_stream_changed(&leadership.master);
+        }
+        self.transition(Role::Following, Some(leadership), TransitionReason::LeaderHeard);
+        self.event_log.end_wait();
+        self.open_route(leadership);
+    }
+
+    // --- Taking over the leadership ---
+
+    /// Takes over the leadership if the last leader has transferred it, in an epoch above all known
+    /// ones (rules 4.3, 6).
+    pub(crate) fn handle_transfers(&mut self) {
+        for (from, transfer, acked_seq) in mem::take(&mut self.inbox.transfers) {
+            if is_transfer_valid(&self.facts, &self.sync, from, &transfer) {
+                self.accept_transfer(from, transfer, acked_seq);
+            }
+        }
+    }
+
+    fn accept_transfer(
+        &mut self,
+        from: NodeId,
+        transfer: TransferLeadership,
+        acked_seq: Option<u64>,
+    ) {
+        // A Redis that loads a restore or an import may have lost its copy since the leader read it.
+        let own = self.facts.local.info().filter(|_| !self.facts.is_restoring());
+        let is_local = transfer.master.addr == self.facts.settings.redis;
+        let own = own.filter(|own| is_local && own.run_id == transfer.master.run_id);
+        let Some(own) = own.filter(|_| !self.facts.role.is_stopping()) else { return };
+        // If the master stays the same (rule 4.3), it must still be a master. A demoted Redis must
+        // not be promoted here, because its copy was not compared with the others.
+        let same_master = transfer.master.run_id == transfer.previous.master.run_id;
+        if same_master && own.role != RedisRole::Master {
+            return;
+        }
+        self.lease.start_from_transfer(&self.facts, &transfer, acked_seq);
+        // The transfer implies that its sender has stepped down, even if its last heartbeat says
+        // that it leads.
+        self.record_step_down(StepDown::of(&transfer.previous, Some(self.facts.settings.me)));
+        if own.role == RedisRole::Replica {
+            return self.promote_for_transfer(transfer);
+        }
+        self.withdraw_vote_request(None);
+        let TransferLeadership { epoch, master, .. } = transfer;
+        self.become_leader(epoch, master, self.facts.clock.wall(), "ordered by", Some(from));
+    }
+}
+
+/// Why this leader counts as lost; `None` if it does not (rule 4.1).
+fn leader_loss_reason(facts: &Facts, leadership: &Leadership) -> Option<(Cause, String)> {
+    let leader = leadership.leader;
+    if facts.step_downs.has_ended(leadership) {
+        return Some((Cause::LeaderSteppedDown, format!("{leader} stepped down")));
+    }
+    if facts.peers.is_stale_incarnation(leader, leadership.incarnation) {
+        return Some((Cause::LeaderRestarted, format!("{leader} was restarted or replaced")));
+    }
+    if let Some(peer) = facts.heard(leader) {
+        let reason = || format!("{leader} reports that it is not the leader");
+        return peer.own_leadership(leader).is_none().then(|| (Cause::LeaderSteppedDown, reason()));
+    }
+    // The leader is not lost while a peer still hears it, so one broken link causes no
+    // election. If this node saw the leader die, only reports that arrived later count.
+    let dead_since = facts.peers.dead_since(leader);
+    let heard_indirectly = facts.reachable().any(|(_, peer, heartbeat)| {
+        dead_since.is_none_or(|dead_since| peer.heartbeat_at > dead_since)
+            && facts
+                .leadership_heard_by(peer, heartbeat)
+                .is_some_and(|other| other.leader == leader && other.epoch >= leadership.epoch)
+    });
+    (!heard_indirectly).then(|| (Cause::LeaderSilent, format!("{leader} is silent or gone")))
+}
+
+/// The newest known state of this leadership. The leader may have continued in a later
+/// epoch (rule 5), or its master may have a new replication id.
+fn latest_leadership(facts: &Facts, leadership: &Leadership) -> Leadership {
+    let leader = leadership.leader;
+    if let Some(peer) = facts.heard(leader) {
+        return peer.own_leadership(leader).unwrap_or(*leadership);
+    }
+    let indirect = facts.reachable().filter_map(|(_, peer, heartbeat)| {
+        facts
+            .leadership_heard_by(peer, heartbeat)
+            .filter(|other| other.holder() == leadership.holder())
+    });
+    indirect.chain([*leadership]).max_by_key(|other| other.epoch).unwrap_or(*leadership)
+}
+
+/// Whether following this leader could overwrite a better local copy (rules 4.7, 2.8).
+fn follow_obstacle(facts: &Facts, leadership: &Leadership) -> Option<FollowObstacle> {
+    let own = facts.local.complete_copy()?;
+    let Master { addr, run_id, .. } = leadership.master;
+    let compared = own.info.link_up || facts.local.replaceable_by() == Some(run_id);
+    if facts.local.is_replica_of(addr) && compared {
+        return None;
+    }
+    if own.info.run_id == run_id || facts.step_downs.is_preferred(run_id) {
+        return None;
+    }
+    let Some(master) = facts.copy_of_master(&leadership.master) else {
+        // The master's copy has not been read yet. Until then, assume that the local copy is
+        // better.
+        let same_lineage = own.lineage == Some(leadership.master.lineage);
+        let protected = !same_lineage && !ablated!(facts, no_lineage_guard);
+        return Some(if protected {
+            FollowObstacle::ProtectedLineage
+        } else {
+            FollowObstacle::BetterLocalCopy
+        });
+    };
+    let ranking = ranking::order(facts);
+    // Copies of different lineages are compared by size. The local copy may lose that
+    // comparison only if its size was read after the leader was lost, because it may have grown
+    // since an earlier reading.
+    let freshly_read = facts.local.read_at() >= Some(facts.role.leader_lost_at());
+    let better = ranking.compare(&own, &master) == Ordering::Greater;
+    let protected = !ranking.same_lineage(&own, &master) && (better || !freshly_read);
+    if protected && !ablated!(facts, no_lineage_guard) {
+        return Some(FollowObstacle::ProtectedLineage);
+    }
+    better.then_some(FollowObstacle::BetterLocalCopy)
+}
+
+/// Whether a candidate with a better copy has waited long enough for the leader to step
+/// down (rule 4.7).
+fn has_waited_for_step_down(facts: &Facts) -> bool {
+    let (now, limit) = (facts.now(), facts.settings.vote_timeout());
+    facts.role.candidate_since().is_some_and(|since| now.since(since) >= limit)
+}
+
+fn is_transfer_valid(
+    facts: &Facts,
+    sync: &SyncReplicas,
+    from: NodeId,
+    transfer: &TransferLeadership,
+) -> bool {
+    let followed = facts.role.last_leadership().is_some_and(|last| {
+        last.leader == from
+            && last.epoch == transfer.previous.epoch
+            && transfer.previous.leader == from
+    });
+    let is_leader = facts.role.is_leader();
+    // The heartbeat that the sender sends after the transfer may have been read first. It names
+    // this node as successor, and has already raised the highest known epoch to the transfer's.
+    let for_me = StepDown::of(&transfer.previous, Some(facts.settings.me));
+    let named_successor = facts.step_downs.all().any(|step_down| *step_down == for_me);
+    // With `--sync-replicas`, all members learn the new epoch before the transfer.
+    let known = named_successor || sync.is_enabled();
+    let is_above_highest = transfer.epoch > facts.epochs.highest()
+        || (known && transfer.epoch == facts.epochs.highest());
+    let epoch_valid = is_above_highest && transfer.epoch > facts.epochs.joined();
+    followed && !is_leader && (epoch_valid || ablated!(facts, no_transfer_epoch_check))
+}

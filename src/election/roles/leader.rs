@@ -1,0 +1,572 @@
+//! The leader: what it checks in every tick, and when it steps down (ELECTION 4.8).
+//!
+//! An *acting leader* leads with the Redis of another node as master, because that Redis has
+//! survived its sidecar (rule 4.3). It returns the leadership when the sidecar is back, and moves
+//! the master if the sidecar stays away.
+
+use alloc::boxed::Box;
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::cmp::Ordering;
+use core::time::Duration;
+
+use crate::facts::Facts;
+use crate::facts::terms::is_complete_replica;
+use crate::frame::{Heartbeat, StepDown, TransferLeadership};
+use crate::journal_events::EventKind;
+use crate::operations::switchover::Switchover;
+use crate::roles::role::{Role, TransitionReason};
+use crate::roles::split_brain::RivalLeaders;
+use crate::rules::{MoveReason, compat, master_move, ranking, stored_copy};
+use crate::timers::{
+    CRASH_LOOP_WINDOW, LEASE_PAUSE_MS, LOAD_SWITCHOVER_TIMEOUT, NEW_REPLICA_TIMEOUT,
+    SIDECAR_CHECK_INTERVAL, SIDECAR_DEAD_TIMEOUT,
+};
+use crate::{
+    Action, Cause, DataCopy, Election, Epoch, Leadership, Master, Message, NodeId, NodeRole,
+    RedisAddr, RedisOrder, RedisRole, Route, RunId, Settings, Time, WallTime,
+};
+
+/// A sidecar that died this often within [`CRASH_LOOP_WINDOW`] is in a crash loop, and the master
+/// is moved away from it.
+const CRASH_LOOP_DEATHS: usize = 3;
+
+/// The state that only a leader has. It is dropped when the leader steps down.
+#[derive(Debug, Default)]
+pub(crate) struct LeaderState {
+    /// The number of this node's first frame as leader. A peer's heartbeat that confirms this frame
+    /// was sent after the promotion.
+    first_seq: u64,
+    /// The other leaders in a split brain (rule 5).
+    pub(crate) rivals: RivalLeaders,
+    /// The replicas that may have been in sync in this epoch, and so share the master's term. If no
+    /// node hears one of them any more, a new epoch begins.
+    epoch_replicas: BTreeSet<NodeId>,
+    /// With `--sync-replicas`: the members that load a restore or an import, and when they were
+    /// last seen doing so.
+    loading_members: BTreeMap<NodeId, Time>,
+    /// Rivals' step-downs in favour of this leader that have already made it begin a new epoch.
+    /// Each step-down must do so only once.
+    handled_step_downs: Vec<StepDown>,
+    /// The running switchover (rule 6).
+    pub(crate) switchover: Option<Switchover>,
+    sidecar_check: SidecarCheck,
+}
+
+/// An acting leader's checks whether the sidecar beside its master is alive (rule 4.3).
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct SidecarCheck {
+    requested_at: Option<Time>,
+    /// Since when the sidecar is known to have no connection to the master.
+    dead_since: Option<Time>,
+}
+
+impl Election {
+    /// Makes this node the leader of this epoch, and routes clients to the master.
+    pub(crate) fn become_leader(
+        &mut self,
+        epoch: Epoch,
+        master: Master,
+        election_timestamp: WallTime,
+        description: &str,
+        transferred_by: Option<NodeId>,
+    ) {
+        let Settings { me, incarnation, .. } = self.facts.settings;
+        let leadership = Leadership { epoch, leader: me, incarnation, master };
+        self.facts.epochs.join(epoch);
+        let (transition, by) = match transferred_by {
+            Some(node) => (TransitionReason::LeadershipTransferred, format!(" {node}")),
+            None => (TransitionReason::Elected, String::new()),
+        };
+        let reason = format!("leads with master {}: {description}{by}", master.addr);
+        self.report_new_leader(EventKind::BecameLeader, leadership, None, reason);
+        if master.addr == self.facts.settings.redis {
+            self.facts.local.become_master(master.lineage);
+            self.sync.count_copy();
+        }
+        self.event_log.end_wait();
+        let (first_seq, rivals) =
+            (self.heartbeats.next_seq(), RivalLeaders::new(election_timestamp));
+        let role = Role::Leading(Box::new(LeaderState { first_seq, rivals, ..Default::default() }));
+        self.transition(role, Some(leadership), transition);
+        self.hold.reset();
+        self.open_route(leadership);
+    }
+
+    /// Steps down if the lease or the master is lost, or a better copy appears. Otherwise continues
+    /// or starts a switchover, and looks for rival leaders. `gap` is how long this process was
+    /// suspended.
+    pub(crate) fn tick_leader(&mut self, gap: Duration) {
+        if gap >= self.facts.settings.peer_timeout {
+            let reason = String::from("this node was suspended for longer than --peer-timeout");
+            self.step_down(Cause::Suspended, reason, None, true);
+            return self.restart_after_suspend();
+        }
+        if let Some(reason) = self.lease.loss_reason(&self.facts) {
+            self.pause_master_writes();
+            // An expired lease stops the proxies by itself, and keeps the sessions for a next
+            // leadership with the same master.
+            let hold_clients = !self.lease.is_expired(&self.facts);
+            return self.step_down(Cause::LeaseExpired, reason, None, hold_clients);
+        }
+        if let [lost @ MoveReason::Lost(text), ..] = self.move_reasons().as_slice() {
+            return self.step_down(lost.cause(), text.clone(), None, true);
+        }
+        if self.advance_switchover() {
+            return;
+        }
+        self.refresh_master_replid();
+        if let Some(leadership) = self.facts.leadership() {
+            self.open_route(leadership);
+        }
+        if self.switchover().is_some() {
+            return;
+        }
+        if self.pause.is_on() {
+            // A split brain is resolved even in a pause, because both masters accept writes.
+            if !self.tick_acting_leader() {
+                self.resolve_split_brain();
+            }
+            return;
+        }
+        if self.switch_over_to_restored() {
+            return;
+        }
+        if let Some((node, reason)) = self.find_better_copy() {
+            return self.step_down_and_depose(Cause::BetterCopy, reason, node);
+        }
+        if self.tick_acting_leader() {
+            return;
+        }
+        self.resolve_split_brain();
+        self.switch_over_if_unfit();
+        self.switch_over_for_reach();
+    }
+
+    pub(crate) fn move_reasons(&self) -> Vec<MoveReason> {
+        let is_switching = self.switchover_may_have_demoted();
+        master_move::reasons(&self.facts, &self.sync, &self.recorder, is_switching)
+    }
+
+    /// Updates the leadership when the master's replication id changes. As long as the run id is
+    /// the same, the master still has the same data (rule 2.5).
+    fn refresh_master_replid(&mut self) {
+        let copy = self.facts.master_copy();
+        if let Some(mut leadership) = self.facts.leadership()
+            && let Some(copy) = copy
+            && copy.info.run_id == leadership.master.run_id
+        {
+            leadership.master.replid = copy.info.replid;
+            self.facts.role.update_leadership(leadership);
+        }
+    }
+
+    /// Continues in a new epoch with the same master, if one of these has happened:
+    ///
+    /// - A rival has stepped down for this leader, or a follower knows a later epoch. Proxies never
+    ///   return to an older epoch, so they could not forward to this master (rule 5).
+    /// - A replica is lost, and may lead alone with the current term (rule 4.8).
+    /// - A member may have restored data that this leader has not taken (rule 2.11).
+    /// - A lost copy is in sync again, and only counts in a new epoch (rule 8.3).
+    pub(crate) fn renew_epoch_if_needed(&mut self, no_rivals: bool) {
+        let me = self.facts.settings.me;
+        let Some(leader) = self.role.leader() else { return };
+        let Some(leadership) = self.facts.leadership() else { return };
+        let own_epoch = leadership.epoch;
+        let conceded = self.facts.step_downs.all().find(|step_down| {
+            step_down.successor == Some(me)
+                && step_down.epoch >= own_epoch
+                && !leader.handled_step_downs.contains(step_down)
+        });
+        let conceded = conceded.copied();
+        let ahead = self.facts.reachable().find(|(_, _, heartbeat)| {
+            // While there is a rival leader, a follower's later epoch comes from that rival.
+            // Resolve the split brain first, or the two leaders would keep raising their epochs in
+            // turn.
+            no_rivals
+                && heartbeat.follows(&leadership)
+                && heartbeat.epoch > own_epoch
+                && self.facts.epochs.is_plausible(heartbeat.epoch)
+        });
+        let ahead = ahead.map(|(node, _, _)| node);
+        // With `--sync-replicas`, a replica that disappears cannot lead alone.
+        let lost = match self.sync.is_enabled() {
+            _ if !no_rivals => None,
+            true => self.find_abandoned_load(),
+            false => self.find_lost_replica(),
+        };
+        let readmitted = if no_rivals { self.sync.find_readmittable(&self.facts) } else { None };
+        let reason = match (conceded.map(|it| it.leader), ahead, lost, readmitted) {
+            (Some(node), ..) => format!("{node} stepped down: continuing in a new epoch"),
+            (_, Some(node), ..) => format!("{node} knows a later epoch: continuing in a new one"),
+            (_, _, Some(node), _) => {
+                format!("{node} has left with its copy: continuing in a new epoch")
+            }
+            (.., Some(node)) => {
+                format!("the copy of {node} counts again: continuing in a new epoch")
+            }
+            _ => return,
+        };
+        let Some(epoch) = self.try_begin_epoch(me).filter(|epoch| *epoch < Epoch::MAX) else {
+            return;
+        };
+        self.facts.epochs.join(epoch);
+        let Some(leader) = self.role.leader_mut() else { return };
+        let cause = if conceded.is_some() { Cause::SplitBrain } else { Cause::NewEpoch };
+        leader.handled_step_downs.extend(conceded);
+        leader.epoch_replicas.clear();
+        leader.loading_members.retain(|node, _| Some(*node) != lost);
+        let leadership = Leadership { epoch, ..leadership };
+        self.facts.role.update_leadership(leadership);
+        self.report_new_leader(EventKind::EpochRenewed, leadership, Some(cause), reason);
+        self.open_route(leadership);
+    }
+
+    // --- Stepping down ---
+
+    /// A reachable node that can be promoted and has a better copy than the master (rule 4.8). It
+    /// is a candidate, or a follower that keeps its Redis detached.
+    ///
+    /// Its copy must have been read after this node's promotion, and the master's copy after that.
+    /// Otherwise an outdated reading could make the master look worse.
+    fn find_better_copy(&mut self) -> Option<(NodeId, String)> {
+        if ablated!(self.facts, no_step_down_for_better_copy | ignore_data_in_rank)
+            || is_awaiting_replica(&self.facts)
+        {
+            return None;
+        }
+        let master = self.facts.master_copy()?;
+        let read_at = self.facts.master_read_at()?;
+        let (leader, leadership) = self.role.leader().zip(self.facts.leadership())?;
+        let (ranking, me) = (ranking::order(&self.facts), self.facts.settings.me);
+        let found = self.facts.reachable().find_map(|(node, peer, heartbeat)| {
+            let copy = heartbeat.copy.filter(|copy| copy.is_complete())?;
+            let is_detached_or_candidate = match heartbeat.role {
+                NodeRole::Candidate => heartbeat.is_leaderless(),
+                NodeRole::Follower => copy.info.is_detached(),
+                NodeRole::Starting | NodeRole::Leader => false,
+            };
+            let eligible = is_detached_or_candidate
+                && heartbeat.redis_responsive
+                && !heartbeat.failed_promotion;
+            let after_promotion = self.facts.peers.acked_seq(heartbeat) >= Some(leader.first_seq);
+            // A replica of this master cannot be ahead of it, even if its offset was read later and
+            // is higher.
+            let linked = copy.is_attached_to(&leadership.master);
+            let is_master = master.info.role == RedisRole::Master;
+            let behind = linked || (is_master && copy.info.replid == master.info.replid);
+            let stepped_down_for_us = heartbeat
+                .step_downs
+                .iter()
+                .any(|step_down| step_down.leader == node && step_down.successor == Some(me));
+            let key = (node, copy.info.run_id, copy.offset);
+            let comparable = eligible
+                && after_promotion
+                && !behind
+                && !stepped_down_for_us
+                && peer.heartbeat_at <= read_at;
+            let better = ranking.compare(&copy, &master) == Ordering::Greater
+                && !stored_copy::would_erase_writes(&self.facts, &self.sync, &copy);
+            let backoff_elapsed = self.facts.step_downs.may_step_down_for(&key, self.facts.now());
+            (comparable && better && backoff_elapsed).then_some(key)
+        });
+        let key = found?;
+        self.facts.step_downs.record_backoff(key, self.facts.now());
+        Some((key.0, format!("{} has a better copy", key.0)))
+    }
+
+    /// Ends this node's leadership and makes it a candidate (rule 4.8). With `hold_clients`, the
+    /// proxies stop forwarding to the master.
+    pub(crate) fn step_down(
+        &mut self,
+        cause: Cause,
+        reason: String,
+        successor: Option<NodeId>,
+        hold_clients: bool,
+    ) {
+        let Some(leadership) = self.facts.leadership() else { return };
+        self.facts.step_downs.prefer(successor.and_then(|to| master_run_of(&self.facts, to)));
+        // A step-down without a successor tells the peers that no lease is left, so they may vote
+        // at once. If the master may still accept writes under the lease, such a step-down is not
+        // announced, and the peers wait for the lease to end (rule 8).
+        let has_lease = self.lease.left(&self.facts).is_some_and(|remaining| !remaining.is_zero());
+        let lease_ended = !has_lease || !self.facts.master_may_write(leadership.master.addr);
+        if successor.is_some() || lease_ended {
+            self.record_step_down(StepDown::of(&leadership, successor));
+        }
+        // The lease is still valid: the successor inherits it, or the proxies still use it. Until
+        // it ends, this node must not vote for any third node.
+        if has_lease && (successor.is_some() || !lease_ended) {
+            let holder = successor.unwrap_or(self.facts.settings.me);
+            self.lease.record_vote_lease(&self.facts, holder, leadership.epoch);
+        }
+        if let Some(started_at) = self.switchover_hold_started_at() {
+            self.hold.continue_after_transfer(&leadership, started_at);
+        }
+        let lost_bytes = self.event_log.split_brain_loss();
+        self.report(EventKind::SteppedDown { cause, lost_bytes }, leadership.epoch, reason.clone());
+        if hold_clients {
+            self.set_route(Route::Hold);
+        }
+        self.actions.push(Action::LiftFence);
+        self.become_candidate(TransitionReason::SteppedDown, cause, reason);
+    }
+
+    /// Steps down in favour of another copy (rules 4.8, 5). A local master is deposed: no election
+    /// takes it for a surviving master, and `reconcile` detaches it.
+    pub(crate) fn step_down_and_depose(&mut self, cause: Cause, reason: String, successor: NodeId) {
+        let is_local = self.facts.has_local_master();
+        self.step_down(cause, reason, Some(successor), true);
+        if is_local && self.facts.local.has_master_role() {
+            self.facts.local.depose();
+        }
+    }
+
+    /// Orders `successor` to lead with this master in this epoch, and returns that order. An acting
+    /// leader may be its own successor, and then needs no message.
+    pub(crate) fn send_transfer(
+        &mut self,
+        successor: NodeId,
+        epoch: Epoch,
+        master: Master,
+    ) -> Option<TransferLeadership> {
+        let (previous, lease_ms) = (self.facts.leadership()?, self.lease.left_ms(&self.facts));
+        let transfer = TransferLeadership { epoch, previous, master, lease_ms };
+        if successor != self.facts.settings.me {
+            self.send(successor, Message::TransferLeadership(transfer));
+        }
+        Some(transfer)
+    }
+
+    /// Remembers that a leader has stepped down.
+    pub(crate) fn record_step_down(&mut self, step_down: StepDown) {
+        // A vote no longer binds this node once its candidate has led and stepped down (rule 4.5).
+        let fulfilled = self.voter.voted_for().is_some_and(|vote| {
+            vote.candidate == step_down.leader && vote.epoch <= step_down.epoch
+        });
+        if fulfilled {
+            self.voter.release();
+        }
+        self.facts.step_downs.record(step_down, self.facts.now());
+    }
+
+    // --- The acting leader ---
+
+    /// Returns the leadership to the master's node, or moves the master if that node stays away.
+    /// Returns `true` if this node has transferred the leadership, or is about to.
+    fn tick_acting_leader(&mut self) -> bool {
+        if !self.facts.is_acting_leader() || self.switchover().is_some() {
+            return false;
+        }
+        if self.transfer_to_master_node() {
+            return true;
+        }
+        if !self.pause.is_on() {
+            self.check_master_sidecar();
+        }
+        false
+    }
+
+    /// Transfers the leadership to the node whose Redis is the master, as soon as that node follows
+    /// this one.
+    fn transfer_to_master_node(&mut self) -> bool {
+        let Some(leadership) = self.facts.role.own_leadership() else { return false };
+        let master_node = self.facts.reachable().find(|(_, _, heartbeat)| {
+            let is_master = heartbeat.copy.is_some_and(|copy| {
+                copy.info.run_id == leadership.master.run_id && copy.info.role == RedisRole::Master
+            });
+            heartbeat.redis == Some(leadership.master.addr)
+                && heartbeat.follows(&leadership)
+                && is_master
+                && heartbeat.redis_responsive
+                && !heartbeat.stopping
+        });
+        let Some((successor, peer, _)) = master_node else { return false };
+        // The successor's lease counts from a frame of its own that this node has confirmed.
+        // Without one, it would start with no lease (rule 8).
+        let mut confirmed =
+            self.heartbeats.last_sent().into_iter().flat_map(|last_sent| &last_sent.heard_peers);
+        let is_confirmed =
+            confirmed.any(|it| it.node == successor && it.incarnation == peer.incarnation);
+        if !is_confirmed || is_crash_looping(&self.facts, successor) {
+            return false;
+        }
+        let Some(epoch) = self.try_begin_epoch(successor).filter(|epoch| *epoch < Epoch::MAX)
+        else {
+            // The members have not yet finished storing the successor's epoch. Report the transfer
+            // as under way, so that this leader does not begin another epoch meanwhile.
+            return self.facts.epochs.prepared_for(successor).is_some();
+        };
+        self.send_transfer(successor, epoch, leadership.master);
+        let reason = format!("hands the leadership to {successor}, beside the master");
+        self.step_down(Cause::ActingLeader, reason, Some(successor), false);
+        self.facts.epochs.join(epoch);
+        true
+    }
+
+    /// Starts a switchover if the sidecar beside the master is dead, stopping or in a crash loop.
+    /// The master's client list shows whether that sidecar is dead or only cut off from this node.
+    /// With `--sync-replicas` that makes no difference, because no write is confirmed without it.
+    /// Only a silent sidecar is then waited for: one whose port refuses connections is gone.
+    fn check_master_sidecar(&mut self) {
+        let (facts, Some(leader)) = (&self.facts, self.role.leader_mut()) else { return };
+        let Some((Master { addr, .. }, since)) = facts.master().zip(facts.role.leader_since())
+        else {
+            return;
+        };
+        let (check, node) = (&mut leader.sidecar_check, facts.node_of_redis(addr));
+        // A node ignores the request to hold its clients until it follows.
+        let all_follow = facts.reachable().all(|(_, _, it)| it.following.is_some());
+        let is_gone = facts.peers.dead_since(node).is_some() && all_follow;
+        let is_away = is_gone || facts.elapsed(since) >= SIDECAR_DEAD_TIMEOUT;
+        let is_unusable = facts.heartbeat(node).is_some_and(|heartbeat| heartbeat.stopping)
+            || self.sync.is_enabled() && is_away
+            || is_crash_looping(facts, node);
+        if facts.heard(node).is_some() && !is_unusable {
+            *check = SidecarCheck::default();
+            return;
+        }
+        if check.requested_at.is_none_or(|at| facts.elapsed(at) >= SIDECAR_CHECK_INTERVAL) {
+            check.requested_at = Some(facts.now());
+            self.actions.push(Action::CheckSidecar { addr, node });
+        }
+        let is_dead = check.dead_since.is_some_and(|at| facts.elapsed(at) >= SIDECAR_DEAD_TIMEOUT);
+        if (is_dead || is_unusable) && !self.is_auto_switchover_blocked() {
+            // A later tick tries again after a refusal.
+            let _ = self.switch_over(MoveReason::NoSidecar);
+        }
+    }
+
+    /// Records whether the master has a connection from its own sidecar.
+    pub(crate) fn record_sidecar_check(
+        &mut self,
+        addr: RedisAddr,
+        run_id: RunId,
+        has_sidecar: bool,
+    ) {
+        let now = self.facts.now();
+        if let Some(leader) = self.role.leader_mut()
+            && self.facts.master().is_some_and(|it| (it.addr, it.run_id) == (addr, run_id))
+        {
+            let since = leader.sidecar_check.dead_since;
+            leader.sidecar_check.dead_since = (!has_sidecar).then(|| since.unwrap_or(now));
+        }
+    }
+
+    /// Pauses writes on the master after the lease has ended, so that requests already on their way
+    /// are not executed.
+    fn pause_master_writes(&mut self) {
+        let order = RedisOrder::PauseWrites { ms: LEASE_PAUSE_MS };
+        if self.facts.has_local_master() {
+            self.facts.orders.record_writes_paused();
+            return self.send_local_order(order);
+        }
+        self.order_master(order);
+    }
+
+    /// A replica that may share the master's term and that no node hears any more. That replica may
+    /// be leading alone and accepting writes. This leader then needs a new epoch, so that its own
+    /// data gets a later term and wins the split brain.
+    fn find_lost_replica(&mut self) -> Option<NodeId> {
+        let (facts, replicas) = (&self.facts, &mut self.role.leader_mut()?.epoch_replicas);
+        let leadership = facts.leadership()?;
+        let lost = replicas.iter().copied().find(|node| is_unheard_by_all(facts, *node));
+        let current = facts.heartbeats().filter(|(_, _, it)| may_share_term(it, &leadership));
+        replicas.extend(current.map(|(node, _, _)| node));
+        lost
+    }
+
+    /// A member that has stopped loading a restore or an import a while ago, or has vanished during
+    /// it. It may have a restored copy that this leader has not taken. Only writes of a later epoch
+    /// supersede that copy (rule 2.11).
+    fn find_abandoned_load(&mut self) -> Option<NodeId> {
+        let now = self.facts.now();
+        let loading = self.facts.reachable().filter(|(_, _, heartbeat)| {
+            heartbeat.copy.is_some_and(|copy| copy.info.is_loading_from_sidecar())
+        });
+        let members = &mut self.role.leader_mut()?.loading_members;
+        members.extend(loading.map(|(node, _, _)| (node, now)));
+        let ended = members.iter().find(|(_, at)| now.since(**at) >= LOAD_SWITCHOVER_TIMEOUT);
+        ended.map(|(node, _)| *node)
+    }
+
+    /// The epoch in which `leader`, which is this node or its successor, may lead without an
+    /// election. With `--sync-replicas`, the first call announces the epoch, and `None` is returned
+    /// until enough members have stored it.
+    pub(crate) fn try_begin_epoch(&mut self, leader: NodeId) -> Option<Epoch> {
+        if !self.sync.is_enabled() || ablated!(self.facts, sync_any_epoch) {
+            return Some(self.sync.next_epoch(&self.facts, leader));
+        }
+        if !self.sync.may_begin_epoch(&self.facts, Epoch(0), leader) {
+            self.facts.epochs.cancel_preparation();
+            return None;
+        }
+        let next = self.sync.next_epoch(&self.facts, leader).min(Epoch::MAX);
+        let epoch = self.facts.epochs.prepared_for(leader).unwrap_or(next);
+        self.facts.epochs.prepare_for(epoch, leader);
+        self.sync.may_begin_epoch(&self.facts, epoch, leader).then_some(epoch)
+    }
+}
+
+/// The run id of the master with which `node` leads. If `node` does not lead, the run id of its
+/// own Redis, which would become the master.
+fn master_run_of(facts: &Facts, node: NodeId) -> Option<RunId> {
+    let peer = facts.heard(node)?;
+    let leadership = peer.own_leadership(node).map(|leadership| leadership.master.run_id);
+    leadership.or_else(|| Some(peer.heartbeat.as_ref()?.copy?.info.run_id))
+}
+
+fn is_crash_looping(facts: &Facts, node: NodeId) -> bool {
+    facts.peers.recent_deaths(node, facts.now(), CRASH_LOOP_WINDOW) >= CRASH_LOOP_DEATHS
+}
+
+/// Whether a replica is attached and will soon give the master the term of this epoch. Until
+/// then the master's term is too old, so the leader must not step down for another copy (rule
+/// 4.8).
+fn is_awaiting_replica(facts: &Facts) -> bool {
+    let Some(leadership) = facts.role.own_leadership() else { return false };
+    let fresh = facts.elapsed(facts.role.epoch_since()) < NEW_REPLICA_TIMEOUT
+        && compat::ranks_by_term(facts);
+    fresh
+        && facts.master_term().is_none_or(|term| term.epoch != leadership.epoch)
+        && facts.reachable().any(|(_, _, heartbeat)| {
+            let attached =
+                |copy: DataCopy| is_complete_replica(&copy, &leadership) && copy.info.link_up;
+            heartbeat.follows(&leadership) && heartbeat.copy.is_some_and(attached)
+        })
+}
+
+/// Whether neither this node nor a reachable peer has heard `node` for `--peer-timeout`. A
+/// sidecar that only restarts is back earlier.
+fn is_unheard_by_all(facts: &Facts, node: NodeId) -> bool {
+    let peer = facts.peers.get(node);
+    let mut others = facts.reachable().filter(|(other, _, _)| *other != node);
+    peer.is_none_or(|peer| facts.elapsed(peer.heard_at) >= facts.settings.peer_timeout)
+        && !others
+            .any(|(_, _, heartbeat)| heartbeat.heard_peers.iter().any(|heard| heard.node == node))
+}
+
+impl LeaderState {
+    /// When a split brain needs the next step (rule 5), and when an acting leader asks its master
+    /// again whether the sidecar there is connected (rule 4.3).
+    pub(crate) fn deadlines(&self, facts: &Facts) -> [Option<Time>; 2] {
+        let checked_at = self.sidecar_check.requested_at.filter(|_| facts.is_acting_leader());
+        [
+            self.rivals.deadline(facts.settings.peer_timeout, facts.now()),
+            checked_at.map(|at| at + SIDECAR_CHECK_INTERVAL),
+        ]
+    }
+}
+
+/// Whether the sender's copy has the term of this leadership's epoch, or may get it before the next
+/// heartbeat.
+fn may_share_term(heartbeat: &Heartbeat, leadership: &Leadership) -> bool {
+    let may_share = |copy: DataCopy| {
+        copy.info.run_id != leadership.master.run_id
+            && (copy.has_term_epoch(leadership.epoch)
+                || copy.info.upstream == Some(leadership.master.addr))
+    };
+    heartbeat.follows(leadership) && heartbeat.copy.is_some_and(may_share)
+}

@@ -1,0 +1,161 @@
+//! `--persistence`: the rescue of a copy (ELECTION 9.9).
+//!
+//! Invariant: a copy is rescued before a full sync replaces it, unless the master contains it.
+//!
+//! Most rescues are routine: later ones displace them, and the node follows even if one fails. A
+//! copy that may have confirmed writes which the hive lacks is *kept* until a person deletes it.
+
+use alloc::collections::BTreeMap;
+
+use crate::facts::Facts;
+use crate::rules::{PauseState, SyncReplicas};
+use crate::{DataCopy, Master, ReplId, RunId, VolumeOrder, VolumeResult, WriteLevel, lost_bytes};
+
+#[derive(Debug, Default)]
+pub(crate) struct RescueState {
+    /// The Redis processes that had a copy of the local lineage while the local Redis was detached,
+    /// and whether their stored copies contained the local one. A promotion gives them a new
+    /// stream, and `start-without` a new lineage, after which nothing else shows either.
+    related_runs: BTreeMap<RunId, bool>,
+    /// The stored copy has confirmed writes of later epochs than the running hive has had.
+    has_diverged: bool,
+    /// The position of the copy when its rescue was last ordered, and how that has ended.
+    attempt: Option<((ReplId, u64), Option<VolumeResult>)>,
+}
+
+impl RescueState {
+    pub(crate) fn refresh_related_runs(&mut self, facts: &Facts) {
+        let Some(own) = facts.local.actual_copy() else { return };
+        // All of this describes the copy from before the link came up.
+        if own.in_sync || own.info.link_up {
+            *self = RescueState::default();
+        }
+        for copy in facts.copies().filter(|_| own.info.is_detached()) {
+            let contains = copy.info.replid == own.info.replid && copy.offset >= own.offset;
+            if copy.info.is_attached() {
+                self.related_runs.remove(&copy.info.run_id);
+            } else if copy.lineage.is_some() && copy.lineage == own.lineage {
+                let contained = self.related_runs.entry(copy.info.run_id).or_default();
+                *contained = if copy.stored.is_some() { contains } else { *contained };
+            }
+        }
+    }
+
+    /// The rescue that has to come before the local Redis replicates from `master`, or without one,
+    /// before it loads other data.
+    pub(crate) fn required_rescue(
+        &mut self,
+        facts: &Facts,
+        master: Option<&Master>,
+    ) -> Option<VolumeOrder> {
+        let own =
+            facts.local.actual_copy().filter(|own| self.may_have_own_writes(facts, own, master))?;
+        let keep = master.is_some_and(|master| self.must_keep(facts, &own, master));
+        // A stored copy gets another position when its record is voided, but does not change.
+        let is_running = own.is_running();
+        let position =
+            if is_running { (own.info.replid, own.info.offset) } else { Default::default() };
+        let attempt = self.attempt.filter(|(at, _)| *at == position);
+        match attempt.and_then(|(_, result)| result) {
+            Some(VolumeResult::Done) => None,
+            Some(VolumeResult::Failed) if !keep => None,
+            result => {
+                self.attempt = Some((position, result));
+                Some(VolumeOrder::Rescue { keep })
+            }
+        }
+    }
+
+    /// Whether the local Redis does not follow because a rescue that must succeed has failed.
+    pub(crate) fn awaits_rescue(
+        &self,
+        facts: &Facts,
+        sync: &SyncReplicas,
+        pause: &PauseState,
+    ) -> bool {
+        let failed = matches!(self.attempt, Some((_, Some(VolumeResult::Failed))));
+        let own = facts.local.actual_copy().filter(|own| failed && own.info.is_detached());
+        own.zip(pause.master_to_follow(facts, sync))
+            .is_some_and(|(own, master)| self.must_keep(facts, &own, &master))
+    }
+
+    fn may_have_own_writes(&self, facts: &Facts, own: &DataCopy, master: Option<&Master>) -> bool {
+        if ablated!(facts, volume_no_rescue) || own.info.is_loading_from_sidecar() {
+            return false;
+        }
+        if !own.has_data() {
+            return facts.volume.is_stored() && own.info.keys > 0;
+        }
+        // Only a replica in sync loads a restore or an import.
+        let Some(master) = master else { return false };
+        // A replica cannot be ahead in its master's stream, even if it was read later.
+        let is_contained = facts.copy_of_master(master).is_some_and(|theirs| {
+            own.info.replid == theirs.info.replid
+                || (own.info.shares_replid(&theirs.info)
+                    && lost_bytes(&own.info, &theirs.info) == 0)
+        });
+        let was_contained = self.related_runs.get(&master.run_id) == Some(&true);
+        // The files of a master have more than its record says.
+        let was_master =
+            own.stored.is_some() && facts.volume.record().is_some_and(|it| it.was_master);
+        facts.write_level() > WriteLevel::Unwritten
+            && (was_master || !(is_contained || was_contained))
+    }
+
+    /// Whether the hive may lack confirmed writes of this copy: it is another data set, the hive was
+    /// started without it, or it has diverged. A person who names the member discards its copy.
+    fn must_keep(&self, facts: &Facts, own: &DataCopy, master: &Master) -> bool {
+        let is_other_lineage = own.lineage.is_some_and(|lineage| lineage != master.lineage)
+            && !own.provisional_lineage
+            && !self.related_runs.contains_key(&master.run_id);
+        (is_other_lineage || self.has_diverged) && !facts.is_named(&facts.membership.name)
+    }
+
+    pub(crate) fn record_divergence(&mut self) {
+        self.has_diverged = true;
+    }
+
+    pub(crate) fn record_result(&mut self, result: VolumeResult) {
+        if let Some((_, outcome)) = &mut self.attempt {
+            *outcome = Some(result);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::examples::{copy, default_settings};
+    use crate::{HexId, ReplicationInfo};
+
+    #[test]
+    fn a_copy_that_the_master_lacks_is_rescued_and_another_data_set_must_be() {
+        let mut facts = Facts::example(default_settings());
+        let master = facts.join_leader(2).master;
+        facts.refresh_write_level();
+        facts.hear_member(2, |it| it.copy = Some(copy(2, None)));
+        assert_eq!(RescueState::default().required_rescue(&facts, Some(&master)), None);
+
+        let info = ReplicationInfo { replid: HexId([7; 20]), ..copy(2, None).info };
+        facts.hear_member(2, |it| it.copy = Some(DataCopy { info, ..copy(2, None) }));
+        for (master, keep) in [(master, false), (Master { lineage: info.replid, ..master }, true)] {
+            let (mut rescue, order) = (RescueState::default(), Some(VolumeOrder::Rescue { keep }));
+            assert_eq!(rescue.required_rescue(&facts, Some(&master)), order);
+            rescue.record_result(VolumeResult::Failed);
+            assert_eq!(rescue.required_rescue(&facts, Some(&master)), order.filter(|_| keep));
+            rescue.record_result(VolumeResult::Done);
+            assert_eq!(rescue.required_rescue(&facts, Some(&master)), None);
+        }
+    }
+
+    #[test]
+    fn that_a_master_contained_the_copy_is_forgotten_when_a_link_comes_up() {
+        let mut facts = Facts::example(default_settings());
+        facts.join_leader(2);
+        assert!(facts.local.actual_copy().is_some_and(|own| own.info.link_up && !own.in_sync));
+        let mut rescue = RescueState::default();
+        rescue.related_runs.insert(copy(3, None).info.run_id, true);
+        rescue.refresh_related_runs(&facts);
+        assert!(rescue.related_runs.is_empty());
+    }
+}
