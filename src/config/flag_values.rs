@@ -318,7 +318,8 @@ pub fn env_var_name(flag: &str) -> String {
 
 /// Reads a duration: a number and one of `ms`, `s`, `m`, `h`, such as `200ms` or `1.5s`.
 ///
-/// `None` for anything else: a missing unit, a sign, an exponent, more than a year.
+/// `None` for anything else: a missing unit, a sign, an exponent, more than a year. The crate
+/// `humantime` would refuse `.5s` and `1.s`, which released versions accept.
 pub fn parse_duration(text: &str) -> Option<Duration> {
     let text = text.trim();
     let digits = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
@@ -394,6 +395,7 @@ mod tests {
         assert_eq!(ms("200ms"), Some(200));
         assert_eq!(ms("1s"), Some(1000));
         assert_eq!(ms("1.5s"), Some(1500));
+        assert_eq!((ms(".5s"), ms("1.s")), (Some(500), Some(1000)));
         assert_eq!(ms("2m"), Some(120_000));
         assert_eq!(ms("1h"), Some(3_600_000));
         for bad in

@@ -409,7 +409,7 @@ pub struct Outside {
     pub password: Option<Result<SecretString, SecretsError>>,
     /// The first line of `--redis-password-file`, or why it could not be read.
     pub password_file: Option<Result<SecretString, String>>,
-    /// The errors in the lines of `--users-file`, or why it could not be read.
+    /// The errors and warnings for the lines of `--users-file`, or why it could not be read.
     pub users_file: Option<Result<Vec<String>, String>>,
     /// Warnings about passwords and variables, as sentences.
     pub odd: Vec<String>,

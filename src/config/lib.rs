@@ -29,7 +29,7 @@ pub use flag_values::{
     ConfigError, ConfigErrors, env_var_name, format_duration, parse_duration, parse_size,
 };
 pub use flags::{BesideFlags, Flags, ForwardingFlags, GivenSecret, Outside, ProcessFlags};
-use hive_election::{Member, NodeId, Place};
+use hive_election_api::{Member, NodeId, Place};
 use hive_redis::client::TlsFiles;
 pub use hive_redis::rdb::Rescue;
 use hive_secrets::SecretSource;

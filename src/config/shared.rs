@@ -4,7 +4,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use hive_election::NodeId;
+use hive_election_api::NodeId;
 use hive_secrets::{SecretSource, Secrets};
 use secrecy::ExposeSecret;
 

@@ -4,7 +4,7 @@
 use std::io;
 use std::time::Duration;
 
-use hive_election::{HexId, RedisAddr};
+use hive_election_api::{HexId, RedisAddr};
 use hive_redis::client::RedisAccess;
 use hive_redis::rdb::RdbChunk;
 use hive_resp::RequestParser;

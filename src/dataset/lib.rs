@@ -10,7 +10,7 @@
 //! | `fake_master` | the port from which the local Redis loads a file or an import |
 //!
 //! The steps and decisions of restore, import and standby site are in the crate `hive-operations`
-//! (the folder `operations/`), which has no I/O. The modules here give it sockets and files. The
+//! (`src/operations/`), which has no I/O. The modules here give it sockets and files. The
 //! node starts all tasks with [`DatasetServices::start`]. The `api.rs` of each folder turns HTTP
 //! requests into requests for the task.
 
@@ -24,7 +24,7 @@ pub mod standby;
 use std::sync::Arc;
 
 use hive_config::Config;
-use hive_election::{NodeId, OperationView};
+use hive_election_api::{NodeId, OperationView};
 use hive_operations::first_backup::{self, BackupDirectory};
 use hive_redis::RedisController;
 use hive_secrets::Keyring;

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use hive_election::{
+use hive_election_api::{
     AdminRequest, AdminResult, NodeId, OperationId, OperationRequest, OperationView, Time,
 };
 use hive_operations::{Event, Node, Refusal, Replaced};
 use hive_redis::rdb::Rescuer;
 use hive_redis::{LocalRedisStatus, RedisSettings};
 use hive_status::admin::{AdminCall, Requester};
-use hive_status::journal::{Journal, Transition};
+use hive_status::journal::{Journal, Transition, TransitionKind};
 use hive_status::timestamp_now;
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -95,7 +95,8 @@ impl Node for LocalNode {
                 let ip = self.me.ip;
                 let description =
                     format!("{ip} loaded {name} into the empty hive (--restore-from)");
-                let reason = self.record_change("restored", &description, None, replaced);
+                let reason =
+                    self.record_change(TransitionKind::Restored, &description, None, replaced);
                 tracing::info!(event = "restored", reason, "restored a file");
             }
             Event::CutoverUnwatched(reason) => {
@@ -123,7 +124,7 @@ impl LocalNode {
     /// Records a request that changes no data, such as the start of an import, in the journal.
     /// `request` is its name there.
     pub fn record_request(&self, request: &str, reason: String, requester: Requester) {
-        let entry = self.journal_entry("requested", reason);
+        let entry = self.journal_entry(TransitionKind::Requested, reason);
         let (request, requester) = (request.to_owned(), Some(requester));
         self.journal.push(Transition { request, requester, leader: None, ..entry });
     }
@@ -132,7 +133,7 @@ impl LocalNode {
     /// `description` is its start, such as "alice restored dump.rdb".
     pub fn record_change(
         &self,
-        kind: &str,
+        kind: TransitionKind,
         description: &str,
         requester: Option<Requester>,
         Replaced { keys, before, saved_file }: &Replaced,
@@ -148,7 +149,7 @@ impl LocalNode {
         text
     }
 
-    fn journal_entry(&self, kind: &str, reason: String) -> Transition {
+    fn journal_entry(&self, kind: TransitionKind, reason: String) -> Transition {
         let leadership = self.view.borrow().leadership;
         let master = leadership.map(|it| (it.master.addr.ip, it.master.addr.port).into());
         Transition {
@@ -157,7 +158,7 @@ impl LocalNode {
             from: master,
             to: master,
             leader: leadership.map(|it| it.leader.ip),
-            kind: kind.to_owned(),
+            kind,
             reason,
             ..Transition::default()
         }

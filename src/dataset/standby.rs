@@ -7,7 +7,7 @@
 
 use std::path::Path;
 
-use hive_election::{DataCopy, ElectionStatus, MovePolicy, Route};
+use hive_election_api::{DataCopy, ElectionStatus, MovePolicy, Route, RunId};
 use hive_operations::standby::{ImportState, Importer, has_own_data};
 use hive_secrets::file_encoding::TextSource;
 use hive_secrets::read_small_file;
@@ -31,6 +31,8 @@ pub struct StandbyGate {
     primary_site: Option<String>,
     /// Whether the master has no data of its own yet; `None` until a master has been seen.
     is_copying: Option<bool>,
+    /// The master that `is_copying` is about.
+    observed_master: Option<RunId>,
     /// The election's newest route.
     last_update: Option<RouteUpdate>,
     /// The route that the endpoints use instead of the election's route.
@@ -85,25 +87,34 @@ impl StandbyGate {
     /// Records whether the hive is still a standby site. While there is no master, the last result
     /// is kept.
     fn observe_master(&mut self, view: &ElectionStatus) {
-        self.is_copying = master_copy(view).map(|master| !has_own_data(master)).or(self.is_copying);
+        if let Some(master) = master_copy(view) {
+            self.is_copying = Some(!has_own_data(master));
+            self.observed_master = Some(master.info.run_id);
+        }
     }
 
     /// The route that replaces `route`; `None` if clients may be served.
     fn compute_override(&self, route: &Route, view: &ElectionStatus) -> Option<Route> {
         let refuse = |reason: String| Some(Route::Refuse { reason });
-        if view.handed_over {
+        if view.awaits_takeover_records {
+            return Some(Route::Hold);
+        }
+        if view.taken_over {
             return refuse(
                 "another hive has taken over the data of this one: use that one".to_owned(),
             );
         }
         let primary_site = self.primary_site.as_ref().filter(|_| *route != Route::Hold)?;
+        // After a failed promotion the next master is empty again, and one write would open the site.
+        let is_observed =
+            view.leadership.is_none_or(|it| Some(it.master.run_id) == self.observed_master);
         match self.is_copying {
-            Some(false) => None,
+            Some(false) if is_observed => None,
             Some(true) => refuse(format!(
                 "this hive is the standby site of {primary_site}: use that one, or promote this \
                  one with `redis-hive import cutover`"
             )),
-            None => Some(Route::Hold),
+            _ => Some(Route::Hold),
         }
     }
 }
@@ -233,8 +244,8 @@ pub(crate) fn lag_reason(import: &ImportStatus) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use hive_election::Term;
-    use hive_election::examples::{copy, election_status};
+    use hive_election_api::Term;
+    use hive_election_api::examples::{copy, election_status};
 
     use super::*;
 
@@ -242,12 +253,12 @@ mod tests {
         StandbyGate::new(Some("redis://first:6379".to_owned()))
     }
 
-    /// The status of a hive whose master 10.0.0.2 has this many keys and restores.
-    fn status_with(keys: u64, restores: u16) -> ElectionStatus {
+    /// The status of a hive whose master 10.0.0.2 has this many keys and this data version.
+    fn status_with(keys: u64, data_version: u16) -> ElectionStatus {
         let mut view = election_status(2, 2);
         let mut master = copy(2, None);
         master.info.keys = keys;
-        master.term = Some(Term { restores, ..Term::default() });
+        master.term = Some(Term { data_version, ..Term::default() });
         view.peers[0].copy = Some(master);
         view
     }
@@ -266,6 +277,7 @@ mod tests {
             "the status shows the refusal"
         );
         assert_eq!(gate.reevaluate(&status_with(0, 0)), None);
+        assert_eq!(gate.reevaluate(&status_with(0, 1 << 8)), None, "start-without is no promotion");
         let (id, route, _) = gate.reevaluate(&status_with(0, 1)).expect("the site is promoted");
         assert_eq!((id, route), (1, status_with(0, 1).route), "also without keys");
         assert_eq!(gate.effective_route(Route::Hold), Route::Hold);
@@ -289,11 +301,24 @@ mod tests {
     }
 
     #[test]
+    fn the_data_of_an_earlier_master_does_not_open_the_site() {
+        let mut gate = standby_gate();
+        assert!(!refuses(&mut gate, &status_with(7, 1)));
+        let mut view = election_status(3, 3);
+        view.peers.iter_mut().for_each(|peer| peer.copy = None);
+        let (_, route, _) = gate.handle_route((2, view.route.clone(), MovePolicy::None), &view);
+        assert_eq!(route, Route::Hold);
+    }
+
+    #[test]
     fn a_hive_whose_data_was_taken_over_refuses_clients() {
         let mut view = status_with(7, 0);
         (view.leadership, view.paused) = (None, true);
         assert!(!refuses(&mut StandbyGate::default(), &view));
-        view.handed_over = true;
+        view.taken_over = true;
         assert!(refuses(&mut StandbyGate::default(), &view));
+        view.awaits_takeover_records = true;
+        let update = (1, view.route.clone(), MovePolicy::None);
+        assert_eq!(StandbyGate::default().handle_route(update, &view).1, Route::Hold);
     }
 }

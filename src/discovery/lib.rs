@@ -19,7 +19,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use hive_election::{Input, MAX_ADDRESSES, NodeId};
+use hive_election_api::{Input, MAX_ADDRESSES, NodeId};
 use hive_net::{is_local_ip, lock};
 use service_lookup::ServiceResolver;
 pub use service_lookup::{LookupCounts, LookupOutcome, ServiceState, has_ipv6, ipv6_check_for};

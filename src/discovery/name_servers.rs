@@ -18,7 +18,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use hickory_resolver::config::{
-    ConnectionConfig, NameServerConfig, ProtocolConfig, ResolveHosts, ResolverConfig,
+    ConnectionConfig, NameServerConfig, ProtocolConfig, ResolveHosts, ResolverConfig, ResolverOpts,
 };
 use hickory_resolver::lookup::Lookup;
 use hickory_resolver::net::runtime::{
@@ -26,11 +26,12 @@ use hickory_resolver::net::runtime::{
 };
 use hickory_resolver::net::tcp::TcpClientStream;
 use hickory_resolver::net::udp::UdpClientStream;
-use hickory_resolver::net::xfer::DnsExchange;
+use hickory_resolver::net::xfer::{DnsExchange, DnsHandle, FirstAnswer};
 use hickory_resolver::net::{DnsError, NetError};
-use hickory_resolver::proto::op::{Message, ResponseCode};
+use hickory_resolver::proto::op::{DnsRequestOptions, Message, Query, ResponseCode};
+use hickory_resolver::proto::rr::domain::usage::LOCALHOST;
 use hickory_resolver::proto::rr::{Name, RecordType};
-use hickory_resolver::{ConnectionProvider, PoolContext, Resolver};
+use hickory_resolver::{ConnectionProvider, NameServerPool, PoolContext, Resolver, TlsConfig};
 use tokio::net::UdpSocket;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
@@ -164,13 +165,19 @@ impl NameServer {
     /// Asks this server for the addresses of one family. Like glibc, it first asks without EDNS,
     /// which some servers and firewalls drop.
     async fn query(&self, name: Name, kind: RecordType) -> DnsAnswer {
+        let is_below_localhost = LOCALHOST.zone_of(&name.base_name());
         // A resolver for TCP or EDNS is built for one query only: it is rarely needed, and dropping
         // it closes its connection.
-        let ask_once = async |transport| {
-            build_resolver(self.addr, transport)?.lookup(name.clone(), kind).await
+        let ask_once = async |transport| match is_below_localhost {
+            true => ask_without_resolver(self.addr, transport, name.clone(), kind).await,
+            false => build_resolver(self.addr, transport)?.lookup(name.clone(), kind).await,
         };
         let Some(udp) = &self.udp else { return to_answer(ask_once(DnsTransport::Tcp).await) };
-        match udp.lookup(name.clone(), kind).await {
+        let first = match is_below_localhost {
+            true => ask_once(DnsTransport::Udp).await,
+            false => udp.lookup(name.clone(), kind).await,
+        };
+        match first {
             Err(NetError::Truncated) => {}
             result => return to_answer(result),
         }
@@ -228,20 +235,43 @@ fn build_resolver(
     addr: SocketAddr,
     transport: DnsTransport,
 ) -> Result<Resolver<DnsConnector>, NetError> {
+    let (server, options, connector) = server_settings(addr, transport);
+    let config = ResolverConfig::from_parts(None, Vec::new(), vec![server]);
+    Resolver::builder_with_config(config, connector).with_options(options).build()
+}
+
+/// hickory's resolver answers every name below `localhost` itself, with 127.0.0.1. glibc asks the
+/// server, and local clusters use such names for their nodes.
+async fn ask_without_resolver(
+    addr: SocketAddr,
+    transport: DnsTransport,
+    name: Name,
+    kind: RecordType,
+) -> Result<Lookup, NetError> {
+    let (server, options, connector) = server_settings(addr, transport);
+    let (query, mut request) = (Query::query(name, kind), DnsRequestOptions::default());
+    request.use_edns = options.edns0;
+    let context = Arc::new(PoolContext::new(options, TlsConfig::new()?));
+    let pool = NameServerPool::from_config([server], context, connector);
+    let response = pool.lookup(query.clone(), request).first_answer().await?;
+    Ok(Lookup::new_with_max_ttl(query, DnsError::from_response(response)?.into_message().answers))
+}
+
+fn server_settings(
+    addr: SocketAddr,
+    transport: DnsTransport,
+) -> (NameServerConfig, ResolverOpts, DnsConnector) {
     let server = match transport {
         DnsTransport::Udp | DnsTransport::Edns => NameServerConfig::udp(addr.ip()),
         DnsTransport::Tcp => NameServerConfig::tcp(addr.ip()),
     };
-    let config = ResolverConfig::from_parts(None, Vec::new(), vec![server]);
-    let connector = DnsConnector { addr, runtime: DnsRuntime::default() };
-    let mut builder = Resolver::builder_with_config(config, connector);
-    let options = builder.options_mut();
+    let mut options = ResolverOpts::default();
     options.edns0 = transport == DnsTransport::Edns;
     options.cache_size = 0;
     options.attempts = 0;
     options.use_hosts_file = ResolveHosts::Never;
     options.timeout = QUERY_TIMEOUT;
-    builder.build()
+    (server, options, DnsConnector { addr, runtime: DnsRuntime::default() })
 }
 
 /// Opens hickory's connections to one server. hickory's own connector drops the interface of a

@@ -15,7 +15,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hive_election::{
+use hive_election_api::{
     Input, OrderError, RedisAddr, RedisOrder, RedisRole, RedisState, ReplicationFault,
     ReplicationInfo, RunId,
 };
@@ -47,7 +47,7 @@ use crate::timing::{
     MEMORY_FULL_REPORT_PERIOD, REPLY_TIMEOUT, RESCUE_PAUSE_MS, RESCUE_PAUSE_RENEW_INTERVAL,
     SPARE_CONNECTION_TIMEOUT, UNDO_PROMOTION_TIMEOUT, UNUSABLE_RETRY_INTERVAL,
 };
-use crate::volume::NotDone;
+use crate::volume::{LoadCheck, NotDone, Withheld};
 
 /// How many connections in a row may end without a reply before the task waits between attempts.
 const MAX_IMMEDIATE_RETRIES: u32 = 3;
@@ -78,6 +78,8 @@ pub(crate) struct ConnectionTask {
     settings_sync: SettingsSync,
     resync: ResyncSupervisor,
     pub skips: SkipSupervisor,
+    /// Only for the local Redis, with a volume.
+    pub load_check: Option<LoadCheck>,
 }
 
 /// The result of one attempt to execute an order.
@@ -115,6 +117,7 @@ impl ConnectionTask {
             settings_sync: SettingsSync::new(successors),
             resync: ResyncSupervisor::default(),
             skips: SkipSupervisor::default(),
+            load_check: None,
         }
     }
 
@@ -152,8 +155,15 @@ impl ConnectionTask {
                 self.context.drop_connection();
                 self.near_max_clients = false;
                 self.context.report_state_throttled(RedisState::Gone).await;
-                self.publish_connection_problem(Code::RedisAbsent);
                 self.context.fail_order(OrderError::Gone).await;
+                let cause = match &mut self.load_check {
+                    Some(check) => check.start_problem(&mut self.context).await,
+                    None => None,
+                };
+                match cause {
+                    Some(problem) => self.publish_problems(Some(problem)),
+                    None => self.publish_connection_problem(Code::RedisAbsent),
+                }
                 self.context.heartbeat / 4
             }
             Some(Err(ConnectError::Unreachable)) => {
@@ -241,6 +251,10 @@ impl ConnectionTask {
             self.consecutive_disconnects = 0;
         }
         let (state, info, unusable) = classify_reply(&reply);
+        if !self.context.is_local() {
+            let TaskContext { registry, connector, .. } = &self.context;
+            registry.record_peer_connection(&connector.endpoint, unusable.as_ref());
+        }
         if let Some(info) = info {
             return self.handle_info(info, queried_at).await;
         }
@@ -265,6 +279,12 @@ impl ConnectionTask {
     async fn handle_info(&mut self, mut info: RedisInfo, queried_at: Instant) -> Duration {
         if let Err(delay) = self.read_volume(info.replication.run_id).await {
             return delay;
+        }
+        if let Err(delay) = self.check_load(&info).await {
+            return delay;
+        }
+        if !self.context.is_local() && info.replication.role == RedisRole::Master {
+            self.context.registry.record_master_reply();
         }
         self.size_filter.smooth(&mut info.replication);
         self.resync.check(&mut self.context, &info).await;
@@ -291,7 +311,12 @@ impl ConnectionTask {
             self.context.send_input(Input::ReplicationFault(fault)).await;
         }
         self.context.next_report_at = queried_at + self.context.heartbeat;
-        let delay = self.run_orders().await;
+        let delay = if self.load_check.as_ref().is_some_and(LoadCheck::is_loading) {
+            self.context.extend_order_deadline();
+            self.next_poll_delay(queried_at)
+        } else {
+            self.run_orders().await
+        };
         // If a new command of the controller interrupts `apply_settings`, poll again at once,
         // because commands are only executed after a poll.
         if self.apply_settings().await.is_ok() { delay } else { Duration::ZERO }
@@ -303,20 +328,42 @@ impl ConnectionTask {
     async fn read_volume(&mut self, run_id: RunId) -> Result<(), Duration> {
         let is_new = self.context.replication.is_none_or(|known| known.run_id != run_id);
         let Some(volume) = self.context.volume.clone().filter(|_| is_new) else { return Ok(()) };
-        let (state, reason) = match self.context.await_reply(volume.read(run_id)).await {
+        let reason = match self.context.await_reply(volume.read(run_id)).await {
             WaitResult::Done(Ok(())) => return Ok(()),
             WaitResult::Interrupted | WaitResult::Stopped => return Err(Duration::ZERO),
-            WaitResult::Done(Err(NotDone::Failed(reason))) => (RedisState::Unusable, reason),
-            WaitResult::Done(Err(NotDone::Postponed(reason))) => {
-                (RedisState::Silent, reason.into())
+            WaitResult::Done(Err(reason)) => reason,
+            WaitResult::TimedOut => NotDone::Postponed("its volume does not answer"),
+        };
+        Err(self.report_unusable_volume(reason).await)
+    }
+
+    /// Keeps a copy from the election while it lacks data of the volume. The other nodes then wait
+    /// for this disk as for a missing one. Fails with the time until the next poll.
+    async fn check_load(&mut self, info: &RedisInfo) -> Result<(), Duration> {
+        let Some(check) = &mut self.load_check else { return Ok(()) };
+        match check.check(&mut self.context, info).await {
+            Ok(()) => Ok(()),
+            Err(Withheld::Unchecked(reason)) => Err(self.report_unusable_volume(reason).await),
+            Err(Withheld::Problem(problem)) => {
+                self.publish_problems(Some(problem));
+                self.context.report_state(RedisState::Gone).await;
+                self.context.fail_order(OrderError::Gone).await;
+                Err(self.context.heartbeat)
             }
-            WaitResult::TimedOut => (RedisState::Silent, "its volume does not answer".into()),
+        }
+    }
+
+    /// Returns the time until the next poll.
+    async fn report_unusable_volume(&mut self, reason: NotDone) -> Duration {
+        let (state, reason) = match reason {
+            NotDone::Failed(reason) => (RedisState::Unusable, reason),
+            NotDone::Postponed(reason) => (RedisState::Silent, reason.into()),
         };
         let problem =
             Problem::new(Code::RedisUnusable, &[&self.context.connector.endpoint, &reason]);
         self.publish_problems(Some(problem));
         self.context.report_state(state).await;
-        Err(self.context.heartbeat)
+        self.context.heartbeat
     }
 
     /// Records which Redis process has replied. Reads the metadata of a new process and checks its
@@ -422,8 +469,11 @@ impl ConnectionTask {
     /// watched master, whose own node reports its problems.
     fn publish_problems(&self, problem: Option<Problem>) {
         if self.context.is_local() {
+            let of_load = self.load_check.as_ref().and_then(LoadCheck::problem);
+            let of_load = of_load.filter(|it| Some(it) != problem.as_ref());
             let problems = problem
                 .into_iter()
+                .chain(of_load)
                 .chain(self.resync.problem.clone())
                 .chain(self.skips.problem.clone())
                 .chain(self.credential_rotation.problems())
@@ -508,6 +558,11 @@ impl ConnectionTask {
     /// Why this order must not be sent now.
     fn refusal(&self, order: RedisOrder) -> Option<&'static str> {
         match order {
+            _ if order.promotes()
+                && self.load_check.as_ref().is_some_and(LoadCheck::is_incomplete) =>
+            {
+                Some("it has skipped commands of its AOF")
+            }
             RedisOrder::Follow(master) if self.resync.is_backing_off_from(master) => {
                 Some("the copies of that master failed, and the next attempt has to wait")
             }
@@ -863,7 +918,7 @@ async fn or_pending<T>(future: Option<impl Future<Output = T>>) -> T {
 mod tests {
     use std::sync::Mutex;
 
-    use hive_election::{HexId, Input};
+    use hive_election_api::{HexId, Input};
     use hive_net::{boot_time_us, lock};
     use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
     use tokio::net::TcpListener;

@@ -4,7 +4,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
-use hive_election::{
+use hive_election_api::{
     Input, Master, NodeId, OrderError, RedisAddr, RedisOrder, RunId, StoredMetadata, Target,
     VolumeOrder,
 };
@@ -24,10 +24,11 @@ use crate::rdb::{RescueDirectory, Rescuer};
 use crate::settings::copy_to_replicas::SharedSuccessors;
 use crate::settings::users::UserSync;
 use crate::sidecar_liveness::SidecarChecker;
+use crate::stalled_full_syncs::end_full_syncs;
 use crate::task_context::{
     Fence, OrderDeadline, PendingOrder, TaskCommand, TaskContext, TaskTarget,
 };
-use crate::volume::Volume;
+use crate::volume::{LoadCheck, Volume};
 
 /// The handle through which a node controls Redis servers. No method waits: results reach the
 /// election as [`Input`]s. Dropping the controller ends its tasks and resets their connections,
@@ -70,7 +71,7 @@ pub fn start(settings: RedisSettings, inputs: mpsc::Sender<Input>) -> RedisContr
         local: None,
         watched: Mutex::new(None),
         fences: Mutex::new(shutdown.child_token()),
-        prober: RedisProber::new(probe_timeout, inputs.clone(), shutdown.clone()),
+        prober: RedisProber::new(probe_timeout, inputs.clone(), registry.clone(), shutdown.clone()),
         own_address_prober: OwnAddressProber::new(probe_timeout, inputs.clone(), registry.clone()),
         sidecar_checker: SidecarChecker::new(inputs.clone(), shutdown.clone()),
         rescue_dir: rescue.map(|rescue| RescueDirectory::new(rescue, &settings.node_name)),
@@ -145,6 +146,11 @@ impl RedisController {
         let connector = self.settings.connector(addr.into(), "watch-");
         let commands = self.spawn_connection_task(connector, TaskTarget::Watched(addr));
         *watched = Some(WatchedMaster { addr, commands });
+    }
+
+    /// Reads the state of the watched master now, instead of at the next heartbeat.
+    pub fn poll_master(&self) {
+        self.send_command(Target::Watched, TaskCommand::Poll);
     }
 
     /// Fences a master that does not answer: sends it `REPLICAOF` with the address `to`, so that it
@@ -226,6 +232,13 @@ impl RedisController {
         }
     }
 
+    /// Closes the links of the local Redis's replicas that receive a full sync or wait for one.
+    pub fn end_full_syncs(&self) {
+        if let Some(endpoint) = self.settings.local.clone() {
+            self.spawn(end_full_syncs(self.settings.connector(endpoint, "sync-")));
+        }
+    }
+
     /// Sets whether markers are reported. A node that cannot confirm them saves their `INFO`.
     pub fn set_reports_markers(&self, enabled: bool) {
         self.reports_markers.store(enabled, Ordering::Relaxed);
@@ -293,8 +306,10 @@ impl RedisController {
         context.volume = self.volume.clone().filter(|_| context.is_local());
         let users_file = self.settings.users_file.clone().filter(|_| context.is_local());
         let users = users_file.map(|path| UserSync::start(path, self.settings.access.username()));
-        let task =
+        let data_dir = self.settings.data_dir.clone().filter(|_| context.is_local());
+        let mut task =
             ConnectionTask::new(context, self.rescue_dir.clone(), self.successors.clone(), users);
+        task.load_check = data_dir.map(LoadCheck::new);
         if self.settings.sync_replicas && matches!(target, TaskTarget::Local { .. }) {
             let (registry, inputs) = (self.registry.clone(), self.inputs.clone());
             let connector = self.settings.connector(endpoint, "marker-");

@@ -2,15 +2,18 @@
 //! and counters. The tasks of this crate write it through the [`StatusRegistry`], which also logs
 //! the changes. The node reads it for `/status` and the metrics.
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use hive_election::{RunId, Version};
+use hive_election_api::{RunId, Version};
+use hive_net::lock;
 use hive_status::problem::{Code, Problem};
 use tokio::sync::watch;
 
-use crate::info::{ClientsInfo, MemoryInfo, RedisInfo, SyncCounters};
+use crate::client::Endpoint;
+use crate::info::{ClientsInfo, MemoryInfo, RedisInfo, SyncCounters, UnusableReason};
 use crate::timing::STARTUP_GRACE_PERIOD;
 
 /// The maximum length of each list of warnings, changes or files. The newest entries are kept.
@@ -43,6 +46,8 @@ pub struct LocalRedisStatus {
     /// Why this Redis has never had all users of `--users-file`. The next test of its address makes
     /// this the `unreachable_problem`.
     pub users_problem: Option<Problem>,
+    /// The servers of other nodes that refused the latest login of this node, each with the reason.
+    pub refused_logins: BTreeMap<String, String>,
     /// Redis saves its data to disk (`save` or `appendonly`).
     pub persistent: bool,
     /// `busy-reply-threshold` (`lua-time-limit` before 7.0).
@@ -80,10 +85,14 @@ pub struct VolumeStatus {
     pub free_bytes: u64,
     /// The size of all files of the AOF.
     pub aof_bytes: u64,
+    /// The size of its base file.
+    pub base_bytes: u64,
     /// Redis has `appendfsync always`.
     pub fsync_always: bool,
     /// Redis cannot write its AOF (`aof_last_write_status`).
     pub write_fails: bool,
+    /// The last rewrite of the AOF failed (`aof_last_bgrewrite_status`).
+    pub rewrite_fails: bool,
     /// When the disk was given the work that it has not finished yet.
     pub busy_since: Option<Instant>,
     /// How long the latest record took.
@@ -102,9 +111,16 @@ impl VolumeStatus {
     /// The promise for `appendfsync everysec` only holds while a record takes less than this.
     pub const SLOW: Duration = Duration::from_secs(1);
 
-    /// Whether Redis cannot write, or the disk may have no room for the next rewrite of the AOF.
+    /// The rescued AOFs that only a person deletes.
+    pub fn kept(&self) -> impl Iterator<Item = &String> {
+        self.rescued.iter().filter(|dir| crate::volume::is_kept(dir))
+    }
+
+    /// Whether the disk may have no room for the next rewrite of the AOF.
+    /// Redis lets the AOF grow to twice its base, and then writes a base that may be as large.
     pub fn is_full(&self) -> bool {
-        self.write_fails || self.free_bytes < self.aof_bytes.max(self.total_bytes / 20)
+        let needed = self.aof_bytes.max(self.base_bytes.saturating_mul(2));
+        self.free_bytes < needed.max(self.total_bytes / 20)
     }
 
     pub fn is_slow(&self, now: Instant) -> bool {
@@ -144,6 +160,8 @@ pub(crate) struct StatusRegistry {
     /// The current problems were logged at level `info` instead of `warn`, because Redis was still
     /// expected to start.
     logged_as_startup: Arc<AtomicBool>,
+    /// When the watched master last reported that it is a master.
+    master_replied_at: Arc<Mutex<Option<Instant>>>,
 }
 
 impl StatusRegistry {
@@ -153,6 +171,7 @@ impl StatusRegistry {
             status: Arc::new(sender),
             started_at: Instant::now(),
             logged_as_startup: Arc::default(),
+            master_replied_at: Arc::default(),
         };
         (registry, receiver)
     }
@@ -164,6 +183,14 @@ impl StatusRegistry {
         let elapsed = time.saturating_duration_since(self.started_at);
         let phase = elapsed.as_nanos() % interval.as_nanos().max(1);
         time + interval - Duration::from_nanos(phase as u64)
+    }
+
+    pub fn record_master_reply(&self) {
+        *lock(&self.master_replied_at) = Some(Instant::now());
+    }
+
+    pub fn has_master_replied_within(&self, time: Duration) -> bool {
+        lock(&self.master_replied_at).is_some_and(|at| at.elapsed() < time)
     }
 
     pub fn is_persistent(&self) -> bool {
@@ -193,6 +220,7 @@ impl StatusRegistry {
             status.volume.clone_from(&old.volume);
             status.unreachable_problem.clone_from(&old.unreachable_problem);
             status.users_problem.clone_from(&old.users_problem);
+            status.refused_logins.clone_from(&old.refused_logins);
             (status.client_counts, status.master_client_counts) =
                 (old.client_counts, old.master_client_counts);
         }
@@ -242,6 +270,22 @@ impl StatusRegistry {
             }
             status.unreachable_problem = problem;
             changed
+        });
+    }
+
+    /// Records what was wrong with the latest connection to the Redis of another node, if anything.
+    /// Only a refused login is kept, because that node reports all other faults itself.
+    pub fn record_peer_connection(&self, server: &Endpoint, fault: Option<&UnusableReason>) {
+        self.status.send_if_modified(|status| {
+            let refused = &mut status.refused_logins;
+            refused.remove(&server.to_string());
+            if let Some((Code::RedisLogin | Code::RedisTls, reason)) = fault {
+                if refused.len() >= MAX_STATUS_ENTRIES {
+                    refused.pop_first();
+                }
+                refused.insert(server.to_string(), reason.clone());
+            }
+            false
         });
     }
 
@@ -355,6 +399,19 @@ fn push_unique<T: Clone + PartialEq>(entries: &mut Vec<T>, entry: &T) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// A full server has a base as large as `maxmemory`, a rescued AOF of twice that size, and the
+    /// file of its last full sync.
+    #[test]
+    fn a_volume_is_full_before_a_rewrite_cannot_fit_and_never_at_the_stated_size() {
+        let is_full = |total_bytes: u64, aof_bytes: u64, new_base: u64| {
+            let free_bytes = total_bytes - 200 - 100 - aof_bytes - new_base;
+            let volume = VolumeStatus { total_bytes, free_bytes, aof_bytes, ..Default::default() };
+            VolumeStatus { base_bytes: 100, ..volume }.is_full()
+        };
+        assert!(is_full(550, 100, 0), "the AOF will double, and then a new base does not fit");
+        assert!(!is_full(800, 100, 0) && !is_full(800, 200, 0) && !is_full(800, 200, 100));
+    }
 
     /// The watched master is polled half as often, and each of its ticks is also a tick of the
     /// local Redis.

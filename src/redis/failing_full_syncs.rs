@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use hive_election::{RedisAddr, RedisRole, ReplicationInfo, RunId, Version};
+use hive_election_api::{RedisAddr, RedisRole, ReplicationInfo, RunId, Version};
 use hive_status::problem::{Code, Problem};
 use tokio::time::Instant;
 

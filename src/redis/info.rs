@@ -10,7 +10,7 @@ use std::net::IpAddr;
 use std::str::FromStr;
 use std::time::Duration;
 
-use hive_election::{HexId, RedisAddr, RedisRole, RedisState, ReplicationInfo, RunId, Version};
+use hive_election_api::{HexId, RedisAddr, RedisRole, RedisState, ReplicationInfo, RunId, Version};
 use hive_status::problem::Code;
 use thiserror::Error;
 
@@ -507,7 +507,7 @@ pub(crate) fn info_field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use hive_election::{HexId, RedisAddr};
+    use hive_election_api::{HexId, RedisAddr};
     use proptest::prelude::*;
 
     use super::*;

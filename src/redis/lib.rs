@@ -9,7 +9,7 @@
 //! |---|---|
 //! | `controller` | the handle of the node, which starts all tasks |
 //! | `connection_task` | the loop that polls one Redis and executes orders |
-//! | `volume` | with `--persistence aof`: the record of the AOF, and rescued AOFs |
+//! | `volume` | with `--persistence aof`: the record of the AOF, rescued AOFs, and whether Redis has loaded all data |
 //! | `markers`, `probe`, `direct_clients`, `sidecar_liveness` | queries on connections of their own |
 //! | `settings`, `failing_full_syncs`, `skipped_writes` | what a connection task checks and sets between orders |
 //! | `task_context` | the shared state of a connection task, its waits, deadlines and fences |
@@ -33,6 +33,7 @@ pub mod rdb;
 mod settings;
 mod sidecar_liveness;
 mod skipped_writes;
+mod stalled_full_syncs;
 mod task_context;
 mod timing;
 mod volume;
@@ -55,4 +56,4 @@ pub use settings::checks::{REQUIRED_SETTINGS, inspected_settings, setting_warnin
 pub use settings::users::UsersFile;
 pub use settings::{RedisConfigValues, read_settings};
 pub use timing::{FILE_FINISH_TIMEOUT, MIN_RESYNC_BACKOFF};
-pub use volume::{AOF_SETTINGS, VolumeReport, examine_volume};
+pub use volume::{AOF_SETTINGS, VolumeReport, examine_volume, replay_problem};

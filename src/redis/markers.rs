@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use hive_election::{
+use hive_election_api::{
     Epoch, HexId, Incarnation, Input, Marker, Master, NodeId, RedisRole, RedisState, Version,
 };
 use hive_net::{boot_time_us, lock};
@@ -125,11 +125,14 @@ pub(crate) struct MarkerReader {
 impl MarkerReader {
     /// Runs until the node stops.
     pub async fn run(self) {
+        let mut is_refused = false;
         while !self.inputs.is_closed() {
-            match self.subscribe().await {
+            match self.subscribe(&mut is_refused).await {
                 Err(StreamingError::Refused(reason)) => {
                     let endpoint = &self.connector.endpoint;
                     self.registry.add_warning(Problem::new(Code::SyncRights, &[endpoint, &reason]));
+                    // Other refusals, such as `-BUSY`, end by themselves.
+                    self.report_refusal(&mut is_refused, reason.starts_with("NOPERM")).await;
                 }
                 result => tracing::debug!(ended = ?result, "the subscription to markers has ended"),
             }
@@ -137,7 +140,14 @@ impl MarkerReader {
         }
     }
 
-    async fn subscribe(&self) -> Result<(), StreamingError> {
+    async fn report_refusal(&self, reported: &mut bool, is_refused: bool) {
+        if std::mem::replace(reported, is_refused) != is_refused {
+            // Sending only fails while the node is stopping.
+            let _ = self.inputs.send(Input::MarkersRefused(is_refused)).await;
+        }
+    }
+
+    async fn subscribe(&self, is_refused: &mut bool) -> Result<(), StreamingError> {
         let unreachable = || StreamingError::Failed("it cannot be reached".to_owned());
         let Ok(Ok(connection)) = timeout(MARKER_TIMEOUT, self.connector.connect()).await else {
             return Err(unreachable());
@@ -155,6 +165,7 @@ impl MarkerReader {
         };
         query_sharded_or_plain(&mut subscription, &["SSUBSCRIBE", MARKER_CHANNEL]).await?;
         self.registry.remove_warnings(|problem| problem.code == Code::SyncRights);
+        self.report_refusal(is_refused, false).await;
         subscription.set_idle_timeout(MARKER_IDLE_TIMEOUT);
         loop {
             let markers = newest_markers(&subscription.read_lines().await?);

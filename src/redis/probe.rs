@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use hive_election::{Input, RedisAddr, RedisRole, RedisState, RunId, StoredMetadata, Version};
+use hive_election_api::{Input, RedisAddr, RedisRole, RedisState, RunId, StoredMetadata, Version};
 use hive_net::lock;
 use hive_status::problem::{Code, Problem};
 use tokio::sync::{Semaphore, mpsc};
@@ -21,7 +21,9 @@ use crate::config::CHECK_CLIENT_NAME;
 use crate::diagnostics::StatusRegistry;
 use crate::info::{RedisInfo, UnusableReason, classify_reply};
 use crate::settings::{election_metadata, read_settings};
-use crate::timing::{ACL_CHECK_INTERVAL, CREDENTIAL_CHECK_INTERVAL, DIAGNOSIS_TIMEOUT};
+use crate::timing::{
+    ACL_CHECK_INTERVAL, CREDENTIAL_CHECK_INTERVAL, CREDENTIAL_RETRY_INTERVAL, DIAGNOSIS_TIMEOUT,
+};
 
 /// The maximum number of simultaneous probes. Further probes wait, within their own time limit.
 const MAX_CONCURRENT_PROBES: usize = 64;
@@ -35,6 +37,7 @@ const DUAL_CHANNEL_SETTING: &str = "dual-channel-replication-enabled";
 pub(crate) struct RedisProber {
     timeout: Duration,
     inputs: mpsc::Sender<Input>,
+    registry: StatusRegistry,
     shutdown: CancellationToken,
     permits: Arc<Semaphore>,
     in_flight: Arc<Mutex<BTreeSet<RedisAddr>>>,
@@ -44,10 +47,11 @@ impl RedisProber {
     pub fn new(
         timeout: Duration,
         inputs: mpsc::Sender<Input>,
+        registry: StatusRegistry,
         shutdown: CancellationToken,
     ) -> RedisProber {
         let permits = Arc::new(Semaphore::new(MAX_CONCURRENT_PROBES));
-        RedisProber { timeout, inputs, shutdown, permits, in_flight: Arc::default() }
+        RedisProber { timeout, inputs, registry, shutdown, permits, in_flight: Arc::default() }
     }
 
     /// Probes this address. If a probe of the address is already running, its result serves both
@@ -63,13 +67,14 @@ impl RedisProber {
         };
         let (permits, in_flight) = (self.permits.clone(), self.in_flight.clone());
         let (inputs, probe_timeout) = (self.inputs.clone(), self.timeout);
+        let registry = self.registry.clone();
         let probe = async move {
             let (state, metadata) = if at_capacity {
                 (RedisState::Silent, None)
             } else {
                 let query = timeout(probe_timeout, async {
                     let _permit = permits.acquire().await;
-                    probe_with_metadata(connector, probe_timeout / 4).await
+                    probe_with_metadata(connector, &registry, probe_timeout / 4).await
                 });
                 let result = query.await.unwrap_or((RedisState::Silent, None));
                 lock(&in_flight).remove(&addr);
@@ -91,10 +96,12 @@ impl RedisProber {
 /// election rank the master's data even if the master's own node is silent.
 async fn probe_with_metadata(
     connector: Connector,
+    registry: &StatusRegistry,
     metadata_timeout: Duration,
 ) -> (RedisState, Option<(RunId, StoredMetadata)>) {
     let result = connector.connect_and_info().await;
-    let (state, _, _) = classify_result(&result);
+    let (state, _, refusal) = classify_result(&result);
+    registry.record_peer_connection(&connector.endpoint, refusal.as_ref());
     let (Ok((connection, _)), RedisState::Up(replication)) = (result, state) else {
         return (state, None);
     };
@@ -209,7 +216,7 @@ impl OwnAddressProber {
         if lock(next_check).is_some_and(|(due_at, checked)| now < due_at && checked == run_id) {
             return;
         }
-        *lock(next_check) = Some((now + CREDENTIAL_CHECK_INTERVAL, run_id));
+        *lock(next_check) = Some((now + CREDENTIAL_RETRY_INTERVAL, run_id));
         match allows_anonymous_access(external, self.timeout).await {
             Some(true) => self.registry.add_warning(Problem::new(Code::RedisOpen, &[&addr])),
             Some(false) => {
@@ -481,7 +488,7 @@ fn parse_noperm_count(info: &str) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use hive_election::HexId;
+    use hive_election_api::HexId;
 
     use super::*;
 

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
-use hive_election::{HexId, Input, NodeId, RedisAddr, RunId};
+use hive_election_api::{HexId, Input, NodeId, RedisAddr, RunId};
 use hive_net::lock;
 use tokio::sync::mpsc;
 use tokio::time::timeout;

@@ -9,7 +9,7 @@
 
 use std::sync::{Arc, Mutex};
 
-use hive_election::{CopyState, RedisAddr, RedisRole, ReplicationInfo, RunId, copy_state};
+use hive_election_api::{CopyState, RedisAddr, RedisRole, ReplicationInfo, RunId, copy_state};
 use hive_net::lock;
 use hive_status::problem::{Code, Problem};
 use tokio::time::Instant;
@@ -82,7 +82,7 @@ impl SkipSupervisor {
         self.is_full_sync_due
     }
 
-    /// Notes that Redis has executed [`hive_election::RedisOrder::DetachForFullSync`].
+    /// Notes that Redis has executed [`hive_election_api::RedisOrder::DetachForFullSync`].
     pub fn record_detached(&mut self) {
         self.is_full_sync_due = false;
         lock(&self.tracker).state = SkipState::AwaitsFullSync;

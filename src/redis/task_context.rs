@@ -9,7 +9,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hive_election::{
+use hive_election_api::{
     Input, MAX_LATENESS, OrderError, RedisAddr, RedisOrder, RedisState, ReplicationInfo, RunId,
     StoredMetadata,
 };
@@ -56,6 +56,7 @@ pub(crate) enum TaskCommand {
     Order(PendingOrder),
     Fence(Fence),
     Probe { deadline: Instant },
+    Poll,
     ServeStale,
     SetMinReplicas { run_id: RunId, replicas: u32 },
     StoreMetadata { run_id: RunId, metadata: StoredMetadata },
@@ -255,14 +256,18 @@ impl TaskContext {
     }
 
     /// Waits for a query that the caller can repeat after the next poll. Returns `None` if Redis
-    /// did not reply in time.
+    /// did not reply in time, and reports it as silent: several such queries may follow each other,
+    /// and `--redis-timeout` counts from that report.
     pub async fn try_query<T>(
         &mut self,
         query: impl Future<Output = T>,
     ) -> Result<Option<T>, WaitInterrupted> {
         match self.await_reply(query).await {
             WaitResult::Done(reply) => Ok(Some(reply)),
-            WaitResult::TimedOut => Ok(None),
+            WaitResult::TimedOut => {
+                self.report_state(RedisState::Silent).await;
+                Ok(None)
+            }
             WaitResult::Interrupted | WaitResult::Stopped => Err(WaitInterrupted),
         }
     }
@@ -293,6 +298,7 @@ impl TaskContext {
                     self.probe_deadlines.push_back(deadline);
                 }
             }
+            TaskCommand::Poll => {}
             TaskCommand::SetMinReplicas { run_id, replicas } => {
                 self.pending_min_replicas = Some((run_id, replicas));
             }

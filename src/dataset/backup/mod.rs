@@ -17,7 +17,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use hive_config::Config;
-use hive_election::{BackupFlag, NodeId, RunId};
+use hive_election_api::{BackupFlag, NodeId, RunId};
 use hive_net::lock;
 use hive_redis::rdb::{FullSyncHeader, RdbChunk, dump_keys, forward_validated, receive_rdb};
 use hive_redis::{FILE_FINISH_TIMEOUT, RedisController, RedisSettings};

@@ -3,7 +3,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use hive_election::{BackupFlag, NodeId, RedisAddr, RunId};
+use hive_election_api::{BackupFlag, NodeId, RedisAddr, RunId};
 use hive_status::{RedisStatus, ReportedCopyState, ReportedRedisRole, ReportedRole, Status};
 
 /// The Redis from which a backup is read.

@@ -4,7 +4,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use hive_election::RunId;
+use hive_election_api::RunId;
 use hive_operations::old_server::REPLY_TIMEOUT;
 use hive_redis::client::{
     ConnectError, Connector, Endpoint, RedisAccess, RedisConnection, RedisReply,

@@ -4,7 +4,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use hive_election::{HexId, NodeId, RedisAddr, RedisState, RunId};
+use hive_election_api::{HexId, NodeId, RedisAddr, RedisState, RunId};
 use hive_http::client;
 use hive_operations::Node;
 use hive_operations::old_server::{REPLY_TIMEOUT, Servers};

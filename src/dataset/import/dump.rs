@@ -5,15 +5,16 @@ use std::io::{self, Write};
 
 use hive_redis::CLIENT_NAME_PREFIX;
 use hive_redis::client::{RedisAccess, StreamingError};
-use hive_redis::rdb::{RdbChunk, RdbValidator, export_keys};
+use hive_redis::rdb::{ExportEvent, RdbChunk, RdbValidator, export_keys};
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 
 use super::StartImport;
 use super::connection::{ServerLocator, explain_failure};
 
-/// Writes the file to `output`, and returns a sentence about the result. After an error the file
-/// lacks its end, so it cannot be restored by mistake.
+/// Writes the file to `output`, and returns a sentence about the result. If the dump breaks off,
+/// the file lacks its end, so it cannot be restored by mistake. After evictions it has its end,
+/// because it may hold keys that the server has lost.
 ///
 /// # Errors
 ///
@@ -21,12 +22,13 @@ use super::connection::{ServerLocator, explain_failure};
 pub async fn dump(
     options: &StartImport,
     output: impl Write + Send + 'static,
+    report: impl FnMut(ExportEvent),
 ) -> Result<String, String> {
     let client_name = format!("{CLIENT_NAME_PREFIX}import-dump");
     let server = ServerLocator::new(options, &RedisAccess::none(), client_name)?.resolve().await?;
     let (chunks, receiver) = mpsc::channel(4);
     let writer = spawn_blocking(move || write_file(receiver, output));
-    let exported = export_keys(&server, chunks).await;
+    let exported = export_keys(&server, chunks, report).await;
     let written = writer.await.unwrap_or_else(|error| Err(io::Error::other(error)));
     written.map_err(|error| format!("the file cannot be written: {error}"))?;
     let export = exported.map_err(|error| {
@@ -46,7 +48,13 @@ pub async fn dump(
     if let Some(reason) = export.functions_refusal {
         text += &format!(". The file has no functions, so load them again ({reason})");
     }
-    Ok(text)
+    match export.evicted_keys {
+        0 => Ok(text),
+        evicted => Err(format!(
+            "the server evicted {evicted} keys during the dump, which the file may lack. It can be \
+             restored: {text}. Before another dump, stop the writers and raise maxmemory there"
+        )),
+    }
 }
 
 /// Blocks until the sender has ended.

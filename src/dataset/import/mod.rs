@@ -18,7 +18,7 @@ use std::net::SocketAddr;
 
 pub use connection::OldServerAddress;
 pub use dump::dump;
-use hive_election::AdminResult;
+use hive_election_api::AdminResult;
 use hive_operations::import::{
     self, CutoverError, CutoverOptions, Import, ImportOptions, Imported, POLL_INTERVAL,
 };
@@ -26,6 +26,7 @@ pub use hive_operations::old_server::REOPEN_COMMANDS;
 use hive_operations::standby::has_own_data;
 use hive_operations::{Node, find_replica};
 use hive_secrets::Keyring;
+use hive_status::TransitionKind;
 use hive_status::admin::{AdminError, AdminReply, Requester, RoutedReply};
 use hive_status::problem::Problem;
 pub use messages::{
@@ -205,7 +206,7 @@ impl ImportTask {
                     let description =
                         format!("{requester} imported {}", old_server.locator.address);
                     let text = self.node.record_change(
-                        "imported",
+                        TransitionKind::Imported,
                         &description,
                         Some(requester),
                         &imported.replaced,

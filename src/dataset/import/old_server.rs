@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use hive_election::{NodeId, RedisAddr, RedisRole, RunId};
+use hive_election_api::{NodeId, RedisAddr, RedisRole, RunId};
 use hive_operations::import::{ImportSource, OldServerKind, Progress, RelayProgress};
 use hive_operations::old_server::{Command, OldHiveState, REPLY_TIMEOUT, ServerInfo, Servers};
 use hive_redis::client::{
@@ -123,7 +123,7 @@ impl OldServer {
                  {MANAGED_SERVER_ADVICE}"
             )
         };
-        // The master of another hive is stopped by a handover instead of the commands that are
+        // The master of another hive is stopped by a takeover instead of the commands that are
         // tested below.
         if self.detect_hive().await.map_err(refusal_message)? {
             return Ok(());
@@ -240,7 +240,7 @@ impl Servers for OldServer {
         };
         match &reply {
             RedisReply::Busy(BusyReason::MasterDown) => return Some(OldHiveState::NoMaster),
-            // This address used TLS before the handover. A reply in plain text comes from a node
+            // This address used TLS before the takeover. A reply in plain text comes from a node
             // that refuses clients because its hive has no master.
             RedisReply::TlsRefused(reason) if reason.starts_with(NO_TLS_MESSAGE) => {
                 return Some(OldHiveState::NoMaster);
@@ -248,11 +248,11 @@ impl Servers for OldServer {
             _ => {}
         }
         let old = classify_reply(&reply).1?.replication;
-        Some(if old.role == RedisRole::Master {
-            OldHiveState::HasMaster
-        } else {
-            OldHiveState::Detached
-        })
+        if old.role == RedisRole::Master {
+            return Some(OldHiveState::HasMaster);
+        }
+        // A Redis that has restarted is detached too, and knows nothing of the takeover.
+        (Some(old.run_id) == self.server.pinned_run_id).then_some(OldHiveState::Detached)
     }
 }
 
@@ -352,7 +352,7 @@ fn check_source(
 ) -> Result<(), String> {
     if old.replication.role == RedisRole::Replica {
         return Err(match old.replication.upstream {
-            Some(RedisAddr::DETACHED | RedisAddr::HANDED_OVER) => {
+            Some(RedisAddr::DETACHED | RedisAddr::TAKEN_OVER) => {
                 "it accepts no writes since an earlier import: if it has the newest data, \
                                         run REPLICAOF NO ONE and CONFIG REWRITE there first"
                     .to_owned()

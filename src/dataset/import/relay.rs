@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use hive_election::{HexId, ReplId, Version};
+use hive_election_api::{HexId, ReplId, Version};
 use hive_operations::import::RelayProgress;
 use hive_redis::client::{Connector, StreamingError};
 use hive_redis::rdb::{AcceptedSync, SyncTarget, request_sync};

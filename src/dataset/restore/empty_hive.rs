@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use hive_election::{BackupOffer, FirstData, NodeId};
+use hive_election_api::{BackupOffer, FirstData, NodeId};
 use hive_http::client;
 use hive_operations::first_backup::{Backup, BackupDirectory, Search};
 use hive_status::problem::{Code, Problem};

@@ -8,11 +8,12 @@ mod first_files;
 use std::fs::File;
 use std::path::PathBuf;
 
-use hive_election::{AdminResult, HexId, RedisAddr, ReplId};
+use hive_election_api::{AdminResult, HexId, RedisAddr, ReplId};
 use hive_operations::restore::{RdbFile, nothing_restored, restore};
 use hive_operations::{Refusal, find_replica};
 use hive_redis::LocalRedisStatus;
 use hive_redis::rdb::{self, ChunkInput, RdbChunk, RdbReader, RdbVersion, ReadError};
+use hive_status::TransitionKind;
 use hive_status::admin::{Requester, RoutedReply};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::spawn_blocking;
@@ -76,7 +77,7 @@ async fn handle_request(node: &LocalNode, name: &str, request: RestoreRequest) {
             let mut upload = FileTransfer::new(node, source);
             restore(node, &mut upload, discard).await.map(|replaced| {
                 node.record_change(
-                    "restored",
+                    TransitionKind::Restored,
                     &format!("{from} restored {file}"),
                     Some(requester),
                     &replaced,
@@ -144,6 +145,7 @@ impl RdbFile for FileTransfer<'_> {
             }
             FileSource::Backup(path) => {
                 let path = path.clone().map_err(failed)?;
+                rdb::refuse_aof_base_name(&path).map_err(refusal)?;
                 spawn_blocking(move || {
                     let file = File::open(path).map_err(ReadError::Unreadable);
                     let reader = file.and_then(|it| RdbReader::open(it, false)).map_err(refusal)?;

@@ -198,6 +198,11 @@ impl RedisAccess {
         problems
     }
 
+    /// Whether `--redis-ca` lacks the issuer of one of its certificates.
+    pub fn ca_lacks_root(&self) -> bool {
+        self.state.borrow().newest.tls.as_ref().is_some_and(|tls| tls.context.lacks_root)
+    }
+
     pub fn metrics(&self) -> CredentialMetrics {
         let state = self.state.borrow();
         let tls = state.newest.tls.as_ref();

@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 use std::{fmt, io};
 
-use hive_election::RedisAddr;
+use hive_election_api::RedisAddr;
 use hive_net::lock;
 use secrecy::ExposeSecret;
 use socket2::SockRef;
@@ -33,7 +33,7 @@ use super::reply::{
     BusyReason, DecodeResult, RedisReply, ReplyDecoder, is_max_clients_error, redact_auth_error,
     sanitize_text,
 };
-use super::tls::explain_tls_error;
+use super::tls::{TlsContext, explain_tls_error};
 
 /// The time limit for resolving a name and opening the socket. After it, Redis counts as silent.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -234,7 +234,7 @@ impl Connector {
         let Some(tls) = &credentials.tls else { return Ok(Box::new(socket)) };
         let handshake = tls.handshake(&self.endpoint.host, socket).await;
         let (stream, certificate) = handshake.map_err(|error| {
-            ConnectError::Failed(match explain_tls_error(&error, tls.is_external) {
+            ConnectError::Failed(match explain_tls_error(&error, tls.context) {
                 Some(refusal) => RedisReply::TlsRefused(refusal),
                 None => RedisReply::Disconnected,
             })
@@ -307,15 +307,10 @@ impl RedisConnection {
         let (closed, final_reply) =
             (CancellationToken::new(), Arc::<OnceLock<RedisReply>>::default());
         let (task_closed, task_final_reply) = (closed.clone(), final_reply.clone());
-        let is_external = credentials.tls.as_ref().is_some_and(|tls| tls.is_external);
+        let tls = credentials.tls.as_ref().map(|tls| tls.context).unwrap_or_default();
         tokio::spawn(async move {
             task_closed
-                .run_until_cancelled(run_connection(
-                    stream,
-                    is_external,
-                    request_rx,
-                    &task_final_reply,
-                ))
+                .run_until_cancelled(run_connection(stream, tls, request_rx, &task_final_reply))
                 .await;
             task_closed.cancel();
         });
@@ -473,7 +468,7 @@ fn supports_sections(info: &str) -> bool {
 /// the senders of the missing replies, so that their receivers find the reason.
 async fn run_connection(
     mut stream: RedisStream,
-    is_external: bool,
+    tls: TlsContext,
     mut requests: mpsc::UnboundedReceiver<ConnectionRequest>,
     final_reply: &OnceLock<RedisReply>,
 ) {
@@ -500,7 +495,7 @@ async fn run_connection(
                 Ok(count @ 1..) => buffer.get(..count).unwrap_or_default(),
                 Ok(0) => break RedisReply::Disconnected,
                 // With TLS 1.3, a server refuses a client certificate only after the handshake.
-                Err(error) => break match explain_tls_error(&error, is_external).filter(|_| !has_replied) {
+                Err(error) => break match explain_tls_error(&error, tls).filter(|_| !has_replied) {
                     Some(refusal) => RedisReply::TlsRefused(refusal),
                     None => RedisReply::Disconnected,
                 },

@@ -30,7 +30,17 @@ use tokio_rustls::client::TlsStream;
 use zeroize::Zeroizing;
 
 const PEM_BEGIN: &str = "-----BEGIN";
-const BROKEN_PEM_MESSAGE: &str = "is broken: a line is missing or damaged";
+const BROKEN_PEM_MESSAGE: &str = "is broken: a line or a line end is missing or damaged";
+/// The keys with which rustls can sign.
+const KEY_KINDS: &str = "RSA of 2048 to 4096 bits, ECDSA with P-256 or P-384, or Ed25519";
+/// What people give in place of a PEM certificate or key, by a part of its first line, and the cure.
+const OTHER_FORMATS: [(&str, &str); 5] = [
+    ("LS0tLS1CRUdJT", "it is base64, as a Secret shows it: decode it with `base64 -d`"),
+    ("BEGIN TRUSTED CERT", "it has trust settings: remove them with `openssl x509 -in FILE`"),
+    ("BEGIN PKCS7", "it is PKCS #7: convert it with `openssl pkcs7 -print_certs -in FILE`"),
+    ("CERTIFICATE REQUEST", "it is a request: give the certificate that the CA has made of it"),
+    ("BEGIN OPENSSH", "it is a key of SSH: convert it with `ssh-keygen -p -m PKCS8 -f FILE`"),
+];
 
 /// A certificate that expires within this time is reported.
 const EXPIRY_WARNING_PERIOD: Duration = Duration::from_secs(14 * SECONDS_PER_DAY);
@@ -73,13 +83,22 @@ impl CredentialsError {
     }
 }
 
+/// What decides the advice after a failed handshake, besides the error.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct TlsContext {
+    /// The server is the source of an import.
+    is_external: bool,
+    /// The CA file lacks the issuer of one of its certificates. rustls trusts an intermediate CA by
+    /// itself, but OpenSSL in a Redis with the same file needs the root.
+    pub lacks_root: bool,
+}
+
 /// The TLS configuration for connections.
 #[derive(Clone)]
 pub(crate) struct RedisTls {
     connector: TlsConnector,
     server_name: Option<ServerName<'static>>,
-    /// The server is the source of an import.
-    pub is_external: bool,
+    pub context: TlsContext,
     /// Validity of the CA certificate that expires last.
     pub ca_validity: Option<CertificateValidity>,
     /// Validity of the client certificate.
@@ -108,6 +127,7 @@ impl RedisTls {
         let client_validity = client_cert
             .as_ref()
             .and_then(|client_cert| CertificateValidity::parse(client_cert.cert.first()?));
+        let lacks_root = lacks_issuer(&verifier.pinned);
         let mut config = client_config(verifier, client_cert)
             .map_err(|error| vec![material.ca.error(&unusable_message(&error))])?;
         if material.is_external {
@@ -119,7 +139,7 @@ impl RedisTls {
         Ok(RedisTls {
             connector: TlsConnector::from(Arc::new(config)),
             server_name,
-            is_external: material.is_external,
+            context: TlsContext { is_external: material.is_external, lacks_root },
             ca_validity,
             client_validity,
         })
@@ -181,7 +201,8 @@ fn load_client_certificate(
 ) -> Option<CertifiedKey> {
     let certificates = chain.certificates().map_err(&mut record_error);
     let signer = key.private_key().and_then(|der| {
-        any_supported_type(&der).map_err(|error| key.error(&unusable_message(&error)))
+        let message = format!("has a kind of key that cannot be used: make one with {KEY_KINDS}");
+        any_supported_type(&der).map_err(|_| key.error(&message))
     });
     let signer = signer.map_err(&mut record_error).ok()?;
     let client_cert =
@@ -192,11 +213,41 @@ fn load_client_certificate(
             return Some(client_cert);
         }
         Err(Error::InconsistentKeys(_)) => {
-            key.error(&format!("does not belong to the certificate in {}", chain.path.display()))
+            let is_chain = client_cert.cert.len() > 1;
+            let order = if is_chain { ", which has to come before those of its CAs" } else { "" };
+            let path = chain.path.display();
+            key.error(&format!("does not belong to the certificate in {path}{order}"))
         }
+        Err(other) if format!("{other:?}").contains("CertVersion") => chain.error(
+            "has no extensions (X.509 version 1): make it anew with subjectAltName=DNS:NAME, which \
+             `openssl x509 -req` takes with -extfile",
+        ),
         Err(other) => chain.error(&unusable_message(&other)),
     });
     None
+}
+
+/// Whether one of these certificates was issued by a CA that is not among them.
+fn lacks_issuer(certificates: &[CertificateDer<'_>]) -> bool {
+    let names: Vec<_> = certificates.iter().filter_map(|der| issuer_and_subject(der)).collect();
+    names.iter().any(|(issuer, _)| names.iter().all(|(_, subject)| subject != issuer))
+}
+
+fn issuer_and_subject(der: &[u8]) -> Option<(&[u8], &[u8])> {
+    let (issuer, rest) = expect_der_element(fields_from_issuer(der)?, TAG_SEQUENCE)?;
+    let (subject, _) = expect_der_element(skip_der_element(rest)?, TAG_SEQUENCE)?;
+    Some((issuer, subject))
+}
+
+/// The fields of a DER certificate, beginning with the issuer, the dates and the subject.
+fn fields_from_issuer(der: &[u8]) -> Option<&[u8]> {
+    let (certificate, _) = expect_der_element(der, TAG_SEQUENCE)?;
+    let (mut fields, _) = expect_der_element(certificate, TAG_SEQUENCE)?;
+    if fields.first() == Some(&TAG_VERSION) {
+        fields = expect_der_element(fields, TAG_VERSION)?.1;
+    }
+    // Skip the serial number and the signature algorithm.
+    skip_der_element(skip_der_element(fields)?)
 }
 
 fn unusable_message(reason: &dyn std::fmt::Display) -> String {
@@ -340,14 +391,22 @@ impl PemFile<'_> {
     }
 
     fn missing_error(&self, kind: &str) -> CredentialsError {
-        CredentialsError::new(
-            self.flag,
-            format!("there is no {kind} in {} (PEM)", self.path.display()),
-        )
+        let first_line = self.bytes.split(|byte| *byte == b'\n').next().unwrap_or_default();
+        let has = |part: &str| first_line.windows(part.len()).any(|it| it == part.as_bytes());
+        let cure = match self.bytes {
+            [TAG_SEQUENCE, 0x80..=0x83, ..] => Some(
+                "it is binary: convert DER with `openssl x509` or `openssl pkey`, and PKCS #12 with \
+                 `openssl pkcs12 -nodes`",
+            ),
+            _ => OTHER_FORMATS.iter().find(|(part, _)| has(part)).map(|(_, cure)| *cure),
+        };
+        let cure = cure.map(|cure| format!("; {cure}")).unwrap_or_default();
+        let path = self.path.display();
+        CredentialsError::new(self.flag, format!("there is no {kind} in {path} (PEM){cure}"))
     }
 
     /// The PEM blocks of the file, without indentation and byte-order marks. A file that was
-    /// concatenated from several files can have a byte-order mark in the middle.
+    /// concatenated from several files can have a byte-order mark in the middle, or lack a line end.
     fn blocks(&self) -> Vec<PemBlock> {
         let content = match DecodedText::decode(self.bytes) {
             Ok(text) => text.content,
@@ -356,7 +415,12 @@ impl PemFile<'_> {
         };
         let is_padding = |c: char| c.is_whitespace() || c == BYTE_ORDER_MARK;
         let numbered_lines: Vec<_> = numbered_lines(&content)
-            .map(|(number, line)| (number, line.trim_matches(is_padding)))
+            .flat_map(|(number, line)| {
+                let next_file = line.find(PEM_BEGIN).filter(|_| line.contains("-----END"));
+                let (first, second) = line.split_at(next_file.unwrap_or(0));
+                [first, second].map(|part| (number, part.trim_matches(is_padding)))
+            })
+            .filter(|(_, line)| !line.is_empty())
             .collect();
         let groups = numbered_lines.chunk_by(|_, (_, next)| !next.starts_with(PEM_BEGIN));
         let block = |group: &[(usize, &str)]| {
@@ -401,15 +465,7 @@ impl CertificateValidity {
     /// Parses only the two dates of a DER certificate, without verifying it. Returns `None` if it
     /// is malformed.
     pub fn parse(der: &[u8]) -> Option<CertificateValidity> {
-        let (certificate, _) = expect_der_element(der, TAG_SEQUENCE)?;
-        let (mut fields, _) = expect_der_element(certificate, TAG_SEQUENCE)?;
-        if fields.first() == Some(&TAG_VERSION) {
-            fields = expect_der_element(fields, TAG_VERSION)?.1;
-        }
-        // Skip the serial number, the signature algorithm and the issuer.
-        for _ in 0..3 {
-            fields = skip_der_element(fields)?;
-        }
+        let fields = skip_der_element(fields_from_issuer(der)?)?;
         let (dates, _) = expect_der_element(fields, TAG_SEQUENCE)?;
         let (not_before, rest) = parse_der_time(dates)?;
         let (not_after, _) = parse_der_time(rest)?;
@@ -513,10 +569,10 @@ fn parse_der_time(der: &[u8]) -> Option<(u64, &[u8])> {
 
 /// Explains why a TLS connection to a Redis failed and how to fix it. Returns `None` if the error
 /// is not a TLS error.
-pub(super) fn explain_tls_error(error: &io::Error, is_external: bool) -> Option<String> {
+pub(super) fn explain_tls_error(error: &io::Error, context: TlsContext) -> Option<String> {
     let error = error.get_ref()?.downcast_ref::<Error>()?;
-    let (description, advice) = describe_tls_error(error);
-    if !is_external {
+    let (description, advice) = describe_tls_error(error, context.lacks_root);
+    if !context.is_external {
         return Some(format!("{description}: {advice}"));
     }
     // The flags of the node do not apply to the source of an import.
@@ -538,7 +594,7 @@ pub(super) fn explain_tls_error(error: &io::Error, is_external: bool) -> Option<
 }
 
 /// What has failed, and the advice for a Redis of the hive.
-fn describe_tls_error(error: &Error) -> (String, &'static str) {
+fn describe_tls_error(error: &Error, lacks_root: bool) -> (String, &'static str) {
     let refusal = |description: &str, advice: &'static str| (description.to_owned(), advice);
     match error {
         Error::InvalidCertificate(cause) => explain_certificate_error(cause),
@@ -546,16 +602,31 @@ fn describe_tls_error(error: &Error) -> (String, &'static str) {
             "it demands a certificate of its clients",
             "give --redis-cert and --redis-key, signed by a CA in the tls-ca-cert-file of Redis",
         ),
+        Error::AlertReceived(AlertDescription::UnknownCA) if lacks_root => refusal(
+            "it refuses the certificate of this hive, and --redis-ca has no root for one of its CAs",
+            "Redis needs the whole chain, so add the root CA to its tls-ca-cert-file. Then it can \
+             verify --redis-cert",
+        ),
+        Error::AlertReceived(AlertDescription::UnsupportedCertificate) => refusal(
+            "it refuses the certificate of this hive, which is not made for clients",
+            "make --redis-cert anew with extendedKeyUsage=serverAuth,clientAuth (`client auth` in \
+             cert-manager), and with digitalSignature if it has a keyUsage",
+        ),
+        Error::AlertReceived(AlertDescription::CertificateExpired) => refusal(
+            "it refuses the certificate of this hive, because that or one of its CAs has expired",
+            "renew --redis-cert",
+        ),
+        Error::AlertReceived(AlertDescription::HandshakeFailure) => refusal(
+            &format!("it wants a certificate of this hive, or its own key is not {KEY_KINDS}"),
+            "give --redis-cert and --redis-key, and check the key and the tls-ciphers of Redis",
+        ),
         // The server has rejected the client certificate. With TLS 1.2 it also sends one of these
         // alerts if the client has no certificate.
         Error::AlertReceived(
             alert @ (AlertDescription::UnknownCA
             | AlertDescription::BadCertificate
-            | AlertDescription::CertificateExpired
             | AlertDescription::CertificateRevoked
             | AlertDescription::CertificateUnknown
-            | AlertDescription::UnsupportedCertificate
-            | AlertDescription::HandshakeFailure
             | AlertDescription::DecryptError
             | AlertDescription::AccessDenied),
         ) => refusal(
@@ -587,7 +658,12 @@ fn explain_certificate_error(cause: &CertificateError) -> (String, &'static str)
         ),
         CertificateError::UnknownIssuer | CertificateError::BadSignature => (
             "its certificate was signed by no CA of --redis-ca".to_owned(),
-            "give the CA that signed the certificate of Redis with --redis-ca",
+            "give the CA that signed the certificate of Redis with --redis-ca. If that is an \
+             intermediate CA, append it to the tls-cert-file of Redis instead",
+        ),
+        CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => (
+            "its certificate is not made for servers".to_owned(),
+            "make it anew with extendedKeyUsage=serverAuth,clientAuth (`server auth` in cert-manager)",
         ),
         CertificateError::NotValidForName => (
             "its certificate has another name".to_owned(),
@@ -651,13 +727,14 @@ mod tests {
         assert_eq!(expected.0.len(), 2);
         let windows = format!("{BYTE_ORDER_MARK}{}", text.replace('\n', "\r\n"));
         let indented = format!("  {}", text.replace('\n', " \n\t "));
-        let forms: [(&str, Vec<u8>); 9] = [
+        let forms: [(&str, Vec<u8>); 10] = [
             ("a mark and CRLF", windows.clone().into()),
             ("UTF-16 LE", windows.encode_utf16().flat_map(u16::to_le_bytes).collect()),
             ("UTF-16 BE", windows.encode_utf16().flat_map(u16::to_be_bytes).collect()),
             ("CR", text.replace('\n', "\r").into()),
             ("indented", indented.clone().into()),
             ("no last line end", text.trim_end().into()),
+            ("joined without line ends", text.replace("-\n-", "--").into()),
             ("empty lines", text.replace('\n', "\n\n").into()),
             (
                 "joined files with marks",
@@ -688,6 +765,10 @@ mod tests {
         assert_eq!(key_error(&format!("{certificate}{}", cut(&key))), broken("key"));
         assert_eq!(ca_error(&key), "there is no certificate in /tls/file.pem (PEM)");
         assert_eq!(key_error(""), "there is no unencrypted private key in /tls/file.pem (PEM)");
+        assert!(ca_error("LS0tLS1CRUdJTiBDRVJUSUZJQ0FURS0tLS0tCg==").contains("`base64 -d`"));
+        assert!(ca_error(&certificate.replace("CERTIFICATE", "PKCS7")).contains("openssl pkcs7"));
+        let der = pem_file(certificate.as_bytes()).certificates().expect("valid").remove(0).1;
+        assert!(pem_file(&der).certificates().expect_err("refused").problem.contains("DER"));
         let encrypted = key_error(&key.replace("PRIVATE", "ENCRYPTED PRIVATE"));
         assert!(encrypted.starts_with("the key in line 1 of /tls/file.pem is encrypted"));
     }

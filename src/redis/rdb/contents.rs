@@ -51,6 +51,18 @@ impl RdbMetadata {
     }
 }
 
+/// Whether anything but its end follows the header of the file with these first bytes. `None` if it
+/// is no RDB file.
+pub(crate) fn has_data(head: &[u8]) -> Option<bool> {
+    let mut parser = RdbParser(parse_rdb_version(head).ok()?.1);
+    let mut opcode = parser.byte();
+    while opcode == Some(OPCODE_AUX) {
+        opcode = parser.string().and(parser.string()).and(parser.byte());
+    }
+    // In an AOF, commands follow the checksum.
+    Some(opcode != Some(OPCODE_EOF) || parser.0.len() > size_of::<u64>())
+}
+
 /// An upper limit for the memory of a server that has loaded this whole file.
 pub(super) fn max_memory_of(file: &[u8]) -> u64 {
     let mut parser = RdbParser(parse_rdb_version(file).map_or(file, |(_, rest)| rest));

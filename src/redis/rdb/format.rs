@@ -3,7 +3,8 @@
 
 use std::io::{self, Read};
 
-use hive_election::Version;
+use crc::{CRC_64_REDIS, Crc, Table};
+use hive_election_api::Version;
 
 use crate::info::RedisInfo;
 
@@ -32,7 +33,7 @@ const NEWEST_RDB_VERSION: u32 = 14;
 const VALKEY_9_0: Version = Version { major: 9, minor: 0, patch: 0 };
 const VALKEY_9_1: Version = Version { major: 9, minor: 1, patch: 0 };
 
-const CRC64_POLYNOMIAL: u64 = 0x95ac_9329_ac4b_c9b5;
+static CRC64: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RdbError {
@@ -42,6 +43,9 @@ pub enum RdbError {
     Truncated,
     #[error("its checksum does not match its data")]
     ChecksumMismatch,
+    /// The number of bytes that include the whole file, and too little of the rest to matter.
+    #[error("other data follows its end")]
+    MoreData(u64),
 }
 
 impl From<RdbError> for io::Error {
@@ -56,9 +60,12 @@ pub struct RdbValidator {
     header: Vec<u8>,
     /// The last bytes, in which the file ends.
     tail: Vec<u8>,
-    /// The checksum of all bytes before `tail`.
+    /// The checksum and the number of all bytes before `tail`.
     crc: u64,
+    forwarded: u64,
     length: u64,
+    /// `tail` has the end of the file, so only padding may follow.
+    has_ended: bool,
 }
 
 impl RdbValidator {
@@ -67,7 +74,7 @@ impl RdbValidator {
     ///
     /// # Errors
     ///
-    /// The bytes do not begin like an RDB file.
+    /// The bytes do not begin like an RDB file, or more than padding follows its end.
     pub fn push(&mut self, chunk: &[u8]) -> Result<Vec<u8>, RdbError> {
         if self.header.len() < HEADER_LEN {
             self.header.extend(chunk.iter().take(HEADER_LEN - self.header.len()));
@@ -77,10 +84,38 @@ impl RdbValidator {
         }
         self.length += chunk.len() as u64;
         self.tail.extend_from_slice(chunk);
-        let rest = self.tail.split_off(self.tail.len().saturating_sub(TAIL_LEN));
+        let count = if self.has_ended { 0 } else { self.advance() };
+        let rest = self.tail.split_off(count);
         let validated = std::mem::replace(&mut self.tail, rest);
-        self.crc = update_crc64(self.crc, &validated);
+        self.forwarded += count as u64;
+        if self.has_ended {
+            // Tapes, block devices and `dd conv=sync` repeat one byte. Anything else may be writes
+            // that the file lacks.
+            let padding = self.tail.split_off(TAIL_LEN);
+            if padding.iter().any(|byte| Some(byte) != self.tail.last()) {
+                return Err(RdbError::MoreData(self.forwarded + 2 * CHECKSUM_LEN as u64));
+            }
+        }
         Ok(validated)
+    }
+
+    /// Adds bytes of `tail` to the checksum, and returns their number. Stops [`TAIL_LEN`] bytes
+    /// before the last one, or earlier at the opcode that ends the file.
+    fn advance(&mut self) -> usize {
+        let (settled, _) = self.tail.split_at(self.tail.len().saturating_sub(TAIL_LEN));
+        let mut count = 0;
+        for part in settled.split_inclusive(|byte| *byte == OPCODE_EOF) {
+            let crc = update_crc64(self.crc, part);
+            let (_, rest) = self.tail.split_at(count + part.len());
+            if let Some(data) = part.strip_suffix(&[OPCODE_EOF])
+                && rest.starts_with(&crc.to_le_bytes())
+            {
+                (self.crc, self.has_ended) = (update_crc64(self.crc, data), true);
+                return count + data.len();
+            }
+            (self.crc, count) = (crc, count + part.len());
+        }
+        count
     }
 
     /// Finds the end, and returns the last bytes of the file. Like Redis, it ignores bytes that
@@ -233,49 +268,12 @@ pub fn product_name(valkey: bool) -> &'static str {
     if valkey { "Valkey" } else { "Redis" }
 }
 
-/// Lookup tables with which the CRC processes eight bytes in each step, one table for each byte
-/// (slicing-by-8).
-static CRC64_TABLES: [[u64; 256]; 8] = build_crc64_tables();
-
-const fn build_crc64_tables() -> [[u64; 256]; 8] {
-    let mut tables = [[0; 256]; 8];
-    let mut byte = 0;
-    while byte < 256 {
-        let mut crc = byte as u64;
-        let mut bit = 0;
-        while bit < 8 {
-            crc = if crc & 1 == 1 { (crc >> 1) ^ CRC64_POLYNOMIAL } else { crc >> 1 };
-            bit += 1;
-        }
-        tables[0][byte] = crc;
-        byte += 1;
-    }
-    let mut table = 1;
-    while table < 8 {
-        let mut byte = 0;
-        while byte < 256 {
-            let previous = tables[table - 1][byte];
-            tables[table][byte] = (previous >> 8) ^ tables[0][(previous & 0xff) as usize];
-            byte += 1;
-        }
-        table += 1;
-    }
-    tables
-}
-
-/// Adds these bytes to the checksum `crc`, which is 0 at the start of a file. RDB files use CRC-64
-/// with the Jones polynomial, reflected.
-fn update_crc64(mut crc: u64, bytes: &[u8]) -> u64 {
-    let (blocks, rest) = bytes.as_chunks::<8>();
-    for block in blocks {
-        let mixed = (crc ^ u64::from_le_bytes(*block)).to_le_bytes();
-        crc = CRC64_TABLES
-            .iter()
-            .rev()
-            .zip(mixed)
-            .fold(0, |sum, (table, byte)| sum ^ table[usize::from(byte)]);
-    }
-    rest.iter().fold(crc, |crc, byte| (crc >> 8) ^ CRC64_TABLES[0][usize::from(crc as u8 ^ byte)])
+/// Adds these bytes to the checksum `crc`, which is 0 at the start of a file.
+fn update_crc64(crc: u64, bytes: &[u8]) -> u64 {
+    // This CRC is reflected, so the digest reverses the bits of its initial value.
+    let mut digest = CRC64.digest_with_initial(crc.reverse_bits());
+    digest.update(bytes);
+    digest.finalize()
 }
 
 #[cfg(test)]
@@ -334,11 +332,30 @@ mod tests {
     #[test]
     fn bytes_after_the_end_are_dropped() {
         let (file, mark) = (rdb_file("REDIS0011", b"\xffdata", true), [b'7'; EOF_MARK_LEN]);
-        for trailer in [&mark[..], b"\n", b"pod \"rescue\" deleted\r\n", &[0; 100]] {
+        for trailer in [
+            &mark[..],
+            b"\n",
+            b"pod \"rescue\" deleted\r\n",
+            &[0; 100],
+            &[0; 9_000],
+            &[0xff; 9_000],
+        ] {
             assert_eq!(validate_chunks(&[&file, trailer]), Ok(file.clone()));
         }
         let without_checksum = rdb_file("REDIS0011", b"\xffdata", false);
         assert_eq!(validate_chunks(&[&without_checksum, &mark]), Ok(file));
+    }
+
+    #[test]
+    fn long_padding_is_dropped_and_other_data_is_refused() {
+        let file = rdb_file("REDIS0011", &[7; 2_000], true);
+        let padded = [&file[..], &[0; 4_096]].concat();
+        for size in [1, 100, TAIL_LEN, padded.len()] {
+            assert_eq!(validate_chunks(&padded.chunks(size).collect::<Vec<_>>()), Ok(file.clone()));
+        }
+        let longer = [&file[..], &b"*1\r\n$8\r\nFLUSHALL\r\n".repeat(100)].concat();
+        let Err(RdbError::MoreData(length)) = validate_chunks(&[&longer]) else { panic!("taken") };
+        assert_eq!(validate_chunks(&[&longer[..length as usize]]), Ok(file));
     }
 
     #[test]

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use hive_election::{HexId, ReplId, Version};
+use hive_election_api::{HexId, ReplId, Version};
 
 use crate::client::{Connector, StreamingConnection, StreamingError, protocol_error};
 

@@ -7,9 +7,9 @@
 use std::collections::{BTreeMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
 use std::mem;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use hive_election::RedisRole;
+use hive_election_api::RedisRole;
 use hive_resp::encode_request;
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
@@ -33,10 +33,18 @@ const DUMP_FOOTER_LEN: usize = 10;
 const RDB_VERSION_6_2: u16 = 9;
 /// Valkey numbers its own formats from here.
 const FIRST_VALKEY_VERSION: u16 = 80;
+/// The version of Redis 7.4, from which on Valkey does not read the formats of Redis.
+const FIRST_REDIS_ONLY_VERSION: u16 = 12;
 
-/// How many values are requested at once. Redis holds them all in its output buffer, and it may
-/// have the last copy of the data.
-const KEYS_PER_REQUEST: usize = 16;
+/// How many keys one `SCAN` looks at.
+const SCAN_COUNT: &[u8] = b"1024";
+/// The limits for the memory of the values that are requested at once. Redis holds them all in its
+/// output buffer, and near `maxmemory` it evicts keys to make room. A client has a buffer of the
+/// lower limit anyway.
+const MIN_REQUEST_BYTES: u64 = 16 << 10;
+const MAX_REQUEST_BYTES: u64 = 1 << 20;
+/// How many values of unknown size are requested at once from a server that never evicts.
+const UNMEASURED_KEYS_PER_REQUEST: usize = 16;
 /// The limit for a key name, and for the code of all functions. Values have no limit.
 const MAX_BUFFERED_BYTES: usize = 16 << 20;
 const CHUNK_SIZE: usize = 64 << 10;
@@ -69,20 +77,36 @@ pub struct KeyExport {
     pub keys: u64,
     /// The keys that `INFO` has shown, including expired ones that the server has not deleted yet.
     pub keys_at_start: u64,
+    /// How many keys the server has evicted meanwhile.
+    pub evicted_keys: u64,
     /// Why the functions are missing, if the server may have some.
     pub functions_refusal: Option<String>,
 }
 
-/// Sends the data of a server outside of the hive to `chunks`. Only the keyspace in its `INFO` is
-/// relied on, because managed servers leave out or invent other fields. Writes to that server may
-/// be missed meanwhile.
+/// What [`export_keys`] reports while it runs.
+pub enum ExportEvent {
+    /// A fact for which a person may want to end the export. It comes before the first key.
+    Notice(&'static str),
+    Progress {
+        keys: u64,
+        keys_at_start: u64,
+    },
+}
+
+/// Sends the data of a server outside of the hive to `chunks`, and waits for their receiver without
+/// a limit. Only the keyspace in its `INFO` is relied on, because managed servers leave out or
+/// invent other fields. Writes to that server may be missed meanwhile.
 pub async fn export_keys(
     connector: &Connector,
     chunks: mpsc::Sender<RdbChunk>,
+    mut report: impl FnMut(ExportEvent),
 ) -> Result<KeyExport, StreamingError> {
-    let mut dump = KeyDump::open(connector, chunks).await?;
+    let mut dump = KeyDump::open(connector, chunks, Duration::MAX).await?;
     let info = dump.connection.query_text(&["INFO"], MAX_BUFFERED_BYTES).await?;
     let key_counts = parse_keyspace(&info).map_err(|it| StreamingError::Failed(it.to_owned()))?;
+    if info_number(&info, "cluster_enabled") == Some(1) {
+        dump.require_only_shard().await?;
+    }
     let has_functions = !(1..7).any(|major| info.contains(&format!("\nredis_version:{major}.")));
     let mut functions_refusal = None;
     let (functions, version) = match dump.read_functions().await {
@@ -92,21 +116,46 @@ pub async fn export_keys(
         }
         result => result?,
     };
-    let used_memory = info.lines().find_map(|line| line.strip_prefix("used_memory:")?.parse().ok());
-    dump.write_header(version, used_memory.unwrap_or(0), &functions);
-    for database in key_counts.keys() {
-        dump.write_database(*database).await?;
+    format_notice(version).into_iter().for_each(|notice| report(ExportEvent::Notice(notice)));
+    let used_memory = info_number(&info, "used_memory").unwrap_or(0);
+    let max_memory = info_number(&info, "maxmemory");
+    let may_evict = max_memory != Some(0) && !info.contains("\nmaxmemory_policy:noeviction");
+    dump.choose_limit(used_memory, max_memory.unwrap_or(0), may_evict).await?;
+    if matches!(dump.limit, RequestLimit::Keys(_)) {
+        report(ExportEvent::Notice(
+            "the server refuses MEMORY USAGE, so only few keys are read at a time: for a faster \
+             dump, give the user `+memory|usage`",
+        ));
     }
+    dump.write_header(version, used_memory, &functions);
+    let keys_at_start = key_counts.values().copied().fold(0, u64::saturating_add);
+    for database in key_counts.keys() {
+        let progress = |keys| report(ExportEvent::Progress { keys, keys_at_start });
+        dump.write_database(*database, progress).await?;
+    }
+    let after = dump.connection.query_text(&["INFO"], MAX_BUFFERED_BYTES).await?;
+    let evictions = |info| info_number(info, "evicted_keys").unwrap_or(0);
+    let evicted_keys = evictions(&after).saturating_sub(evictions(&info));
     dump.finish().await?;
-    let keys_at_start = key_counts.into_values().fold(0, u64::saturating_add);
-    Ok(KeyExport { keys: dump.keys, keys_at_start, functions_refusal })
+    Ok(KeyExport { keys: dump.keys, keys_at_start, evicted_keys, functions_refusal })
+}
+
+fn format_notice(version: u16) -> Option<&'static str> {
+    match version {
+        FIRST_VALKEY_VERSION.. => Some("only Valkey 9 or newer will load this file"),
+        FIRST_REDIS_ONLY_VERSION.. => {
+            Some("no Valkey will load this file, and an older Redis than this server may not")
+        }
+        _ => None,
+    }
+}
+
+fn info_number(info: &str, name: &str) -> Option<u64> {
+    info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')?.parse().ok())
 }
 
 /// The number of keys in database 0, and in each other database that `INFO` lists.
 fn parse_keyspace(info: &str) -> Result<BTreeMap<u32, u64>, &'static str> {
-    if info.lines().any(|line| line == "cluster_enabled:1") {
-        return Err("it is a node of a Redis Cluster, and has only a part of the keys");
-    }
     if !info.contains("# Keyspace") {
         return Err("its INFO does not list its databases");
     }
@@ -137,11 +186,23 @@ async fn read_info(connector: &Connector) -> Result<RedisInfo, StreamingError> {
     info.ok_or_else(|| StreamingError::Failed("Redis does not answer".to_owned()))
 }
 
+/// What limits the values that are requested at once.
+#[derive(Clone, Copy)]
+enum RequestLimit {
+    /// Their memory, as `MEMORY USAGE` reports it.
+    Bytes(u64),
+    /// Their number, because the server refuses that command.
+    Keys(usize),
+}
+
 struct KeyDump {
     connection: StreamingConnection,
     /// The bytes of the file that were not passed on yet.
     buffer: Vec<u8>,
     chunks: mpsc::Sender<RdbChunk>,
+    /// How long the receiver of `chunks` may take for one of them.
+    write_timeout: Duration,
+    limit: RequestLimit,
     /// How many keys were written.
     keys: u64,
 }
@@ -150,9 +211,11 @@ impl KeyDump {
     async fn open(
         connector: &Connector,
         chunks: mpsc::Sender<RdbChunk>,
+        write_timeout: Duration,
     ) -> Result<KeyDump, StreamingError> {
         let connection = StreamingConnection::open(connector, COPY_STALL_TIMEOUT).await?;
-        Ok(KeyDump { connection, buffer: Vec::new(), chunks, keys: 0 })
+        let limit = RequestLimit::Keys(1);
+        Ok(KeyDump { connection, buffer: Vec::new(), chunks, write_timeout, limit, keys: 0 })
     }
 
     /// Connects, and writes the header and the functions.
@@ -161,15 +224,52 @@ impl KeyDump {
         info: &RedisInfo,
     ) -> Result<(KeyDump, mpsc::Receiver<RdbChunk>), StreamingError> {
         let (chunks, receiver) = mpsc::channel(4);
-        let mut dump = KeyDump::open(connector, chunks).await?;
+        let mut dump = KeyDump::open(connector, chunks, COPY_STALL_TIMEOUT).await?;
         // Fail before a client has been promised a file, if the user may not read keys.
         dump.connection.query(&["PTTL", "redis-hive"]).await?;
+        // A replica leaves evictions to its master.
+        dump.choose_limit(info.memory.used, info.memory.max, false).await?;
         let (functions, version) = match info.replication.version.major {
             7.. => dump.read_functions().await?,
             _ => (Vec::new(), RDB_VERSION_6_2),
         };
         dump.write_header(version, info.memory.used, &functions);
         Ok((dump, receiver))
+    }
+
+    /// `max_memory` is 0 if the server has no limit, or does not show it.
+    async fn choose_limit(
+        &mut self,
+        used_memory: u64,
+        max_memory: u64,
+        may_evict: bool,
+    ) -> Result<(), StreamingError> {
+        let free = if max_memory == 0 { u64::MAX } else { max_memory.saturating_sub(used_memory) };
+        self.limit = match self.connection.query(&["MEMORY", "USAGE", "redis-hive"]).await {
+            // The size of a collection is an estimate, and buffers are rounded up.
+            Ok(_) => RequestLimit::Bytes((free / 4).clamp(MIN_REQUEST_BYTES, MAX_REQUEST_BYTES)),
+            Err(StreamingError::Refused(_)) if may_evict => RequestLimit::Keys(1),
+            Err(StreamingError::Refused(_)) => RequestLimit::Keys(UNMEASURED_KEYS_PER_REQUEST),
+            Err(error) => return Err(error),
+        };
+        Ok(())
+    }
+
+    /// Fails unless this node of a Redis Cluster has all keys.
+    async fn require_only_shard(&mut self) -> Result<(), StreamingError> {
+        let cluster = self.connection.query_text(&["CLUSTER", "INFO"], MAX_BUFFERED_BYTES).await?;
+        if info_number(&cluster, "cluster_size") != Some(1) {
+            let reason = "it is a node of a Redis Cluster, and has only a part of the keys";
+            return Err(StreamingError::Failed(reason.to_owned()));
+        }
+        // A node without slots would give an empty file.
+        match self.connection.query(&["PTTL", "redis-hive"]).await {
+            Err(StreamingError::Refused(text)) if text.starts_with("MOVED") => {
+                let master = text.rsplit(' ').next().unwrap_or_default();
+                Err(StreamingError::Failed(format!("name the master of this cluster, {master}")))
+            }
+            result => result.map(drop),
+        }
     }
 
     /// The functions as an RDB file stores them, and the server's RDB version.
@@ -228,7 +328,7 @@ impl KeyDump {
         before: &RedisInfo,
     ) -> Result<(), StreamingError> {
         for database in 0..before.databases {
-            self.write_database(database).await?;
+            self.write_database(database, drop).await?;
         }
         let position = |info: &RedisInfo| {
             (info.replication.run_id, info.replication.replid, info.replication.offset)
@@ -247,7 +347,12 @@ impl KeyDump {
         self.pass_on(RdbChunk::End).await
     }
 
-    async fn write_database(&mut self, database: u32) -> Result<(), StreamingError> {
+    /// Calls `progress` with the number of all keys written so far.
+    async fn write_database(
+        &mut self,
+        database: u32,
+        mut progress: impl FnMut(u64),
+    ) -> Result<(), StreamingError> {
         self.connection.query(&["SELECT", &database.to_string()]).await?;
         self.buffer.push(OPCODE_SELECT_DB);
         push_length(&mut self.buffer, database as usize);
@@ -255,7 +360,7 @@ impl KeyDump {
         loop {
             let mut keys = self.scan(&mut cursor).await?;
             keys.retain(|key| recent.insert(key));
-            for keys in keys.chunks(KEYS_PER_REQUEST) {
+            for keys in self.split_into_requests(&keys).await? {
                 let commands = keys.iter().flat_map(|key| [[b"PTTL", &**key], [b"DUMP", &**key]]);
                 let request: Vec<u8> =
                     commands.flat_map(|command| encode_request(&command).to_vec()).collect();
@@ -263,6 +368,7 @@ impl KeyDump {
                 for key in keys {
                     self.write_key(key).await?;
                 }
+                progress(self.keys);
             }
             if cursor == b"0" {
                 return Ok(());
@@ -270,9 +376,35 @@ impl KeyDump {
         }
     }
 
+    /// Redis evicts only before it runs a command. So a request ends with the value that exceeds
+    /// the limit, and that value has left the server's buffer before the next command arrives.
+    async fn split_into_requests<'a>(
+        &mut self,
+        keys: &'a [Vec<u8>],
+    ) -> Result<Vec<&'a [Vec<u8>]>, StreamingError> {
+        let limit = match self.limit {
+            RequestLimit::Bytes(limit) => limit,
+            RequestLimit::Keys(count) => return Ok(keys.chunks(count).collect()),
+        };
+        let measure = |key: &Vec<u8>| encode_request(&[&b"MEMORY"[..], b"USAGE", key]).to_vec();
+        self.connection.send(&keys.iter().flat_map(measure).collect::<Vec<u8>>()).await?;
+        let (mut requests, mut start, mut bytes) = (Vec::new(), 0, 0_u64);
+        for end in 1..=keys.len() {
+            // A key that has expired has no size.
+            let reply = self.connection.read_reply_line().await?;
+            let size = reply.strip_prefix(':').and_then(|size| size.parse().ok());
+            bytes = bytes.saturating_add(size.unwrap_or(0));
+            if bytes >= limit || end == keys.len() {
+                requests.extend(keys.get(start..end));
+                (start, bytes) = (end, 0);
+            }
+        }
+        Ok(requests)
+    }
+
     /// Returns the next keys, and advances the cursor.
     async fn scan(&mut self, cursor: &mut Vec<u8>) -> Result<Vec<Vec<u8>>, StreamingError> {
-        self.connection.send(&encode_request(&[b"SCAN", &**cursor, b"COUNT", b"256"])).await?;
+        self.connection.send(&encode_request(&[b"SCAN", &**cursor, b"COUNT", SCAN_COUNT])).await?;
         self.read_number('*').await?;
         *cursor = self.read_bulk().await?;
         let mut keys = Vec::new();
@@ -343,7 +475,7 @@ impl KeyDump {
     }
 
     async fn pass_on(&mut self, chunk: RdbChunk) -> Result<(), StreamingError> {
-        let sent = timeout(COPY_STALL_TIMEOUT, self.chunks.send(chunk)).await;
+        let sent = timeout(self.write_timeout, self.chunks.send(chunk)).await;
         let failure = || StreamingError::Failed("the disk does not respond".to_owned());
         sent.ok().and_then(Result::ok).ok_or_else(failure)
     }
@@ -392,7 +524,6 @@ mod tests {
     fn only_a_server_that_lists_all_its_keys_is_exported() {
         let info = "# Keyspace\r\ndb3:keys=7,expires=0\r\ndb12:keys=1\r\ndbx:keys=2\r\n";
         assert_eq!(parse_keyspace(info), Ok(BTreeMap::from([(0, 0), (3, 7), (12, 1)])));
-        assert!(parse_keyspace(&format!("cluster_enabled:1\r\n{info}")).is_err());
         assert!(parse_keyspace("# Server\r\n").is_err());
     }
 

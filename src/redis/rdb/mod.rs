@@ -13,13 +13,14 @@ mod transfer;
 
 pub use atomic_file::{RdbWriter, TEMP_SUFFIX};
 pub use contents::RdbMetadata;
+pub(crate) use contents::has_data;
 pub(crate) use format::may_be_too_old;
 pub use format::{
     RdbValidator, RdbVersion, can_load_from, can_read_file, product_name, server_label,
 };
 pub use handshake::{AcceptedSync, SyncTarget, request_sync};
-pub use key_dump::{KeyExport, dump_keys, export_keys};
-pub use reader::{ChunkInput, RdbReader, ReadError};
+pub use key_dump::{ExportEvent, KeyExport, dump_keys, export_keys};
+pub use reader::{ChunkInput, RdbReader, ReadError, refuse_aof_base_name};
 pub use rescued_copies::{Rescue, Rescuer, is_rescued_copy};
 pub(crate) use rescued_copies::{RescueDirectory, RescueTask};
 pub use transfer::{FullSyncHeader, RdbChunk, forward_validated, receive_rdb};

@@ -3,6 +3,7 @@
 //! convert it.
 
 use std::io::{self, Cursor, ErrorKind, Read};
+use std::path::Path;
 
 use flate2::read::MultiGzDecoder;
 use tokio::sync::mpsc;
@@ -66,9 +67,15 @@ impl From<io::Error> for ReadError {
 
 impl From<RdbError> for ReadError {
     fn from(error: RdbError) -> ReadError {
-        ReadError::Invalid(format!(
-            "{error}: copy the file anew (without `-t` of kubectl or docker), or use an older one"
-        ))
+        ReadError::Invalid(match error {
+            RdbError::MoreData(length) => format!(
+                "{error}, such as later writes of an append-only file: {AOF_ADVICE}. To restore \
+                 only the first part, cut it out with `head -c {length}`"
+            ),
+            _ => format!(
+                "{error}: copy the file anew (without `-t` of kubectl or docker), or use an older one"
+            ),
+        })
     }
 }
 
@@ -100,10 +107,7 @@ impl RdbReader {
         }
         let metadata = RdbMetadata::parse(&head).map_err(|_| describe_other_format(&head))?;
         if metadata.is_aof_base && !accept_aof_base {
-            return Err(ReadError::Invalid(format!(
-                "it is the base of an append-only file, which lacks the later writes: {AOF_ADVICE}. \
-                 `redis-hive restore --force` takes the base alone"
-            )));
+            return Err(aof_base_error());
         }
         Ok(RdbReader { metadata, head, input })
     }
@@ -165,6 +169,30 @@ impl RdbReader {
         consume(validator.finish()?);
         Ok(())
     }
+}
+
+/// Refuses the base of an append-only file by its name. A replica of Valkey 9.1 keeps the file of a
+/// full sync as its base, and no byte distinguishes that file from a backup.
+///
+/// # Errors
+///
+/// The name is like `appendonly.aof.2.base.rdb`, perhaps with another suffix behind it.
+pub fn refuse_aof_base_name(path: &Path) -> Result<(), ReadError> {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    let has_sequence_number = |(before, _): (&str, &str)| {
+        before.rsplit_once('.').is_some_and(|(_, number)| number.parse::<u64>().is_ok())
+    };
+    match name.split_once(".base.rdb").is_some_and(has_sequence_number) {
+        true => Err(aof_base_error()),
+        false => Ok(()),
+    }
+}
+
+fn aof_base_error() -> ReadError {
+    ReadError::Invalid(format!(
+        "it is the base of an append-only file, which lacks the later writes: {AOF_ADVICE}. \
+         `redis-hive restore --force` takes the base alone"
+    ))
 }
 
 /// Reads until `buffer` has `length` bytes, or the input ends.
@@ -268,7 +296,8 @@ mod tests {
         let file = rdb_file(100_000);
         let with_mark = [&file[..], &[b'a'; 40]].concat();
         let in_parts = [gzip(&file[..5]), gzip(&file[5..])].concat();
-        for input in [&file, &with_mark, &gzip(&file), &gzip(&with_mark), &in_parts] {
+        let padded = [&file[..], &[0; 100_000]].concat();
+        for input in [&file, &with_mark, &padded, &gzip(&file), &gzip(&with_mark), &in_parts] {
             assert!(read(input).expect("a valid file") == file);
         }
     }
@@ -292,6 +321,7 @@ mod tests {
             (&gzip(&zipped), "compressed twice"),
             (&gzip(&tar), "`tar -xf`"),
             (&prefixed, "`tail -c +21`"),
+            (&file.repeat(2), "other data follows its end"),
             (&zipped[..zipped.len() / 2], "gzip data is damaged"),
             (&damaged, "gzip data is damaged"),
             (&gzip(&file[..4_000]), "its end is missing: copy the file anew"),
@@ -299,6 +329,18 @@ mod tests {
             let result = read(input).map(|file| file.len());
             let is_named = matches!(&result, Err(ReadError::Invalid(it)) if it.contains(expected));
             assert!(is_named, "{expected}: {result:?}");
+        }
+    }
+
+    #[test]
+    fn only_the_name_that_a_server_gives_to_a_base_is_refused() {
+        for (name, is_base) in [
+            ("/data/appendonlydir/appendonly.aof.2.base.rdb", true),
+            ("shop.aof.12.base.rdb.gz", true),
+            ("data.base.rdb", false),
+            ("a.1.base.rdb/dump.rdb", false),
+        ] {
+            assert_eq!(refuse_aof_base_name(Path::new(name)).is_err(), is_base, "{name}");
         }
     }
 

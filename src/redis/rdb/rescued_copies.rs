@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::SystemTime;
 use std::{fs, io};
 
-use hive_election::ReplId;
+use hive_election_api::ReplId;
 use hive_status::problem::{Code, Problem};
 use hive_status::{format_compact_utc, parse_compact_utc};
 use tokio::sync::{mpsc, oneshot};
@@ -391,7 +391,7 @@ mod tests {
     use std::thread;
     use std::time::{Duration, UNIX_EPOCH};
 
-    use hive_election::HexId;
+    use hive_election_api::HexId;
     use tempfile::{TempDir, tempdir};
 
     use super::*;

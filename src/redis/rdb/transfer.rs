@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use hive_election::ReplId;
+use hive_election_api::ReplId;
 use tokio::sync::mpsc;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{Instant, sleep, timeout};

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use hive_election::{RedisRole, RunId, Version};
+use hive_election_api::{RedisRole, RunId, Version};
 use hive_status::problem::{Code, Problem};
 use secrecy::{ExposeSecret, SecretString};
 use tokio::time::Instant;
@@ -35,6 +35,18 @@ pub(super) const SERVE_STALE_SETTING: &str = "replica-serve-stale-data";
 
 /// The settings of persistence, with the values that turn it off.
 const PERSISTENCE_OFF: [(&str, &str); 2] = [("save", ""), ("appendonly", "no")];
+/// Values with which Redis loses writes that the hive promises to keep, each with a safe value and
+/// its effect. All but the first only matter with a volume.
+const UNSAFE_SETTINGS: [(&str, &str, &str, &str); 3] = [
+    ("replica-ignore-maxmemory", "no", "yes", "a replica evicts keys that its master keeps"),
+    ("appendfsync", "no", "everysec", "Redis leaves it to the kernel when writes reach the disk"),
+    (
+        "no-appendfsync-on-rewrite",
+        "yes",
+        "no",
+        "`appendfsync` has no effect during a rewrite, a full sync or a backup",
+    ),
+];
 /// The setting for the milliseconds after which a running script makes Redis reply `-BUSY`: its
 /// current name, and its name before Redis 7.0.
 const BUSY_THRESHOLD_SETTINGS: [&str; 2] = ["busy-reply-threshold", "lua-time-limit"];
@@ -43,7 +55,9 @@ const BUSY_THRESHOLD_SETTINGS: [&str; 2] = ["busy-reply-threshold", "lua-time-li
 pub fn inspected_settings(has_volume: bool) -> impl Iterator<Item = &'static str> {
     let persistence =
         PERSISTENCE_OFF.map(|(name, _)| name).into_iter().filter(move |_| !has_volume);
-    persistence.chain([SERVE_STALE_SETTING]).chain(BUSY_THRESHOLD_SETTINGS)
+    let count = if has_volume { UNSAFE_SETTINGS.len() } else { 1 };
+    let unsafe_settings = UNSAFE_SETTINGS.into_iter().take(count).map(|(name, ..)| name);
+    persistence.chain(unsafe_settings).chain([SERVE_STALE_SETTING]).chain(BUSY_THRESHOLD_SETTINGS)
 }
 
 /// Before this version, a detached Redis that refuses stale data still answers `PING`. A replica
@@ -129,7 +143,8 @@ pub(crate) async fn check_settings(
 }
 
 /// The latest check of the local Redis. While it has warnings the check is repeated, because an
-/// operator may have changed the settings or granted the missing permissions.
+/// operator may have changed the settings or granted the missing permissions. It is also repeated
+/// when somebody has made one of the [`UNSAFE_SETTINGS`] on a Redis with a volume.
 pub(crate) struct LastSettingsCheck {
     pub run_id: RunId,
     warnings: Vec<Problem>,
@@ -141,19 +156,27 @@ impl LastSettingsCheck {
         LastSettingsCheck { run_id, warnings: warnings.to_vec(), checked_at: Instant::now() }
     }
 
-    /// Checks the settings again if the last check had warnings and is old enough. Returns `false`
-    /// if the connection task has to end.
+    /// Checks the settings again if that is due. Returns `false` if the connection task has to end.
     pub async fn repeat_if_due(
         &mut self,
         context: &mut TaskContext,
         info: &RedisInfo,
         redis_timeout: Duration,
     ) -> bool {
-        let is_due = !self.warnings.is_empty()
+        let is_due = (!self.warnings.is_empty() || context.volume.is_some())
             && self.checked_at.elapsed() >= SETTINGS_CHECK_INTERVAL
             && context.pending_order.is_none();
         let Some(connection) = context.connection.clone().filter(|_| is_due) else { return true };
         self.checked_at = Instant::now();
+        if self.warnings.is_empty() {
+            let names = UNSAFE_SETTINGS.map(|(name, ..)| name);
+            let query = read_settings(&connection, info.replication.version, &names);
+            match context.await_reply(query).await {
+                WaitResult::Done(Some(Ok(values)))
+                    if !setting_warnings(&values, redis_timeout).is_empty() => {}
+                result => return !matches!(result, WaitResult::Stopped),
+            }
+        }
         let access = context.connector.access.clone();
         let check =
             check_settings(&connection, &access, info, redis_timeout, context.volume.is_some());
@@ -277,6 +300,12 @@ pub fn setting_warnings(
         if let Some(value) = values.get(name).filter(|value| *value != off_value) {
             let setting = sanitize_text(&format!("{name} {value}"));
             warnings.push((name, Problem::new(Code::Persistent, &[&setting])));
+        }
+    }
+    for (name, value, safe_value, effect) in UNSAFE_SETTINGS {
+        if values.get(name).is_some_and(|it| it == value) {
+            let parts: [&dyn std::fmt::Display; 5] = [&name, &value, &effect, &name, &safe_value];
+            warnings.push((name, Problem::new(Code::UnsafeSetting, &parts)));
         }
     }
     // With a threshold of 0, Redis never answers `-BUSY` during a script, and stays silent instead.

@@ -16,7 +16,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use hive_election::{RedisAddr, RedisRole, RunId, Version};
+use hive_election_api::{RedisAddr, RedisRole, RunId, Version};
 use hive_net::lock;
 use hive_status::problem::{Code, Problem};
 use tokio::time::{Instant, timeout};
@@ -692,18 +692,21 @@ async fn read_users(connection: &RedisConnection, query: UserQuery) -> Option<Ac
 
 /// Reads a line of `ACL LIST`: `user NAME RULES`.
 fn parse_acl_line(line: &str) -> Option<(String, Option<u64>)> {
-    let mut tokens = line.split(' ').skip(1);
-    let name = tokens.next()?.to_owned();
+    let name = line.split(' ').nth(1)?.to_owned();
     // This user has another password in each pod.
     if name == super::users::EXPORTER_USER {
         return Some((name, Some(0)));
     }
     // The order must not count: Redis lists passwords as they were set, and up to 7.0 it lists
-    // commands in another order in each process.
-    let mut rules: Vec<&str> = tokens.collect();
-    rules.sort_unstable();
+    // commands in another order in each process, also within each selector.
     let mut hasher = DefaultHasher::new();
-    rules.hash(&mut hasher);
+    for selector in line.split(" (") {
+        let mut rules: Vec<&str> = selector.trim_end_matches(')').split(' ').collect();
+        // Only some versions list these defaults.
+        rules.retain(|rule| !["sanitize-payload", "alldbs"].contains(rule));
+        rules.sort_unstable();
+        rules.hash(&mut hasher);
+    }
     Some((name, Some(hasher.finish())))
 }
 
@@ -727,7 +730,7 @@ fn user_differences(local: &AclUsers, remote: &AclUsers) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use hive_election::HexId;
+    use hive_election_api::HexId;
 
     use super::*;
 
@@ -851,6 +854,16 @@ mod tests {
 
     fn users(lines: &[&str]) -> AclUsers {
         lines.iter().filter_map(|line| parse_acl_line(line)).collect()
+    }
+
+    #[test]
+    fn the_order_within_a_selector_does_not_count_but_its_rules_do() {
+        let local = users(&["user ada on -@all (~a -@all +get +set) (~b -@all +del)"]);
+        let same =
+            users(&["user ada on sanitize-payload -@all (~a -@all +set +get) (~b -@all +del)"]);
+        assert_eq!(user_differences(&local, &same), [""; 0]);
+        let moved = users(&["user ada on -@all (~a -@all +set) (~b -@all +get +del)"]);
+        assert_eq!(user_differences(&local, &moved).len(), 1);
     }
 
     #[test]

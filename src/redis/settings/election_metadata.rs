@@ -7,14 +7,16 @@
 
 use std::fmt::Write as _;
 
-use hive_election::{
+use hive_election_api::{
     Epoch, HexId, Input, RunId, StoredCopy, StoredMetadata, StoredSyncState, Term,
 };
 use hive_status::problem::{Code, Problem};
+use tokio::time::Instant;
 
 use super::{set_setting, try_get_setting};
 use crate::client::RedisConnection;
 use crate::task_context::{TaskContext, WaitInterrupted, WaitResult};
+use crate::timing::SETTINGS_CHECK_INTERVAL;
 
 /// Settings without effect outside of Redis Cluster, in which the metadata can be stored as text.
 /// Redis 6.2 lacks the first, and newer servers limit the length of the second.
@@ -40,8 +42,8 @@ const ID_GROUP_DIGITS: usize = 8;
 pub(crate) struct MetadataStore {
     /// The Redis process whose metadata was read.
     read_run: Option<RunId>,
-    /// The Redis process that has refused to store metadata.
-    refused_run: Option<RunId>,
+    /// The Redis process that has refused to store metadata, and when.
+    refusal: Option<(RunId, Instant)>,
 }
 
 impl MetadataStore {
@@ -65,9 +67,9 @@ impl MetadataStore {
         true
     }
 
-    /// Stores the pending metadata if it is for the connected Redis process. A process that refuses
-    /// is not asked again. A restarted sidecar then finds no metadata there, so the election has to
-    /// rank that copy by its replication offset.
+    /// Stores the pending metadata if it is for the connected Redis process. A refusal is reported,
+    /// and the attempt repeated later: a restarted sidecar would find no metadata there, and so
+    /// could rank its copy only by its size.
     pub async fn store_pending(
         &mut self,
         context: &mut TaskContext,
@@ -77,7 +79,10 @@ impl MetadataStore {
         else {
             return Ok(());
         };
-        if context.run_id != Some(run_id) || self.refused_run == Some(run_id) {
+        let refused_at = self.refusal.filter(|(it, _)| *it == run_id).map(|(_, at)| at);
+        if context.run_id != Some(run_id)
+            || refused_at.is_some_and(|at| at.elapsed() < SETTINGS_CHECK_INTERVAL)
+        {
             return Ok(());
         }
         let text = encode_metadata(run_id, &metadata);
@@ -85,13 +90,17 @@ impl MetadataStore {
         let Some(result) = context.try_query(write).await?.flatten() else { return Ok(()) };
         if let Err(reason) = result {
             tracing::debug!(%reason, "this Redis does not keep the term of its copy");
-            if metadata.sync.is_some() {
-                let redis = format!("The Redis at {}", context.connector.endpoint);
-                let parts: [&dyn std::fmt::Display; 3] = [&redis, &METADATA_SETTINGS[0], &reason];
-                context.registry.add_warning(Problem::new(Code::SettingRefused, &parts));
+            // The node of a watched master reports the refusal itself.
+            if context.is_local() {
+                context.registry.add_warning(Problem::new(Code::MetadataRefused, &[&reason]));
             }
-            self.refused_run = Some(run_id);
-        } else if metadata.sync.is_some() && context.is_local() {
+            self.refusal = Some((run_id, Instant::now()));
+            return Ok(());
+        }
+        if self.refusal.take().is_some() && context.is_local() {
+            context.registry.remove_warnings(|problem| problem.code == Code::MetadataRefused);
+        }
+        if metadata.sync.is_some() && context.is_local() {
             let metadata = Some(metadata);
             context.send_input(Input::MetadataRead { run_id, metadata, is_local: true }).await;
         }
@@ -123,7 +132,7 @@ async fn write_metadata(connection: &RedisConnection, text: &str) -> Option<Resu
 }
 
 /// Writes `redis-hive-1.run-ID.epoch-7.copy-ID-6.next-ID-7.root-LINEAGE`, with `--sync-replicas`
-/// also `.sync-0-1-1.w-0-7`, and after a handover `.over-1`.
+/// also `.sync-0-1-1.w-0-7`, and after a site takeover `.over-1`.
 /// The text must be a valid host name: letters, digits, dots and hyphens.
 /// Readers ignore fields that they do not know.
 fn encode_metadata(run_id: RunId, metadata: &StoredMetadata) -> String {
@@ -139,12 +148,12 @@ fn encode_metadata(run_id: RunId, metadata: &StoredMetadata) -> String {
         let sync_state = if only_copy { SYNC_ONLY_COPY } else { u32::from(lost) };
         let _ = write!(text, ".sync-{sync_state}-{tolerated_losses}-{required_copies}");
         if last_write != Term::default() {
-            let _ = write!(text, ".w-{}-{}", last_write.restores, last_write.epoch);
+            let _ = write!(text, ".w-{}-{}", last_write.data_version, last_write.epoch);
         }
     }
-    let handovers = format!(".over-{}", metadata.handovers);
-    if metadata.handovers > 0 && text.len() + handovers.len() <= MAX_METADATA_LEN {
-        text += &handovers;
+    let site_takeovers = format!(".over-{}", metadata.site_takeovers);
+    if metadata.site_takeovers > 0 && text.len() + site_takeovers.len() <= MAX_METADATA_LEN {
+        text += &site_takeovers;
     }
     let lineage = |copy: Option<StoredCopy>| copy.and_then(|copy| copy.lineage);
     let (current, next) = (lineage(metadata.copy), lineage(metadata.next_copy));
@@ -185,7 +194,7 @@ fn parse_metadata(text: &str, run_id: RunId) -> Option<StoredMetadata> {
     let same_run = find("run").and_then(HexId::parse) == Some(run_id);
     let last_write = || {
         let (restores, written_in) = find("w")?.split_once('-')?;
-        Some(Term { restores: restores.parse().ok()?, epoch: epoch(written_in)? })
+        Some(Term { data_version: restores.parse().ok()?, epoch: epoch(written_in)? })
     };
     let sync = || {
         let mut numbers = find("sync")?.split('-').map(|text| text.parse::<u32>().ok());
@@ -204,9 +213,9 @@ fn parse_metadata(text: &str, run_id: RunId) -> Option<StoredMetadata> {
     let lineage = find("root").and_then(decode_base32_id);
     let (copy, next) =
         (copy("copy", lineage), copy("next", find("onto").and_then(decode_base32_id).or(lineage)));
-    let handovers = find("over").and_then(|text| text.parse().ok()).unwrap_or(0);
+    let site_takeovers = find("over").and_then(|text| text.parse().ok()).unwrap_or(0);
     let epoch = epoch(find("epoch")?)?;
-    let metadata = StoredMetadata { epoch, copy, next_copy: next, sync: sync(), handovers };
+    let metadata = StoredMetadata { epoch, copy, next_copy: next, sync: sync(), site_takeovers };
     same_run.then_some(metadata)
 }
 
@@ -246,10 +255,10 @@ mod tests {
     #[test]
     fn metadata_round_trips_for_the_same_run_only() {
         let (lineage_a, lineage_b) = (Some(id(200)), Some(id(9)));
-        let restored = Term { restores: 2, epoch: Epoch(7) };
+        let restored = Term { data_version: 2, epoch: Epoch(7) };
         let full = StoredMetadata {
             epoch: Epoch(7),
-            handovers: 1,
+            site_takeovers: 1,
             copy: copy(2, Term::from_number(6), lineage_a),
             next_copy: copy(3, restored, lineage_a),
             sync: Some(StoredSyncState {
@@ -257,7 +266,7 @@ mod tests {
                 only_copy: false,
                 tolerated_losses: 1,
                 required_copies: 2,
-                last_write: Term { restores: 1, epoch: Epoch(5) },
+                last_write: Term { data_version: 1, epoch: Epoch(5) },
             }),
         };
         for metadata in [
@@ -306,9 +315,9 @@ mod tests {
              .sync-2-1-3.root-{root}"
         );
         let metadata = parse_metadata(&text, run).expect("the text is valid");
-        let restored = Term { restores: 1, epoch: Epoch(7) };
+        let restored = Term { data_version: 1, epoch: Epoch(7) };
         assert_eq!(metadata.epoch, Epoch(7));
-        assert_eq!(metadata.copy, copy(2, Term { restores: 0, epoch: Epoch(6) }, Some(id(1))));
+        assert_eq!(metadata.copy, copy(2, Term { data_version: 0, epoch: Epoch(6) }, Some(id(1))));
         assert_eq!(metadata.next_copy, copy(3, restored, Some(id(1))));
         let sync = metadata.sync.expect("the state of --sync-replicas");
         assert!(sync.only_copy && !sync.lost);
@@ -338,12 +347,13 @@ mod tests {
             required_copies: 63,
             last_write: Term::from_number(u64::MAX),
         });
-        let (old, new) = (Term::from_number(u64::MAX), Term { restores: 9, epoch: Epoch(9_999) });
+        let (old, new) =
+            (Term::from_number(u64::MAX), Term { data_version: 9, epoch: Epoch(9_999) });
         let metadata = |epoch, term, sync| {
             let copy = copy(255, term, Some(id(255)));
             let text = encode_metadata(
                 id(255),
-                &StoredMetadata { epoch, copy, next_copy: copy, sync, handovers: 0 },
+                &StoredMetadata { epoch, copy, next_copy: copy, sync, site_takeovers: 0 },
             );
             assert!(text.len() <= MAX_METADATA_LEN, "{}", text.len());
             assert!(text.chars().all(|c| c.is_ascii_alphanumeric() || ".-".contains(c)), "{text}");
@@ -358,7 +368,7 @@ mod tests {
             last_write: new,
         });
         assert!(metadata(new.epoch, new, sync).contains(".root-"), "the lineage fits");
-        let newer = Term { restores: 999, epoch: Epoch(999_999_999) };
+        let newer = Term { data_version: 999, epoch: Epoch(999_999_999) };
         assert!(metadata(newer.epoch, newer, None).contains(".root-"), "the lineage fits");
     }
 }

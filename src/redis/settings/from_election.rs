@@ -1,7 +1,7 @@
 //! Settings that the election asks for: `replica-serve-stale-data`, `min-replicas-to-write`, and
 //! `tls-replication` for the master that Redis follows. Each is repeated until Redis accepts it.
 
-use hive_election::{RedisAddr, RunId};
+use hive_election_api::{RedisAddr, RunId};
 use hive_status::problem::{Code, Problem};
 use tokio::time::Instant;
 

@@ -10,7 +10,7 @@ pub(crate) mod users;
 
 use std::collections::BTreeMap;
 
-use hive_election::Version;
+use hive_election_api::Version;
 
 use crate::client::{RedisConnection, RedisReply};
 

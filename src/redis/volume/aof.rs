@@ -57,6 +57,19 @@ impl Aof {
         self.dir.join(format!("temp-{}.incr", self.name)).exists()
     }
 
+    /// Whether a file in the directory is one of `listed`, or was left by a rewrite that was
+    /// interrupted just before or after it changed the manifest.
+    pub fn is_own_file(&self, name: &str, listed: &AofFiles) -> bool {
+        let number = |name: &str| {
+            let rest = name.strip_prefix(&self.name)?.strip_prefix('.')?;
+            rest.split_once('.')?.0.parse::<u64>().ok()
+        };
+        let names = || listed.files.iter().map(|(name, _)| name);
+        let highest = names().filter_map(|it| number(it)).fold(listed.base_number, u64::max);
+        names().any(|it| it == name)
+            || number(name).is_some_and(|it| it <= highest.saturating_add(1))
+    }
+
     /// The files that Redis would load now.
     pub fn list(&self) -> io::Result<AofFiles> {
         let path = self.dir.join(self.manifest_name());
@@ -119,6 +132,11 @@ pub(super) struct AofFiles {
 impl AofFiles {
     pub fn bytes(&self) -> u64 {
         self.files.iter().map(|(_, length)| length).sum()
+    }
+
+    /// Redis lists the base file first.
+    pub fn base_bytes(&self) -> u64 {
+        self.files.first().filter(|_| self.base_number > 0).map_or(0, |(_, length)| *length)
     }
 
     pub fn has_names_of(&self, other: &AofFiles) -> bool {

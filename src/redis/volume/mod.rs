@@ -6,8 +6,10 @@
 //! The disk is only touched on threads for blocking work, so it cannot delay a heartbeat.
 
 mod aof;
+mod loading;
 mod record_file;
 mod rescued_aofs;
+mod unloaded_files;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -16,10 +18,15 @@ use std::time::{Duration, Instant, SystemTime};
 
 pub use aof::AOF_SETTINGS;
 use aof::{Aof, AofFiles, with_path};
-use hive_election::{Input, Record, RunId, Version, VolumeInput, VolumeOrder, VolumeResult};
+use hive_election_api::{
+    Input, Record, ReplId, RunId, Version, VolumeInput, VolumeOrder, VolumeResult,
+};
 use hive_net::lock;
 use hive_status::problem::{Code, Problem};
+pub use loading::replay_problem;
+pub(crate) use loading::{LoadCheck, Withheld};
 use record_file::{Entry, RecordFile};
+pub(crate) use rescued_aofs::is_kept;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_blocking;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
@@ -49,6 +56,7 @@ pub(crate) struct Volume(mpsc::UnboundedSender<Request>);
 
 enum Request {
     Read { run_id: RunId, reply: oneshot::Sender<Result<(), NotDone>> },
+    Execute { run_id: RunId, order: VolumeOrder, reply: oneshot::Sender<Result<(), NotDone>> },
     Order { id: u64, run_id: RunId, order: VolumeOrder },
 }
 
@@ -82,7 +90,15 @@ impl Volume {
         let (sender, requests) = mpsc::unbounded_channel();
         let disk = Disk { data_dir, record_file: None, synced: AofFiles::default() };
         let disk = Arc::new(Mutex::new(disk));
-        let task = VolumeTask { connector, connection: None, registry, inputs, disk, run: None };
+        let task = VolumeTask {
+            connector,
+            connection: None,
+            registry,
+            inputs,
+            disk,
+            run: None,
+            appending: None,
+        };
         (Volume(sender), task.run(requests))
     }
 
@@ -90,6 +106,13 @@ impl Volume {
     pub async fn read(&self, run_id: RunId) -> Result<(), NotDone> {
         let (reply, result) = oneshot::channel();
         let _ = self.0.send(Request::Read { run_id, reply });
+        result.await.unwrap_or(Err(NotDone::Postponed("the node is stopping")))
+    }
+
+    /// Executes an order that does not come from the election.
+    async fn execute(&self, run_id: RunId, order: VolumeOrder) -> Result<(), NotDone> {
+        let (reply, result) = oneshot::channel();
+        let _ = self.0.send(Request::Execute { run_id, order, reply });
         result.await.unwrap_or(Err(NotDone::Postponed("the node is stopping")))
     }
 
@@ -108,6 +131,8 @@ struct VolumeTask {
     disk: Arc<Mutex<Disk>>,
     /// The Redis process whose record the election has got.
     run: Option<RedisRun>,
+    /// The latest state, if Redis was known to append every write to the files of its manifest.
+    appending: Option<AofState>,
 }
 
 #[derive(Clone)]
@@ -129,6 +154,9 @@ impl VolumeTask {
                     // The caller has stopped waiting, and has asked again.
                     Some(Request::Read { reply, .. }) if reply.is_closed() => {}
                     Some(Request::Read { run_id, reply }) => _ = reply.send(self.read(run_id).await),
+                    Some(Request::Execute { run_id, order, reply }) => {
+                        let _ = reply.send(self.execute(run_id, order).await);
+                    }
                     Some(Request::Order { id, run_id, order }) => {
                         let result = match self.execute(run_id, order).await {
                             Ok(()) => VolumeResult::Done,
@@ -148,10 +176,14 @@ impl VolumeTask {
         if self.run.as_ref().is_some_and(|run| run.id == run_id) {
             return Ok(());
         }
-        self.run = None;
+        (self.run, self.appending) = (None, None);
         let settings = self.read_settings(run_id).await?;
-        let (fsyncs_always, state) = (fsyncs_always(&settings), self.read_state(run_id).await?);
-        let is_rewriting = state.is_rewriting || state.is_rewrite_scheduled;
+        let fsyncs_always = fsyncs_always(&settings);
+        // Redis 6.2 would refuse this `INFO`, and the error would hide that it is too old.
+        let is_rewriting = Aof::locate(Path::new(""), &settings).is_ok() && {
+            let state = self.read_state(run_id).await?;
+            state.is_rewriting || state.is_rewrite_scheduled
+        };
         let (aof, record) = self.on_disk(move |disk| disk.load(&settings, is_rewriting)).await?;
         self.run = Some(RedisRun { id: run_id, aof, fsyncs_always });
         self.registry.update_volume(|status| status.not_recorded = None);
@@ -169,18 +201,20 @@ impl VolumeTask {
                 let result = self.on_disk(Disk::erase_record).await.map_err(NotDone::from);
                 result.inspect_err(|reason| self.count_failure(reason))
             }
-            VolumeOrder::Rescue => match self.on_disk(move |disk| disk.rescue(&run.aof)).await {
-                Ok(dir) => {
-                    self.registry.record_rescue(dir.display().to_string());
-                    Ok(())
+            VolumeOrder::Rescue { keep } => {
+                match self.on_disk(move |disk| disk.rescue(&run.aof, keep)).await {
+                    Ok(dir) => {
+                        self.registry.record_rescue(dir.display().to_string());
+                        Ok(())
+                    }
+                    Err(error) => {
+                        let problem =
+                            Problem::new(Code::RescueFails, &[&self.connector.endpoint, &error]);
+                        self.registry.add_warning(problem);
+                        Err(error.into())
+                    }
                 }
-                Err(error) => {
-                    let problem =
-                        Problem::new(Code::RescueFails, &[&self.connector.endpoint, &error]);
-                    self.registry.add_warning(problem);
-                    Err(error.into())
-                }
-            },
+            }
         }
     }
 
@@ -219,7 +253,7 @@ impl VolumeTask {
             // Redis may have been in the middle of a write when the lengths were read. After this
             // reply that write is whole, so no later load cuts the file below the recorded length.
             let after = self.read_state(run.id).await?;
-            if !after.has_files_of(&before) {
+            if !after.has_files_of(&before) || self.awaits_first_rewrite(&after) {
                 continue;
             }
             let written = match listed {
@@ -276,13 +310,14 @@ impl VolumeTask {
             let settings = self.read_settings(run_id).await?;
             Aof::locate(Path::new(""), &settings).map_err(NotDone::Failed)?;
         }
-        // The rewrite after a full sync stays scheduled until it has succeeded. Any other rewrite
-        // may fail without harm, because Redis continues with its old files.
-        if !state.is_enabled || state.is_rewrite_scheduled {
-            Err(AWAITS_REWRITE)
-        } else {
-            Ok(state)
-        }
+        if self.awaits_first_rewrite(&state) { Err(AWAITS_REWRITE) } else { Ok(state) }
+    }
+
+    /// Whether the files may lack the data of Redis, by the `state` that was read last. The rewrite
+    /// after a full sync stays scheduled until it has succeeded. Any other rewrite may wait or fail
+    /// without harm, because Redis continues with its old files.
+    fn awaits_first_rewrite(&self, state: &AofState) -> bool {
+        !state.is_enabled || (state.is_rewrite_scheduled && self.appending.is_none())
     }
 
     /// Updates the status, and records again after a rewrite: only a record of the new files shows
@@ -294,15 +329,17 @@ impl VolumeTask {
         self.registry.update_volume(|status| {
             (status.total_bytes, status.free_bytes) = facts.space;
             (status.aof_bytes, status.rescued) = (facts.aof_bytes, facts.rescued);
+            status.base_bytes = facts.base_bytes;
         });
         let always = fsyncs_always(&self.read_settings(run.id).await?);
         if always != std::mem::replace(&mut run.fsyncs_always, always) {
             self.run = Some(run.clone());
             self.report(VolumeInput::FsyncsAlways(always)).await;
         }
-        let write_fails = self.read_state(run.id).await?.write_fails;
+        let AofState { write_fails, rewrite_fails, .. } = self.read_state(run.id).await?;
         self.registry.update_volume(|status| {
             (status.fsync_always, status.write_fails) = (always, write_fails);
+            status.rewrite_fails = rewrite_fails;
         });
         match facts.outdated_record {
             Some(record) => self.write_and_count(&run, record).await,
@@ -312,8 +349,13 @@ impl VolumeTask {
 
     async fn read_state(&mut self, run_id: RunId) -> Result<AofState, NotDone> {
         let connection = self.connect(run_id).await?;
-        match timeout(REPLY_TIMEOUT, connection.query(&["INFO", "persistence"])).await {
-            Ok(RedisReply::Text(text)) => Ok(AofState::parse(&text)),
+        let query = connection.query(&["INFO", "persistence", "replication"]);
+        match timeout(REPLY_TIMEOUT, query).await {
+            Ok(RedisReply::Text(text)) => {
+                let state = AofState::parse(&text);
+                self.appending = state.is_appending(self.appending).then_some(state);
+                Ok(state)
+            }
             Ok(RedisReply::Error(text) | RedisReply::Denied(text)) => {
                 Err(NotDone::Failed(format!("Redis refuses INFO: {text}")))
             }
@@ -368,7 +410,7 @@ fn fsyncs_always(settings: &RedisConfigValues) -> bool {
     settings.get("appendfsync").is_some_and(|value| value == "always")
 }
 
-/// What `INFO persistence` shows of the AOF.
+/// What `INFO` shows of the AOF.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct AofState {
     is_loading: bool,
@@ -376,12 +418,37 @@ struct AofState {
     is_rewriting: bool,
     is_rewrite_scheduled: bool,
     write_fails: bool,
+    rewrite_fails: bool,
     /// The number of rewrites that have begun.
     rewrites: u64,
     /// The bytes in all files.
     size: u64,
     /// The bytes that Redis has not written yet.
     buffered: u64,
+    stream: StreamState,
+}
+
+/// What shows whether a Redis has had a full sync, or has executed writes, between two readings.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct StreamState {
+    is_master: bool,
+    replids: [Option<ReplId>; 2],
+    offset: u64,
+    /// The offset of the oldest byte in the backlog. A full sync begins a new backlog.
+    backlog_start: Option<u64>,
+    /// `rdb_changes_since_last_save`
+    changes: u64,
+}
+
+impl StreamState {
+    /// Whether no full sync can have happened since `earlier`.
+    fn continues(&self, earlier: &StreamState) -> bool {
+        let Some(replid) = earlier.replids[0].map(Some) else { return false };
+        // A Redis gets a new replication id whenever it becomes a master.
+        let has_stayed_master = self.is_master && self.replids[0] == replid;
+        let has_same_backlog = self.backlog_start.is_some_and(|start| start <= earlier.offset);
+        has_stayed_master || (self.replids.contains(&replid) && has_same_backlog)
+    }
 }
 
 impl AofState {
@@ -394,16 +461,47 @@ impl AofState {
             is_rewriting: is_set("aof_rewrite_in_progress"),
             is_rewrite_scheduled: is_set("aof_rewrite_scheduled"),
             write_fails: info_field(info, "aof_last_write_status") == Some("err"),
+            rewrite_fails: info_field(info, "aof_last_bgrewrite_status") == Some("err"),
             rewrites: number("aof_rewrites").unwrap_or(0),
             size: number("aof_current_size").unwrap_or(0),
             // A server that hides its buffer must not be taken for one that has written it.
             buffered: number("aof_buffer_length").unwrap_or(u64::MAX),
+            stream: StreamState {
+                is_master: info_field(info, "role") == Some("master"),
+                replids: ["master_replid", "master_replid2"]
+                    .map(|name| info_field(info, name).and_then(ReplId::parse)),
+                offset: number("master_repl_offset").unwrap_or(0),
+                backlog_start: number("repl_backlog_first_byte_offset")
+                    .filter(|_| is_set("repl_backlog_active")),
+                changes: number("rdb_changes_since_last_save").unwrap_or(0),
+            },
         }
+    }
+
+    /// Whether Redis is known to append every write to the files of its manifest. `INFO` looks the
+    /// same for a `BGREWRITEAOF` that waits for another child process, and for the first rewrite
+    /// after a full sync or `appendonly yes`, before which Redis appends nothing. So a scheduled
+    /// rewrite is harmless only if Redis was appending at the `previous` reading, and has shown no
+    /// sign of either since.
+    fn is_appending(&self, previous: Option<AofState>) -> bool {
+        let bytes = |state: &AofState| state.size.saturating_add(state.buffered);
+        let continues = |previous: AofState| {
+            let has_skipped_writes =
+                self.stream.changes > previous.stream.changes && bytes(self) <= bytes(&previous);
+            self.rewrites == previous.rewrites
+                && self.stream.continues(&previous.stream)
+                && !has_skipped_writes
+        };
+        self.is_enabled
+            && !self.is_loading
+            && !self.is_rewriting
+            && (!self.is_rewrite_scheduled || previous.is_some_and(continues))
     }
 
     /// Whether nothing but writes has happened since `earlier`.
     fn has_files_of(&self, earlier: &AofState) -> bool {
-        AofState { size: earlier.size, buffered: earlier.buffered, ..*self } == *earlier
+        let AofState { size, buffered, stream, .. } = *earlier;
+        AofState { size, buffered, stream, ..*self } == *earlier
     }
 }
 
@@ -419,6 +517,7 @@ struct DiskFacts {
     /// The size of the volume, and its free bytes.
     space: (u64, u64),
     aof_bytes: u64,
+    base_bytes: u64,
     rescued: Vec<String>,
     /// The record, if it names other files than the AOF has now.
     outdated_record: Option<Record>,
@@ -487,8 +586,8 @@ impl Disk {
         self.record_file()?.erase()
     }
 
-    fn rescue(&mut self, aof: &Aof) -> io::Result<PathBuf> {
-        let dir = rescued_aofs::rescue(&self.data_dir, aof, SystemTime::now())?;
+    fn rescue(&mut self, aof: &Aof, keep: bool) -> io::Result<PathBuf> {
+        let dir = rescued_aofs::rescue(&self.data_dir, aof, keep, SystemTime::now())?;
         rescued_aofs::remove_oldest(&self.data_dir, &dir, read_space(&self.data_dir)?.0);
         Ok(dir)
     }
@@ -504,6 +603,7 @@ impl Disk {
             outdated_record: entry.map(|entry| entry.record.clone()),
             space: read_space(&self.data_dir)?,
             aof_bytes: files.bytes(),
+            base_bytes: files.base_bytes(),
             rescued: rescued_aofs::list(&self.data_dir).iter().map(rescued).collect(),
         })
     }
@@ -546,6 +646,7 @@ pub fn examine_volume(
             total_bytes,
             free_bytes,
             aof_bytes,
+            base_bytes: files.base_bytes(),
             fsync_always,
             ..Default::default()
         };
@@ -557,4 +658,38 @@ pub fn examine_volume(
         Ok(VolumeReport { status, record })
     };
     examine().map_err(|error| error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The first field with a name counts, so `fields` replace those of an idle replica.
+    fn state(fields: &str) -> AofState {
+        let idle = format!(
+            "role:slave master_replid:{} master_repl_offset:500 repl_backlog_active:1 \
+             repl_backlog_first_byte_offset:100 aof_enabled:1 aof_rewrites:1 aof_current_size:90 \
+             aof_buffer_length:0 rdb_changes_since_last_save:7",
+            "a".repeat(40)
+        );
+        AofState::parse(&format!("{fields} {idle}").replace(' ', "\r\n"))
+    }
+
+    #[test]
+    fn a_scheduled_rewrite_is_harmless_only_without_a_sign_of_a_full_sync() {
+        let (old, new) = ("a".repeat(40), "b".repeat(40));
+        for (fields, is_harmless) in [
+            ("master_repl_offset:600 rdb_changes_since_last_save:8 aof_current_size:99", true),
+            ("role:master repl_backlog_first_byte_offset:900", true),
+            (&format!("role:master master_replid:{new} master_replid2:{old}"), true),
+            ("repl_backlog_first_byte_offset:501", false),
+            (&format!("master_replid:{new}"), false),
+            ("aof_rewrites:2", false),
+            ("rdb_changes_since_last_save:8", false),
+        ] {
+            let now = state(&format!("aof_rewrite_scheduled:1 {fields}"));
+            assert_eq!(now.is_appending(Some(state(""))), is_harmless, "{fields}");
+            assert!(!now.is_appending(None), "{fields}");
+        }
+    }
 }

@@ -10,7 +10,7 @@ use std::io::{self, Read as _};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
-use hive_election::{Epoch, HexId, Position, Record, Term};
+use hive_election_api::{Epoch, HexId, Position, Record, Term, WriteLevel};
 use rustix::fs::{FlockOperation, flock};
 
 use super::aof::{AofFiles, sync_path, with_path};
@@ -149,22 +149,38 @@ fn checked_text(slot: &[u8]) -> Option<&str> {
 fn encode(sequence: u64, entry: Option<&Entry>) -> String {
     let mut text = format!("{FORMAT} {VERSION}\nsequence {sequence}\n");
     if let Some(Entry { record, files }) = entry {
-        let Record { position, was_master, handovers, last_write, members } = record;
+        let Record {
+            position,
+            was_master,
+            site_takeovers,
+            last_write,
+            tolerated_losses,
+            members,
+            writes,
+        } = record;
         let Position { lineage, replid, term, offset, epoch } = position;
         let _ = write!(
             text,
             "lineage {lineage}\nreplid {replid}\nterm {} {}\noffset {offset}\nepoch {epoch}\n\
-             master {was_master}\nhandovers {handovers}\nlast-write {} {}\nmembers {}\nbase {}\n",
-            term.restores,
+             master {was_master}\nhandovers {site_takeovers}\nlast-write {} {}\nmembers {}\nbase {}\n",
+            term.data_version,
             term.epoch,
-            last_write.restores,
+            last_write.data_version,
             last_write.epoch,
             members.join(" "),
             files.base_number,
         );
+        if *tolerated_losses > 0 {
+            let _ = writeln!(text, "tolerated-losses {tolerated_losses}");
+        }
         for (name, length) in &files.files {
             let _ = writeln!(text, "file {name} {length}");
         }
+        text += match writes {
+            WriteLevel::Unwritten => "writes none\n",
+            WriteLevel::Written => "",
+            WriteLevel::Confirmed => "writes confirmed\n",
+        };
     }
     let checksum = checksum_line(text.as_bytes());
     text + &checksum
@@ -178,7 +194,7 @@ fn decode(text: &str) -> Option<Contents> {
     let epoch = |text: &str| text.parse().ok().map(Epoch).filter(|epoch| *epoch < Epoch::MAX);
     let term = |name| {
         let (restores, in_sync) = field(name)?.split_once(' ')?;
-        Some(Term { restores: restores.parse().ok()?, epoch: epoch(in_sync)? })
+        Some(Term { data_version: restores.parse().ok()?, epoch: epoch(in_sync)? })
     };
     let file = |text: &str| {
         let (name, length) = text.split_once(' ')?;
@@ -197,9 +213,16 @@ fn decode(text: &str) -> Option<Contents> {
             epoch: epoch(field("epoch")?)?,
         },
         was_master: field("master")?.parse().ok()?,
-        handovers: field("handovers")?.parse().ok()?,
+        site_takeovers: field("handovers")?.parse().ok()?,
         last_write: term("last-write")?,
+        tolerated_losses: field("tolerated-losses").unwrap_or("0").parse().ok()?,
         members: field("members")?.split_whitespace().map(str::to_owned).collect(),
+        // A record of version 0.2.0 has no such line, and its data may have had any write.
+        writes: match field("writes") {
+            Some("none") => WriteLevel::Unwritten,
+            Some("confirmed") => WriteLevel::Confirmed,
+            _ => WriteLevel::Written,
+        },
     };
     let files = all("file").map(file).collect::<Option<_>>()?;
     let files = AofFiles { base_number: field("base")?.parse().ok()?, files };
@@ -214,14 +237,16 @@ mod tests {
     use super::*;
 
     fn entry(offset: u64) -> Entry {
-        let term = Term { restores: 1, epoch: Epoch(6) };
+        let term = Term { data_version: 1, epoch: Epoch(6) };
         let (lineage, replid) = (HexId([0xab; 20]), HexId([0xcd; 20]));
         let record = Record {
             position: Position { lineage, replid, term, offset, epoch: Epoch(7) },
             was_master: true,
-            handovers: 2,
-            last_write: Term { restores: 0, epoch: Epoch(5) },
+            site_takeovers: 2,
+            last_write: Term { data_version: 0, epoch: Epoch(5) },
+            tolerated_losses: 0,
             members: vec!["a".to_owned(), "b".to_owned()],
+            writes: WriteLevel::Written,
         };
         Entry { record, files: AofFiles { base_number: 3, files: vec![("x.rdb".to_owned(), 90)] } }
     }
@@ -243,6 +268,17 @@ mod tests {
         assert_eq!(encode(4, Some(&entry(500))), with_checksum(&text));
         assert_eq!(checksum_line(b"abc"), "checksum a9993e364706816aba3e25717850c26c9cd0d89d\n");
         assert_eq!(decode(&(text + "colour red\n")).unwrap().entry, Some(entry(500)));
+    }
+
+    #[test]
+    fn the_level_of_writes_only_adds_a_line() {
+        let earlier = encode(4, Some(&entry(500)));
+        for writes in [WriteLevel::Unwritten, WriteLevel::Confirmed] {
+            let entry = Entry { record: Record { writes, ..entry(500).record }, ..entry(500) };
+            let text = encode(4, Some(&entry));
+            assert!(text.starts_with(checked_text(earlier.as_bytes()).unwrap()), "{text}");
+            assert_eq!(decode(&text).unwrap().entry, Some(entry));
+        }
     }
 
     #[test]

@@ -1,5 +1,6 @@
-//! Reads `--users-file`. It has the syntax of an ACL file of Redis, with comment lines and one more
-//! rule, `password-file=PATH`. All other rules are checked by Redis itself.
+//! Reads `--users-file`. It has the syntax of an ACL file of Redis, with comments and one more
+//! rule, `password-file=PATH`. Rules that Redis accepts are refused here if they would let in other
+//! clients than the line seems to name. All other rules are checked by Redis itself.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -18,6 +19,14 @@ const MAX_FILE_BYTES: usize = 1 << 20;
 /// All users are sent to Redis at once, which has to answer within the time limit of one query.
 const MAX_USERS: usize = 1000;
 const PASSWORD_FILE_RULE: &str = "password-file=";
+/// A password as `ACL SAVE` writes it: `#` and this many hexadecimal digits.
+const HASH_DIGITS: usize = 64;
+/// The rules that take nothing from a user, as `ACL SAVE` and people write them for `default`.
+#[rustfmt::skip]
+const UNRESTRICTED_RULES: [&str; 11] = [
+    "on", "nopass", "~*", "&*", "+@all", "allkeys", "allchannels", "allcommands", "alldbs",
+    "sanitize-payload", "skip-sanitize-payload",
+];
 
 /// The content of the file, and of the password files that it names.
 #[derive(Default, PartialEq)]
@@ -26,6 +35,8 @@ pub struct UsersFile {
     pub(super) users: Vec<User>,
     /// Each error names its line, and has no part of a password.
     pub errors: Vec<String>,
+    /// Probable mistakes and skipped lines, in the same form. They do not keep the file from use.
+    pub warnings: Vec<String>,
 }
 
 #[derive(PartialEq)]
@@ -58,22 +69,28 @@ impl UsersFile {
             if file.users.len() + file.errors.len() == MAX_USERS {
                 return Err(format!("it has more than {MAX_USERS} users"));
             }
-            match file.parse_line(number, line, path, own_user) {
-                Ok(user) => file.users.push(user),
+            let mut warnings = Vec::new();
+            match file.parse_line(number, line, path, own_user, &mut warnings) {
+                Ok(user) => {
+                    file.users.extend(user);
+                    file.warnings.extend(warnings.iter().map(|it| format!("line {number}: {it}")));
+                }
                 Err(error) => file.errors.push(format!("line {number}: {error}")),
             }
         }
         Ok(file)
     }
 
+    /// Returns `None` for a line that is skipped.
     fn parse_line(
         &self,
         number: usize,
         line: &str,
         path: &Path,
         own_user: Option<&str>,
-    ) -> Result<User, String> {
-        let mut words = line.split_whitespace();
+        warnings: &mut Vec<String>,
+    ) -> Result<Option<User>, String> {
+        let mut words = line.split_whitespace().take_while(|word| !begins_comment(word));
         let has_keyword = words.next().is_some_and(|word| word.eq_ignore_ascii_case("user"));
         // If the name was forgotten, a password may stand in its place.
         let is_name = |name: &&str| {
@@ -81,29 +98,42 @@ impl UsersFile {
         };
         let name = words.next().filter(|name| has_keyword && is_name(name));
         let name = name.ok_or("write `user NAME on RULES`, without quotes")?;
+        let words: Vec<&str> = words.collect();
+        let has_any = |rules: &[&str]| words.iter().any(|word| find_rule(word, rules).is_some());
         if is_reserved(name, own_user) {
-            return Err(format!("the user {name} belongs to the configuration of Redis"));
+            // `ACL SAVE` lists these users too. A line that is meant to lock clients out must not
+            // seem to be in force.
+            let is_unrestricted =
+                |word: &&str| sets_password(word) || find_rule(word, &UNRESTRICTED_RULES).is_some();
+            let owner = format!("the user {name} belongs to the configuration of Redis");
+            if !has_any(&["on"]) || (name == "default" && !words.iter().all(is_unrestricted)) {
+                return Err(format!("{owner}, so this line cannot restrict it: remove the line"));
+            }
+            warnings
+                .push(format!("{owner}, and keeps its passwords and rights: the line is skipped"));
+            return Ok(None);
         }
         if let Some(earlier) = self.users.iter().find(|user| user.name == name) {
             return Err(format!("{} is already in line {}", sanitize_text(name), earlier.line));
         }
-        let mut rules = Vec::new();
-        for word in words {
-            let Some(file) = word.strip_prefix(PASSWORD_FILE_RULE) else {
-                rules.push(Zeroizing::new(word.to_owned()));
-                continue;
-            };
-            for password in PasswordList::read(&path.with_file_name(file))?.passwords {
-                rules.push(Zeroizing::new([">", password.expose_secret()].concat()));
-            }
+        let rules = parse_rules(&words, path, warnings)?;
+        if !has_any(&["on", "off"]) {
+            warnings.push("the user lacks `on`, and cannot log in".to_owned());
+        } else if !has_any(&["off", "nopass"]) && !words.iter().any(|word| sets_password(word)) {
+            warnings.push("the user has no password, and cannot log in".to_owned());
         }
-        Ok(User { line: number, name: name.to_owned(), rules })
+        Ok(Some(User { line: number, name: name.to_owned(), rules }))
+    }
+
+    /// The name of each user, with the command that gives it its rules.
+    pub fn commands(&self) -> impl Iterator<Item = (&str, Vec<&str>)> {
+        self.users.iter().map(|user| (user.name.as_str(), super::set_user(&user.name, user)))
     }
 
     /// Reads the file now, and again whenever it changes. Must be called within a tokio runtime.
-    pub(super) fn watch(path: PathBuf, own_user: Option<String>) -> watch::Receiver<Arc<Self>> {
+    pub fn watch(path: PathBuf, own_user: Option<String>) -> watch::Receiver<Arc<Self>> {
         let read = move || {
-            let unreadable = |error| UsersFile { users: Vec::new(), errors: vec![error] };
+            let unreadable = |error| UsersFile { errors: vec![error], ..UsersFile::default() };
             Arc::new(UsersFile::read(&path, own_user.as_deref()).unwrap_or_else(unreadable))
         };
         let mut last_read = read();
@@ -113,6 +143,78 @@ impl UsersFile {
         }));
         receiver
     }
+}
+
+/// Turns the words behind the name into arguments of `ACL SETUSER`. `path` is the users file.
+fn parse_rules(
+    words: &[&str],
+    path: &Path,
+    warnings: &mut Vec<String>,
+) -> Result<Vec<Zeroizing<String>>, String> {
+    let mut after_password = words.iter().skip_while(|word| !sets_password(word));
+    if let Some(rule) =
+        after_password.find_map(|it| find_rule(it, &["nopass", "reset", "resetpass"]))
+    {
+        return Err(format!("`{rule}` cancels the password before it: remove `{rule}`"));
+    }
+    let mut rules = Vec::new();
+    for word in words {
+        let Some(file) = word.strip_prefix(PASSWORD_FILE_RULE) else {
+            check_word(word)?;
+            if word.starts_with(">\"") || word.starts_with(">'") {
+                warnings.push("a password has quotes around it, which are a part of it".to_owned());
+            }
+            rules.push(Zeroizing::new((*word).to_owned()));
+            continue;
+        };
+        let file = path.with_file_name(file);
+        let list = PasswordList::read(&file)?;
+        for password in list.passwords.iter().map(ExposeSecret::expose_secret) {
+            if password.split_whitespace().next().is_none_or(begins_comment) {
+                let file = file.display();
+                return Err(format!(
+                    "a comment or blanks in {file} would be a password: remove that line"
+                ));
+            }
+            rules.push(Zeroizing::new([">", password].concat()));
+        }
+        warnings.extend(list.warnings);
+    }
+    Ok(rules)
+}
+
+fn check_word(word: &str) -> Result<(), &'static str> {
+    let is_hash = |digits: &str| {
+        digits.len() == HASH_DIGITS
+            && digits.bytes().all(|it| matches!(it, b'0'..=b'9' | b'a'..=b'f'))
+    };
+    match word.split_at_checked(1) {
+        // A template leaves this for a variable that is not set.
+        Some((">", "")) => {
+            Err("`>` alone lets in the empty password: write the password directly behind it")
+        }
+        Some(("\"" | "'", _)) => {
+            Err("write the rules without quotes, and a password with blanks into a password-file")
+        }
+        Some(("#", digits)) if !is_hash(digits) => {
+            Err("a comment begins with `# `, and a hash has 64 characters of 0-9 and a-f")
+        }
+        _ => Ok(()),
+    }
+}
+
+/// `#text` is no comment: a mistyped hash would silently hide the rules behind it.
+fn begins_comment(word: &str) -> bool {
+    word.bytes().all(|byte| byte == b'#')
+}
+
+fn sets_password(word: &str) -> bool {
+    word.starts_with(['>', '#']) || word.starts_with(PASSWORD_FILE_RULE)
+}
+
+/// Redis ignores the case of these rules.
+fn find_rule<'a>(word: &str, rules: &[&'a str]) -> Option<&'a str> {
+    rules.iter().copied().find(|rule| word.eq_ignore_ascii_case(rule))
 }
 
 /// A new content counts when two reads in a row have found it. A file that an editor has only half
@@ -137,16 +239,19 @@ mod tests {
     fn read(text: impl AsRef<[u8]>) -> Result<UsersFile, String> {
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join("two"), "new one\r\nold\r\n").unwrap();
+        std::fs::write(dir.path().join("commented"), "# sesame, since May\nnew\n").unwrap();
+        std::fs::write(dir.path().join("blank"), " \n").unwrap();
+        std::fs::write(dir.path().join("quoted"), "'sesame'\n").unwrap();
         std::fs::write(dir.path().join("users.acl"), text).unwrap();
         UsersFile::read(&dir.path().join("users.acl"), Some("hive"))
     }
 
     #[test]
     fn a_file_is_read_as_editors_save_it() {
-        let text = "\u{feff}# The shop.\r\n\r\n  USER shop\ton  password-file=two ~shop:* ";
+        let text = "\u{feff}# The shop.\r\n\r\n  USER shop\ton  password-file=two ~shop:* # -get ";
         let utf16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
         for bytes in [text.as_bytes(), &utf16] {
-            let UsersFile { users, errors } = read(bytes).unwrap();
+            let UsersFile { users, errors, .. } = read(bytes).unwrap();
             assert_eq!((users.len(), errors.len()), (1, 0));
             assert_eq!((users[0].line, &*users[0].name), (3, "shop"));
             let rules: Vec<&str> = users[0].rules.iter().map(|rule| rule.as_str()).collect();
@@ -163,12 +268,42 @@ mod tests {
             ("user shop off", "already in line 1"),
             ("user default off", "configuration of Redis"),
             ("user hive off", "configuration of Redis"),
+            ("user default on nopass ~* +@all -@write", "configuration of Redis"),
+            ("user mail on password-file=two NOPASS", "`nopass` cancels"),
+            ("user mail on >sesame ~* reset on", "`reset` cancels"),
+            ("user mail on >sesame resetpass", "`resetpass` cancels"),
+            ("user mail on > sesame", "empty password"),
+            ("user mail on \">open sesame\"", "without quotes"),
+            ("user mail on #sesame -flushall", "a comment begins with `# `"),
+            ("user mail on password-file=commented", "would be a password"),
+            ("user mail on password-file=blank", "would be a password"),
             ("user mail on password-file=absent", "absent"),
             ("user mail on password-file=", "no regular file"),
         ] {
             let errors = read(format!("user shop on\n{line}\n")).unwrap().errors.concat();
             assert!(errors.starts_with("line 2: ") && errors.contains(expected), "{errors}");
             assert!(!errors.contains("sesame"), "{errors}");
+        }
+    }
+
+    #[test]
+    fn what_may_be_meant_is_used_with_a_warning() {
+        for (line, users, expected) in [
+            ("user default on nopass sanitize-payload ~* &* +@all", 0, "is skipped"),
+            ("user hive on >sesame -@all +info", 0, "is skipped"),
+            ("user mail on password-file=quoted", 1, "has quotes around it"),
+            ("user mail on >\"sesame\"", 1, "has quotes around it"),
+            ("user mail >sesame ~* +@all", 1, "lacks `on`"),
+            ("user mail on ~* +@all", 1, "has no password"),
+            ("user mail reset on nopass >sesame", 1, ""),
+            ("user mail on nopass", 1, ""),
+            ("user mail off", 1, ""),
+        ] {
+            let file = read(line).unwrap();
+            assert_eq!((file.users.len(), file.errors.len()), (users, 0), "{line}");
+            let warnings = file.warnings.concat();
+            assert_eq!(warnings.is_empty(), expected.is_empty(), "{line}: {warnings}");
+            assert!(warnings.contains(expected) && !warnings.contains("sesame"), "{warnings}");
         }
     }
 

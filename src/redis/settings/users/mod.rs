@@ -1,9 +1,10 @@
 //! `--users-file`: gives the local Redis the users of a file, and removes all others.
 //!
 //! Redis does not replicate users, so each node applies the file to its own Redis: before the
-//! election learns of a new Redis process, and whenever the file changes. A file with an error
-//! changes no user. Only a Redis that has none of its users yet gets the last good version of the
-//! file, or else the good lines, so that one typo does not lock out all applications after a restart.
+//! election learns of a new Redis process, whenever the file changes, and at intervals, which undoes
+//! changes by hand. A file with an error changes no user. Only a Redis that has none of its users
+//! yet gets the last good version of the file, or else the good lines, so that one typo does not
+//! lock out all applications after a restart.
 
 mod file;
 
@@ -12,7 +13,7 @@ use std::sync::Arc;
 
 use file::User;
 pub use file::UsersFile;
-use hive_election::RunId;
+use hive_election_api::RunId;
 use hive_status::problem::{Code, Problem};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -55,29 +56,40 @@ impl UserSync {
         Some(Problem::new(Code::UsersFile, &[attempt.error.as_ref()?]))
     }
 
-    /// Applies the file if it or the Redis process is new, and repeats a failed attempt. Returns
+    /// Applies the file if it or the Redis process is new, or the interval has passed. Returns
     /// `false` if a new process did not reply, so that it must not get clients yet.
     pub async fn advance(&mut self, context: &mut TaskContext, run_id: RunId) -> bool {
         let file = self.file.borrow().clone();
         let last = self.last_attempt.as_ref().filter(|last| last.run_id == run_id);
         // An order goes first, because clients may be waiting for it.
         if let Some(last) = last {
-            let is_retry_due = last.error.is_some() && last.at.elapsed() >= SETTINGS_CHECK_INTERVAL;
-            if context.pending_order.is_some() || (last.file == file && !is_retry_due) {
+            let is_due = last.at.elapsed() >= SETTINGS_CHECK_INTERVAL;
+            if context.pending_order.is_some() || (last.file == file && !is_due) {
                 return true;
             }
         }
         let Some(connection) = context.connection.clone() else { return false };
         let access = context.connector.access.clone();
         let fallback = last.is_none().then(|| self.last_good.as_deref().unwrap_or(&file));
-        let applying = apply(&connection, &file, fallback, access.username());
+        let is_repeated = last.is_some_and(|last| last.file == file && last.error.is_none());
+        let applying = apply(&connection, &file, is_repeated, fallback, access.username());
         let Ok(Some(Some(outcome))) = context.try_query(applying).await else {
             return last.is_some();
         };
         let (error, lacks_users) = match outcome {
-            Outcome::Applied => {
+            Outcome::Applied { removed: 0 } if is_repeated => (None, false),
+            Outcome::Applied { removed } => {
                 let users = file.users.len();
-                tracing::info!(event = "users_applied", users, "applied --users-file to Redis");
+                tracing::info!(
+                    event = "users_applied",
+                    users,
+                    removed,
+                    "applied --users-file to Redis"
+                );
+                for warning in &file.warnings {
+                    let what = format!("--users-file: {warning}");
+                    tracing::warn!(event = "setting_warning", what, "a setting needs attention");
+                }
                 self.last_good = Some(file.clone());
                 (None, false)
             }
@@ -95,20 +107,23 @@ impl UserSync {
 
 /// What has become of the users of a Redis, with the first error of the file.
 enum Outcome {
-    Applied,
+    Applied { removed: usize },
     Unchanged(String),
     FellBack(String),
 }
 
 /// Gives Redis the users of `file`. If that has an error and Redis has no user of `fallback`, Redis
-/// gets those that it accepts, and loses none. Returns `None` if Redis does not reply.
+/// gets those that it accepts, and loses none. The rules of a file that this Redis has accepted before
+/// (`is_repeated`) are not tried first. Returns `None` if Redis does not reply.
 async fn apply(
     connection: &RedisConnection,
     file: &UsersFile,
+    is_repeated: bool,
     fallback: Option<&UsersFile>,
     own_user: Option<&str>,
 ) -> Option<Outcome> {
-    let mut trials: Vec<_> = file.users.iter().map(|user| set_user(TRIAL_USER, user)).collect();
+    let untried = if is_repeated { &[] } else { file.users.as_slice() };
+    let mut trials: Vec<_> = untried.iter().map(|user| set_user(TRIAL_USER, user)).collect();
     trials.iter_mut().for_each(|trial| trial.push("off"));
     trials.extend([vec!["ACL", "DELUSER", TRIAL_USER], vec!["ACL", "USERS"]]);
     let replies = query_unless_busy(connection, &trials).await?;
@@ -117,7 +132,7 @@ async fn apply(
         _ => Vec::new(),
     };
     existing.retain(|name| !is_reserved(name, own_user));
-    let error = file.errors.first().cloned().or_else(|| first_refusal(&file.users, &replies));
+    let error = file.errors.first().cloned().or_else(|| first_refusal(untried, &replies));
     let is_new = |user: &User| !existing.contains(&user.name.as_str());
     let source = match (&error, fallback) {
         (None, _) => file,
@@ -128,9 +143,10 @@ async fn apply(
     existing.retain(|name| error.is_none() && file.users.iter().all(|user| user.name != *name));
     commands.extend(existing.iter().map(|name| vec!["ACL", "DELUSER", name]));
     let replies = query_unless_busy(connection, &commands).await?;
+    let applied = Outcome::Applied { removed: existing.len() };
     Some(match error {
         Some(error) => Outcome::FellBack(error),
-        None => first_refusal(&file.users, &replies).map_or(Outcome::Applied, Outcome::Unchanged),
+        None => first_refusal(&file.users, &replies).map_or(applied, Outcome::Unchanged),
     })
 }
 
@@ -171,7 +187,11 @@ fn first_refusal(users: &[User], replies: &[RedisReply]) -> Option<String> {
         Some((rule, reason)) if rule.starts_with(['+', '-', '~', '%', '&']) => {
             format!("`{rule}`: {reason}")
         }
+        Some((rule, reason)) if rule.starts_with('(') => {
+            format!("a selector, which needs Redis 7.0 and takes no password: {reason}")
+        }
         Some((_, reason)) => format!("a word that may be a password: {reason}"),
+        None if text.contains("Unmatched parenthesis") => "a selector without its `)`".to_owned(),
         None => "these rules".to_owned(),
     };
     Some(format!("line {}: user {}: Redis refuses {detail}", user.line, sanitize_text(&user.name)))
