@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 
 use hive_config::AppProxyConfig;
 use hive_discovery::{Discovery, DiscoverySettings, DnsSearch, LookupOutcome, ServiceState};
-use hive_election::{Epoch, Input, MovePolicy, Time};
+use hive_election_api::{Epoch, Input, MovePolicy, Time};
 use hive_http::server::HttpServer;
 use hive_net::{boot_time_us, yield_to_readers};
 use hive_proxy::{Proxy, ProxyError, ProxySettings, ProxyTimers};

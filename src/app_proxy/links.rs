@@ -10,7 +10,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use hive_election::HexId;
+use hive_election_api::HexId;
 use hive_http::client;
 use hive_http::client::UpgradeOutcome;
 use hive_net::{boot_time_us, yield_to_readers};

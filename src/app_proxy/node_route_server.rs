@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use hive_election::{MovePolicy, RedisAddr, Route, RunId, Time};
+use hive_election_api::{MovePolicy, RedisAddr, Route, RunId, Time};
 use hive_http::auth::bearer_token;
 use hive_http::response::{HttpResponse, build_response, text_response};
 use hive_http::server::HttpContext;
@@ -159,8 +159,8 @@ impl RoutePublisher {
         }
     }
 
-    /// Sends the new route of the node. `move_policy` selects the sessions that may continue. For a
-    /// `Held` route (a switchover), `on_applied` is called when the proxies hold their clients or
+    /// Sends the new route of the node. `move_policy` selects the sessions that may continue. For
+    /// `HoldAtMaster` (a switchover), `on_applied` is called when the proxies hold their clients or
     /// the wait for them times out. For any other route it is called at once.
     pub fn set_route(&mut self, number: u64, route: &Route, move_policy: MovePolicy) {
         if let Some(run_id) = route.run_id()
@@ -171,7 +171,7 @@ impl RoutePublisher {
         }
         self.notice.number = number;
         self.notice.route = PublishedRoute::from(route);
-        let is_held = matches!(route, Route::Held { .. });
+        let is_held = matches!(route, Route::HoldAtMaster { .. });
         if !(self.send_notice() && is_held) {
             (self.on_applied)(number);
         }

@@ -13,7 +13,7 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use hive_election::{Epoch, HexId, MovePolicy, RedisAddr, Route, RunId, Time};
+use hive_election_api::{Epoch, HexId, MovePolicy, RedisAddr, Route, RunId, Time};
 use serde::{Deserialize, Serialize};
 
 pub const ROUTE_PATH: &str = "/route";
@@ -104,7 +104,7 @@ impl PublishedRoute {
                 Route::Forward { epoch, master: server.redis_addr(), run_id: server.run_id }
             }
             PublishedRoute::Held(RouteMaster { server, .. }) => {
-                Route::Held { epoch, master: server.redis_addr(), run_id: server.run_id }
+                Route::HoldAtMaster { epoch, master: server.redis_addr(), run_id: server.run_id }
             }
         }
     }
@@ -122,7 +122,7 @@ impl From<&Route> for PublishedRoute {
             Route::Forward { epoch, master, run_id } => {
                 PublishedRoute::Forward(to_master(epoch, master, run_id))
             }
-            Route::Held { epoch, master, run_id } => {
+            Route::HoldAtMaster { epoch, master, run_id } => {
                 PublishedRoute::Held(to_master(epoch, master, run_id))
             }
         }
@@ -247,7 +247,7 @@ mod tests {
             Route::Hold,
             Route::Refuse { reason: "two\nlines".to_owned() },
             Route::Forward { epoch, master, run_id },
-            Route::Held { epoch, master, run_id },
+            Route::HoldAtMaster { epoch, master, run_id },
         ];
         for route in routes {
             let notice = RouteNotice {

@@ -4,7 +4,7 @@
 //! node that has missed a failover. The exception is a recreated hive, whose epochs start again. It
 //! is recognised by its nodes, which all started after the last report of the old epoch.
 
-use hive_election::{MovePolicy, Time};
+use hive_election_api::{MovePolicy, Time};
 
 use crate::route_protocol::{PublishedRoute, RouteNotice, RouteServer, SessionMoves};
 
@@ -259,7 +259,7 @@ fn best_notice<'a>(
 
 #[cfg(test)]
 mod tests {
-    use hive_election::{HexId, RedisAddr};
+    use hive_election_api::{HexId, RedisAddr};
 
     use super::*;
     use crate::route_protocol::RouteMaster;

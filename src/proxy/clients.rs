@@ -8,7 +8,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
-use hive_election::string_enum;
+use hive_election_api::string_enum;
 use tokio::sync::oneshot;
 
 /// Limit on the names that a client chooses, so that long ones cannot inflate a list.

@@ -65,7 +65,7 @@ use std::thread::JoinHandle;
 
 use clients::ListRequest;
 pub use clients::{ClientInfo, ClientListing, ClientState, DedicatedReason};
-use hive_election::{MovePolicy, RedisAddr, Route, RunId, Time};
+use hive_election_api::{MovePolicy, RedisAddr, Route, RunId, Time};
 use hive_net::lock;
 use limits::UserLimiter;
 pub use limits::fit_max_clients;

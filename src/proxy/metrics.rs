@@ -6,7 +6,7 @@
 use std::cell::Cell;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use hive_election::Time;
+use hive_election_api::Time;
 use hive_resp::{Replies, Reply};
 
 use crate::protocol::CloseReason;

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Instant;
 
-use hive_election::{Epoch, MovePolicy, Route, Time};
+use hive_election_api::{Epoch, MovePolicy, Route, Time};
 use hive_net::{boot_time_us, lock};
 
 use crate::protocol::{CloseReason, MasterChangeKind};
@@ -42,7 +42,7 @@ pub(crate) struct RouteStamp(u64);
 
 impl RouteStamp {
     fn new(generation: u64, route: &Route, sync_replicas: bool) -> RouteStamp {
-        let held = matches!(route, Route::Held { .. });
+        let held = matches!(route, Route::HoldAtMaster { .. });
         RouteStamp(generation << 2 | u64::from(sync_replicas) << 1 | u64::from(held))
     }
 
@@ -121,7 +121,7 @@ impl RouteTable {
         let mut state = lock(&self.state);
         state.sequence += 1;
         let epoch = match &route {
-            Route::Forward { epoch, .. } | Route::Held { epoch, .. } => *epoch,
+            Route::Forward { epoch, .. } | Route::HoldAtMaster { epoch, .. } => *epoch,
             Route::Hold | Route::Refuse { .. } => state.max_epoch,
         };
         if epoch >= state.max_epoch {
@@ -205,7 +205,8 @@ impl RouteTable {
         };
         let has_data =
             state.policies_since(from).is_some_and(|mut policies| policies.all(keeps_data));
-        let has_master = matches!(state.current.route, Route::Forward { .. } | Route::Held { .. });
+        let has_master =
+            matches!(state.current.route, Route::Forward { .. } | Route::HoldAtMaster { .. });
         (has_master || !has_data).then_some(has_data)
     }
 
@@ -234,9 +235,9 @@ fn is_same_generation(old: &Route, new: &Route) -> bool {
     match (old, new) {
         (
             Route::Forward { master: old_master, run_id: old_run_id, .. }
-            | Route::Held { master: old_master, run_id: old_run_id, .. },
+            | Route::HoldAtMaster { master: old_master, run_id: old_run_id, .. },
             Route::Forward { master: new_master, run_id: new_run_id, .. }
-            | Route::Held { master: new_master, run_id: new_run_id, .. },
+            | Route::HoldAtMaster { master: new_master, run_id: new_run_id, .. },
         ) => old_master == new_master && old_run_id == new_run_id,
         (Route::Hold, Route::Hold) | (Route::Refuse { .. }, Route::Refuse { .. }) => true,
         _ => false,
@@ -368,7 +369,7 @@ impl Gate {
 mod tests {
     use std::net::Ipv4Addr;
 
-    use hive_election::{HexId, RedisAddr, Route};
+    use hive_election_api::{HexId, RedisAddr, Route};
 
     use super::*;
 
@@ -382,7 +383,9 @@ mod tests {
 
     fn held(epoch: u64, port: u16, run: u8) -> Route {
         match forward(epoch, port, run) {
-            Route::Forward { epoch, master, run_id } => Route::Held { epoch, master, run_id },
+            Route::Forward { epoch, master, run_id } => {
+                Route::HoldAtMaster { epoch, master, run_id }
+            }
             other => other,
         }
     }
@@ -422,7 +425,7 @@ mod tests {
             assert_eq!(routes.stamp().generation(), generation, "step {step}");
             let latest = routes.latest().1;
             assert_eq!(latest.generation, generation, "step {step}");
-            let held = matches!(latest.route, Route::Held { .. });
+            let held = matches!(latest.route, Route::HoldAtMaster { .. });
             assert_eq!(routes.stamp().is_held(), held, "step {step}");
         }
     }

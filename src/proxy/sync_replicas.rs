@@ -1,5 +1,9 @@
 //! `--sync-replicas`: a reply waits until enough replicas have what the master wrote before it.
 //!
+//! Every reply waits (`ForwardFilter::poll_confirmed`), unless its request is known to write nothing
+//! (with `--sync-reads`: to touch no data) or Redis has refused it. After `--hold-timeout` the
+//! client gets `-UNCONFIRMED` in its place. `election/rules/sync_replicas.rs` decides who confirms.
+//!
 //! Numbered markers travel through the master's replication stream, and a confirmation of one
 //! marker includes all lower numbers. So a reply may only wait for a number if the master executes
 //! its request before that marker and all higher ones (ELECTION 8.3). That holds for the next
@@ -11,7 +15,7 @@ use std::io;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use hive_election::{RunId, Time};
+use hive_election_api::{RunId, Time};
 use hive_resp::{Replies, Reply};
 use tokio::sync::Notify;
 

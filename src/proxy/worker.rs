@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex};
 use std::task::Waker;
 use std::time::Duration;
 
-use hive_election::{RedisAddr, Route, RunId, Time};
+use hive_election_api::{RedisAddr, Route, RunId, Time};
 use hive_net::lock;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::{spawn_local, yield_now};
@@ -415,7 +415,7 @@ impl Worker {
         let (sequence, active) = self.shared.routes.latest();
         let old = self.route_tx.borrow().active.clone();
         let master_changed = old.generation != active.generation;
-        let held = matches!(active.route, Route::Held { .. });
+        let held = matches!(active.route, Route::HoldAtMaster { .. });
         // No session of this thread is in the middle of a write now, and each reads the route
         // before its next write. So the route can be acknowledged: this thread forwards nothing
         // more by any previous route.
@@ -931,7 +931,7 @@ mod tests {
     use std::pin::{Pin, pin};
     use std::task::{Context, Wake};
 
-    use hive_election::MovePolicy;
+    use hive_election_api::MovePolicy;
 
     use super::*;
     use crate::route::RouteCallback;

@@ -4,7 +4,7 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use hive_election::RedisAddr;
+use hive_election_api::RedisAddr;
 
 use crate::settings::SentinelSettings;
 

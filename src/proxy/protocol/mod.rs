@@ -26,7 +26,7 @@ use confirmation::WaitRule;
 pub(crate) use confirmation::unconfirmed_errors;
 pub use effects::script_texts;
 use effects::{ScanCursors, TrackedRequest, is_login_request, request_effect};
-use hive_election::string_enum;
+use hive_election_api::string_enum;
 use hive_resp::{Replies, Reply, Request, Requests};
 pub use retry::RetryAction;
 use retry::{ReplyRefusal, RetryRequest};

@@ -13,7 +13,7 @@ use std::pin::{Pin, pin};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use hive_election::Time;
+use hive_election_api::Time;
 use hive_resp::Replies;
 use tokio::net::TcpStream;
 use tokio::task::{coop, spawn_local};

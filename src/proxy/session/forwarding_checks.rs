@@ -8,7 +8,7 @@
 use std::sync::atomic::Ordering;
 use std::task::Poll;
 
-use hive_election::Time;
+use hive_election_api::Time;
 
 use super::{ClientSlot, ReconnectReason, SessionEnd};
 use crate::protocol::{ReplyDecision, Rewrite, SessionState};

@@ -19,7 +19,7 @@ use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use hive_election::{Route, Time};
+use hive_election_api::{Route, Time};
 use tokio::io::ReadBuf;
 use tokio::sync::watch;
 use tokio::task::spawn_local;
@@ -399,7 +399,8 @@ impl MovingSession {
         snapshot: &RouteSnapshot,
         route_rx: &mut watch::Receiver<RouteSnapshot>,
     ) -> ConnectFailure {
-        let (Route::Forward { master, .. } | Route::Held { master, .. }) = snapshot.active.route
+        let (Route::Forward { master, .. } | Route::HoldAtMaster { master, .. }) =
+            snapshot.active.route
         else {
             return ConnectFailure::Ended(SessionEnd::UpstreamClosed);
         };

@@ -27,7 +27,7 @@ use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use dedicated::DedicatedTask;
-use hive_election::{RedisAddr, Route, Time};
+use hive_election_api::{RedisAddr, Route, Time};
 use pooled::{PooledSessionCell, PooledTask};
 use tokio::io::Interest;
 use tokio::net::TcpStream;
@@ -156,7 +156,7 @@ async fn connect_or_hold(
             return Ok((upstream, current.generation));
         }
         Route::Forward { master, .. } => NoMasterReason::Unreachable(*master),
-        Route::Held { master, .. } => NoMasterReason::Switchover(*master, current.since),
+        Route::HoldAtMaster { master, .. } => NoMasterReason::Switchover(*master, current.since),
         Route::Hold | Route::Refuse { .. } => NoMasterReason::Unknown(current.since),
     };
     if worker.shared.fallback.is_some() {

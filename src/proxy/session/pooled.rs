@@ -18,7 +18,7 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker, ready};
 
-use hive_election::Time;
+use hive_election_api::Time;
 use hive_resp::{Request, Requests, args};
 use tokio::net::TcpStream;
 

@@ -18,7 +18,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
-use hive_election::{RedisAddr, Route, Time};
+use hive_election_api::{RedisAddr, Route, Time};
 pub(crate) use pool::{ConnectionPool, PoolHandle};
 use probe::MasterProbes;
 use script_preload::ScriptPreloader;

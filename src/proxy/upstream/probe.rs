@@ -6,7 +6,7 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
-use hive_election::{RedisAddr, Route};
+use hive_election_api::{RedisAddr, Route};
 use tokio::sync::OnceCell;
 use tokio::task::spawn_local;
 
@@ -30,7 +30,8 @@ impl UpstreamMaster<'_> {
     /// master accepts connections again.
     pub(super) fn mark_unreachable(self) {
         let snapshot = self.upstream.worker.route_tx.borrow().clone();
-        if let Route::Forward { master, .. } | Route::Held { master, .. } = snapshot.active.route
+        if let Route::Forward { master, .. } | Route::HoldAtMaster { master, .. } =
+            snapshot.active.route
             && snapshot.active.generation == self.generation
             && snapshot.probe_id == 0
         {

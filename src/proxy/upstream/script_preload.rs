@@ -12,7 +12,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hive_election::RedisAddr;
+use hive_election_api::RedisAddr;
 use tokio::task::spawn_local;
 
 use super::setup::SetupClient;

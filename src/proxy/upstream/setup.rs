@@ -6,7 +6,7 @@ use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::rc::{Rc, Weak};
 
-use hive_election::Route;
+use hive_election_api::Route;
 use hive_resp::{Replies, Reply, append_request, encode_request};
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
