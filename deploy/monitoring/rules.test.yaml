@@ -19,6 +19,7 @@ tests:
       - {series: 'redis_hive_redis_role{namespace="shop", job="cache", pod="cache-2", instance="10.0.0.2:6391", role="master"}', values: 0x200 1x600}
       - {series: 'redis_hive_leader_changes_total{namespace="shop", job="cache", pod="cache-2", instance="10.0.0.2:6391", kind="failover", reason="redis_lost"}', values: 0x200 1x600}
       - {series: 'redis_hive_problem{namespace="shop", job="cache", pod="cache-1", instance="10.0.0.1:6391", code="no-leader", level="outage"}', values: _x200 1 stale}
+      - {series: 'redis_hive_problem{namespace="shop", job="cache", pod="cache-1", instance="10.0.0.1:6391", code="member-missing", level="risk"}', values: _x200 1x8 stale}
       - {series: 'redis_hive_writable{namespace="shop", job="cache", pod="cache-1", instance="10.0.0.1:6391"}', values: 1x200 0 1x600}
       # Held for a moment.
       - {series: 'redis_hive_proxy_connections{namespace="shop", job="cache", pod="cache-1", instance="10.0.0.1:6391", endpoint="write", state="held"}', values: 0x200 40 0x600}
@@ -272,6 +273,18 @@ tests:
           - {labels: '{alertname="RedisHiveDiskFull", severity="critical"}', value: 1}
           - {labels: '{alertname="RedisHiveDiskSlow", severity="warning"}', value: 1}
           - {labels: '{alertname="RedisHiveNotRecorded", severity="warning"}', value: 1}
+
+  - name: a member that was stopped for good
+    interval: 15s
+    input_series:
+      - *alive
+      - {series: 'redis_hive_problem{namespace="shop", job="cache", pod="cache-1", instance="10.0.0.1:6391", code="member-missing", level="risk"}', values: 1x80}
+      - {series: 'redis_hive_problem{namespace="shop", job="cache", pod="cache-1", instance="10.0.0.1:6391", code="same-machine", level="risk"}', values: 1x80}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 14m, exp_samples: []}
+      - expr: *firing
+        eval_time: 16m
+        exp_samples: [{labels: '{alertname="RedisHiveAtRisk", severity="warning"}', value: 1}]
 
   - name: a pause that was forgotten
     interval: 15s

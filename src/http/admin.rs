@@ -10,7 +10,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
-use hive_election::{AdminRequest, AdminResult, MAX_PAUSE};
+use hive_election_api::{AdminRequest, AdminResult, MAX_PAUSE};
 use hive_status::Status;
 use hive_status::admin::{
     AdminCall, AdminReply, ClientList, ClientListRequest, ClientsSnapshot, DEFAULT_CLIENT_LIMIT,

@@ -26,7 +26,7 @@ macro_rules! pages {
 pages! {
     "connect/clients.md" "connect/tls.md" "connect/users.md" "operate/backup.md"
     "operate/maintenance.md" "operate/migrate.md" "operate/restore.md" "operate/rotation.md"
-    "operate/standby.md" "operate/troubleshooting.md" "operate/upgrade.md"
+    "operate/standby.md" "operate/troubleshooting.md" "operate/upgrade.md" "operate/volumes.md"
     "reference/data-transfers.md" "reference/guarantees.md" "reference/redis.md" "runbook.md"
     "start/install.md" "start/modes.md" "start/production.md" "start/should-i-use-it.md"
 }

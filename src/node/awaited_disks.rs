@@ -17,7 +17,12 @@ pub(super) fn awaited_disks_problem(
     let mut disks: Vec<(&str, DataCopy)> = peers.chain(own).collect();
     disks.sort_by_key(|(name, _)| *name);
     let is_running = |copy: &DataCopy| copy.state == CopyState::Complete && copy.stored.is_none();
-    if view.leadership.is_some() || disks.iter().any(|(_, copy)| is_running(copy)) {
+    let has_conflict = view.volume.as_ref().is_some_and(|volume| !volume.conflict.is_empty());
+    let is_complete = view.volume.as_ref().is_some_and(|volume| volume.missing.is_empty());
+    if view.leadership.is_some()
+        || (has_conflict && is_complete)
+        || disks.iter().any(|(_, copy)| is_running(copy))
+    {
         return None;
     }
     let contents: Vec<String> = disks.iter().map(|(name, it)| describe_disk(name, it)).collect();

@@ -14,7 +14,7 @@ use hive_dataset::standby::StandbyGate;
 use hive_discovery::Discovery;
 use hive_election::{
     Action, Clocks, DataCopy, Election, ElectionStatus, Input, MovePolicy, PeerState, RedisAddr,
-    RedisRole, Route, RunId, Target, Time, WallTime,
+    RedisRole, RedisState, ReplicationInfo, Route, RunId, Target, Time, WallTime,
 };
 use hive_http::server::HttpServer;
 use hive_net::{DeadlineTimer, boot_time_us, yield_to_readers};
@@ -98,6 +98,8 @@ pub(super) struct Node {
     pub announcer: Option<SentinelAnnouncer>,
     /// The route has changed, and the Sentinel port does not announce that yet.
     pub route_changed: bool,
+    /// From where the local Redis last replicated, and whether that link was up.
+    pub local_link: (Option<RedisAddr>, bool),
     /// `None` without `--sentinel-announce master`.
     pub direct_clients: Option<DirectClientCloser>,
 
@@ -194,6 +196,7 @@ impl Node {
         }
         self.allow_stale_reads_once_synced();
         self.redis.set_reports_markers(self.election.uses_markers());
+        self.markers.iter().for_each(|it| it.set_awaits_records(self.election.awaits_records()));
         if self.shutdown.should_log_delay(Instant::now()) {
             let change = self.election.status().activity;
             if !change.is_empty() {
@@ -207,7 +210,20 @@ impl Node {
         self.publish_status();
     }
 
+    /// Reads the master again when the link of the local Redis has changed. A detached copy is compared
+    /// with the master's, and an attached one is in sync only after a later reading (ELECTION 2.3).
+    /// With `--sync-replicas`, writes wait for both.
+    fn poll_master_after_link_change(&mut self, local: &ReplicationInfo) {
+        let link = (local.upstream, local.link_up);
+        if std::mem::replace(&mut self.local_link, link) != link {
+            self.redis.poll_master();
+        }
+    }
+
     fn handle_input(&mut self, input: Input) {
+        if let Input::LocalRedis(RedisState::Up(local)) = &input {
+            self.poll_master_after_link_change(local);
+        }
         let mut actions = std::mem::take(&mut self.actions);
         let clocks = read_clocks(self.clock_origin);
         self.election.handle(clocks, input, &mut actions);
@@ -283,6 +299,7 @@ impl Node {
                 );
                 self.redis.fence(master, to);
             }
+            Action::EndFullSyncs => self.redis.end_full_syncs(),
             Action::LiftFence => self.redis.lift_fence(),
             Action::Probe(addr) if addr == self.local_redis => self.redis.probe_own_address(addr),
             Action::Probe(addr) => self.redis.probe(addr),
@@ -327,7 +344,7 @@ impl Node {
     fn route_via_leader(&self, mut route: Route) -> Route {
         let (_, _, leadership) = self.election.role_summary();
         let leader = leadership.map_or(self.local_redis.ip, |leadership| leadership.leader.ip);
-        if let Route::Forward { master, .. } | Route::Held { master, .. } = &mut route
+        if let Route::Forward { master, .. } | Route::HoldAtMaster { master, .. } = &mut route
             && let Some(addr) = self.proxy.addresses().first()
         {
             *master = RedisAddr::new(leader, addr.port());
@@ -403,6 +420,7 @@ impl Node {
         let reads = self.read_endpoint.as_ref();
         NodeSnapshot {
             view: ElectionStatus { route: self.standby.effective_route(view.route), ..view },
+            stop_obstacles: self.election.all_stop_obstacles(),
             redis,
             access_problems: self.redis.settings().access.problems(SystemTime::now()),
             write_counters: self.proxy.counters(),

@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use hive_election::journal_events::{CopySummary, Event, EventKind, NewLeader, Phase};
 use hive_election::{AdminRequest, Cause, ElectionStatus, Epoch, Time};
-use hive_status::journal::{CandidateCopy, Journal, Transition, TransitionPhase, VoteRecord};
+use hive_status::journal::{
+    CandidateCopy, Journal, Transition, TransitionKind, TransitionPhase, VoteRecord,
+};
 use hive_status::metrics::{
     HistogramBuckets, MetricFamily, MetricsPage, by_label, to_labels, unlabelled,
 };
@@ -16,8 +18,6 @@ use hive_status::{Status, format_timestamp};
 use super::pending_requests::PendingRequest;
 use super::status::{peer_names, redis_socket_addr};
 
-/// The kinds of journal entries about a new leader. They are also the values of a metric label.
-const CHANGE_KINDS: [&str; 4] = ["leads", "follows", "failover", "switchover"];
 /// How many copies and how many votes an entry lists at most. A real hive has a few dozen nodes at
 /// most.
 const MAX_RECORDED: usize = 64;
@@ -95,7 +95,7 @@ impl JournalRecorder {
                 self.entries.push(Transition {
                     cause: cause.as_str().to_owned(),
                     bytes_given_up: *lost_bytes,
-                    ..new_entry(&event, "resigned", from, None)
+                    ..new_entry(&event, TransitionKind::SteppedDown, from, None)
                 });
             }
             EventKind::VotesRequested { copies } | EventKind::VoteGranted { copies } => {
@@ -116,7 +116,7 @@ impl JournalRecorder {
                 self.record_clients_served(held_for.map(|held| held.as_micros() as u64), now);
             }
             EventKind::Paused { on: paused } => {
-                let kind = if *paused { "paused" } else { "resumed" };
+                let kind = if *paused { TransitionKind::Paused } else { TransitionKind::Resumed };
                 self.entries.push(new_entry(&event, kind, self.master, self.master));
             }
             EventKind::SwitchoverStep
@@ -137,8 +137,10 @@ impl JournalRecorder {
         self.counters.count_change(kind, new_leader.cause);
         change.observe_phases(&mut self.counters.phases);
         match kind {
-            "failover" => self.counters.failovers.observe(new_leader.duration),
-            "switchover" => self.counters.switchovers.observe(change.total_duration()),
+            TransitionKind::Failover => self.counters.failovers.observe(new_leader.duration),
+            TransitionKind::Switchover => {
+                self.counters.switchovers.observe(change.total_duration())
+            }
             _ => {}
         }
         let from = new_leader.previous_master.map(|old_master| redis_socket_addr(old_master.addr));
@@ -225,7 +227,7 @@ impl JournalRecorder {
             epoch: epoch.0,
             from: self.master,
             to: self.master,
-            kind: "requested".to_owned(),
+            kind: TransitionKind::Requested,
             reason,
             cause: if has_moved { Cause::Planned.as_str().to_owned() } else { String::new() },
             request: request_name.to_owned(),
@@ -237,7 +239,7 @@ impl JournalRecorder {
 
 fn new_entry(
     event: &Event,
-    kind: &str,
+    kind: TransitionKind,
     from: Option<SocketAddr>,
     to: Option<SocketAddr>,
 ) -> Transition {
@@ -246,19 +248,19 @@ fn new_entry(
         epoch: event.epoch.0,
         from,
         to,
-        kind: kind.to_owned(),
+        kind,
         reason: event.reason.clone(),
         ..Transition::default()
     }
 }
 
-/// The kind of a new leadership, one of [`CHANGE_KINDS`].
-fn change_kind(event: &Event, new_leader: &NewLeader) -> &'static str {
+/// The kind of a new leadership, one of [`TransitionKind::LEADER_CHANGES`].
+fn change_kind(event: &Event, new_leader: &NewLeader) -> TransitionKind {
     match event.kind {
-        _ if new_leader.master_changed() && new_leader.planned => "switchover",
-        _ if new_leader.master_changed() => "failover",
-        EventKind::FollowedLeader(_) => "follows",
-        _ => "leads",
+        _ if new_leader.master_changed() && new_leader.planned => TransitionKind::Switchover,
+        _ if new_leader.master_changed() => TransitionKind::Failover,
+        EventKind::FollowedLeader(_) => TransitionKind::Follows,
+        _ => TransitionKind::Leads,
     }
 }
 
@@ -440,7 +442,8 @@ impl EventLogger {
                 "Redis promoted to master"
             ),
             EventKind::BecameLeader(new_leader) => {
-                let (kind, cause) = (change_kind(event, new_leader), new_leader.cause.as_str());
+                let (kind, cause) =
+                    (change_kind(event, new_leader).as_str(), new_leader.cause.as_str());
                 let (master, took_ms) =
                     (new_leader.leadership.master.addr, millis(new_leader.duration));
                 tracing::info!(
@@ -458,7 +461,7 @@ impl EventLogger {
             ),
             EventKind::FollowedLeader(new_leader) => {
                 let (kind, cause, leader) = (
-                    change_kind(event, new_leader),
+                    change_kind(event, new_leader).as_str(),
                     new_leader.cause.as_str(),
                     new_leader.leadership.leader,
                 );
@@ -530,9 +533,8 @@ fn millis(duration: Duration) -> u64 {
 /// The election's metrics since the start of this node.
 #[derive(Clone, Debug)]
 pub(super) struct ElectionCounters {
-    /// Changes of the leader, by kind ([`CHANGE_KINDS`]) and cause, including combinations that
-    /// never occurred.
-    changes: Vec<(&'static str, Cause, u64)>,
+    /// Changes of the leader, by kind and cause, including combinations that never occurred.
+    changes: Vec<(TransitionKind, Cause, u64)>,
     /// For each failover, the time from the loss of the leader to the new leader.
     pub failovers: DurationHistogram,
     /// For each switchover, the duration of all its phases.
@@ -548,8 +550,9 @@ pub(super) struct ElectionCounters {
 
 impl Default for ElectionCounters {
     fn default() -> ElectionCounters {
-        let changes =
-            CHANGE_KINDS.into_iter().flat_map(|kind| Cause::ALL.map(|cause| (kind, cause, 0)));
+        let changes = TransitionKind::LEADER_CHANGES
+            .into_iter()
+            .flat_map(|kind| Cause::ALL.map(|cause| (kind, cause, 0)));
         ElectionCounters {
             changes: changes.collect(),
             failovers: DurationHistogram::default(),
@@ -562,7 +565,7 @@ impl Default for ElectionCounters {
 }
 
 impl ElectionCounters {
-    pub fn count_change(&mut self, kind: &str, cause: Cause) {
+    pub fn count_change(&mut self, kind: TransitionKind, cause: Cause) {
         let mut changes = self.changes.iter_mut();
         if let Some((.., count)) = changes.find(|it| it.0 == kind && it.1 == cause) {
             *count += 1;
@@ -571,7 +574,7 @@ impl ElectionCounters {
 
     pub fn write_metrics(&self, page: &mut MetricsPage) {
         let changes = self.changes.iter().map(|(kind, cause, count)| {
-            (to_labels([("kind", *kind), ("reason", cause.as_str())]), *count)
+            (to_labels([("kind", kind.as_str()), ("reason", cause.as_str())]), *count)
         });
         page.counter(MetricFamily::new("leader_changes", "Changes of the leader"), changes);
         for (name, help, histogram) in [
@@ -688,7 +691,7 @@ mod tests {
             .entries
             .last_entries(99)
             .into_iter()
-            .map(|entry| (entry.kind, entry.bytes_given_up))
+            .map(|entry| (entry.kind.as_str().to_owned(), entry.bytes_given_up))
             .collect()
     }
 
@@ -781,7 +784,10 @@ mod tests {
         let changes: Vec<_> = counters.changes.iter().filter(|(.., count)| *count > 0).collect();
         assert_eq!(
             changes,
-            [&("follows", Cause::LeaderSilent, 1), &("failover", Cause::LeaderSilent, 1)]
+            [
+                &(TransitionKind::Follows, Cause::LeaderSilent, 1),
+                &(TransitionKind::Failover, Cause::LeaderSilent, 1)
+            ]
         );
     }
 

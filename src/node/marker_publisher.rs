@@ -50,6 +50,9 @@ struct MarkerLog {
     latency: Option<Duration>,
     /// The shortest latency with this master.
     fastest: Option<Duration>,
+    /// Confirmations wait for disks, so their latency says nothing about the network. Each further
+    /// marker would split the writes into another group, which every node has to sync.
+    awaits_records: bool,
 }
 
 struct SentMarker {
@@ -87,7 +90,8 @@ impl MarkerLog {
         self.check_at.get_or_insert(timeout_at);
         let under_way = self.unconfirmed.iter().filter(|marker| !marker.is_trailing).count();
         let limit = self.fastest.unwrap_or_default().as_micros() / MARKER_SPACING.as_micros();
-        is_needed && (under_way as u128) < limit.clamp(1, MAX_MARKERS_UNDER_WAY)
+        let most = if self.awaits_records { 1 } else { MAX_MARKERS_UNDER_WAY };
+        is_needed && (under_way as u128) < limit.clamp(1, most)
     }
 
     fn timeout(&self) -> Duration {
@@ -147,6 +151,10 @@ impl MarkerService {
     /// Sets the master on which markers are published, and the epoch that they carry.
     pub fn set_target(&self, target: MarkerTarget) {
         self.target.send_replace(target);
+    }
+
+    pub fn set_awaits_records(&self, awaits_records: bool) {
+        lock(&self.log).awaits_records = awaits_records;
     }
 
     /// Notes that this marker and all earlier ones are confirmed, so that the next may be sent.
@@ -245,7 +253,7 @@ impl MarkerTask {
         let (mut log, now) = (lock(&self.log), Instant::now());
         if is_new_target {
             log.template = Some((marker, connection.encoder.clone()));
-            (log.fastest, log.timeouts) = (None, 0);
+            (log.fastest, log.timeouts, log.check_at) = (None, 0, None);
         }
         let is_due = log.is_marker_due(self.tracker.needs_marker(), now);
         if is_due || (is_new_target && self.tracker.has_request()) {
@@ -289,6 +297,15 @@ mod tests {
             log.record_confirmation(3, now + Duration::from_micros(micros));
             assert!(log.is_marker_due(true, now), "a confirmation makes room");
         }
+    }
+
+    #[test]
+    fn only_one_marker_is_under_way_while_confirmations_wait_for_disks() {
+        let (mut log, now) = log_with_latency(Duration::from_millis(5));
+        log.awaits_records = true;
+        assert!(log.is_marker_due(true, now));
+        log.record_sent(2, false, now);
+        assert!(!log.is_marker_due(true, now));
     }
 
     #[test]

@@ -273,7 +273,8 @@ mod tests {
     /// Measurements with a value in every metric family, so that every label appears.
     fn measurements() -> Measurements {
         let mut elections = ElectionCounters::default();
-        elections.count_change("failover", hive_election::Cause::RedisLost);
+        elections
+            .count_change(hive_status::TransitionKind::Failover, hive_election::Cause::RedisLost);
         elections.failovers.observe(Duration::from_millis(80));
         let acknowledged = vec![("10.0.0.3:6379".to_owned(), Duration::from_secs(2))];
         let mut write = ProxyCounters {

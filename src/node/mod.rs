@@ -14,6 +14,7 @@
 //! | [`http_routes`] | the HTTP routes and the secret that each one needs |
 //! | `status_snapshot` | the state of all parts, from which the next three modules work |
 //! | `status`, `problems`, `metrics` | `/status`, its list of problems, and `/metrics` |
+//! | `problem_log` | a log line for each problem that begins or ends |
 //! | `journal` | turns the election's events into log lines, journal entries and counters |
 
 mod awaited_disks;
@@ -25,6 +26,7 @@ mod maxclients_budget;
 mod metrics;
 mod outages;
 mod pending_requests;
+mod problem_log;
 mod problems;
 mod read_endpoint;
 mod sentinel;
@@ -32,6 +34,7 @@ mod shutdown;
 mod start;
 mod status;
 mod status_snapshot;
+mod stored_copies;
 
 use event_loop::Node;
 use hive_config::Config;

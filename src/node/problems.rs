@@ -14,14 +14,16 @@ use hive_config::Config;
 use hive_discovery::{LookupOutcome, ServiceState};
 use hive_election::{
     CopyState, DataCopy, ElectionStatus, MAX_ADDRESSES, MembershipStatus, NodeId, NodeProblem,
-    NodeProblems, PeerState, Route, SyncStatus, Version, WaitKind,
+    NodeProblems, PeerState, RedisRole, Version, WaitKind, WriteFacts, WriteObstacle,
 };
+use hive_redis::client::Endpoint;
 use hive_redis::{BootFenceState, LocalRedisStatus, MemoryInfo, VolumeStatus};
 use hive_status::problem::{Code, Problem, Severity};
 use hive_status::{StandbyStatus, format_timestamp};
 
 use super::awaited_disks::awaited_disks_problem;
 use super::status_snapshot::NodeSnapshot;
+use super::stored_copies::stored_copy_problems;
 
 /// Clocks that differ by this much are reported, because the logs of the nodes become hard to
 /// compare. The delay of a heartbeat is far smaller, and cannot cause a false report.
@@ -35,8 +37,6 @@ const MIB: u64 = 1 << 20;
 /// fewer than this many copies are in sync.
 const MIN_COPIES_IN_SYNC: usize = 3;
 
-/// A confirmation normally takes a millisecond. One that takes this long counts as an outage.
-const MAX_CONFIRMATION_DELAY: Duration = Duration::from_secs(2);
 /// The default of `min-replicas-max-lag`: the master does not count a replica that is silent for
 /// longer.
 const MAX_REPLICA_SILENCE: Duration = Duration::from_secs(10);
@@ -111,8 +111,12 @@ impl ProblemDetector {
                         || unusable),
             ),
             (NodeProblem::Backup, snapshot.dataset.backup.problem.is_some()),
-            (NodeProblem::Writes, master_refuses_writes(&snapshot.view, redis_status)),
+            (
+                NodeProblem::Writes,
+                write_obstacles(snapshot).contains(&WriteObstacle::MasterRefuses(self.me)),
+            ),
             (NodeProblem::Disk, !self.disk_problems(redis_status).is_empty()),
+            (NodeProblem::Rescued, redis_status.volume.iter().any(|it| it.kept().next().is_some())),
         ];
         let detected =
             detected.into_iter().filter_map(|(problem, applies)| applies.then_some(problem));
@@ -139,7 +143,10 @@ impl ProblemDetector {
         let instances = redis_instances(view, me);
         let standby = dataset.standby.as_ref();
         let replaced = replaced_nodes(view, self.requirements);
-        let mut problems = service_problems(view, me, self.requirements.quorum, standby.is_some());
+        let obstacles = write_obstacles(snapshot).into_iter();
+        let mut problems: Vec<Problem> =
+            obstacles.filter_map(|it| write_problem(it, view, standby.is_some())).collect();
+        problems.extend(requested_states(view));
         problems.extend(waiting_problem(view, me));
         let fsync_always = snapshot.redis.volume.as_ref().is_some_and(|it| it.fsync_always);
         problems.extend(awaited_disks_problem(view, &self.member_name, fsync_always));
@@ -147,6 +154,9 @@ impl ProblemDetector {
             problems.extend(local_redis_problems(&snapshot.redis).map(|it| it.with_nodes([me])));
         }
         problems.extend(self.disk_problems(&snapshot.redis));
+        let disk = snapshot.redis.volume.as_ref();
+        problems.extend(stored_copy_problems(view, disk, (me, &self.member_name)));
+        problems.extend(peer_login_problem(view, &snapshot.redis));
         problems.extend(isolation_problem(view, &snapshot.redis, me));
         problems.extend(snapshot.access_problems.iter().cloned().map(|it| it.with_nodes([me])));
         problems.extend(snapshot.secret_problem.iter().cloned().map(|it| it.with_nodes([me])));
@@ -163,14 +173,9 @@ impl ProblemDetector {
             }),
         );
         problems.extend(view.members.iter().flat_map(|members| member_problems(members, me)));
-        problems.extend(view.sync.and_then(sync_problem));
-        problems.extend(
-            snapshot
-                .unconfirmed_for
-                .filter(|it| *it >= MAX_CONFIRMATION_DELAY)
-                .map(|waited| Problem::new(Code::WritesUnconfirmed, &[&me, &waited.as_secs()])),
-        );
-        problems.extend(replica_shortage(view, &snapshot.redis));
+        problems.extend(absent_member_problems(view, self.requirements));
+        let pending = view.sync.filter(|sync| !sync.in_force);
+        problems.extend(pending.map(sync_pending_problem));
         problems.extend(machine_problems(view, &self.machine, self.requirements));
         problems.extend(silent_node_problems(view, &replaced));
         problems.extend(address_limit_problem(
@@ -181,38 +186,72 @@ impl ProblemDetector {
         problems.extend(version_problems(view, &instances));
         problems
     }
+
+    /// How many replicas the hive should have, including those of missing nodes.
+    pub fn expected_replicas(&self, view: &ElectionStatus) -> usize {
+        let instances = redis_instances(view, self.me);
+        let present = instances.iter().filter(|instance| !instance.is_importing()).count();
+        (present + missing_copies(view, &replaced_nodes(view, self.requirements))).saturating_sub(1)
+    }
 }
 
-/// Finds the problems that clients notice, such as a missing leader, and the states that an
-/// operator has requested, such as a pause. Refused clients are no problem on a standby site.
-fn service_problems(
+fn write_obstacles(snapshot: &NodeSnapshot) -> Vec<WriteObstacle> {
+    let (redis, volume) = (&snapshot.redis, snapshot.redis.volume.as_ref());
+    let is_refusal = |it: &Problem| matches!(it.code, Code::MemoryFull | Code::MisConf);
+    let connected = redis.replica_ack_ages.iter().filter(|(_, age)| *age <= MAX_REPLICA_SILENCE);
+    snapshot.view.write_obstacles(WriteFacts {
+        redis_refuses: redis.problems.iter().any(is_refusal)
+            || volume.is_some_and(|volume| volume.write_fails),
+        connected_replicas: connected.count() as u32,
+        fsyncs_always: volume.is_some_and(|volume| volume.fsync_always),
+        unconfirmed_for: snapshot.unconfirmed_for,
+    })
+}
+
+/// The problem that shows an obstacle. A standby site is not meant to accept writes.
+fn write_problem(
+    obstacle: WriteObstacle,
     view: &ElectionStatus,
-    me: IpAddr,
-    quorum: u32,
     is_standby: bool,
-) -> Vec<Problem> {
+) -> Option<Problem> {
+    let me = view.me.ip;
+    Some(match obstacle {
+        WriteObstacle::ClientsRefused | WriteObstacle::TooFewConfirm { .. } if is_standby => {
+            return None;
+        }
+        WriteObstacle::NoLeader => Problem::new(Code::NoLeader, &[]),
+        WriteObstacle::MasterSilent(master) => {
+            Problem::new(Code::MasterSilent, &[&master]).with_nodes([master.ip])
+        }
+        WriteObstacle::ClientsHeld => Problem::new(Code::ClientsHeld, &[&me]),
+        WriteObstacle::ClientsRefused => Problem::new(Code::ClientsRefused, &[&me]),
+        WriteObstacle::NoLease => Problem::new(Code::NoLease, &[&view.quorum]),
+        WriteObstacle::TooFewConfirm { confirming, required } => {
+            Problem::new(Code::WritesWait, &[&confirming, &required])
+        }
+        WriteObstacle::Unconfirmed(waited) => {
+            Problem::new(Code::WritesUnconfirmed, &[&me, &waited.as_secs()])
+        }
+        WriteObstacle::TooFewConnected { connected, required } => {
+            Problem::new(Code::NoReplicas, &[&connected, &required])
+        }
+        WriteObstacle::Unrecorded(nodes) => {
+            let problem = Problem::new(Code::WritesUnrecorded, &[&format_nodes(&nodes)]);
+            problem.with_nodes(nodes.into_iter().filter(|ip| *ip != me).chain([me]))
+        }
+        WriteObstacle::MasterRefuses(ip) => {
+            Problem::new(Code::MasterRefuses, &[&ip]).with_nodes([ip])
+        }
+    })
+}
+
+/// The states that an operator has requested: a stop, a pause, or a move to another hive.
+fn requested_states(view: &ElectionStatus) -> Vec<Problem> {
     let mut problems = Vec::new();
-    match view.leadership.map(|leadership| leadership.master.addr) {
-        None => problems.push(Problem::new(Code::NoLeader, &[])),
-        Some(master) if !view.master_responsive => {
-            problems.push(Problem::new(Code::MasterSilent, &[&master]).with_nodes([master.ip]));
-        }
-        Some(_) => {}
-    }
-    match view.route {
-        Route::Hold | Route::Held { .. } => problems.push(Problem::new(Code::ClientsHeld, &[&me])),
-        Route::Refuse { .. } if !is_standby => {
-            problems.push(Problem::new(Code::ClientsRefused, &[&me]));
-        }
-        Route::Refuse { .. } | Route::Forward { .. } => {}
-    }
-    if quorum > 1 && view.leadership.is_some() && view.lease.is_none() {
-        problems.push(Problem::new(Code::NoLease, &[&quorum]));
-    }
     if view.stopping && !view.activity.is_empty() {
         problems.push(Problem::new(Code::Stopping, &[&view.activity]));
     }
-    if view.handed_over {
+    if view.taken_over {
         // A hive whose data another hive has taken over is also paused. That pause is not reported,
         // or an operator might end it by mistake.
         problems.push(Problem::new(Code::HandedOver, &[]));
@@ -233,8 +272,8 @@ fn waiting_problem(view: &ElectionStatus, me: IpAddr) -> Option<Problem> {
     let reason = &view.wait_reason.text;
     let code = match view.wait_reason.kind {
         _ if reason.is_empty() => return None,
-        // `service_problems` reports a pause, and `awaited_disks_problem` the disks.
-        WaitKind::Nothing | WaitKind::Resume | WaitKind::Disks => return None,
+        // `requested_states` reports a pause, and other files the disks.
+        WaitKind::Nothing | WaitKind::Resume | WaitKind::Disks | WaitKind::DataSets => return None,
         WaitKind::Epoch => return Some(Problem::new(Code::NoEpoch, &[&me])),
         WaitKind::Dns => Code::WaitsForDns,
         WaitKind::Node => Code::WaitsForNode,
@@ -246,32 +285,11 @@ fn waiting_problem(view: &ElectionStatus, me: IpAddr) -> Option<Problem> {
     Some(Problem::new(code, &[&me, reason]))
 }
 
-fn sync_problem(sync: SyncStatus) -> Option<Problem> {
-    if !sync.in_force {
-        return Some(Problem::new(Code::SyncPending, &[]));
-    }
-    let too_few = sync.confirming < sync.required_copies;
-    too_few.then(|| Problem::new(Code::WritesWait, &[&sync.confirming, &sync.required_copies]))
-}
-
-/// Whether the local Redis is the master, and answers writes with an error.
-fn master_refuses_writes(view: &ElectionStatus, redis_status: &LocalRedisStatus) -> bool {
-    let is_refusal = |it: &Problem| matches!(it.code, Code::MemoryFull | Code::MisConf);
-    view.leadership.is_some_and(|it| Some(it.master.run_id) == redis_status.run_id)
-        && (redis_status.problems.iter().any(is_refusal)
-            || redis_status.volume.as_ref().is_some_and(|volume| volume.write_fails)
-            || replica_shortage(view, redis_status).is_some())
-}
-
-/// Reports that `min-replicas-to-write` stops the local master, unless [`sync_problem`] reports
-/// the same shortage. Only the master notices a link that loses all packets.
-fn replica_shortage(view: &ElectionStatus, redis_status: &LocalRedisStatus) -> Option<Problem> {
-    let ages = redis_status.replica_ack_ages.iter();
-    let connected = ages.filter(|(_, age)| *age <= MAX_REPLICA_SILENCE).count();
-    let is_reported = view.sync.is_some_and(|sync| sync.confirming < sync.required_copies);
-    let is_master = view.leadership.is_some_and(|it| Some(it.master.run_id) == redis_status.run_id);
-    (is_master && connected < view.min_replicas as usize && !is_reported)
-        .then(|| Problem::new(Code::NoReplicas, &[&connected, &view.min_replicas]))
+fn sync_pending_problem(sync: hive_election::SyncStatus) -> Problem {
+    let wait = sync
+        .activates_in
+        .map(|left| format!("; in {} s at the latest, writes wait for them", left.as_secs()));
+    Problem::new(Code::SyncPending, &[&wait.unwrap_or_default()])
 }
 
 /// Reports each machine whose loss would cost more than the mode allows for the loss of one node.
@@ -323,6 +341,31 @@ fn member_problems(members: &MembershipStatus, me: IpAddr) -> Vec<Problem> {
     duplicates.chain(conflicting).chain(pending).chain(unlisted).collect()
 }
 
+/// Reports each member that is not in reach. Unlike a node without a name, a member is missed also
+/// after a regular stop, because the quorum still counts it.
+fn absent_member_problems(view: &ElectionStatus, requirements: HiveRequirements) -> Vec<Problem> {
+    let absent = view.members.as_ref().map_or(&[][..], |members| &members.absent);
+    let (all, left) = (requirements.members, requirements.members.saturating_sub(absent.len()));
+    let problem_for = |name: &String| {
+        let known = view.peers.iter().filter(|peer| peer.membership.name == *name);
+        let problem = Problem::new(Code::MemberMissing, &[name, &left, &all]);
+        problem.with_nodes(known.map(|peer| peer.node.ip))
+    };
+    absent.iter().map(|member| problem_for(&member.name)).collect()
+}
+
+/// Reports the peers whose Redis refuses this node, although their own sidecars can use it.
+fn peer_login_problem(view: &ElectionStatus, redis_status: &LocalRedisStatus) -> Option<Problem> {
+    let peers = view.peers.iter().filter(|peer| peer.reachable && peer.redis_responsive);
+    let refusal = |peer: &PeerState| {
+        let server = Endpoint::from(peer.redis?).to_string();
+        Some((peer.node.ip, redis_status.refused_logins.get(&server)?))
+    };
+    let (nodes, reasons): (Vec<IpAddr>, Vec<&String>) = peers.filter_map(refusal).unzip();
+    let parts: [&dyn Display; 3] = [&view.me.ip, &format_nodes(&nodes), reasons.first()?];
+    Some(Problem::new(Code::PeerLogin, &parts).with_nodes(nodes.into_iter().chain([view.me.ip])))
+}
+
 fn local_redis_problems(redis_status: &LocalRedisStatus) -> impl Iterator<Item = Problem> {
     let flags = redis_status.missing_flags.iter();
     let flags = flags.map(|flag| Problem::new(Code::MissingFlag, &[flag]));
@@ -336,13 +379,20 @@ fn disk_problems(volume: &VolumeStatus, me: IpAddr, now: Instant) -> Vec<Problem
         let detail = format!("{failure}{free} MiB are free, and the AOF has {aof} MiB");
         Problem::new(Code::DiskFull, &[&me, &detail])
     });
+    let fails = (volume.write_fails && full.is_none())
+        .then(|| Problem::new(Code::DiskFails, &[&me, &(volume.free_bytes / MIB)]));
+    let rewrite = volume.rewrite_fails.then(|| Problem::new(Code::RewriteFails, &[&me]));
     let slow = volume.is_slow(now).then(|| Problem::new(Code::DiskSlow, &[&me]));
     let unrecorded = volume.not_recorded.as_ref().and_then(|(since, reason)| {
         let time = now.saturating_duration_since(*since);
         (time >= MAX_UNRECORDED_TIME)
             .then(|| Problem::new(Code::NotRecorded, &[&me, &time.as_secs(), reason]))
     });
-    [full, slow, unrecorded].into_iter().flatten().map(|it| it.with_nodes([me])).collect()
+    [full, fails, rewrite, slow, unrecorded]
+        .into_iter()
+        .flatten()
+        .map(|it| it.with_nodes([me]))
+        .collect()
 }
 
 /// Reports that other nodes cannot reach the local Redis or replicate from it. This node is then
@@ -422,9 +472,16 @@ impl RedisInstance {
 /// The local Redis, and those of the reachable nodes that are not stopping, sorted by address.
 fn redis_instances(view: &ElectionStatus, me: IpAddr) -> Vec<RedisInstance> {
     let peers = view.peers.iter().filter(|peer| peer.reachable && !peer.witness && !peer.stopping);
-    let peers =
-        peers.map(|it| RedisInstance { ip: it.node.ip, up: it.redis_responsive, copy: it.copy });
-    let local = RedisInstance { ip: me, up: view.redis_responsive, copy: view.copy };
+    // The election calls a master without keys empty until its first replica connects. But the
+    // master cannot lack any data.
+    let master = view.leadership.map(|it| (it.master.run_id, RedisRole::Master));
+    let instance = |ip, up, copy: Option<DataCopy>| {
+        let is_master = |it: DataCopy| master == Some((it.info.run_id, it.info.role));
+        let copy = copy.map(|it| DataCopy { in_sync: it.in_sync || is_master(it), ..it });
+        RedisInstance { ip, up, copy }
+    };
+    let peers = peers.map(|it| instance(it.node.ip, it.redis_responsive, it.copy));
+    let local = instance(me, view.redis_responsive, view.copy);
     let mut instances: Vec<RedisInstance> = peers.chain((!view.witness).then_some(local)).collect();
     instances.sort_by_key(|instance| instance.ip);
     instances
@@ -447,10 +504,9 @@ fn copy_problems(
     if view.leadership.is_none() {
         return problems;
     }
-    let is_needed = |peer: &&PeerState| !peer.witness && !replaced.contains(&peer.node);
     let is_busy = |it: &&RedisInstance| it.is_import_moving() || is_standby && it.is_importing();
     let (importing, instances): (Vec<_>, Vec<_>) = instances.iter().partition(is_busy);
-    let possible_copies = instances.len() + missing_peers(view).filter(is_needed).count();
+    let possible_copies = instances.len() + missing_copies(view, replaced);
     let has_keys = instances.iter().any(|it| it.copy.is_some_and(|copy| copy.info.keys > 0));
     match instances.iter().filter(|instance| instance.is_in_sync()).count() {
         _ if is_standby || (!importing.is_empty() && !has_keys) => {}
@@ -472,6 +528,13 @@ fn copy_problems(
     problems
 }
 
+/// The number of nodes with a Redis that should be in reach, but are not.
+fn missing_copies(view: &ElectionStatus, replaced: &[NodeId]) -> usize {
+    let peers = missing_peers(view).filter(|peer| !peer.witness && !replaced.contains(&peer.node));
+    let members = view.members.iter().flat_map(|members| &members.absent);
+    peers.count().max(members.filter(|member| !member.witness).count())
+}
+
 fn out_of_sync_reason(copy: &DataCopy) -> &'static str {
     match copy.state {
         CopyState::Empty if copy.info.is_loading_from_sidecar() => {
@@ -479,7 +542,7 @@ fn out_of_sync_reason(copy: &DataCopy) -> &'static str {
         }
         CopyState::Empty => "it has no data yet",
         CopyState::Loading => "it is being copied",
-        CopyState::Complete if copy.info.link_up => "it is catching up",
+        CopyState::Complete if copy.info.link_up => "it is catching up, or cannot confirm writes",
         CopyState::Complete => "its replication link is down",
     }
 }
@@ -534,9 +597,10 @@ fn silent_node_problems(
 }
 
 /// The nodes that should answer but do not. A node that DNS or `--peer` no longer lists has left on
-/// purpose, and is not included.
+/// purpose, and is not included. Neither is a stopped node that DNS is about to drop.
 fn missing_peers(view: &ElectionStatus) -> impl Iterator<Item = &PeerState> {
-    view.peers.iter().filter(|peer| !peer.reachable && peer.listed && !is_stopping(peer))
+    let is_leaving = |peer: &PeerState| is_stopping(peer) && peer.in_dns_for.is_some();
+    view.peers.iter().filter(move |peer| !peer.reachable && peer.listed && !is_leaving(peer))
 }
 
 fn silent_peers(view: &ElectionStatus) -> impl Iterator<Item = &PeerState> {
@@ -617,9 +681,9 @@ impl ReportedProblems {
     /// Builds one problem for each flag, naming the nodes that have set it. Two cases are left out,
     /// because other problems describe them better: a flag of this node if its status has a more
     /// detailed problem about it, and `NodeProblem::Redis` of a Redis that is silent or refuses
-    /// writes.
+    /// writes. `NodeProblem::Writes` is reported as a [`WriteObstacle`].
     fn problems(&self) -> impl Iterator<Item = Problem> {
-        NodeProblem::ALL.into_iter().filter_map(|problem| {
+        NodeProblem::ALL.into_iter().filter(|it| *it != NodeProblem::Writes).filter_map(|problem| {
             let is_affected = |(ip, problems, redis_answers): &(IpAddr, NodeProblems, bool)| {
                 let has_detail = has_local_detail(problem) && *ip == self.me;
                 problems.contains(problem)
@@ -645,6 +709,7 @@ fn has_local_detail(problem: NodeProblem) -> bool {
         NodeProblem::Writes => false,
         NodeProblem::SecretFile | NodeProblem::Credentials | NodeProblem::Disk => true,
         NodeProblem::Settings | NodeProblem::Redis | NodeProblem::Backup => true,
+        NodeProblem::Rescued => true,
     }
 }
 
@@ -670,6 +735,7 @@ fn problem_code(problem: NodeProblem) -> Code {
         NodeProblem::Backup => Code::BackupElsewhere,
         NodeProblem::Writes => Code::MasterRefuses,
         NodeProblem::Disk => Code::DiskElsewhere,
+        NodeProblem::Rescued => Code::RescuedElsewhere,
     }
 }
 
@@ -724,7 +790,7 @@ pub(super) fn own_version() -> Version {
 mod tests {
 
     use hive_election::examples::{copy, election_status, node_id, peer};
-    use hive_election::{Place, RedisAddr};
+    use hive_election::{Place, RedisAddr, SyncStatus};
 
     use super::{MAX_LAG_MIB, MIB, copy_problems, redis_instances, *};
 
@@ -766,13 +832,14 @@ mod tests {
         );
     }
 
-    /// A node that `--peer` lists announces its shutdown, and its machine never comes back.
     #[test]
-    fn a_fixed_node_that_does_not_return_is_named() {
+    fn a_stopped_node_is_missed_at_once_unless_dns_is_about_to_drop_it() {
         let mut view = healthy();
         let third = &mut view.peers[1];
         (third.reachable, third.heard, third.stopping) = (false, false, true);
-        assert_eq!(silent_node_problems(&view, &[]).count(), 0, "the node may still return");
+        assert_eq!(silent_node_problems(&view, &[]).count(), 1, "--peer lists the node");
+        view.peers[1].in_dns_for = Some(Duration::ZERO);
+        assert_eq!(silent_node_problems(&view, &[]).count(), 0);
         view.peers[1].silent_for = NODE_RETURN_TIMEOUT;
         let texts: Vec<String> =
             silent_node_problems(&view, &[]).map(|it| it.to_string()).collect();
@@ -822,11 +889,12 @@ mod tests {
         };
         assert_eq!(third(|it| it.reachable = false), [ONE_COPY]);
         assert_eq!(third(|it| (it.reachable, it.listed) = (false, false)), [""; 0], "replaced");
-        assert_eq!(third(|it| (it.reachable, it.stopping) = (false, true)), [""; 0], "scaled down");
-        let late = |it: &mut PeerState| {
-            (it.reachable, it.stopping, it.silent_for) = (false, true, NODE_RETURN_TIMEOUT);
+        let scaled_down = |it: &mut PeerState| {
+            (it.reachable, it.stopping, it.in_dns_for) = (false, true, Some(Duration::ZERO));
         };
-        assert_eq!(third(late), [ONE_COPY], "--peer still lists the node");
+        assert_eq!(third(scaled_down), [""; 0]);
+        let stopped = third(|it| (it.reachable, it.stopping) = (false, true));
+        assert_eq!(stopped, [ONE_COPY], "--peer still lists the node");
         assert_eq!(third(|it| (it.witness, it.copy) = (true, None)), [""; 0]);
         let mut two = healthy();
         two.peers.pop();
@@ -849,7 +917,7 @@ mod tests {
         view.peers[1].copy = view.peers[1].copy.map(|it| DataCopy { in_sync: false, ..it });
         assert_eq!(
             problem_texts(&view)[2],
-            "the copy of 10.0.0.3 is not in sync: it is catching up"
+            "the copy of 10.0.0.3 is not in sync: it is catching up, or cannot confirm writes"
         );
         for (state, reason) in [(CopyState::Empty, "no data"), (CopyState::Loading, "copied")] {
             view.peers[1].copy = view.peers[1].copy.map(|it| DataCopy { state, ..it });
@@ -859,6 +927,19 @@ mod tests {
         assert!(
             !problem_texts(&view).concat().contains("10.0.0.3"),
             "a silent node is reported as silent only"
+        );
+    }
+
+    #[test]
+    fn an_empty_master_is_in_sync_but_another_empty_redis_at_its_address_is_not() {
+        let mut view = healthy();
+        let empty = DataCopy { state: CopyState::Empty, in_sync: false, ..copy(2, None) };
+        view.peers[0].copy = Some(empty);
+        assert_eq!(problem_texts(&view), [""; 0]);
+        view.peers[0].copy = Some(DataCopy { info: copy(7, None).info, ..empty });
+        assert_eq!(
+            problem_texts(&view)[1],
+            "the copy of 10.0.0.2 is not in sync: it has no data yet"
         );
     }
 
@@ -919,20 +1000,6 @@ mod tests {
     }
 
     #[test]
-    fn a_master_whose_replicas_fell_silent_refuses_writes() {
-        let view = ElectionStatus { min_replicas: 1, ..election_status(1, 1) };
-        let refuses = |seconds| {
-            let redis_status = LocalRedisStatus {
-                run_id: view.leadership.map(|it| it.master.run_id),
-                replica_ack_ages: vec![("10.0.0.2:6379".to_owned(), Duration::from_secs(seconds))],
-                ..LocalRedisStatus::default()
-            };
-            master_refuses_writes(&view, &redis_status)
-        };
-        assert_eq!([refuses(10), refuses(11)], [false, true]);
-    }
-
-    #[test]
     fn a_disk_that_is_full_slow_or_not_recorded_is_reported() {
         let start = Instant::now();
         let sound =
@@ -950,6 +1017,9 @@ mod tests {
             codes(VolumeStatus { busy_since: Some(start), ..sound.clone() }, 1),
             [Code::DiskSlow]
         );
+        let unwritable = VolumeStatus { write_fails: true, ..sound.clone() };
+        assert_eq!(codes(unwritable.clone(), 0), [Code::DiskFails], "a read-only disk has room");
+        assert_eq!(codes(VolumeStatus { free_bytes: 0, ..unwritable }, 0), [Code::DiskFull]);
         let rewriting = VolumeStatus { not_recorded: Some((start, String::new())), ..sound };
         assert_eq!(codes(rewriting.clone(), 9), []);
         assert_eq!(codes(rewriting, 10), [Code::NotRecorded]);
@@ -1135,7 +1205,7 @@ mod tests {
         assert!(sentence.starts_with("the Redis of 10.0.0.1, 10.0.0.2 has no"), "{sentence}");
         let healthy = reported(&[], NodeProblems::default());
         assert!(NodeProblem::ALL.into_iter().all(|problem| healthy.sentence(problem).is_none()));
-        let newer = reported(&[], NodeProblems(!0x7ff));
+        let newer = reported(&[], NodeProblems(!0xfff));
         assert!(NodeProblem::ALL.into_iter().all(|problem| newer.sentence(problem).is_none()));
     }
 

@@ -64,7 +64,7 @@ impl ReadEndpoint {
     /// resulting route.
     pub fn handle_route(&mut self, id: u64, route: &Route, local_copy: Option<LocalCopyState>) {
         self.write_route = route.clone();
-        if let Route::Forward { epoch, .. } | Route::Held { epoch, .. } = route {
+        if let Route::Forward { epoch, .. } | Route::HoldAtMaster { epoch, .. } = route {
             self.epoch = self.epoch.max(*epoch);
         }
         self.update_target(Some(id), local_copy);
@@ -143,7 +143,7 @@ impl ReadEndpoint {
                 Route::Forward { epoch, master, run_id }
             }
             (ReadTarget::Held, Some((epoch, master, run_id))) => {
-                Route::Held { epoch, master, run_id }
+                Route::HoldAtMaster { epoch, master, run_id }
             }
             _ => Route::Hold,
         };

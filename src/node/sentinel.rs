@@ -124,8 +124,8 @@ impl TopologyBuilder {
 
     /// The master to which this node forwards clients.
     fn master(&self, view: &ElectionStatus) -> Option<TopologyMaster> {
-        let (Route::Forward { epoch, master, run_id } | Route::Held { epoch, master, run_id }) =
-            view.route
+        let (Route::Forward { epoch, master, run_id }
+        | Route::HoldAtMaster { epoch, master, run_id }) = view.route
         else {
             return None;
         };

@@ -194,6 +194,7 @@ impl Node {
             announcer,
             direct_clients,
             route_changed: false,
+            local_link: (None, false),
             liveness,
             terminate,
             interrupt,

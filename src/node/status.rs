@@ -7,7 +7,7 @@ use hive_config::Config;
 use hive_discovery::{LookupOutcome, ServiceState};
 use hive_election::{
     CopyState, DataCopy, ElectionStatus, Incarnation, NodeId, NodeProblems, NodeRole, PeerState,
-    RedisAddr, RedisRole, Route,
+    RedisAddr, RedisRole, Route, StopObstacle,
 };
 use hive_proxy::ProxyCounters;
 use hive_redis::{LocalRedisStatus, MemoryInfo};
@@ -16,10 +16,11 @@ use hive_status::problem::{Code, sort_by_cause};
 use hive_status::{
     Diagnosis, DiskStatus, DnsStatus, MembersStatus, MemoryStatus, PeerStatus, ProxyStatus,
     ReadEndpointStatus, Readiness, RedisStatus, ReportedCopyState, ReportedRedisRole, ReportedRole,
-    RouteKind, Status, SyncReplicasStatus, format_timestamp, timestamp_now,
+    RouteKind, Status, StopAdvice, SyncReplicasStatus, format_timestamp, timestamp_now,
 };
 
 use super::outages::OutageTracker;
+use super::problem_log::ProblemLog;
 use super::problems::{ProblemDetector, is_stopping};
 use super::status_snapshot::NodeSnapshot;
 
@@ -44,6 +45,7 @@ pub(super) struct StatusBuilder {
     /// `--redis-memory-limit` in bytes; 0 if not set.
     memory_limit: u64,
     detector: ProblemDetector,
+    problem_log: ProblemLog,
     outages: OutageTracker,
     /// Clients could write at some time. The wait at the start is not remembered as an outage.
     was_writable: bool,
@@ -77,6 +79,7 @@ impl StatusBuilder {
             redis: (!config.witness).then(|| SocketAddr::new(me.ip, config.redis.port())),
             memory_limit: config.redis_memory_limit,
             detector: ProblemDetector::new(me.ip, config),
+            problem_log: ProblemLog::default(),
             outages: OutageTracker::default(),
             was_writable: false,
             sync_waits: OutageTracker::default(),
@@ -87,7 +90,7 @@ impl StatusBuilder {
 
     /// Tracks since when the route has named no master, which decides the node's readiness.
     pub fn record_route(&mut self, route: &Route) {
-        if matches!(route, Route::Forward { .. } | Route::Held { .. }) {
+        if matches!(route, Route::Forward { .. } | Route::HoldAtMaster { .. }) {
             (self.no_route_since, self.had_route) = (None, true);
         } else {
             self.no_route_since.get_or_insert_with(Instant::now);
@@ -118,6 +121,8 @@ impl StatusBuilder {
             sync: None,
             route: RouteKind::Hold,
             last_outage: None,
+            stop: None,
+            expected_replicas: 0,
             redis: RedisStatus { addr: self.redis, ..RedisStatus::default() },
             peers: Vec::new(),
             proxy: ProxyStatus::default(),
@@ -145,9 +150,15 @@ impl StatusBuilder {
         let leadership = view.leadership;
         let own_problems = self.detector.own_problems(&snapshot);
         let problems = sort_by_cause(self.detector.all_problems(&snapshot, own_problems));
-        let peers: Vec<_> = view.peers.iter().map(|peer| peer_status(view, peer)).collect();
-        let others = peers.iter().map(|peer| (peer.addr.ip(), &peer.names));
+        let names: Vec<_> = view.peers.iter().map(|it| (it.node.ip, peer_names(it))).collect();
+        let others = names.iter().map(|(ip, names)| (*ip, names));
         let directory = NodeDirectory::new(others.chain([(self.me.ip, &self.names)]));
+        let stop = Some(stop_advice(&snapshot, self.me, &directory));
+        let peers = view.peers.iter().map(|peer| PeerStatus {
+            stop: Some(stop_advice(&snapshot, peer.node, &directory)),
+            ..peer_status(view, peer)
+        });
+        let peers: Vec<_> = peers.collect();
         let diagnosis: Vec<_> = problems
             .iter()
             .map(|it| Diagnosis {
@@ -194,9 +205,11 @@ impl StatusBuilder {
             }),
             route: match view.route {
                 Route::Hold => RouteKind::Hold,
-                Route::Forward { .. } | Route::Held { .. } => RouteKind::Forward,
+                Route::Forward { .. } | Route::HoldAtMaster { .. } => RouteKind::Forward,
                 Route::Refuse { .. } => RouteKind::Refuse,
             },
+            stop,
+            expected_replicas: self.detector.expected_replicas(view),
             problems: diagnosis.iter().map(|it| it.text.clone()).collect(),
             diagnosis,
             troubles: problem_names(own_problems),
@@ -224,6 +237,7 @@ impl StatusBuilder {
             ..self.initial_status()
         };
         self.track_outages(&mut status);
+        self.problem_log.update(&status.diagnosis, Instant::now());
         (status, own_problems)
     }
 
@@ -238,6 +252,27 @@ impl StatusBuilder {
         if let Some(sync) = &mut status.sync {
             sync.last_wait = last_wait;
         }
+    }
+}
+
+/// Shows the first of the election's reasons against a stop of this node.
+fn stop_advice(snapshot: &NodeSnapshot, node: NodeId, names: &NodeDirectory<'_>) -> StopAdvice {
+    let Some(obstacles) = snapshot.stop_obstacles.get(&node) else {
+        return StopAdvice { safe: false, why: "it does not answer".to_owned(), permanent: false };
+    };
+    // The import of a standby site never ends, and neither does the lack of the importing copy.
+    let is_permanent = |it: &StopObstacle| {
+        let follows_from_import = matches!(
+            it,
+            StopObstacle::Imports | StopObstacle::Copies { .. } | StopObstacle::OnlyCopy { .. }
+        );
+        it.is_permanent() || (follows_from_import && snapshot.dataset.standby.is_some())
+    };
+    let first = obstacles.iter().min_by_key(|it| is_permanent(it));
+    StopAdvice {
+        safe: first.is_none(),
+        why: first.map_or(String::new(), |it| names.insert_names(&it.to_string())),
+        permanent: first.is_some_and(is_permanent),
     }
 }
 
@@ -300,7 +335,7 @@ fn redis_status(view: &ElectionStatus, copy: &DataCopy, up: bool) -> RedisStatus
         imports: info.is_loading_from_sidecar(),
         stored: copy.stored.is_some(),
         keys: info.keys,
-        restores: copy.term.unwrap_or_default().restores.into(),
+        restores: copy.term.unwrap_or_default().restores().into(),
         link_up: info.link_up,
         lag_bytes: if is_master { Some(0) } else { lag },
         complete,
@@ -340,6 +375,7 @@ fn peer_status(view: &ElectionStatus, peer: &PeerState) -> PeerStatus {
             current: peer.reachable && copy.in_sync,
             ..redis_status(view, &copy, peer.reachable && peer.redis_responsive)
         }),
+        stop: None,
     }
 }
 

@@ -1,13 +1,14 @@
 //! The state of all parts of a node at one moment. The event loop collects it once for each
 //! published status, so that the status, its problems and the metrics agree with each other.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use hive_dataset::DatasetReport;
 use hive_discovery::ServiceState;
-use hive_election::{ElectionStatus, RunId};
+use hive_election::{ElectionStatus, NodeId, RunId, StopObstacle};
 use hive_proxy::ProxyCounters;
 use hive_redis::LocalRedisStatus;
 use hive_status::journal::Transition;
@@ -17,6 +18,8 @@ pub(super) struct NodeSnapshot {
     /// The election's state. Its `route` is the one that the proxies use, which can differ from the
     /// election's: a standby site, for example, refuses clients.
     pub view: ElectionStatus,
+    /// Why this node and each reachable peer should not stop now.
+    pub stop_obstacles: BTreeMap<NodeId, Vec<StopObstacle>>,
     pub redis: Arc<LocalRedisStatus>,
     /// Problems with passwords and certificates for Redis.
     pub access_problems: Vec<Problem>,

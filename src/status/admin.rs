@@ -4,7 +4,7 @@
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
-use hive_election::{AdminRequest, AdminResult};
+use hive_election_api::{AdminRequest, AdminResult};
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 

@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex};
 
+use hive_election_api::string_enum;
 use hive_net::lock;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -30,10 +31,7 @@ pub struct Transition {
     pub from: Option<SocketAddr>,
     /// The new master.
     pub to: Option<SocketAddr>,
-    /// `failover` or `switchover` if the master changed; `leads` or `follows` for other changes of
-    /// the leader. Also `resigned`, `paused`, `resumed`, and `requested` for an operator's request
-    /// that this node has answered.
-    pub kind: String,
+    pub kind: TransitionKind,
     /// The new state, or why a leader stepped down, as a sentence.
     pub reason: String,
     /// Milliseconds from the loss of the leader to the next one, if applicable.
@@ -77,6 +75,47 @@ impl Transition {
     /// contain.
     pub fn to_brief(&self) -> Transition {
         Transition { offers: Vec::new(), votes: Vec::new(), ..self.clone() }
+    }
+}
+
+string_enum! {
+    /// What an entry of the journal records.
+    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+    #[serde(rename_all = "lowercase")]
+    pub enum TransitionKind {
+        /// This node became the leader, with the same master or its first one.
+        Leads = "leads",
+        /// This node follows a new leader, with the same master or its first one.
+        Follows = "follows",
+        /// An unplanned change of the master.
+        Failover = "failover",
+        /// A planned change of the master.
+        Switchover = "switchover",
+        /// This node stepped down as the leader.
+        #[serde(rename = "resigned")]
+        SteppedDown = "resigned",
+        Paused = "paused",
+        Resumed = "resumed",
+        /// This node has answered an operator's request.
+        Requested = "requested",
+        /// This node has replaced the data of the hive with a file.
+        Restored = "restored",
+        /// This node has replaced the data of the hive with the data of another server.
+        Imported = "imported",
+        /// A kind that a node of a later version has recorded.
+        #[default]
+        #[serde(other)]
+        Other = "other",
+    }
+}
+
+impl TransitionKind {
+    /// The kinds of entries that begin an epoch. They are also the values of a metric label.
+    pub const LEADER_CHANGES: [Self; 4] =
+        [Self::Leads, Self::Follows, Self::Failover, Self::Switchover];
+
+    pub fn is_master_change(self) -> bool {
+        matches!(self, Self::Failover | Self::Switchover)
     }
 }
 
@@ -233,6 +272,18 @@ struct JournalState {
 mod tests {
     use super::*;
 
+    #[test]
+    fn kinds_keep_their_released_words_and_unknown_words_are_read() {
+        let released = "leads follows failover switchover resigned paused resumed requested \
+                        restored imported";
+        for (word, kind) in released.split(' ').zip(TransitionKind::ALL) {
+            assert_eq!(kind.as_str(), word);
+            assert_eq!(serde_json::to_value(kind).expect("a kind is JSON"), word);
+            assert_eq!(serde_json::from_value(word.into()).ok(), Some(kind));
+        }
+        assert_eq!(serde_json::from_value("later".into()).ok(), Some(TransitionKind::Other));
+    }
+
     fn entry(epoch: u64) -> Transition {
         Transition { epoch, ..Transition::default() }
     }
@@ -304,7 +355,7 @@ mod tests {
             epoch: 2,
             from: "10.0.0.1:6379".parse().ok(),
             to: "10.0.0.2:6379".parse().ok(),
-            kind: "failover".to_owned(),
+            kind: TransitionKind::Failover,
             reason: "so".to_owned(),
             took_ms: Some(3),
             leader: Some(IpAddr::from([10, 0, 0, 2])),

@@ -17,8 +17,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use hive_election::string_enum;
-pub use journal::Transition;
+use hive_election_api::string_enum;
+pub use journal::{Transition, TransitionKind};
 use node_names::{NodeDirectory, NodeNames};
 pub use problem::Diagnosis;
 use serde::de::DeserializeOwned;
@@ -91,6 +91,12 @@ pub struct Status {
     /// lasted a second or longer.
     #[serde(default)]
     pub last_outage: Option<Outage>,
+    /// Whether this node may stop now; `None` from an older version.
+    #[serde(default)]
+    pub stop: Option<StopAdvice>,
+    /// How many replicas the hive should have, including those of missing nodes.
+    #[serde(default)]
+    pub expected_replicas: usize,
     /// The local Redis.
     pub redis: RedisStatus,
     /// The other nodes that this node knows.
@@ -228,6 +234,16 @@ pub struct SyncReplicasStatus {
     /// The latest period in which too few copies confirmed writes.
     #[serde(default)]
     pub last_wait: Option<Outage>,
+}
+
+/// Whether a node may stop now, for example in a drain or a rollout.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StopAdvice {
+    pub safe: bool,
+    /// Why the node should not stop; empty if it may.
+    pub why: String,
+    /// Only the settings of the hive are in the way, so waiting does not help.
+    pub permanent: bool,
 }
 
 /// A period in which writes got no reply, or an error.
@@ -371,6 +387,9 @@ pub struct PeerStatus {
     /// the peer is unreachable, its Redis counts as neither up nor in sync.
     #[serde(default)]
     pub redis: Option<RedisStatus>,
+    /// Whether the peer may stop now, as far as this node knows; `None` from an older version.
+    #[serde(default)]
+    pub stop: Option<StopAdvice>,
 }
 
 impl PeerStatus {

@@ -260,7 +260,7 @@ problems! {
         says "there is no leader: no Redis accepts writes"
         means "clients wait, and receive an error after `--hold-timeout`"
         advice "wait for a second; if there is still no leader, check the pods: `kubectl get pods`"
-        because HandedOver WaitsForDisks DisksUnranked NoQuorum NoCopies WaitsForDns WaitsForNode OtherBackups BackupAwaited CannotLead OtherHistory NoEpoch Paused RedisLogin;
+        because HandedOver LineageConflict WaitsForDisks DisksUnranked NoQuorum NoCopies WaitsForDns WaitsForNode OtherBackups BackupAwaited CannotLead OtherHistory NoEpoch Paused RedisLogin;
     HandedOver "handed-over" Outage
         says "another hive has taken over the data of this one"
         means "clients are refused, and no node becomes master until somebody ends the pause"
@@ -280,12 +280,13 @@ problems! {
         says "the leader has no lease: fewer nodes than --quorum {} follow it"
         means "no request is forwarded to the master, so that there are never two masters"
         advice "restore the missing nodes, or the network between the nodes; do not lower `--quorum`"
-        because PeerRefused MemberTwice MembersConflict NodeSilent NodeDeaf MemberUnlisted;
+        because PeerRefused MemberTwice MembersConflict NodeSilent NodeDeaf MemberUnlisted MemberMissing;
     WaitsForDisks "waits-for-disks" Outage
         says "the hive waits for the disk of {}, which may have the newest data. In reach: {}. `redis-hive start-without {}` would lose {}"
         means "no Redis has kept running, so the hive compares the disks of all members before it starts. It waits without a limit"
         advice "start the missing members. Only if they are switched off and will not return soon, run that command; it needs a quorum"
-        see "operate/troubleshooting.md#the-hive-waits-for-a-disk";
+        see "operate/troubleshooting.md#the-hive-waits-for-a-disk"
+        because DataNotLoaded LoadIncomplete RedisCannotStart;
     DisksUnranked "disks-unranked" Outage
         says "the hive does not start: {}. In reach: {}"
         means "the hive cannot tell which disk has the newest data, so a person has to choose"
@@ -296,24 +297,24 @@ problems! {
         means "no node leads until enough nodes reach each other"
         advice "restore the missing nodes, or the network between the nodes; lowering `--quorum` makes two masters possible"
         see "operate/troubleshooting.md#a-machine-died"
-        because PeerRefused MemberTwice MembersConflict NodeSilent NodeDeaf MemberUnlisted;
+        because PeerRefused MemberTwice MembersConflict NodeSilent NodeDeaf MemberUnlisted MemberMissing;
     NoCopies "no-copies" Outage
         says "{} cannot lead: {}"
         means "the copies in reach may lack writes that were acknowledged, so none of them becomes master"
         advice "bring the other members back; if their data are lost for good, see the page"
         see "reference/guarantees.md#--sync-replicas"
-        because PeerRefused MemberTwice NodeSilent NodeDeaf;
+        because PeerRefused MemberTwice NodeSilent NodeDeaf MemberMissing;
     MasterSilent "master-silent" Outage
         says "the master {} does not answer this node"
         means "requests of clients hang, or get `-BUSY`. A master that hangs is replaced after `--redis-timeout`, but not during a script or a pause, and not if only this node is cut off from it"
         advice "run `redis-hive status` in the pod of the master; if all is well there, check the network from this pod to port 6379"
-        because RedisBusy RedisFull RedisHangs RedisLogin RedisSilent;
+        because RedisBusy RedisFull RedisHangs RedisLogin RedisSilent PeerLogin;
     WritesWait "writes-wait" Outage
         says "writes wait, because too few replicas confirm them: {} of the {} that a write needs"
         means "clients get `-NOREPLICAS` or `-UNCONFIRMED` instead of an acknowledgement that may not last"
         advice "bring the replicas back, or wait until they have copied the data"
         see "reference/guarantees.md#--sync-replicas"
-        because NoLeader MemberTwice NodeSilent NodeDeaf SyncRights CopySkips RedisSilent CopyBehind;
+        because NoLeader MemberTwice NodeSilent NodeDeaf SyncRights CopySkips RedisSilent CopyBehind MemberMissing;
     WritesUnconfirmed "writes-unconfirmed" Outage
         says "no replica has confirmed the writes of the clients of {} for {} s"
         means "clients get `-UNCONFIRMED` after `--hold-timeout`"
@@ -322,9 +323,14 @@ problems! {
         because WritesWait NoLease MasterSilent SyncRights;
     MasterRefuses "master-refuses" Outage
         says "the master at {} refuses writes"
-        means "clients get `-OOM`, `-MISCONF` or `-NOREPLICAS`"
+        means "clients get `-OOM`, `-MISCONF`, `-NOREPLICAS` or `-UNCONFIRMED`"
         advice "run `redis-hive status` in the pod of the master: it has the reason"
-        because MemoryFull MisConf NoReplicas DiskFull;
+        because MemoryFull MisConf NoReplicas WritesUnrecorded DiskFull DiskFails;
+    WritesUnrecorded "writes-unrecorded" Outage
+        says "writes wait, because the disk of {} has not recorded its copy"
+        means "with `appendfsync always` a copy confirms only what its disk has. After a full sync, Redis first has to rewrite its AOF"
+        advice "wait; if it lasts, run `redis-hive status` in the pod of that node"
+        because DiskFull DiskFails RewriteFails NotRecorded DiskElsewhere;
     NoReplicas "no-replicas" Outage
         says "too few replicas are connected to the master: {} of the {} that a write needs"
         means "clients get `-NOREPLICAS`, because `--min-replicas-to-write` and `--sync-replicas` do not let the master write alone"
@@ -359,7 +365,7 @@ problems! {
         says "{} cannot lead: {}"
         means "another node has to lead, or the stated reason has to go away"
         advice "wait; if it lasts, look at the other problems and at the log of Redis"
-        because OtherBackups BackupAwaited RedisLogin RedisTls RedisOld RedisCluster RedisUnusable RedisAbsent RedisUnreachable RedisHangs RedisCloses RedisFull RedisProtected RedisBound RedisClosed RedisBusy RedisSilent;
+        because OtherBackups BackupAwaited DataNotLoaded LoadIncomplete RedisCannotStart RedisLogin RedisTls RedisOld RedisCluster RedisUnusable RedisAbsent RedisUnreachable RedisHangs RedisCloses RedisFull RedisProtected RedisBound RedisClosed RedisBusy RedisSilent;
     OtherHistory "other-history" Outage
         says "{} does not follow: {}"
         means "the nodes hold two unrelated data sets, and each node keeps its own"
@@ -376,6 +382,16 @@ problems! {
         means "if the master dies during a pause, no other Redis takes its place"
         advice "`redis-hive resume` when the work is done"
         see "operate/maintenance.md#pause-failovers";
+    LineageConflict "lineage-conflict" Risk
+        says "the volumes hold different data sets: {}"
+        means "a volume is of another hive or of an earlier life of this one, or the hive began empty while its volumes were away. Until a person chooses, a running hive continues without that volume, and a stopped one does not start"
+        advice "run the command that keeps the right data. The other data is rescued, and then overwritten"
+        see "operate/troubleshooting.md#the-volumes-hold-different-data-sets";
+    RescueBlocks "rescue-blocks" Risk
+        says "{} does not copy the master, because it cannot rescue its own data first: free space on its volume, or discard that data with `redis-hive start-without {}`"
+        means "that data may have acknowledged writes which the hive lacks"
+        advice "enlarge the volume, or run that command"
+        see "operate/volumes.md#get-data-from-a-rescued-aof";
     RedisLogin "redis-login" Risk
         says "{}: Redis does not accept the credentials or their rights: {}"
         means "the node cannot use its Redis. The password or the user is wrong, a right is missing, or `AUTH` is renamed (that error may quote the password, so it is not shown)"
@@ -404,6 +420,36 @@ problems! {
         says "{} cannot be used: {}"
         means "the server is not Redis, expects TLS, or has a renamed `INFO`"
         advice "set `--redis` to the address of the local Redis, and `--redis-tls` if it expects TLS; do not use `rename-command`";
+    RedisCannotStart "redis-cannot-start" Risk
+        says "Redis does not start: {}"
+        means "the start script or Redis refuses the settings or the files of the volume. The files are unchanged"
+        advice "follow the message; the log of the container `redis` has it too"
+        see "operate/volumes.md#faults-of-disks";
+    DataNotLoaded "data-not-loaded" Risk
+        says "the volume has data that Redis does not load: {}. Redis only loads the AOF in {}"
+        means "no record shows that this AOF has the data of the hive, so the node does not use its Redis. After a total outage the hive waits"
+        advice "move files that you do not need into `rescued/` on the volume. To begin with them instead, see the page"
+        see "operate/volumes.md#begin-with-existing-files";
+    LoadIncomplete "load-incomplete" Risk
+        says "Redis has skipped commands of its AOF, and its log names them: this copy does not become master while {} exists"
+        means "the files are rescued. The node follows a running master, but after a total outage the hive waits"
+        advice "give the user `default` the rights `~* &* +@all`, or Redis its former `databases`, and restart Redis. To continue without those writes, delete that file"
+        see "operate/volumes.md#faults-of-disks"
+        because ReplayDenied;
+    ReplayDenied "replay-denied" Risk
+        says "after a restart Redis skips the transactions and scripts in its AOF, because the user `default` may not write everything: {}"
+        means "Redis replays them with the rights of that user, even if it is off. A node with a new volume does not use its Redis, and after a total outage the hive waits until that line is changed"
+        advice "change that line on every Redis, and restart one after another. Give clients with fewer rights a user of their own"
+        see "operate/volumes.md#faults-of-disks";
+    UnsafeSetting "unsafe-setting" Risk
+        says "Redis has `{} {}`, so {}: set `{} {}`"
+        means "acknowledged writes can be lost that the mode promises to keep"
+        advice "run `CONFIG SET` on every Redis, and change its configuration";
+    MetadataRefused "metadata-refused" Risk
+        says "Redis refused CONFIG SET cluster-announce-hostname, in which the node keeps the rank of its copy: {}"
+        means "if the sidecar restarts, an older but larger copy can win against this one, also if `WAIT` has confirmed its writes"
+        advice "give the user the rights in docs/reference/redis.md, and remove `rename-command`"
+        see "reference/guarantees.md#split-brain";
     RedisAbsent "redis-absent" Risk
         says "Nothing listens on {}"
         means "Redis has not started, has stopped, or listens at another address"
@@ -445,10 +491,16 @@ problems! {
         means "the password of Redis was changed, and only connections from before that still work. The node is not ready, and is master only if no other node can be"
         advice "put the new password into `--redis-password-file`, or set the old one again (`requirepass`, `ACL SETUSER`)"
         see "operate/rotation.md#a-new-password";
+    PeerLogin "peer-login" Risk
+        says "{} cannot log in to the Redis of {}: {}"
+        means "the nodes have different passwords, users or certificates for Redis, so neither Redis can replicate from the other"
+        advice "give every Redis the same password, and every node the same `--redis-password-file`, `--redis-username` and `--redis-ca`"
+        see "operate/rotation.md#a-new-password";
     RedisIsolated "redis-isolated" Risk
         says "no other node can use the Redis of {}, though it is open"
-        means "the network blocks the connections. The node is not ready, and becomes master only if no other node can"
-        advice "check firewalls and NetworkPolicies (port 6379)";
+        means "other nodes cannot connect or log in. The node is not ready, and becomes master only if no other node can"
+        advice "check firewalls and NetworkPolicies (port 6379)"
+        because PeerLogin;
     CopyRights "copy-rights" Risk
         says "no replica can copy from the Redis at {}: the Redis user of the nodes may not run {}"
         means "if this Redis is the master, its replicas receive no data. While another node can take its place, this node is not ready and does not become master"
@@ -463,11 +515,12 @@ problems! {
         says "the Redis of {} does not answer"
         means "Redis hangs, is stopped, or cannot be used. A master is replaced after `--redis-timeout`, unless it is busy with a script"
         advice "look at the log and the CPU of the container `redis` there; stop a script with `SCRIPT KILL`"
-        because RedisLogin RedisTls RedisOld RedisCluster RedisUnusable RedisAbsent RedisUnreachable RedisHangs RedisCloses RedisFull RedisProtected RedisBusy;
+        because DataNotLoaded LoadIncomplete RedisCannotStart RedisLogin RedisTls RedisOld RedisCluster RedisUnusable RedisAbsent RedisUnreachable RedisHangs RedisCloses RedisFull RedisProtected RedisBusy;
     RedisElsewhere "redis-elsewhere" Risk
         says "the Redis of {} needs attention: `status` of that node has the reason"
         means "that node cannot use its Redis, or its Redis cannot complete a sync"
-        advice "run `redis-hive status` in the pod of that node";
+        advice "run `redis-hive status` in the pod of that node"
+        because PeerLogin;
     PeerRefused "peer-refused" Risk
         says "{} answers, but is not a node of this hive: it {}"
         means "nodes with different secrets or names do not communicate, so each group may elect its own leader"
@@ -493,6 +546,12 @@ problems! {
         says "{} does not receive the messages of this node, although its own messages arrive here"
         means "the network works in one direction only, so neither node relies on the other"
         advice "check the NetworkPolicy (port 6390) on both sides";
+    MemberMissing "member-missing" Risk
+        says "the member {} is missing: {} of {} members are left"
+        means "a member that was stopped still counts for the quorum. If another one stops or fails, writes may stop"
+        advice "start that member, and drain no machine meanwhile. If it is gone for good, remove it from `--members` on every node"
+        see "operate/troubleshooting.md#a-machine-died"
+        because PeerRefused NodeSilent NodeDeaf;
     TooManyAddresses "too-many-addresses" Risk
         says "DNS lists {} addresses, but a hive can have at most {} nodes: some addresses are left out"
         means "a new node at one of these addresses is not found. Known nodes and the master are kept"
@@ -506,6 +565,16 @@ problems! {
         means "Redis needs room for a second AOF during a rewrite. If it cannot write, it refuses writes or exits, and another node takes over"
         advice "enlarge the volume, or delete rescued copies that you no longer need. Never delete the files of the AOF"
         see "runbook.md#redishivediskfull";
+    DiskFails "disk-fails" Risk
+        says "Redis cannot write its AOF, although the disk of {} has {} MiB free"
+        means "the volume is read-only, broken or over its quota. Redis refuses writes or exits, and another node takes over"
+        advice "read the error in the log of Redis, and repair or replace the volume"
+        see "runbook.md#redishivediskfull";
+    RewriteFails "rewrite-fails" Risk
+        says "the last rewrite of the AOF of {} failed"
+        means "the AOF grows until a rewrite succeeds, and Redis retries less and less often"
+        advice "remove the cause that the log of Redis names, such as too little memory or disk space; then run `BGREWRITEAOF` on that Redis"
+        because DiskFull DiskFails;
     DiskSlow "disk-slow" Risk
         says "the disk of {} takes more than a second to store the AOF"
         means "with `appendfsync everysec` a power cut can lose more than the last two seconds; with `always` every write is this slow"
@@ -516,10 +585,10 @@ problems! {
         means "if all pods stop now, this disk counts as older than it is. After a full sync that is normal until Redis has rewritten its AOF"
         advice "wait; if it lasts, fix the stated reason, and keep the other pods running meanwhile"
         see "runbook.md#redishivenotrecorded"
-        because DiskFull DiskSlow;
+        because DiskFull DiskFails RewriteFails DiskSlow;
     DiskElsewhere "disk-elsewhere" Risk
         says "the disk of {} needs attention: `status` of that node has the reason"
-        means "that disk is full or slow, or the position of its copy is not recorded"
+        means "that disk is full, slow or failing, or the position of its copy is not recorded"
         advice "run `redis-hive status` in the pod of that node";
     ResyncFails "resync-fails" Risk
         says "{} began a full resync {} times and never completed it{}: for the data set and the rate of writes {}, or the connection breaks, or a server has too little memory or disk space"
@@ -547,17 +616,17 @@ problems! {
         says "no replica is in sync: the data is in one place"
         means "if the master dies now, data is lost"
         advice "look at the nodes whose copy is not in sync; run at least two nodes with a Redis"
-        because RedisLogin CopyRights CopyFormat CopySkips CopyEnds ResyncFails PeerRefused NodeSilent NodeDeaf RedisSilent RedisElsewhere CopyBehind;
+        because RedisLogin PeerLogin CopyRights CopyFormat CopySkips CopyEnds ResyncFails PeerRefused NodeSilent NodeDeaf RedisSilent RedisElsewhere CopyBehind MemberMissing;
     OneCopy "one-copy" Risk
         says "only one replica is in sync: after the next failure the data is in one place"
         means "the hive has more nodes with a Redis, and at least one of them has no copy in sync"
         advice "look at the nodes whose copy is not in sync"
-        because RedisLogin CopyRights CopyFormat CopySkips CopyEnds ResyncFails PeerRefused NodeSilent NodeDeaf RedisSilent RedisElsewhere CopyBehind;
+        because RedisLogin PeerLogin CopyRights CopyFormat CopySkips CopyEnds ResyncFails PeerRefused NodeSilent NodeDeaf RedisSilent RedisElsewhere CopyBehind MemberMissing;
     CopyBehind "copy-behind" Risk
         says "the copy of {} is not in sync: {}"
         means "this Redis serves no reads, and does not become master while a better copy exists. Normal for a new pod"
         advice "wait; if it lasts, look at the logs of this Redis and of the master, and check that the pod reaches port 6379 of the master"
-        because CopyFormat CopySkips CopyEnds ResyncFails RedisSilent RedisElsewhere MasterAuth;
+        because LineageConflict RescueBlocks CopyFormat CopySkips CopyEnds ResyncFails RedisSilent PeerLogin RedisElsewhere MasterAuth;
     StandbyBehind "standby-behind" Risk
         says "the copy of {} is not current: {}"
         means "this standby site lacks what was written there since then"
@@ -631,7 +700,7 @@ problems! {
     RedisOpen "redis-open" Notice
         says "the Redis at {} accepts clients without a login"
         means "the nodes log in, but anyone who reaches the port can read the data, and may be able to change it: the user `default` has no password"
-        advice "on every Redis, give `default` a password (`ACL SETUSER default resetpass >PASSWORD`) or switch it off (`ACL SETUSER default off`), and write the same into its ACL file"
+        advice "on every Redis, give `default` a password (`ACL SETUSER default resetpass >PASSWORD`) or switch it off (`ACL SETUSER default off`), and write the same into its ACL file, with the rights that it has: `user default off ~* &* +@all`"
         see "reference/redis.md#the-redis-user-of-the-hive";
     RescueUnpaused "rescue-unpaused" Notice
         says "Writes continue while the copy is saved: {}"
@@ -641,8 +710,17 @@ problems! {
     RescueFails "rescue-fails" Notice
         says "The copy of the Redis at {} could not be saved before it is discarded: {}"
         means "`--rescue-dir` is full or not writable, or the copy is larger than `--rescue-max-bytes`"
-        advice "free space in `--rescue-dir`, or raise `--rescue-max-bytes`"
+        advice "free space in `--rescue-dir`, or raise `--rescue-max-bytes`. The report ends with the next saved copy, or when Redis restarts"
         see "operate/restore.md#restore-some-keys";
+    RescuedWrites "rescued-writes" Notice
+        says "{} keeps data that may have acknowledged writes which the hive lacks, in {}"
+        means "the volume was of another data set, or the hive was started without it. No node deletes that directory"
+        advice "take what you need from the directory, and then delete it with `rm -r` in the container `redis`"
+        see "operate/volumes.md#get-data-from-a-rescued-aof";
+    RescuedElsewhere "rescued-elsewhere" Notice
+        says "{} keeps rescued data: `status` of that node names the directory"
+        means "that data may have acknowledged writes which the hive lacks"
+        advice "run `redis-hive status` in the pod of that node";
     OldServerClosed "old-server-closed" Notice
         says "the server {} refuses writes, and the hive does not have its data, because {} was lost in the cutover"
         means "clients of that server cannot write. It still has all its data"
@@ -722,7 +800,7 @@ problems! {
         advice "set `--secret-file`, with the same secret on all nodes"
         see "start/install.md#create-the-secret";
     SyncPending "sync-pending" Notice
-        says "--sync-replicas is not yet in force: not all data members have confirmed it"
+        says "--sync-replicas is not yet in force: not all data members have confirmed it{}"
         means "an acknowledged write may be lost if its master dies"
         advice "start all members, with the same `--sync-replicas`"
         see "reference/guarantees.md#--sync-replicas";

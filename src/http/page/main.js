@@ -184,7 +184,9 @@ function showAnswers(all, history) {
   setText(find('master'), status.master === null ? 'none' : name === status.master ? name : `${name} (${status.master})`);
   find('answers').dataset.state = master && master.state === 'good' ? 'good' : 'bad';
   const now = Date.now() + ahead;
-  const since = transition === null ? 'not known' : `${clockTime(transition.at)}, ${ago(now - Date.parse(transition.at))}`;
+  // A node that has only found the master after its own start does not know when that began.
+  const earlier = transition?.kind === 'follows' && transition.cause === 'started' ? ' or earlier' : '';
+  const since = transition === null ? 'not known' : `${clockTime(transition.at)}, ${ago(now - Date.parse(transition.at))}${earlier}`;
   setText(find('since'), status.master === null ? '–' : `${since}, epoch ${status.epoch}${actingLeader}`);
   const change = status.change ? `${status.change}. ` : '';
   const why = status.master === null ? model.whyNoMaster(status) : model.whyWords(transition);
@@ -202,7 +204,7 @@ function showAnswers(all, history) {
   const backup = model.backup(status);
   setText(find('backup'), backup ?? 'backups are off');
   // The last known state does not show what is safe now.
-  setText(find('drain'), link.state === 'lost' ? UNKNOWN : model.drainWords(all, status));
+  setText(find('drain'), link.state === 'lost' ? UNKNOWN : model.drainWords(all));
   const { proxy } = status;
   const routes = { forward: '', hold: '; all wait for a master', refuse: '; all are refused' };
   const readers = proxy.read ? `, ${count(proxy.read.clients, 'reader')} of the ${proxy.read.local ? 'local copy' : 'master'}` : '';
@@ -238,7 +240,7 @@ function showNodes(all) {
     setText(lag, it.master || it.redis === null ? '–' : bytes(it.lag));
     const silent = Number.isFinite(it.silentMs) ? ago(it.silentMs) : 'never';
     setText(heard, it.own || it.noSidecar ? '–' : silent);
-    const advice = link.state === 'lost' ? null : model.canDrain(it, all, status);
+    const advice = link.state === 'lost' ? null : model.canDrain(it, all);
     setText(safe, advice === null ? UNKNOWN : `${advice.safe ? 'yes' : 'no'}: ${advice.why}`);
     safe.dataset.state = advice?.safe ? 'good' : 'warn';
   });

@@ -47,6 +47,7 @@ export function nodes(status) {
     own: true,
     role: status.role,
     priority: status.priority,
+    stop: status.stop,
     redis: status.role === 'witness' || !status.redis.addr ? null : status.redis,
     silentMs: 0,
     reachable: true,
@@ -84,6 +85,7 @@ function node(status, from) {
     silent,
     gone,
     silentMs: from.silentMs,
+    stop: from.stop,
     master,
     leads: status.leader === ip,
     lowPriority: from.priority === 0,
@@ -132,44 +134,21 @@ export function roleWords(it) {
   return it.lowPriority ? `${words}, standby` : words;
 }
 
-/** The number of nodes that count for the quorum without `it`, and their noun: `[2, 'node']`. */
-function quorumWithout(it, all, status) {
-  const { members } = status;
-  if (!members?.in_force) return [all.filter((other) => !other.silent && !other.noSidecar).length - 1, 'node'];
-  return [members.counted - (members.listed.includes(it.names?.member) ? 1 : 0), 'member'];
-}
-
-/** Whether the node `it` may be drained now: `{ safe: true | false, why }`. */
-export function canDrain(it, all, status) {
-  const no = (why) => ({ safe: false, why });
-  if (it.noSidecar) return no('it has no sidecar that could move the master');
-  if (it.gone) return no('it has already stopped');
-  if (it.silent) return no('it does not answer');
-  if (it.role === 'draining') return no('it is already stopping');
-  if (!status.master) return no('there is no master now');
-  const stopping = all.find((other) => other.role === 'draining' && !other.gone);
-  if (stopping) return no(`${nameOf(stopping.ip)} is stopping`);
-  if (status.paused && (it.leads || it.master)) return no('during a pause the master does not move');
-  const [left, noun] = quorumWithout(it, all, status);
-  if (status.quorum > 1 && left < status.quorum) {
-    return no(`only ${count(left, noun)} would be left, but --quorum is ${status.quorum}`);
-  }
+/** The node's answer to whether `it` may be drained now, in words: `{ safe: true | false, why }`. */
+export function canDrain(it, all) {
+  if (it.noSidecar) return { safe: false, why: 'it has no sidecar that could move the master' };
+  if (it.gone) return { safe: false, why: 'it has already stopped' };
+  if (!it.stop?.safe) return { safe: false, why: it.stop?.why ?? 'unknown' };
   if (it.role === 'witness') return { safe: true, why: 'a witness holds no data' };
-  if (it.redis?.imports) return no(`it has the only copy of ${status.standby ? 'the first site' : 'the data that it imports'}`);
   const copies = all.filter((other) => other !== it && other.current && !other.noSidecar).length;
-  if (copies === 0) return no('no other node has a copy in sync');
-  // Draining now would leave two copies missing.
-  const impaired = all.find((other) => other !== it && !other.noSidecar && !other.gone
-    && (other.silent || (other.redis !== null && !other.current && !(it.standbySite && other.redis.imports))));
-  if (impaired) return no(`${nameOf(impaired.ip)} ${impaired.silent ? 'does not answer' : 'has no copy in sync'}`);
   const last = copies === 1 && it.current ? LAST_COPY : '';
   const first = it.leads ? 'its leadership moves first' : 'it is not the master';
   return { safe: true, why: `${it.master ? 'the master moves first' : first}${last}` };
 }
 
 /** Which nodes may be drained, in one sentence. */
-export function drainWords(all, status) {
-  const results = all.filter((it) => !it.noSidecar && !it.gone).map((it) => [it, canDrain(it, all, status)]);
+export function drainWords(all) {
+  const results = all.filter((it) => !it.noSidecar && !it.gone).map((it) => [it, canDrain(it, all)]);
   const no = results.filter(([, advice]) => !advice.safe);
   if (no.length === 0) {
     const last = results.some(([, advice]) => advice.why.endsWith(LAST_COPY));
@@ -260,8 +239,8 @@ export function loss(it) {
 
 /** What `--sync-replicas` does for writes now, and when it last made them wait: `{ state, words }` */
 export function copies(sync) {
-  if (!sync.in_force) return { state: 'warn', words: 'not yet confirmed: some members lack the setting' };
   const enough = sync.confirming >= sync.needed;
+  if (enough && !sync.in_force) return { state: 'warn', words: `${count(sync.needed, 'replica')} needed; not yet confirmed by all members` };
   const took = enough && sync.confirm_us ? ` in ${(sync.confirm_us / 1000).toFixed(1)} ms` : '';
   const now = `${count(sync.needed, 'replica')} needed, ${sync.confirming} can confirm${took}`;
   const last = sync.last_wait;

@@ -1,0 +1,59 @@
+//! Describes the data on volumes about which a person has to decide: data sets that conflict, and
+//! copies that may have confirmed writes which the hive lacks.
+
+use std::net::IpAddr;
+
+use hive_election::{DataSetHolders, ElectionStatus};
+use hive_redis::VolumeStatus;
+use hive_status::problem::{Code, Problem};
+
+pub(super) fn stored_copy_problems(
+    view: &ElectionStatus,
+    disk: Option<&VolumeStatus>,
+    (me, own_name): (IpAddr, &str),
+) -> Vec<Problem> {
+    let Some(volume) = &view.volume else { return Vec::new() };
+    let blocked = volume.awaits_rescue.then(|| Problem::new(Code::RescueBlocks, &[&me, &own_name]));
+    let kept = disk.into_iter().flat_map(VolumeStatus::kept);
+    let kept = kept.map(|dir| Problem::new(Code::RescuedWrites, &[&me, dir]));
+    let own = blocked.into_iter().chain(kept).map(|problem| problem.with_nodes([me]));
+    own.chain(conflict_problem(&volume.conflict)).collect()
+}
+
+/// Names the command that keeps each data set, which is the one that discards all others.
+fn conflict_problem(sets: &[DataSetHolders]) -> Option<Problem> {
+    let choices = sets.iter().map(|set| {
+        let others = sets.iter().filter(|other| *other != set).flat_map(|other| &other.members);
+        let others: Vec<&str> = others.map(String::as_str).collect();
+        let keys = match set.keys {
+            None => "still loading".to_owned(),
+            Some(1) => "1 key".to_owned(),
+            Some(keys) => format!("{keys} keys"),
+        };
+        let (others, members) = (others.join(" "), set.members.join(" and "));
+        format!("`redis-hive start-without {others}` keeps the data of {members} ({keys})")
+    });
+    let choices: Vec<String> = choices.collect();
+    (!sets.is_empty()).then(|| Problem::new(Code::LineageConflict, &[&choices.join("; ")]))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_choice_has_its_command() {
+        let set = |members: &str, keys| DataSetHolders {
+            members: members.split(' ').map(str::to_owned).collect(),
+            keys,
+        };
+        assert_eq!(conflict_problem(&[]), None);
+        assert_eq!(
+            conflict_problem(&[set("n1 n2", Some(400)), set("n3", Some(1))]).unwrap(),
+            "the volumes hold different data sets: `redis-hive start-without n3` keeps the data of n1 \
+             and n2 (400 keys); `redis-hive start-without n1 n2` keeps the data of n3 (1 key)"
+        );
+        let problem = conflict_problem(&[set("n1", None), set("n2", Some(5))]).unwrap();
+        assert!(problem.to_string().contains("n1 (still loading)"), "{problem}");
+    }
+}
