@@ -13,6 +13,7 @@ use hive_config::{BesideFlags, Flags, Outside, parse_duration};
 use hive_dataset::import::api::MAX_HOLD_SECONDS;
 use hive_election::MAX_PAUSE;
 
+use super::cluster::{self, ClusterArgs};
 use super::config_inputs;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -39,6 +40,10 @@ where
         }
         (Command::Proxy(flags), Some((_, sub_matches))) => {
             config_inputs::for_proxy(flags, sub_matches, &Cli::command())
+        }
+        (Command::Cluster(args), Some((_, sub_matches))) => {
+            cluster::refuse_other_flags(sub_matches)?;
+            config_inputs::for_run(&args.flags, sub_matches, &Cli::command())
         }
         _ => Outside::default(),
     };
@@ -90,6 +95,9 @@ pub enum Command {
     /// Run a proxy beside an application, which forwards its clients to the current master
     #[command(after_help = PROXY_HELP)]
     Proxy(Box<BesideFlags>),
+    /// Run the sidecar of a node of Redis Cluster, for more data than one master holds
+    #[command(after_help = cluster::HELP, mut_args(cluster::adapt_help))]
+    Cluster(Box<ClusterArgs>),
     /// Show whether writes work, the problems, and the state of all nodes
     #[command(after_help = STATUS_HELP)]
     Status(StatusArgs),
@@ -192,8 +200,8 @@ pub struct StatusArgs {
     /// Repeat every second until interrupted. If the node dies, another one is asked
     #[arg(long)]
     pub watch: bool,
-    /// Only check that no member is missing or out of sync. Asks every address of --http, and
-    /// succeeds if no node answers
+    /// Only check that each member may stop. Asks every address of --http. Succeeds if no node
+    /// answers, and only warns if waiting would not help
     #[arg(long, conflicts_with_all = ["json", "all", "watch"])]
     pub before_rollout: bool,
 }
@@ -377,6 +385,10 @@ pub struct DevArgs {
     #[arg(long, default_value_t = 3, value_name = "N")]
     #[arg(value_parser = clap::value_parser!(u8).range(1..=9))]
     pub nodes: u8,
+    /// Run a Redis Cluster of this many shards instead, each with --nodes nodes
+    #[arg(long, value_name = "N", conflicts_with = "base_port")]
+    #[arg(value_parser = clap::value_parser!(u8).range(1..=9))]
+    pub shards: Option<u8>,
     /// Port of the write endpoint on 127.0.0.1; the read endpoint has the next port
     #[arg(long, default_value_t = 7000, value_name = "PORT")]
     #[arg(value_parser = clap::value_parser!(u16).range(1..=65534))]
@@ -530,6 +542,7 @@ Examples:
 With --persistence, a hive without a running copy waits for all members, because
 any of them may have the newest volume. This command elects the best of the
 others. A named member that returns later is rescued, and then overwritten.
+Of different data sets, name the members whose data you discard.
 Exit codes: 0 started, 1 refused (with the reason), 64 bad usage, 69 the node
 does not answer.";
 
@@ -569,6 +582,7 @@ const DEV_HELP: &str = "\
 Examples:
   redis-hive dev
   redis-hive dev --nodes 5 --base-port 7100
+  redis-hive dev --shards 3 --nodes 2
   redis-hive dev --hive-arg=--quorum=2
 
 It uses redis-server or valkey-server from PATH, loopback addresses from

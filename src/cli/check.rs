@@ -19,8 +19,8 @@ use hive_redis::client::{RedisAccess, RedisConnection, RedisReply};
 use hive_redis::{
     AOF_SETTINGS, CHECK_CLIENT_NAME, MARKER_CHANNEL, REQUIRED_SETTINGS, RedisConfigValues,
     RedisInfo, VolumeReport, check_own_address, examine_volume, inspected_settings,
-    query_local_redis, read_settings, refused_replication_commands, replication_rights_problem,
-    setting_warnings,
+    query_local_redis, read_settings, refused_replication_commands, replay_problem,
+    replication_rights_problem, setting_warnings,
 };
 use hive_secrets::Secret;
 use hive_status::problem::{Code, Problem};
@@ -99,6 +99,7 @@ async fn run_checks(checked: Checked) -> Vec<Finding> {
     let (dns_findings, listed) = check_dns(&config).await;
     findings.extend(dns_findings);
     findings.push(check_address(&config, &listed));
+    findings.extend(check_peer_ports(&config));
     findings.extend(check_quorum(&config, &listed));
     findings.extend(check_secret(&config));
     if config.witness {
@@ -106,6 +107,7 @@ async fn run_checks(checked: Checked) -> Vec<Finding> {
     } else {
         findings.extend(check_redis(&config, advertised_address(&config, &listed)).await);
     }
+    findings.extend(check_peer_logins(&config).await);
     findings.extend(check_backup_dirs(&config));
     findings.extend(check_ports(&config).await);
 
@@ -189,7 +191,7 @@ fn findings_to_text(findings: &[Finding], colours: bool) -> String {
     let (bad, warnings) = (count(FindingLevel::Bad), count(FindingLevel::Warn));
     let body: String = findings.iter().map(|finding| format_finding(finding, colours)).collect();
     let hint = match (bad, warnings) {
-        (0, 0) => "; next: start the hive, and look at `redis-hive status`",
+        (0, 0) => "; next: once the hive runs, look at `redis-hive status`",
         _ => "; each says how",
     };
     format!("{body}\n{bad} to fix, {warnings} to think about{hint}\n")
@@ -338,6 +340,25 @@ fn check_address(config: &Config, listed: &[IpAddr]) -> Finding {
     Finding::ok("address", format!("peers would know this node as {ip}"))
 }
 
+/// Finds a `--peer` with a port that this node uses for something else than its peers.
+fn check_peer_ports(config: &Config) -> impl Iterator<Item = Finding> {
+    let mut others = config.ports();
+    others.push(("--redis", config.redis.port()));
+    others.retain(|(_, port)| *port != config.peer_port);
+    config.peers.iter().filter_map(move |peer| {
+        let (flag, _) = others.iter().find(|(_, port)| *port == peer.port)?;
+        Some(Finding::bad(
+            "address.peer",
+            format!("--peer {peer} has the port of {flag}"),
+            "nodes reach each other only at their --peer-port",
+            format!(
+                "leave out the port, or give the --peer-port of that node ({})",
+                config.peer_port
+            ),
+        ))
+    })
+}
+
 /// Checks that `--quorum` is more than half of the listed nodes, and not more than all of them. A
 /// quorum that is too high is only a warning, because more nodes may be started.
 fn check_quorum(config: &Config, listed: &[IpAddr]) -> Option<Finding> {
@@ -480,6 +501,14 @@ async fn check_ports(config: &Config) -> Vec<Finding> {
     in_use.into_iter().map(to_finding).collect()
 }
 
+/// Asks the node that runs here whether the servers of its peers accept its login. This command
+/// does not try that itself, because it cannot tell which addresses may get the password.
+async fn check_peer_logins(config: &Config) -> Option<Finding> {
+    let mut problems = local_node_status(config).await?.diagnosis.into_iter();
+    let problem = problems.find(|it| it.code == Code::PeerLogin.entry().id)?;
+    Some(Finding::bad("peers.auth", problem.text, problem.means, problem.advice))
+}
+
 /// The status of the node that already listens on the configured HTTP port, if there is one.
 async fn local_node_status(config: &Config) -> Option<Status> {
     let ip = if config.bind.is_unspecified() { IpAddr::from([127, 0, 0, 1]) } else { config.bind };
@@ -526,6 +555,12 @@ async fn check_redis(config: &Config, own_ip: Option<IpAddr>) -> Vec<Finding> {
             let problem = Problem::new(Code::SettingUnknown, &[&"save", &error]);
             findings.push(Finding::from_problem("redis.config", FindingLevel::Bad, &problem));
         }
+    }
+    if let Some(dir) = &config.data_dir
+        && let Ok(Some(problem)) =
+            timeout(REDIS_CHECK_TIMEOUT, replay_problem(dir, &connection, &info)).await
+    {
+        findings.push(Finding::from_problem("volume.replay", FindingLevel::Bad, &problem));
     }
     findings.extend(check_permissions(&connection, config, &info).await);
     findings
@@ -582,6 +617,14 @@ fn check_certificates(access: &RedisAccess, config: &Config) -> Vec<Finding> {
         .into_iter()
         .map(|problem| Finding::from_problem("tls.certificate", FindingLevel::Warn, &problem))
         .collect();
+    findings.extend(access.ca_lacks_root().then(|| {
+        Finding::warn(
+            "tls.certificate",
+            "--redis-ca has no root for one of its certificates",
+            "with the same file as its tls-ca-cert-file, a replica does not trust its master",
+            "add the root CA to that file",
+        )
+    }));
     if findings.is_empty() {
         let observed = format!("the certificate of {} is trusted and {validity}", config.redis);
         findings.push(Finding::ok("tls", observed));
@@ -713,7 +756,7 @@ fn check_volume(config: &Config, dir: &Path, settings: &RedisConfigValues) -> Ve
             "volume.full",
             space,
             "a full sync or a rewrite of the AOF may fail, and a full disk stops Redis",
-            "enlarge the volume to four times maxmemory",
+            "enlarge the volume to eight times maxmemory",
         )
     }));
     findings.extend((config.sync_replicas > 0 && !status.fsync_always).then(|| {

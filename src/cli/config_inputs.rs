@@ -42,7 +42,7 @@ pub(super) fn for_run(flags: &Flags, matches: &ArgMatches, cli: &Command) -> Out
         password_file: password_file.map(|result| result.and_then(first_password)),
         users_file: flag_path(&flags.users_file).map(|path| {
             let file = hive_redis::UsersFile::read(&path, flags.redis_username.as_deref());
-            file.map(|file| file.errors)
+            file.map(|file| [file.errors, file.warnings].concat())
         }),
         odd: [warnings, common.odd].concat(),
         redis_tls: tls_problems(flags),

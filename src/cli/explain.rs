@@ -5,14 +5,17 @@ use std::fmt::Write;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use hive_status::journal::{CandidateCopy, Transition, VoteRecord};
+use hive_election::Cause;
+use hive_status::journal::{CandidateCopy, Transition, TransitionKind, VoteRecord};
 use hive_status::{Outage, Status, SyncReplicasStatus};
 use serde::de::DeserializeOwned;
 
 use super::args::ExplainArgs;
 use super::error::{CommandError, EXIT_FAILED};
 use super::node_api;
-use super::status::{leader_changes, master_since, primary_cause, writes_line};
+use super::status::{
+    leader_changes, master_since, or_earlier, primary_cause, was_not_seen, writes_line,
+};
 use super::terminal::{DEFAULT_WIDTH, format_count, format_millis, print_line, sanitize, wrap};
 
 /// The most journal entries that are fetched from a node. No journal is this long; the limit only
@@ -21,21 +24,22 @@ const MAX_TRANSITIONS: usize = 1024;
 /// How long the command waits for the journal of each peer. The explanation is printed without the
 /// peers that take longer.
 const PEER_JOURNAL_TIMEOUT: Duration = Duration::from_secs(1);
-/// The kind of journal entry that records a user's request, such as a switchover or a pause.
-const KIND_REQUESTED: &str = "requested";
 /// The kinds of entries that are only in the journal of one node: the node that received the
 /// request or loaded the new data.
-const NODE_LOCAL_KINDS: [&str; 3] = [KIND_REQUESTED, "restored", "imported"];
+const NODE_LOCAL_KINDS: [TransitionKind; 3] =
+    [TransitionKind::Requested, TransitionKind::Restored, TransitionKind::Imported];
 
 pub(super) async fn run(args: ExplainArgs) -> Result<(), CommandError> {
     let status: Status =
         get_json(&args.http, "/status").await.map_err(node_api::node_unavailable)?;
-    let mut transitions = fetch_journal(&args.http).await.map_err(node_api::node_unavailable)?;
-    let (peer_entries, silent) = fetch_peer_entries(&args.http, &status).await;
-    let (local_entries, mut wins): (Vec<_>, Vec<_>) =
-        peer_entries.into_iter().partition(|it| NODE_LOCAL_KINDS.contains(&it.kind.as_str()));
-    wins.extend(transitions.iter().filter(|it| it.leader == Some(status.node)).cloned());
-    transitions.extend(local_entries);
+    let own = fetch_journal(&args.http).await.map_err(node_api::node_unavailable)?;
+    let (mut journals, silent) = fetch_peer_journals(&args.http, &status).await;
+    journals.push((status.node, own));
+    let (source, transitions) = merge_journals(&journals, status.node, args.epoch);
+    let wins = journals
+        .iter()
+        .flat_map(|(node, journal)| journal.iter().filter(|it| it.leader == Some(*node)).cloned());
+    let wins: Vec<Transition> = wins.collect();
     print_line(explain_present(&status, &transitions).trim_end());
     let Some(explanation) = explain_change(&status, &transitions, args.epoch) else {
         let subject = match args.epoch {
@@ -49,7 +53,10 @@ pub(super) async fn run(args: ExplainArgs) -> Result<(), CommandError> {
     let win = select_transition(&transitions, args.epoch).and_then(|it| describe_win(it, &wins));
     let rescued = status.disk.iter().filter_map(|disk| disk.rescued.last());
     let rescued = rescued.map(|dir| format!("{} keeps data that has lost in {dir}.", status.node));
-    let last = wrap_sentences(&status, &win.into_iter().chain(rescued).collect::<Vec<_>>());
+    let source = (source != status.node)
+        .then(|| format!("This is from the journal of {source}, which saw the change."));
+    let last: Vec<String> = win.into_iter().chain(source).chain(rescued).collect();
+    let last = wrap_sentences(&status, &last);
     print_line((explanation + &last + &describe_silent_nodes(&status, &silent)).trim_end());
     Ok(())
 }
@@ -71,30 +78,61 @@ pub(super) async fn fetch_journal(addr: &str) -> Result<Vec<Transition>, String>
     Ok(entries)
 }
 
-/// Fetches the entries of [`NODE_LOCAL_KINDS`] from all peers, and those in which a peer became the
-/// leader. Also returns the peers that did not answer.
-async fn fetch_peer_entries(addr: &str, status: &Status) -> (Vec<Transition>, Vec<IpAddr>) {
+/// A node, and all entries of its journal.
+type NodeJournal = (IpAddr, Vec<Transition>);
+
+/// Fetches the journals of all peers. Also returns the peers that did not answer.
+async fn fetch_peer_journals(addr: &str, status: &Status) -> (Vec<NodeJournal>, Vec<IpAddr>) {
     let mut tasks = tokio::task::JoinSet::new();
     for peer in node_api::peer_http_addrs(addr, status) {
         tasks.spawn(async move {
             let result =
                 tokio::time::timeout(PEER_JOURNAL_TIMEOUT, fetch_journal(&peer.to_string())).await;
-            let is_wanted = |it: &Transition| {
-                it.leader == Some(peer.ip()) || NODE_LOCAL_KINDS.contains(&it.kind.as_str())
-            };
-            let entries = result.ok().and_then(Result::ok).ok_or(peer.ip());
-            entries.map(|entries| entries.into_iter().filter(is_wanted).collect::<Vec<_>>())
+            (peer.ip(), result.ok().and_then(Result::ok))
         });
     }
-    let (mut peer_entries, mut silent) = (Vec::new(), Vec::new());
-    for result in tasks.join_all().await {
-        match result {
-            Ok(entries) => peer_entries.extend(entries),
-            Err(ip) => silent.push(ip),
+    let (mut journals, mut silent) = (Vec::new(), Vec::new());
+    let mut results = tasks.join_all().await;
+    results.sort_by_key(|(ip, _)| *ip);
+    for (ip, journal) in results {
+        match journal {
+            Some(journal) => journals.push((ip, journal)),
+            None => silent.push(ip),
         }
     }
-    silent.sort_unstable();
-    (peer_entries, silent)
+    (journals, silent)
+}
+
+/// Chooses the journal of a node that saw the change, preferably of the `asked` node. Adds what
+/// only other nodes know: requests, and why a leader stepped down.
+fn merge_journals(journals: &[NodeJournal], asked: IpAddr, epoch: Option<u64>) -> NodeJournal {
+    let best = journals.iter().max_by_key(|(node, journal)| {
+        let change = select_transition(journal, epoch);
+        let moved_in = change.filter(|it| moved_master(it)).map(|it| it.epoch);
+        (moved_in, change.map(|it| !was_not_seen(it)), *node == asked)
+    });
+    let (source, mut merged) = best.cloned().unwrap_or((asked, Vec::new()));
+    let others = || journals.iter().filter(|(node, _)| *node != source);
+    for change in merged.iter_mut().filter(|it| !NODE_LOCAL_KINDS.contains(&it.kind)) {
+        // The times are those of another node's clients.
+        change.held_us = change.held_us.filter(|_| source == asked);
+        let saw_step_down = [Cause::Planned, Cause::LeaderSteppedDown].map(Cause::as_str);
+        let step_downs = others().flat_map(|(node, all)| all.iter().map(move |it| (node, it)));
+        let step_downs = step_downs.filter(|(_, it)| {
+            it.kind == TransitionKind::SteppedDown
+                && it.from == change.from
+                && it.epoch < change.epoch
+        });
+        if let Some((node, step_down)) = step_downs.max_by_key(|(_, it)| it.epoch)
+            && saw_step_down.contains(&change.cause.as_str())
+        {
+            change.cause.clone_from(&step_down.cause);
+            change.why = format!("{node} stepped down: {}", step_down.reason);
+        }
+    }
+    let entries = others().flat_map(|(_, journal)| journal);
+    merged.extend(entries.filter(|it| NODE_LOCAL_KINDS.contains(&it.kind)).cloned());
+    (source, merged)
 }
 
 async fn get_json<T: DeserializeOwned>(addr: &str, path: &str) -> Result<T, String> {
@@ -107,12 +145,13 @@ fn select_transition(transitions: &[Transition], epoch: Option<u64>) -> Option<&
     if let Some(epoch) = epoch {
         return leader_changes(transitions).rfind(|it| it.epoch == epoch);
     }
-    let moved_master = |it: &&Transition| {
-        ["failover", "switchover"].contains(&it.kind.as_str()) || it.bytes_given_up > Some(0)
-    };
     leader_changes(transitions)
-        .rfind(moved_master)
+        .rfind(|it| moved_master(it))
         .or_else(|| leader_changes(transitions).next_back())
+}
+
+fn moved_master(change: &Transition) -> bool {
+    change.kind.is_master_change() || change.bytes_given_up > Some(0)
 }
 
 /// Describes which epochs a journal covers, for the error about an unknown epoch.
@@ -158,7 +197,7 @@ fn explain_change(
         sentences.extend(describe_requests(transitions));
     }
     sentences.push(describe_transition(status, transition));
-    if !transition.why.is_empty() || !transition.cause.is_empty() {
+    if !(was_not_seen(transition) || transition.why.is_empty() && transition.cause.is_empty()) {
         sentences.push(describe_cause(transition));
     }
     sentences.extend(describe_requester(transitions, transition));
@@ -200,8 +239,9 @@ fn wrap_sentences(status: &Status, sentences: &[String]) -> String {
 /// without a member.
 fn describe_requests(transitions: &[Transition]) -> impl Iterator<Item = String> {
     let last = |request: &str| {
-        let requests =
-            transitions.iter().filter(|it| it.kind == KIND_REQUESTED && it.request == request);
+        let requests = transitions
+            .iter()
+            .filter(|it| it.kind == TransitionKind::Requested && it.request == request);
         requests.max_by(|a, b| a.at.cmp(&b.at))
     };
     let pairs =
@@ -223,7 +263,7 @@ fn describe_current_master(status: &Status, transitions: &[Transition]) -> Strin
         return format!("{} knows no master now.", status.node);
     };
     let since = master_since(status.master, transitions);
-    let since = since.map_or(String::new(), |it| format!(" since {}", it.at));
+    let since = since.map_or(String::new(), |it| format!(" since {}{}", it.at, or_earlier(it)));
     format!("The master is {master}{since}, epoch {} (asked {}).", status.epoch, status.node)
 }
 
@@ -235,15 +275,19 @@ fn describe_transition(status: &Status, transition: &Transition) -> String {
         false => format!(". {leader} became the leader"),
     });
     let (at, epoch) = (&transition.at, transition.epoch);
-    match transition.kind.as_str() {
-        "failover" => format!(
+    let motive = if transition.cause == Cause::Unfit.as_str() { "automatic" } else { "planned" };
+    match transition.kind {
+        TransitionKind::Failover => format!(
             "Epoch {epoch} began with a failover (unplanned) at {at}: the master moved from {from} to \
              {to}{leader}."
         ),
-        "switchover" => format!(
-            "Epoch {epoch} began with a switchover (planned) at {at}: the master moved from {from} to \
+        TransitionKind::Switchover => format!(
+            "Epoch {epoch} began with a switchover ({motive}) at {at}: the master moved from {from} to \
              {to}{leader}."
         ),
+        _ if was_not_seen(transition) => {
+            format!("Epoch {epoch} began before this node joined it at {at}, with the master {to}.")
+        }
         _ if transition.from == transition.to => {
             format!("Epoch {epoch} began at {at} with the same master, {to}{leader}.")
         }
@@ -253,7 +297,7 @@ fn describe_transition(status: &Status, transition: &Transition) -> String {
 
 fn describe_cause(transition: &Transition) -> String {
     let cause_text = match transition.cause.as_str() {
-        "started" => "this node had just started",
+        "started" => "the leader had just started",
         "planned" => "a planned change",
         _ => "",
     };
@@ -263,7 +307,7 @@ fn describe_cause(transition: &Transition) -> String {
         ("", "") => format!("Why: {}.", transition.cause),
         ("", reason) => format!("Why: {reason}."),
         (cause_text, "") => format!("Why: {cause_text}."),
-        ("this node had just started", _) => format!("Why: {cause_text}."),
+        ("the leader had just started", _) => format!("Why: {cause_text}."),
         (cause_text, reason) => format!("Why: {cause_text}: {reason}."),
     }
 }
@@ -272,16 +316,17 @@ fn describe_cause(transition: &Transition) -> String {
 /// knows that, and it may have continued in later epochs since. `wins` has the entries in which
 /// nodes became the leader.
 fn describe_win(transition: &Transition, wins: &[Transition]) -> Option<String> {
-    let made_master = wins
-        .iter()
-        .filter(|it| it.to == transition.to && (it.from != it.to || it.kind == "failover"));
+    let made_master = wins.iter().filter(|it| {
+        it.to == transition.to && (it.from != it.to || it.kind == TransitionKind::Failover)
+    });
     let win = made_master.filter(|it| it.epoch <= transition.epoch).max_by_key(|it| it.epoch)?;
     Some(format!("The winner of epoch {}, {}, {}.", win.epoch, win.leader?, win.reason))
 }
 
 /// Names the user who requested a switchover.
 fn describe_requester(transitions: &[Transition], transition: &Transition) -> Option<String> {
-    let is_planned_request = |it: &&Transition| it.kind == KIND_REQUESTED && it.cause == "planned";
+    let is_planned_request =
+        |it: &&Transition| it.kind == TransitionKind::Requested && it.cause == "planned";
     let request =
         transitions.iter().filter(is_planned_request).find(|it| it.epoch == transition.epoch)?;
     Some(format!("{}.", request.reason))
@@ -295,9 +340,9 @@ fn describe_data_replacement(
     transitions: &[Transition],
     epoch: Option<u64>,
 ) -> Option<String> {
-    let label = |it: &Transition| match it.kind.as_str() {
-        "restored" => Some("Restored"),
-        "imported" => Some("Imported"),
+    let label = |it: &Transition| match it.kind {
+        TransitionKind::Restored => Some("Restored"),
+        TransitionKind::Imported => Some("Imported"),
         _ => None,
     };
     let replacements = || transitions.iter().filter(|it| label(it).is_some());
@@ -386,7 +431,7 @@ fn format_micros(us: u64) -> String {
 
 /// Says how many bytes of writes the change lost.
 fn describe_lost_bytes(transition: &Transition) -> Option<String> {
-    if !["failover", "switchover"].contains(&transition.kind.as_str()) {
+    if !transition.kind.is_master_change() {
         let bytes = transition.bytes_given_up?;
         return Some(format!("Lost: {bytes} bytes that only the other leader had."));
     }
@@ -440,11 +485,11 @@ mod tests {
         Some(SocketAddr::from(([10, 0, 0, host], 6379)))
     }
 
-    fn transition(epoch: u64, kind: &str, from: u8, to: u8) -> Transition {
+    fn transition(epoch: u64, kind: TransitionKind, from: u8, to: u8) -> Transition {
         Transition {
             epoch,
             at: format!("2026-11-21T06:00:0{epoch}.000Z"),
-            kind: kind.to_owned(),
+            kind,
             from: addr(from),
             to: addr(to),
             leader: Some([10, 0, 0, to].into()),
@@ -477,7 +522,7 @@ mod tests {
                 granted: true,
                 why: String::new(),
             }],
-            ..transition(7, "failover", 3, 1)
+            ..transition(7, TransitionKind::Failover, 3, 1)
         }
     }
 
@@ -543,13 +588,13 @@ mod tests {
         let requested = |epoch, cause: &str, reason: &str| Transition {
             cause: cause.to_owned(),
             reason: reason.to_owned(),
-            ..transition(epoch, KIND_REQUESTED, 1, 1)
+            ..transition(epoch, TransitionKind::Requested, 1, 1)
         };
         let journal = [
-            transition(7, "switchover", 3, 1),
+            transition(7, TransitionKind::Switchover, 3, 1),
             requested(7, "", "Bob at 10.0.0.8 requested a pause of failovers: paused"),
             requested(7, "planned", "Ada at 10.0.0.9 requested a switchover: 10.0.0.1 leads"),
-            transition(8, "switchover", 1, 3),
+            transition(8, TransitionKind::Switchover, 1, 3),
         ];
         let text = |epoch| {
             explain_change(&example_status(), &journal, Some(epoch))
@@ -565,7 +610,7 @@ mod tests {
         let requested = |second, request: &str, reason: &str| Transition {
             request: request.to_owned(),
             reason: reason.to_owned(),
-            ..transition(second, KIND_REQUESTED, 1, 1)
+            ..transition(second, TransitionKind::Requested, 1, 1)
         };
         let ada = requested(8, "pause", "Ada at 10.0.0.9 requested a pause of failovers: done");
         let bob = requested(9, "resume", "Bob at 10.0.0.8 requested the end of the pause: done");
@@ -595,10 +640,13 @@ mod tests {
         let restored = Transition {
             seq: 1,
             reason: "Ada at 10.0.0.9 restored dump.rdb: 7 keys".to_owned(),
-            ..transition(7, "restored", 3, 1)
+            ..transition(7, TransitionKind::Restored, 3, 1)
         };
-        let journal =
-            [Transition { seq: 40, ..failover() }, restored, transition(5, "restored", 3, 1)];
+        let journal = [
+            Transition { seq: 40, ..failover() },
+            restored,
+            transition(5, TransitionKind::Restored, 3, 1),
+        ];
         let text =
             explain_change(&example_status(), &journal, None).expect("the journal has the change");
         assert!(
@@ -606,7 +654,7 @@ mod tests {
             "{text}"
         );
         // The journal of a node that started after the restore.
-        let late_journal = [transition(9, "leads", 1, 1), journal[1].clone()];
+        let late_journal = [transition(9, TransitionKind::Leads, 1, 1), journal[1].clone()];
         let names_requester = |epoch| {
             explain_change(&example_status(), &late_journal, epoch)
                 .expect("the journal has the change")
@@ -619,10 +667,11 @@ mod tests {
     fn the_reason_of_the_winner_is_found_behind_its_later_epochs() {
         let entry = |epoch, from, reason: &str| Transition {
             reason: reason.to_owned(),
-            ..transition(epoch, "leads", from, 1)
+            ..transition(epoch, TransitionKind::Leads, from, 1)
         };
         let wins = [entry(2, 3, "old"), entry(5, 0, "has the best disk"), entry(6, 1, "continues")];
-        let text = |epoch, to| describe_win(&transition(epoch, "follows", 0, to), &wins);
+        let text =
+            |epoch, to| describe_win(&transition(epoch, TransitionKind::Follows, 0, to), &wins);
         assert_eq!(
             text(6, 1).as_deref(),
             Some("The winner of epoch 5, 10.0.0.1, has the best disk.")
@@ -639,7 +688,11 @@ mod tests {
 
     #[test]
     fn the_last_master_change_is_explained_unless_an_epoch_is_named() {
-        let journal = [transition(5, "switchover", 1, 2), failover(), transition(8, "leads", 1, 1)];
+        let journal = [
+            transition(5, TransitionKind::Switchover, 1, 2),
+            failover(),
+            transition(8, TransitionKind::Leads, 1, 1),
+        ];
         let selected_epoch = |epoch| select_transition(&journal, epoch).map(|it| it.epoch);
         assert_eq!(selected_epoch(None), Some(7));
         assert_eq!(selected_epoch(Some(8)), Some(8));
@@ -657,13 +710,13 @@ mod tests {
             cause: "two_leaders".to_owned(),
             reason: "10.0.0.3:6390 stepped down: continuing in a new epoch".to_owned(),
             bytes_given_up: Some(2_707),
-            ..transition(9, "leads", 1, 1)
+            ..transition(9, TransitionKind::Leads, 1, 1)
         };
         let text = explain_change(&example_status(), &[failover(), split], None)
             .expect("the journal has the change");
         assert!(text.contains("Why: 10.0.0.3:6390 stepped down: "), "{text}");
         assert!(text.contains("Lost: 2707 bytes that only the other leader had."), "{text}");
-        let stepped_down = Transition { kind: "resigned".to_owned(), ..transition(9, "", 1, 1) };
+        let stepped_down = transition(9, TransitionKind::SteppedDown, 1, 1);
         assert_eq!(select_transition(&[stepped_down], None), None);
     }
 
@@ -676,5 +729,23 @@ mod tests {
             !text.contains('\x1b')
                 && text.lines().all(|line| line.chars().count() <= DEFAULT_WIDTH)
         );
+    }
+
+    #[test]
+    fn a_request_keeps_its_cause_if_the_new_master_has_stepped_down_before() {
+        let [asked, other]: [IpAddr; 2] = [[10, 0, 0, 2].into(), [10, 0, 0, 3].into()];
+        let entry = |kind: TransitionKind, cause: &str, epoch| Transition {
+            kind,
+            cause: cause.to_owned(),
+            epoch,
+            from: Some((other, 6379).into()),
+            ..Transition::default()
+        };
+        let journals = [
+            (other, vec![entry(TransitionKind::SteppedDown, "redis_lost", 1)]),
+            (asked, vec![entry(TransitionKind::Requested, "planned", 3)]),
+        ];
+        let (source, merged) = merge_journals(&journals, asked, None);
+        assert_eq!((source, merged[0].cause.as_str()), (asked, "planned"));
     }
 }

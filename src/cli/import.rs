@@ -14,6 +14,7 @@ use hive_dataset::import::{
     ImportPhase, ImportStatus, OldServerAddress, REOPEN_COMMANDS, StartImport, dump,
 };
 use hive_http::client;
+use hive_redis::rdb::ExportEvent;
 use hive_secrets::file_encoding::TextSource;
 use secrecy::{ExposeSecret, SecretString};
 use tokio::time::sleep;
@@ -91,7 +92,17 @@ async fn dump_to_stdout(args: &ImportArgs) -> Result<(), CommandError> {
         return Err((EXIT_USAGE, reason.to_owned()));
     }
     let (_, options) = read_old_server(args).map_err(|reason| (EXIT_USAGE, reason))?;
-    let dumped = dump(&options, io::stdout()).await;
+    let mut progress = ProgressReporter::new();
+    let report = |event| match event {
+        ExportEvent::Notice(notice) => print_error(notice),
+        // In steps, so that a log gets few lines.
+        ExportEvent::Progress { keys, keys_at_start } => {
+            let percent = (keys * 20 / keys_at_start.max(keys).max(1)) * 5;
+            progress.show_step(&format!("read {percent} % of {keys_at_start} keys"));
+        }
+    };
+    let dumped = dump(&options, io::stdout(), report).await;
+    progress.clear();
     let text =
         dumped.map_err(|reason| (EXIT_FAILED, format!("the file is not complete: {reason}")))?;
     print_error(&sanitize(&text));
@@ -245,7 +256,10 @@ async fn end_import(
 ) -> Result<Vec<String>, CommandError> {
     let (addr, import) = find_importing_node(&args.change.hive.http, secret).await?;
     if !import.state.is_running() {
-        let description = describe_import(&addr, &import);
+        let mut description = describe_import(&addr, &import);
+        if path == CUTOVER_PATH {
+            description.extend(rescued_copy_notice(&addr).await);
+        }
         let is_none = import.state == ImportPhase::None;
         return Err((
             EXIT_FAILED,
@@ -268,6 +282,25 @@ async fn end_import(
         }
         result => Ok(vec![result?.1]),
     }
+}
+
+/// An outage ends the import of a standby site, and its copy is rescued. If the first site is lost,
+/// that copy is the only way to promote this one.
+async fn rescued_copy_notice(addr: &str) -> Option<String> {
+    let first = node_api::fetch_status(addr).await.filter(|status| status.standby.is_some())?;
+    let mut statuses = Vec::new();
+    for peer in node_api::peer_http_addrs(addr, &first) {
+        statuses.extend(node_api::fetch_status(&peer.to_string()).await);
+    }
+    let rescued = statuses
+        .iter()
+        .chain([&first])
+        .filter_map(|status| Some((status.disk.as_ref()?.rescued.last()?, status.node)));
+    let (dir, node) = rescued.max_by_key(|(dir, _)| dir.rsplit('/').next())?;
+    Some(format!(
+        ". The volume of {node} keeps the last copy in {dir}: to promote this site with it, restore it \
+         as docs/operate/volumes.md describes"
+    ))
 }
 
 /// Finds the node that runs or last ran an import, because only that node knows the import's state.

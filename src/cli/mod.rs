@@ -9,8 +9,9 @@ pub mod args;
 mod backup;
 mod check;
 mod clients;
+mod cluster;
 mod config_inputs;
-pub mod dev;
+mod dev;
 mod error;
 mod explain;
 mod import;
@@ -84,7 +85,7 @@ fn harden_process() -> Vec<String> {
 /// Runs a command. `run` and `proxy` write `hardening_warnings` to their log; the other commands
 /// print them here.
 fn dispatch(mut cli: Cli, outside: &Outside, hardening_warnings: &[String]) -> ExitCode {
-    if !matches!(cli.command, Command::Run(_) | Command::Proxy(_)) {
+    if !matches!(cli.command, Command::Run(_) | Command::Proxy(_) | Command::Cluster(_)) {
         hardening_warnings.iter().for_each(|warning| print_error(warning));
     }
     // `--http` may be the name of a node or pod, which only the nodes can resolve.
@@ -127,10 +128,17 @@ async fn execute(
             run_service(hive_app_proxy::run(config), deduplicator).await
         }
         Command::Check(args) => {
-            check::run(Config::from_flags(&args.flags, outside).map_err(usage_error)?, args.json)
-                .await
+            let hint = "check needs the flags of `run`; to ask a running node, use `status`";
+            let checked = Config::from_flags(&args.flags, outside);
+            let has_no_peers = args.flags.service.is_empty() && args.flags.peer.is_empty();
+            let checked = checked.map_err(|errors| match has_no_peers {
+                true => (EXIT_USAGE, format!("{errors}\n{hint}")),
+                false => usage_error(errors),
+            });
+            check::run(checked?, args.json).await
         }
         Command::Status(args) => status::run(args).await,
+        Command::Cluster(args) => cluster::run(*args, outside, hardening_warnings).await,
         Command::Clients(args) => clients::run(args).await,
         Command::Explain(args) => explain::run(args).await,
         Command::Switchover(args) => switchover::run(args).await,

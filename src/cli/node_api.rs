@@ -155,10 +155,13 @@ async fn post(
 /// The HTTP addresses of the reachable peers in `status`. A status has no HTTP ports, so the peers
 /// are assumed to use the port of `addr`.
 pub(super) fn peer_http_addrs(addr: &str, status: &Status) -> Vec<SocketAddr> {
-    let port = normalize_addr(addr).rsplit_once(':').and_then(|(_, port)| port.parse().ok());
-    let port = port.unwrap_or(DEFAULT_HTTP_PORT);
     let peers = status.peers.iter().filter(|peer| peer.reachable);
-    peers.map(|peer| SocketAddr::new(peer.addr.ip(), port)).collect()
+    peers.map(|peer| SocketAddr::new(peer.addr.ip(), http_port(addr))).collect()
+}
+
+pub(super) fn http_port(addr: &str) -> u16 {
+    let port = normalize_addr(addr).rsplit_once(':').and_then(|(_, port)| port.parse().ok());
+    port.unwrap_or(DEFAULT_HTTP_PORT)
 }
 
 /// Finds the HTTP address of the node with this node name or pod name, by asking the node at

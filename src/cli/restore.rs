@@ -3,7 +3,7 @@
 use std::fmt::Display;
 use std::fs::File;
 use std::io::{self, IsTerminal, Read, Seek, SeekFrom};
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, AsRawFd};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use hive_dataset::restore::api::RESTORE_PATH;
 use hive_http::client::Upload;
-use hive_redis::rdb::{RdbChunk, RdbReader, ReadError};
+use hive_redis::rdb::{RdbChunk, RdbReader, ReadError, refuse_aof_base_name};
 use hive_status::Status;
 use secrecy::SecretString;
 use tokio::sync::mpsc;
@@ -98,6 +98,13 @@ fn verify(mut file: Arc<File>, force: bool) -> Result<(), ReadError> {
 
 async fn restore(args: &RestoreArgs, input: &Arc<File>, is_file: bool) -> Result<(), CommandError> {
     let secret = node_api::load_secret(&args.change.hive)?;
+    if !args.force {
+        // The kernel knows the name of a file behind standard input or a link.
+        let opened = std::fs::read_link(format!("/proc/self/fd/{}", input.as_raw_fd()));
+        let mut names = opened.iter().chain([&args.file]);
+        let checked = names.try_for_each(|name| refuse_aof_base_name(name));
+        checked.map_err(|error| nothing_restored(args, error))?;
+    }
     if is_file {
         verify(Arc::clone(input), args.force).map_err(|error| nothing_restored(args, error))?;
     }

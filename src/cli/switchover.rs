@@ -4,6 +4,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use hive_status::TransitionKind;
 use hive_status::problem::Code;
 use hive_status::{Reachability, ReportedRedisRole, ReportedRole, Status};
 
@@ -128,7 +129,8 @@ async fn warn_of_differences(addr: &str, before: &Status) {
 /// them.
 async fn fetch_switchover_timings(addr: &str, epoch: u64) -> Option<String> {
     let transitions = explain::fetch_journal(addr).await.ok()?;
-    let change = transitions.iter().rfind(|it| it.epoch > epoch && it.kind == "switchover")?;
+    let change =
+        transitions.iter().rfind(|it| it.epoch > epoch && it.kind == TransitionKind::Switchover)?;
     Some(wrap(&sanitize(&explain::describe_timings(change)), DEFAULT_WIDTH).join("\n"))
 }
 

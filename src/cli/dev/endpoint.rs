@@ -1,4 +1,4 @@
-//! The write and read endpoints of `dev`. Each forwards plain TCP from a fixed port to any running
+//! The endpoints of `dev`. Each forwards plain TCP from a fixed port to any running
 //! node, as a Kubernetes Service would.
 
 use std::io;
@@ -6,10 +6,13 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use hive_local::nodes::LoopbackNetwork;
 use hive_net::lock;
 use tokio::io::copy_bidirectional;
 use tokio::net::TcpStream;
+use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
+use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 /// A node on this machine that does not accept a connection within this time is hung, and the next
@@ -70,6 +73,50 @@ impl DevEndpoint {
                 forward_to_first_target(client, &targets).await;
                 drop(slot);
             });
+        }
+    }
+}
+
+/// Serves the HTTP port of 127.0.0.1 while no node does. The commands ask there by default, so they
+/// keep working when the first node is killed, or when the nodes have other addresses.
+pub(super) struct HttpStandIn {
+    runtime: Handle,
+    /// Whether the hive has reserved the network of 127.0.0.1.
+    hive_has_localhost: bool,
+    /// Otherwise this reserves it. Without a reservation, the port could be taken from a node of
+    /// another `dev` that is about to start there.
+    reservation: Option<LoopbackNetwork>,
+    running: Option<(EndpointTargets, JoinHandle<io::Result<()>>)>,
+}
+
+impl HttpStandIn {
+    pub fn new(runtime: Handle, hive_has_localhost: bool) -> Self {
+        Self { runtime, hive_has_localhost, reservation: None, running: None }
+    }
+
+    /// Forwards the port to the first of `nodes`, so that all requests of one command reach the
+    /// same node. Does nothing while another `dev` has the network, or another program the port.
+    pub fn serve(&mut self, port: u16, mut nodes: Vec<SocketAddr>) {
+        if !self.hive_has_localhost && self.reservation.is_none() {
+            let Ok(network) = LoopbackNetwork::reserve([127, 0, 0], 0) else { return };
+            self.reservation = Some(network);
+        }
+        if self.running.is_none()
+            && let Ok(endpoint) = DevEndpoint::bind(port)
+        {
+            self.running = Some((endpoint.targets(), self.runtime.spawn(endpoint.serve())));
+        }
+        if let Some((targets, _)) = &self.running {
+            nodes.truncate(1);
+            targets.set(nodes);
+        }
+    }
+
+    /// Frees the port before it returns.
+    pub fn release(&mut self) {
+        if let Some((_, task)) = self.running.take() {
+            task.abort();
+            let _ = self.runtime.block_on(task);
         }
     }
 }

@@ -5,9 +5,8 @@ use std::io::{self, BufRead as _, IsTerminal as _, Read as _};
 use std::sync::mpsc::Sender;
 use std::time::{Duration, Instant};
 
+use hive_local::nodes::NodePart;
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
-
-use super::nodes::NodePart;
 
 /// The help for a terminal, where commands are keys.
 pub(super) const KEYS_HELP: [&str; 2] = [

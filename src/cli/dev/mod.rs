@@ -1,33 +1,36 @@
 //! `redis-hive dev`: a whole hive on this machine, to try it out.
 //!
 //! This file starts the nodes and runs the console: one thread owns the nodes, executes the user's
-//! commands and redraws the table. Tests and benchmarks start their nodes with [`nodes`] and
-//! [`process`] too.
+//! commands and redraws the table. The crate `hive-local` controls the processes.
 
+mod cluster;
 mod endpoint;
 mod input;
-pub mod nodes;
-pub mod process;
 mod screen;
 
 use std::ffi::OsString;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::process::ExitCode;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use endpoint::{DevEndpoint, EndpointTargets};
+use endpoint::{DevEndpoint, EndpointTargets, HttpStandIn};
+use hive_local::nodes::{
+    self, HTTP_PORT, LocalHive, LocalHiveOptions, LocalNode, LoopbackNetwork, NodePart, PROXY_PORT,
+    REDIS_PORT,
+};
+use hive_local::process;
 use hive_net::lock;
 use hive_status::Status;
 use input::{DevCommand, DevEvent, KeyCommandParser, NodeAction, RawModeGuard, spawn_input_reader};
-use nodes::{HTTP_PORT, LocalHive, LocalHiveOptions, LocalNode, NodePart, PROXY_PORT, REDIS_PORT};
 use screen::{DevNodeState, DevScreen, banner_lines};
+use tokio::runtime::Handle;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{sleep, timeout};
 
-pub use super::args::DevArgs;
+use super::args::DevArgs;
 use super::error::{CommandError, EXIT_FAILED, EXIT_UNAVAILABLE};
 use super::node_api;
 
@@ -62,6 +65,14 @@ fn run_local_hive(args: &DevArgs) -> Result<(), CommandError> {
     let exe = std::env::current_exe()
         .map_err(|error| (EXIT_FAILED, format!("cannot find the path of this program: {error}")))?;
     let redis_server = nodes::find_redis_server().map_err(unavailable)?;
+    if let Some(shards) = args.shards {
+        return match cluster::run(args, shards, exe, redis_server) {
+            Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
+                Err((EXIT_FAILED, error.to_string()))
+            }
+            _ => Ok(()),
+        };
+    }
     let port = args.base_port;
     let bind_endpoint = |port: u16| {
         let reason = |error| unavailable(format!("--base-port: port {port} of 127.0.0.1: {error}"));
@@ -72,8 +83,9 @@ fn run_local_hive(args: &DevArgs) -> Result<(), CommandError> {
     let mut options = LocalHiveOptions::new(exe, redis_server);
     options.sidecar_args.clone_from(&args.hive_arg);
     options.persistence = args.persistence == "aof";
-    let mut hive =
-        reserve_local_hive(&options, args.nodes).map_err(|error| unavailable(error.to_string()))?;
+    let mut hive = reserve_network(args.nodes)
+        .and_then(|network| LocalHive::in_network(options, network))
+        .map_err(|error| unavailable(error.to_string()))?;
     hive.set_peers(1..=args.nodes);
     for host in 1..=args.nodes {
         let member_args = member_args(args, host);
@@ -109,22 +121,14 @@ fn member_args(args: &DevArgs, host: u8) -> Vec<String> {
 }
 
 /// Reserves the first loopback network on which the nodes' ports are free, starting with 127.0.0.
-fn reserve_local_hive(options: &LocalHiveOptions, nodes: u8) -> io::Result<LocalHive> {
-    let try_network = |third_octet: u8| {
-        let network = Some([127, 0, third_octet]);
-        (1..=nodes)
-            .try_for_each(|host| nodes::ensure_ports_free([127, 0, third_octet, host].into()))?;
-        LocalHive::new(LocalHiveOptions { network, ..options.clone() })
-    };
-    try_network(0).or_else(|reason| {
-        let hive = (1..MAX_NETWORK_ATTEMPTS).find_map(|third_octet| try_network(third_octet).ok());
-        if let Some(hive) = &hive {
-            eprintln!(
-                "redis-hive: {reason}; using {} and the addresses after it instead",
-                hive.ip(1)
-            );
+fn reserve_network(nodes: u8) -> io::Result<LoopbackNetwork> {
+    let reserve = |third_octet: u8| LoopbackNetwork::reserve([127, 0, third_octet], nodes);
+    reserve(0).or_else(|reason| {
+        let network = (1..MAX_NETWORK_ATTEMPTS).find_map(|third_octet| reserve(third_octet).ok());
+        if let Some(first) = network.as_ref().map(|network| network.ip(1)) {
+            eprintln!("redis-hive: {reason}; using {first} and the addresses after it instead");
         }
-        hive.ok_or(reason)
+        network.ok_or(reason)
     })
 }
 
@@ -147,12 +151,13 @@ fn run_console(
 ) -> io::Result<()> {
     let (events, receiver) = mpsc::channel();
     let targets = (write.targets(), read.targets());
-    let statuses = spawn_endpoints(write, read, events.clone(), hive.nodes())?;
+    let (statuses, runtime) = spawn_endpoints(write, read, events.clone(), hive.nodes())?;
+    let mut stand_in = HttpStandIn::new(runtime, hive.ip(1) == Ipv4Addr::LOCALHOST);
     let terminal = RawModeGuard::enable();
     spawn_input_reader(events, terminal.is_some())?;
     let mut screen = DevScreen::new(terminal.is_some());
     screen.print_lines(&banner_lines(hive, port))?;
-    let result = run_event_loop(hive, &receiver, &statuses, &targets, &mut screen);
+    let result = run_event_loop(hive, &receiver, &statuses, &targets, &mut stand_in, &mut screen);
     drop(terminal);
     result
 }
@@ -162,6 +167,7 @@ fn run_event_loop(
     receiver: &Receiver<DevEvent>,
     statuses: &SharedStatuses,
     (write, read): &(EndpointTargets, EndpointTargets),
+    stand_in: &mut HttpStandIn,
     screen: &mut DevScreen,
 ) -> io::Result<()> {
     let mut parser = KeyCommandParser::default();
@@ -180,8 +186,18 @@ fn run_event_loop(
             }
             Err(RecvTimeoutError::Timeout) => {
                 next_refresh_at = Instant::now() + REFRESH_INTERVAL;
+                for node in hive.nodes_mut() {
+                    let host = node.host();
+                    for part in [NodePart::Redis, NodePart::Sidecar] {
+                        node.processes(part)
+                            .try_for_each(|it| screen.report_unexpected_end(host, part, it))?;
+                    }
+                }
                 let rows = collect_rows(hive, statuses);
-                write.set(write_targets(&rows));
+                write.set(sidecar_targets(&rows, PROXY_PORT));
+                if !rows.iter().any(|row| row.ip == Ipv4Addr::LOCALHOST && row.sidecar_running) {
+                    stand_in.serve(HTTP_PORT, sidecar_targets(&rows, HTTP_PORT));
+                }
                 read.set(read_targets(&rows));
                 screen.draw(&rows)?;
                 None
@@ -193,6 +209,10 @@ fn run_event_loop(
             Some(DevCommand::Help) => screen.print_lines(&screen.help())?,
             Some(DevCommand::Hint(hint)) => screen.print_lines(&[hint.to_owned()])?,
             Some(DevCommand::Node { action, part, host }) => {
+                // The action may start the node whose port this is.
+                if hive.ip(host) == Ipv4Addr::LOCALHOST {
+                    stand_in.release();
+                }
                 screen.print_lines(&[apply_node_action(hive, action, part, host)])?;
                 next_refresh_at = Instant::now();
             }
@@ -248,9 +268,9 @@ fn collect_rows(hive: &mut LocalHive, statuses: &SharedStatuses) -> Vec<DevNodeS
     hive.nodes_mut().iter_mut().zip(latest).map(row).collect()
 }
 
-fn write_targets(rows: &[DevNodeState]) -> Vec<SocketAddr> {
+fn sidecar_targets(rows: &[DevNodeState], port: u16) -> Vec<SocketAddr> {
     let is_running = |r: &&DevNodeState| r.sidecar_running && !r.frozen;
-    rows.iter().filter(is_running).map(|r| (r.ip, PROXY_PORT).into()).collect()
+    rows.iter().filter(is_running).map(|r| (r.ip, port).into()).collect()
 }
 
 /// The Redis servers whose copy is in sync, or all running Redis servers if no node reports such a
@@ -275,12 +295,12 @@ fn spawn_endpoints(
     read: DevEndpoint,
     events: Sender<DevEvent>,
     nodes: &[LocalNode],
-) -> io::Result<SharedStatuses> {
+) -> io::Result<(SharedStatuses, Handle)> {
     let statuses: SharedStatuses = Arc::new(Mutex::new(vec![None; nodes.len()]));
     let addrs: Vec<SocketAddr> = nodes.iter().map(|node| node.addr(HTTP_PORT)).collect();
     let shared = Arc::clone(&statuses);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let mut signals = Vec::new();
+    let (handle, mut signals) = (runtime.handle().clone(), Vec::new());
     {
         let _context = runtime.enter();
         for kind in [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()] {
@@ -302,7 +322,7 @@ fn spawn_endpoints(
             let _ = tokio::join!(write.serve(), read.serve());
         });
     })?;
-    Ok(statuses)
+    Ok((statuses, handle))
 }
 
 /// Keeps `statuses[index]` up to date with the status of the node at `addr`.

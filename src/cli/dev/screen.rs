@@ -3,12 +3,15 @@
 
 use std::io::{self, Write as _};
 use std::net::Ipv4Addr;
+use std::os::unix::process::ExitStatusExt as _;
 
+use hive_local::nodes::{HTTP_PORT, LocalHive, NodePart, PROXY_PORT, READ_PORT, REDIS_PORT};
+use hive_local::process::ChildProcess;
 use hive_status::{ReportedCopyState, ReportedRedisRole, Status};
+use rustix::process::Signal;
 
 use super::input;
-use super::nodes::{HTTP_PORT, LocalHive, PROXY_PORT, READ_PORT};
-use crate::cli::terminal::{Column, TableLayout, terminal_size, text_column};
+use crate::cli::terminal::{Column, TableLayout, sanitize, terminal_size, text_column};
 
 const DEV_COLUMNS: [Column; 9] = [
     text_column("node", 0, 0),
@@ -70,6 +73,24 @@ impl DevScreen {
         out.flush()
     }
 
+    /// Says why `process`, the Redis or the sidecar of a node, has ended, unless `dev` ended it.
+    pub fn report_unexpected_end(
+        &mut self,
+        host: u8,
+        part: NodePart,
+        process: &mut ChildProcess,
+    ) -> io::Result<()> {
+        let Some((status, output)) = process.take_unexpected_end() else { return Ok(()) };
+        let name = if part == NodePart::Redis { "Redis" } else { "sidecar" };
+        let log = process.log().display();
+        let mut lines = vec![format!("the {name} of node {host} has ended ({status}); see {log}")];
+        // A killed process had no chance to say why it ends.
+        if status.signal() != Some(Signal::KILL.as_raw()) {
+            lines.extend(output.iter().map(|line| format!("  {}", sanitize(line))));
+        }
+        self.print_lines(&lines)
+    }
+
     pub fn draw(&mut self, rows: &[DevNodeState]) -> io::Result<()> {
         let mut out = io::stdout().lock();
         if self.is_terminal {
@@ -123,6 +144,8 @@ pub(super) fn banner_lines(hive: &LocalHive, port: u16) -> Vec<String> {
         let (exe, ip) = (hive.options().exe.display(), first.ip());
         lines.push(format!("  web page: http://{ip}:{HTTP_PORT}/"));
         lines.push(format!("  move the master: {exe} switchover --http {ip}:{HTTP_PORT}"));
+        let flags = format!("--peer {ip} --advertise {ip} --bind {ip} --redis {ip}:{REDIS_PORT}");
+        lines.push(format!("  check a node: {exe} check {flags}"));
     }
     if hive.options().persistence {
         lines

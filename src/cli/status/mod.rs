@@ -8,9 +8,12 @@ use std::io::{self, IsTerminal, Write};
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use hive_cluster::status::ClusterStatus;
 use hive_status::{Status, timestamp_now};
 use text::{DetailLevel, StyledLine, render_status, status_lines};
-pub(super) use text::{leader_changes, master_since, primary_cause, writes_line};
+pub(super) use text::{
+    leader_changes, master_since, or_earlier, primary_cause, was_not_seen, writes_line,
+};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinSet;
 
@@ -33,15 +36,21 @@ pub(super) async fn run(args: StatusArgs) -> Result<(), CommandError> {
         return watch_status(&args).await;
     }
     let response = request_status(&args.http).await.map_err(node_api::node_unavailable)?;
+    let status = match response.status {
+        AnyStatus::Hive(status) => status,
+        AnyStatus::Cluster(status) => {
+            return super::cluster::print_status(&status, args.json.then_some(&*response.body));
+        }
+    };
 
     let detail = if args.all { DetailLevel::All } else { DetailLevel::Brief };
     let text = if args.json {
         response.body
     } else {
-        render_status(&response.status, detail, output_width(), use_colours(&io::stdout()))
+        render_status(&status, detail, output_width(), use_colours(&io::stdout()))
     };
     write_stdout(text);
-    match primary_cause(&response.status) {
+    match primary_cause(&status) {
         None => Ok(()),
         Some(cause) if args.json => {
             Err((EXIT_FAILED, format!("degraded: {}", sanitize(&cause.text))))
@@ -51,8 +60,35 @@ pub(super) async fn run(args: StatusArgs) -> Result<(), CommandError> {
     }
 }
 
+enum AnyStatus {
+    Hive(Box<Status>),
+    Cluster(ClusterStatus),
+}
+
+impl AnyStatus {
+    /// The HTTP addresses of the other nodes that the node at `addr` reaches.
+    fn peers(&self, addr: &str) -> Vec<SocketAddr> {
+        match self {
+            AnyStatus::Hive(status) => node_api::peer_http_addrs(addr, status),
+            AnyStatus::Cluster(status) => {
+                let nodes = status.shards.iter().flat_map(|shard| &shard.nodes);
+                nodes.map(|node| SocketAddr::new(node.address, node_api::http_port(addr))).collect()
+            }
+        }
+    }
+
+    fn lines(&self, detail: DetailLevel) -> Vec<StyledLine> {
+        match self {
+            AnyStatus::Hive(status) => status_lines(status, detail, output_width()),
+            AnyStatus::Cluster(status) => {
+                status.to_string().lines().map(|line| (TextStyle::Plain, sanitize(line))).collect()
+            }
+        }
+    }
+}
+
 struct StatusResponse {
-    status: Status,
+    status: AnyStatus,
     /// The JSON as the node sent it, for `--json`: it may have fields that this version does not
     /// know.
     body: String,
@@ -61,7 +97,11 @@ struct StatusResponse {
 /// Fetches the status. The error is a sentence that names the address.
 async fn request_status(addr: &str) -> Result<StatusResponse, String> {
     let response = node_api::get(addr, "/status", None).await?;
-    Ok(StatusResponse { status: node_api::parse_json(addr, &response)?, body: response.body })
+    let status = match serde_json::from_str(&response.body) {
+        Ok(status) => AnyStatus::Cluster(status),
+        Err(_) => AnyStatus::Hive(node_api::parse_json(addr, &response)?),
+    };
+    Ok(StatusResponse { status, body: response.body })
 }
 
 /// The width of the terminal, or [`DEFAULT_WIDTH`] for a pipe.
@@ -107,7 +147,7 @@ impl StatusPoller {
     async fn poll(&mut self) -> Result<StatusResponse, String> {
         let reason = match request_status(&self.current).await {
             Ok(response) => {
-                self.fallbacks = node_api::peer_http_addrs(&self.current, &response.status);
+                self.fallbacks = response.status.peers(&self.current);
                 return Ok(response);
             }
             Err(reason) => reason,
@@ -119,7 +159,7 @@ impl StatusPoller {
         }
         while let Some(joined) = tasks.join_next().await {
             if let Ok((Ok(response), addr)) = joined {
-                self.fallbacks = node_api::peer_http_addrs(&addr, &response.status);
+                self.fallbacks = response.status.peers(&addr);
                 self.current = addr;
                 return Ok(response);
             }
@@ -149,7 +189,7 @@ impl WatchScreen {
                 return Ok(());
             }
             Ok(response) => {
-                self.last_page = status_lines(&response.status, self.detail, output_width());
+                self.last_page = response.status.lines(self.detail);
                 None
             }
             Err(reason) => Some(reason),

@@ -1,13 +1,14 @@
 //! `redis-hive status --before-rollout`, for the hook of the chart. Kubernetes stops a pod in a
 //! rollout even while another pod is down, and a hive with a quorum may then have no master.
 
-use hive_status::Status;
+use std::net::IpAddr;
+
+use hive_status::{Status, StopAdvice};
 use tokio::net::lookup_host;
 use tokio::task::JoinSet;
 
-use super::request_status;
 use crate::cli::error::{CommandError, EXIT_FAILED};
-use crate::cli::node_api::normalize_addr;
+use crate::cli::node_api::{fetch_status, normalize_addr};
 use crate::cli::terminal::{print_line, sanitize};
 
 /// Asks every address of the name, because some may belong to dead pods. Succeeds if no node
@@ -15,13 +16,21 @@ use crate::cli::terminal::{print_line, sanitize};
 pub(super) async fn check(addr: &str) -> Result<(), CommandError> {
     let mut requests = JoinSet::new();
     for node in lookup_host(normalize_addr(addr)).await.into_iter().flatten() {
-        requests.spawn(async move { request_status(&node.to_string()).await });
+        requests.spawn(async move { fetch_status(&node.to_string()).await });
     }
     let responses: Vec<_> = requests.join_all().await.into_iter().flatten().collect();
-    match responses.iter().find_map(|response| rollout_obstacle(&response.status)) {
-        Some(reason) => {
-            let reason = sanitize(&reason);
+    let mut obstacles: Vec<_> = responses.iter().flat_map(obstacles).collect();
+    obstacles.sort_by_key(|obstacle| matches!(obstacle, RolloutObstacle::Warning(_)));
+    match obstacles.first() {
+        Some(RolloutObstacle::Refusal(reason)) => {
+            let reason = sanitize(reason);
             return Err((EXIT_FAILED, format!("{reason}, so a rollout could stop all writes")));
+        }
+        Some(RolloutObstacle::Warning(reason)) => {
+            print_line(&format!(
+                "warning: {}, so a rollout may interrupt writes",
+                sanitize(reason)
+            ));
         }
         None if responses.is_empty() => print_line(&format!("no node answers at {addr}")),
         None => print_line("no member is missing"),
@@ -29,8 +38,36 @@ pub(super) async fn check(addr: &str) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// Why no member may stop now. A hive without a member list serves with any one node.
-fn rollout_obstacle(status: &Status) -> Option<String> {
+#[derive(Debug, PartialEq, Eq)]
+enum RolloutObstacle {
+    /// The rollout should wait until this has passed.
+    Refusal(String),
+    /// Waiting would not help, or the hive has no member list and so serves with any one node.
+    Warning(String),
+}
+
+/// Why this node or its reachable peers should not stop now.
+fn obstacles(status: &Status) -> Vec<RolloutObstacle> {
+    let Some(own) = &status.stop else {
+        return older_node_obstacle(status).map(RolloutObstacle::Refusal).into_iter().collect();
+    };
+    let has_members = status.members.as_ref().is_some_and(|members| members.in_force);
+    let peers = status.peers.iter().filter(|peer| peer.reachable);
+    let peers = peers.filter_map(|peer| Some((peer.addr.ip(), peer.stop.as_ref()?)));
+    let all = [(status.node, own)].into_iter().chain(peers);
+    let to_obstacle = |(ip, stop): (IpAddr, &StopAdvice)| {
+        let node = status.directory().insert_names(&ip.to_string());
+        let reason = format!("{node} should not stop: {}", stop.why);
+        match has_members && !stop.permanent {
+            true => RolloutObstacle::Refusal(reason),
+            false => RolloutObstacle::Warning(reason),
+        }
+    };
+    all.filter(|(_, stop)| !stop.safe).map(to_obstacle).collect()
+}
+
+/// The hook of a new chart asks the nodes of the old version, which may not report who may stop.
+fn older_node_obstacle(status: &Status) -> Option<String> {
     let members = status.members.as_ref().filter(|members| members.in_force)?;
     let (counted, listed) = (members.counted, members.listed.len());
     if counted < listed {
@@ -47,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_hive_with_members_needs_all_of_them() {
+    fn an_older_hive_with_members_needs_all_of_them() {
         let json = include_str!("../../../tests/support/status.json");
         let mut status: Status = serde_json::from_str(json).expect("the example is a status");
         let mut obstacle = |counted: Option<usize>, in_sync| {
@@ -56,7 +93,7 @@ mod tests {
             status.members =
                 counted.map(|counted| MembersStatus { name, listed, counted, in_force: true });
             status.redis.current = in_sync;
-            rollout_obstacle(&status).unwrap_or_default()
+            older_node_obstacle(&status).unwrap_or_default()
         };
         assert_eq!([obstacle(None, false), obstacle(Some(3), true)], ["", ""]);
         assert_eq!(obstacle(Some(2), true), "10.0.0.2 reaches only 2 of the 3 members");

@@ -6,7 +6,8 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use hive_status::journal::Transition;
+use hive_election::Cause;
+use hive_status::journal::{Transition, TransitionKind};
 use hive_status::node_names::{NodeDirectory, NodeNames};
 use hive_status::problem::{Code, Problem, sort_by_cause};
 use hive_status::{
@@ -45,9 +46,6 @@ const NODE_COLUMNS: [Column; 8] = [
     text_column("COPY", 8, 0),
     number_column("LAG", 9, 0),
 ];
-
-/// The kinds of journal entries that begin an epoch.
-const LEADER_CHANGE_KINDS: [&str; 4] = ["failover", "switchover", "leads", "follows"];
 
 pub(super) type StyledLine = (TextStyle, String);
 
@@ -122,13 +120,17 @@ fn node_name(status: &Status, ip: IpAddr) -> String {
     status.directory().name(ip).map_or(ip.to_string(), str::to_owned)
 }
 
-fn header_lines(status: &Status, problems: usize, width: usize) -> [StyledLine; 2] {
+fn header_lines(status: &Status, problems: usize, width: usize) -> Vec<StyledLine> {
     let master = status.master.map_or("none".to_owned(), |addr| addr.to_string());
     let master = status.directory().insert_names(&master);
-    [
+    let mut lines = vec![
         (TextStyle::Bold, health_line(status, problems, width)),
         plain_line(format!("master {master}, epoch {}", status.epoch)),
-    ]
+    ];
+    if problems > 0 && status.master.is_some() {
+        lines.push(plain_line(format!("replicas {}", replicas_summary(status).concat())));
+    }
+    lines
 }
 
 /// The name of the hive, followed by `healthy` or the number of problems.
@@ -210,7 +212,7 @@ fn master_summary(status: &Status) -> Vec<String> {
     if let Some(since) = master_since(status.master, &status.transitions) {
         // Cut the timestamp after the minute: `2026-11-18T11:06` has 16 characters.
         let minute = since.at.get(..16).unwrap_or_default().replace('T', " ");
-        parts.push(format!(", since {minute} UTC"));
+        parts.push(format!(", since {minute} UTC{}", or_earlier(since)));
     }
     parts
 }
@@ -231,7 +233,8 @@ fn replicas_summary(status: &Status) -> Vec<String> {
     };
     let replicas: Vec<&RedisStatus> = servers.filter(is_replica).collect();
     let in_sync = replicas.iter().filter(|redis| redis.current).count();
-    let mut parts = vec![format!("{in_sync} of {} in sync", replicas.len())];
+    let expected = status.expected_replicas.max(replicas.len());
+    let mut parts = vec![format!("{in_sync} of {expected} in sync")];
     if let Some(lag) = replicas.iter().filter_map(|redis| redis.lag_bytes).max() {
         parts.push(format!(", at most {} behind", format_bytes(lag)));
     }
@@ -241,9 +244,10 @@ fn replicas_summary(status: &Status) -> Vec<String> {
 /// The mode, and what a failover can lose in it.
 fn describe_mode(status: &Status) -> String {
     match (&status.sync, status.quorum) {
-        (Some(sync), _) if sync.in_force && sync.needed > 0 => {
+        (Some(sync), _) if sync.needed > 0 => {
             let replicas = format_count(sync.needed.into(), "replica");
-            format!("durable: every write waits for {replicas}")
+            let pending = if sync.in_force { "" } else { ", not yet in force" };
+            format!("durable{pending}: every write waits for {replicas}")
         }
         (Some(_), _) => "durable, but writes wait for no replica now".to_owned(),
         (None, 0 | 1) => "available: a failover can lose the last writes".to_owned(),
@@ -554,7 +558,7 @@ fn node_detail_lines(status: &Status, width: usize) -> Vec<StyledLine> {
             .extend(wrap_with_label(name, DETAILS_INDENT, text, width).into_iter().map(plain_line));
     };
     if let Some(since) = master_since(status.master, &status.transitions) {
-        add_detail("since", &format!("{}: {}", since.at, since.kind));
+        add_detail("since", &format!("{}: {}", since.at, since.kind.as_str()));
     }
     add_detail("mode", &describe_mode(status));
     add_detail("disk", &describe_disk(status));
@@ -578,7 +582,13 @@ fn node_detail_lines(status: &Status, width: usize) -> Vec<StyledLine> {
     if let Some(sync) = &status.sync {
         let copies =
             format!("replicas that confirm writes: {}, needed: {}", sync.confirming, sync.needed);
-        add_detail("sync", if sync.in_force { &copies } else { "not yet in force" });
+        add_detail("sync", &copies);
+    }
+    if let Some(stop) = &status.stop {
+        add_detail(
+            "stop",
+            &if stop.safe { "safe".to_owned() } else { format!("no: {}", stop.why) },
+        );
     }
     let is_reported = status.problems.iter().any(|problem| problem.contains(&status.change));
     if !status.change.is_empty() && !is_reported {
@@ -638,7 +648,10 @@ fn transition_lines(status: &Status, width: usize) -> Vec<StyledLine> {
         let took = transition.took_ms.map_or(String::new(), |ms| format!(", {ms} ms"));
         let text = format!(
             "{} epoch {} {}{took}: {}",
-            transition.at, transition.epoch, transition.kind, transition.reason
+            transition.at,
+            transition.epoch,
+            transition.kind.as_str(),
+            transition.reason
         );
         for (index, part) in wrap(&sanitize(&text), width.saturating_sub(4)).iter().enumerate() {
             let indent = if index == 0 { "" } else { "    " };
@@ -651,7 +664,17 @@ fn transition_lines(status: &Status, width: usize) -> Vec<StyledLine> {
 pub(crate) fn leader_changes(
     transitions: &[Transition],
 ) -> impl DoubleEndedIterator<Item = &Transition> {
-    transitions.iter().filter(|it| LEADER_CHANGE_KINDS.contains(&it.kind.as_str()))
+    transitions.iter().filter(|it| TransitionKind::LEADER_CHANGES.contains(&it.kind))
+}
+
+/// Whether a node has only found the result of this change, after its own start.
+pub(crate) fn was_not_seen(change: &Transition) -> bool {
+    change.kind == TransitionKind::Follows && change.cause == Cause::Started.as_str()
+}
+
+/// What has to follow the time of a change, which is too late if the node did not see it.
+pub(crate) fn or_earlier(change: &Transition) -> &'static str {
+    if was_not_seen(change) { " or earlier" } else { "" }
 }
 
 /// The journal entry in which `master` became the master. If the journal does not reach back that
@@ -710,6 +733,7 @@ mod tests {
             clock_ahead_ms: Some(3),
             backups: Vec::new(),
             redis: Some(status.redis.clone()),
+            stop: None,
         };
         let index =
             status.peers.iter().position(|peer| peer.addr.ip() != status.leader.expect("a leader"));
@@ -1076,7 +1100,8 @@ mod tests {
         );
         status.sync = Some(SyncReplicasStatus { in_force: false, ..sync });
         assert!(
-            render_page(&status).contains("\nsync    not yet in force\n"),
+            render_page(&status)
+                .contains("\nmode    durable, not yet in force: every write waits "),
             "{}",
             render_page(&status)
         );

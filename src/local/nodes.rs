@@ -5,16 +5,16 @@
 //! All functions block. `dev`, the tests and the benchmarks call them from ordinary threads.
 
 use std::ffi::OsString;
-use std::hash::{BuildHasher as _, Hasher as _};
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fs, io};
 
+use hive_net::random_u64;
 use tokio::net::TcpSocket;
 
-use super::process::ChildProcess;
+use crate::process::ChildProcess;
 
 pub const REDIS_PORT: u16 = 6379;
 /// The port of the write endpoint.
@@ -97,6 +97,15 @@ impl LocalHive {
             Some(prefix) => LoopbackNetwork::reserve(prefix, 1)?,
             None => LoopbackNetwork::reserve_random()?,
         };
+        Self::in_network(options, network)
+    }
+
+    /// Like [`LocalHive::new`], in a network that the caller has reserved.
+    ///
+    /// # Errors
+    ///
+    /// The directory cannot be created.
+    pub fn in_network(options: LocalHiveOptions, network: LoopbackNetwork) -> io::Result<Self> {
         let dir = TempDir::new()?;
         Ok(Self { options, network, dir, nodes: Vec::new() })
     }
@@ -356,7 +365,7 @@ impl LocalNode {
     }
 
     /// The selected processes that were started.
-    fn processes(&mut self, part: NodePart) -> impl Iterator<Item = &mut ChildProcess> {
+    pub fn processes(&mut self, part: NodePart) -> impl Iterator<Item = &mut ChildProcess> {
         let redis = self.redis.as_mut().filter(|_| part.includes_redis());
         let sidecar = self.sidecar.as_mut().filter(|_| part.includes_sidecar());
         redis.into_iter().chain(sidecar)
@@ -416,7 +425,7 @@ fn launch_redis(options: &LocalHiveOptions, node: &LocalNode) -> io::Result<Chil
     push("--dir", &data_dir.to_string_lossy());
     args.extend(BOOT_FENCE.iter().map(OsString::from));
     if options.persistence {
-        args.extend(["--appendonly", "yes"].map(OsString::from));
+        args.extend(["--appendonly", "yes", "--dbfilename", "full-sync.rdb"].map(OsString::from));
     }
     args.extend(options.redis_args.iter().chain(&node.redis_args).map(OsString::from));
     ChildProcess::start(&options.exe, &options.redis_server, args, node.redis_log())
@@ -456,7 +465,7 @@ pub fn base_sidecar_args(ip: Ipv4Addr) -> Vec<OsString> {
 /// # Errors
 ///
 /// An error that names the first port in use.
-pub(super) fn ensure_ports_free(ip: Ipv4Addr) -> io::Result<()> {
+fn ensure_ports_free(ip: Ipv4Addr) -> io::Result<()> {
     for port in [REDIS_PORT, PROXY_PORT, READ_PORT, PEER_PORT, HTTP_PORT] {
         // The socket does not listen. A process that another thread starts has it until `exec`, and
         // a listener would keep the port from the node for that time.
@@ -469,10 +478,11 @@ pub(super) fn ensure_ports_free(ip: Ipv4Addr) -> io::Result<()> {
     Ok(())
 }
 
-/// A loopback network that is reserved while this value exists, so that tests that run in parallel
-/// never share addresses.
+/// A loopback network that is reserved while this value exists. A process listens on the default
+/// ports of an address only while it has reserved the network, so that two `dev` or two tests never
+/// take a port from each other, not even while a node is starting or dead.
 #[derive(Debug)]
-struct LoopbackNetwork {
+pub struct LoopbackNetwork {
     prefix: [u8; 3],
     /// A bound socket that serves as a lock on the network. Two processes that start together both
     /// see free TCP ports, but only one of them can bind this socket.
@@ -480,16 +490,32 @@ struct LoopbackNetwork {
 }
 
 impl LoopbackNetwork {
-    /// Reserves the network if its first `hosts` addresses are free.
-    fn reserve(prefix: [u8; 3], hosts: u8) -> io::Result<Self> {
+    /// Reserves the network, and checks that the ports of its first `hosts` addresses are free.
+    ///
+    /// # Errors
+    ///
+    /// The network is reserved already, or a port is in use.
+    pub fn reserve(prefix: [u8; 3], hosts: u8) -> io::Result<Self> {
         let [a, b, c] = prefix;
-        (1..=hosts).try_for_each(|host| ensure_ports_free(Ipv4Addr::new(a, b, c, host)))?;
-        let reservation = UdpSocket::bind((Ipv4Addr::new(a, b, c, 1), PEER_PORT))?;
-        Ok(Self { prefix, _reservation: reservation })
+        let first = Ipv4Addr::new(a, b, c, 1);
+        let reservation = UdpSocket::bind((first, PEER_PORT)).map_err(|error| {
+            let reason = match error.kind() {
+                io::ErrorKind::AddrInUse => format!("another `redis-hive dev` uses {first}"),
+                _ => format!("{first} cannot be used: {error}"),
+            };
+            io::Error::new(error.kind(), reason)
+        })?;
+        let network = Self { prefix, _reservation: reservation };
+        (1..=hosts).try_for_each(|host| ensure_ports_free(network.ip(host)))?;
+        Ok(network)
     }
 
-    /// Reserves a random network.
-    fn reserve_random() -> io::Result<Self> {
+    /// Reserves a random network whose addresses ending in 1, 2 and 3 are free.
+    ///
+    /// # Errors
+    ///
+    /// No network was found.
+    pub fn reserve_random() -> io::Result<Self> {
         let mut last_error = io::Error::from(io::ErrorKind::AddrInUse);
         for _ in 0..50 {
             let [b, c, ..] = random_u64().to_be_bytes();
@@ -502,19 +528,20 @@ impl LoopbackNetwork {
         Err(last_error)
     }
 
-    fn ip(&self, host: u8) -> Ipv4Addr {
+    #[must_use]
+    pub fn ip(&self, host: u8) -> Ipv4Addr {
         let [a, b, c] = self.prefix;
         Ipv4Addr::new(a, b, c, host)
     }
 }
 
 /// A directory that is deleted when the value is dropped, unless `HIVE_DEV_KEEP` is set.
-struct TempDir {
-    path: PathBuf,
+pub(crate) struct TempDir {
+    pub(crate) path: PathBuf,
 }
 
 impl TempDir {
-    fn new() -> io::Result<Self> {
+    pub(crate) fn new() -> io::Result<Self> {
         let path = std::env::temp_dir().join(format!("redis-hive-{:016x}", random_u64()));
         create_private_dir(&path)?;
         Ok(Self { path })
@@ -529,13 +556,8 @@ impl Drop for TempDir {
     }
 }
 
-fn create_private_dir(path: &Path) -> io::Result<()> {
+pub(crate) fn create_private_dir(path: &Path) -> io::Result<()> {
     fs::DirBuilder::new().mode(0o700).recursive(true).create(path)
-}
-
-/// A random number without a further dependency: the keys of `RandomState` come from the kernel.
-fn random_u64() -> u64 {
-    std::hash::RandomState::new().build_hasher().finish()
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 
 use std::ffi::OsStr;
 use std::fs::File;
-use std::io;
+use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -14,6 +14,9 @@ use rustix::process::{Pid, Signal};
 /// How long to wait for the end of a killed process. The kernel needs microseconds; a process that
 /// takes longer is stuck in a system call, and waiting for it would block the caller.
 const REAP_TIMEOUT: Duration = Duration::from_secs(5);
+/// How much of a log explains the end of a process: Redis and clap need five lines for an error.
+const LOG_TAIL_LINES: usize = 5;
+const LOG_TAIL_BYTES: u64 = 8192;
 
 /// A child process in its own process group, which may have ended. Dropping this value kills the
 /// process and waits for its end.
@@ -21,7 +24,11 @@ const REAP_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct ChildProcess {
     child: Child,
     log: PathBuf,
+    /// The length of the log before this process started.
+    log_start: u64,
     frozen: bool,
+    /// Whether the caller has ended the process, or was told of its end.
+    is_end_known: bool,
 }
 
 impl ChildProcess {
@@ -42,6 +49,7 @@ impl ChildProcess {
         log: PathBuf,
     ) -> io::Result<Self> {
         let log_file = File::options().create(true).append(true).open(&log)?;
+        let log_start = log_file.metadata()?.len();
         let mut command = Command::new(exe);
         command.args(["dev", "--guard"]).arg(std::process::id().to_string()).arg("--");
         command.arg(program).args(args).process_group(0);
@@ -51,7 +59,7 @@ impl ChildProcess {
             }
         }
         command.stdin(Stdio::null()).stdout(log_file.try_clone()?).stderr(log_file);
-        Ok(Self { child: command.spawn()?, log, frozen: false })
+        Ok(Self { child: command.spawn()?, log, log_start, frozen: false, is_end_known: false })
     }
 
     #[must_use]
@@ -78,9 +86,29 @@ impl ChildProcess {
         self.child.try_wait().unwrap_or_else(|_| Some(ExitStatus::from_raw(0)))
     }
 
+    /// If the process has ended without [`ChildProcess::kill`] or [`ChildProcess::terminate`],
+    /// returns its exit status and the last lines of its output, once.
+    pub fn take_unexpected_end(&mut self) -> Option<(ExitStatus, Vec<String>)> {
+        let status = self.exit_status().filter(|_| !self.is_end_known)?;
+        self.is_end_known = true;
+        Some((status, self.last_lines().unwrap_or_default()))
+    }
+
+    fn last_lines(&self) -> io::Result<Vec<String>> {
+        let (mut file, mut tail) = (File::open(&self.log)?, Vec::new());
+        let start = file.metadata()?.len().saturating_sub(LOG_TAIL_BYTES).max(self.log_start);
+        file.seek(SeekFrom::Start(start))?;
+        file.read_to_end(&mut tail)?;
+        let tail = String::from_utf8_lossy(&tail);
+        let mut lines: Vec<String> =
+            tail.lines().filter(|line| !line.is_empty()).map(str::to_owned).collect();
+        Ok(lines.split_off(lines.len().saturating_sub(LOG_TAIL_LINES)))
+    }
+
     /// Kills the process and its children, and waits for the end.
     pub fn kill(&mut self) {
         if self.exit_status().is_none() {
+            self.is_end_known = true;
             let pid = Pid::from_child(&self.child);
             let _ = rustix::process::kill_process_group(pid, Signal::KILL);
             let _ = self.child.kill();
@@ -90,6 +118,7 @@ impl ChildProcess {
 
     /// Sends SIGTERM, without waiting for the process to end.
     pub fn terminate(&mut self) {
+        self.is_end_known |= self.exit_status().is_none();
         self.send_signal(Signal::TERM);
     }
 
@@ -135,7 +164,7 @@ impl Drop for ChildProcess {
 /// calls this.
 ///
 /// Returns only on an error: `parent` has already ended, or the command does not start.
-pub(super) fn exec_guarded(parent: u32, command: &[std::ffi::OsString]) -> io::Error {
+pub fn exec_guarded(parent: u32, command: &[std::ffi::OsString]) -> io::Error {
     if let Err(error) = rustix::process::set_parent_process_death_signal(Some(Signal::KILL)) {
         return error.into();
     }

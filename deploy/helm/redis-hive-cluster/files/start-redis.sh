@@ -1,0 +1,1 @@
+../../../../src/cluster/start-redis.sh

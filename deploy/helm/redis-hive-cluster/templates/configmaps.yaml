@@ -1,0 +1,15 @@
+{{- include "redis-hive.defaults" . }}
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  {{- include "redis-hive.metadata" (dict "root" .) | nindent 2 }}
+data:
+  {{- include "redis-hive-cluster.config" . | nindent 2 }}
+---
+# No checksum covers this one, so a resize restarts no pod.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  {{- include "redis-hive.metadata" (dict "root" . "suffix" "-shards") | nindent 2 }}
+data:
+  shards: {{ int .Values.shards | quote }}

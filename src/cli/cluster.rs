@@ -1,0 +1,336 @@
+//! `redis-hive cluster`: turns its flags into the settings of [`hive_cluster`], and runs the sidecar
+//! or one of its commands.
+//!
+//! The flags that it shares with `run` are those of `run`, so they have one parser and one meaning.
+//! The other flags of `run` are hidden, and refused.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::parser::ValueSource;
+use clap::{Arg, ArgMatches, Args, Subcommand, value_parser};
+use hive_cluster::identity::{ClusterName, Shard};
+use hive_cluster::status::{ClusterStatus, STATUS_PATH};
+use hive_cluster::{ClusterSettings, MAX_SHARDS, NodeSettings, read_shards_file};
+use hive_config::{Checked, Config, Flags, Outside};
+use hive_discovery::{DiscoverySettings, DnsSearch};
+use hive_redis::client::{AccessSettings, PasswordSource};
+
+use super::error::{CommandError, EXIT_FAILED, EXIT_USAGE};
+use super::terminal::{print_line, sanitize};
+use super::{init_logging, node_api, run_service};
+
+/// The flags that `cluster` shares with `run`. A second text that is not empty replaces the help.
+const SHARED_FLAGS: [(&str, &str); 23] = [
+    ("service", ""),
+    ("peer", "IP address of another node, in addition to --service or instead; may be repeated"),
+    ("advertise", "IP address at which other nodes and clients reach this one [default: POD_IP]"),
+    ("bind", "Address of the HTTP port"),
+    (
+        "http-port",
+        "Port of reports, probes, status, metrics and the web page; the same on all nodes",
+    ),
+    ("redis", "Address of the local Redis once it is open; the port is the same on all nodes"),
+    ("redis-username", "ACL user for redis-hive"),
+    ("redis-password-file", "File with the passwords of Redis; or set HIVE_REDIS_PASSWORD"),
+    ("users-file", ""),
+    ("redis-tls", "Use TLS for clients, replication and the bus"),
+    ("redis-ca", "PEM file with the CA certificates that signed the certificates of Redis"),
+    ("redis-cert", ""),
+    ("redis-key", ""),
+    ("redis-tls-server-name", ""),
+    ("secret-file", ""),
+    ("name", "Name of the cluster, which decides the port of its bus. It must never change"),
+    ("last-copy-timeout", "How long a stopping master waits for a replica to take over"),
+    ("member-name", "The name of this node [default: --pod-name, else the host name]"),
+    ("pod-name", "Name of the pod"),
+    ("machine-name", "Name of the machine (in Kubernetes: the node), over which masters spread"),
+    ("log-format", ""),
+    ("log-level", ""),
+    ("dns-server", ""),
+];
+const OWN_FLAGS: [&str; 5] = ["shard", "shards", "shards-file", "nodes-per-shard", "side-port"];
+
+pub(super) const HELP: &str = "\
+Examples:
+  redis-hive cluster --name shop --service shop-peers --shard 0 --shards 3
+  redis-hive cluster check                in the container of the sidecar
+  redis-hive cluster backup /backup --keep 28
+
+Start each Redis with the start-redis.sh of the chart redis-hive-cluster. Every
+flag can also be set as a variable: --shard is HIVE_SHARD. `redis-hive status`
+shows the shards.
+Exit codes: 0 success, 1 failure, 64 invalid flags.";
+
+/// Arguments of `cluster`.
+#[derive(Args, Clone, Debug)]
+pub struct ClusterArgs {
+    /// The shard of this node, from 0
+    #[arg(long, env = "HIVE_SHARD", value_name = "I")]
+    #[arg(value_parser = value_parser!(u16).range(0..i64::from(MAX_SHARDS)))]
+    shard: Option<Shard>,
+    /// The wanted number of shards. Slots move once all nodes want the same number
+    #[arg(long, env = "HIVE_SHARDS", value_name = "N", conflicts_with = "shards_file")]
+    #[arg(value_parser = value_parser!(u16).range(1..=i64::from(MAX_SHARDS)))]
+    shards: Option<Shard>,
+    /// File with the number for --shards. Changes are noticed at run time
+    #[arg(long, env = "HIVE_SHARDS_FILE", value_name = "FILE")]
+    shards_file: Option<PathBuf>,
+    /// Number of nodes in each shard, with its master
+    #[arg(long, env = "HIVE_NODES_PER_SHARD", value_name = "N", default_value_t = 2)]
+    #[arg(value_parser = value_parser!(u8).range(1..=9))]
+    nodes_per_shard: u8,
+    /// Port on which the local Redis listens until it is safe for clients and replicas
+    #[arg(long, env = "HIVE_SIDE_PORT", value_name = "PORT", default_value_t = 6378)]
+    #[arg(value_parser = value_parser!(u16).range(1..))]
+    side_port: u16,
+    #[command(flatten)]
+    pub(super) flags: Flags,
+    #[command(subcommand)]
+    command: Option<ClusterCommand>,
+}
+
+#[derive(Subcommand, Clone, Debug)]
+enum ClusterCommand {
+    /// Check the flags, the local Redis and the other nodes, and suggest fixes
+    Check,
+    /// Write one RDB file for each shard into a new directory
+    Backup {
+        /// The directory in which the new one is created
+        #[arg(value_name = "DIR")]
+        dir: PathBuf,
+        /// Afterwards delete the oldest backups of this cluster there, until this many are left
+        #[arg(long, value_name = "N", value_parser = value_parser!(u16).range(1..))]
+        keep: Option<u16>,
+    },
+    /// Fail if a shard that is about to be removed has slots. Succeeds if no node answers
+    CheckDrained {
+        /// The number of shards that stay
+        #[arg(value_name = "N")]
+        staying: Shard,
+        /// Address or name of a node to ask
+        #[arg(long, env = "HIVE_HTTP", value_name = "ADDR", default_value = "127.0.0.1:6391")]
+        http: String,
+    },
+}
+
+fn applies(flag: &str) -> bool {
+    OWN_FLAGS.contains(&flag) || SHARED_FLAGS.iter().any(|(shared, _)| *shared == flag)
+}
+
+pub(super) fn adapt_help(arg: Arg) -> Arg {
+    let flag = arg.get_long().unwrap_or_default();
+    match SHARED_FLAGS.iter().find(|(shared, _)| *shared == flag) {
+        _ if !applies(flag) => arg.hide(true),
+        Some((_, help)) if !help.is_empty() => arg.help(*help),
+        _ => arg,
+    }
+}
+
+/// Refuses a flag of `run` that would have no effect, such as `--sync-replicas`.
+pub(super) fn refuse_other_flags(matches: &ArgMatches) -> Result<(), clap::Error> {
+    let command = Flags::augment_args(clap::Command::new(""));
+    for arg in command.get_arguments() {
+        let flag = arg.get_long().unwrap_or_default();
+        let source = matches.value_source(arg.get_id().as_str());
+        if !applies(flag) && source.is_some_and(|source| source != ValueSource::DefaultValue) {
+            let variable = hive_config::env_var_name(flag);
+            let text =
+                format!("--{flag} ({variable}) has no meaning in Redis Cluster: remove it\n");
+            return Err(clap::Error::raw(clap::error::ErrorKind::ArgumentConflict, text));
+        }
+    }
+    Ok(())
+}
+
+pub(super) async fn run(
+    args: ClusterArgs,
+    outside: &Outside,
+    hardening_warnings: &[String],
+) -> Result<(), CommandError> {
+    let usage_error = |errors: Vec<String>| (EXIT_USAGE, errors.join("\n"));
+    match &args.command {
+        None => {
+            let (settings, checked) = args.node_settings(outside).map_err(usage_error)?;
+            let log = init_logging(&checked.config.process, hardening_warnings, &checked.warnings);
+            run_service(hive_cluster::run(settings), log).await
+        }
+        Some(ClusterCommand::Check) => {
+            let (settings, checked) = args.node_settings(outside).map_err(usage_error)?;
+            checked.warnings.iter().for_each(|warning| print_line(&format!("note {warning}")));
+            let findings = hive_cluster::check::run(settings).await;
+            for finding in &findings {
+                print_line(&match finding {
+                    Ok(text) => format!("ok   {}", sanitize(text)),
+                    Err(text) => format!("FIX  {}", sanitize(text)),
+                });
+            }
+            exit_code(findings.iter().all(Result::is_ok))
+        }
+        Some(ClusterCommand::Backup { dir, keep }) => {
+            let (settings, _) = args.cluster_settings(outside).map_err(usage_error)?;
+            backup(&settings, dir, keep.map(usize::from)).await
+        }
+        Some(ClusterCommand::CheckDrained { staying, http }) => check_drained(http, *staying).await,
+    }
+}
+
+impl ClusterArgs {
+    /// The error lists all problems.
+    fn cluster_settings(
+        &self,
+        outside: &Outside,
+    ) -> Result<(ClusterSettings, Checked), Vec<String>> {
+        let checked =
+            Config::from_flags(&self.flags, outside).map_err(|it| vec![it.to_string()])?;
+        let config = &checked.config;
+        let name = config.name.as_deref().unwrap_or_default();
+        let is_name_char = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
+        collect_errors([
+            (
+                name.is_empty() || !name.chars().all(is_name_char),
+                "--name: give the name of the cluster in letters, digits, dots, dashes or \
+                 underscores, as HIVE_NAME of start-redis.sh",
+            ),
+            (
+                config.secrets.secrets.is_empty(),
+                "--secret-file: reports of other nodes can cause a failover, so give all nodes \
+                 one secret, such as `openssl rand -base64 32` makes",
+            ),
+            (
+                config.peers.iter().any(|peer| peer.port != config.peer_port),
+                "--peer: give an address without a port: all nodes use the same --http-port",
+            ),
+        ])?;
+        let settings = ClusterSettings {
+            name: ClusterName::new(name),
+            discovery: DiscoverySettings {
+                services: config.services.clone(),
+                peer_port: config.http_port,
+                nameservers: config.process.dns_server.into_iter().collect(),
+                hosts_path: hive_discovery::HOSTS_PATH.into(),
+                own_ip: config.advertise,
+                uses_ipv6: hive_discovery::ipv6_check_for(config.advertise.unwrap_or(config.bind)),
+                search: DnsSearch::system(),
+                interval: Duration::from_secs(1),
+            },
+            peers: config.peers.iter().map(|peer| peer.ip).collect(),
+            http_port: config.http_port,
+            redis_port: config.redis.port(),
+            access: access_settings(config),
+            secrets: config.secrets.clone(),
+        };
+        Ok((settings, checked))
+    }
+
+    /// The error lists all problems.
+    fn node_settings(&self, outside: &Outside) -> Result<(NodeSettings, Checked), Vec<String>> {
+        let shard = self.shard.ok_or("--shard: give the shard of this node, from 0".to_owned());
+        let shards = match &self.shards_file {
+            Some(path) => read_shards_file(path).map_err(|error| format!("--shards-file: {error}")),
+            None => {
+                self.shards.ok_or("--shards: give the number of shards, or --shards-file".into())
+            }
+        };
+        let ((cluster, checked), shard, shards) =
+            match (self.cluster_settings(outside), shard, shards) {
+                (Ok(settings), Ok(shard), Ok(shards)) => (settings, shard, shards),
+                (settings, shard, shards) => {
+                    let errors = settings.err().into_iter().flatten();
+                    return Err(errors.chain(shard.err()).chain(shards.err()).collect());
+                }
+            };
+        let config = &checked.config;
+        let advertise = config.advertise.ok_or_else(|| {
+            vec!["--advertise: give the address that start-redis.sh has, or set POD_IP".to_owned()]
+        })?;
+        collect_errors([
+            (
+                [config.redis.port(), config.http_port].contains(&self.side_port),
+                "--side-port: give a port that neither --redis nor --http-port has",
+            ),
+            (config.member_name.is_empty(), "--member-name: give each node a name of its own"),
+        ])?;
+        let settings = NodeSettings {
+            cluster,
+            member: config.member_name.clone(),
+            machine: config.place.machine.clone(),
+            advertise,
+            bind: config.bind,
+            redis_ip: config.redis.ip(),
+            side_port: self.side_port,
+            users_file: config.users_file.clone(),
+            shard,
+            nodes_per_shard: self.nodes_per_shard.into(),
+            shards,
+            shards_file: self.shards_file.clone(),
+            last_copy_timeout: config.timing.last_copy_timeout,
+        };
+        Ok((settings, checked))
+    }
+}
+
+/// Takes pairs of a condition and the error that it means.
+fn collect_errors<const N: usize>(checks: [(bool, &str); N]) -> Result<(), Vec<String>> {
+    let failed = checks.into_iter().filter(|(fails, _)| *fails);
+    let errors: Vec<String> = failed.map(|(_, error)| error.to_owned()).collect();
+    if errors.is_empty() { Ok(()) } else { Err(errors) }
+}
+
+fn access_settings(config: &Config) -> AccessSettings {
+    let password = match (&config.redis_password_file, &config.redis_password) {
+        (Some(file), _) => PasswordSource::File(file.clone()),
+        (None, Some(password)) => PasswordSource::Fixed(password.clone()),
+        (None, None) => PasswordSource::None,
+    };
+    AccessSettings {
+        username: config.redis_username.clone(),
+        password,
+        tls: config.redis_tls.clone(),
+    }
+}
+
+async fn backup(
+    settings: &ClusterSettings,
+    dir: &Path,
+    keep: Option<usize>,
+) -> Result<(), CommandError> {
+    let path = hive_cluster::backup::run(settings, dir, keep).await;
+    let path = path.map_err(|error| (EXIT_FAILED, sanitize(&format!("{error:#}"))))?;
+    print_line(&format!("wrote {}: complete and checked", path.display()));
+    Ok(())
+}
+
+/// A cluster that is down must not keep an upgrade from repairing it, so silence is a success.
+async fn check_drained(http: &str, staying: Shard) -> Result<(), CommandError> {
+    let response = match node_api::get(http, STATUS_PATH, None).await {
+        Ok(response) => response,
+        Err(reason) => {
+            print_line(&format!("not checked: {reason}"));
+            return Ok(());
+        }
+    };
+    let status: ClusterStatus =
+        node_api::parse_json(http, &response).map_err(|reason| (EXIT_FAILED, reason))?;
+    let Some(shard) = status.shards.iter().find(|it| it.shard >= staying && it.slots > 0) else {
+        return Ok(());
+    };
+    let reason = format!(
+        "shard {} still has {} slots: keep its nodes (drainingShards) until `redis-hive status` \
+         shows that it has none",
+        shard.shard, shard.slots
+    );
+    Err((EXIT_FAILED, reason))
+}
+
+/// The output and the exit code of `redis-hive status`. With `--json` it prints `json`.
+pub(super) fn print_status(status: &ClusterStatus, json: Option<&str>) -> Result<(), CommandError> {
+    let text = json.map_or_else(|| status.to_string(), str::to_owned);
+    text.lines().for_each(|line| print_line(&sanitize(line)));
+    exit_code(status.is_healthy())
+}
+
+/// The error has no message, because the output already lists the problems.
+fn exit_code(is_well: bool) -> Result<(), CommandError> {
+    if is_well { Ok(()) } else { Err((EXIT_FAILED, String::new())) }
+}

@@ -1,0 +1,138 @@
+//! `redis-hive cluster backup`: one RDB file for each shard, in a new directory that is either
+//! complete or absent. The files are not of one moment.
+
+use std::net::{IpAddr, SocketAddr};
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+use std::{fs, io};
+
+use anyhow::{Context, anyhow, bail, ensure};
+use hive_redis::FILE_FINISH_TIMEOUT;
+use hive_redis::client::Connector;
+use hive_redis::rdb::{RdbChunk, RdbWriter, TEMP_SUFFIX, receive_rdb};
+use hive_status::{format_compact_utc, parse_compact_utc};
+use tokio::sync::mpsc;
+
+use crate::identity::Shard;
+use crate::peers::survey_cluster;
+use crate::report::Report;
+use crate::settings::{ClusterSettings, connector};
+use crate::slots::layout;
+
+/// Writes a backup below `dir`, and returns its directory. Then deletes the oldest backups of this
+/// cluster there, until `keep` are left.
+///
+/// # Errors
+///
+/// There is no new backup, or an old one cannot be deleted.
+pub async fn run(
+    settings: &ClusterSettings,
+    dir: &Path,
+    keep: Option<usize>,
+) -> anyhow::Result<PathBuf> {
+    let prefix = format!("{}-", settings.name.as_str().replace('/', "_"));
+    let name = format!("{prefix}{}", format_compact_utc(SystemTime::now()));
+    let (draft, path) = (dir.join(format!("{name}{TEMP_SUFFIX}")), dir.join(name));
+    fs::create_dir(&draft).with_context(|| format!("cannot write to {}", dir.display()))?;
+    let written = write_shards(settings, &draft).await.and_then(|()| {
+        fs::rename(&draft, &path)?;
+        Ok(fs::File::open(dir)?.sync_all()?)
+    });
+    if let Err(error) = written {
+        let _ = fs::remove_dir_all(&draft);
+        return Err(error.context("there is no new backup"));
+    }
+    if let Some(keep) = keep {
+        prune(dir, &prefix, keep, &path).context("cannot delete an old backup")?;
+    }
+    Ok(path)
+}
+
+async fn write_shards(settings: &ClusterSettings, dir: &Path) -> anyhow::Result<()> {
+    let access = settings.read_access().map_err(|error| anyhow!(error))?;
+    let sources = find_sources(settings).await?;
+    for (shard, source) in sources.iter().enumerate() {
+        let path = dir.join(format!("shard-{shard}-of-{}.rdb", sources.len()));
+        let connector = connector(SocketAddr::new(source.ip, settings.redis_port), &access);
+        let received = receive_file(connector, path).await;
+        received.map_err(|error| anyhow!("shard {shard} at {}: {error}", source.ip))?;
+    }
+    // Keys that moved to a shard after its file was written would be in no file. A move raises the
+    // epoch of its target, and so does a failover.
+    let epochs = |sources: &[Source]| sources.iter().map(|it| it.epoch).collect::<Vec<_>>();
+    let is_unchanged = epochs(&find_sources(settings).await?) == epochs(&sources);
+    ensure!(is_unchanged, "a master or its slots changed meanwhile: try again");
+    Ok(())
+}
+
+/// The node that sends the file of a shard, and the epoch of its master.
+struct Source {
+    ip: IpAddr,
+    epoch: u64,
+}
+
+/// For each shard a replica in sync, so that the master need not fork, or else the master.
+async fn find_sources(settings: &ClusterSettings) -> anyhow::Result<Vec<Source>> {
+    let survey = survey_cluster(settings).await;
+    let reports: Vec<&Report> = survey.values().flatten().collect();
+    let Some(shards) = reports.first().map(|report| report.shards) else {
+        match survey.iter().find_map(|(ip, it)| Some((ip, it.as_ref().err()?))) {
+            Some((ip, error)) => bail!("the sidecar at {ip} {error}"),
+            None => bail!("--service lists no node"),
+        }
+    };
+    let open = |shard: Shard| {
+        let members = reports.iter().filter(move |report| report.shard == shard);
+        members.filter_map(|it| Some((it.ip, it.server().filter(|server| server.open)?)))
+    };
+    let mut sources = Vec::new();
+    for (shard, slots) in (0..).zip(layout(shards)) {
+        let masters = open(shard).filter(|(_, server)| server.is_master());
+        let Some((ip, master)) = masters.max_by_key(|(_, server)| server.table.myself.epoch) else {
+            bail!("shard {shard} has no master: see `redis-hive status`");
+        };
+        let master = &master.table.myself;
+        ensure!(master.slots == slots, "shard {shard} is being resized: try again afterwards");
+        let replica = open(shard)
+            .find(|(_, it)| it.is_in_sync() && it.table.myself.master() == Some(master.id));
+        sources.push(Source { ip: replica.map_or(ip, |(ip, _)| ip), epoch: master.epoch });
+    }
+    Ok(sources)
+}
+
+async fn receive_file(connector: Connector, path: PathBuf) -> Result<u64, String> {
+    let write = move |mut chunks: mpsc::Receiver<RdbChunk>| {
+        let mut file = RdbWriter::create(path.clone())?;
+        loop {
+            match chunks.blocking_recv() {
+                Some(RdbChunk::Bytes(bytes)) => file.write(&bytes)?,
+                Some(RdbChunk::End) => return file.finish(&path),
+                None => return Err(io::Error::other("the copy broke off")),
+            }
+        }
+    };
+    let write = move |_, chunks| write(chunks).map_err(|error| error.to_string());
+    receive_rdb(connector, FILE_FINISH_TIMEOUT, write).await
+}
+
+/// Deletes the oldest backups, and older drafts that a killed command has left. `new` stays even if
+/// the clock has gone back.
+fn prune(dir: &Path, prefix: &str, keep: usize, new: &Path) -> io::Result<()> {
+    let mut backups = Vec::new();
+    for entry in fs::read_dir(dir)? {
+        let path = entry?.path();
+        let name = path.file_name().and_then(|name| name.to_str()?.strip_prefix(prefix));
+        let name = name.unwrap_or_default();
+        let time = name.strip_suffix(TEMP_SUFFIX).unwrap_or(name);
+        if parse_compact_utc(time).is_none() || path == new {
+            continue;
+        }
+        if time == name {
+            backups.push(path);
+        } else if path.as_path() < new {
+            fs::remove_dir_all(path)?;
+        }
+    }
+    backups.sort();
+    backups.iter().rev().skip(keep.saturating_sub(1)).try_for_each(fs::remove_dir_all)
+}

@@ -1,0 +1,60 @@
+//! `redis-hive cluster check`: whether a sidecar with these settings can work. It changes nothing.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use crate::local_redis::LocalRedis;
+use crate::peers::survey_cluster;
+use crate::report::RedisState;
+use crate::rules::Wait;
+use crate::settings::NodeSettings;
+
+/// Returns one sentence for each finding: an error if it needs a fix.
+pub async fn run(settings: NodeSettings) -> Vec<Result<String, String>> {
+    let settings = Arc::new(settings);
+    let NodeSettings { cluster, shards, nodes_per_shard, .. } = &*settings;
+    let mut findings = vec![check_redis(&settings).await];
+    let survey = survey_cluster(cluster).await;
+    for (ip, error) in survey.iter().filter_map(|(ip, it)| Some((ip, it.as_ref().err()?))) {
+        findings.push(Err(format!("the sidecar at {ip} {error}")));
+    }
+    for shard in 0..*shards {
+        let members = || survey.values().flatten().filter(|report| report.shard == shard);
+        let names = members().map(|it| &it.member).collect::<BTreeSet<_>>().len();
+        let machines = members().map(|it| &it.machine).collect::<BTreeSet<_>>();
+        findings.push(match machines.first().filter(|machine| !machine.is_empty()) {
+            _ if names < *nodes_per_shard => Err(format!(
+                "shard {shard}: {names} of {nodes_per_shard} members answer: start the others, \
+                 each with a name of its own, and list them by --service or --peer"
+            )),
+            Some(machine) if names > 1 && machines.len() == 1 => Err(format!(
+                "shard {shard}: all copies are on {machine}: move one to another machine"
+            )),
+            _ => Ok(format!("shard {shard}: {names} members answer")),
+        });
+    }
+    if *nodes_per_shard == 1 {
+        findings.push(Err("a shard of one node has no failover: raise --nodes-per-shard".into()));
+    }
+    if *shards < 3 {
+        findings.push(Err(
+            "with fewer than 3 shards, no majority is left when a master's machine dies: add shards"
+                .into(),
+        ));
+    }
+    findings
+}
+
+async fn check_redis(settings: &Arc<NodeSettings>) -> Result<String, String> {
+    let mut redis = LocalRedis::new(settings.clone(), settings.cluster.read_access()?);
+    let resizing = match redis.read(settings.shards).await {
+        RedisState::Gone => return Err(format!("{}: check --redis", Wait::RedisGone)),
+        RedisState::Silent => return Err(format!("{}: check --redis-tls", Wait::RedisSilent)),
+        RedisState::Unusable(reason) => return Err(reason),
+        RedisState::Loading { .. } => "",
+        RedisState::Running(server) if server.migration_starter.is_some() => ", and can resize",
+        RedisState::Running(_) => "; a resize needs Valkey 9 or Redis 8.4",
+    };
+    let port = settings.cluster.name.bus_port();
+    Ok(format!("Redis has the right settings, with the bus on port {port}{resizing}"))
+}

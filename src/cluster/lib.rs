@@ -1,0 +1,43 @@
+//! `redis-hive cluster`, the sidecar of a node of Redis Cluster. Cluster does the sharding, the
+//! gossip and the votes. The sidecar does what people otherwise do by hand: it forms the cluster,
+//! replaces nodes and moves slots. It has no election, no proxy and no state file.
+//!
+//! In each turn a sidecar reads its own Redis, publishes that as a report, and fetches the reports
+//! of other sidecars. One pure function turns them into commands for its own Redis only.
+//!
+//! | module | holds |
+//! |---|---|
+//! | `sidecar` | the loop, and its end after a signal |
+//! | [`rules`] | the pure function, with its actions and its reasons for waiting |
+//! | [`decider`] | what the rules need to know about time |
+//! | `local_redis` | reading the local Redis, and executing actions there |
+//! | `users`, `certificates` | applying changed files to the local Redis |
+//! | `peers` | finding the other sidecars, and authenticating their reports |
+//! | `http`, [`status`] | probes, metrics, the status and the web page |
+//! | [`check`], [`backup`] | the commands of these names |
+//! | [`report`], [`table`], [`slots`], [`identity`] | plain data |
+//!
+//! `start-redis.sh` starts a Redis with the settings that the rules rely on.
+
+pub mod backup;
+mod certificates;
+pub mod check;
+pub mod decider;
+mod http;
+pub mod identity;
+mod local_redis;
+mod peers;
+pub mod report;
+pub mod rules;
+mod settings;
+mod sidecar;
+pub mod slots;
+pub mod status;
+pub mod table;
+mod users;
+
+pub use settings::{ClusterSettings, MAX_SHARDS, NodeSettings, read_shards_file};
+pub use sidecar::run;
+
+/// The script that starts the Redis of a node.
+pub const START_SCRIPT: &str = include_str!("start-redis.sh");

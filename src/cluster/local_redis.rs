@@ -1,0 +1,358 @@
+//! Reads the state of the local Redis, and executes actions there.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use hive_redis::client::{BusyReason, ConnectError, RedisAccess, RedisConnection, RedisReply};
+use secrecy::ExposeSecret;
+use tokio::time::timeout;
+
+use crate::identity::Shard;
+use crate::report::RedisState::Unusable;
+use crate::report::{Link, MigrationSide, RedisState, Server, VALIDITY_FACTOR};
+use crate::rules::{Action, FailoverReason, misplaced_slots};
+use crate::settings::{NodeSettings, connector};
+use crate::slots::Slots;
+use crate::table::Table;
+
+/// After this time without a reply, Redis counts as silent.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
+/// For the login and the check of the settings, which take several round trips.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+const NO_FAILOVER: &str = "cluster-replica-no-failover";
+const START_ADVICE: &str = "start Redis with the start-redis.sh of the chart redis-hive-cluster";
+
+pub(crate) struct LocalRedis {
+    settings: Arc<NodeSettings>,
+    access: RedisAccess,
+    /// A connection never reconnects, so an action reaches only the process it was decided for.
+    connection: Option<Arc<RedisConnection>>,
+    /// The slots of this node, and the offset at which they were first seen.
+    slots_since: Option<(Slots, u64)>,
+}
+
+impl LocalRedis {
+    pub fn new(settings: Arc<NodeSettings>, access: RedisAccess) -> LocalRedis {
+        LocalRedis { settings, access, connection: None, slots_since: None }
+    }
+
+    pub fn connection(&self) -> Option<&Arc<RedisConnection>> {
+        self.connection.as_ref()
+    }
+
+    pub async fn read(&mut self, shards: Shard) -> RedisState {
+        let redis = match self.connection.clone().filter(|it| !it.is_closed()) {
+            Some(connection) => connection,
+            None => match timeout(CONNECT_TIMEOUT, self.connect()).await {
+                Ok(Ok(connection)) => connection,
+                Ok(Err(state)) => return state,
+                Err(_) => return RedisState::Silent,
+            },
+        };
+        // The connection to a slow Redis stays, because new TLS handshakes would slow it further.
+        let state = timeout(REPLY_TIMEOUT, self.query_state(&redis, shards)).await;
+        let state = state.unwrap_or(Err(RedisState::Silent)).unwrap_or_else(|state| state);
+        if matches!(state, Unusable(_)) {
+            self.disconnect();
+        }
+        state
+    }
+
+    fn disconnect(&mut self) {
+        self.connection.take().inspect(|connection| connection.close());
+    }
+
+    async fn query_state(
+        &mut self,
+        redis: &RedisConnection,
+        shards: Shard,
+    ) -> Result<RedisState, RedisState> {
+        // The offset is read after the table, so that it covers the keys of all slots in the table.
+        let (nodes, cluster, config, info) = tokio::join!(biased;
+            redis.query(&["CLUSTER", "NODES"]),
+            redis.query(&["CLUSTER", "INFO"]),
+            redis.query(&["CONFIG", "GET", NO_FAILOVER, "cluster-node-timeout"]),
+            redis.query(&["INFO", "server", "persistence", "replication", "keyspace"]),
+        );
+        let info = text(info)?;
+        let info = Fields::of_info(&info);
+        let open = info.number("tcp_port") == Some(self.settings.cluster.redis_port.into());
+        let loading = RedisReply::Busy(BusyReason::Loading);
+        if info.is("loading", "1") || nodes == loading || cluster == loading {
+            return Ok(RedisState::Loading { open });
+        }
+        let table = Table::parse(&text(nodes)?)
+            .ok_or_else(|| Unusable("the reply of Redis to CLUSTER NODES cannot be read".into()))?;
+        self.check_identity(&table)?;
+        let (cluster, config) = (text(cluster)?, list(config)?);
+        let (cluster, config) = (Fields::of_info(&cluster), Fields::of_config(&config));
+        let offset = info.number("master_repl_offset").unwrap_or(0);
+        let since = self.slots_since.take().filter(|(slots, _)| *slots == table.myself.slots);
+        let since = since.unwrap_or_else(|| (table.myself.slots.clone(), offset));
+        let mut server = Server {
+            open,
+            cluster_ok: cluster.is("cluster_state", "ok"),
+            node_timeout: Duration::from_millis(config.number("cluster-node-timeout").unwrap_or(0)),
+            keys: info.parts("db", "keys").sum(),
+            offset,
+            link: link(&info),
+            electable: config.is(NO_FAILOVER, "no"),
+            rewriting_aof: info.is("aof_rewrite_in_progress", "1")
+                || info.is("aof_rewrite_scheduled", "1"),
+            replica_lag: info.parts("slave", "lag").max().unwrap_or(0),
+            slots_offset: self.slots_since.insert(since).1,
+            migration_starter: None,
+            migrating: false,
+            admitted: Vec::new(),
+            table,
+        };
+        if let Some(tasks) = cluster.number("cluster_slot_migration_active_tasks") {
+            (server.migration_starter, server.migrating) = (Some(MigrationSide::Target), tasks > 0);
+        } else if info.major_version("valkey_version") >= Some(9) {
+            server.migration_starter = Some(MigrationSide::Source);
+            if server.is_master() && !misplaced_slots(&server.table, shards).is_empty() {
+                // Each export has a client with the flag E for as long as it runs.
+                let exports = text(redis.query(&["CLIENT", "LIST", "FLAGS", "E"]).await)?;
+                server.migrating = !exports.trim().is_empty();
+                let users = list(redis.query(&["ACL", "USERS"]).await)?;
+                let name = &self.settings.cluster.name;
+                server.admitted = users.iter().filter_map(|it| name.shard_of_user(it)).collect();
+            }
+        }
+        Ok(RedisState::Running(Box::new(server)))
+    }
+
+    async fn connect(&mut self) -> Result<Arc<RedisConnection>, RedisState> {
+        let NodeSettings { cluster, redis_ip, side_port, .. } = &*self.settings;
+        (self.connection, self.slots_since) = (None, None);
+        // A restarted Redis has read the files anew. If they are broken, the last content stays.
+        if let Ok(access) = cluster.read_access() {
+            self.access = access;
+        }
+        let connector = |port| connector(SocketAddr::new(*redis_ip, port), &self.access);
+        let connected = match connector(*side_port).connect().await {
+            Err(ConnectError::Refused) => connector(cluster.redis_port).connect().await,
+            other => other,
+        };
+        let redis = connected.map_err(|error| match error {
+            ConnectError::Refused => RedisState::Gone,
+            ConnectError::Unreachable => RedisState::Silent,
+            ConnectError::Failed(reply) => failure(reply),
+        })?;
+        self.check_settings(&redis).await?;
+        Ok(self.connection.insert(redis).clone())
+    }
+
+    /// Refuses a Redis whose settings would make the rules unsafe.
+    async fn check_settings(&self, redis: &RedisConnection) -> Result<(), RedisState> {
+        let info = text(redis.query(&["INFO"]).await)?;
+        let info = Fields::of_info(&info);
+        if info.major_version("redis_version") < Some(7) {
+            return Err(Unusable(
+                "this Redis is too old: use Redis 7.0 or later, or Valkey".into(),
+            ));
+        }
+        if !info.is("cluster_enabled", "1") {
+            return Err(Unusable(format!(
+                "Redis is not in cluster mode: {START_ADVICE}, or use `redis-hive run`"
+            )));
+        }
+        let NodeSettings { cluster, advertise, shard, .. } = &*self.settings;
+        let required = [
+            ("masteruser", cluster.name.replication_user(*shard)),
+            ("cluster-port", cluster.name.bus_port().to_string()),
+            ("cluster-announce-ip", advertise.to_string()),
+            ("cluster-allow-replica-migration", "no".to_owned()),
+            ("cluster-replica-validity-factor", VALIDITY_FACTOR.to_string()),
+            ("repl-ping-replica-period", "1".to_owned()),
+        ];
+        let names = required.iter().map(|(name, _)| *name);
+        let command: Vec<&str> = ["CONFIG", "GET"].into_iter().chain(names).collect();
+        let config = list(redis.query(&command).await)?;
+        let config = Fields::of_config(&config);
+        for (name, wanted) in required {
+            let value = config.0.get(name).copied().unwrap_or_default();
+            if value != wanted {
+                return Err(Unusable(format!(
+                    "Redis has {name} '{value}' instead of '{wanted}': {START_ADVICE}, and give \
+                     it the --name, --shard and --advertise of the sidecar"
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    fn check_identity(&self, table: &Table) -> Result<(), RedisState> {
+        let owner = match table.myself.id {
+            id if !self.settings.cluster.name.owns(id) => "another cluster".to_owned(),
+            id if id.shard() != self.settings.shard => format!("shard {}", id.shard()),
+            _ => return Ok(()),
+        };
+        Err(Unusable(format!(
+            "the nodes.conf of Redis belongs to {owner}: mount the volume of this node, or an \
+             empty one"
+        )))
+    }
+
+    /// Sends the commands of an action, up to the first one that fails.
+    pub async fn execute(&mut self, action: &Action) -> Result<(), String> {
+        let redis = self.connection.clone().ok_or("there is no connection to Redis")?;
+        for command in self.commands(action) {
+            let reply = timeout(REPLY_TIMEOUT, redis.query(&command)).await;
+            match reply {
+                // A number is the reply to a cancelled migration.
+                Ok(RedisReply::Text(_) | RedisReply::Unexpected) => {}
+                Ok(RedisReply::Error(error) | RedisReply::Denied(error)) => return Err(error),
+                _ => {
+                    // This discards the command, which a suspended Redis would execute too late.
+                    self.disconnect();
+                    return Err("Redis does not answer".to_owned());
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn commands(&self, action: &Action) -> Vec<Vec<String>> {
+        let NodeSettings { cluster, side_port, shard, .. } = &*self.settings;
+        let words =
+            |text: &str| -> Vec<String> { text.split_whitespace().map(Into::into).collect() };
+        let port_setting = if cluster.access.tls.is_some() { "tls-port" } else { "port" };
+        let port = cluster.redis_port;
+        let lines = match action {
+            Action::Meet { ip, .. } => {
+                format!("CLUSTER MEET {ip} {port} {}", cluster.name.bus_port())
+            }
+            Action::SetElectable(true) => format!("CONFIG SET {NO_FAILOVER} no"),
+            Action::SetElectable(false) => format!("CONFIG SET {NO_FAILOVER} yes"),
+            Action::Close => format!("CONFIG SET {port_setting} {side_port} {NO_FAILOVER} yes"),
+            Action::Follow { master, discard, .. } => {
+                format!(
+                    "{}CLUSTER REPLICATE {master}",
+                    if *discard { "FLUSHALL ASYNC\n" } else { "" }
+                )
+            }
+            Action::OpenAsMaster { .. } | Action::OpenAsReplica => {
+                format!("CONFIG SET {port_setting} {port} {NO_FAILOVER} no")
+            }
+            Action::Claim { add, release, .. } => {
+                let change = |command, slots: &Slots| match slots.is_empty() {
+                    true => String::new(),
+                    false => format!("CLUSTER {command} {}\n", ranges(slots)),
+                };
+                change("DELSLOTSRANGE", release)
+                    + "CLUSTER BUMPEPOCH\n"
+                    + &change("ADDSLOTSRANGE", add)
+            }
+            Action::Failover(FailoverReason::MasterDead) => "CLUSTER FAILOVER FORCE".to_owned(),
+            Action::Failover(FailoverReason::NoVote) => "CLUSTER FAILOVER TAKEOVER".to_owned(),
+            Action::Failover(_) => "CLUSTER FAILOVER".to_owned(),
+            Action::Forget(id) => format!("CLUSTER FORGET {id}"),
+            Action::AdmitSource(source) => {
+                // Valkey sends slots as the replication user of the source, which must not be able
+                // to copy this shard.
+                let user = cluster.name.replication_user(*source);
+                let mut command = words(&format!("ACL SETUSER {user} on ~* &* +@all -psync -sync"));
+                let passwords = self.access.passwords();
+                command.extend(passwords.iter().map(|it| format!(">{}", it.expose_secret())));
+                command.extend(passwords.is_empty().then(|| "nopass".to_owned()));
+                return vec![command];
+            }
+            Action::MoveSlots { slots, to, .. } if to.shard() == *shard => {
+                format!("CLUSTER MIGRATION IMPORT {}", ranges(slots))
+            }
+            Action::MoveSlots { slots, to, .. } => {
+                format!("CLUSTER MIGRATESLOTS SLOTSRANGE {} NODE {to}", ranges(slots))
+            }
+            Action::CancelMove(MigrationSide::Source) => "CLUSTER CANCELSLOTMIGRATIONS".to_owned(),
+            Action::CancelMove(MigrationSide::Target) => "CLUSTER MIGRATION CANCEL ALL".to_owned(),
+        };
+        lines.lines().map(words).collect()
+    }
+}
+
+/// Redis did not reply, so it may lack a change.
+pub(crate) struct NoReply;
+
+pub(crate) async fn query(
+    redis: &RedisConnection,
+    command: &[&str],
+) -> Result<RedisReply, NoReply> {
+    match timeout(REPLY_TIMEOUT, redis.query(command)).await {
+        Err(_) | Ok(RedisReply::Disconnected | RedisReply::Busy(_)) => Err(NoReply),
+        Ok(reply) => Ok(reply),
+    }
+}
+
+fn ranges(slots: &Slots) -> String {
+    slots.ranges().map(|(first, last)| format!("{first} {last} ")).collect()
+}
+
+fn link(info: &Fields<'_>) -> Link {
+    if info.is("master_link_status", "up") {
+        return Link::Up(info.number("master_last_io_seconds_ago").unwrap_or(0));
+    }
+    info.number("master_link_down_since_seconds").map_or(Link::Never, Link::Down)
+}
+
+fn failure(reply: RedisReply) -> RedisState {
+    match reply {
+        RedisReply::Denied(error) => Unusable(format!(
+            "Redis refuses the sidecar ({error}): check --redis-password-file and --redis-username"
+        )),
+        RedisReply::TlsRefused(error) => Unusable(format!("TLS to Redis fails: {error}")),
+        RedisReply::Error(error) => Unusable(format!("Redis refuses a command: {error}")),
+        RedisReply::ProtectedMode => {
+            Unusable(format!("Redis is in protected mode: {START_ADVICE}"))
+        }
+        _ => RedisState::Silent,
+    }
+}
+
+fn text(reply: RedisReply) -> Result<String, RedisState> {
+    match reply {
+        RedisReply::Text(text) => Ok(text),
+        other => Err(failure(other)),
+    }
+}
+
+fn list(reply: RedisReply) -> Result<Vec<String>, RedisState> {
+    match reply {
+        RedisReply::List(list) => Ok(list),
+        other => Err(failure(other)),
+    }
+}
+
+/// The names and values in a reply to `INFO` or `CONFIG GET`.
+struct Fields<'a>(BTreeMap<&'a str, &'a str>);
+
+impl<'a> Fields<'a> {
+    fn of_info(text: &'a str) -> Fields<'a> {
+        Fields(text.lines().filter_map(|line| line.split_once(':')).collect())
+    }
+
+    fn of_config(words: &'a [String]) -> Fields<'a> {
+        Fields(words.chunks_exact(2).map(|pair| (pair[0].as_str(), pair[1].as_str())).collect())
+    }
+
+    fn is(&self, name: &str, value: &str) -> bool {
+        self.0.get(name) == Some(&value)
+    }
+
+    fn number(&self, name: &str) -> Option<u64> {
+        self.0.get(name)?.parse().ok()
+    }
+
+    fn major_version(&self, name: &str) -> Option<u64> {
+        self.0.get(name)?.split('.').next()?.parse().ok()
+    }
+
+    /// The numbers called `part` in lines such as `db0:keys=1,expires=0`.
+    fn parts(&self, prefix: &str, part: &str) -> impl Iterator<Item = u64> {
+        let lines = self.0.iter().filter(move |(name, _)| name.starts_with(prefix));
+        let pairs = lines.flat_map(|(_, line)| line.split(',')).filter_map(|it| it.split_once('='));
+        pairs.filter(move |(name, _)| *name == part).filter_map(|(_, value)| value.parse().ok())
+    }
+}

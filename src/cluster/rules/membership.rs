@@ -1,0 +1,94 @@
+//! Which nodes belong to the cluster, and which master a node follows.
+
+use std::cmp::Reverse;
+
+use super::{Action, Cluster, Decision, Pod, VOTE_TIME, Wait, require};
+use crate::slots::Slots;
+use crate::table::{Health, Node};
+
+impl Cluster<'_> {
+    /// Redis claims the slots of the keys that it loads. If a pod with an old backup met the
+    /// cluster and won these slots, their owner would delete its keys.
+    pub(super) fn exclude_unsafe_newcomers(&mut self) -> Result<(), Wait> {
+        self.may_join(self.me)?;
+        self.pods = self.pods.iter().copied().filter(|pod| self.may_join(*pod).is_ok()).collect();
+        Ok(())
+    }
+
+    fn may_join(&self, pod: Pod<'_>) -> Result<(), Wait> {
+        let tables = || self.pods.iter().filter(|it| it.id() != pod.id()).map(|it| it.table());
+        if pod.server.open
+            || !pod.node().has_slots()
+            || tables().any(|table| table.get(pod.id()).is_some())
+        {
+            return Ok(());
+        }
+        let is_owned = tables().any(|table| table.assigned().overlaps(&pod.node().slots));
+        require(!is_owned, Wait::SlotsOwnedElsewhere)?;
+        require(self.everyone_agrees(), Wait::AllNodes)
+    }
+
+    /// `CLUSTER MEET` reaches whatever has the address. If Redis has just found another node at an
+    /// address, the last report of its predecessor must expire first.
+    pub(super) fn meet(&self, decision: &mut Decision) {
+        for pod in self.other_pods() {
+            let ip = pod.report.ip;
+            let has_moved = |node: &Node| match node.health {
+                Health::AddressReused => self.view.table_age >= VOTE_TIME,
+                _ => node.ip != Some(ip),
+            };
+            if self.me.table().get(pod.id()).is_none_or(has_moved) {
+                decision.actions.push(Action::Meet { member: pod.member().to_owned(), ip });
+            }
+        }
+    }
+
+    /// A node without slots follows the open master of its shard. Returns whether it has to change
+    /// its master for that.
+    pub(super) fn follow_master(&self, decision: &mut Decision) -> bool {
+        let me = self.me;
+        if me.node().has_slots() {
+            return false;
+        }
+        // A master without slots is empty, so it must not replace data.
+        let has_data = me.table().nodes().any(|it| it.shard() == self.shard() && it.has_slots())
+            || (me.server.keys > 0 && !me.server.is_linked());
+        let is_known_master = |node: &Node| node.is_master() && (node.has_slots() || !has_data);
+        let best = self
+            .pods_of(self.shard())
+            .filter(|pod| pod.is_open_master() && me.has_met(*pod))
+            .filter(|pod| me.table().get(pod.id()).is_some_and(is_known_master))
+            .max_by_key(|pod| {
+                (pod.node().has_slots().then_some(pod.node().epoch), Reverse(pod.member()))
+            });
+        let Some(master) = best else { return false };
+        if master.id() == me.id() || Some(master.id()) == me.node().master() {
+            return false;
+        }
+        decision.actions.extend(me.is_open_master().then_some(Action::Close));
+        decision.actions.push(Action::Follow {
+            member: master.member().to_owned(),
+            master: master.id(),
+            discard: me.server.is_master() && me.server.keys > 0,
+        });
+        true
+    }
+
+    /// `CLUSTER FORGET` spreads by gossip, and the replicas of a forgotten master cannot win a
+    /// vote. So a node is only forgotten while nothing else is wrong.
+    pub(super) fn forget_replaced(&self, decision: &mut Decision) {
+        let table = self.me.table();
+        let healthy = || table.nodes().filter(|node| !node.is_suspected());
+        if !self.is_calm() || healthy().map(|node| &node.slots).collect::<Slots>() != Slots::all() {
+            return;
+        }
+        for node in table.others.iter().filter(|node| node.is_suspected()) {
+            let rest = || healthy().filter(|other| other.shard() == node.shard());
+            let is_removed = node.shard() >= self.me.report.shards && !rest().any(Node::has_slots);
+            let is_replaced = rest().count() >= self.view.nodes_per_shard;
+            if (is_removed || is_replaced) && Some(node.id) != self.me.node().master() {
+                decision.actions.push(Action::Forget(node.id));
+            }
+        }
+    }
+}

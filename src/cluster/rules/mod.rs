@@ -1,0 +1,194 @@
+//! The pure function that decides what a sidecar does. It has no clock and no sockets.
+//!
+//! | module | decides |
+//! |---|---|
+//! | `membership` | which nodes meet, which master a node follows, and which nodes are forgotten |
+//! | `master` | which copy opens after a restart, and which slots it claims |
+//! | `replica` | when a replica opens, and when it takes over |
+//! | `resize` | which slots move next |
+//!
+//! A rule that cannot act returns the reason as its error.
+
+mod decision;
+mod master;
+mod membership;
+mod replica;
+mod resize;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+pub use decision::{Action, ClaimReason, Decision, FailoverReason, Wait};
+pub use resize::misplaced_slots;
+
+use crate::identity::{ClusterName, NodeId, Shard};
+use crate::report::{RedisState, Report, Server};
+use crate::slots::Slots;
+use crate::table::{Node, Table};
+
+/// A vote takes milliseconds, and so does the gossip about a new owner of slots. A sidecar waits
+/// this long for them before it acts alone. It exceeds the age of the reports of other nodes.
+const VOTE_TIME: Duration = Duration::from_millis(1500);
+
+/// Everything that a decision depends on.
+pub struct View<'a> {
+    pub name: &'a ClusterName,
+    pub nodes_per_shard: usize,
+    pub me: &'a Report,
+    /// The sidecars that have just answered.
+    pub others: &'a [&'a Report],
+    /// The machine of each node, from reports of any age.
+    pub machines: &'a BTreeMap<NodeId, String>,
+    /// For how long the local table has not changed.
+    pub table_age: Duration,
+    /// The reason for which the last turns have waited, and for how long without a break.
+    pub waiting: Option<(&'a Wait, Duration)>,
+}
+
+pub fn decide(view: &View<'_>) -> Decision {
+    // A Redis that is silent for a moment may be a master with clients.
+    let closed = !view.me.is_open() && view.me.redis != RedisState::Silent;
+    let mut decision = Decision { ask_everyone: closed, may_stop: closed, ..Decision::default() };
+    decision.wait = apply_rules(view, &mut decision).err();
+    decision
+}
+
+fn apply_rules(view: &View<'_>, decision: &mut Decision) -> Result<(), Wait> {
+    let me = match &view.me.redis {
+        RedisState::Gone => return Err(Wait::RedisGone),
+        RedisState::Silent => return Err(Wait::RedisSilent),
+        RedisState::Unusable(reason) => return Err(Wait::RedisUnusable(reason.clone())),
+        RedisState::Loading { .. } => return Err(Wait::RedisLoading),
+        RedisState::Running(server) => Pod { report: view.me, server },
+    };
+    if let Some(node) = me.table().nodes().find(|node| !view.name.owns(node.id)) {
+        return Err(Wait::ForeignNode(node.id));
+    }
+    let reports: Vec<_> = std::iter::once(view.me).chain(view.others.iter().copied()).collect();
+    let pods = reports.iter().filter_map(|report| Some(Pod { report, server: report.server()? }));
+    let mut cluster = Cluster { view, me, pods: pods.collect(), reports };
+    cluster.exclude_unsafe_newcomers()?;
+    cluster.meet(decision);
+    cluster.update_electable(decision);
+    cluster.forget_replaced(decision);
+    if cluster.follow_master(decision) {
+        Ok(())
+    } else if me.server.is_master() {
+        cluster.act_as_master(decision)
+    } else {
+        cluster.act_as_replica(decision)
+    }
+}
+
+/// A node whose sidecar answers, and whose Redis has loaded its data.
+#[derive(Clone, Copy)]
+struct Pod<'a> {
+    report: &'a Report,
+    server: &'a Server,
+}
+
+impl<'a> Pod<'a> {
+    fn table(self) -> &'a Table {
+        &self.server.table
+    }
+
+    /// The node as it describes itself.
+    fn node(self) -> &'a Node {
+        &self.server.table.myself
+    }
+
+    fn id(self) -> NodeId {
+        self.node().id
+    }
+
+    fn member(self) -> &'a str {
+        &self.report.member
+    }
+
+    fn is_open_master(self) -> bool {
+        self.server.open && self.server.is_master()
+    }
+
+    fn has_met(self, other: Pod<'_>) -> bool {
+        let is_reachable = |node: &Node| node.ip == Some(other.report.ip) && !node.is_suspected();
+        other.id() == self.id() || self.table().get(other.id()).is_some_and(is_reachable)
+    }
+}
+
+/// The view of a node whose Redis has loaded its data.
+struct Cluster<'a> {
+    view: &'a View<'a>,
+    me: Pod<'a>,
+    /// All reports, with the node's own.
+    reports: Vec<&'a Report>,
+    /// The reports with a loaded Redis that may take part, with the node's own.
+    pods: Vec<Pod<'a>>,
+}
+
+impl<'a> Cluster<'a> {
+    fn shard(&self) -> Shard {
+        self.me.report.shard
+    }
+
+    fn reports_of(&self, shard: Shard) -> impl Iterator<Item = &'a Report> {
+        self.reports.iter().copied().filter(move |report| report.shard == shard)
+    }
+
+    fn pods_of(&self, shard: Shard) -> impl Iterator<Item = Pod<'a>> {
+        self.pods.iter().copied().filter(move |pod| pod.report.shard == shard)
+    }
+
+    fn other_pods(&self) -> impl Iterator<Item = Pod<'a>> {
+        self.pods.iter().copied().filter(|pod| pod.id() != self.me.id())
+    }
+
+    /// The entries of all tables for nodes that do not answer. The local table is not enough,
+    /// because a new node never learns the slots of a dead one.
+    fn silent_nodes(&self) -> impl Iterator<Item = &'a Node> {
+        let answering: BTreeSet<NodeId> = self.pods.iter().map(|pod| pod.id()).collect();
+        let nodes = self.pods.iter().flat_map(|pod| &pod.table().others);
+        nodes.filter(move |node| !answering.contains(&node.id))
+    }
+
+    fn slots_of_other_shards(&self) -> Slots {
+        let nodes = self.pods.iter().map(|pod| pod.node()).chain(self.silent_nodes());
+        nodes.filter(|node| node.shard() != self.shard()).map(|node| &node.slots).collect()
+    }
+
+    /// Counts names, because a pod that is being replaced may answer beside its successor.
+    fn shard_answers(&self, shard: Shard) -> bool {
+        let reports = self.reports_of(shard).filter(|report| report.is_conclusive());
+        let members: BTreeSet<&str> = reports.map(|report| report.member.as_str()).collect();
+        members.len() >= self.view.nodes_per_shard
+    }
+
+    fn shard_has_loaded(&self, shard: Shard) -> bool {
+        self.shard_answers(shard) && self.pods_of(shard).count() == self.reports_of(shard).count()
+    }
+
+    fn everyone_agrees(&self) -> bool {
+        let shards = self.me.report.shards;
+        (0..shards).all(|shard| self.shard_answers(shard))
+            && self.pods.len() == self.reports.len()
+            && self.reports.iter().all(|report| report.shards == shards)
+    }
+
+    /// Whether Cluster has had the time to react to the last change.
+    fn is_calm(&self) -> bool {
+        self.view.table_age > self.me.server.node_timeout.saturating_mul(2)
+    }
+
+    fn has_met_everyone(&self) -> bool {
+        self.pods.iter().all(|pod| self.me.has_met(*pod))
+    }
+
+    /// Succeeds once the last turns have waited for this reason for `duration`.
+    fn wait_out(&self, wait: Wait, duration: Duration) -> Result<(), Wait> {
+        let is_over = self.view.waiting.is_some_and(|(it, time)| *it == wait && time >= duration);
+        require(is_over, wait)
+    }
+}
+
+fn require(condition: bool, otherwise: Wait) -> Result<(), Wait> {
+    if condition { Ok(()) } else { Err(otherwise) }
+}

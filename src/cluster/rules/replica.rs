@@ -1,0 +1,178 @@
+//! When a replica opens, may be elected, and takes over from its master.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::{Action, Cluster, Decision, FailoverReason, Pod, VOTE_TIME, Wait, require};
+use crate::identity::NodeId;
+use crate::report::{RedisState, Report};
+use crate::table::{Health, Node};
+
+/// Redis abandons a switchover after 5 s, so a longer one of another shard is not waited for.
+const SWITCHOVER_TIME: Duration = Duration::from_secs(6);
+
+impl<'a> Cluster<'a> {
+    /// Keeps Cluster from electing a copy that lacks the writes of more than a moment. Such a copy
+    /// only becomes the master after a comparison with all others, so that it cannot replace a
+    /// newer disk.
+    pub(super) fn update_electable(&self, decision: &mut Decision) {
+        let server = self.me.server;
+        let misses_writes = server.is_cut_off() && self.open_master().is_some();
+        let electable = server.is_current() && !misses_writes;
+        if server.electable != electable {
+            decision.actions.push(Action::SetElectable(electable));
+        }
+    }
+
+    pub(super) fn act_as_replica(&self, decision: &mut Decision) -> Result<(), Wait> {
+        let me = self.me;
+        let master = me.node().master().and_then(|id| me.table().get(id)).ok_or(Wait::Sync)?;
+        if self.is_dead(master) {
+            decision.ask_everyone = true;
+            return self.replace_dead_master(master, decision);
+        }
+        decision.may_stop |= !master.is_suspected();
+        if !me.server.is_linked() {
+            let may_wait_for_disk = master.is_suspected() && !me.server.is_current();
+            return Err(if may_wait_for_disk {
+                Wait::AllMembers(self.shard())
+            } else {
+                Wait::Sync
+            });
+        }
+        // After a full sync the volume has the old data until the AOF is rewritten.
+        let Some(master) = self.open_master().filter(|_| !me.server.rewriting_aof) else {
+            return require(me.server.open, Wait::Sync);
+        };
+        if me.server.open {
+            return self.switch_over(master, decision);
+        }
+        // A master refuses its vote to a node that it does not know as a replica.
+        let knows_me = |voter: &Pod<'_>| {
+            voter.has_met(me)
+                && voter.table().get(me.id()).and_then(Node::master) == Some(master.id())
+        };
+        let is_known = self.pods.iter().filter(|pod| pod.node().has_slots()).all(knows_me);
+        require(is_known && self.has_met_everyone(), Wait::UnknownToMasters)?;
+        decision.actions.push(Action::OpenAsReplica);
+        Ok(())
+    }
+
+    /// The master of this replica, if it answers and is open.
+    fn open_master(&self) -> Option<Pod<'a>> {
+        let master = self.me.node().master()?;
+        self.pods_of(self.shard()).find(|pod| pod.id() == master && pod.server.open)
+    }
+
+    /// The replicas of the same master that may be elected.
+    fn current_replicas(&self) -> impl Iterator<Item = Pod<'a>> {
+        let master = self.me.node().master();
+        let members = self.pods_of(self.shard());
+        members.filter(move |pod| pod.server.is_current() && pod.node().master() == master)
+    }
+
+    /// Whether the master has ended or restarted. Silence alone waits for the timeout of Cluster.
+    fn is_dead(&self, master: &Node) -> bool {
+        if let Some(pod) = self.pods_of(self.shard()).find(|pod| pod.id() == master.id) {
+            return !pod.server.open;
+        }
+        let has_moved = self.shard_answers(self.shard())
+            && self.reports_of(self.shard()).all(|report| Some(report.ip) != master.ip);
+        self.address_proves_death(master) || (master.is_suspected() && has_moved)
+    }
+
+    /// Whether something else than this master is at its address.
+    fn address_proves_death(&self, master: &Node) -> bool {
+        let is_another = |report: &Report| match &report.redis {
+            RedisState::Gone | RedisState::Loading { open: false } => true,
+            RedisState::Running(server) => !server.open || server.table.myself.id != master.id,
+            _ => false,
+        };
+        master.health == Health::AddressReused
+            || self.reports_of(self.shard()).any(|it| Some(it.ip) == master.ip && is_another(it))
+    }
+
+    fn replace_dead_master(&self, master: &Node, decision: &mut Decision) -> Result<(), Wait> {
+        if self.me.server.is_current() {
+            let rank = |pod: &Pod<'a>| (pod.server.offset, Reverse(pod.member()));
+            let best = self.current_replicas().max_by_key(rank).unwrap_or(self.me);
+            require(best.id() == self.me.id(), Wait::BetterCopy(best.member().to_owned()))?;
+        } else {
+            self.has_best_copy()?;
+        }
+        // The successor of the master may be so new that this Redis has not heard of it.
+        let is_successor = |pod: &Pod<'a>| {
+            pod.is_open_master() && pod.node().has_slots() && pod.node().epoch > master.epoch
+        };
+        if let Some(successor) = self.pods_of(self.shard()).find(is_successor) {
+            return Err(Wait::RunningCopy(successor.member().to_owned()));
+        }
+        decision.actions.push(Action::Failover(FailoverReason::MasterDead));
+
+        // Without a vote, nothing else keeps a replica from claiming slots that have moved to
+        // another shard, or from replacing a master that other nodes still reach.
+        require(!master.slots.overlaps(&self.slots_of_other_shards()), Wait::SlotsDisputed)?;
+        let is_suspected_by_all =
+            self.silent_nodes().filter(|node| node.id == master.id).all(Node::is_suspected);
+        let may_take_over = self.shard_answers(self.shard())
+            && self.has_met_everyone()
+            && (is_suspected_by_all || self.address_proves_death(master));
+        require(may_take_over, Wait::VoteOrAllMembers)?;
+        self.wait_out(Wait::Vote, VOTE_TIME)?;
+        decision.actions.push(Action::Failover(FailoverReason::NoVote));
+        Ok(())
+    }
+
+    /// Takes over from a running master, which loses no write.
+    fn switch_over(&self, master: Pod<'a>, decision: &mut Decision) -> Result<(), Wait> {
+        if self.me.report.stopping || master.server.migrating {
+            return Ok(());
+        }
+        if !master.report.stopping {
+            if self.is_calm() && self.replica_to_promote() == Some(self.me.id()) {
+                decision.actions.push(Action::Failover(FailoverReason::SpreadMasters));
+            }
+            return Ok(());
+        }
+        if self.successor_of(master).is_none_or(|successor| successor.id() != self.me.id()) {
+            return Ok(());
+        }
+        // A rollout stops a pod of every shard at once. Two votes in one epoch can both fail, which
+        // pauses the writes of their shards for seconds. So the shards take turns, lowest first.
+        decision.ask_everyone = true;
+        let waiting = self.pods.iter().filter(|pod| self.successor_of(**pod).is_some());
+        let first = waiting.map(|pod| pod.report.shard).min().unwrap_or(self.shard());
+        let patience = if first == self.shard() { Duration::ZERO } else { SWITCHOVER_TIME };
+        self.wait_out(Wait::Switchover(first), patience)?;
+        decision.actions.push(Action::Failover(FailoverReason::MasterStops));
+        Ok(())
+    }
+
+    /// The replica that should take over, if this is a stopping master with slots.
+    fn successor_of(&self, master: Pod<'_>) -> Option<Pod<'a>> {
+        self.pods_of(master.report.shard)
+            .filter(|_| master.report.stopping && master.node().has_slots())
+            .filter(|pod| pod.node().master() == Some(master.id()) && pod.server.is_current())
+            .filter(|pod| pod.report.is_ready() && !pod.server.rewriting_aof)
+            .min_by_key(|pod| pod.member())
+    }
+
+    /// Chooses a replica to spread the masters: its machine must run at least two masters fewer
+    /// than its master's machine. All sidecars choose alike, so there is one switchover at a time.
+    fn replica_to_promote(&self) -> Option<NodeId> {
+        let table = self.me.table();
+        let machine = |id| self.view.machines.get(&id).filter(|machine| !machine.is_empty());
+        let mut masters = BTreeMap::<&String, usize>::new();
+        for node in table.nodes() {
+            let machine = machine(node.id).filter(|_| !node.is_suspected())?;
+            *masters.entry(machine).or_default() += usize::from(node.has_slots());
+        }
+        let masters_beside = |id| masters.get(machine(id)?).copied();
+        let candidates = table.nodes().filter_map(|node| {
+            let master = table.get(node.master()?).filter(|master| master.has_slots())?;
+            (masters_beside(master.id)? >= masters_beside(node.id)? + 2).then_some(node.id)
+        });
+        candidates.min()
+    }
+}

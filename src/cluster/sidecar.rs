@@ -1,0 +1,269 @@
+//! The loop of a sidecar: read the local Redis, publish the report, fetch the others, decide, act.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, anyhow};
+use hive_discovery::Discovery;
+use hive_secrets::{RELOAD_INTERVAL, reload_periodically};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, sleep_until};
+
+use crate::certificates::Certificates;
+use crate::decider::{Decider, TURN};
+use crate::http::{Counters, Published, Router};
+use crate::identity::Shard;
+use crate::local_redis::{LocalRedis, NoReply};
+use crate::peers::{self, Peers, ReportClient};
+use crate::report::{RedisState, Report};
+use crate::rules::{Action, ClaimReason, Decision, Wait};
+use crate::settings::{NodeSettings, read_shards_file};
+use crate::users::Users;
+
+/// How long an open node stays after its last slot has gone, so that its clients are redirected.
+const REDIRECT_TIME: Duration = Duration::from_secs(2);
+
+/// Runs the sidecar until SIGTERM or SIGINT, and then until another node has its slots or
+/// `--last-copy-timeout` has passed. A second signal ends it at once.
+///
+/// # Errors
+///
+/// The HTTP port or the credentials cannot be used.
+pub async fn run(settings: NodeSettings) -> anyhow::Result<()> {
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let (stop, stopping) = watch::channel(None);
+    let signals = async {
+        for _ in 0..2 {
+            tokio::select! {
+                _ = terminate.recv() => {}
+                _ = interrupt.recv() => {}
+            }
+            stop.send_replace(Some(Instant::now()));
+        }
+    };
+    let settings = Arc::new(settings);
+    let client = ReportClient::new(&settings.cluster);
+    let (publisher, published) = watch::channel(None);
+    let router = Router::new(settings.clone(), client.clone(), published);
+    let port = settings.cluster.http_port;
+    let _server = hive_http::server::listen(settings.bind, port, router)
+        .with_context(|| format!("--http-port {port}: cannot listen"))?;
+    let sidecar = Sidecar::start(settings, client, publisher, stopping)?;
+    tokio::select! {
+        () = sidecar.run() => {}
+        () = signals => {}
+    }
+    tracing::info!(event = "stopped", "stopped");
+    Ok(())
+}
+
+/// The last valid number in `--shards-file`, and why the present content is not valid.
+type ShardCount = (Shard, Option<String>);
+
+struct Sidecar {
+    settings: Arc<NodeSettings>,
+    redis: LocalRedis,
+    users: Option<Users>,
+    certificates: Option<Certificates>,
+    discovery: Discovery,
+    /// The last answer of DNS that had addresses, and `--peer`.
+    listed: BTreeSet<IpAddr>,
+    peers: Peers,
+    decider: Decider,
+    shards: watch::Receiver<ShardCount>,
+    /// When the signal to stop came.
+    stopping: watch::Receiver<Option<Instant>>,
+    publisher: watch::Sender<Option<Arc<Published>>>,
+    counters: Counters,
+    started_at: Instant,
+    last_decision: Decision,
+    last_warning: Option<String>,
+}
+
+impl Sidecar {
+    fn start(
+        settings: Arc<NodeSettings>,
+        client: ReportClient,
+        publisher: watch::Sender<Option<Arc<Published>>>,
+        stopping: watch::Receiver<Option<Instant>>,
+    ) -> anyhow::Result<Sidecar> {
+        let cluster = &settings.cluster;
+        let access = cluster.read_access().map_err(|error| anyhow!(error))?;
+        // Each turn reads the addresses from the state of the discovery instead.
+        let (lookups, mut results) = mpsc::channel(1);
+        tokio::spawn(async move { while results.recv().await.is_some() {} });
+        let start_users =
+            |path| Users::start(path, cluster.name.clone(), cluster.access.username.clone());
+        tracing::info!(
+            event = "cluster_started",
+            version = env!("CARGO_PKG_VERSION"),
+            name = cluster.name.as_str(),
+            shard = settings.shard,
+            bus_port = cluster.name.bus_port(),
+            "started beside a node of Redis Cluster"
+        );
+        Ok(Sidecar {
+            redis: LocalRedis::new(settings.clone(), access),
+            users: settings.users_file.clone().map(start_users),
+            certificates: cluster.access.tls.clone().map(Certificates::start),
+            discovery: hive_discovery::start(cluster.discovery.clone(), lookups),
+            listed: cluster.peers.iter().copied().collect(),
+            peers: Peers::new(client),
+            decider: Decider::new(cluster.name.clone(), settings.nodes_per_shard),
+            shards: watch_shards(&settings),
+            stopping,
+            publisher,
+            counters: Counters::default(),
+            started_at: Instant::now(),
+            last_decision: Decision { ask_everyone: true, ..Decision::default() },
+            last_warning: None,
+            settings,
+        })
+    }
+
+    async fn run(mut self) {
+        let mut dispensable_since = None;
+        loop {
+            let now = Instant::now();
+            let me = self.turn().await;
+            let stop_time = *self.stopping.borrow();
+            if let Some(stop_time) = stop_time.filter(|_| me.stopping) {
+                let may_stop = self.last_decision.may_stop;
+                dispensable_since = may_stop.then(|| dispensable_since.unwrap_or(now));
+                let stay = if me.is_open() { REDIRECT_TIME } else { Duration::ZERO };
+                if dispensable_since.is_some_and(|since| since.elapsed() >= stay) {
+                    return;
+                }
+                if stop_time.elapsed() >= self.settings.last_copy_timeout {
+                    if !may_stop {
+                        tracing::warn!(
+                            event = "cluster_stopping_alone",
+                            "stopping although no other node has taken over the slots"
+                        );
+                    }
+                    return;
+                }
+            }
+            sleep_until(now + TURN).await;
+        }
+    }
+
+    async fn turn(&mut self) -> Report {
+        let me = self.read_report().await;
+        let services = self.discovery.service_states();
+        if services.iter().any(|service| !service.addresses.is_empty()) {
+            self.listed = peers::listed(&self.settings.cluster, services);
+        }
+        let addresses = self.listed.iter().copied().chain(peers::known_to(&me)).collect();
+        let published =
+            Published { at: Instant::now(), report: me, addresses, counters: self.counters };
+        let published = Arc::new(published);
+        self.publisher.send_replace(Some(published.clone()));
+        let Published { report: me, addresses, .. } = &*published;
+
+        self.peers.refresh(me, addresses, self.last_decision.ask_everyone).await;
+        // After a suspension of this process, the state of the local Redis may have changed.
+        if published.at.elapsed() < peers::REPORT_LIFE {
+            let decision = self.decider.turn(self.started_at.elapsed(), me, &self.peers.reports());
+            if decision.wait != self.last_decision.wait {
+                decision.wait.iter().for_each(log_wait);
+            }
+            self.execute(&decision.actions).await;
+            self.last_decision = decision;
+        }
+        me.clone()
+    }
+
+    async fn read_report(&mut self) -> Report {
+        let (shards, shards_error) = self.shards.borrow().clone();
+        let mut redis = self.redis.read(shards).await;
+        if redis != RedisState::Silent && self.apply_files().await.is_err() {
+            redis = RedisState::Silent;
+        }
+        let warning = shards_error
+            .or_else(|| self.users.as_ref()?.warning())
+            .or_else(|| self.certificates.as_ref()?.warning());
+        if let Some(what) = warning.as_ref().filter(|_| warning != self.last_warning) {
+            tracing::warn!(event = "cluster_file_unusable", what, "cannot use a file");
+        }
+        self.last_warning.clone_from(&warning);
+        Report {
+            cluster: self.settings.cluster.name.as_str().to_owned(),
+            member: self.settings.member.clone(),
+            ip: self.settings.advertise,
+            machine: self.settings.machine.clone(),
+            shard: self.settings.shard,
+            shards,
+            stopping: self.stopping.borrow().is_some(),
+            redis,
+            waiting: self.last_decision.wait.as_ref().map(Wait::to_string),
+            warning,
+        }
+    }
+
+    async fn apply_files(&mut self) -> Result<(), NoReply> {
+        let Some(connection) = self.redis.connection() else { return Ok(()) };
+        if let Some(users) = &mut self.users {
+            users.apply(connection).await?;
+        }
+        if let Some(certificates) = &mut self.certificates {
+            certificates.apply(connection).await?;
+        }
+        Ok(())
+    }
+
+    async fn execute(&mut self, actions: &[Action]) {
+        for action in actions {
+            let what = action.to_string();
+            if let Err(error) = self.redis.execute(action).await {
+                tracing::warn!(
+                    event = "cluster_action_failed",
+                    what,
+                    error,
+                    "Redis refuses a change"
+                );
+                continue;
+            }
+            match action {
+                Action::Claim {
+                    reason: ClaimReason::DataLost | ClaimReason::OlderCopy, ..
+                } => {
+                    self.counters.data_losses += 1;
+                    tracing::error!(event = "cluster_data_lost", what, "the shard has lost data");
+                }
+                _ => tracing::info!(event = "cluster_action", what, "changed the local Redis"),
+            }
+        }
+    }
+}
+
+fn log_wait(wait: &Wait) {
+    let what = wait.to_string();
+    match wait {
+        Wait::RedisUnusable(_)
+        | Wait::ForeignNode(_)
+        | Wait::SlotsOwnedElsewhere
+        | Wait::ServerTooOld => {
+            tracing::error!(event = "cluster_blocked", what, "the sidecar needs a person");
+        }
+        _ => tracing::info!(event = "cluster_waiting", what, "the sidecar waits"),
+    }
+}
+
+fn watch_shards(settings: &NodeSettings) -> watch::Receiver<ShardCount> {
+    let (sender, receiver) = watch::channel((settings.shards, None));
+    if let Some(path) = settings.shards_file.clone() {
+        let apply = |(shards, error): &mut ShardCount, read: Result<Shard, String>| {
+            *shards = *read.as_ref().unwrap_or(shards);
+            *error = read.err().map(|it| format!("--shards-file: {it}; {shards} stays in force"));
+            true
+        };
+        let read = move || read_shards_file(&path);
+        tokio::spawn(reload_periodically(RELOAD_INTERVAL, sender, read, apply));
+    }
+    receiver
+}

@@ -1,0 +1,243 @@
+//! The state of the whole cluster for people, made from the reports of all sidecars.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::net::IpAddr;
+
+use serde::{Deserialize, Serialize};
+
+use crate::identity::Shard;
+use crate::peers::{FetchError, Survey};
+use crate::report::{RedisState, Report};
+use crate::rules::misplaced_slots;
+use crate::slots::{SLOT_COUNT, Slots};
+use crate::table::Node;
+
+pub const STATUS_PATH: &str = "/status";
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClusterStatus {
+    pub name: String,
+    pub wanted_shards: Shard,
+    pub writable_slots: u16,
+    /// The slots that a resize still has to move.
+    pub misplaced_slots: u16,
+    pub shards: Vec<ShardStatus>,
+    pub problems: Vec<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ShardStatus {
+    pub shard: Shard,
+    /// The slots that any node gives to this shard.
+    pub slots: u16,
+    pub writable_slots: u16,
+    pub nodes: Vec<NodeStatus>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeStatus {
+    pub name: String,
+    pub address: IpAddr,
+    pub machine: String,
+    pub state: NodeState,
+    pub keys: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum NodeState {
+    Master,
+    Replica,
+    /// An open replica without a link to its master.
+    Unlinked,
+    Closed,
+    Loading,
+    Down,
+}
+
+impl NodeStatus {
+    fn new(report: &Report) -> NodeStatus {
+        let state = match &report.redis {
+            RedisState::Running(server) if !server.open => NodeState::Closed,
+            RedisState::Running(server) if server.is_master() => NodeState::Master,
+            RedisState::Running(server) if server.is_linked() => NodeState::Replica,
+            RedisState::Running(_) => NodeState::Unlinked,
+            RedisState::Loading { .. } => NodeState::Loading,
+            _ => NodeState::Down,
+        };
+        NodeStatus {
+            name: report.member.clone(),
+            address: report.ip,
+            machine: report.machine.clone(),
+            state,
+            keys: report.server().map_or(0, |server| server.keys),
+        }
+    }
+}
+
+impl ShardStatus {
+    pub fn master(&self) -> Option<&NodeStatus> {
+        self.nodes.iter().find(|node| node.state == NodeState::Master)
+    }
+
+    fn copies(&self) -> usize {
+        let states = self.nodes.iter().map(|node| node.state);
+        states.filter(|state| matches!(state, NodeState::Master | NodeState::Replica)).count()
+    }
+}
+
+impl ClusterStatus {
+    pub(crate) fn new(me: &Report, nodes_per_shard: usize, survey: &Survey) -> ClusterStatus {
+        let mut reports: Vec<&Report> = survey.values().flatten().collect();
+        reports.sort_by_key(|report| &report.member);
+        let servers = || reports.iter().filter_map(|report| report.server());
+        let entries: Vec<&Node> = servers().flat_map(|server| server.table.nodes()).collect();
+        // A master takes writes without its sidecar too, as long as Cluster reaches it.
+        let is_unattended = |node: &&Node| {
+            node.ip.and_then(|ip| survey.get(&ip)).is_some_and(Result::is_err)
+                && entries.iter().all(|entry| entry.id != node.id || !entry.is_suspected())
+        };
+        let writers = servers().filter(|it| it.open && it.cluster_ok).map(|it| &it.table.myself);
+        let writers: Vec<&Node> =
+            writers.chain(entries.iter().copied().filter(is_unattended)).collect();
+        let slots_of = |nodes: &[&Node], shard| -> Slots {
+            nodes.iter().filter(|node| node.shard() == shard).map(|node| &node.slots).collect()
+        };
+        let numbers: BTreeSet<Shard> = (0..me.shards)
+            .chain(reports.iter().map(|report| report.shard))
+            .chain(entries.iter().filter(|node| node.has_slots()).map(|node| node.shard()))
+            .collect();
+        let shard_status = |shard| ShardStatus {
+            shard,
+            slots: slots_of(&entries, shard).len(),
+            writable_slots: slots_of(&writers, shard).len(),
+            nodes: reports
+                .iter()
+                .filter(|it| it.shard == shard)
+                .map(|it| NodeStatus::new(it))
+                .collect(),
+        };
+        let misplaced: Vec<Slots> =
+            servers().map(|it| misplaced_slots(&it.table, me.shards)).collect();
+        let mut status = ClusterStatus {
+            name: me.cluster.clone(),
+            wanted_shards: me.shards,
+            writable_slots: writers.iter().map(|node| &node.slots).collect::<Slots>().len(),
+            misplaced_slots: misplaced.iter().collect::<Slots>().len(),
+            shards: numbers.into_iter().map(shard_status).collect(),
+            problems: Vec::new(),
+        };
+        status.problems = status.find_problems(nodes_per_shard, &reports, survey);
+        status
+    }
+
+    fn find_problems(&self, wanted: usize, reports: &[&Report], survey: &Survey) -> Vec<String> {
+        let mut problems = Vec::new();
+        for shard in self.shards.iter().filter(|it| it.shard < self.wanted_shards || it.slots > 0) {
+            let (number, copies) = (shard.shard, shard.copies());
+            if copies < wanted {
+                problems.push(format!("shard {number} has {copies} of {wanted} copies in service"));
+            }
+        }
+        // An address that does not answer is only a problem if its shard lacks a copy.
+        for (ip, error) in survey.iter().filter_map(|(ip, it)| Some((ip, it.as_ref().err()?))) {
+            if *error != FetchError::NoAnswer && !problems.is_empty() {
+                problems.push(format!("the sidecar at {ip} {error}"));
+            }
+        }
+        for report in reports {
+            let other_count = (report.shards != self.wanted_shards)
+                .then(|| format!("wants {} shards, not {}", report.shards, self.wanted_shards));
+            let texts = [&report.waiting, &report.warning, &other_count].into_iter().flatten();
+            problems.extend(texts.map(|text| format!("{}: {text}", report.member)));
+        }
+        problems
+    }
+
+    pub fn is_healthy(&self) -> bool {
+        self.writable_slots == SLOT_COUNT && self.problems.is_empty()
+    }
+
+    /// Whether all slots take writes.
+    fn headline(&self) -> String {
+        match SLOT_COUNT.saturating_sub(self.writable_slots) {
+            0 => format!("{}: all {SLOT_COUNT} slots take writes", self.name),
+            down => format!("{}: {down} of {SLOT_COUNT} slots take NO writes", self.name),
+        }
+    }
+
+    fn notes(&self) -> Vec<String> {
+        let (shards, misplaced) = (self.wanted_shards, self.misplaced_slots);
+        let resize = (misplaced > 0)
+            .then(|| format!("resize to {shards} shards: {misplaced} slots still have to move"));
+        let drained = self.shards.iter().filter(|it| it.shard >= shards && it.slots == 0);
+        let drained =
+            drained.map(|it| format!("shard {} has no slots: remove its nodes", it.shard));
+        let problems = self.problems.iter().map(|problem| format!("problem: {problem}"));
+        resize.into_iter().chain(drained).chain(problems).collect()
+    }
+
+    /// The heading, and a row for each shard.
+    fn rows(&self) -> Vec<[String; 6]> {
+        let row = |shard: &ShardStatus| {
+            let master = shard.master();
+            let others = shard.nodes.iter().filter(|node| Some(*node) != master);
+            let others: Vec<String> = others
+                .map(|node| {
+                    format!("{} ({})", node.name, format!("{:?}", node.state).to_lowercase())
+                })
+                .collect();
+            let writes = match (shard.slots, shard.writable_slots) {
+                (0, _) => "-",
+                (_, 0) => "NO",
+                _ => "yes",
+            };
+            [
+                shard.shard.to_string(),
+                writes.to_owned(),
+                shard.slots.to_string(),
+                master.map_or("-".to_owned(), |node| node.keys.to_string()),
+                master.map_or("-".to_owned(), |node| format!("{} {}", node.name, node.address)),
+                others.join(", "),
+            ]
+        };
+        let heading = ["shard", "writes", "slots", "keys", "master", "others"].map(String::from);
+        std::iter::once(heading).chain(self.shards.iter().map(row)).collect()
+    }
+
+    /// The web page, which reloads itself.
+    pub(crate) fn to_html(&self) -> String {
+        let element = |tag: &str, text: &str| {
+            format!("<{tag}>{}</{tag}>", text.replace('&', "&amp;").replace('<', "&lt;"))
+        };
+        let mut page = String::from(
+            "<!doctype html><html lang=en><meta charset=utf-8><meta http-equiv=refresh content=2>\
+             <meta name=viewport content='width=device-width'><meta name=color-scheme \
+             content='light dark'><style>body{font-family:system-ui;margin:2em}\
+             td,th{padding:.3em 1.5em .3em 0;text-align:left}</style>",
+        );
+        page += &(element("title", &self.name) + &element("h1", &self.headline()) + "<table>");
+        for (index, row) in self.rows().iter().enumerate() {
+            page += "<tr>";
+            page.extend(row.iter().map(|cell| element(if index == 0 { "th" } else { "td" }, cell)));
+        }
+        page += "</table>";
+        page.extend(self.notes().iter().map(|note| element("p", note)));
+        page
+    }
+}
+
+impl fmt::Display for ClusterStatus {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "{}", self.headline())?;
+        let rows = self.rows();
+        let width = |column: usize| rows.iter().map(|row| row[column].len()).max().unwrap_or(0);
+        for row in &rows {
+            let cells = row.iter().enumerate();
+            let line: String = cells.map(|(at, cell)| format!("{cell:0$}  ", width(at))).collect();
+            writeln!(f, "{}", line.trim_end())?;
+        }
+        self.notes().iter().try_for_each(|note| writeln!(f, "{note}"))
+    }
+}
