@@ -41,11 +41,11 @@ progressDeadlineSeconds: 3600
 persistence:
   # -- Give each pod a volume, so that the data outlives all pods. Needs a `quorum`, and Redis 7.0 or newer, or Valkey
   enabled: false
-  # -- Size of each volume: at least four times `maxmemory`
+  # -- Size of each volume: eight times `maxmemory`
   size: 8Gi
   # -- Storage class of the volumes; empty: that of `global`, else the cluster's default; `-`: no class
   storageClass: ""
-  # -- When Redis writes to the disk: `everysec`, or `always` before it replies
+  # -- When Redis writes to the disk: `everysec`, or `always` before it replies. `appendfsync always` in `redis.config` counts too
   appendfsync: everysec
   retention:
     # -- `Retain` keeps the volumes after `helm uninstall`, `Delete` deletes them with the data

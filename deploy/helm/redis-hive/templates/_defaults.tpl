@@ -24,10 +24,20 @@ nothing. Takes a dict: root, defaults. */}}
 {{- $values := .root.Values -}}
 {{- range $part := list "hive" "redis" "exporter" -}}
 {{- $image := index $values $part "image" -}}
-{{- /* A registry that was chosen for one image is the only one known to have it. */ -}}
-{{- $chosen := or (ne $image.registry (index $.defaults $part "image" "registry")) (regexMatch `^[^/]+\.[^/]+/` $image.repository) -}}
-{{- if and $values.global.imageRegistry (not $chosen) -}}
-{{- $_ := set $image "registry" (toString $values.global.imageRegistry | trimSuffix "/") -}}
+{{- /* A registry that was chosen for one image is the only one known to have it. Behind a chosen one, the name of another
+is a folder, as mirrors have them. */ -}}
+{{- $registry := trimSuffix "/" $image.registry -}}
+{{- $isDefault := eq $registry (index $.defaults $part "image" "registry") -}}
+{{- if regexMatch `^([^/]+[.:][^/]+|localhost)/` $image.repository -}}
+{{- if or $isDefault (hasPrefix (printf "%s/" $registry) $image.repository) }}{{ $registry = "" }}{{ end -}}
+{{- else if and $isDefault $values.global.imageRegistry -}}
+{{- $registry = toString $values.global.imageRegistry | trimSuffix "/" -}}
+{{- end -}}
+{{- $_ := set $image "registry" $registry -}}
+{{- if contains "://" (print $registry $image.repository) -}}
+{{- fail (printf "%s.image: write the registry without http:// or https://, also in global.imageRegistry" $part) -}}
+{{- else if regexMatch `[:@][^/]*$` $image.repository -}}
+{{- fail (printf "%s.image.repository: '%s' has a tag or a digest: move it to `tag` or `digest`" $part $image.repository) -}}
 {{- end -}}
 {{- end -}}
 {{- $global := $values.global.imagePullSecrets | default list -}}

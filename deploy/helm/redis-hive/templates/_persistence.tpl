@@ -37,6 +37,18 @@ no volumes
 {{- end -}}
 {{- end -}}
 
+{{- define "redis-hive.volumeBytes" -}}
+{{- include "redis-hive.bytes" (dict "name" "persistence.size" "quantity" .Values.persistence.size) -}}
+{{- end -}}
+
+{{/* The size that a full server needs, in words; empty if the volumes have it. */}}
+{{- define "redis-hive.advisedVolume" -}}
+{{- $advised := mul 8 (include "redis-hive.maxmemory" .) -}}
+{{- if lt (include "redis-hive.volumeBytes" . | int64) $advised -}}
+eight times maxmemory, at least {{ div (add $advised 1048575) 1048576 }}Mi
+{{- end -}}
+{{- end -}}
+
 {{- define "redis-hive.checks.persistence" -}}
 {{- $claim := dict -}}
 {{- if .Values.persistence.enabled -}}
@@ -46,9 +58,9 @@ no volumes
 {{- else if not (include "redis-hive.members" .) -}}
 {{- fail "persistence.enabled: with nodes elsewhere it needs sites.members, because after an outage the hive waits for the volume of every member" -}}
 {{- end -}}
-{{- $least := mul 4 (include "redis-hive.maxmemory" .) -}}
-{{- if lt (include "redis-hive.bytes" (dict "name" "persistence.size" "quantity" .Values.persistence.size) | int64) $least -}}
-{{- fail (printf "persistence.size: %s is too little for two append-only files, a full sync and a rescued copy: give four times maxmemory, at least %dMi" .Values.persistence.size (div (add $least 1048575) 1048576)) -}}
+{{- /* Hives run with half the size. Without `lookup`, as under Argo CD, they look like new ones, so they only get a warning. */ -}}
+{{- if lt (include "redis-hive.volumeBytes" . | int64) (mul 4 (include "redis-hive.maxmemory" .)) -}}
+{{- fail (printf "persistence.size: %s is too little for two append-only files, a full sync and a rescued copy: give %s" .Values.persistence.size (include "redis-hive.advisedVolume" .)) -}}
 {{- end -}}
 {{- end -}}
 {{- with lookup "apps/v1" "StatefulSet" .Release.Namespace (include "redis-hive.fullname" .) -}}

@@ -7,7 +7,9 @@
 {{- if $user -}}
 {{- $secret := include "redis-hive.expandName" (dict "root" $ "place" (printf "users.%s.secret" $name) "name" $user.secret) -}}
 {{- $secret = default (printf "%s-users" (include "redis-hive.fullname" $)) $secret -}}
-{{- $_ := set $users $name (dict "rules" (regexReplaceAll `\s+` (trim $user.rules) " ") "secret" $secret "key" (default $name $user.key)) -}}
+{{- /* The rules become one line, in which a comment would hide the rules of the lines below it. */ -}}
+{{- $rules := regexReplaceAll `(?m)(^|[ \t])#+([ \t\r].*)?$` $user.rules "" -}}
+{{- $_ := set $users $name (dict "rules" (regexReplaceAll `\s+` (trim $rules) " ") "secret" $secret "key" (default $name $user.key)) -}}
 {{- end -}}
 {{- end -}}
 {{- toJson $users -}}
@@ -58,7 +60,12 @@ they are, unless it needs another Secret. */}}
 {{- if not .Values.auth.enabled -}}
 {{- fail "users: without auth.enabled, every client has all rights as the user default" -}}
 {{- end -}}
-{{- range $name, $_ := include "redis-hive.users" . | fromJson -}}
+{{- range $name, $user := include "redis-hive.users" . | fromJson -}}
+{{- range splitList " " (lower $user.rules) -}}
+{{- if has . (list "nopass" "reset" "resetpass") -}}
+{{- fail (printf "users.%s.rules: `%s` would cancel the password of the Secret; remove it" $name .) -}}
+{{- end -}}
+{{- end -}}
 {{- if has $name (list "default" "redis-hive-exporter" "redis-hive-trial" $.Values.auth.username) -}}
 {{- fail (printf "users.%s: the hive manages this user itself; choose another name" $name) -}}
 {{- end -}}

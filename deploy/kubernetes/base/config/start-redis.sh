@@ -11,11 +11,43 @@
 # REDIS_EXPORTER_LOGIN_FILE  where the password of a user for redis_exporter is written, as JSON; empty: there is no such user
 # REDIS_DATA           the working directory of Redis
 # HIVE_PERSISTENCE     as the sidecar has it: aof keeps the data in REDIS_DATA; off or empty starts without data
-# REDIS_APPENDFSYNC    with aof: everysec or always; empty: as the settings have it, else everysec
+# REDIS_APPENDFSYNC    with aof: everysec or always; always in the settings wins; empty: as the settings have it, else everysec
 # REDIS_MODULES        the folders, separated by colons, whose modules (*.so) are loaded, as the official images of Redis and
 #                      valkey-bundle do; empty: none
 set -eu
 umask 077
+
+carriage_return=$(printf '\r')
+byte_order_mark=$(printf '\357\273\277')
+line_end='
+'
+# With a volume: the file in which the sidecar finds what it has to report or to undo.
+notes=
+
+warn() { printf 'start-redis: %s\n' "$1" >&2; }
+
+# A full disk must not keep Redis from starting.
+note() { # KIND [TEXT]
+    [ -z "$notes" ] || (umask 027 && printf '%s %s\n' "$1" "${2-}" >>"$notes") 2>/dev/null || true
+}
+
+fail() {
+    warn "$1"
+    [ -z "$notes" ] || rm -f -- "$notes" 2>/dev/null || true
+    note failed "$1"
+    exit 64
+}
+
+# A file of variables that was saved on Windows leaves a carriage return at the end of each value.
+for name in REDIS_CONF_DIR REDIS_PASSWORD_FILE HIVE_REDIS_USERNAME HIVE_USERS_FILE REDIS_EXPORTER_LOGIN_FILE REDIS_DATA \
+    HIVE_PERSISTENCE REDIS_APPENDFSYNC REDIS_MODULES; do
+    eval "value=\${$name-}"
+    # shellcheck disable=SC2154
+    case $value in
+    *["$carriage_return$line_end"]*[!"$carriage_return$line_end"]*) fail "$name has a line end in its value: remove it" ;;
+    *["$carriage_return$line_end"]) eval "$name=\${value%%[\$carriage_return\$line_end]*}" ;;
+    esac
+done
 
 conf_dir=${REDIS_CONF_DIR-/etc/redis-hive}
 password_file=${REDIS_PASSWORD_FILE-}
@@ -34,19 +66,16 @@ empty_base_max=256
 rights='-@all +info +replicaof +config|get +config|set +client|setname +client|list +client|pause +client|unpause +client|kill +psync +sync +replconf +acl|users +@pubsub resetchannels &redis-hive:*'
 [ -z "${HIVE_USERS_FILE-}" ] || rights="$rights +acl|setuser +acl|deluser"
 # What redis_exporter runs, also with its options for keys, clients and scripts.
-exporter_rights='~* -@all +@read +ping +select +info +config|get +client|setname +client|list +slowlog +latency +eval'
+exporter_rights='~* -@all +@read +ping +select +info +config|get +client|setname +client|list +slowlog +latency +eval +evalsha'
 exporter_file=${REDIS_EXPORTER_LOGIN_FILE-}
-carriage_return=$(printf '\r')
-byte_order_mark=$(printf '\357\273\277')
-line_end='
-'
-
-warn() { echo "start-redis: $1" >&2; }
-
-fail() {
-    warn "$1"
-    exit 64
-}
+mib=1048576
+# The line of settings, or of a file of users, that defines the user default.
+quote="[\"']\{0,1\}"
+default_user="^[[:blank:]]*${quote}[Uu][Ss][Ee][Rr]${quote}[[:blank:]]\{1,\}${quote}default$quote\([[:space:]].*\)\{0,1\}\$"
+# What is appended to that line in the settings, as a replacement of sed.
+lent_rights=
+# Set if Redis must not rewrite the AOF that it loads.
+rewrite_min_size=
 
 server() {
     command -v redis-server || command -v valkey-server || fail "neither redis-server nor valkey-server is here"
@@ -64,14 +93,16 @@ each_conf() { # COMMAND...
 # container. Their lines stay, so that Redis names the right one in an error.
 settings_in() { # FILE
     sed -e "1s/^$byte_order_mark//" -e "s/^[[:blank:]]*[\"']\{0,1\}[Dd][Ii][Rr][\"']\{0,1\}[[:blank:]].*//" \
-        -e "s/^[[:blank:]]*[\"']\{0,1\}[Ll][Oo][Gg][Ff][Ii][Ll][Ee][\"']\{0,1\}[[:blank:]].*//" "$1"
+        -e "s/^[[:blank:]]*[\"']\{0,1\}[Ll][Oo][Gg][Ff][Ii][Ll][Ee][\"']\{0,1\}[[:blank:]].*//" \
+        -e "s/$default_user/&$lent_rights/" "$1"
     # The last line may have no end.
     echo
 }
 
-# The lines of a file without quotes.
+# The lines of a file without quotes and comments.
 lines_in() { # FILE
-    settings_in "$1" | tr -d "\"'\r"
+    sed -e "1s/^$byte_order_mark//" -e 's/^[[:blank:]]*#.*//' "$1" | tr -d "\"'\r"
+    echo
 }
 
 # Redis reads a file itself where it can. It judges `dir` and `logfile` while it reads them, so nothing could undo them.
@@ -94,6 +125,10 @@ pass_on() { # FILE
 # The settings in a file, one a line as "NAME FIRST-ARGUMENT": small letters, without quotes.
 names_in() { # FILE
     lines_in "$1" | tr '[:upper:]' '[:lower:]' | while read -r name first _; do
+        case $name in
+        '') continue ;;
+        slave*) name=replica${name#slave} ;;
+        esac
         printf '%s %s\n' "$name" "$first"
     done
 }
@@ -177,6 +212,44 @@ is_set() { # NAME FIRST-ARGUMENT
     esac
 }
 
+# Sets `value` to the first argument of a setting, in small letters. Fails if no file has the setting.
+find_setting() { # NAME
+    case $names in
+    *"$line_end$1 "*) value=${names##*"$line_end$1 "} && value=${value%%"$line_end"*} ;;
+    *) value= && return 1 ;;
+    esac
+}
+
+# Sets `bytes` to a size of the settings, 0 if it is not set. Fails for a spelling that is left to Redis to judge.
+find_size() { # NAME
+    bytes=0
+    find_setting "$1" || return 0
+    number=${value%%[!0-9]*}
+    case $number:${value#"$number"} in
+    :* | 0?*:*) return 1 ;;
+    *: | *:b) bytes=$number ;;
+    *:k) bytes=$((number * 1000)) ;;
+    *:kb) bytes=$((number * 1024)) ;;
+    *:m) bytes=$((number * 1000000)) ;;
+    *:mb) bytes=$((number * mib)) ;;
+    *:g) bytes=$((number * 1000000000)) ;;
+    *:gb) bytes=$((number * 1024 * mib)) ;;
+    *) return 1 ;;
+    esac
+}
+
+# With the 1 MB that Redis keeps by default, a link that breaks during a burst of writes needs a full sync. The backlog
+# counts toward maxmemory, so that grows by as much: the data keeps its room.
+backlog_settings() {
+    ! find_setting repl-backlog-size && find_size maxmemory || return 0
+    backlog=$((bytes == 0 ? 16 * mib : bytes > 4096 * mib ? 256 * mib : bytes / 16))
+    [ "$backlog" -gt "$mib" ] || return 0
+    echo "repl-backlog-size $backlog"
+    [ "$bytes" -gt 0 ] || return 0
+    warn "repl-backlog-size is not set: it becomes $backlog bytes, which are added to maxmemory"
+    echo "maxmemory $((bytes + backlog))"
+}
+
 # Whether Redis would listen for its own machine alone, as the redis.conf of Debian and of Redis has it.
 # Other addresses of 127.0.0.0/8 are those of a hive on one machine.
 is_loopback_only() ( # ADDRESSES
@@ -212,7 +285,7 @@ has_rule() { # USER
 check_acl_file() {
     [ -r "$acl_file" ] || return 0
     has_rule default ||
-        fail "$acl_file has no rule for the user default, so Redis would let everybody in without a password: add the line 'user default off', or one with a password"
+        fail "$acl_file has no rule for the user default, so Redis would let everybody in without a password: add the line 'user default off ~* &* +@all', or one with a password"
     [ -z "$username" ] || has_rule "$username" ||
         fail "$acl_file has no rule for the user $username, as whom redis-hive and the replicas log in: add it with the passwords of $password_file"
 }
@@ -254,8 +327,8 @@ users() {
     [ -z "$username" ] || printf 'masteruser "%s"\n' "$(quoted "$username")"
     # Beside such a file Redis takes no user from elsewhere.
     [ -z "$acl_file" ] || return 0
-    own=$(printf '%s' "${username:-default}" | tr '[:upper:]' '[:lower:]')
-    ! is_set user "$own" || fail "$conf_dir has the user $own, who is made of $password_file"
+    own_user=$(printf '%s' "${username:-default}" | tr '[:upper:]' '[:lower:]')
+    ! is_set user "$own_user" || fail "$conf_dir has the user $own_user, who is made of $password_file"
     [ -z "$username" ] || printf 'user "%s" on%s %s\n' "$(quoted "$username")" "$accepted" "$rights"
     [ -z "$exporter_file" ] || printf 'user redis-hive-exporter on >%s %s\n' "$exporter_password" "$exporter_rights"
     ! is_set user default || return 0
@@ -298,15 +371,99 @@ remove_trailing_zeros() { # FILE
     dd if=/dev/null of="$1" bs=1 seek=$((size - zeros)) 2>/dev/null || fail "$1 cannot be shortened: let this user write to it"
 }
 
+# Sets `default_at` to the file and line that define the user default, and `default_rules` to its rules.
+find_default_user() { # FILE
+    found=$(lines_in "$1" | sed -n "/$default_user/{=;p;}" | tr '[:upper:]' '[:lower:]')
+    [ -n "$found" ] || return 0
+    default_at="line ${found%%"$line_end"*} of $1"
+    default_rules=${found#*default}
+}
+
+# Prints what these rules allow: `all` writes, or else `off` or `some`. Rules with selectors are not evaluated.
+classify_rules() ( # RULES
+    set -f
+    state=off commands='' keys='' databases=all selectors=''
+    for rule in $(printf '%s' "$1" | sed 's/([^)]*)/(/g'); do
+        case $rule in
+        '(') selectors=yes ;;
+        on) state=some ;;
+        off) state=off ;;
+        reset) state=off commands='' keys='' databases=all ;;
+        +@all | allcommands) commands=all ;;
+        '~*' | '%rw~*' | allkeys) keys=all ;;
+        resetkeys) keys= ;;
+        alldbs) databases=all ;;
+        resetdbs | db=*) databases= ;;
+        # No AOF has these commands.
+        -@admin | -@pubsub | -acl* | -bg* | -client* | -cluster* | -config* | -debug | -failover | -keys | -module* | -monitor) ;;
+        -replicaof | -save | -shutdown | -slaveof) ;;
+        -* | nocommands) commands= ;;
+        esac
+    done
+    [ -z "$selectors" ] || state=some
+    [ "$commands$keys$databases" != allallall ] || state=all
+    echo "$state"
+)
+
+# Before Redis 8.8, and in Valkey, a server replays the transactions and scripts of its AOF with the rights of the user
+# default, and skips what that user may not do.
+allow_replay() {
+    case $version in
+    Redis*' v=8.'[89].* | Redis*' v=8.'[1-9][0-9].* | Redis*' v=9.'* | Redis*' v='[1-9][0-9].*) return 0 ;;
+    esac
+    default_at=
+    if [ -r "$acl_file" ]; then find_default_user "$acl_file"; else each_conf find_default_user; fi
+    [ -n "$default_at" ] || return 0
+    case $(classify_rules "$default_rules"):$acl_file in
+    all:*) return 0 ;;
+    off:)
+        # Nobody can log in as this user. The sidecar takes the rights back when Redis has loaded the AOF, so that the user
+        # does not have them if it is switched on later. Then the sidecar drops its own right to do that.
+        lent_rights=' (~* \&* +@all)'
+        note lent
+        if [ -n "$password_file" ] && [ -n "$username" ] && [ -z "${HIVE_USERS_FILE-}" ]; then
+            rights="$rights +acl|setuser"
+            note granted
+        fi
+        return 0
+        ;;
+    esac
+    cure="change $default_at to 'user default off ~* &* +@all', or end it with '~* &* +@all'"
+    [ -s "$aof.manifest" ] || [ -s "$record" ] ||
+        fail "after a restart Redis would skip the transactions and scripts in its AOF, because the user default may not write everything: $cure"
+    warn "Redis skips the transactions and scripts in its AOF, because the user default may not write everything: $cure"
+    note denied "$cure"
+    # Redis may rewrite a large AOF as soon as it has loaded it, and the skipped writes would be gone for good.
+    rewrite_min_size=$(($(bytes_in "$aof".*) + 64 * mib))
+    ! find_size auto-aof-rewrite-min-size || [ "$bytes" -lt "$rewrite_min_size" ] || rewrite_min_size=
+}
+
+# A file that cannot be read looks empty or missing, so other files could be taken for the only data.
+check_readable() {
+    for file in "$aof_dir" "$aof_dir"/* "$data/$aof_name" "$data"/*.rdb "$record"; do
+        [ ! -e "$file" ] || { [ -r "$file" ] && { [ ! -d "$file" ] || [ -x "$file" ]; }; } || {
+            notes=
+            fail "$file cannot be read: give the files of the volume to the user of Redis"
+        }
+    done
+}
+
 # Makes the volume ready to be loaded. Any file there may hold the only copy of the data, so only files that Redis has
 # never completed are deleted.
 prepare_volume() {
-    case $("$program" --version) in
+    version=$("$program" --version)
+    case $version in
     *' v='[1-6].*) fail "HIVE_PERSISTENCE=aof needs Redis 7.0 or later, or Valkey" ;;
     esac
-    appendfsync=${REDIS_APPENDFSYNC:-$(arguments_of '[Aa][Pp][Pp][Ee][Nn][Dd][Ff][Ss][Yy][Nn][Cc]' | tr '[:upper:]' '[:lower:]')}
-    case ${appendfsync:=everysec} in
-    everysec | always) ;;
+    find_setting appendfsync || value=everysec
+    appendfsync=$(printf '%s' "${REDIS_APPENDFSYNC:-$value}" | tr '[:upper:]' '[:lower:]')
+    case $appendfsync:$value in
+    # The chart and Compose set the variable even if the user has not.
+    everysec:always)
+        warn "REDIS_APPENDFSYNC is everysec, and $conf_dir has 'appendfsync always': always counts"
+        appendfsync=always
+        ;;
+    everysec:* | always:*) ;;
     *) fail "appendfsync is '$appendfsync': set REDIS_APPENDFSYNC to everysec or always" ;;
     esac
     aof_name=$(arguments_of '[Aa][Pp][Pp][Ee][Nn][Dd][Ff][Ii][Ll][Ee][Nn][Aa][Mm][Ee]')
@@ -316,6 +473,7 @@ prepare_volume() {
     aof=$aof_dir/$aof_name
     record=$data/redis-hive.record
     [ -w "$data/." ] || fail "$data is not a directory that this user may write to: mount the volume there"
+    check_readable
     command -v flock >/dev/null || fail "HIVE_PERSISTENCE=aof needs the program flock: use an image that has it"
     # The sidecar reads these files, and may be another user of the same group.
     umask 027
@@ -325,6 +483,8 @@ prepare_volume() {
         warn "another Redis uses $data: waiting until it has ended"
         flock 9
     }
+    rm -f -- "$notes"
+    allow_replay
     if [ -s "$aof.manifest" ] || [ -f "$data/$aof_name" ]; then
         : # Redis loads this AOF.
     elif [ "$(bytes_in "$aof" "$aof".*.incr.aof)" -gt 0 ] || [ "$(bytes_in "$aof".*.base.*)" -gt "$empty_base_max" ] ||
@@ -359,11 +519,13 @@ persistence_settings() {
         'no-appendfsync-on-rewrite no' \
         'aof-load-truncated yes' \
         'dbfilename full-sync.rdb'
+    [ -z "$rewrite_min_size" ] || echo "auto-aof-rewrite-min-size $rewrite_min_size"
 }
 
-settings() {
-    each_conf pass_on
+# What follows the settings of the user, and wins.
+own_settings() {
     persistence_settings
+    backlog_settings
     printf '%s\n' \
         'replicaof 127.0.0.1 1' \
         'replica-serve-stale-data no' \
@@ -374,12 +536,81 @@ settings() {
         'rdb-del-sync-files yes' \
         'repl-diskless-load disabled' \
         'daemonize no' \
+        'logfile ""' \
         "dir \"$data\""
     open_to_others
     [ -z "$password_file" ] || users
     modules
 }
 
+report_overridden() {
+    overridden=$(printf '%s\n' "$own" | tr -d '"' | tr '[:upper:]' '[:lower:]' | while read -r name first _; do
+        case $name in user | loadmodule | maxmemory) continue ;; esac
+        ! find_setting "$name" || [ "$value" = "$first" ] || printf ', %s' "$name"
+    done)
+    [ -z "$overridden" ] || warn "these settings of $conf_dir are overridden: ${overridden#, }. See docs/reference/redis.md#the-start-script"
+}
+
+# Leaves all settings, and these lines, in a pipe that is open as descriptor 4. The pipe has a name, so that this process
+# can write it and become the reader, and no other process stays behind. Some volumes cannot hold a pipe.
+open_settings() { # LINE...
+    for pipe in "$data/.settings" "/dev/shm/start-redis.$$" "/tmp/start-redis.$$" ''; do
+        [ -n "$pipe" ] || fail "no pipe can be made in $data, /dev/shm or /tmp: let this user write to one of them"
+        { rm -f -- "$pipe" && mkfifo "$pipe"; } 2>/dev/null || continue
+        break
+    done
+    # shellcheck disable=SC2094
+    exec 3<>"$pipe" 4<"$pipe"
+    rm -f -- "$pipe"
+    each_conf pass_on >&3
+    printf '%s\n' "$own" "$@" >&3
+    exec 3>&-
+}
+
+# Lets a Redis without a port load the AOF, for at most 20 s, because a probe waits for the port. Sets `reason` to its
+# words if it gives up, and `polls` to more than 200 if it needs longer.
+try_loading() {
+    reason='' polls=0 log=/dev/shm/start-redis.$$.log
+    (: >"$log") 2>/dev/null || return 0
+    tls_off=
+    ! find_setting tls-port || tls_off='tls-port 0'
+    open_settings 'port 0' "$tls_off" "unixsocket $log.socket" 'unixsocketperm 700' 'loglevel notice' 'auto-aof-rewrite-percentage 0'
+    "$program" - <&4 >"$log" 2>&1 &
+    while [ $((polls += 1)) -le 200 ] && kill -0 $! 2>/dev/null && [ -z "$(sed -n '/eady to accept/p' "$log")" ]; do
+        sleep 0.1
+    done
+    kill -KILL $! 2>/dev/null ||
+        reason=$(sed -n -E 's/^[^#]* # (.*(RDB|AOF|append only|databases).*)/\1;/p' "$log" | head -n 3 | tr '\n' ' ')
+    wait $! 2>/dev/null || true
+    rm -f -- "$log" "$log.socket"
+}
+
+# The reason why Redis ends while it loads is only in its log, and no command can be run in a container that has ended.
+# So after such a start this finds the reason, and waits a minute for a person. The sidecar removes the file `loading`
+# when Redis has loaded its data.
+explain_failed_load() {
+    loading=$data/start-redis.loading
+    if [ -e "$loading" ] && [ -s "$aof.manifest" ]; then
+        aside=$data/rescued/$(date -u +%Y%m%dT%H%M%SZ)
+        cure="Start it with the version, modules and commands that wrote the AOF. Or, if another node has the data, set the files aside in the container of Redis: sh -c 'mkdir -p $aside && mv $aof_dir $aside'"
+        try_loading
+        [ "$polls" -le 200 ] || note failed "it has ended while it loaded its AOF, and its log has the reason. $cure"
+        if [ -n "$reason" ]; then
+            warn "Redis cannot load its AOF: ${reason%; }. $cure"
+            note failed "it cannot load its AOF: ${reason%; }. $cure"
+            trap 'exit 1' TERM INT
+            seconds=0
+            while [ -e "$aof.manifest" ]; do
+                [ $((seconds += 1)) -le 60 ] || exit 1
+                sleep 1
+            done
+            exec /bin/sh "$0"
+        fi
+    fi
+    (: >"$loading") 2>/dev/null || true
+}
+
+[ "$persistence" != aof ] || notes=$data/start-redis.notes
 program=$(server)
 each_conf check
 names=$line_end$(each_conf names_in)$line_end
@@ -401,11 +632,8 @@ off) prepare_memory ;;
 aof) prepare_volume ;;
 *) fail "HIVE_PERSISTENCE is '$persistence': set it to off or aof" ;;
 esac
-rm -f -- "$data/.settings"
-# A pipe with a name: this process writes it and becomes the reader, so none stays behind.
-mkfifo "$data/.settings"
-exec 3<>"$data/.settings"
-exec 4<"$data/.settings"
-rm -f -- "$data/.settings"
-settings >&3
-exec 3>&- "$program" - <&4 4<&-
+own=$(own_settings)
+report_overridden
+[ "$persistence" = off ] || explain_failed_load
+open_settings
+exec "$program" - <&4 4<&-

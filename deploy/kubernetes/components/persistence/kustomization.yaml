@@ -1,5 +1,5 @@
 # Gives each pod a volume of the default storage class, so that the data outlives all pods. Comes after `statefulset`
-# and `quorum`, and needs HIVE_MEMBERS. Keep the size at four times maxmemory or more. A running hive gets it
+# and `quorum`, and needs HIVE_MEMBERS. Keep the size at eight times maxmemory or more. A running hive gets it
 # through the script change-volumes.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component

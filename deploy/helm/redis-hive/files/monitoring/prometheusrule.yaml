@@ -244,12 +244,12 @@ spec:
               than 64 MiB behind. If the first site is lost now, so are these writes.
             runbook_url: docs/runbook.md#redishivestandbybehind
         - alert: RedisHiveDiskFull
-          expr: redis_hive_problem{code="disk-full"}
+          expr: redis_hive_problem{code=~"disk-full|disk-fails"}
           for: 1m
           labels: {severity: critical}
           annotations:
-            summary: The disk of {{ $labels.pod }} is full
-            description: Redis cannot write its AOF, or has no room to rewrite it. The other disks are probably as full.
+            summary: The disk of {{ $labels.pod }} is full or cannot be written
+            description: Redis cannot write its AOF, or has no room to rewrite it. If one disk is full, the others probably are.
             runbook_url: docs/runbook.md#redishivediskfull
         - alert: RedisHiveDiskSlow
           expr: last_over_time(redis_hive_problem{code="disk-slow"}[2m])
@@ -374,6 +374,15 @@ spec:
             summary: '{{ $labels.namespace }}/{{ $labels.job }} runs {{ $value }} versions'
             description: Nodes of different versions have run for two hours. A rollout is stuck.
             runbook_url: docs/runbook.md#redishiveversionsdiffer
+        # RedisHivePaused gives a pause more time, and a test cluster may have only one machine.
+        - alert: RedisHiveAtRisk
+          expr: max by (namespace, job, code) (redis_hive_problem{level="risk", code!~"paused|same-machine"})
+          for: 15m
+          labels: {severity: warning}
+          annotations:
+            summary: '{{ $labels.namespace }}/{{ $labels.job }} has reported {{ $labels.code }} for 15 minutes'
+            description: One more failure may cost data or service. Run "redis-hive status", which says what to do.
+            runbook_url: docs/runbook.md#redishiveatrisk
         - alert: RedisHiveProblems
           expr: max by (namespace, job) (redis_hive_problems) > 0
           for: 1h
