@@ -11,8 +11,8 @@ use hive_simulation::world::{MS, SEC, SimConfig, World};
 
 use crate::executions::failover::{addresses_8_to_10, nine_before_ten};
 use crate::executions::{
-    empty_nodes, import, lineages, members, one_sync_replica, partitions, preferred_sync_mode,
-    quorum, sync_replicas, terms, unreadable_copies, volumes,
+    empty_nodes, import, lineages, members, one_sync_replica, partitions, people,
+    preferred_sync_mode, quorum, sync_replicas, terms, unreadable_copies, volumes,
 };
 
 /// Asserts that seeded runs notice the ablation: it violates an invariant in a seed that the intact
@@ -75,7 +75,7 @@ fn assert_caught_by_scenario(
             panic!("the intact election fails with seed {seed}:\n{}", log.unwrap_err());
         }
         ablate(&mut config);
-        failed = failed.or(try_scenario(config, hosts, body).err());
+        failed = failed.or_else(|| try_scenario(config, hosts, body).err());
     }
     println!("caught: {:?}", failed.as_deref().map(str::trim));
     assert!(failed.is_some(), "no seed notices the ablation");
@@ -465,40 +465,49 @@ fn ablation_ranks_by_term_only() {
 /// Declares a test for each rule of volumes: its execution passes, and fails without the rule
 /// (ELECTION 9).
 macro_rules! volume_ablations {
-    ($($test:ident: $configure:ident, $($switch:ident).+, $execution:ident;)*) => {
+    ($($test:ident: $configure:ident, $($switch:ident).+, $execution:expr;)*) => {
         $(#[test]
         fn $test() {
             let ablate = |config: &mut SimConfig| config.$($switch).+ = true;
-            assert_caught_by_scenario(3, volumes::$configure, ablate, volumes::$execution);
+            assert_caught_by_scenario(3, volumes::$configure, ablate, $execution);
         })*
     };
 }
 
 volume_ablations! {
     ablation_volume_records_without_fsync:
-        volumes, records_without_fsync, power_cut_of_the_master_after_its_record;
+        volumes, records_without_fsync, volumes::power_cut_of_the_master_after_its_record;
     ablation_volume_replica_records_first:
-        volumes, ablation.volume_replica_records_first, all_processes_end_under_load;
+        volumes, ablation.volume_replica_records_first, volumes::all_processes_end_under_load;
     ablation_volume_serves_unrecorded:
-        volumes, ablation.volume_serves_unrecorded, all_processes_end_after_a_switchover;
+        volumes, ablation.volume_serves_unrecorded, volumes::all_processes_end_after_a_switchover;
     ablation_volume_no_ties:
-        volumes, ablation.volume_no_ties, all_processes_end_under_load;
+        volumes, ablation.volume_no_ties, volumes::all_processes_end_under_load;
     ablation_volume_follows_at_once:
-        volumes, ablation.volume_follows_at_once, restore_before_an_outage;
+        volumes, ablation.volume_follows_at_once, volumes::restore_before_an_outage;
     ablation_volume_any_members:
-        volumes, ablation.volume_any_members, the_oldest_disk_starts_first;
+        volumes, ablation.volume_any_members, volumes::the_oldest_disk_starts_first;
     ablation_volume_no_new_term:
-        volumes, ablation.volume_no_new_term, two_outages_in_a_row;
+        volumes, ablation.volume_no_new_term, volumes::two_outages_in_a_row;
     ablation_volume_forgets_epoch:
-        volumes, ablation.volume_forgets_epoch, two_outages_in_a_row;
+        volumes, ablation.volume_forgets_epoch, volumes::two_outages_in_a_row;
     ablation_volume_no_new_count:
-        volumes, ablation.volume_no_new_count, missing_disks_return_after_start_without;
+        volumes, ablation.volume_no_new_count, volumes::missing_disks_return_after_start_without;
     ablation_volume_unrecorded_successor:
-        volumes, ablation.volume_unrecorded_successor, switchover_during_a_rewrite;
+        volumes, ablation.volume_unrecorded_successor, volumes::switchover_during_a_rewrite;
     ablation_volume_master_stops_first:
-        volumes, ablation.volume_master_stops_first, clean_stop_with_lagging_replicas;
+        volumes, ablation.volume_master_stops_first, volumes::clean_stop_with_lagging_replicas;
     ablation_volume_confirms_unrecorded:
-        durable_volumes, ablation.volume_confirms_unrecorded, confirmed_writes_and_a_lost_volume;
+        durable_volumes, ablation.volume_confirms_unrecorded, volumes::confirmed_writes_and_a_lost_volume;
     ablation_volume_no_rescue:
-        volumes, ablation.volume_no_rescue, a_crashed_master_returns;
+        volumes, ablation.volume_no_rescue, volumes::a_crashed_master_returns;
+    ablation_volume_of_another_hive_ranks:
+        durable_volumes, ablation.volume_stored_always_ranks, people::a_volume_of_another_hive;
+    ablation_volume_from_before_start_without_ranks:
+        durable_volumes, ablation.volume_stored_always_ranks, people::start_without_twice;
+    ablation_volume_that_has_diverged_ranks:
+        durable_volumes, ablation.volume_stored_always_ranks,
+        people::a_later_volume_returns_to_a_hive_that_began_from_snapshots;
+    ablation_volume_unrecorded_operation:
+        durable_volumes, ablation.volume_unrecorded_operation, people::an_outage_right_after_a_restore;
 }

@@ -6,8 +6,10 @@ use hive_simulation::history::{Dataset, WriteHistory};
 use hive_simulation::network::{DnsMode, Network, NetworkConditions, PathState, Ports, SimDns};
 use hive_simulation::redis::{BACKLOG_BYTES, FullSync, PsyncReply, ReplicaLink, SimRedis};
 use hive_simulation::rng::Rng;
-use hive_simulation::scenario::{default_config, run_scenario};
-use hive_simulation::world::{MS, SEC};
+use hive_simulation::scenario::{A, B, default_config, run_scenario, try_scenario};
+use hive_simulation::world::{MS, SEC, SimConfig};
+
+use crate::executions::volumes;
 
 fn addr(last: u8) -> RedisAddr {
     RedisAddr::new([10, 0, 0, last].into(), 6379)
@@ -242,4 +244,32 @@ fn a_run_without_faults_violates_nothing() {
         w.run_for(5 * SEC);
         w.assert_converges_without_loss(2 * SEC);
     });
+}
+
+/// Only restored data excuses the end of the last copy. The data that another node began alone does not.
+#[test]
+fn the_end_of_the_last_copy_is_a_violation_beside_other_data() {
+    let result = try_scenario(SimConfig::new(0), 2, |w| {
+        w.start_hive_on(&[A]);
+        w.write_some(A, 10);
+        w.isolate(A, Ports::Both);
+        w.start_node(B);
+        w.expect(60 * SEC, "B begins its own data", |w| w.leads(B));
+        w.write_some(B, 3);
+        w.start_drain(A);
+    });
+    assert!(result.as_ref().is_err_and(|it| it.contains("INV-42")), "{result:?}");
+}
+
+/// Only a rescue that has the writes excuses their loss in a full sync.
+#[test]
+fn a_full_sync_over_writes_without_a_rescue_is_a_violation() {
+    let is_noticed = |seed| {
+        let mut config = SimConfig::new(seed);
+        volumes::volumes(&mut config);
+        config.ablation.volume_no_rescue = true;
+        let result = try_scenario(config, 3, volumes::a_crashed_master_returns);
+        result.is_err_and(|it| it.contains("INV-52"))
+    };
+    assert!((0..24).any(is_noticed));
 }

@@ -1,5 +1,7 @@
 //! Thousands of runs with random faults for each plan, and the tools to examine a failing seed.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use hive_simulation::seeded_run::{FaultPlan, run_catching_panics, sweep};
 
 fn env_number(name: &str) -> Option<u64> {
@@ -10,14 +12,20 @@ fn replay_command(plan: &str, seed: u64) -> String {
     format!("HIVE_SIM_PLAN={plan} HIVE_SIM_SEED={seed} cargo simulate replay -- --nocapture")
 }
 
+/// `tests/run` derives the first seed from the commit, so that every change meets new runs.
+fn first_seed() -> u64 {
+    env_number("HIVE_SIM_FIRST_SEED").unwrap_or(0)
+}
+
 /// Runs a plan with `percent` of the seeds that `HIVE_SIM_SEEDS` asks for.
 fn assert_seeds_pass(name: &str, percent: u64) {
     let plan = plan_by_name(name);
-    let seeds = env_number("HIVE_SIM_SEEDS").unwrap_or(10_000) * percent / 100;
-    let stats = sweep(&plan, 0, seeds, true);
+    let seeds = (env_number("HIVE_SIM_SEEDS").unwrap_or(10_000) * percent).div_ceil(100);
+    let first = first_seed();
+    let stats = sweep(&plan, first, seeds, true);
     println!(
-        "{name}: {} seeds, {} events, {} writes acknowledged, {} of them lost with their last copy \
-         or in a split brain, {} restores and imports, slowest agreement {} ms",
+        "{name}: {} seeds from {first}, {} events, {} writes acknowledged, {} of them lost with \
+         their last copy or in a split brain, {} restores and imports, slowest agreement {} ms",
         stats.runs,
         stats.events,
         stats.acknowledged,
@@ -32,67 +40,61 @@ fn assert_seeds_pass(name: &str, percent: u64) {
     assert!(!plan.operations || seeds < 100 || stats.operations > 0, "no operation has succeeded");
 }
 
-/// With every kind of fault, all invariants hold and the hive converges.
-#[test]
-fn general_seeds() {
-    assert_seeds_pass("general", 60);
+type NamedPlan = (&'static str, fn() -> FaultPlan);
+
+/// Defines a test for each plan, with its name for `HIVE_SIM_PLAN` and its share of the seeds.
+macro_rules! plans {
+    ($($(#[$doc:meta])* $test:ident: $name:literal, $plan:ident, $percent:literal;)*) => {
+        const PLANS: &[NamedPlan] = &[$(($name, FaultPlan::$plan),)*];
+
+        $($(#[$doc])*
+        #[test]
+        fn $test() {
+            assert_seeds_pass($name, $percent);
+        })*
+    };
 }
 
-/// With `--quorum`, a replaced master never acknowledges a write.
-#[test]
-fn quorum_seeds() {
-    assert_seeds_pass("quorum", 15);
+plans! {
+    /// With every kind of fault, all invariants hold and the hive converges.
+    general_seeds: "general", general, 60;
+    /// With `--quorum`, a replaced master never acknowledges a write.
+    quorum_seeds: "quorum", quorum, 15;
+    /// With `--members`, the quorum also holds while addresses change.
+    members_seeds: "members", members, 10;
+    /// With `--sync-replicas`, no acknowledged write is lost, and the hive still converges.
+    sync_seeds: "sync", sync, 15;
+    /// Switchovers and rolling updates lose no write.
+    changes_seeds: "changes", changes, 15;
+    /// The invariants hold while pauses begin and end among restarts and reused addresses.
+    pauses_seeds: "pauses", pauses, 8;
+    /// With volumes, the invariants also hold through total outages, and the hive starts again.
+    volumes_seeds: "volumes", volumes, 8;
+    /// With `--sync-replicas` and `appendfsync always`, power cuts lose no acknowledged write.
+    durable_volumes_seeds: "durable-volumes", durable_volumes, 8;
+    /// Clean stops, and the end of all processes at once, lose no write.
+    clean_stops_seeds: "clean-stops", clean_stops, 4;
+    /// Wrong volumes and `start-without` erase no acknowledged write.
+    people_seeds: "people", people, 8;
 }
 
-/// With `--members`, the quorum also holds while addresses change.
 #[test]
-fn members_seeds() {
-    assert_seeds_pass("members", 10);
-}
-
-/// With `--sync-replicas`, no acknowledged write is lost, and the hive still converges.
-#[test]
-fn sync_seeds() {
-    assert_seeds_pass("sync", 15);
-}
-
-/// Switchovers and rolling updates lose no write.
-#[test]
-fn changes_seeds() {
-    assert_seeds_pass("changes", 15);
-}
-
-/// With volumes, the invariants also hold through total outages, and the hive starts again.
-#[test]
-fn volumes_seeds() {
-    assert_seeds_pass("volumes", 8);
-}
-
-/// With `--sync-replicas` and `appendfsync always`, power cuts lose no acknowledged write.
-#[test]
-fn durable_volumes_seeds() {
-    assert_seeds_pass("durable-volumes", 8);
-}
-
-/// Clean stops, and the end of all processes at once, lose no write.
-#[test]
-fn clean_stops_seeds() {
-    assert_seeds_pass("clean-stops", 4);
+fn every_plan_of_the_model_has_a_test() {
+    let constructors = include_str!("model/seeded_run.rs")
+        .lines()
+        .filter_map(|line| line.trim().strip_prefix("pub fn ")?.strip_suffix("() -> FaultPlan {"));
+    let defined: BTreeSet<String> = constructors.map(|name| name.replace('_', "-")).collect();
+    let tested: BTreeSet<String> = PLANS.iter().map(|(name, _)| (*name).to_owned()).collect();
+    assert_eq!(defined, tested);
 }
 
 /// The plan for a value of `HIVE_SIM_PLAN`.
 fn plan_by_name(name: &str) -> FaultPlan {
-    match name {
-        "quorum" => FaultPlan::quorum(),
-        "members" => FaultPlan::members(),
-        "sync" => FaultPlan::sync(),
-        "changes" => FaultPlan::changes(),
-        "volumes" => FaultPlan::volumes(),
-        "durable-volumes" => FaultPlan::durable_volumes(),
-        "clean-stops" => FaultPlan::clean_stops(),
-        "pauses" => FaultPlan::pauses(),
-        _ => FaultPlan::general(),
-    }
+    let Some((_, plan)) = PLANS.iter().find(|(known, _)| *known == name) else {
+        let names: Vec<_> = PLANS.iter().map(|(name, _)| name).collect();
+        panic!("there is no plan {name:?}: set HIVE_SIM_PLAN to one of {names:?}");
+    };
+    plan()
 }
 
 fn selected_plan_name() -> String {
@@ -106,8 +108,8 @@ fn selected_plan_name() -> String {
 fn survey() {
     let seeds = env_number("HIVE_SIM_SEEDS").unwrap_or(1_000);
     let plan = FaultPlan { traced: true, ..plan_by_name(&selected_plan_name()) };
-    let stats = sweep(&plan, 0, seeds, false);
-    let mut kinds: std::collections::BTreeMap<String, Vec<u64>> = Default::default();
+    let stats = sweep(&plan, first_seed(), seeds, false);
+    let mut kinds: BTreeMap<String, Vec<u64>> = Default::default();
     for (seed, violation) in &stats.failures {
         let kind = violation.split(" at ").next().unwrap_or(violation).chars().take(90).collect();
         kinds.entry(kind).or_default().push(*seed);

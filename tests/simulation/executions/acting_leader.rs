@@ -13,7 +13,7 @@ use crate::executions::quorum_of_two;
 /// Each sidecar in turn dies and returns while clients write. A failover would disconnect the
 /// clients of the other nodes, and could lose writes or force a full sync.
 #[test]
-fn x8_sidecars_die_one_after_another_and_the_master_stays() {
+fn sidecars_die_one_after_another_and_the_master_stays() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
         w.start_writers();
@@ -47,7 +47,7 @@ fn x8_sidecars_die_one_after_another_and_the_master_stays() {
 /// C loses the peer port, but still reaches the master's Redis. It must not promote its own Redis,
 /// and the leadership must not flap.
 #[test]
-fn x13_peer_port_cut_for_one_node_only() {
+fn a_node_without_the_peer_port_does_not_promote_its_redis() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
         w.start_writers();
@@ -66,7 +66,7 @@ fn x13_peer_port_cut_for_one_node_only() {
 /// The leader's sidecar restarts during the election that its death caused, and C's sidecar
 /// restarts without DNS. Nodes that have forgotten everything must not create a second master.
 #[test]
-fn x21_sidecars_restart_while_others_request_votes() {
+fn sidecars_that_restart_in_an_election_make_no_second_master() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
         w.start_writers();
@@ -92,7 +92,7 @@ fn x21_sidecars_restart_while_others_request_votes() {
 /// All sidecars die, and C's Redis replicates from the master through B's. When C's sidecar returns
 /// alone, it must find the master at the end of the chain instead of promoting a replica.
 #[test]
-fn x31_a_master_without_a_sidecar_is_found_up_the_chain() {
+fn a_master_without_a_sidecar_is_found_up_the_chain() {
     run_scenario(4, default_config, |w| {
         w.start_hive_on(&[A, B, C]);
         w.start_writers();
@@ -125,7 +125,7 @@ fn x31_a_master_without_a_sidecar_is_found_up_the_chain() {
 /// the master restarts empty at the same address. When B returns, it must compare the copies
 /// instead of resyncing with the empty master.
 #[test]
-fn x92_an_acting_leader_does_not_give_its_copy_to_an_empty_master() {
+fn an_acting_leader_does_not_give_its_copy_to_an_empty_master() {
     run_scenario(3, quorum_of_two, |w| {
         w.hosts[C].witness = true;
         w.start_hive_at_once();
@@ -161,7 +161,7 @@ fn list_dead_addresses(w: &mut World, addresses: usize) {
 /// The leader's sidecar dies while DNS lists 120 dead addresses first. A limit on the addresses
 /// that a node probes must not hide the running master, or it would be replaced.
 #[test]
-fn x40_the_surviving_master_is_found_among_many_addresses() {
+fn the_surviving_master_is_found_among_many_addresses() {
     run_scenario(3, high_addresses, |w| {
         w.start_hive();
         w.start_writers();
@@ -181,7 +181,7 @@ fn x40_the_surviving_master_is_found_among_many_addresses() {
 /// All sidecars die among 120 dead addresses, and one returns. It only knows the master from its
 /// own Redis, and must probe that address although it sorts last.
 #[test]
-fn x40_also_by_a_node_that_has_just_started() {
+fn a_starting_node_finds_the_surviving_master_among_many_addresses() {
     run_scenario(3, high_addresses, |w| {
         w.start_hive();
         list_dead_addresses(w, 120);
@@ -200,7 +200,7 @@ fn x40_also_by_a_node_that_has_just_started() {
 /// DNS lists more addresses than a node dials, and all sidecars restart. They must find each other
 /// through the addresses that their Redis servers name, or several would lead.
 #[test]
-fn x40_nodes_find_each_other_among_too_many_addresses() {
+fn nodes_find_each_other_among_too_many_addresses() {
     run_scenario(3, high_addresses, |w| {
         w.start_hive();
         list_dead_addresses(w, 300);

@@ -16,7 +16,7 @@ fn foreign_redis_replaces_a(w: &mut World, kind: ForeignRedis) {
 /// The master's machine vanishes, and a foreign Redis gets its address. No replica may copy that
 /// Redis, and no node may send it an order.
 #[test]
-fn x5_the_address_of_the_dead_master_goes_to_a_foreign_redis() {
+fn no_replica_copies_a_foreign_redis_at_the_masters_address() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
         let expected = w.data(B);
@@ -38,7 +38,7 @@ fn x5_the_address_of_the_dead_master_goes_to_a_foreign_redis() {
 /// and has neither DNS nor a peer. That sidecar must detach its Redis from the silent master by
 /// itself.
 #[test]
-fn x5_also_while_the_other_node_starts() {
+fn a_starting_node_detaches_its_redis_from_a_reused_address() {
     run_scenario(2, default_config, |w| {
         w.start_hive();
         let expected = w.data(B);
@@ -65,7 +65,7 @@ fn x5_also_while_the_other_node_starts() {
 /// A foreign Redis takes the address of the vanished master during a pause, in which no node fails
 /// over. The replicas must still be detached, or they would copy that Redis.
 #[test]
-fn x5_also_in_pause_mode() {
+fn replicas_are_detached_from_a_reused_address_in_a_pause() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
         w.admin_request(B, AdminRequest::Pause { duration: None });
@@ -87,7 +87,7 @@ fn x5_also_in_pause_mode() {
 /// cannot reach the new master. C's Redis must not keep following the old master's address, which a
 /// foreign Redis takes.
 #[test]
-fn x119_also_while_a_follower_cannot_reach_the_new_master() {
+fn a_follower_that_cannot_reach_the_new_master_leaves_the_old_address() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
         let expected = w.data(B);
@@ -107,7 +107,7 @@ fn x119_also_while_a_follower_cannot_reach_the_new_master() {
 /// An acting leader waits `--redis-timeout` for its silent master, and a foreign Redis takes the
 /// address within that time. The replicas must be detached before they reconnect to it.
 #[test]
-fn x120_also_while_an_acting_leader_waits_for_the_master() {
+fn replicas_are_detached_while_an_acting_leader_waits_for_the_master() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
         let expected = w.data(B);
@@ -134,7 +134,7 @@ fn x120_also_while_an_acting_leader_waits_for_the_master() {
 /// A master without a sidecar hangs, so its replicas are detached in case another Redis takes its
 /// address. When the master wakes, they must be attached again without a full sync.
 #[test]
-fn x120_a_master_without_a_sidecar_hangs_and_returns() {
+fn replicas_return_to_a_hung_master_without_a_full_sync() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
         w.crash_sidecar(A);
@@ -156,7 +156,7 @@ fn x120_a_master_without_a_sidecar_hangs_and_returns() {
 /// C's sidecar misses a switchover, so its Redis still replicates from the old master when a pause
 /// begins. C's Redis must follow the new master before a foreign Redis takes the old address.
 #[test]
-fn x120_also_in_a_pause_behind_an_old_master() {
+fn a_replica_of_the_old_master_follows_the_new_one_in_a_pause() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
         let expected = w.data(C);
@@ -177,7 +177,7 @@ fn x120_also_in_a_pause_behind_an_old_master() {
 /// An empty pod gets the address of the leader at once. The followers must take the new incarnation
 /// as proof that the leader is gone, instead of waiting for a timeout.
 #[test]
-fn x22_an_empty_pod_takes_the_address_of_the_leader() {
+fn a_new_pod_at_the_leaders_address_proves_that_the_leader_is_gone() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
         let (expected, before) = (w.data(B), w.leaderships_started());
@@ -195,7 +195,7 @@ fn x22_an_empty_pod_takes_the_address_of_the_leader() {
 /// Two machines restart, and their empty pods get each other's addresses. The remaining replica
 /// must not resync from the empty Redis at its master's address.
 #[test]
-fn x108_two_pods_exchange_their_addresses() {
+fn pods_that_exchange_their_addresses_do_not_wipe_the_last_copy() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
         w.write_some(A, 30);

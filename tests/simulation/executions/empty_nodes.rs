@@ -11,7 +11,7 @@ use hive_simulation::world::{MS, SEC, SimConfig, World};
 /// C holds the data behind a partition, while the new, empty nodes A and B elect a leader. When the
 /// partition heals, their majority must not wipe C's data.
 #[test]
-fn x1_data_behind_a_partition_win_over_an_empty_bootstrap() {
+fn data_behind_a_partition_win_over_an_empty_bootstrap() {
     run_scenario(3, default_config, |w| alone_behind_a_partition(w, false));
 }
 
@@ -19,14 +19,14 @@ fn x1_data_behind_a_partition_win_over_an_empty_bootstrap() {
 /// heals, C's sidecar has just restarted and does not lead, so no two leaders compare their data. C
 /// must not simply follow the empty leader.
 #[test]
-fn x1_also_when_their_holder_comes_without_a_leader() {
+fn the_holder_of_the_data_does_not_follow_an_empty_leader() {
     run_scenario(3, default_config, |w| alone_behind_a_partition(w, true));
 }
 
 /// C holds the data, and the empty nodes have elected a leader of which C only hears through the
 /// third node. That leader does not hear C and cannot step down for it, so C must refuse to follow.
 #[test]
-fn x1_also_when_the_other_leader_does_not_hear_it() {
+fn the_holder_of_the_data_refuses_an_empty_leader_that_does_not_hear_it() {
     run_scenario(3, default_config, empty_leader_is_known_through_a_peer);
 }
 
@@ -73,7 +73,7 @@ fn create_two_lineages(w: &mut World, leaderless: bool) -> Dataset {
 /// The sidecar beside the only copy dies while the other nodes are in their first sync. If an empty
 /// node took over, the only copy would resync from it.
 #[test]
-fn x2_the_sidecar_of_the_only_copy_dies_and_returns() {
+fn no_empty_node_takes_over_from_the_only_copy_without_a_sidecar() {
     run_scenario(
         3,
         |config| config.transfer_time = (8 * SEC, 8 * SEC),
@@ -105,7 +105,7 @@ fn x2_the_sidecar_of_the_only_copy_dies_and_returns() {
 /// The master dies while B loads its first copy and C is still receiving one. C is empty, and must
 /// wait for B's load instead of becoming master.
 #[test]
-fn x3_master_dies_while_the_only_copy_loads() {
+fn an_empty_node_waits_for_the_only_copy_to_load() {
     let configure = |config: &mut SimConfig| {
         config.transfer_time = (300 * MS, 320 * MS);
         config.load_time = (2 * SEC, 2 * SEC);
@@ -130,7 +130,7 @@ fn x3_master_dies_while_the_only_copy_loads() {
 /// Three empty nodes start while DNS fails. None of them can know whether other nodes hold data, so
 /// none may lead before DNS answers.
 #[test]
-fn x6_no_dns_no_leader() {
+fn no_empty_node_leads_before_dns_answers() {
     run_scenario(3, default_config, |w| {
         w.dns.set_all_modes(DnsMode::Failing);
         (A..=C).for_each(|host| w.start_node(host));
@@ -146,7 +146,7 @@ fn x6_no_dns_no_leader() {
 /// The DNS name does not exist, but `--peer` lists all nodes. That answer must count as final, or
 /// the nodes would wait for DNS forever.
 #[test]
-fn x6_a_service_that_does_not_exist_holds_up_no_fixed_peers() {
+fn a_service_that_does_not_exist_holds_up_no_fixed_peers() {
     run_scenario(
         3,
         |config| config.fixed_peers = true,
@@ -165,7 +165,7 @@ fn x6_a_service_that_does_not_exist_holds_up_no_fixed_peers() {
 /// DNS at first shows each of two empty nodes only its own address. They must end with one leader
 /// instead of staying two separate hives.
 #[test]
-fn x7_dns_shows_each_only_itself_at_first() {
+fn nodes_that_first_see_only_themselves_end_with_one_leader() {
     run_scenario(2, default_config, |w| {
         w.dns.set_all_modes(DnsMode::OnlySelf);
         w.start_node(A);
@@ -181,7 +181,7 @@ fn x7_dns_shows_each_only_itself_at_first() {
 /// The node with the only copy freezes while B is in its first sync. B must not take the silence
 /// for a death and become an empty master.
 #[test]
-fn x33_the_holder_of_the_only_copy_pauses() {
+fn an_empty_node_does_not_replace_the_frozen_holder_of_the_only_copy() {
     run_scenario(
         2,
         |config| config.transfer_time = (6 * SEC, 6 * SEC),
@@ -212,7 +212,7 @@ fn x33_the_holder_of_the_only_copy_pauses() {
 /// All nodes return seconds apart after a power cut, with RDB files of different ages. The newest
 /// file must win, although it has the fewest keys and its node starts last.
 #[test]
-fn x104_the_newest_file_wins_when_all_servers_return() {
+fn the_newest_file_wins_when_all_servers_return() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
         w.write_some(A, 30);
@@ -234,7 +234,7 @@ fn x104_the_newest_file_wins_when_all_servers_return() {
 /// After a power cut only B still has its file. A and C rank first by address, but must not become
 /// an empty master.
 #[test]
-fn x104_a_file_wins_over_none() {
+fn a_file_wins_over_none() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
         w.write_some(A, 30);
@@ -252,7 +252,7 @@ fn x104_a_file_wins_over_none() {
 /// B's Redis hangs right after its first sync, so its sidecar last saw it empty. Then the master
 /// restarts empty. A must wait for B's Redis, which has the only copy.
 #[test]
-fn x118_a_replica_hangs_as_soon_as_it_has_its_first_copy() {
+fn an_empty_master_waits_for_a_replica_that_hangs_with_its_first_copy() {
     run_scenario(2, default_config, |w| {
         w.start_hive();
         w.write_some(A, 30);

@@ -13,7 +13,7 @@ use crate::executions::{
 /// The Redis of the winner restarts empty between the votes and its promotion. Promoting the new
 /// process would wipe the remaining copy, so the other node must lead.
 #[test]
-fn x4_the_winner_restarts_empty_before_it_is_promoted() {
+fn a_winner_that_restarts_empty_is_not_promoted() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
         let expected = w.data(C);
@@ -39,7 +39,7 @@ fn x4_the_winner_restarts_empty_before_it_is_promoted() {
 /// The master vanishes while B is 53 KB ahead of C. C has the earlier election timestamp, but must
 /// not win by it, or acknowledged writes would be lost.
 #[test]
-fn x9_the_copy_that_is_ahead_wins() {
+fn the_copy_that_is_ahead_wins() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
         w.partition(A, C, Ports::Redis);
@@ -63,7 +63,7 @@ fn x9_the_copy_that_is_ahead_wins() {
 /// An operator turns the master into a replica. The hive must elect a new master instead of sending
 /// clients to a read-only Redis.
 #[test]
-fn x15_somebody_demotes_the_master() {
+fn a_master_that_somebody_demotes_is_replaced() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
         w.start_writers();
@@ -79,7 +79,7 @@ fn x15_somebody_demotes_the_master() {
 /// The leader's machine vanishes, so the followers last heard it at different times. The follower
 /// that notices later must not delay the election by another timeout.
 #[test]
-fn x23_the_leader_vanishes_at_any_phase() {
+fn the_follower_that_notices_last_does_not_delay_the_election() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
         let (expected, before) = (w.data(B), w.leaderships_started());
@@ -96,7 +96,7 @@ fn x23_the_leader_vanishes_at_any_phase() {
 /// One follower never sends its vote, or the best candidate never requests votes. Waiting for that
 /// node must not block the election.
 #[test]
-fn x26_one_node_never_votes_and_one_never_requests_votes() {
+fn a_node_that_never_votes_or_requests_votes_blocks_no_election() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
         let before = w.leaderships_started();
@@ -115,7 +115,7 @@ fn x26_one_node_never_votes_and_one_never_requests_votes() {
 /// Four equal candidates lose their leader at once. Competing vote requests must not keep the hive
 /// without a leader.
 #[test]
-fn x26_vote_requests_split_the_vote() {
+fn a_split_vote_ends_with_a_leader() {
     run_scenario(5, default_config, |w| {
         w.start_hive();
         let before = w.leaderships_started();
@@ -130,7 +130,7 @@ fn x26_vote_requests_split_the_vote() {
 /// A follower votes while it is cut off from the leader, and its candidate dies. The vote must
 /// expire, or the follower could never follow the old leader again.
 #[test]
-fn x27_a_vote_for_a_candidate_that_never_leads() {
+fn a_vote_for_a_candidate_that_never_leads_expires() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
         for b in [B, C] {
@@ -153,7 +153,7 @@ fn x27_a_vote_for_a_candidate_that_never_leads() {
 
 /// Equal candidates rank by IP address as a number. Compared as text, .10 would beat .9.
 #[test]
-fn x29_nine_comes_before_ten() {
+fn equal_candidates_rank_by_their_address_as_a_number() {
     run_scenario(3, addresses_8_to_10, nine_before_ten);
 }
 
@@ -174,7 +174,7 @@ pub fn nine_before_ten(w: &mut World) {
 /// One command needs too much memory, and kills the master and then a replica. Both restart empty
 /// at once. The only remaining copy must win, although the empty nodes are the majority.
 #[test]
-fn x110_a_command_kills_two_servers() {
+fn the_only_copy_wins_over_two_servers_that_restarted_empty() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
         w.write_some(A, 30);
@@ -192,7 +192,7 @@ fn x110_a_command_kills_two_servers() {
 /// A command kills the master, and clients repeat it on the next master. Two empty restarts in a
 /// row must not wipe the remaining copies.
 #[test]
-fn x110_and_clients_repeat_it() {
+fn a_command_that_kills_two_masters_in_a_row_wipes_no_other_copy() {
     run_scenario(4, default_config, |w| {
         w.start_hive();
         w.write_some(A, 30);
@@ -212,7 +212,7 @@ fn x110_and_clients_repeat_it() {
 /// The master dies while round trips take 80 ms. The election must finish within its timeouts, and
 /// the latency must not cause further elections.
 #[test]
-fn x111_the_master_dies_between_distant_sites() {
+fn a_failover_between_distant_sites_causes_no_further_election() {
     run_scenario(3, frequent_writes, |w| {
         w.start_hive();
         add_site_latency(w);
@@ -230,7 +230,7 @@ fn x111_the_master_dies_between_distant_sites() {
 /// The master dies while orders and frames take up to 250 ms. Candidates must wait for the late
 /// votes that the quorum needs, or every attempt would time out.
 #[test]
-fn x113_busy_machines_elect_a_leader() {
+fn busy_machines_elect_a_leader() {
     run_scenario(3, one_sync_replica, |w| {
         w.start_sync_hive();
         let [leader, ..] = leader_first(w, [A, B, C]);

@@ -8,7 +8,7 @@ use hive_simulation::world::{MS, SEC};
 /// A follower freezes for longer than the peer timeout. When it wakes, it must not take its own
 /// freeze for the leader's silence and start an election.
 #[test]
-fn x12_a_follower_sleeps_and_wakes() {
+fn a_follower_that_wakes_starts_no_election() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
         w.start_writers();
@@ -27,7 +27,7 @@ fn x12_a_follower_sleeps_and_wakes() {
 /// The master's Redis freezes and is replaced. When it wakes, it must be demoted at once, or
 /// clients could write to two masters.
 #[test]
-fn x14_a_hung_master_wakes_as_no_master() {
+fn a_hung_master_wakes_as_no_master() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
         let before = w.leaderships_started();
@@ -45,7 +45,7 @@ fn x14_a_hung_master_wakes_as_no_master() {
 /// The leader is stopped while a script blocks its Redis, so the order that demotes the Redis has
 /// to wait. The end of the script must not leave a second master.
 #[test]
-fn x14_a_script_runs_while_its_sidecar_steps_down() {
+fn a_script_that_outlasts_a_step_down_leaves_no_second_master() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
         w.run_slow_script(A, 9 * SEC);
@@ -62,7 +62,7 @@ fn x14_a_script_runs_while_its_sidecar_steps_down() {
 /// `CLIENT KILL` closes the connections of all sidecars. A closed connection alone must not count
 /// as the death of a Redis.
 #[test]
-fn x29_connections_are_killed() {
+fn a_killed_connection_is_not_the_death_of_a_redis() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
         let before = w.leaderships_started();
@@ -77,7 +77,7 @@ fn x29_connections_are_killed() {
 
 /// The master answers `-BUSY` for seven seconds. It is alive, so it must not be replaced.
 #[test]
-fn x29_a_script_of_seven_seconds() {
+fn a_master_that_is_busy_for_seven_seconds_is_not_replaced() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
         let before = w.leaderships_started();
@@ -92,7 +92,7 @@ fn x29_a_script_of_seven_seconds() {
 /// node does not count its own delays as the leader's silence, but must still notice a leader that
 /// vanishes.
 #[test]
-fn x34_every_loop_is_late_and_the_leader_vanishes() {
+fn late_loops_cause_no_election_but_notice_a_vanished_leader() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
         for host in A..=C {

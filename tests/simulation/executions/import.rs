@@ -61,7 +61,7 @@ fn expect_refusal(w: &mut World, import: &Operation, reason: &str) {
 /// Clients write to both sides. The copy must not replace the data of the hive before the cutover,
 /// and must replace it afterwards.
 #[test]
-fn x66_a_replica_follows_an_old_server_until_the_cutover() {
+fn a_replica_follows_an_old_server_until_the_cutover() {
     run_scenario(3, default_config, |w| {
         let import = prepare_cutover(w);
         w.write_some(A, 5);
@@ -94,7 +94,7 @@ fn imported_data_is_not_discarded() {
 /// An import with `--sync-replicas 1`. The other replica must keep confirming writes meanwhile. The
 /// importing node dies as soon as the cutover has succeeded, so another node must have its data.
 #[test]
-fn x90_an_import_with_sync_replicas() {
+fn an_import_with_sync_replicas_survives_the_importing_node() {
     run_scenario(3, one_sync_replica, |w| {
         w.start_sync_hive();
         let [old, importer, _] = leader_first(w, [A, B, C]);
@@ -131,7 +131,7 @@ fn an_import_does_not_stop_writes() {
 /// The master dies during an import. The unfinished import must not win the failover, and must
 /// continue so that the cutover still works.
 #[test]
-fn x67_the_master_dies_during_an_import() {
+fn an_unfinished_import_does_not_win_a_failover_and_continues() {
     run_scenario(3, default_config, |w| {
         let import = prepare_cutover(w);
         let expected = w.data(A);
@@ -147,9 +147,29 @@ fn x67_the_master_dies_during_an_import() {
     });
 }
 
+/// Until the master's copy has arrived, the replica has the larger data of the old server.
+#[test]
+fn an_aborted_import_does_not_win_when_the_master_dies_before_it_is_replaced() {
+    run_scenario(3, default_config, |w| {
+        let import = prepare_cutover(w);
+        assert!(w.data(B).keys() > w.data(A).keys());
+        let expected = w.data(A);
+        w.config.transfer_time = (2 * SEC, 2 * SEC);
+        import.cancel();
+        w.run_for(500 * MS);
+        if w.rng.chance(1, 2) {
+            w.crash_sidecar(B);
+            w.start_sidecar(B);
+        }
+        w.crash_node(A);
+        w.start_node(A);
+        w.assert_converges_to(15 * SEC, expected);
+    });
+}
+
 /// The old server dies. Only `--force` takes the copy then, and an abort changes nothing.
 #[test]
-fn x68_an_import_that_ends_early_changes_nothing() {
+fn an_import_that_ends_early_changes_nothing() {
     run_scenario(3, default_config, |w| {
         let import = prepare_cutover(w);
         let mut expected = w.data(A);
@@ -168,10 +188,31 @@ fn x68_an_import_that_ends_early_changes_nothing() {
     });
 }
 
+/// Otherwise a standby site would serve its copy of the first site, and both would accept writes.
+#[test]
+fn an_import_that_ends_early_is_not_served_although_all_other_nodes_are_empty() {
+    for configure in [default_config, one_sync_replica] {
+        run_scenario(3, configure, |w| {
+            let import = prepare_cutover(w);
+            [A, C].into_iter().for_each(|host| w.crash_node(host));
+            w.run_for(2 * SEC);
+            if w.config.seed.is_multiple_of(2) {
+                import.cancel();
+            } else {
+                w.crash_sidecar(B);
+            }
+            w.run_up_to(SEC);
+            (A..=C).for_each(|host| w.start_node(host));
+            w.expect(30 * SEC, "an empty node leads", |w| w.is_master(A) || w.is_master(C));
+            w.assert_always(3 * SEC, "the import is not served", |w| !w.is_master(B));
+        });
+    }
+}
+
 /// In a hive of two nodes the master, with the only copy of the old data, dies during an import.
 /// The cutover must work without a leader, and the returning empty node must not wipe its data.
 #[test]
-fn x69_two_nodes_and_the_master_dies_during_an_import() {
+fn the_cutover_works_after_the_master_of_two_nodes_has_died() {
     run_scenario(2, default_config, |w| {
         w.start_hive();
         let import = start_import(w, B);
@@ -187,7 +228,7 @@ fn x69_two_nodes_and_the_master_dies_during_an_import() {
 /// Clients of the old server wait during the cutover, so the leader must hand over directly,
 /// without the delay of an election.
 #[test]
-fn x80_the_cutover_takes_milliseconds() {
+fn the_cutover_takes_milliseconds() {
     for configure in [default_config, quorum_of_two] {
         run_scenario(3, configure, |w| {
             let import = prepare_cutover(w);
@@ -203,7 +244,7 @@ fn x80_the_cutover_takes_milliseconds() {
 /// The importing node dies at any moment of the cutover. The hive may keep either data set. The old
 /// server must accept writes again if, and only if, the hive does not have its data.
 #[test]
-fn x81_the_importing_node_dies_in_the_cutover() {
+fn the_old_server_takes_writes_again_exactly_if_a_broken_cutover_failed() {
     for configure in [default_config, quorum_of_two] {
         run_scenario(3, configure, |w| {
             let import = prepare_cutover(w);
@@ -225,7 +266,7 @@ fn x81_the_importing_node_dies_in_the_cutover() {
 /// The master dies, or is cut off from the importing node, at any moment of the cutover. The
 /// imported data must win all the same, because the old server accepts no more writes.
 #[test]
-fn x82_the_master_is_lost_in_the_cutover() {
+fn the_imported_data_wins_if_the_master_is_lost_in_the_cutover() {
     for configure in [default_config, quorum_of_two] {
         run_scenario(3, configure, |w| {
             let import = prepare_cutover(w);
@@ -426,7 +467,7 @@ fn a_handover_of_an_earlier_pause_is_forgotten() {
         w.start_hive_at_once();
         w.write_some(A, 30);
         w.run_for(SEC);
-        w.send_external_order(A, RedisOrder::Follow(RedisAddr::HANDED_OVER));
+        w.send_external_order(A, RedisOrder::Follow(RedisAddr::TAKEN_OVER));
         w.run_for(3 * SEC);
         w.isolate(C, Ports::Both);
         w.run_for(3 * SEC);
@@ -439,7 +480,7 @@ fn a_handover_of_an_earlier_pause_is_forgotten() {
         w.run_for(3 * SEC);
         let pause_state = |host: usize| {
             let sidecar = w.hosts[host].sidecar.as_ref().expect("the sidecar runs");
-            (sidecar.election.status().paused, sidecar.election.status().handed_over)
+            (sidecar.election.status().paused, sidecar.election.status().taken_over)
         };
         assert_eq!([A, B, C].map(pause_state), [(true, false); 3]);
     });
@@ -448,14 +489,14 @@ fn a_handover_of_an_earlier_pause_is_forgotten() {
 /// Another hive takes over the data by demoting the master. Whatever restarts, no node may become
 /// master until an operator forces it, or clients would write to both hives.
 #[test]
-fn x85_a_hive_whose_data_is_taken_over_elects_no_master() {
+fn a_hive_whose_data_is_taken_over_elects_no_master() {
     for configure in [default_config, quorum_of_two] {
         run_scenario(3, configure, |w| {
             w.start_hive_at_once();
             w.write_some(A, 30);
             w.run_for(SEC);
             let expected = w.data(A);
-            w.send_external_order(A, RedisOrder::Follow(RedisAddr::HANDED_OVER));
+            w.send_external_order(A, RedisOrder::Follow(RedisAddr::TAKEN_OVER));
             w.run_up_to(SEC);
             w.crash_sidecar(C);
             w.run_for(100 * MS);

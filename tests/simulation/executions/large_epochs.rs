@@ -52,6 +52,7 @@ fn bare_heartbeat(epoch: Epoch, pause: Option<Pause>) -> Heartbeat {
         last_write: Default::default(),
         handover: None,
         volume: None,
+        data_set: None,
         membership: Default::default(),
         abstains: false,
         sync: Default::default(),
@@ -108,7 +109,7 @@ fn inject_last_epoch(w: &mut World) {
 /// A stray frame mentions the highest possible epoch, and then two leaders die in a row. If the
 /// nodes had adopted that epoch, none would be left for these elections.
 #[test]
-fn x39_one_frame_does_not_use_up_the_epochs() {
+fn one_frame_does_not_use_up_the_epochs() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
         inject_last_epoch(w);
@@ -130,7 +131,7 @@ fn x39_one_frame_does_not_use_up_the_epochs() {
 /// Stray frames with the highest possible epoch arrive during an election, when nodes are willing
 /// to vote. A vote in that epoch would make it the hive's last election.
 #[test]
-fn x39_nor_does_it_during_an_election() {
+fn one_frame_does_not_use_up_the_epochs_during_an_election() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
         w.crash_node(A);
@@ -151,7 +152,7 @@ fn x39_nor_does_it_during_an_election() {
 /// One node adopts the highest possible epoch from a stray frame, as the first release does. The
 /// other nodes must neither adopt it from that node nor keep starting new epochs to outbid it.
 #[test]
-fn x39_a_node_that_believes_it_is_no_obstacle() {
+fn a_node_with_the_highest_epoch_does_not_disturb_the_others() {
     run_scenario(3, default_config, |w| {
         let host = w.rng.below(3);
         w.hosts[host].accepts_any_epoch = true;
@@ -196,7 +197,7 @@ fn epochs_of_many_years_are_believed() {
 /// A stray frame pauses the hive with the highest counter. If the nodes adopted that counter, no
 /// operator could end the pause.
 #[test]
-fn x39_one_frame_does_not_pause_for_ever() {
+fn one_frame_does_not_pause_for_ever() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
         let pause = Pause { counter: 1 << 48, node: w.node_id(B), paused: true };

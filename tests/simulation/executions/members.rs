@@ -66,7 +66,7 @@ pub fn new_pods_beside_a_minority(w: &mut World) {
 /// Two members are cut off and leave DNS, and two new pods start beside the third. If the quorum
 /// counted addresses, these three pods would be a quorum, and would elect a second master.
 #[test]
-fn x60_two_new_pods_beside_a_minority_lead_nothing() {
+fn two_new_pods_beside_a_minority_lead_nothing() {
     run_scenario(3, three_members, new_pods_beside_a_minority);
 }
 
@@ -98,7 +98,7 @@ pub fn dead_address_stays(w: &mut World) {
 /// A vanished node stays in DNS beside its replacement. If the quorum counted addresses, there
 /// would be four nodes, a quorum of two would be no majority, and no node could lead.
 #[test]
-fn x61_a_dead_node_stays_listed_beside_its_replacement() {
+fn a_dead_node_beside_its_replacement_does_not_raise_the_quorum() {
     run_scenario(3, three_members, dead_address_stays);
 }
 
@@ -126,7 +126,7 @@ fn the_last_data_node_serves_until_it_ends() {
 /// Two running nodes have the same member name. Neither may count, or they could give two leaders a
 /// quorum. Both report the conflict, and the name counts again when one is gone.
 #[test]
-fn x62_two_nodes_with_one_name_count_for_nobody() {
+fn two_nodes_with_one_name_count_for_nobody() {
     run_scenario(3, three_members, |w| {
         w.start_hive_at_once();
         w.start_writers();
@@ -149,7 +149,7 @@ fn x62_two_nodes_with_one_name_count_for_nobody() {
 /// A member vanishes, and its replacement starts at once with the same name. That must not be taken
 /// for a conflict, which would cost the hive a vote.
 #[test]
-fn x62_a_new_incarnation_takes_the_place_of_the_old_one() {
+fn a_new_incarnation_takes_the_place_of_the_old_one() {
     run_scenario(3, three_members, |w| {
         w.start_hive_at_once();
         w.start_writers();
@@ -168,7 +168,7 @@ fn x62_a_new_incarnation_takes_the_place_of_the_old_one() {
 /// `--members` grows by one member at a time, under load and with partitions at any moment. Nodes
 /// with the old and the new list must never form two quorums.
 #[test]
-fn x63_from_three_to_five_members() {
+fn members_that_are_added_one_by_one_never_form_two_quorums() {
     run_scenario(3, three_members, |w| {
         w.start_hive_at_once();
         w.start_writers();
@@ -228,7 +228,7 @@ pub fn members_change_at_once(w: &mut World) {
 /// `--members` grows from three to five members at once, which allows two quorums without a common
 /// member. The nodes must detect that, so that only one side leads in a partition.
 #[test]
-fn x63_from_three_to_five_at_once() {
+fn only_one_side_leads_when_two_members_are_added_at_once() {
     run_scenario(3, three_members, members_change_at_once);
 }
 
@@ -236,7 +236,7 @@ fn x63_from_three_to_five_at_once() {
 /// nodes without the list run the first release. The list must be in force exactly while all nodes
 /// have it, or nodes would count different quorums.
 #[test]
-fn x64_the_list_is_switched_on_and_off() {
+fn the_list_is_in_force_exactly_while_all_nodes_have_it() {
     run_scenario(3, no_members_yet, |w| {
         let older = w.rng.chance(1, 2);
         w.hosts.iter_mut().for_each(|host| host.old_version = older);

@@ -7,7 +7,7 @@ use hive_simulation::world::{MS, SEC, SimConfig, World};
 /// The master gets 1,000 writes before its first replica attaches. Redis only counts them in its
 /// offset if a backlog exists, so the sidecar must create one, or the ranking would miss them.
 #[test]
-fn x10_writes_before_the_first_replica_count() {
+fn writes_before_the_first_replica_count() {
     run_scenario(2, default_config, |w| {
         w.start_node(A);
         w.expect(15 * SEC, "A leads", |w| w.agreed_leader() == Some(A));
@@ -29,7 +29,7 @@ fn x10_writes_before_the_first_replica_count() {
 /// C led alone in a higher epoch, and returns when the leader of the other side dies. The higher
 /// epoch must not beat the two copies with more data.
 #[test]
-fn x11_two_copies_beat_an_isolated_higher_epoch() {
+fn two_copies_beat_an_isolated_higher_epoch() {
     run_scenario(4, default_config, isolated_higher_epoch);
 }
 
@@ -51,7 +51,7 @@ pub fn isolated_higher_epoch(w: &mut World) {
 /// Two leaders meet while clients write to both masters. If they compared offsets from different
 /// moments, both could step down, or neither.
 #[test]
-fn x19_two_leaders_whose_summaries_change() {
+fn one_of_two_leaders_steps_down_while_clients_write_to_both() {
     run_scenario(4, default_config, |w| {
         w.start_hive();
         w.start_writers();
@@ -69,7 +69,7 @@ fn x19_two_leaders_whose_summaries_change() {
 /// Two leaders never hear each other, and only a third node hears both. They must resolve the split
 /// brain through that node.
 #[test]
-fn x19_two_leaders_that_only_a_third_node_hears() {
+fn two_leaders_resolve_the_split_brain_through_a_third_node() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
         w.isolate(C, Ports::Both);
@@ -89,7 +89,7 @@ fn x19_two_leaders_that_only_a_third_node_hears() {
 /// Two leaders meet. Only the loser's clients may be disconnected: the winner's master stays, so
 /// its sessions must continue.
 #[test]
-fn x19_the_winner_keeps_its_clients() {
+fn the_winner_keeps_its_clients() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
         w.start_writers();
@@ -112,7 +112,7 @@ fn x19_the_winner_keeps_its_clients() {
 /// Clients are held while two leaders compare their data. Each leader must read its master at once,
 /// because waiting for the next regular poll would pause writes for up to 200 ms.
 #[test]
-fn x19_two_leaders_compare_their_data_at_once() {
+fn two_leaders_compare_their_data_at_once() {
     let busy = |config: &mut SimConfig| config.write_interval = 2 * MS;
     run_scenario(2, busy, |w| {
         w.start_hive();
@@ -143,7 +143,7 @@ fn assert_highest_epoch_leads(w: &mut World) {
 /// B no longer hears the leader, but the leader hears B. They cannot compare their data, so one
 /// must defer to the other, or both would lead forever.
 #[test]
-fn x20_a_link_that_works_one_way() {
+fn a_link_that_works_one_way_leaves_one_leader() {
     run_scenario(2, default_config, one_way_link);
 }
 
@@ -161,7 +161,7 @@ pub fn one_way_link(w: &mut World) {
 /// The link between two followers is broken for an hour (only seed 0 runs that long, the others run
 /// for a minute). That must neither cause an election nor hold any client.
 #[test]
-fn x24_a_broken_link_moves_nothing_for_an_hour() {
+fn a_broken_link_moves_nothing_for_an_hour() {
     run_scenario(
         3,
         |config| config.write_interval = 2 * SEC,

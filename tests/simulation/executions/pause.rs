@@ -46,7 +46,7 @@ fn restart_leader_paused(w: &mut World, timeout: Micros) {
 /// The leader's sidecar restarts in a pause. All copies of the idle hive are equal, so another node
 /// may rank first. A must lead again with the same master, or its clients would stay held.
 #[test]
-fn x37_an_idle_hives_leader_restarts_in_pause_mode() {
+fn the_leader_of_an_idle_hive_leads_again_after_a_restart_in_a_pause() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
         restart_leader_paused(w, 800 * MS);
@@ -57,7 +57,7 @@ fn x37_an_idle_hives_leader_restarts_in_pause_mode() {
 /// The leader's sidecar restarts in a pause, with a quorum. No write passes without a lease, so A
 /// must lead again as soon as its old lease has ended.
 #[test]
-fn x37_the_same_with_a_quorum() {
+fn the_leader_of_a_quorum_leads_again_after_a_restart_in_a_pause() {
     run_scenario(3, quorum_of_two, |w| {
         w.start_hive_at_once();
         if w.rng.chance(1, 2) {
@@ -91,7 +91,7 @@ fn several_sidecars_restart(w: &mut World) {
 /// Several sidecars restart in a pause, as in the rollout of a new image. Even if the pause is
 /// forgotten, no other Redis may become master.
 #[test]
-fn x37_several_sidecars_restart_in_pause_mode() {
+fn the_master_stays_when_several_sidecars_restart_in_a_pause() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
         several_sidecars_restart(w);
@@ -101,7 +101,7 @@ fn x37_several_sidecars_restart_in_pause_mode() {
 /// Several sidecars restart in a pause, with a quorum. They must elect A again, or the hive would
 /// stay without a lease and accept no writes.
 #[test]
-fn x37_several_sidecars_restart_with_a_quorum() {
+fn a_quorum_gets_a_lease_again_when_several_sidecars_restart_in_a_pause() {
     run_scenario(3, quorum_of_two, |w| {
         w.start_hive_at_once();
         several_sidecars_restart(w);
@@ -111,7 +111,7 @@ fn x37_several_sidecars_restart_with_a_quorum() {
 /// The pause begins under an acting leader, whose sidecar then dies too. When both sidecars return,
 /// the leadership must go back to A without a change of master.
 #[test]
-fn x37_an_acting_leader_restarts_in_pause_mode() {
+fn the_master_stays_when_an_acting_leader_restarts_in_a_pause() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
         w.crash_sidecar(A);
@@ -134,7 +134,7 @@ fn x37_an_acting_leader_restarts_in_pause_mode() {
 /// The leader's sidecar is down for up to six seconds in a pause. The other nodes must keep routing
 /// to the master all the time.
 #[test]
-fn x37_the_leaders_sidecar_restarts_in_pause_mode() {
+fn routes_stay_while_the_leaders_sidecar_is_down_in_a_pause() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
         w.start_writers();
@@ -155,7 +155,7 @@ fn x37_the_leaders_sidecar_restarts_in_pause_mode() {
 /// The master's Redis dies in a pause and restarts empty. No replica may be promoted before the
 /// pause ends, and the empty Redis must never be promoted.
 #[test]
-fn x37_nobody_fails_over_in_pause_mode() {
+fn nobody_fails_over_in_pause_mode() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
         let expected = w.data(B);
@@ -173,7 +173,7 @@ fn x37_nobody_fails_over_in_pause_mode() {
 /// The master dies during a pause with a time limit, and the node that took the request may die
 /// with it. Each node must end the pause by itself, or the master would never be replaced.
 #[test]
-fn x37_a_pause_with_an_end_needs_nobody_to_end_it() {
+fn a_pause_with_an_end_needs_nobody_to_end_it() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
         let duration = Some(Duration::from_secs(5));
@@ -193,7 +193,7 @@ fn x37_a_pause_with_an_end_needs_nobody_to_end_it() {
 /// forgotten in a restart. When they meet, one must step down despite the pause, or both masters
 /// would keep accepting writes.
 #[test]
-fn x96_two_leaders_meet_in_pause_mode() {
+fn one_of_two_leaders_steps_down_despite_a_pause() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
         let forgets = w.rng.chance(1, 2);
@@ -232,7 +232,7 @@ fn x96_two_leaders_meet_in_pause_mode() {
 /// A pause reaches the leader during a switchover, before it has ordered its successor to lead. The
 /// switchover must be undone, so that the master does not move in a pause.
 #[test]
-fn x100_a_pause_undoes_a_switchover() {
+fn a_pause_undoes_a_switchover() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
         w.start_writers();
@@ -257,7 +257,7 @@ fn x100_a_pause_undoes_a_switchover() {
 /// A pause reaches any node at any moment of a switchover. It must not freeze the switchover
 /// halfway: a master without its replicas would refuse all writes.
 #[test]
-fn x100_a_pause_begins_during_a_switchover() {
+fn a_pause_does_not_stop_a_switchover_halfway() {
     let configure = |config: &mut SimConfig| (config.quorum, config.min_replicas) = (2, 2);
     run_scenario(3, configure, |w| {
         w.start_hive_at_once();
@@ -275,7 +275,7 @@ fn x100_a_pause_begins_during_a_switchover() {
 /// A pause begins during a failover. Either no master is elected until it ends, or the new master
 /// gets its replica: it must not accept writes as the only copy.
 #[test]
-fn x100_a_pause_begins_during_a_failover() {
+fn a_pause_during_a_failover_leaves_no_master_without_a_replica() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
         w.crash_node(A);
@@ -295,7 +295,7 @@ fn x100_a_pause_begins_during_a_failover() {
 /// lasts longer than nodes usually remember a step-down, and most of the winner's keys expire
 /// meanwhile. The loser's copy is then larger, but must not win when the pause ends.
 #[test]
-fn x101_a_split_brain_resolution_outlives_a_long_pause() {
+fn a_split_brain_resolution_outlives_a_long_pause() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
         w.write_some(A, 60);
@@ -342,7 +342,7 @@ fn leader_is_lost_in_pause(w: &mut World) {
 /// The leader's sidecar stays dead during a pause. The pause must not prevent an acting leader,
 /// which keeps the same master.
 #[test]
-fn x102_the_leaders_sidecar_is_lost_in_pause_mode() {
+fn a_pause_does_not_prevent_an_acting_leader() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
         leader_is_lost_in_pause(w);
@@ -352,7 +352,7 @@ fn x102_the_leaders_sidecar_is_lost_in_pause_mode() {
 /// The leader's sidecar stays dead during a pause, with a quorum. Without an acting leader no node
 /// would have a lease, and all writes would stop.
 #[test]
-fn x102_the_same_with_a_quorum() {
+fn a_pause_does_not_prevent_an_acting_leader_with_a_quorum() {
     run_scenario(3, quorum_of_two, |w| {
         w.start_hive_at_once();
         leader_is_lost_in_pause(w);

@@ -90,7 +90,7 @@ fn a_switchover_with_a_quorum_loses_nothing() {
 /// The leader is cut off at a random moment. Its lease must end before the others elect a new
 /// master, or two masters would acknowledge writes.
 #[test]
-fn x17_the_leader_is_isolated_at_any_phase() {
+fn the_lease_of_an_isolated_leader_ends_before_a_new_master_is_elected() {
     run_scenario(3, busy_quorum_of_two, isolated_leader);
 }
 
@@ -114,7 +114,7 @@ pub fn isolated_leader(w: &mut World) {
 /// `--peer-timeout` is lowered node by node, and the leader is cut off while it still has the
 /// longer one. The others must wait for its longer lease, not just for their own timeout.
 #[test]
-fn x17_the_isolated_leader_has_a_longer_timeout() {
+fn the_others_wait_for_the_longer_lease_of_an_isolated_leader() {
     run_scenario(3, busy_quorum_of_two, |w| {
         w.hosts.iter_mut().for_each(|host| host.peer_timeout = Duration::from_secs(5));
         w.start_hive_at_once();
@@ -138,7 +138,7 @@ fn x17_the_isolated_leader_has_a_longer_timeout() {
 /// The leader and one follower are cut off, and the leader's sidecar freezes. The requests and
 /// replies that waited in their proxies must not pass after the majority has a new master.
 #[test]
-fn x17_two_of_five_are_cut_off_and_their_leader_sleeps() {
+fn a_minority_passes_no_waiting_request_when_its_leader_wakes() {
     run_scenario(5, busy_quorum_of_three, frozen_leader);
 }
 
@@ -164,7 +164,7 @@ pub fn frozen_leader(w: &mut World) {
 /// The leader's sidecar and Redis freeze together. The lease must expire during the freeze, so that
 /// the old master acknowledges nothing when it wakes.
 #[test]
-fn x17_everything_of_the_leader_sleeps() {
+fn a_lease_expires_while_the_leader_is_frozen() {
     run_scenario(3, busy_quorum_of_two, |w| {
         w.start_hive_at_once();
         w.start_writers();
@@ -182,7 +182,7 @@ fn x17_everything_of_the_leader_sleeps() {
 /// The two data nodes lose each other, and the witness, which hears both, restarts. It has
 /// forgotten whom it supported, and must not give a second leader a quorum.
 #[test]
-fn x18_a_witness_that_restarts_does_not_vote_twice() {
+fn a_witness_that_restarts_does_not_vote_twice() {
     run_scenario(3, busy_quorum_of_two, |w| {
         const WITNESS: usize = C;
         w.hosts[WITNESS].witness = true;
@@ -206,7 +206,7 @@ fn x18_a_witness_that_restarts_does_not_vote_twice() {
 /// In a switchover, the order to lead reaches the successor late or never. The old leader and the
 /// successor must not both get a lease from the witness.
 #[test]
-fn x18_the_order_comes_late_or_never() {
+fn a_late_or_lost_order_to_lead_does_not_give_two_leases() {
     run_scenario(3, busy_quorum_of_two, |w| {
         const WITNESS: usize = C;
         w.hosts[WITNESS].witness = true;
@@ -233,7 +233,7 @@ fn x18_the_order_comes_late_or_never() {
 /// A new master refuses writes until its replicas have connected (`--min-replicas-to-write`). The
 /// proxies must hold clients for that moment instead of passing the errors on.
 #[test]
-fn x91_no_write_is_refused_while_replicas_connect_to_a_new_master() {
+fn no_write_is_refused_while_replicas_connect_to_a_new_master() {
     let with_quorum = |config: &mut SimConfig| {
         busy_quorum_of_two(config);
         config.min_replicas = 1;
@@ -272,7 +272,7 @@ fn repeated_master_changes(w: &mut World) {
 /// Its node must vote for the better copy instead of insisting on its own master, which would block
 /// every election.
 #[test]
-fn x117_a_master_that_returns_after_its_successor_died_votes_for_the_better_copy() {
+fn a_master_that_returns_after_its_successor_died_votes_for_the_better_copy() {
     run_scenario(3, busy_quorum_of_two, |w| {
         w.start_hive_at_once();
         w.isolate(A, Ports::Both);
@@ -297,7 +297,7 @@ fn x117_a_master_that_returns_after_its_successor_died_votes_for_the_better_copy
 /// With round trips of 80 ms the lease must still be renewed in time, or clients would be held and
 /// leaders would change without any fault.
 #[test]
-fn x111_a_quorum_over_distant_sites_holds_nobody() {
+fn a_quorum_over_distant_sites_holds_nobody() {
     run_scenario(3, quorum_of_two, |w| {
         w.start_hive_at_once();
         add_site_latency(w);

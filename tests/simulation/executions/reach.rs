@@ -28,21 +28,21 @@ fn master_port_is_blocked(w: &mut World, path: PathState) {
 /// A firewall drops the followers' packets to the master, while the sidecars still hear each other.
 /// The leader must give up its master, or the other nodes could never serve clients.
 #[test]
-fn x25_the_masters_redis_port_drops_what_comes() {
+fn a_master_whose_port_drops_packets_is_replaced() {
     run_scenario(3, default_config, |w| master_port_is_blocked(w, PathState::Dropped));
 }
 
 /// A firewall refuses the followers' connections to the master, so it looks dead to them while its
 /// leader is still heard. The master must move all the same.
 #[test]
-fn x25_the_masters_redis_port_refuses_what_comes() {
+fn a_master_whose_port_refuses_connections_is_replaced() {
     run_scenario(3, default_config, |w| master_port_is_blocked(w, PathState::Refused));
 }
 
 /// The peer links form the chain A-B-C-D. The leadership must move to a node in the middle, which
 /// reaches more nodes, and must not alternate between the two.
 #[test]
-fn x35_in_a_chain_one_in_the_middle_leads() {
+fn in_a_chain_one_in_the_middle_leads() {
     run_scenario(4, default_config, |w| {
         w.start_hive();
         w.start_writers();
@@ -66,7 +66,7 @@ fn x35_in_a_chain_one_in_the_middle_leads() {
 /// The link between the leader and one follower is broken for two minutes. The leadership may move
 /// once, but not back and forth.
 #[test]
-fn x24_the_leader_behind_a_broken_link_is_replaced_once() {
+fn the_leader_behind_a_broken_link_is_replaced_once() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
         w.start_writers();
@@ -82,7 +82,7 @@ fn x24_the_leader_behind_a_broken_link_is_replaced_once() {
 /// Two sidecars refuse each other's connections, so each takes the other for dead, while both Redis
 /// ports work. They must not take the master from each other again and again.
 #[test]
-fn x36_two_nodes_without_peer_ports_do_not_pass_the_master_to_and_fro() {
+fn two_nodes_without_peer_ports_do_not_pass_the_master_to_and_fro() {
     run_scenario(2, default_config, |w| {
         w.start_hive();
         w.start_writers();
@@ -155,7 +155,7 @@ fn port_of_b_is_blocked(w: &mut World, path: PathState) {
 /// looks slow at first. The leader must notice that it is broken, instead of waiting a minute for B
 /// to catch up.
 #[test]
-fn x84_the_masters_redis_port_is_closed_to_one_node_after_the_other() {
+fn the_leader_does_not_wait_for_a_replica_whose_link_is_blocked() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
         w.start_writers();
@@ -176,7 +176,7 @@ fn x84_the_masters_redis_port_is_closed_to_one_node_after_the_other() {
 /// the time when A may lead again, the Redis port of the new leader is blocked. That leader must
 /// hand over to a follower, although the best candidate changes meanwhile.
 #[test]
-fn x86_a_second_follower_becomes_eligible_while_the_first_one_is_ahead() {
+fn an_unreachable_master_moves_although_the_best_candidate_changes() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
         w.start_writers();
@@ -245,7 +245,7 @@ fn nodes_that_all_refuse_new_replicas_serve_and_switch_over() {
 /// 28 nodes: with a shortened list the master would still seem to be the most usable one. A world
 /// of this size is slow, so only two seeds run.
 #[test]
-fn x40_the_leader_hands_over_among_many_nodes() {
+fn the_leader_hands_over_among_many_nodes() {
     let body = |w: &mut World| {
         w.start_hive();
         (B..B + 5).for_each(|client| w.block_redis_port(client, A, PathState::Dropped));

@@ -64,7 +64,7 @@ fn slow_restores_with_sync(config: &mut SimConfig) {
 /// A replica loads a file with less data than the hive has, while clients write. The restored data
 /// must replace the larger data set on every node, and stay.
 #[test]
-fn x56_every_node_takes_the_data_of_the_file_while_clients_write() {
+fn every_node_takes_the_data_of_the_file_while_clients_write() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
         w.write_some(A, 100);
@@ -82,7 +82,7 @@ fn x56_every_node_takes_the_data_of_the_file_while_clients_write() {
 /// Two nodes are cut off during the restore, lead in later epochs, and write more than the others.
 /// When they return, neither their epochs nor their size may bring the old data back.
 #[test]
-fn x57_nodes_that_were_away_take_it_too() {
+fn nodes_that_were_away_take_the_restored_data() {
     run_scenario(5, default_config, |w| {
         w.start_hive();
         w.partition_groups(&[A, B, C], &[D, E]);
@@ -107,6 +107,26 @@ fn x57_nodes_that_were_away_take_it_too() {
     });
 }
 
+/// When the node wakes, it still follows the old master, whose heartbeat has the restored term.
+#[test]
+fn a_node_that_was_suspended_during_a_restore_keeps_its_old_term() {
+    run_scenario(3, slow_restores, |w| {
+        w.start_hive_at_once();
+        w.write_some(A, 30);
+        w.run_for(SEC);
+        let (restore, data) = w.restore(B, 3);
+        w.expect(5 * SEC, "B loads the file", |w| w.hosts[B].redis.is_loading());
+        w.freeze_sidecar(C, 60 * SEC);
+        w.freeze_redis(C, 60 * SEC);
+        w.expect(5 * SEC, "A loads the new data", |w| w.hosts[A].redis.is_loading());
+        w.run_for(100 * MS);
+        w.thaw_sidecar(C);
+        w.thaw_redis(C);
+        assert_eq!(w.expect_result(&restore), Ok(()));
+        w.assert_converges_to(15 * SEC, data);
+    });
+}
+
 /// C learns late of the handover, and still has a lease for the old master, which stays a master
 /// while its data is rescued.
 #[test]
@@ -126,34 +146,42 @@ fn a_node_that_misses_the_handover_does_not_keep_the_old_master() {
 }
 
 /// A Redis without a sidecar copies the first restore from its master, but misses the second. Its
-/// stored term describes neither, and its offset is the largest.
+/// offset is the largest. Its metadata describes an earlier copy, or none if a sidecar ran briefly.
 #[test]
 fn a_copy_of_unknown_term_does_not_undo_a_restore() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
-        w.crash_sidecar(C);
-        w.run_for(3 * SEC);
-        let (first, data) = w.restore(B, 10);
-        assert_eq!(w.expect_result(&first), Ok(()));
-        w.write_some(B, 500);
-        w.expect(10 * SEC, "C has copied the new data through A", |w| {
-            w.history.is_prefix(data, w.data(C)) && w.data(C) == w.data(B)
-        });
-        w.run_for(SEC);
-        w.partition_groups(&[A, B], &[C]);
-        let (second, data) = w.restore(A, 3);
-        assert_eq!(w.expect_result(&second), Ok(()));
-        w.start_sidecar(C);
-        w.run_up_to(500 * MS);
-        w.heal_network();
-        w.assert_converges_to(15 * SEC, data);
+    run_scenario(3, default_config, |w| miss_the_second_restore(w, false));
+    run_scenario(3, default_config, |w| miss_the_second_restore(w, true));
+}
+
+fn miss_the_second_restore(w: &mut World, sidecar_runs_briefly: bool) {
+    w.start_hive();
+    w.crash_sidecar(C);
+    w.run_for(3 * SEC);
+    let (first, data) = w.restore(B, 10);
+    assert_eq!(w.expect_result(&first), Ok(()));
+    w.write_some(B, 500);
+    w.expect(10 * SEC, "C has copied the new data through A", |w| {
+        w.history.is_prefix(data, w.data(C)) && w.data(C) == w.data(B)
     });
+    w.run_for(SEC);
+    if sidecar_runs_briefly {
+        w.start_sidecar(C);
+        w.expect(5 * SEC, "C is detached", |w| w.is_detached(C));
+        w.crash_sidecar(C);
+    }
+    w.partition_groups(&[A, B], &[C]);
+    let (second, data) = w.restore(A, 3);
+    assert_eq!(w.expect_result(&second), Ok(()));
+    w.start_sidecar(C);
+    w.run_up_to(500 * MS);
+    w.heal_network();
+    w.assert_converges_to(15 * SEC, data);
 }
 
 /// The master dies at any moment of the load. The failover must not cancel the restore or overwrite
 /// the restored copy.
 #[test]
-fn x58_the_master_dies_while_a_replica_loads_the_file() {
+fn a_failover_does_not_cancel_a_restore() {
     run_scenario(3, slow_restores, |w| {
         w.start_hive();
         let (restore, data) = w.restore(B, 10);
@@ -170,7 +198,7 @@ fn x58_the_master_dies_while_a_replica_loads_the_file() {
 /// The transfer of the file breaks off. The restore must fail without a change of master, and
 /// without the loss of any data.
 #[test]
-fn x59_a_file_that_breaks_off_changes_nothing() {
+fn a_file_that_breaks_off_changes_nothing() {
     run_scenario(3, slow_restores, |w| {
         w.start_hive();
         w.write_some(A, 20);
@@ -187,7 +215,7 @@ fn x59_a_file_that_breaks_off_changes_nothing() {
 /// The sidecar restarts while its Redis loads the file, and so no longer knows of the restore. The
 /// loaded data must not replace the data of the hive by accident.
 #[test]
-fn x65_the_sidecar_of_the_loading_redis_restarts() {
+fn a_load_whose_sidecar_restarts_replaces_no_data() {
     run_scenario(3, slow_restores, |w| {
         w.start_hive();
         w.write_some(A, 5);
@@ -205,7 +233,7 @@ fn x65_the_sidecar_of_the_loading_redis_restarts() {
 /// A pause begins at any moment of the restore. Either the file's data has won by then, or it must
 /// never win: after the pause it would wipe what clients have written meanwhile.
 #[test]
-fn x97_a_pause_begins_while_a_file_is_loaded() {
+fn a_restore_that_meets_a_pause_wins_at_once_or_never() {
     run_scenario(3, slow_restores, |w| {
         let (restore, data) = start_restore(w);
         let target = w.rng.below(3);
@@ -221,7 +249,7 @@ fn x97_a_pause_begins_while_a_file_is_loaded() {
 /// The restored copy is cut off until the restore has been reported as failed. When it returns, it
 /// must not wipe what clients have written since.
 #[test]
-fn x98_no_leader_takes_the_restored_data_in_time() {
+fn a_restore_that_has_timed_out_wipes_no_later_writes() {
     run_scenario(3, slow_restores_with_quorum, |w| {
         let restore = restore_on_isolated_replica(w);
         w.write_some(A, 20);
@@ -324,7 +352,7 @@ fn a_restore_begins_during_a_switchover_to_its_node() {
 /// The restoring sidecar freezes for half a minute, while clients keep writing. When it wakes, it
 /// must not complete the restore and wipe these writes.
 #[test]
-fn x114_the_node_that_loads_a_file_is_suspended() {
+fn a_suspended_node_does_not_complete_its_restore() {
     run_scenario(3, slow_restores, |w| {
         w.start_hive();
         w.restore(B, 10);
@@ -343,7 +371,7 @@ fn x114_the_node_that_loads_a_file_is_suspended() {
 /// clients have written more. The restored copy must not win then, although the term that is stored
 /// in its Redis ranks first.
 #[test]
-fn x115_the_sidecar_beside_the_restored_copy_restarts() {
+fn a_restored_copy_does_not_win_after_its_sidecar_restarted() {
     run_scenario(3, slow_restores_with_quorum, |w| {
         restore_on_isolated_replica(w);
         w.run_up_to(SEC);
@@ -360,7 +388,7 @@ fn x115_the_sidecar_beside_the_restored_copy_restarts() {
 /// The restoring sidecar dies at any moment of the restore. When it returns, the data to which
 /// clients wrote in the meantime must stay.
 #[test]
-fn x115_the_restoring_sidecar_restarts_at_any_moment() {
+fn later_writes_stay_whenever_the_restoring_sidecar_restarts() {
     run_scenario(3, slow_restores, |w| {
         start_restore(w);
         w.crash_sidecar(B);
@@ -377,7 +405,7 @@ fn x115_the_restoring_sidecar_restarts_at_any_moment() {
 /// The restoring node dies as soon as the restore has succeeded. Other members must have its data
 /// by then, and no write after the restore may be lost.
 #[test]
-fn x88_a_file_is_restored_with_sync_replicas() {
+fn a_restore_with_sync_replicas_survives_the_restoring_node() {
     let with_two = |config: &mut SimConfig| {
         two_sync_replicas(config);
         slow_restores(config);
@@ -405,7 +433,7 @@ fn x88_a_file_is_restored_with_sync_replicas() {
 /// Each node in turn dies during a restore. The hive may end with the old or the restored data, but
 /// must not get stuck or lose an acknowledged write.
 #[test]
-fn x89_nodes_die_while_a_file_is_restored_with_sync_replicas() {
+fn a_death_during_a_restore_with_sync_replicas_loses_no_write() {
     run_scenario(3, slow_restores_with_sync, |w| {
         w.start_sync_hive();
         let [old, host, other] = leader_first(w, [A, B, C]);
@@ -521,7 +549,7 @@ fn expect_hive_with_keys(w: &mut World, keys: u64) {
 /// An empty hive starts, and the node that loads the backup dies at any moment, also as a master
 /// without a replica. No empty node may lead meanwhile, or the backup would never be loaded.
 #[test]
-fn x83_an_empty_hive_begins_with_a_backup() {
+fn an_empty_hive_begins_with_a_backup() {
     run_scenario(3, from_backup, |w| {
         add_backup(w, B, 50, false);
         start_searching_nodes(w, &[A, B, C]);

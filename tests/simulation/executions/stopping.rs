@@ -32,7 +32,7 @@ fn a_leader_that_stops_hands_over() {
 /// `--last-copy-timeout`. The old pod must stay while the sync makes progress, or the data would be
 /// lost.
 #[test]
-fn x30_the_last_copy_stays_through_a_first_sync_of_a_minute() {
+fn the_last_copy_stays_through_a_first_sync_of_a_minute() {
     let configure = |config: &mut SimConfig| config.transfer_time = (60 * SEC, 60 * SEC);
     run_scenario(1, configure, |w| {
         w.start_hive_on(&[A]);
@@ -53,7 +53,7 @@ fn x30_the_last_copy_stays_through_a_first_sync_of_a_minute() {
 /// A rolling update deletes each pod, sometimes before its replacement has a copy. The last pod
 /// with the data must stay until a new pod has it.
 #[test]
-fn x30_all_pods_are_replaced_one_after_another() {
+fn the_last_pod_with_the_data_stays_in_a_rolling_update() {
     let configure = |config: &mut SimConfig| {
         config.transfer_time = (20 * MS, 4 * SEC);
         config.load_time = (20 * MS, 2 * SEC);
@@ -74,7 +74,7 @@ fn x30_all_pods_are_replaced_one_after_another() {
 /// The new pod has another `--name`, so it cannot copy the data. It must not become an empty
 /// master, and the old pod must stay until `--last-copy-timeout`.
 #[test]
-fn x30_new_pods_of_another_name_do_not_lead_beside_the_last_copy() {
+fn new_pods_of_another_name_do_not_lead_beside_the_last_copy() {
     run_scenario(1, default_config, |w| {
         w.start_hive_on(&[A]);
         w.write_some(A, 30);
@@ -124,21 +124,21 @@ fn draining_pod_becomes_last_copy(
 /// The master vanishes while the deleted replica waits for its clients to leave. The replica must
 /// cancel its exit, because it has the last copy.
 #[test]
-fn x99_the_master_dies_while_its_replica_is_about_to_end() {
+fn a_stopping_replica_stays_when_its_master_dies() {
     run_scenario(2, realistic_drain, |w| draining_pod_becomes_last_copy(w, B, |_| {}));
 }
 
 /// The deleted leader has handed over, and its successor vanishes. The old leader must cancel its
 /// exit, because it has the last copy.
 #[test]
-fn x99_the_new_master_dies_while_the_old_one_is_about_to_end() {
+fn the_stopping_old_master_stays_when_its_successor_dies() {
     run_scenario(2, realistic_drain, |w| draining_pod_becomes_last_copy(w, A, |_| {}));
 }
 
 /// The stopping sidecar is frozen until its exit is due, and the master vanishes meanwhile. When
 /// the sidecar wakes, it must not exit in the outdated belief that the master still has a copy.
 #[test]
-fn x99_the_sidecar_sleeps_until_it_is_about_to_end() {
+fn a_stopping_sidecar_that_wakes_does_not_rely_on_old_news() {
     run_scenario(2, realistic_drain, |w| {
         draining_pod_becomes_last_copy(w, B, |w| w.freeze_sidecar(B, 16 * SEC))
     });
@@ -147,7 +147,7 @@ fn x99_the_sidecar_sleeps_until_it_is_about_to_end() {
 /// The pod with the last current copy is deleted. An old master wakes from a freeze and still calls
 /// its outdated copy in sync. The deleted pod must not rely on that copy and exit.
 #[test]
-fn x105_the_only_other_copy_is_that_of_a_master_that_slept() {
+fn a_stopping_node_does_not_rely_on_the_copy_of_a_master_that_slept() {
     let configure = |config: &mut SimConfig| {
         config.quorum = 2;
         config.drain_time = (0, 300 * MS);
@@ -181,7 +181,7 @@ fn x105_the_only_other_copy_is_that_of_a_master_that_slept() {
 /// The master's Redis dies while B loads its data, which takes longer than `--last-copy-timeout`. B
 /// is not ready, so its pod is deleted. It must stay, because its load is the only copy.
 #[test]
-fn x103_the_pod_with_the_only_copy_is_deleted_while_it_loads() {
+fn a_deleted_pod_stays_while_it_loads_the_only_copy() {
     let configure = |config: &mut SimConfig| {
         realistic_drain(config);
         config.load_time = (70 * SEC, 70 * SEC);
@@ -214,7 +214,7 @@ fn realistic_pods(config: &mut SimConfig) {
 /// All pods are deleted at once, as by `kubectl delete pod --all` or the strategy `Recreate`. They
 /// must not all exit in reliance on each other: one must stay until a new pod has the data.
 #[test]
-fn x106_all_pods_are_deleted_at_once() {
+fn one_pod_stays_when_all_are_deleted_at_once() {
     run_scenario(3, realistic_pods, |w| {
         w.start_hive();
         w.start_writers();
@@ -236,7 +236,7 @@ fn x106_all_pods_are_deleted_at_once() {
 /// Two of three machines are reclaimed, and their pods get two seconds to stop. The master must end
 /// up on the third node in that time, or writes would be lost.
 #[test]
-fn x107_two_machines_are_reclaimed() {
+fn the_master_moves_in_time_when_two_machines_are_reclaimed() {
     run_scenario(3, realistic_pods, |w| {
         w.start_hive();
         w.start_writers();
@@ -260,7 +260,7 @@ fn x107_two_machines_are_reclaimed() {
 /// The master's machine is cut off, and its pod is replaced. It returns with more bytes than the
 /// others and is deleted at once. Its longer copy must not replace what the others have written.
 #[test]
-fn x109_a_replaced_master_returns_and_is_deleted() {
+fn a_replaced_master_that_returns_and_is_deleted_replaces_no_data() {
     run_scenario(3, realistic_pods, |w| {
         w.start_hive();
         w.isolate(A, Ports::Both);
@@ -300,7 +300,7 @@ fn expect_writes(w: &mut World) {
 /// One machine is dead, and a rollout deletes the pod of another one. That pod must stay and say
 /// why, until the dead member is replaced and in sync.
 #[test]
-fn x130_a_member_that_the_quorum_needs_stays() {
+fn a_member_that_the_quorum_needs_stays() {
     for configure in [one_sync_replica, preferred_sync_mode] {
         run_scenario(3, configure, |w| {
             w.config.transfer_time = (SEC, 4 * SEC);
@@ -324,7 +324,7 @@ fn x130_a_member_that_the_quorum_needs_stays() {
 
 /// No member returns. The needed pod must end by itself before it is killed.
 #[test]
-fn x130_a_needed_member_stops_before_its_grace_period_ends() {
+fn a_needed_member_stops_before_its_grace_period_ends() {
     run_scenario(3, one_sync_replica, |w| {
         let [dead, deleted, _] = start_members(w);
         w.stop_writers();
@@ -339,7 +339,7 @@ fn x130_a_needed_member_stops_before_its_grace_period_ends() {
 /// Two pods are deleted together. If both ended, writes would stop; if both stayed, neither could
 /// be replaced under its name.
 #[test]
-fn x131_of_two_stopping_members_one_stays() {
+fn of_two_stopping_members_one_stays() {
     run_scenario(3, one_sync_replica, |w| {
         w.config.drain_time = (5 * SEC, 6 * SEC);
         let [one, other, _] = start_members(w);
@@ -356,7 +356,7 @@ fn x131_of_two_stopping_members_one_stays() {
 
 /// The hive is scaled to 0. Only the last copy may stay, because nothing is left to serve.
 #[test]
-fn x131_no_member_stays_for_the_quorum_if_all_stop() {
+fn no_member_stays_for_the_quorum_if_all_stop() {
     run_scenario(3, one_sync_replica, |w| {
         let hosts = start_members(w);
         hosts.into_iter().for_each(|host| w.delete_pod(host));

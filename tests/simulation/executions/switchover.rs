@@ -19,7 +19,10 @@ fn request_switchover(w: &mut World, at: usize, to: Option<usize>) -> u64 {
 /// Whether any node holds its clients for a switchover.
 fn any_holds_clients(w: &World) -> bool {
     w.hosts.iter().any(|machine| {
-        machine.sidecar.as_ref().is_some_and(|sidecar| matches!(sidecar.route, Route::Held { .. }))
+        machine
+            .sidecar
+            .as_ref()
+            .is_some_and(|sidecar| matches!(sidecar.route, Route::HoldAtMaster { .. }))
     })
 }
 
@@ -72,7 +75,7 @@ fn a_switchover_loses_nothing_and_pauses_for_milliseconds() {
 /// A switchover between sites with round trips of 80 ms. The time limits of its steps must allow
 /// for that latency, or it would always be undone.
 #[test]
-fn x112_a_switchover_between_distant_sites() {
+fn a_switchover_between_distant_sites_is_not_undone() {
     run_scenario(3, frequent_writes, |w| {
         w.start_hive();
         w.net.extra_latency = 40 * MS;
@@ -100,7 +103,7 @@ fn x112_a_switchover_between_distant_sites() {
 /// second after the replica reports its link as up. The leader must wait for that before it holds
 /// clients, or the switchover would be undone.
 #[test]
-fn x41_a_switchover_right_after_the_start_is_not_undone() {
+fn a_switchover_right_after_the_start_is_not_undone() {
     run_scenario(3, frequent_writes, |w| {
         (A..=C).for_each(|host| w.start_node(host));
         w.expect(15 * SEC, "one leads, all follow", |w| w.agreed_leader().is_some());
@@ -129,7 +132,7 @@ fn x41_a_switchover_right_after_the_start_is_not_undone() {
 /// A frozen replica returns. The master only counts it for `min-replicas-to-write` a while later,
 /// so raising that setting at once would refuse writes.
 #[test]
-fn x41_no_write_is_refused_when_a_replica_comes_back() {
+fn no_write_is_refused_when_a_replica_comes_back() {
     let configure = |config: &mut SimConfig| config.min_replicas = 1;
     run_scenario(2, configure, |w| {
         w.start_hive();
@@ -161,7 +164,10 @@ fn a_successor_waits_for_its_order() {
         let (token, vote_requests) =
             (request_switchover(w, A, Some(C)), w.invariants.vote_requests);
         w.expect(SEC, "C holds", |w| {
-            w.hosts[C].sidecar.as_ref().is_some_and(|it| matches!(it.route, Route::Held { .. }))
+            w.hosts[C]
+                .sidecar
+                .as_ref()
+                .is_some_and(|it| matches!(it.route, Route::HoldAtMaster { .. }))
         });
         // C's confirmation of the hold is on its way. All later frames from A to C are delayed.
         w.delay_frames(A, C, 25 * MS);
@@ -273,7 +279,7 @@ fn a_switchover_that_cannot_be_is_refused() {
 /// The successor is cut off just when the order to lead is sent. The old leader cannot know whether
 /// the order arrived, and the hive must still end with one master and all data.
 #[test]
-fn x16_the_link_breaks_right_after_the_order() {
+fn a_link_that_breaks_right_after_the_order_leaves_one_master() {
     run_scenario(3, default_config, |w| {
         run_until_transfer_sent(w);
         let (to, expected) = (successor(w), w.data(A));
@@ -293,7 +299,7 @@ fn x16_the_link_breaks_right_after_the_order() {
 /// The successor freezes and reads the order to lead late, perhaps after another election. A stale
 /// order must not make a second master.
 #[test]
-fn x16_the_successor_sleeps_and_reads_the_order_late() {
+fn a_stale_order_makes_no_second_master() {
     run_scenario(3, default_config, |w| {
         run_until_transfer_sent(w);
         let to = successor(w);
@@ -310,7 +316,7 @@ fn x16_the_successor_sleeps_and_reads_the_order_late() {
 /// The leader dies while all clients are held for its switchover. The hold must end by itself, or
 /// the clients would wait forever.
 #[test]
-fn x16_the_holder_dies_while_it_holds() {
+fn a_hold_ends_by_itself_when_the_leader_dies() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
         w.start_writers();
@@ -339,7 +345,7 @@ fn x16_the_holder_dies_while_it_holds() {
 /// A node with priority 0 holds the only copy, and B's Redis cannot be promoted. The first node
 /// must lead until C can take over, without interrupting clients again and again to try B.
 #[test]
-fn x28_a_low_priority_node_leads_while_no_other_can() {
+fn a_low_priority_node_leads_while_no_other_can() {
     run_scenario(3, default_config, |w| {
         w.hosts[A].priority = 0;
         w.hosts[B].cannot_promote = true;
@@ -359,7 +365,7 @@ fn x28_a_low_priority_node_leads_while_no_other_can() {
 /// An acting leader moves the master, and a fault strikes at each step of that switchover. No step
 /// may leave two masters or lose a write.
 #[test]
-fn x32_the_acting_leaders_switchover_is_interrupted_at_every_step() {
+fn no_fault_in_the_switchover_of_an_acting_leader_leaves_two_masters() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
         w.start_writers();

@@ -3,7 +3,7 @@
 
 use hive_election::frame::MarkerAck;
 use hive_election::{AdminRequest, Epoch, Frame, Input, Marker, Message, ReplicationFault};
-use hive_simulation::network::Ports;
+use hive_simulation::network::{PathState, Ports};
 use hive_simulation::scenario::{A, B, C, D, run_scenario};
 use hive_simulation::world::{MS, SEC, World};
 
@@ -28,7 +28,7 @@ fn is_write_acked(w: &mut World, host: usize) -> bool {
 /// In the mode `preferred`, one of two data nodes stops, and the leader acknowledges writes alone.
 /// Then the leader is cut off and the stopped node returns. Its outdated copy must not lead.
 #[test]
-fn x70_a_discarded_copy_does_not_lead() {
+fn a_discarded_copy_does_not_lead() {
     run_scenario(3, preferred_sync_mode, |w| {
         w.hosts[C].witness = true;
         w.start_sync_hive();
@@ -47,6 +47,42 @@ fn x70_a_discarded_copy_does_not_lead() {
         w.start_sidecar(other);
         w.assert_always(6 * SEC, "an old copy does not lead", |w| !w.leads(other));
         w.heal_network();
+        w.assert_converges_without_loss(15 * SEC);
+    });
+}
+
+/// In the mode `preferred`, a former leader has a higher offset, from writes that were never confirmed.
+/// It stops, and the leader acknowledges writes alone.
+#[test]
+fn a_lost_copy_with_a_higher_offset_does_not_replace_writes_that_were_confirmed_alone() {
+    run_scenario(3, preferred_sync_mode, |w| {
+        w.hosts[C].witness = true;
+        w.start_sync_hive();
+        let leader = w.agreed_leader().expect("the nodes agree");
+        let other = A + B - leader;
+        w.write_some(leader, 10);
+        w.run_for(SEC);
+        w.isolate(leader, Ports::Both);
+        w.expect(5 * SEC, "the other node leads", |w| w.leads(other));
+        (0..200).for_each(|_| w.expire_keys(other, 0));
+        w.heal_network();
+        w.isolate(other, Ports::Both);
+        w.expect(5 * SEC, "the first node leads again", |w| w.leads(leader));
+        w.heal_network();
+        // The leader would step down for a candidate with that copy, but first hears a follower.
+        w.partition(leader, other, Ports::Redis);
+        w.set_path(other, leader, Ports::Peer, PathState::Dropped);
+        w.run_for(3 * SEC);
+        w.set_path(other, leader, Ports::Peer, PathState::Open);
+        w.run_for(SEC);
+        w.stop_sidecar(other);
+        w.expect(5 * SEC, "the leader continues alone", |w| {
+            w.sync_seen_by(leader).required_copies == 0
+        });
+        assert!(is_write_acked(w, leader));
+        w.heal_network();
+        w.expect(10 * SEC, "the stopped sidecar exits", |w| w.hosts[other].sidecar.is_none());
+        w.start_sidecar(other);
         w.assert_converges_without_loss(15 * SEC);
     });
 }
@@ -76,7 +112,7 @@ fn lost_copy_joins_an_old_leader(w: &mut World) {
 /// A node that confirmed the writes of a new leader restarts empty beside the isolated old leader.
 /// It has forgotten the new epoch, and must not confirm writes of the old leader.
 #[test]
-fn x71_a_lost_copy_does_not_count_for_an_old_leader() {
+fn a_lost_copy_does_not_count_for_an_old_leader() {
     run_scenario(3, one_sync_replica, lost_copy_joins_an_old_leader);
 }
 
@@ -115,7 +151,7 @@ pub fn lost_copy_comes_back(w: &mut World) {
 /// acknowledges writes alone. The replica must not be electable before the leader waits for its
 /// confirmations, or it could lead without these writes.
 #[test]
-fn x76_a_lost_copy_does_not_count_too_early() {
+fn a_lost_copy_does_not_count_too_early() {
     run_scenario(3, preferred_sync_mode, lost_copy_comes_back);
 }
 
@@ -146,7 +182,7 @@ pub fn nothing_is_stored(w: &mut World) {
 /// A node must store its epoch in Redis before it confirms writes in it. Otherwise its restarted
 /// sidecar would help the old master to win over the confirmed writes.
 #[test]
-fn x77_what_a_sidecar_confirmed_is_stored_before() {
+fn a_node_stores_its_epoch_before_it_confirms_writes() {
     run_scenario(3, one_sync_replica, nothing_is_stored);
 }
 
@@ -229,7 +265,7 @@ fn the_masters_node_confirms_markers_of_a_redis_that_is_gone() {
 /// Switchovers happen while replies wait for their confirmation. No acknowledged write may be lost,
 /// and the new master must confirm writes again.
 #[test]
-fn x72_a_switchover_while_replies_wait() {
+fn a_switchover_while_replies_wait_loses_no_write() {
     run_scenario(3, one_sync_replica, |w| {
         w.start_sync_hive();
         w.start_writers();
@@ -250,7 +286,7 @@ fn x72_a_switchover_while_replies_wait() {
 /// Two nodes have the same member name. Neither may confirm writes, because the next election could
 /// count the node that lacks them.
 #[test]
-fn x73_two_nodes_with_one_name_confirm_nothing() {
+fn two_nodes_with_one_name_confirm_nothing() {
     run_scenario(3, two_sync_replicas, |w| {
         w.start_sync_hive();
         let [leader, _, other] = leader_first(w, [A, B, C]);
@@ -323,21 +359,21 @@ pub fn one_copy_lags(w: &mut World) {
 /// `--sync-replicas` is raised while one copy lags. Elections must not rely on the higher number
 /// before the earlier writes are in that many copies, or the lagging copy would lead.
 #[test]
-fn x74_also_while_one_copy_lags() {
+fn a_lagging_copy_does_not_lead_after_sync_replicas_is_raised() {
     run_scenario(3, one_sync_replica, one_copy_lags);
 }
 
 /// `--sync-replicas` is raised from 1 to 2 under load. Afterwards two copies may be lost at once,
 /// and the third must have every acknowledged write.
 #[test]
-fn x74_from_one_copy_to_two_under_writes() {
+fn two_copies_may_be_lost_after_sync_replicas_is_raised_to_two() {
     run_scenario(3, one_sync_replica, from_one_to_two);
 }
 
 /// All sidecars restart, and then the master dies. The sidecars must read from Redis which copies
 /// are valid for `--sync-replicas`, or the hive could elect no leader, or a wrong one.
 #[test]
-fn x75_all_sidecars_restart_and_the_master_dies() {
+fn restarted_sidecars_know_which_copies_count() {
     run_scenario(3, one_sync_replica, |w| {
         w.start_sync_hive();
         w.start_writers();
@@ -400,21 +436,21 @@ fn leads_alone_again(w: &mut World, restarts_itself: bool) {
 /// The only running data node loses its lease while the witness restarts. Once it is elected again,
 /// it must not wait for the stopped node's copy, and that copy must not lead.
 #[test]
-fn x78_the_only_node_left_is_elected_again() {
+fn the_only_node_left_is_elected_again() {
     run_scenario(3, preferred_sync_mode, |w| leads_alone_again(w, false));
 }
 
 /// The sidecar of the only running data node restarts. It must remember that it writes alone, or
 /// writes would stop until the other node returns.
 #[test]
-fn x78_also_when_its_own_sidecar_restarts() {
+fn the_only_node_left_writes_alone_after_its_sidecar_restarts() {
     run_scenario(3, preferred_sync_mode, |w| leads_alone_again(w, true));
 }
 
 /// The stopped data node returns, and hears the leader before the leader hears it. Its copy must
 /// not be electable yet, because the leader still acknowledges writes alone.
 #[test]
-fn x78_the_other_node_returns_unheard() {
+fn a_returning_node_is_not_electable_before_the_leader_hears_it() {
     run_scenario(3, preferred_sync_mode, |w| {
         w.hosts[C].witness = true;
         w.start_sync_hive();
@@ -592,6 +628,15 @@ fn report_fault(w: &mut World, host: usize, fault: ReplicationFault) {
     w.deliver(host, w.running_sidecar(host).generation, Input::ReplicationFault(fault));
 }
 
+/// Repeats the report as the driver does, because each `INFO` clears it.
+fn report_fault_until_detached(w: &mut World, host: usize, fault: ReplicationFault) {
+    let is_detached = (0..100).any(|_| {
+        report_fault(w, host, fault);
+        w.run_until(10 * MS, |w| w.is_detached(host))
+    });
+    assert!(is_detached, "a replica with {fault:?} stays attached");
+}
+
 /// Each replica has confirmed writes when it is detached. The master may die at any point of the
 /// repair.
 #[test]
@@ -602,12 +647,9 @@ fn replicas_with_a_fault_are_detached_and_lose_no_write() {
         w.start_writer(leader);
         w.run_up_to(SEC);
         let full_syncs = w.invariants.full_syncs;
-        report_fault(w, one, ReplicationFault::FailingFullSyncs);
-        w.expect(SEC, "it is detached", |w| {
-            w.hosts[one].redis.replication_info(w.now, 0).is_detached()
-        });
+        report_fault_until_detached(w, one, ReplicationFault::FailingFullSyncs);
         w.expect_in_sync(one);
-        report_fault(w, two, ReplicationFault::SkippedWrite);
+        report_fault_until_detached(w, two, ReplicationFault::SkippedWrite);
         w.expect(SEC, "it gets a full sync", |w| w.invariants.full_syncs == full_syncs + 1);
         w.expect_in_sync(two);
 
@@ -640,6 +682,95 @@ fn the_redis_ports_of_two_masters_in_a_row_are_blocked() {
         [first, third].into_iter().for_each(|host| w.partition(second, host, Ports::Redis));
         w.expect(15 * SEC, "the master moves again", |w| w.leads(first) || w.leads(third));
         w.heal_network();
+        w.assert_converges_without_loss(10 * SEC);
+    });
+}
+
+/// For each node, how often a route has closed its sessions.
+fn closings(w: &World) -> [Option<u32>; 3] {
+    [A, B, C].map(|host| w.hosts[host].sidecar.as_ref().map(|sidecar| sidecar.route_no))
+}
+
+#[test]
+fn sessions_outlast_a_lease_that_ends_while_the_master_stays() {
+    run_scenario(3, one_sync_replica, |w| {
+        w.start_sync_hive();
+        let [leader, ..] = leader_first(w, [A, B, C]);
+        w.start_writers();
+        w.run_up_to(SEC);
+        let (before, epoch) = (closings(w), w.highest_epoch());
+        w.freeze_sidecar(leader, 700 * MS);
+        w.freeze_redis(leader, 700 * MS);
+        w.run_for(3 * SEC);
+        assert!(w.highest_epoch() > epoch, "the lease has ended");
+        assert_eq!((w.agreed_master(), closings(w)), (Some(leader), before));
+        w.assert_converges_without_loss(10 * SEC);
+    });
+}
+
+/// The master has been a replica meanwhile, so it may lack a write whose reply still waits.
+#[test]
+fn sessions_end_with_the_lease_if_the_master_has_changed_and_returned() {
+    run_scenario(3, one_sync_replica, |w| {
+        w.start_sync_hive();
+        let [leader, other, cut_off] = leader_first(w, [A, B, C]);
+        let before = closings(w)[cut_off];
+        w.isolate(cut_off, Ports::Both);
+        w.run_for(3 * SEC);
+        for (from, to) in [(leader, other), (other, leader)] {
+            w.admin_request(from, AdminRequest::Switchover { to: None });
+            w.expect(5 * SEC, "the master moves", |w| w.leads(to));
+            w.run_for(3 * SEC);
+        }
+        assert_eq!(closings(w)[cut_off], before);
+        w.heal_network();
+        w.expect(5 * SEC, "all agree", |w| w.agreed_master() == Some(leader));
+        assert_ne!(closings(w)[cut_off], before);
+    });
+}
+
+#[test]
+fn a_leader_that_is_cut_off_closes_its_sessions() {
+    run_scenario(3, one_sync_replica, |w| {
+        w.start_sync_hive();
+        let [leader, ..] = leader_first(w, [A, B, C]);
+        let before = closings(w)[leader];
+        w.isolate(leader, Ports::Both);
+        w.expect(2 * SEC, "its route is closed", |w| closings(w)[leader] != before);
+    });
+}
+
+#[test]
+fn writes_wait_only_for_the_lease_when_the_masters_sidecar_is_killed() {
+    run_scenario(3, one_sync_replica, |w| {
+        w.start_sync_hive();
+        let [leader, other, _] = leader_first(w, [A, B, C]);
+        w.start_writers();
+        w.run_up_to(SEC);
+        w.crash_sidecar(leader);
+        let lease_end = w.now + 600 * MS;
+        w.expect(1300 * MS, "a write is acknowledged", |w| w.hosts[other].last_ack_at > lease_end);
+        w.start_sidecar(leader);
+        w.assert_converges_without_loss(10 * SEC);
+    });
+}
+
+/// A node whose promotion has failed ranks last, but no election may pass over the only copy with a
+/// confirmed write.
+#[test]
+fn a_failed_promotion_is_repeated_soon_if_the_hive_needs_that_copy() {
+    run_scenario(3, one_sync_replica, |w| {
+        w.start_sync_hive();
+        let [leader, best, behind] = leader_first(w, [A, B, C]);
+        w.block_redis_port(behind, leader, PathState::Dropped);
+        w.write_some(leader, 10);
+        w.hosts[best].cannot_promote = true;
+        w.crash_node(leader);
+        w.assert_always(8 * SEC, "no node leads", |w| w.leader_count() == 0);
+        w.hosts[best].cannot_promote = false;
+        w.expect(7 * SEC, "the best copy leads", |w| w.agreed_master() == Some(best));
+        w.block_redis_port(behind, leader, PathState::Open);
+        w.start_node(leader);
         w.assert_converges_without_loss(10 * SEC);
     });
 }

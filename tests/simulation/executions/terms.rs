@@ -91,14 +91,14 @@ pub fn confirmed_writes(w: &mut World) {
 /// The old master returns with a longer copy, and the new master dies. Ranked by offset alone, the
 /// longer copy would win, and writes that two nodes held would be lost.
 #[test]
-fn x51_confirmed_writes_survive_one_missing_node_at_a_time() {
+fn confirmed_writes_survive_one_missing_node_at_a_time() {
     run_scenario(3, slow_transfers, confirmed_writes);
 }
 
 /// The old master has a longer copy despite a quorum, because its replicas were cut off before its
 /// peers. The confirmed writes of the newer term must still win.
 #[test]
-fn x51_also_with_a_quorum() {
+fn confirmed_writes_win_over_a_longer_copy_with_a_quorum() {
     run_scenario(3, slow_transfers_with_quorum, confirmed_writes);
 }
 
@@ -122,7 +122,7 @@ fn isolated_replica_leads(w: &mut World) {
 /// An isolated replica promotes itself, and returns with more bytes and a higher epoch. Neither may
 /// beat the writes that the two other nodes hold.
 #[test]
-fn x52_a_replica_that_was_cut_off_leads_itself_and_returns_with_more_bytes() {
+fn a_replica_that_led_alone_does_not_win_by_its_bytes_or_its_epoch() {
     run_scenario(3, slow_transfers, |w| {
         w.start_hive();
         isolated_replica_leads(w);
@@ -133,7 +133,7 @@ fn x52_a_replica_that_was_cut_off_leads_itself_and_returns_with_more_bytes() {
 /// the current term. The leader must begin a new epoch all the same, or that copy would later win
 /// by its offset.
 #[test]
-fn x87_a_replica_is_cut_off_right_after_its_first_sync() {
+fn a_replica_that_is_cut_off_right_after_its_first_sync_does_not_win() {
     run_scenario(3, slow_transfers, |w| {
         w.start_hive_on(&[A, B]);
         w.start_node(C);
@@ -146,7 +146,7 @@ fn x87_a_replica_is_cut_off_right_after_its_first_sync() {
 /// Both sides of a partition have a replica, so both get a new term. The data that more nodes hold
 /// must win over the longer copy.
 #[test]
-fn x53_the_smaller_part_took_more_bytes() {
+fn the_data_that_more_nodes_hold_wins_over_a_longer_copy() {
     run_scenario(5, slow_transfers, |w| {
         w.start_hive();
         for a in [D, E] {
@@ -183,7 +183,7 @@ pub fn restarted_sidecars(w: &mut World) {
 /// All sidecars of one side restart. They must read the terms of their copies from Redis: a copy
 /// with an unknown term may be as new as any, so the longer one would win.
 #[test]
-fn x54_all_sidecars_of_one_side_restart() {
+fn restarted_sidecars_read_the_terms_of_their_copies() {
     run_scenario(3, slow_transfers, restarted_sidecars);
 }
 
@@ -225,21 +225,21 @@ pub fn old_copy_with_more_keys(w: &mut World) {
 /// An old copy with more keys returns after sidecars have restarted. They must read its lineage
 /// from Redis, or it would count as another data set and win by its size.
 #[test]
-fn x95_an_old_copy_with_more_keys_returns() {
+fn an_old_copy_with_more_keys_does_not_win() {
     run_scenario(3, slow_transfers, old_copy_with_more_keys);
 }
 
 /// An old copy with more keys returns to a hive with a quorum. It never led, but must not win by
 /// its size either.
 #[test]
-fn x95_also_with_a_quorum() {
+fn an_old_copy_with_more_keys_does_not_win_with_a_quorum() {
     run_scenario(3, slow_transfers_with_quorum, old_copy_with_more_keys);
 }
 
 /// Some nodes are of the first release, which ranks without terms, and each node in turn is killed
 /// and upgraded. All must use the same ranking, or they would refuse each other's votes.
 #[test]
-fn x55_two_versions_in_one_hive() {
+fn nodes_of_two_versions_use_one_ranking() {
     run_scenario(4, default_config, |w| {
         (A..=D).for_each(|host| w.hosts[host].old_version = w.rng.chance(1, 2));
         w.start_hive();
@@ -265,7 +265,7 @@ fn x55_two_versions_in_one_hive() {
 /// an empty peer. It must read A's term from A's Redis before it follows, or it would discard the
 /// confirmed writes.
 #[test]
-fn x121_the_leader_with_the_older_term_is_only_heard_through_a_peer() {
+fn a_node_reads_the_term_of_a_leader_that_it_only_hears_through_a_peer() {
     run_scenario(3, slow_transfers, |w| {
         let (leader, other) = a_writes_more_alone(w);
         let expected = w.data(other);

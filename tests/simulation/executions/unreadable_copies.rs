@@ -32,7 +32,7 @@ fn crash_master_with_b_ahead(w: &mut World, inject_fault: impl FnOnce(&mut World
 /// wakes, its copy must be compared before it follows C, or the hive would lose 50 acknowledged
 /// writes.
 #[test]
-fn x50_the_newest_copy_hangs_while_its_master_dies() {
+fn the_newest_copy_wins_after_it_hung_through_a_failover() {
     run_scenario(3, default_config, |w| {
         let expected = crash_master_with_b_ahead(w, |w| {
             let duration = w.rng.between(600, 3_000) * MS;
@@ -46,7 +46,7 @@ fn x50_the_newest_copy_hangs_while_its_master_dies() {
 /// The Redis with the newest copy answers `-BUSY` when the master dies, so C leads. The newer copy
 /// must still win once the script has ended.
 #[test]
-fn x50_the_newest_copy_is_busy_while_its_master_dies() {
+fn the_newest_copy_wins_after_it_was_busy_through_a_failover() {
     run_scenario(3, default_config, newest_copy_is_busy);
 }
 
@@ -62,7 +62,7 @@ pub fn newest_copy_is_busy(w: &mut World) {
 /// The sidecar beside the frozen, newest copy restarts, and so never saw that copy. It must read
 /// the copy before it lets its Redis follow the new master.
 #[test]
-fn x50_the_sidecar_of_the_hanging_copy_restarts() {
+fn a_restarted_sidecar_reads_its_hung_copy_before_it_follows() {
     run_scenario(3, default_config, |w| {
         let expected = crash_master_with_b_ahead(w, |w| w.freeze_redis(B, 2 * SEC));
         w.run_up_to(SEC);
@@ -76,7 +76,7 @@ fn x50_the_sidecar_of_the_hanging_copy_restarts() {
 /// The frozen Redis with the newest copy restarts empty. The hive must not keep waiting for a copy
 /// that no longer exists.
 #[test]
-fn x50_the_redis_of_the_newest_copy_restarts_empty() {
+fn nobody_waits_for_a_hung_copy_that_restarts_empty() {
     run_scenario(3, default_config, |w| {
         crash_master_with_b_ahead(w, |w| w.freeze_redis(B, 60 * SEC));
         let next = w.data(C);
@@ -91,7 +91,7 @@ fn x50_the_redis_of_the_newest_copy_restarts_empty() {
 /// The master hangs with writes that its replica lacks, is replaced, and wakes. Its copy must be
 /// detached and compared instead of being discarded.
 #[test]
-fn x50_the_master_itself_hangs_with_writes_that_nobody_else_has() {
+fn the_copy_of_a_hung_master_is_compared_before_it_is_discarded() {
     run_scenario(2, default_config, |w| {
         w.start_hive();
         w.partition(A, B, Ports::Redis);
@@ -127,7 +127,7 @@ fn b_loads_while_c_is_frozen(w: &mut World) -> Dataset {
 /// The master dies while B loads its data, and C returns with an old, complete copy. C must not win
 /// just because B's copy is not complete yet.
 #[test]
-fn x38_an_old_copy_returns_while_the_newest_one_loads() {
+fn an_old_copy_does_not_win_while_the_newest_one_loads() {
     run_scenario(3, slow_loads, |w| {
         let loading = b_loads_while_c_is_frozen(w);
         w.run_up_to(500 * MS);
@@ -144,7 +144,7 @@ fn x38_an_old_copy_returns_while_the_newest_one_loads() {
 /// before or after the master dies, so that it no longer knows the offset of the copy that is
 /// loading. The old copy must still not win.
 #[test]
-fn x38_the_sidecar_of_the_loading_copy_restarts() {
+fn an_old_copy_does_not_win_over_a_loading_copy_whose_sidecar_restarts() {
     run_scenario(3, slow_loads, |w| {
         let loading = b_loads_while_c_is_frozen(w);
         let first = w.rng.chance(1, 2);
@@ -167,7 +167,7 @@ fn x38_the_sidecar_of_the_loading_copy_restarts() {
 /// B's Redis restarts and loads an old file from its disk while the master dies. That load cannot
 /// give the best copy, so it must not delay the election.
 #[test]
-fn x93_no_election_waits_for_a_file_from_the_own_disk() {
+fn no_election_waits_for_a_file_from_the_own_disk() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
         w.write_some(A, 30);
@@ -184,7 +184,7 @@ fn x93_no_election_waits_for_a_file_from_the_own_disk() {
 /// The master's Redis restarts and loads a file from its disk. The other nodes must not wait for
 /// that load.
 #[test]
-fn x93_nor_for_that_of_the_old_master() {
+fn no_election_waits_for_a_file_that_the_old_master_loads() {
     run_scenario(3, quorum_of_two, |w| {
         w.start_hive_at_once();
         w.write_some(A, 30);
@@ -199,7 +199,7 @@ fn x93_nor_for_that_of_the_old_master() {
 /// The leader gets an old reading of its own Redis after a newer report of a detached replica, so
 /// the replica seems to be ahead. The leader must not step down for a copy of its own stream.
 #[test]
-fn x116_a_detached_replica_is_not_ahead_of_its_master() {
+fn a_detached_replica_is_not_ahead_of_its_master() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
         w.run_up_to(SEC);

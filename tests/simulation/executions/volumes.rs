@@ -4,7 +4,7 @@ use hive_election::{AdminRequest, AdminResult, WaitKind};
 use hive_simulation::network::PathState;
 use hive_simulation::scenario::{A, B, C, run_scenario};
 use hive_simulation::volumes::Fsync;
-use hive_simulation::world::{MS, SEC, SimConfig, World, host_name};
+use hive_simulation::world::{MS, SEC, SimConfig, World};
 
 use super::{add_site_latency, leader_first, one_sync_replica};
 
@@ -20,7 +20,7 @@ pub fn durable_volumes(config: &mut SimConfig) {
 }
 
 /// Starts the hive and writes some keys. Returns the hosts, the leader first.
-fn start(w: &mut World) -> [usize; 3] {
+pub(super) fn start(w: &mut World) -> [usize; 3] {
     w.start_all(50 * MS);
     expect_recorded(w);
     w.run_for(1_500 * MS);
@@ -28,13 +28,13 @@ fn start(w: &mut World) -> [usize; 3] {
     leader_first(w, [A, B, C])
 }
 
-fn expect_recorded(w: &mut World) {
+pub(super) fn expect_recorded(w: &mut World) {
     w.expect(20 * SEC, "all copies are equal and recorded", |w| {
         w.copies_equal() && (A..=C).all(|host| w.is_recorded(host))
     });
 }
 
-fn switch_over(w: &mut World, to: usize) {
+pub(super) fn switch_over(w: &mut World, to: usize) {
     w.admin_request(to, AdminRequest::Switchover { to: Some(w.hosts[to].ip) });
     w.expect(5 * SEC, "the master has moved", |w| w.is_master(to) && w.leads(to));
 }
@@ -44,18 +44,10 @@ fn stop(w: &mut World, host: usize) {
     w.expect(10 * SEC, "the node has stopped", |w| w.hosts[host].sidecar.is_none());
 }
 
-fn restart_without_loss(w: &mut World) {
+pub(super) fn restart_without_loss(w: &mut World) {
     w.stop_writers();
     w.start_all(SEC);
     w.assert_converges_without_loss(20 * SEC);
-}
-
-fn start_without(w: &mut World, host: usize, others: &[usize]) -> (AdminResult, String) {
-    let names = others.iter().map(|other| host_name(*other).to_owned()).collect();
-    let token = w.admin_request(host, AdminRequest::StartWithout(names));
-    w.expect(10 * SEC, "the request is answered", |w| w.admin_result(token).is_some());
-    let text = w.invariants.admin_requests[token as usize - 1].text.clone();
-    (w.admin_result(token).expect("an answer"), text)
 }
 
 fn wait_kind(w: &World, host: usize) -> WaitKind {
@@ -142,7 +134,7 @@ pub fn missing_disks_return_after_start_without(w: &mut World) {
     w.kill_all();
     w.start_node(old);
     w.run_for(3 * SEC);
-    assert_eq!(start_without(w, old, &[master, successor]).0, AdminResult::Done);
+    assert_eq!(w.start_without(old, &[master, successor]).0, AdminResult::Done);
     w.expect(SEC, "it serves", |w| w.routes_to(old, old));
     w.write_some(old, 3);
     let expected = w.data(old);
@@ -160,7 +152,8 @@ pub fn switchover_during_a_rewrite(w: &mut World) {
     add_site_latency(w);
     assert!(!w.is_usable(restarted), "the node is not ready");
     w.admin_request(restarted, AdminRequest::Switchover { to: Some(w.hosts[restarted].ip) });
-    w.run_for(3 * SEC);
+    // A master that cannot record hands over after three seconds, which would hide the fault.
+    w.assert_always(2 * SEC, "the node does not lead", |w| !w.leads(restarted));
     w.kill_all();
     restart_without_loss(w);
 }
@@ -170,6 +163,9 @@ pub fn clean_stop_with_lagging_replicas(w: &mut World) {
     let [master, others @ ..] = start(w);
     others.iter().for_each(|host| w.block_redis_port(*host, master, PathState::Dropped));
     w.write_some(master, 5);
+    // The replicas need some time to elect one of them, and to get a later term.
+    w.stop_node(master);
+    w.run_up_to(4 * SEC);
     w.stop_all(MS);
     others.iter().for_each(|host| w.block_redis_port(*host, master, PathState::Open));
     restart_without_loss(w);
@@ -223,8 +219,8 @@ fn a_better_stored_copy_displaces_a_replica_that_leads_alone() {
         w.write_some(master, 5);
         w.run_for(2_500 * MS);
         [master, second].into_iter().for_each(|host| w.crash_node(host));
-        w.block_redis_port(stale, master, PathState::Open);
         w.expect(5 * SEC, "the stale replica leads", |w| w.leads(stale));
+        w.block_redis_port(stale, master, PathState::Open);
         restart_without_loss(w);
     });
 }
@@ -255,9 +251,9 @@ fn the_durable_mode_starts_without_a_member_and_loses_nothing() {
             w.start_node(host);
         }
         w.assert_always(20 * SEC, "no node leads", |w| w.leader_count() == 0);
-        let (result, text) = start_without(w, second, &[third]);
+        let (result, text) = w.start_without(second, &[third]);
         assert!(result == AdminResult::Conflict && text.contains("is running"), "{text}");
-        assert_eq!(start_without(w, third, &[master]).0, AdminResult::Done);
+        assert_eq!(w.start_without(third, &[master]).0, AdminResult::Done);
         let before = w.history.acknowledged();
         w.expect(5 * SEC, "writes are confirmed", |w| w.history.acknowledged() > before);
         restart_without_loss(w);
@@ -290,7 +286,7 @@ fn a_person_chooses_among_disks_without_a_record() {
         w.hosts.iter_mut().for_each(|host| host.volume.record = None);
         w.start_all(SEC);
         w.assert_always(20 * SEC, "no node leads", |w| w.leader_count() == 0);
-        assert_eq!(start_without(w, master, &[master, third]).0, AdminResult::Done);
+        assert_eq!(w.start_without(master, &[master, third]).0, AdminResult::Done);
         expect_recorded(w);
         assert_eq!(w.data(master), expected);
         assert_eq!(w.hosts[master].volume.rescued.len(), 1);
@@ -332,7 +328,7 @@ fn a_sidecar_that_restarts_during_the_promotion_keeps_the_new_term() {
 fn a_hive_that_another_site_has_taken_over_stays_closed_after_an_outage() {
     run_scenario(3, volumes, |w| {
         let [master, ..] = start(w);
-        super::handover::hand_over(w, master);
+        super::site_takeover::take_over(w, master);
         w.run_for(3 * SEC);
         w.cut_all_power();
         w.start_all(SEC);

@@ -69,6 +69,15 @@ pub enum Fault {
     /// A volume begins or ceases to fail.
     FailingVolume,
     SlowVolume,
+    /// A node gets the volume of another hive, or of an earlier life of this one.
+    ForeignVolume,
+    /// A volume is set back to a snapshot.
+    OldSnapshot,
+    SwappedVolumes,
+    /// Up to three outages, each followed by `start-without`.
+    StartWithout,
+    /// The power fails during or right after a restore or an import.
+    OutageAtOperation,
 }
 
 impl Fault {
@@ -187,6 +196,17 @@ impl FaultMix {
             (Fault::TotalPowerCut, 25),
             (Fault::FailingVolume, 5),
             (Fault::SlowVolume, 5),
+        ])
+    }
+
+    /// This mix with what people do to a hive with volumes.
+    pub fn with_acts_of_people(self) -> FaultMix {
+        self.with(&[
+            (Fault::ForeignVolume, 40),
+            (Fault::OldSnapshot, 20),
+            (Fault::SwappedVolumes, 20),
+            (Fault::StartWithout, 50),
+            (Fault::OutageAtOperation, 40),
         ])
     }
 
@@ -365,6 +385,11 @@ impl World {
                 self.hosts[host].volume.delay =
                     rng.between(1, if lossless { 300 } else { 2_000 }) * MS
             }
+            Fault::ForeignVolume
+            | Fault::OldSnapshot
+            | Fault::SwappedVolumes
+            | Fault::StartWithout
+            | Fault::OutageAtOperation => self.inject_act(fault, rng),
             Fault::Restore => self.inject_restore(rng),
             Fault::Import => self.inject_import(rng),
             _ => {}

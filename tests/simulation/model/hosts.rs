@@ -83,7 +83,7 @@ pub struct Host {
     pub(crate) redis_started_at: Micros,
     /// The run id of a local Redis whose data may be replaced by less data without a violation. It
     /// is set when this node steps down for a leader with more replicas (ELECTION 5) or one that
-    /// more nodes reach (4.11), or when an operator sends the Redis an order.
+    /// more nodes reach (4.11), or when an operator sends the Redis an order or discards its copy.
     pub(crate) discardable_run: Option<RunId>,
     /// Since when this node has been leading although its Redis is no longer the master that it
     /// announced (INV-32).
@@ -434,7 +434,7 @@ impl World {
     }
 
     /// Executes `Action::Exit`: the sidecar will exit when its clients have left.
-    pub(crate) fn start_drain(&mut self, host: usize) {
+    pub fn start_drain(&mut self, host: usize) {
         let (shortest, longest) = self.config.drain_time;
         let drain = self.rng.between(shortest, longest);
         let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };

@@ -348,6 +348,9 @@ impl World {
             }
             let (run_id, data) = (self.hosts[host].redis.run_id, self.hosts[host].redis.data);
             let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
+            if let EventKind::SteppedDown { .. } = kind {
+                sidecar.step_down_reason.clone_from(&reason);
+            }
             match kind {
                 EventKind::SteppedDown {
                     cause: Cause::SplitBrain | Cause::BetterReach,
@@ -601,11 +604,7 @@ impl World {
             }
             return;
         }
-        // Only a running sidecar can keep its Redis from syncing with its configured master.
-        let supervised = self.is_awake(host);
-        // A replica reconnects to a restarted master by itself, before any sidecar can react.
-        let supervised =
-            supervised && self.now - self.hosts[source].redis_started_at > STABLE_PERIOD;
+        let supervised = self.is_supervised(host, source);
         // The master may have written more since its snapshot. Its node only knows the term of the
         // current data, so that data is used for the ranking if it continues the snapshot.
         let current = self.data(source);
@@ -625,6 +624,12 @@ impl World {
                 format!("{lost} writes discarded for {host_name}")
             });
         }
+    }
+
+    /// Whether the sidecar of `host` could have prevented a full sync from `source`. It has to run
+    /// for that, and a replica reconnects to a restarted master before any sidecar can react.
+    pub(crate) fn is_supervised(&self, host: usize, source: usize) -> bool {
+        self.is_awake(host) && self.now - self.hosts[source].redis_started_at > STABLE_PERIOD
     }
 
     /// INV-42: a stopping node with the last copy stays until another node has the data, or until
@@ -661,7 +666,9 @@ impl World {
             others.filter(|(_, machine)| machine.foreign.is_none() && machine.redis.alive)
         };
         let other_has_copy = others().any(|(_, machine)| {
-            machine.redis.is_complete() && self.history.lineage(machine.redis.data) == lineage
+            let data = machine.redis.data;
+            machine.redis.is_complete()
+                && (self.history.lineage(data) == lineage || self.replaces(data, own_data))
         });
         let is_being_copied = others().any(|(_, machine)| match machine.redis.link {
             ReplicaLink::Transfer(sync) => sync.from == source && self.now < sync.ends_at,
@@ -707,7 +714,7 @@ impl World {
         sidecar.held_since = match sidecar.route {
             // The time limit for holding clients starts again in each epoch, because the next
             // leader may hold clients again.
-            Route::Held { epoch, .. } => sidecar
+            Route::HoldAtMaster { epoch, .. } => sidecar
                 .held_since
                 .filter(|(held_epoch, _)| *held_epoch == epoch)
                 .or(Some((epoch, now))),

@@ -140,7 +140,7 @@ impl Operation {
 
     /// Whether the person was told that the hive has its earlier data, without a doubt.
     fn has_failed(&self) -> bool {
-        matches!(self.result(), Some(Err(text)) if !text.contains("no master has the new data yet"))
+        matches!(self.result(), Some(Err(text)) if !text.contains("no master has the new data yet") && !text.contains("serves the new data"))
     }
 }
 
@@ -331,8 +331,8 @@ impl World {
         file: Option<Dataset>,
         operation: Option<Operation>,
     ) -> Result<(Rc<RefCell<Transfer>>, ReplId), String> {
-        let follows_loader =
-            self.hosts.iter().any(|it| it.redis.alive && it.redis.follows_loader());
+        let mut others = self.hosts.iter().enumerate().filter(|(host, _)| *host != owner.0);
+        let follows_loader = others.any(|(_, it)| it.redis.alive && it.redis.follows_loader());
         if follows_loader || self.operations.loader.is_some_and(|it| self.hosts[it].redis.alive) {
             return Err("the only loader of the model is in use".into());
         }
@@ -442,7 +442,7 @@ impl World {
     }
 
     /// A node whose Redis is a replica, and whose copy `--sync-replicas` can spare.
-    fn pick_receiver(&self, rng: &mut Rng) -> Option<usize> {
+    pub(crate) fn pick_receiver(&self, rng: &mut Rng) -> Option<usize> {
         let is_replica = |host: &usize| {
             self.hosts[*host].sidecar.is_some()
                 && self.hosts[*host].redis.alive
@@ -470,6 +470,13 @@ impl World {
         let is_idle = |world: &World| !world.operations.all.iter().any(|it| world.is_running(it));
         if std::mem::take(&mut self.operations.is_standby) {
             self.start_writers();
+        }
+        // An empty hive waits for each backup that it has seen, so a person copies those of lost pods.
+        let (hosts, backups) = (self.own_hosts(), &mut self.operations.backups);
+        if let Some(host) = hosts.first() {
+            let lost = backups.iter().filter(|(owner, _)| !hosts.contains(owner));
+            let files: Vec<BackupFile> = lost.flat_map(|(_, files)| files.clone()).collect();
+            backups.entry(*host).or_default().extend(files);
         }
         self.operations.all.iter().for_each(Operation::cancel);
         if !self.run_until(90 * SEC, is_idle) && !self.invariants.is_violated() {
@@ -526,11 +533,15 @@ impl World {
     /// How many acknowledged writes the final `data` lacks. An operation discards only those writes
     /// on purpose that were executed on earlier data before its own data became the master's.
     pub fn lost_writes(&self, data: Dataset) -> usize {
+        self.unserved_writes(data).len()
+    }
+
+    pub(crate) fn unserved_writes(&self, data: Dataset) -> Vec<WriteId> {
         let promoted_after = self.replacement(data).and_then(|(_, it)| it.promoted_after);
         let is_replaced = |write: &WriteId| {
             Some(*write) < promoted_after && self.replaces(data, self.history.dataset_after(*write))
         };
-        self.history.lost_writes(data).filter(|write| !is_replaced(write)).count()
+        self.history.lost_writes(data).filter(|write| !is_replaced(write)).collect()
     }
 
     /// INV-48: imported data has every write that the old server acknowledged, so that server has
@@ -545,7 +556,7 @@ impl World {
                 && !self.history.is_prefix(old, data)
                 && last.is_some_and(|it| !it.0.borrow().is_forced)
         });
-        let is_durable = self.config.sync_replicas > 0;
+        let is_durable = self.config.sync_replicas > 0 && !self.people.gave_up_writes;
         let later = &self.operations.replacements[number..];
         let error = if lacks_old_writes {
             "the hive has imported data that lacks writes of the old server"

@@ -408,8 +408,33 @@ impl World {
         match source.psync_reply(&self.hosts[host].redis) {
             PsyncReply::Refused => self.schedule_in(SEC, retry),
             PsyncReply::Partial => self.partial_resync(host, master),
+            PsyncReply::Full
+                if self.config.one_transfer_at_a_time && !self.receivers_of(master).is_empty() =>
+            {
+                self.schedule_in(20 * MS, retry)
+            }
             PsyncReply::Full => self.start_full_sync(host, master),
         }
+    }
+
+    /// The replicas to which this master sends the file of a full sync.
+    pub fn receivers_of(&self, master: usize) -> Vec<usize> {
+        let from = (master, self.hosts[master].redis.generation);
+        let receives = |host: &usize| {
+            let redis = &self.hosts[*host].redis;
+            redis.alive && matches!(redis.link, ReplicaLink::Transfer(sync) if sync.from == from)
+        };
+        (0..self.hosts.len()).filter(receives).collect()
+    }
+
+    /// Executes `Action::EndFullSyncs`.
+    pub(crate) fn end_full_syncs(&mut self, master: usize) {
+        self.receivers_of(master).into_iter().for_each(|host| self.drop_master_link(host));
+    }
+
+    /// The present link of this replica stays up, but delivers nothing more. A new link works.
+    pub fn stall_stream(&mut self, host: usize) {
+        self.hosts[host].redis.stream_starts_at = Micros::MAX;
     }
 
     fn partial_resync(&mut self, host: usize, master: usize) {

@@ -49,6 +49,8 @@ pub struct FaultPlan {
     pub operations: bool,
     /// All nodes have `--persistence`.
     pub persistence: Option<Fsync>,
+    /// People act on volumes, and choose when the hive asks them to.
+    pub people: bool,
     /// Each node reports a different set of problems in its heartbeats.
     pub with_problems: bool,
     /// All actions and events of the elections are hashed, so that two runs can be compared.
@@ -72,6 +74,7 @@ impl FaultPlan {
             lossless: false,
             operations: true,
             persistence: None,
+            people: false,
             with_problems: false,
             traced: false,
             ablation: Ablation::default(),
@@ -134,6 +137,13 @@ impl FaultPlan {
     pub fn durable_volumes() -> FaultPlan {
         let mix = FaultMix::sync().with_volume_faults();
         FaultPlan { mix, persistence: Some(Fsync::Always), ..FaultPlan::sync() }
+    }
+
+    /// The same with acts of people. If they give up writes, those must stay on a disk (INV-54).
+    pub fn people() -> FaultPlan {
+        let plan = FaultPlan::durable_volumes();
+        let mix = plan.mix.clone().with_acts_of_people();
+        FaultPlan { mix, people: true, duration: (15 * SEC, 25 * SEC), ..plan }
     }
 
     /// With volumes, neither a clean stop nor the end of all processes at once may lose a write.
@@ -283,14 +293,19 @@ fn run_seed(plan: &FaultPlan, seed: u64, logging: bool) -> RunOutcome {
     world.restart_all();
     world.clear_faults();
     world.finish_admin_faults();
+    world.choose_newest_volume();
+    if plan.people {
+        world.choose_own_data();
+    }
     world.finish_operations();
     if !plan.lossless && seed.is_multiple_of(LASTING_FAULT_EVERY) {
         world.strike_sound_hive(&mut rng);
     }
     // If every copy is gone, the empty nodes first wait `--bootstrap-timeout` for silent addresses.
     let timeout = CONVERGENCE_TIMEOUT + 10 * SEC * u64::from(!world.has_any_copy());
+    let may_lose = !(plan.lossless || plan.sync) || world.people.gave_up_writes;
     let mut outcome = world.audit(timeout);
-    if (plan.lossless || plan.sync) && outcome.lost > 0 {
+    if !may_lose && outcome.lost > 0 {
         let (lost, invariant) = (outcome.lost, if plan.sync { 46 } else { 43 });
         outcome
             .violations
@@ -315,8 +330,9 @@ fn build_world(plan: &FaultPlan, seed: u64, logging: bool, rng: &mut Rng) -> Wor
     if plan.sync {
         let max_sync = if witness { 1 } else { 2 };
         config.sync_replicas = rng.between(1, max_sync + 1) as u32;
-        config.sync_preferred = rng.chance(1, 4);
-        config.sync_reads = true;
+        config.sync_preferred = rng.chance(1, 4) && !plan.people;
+        // Writes that a person gives up are missing in later reads.
+        config.sync_reads = !plan.people;
     }
     config.first_ip = [1, 5, 7, 95][rng.below(4)];
     config.write_interval = rng.between(25, 90) * MS;
@@ -449,6 +465,9 @@ impl World {
         }
         let master = self.agreed_master()?;
         self.check_operations(self.data(master));
+        if self.people.gave_up_writes {
+            self.check_unserved_writes(self.data(master));
+        }
         let lost = self.lost_writes(self.data(master));
         self.check_writes_on_all_hosts();
         Some((took, lost))

@@ -87,6 +87,8 @@ pub struct Sidecar {
     pub(crate) held_since: Option<(Epoch, Micros)>,
     /// The texts of the `SwitchoverStep` events that it reported.
     pub switchover_steps: Vec<String>,
+    /// The reason that it reported for its last step-down.
+    pub step_down_reason: String,
     /// The number of lost bytes that it reported last.
     pub reported_lost_bytes: Option<u64>,
     /// The leadership that it reported last.
@@ -191,6 +193,7 @@ impl World {
             exits_at: None,
             held_since: None,
             switchover_steps: Vec::new(),
+            step_down_reason: String::new(),
             reported_lost_bytes: None,
             reported_leadership: None,
             sessions: SessionTracker::default(),
@@ -530,6 +533,7 @@ impl World {
                 }
             }
             Action::Fence { master, to } => self.send_fence(host, master, to),
+            Action::EndFullSyncs => self.end_full_syncs(host),
             Action::LiftFence => sidecar.fence = None,
             Action::Probe(addr) => {
                 *self.invariants.probes.entry((host, addr)).or_default() += 1;
@@ -581,12 +585,13 @@ impl World {
             self.schedule_in(10 * MS, SimEvent::RouteConfirmed { host, generation, id, route });
             return;
         }
-        if id < sidecar.route_id {
+        // Clients stay connected as long as the master stays, even if the epoch changes. A route
+        // that is replaced before all threads have applied it disconnects them too.
+        let is_replaced = id < sidecar.route_id;
+        let closes = route_run_id(&sidecar.route) != route_run_id(&route);
+        sidecar.route_no += u32::from(closes && (!is_replaced || route == Route::Hold));
+        if is_replaced {
             return;
-        }
-        // Clients stay connected as long as the master stays, even if the epoch changes.
-        if route_run_id(&sidecar.route) != route_run_id(&route) {
-            sidecar.route_no += 1;
         }
         sidecar.route = route;
         sidecar.route_id = id;
@@ -624,10 +629,11 @@ impl World {
 
     /// Reads `INFO` from the local Redis and from the watched master, and retries pending settings.
     pub(crate) fn poll_redis(&mut self, host: usize, generation: u32) {
-        // A sidecar does not poll while it is frozen, or while inputs such as the last answer wait
-        // in its inbox.
-        let is_running = |sidecar: &&mut Sidecar| !sidecar.frozen && sidecar.inbox.is_empty();
-        let Some(sidecar) = self.sidecar(host, generation).filter(is_running) else { return };
+        let Some(sidecar) = self.sidecar(host, generation).filter(|it| !it.frozen) else { return };
+        // A throttled sidecar polls when it runs again, after the inputs that wait in its inbox.
+        if !sidecar.inbox.is_empty() {
+            return self.schedule_in(10 * MS, SimEvent::Poll { host, generation });
+        }
         let watched = sidecar.watch.as_ref().map(|watch| watch.master.addr);
         if sidecar.pending_min_replicas.is_some()
             || sidecar.pending_metadata.iter().any(Option::is_some)
@@ -806,7 +812,7 @@ impl World {
 
 fn route_run_id(route: &Route) -> Option<RunId> {
     match route {
-        Route::Forward { run_id, .. } | Route::Held { run_id, .. } => Some(*run_id),
+        Route::Forward { run_id, .. } | Route::HoldAtMaster { run_id, .. } => Some(*run_id),
         Route::Hold | Route::Refuse { .. } => None,
     }
 }

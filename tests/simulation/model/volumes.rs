@@ -18,16 +18,23 @@ pub enum Fsync {
     Always,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct SimVolume {
     pub record: Option<Record>,
     /// The data in the files, as of the last call of `World::write_files`.
-    files: Dataset,
+    pub(crate) files: Dataset,
     /// What a power cut leaves of `files`.
     synced: Dataset,
     /// After a full sync: when the rewrite ends. The files hold the earlier data until then.
     rewritten_at: Option<Micros>,
+    /// Every copy that was ever rescued, oldest first.
     pub rescued: Vec<Dataset>,
+    /// Those of them that only a person deletes.
+    pub kept: Vec<Dataset>,
+    /// The data that Redis had when a routine rescue could not save it.
+    unsaved: Vec<Dataset>,
+    /// A fault: there is no room for a rescue.
+    pub rescue_fails: bool,
     /// The longest time that an order takes.
     pub delay: Micros,
     /// A fault: every order fails.
@@ -44,10 +51,19 @@ impl Default for SimVolume {
             synced: Dataset::EMPTY,
             rewritten_at: None,
             rescued: Vec::new(),
+            kept: Vec::new(),
+            unsaved: Vec::new(),
+            rescue_fails: false,
             delay: 8 * MS,
             failing: false,
             stops_redis: false,
         }
+    }
+}
+
+impl SimVolume {
+    pub(crate) fn with_copy(data: Dataset, record: Record) -> SimVolume {
+        SimVolume { record: Some(record), files: data, synced: data, ..SimVolume::default() }
     }
 }
 
@@ -92,17 +108,23 @@ impl World {
         }
     }
 
-    /// INV-52: what only a former master has on its volume is rescued before it is overwritten.
+    /// INV-52: acknowledged writes that a full sync would erase are rescued first. Of a stored
+    /// replica only its record is known, so its writes beyond that are exempt.
     /// INV-53: no record remains that would describe the data of a restore or of another lineage.
     fn check_overwrite(&mut self, host: usize, sync: FullSync) {
         let (volume, redis) = (&self.hosts[host].volume, &self.hosts[host].redis);
-        let Some(record) = &volume.record else { return };
         let lost = self.history.acked_missing_from(redis.data, sync.data);
-        let is_stored = !redis.is_complete();
-        if is_stored && record.was_master && lost > 0 && !volume.rescued.contains(&redis.data) {
+        let is_covered = match redis.is_complete() {
+            true => self.is_supervised(host, sync.from.0),
+            false => volume.record.as_ref().is_some_and(|record| record.was_master),
+        };
+        // A replica that cannot reach the new master stays with the old one, which rescues for both.
+        let volumes = [volume, &self.hosts[sync.from.0].volume];
+        let mut attempts = volumes.iter().flat_map(|it| it.rescued.iter().chain(&it.unsaved));
+        if is_covered && lost > 0 && !attempts.any(|it| self.history.is_prefix(redis.data, *it)) {
             return self.record_violation("INV-52", host, || format!("{lost} writes are erased"));
         }
-        if redis.follows_loader() {
+        if redis.follows_loader() && volume.record.is_some() {
             self.record_violation("INV-53", host, || "loads a file under its old record".into());
         }
     }
@@ -164,6 +186,10 @@ impl World {
         let is_ready = is_written && redis.is_serving(self.now);
         let result = match &order {
             _ if redis.run_id != run_id => VolumeResult::Postponed,
+            VolumeOrder::Rescue { keep } if volume.failing || volume.rescue_fails => {
+                volume.unsaved.extend((!keep).then_some(redis.data));
+                VolumeResult::Failed
+            }
             _ if volume.failing => VolumeResult::Failed,
             VolumeOrder::Write(_) if !is_ready => VolumeResult::Postponed,
             VolumeOrder::Write(record) => {
@@ -177,8 +203,11 @@ impl World {
                 volume.record = None;
                 VolumeResult::Done
             }
-            VolumeOrder::Rescue => {
+            VolumeOrder::Rescue { keep } => {
                 volume.rescued.push(volume.files);
+                volume.kept.extend(keep.then_some(volume.files));
+                // Until the rewrite after a full sync has ended, the files lack the data of Redis.
+                volume.unsaved.extend((!is_written).then_some(redis.data));
                 VolumeResult::Done
             }
         };
@@ -239,7 +268,7 @@ impl World {
 
     /// Replaces the volume of a host that is switched off by an empty one.
     pub fn lose_volume(&mut self, host: usize) {
-        self.hosts[host].volume = SimVolume::default();
+        self.replace_volume(host, SimVolume::default());
         self.log(host, || "its volume is lost".into());
     }
 

@@ -2,7 +2,7 @@
 //! hash of a run.
 
 use std::cmp::Reverse;
-use std::collections::BinaryHeap;
+use std::collections::{BinaryHeap, VecDeque};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::IpAddr;
 use std::rc::Rc;
@@ -19,6 +19,7 @@ use crate::hosts::Host;
 use crate::invariants::Invariants;
 use crate::network::{Network, SentFrame, SimDns};
 use crate::operations::Operations;
+use crate::people::People;
 use crate::rng::Rng;
 use crate::volumes::Fsync;
 
@@ -92,6 +93,8 @@ pub struct SimConfig {
     /// A planted bug: a reply waits for the marker behind its request even if a higher marker was
     /// sent before the reply arrived (ELECTION 8.3).
     pub trusts_overtaken_markers: bool,
+    /// A replica waits for its full sync while the master sends the file of another one.
+    pub one_transfer_at_a_time: bool,
     pub ablation: Ablation,
 }
 
@@ -125,6 +128,7 @@ impl SimConfig {
             rewrite_time: (5 * MS, 300 * MS),
             records_without_fsync: false,
             trusts_overtaken_markers: false,
+            one_transfer_at_a_time: false,
             ablation: Default::default(),
         }
     }
@@ -143,6 +147,7 @@ pub struct World {
     pub clients: ClientStats,
     pub invariants: Invariants,
     pub operations: Operations,
+    pub people: People,
     pub(crate) run_log: RunLog,
     pub(crate) trace: ActionTrace,
     /// The buffer for the actions of one turn, kept to avoid an allocation for each input.
@@ -177,6 +182,7 @@ impl World {
             clients: ClientStats::default(),
             invariants: Invariants::default(),
             operations: Operations::default(),
+            people: People::default(),
             run_log: RunLog::new(config.logging),
             trace: ActionTrace::new(config.traced),
             actions: Vec::new(),
@@ -529,16 +535,15 @@ pub(crate) enum SimEvent {
 #[derive(Debug, Default)]
 pub(crate) struct RunLog {
     enabled: bool,
-    lines: Vec<String>,
+    lines: VecDeque<String>,
 }
 
-/// The log drops all lines beyond this number, so that a long run does not flood the output of a
-/// test.
+/// The log keeps only its last lines, so that a long run does not flood the output of a test.
 const MAX_LOG_LINES: usize = 4_000;
 
 impl RunLog {
     pub fn new(enabled: bool) -> RunLog {
-        RunLog { enabled, lines: Vec::new() }
+        RunLog { enabled, lines: VecDeque::new() }
     }
 
     pub(crate) fn is_enabled(&self) -> bool {
@@ -551,13 +556,20 @@ impl RunLog {
         host_name: &str,
         message: impl FnOnce() -> String,
     ) {
-        if self.enabled && self.lines.len() < MAX_LOG_LINES {
-            self.lines.push(format!("{:>10.4}  {host_name:<9} {}", now as f64 / 1e6, message()));
+        if self.enabled {
+            if self.lines.len() == MAX_LOG_LINES {
+                self.lines.pop_front();
+            }
+            self.lines.push_back(format!(
+                "{:>10.4}  {host_name:<9} {}",
+                now as f64 / 1e6,
+                message()
+            ));
         }
     }
 
     pub fn text(&self) -> String {
-        self.lines.join("\n")
+        Vec::from(self.lines.clone()).join("\n")
     }
 }
 

@@ -6,8 +6,8 @@ use hive_simulation::network::Ports;
 use hive_simulation::scenario::{A, B, C, default_config, run_scenario};
 use hive_simulation::world::{SEC, World};
 
-fn is_handed_over(w: &World, host: usize) -> bool {
-    w.running_sidecar(host).election.status().handed_over
+fn is_taken_over(w: &World, host: usize) -> bool {
+    w.running_sidecar(host).election.status().taken_over
 }
 
 fn start_with_data(w: &mut World) {
@@ -16,9 +16,9 @@ fn start_with_data(w: &mut World) {
     w.run_for(SEC);
 }
 
-pub fn hand_over(w: &mut World, master: usize) {
-    w.send_external_order(master, RedisOrder::Follow(RedisAddr::HANDED_OVER));
-    w.expect(SEC, "the handover is noticed", |w| is_handed_over(w, master));
+pub fn take_over(w: &mut World, master: usize) {
+    w.send_external_order(master, RedisOrder::Follow(RedisAddr::TAKEN_OVER));
+    w.expect(SEC, "the takeover is noticed", |w| is_taken_over(w, master));
     w.run_for(SEC);
 }
 
@@ -29,8 +29,8 @@ fn restart_sidecars(w: &mut World, hosts: &[usize]) {
 
 fn assert_no_master(w: &mut World, hosts: &[usize]) {
     let no_master = |w: &World| hosts.iter().all(|host| !w.is_master(*host));
-    w.expect(3 * SEC, "all know of the handover", |w| {
-        no_master(w) && hosts.iter().all(|host| is_handed_over(w, *host))
+    w.expect(3 * SEC, "all know of the takeover", |w| {
+        no_master(w) && hosts.iter().all(|host| is_taken_over(w, *host))
     });
     w.assert_always(5 * SEC, "no Redis is a master", no_master);
 }
@@ -43,12 +43,12 @@ fn assert_serves(w: &mut World) {
 /// C is cut off at the cutover and leads alone. Somebody pauses and resumes it there, so its pause
 /// has the highest counter. The others forget all that their Redis servers do not keep.
 #[test]
-fn x132_a_follower_that_was_cut_off_learns_of_the_handover() {
+fn a_follower_that_was_cut_off_learns_of_the_takeover() {
     run_scenario(3, default_config, |w| {
         start_with_data(w);
         w.isolate(C, Ports::Both);
         w.expect(5 * SEC, "C leads alone", |w| w.leads(C));
-        hand_over(w, A);
+        take_over(w, A);
         let requests = [AdminRequest::Pause { duration: None }, AdminRequest::Resume];
         for request in requests.into_iter().cycle().take(4) {
             w.admin_request(C, request);
@@ -64,12 +64,12 @@ fn x132_a_follower_that_was_cut_off_learns_of_the_handover() {
     });
 }
 
-/// Only the text in the Redis of B and C still shows the handover.
+/// Only the text in the Redis of B and C still shows the takeover.
 #[test]
-fn x132_the_handover_is_stored_with_the_copy() {
+fn the_takeover_is_stored_with_the_copy() {
     run_scenario(3, default_config, |w| {
         start_with_data(w);
-        hand_over(w, A);
+        take_over(w, A);
         w.crash_node(A);
         restart_sidecars(w, &[B, C]);
         w.start_node(A);
@@ -77,12 +77,12 @@ fn x132_the_handover_is_stored_with_the_copy() {
     });
 }
 
-/// A, whose Redis still signals the handover, is away when the data is taken back.
+/// A, whose Redis still signals the takeover, is away when the data is taken back.
 #[test]
-fn x133_a_node_that_missed_the_take_back_does_not_stop_the_hive_again() {
+fn a_node_that_missed_the_take_back_does_not_stop_the_hive_again() {
     run_scenario(3, default_config, |w| {
         start_with_data(w);
-        hand_over(w, A);
+        take_over(w, A);
         w.isolate(A, Ports::Both);
         w.admin_request(B, AdminRequest::ForceResume);
         w.expect(10 * SEC, "a node leads", |w| w.leads(B) || w.leads(C));
@@ -92,16 +92,16 @@ fn x133_a_node_that_missed_the_take_back_does_not_stop_the_hive_again() {
         w.heal_network();
         assert_serves(w);
         let master = w.agreed_master().expect("the nodes agree");
-        hand_over(w, master);
+        take_over(w, master);
         assert_no_master(w, &[A, B, C]);
     });
 }
 
 #[test]
-fn x133_promoting_the_old_master_undoes_the_handover() {
+fn promoting_the_old_master_undoes_the_takeover() {
     run_scenario(3, default_config, |w| {
         start_with_data(w);
-        hand_over(w, A);
+        take_over(w, A);
         w.send_external_order(A, RedisOrder::Promote { was_empty: false });
         assert_serves(w);
         assert!(w.is_master(A));
@@ -110,10 +110,10 @@ fn x133_promoting_the_old_master_undoes_the_handover() {
 
 /// The first site becomes the standby site, and its new pods start while the old ones still stop.
 #[test]
-fn x134_empty_nodes_of_a_standby_site_do_not_inherit_the_handover() {
+fn empty_nodes_of_a_standby_site_do_not_inherit_the_takeover() {
     run_scenario(3, default_config, |w| {
         start_with_data(w);
-        hand_over(w, A);
+        take_over(w, A);
         (A..=C).for_each(|host| w.delete_pod(host));
         w.run_up_to(50 * SEC);
         w.config.standby_site = true;
