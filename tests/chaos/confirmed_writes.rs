@@ -4,13 +4,13 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use hive_local::nodes::{NodePart, PROXY_PORT};
 use hive_test_support::chaos::network;
 use hive_test_support::chaos::network::Ports;
 use hive_test_support::client::connect_with_timeout;
 use hive_test_support::redis_server::info_value;
 use hive_test_support::wait;
 use redis::Connection;
-use redis_hive::cli::dev::nodes::{NodePart, PROXY_PORT};
 
 use crate::pairs::scenario::Scenario;
 use crate::quorum::QUORUM_ARGS;

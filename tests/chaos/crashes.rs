@@ -3,10 +3,10 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use hive_local::nodes::NodePart;
 use hive_test_support::chaos::hive::launch;
-use hive_test_support::chaos::monitor;
+use hive_test_support::chaos::{monitor, too_late};
 use hive_test_support::wait;
-use redis_hive::cli::dev::nodes::NodePart;
 
 use crate::step::{
     AllowedLoss, ChaosRun, ChaosStep, RECOVERY_TIMEOUT, SLOW_RECOVERY_TIMEOUT, StepResult,
@@ -207,7 +207,7 @@ fn out_of_memory(chaos: &mut ChaosRun) -> StepResult {
             break;
         }
         if start.elapsed() > RECOVERY_TIMEOUT {
-            return Err("Redis does not grow".into());
+            return Err(too_late("Redis does not grow").into());
         }
     }
     chaos.hive.kill(before.master, NodePart::Redis)?;

@@ -2,9 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use hive_test_support::chaos::network;
+use hive_local::nodes::{NodePart, REDIS_PORT};
+use hive_test_support::chaos::{network, too_late};
 use hive_test_support::client::connect_with_timeout;
-use redis_hive::cli::dev::nodes::{NodePart, REDIS_PORT};
 
 use crate::step::{
     AllowedLoss, ChaosRun, ChaosStep, RECOVERY_TIMEOUT, SLOW_RECOVERY_TIMEOUT, StepResult,
@@ -94,7 +94,7 @@ fn freeze_master_long(chaos: &mut ChaosRun) -> StepResult {
     let before = chaos.wait_until_ready()?;
     freeze_for(chaos, before.master, NodePart::Redis, 9000)?;
     let after = chaos.wait_until_ready()?;
-    if after.master != before.master { Ok(()) } else { Err("no failover".into()) }
+    if after.master != before.master { Ok(()) } else { Err(too_late("no failover").into()) }
 }
 
 fn freeze_leader_pod(chaos: &mut ChaosRun) -> StepResult {

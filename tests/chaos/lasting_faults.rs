@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
+use hive_local::nodes::NodePart;
 use hive_test_support::chaos::network::Ports;
 use hive_test_support::rng::Rng;
-use redis_hive::cli::dev::nodes::NodePart;
 
 use crate::pairs::scenario::{FaultPlan, NodeFault, Scenario};
 use crate::pairs::table::Mode;

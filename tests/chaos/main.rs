@@ -31,8 +31,11 @@ mod plan;
 mod quorum;
 mod random_faults;
 mod runner;
+mod self_checks;
+mod status_audit;
 mod step;
 mod summary;
+mod volumes;
 
 use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
@@ -104,14 +107,18 @@ fn run_all() -> ExitCode {
             .into_iter()
             .for_each(|worker| summary += worker.join().unwrap_or_else(|_| crashed()));
     });
+    if summary.has_too_many_skips() {
+        println!("FAILED: more than a tenth of the steps were skipped");
+        summary.failed += 1;
+    }
     // The last line counts skipped steps as passed, as `cargo test` does with the skipped tests of
     // this project.
-    let (passed, failed) = (summary.passed as usize + summary.disturbed.len(), summary.failed);
+    let (passed, failed) = (summary.passed as usize + summary.skipped.len(), summary.failed);
     let result = if failed == 0 { "ok" } else { "FAILED" };
     let minutes = start.elapsed().as_secs_f64() / 60.0;
     print!("{minutes:.0} minutes with {}\n{}", server.display(), summary.describe());
-    for step in &summary.disturbed {
-        println!("==== SKIPPED: chaos, {step}: the machine was too busy for a fair result");
+    for step in &summary.skipped {
+        println!("==== SKIPPED: chaos, {step}");
     }
     println!("test result: {result}. {passed} passed; {failed} failed; seed {seed}");
     if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }

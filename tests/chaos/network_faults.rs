@@ -3,14 +3,14 @@
 use std::ffi::OsString;
 use std::time::Duration;
 
+use hive_local::nodes::NodePart;
+use hive_local::process::ChildProcess;
 use hive_test_support::chaos::hive::launch;
 use hive_test_support::chaos::network::{Ports, nft};
 use hive_test_support::chaos::workload::writer_uses_shared_pool;
-use hive_test_support::chaos::{network, now_us};
+use hive_test_support::chaos::{network, now_us, too_late};
 use hive_test_support::dns::DnsFault;
 use hive_test_support::wait;
-use redis_hive::cli::dev::nodes::NodePart;
-use redis_hive::cli::dev::process::ChildProcess;
 
 use crate::step::{
     AllowedLoss, ChaosRun, ChaosStep, RECOVERY_TIMEOUT, SLOW_RECOVERY_TIMEOUT, StepResult,
@@ -141,7 +141,7 @@ fn isolate_leader(chaos: &mut ChaosRun) -> StepResult {
     if chaos.load.history.overlapping_masters(start, false).is_empty()
         && !writer_uses_shared_pool(1)
     {
-        return Err("the history does not show the two masters".into());
+        return Err(too_late("the history does not show the two masters").into());
     }
     Ok(())
 }
@@ -269,7 +269,11 @@ fn delay_leader_traffic(chaos: &mut ChaosRun) -> StepResult {
     chaos.sleep_between(1500, 2000);
     let during = chaos.hive.wait_until_stable(RECOVERY_TIMEOUT)?.0;
     stop_delay_relay(host, relay)?;
-    if during.master == before.master { Ok(()) } else { Err("a delay moved the master".into()) }
+    if during.master == before.master {
+        Ok(())
+    } else {
+        Err(too_late("a delay moved the master").into())
+    }
 }
 
 fn dns_down(chaos: &mut ChaosRun) -> StepResult {

@@ -1,29 +1,30 @@
 //! Total outages of hives with `--persistence aof`, on disks whose power is really cut.
 //!
 //! An outage has three random parts: the [`State`] in which it finds the hive, the way in which all
-//! nodes [`End`], and what becomes of one [`Volume`]. The nodes return in a random order. Then every
+//! nodes [`End`], and what becomes of a [`Volume`]. The nodes return in a random order. Then every
 //! write that was ever acknowledged is looked for, so an older or empty disk cannot win unnoticed.
+//! Some further outages come during an operation of the table of pairs, or right after it.
 
-use std::process::Command;
 use std::time::{Duration, Instant};
 
+use hive_local::nodes::NodePart;
 use hive_test_support::chaos::data_types::Digest;
 use hive_test_support::chaos::disk::Disk;
+use hive_test_support::chaos::history::AckedWrite;
 use hive_test_support::chaos::hive::VolumeSettings;
-use hive_test_support::chaos::network::{self, Ports};
+use hive_test_support::chaos::network::Ports;
 use hive_test_support::chaos::now_us;
-use hive_test_support::hive::Agreement;
-use hive_test_support::prerequisites::skip;
-use hive_test_support::process::{combined_output, exe};
-use hive_test_support::redis_server::{info_value, send};
+use hive_test_support::redis_server::send;
 use hive_test_support::wait;
-use redis_hive::cli::dev::nodes::NodePart;
 
 use crate::pairs::table::Mode;
 use crate::plan::Job;
-use crate::runner::{HiveSpec, Runner, SECRET_FILE, SLOW_LOAD};
+use crate::runner::{HiveSpec, Runner, SLOW_LOAD};
+use crate::status_audit::StatusAudit;
 use crate::step::{ChaosRun, SLOW_RECOVERY_TIMEOUT, StepResult};
 use crate::summary::OutageCounters;
+use crate::volumes::{Origin, WrongVolume, await_all, await_writes, is_master, run_command};
+use crate::{pairs, volumes};
 
 /// What docs/operate/volumes.md promises for `appendfsync everysec` and for a lost volume.
 const PROMISED_LOSS: Duration = Duration::from_secs(2);
@@ -37,13 +38,13 @@ const OUTAGES_PER_HIVE: u64 = 5;
 /// The modes of the hives in turn, each with its `appendfsync`. The strongest promise comes most
 /// often.
 const HIVES: [(Mode, &str); 8] = [
-    (Mode::Durable, "always"),
+    (Mode::Volumes, "always"),
     (Mode::Quorum, "everysec"),
-    (Mode::Durable, "always"),
+    (Mode::FiveMembers, "always"),
     (Mode::Quorum, "always"),
-    (Mode::Durable, "always"),
+    (Mode::Volumes, "always"),
     (Mode::Quorum, "everysec"),
-    (Mode::Durable, "always"),
+    (Mode::Volumes, "always"),
     (Mode::Durable, "everysec"),
 ];
 
@@ -75,9 +76,16 @@ enum End {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Volume {
     Returns,
+    /// With `--sync-replicas 2`, two volumes do.
     ReturnsEmpty,
     /// A person starts the hive without it. Later it returns, with its old data.
     IsMissing,
+    /// The same, but a power cut follows during the first full sync, and then the master's
+    /// volume is missing instead.
+    IsMissingTwice,
+    IsWrong(Origin),
+    /// Its member and another one get each other's volumes.
+    IsSwapped,
 }
 
 type Outage = (State, End, Volume);
@@ -87,7 +95,13 @@ pub fn jobs(outages: u64) -> Vec<Job> {
     let job = |index: u64| -> Job {
         let count = OUTAGES_PER_HIVE.min(outages - index * OUTAGES_PER_HIVE) as usize;
         let hive = HIVES[index as usize % HIVES.len()];
-        Box::new(move |runner| run_hive(runner, hive, runner.seed + index, &vec![None; count]))
+        Box::new(move |runner| {
+            let (seed, with_operation) = (runner.seed + index, hive.0.has_volumes());
+            let outages = vec![None; count - usize::from(with_operation)];
+            if run_hive(runner, hive, seed, &outages) && with_operation {
+                pairs::run_power_cut(runner, &format!("outages {seed}"), hive.0, seed);
+            }
+        })
     };
     (0..outages.div_ceil(OUTAGES_PER_HIVE)).map(job).collect()
 }
@@ -104,37 +118,45 @@ pub fn run_sample(runner: &mut Runner) {
 }
 
 /// Runs the outages on one hive; `None` is a random one. After a failure, the next outage gets a
-/// new hive.
+/// new hive. Returns false if no outage can run here.
 fn run_hive(
     runner: &mut Runner,
     (mode, appendfsync): (Mode, &'static str),
     seed: u64,
     outages: &[Option<Outage>],
-) {
+) -> bool {
     let name = format!("outages {seed}");
     if !runner.is_selected(&name, "") {
-        return;
+        return false;
     }
     if let Err(error) = Disk::self_check(&runner.dir.join("disk")) {
-        return skip(format!("power cuts need root, loop devices, mkfs.ext4 and python3: {error}"));
+        let reason = format!("power cuts need root, loop devices, mkfs.ext4 and python3: {error}");
+        runner.summary.skipped.extend(outages.iter().map(|_| format!("{name}: {reason}")));
+        return false;
     }
     if runner.has_redis_6() {
-        return println!("---- {name}: --persistence needs Redis 7.0");
+        println!("---- {name}: --persistence needs Redis 7.0");
+        return false;
     }
     let volumes = Some(VolumeSettings { appendfsync, real_disks: true });
-    let flags = if mode.is_durable() { "--sync-replicas 1" } else { "--sync-replicas 0" };
+    let flags = format!("--sync-replicas {}", mode.sync_replicas());
     let mut hive = None;
     for (number, outage) in (0..).zip(outages) {
         let mut spec = HiveSpec::new(seed * OUTAGES_PER_HIVE + number);
         (spec.mode, spec.volumes, spec.args) = (mode, volumes, &STOP_FLAGS);
-        spec.load_config = SLOW_LOAD;
-        let mut chaos = match hive.take().map_or_else(|| runner.start_hive(&name, spec), Ok) {
+        (spec.nodes, spec.load_config) = (mode.data_nodes(), SLOW_LOAD);
+        let start = || runner.start_hive(&name, spec).and_then(sync_first_keys);
+        let mut chaos = match hive.take().map_or_else(start, Ok) {
             Ok(chaos) => chaos,
-            Err(reason) => return runner.record_result(&format!("{name}: {reason}"), false),
+            Err(reason) => {
+                runner.record_result(&format!("{name}: {reason}"), false);
+                continue;
+            }
         };
         let outage @ (_, end, volume) = outage.unwrap_or_else(|| choose_outage(&mut chaos));
         let (started_at, mut counters) = (Instant::now(), OutageCounters::default());
         let result = run_outage(&mut chaos, appendfsync == "always", outage, &mut counters);
+        chaos.notes.drain(..).for_each(|note| println!("       {note}"));
         let description = format!("{flags}, {appendfsync}, {outage:?}");
         let (mark, seconds) = (if result.is_ok() { "ok  " } else { "FAIL" }, started_at.elapsed());
         println!("{mark} {description:80} {seconds:5.1?}: {}", counters.describe());
@@ -142,7 +164,8 @@ fn run_hive(
             (End::PowerCut, Volume::Returns) => "power cut",
             (End::Kill, Volume::Returns) => "all processes killed",
             (End::Stop, Volume::Returns) => "clean stop",
-            _ => "one volume lost",
+            (_, Volume::IsWrong(_) | Volume::IsSwapped) => "a wrong volume",
+            _ => "volumes lost",
         };
         let row = format!("{flags}, appendfsync {appendfsync}, {kind}");
         *runner.summary.outages.entry(row).or_default() += counters;
@@ -155,6 +178,14 @@ fn run_hive(
             }
         }
     }
+    true
+}
+
+/// Every outage must keep the keys of the digest. With `everysec`, a power cut right after the start
+/// would be allowed to lose them.
+fn sync_first_keys(chaos: ChaosRun) -> StepResult<ChaosRun> {
+    chaos.hive.hosts().into_iter().try_for_each(|host| chaos.hive.disk(host)?.sync())?;
+    Ok(chaos)
 }
 
 fn choose_outage(chaos: &mut ChaosRun) -> Outage {
@@ -172,8 +203,10 @@ fn choose_outage(chaos: &mut ChaosRun) -> Outage {
         MasterDiskIsFull,
     ];
     let ends = [End::PowerCut, End::PowerCut, End::PowerCut, End::Kill, End::Stop];
-    let mut volumes = [Volume::Returns; 6];
-    volumes[..2].copy_from_slice(&[Volume::ReturnsEmpty, Volume::IsMissing]);
+    let mut volumes = vec![Volume::Returns; 7];
+    volumes.extend([Volume::ReturnsEmpty, Volume::IsMissing].repeat(2));
+    volumes.extend([Volume::IsMissingTwice, Volume::IsSwapped]);
+    volumes.extend([Origin::OtherHive, Origin::EarlierLife, Origin::Snapshot].map(Volume::IsWrong));
     (chaos.rng.pick(&states), chaos.rng.pick(&ends), chaos.rng.pick(&volumes))
 }
 
@@ -185,47 +218,42 @@ fn run_outage(
 ) -> StepResult {
     let written = |chaos: &ChaosRun| chaos.total_counters().writes;
     let (written_before, hosts) = (written(chaos), chaos.hive.hosts());
-    let agreed = await_writes(chaos, &hosts)?;
-    // The promises begin when every member is ready, and so has its copy on its disk.
-    wait::try_within("all nodes are ready", RETURN_TIMEOUT, || {
-        hosts.iter().all(|host| chaos.hive.is_ready(*host))
-    })?;
+    volumes::first_snapshot(chaos)?;
+    let agreed = await_all(chaos)?;
+    let wrong_volume = match volume {
+        Volume::IsWrong(origin) => {
+            let host = choose_victim(chaos, agreed.master);
+            Some(WrongVolume::prepare(chaos, origin, host)?)
+        }
+        _ => None,
+    };
     chaos.sleep_between(0, 1500);
-    let master = enter_state(chaos, state, agreed.master)?;
+    let (master, audit) = (await_all(chaos)?.master, StatusAudit::start(&chaos.hive));
+    let master = enter_state(chaos, state, master)?;
 
     let ended_at = end_all(chaos, end)?;
     chaos.hive.network.update(|net| net.heal())?;
     hosts.iter().try_for_each(|host| chaos.hive.disk(*host).map(Disk::free))?;
-    // The master's volume matters most.
-    let lost_host = if chaos.rng.chance(2, 3) { master } else { chaos.random_other(master) };
-    if volume == Volume::ReturnsEmpty {
-        chaos.hive.replace_disk(lost_host)?;
-    }
-    let mut returning = shuffled_hosts(chaos);
-    returning.retain(|host| volume != Volume::IsMissing || *host != lost_host);
-    start_in_turn(chaos, &returning)?;
-    if volume == Volume::IsMissing {
-        let missing = format!("n{lost_host}");
-        wait::try_within("the hive starts without a member", RETURN_TIMEOUT, || {
-            returning.iter().try_for_each(|host| chaos.hive.restart(*host, NodePart::Both))?;
-            let asked = chaos.rng.pick(&returning);
-            run_command(chaos, asked, &["start-without", &missing])
-        })?;
-    }
+    let missing = start_again(chaos, master, volume, wrong_volume)?;
 
-    let agreed = await_writes(chaos, &returning)?;
+    let present: Vec<u8> = hosts.iter().copied().filter(|host| Some(*host) != missing).collect();
+    let agreed = await_writes(chaos, &present)?;
+    let had_power_cut = end == End::PowerCut || volume == Volume::IsMissingTwice;
+    let disks_have_all = fsyncs_always || !had_power_cut;
     let loses_nothing = match volume {
-        Volume::Returns => fsyncs_always || end != End::PowerCut,
+        Volume::Returns | Volume::IsSwapped => disks_have_all,
         _ => fsyncs_always && chaos.mode.is_durable(),
     };
     (counters.outages, counters.writes) = (1, written(chaos) - written_before);
-    (counters.lost, counters.longest_loss_ms) = find_loss(chaos, agreed.master, ended_at)?;
-    let limit = if loses_nothing { Duration::ZERO } else { PROMISED_LOSS };
-    check_loss((counters.lost, counters.longest_loss_ms), limit, "the outage")?;
-    if volume == Volume::IsMissing {
-        let agreed = await_writes(chaos, &hosts)?;
-        let loss = find_loss(chaos, agreed.master, now_us())?;
-        check_loss(loss, Duration::ZERO, "the return of the old disk")?;
+    let loss = find_loss(chaos, agreed.master, ended_at)?;
+    (counters.lost, counters.longest_loss_ms) = (loss.writes.len() as u64, loss.window_ms);
+    loss.check(if loses_nothing { Duration::ZERO } else { PROMISED_LOSS }, "the outage")?;
+    if missing.is_some() {
+        let agreed = await_all(chaos)?;
+        find_loss(chaos, agreed.master, now_us())?.check(Duration::ZERO, "the old disk")?;
+        if disks_have_all {
+            volumes::check_writes_are_kept(chaos, loss.writes)?;
+        }
     }
     for host in hosts {
         wait::try_within(&format!("the copy of {host} is whole"), RETURN_TIMEOUT, || {
@@ -239,8 +267,45 @@ fn run_outage(
         history.take_observations().wrong_replies,
         chaos.hive.monitor.take_violations(),
         chaos.hive.panics(),
+        std::mem::take(&mut chaos.broken),
+        audit.finish(),
     ];
     violations.concat().into_iter().next().map_or(Ok(()), |violation| Err(violation.into()))
+}
+
+/// The master's volume matters most.
+fn choose_victim(chaos: &mut ChaosRun, master: u8) -> u8 {
+    if chaos.rng.chance(2, 3) { master } else { chaos.random_other(master) }
+}
+
+/// Does to the volumes what `volume` says, and starts the hive as a person would. Returns the
+/// member that is still missing then.
+fn start_again(
+    chaos: &mut ChaosRun,
+    master: u8,
+    volume: Volume,
+    wrong_volume: Option<WrongVolume>,
+) -> StepResult<Option<u8>> {
+    let victim = choose_victim(chaos, master);
+    let (other, mut returning) = (chaos.random_other(victim), shuffled_hosts(chaos));
+    match volume {
+        Volume::Returns | Volume::IsWrong(_) => {}
+        Volume::ReturnsEmpty => {
+            let mut lost = [victim, other].into_iter().take(chaos.mode.sync_replicas().max(1));
+            lost.try_for_each(|host| chaos.hive.lose_volume(host))?;
+        }
+        Volume::IsSwapped => volumes::swap(chaos, victim, other)?,
+        Volume::IsMissing => returning.retain(|host| *host != victim),
+        Volume::IsMissingTwice => return volumes::start_without_twice(chaos, victim).map(Some),
+    }
+    wrong_volume.iter().try_for_each(|it| it.attach(chaos))?;
+    start_in_turn(chaos, &returning)?;
+    wrong_volume.iter().try_for_each(|it| it.resolve(chaos, true).map(drop))?;
+    if volume == Volume::IsMissing {
+        volumes::start_without(chaos, victim)?;
+        return Ok(Some(victim));
+    }
+    Ok(None)
 }
 
 /// Brings the hive into this state, and returns the node that is the master then.
@@ -274,12 +339,12 @@ fn enter_state(chaos: &mut ChaosRun, state: State, mut master: u8) -> StepResult
         let others = chaos.others(master);
         master = wait::try_within("another node is the master", SLOW_RECOVERY_TIMEOUT, || {
             let accepts_writes = |host: &u8| chaos.hive.check_write(*host).is_ok();
-            others.iter().copied().filter(|host| is_master(chaos, *host)).find(accepts_writes)
+            others.iter().copied().filter(|host| is_master(&chaos.hive, *host)).find(accepts_writes)
         })?;
         // What a failover loses without `--sync-replicas` is no loss of the outage.
         let may_lose = hits_master && !chaos.mode.is_durable();
         let limit = if may_lose { PROMISED_LOSS } else { Duration::ZERO };
-        check_loss(find_loss(chaos, master, began_at)?, limit, "the change of the master")?;
+        find_loss(chaos, master, began_at)?.check(limit, "the change of the master")?;
     }
     if matches!(state, ReplicaReturns | MasterReturns) {
         chaos.sleep_between(0, 1000);
@@ -338,7 +403,7 @@ fn start_in_turn(chaos: &mut ChaosRun, hosts: &[u8]) -> StepResult {
         if started.len() < chaos.pods {
             let pause = chaos.rng.pick(&[0, 200, 2500]);
             chaos.sleep_between(pause, pause);
-            if let Some(early) = started.iter().find(|host| is_master(chaos, **host)) {
+            if let Some(early) = started.iter().find(|host| is_master(&chaos.hive, **host)) {
                 return Err(format!("{early} became the master with only {started:?}").into());
             }
         }
@@ -346,52 +411,35 @@ fn start_in_turn(chaos: &mut ChaosRun, hosts: &[u8]) -> StepResult {
     Ok(())
 }
 
-/// Keeps these pods running, as their kubelets would, until they are stable and clients write.
-fn await_writes(chaos: &mut ChaosRun, hosts: &[u8]) -> StepResult<Agreement> {
-    let since = now_us();
-    Ok(wait::try_within("the hive accepts writes", RETURN_TIMEOUT, || -> StepResult<_> {
-        hosts.iter().try_for_each(|host| chaos.hive.restart(*host, NodePart::Both))?;
-        let agreed = chaos.hive.agreement()?;
-        let has_written = chaos.load.history.has_write_sent_after(since);
-        if has_written { Ok(agreed) } else { Err("no client has written".into()) }
-    })?)
+/// The acknowledged writes that the master lacks.
+struct Loss {
+    writes: Vec<(u8, AckedWrite)>,
+    /// How long before the fault the oldest of them was acknowledged.
+    window_ms: u64,
 }
 
-/// The number of acknowledged writes that the master lacks, and how many milliseconds before
-/// `fault_at` the oldest of them was acknowledged. Later calls do not count them again.
-fn find_loss(chaos: &ChaosRun, master: u8, fault_at: u64) -> StepResult<(u64, u64)> {
-    let (history, until) = (&chaos.load.history, now_us());
-    let lost = history.missing_writes(&mut chaos.hive.redis(master)?, until, true)?;
-    history.mark_checked(until, &lost);
-    let oldest = lost.iter().map(|(_, ack)| ack.acked_at).min().unwrap_or(fault_at);
-    Ok((lost.len() as u64, fault_at.saturating_sub(oldest) / 1000))
-}
-
-fn check_loss((lost, window_ms): (u64, u64), limit: Duration, cause: &str) -> StepResult {
-    if lost > 0 && Duration::from_millis(window_ms) >= limit {
-        let text = format!("LOST WRITES: {cause} lost {lost}, of the last {window_ms} ms");
-        return Err(text.into());
+impl Loss {
+    fn check(&self, limit: Duration, cause: &str) -> StepResult {
+        let (lost, window_ms) = (self.writes.len(), self.window_ms);
+        if lost > 0 && Duration::from_millis(window_ms) >= limit {
+            let text = format!("LOST WRITES: {cause} lost {lost}, of the last {window_ms} ms");
+            return Err(text.into());
+        }
+        Ok(())
     }
-    Ok(())
 }
 
-fn is_master(chaos: &ChaosRun, host: u8) -> bool {
-    let query = |mut redis: redis::Connection| {
-        redis::cmd("INFO").arg("replication").query::<String>(&mut redis)
-    };
-    chaos.hive.redis(host).and_then(query).is_ok_and(|it| info_value(&it, "role") == Some("master"))
+/// Later calls do not count the same writes again.
+fn find_loss(chaos: &ChaosRun, master: u8, fault_at: u64) -> StepResult<Loss> {
+    let (history, until) = (&chaos.load.history, now_us());
+    let writes = history.missing_writes(&mut chaos.hive.redis(master)?, until, true)?;
+    history.mark_checked(until, &writes);
+    let oldest = writes.iter().map(|(_, ack)| ack.acked_at).min().unwrap_or(fault_at);
+    Ok(Loss { writes, window_ms: fault_at.saturating_sub(oldest) / 1000 })
 }
 
 fn shuffled_hosts(chaos: &mut ChaosRun) -> Vec<u8> {
     let mut hosts = chaos.hive.hosts();
     hosts.sort_by_cached_key(|_| chaos.rng.next_u64());
     hosts
-}
-
-/// Runs a command of `redis-hive` against one node.
-fn run_command(chaos: &ChaosRun, host: u8, args: &[&str]) -> StepResult {
-    let mut command = Command::new(exe());
-    command.args(args).arg(format!("--http={}", network::node_ip(host)));
-    let output = command.arg("--secret-file").arg(chaos.dir.join(SECRET_FILE)).output()?;
-    if output.status.success() { Ok(()) } else { Err(combined_output(&output).into()) }
 }

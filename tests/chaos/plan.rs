@@ -1,6 +1,5 @@
 //! The jobs of a run. Each job is a process with its own namespaces, and runs one hive at a time.
 
-use hive_test_support::chaos::history::{self_check_history, self_check_message_order};
 use hive_test_support::rng::Rng;
 
 use crate::pairs::table::{self, Mode};
@@ -8,7 +7,7 @@ use crate::runner::{HiveSpec, Runner};
 use crate::step::ChaosStep;
 use crate::{
     confirmed_writes, crashes, durable, freezes, lasting_faults, network_faults, outages, pairs,
-    quorum, random_faults,
+    quorum, random_faults, self_checks,
 };
 
 /// The number of rows of the table in a short run.
@@ -42,6 +41,7 @@ pub fn fixed_jobs(seed: u64) -> Result<Vec<Job>, String> {
         three_nodes("crashes", &crashes::CRASH_STEPS, &crashes::LONG_CRASH_STEPS),
         Box::new(confirmed_writes::run_confirmed_writes),
         Box::new(outages::run_sample),
+        Box::new(pairs::run_sample_acts),
     ];
     if minutes() > 0 || std::env::var_os("HIVE_CHAOS_ONLY").is_some() {
         for mode in [Mode::Durable, Mode::Quorum] {
@@ -51,15 +51,21 @@ pub fn fixed_jobs(seed: u64) -> Result<Vec<Job>, String> {
         }
     } else {
         jobs.push(Box::new(lasting_faults::run_sample));
-        let (mut rng, mut rows) = (Rng::new(seed), table::table());
-        jobs.extend((0..SAMPLE_ROWS).map(|_| row_job(rows.swap_remove(rng.below(rows.len())))));
+        // Every job builds this list, so the table is computed only inside the jobs that use it.
+        jobs.extend((0..SAMPLE_ROWS).map(|index| -> Job {
+            Box::new(move |runner| {
+                let (mut rng, mut rows) = (Rng::new(seed), table::table());
+                rows.sort_by_cached_key(|_| rng.next_u64());
+                pairs::run_row(runner, rows[index]);
+            })
+        }));
     }
     if minutes() > 0 {
         jobs.push(Box::new(random_faults::run_large_data_set));
     }
     jobs.push(Box::new(move |runner| random_faults::run_random_mix(runner, seed)));
     jobs.push(three_nodes("disasters", &crashes::DISASTER_STEPS, &[]));
-    jobs.push(Box::new(run_self_checks));
+    jobs.push(Box::new(self_checks::run));
     Ok(jobs)
 }
 
@@ -84,12 +90,4 @@ fn three_nodes(
             runner.run_steps(name, HiveSpec::new(runner.seed), long_steps);
         }
     })
-}
-
-fn run_self_checks(runner: &mut Runner) {
-    for check in [self_check_history, self_check_message_order, table::self_check_table] {
-        if let Err(reason) = check() {
-            runner.record_result(&format!("a self-check: {reason}"), false);
-        }
-    }
 }

@@ -1,9 +1,10 @@
 //! Steps for hives with `--quorum 2`, which must never have two masters. Each write records which
 //! promotion of which Redis executed it, and the writes of two promotions must not overlap in time.
 
+use hive_local::nodes::NodePart;
 use hive_test_support::chaos::network::Ports;
+use hive_test_support::chaos::too_late;
 use hive_test_support::chaos::workload::LoadConfig;
-use redis_hive::cli::dev::nodes::NodePart;
 
 use crate::runner::{HiveSpec, LIGHT_LOAD, Runner};
 use crate::step::{
@@ -86,7 +87,11 @@ fn isolate_leader_with(chaos: &mut ChaosRun, frozen: Option<NodePart>) -> StepRe
     }
     let still_leads = chaos.hive.status(before.leader).is_some_and(|s| s["role"] == "leader");
     chaos.hive.network.update(|net| net.heal())?;
-    if still_leads { Err("one of three still leads with a quorum of two".into()) } else { Ok(()) }
+    if still_leads {
+        Err(too_late("one of three still leads with a quorum of two").into())
+    } else {
+        Ok(())
+    }
 }
 
 pub fn isolate_quorum_leader(chaos: &mut ChaosRun) -> StepResult {

@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
+use hive_local::nodes::NodePart;
 use hive_test_support::chaos::network::Ports;
 use hive_test_support::chaos::now_us;
 use hive_test_support::chaos::workload::LoadConfig;
 use hive_test_support::dns::DnsFault;
 use hive_test_support::rng::Rng;
-use redis_hive::cli::dev::nodes::NodePart;
 
 use crate::pairs::operations::roll_out;
 use crate::pairs::scenario::Scenario;

@@ -128,12 +128,14 @@ impl<'a> Runner<'a> {
         }
     }
 
-    /// Counts the outcome of a step, and returns whether it passed. A step that fails while the
-    /// machine stalls counts as skipped, because its time limits do not allow for stalls.
+    /// Counts the outcome of a step, and returns whether it passed. A step that only misses time
+    /// limits on a busy machine counts as skipped.
     fn record_outcome(&mut self, name: &str, outcome: &StepOutcome) -> bool {
         let passed = outcome.violations.is_empty();
-        if outcome.stalled && !passed {
-            self.summary.disturbed.push(name.to_owned());
+        if !passed && outcome.is_excused() {
+            self.summary
+                .skipped
+                .push(format!("{name}: the machine was too busy for its time limits"));
         } else {
             self.record_result(name, passed);
         }

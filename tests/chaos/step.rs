@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use hive_local::nodes::{NodePart, PROXY_PORT};
 use hive_test_support::chaos::data_types::{Digest, write_all_types};
 use hive_test_support::chaos::history::{AckedWrite, ClientHistory, FaultRecord, Observations};
 use hive_test_support::chaos::hive::{ChaosHive, HiveSettings};
@@ -16,19 +17,21 @@ use hive_test_support::chaos::membership::Membership;
 use hive_test_support::chaos::monitor::{CANARY_KEY, ResourceUsage};
 use hive_test_support::chaos::registers::REGISTERS;
 use hive_test_support::chaos::workload::{LoadConfig, Workload};
-use hive_test_support::chaos::{history, network, now_us, registers};
+use hive_test_support::chaos::{
+    history, is_missed_time_limit, network, now_us, registers, too_late,
+};
+use hive_test_support::dns::DnsFault;
 use hive_test_support::hive::Agreement;
 use hive_test_support::rng::Rng;
 use hive_test_support::wait;
-use redis_hive::cli::dev::nodes::{NodePart, PROXY_PORT};
 
 use crate::pairs::table::{Mode, WayIn};
 use crate::runner::HiveSpec;
+use crate::status_audit::{StatusAudit, stop_a_safe_node};
 use crate::summary::Counters;
 
-/// The limit for the start of a hive. It is generous, because no step tests the speed of the start,
-/// and a busy machine is slow.
-const STARTUP_TIMEOUT: Duration = Duration::from_secs(60);
+/// The limit for what must happen however busy the machine is, such as the start of a hive.
+pub const FINAL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A hive must be stable within this time after the last fault.
 pub const RECOVERY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -47,12 +50,12 @@ const MAX_LOSS_WINDOW_US: u64 = 1_000_000;
 const MAX_GROWTH_MIB: u64 = 64;
 const MAX_GROWTH_FDS: u64 = 100;
 
-/// If the machine stalls for longer than this, a failed step says nothing about the hive, because
-/// such a stall plus one heartbeat interval uses up most of a lease.
+/// If the machine stalls for longer than this, a missed time limit says nothing about the hive,
+/// because such a stall plus one heartbeat interval uses up most of a lease.
 const MAX_STALL: Duration = Duration::from_millis(250);
 
 /// If the sidecars wait for a CPU for a larger part of the time, everything takes several times as
-/// long, and a failed step says nothing about the hive.
+/// long, and a missed time limit says nothing about the hive.
 const MAX_CPU_WAIT: f64 = 0.5;
 
 /// The acknowledged writes that a step may lose.
@@ -94,9 +97,23 @@ pub type StepResult<T = ()> = Result<T, Box<dyn Error>>;
 
 pub struct StepOutcome {
     pub violations: Vec<String>,
-    /// The machine was too busy for a fair result, and no guarantee was broken that holds
-    /// regardless of timing.
-    pub stalled: bool,
+    /// The machine was too busy to keep time limits.
+    pub was_busy: bool,
+}
+
+impl StepOutcome {
+    /// A busy machine excuses missed time limits, and nothing else.
+    pub fn is_excused(&self) -> bool {
+        self.was_busy && self.violations.iter().all(|it| is_missed_time_limit(it))
+    }
+}
+
+/// The violation that the error of a step stands for.
+pub fn describe_error(error: &(dyn Error + 'static)) -> String {
+    match error.downcast_ref::<redis::RedisError>() {
+        Some(error) if error.is_timeout() => too_late(error),
+        _ => error.to_string(),
+    }
 }
 
 /// A hive under load, and the faults that it has had.
@@ -114,7 +131,7 @@ pub struct ChaosRun {
     pub faults: Vec<FaultRecord>,
     /// The digest that every copy must have.
     pub digest: Digest,
-    /// Broken guarantees that a step has found itself. A busy machine excuses none of them.
+    /// Broken guarantees that a step has found, and after which it has continued.
     pub broken: Vec<String>,
     /// Lines that are printed with the result of the step.
     pub notes: Vec<String>,
@@ -127,6 +144,8 @@ pub struct ChaosRun {
     /// The number of pods that the hive must have after a step.
     pub pods: usize,
     pub long_run: bool,
+    /// The steps break guarantees on purpose, to test the checks.
+    pub tests_the_checks: bool,
 }
 
 impl ChaosRun {
@@ -140,11 +159,11 @@ impl ChaosRun {
         let HiveSpec { mode, way_in, mut load_config, .. } = spec;
         let mut hive = ChaosHive::new(settings, dir.clone())?;
         start_nodes(&mut hive, mode, spec.nodes, way_in)?;
-        let (agreed, _) = hive.wait_until_stable(STARTUP_TIMEOUT)?;
+        let (agreed, _) = hive.wait_until_stable(FINAL_TIMEOUT)?;
         if mode.is_durable() {
             (load_config.durable_reads, load_config.register_clients) =
                 (mode == Mode::SyncReads, 6);
-            wait::try_within("--sync-replicas is in force", STARTUP_TIMEOUT, || {
+            wait::try_within("--sync-replicas is in force", FINAL_TIMEOUT, || {
                 let in_force =
                     |host| hive.status(host).is_some_and(|it| it["sync"]["in_force"] == true);
                 hive.hosts().into_iter().all(in_force)
@@ -169,6 +188,7 @@ impl ChaosRun {
             uncovered: false,
             counters: Counters::default(),
             long_run,
+            tests_the_checks: false,
         })
     }
 
@@ -193,11 +213,14 @@ impl ChaosRun {
         })?
     }
 
-    /// Waits until the hive is ready, and fails if there was a failover.
+    /// Waits until the hive is ready, and fails if there was a failover. A node that gets no CPU
+    /// misses the time limit for its heartbeats, and is rightly replaced.
     pub fn expect_same_master(&mut self, before: Agreement) -> StepResult {
         let after = self.wait_until_ready()?;
         if after.master != before.master {
-            return Err(format!("a living master was replaced: {before:?} became {after:?}").into());
+            return Err(
+                too_late(format!("a living master was replaced: {before:?}, {after:?}")).into()
+            );
         }
         Ok(())
     }
@@ -206,7 +229,7 @@ impl ChaosRun {
     pub fn expect_unchanged(&mut self, before: Agreement) -> StepResult {
         let after = self.wait_until_ready()?;
         if !after.is_unchanged_from(before) {
-            return Err(format!("{before:?} became {after:?}").into());
+            return Err(too_late(format!("{before:?} became {after:?}")).into());
         }
         Ok(())
     }
@@ -242,15 +265,22 @@ impl ChaosRun {
     /// Runs a step, waits until the hive is stable, runs all checks, and prints the result.
     pub fn run_step<F: Fn(&mut Self) -> StepResult>(&mut self, step: &ChaosStep<F>) -> StepOutcome {
         self.take_disturbance();
-        let violations_before = self.counters.violation_count();
         self.uncovered |= step.allowed_loss == AllowedLoss::All;
         let start = now_us();
         let acks = self.total_counters().writes;
         let before = self.faults.len();
         let step_fault = self.start_fault(step.name.to_owned(), Vec::new());
-        let mut violations = Vec::new();
-        violations.extend((step.run)(self).err().map(|error| error.to_string()));
-        let converged = self.hive.wait_until_stable(step.recovery_timeout);
+        let (mut violations, audit) = (Vec::new(), StatusAudit::start(&self.hive));
+        violations.extend((step.run)(self).err().map(|error| describe_error(&*error)));
+        let is_complete = violations.is_empty();
+        if !is_complete {
+            violations.extend(self.end_all_faults().err().map(|error| error.to_string()));
+        }
+        // The data is also checked after a missed time limit, so that none can hide a loss.
+        let converged = self.hive.wait_until_stable(step.recovery_timeout).or_else(|late| {
+            violations.push(late);
+            self.hive.wait_until_stable(FINAL_TIMEOUT)
+        });
         self.end_fault(step_fault);
         // If the step has recorded its individual faults, as random steps do, the record of the
         // whole step is removed. The individual faults explain a lost write better.
@@ -260,6 +290,8 @@ impl ChaosRun {
         self.counters.faults += (self.faults.len() - before) as u64;
         let (mut took, written) = (None, self.total_counters().writes.saturating_sub(acks));
         match converged {
+            // The step has ended while it replaced the data, so either data may be right.
+            Ok(_) if !is_complete && !self.hive.monitor.requires_canary() => {}
             Ok((agreed, elapsed)) => {
                 took = Some(elapsed);
                 let histories: Vec<_> = self
@@ -276,14 +308,16 @@ impl ChaosRun {
                         start,
                     ));
                 }
-                violations.extend(self.check_digests());
+                violations.extend(self.check_digests(agreed.master));
                 violations.extend(self.check_liveness());
                 violations.extend(self.check_resource_growth());
                 violations.extend(self.read_registers(agreed.master).err());
             }
-            Err(reason) => violations.push(reason),
+            // An operation that has ended halfway may keep the hive closed.
+            Err(_) if !is_complete => {}
+            Err(reason) => violations.push(format!("NO RECOVERY: {reason}")),
         }
-        if self.hive.hosts().len() != self.pods {
+        if is_complete && self.hive.hosts().len() != self.pods {
             violations.push(format!("{} pods are left of {}", self.hive.hosts().len(), self.pods));
         }
         let end = now_us();
@@ -292,8 +326,7 @@ impl ChaosRun {
             .map(ClientHistory::take_observations)
             .fold(Observations::default(), Observations::merge);
         violations.extend(self.check_ordering(step.allowed_loss, &observations));
-        let broken = std::mem::take(&mut self.broken);
-        violations.extend(broken.iter().cloned());
+        violations.append(&mut self.broken);
         violations.extend(observations.wrong_replies.iter().take(5).cloned());
         if step.allowed_loss == AllowedLoss::None {
             violations.extend(observations.regressions.iter().take(5).cloned());
@@ -304,6 +337,7 @@ impl ChaosRun {
             violations
                 .extend(self.histories().flat_map(|it| it.overlapping_masters(start, durable)));
         }
+        violations.extend(audit.finish());
         violations.extend(self.hive.monitor.take_violations());
         violations.extend(self.hive.panics());
         let disturbance = self.take_disturbance();
@@ -312,7 +346,11 @@ impl ChaosRun {
         println!(
             "{} {:60} {:5.1} s, stable after {}; outage {:5.2} s, worst client {:5.2} s, \
              {:4} errors, {written:5} writes, {:3} stale{}",
-            if violations.is_empty() { "ok  " } else { "FAIL" },
+            match (violations.is_empty(), self.tests_the_checks) {
+                (true, _) => "ok  ",
+                (false, true) => "seen",
+                (false, false) => "FAIL",
+            },
             step.name,
             (end - start) as f64 / 1e6,
             took.map_or("  never".into(), |t| format!("{:5.2} s", t.as_secs_f64())),
@@ -337,13 +375,17 @@ impl ChaosRun {
                 println!("       {start:9.1} to {end:9.1} ms: {name}");
             }
         }
-        // A busy machine excuses neither a lost durable write nor a wrong reply.
-        let guaranteed = self.mode.is_durable() && step.allowed_loss != AllowedLoss::All;
-        let guarantee_violated = (guaranteed
-            && self.counters.violation_count() > violations_before)
-            || !observations.wrong_replies.is_empty()
-            || !broken.is_empty();
-        StepOutcome { violations, stalled: disturbance.is_some() && !guarantee_violated }
+        StepOutcome { violations, was_busy: disturbance.is_some() }
+    }
+
+    /// Ends the faults that a step has left behind because it failed.
+    fn end_all_faults(&mut self) -> StepResult {
+        self.hive.network.update(|net| net.heal())?;
+        self.hive.dns.set_fault(DnsFault::None);
+        for host in self.hive.hosts() {
+            self.hive.thaw(host, NodePart::Both)?;
+        }
+        self.restart_all()
     }
 
     /// Describes the disturbance if the machine has been too busy for a fair result since the last
@@ -389,16 +431,11 @@ impl ChaosRun {
     ) -> Vec<String> {
         let until = now_us();
         let mut violations = Vec::new();
-        let missing = self
-            .hive
-            .redis(agreed.master)
-            .and_then(|mut master| history.missing_writes(&mut master, until, false));
-        let lost = match missing {
-            Ok(lost) => lost,
-            Err(e) => {
-                return vec![format!("the master {} does not answer MGET: {e}", agreed.master)];
-            }
-        };
+        let missing =
+            wait_for_data("the master answers MGET", RECOVERY_TIMEOUT, &mut violations, || {
+                history.missing_writes(&mut self.hive.redis(agreed.master)?, until, false)
+            });
+        let Some(lost) = missing else { return violations };
         let reports = history::describe_losses(&lost, &self.faults);
         let unexplained = |ack: &AckedWrite| {
             let fault = history::find_cause(&self.faults, ack.acked_at, ack.executed_by);
@@ -444,7 +481,7 @@ impl ChaosRun {
             }
             Ok(())
         };
-        read().map_err(|e| format!("the registers cannot be read: {e}"))
+        wait::try_within("the registers can be read", RECOVERY_TIMEOUT, read)
     }
 
     /// With `--sync-replicas`, no two `INCR` may return the same result, and the registers must be
@@ -493,15 +530,22 @@ impl ChaosRun {
         counters
     }
 
-    /// Every copy must have the keys of all types unchanged.
-    fn check_digests(&self) -> Option<String> {
-        let check = |host: u8| {
-            wait::try_within(&format!("the copy of {host} is whole"), RECOVERY_TIMEOUT, || {
-                let digest = self.hive.redis(host).and_then(|mut copy| Digest::read(&mut copy));
-                digest.map_err(|error| error.to_string())?.compare(&self.digest)
-            })
-        };
-        self.hive.data_hosts().into_iter().try_for_each(check).err()
+    /// Every copy must have the keys of all types unchanged. Only a replica may need time for that.
+    fn check_digests(&self, master: u8) -> Vec<String> {
+        let mut violations = Vec::new();
+        let read = |host: u8| Digest::read(&mut self.hive.redis(host)?);
+        let digest =
+            wait_for_data("the master answers", RECOVERY_TIMEOUT, &mut violations, || read(master));
+        if let Some(Err(difference)) = digest.map(|it| it.compare(&self.digest)) {
+            return vec![format!("WRONG DATA at the master {master}: {difference}")];
+        }
+        for host in self.hive.data_hosts().into_iter().filter(|host| *host != master) {
+            let description = format!("the copy of {host} is whole");
+            wait_for_data(&description, RECOVERY_TIMEOUT, &mut violations, || {
+                read(host).map_err(|error| error.to_string())?.compare(&self.digest)
+            });
+        }
+        violations
     }
 
     /// Waits until a replica has every write that the master has.
@@ -511,8 +555,9 @@ impl ChaosRun {
         host: u8,
         until: u64,
         lost: &[(u8, AckedWrite)],
-    ) -> Option<String> {
-        wait::try_within(&format!("the replica {host} catches up"), CATCH_UP_TIMEOUT, || {
+    ) -> Vec<String> {
+        let (description, mut violations) = (format!("the replica {host} catches up"), Vec::new());
+        wait_for_data(&description, CATCH_UP_TIMEOUT, &mut violations, || {
             let missing = self
                 .hive
                 .redis(host)
@@ -522,25 +567,29 @@ impl ChaosRun {
                 0 => Ok(()),
                 count => Err(format!("it lacks {count} writes that the master has")),
             }
-        })
-        .err()
+        });
+        violations
     }
 
     /// Ends the clients, and checks that no write has disappeared after the check of its own step,
     /// and that all copies are equal.
     pub fn check_at_end(&mut self) -> StepOutcome {
         self.load.stop();
-        let found = self.hive.wait_until_stable(SLOW_RECOVERY_TIMEOUT).and_then(|(agreed, _)| {
-            let mut master = self.hive.redis(agreed.master).map_err(|e| e.to_string())?;
-            let mut lost = Vec::new();
+        let mut violations = stop_a_safe_node(self);
+        let find_lost = || -> StepResult<_> {
+            let (agreed, _) = self.hive.wait_until_stable(Duration::ZERO)?;
+            let (mut master, mut lost) = (self.hive.redis(agreed.master)?, Vec::new());
             for history in self.histories() {
-                lost.extend(
-                    history
-                        .missing_writes(&mut master, now_us(), true)
-                        .map_err(|e| e.to_string())?,
-                );
+                lost.extend(history.missing_writes(&mut master, now_us(), true)?);
             }
-            wait::try_within("all copies are equal", CATCH_UP_TIMEOUT, || {
+            Ok(lost)
+        };
+        let lost =
+            wait_for_data("the hive is stable", SLOW_RECOVERY_TIMEOUT, &mut violations, find_lost);
+        if let Some(lost) = lost {
+            self.counters.missing += lost.len() as u64;
+            violations.extend(history::describe_losses(&lost, &self.faults));
+            wait_for_data("all copies are equal", CATCH_UP_TIMEOUT, &mut violations, || {
                 let digest =
                     |host| redis::cmd("DEBUG").arg("DIGEST").query(&mut self.hive.redis(host)?);
                 let digests: redis::RedisResult<BTreeSet<String>> =
@@ -550,20 +599,10 @@ impl ChaosRun {
                 } else {
                     Err(format!("{digests:?}"))
                 }
-            })?;
-            Ok(lost)
-        });
-        let disturbed = self.take_disturbance().is_some();
-        match found {
-            Ok(lost) => {
-                self.counters.missing += lost.len() as u64;
-                StepOutcome {
-                    violations: history::describe_losses(&lost, &self.faults),
-                    stalled: false,
-                }
-            }
-            Err(reason) => StepOutcome { violations: vec![reason], stalled: disturbed },
+            });
         }
+        violations.extend(self.hive.panics());
+        StepOutcome { violations, was_busy: self.take_disturbance().is_some() }
     }
 
     /// Checks that the subscriber and a blocked client receive something again.
@@ -598,6 +637,29 @@ impl ChaosRun {
     }
 }
 
+/// Waits for something that has no time limit, but must happen. No busy machine excuses a failure.
+pub fn wait_finally<O: wait::Outcome>(
+    description: &str,
+    condition: impl FnMut() -> O,
+) -> Result<O::Value, String> {
+    wait::try_within(description, FINAL_TIMEOUT, condition).map_err(|it| format!("NEVER: {it}"))
+}
+
+/// Waits for a condition on the data. After `limit` it is late, which a busy machine may excuse.
+/// After [`FINAL_TIMEOUT`] the data is wrong or out of reach, which nothing excuses.
+fn wait_for_data<O: wait::Outcome>(
+    description: &str,
+    limit: Duration,
+    violations: &mut Vec<String>,
+    mut condition: impl FnMut() -> O,
+) -> Option<O::Value> {
+    let result = wait::try_within(description, limit, &mut condition).or_else(|late| {
+        violations.push(late);
+        wait_finally(description, condition)
+    });
+    result.map_err(|reason| violations.push(reason)).ok()
+}
+
 /// Starts the pods of a hive or a standby site, and its application proxy if the clients use one.
 pub fn start_nodes(
     hive: &mut ChaosHive,
@@ -610,7 +672,7 @@ pub fn start_nodes(
         hive.membership = Membership {
             data: hosts.by_ref().take(data_nodes).collect(),
             witness: hosts.next().filter(|_| mode == Mode::Witness),
-            sync_replicas: mode.is_durable().into(),
+            sync_replicas: mode.sync_replicas(),
             sync_reads: mode == Mode::SyncReads,
         };
     }

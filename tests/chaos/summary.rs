@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 pub struct RunSummary {
     pub passed: u32,
     pub failed: u32,
-    /// The names of the steps that failed while the machine was too busy for a fair result.
-    pub disturbed: Vec<String>,
+    /// The steps that have no result, each with the reason.
+    pub skipped: Vec<String>,
     /// Hives without `--sync-replicas`, which may lose the last writes before a crash.
     pub available: Counters,
     /// `--sync-replicas 1` with at most one copy missing at a time: nothing may be lost.
@@ -84,7 +84,7 @@ impl AddAssign for RunSummary {
     fn add_assign(&mut self, other: Self) {
         self.passed += other.passed;
         self.failed += other.failed;
-        self.disturbed.extend(other.disturbed);
+        self.skipped.extend(other.skipped);
         self.available += other.available;
         self.durable += other.durable;
         self.uncovered += other.uncovered;
@@ -95,6 +95,11 @@ impl AddAssign for RunSummary {
 }
 
 impl RunSummary {
+    /// A run with more than a tenth of its steps skipped shows too little to pass.
+    pub fn has_too_many_skips(&self) -> bool {
+        10 * self.skipped.len() > (self.passed + self.failed) as usize + self.skipped.len()
+    }
+
     /// One line for each kind of hive that had a fault.
     pub fn describe(&self) -> String {
         let kinds = [
@@ -112,11 +117,6 @@ impl RunSummary {
 }
 
 impl Counters {
-    /// The number of broken guarantees.
-    pub fn violation_count(&self) -> u64 {
-        self.missing + self.duplicate_results + self.conflicts
-    }
-
     fn describe(&self) -> String {
         let Self { faults, writes, missing, incr_results, duplicate_results, .. } = self;
         let mut text = format!("{faults} faults, {writes} acknowledged writes, {missing} missing");

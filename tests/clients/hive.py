@@ -1,5 +1,7 @@
 """A hive of three nodes on this machine, run by `redis-hive dev`."""
 
+import atexit
+import contextlib
 import json
 import os
 import pathlib
@@ -195,16 +197,21 @@ class Hive:
 
 
 def free_port_pair():
-    """The first of two consecutive ports on which nothing listens.
+    """The first of two consecutive ports on which nothing listens, and which no other test gets.
 
     They are below the kernel's range for clients, so no client takes them before `dev` listens.
+    As in tests/support/ports.rs, the UDP port with the same number is the lock.
     """
     while True:
-        port = random.randrange(10_000, 32_000)
-        with socket.socket() as first, socket.socket() as second:
+        first = random.randrange(10_000, 19_999)
+        with contextlib.ExitStack() as locks:
             try:
-                first.bind(("127.0.0.1", port))
-                second.bind(("127.0.0.1", port + 1))
-                return port
+                for port in (first, first + 1):
+                    locks.enter_context(socket.socket(type=socket.SOCK_DGRAM)).bind(("127.0.0.1", port))
+                    with socket.socket() as probe:
+                        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+                        probe.bind(("127.0.0.1", port))
             except OSError:
                 continue
+            atexit.register(locks.pop_all().close)
+            return first

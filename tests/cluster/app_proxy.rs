@@ -9,6 +9,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use hive_app_proxy::route_protocol::{ROUTE_PATH, ROUTE_PROTOCOL};
+use hive_local::nodes::NodePart;
 use hive_test_support::client::ClientConfig;
 use hive_test_support::hive::http_code;
 use hive_test_support::keys::{assert_all_have_keys, put, put_with_retry};
@@ -18,7 +19,6 @@ use hive_test_support::wait::TIMEOUT;
 use hive_test_support::writer::{Writer, WriterGroup, WriterOptions};
 use hive_test_support::{http, wait};
 use redis::{Connection, RedisResult};
-use redis_hive::cli::dev::nodes::NodePart;
 use serde_json::Value;
 
 use crate::helpers::app_proxy::AppProxyProcess;
@@ -296,6 +296,7 @@ fn a_stopping_proxy_serves_until_its_clients_have_closed() {
 
 /// Nodes of the first release publish no routes, so the proxy polls their `/status`.
 #[test]
+#[ignore = "needs the first release: a part of `tests/run matrix`"]
 fn the_master_is_found_among_nodes_of_the_first_release() {
     let Some(released) = first_release_exe() else { return };
     let Some(mut hive) = Hive::with_options(3, |options| options.exe = released) else { return };

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use hive_local::nodes::NodePart;
 use hive_status::ReportedRole;
 use hive_status::problem::Code;
 use hive_test_support::keys::{missing_keys_at, write_keys};
@@ -14,7 +15,6 @@ use hive_test_support::process::run_for_stdout;
 use hive_test_support::wait::TIMEOUT;
 use hive_test_support::writer::Writer;
 use hive_test_support::{http, wait};
-use redis_hive::cli::dev::nodes::NodePart;
 
 use crate::helpers::commands::{
     SECRET, assert_refused, assert_succeeds, cli_command, create_dir, run_cli, secret_flag,

@@ -7,6 +7,8 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::time::Duration;
 use std::{fs, io};
 
+use hive_local::nodes::{HTTP_PORT, PEER_PORT, PROXY_PORT, READ_PORT};
+use hive_local::process::ChildProcess;
 use hive_test_support::files::temp_dir;
 use hive_test_support::hive::http_code;
 use hive_test_support::keys::assert_has_keys;
@@ -15,8 +17,6 @@ use hive_test_support::rng::Rng;
 use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
 use hive_test_support::writer::Writer;
-use redis_hive::cli::dev::nodes::{HTTP_PORT, PEER_PORT, PROXY_PORT, READ_PORT};
-use redis_hive::cli::dev::process::ChildProcess;
 
 use crate::helpers::commands::CliOutput;
 use crate::helpers::hive::{Hive, SHORT_PEER_TIMEOUT, SHORT_PEER_TIMEOUT_FLAG};

@@ -2,27 +2,31 @@
 //! no file outlives it.
 
 use std::io::{BufRead as _, BufReader, Write as _};
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::mpsc;
 use std::sync::mpsc::Receiver;
 use std::{fs, thread};
 
+use hive_local::nodes::{HTTP_PORT, LocalHive, LocalNode, LoopbackNetwork, NodePart};
 use hive_test_support::client::{Auth, connect};
 use hive_test_support::files::{TempDir, temp_dir};
 use hive_test_support::ports::free_ports;
 use hive_test_support::prerequisites::{find_redis, find_server};
 use hive_test_support::process::{ChildGuard, exe, send_signal};
 use hive_test_support::wait;
-use redis_hive::cli::dev::nodes::{LocalHive, LocalNode, NodePart};
 use rustix::process::Signal;
 
 use crate::helpers::commands::{run_to_end, sorted_files};
 use crate::helpers::hive::Hive;
+use crate::helpers::namespaces::enter_namespaces;
 use crate::helpers::servers::query;
 
 const TERMINAL_COLUMNS: usize = 80;
+/// Lets the nodes of `dev` elect a leader on a busy machine too.
+const PATIENT_FLAGS: [&str; 2] =
+    ["--hive-arg=--election-timeout=1s", "--hive-arg=--peer-timeout=10s"];
 
 /// A running `redis-hive dev`, with its own directory for temporary files.
 struct DevProcess {
@@ -157,6 +161,68 @@ fn dev_serves_survives_a_kill_and_leaves_nothing_behind() {
     dev.assert_clean_exit(&children);
 }
 
+/// The commands of the README use the default address, so they need a network of their own.
+#[test]
+fn the_commands_reach_a_node_of_dev_whichever_node_is_dead() {
+    if !enter_namespaces("true", &[]) {
+        return;
+    }
+    let run = |args: &[&str], expected: &str| {
+        wait::until(&format!("{args:?} prints {expected:?}"), || {
+            let mut command = Command::new(exe());
+            // `check` would warn of the variables of the tests.
+            command.args(args).env_clear();
+            let text = run_to_end(command).unwrapped();
+            if text.contains(expected) { Ok(()) } else { Err(text) }
+        });
+    };
+    let start = |nodes: &str| {
+        DevProcess::spawn(|_| {
+            let mut dev = Command::new(exe());
+            dev.args(["dev", "--nodes", nodes]).args(PATIENT_FLAGS);
+            dev
+        })
+    };
+    let Some(mut dev) = start("3") else { return };
+    let check = dev.expect_line(&["check a node: "]);
+    run(&["status"], ": healthy");
+    run(&check.split_whitespace().skip(4).collect::<Vec<_>>(), "0 to fix, 0 to think about");
+    run(&["check"], "to ask a running node, use `status`");
+    dev.send("kill 1\n");
+    run(&["status"], "Writes work. ! 127.0.0.1:6390 has been silent");
+    run(&["explain"], "(asked 127.0.0.2)");
+    dev.send("revive 1\n");
+    run(&["explain"], "(asked 127.0.0.1)");
+    run(&["status"], ": healthy");
+    dev.send("quit\n");
+    dev.assert_clean_exit(&[]);
+
+    // A Redis that the system has started makes `dev` use other addresses.
+    let _system_redis = TcpListener::bind("127.0.0.1:6379").expect("the port is free");
+    let Some(_dev) = start("1") else { return };
+    run(&["explain"], "(asked 127.0.1.1)");
+}
+
+/// A `dev` with other addresses serves the HTTP port of 127.0.0.1 if no node does. It must leave
+/// that port to the `dev` that has the address, whose first node may be starting or dead.
+#[test]
+fn several_dev_take_no_address_or_port_from_each_other() {
+    if !enter_namespaces("true", &[]) {
+        return;
+    }
+    let starting_dev = LoopbackNetwork::reserve([127, 0, 0], 1).expect("the network is free");
+    let (Some(one), Some(two)) = (DevProcess::start(1), DevProcess::start(1)) else { return };
+    let mut both = [one, two];
+    let mut lines = both.each_mut().map(|dev| dev.expect_line(&["hive leader"]));
+    lines.sort();
+    assert!(lines[0].contains(" 127.0.1.1:") && lines[1].contains(" 127.0.2.1:"), "{lines:?}");
+    drop(TcpListener::bind((starting_dev.ip(1), HTTP_PORT)).expect("the port is left alone"));
+
+    let http = SocketAddr::from((starting_dev.ip(1), HTTP_PORT));
+    drop(starting_dev);
+    wait::until("a remaining dev serves the port", || TcpStream::connect(http));
+}
+
 /// A user kills all nodes, the master last, and revives the master last.
 #[test]
 fn with_persistence_the_data_returns_after_all_nodes_were_killed() {
@@ -212,6 +278,28 @@ fn dev_explains_invalid_commands_and_ends_with_quit() {
     let children = dev.wait_for_children(2);
     dev.send("quit\n");
     dev.assert_clean_exit(&children);
+}
+
+#[test]
+fn dev_says_why_a_process_has_ended_by_itself() {
+    let command = |flag: &str| {
+        let mut dev = Command::new(exe());
+        dev.args(["dev", "--nodes=1", "--hive-arg=--no-such-flag", flag]);
+        dev
+    };
+    let Some(mut dev) = DevProcess::spawn(|port| command(&format!("--base-port={port}"))) else {
+        return;
+    };
+    dev.expect_line(&["the sidecar of node 1 has ended (exit status: ", "hive.log"]);
+    dev.expect_line(&["unexpected argument '--no-such-flag'"]);
+    dev.send("kill redis 1\n");
+    dev.expect_line(&["node 1", "redis down"]);
+    let ends = dev.output.iter().filter(|line| line.contains("has ended"));
+    assert_eq!(ends.count(), 1, "{:#?}", dev.output);
+
+    let Some(mut dev) = DevProcess::spawn(|_| command("--shards=3")) else { return };
+    dev.expect_line(&["the sidecar of node 3 has ended"]);
+    dev.expect_line(&["unexpected argument '--no-such-flag'"]);
 }
 
 #[test]

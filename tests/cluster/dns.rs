@@ -6,6 +6,7 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddrV4};
 use std::process::Command;
 use std::time::Duration;
 
+use hive_local::nodes::{NodePart, PEER_PORT};
 use hive_status::ReportedRole;
 use hive_status::problem::Code;
 use hive_test_support::dns::{DnsFault, SERVICE, ServiceDns};
@@ -15,7 +16,6 @@ use hive_test_support::keys::{assert_all_have_keys, write_keys};
 use hive_test_support::process::exe;
 use hive_test_support::wait;
 use hive_test_support::writer::Writer;
-use redis_hive::cli::dev::nodes::{NodePart, PEER_PORT};
 use serde_json::Value;
 
 use crate::helpers::checks::{assert_failover_works, assert_warns_without_flooding};

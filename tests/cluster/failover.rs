@@ -9,12 +9,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
+use hive_local::nodes::NodePart;
 use hive_test_support::keys::{assert_all_have_keys, assert_has_keys, write_keys};
 use hive_test_support::process::StopOnDrop;
 use hive_test_support::wait;
 use hive_test_support::writer::{Writer, WriterGroup};
 use redis::{Connection, RedisResult};
-use redis_hive::cli::dev::nodes::NodePart;
 
 use crate::helpers::hive::{Hive, all_but};
 use crate::helpers::problems::{read_status, wait_for_status};

@@ -3,7 +3,9 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use hive_local::nodes::NodePart;
 use hive_status::ReportedRole;
+use hive_status::TransitionKind;
 use hive_test_support::client::ClientConfig;
 use hive_test_support::hive::Agreement;
 use hive_test_support::keys::{assert_all_have_keys, assert_has_keys, put, write_keys};
@@ -11,7 +13,6 @@ use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
 use hive_test_support::writer::{Reconnect, Writer, WriterGroup, WriterOptions};
 use redis::Connection;
-use redis_hive::cli::dev::nodes::NodePart;
 
 use crate::helpers::hive::{Hive, SHORT_PEER_TIMEOUT, SHORT_PEER_TIMEOUT_FLAG, all_but};
 use crate::helpers::problems::read_status;
@@ -54,6 +55,8 @@ fn a_frozen_leader_is_replaced_and_wakes_fenced() {
     assert!(after.epoch > before.epoch);
     assert_has_keys(&hive, follower, &[after.master], &keys);
 
+    // The others count from the last heartbeat, so the freeze may still be shorter than the timeout.
+    std::thread::sleep(std::time::Duration::from_secs(1));
     let proxied = start_one_shot_writers(hive.write_addr(before.leader), "proxied");
     let direct = start_one_shot_writers(hive.redis_addr(before.leader), "direct");
     thaw_and_assert_step_down(&mut hive, before, NodePart::Both);
@@ -148,7 +151,8 @@ fn thaw_and_assert_step_down(hive: &mut Hive, before: Agreement, part: NodePart)
     hive.thaw(before.leader, part);
     let step_down = wait::until("the woken leader steps down", || {
         let mut journal = read_status(hive, before.leader).transitions.into_iter();
-        journal.find(|entry| entry.kind == "resigned" && entry.epoch >= before.epoch)
+        journal
+            .find(|entry| entry.kind == TransitionKind::SteppedDown && entry.epoch >= before.epoch)
     });
     assert_eq!(step_down.cause, "slept", "{step_down:?}");
     wait::holds_for("the old epoch stays over", Duration::from_secs(2), || {

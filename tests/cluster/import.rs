@@ -9,6 +9,9 @@ use std::sync::mpsc;
 use std::time::Duration;
 use std::{fs, thread};
 
+use hive_local::nodes::{NodePart, REDIS_PORT};
+use hive_local::process::ChildProcess;
+use hive_status::problem::Code;
 use hive_test_support::certificates::{CertificateAuthority, cert_file_contents};
 use hive_test_support::chaos::data_types::{Digest, write_all_types};
 use hive_test_support::files::repo_root;
@@ -19,20 +22,19 @@ use hive_test_support::redis_server::info_value;
 use hive_test_support::wait::TIMEOUT;
 use hive_test_support::writer::Writer;
 use hive_test_support::{http, wait};
-use redis_hive::cli::dev::nodes::{NodePart, REDIS_PORT};
-use redis_hive::cli::dev::process::ChildProcess;
 
 use crate::helpers::checks::assert_secret_not_leaked;
 use crate::helpers::commands::{
-    SECRET, assert_refused, assert_succeeds, hive_with_rescue_dir, import_command, pause_failovers,
-    rescue_dir, restore_command, resume_failovers, run_to_end, sorted_files, start_with_rescue_dir,
-    wait_for_explanation, write_file,
+    CliOutput, SECRET, assert_refused, assert_succeeds, hive_with_rescue_dir, import_command,
+    pause_failovers, rescue_dir, restore_command, resume_failovers, run_to_end, sorted_files,
+    start_with_rescue_dir, wait_for_explanation, write_file,
 };
 use crate::helpers::hive::{Hive, LONG_TIMEOUT, all_but};
 use crate::helpers::old_server::{
     OLD_HOST, OldServer, Relay, assert_cutover_succeeds, bearer, wait_for_import_text,
     wait_until_following,
 };
+use crate::helpers::problems::follow_advice;
 use crate::helpers::problems::wait_for_status;
 use crate::helpers::servers::{
     SILENT_LOAD_REASON, config_get, config_set, open, query, slow_down_loading, supports_tls,
@@ -661,8 +663,31 @@ fn assert_death_in_cutover_is_undone(program: &Path) {
     assert_succeeds(start_command(&hive, &relay.url(), &["--replace"]));
     let importing_host = wait_until_following(&mut hive);
 
+    let cutover = interrupt_cutover(&mut hive, &old, &relay, before.master, |hive| {
+        hive.kill(importing_host, NodePart::Both);
+    });
+    let output = cutover.join().expect("no panic");
+    assert!(output.code != Some(0) && output.unwrapped().contains("import status"), "{output:?}");
+    wait::within("the old server accepts writes again", LONG_TIMEOUT, || {
+        old.query::<()>("SET later 1")
+    });
+    let survivors = all_but(importing_host);
+    wait::until("the other nodes agree", || hive.agreement(&survivors));
+    assert_all_have_keys(&mut hive, survivors[0], &own_keys);
+    assert_eq!(missing_keys_at(&hive, old.addr, &old_keys), [""; 0]);
+    wait_for_import_text(&hive, survivors[0], "accepts writes again");
+}
+
+/// Requests a cutover at `host`, and causes `fault` when the old server has become a replica.
+fn interrupt_cutover(
+    hive: &mut Hive,
+    old: &OldServer,
+    relay: &Relay,
+    host: u8,
+    fault: impl FnOnce(&mut Hive),
+) -> thread::JoinHandle<CliOutput> {
     // The node would take over within milliseconds. So the relay withholds the reply that tells it
-    // that the old server has become a replica, until the node is dead.
+    // that the old server has become a replica, until the fault has happened.
     let (detached, is_detached) = mpsc::channel();
     let (killed, is_killed) = mpsc::channel::<()>();
     let (login, addr) = (hive.login(), old.addr);
@@ -675,22 +700,33 @@ fn assert_death_in_cutover_is_undone(program: &Path) {
             let _ = (detached.send(()), is_killed.recv());
         }
     });
-    let cutover = import_command(&hive, before.master, &["cutover"]);
+    let cutover = import_command(hive, host, &["cutover"]);
     let cutover = thread::spawn(move || run_to_end(cutover));
     is_detached.recv_timeout(TIMEOUT).expect("the old server becomes a replica");
-    hive.kill(importing_host, NodePart::Both);
+    fault(hive);
     drop(killed);
+    cutover
+}
 
-    let output = cutover.join().expect("no panic");
-    assert!(output.code != Some(0) && output.unwrapped().contains("import status"), "{output:?}");
-    wait::within("the old server accepts writes again", LONG_TIMEOUT, || {
-        old.query::<()>("SET later 1")
+/// A node that is only silent may return with the data, so the hive leaves the decision to a person.
+#[test]
+fn a_person_reopens_the_old_server_if_the_importing_node_falls_silent() {
+    let Some(mut hive) = hive_with_rescue_dir(2) else { return };
+    let old = OldServer::start(&hive, &[]);
+    old.fill(10);
+    let relay = Relay::start(&hive, old.addr);
+    assert_succeeds(start_command(&hive, &relay.url(), &[]));
+    let importing_host = wait_until_following(&mut hive);
+    let other = 3 - importing_host;
+    interrupt_cutover(&mut hive, &old, &relay, other, |hive| {
+        hive.freeze(importing_host, NodePart::Both);
     });
-    let survivors = all_but(importing_host);
-    wait::until("the other nodes agree", || hive.agreement(&survivors));
-    assert_all_have_keys(&mut hive, survivors[0], &own_keys);
-    assert_eq!(missing_keys_at(&hive, old.addr, &old_keys), [""; 0]);
-    wait_for_import_text(&hive, survivors[0], "accepts writes again");
+    follow_advice(&mut hive, other, Code::OldServerClosed, |_| {
+        for command in ["REPLICAOF NO ONE", "CLIENT UNPAUSE"] {
+            old.query::<()>(command).expect(command);
+        }
+    });
+    old.write("later");
 }
 
 // --- The old server dies ---

@@ -3,12 +3,12 @@
 
 use std::collections::BTreeSet;
 
+use hive_local::nodes::NodePart;
 use hive_test_support::client::password_auth;
 use hive_test_support::hive::Agreement;
 use hive_test_support::keys::{put_with_retry, write_keys};
 use hive_test_support::wait::TIMEOUT;
 use hive_test_support::{log_events, wait};
-use redis_hive::cli::dev::nodes::NodePart;
 use serde_json::Value;
 
 use crate::helpers::checks::assert_secret_not_leaked;
@@ -21,14 +21,17 @@ use crate::helpers::switchover::run_switchover;
 const MAX_LINES_PER_CHANGE: usize = 10;
 /// Warnings about the settings come before the start, and do not count as its lines.
 const SETTINGS_EVENTS: [&str; 2] = ["setting_warning", "max_clients_lowered"];
+/// Only a problem that lasts has these events, so they depend on the speed of the machine.
+const PROBLEM_EVENTS: [&str; 2] = ["problem_began", "problem_ended"];
 /// The last event of every change.
 const SERVED: &str = "clients_served";
 
-/// The complete lines of a node at `info` or above.
+/// The complete lines of a node at `info` or above, without [`PROBLEM_EVENTS`].
 fn log_lines(hive: &Hive, host: u8) -> Vec<Value> {
     let log = hive.sidecar_log(host);
     let complete = log.split_inclusive('\n').filter(|line| line.ends_with('\n'));
     let lines = complete.map(|line| serde_json::from_str::<Value>(line).expect(line));
+    let lines = lines.filter(|line| !PROBLEM_EVENTS.iter().any(|event| line["event"] == *event));
     lines.filter(|line| ["INFO", "WARN", "ERROR"].iter().any(|it| line["level"] == *it)).collect()
 }
 

@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
+use hive_local::nodes::NodePart;
 use hive_status::problem::Code;
 use hive_test_support::wait;
-use redis_hive::cli::dev::nodes::NodePart;
 
 use crate::helpers::alerts::{AlertReplay, Scrape, scrape};
 use crate::helpers::commands::{pause_failovers, resume_failovers, run_cli, wait_for_explanation};

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use hive_local::nodes::NodePart;
 use hive_status::problem::Code;
 use hive_test_support::client::{Auth, connect};
 use hive_test_support::files::SecretMount;
@@ -10,7 +11,6 @@ use hive_test_support::keys::{assert_all_have_keys, put_with_retry};
 use hive_test_support::markdown::documented_acl_rules;
 use hive_test_support::wait;
 use hive_test_support::writer::WriterGroup;
-use redis_hive::cli::dev::nodes::NodePart;
 
 use crate::helpers::checks::{
     assert_failover_works, assert_hive_works, assert_replicas_reconnect, assert_secret_not_leaked,

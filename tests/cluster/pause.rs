@@ -2,12 +2,12 @@
 
 use std::time::{Duration, Instant};
 
+use hive_local::nodes::NodePart;
 use hive_status::ReportedRole;
 use hive_status::problem::Code;
 use hive_test_support::keys::{assert_all_have_keys, put_with_retry, write_keys};
 use hive_test_support::wait;
 use hive_test_support::writer::{Writer, WriterGroup};
-use redis_hive::cli::dev::nodes::NodePart;
 
 use crate::helpers::commands::{
     assert_succeeds, cli_command, pause_failovers, resume_failovers, run_cli, wait_for_explanation,

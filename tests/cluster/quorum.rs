@@ -3,20 +3,21 @@
 
 use std::time::Duration;
 
+use hive_local::nodes::NodePart;
 use hive_status::ReportedRole;
+use hive_status::TransitionKind;
 use hive_status::problem::Code;
 use hive_test_support::keys::{assert_all_have_keys, assert_has_keys, put_with_retry, write_keys};
 use hive_test_support::process::exe;
 use hive_test_support::wait;
 use hive_test_support::writer::{Writer, WriterGroup};
-use redis_hive::cli::dev::nodes::NodePart;
 
 use crate::helpers::commands::run_cli;
 use crate::helpers::hive::{
     Hive, LONG_TIMEOUT, QUORUM_FLAGS, SHORT_LEASE, SHORT_PEER_TIMEOUT_FLAG, all_but,
 };
 use crate::helpers::problems::{problems_with, read_status, wait_for_status, wait_until_healthy};
-use crate::helpers::releases::first_release_exe;
+use crate::helpers::releases::released_exe;
 use crate::helpers::servers::config_get;
 use crate::helpers::switchover::switch_over;
 
@@ -50,7 +51,8 @@ fn a_leader_without_its_quorum_accepts_no_writes() {
 #[track_caller]
 fn assert_writes_end_with_lease(hive: &Hive, leader: u8, writer: &Writer) {
     wait_for_status(hive, leader, "the leader steps down", |status| {
-        let mut step_downs = status.transitions.iter().filter(|entry| entry.kind == "resigned");
+        let mut step_downs =
+            status.transitions.iter().filter(|entry| entry.kind == TransitionKind::SteppedDown);
         status.role != ReportedRole::Leader
             && step_downs.next_back().is_some_and(|entry| entry.cause == "lease_ended")
     });
@@ -97,12 +99,12 @@ fn two_nodes_and_a_witness_survive_the_loss_of_one_but_not_of_two() {
     assert_has_keys(&hive, after.leader, &[1, 2], &keys);
 }
 
-/// A rollout adds `--members` to nodes of the first release. From then on names count for the
+/// A rollout adds `--members` to nodes of a released version. From then on names count for the
 /// quorum, so a dead address that stays in DNS does not.
 #[test]
 fn a_running_hive_gets_members_and_survives_an_address_that_stays() {
     let Some(mut hive) = Hive::with_options(3, |options| {
-        options.exe = first_release_exe().unwrap_or_else(exe);
+        options.exe = released_exe().unwrap_or_else(exe);
         options.add_flags(&QUORUM_FLAGS);
     }) else {
         return;

@@ -10,11 +10,11 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
+use hive_local::nodes::NodePart;
 use hive_test_support::keys::{get, write_keys};
 use hive_test_support::redis_server::info_value;
 use hive_test_support::wait;
 use redis::{Connection, RedisError, RedisResult};
-use redis_hive::cli::dev::nodes::NodePart;
 
 use crate::helpers::commands::{pause_failovers, resume_failovers};
 use crate::helpers::hive::{

@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
+use hive_local::nodes::{NodePart, REDIS_PORT};
 use hive_status::problem::Code;
 use hive_test_support::keys::{assert_all_have_keys, put, write_keys};
 use hive_test_support::prerequisites::find_server;
 use hive_test_support::wait;
 use hive_test_support::writer::Writer;
-use redis_hive::cli::dev::nodes::{NodePart, REDIS_PORT};
 
 use crate::helpers::hive::{Hive, all_but};
 use crate::helpers::problems::wait_for_problem;

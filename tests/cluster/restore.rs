@@ -7,13 +7,13 @@ use std::{fs, thread};
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use hive_local::nodes::NodePart;
 use hive_status::problem::Code;
 use hive_test_support::dns::DnsFault;
 use hive_test_support::hive::Agreement;
 use hive_test_support::keys::{assert_all_have_keys, missing_keys_at, write_keys};
 use hive_test_support::wait;
 use hive_test_support::writer::Writer;
-use redis_hive::cli::dev::nodes::NodePart;
 
 use crate::helpers::checks::assert_lacks_keys;
 use crate::helpers::commands::{
@@ -22,7 +22,9 @@ use crate::helpers::commands::{
 };
 use crate::helpers::hive::{Hive, LONG_TIMEOUT, QUORUM_FLAGS, all_but};
 use crate::helpers::old_server::OldServer;
-use crate::helpers::problems::{wait_for_first_problem, wait_for_problem, wait_for_status};
+use crate::helpers::problems::{
+    follow_advice, wait_for_first_problem, wait_for_problem, wait_for_status,
+};
 use crate::helpers::servers::{
     SILENT_LOAD_REASON, SLOW_KEY_COUNT, config_set, open, query, query_redis, slow_down_loading,
     speed_up_loading, wait_for_loading_redis,
@@ -89,6 +91,13 @@ fn a_refused_restore_names_its_reason_and_changes_nothing() {
         let mut piped = restore_command(&hive, 1, "-", &[]);
         feed(&mut piped, contents.to_vec());
         assert_refused(piped, reason);
+        // The command finds the damage itself, and may end before the node has noticed that.
+        for host in [1, 2] {
+            wait::until("the node takes the next request", || {
+                let other_hive = cli_command(&hive, host, &["restore", &file, "--hive", "another"]);
+                run_to_end(other_hive).unwrapped().contains("not 'another'")
+            });
+        }
         hive.wait_until_stable();
     }
 
@@ -156,6 +165,16 @@ fn files_are_restored_as_people_have_them() {
     for file in files.iter().filter(|file| file.metadata().is_ok_and(|it| it.len() > 0)) {
         assert_refused(restore_command(&hive, 1, &file.to_string_lossy(), &[]), "append-only file");
     }
+
+    // A replica of Valkey 9.1 keeps the file of a full sync as its base, without the mark of one.
+    let unmarked = fs::read(old.dump_file()).expect("a file");
+    let unmarked = write_file(&hive, "appendonly.aof.2.base.rdb", unmarked);
+    assert_refused(restore_command(&hive, 1, &unmarked, &[]), "append-only file");
+    let mut redirected = restore_command(&hive, 1, "-", &[]);
+    redirected.stdin(fs::File::open(&unmarked).expect("a file"));
+    assert_refused(redirected, "append-only file");
+    assert_succeeds(restore_command(&hive, 1, &unmarked, &["--force"]));
+    hive.wait_until_stable_for(LONG_TIMEOUT);
 
     let ancient = write_file(&hive, "ancient.rdb", RDB_VERSION_2);
     assert_succeeds(restore_command(&hive, 1, &ancient, &[]));
@@ -442,11 +461,13 @@ fn a_valid_backup_that_ends_redis_is_not_passed_over() {
     wait_for_problem(&hive, 1, Code::BackupAwaited, "20260102T000000Z");
     assert_eq!(hive.agreement(&[1]), None, "the hive has begun");
 
-    fs::remove_file(newest).expect("the file exists");
-    wait::within("the hive begins with the older backup", LONG_TIMEOUT, || {
-        // Another attempt may have ended Redis before the file was removed.
-        hive.restart(1, NodePart::Redis);
-        hive.agreement(&[1])
+    follow_advice(&mut hive, 1, Code::BackupAwaited, |hive| {
+        fs::remove_file(newest).expect("the file exists");
+        wait::within("the hive begins with the older backup", LONG_TIMEOUT, || {
+            // Another attempt may have ended Redis before the file was removed.
+            hive.restart(1, NodePart::Redis);
+            hive.agreement(&[1])
+        });
     });
     assert_all_have_keys(&mut hive, 1, &keys);
 }

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
+use hive_local::nodes::{NodePart, PROXY_PORT, READ_PORT, REDIS_PORT};
 use hive_test_support::client::{Auth, ClientConfig, password_auth};
 use hive_test_support::wait;
 use redis::Connection;
-use redis_hive::cli::dev::nodes::{NodePart, PROXY_PORT, READ_PORT, REDIS_PORT};
 
 use crate::helpers::app_proxy::AppProxyProcess;
 use crate::helpers::commands::{SECRET, secret_flag};

@@ -4,10 +4,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::Duration;
 
+use hive_local::nodes::NodePart;
 use hive_test_support::process::StopOnDrop;
 use hive_test_support::wait;
 use redis::{Connection, RedisResult};
-use redis_hive::cli::dev::nodes::NodePart;
 
 use crate::helpers::hive::{Hive, all_but};
 use crate::helpers::problems::{read_status, wait_for_status};

@@ -4,11 +4,11 @@
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
+use hive_local::nodes::NodePart;
 use hive_status::problem::Code;
 use hive_test_support::keys::{assert_all_have_keys, put_with_retry, write_keys};
 use hive_test_support::wait;
 use hive_test_support::writer::{Writer, WriterGroup};
-use redis_hive::cli::dev::nodes::NodePart;
 
 use crate::helpers::checks::assert_hive_works;
 use crate::helpers::hive::{Hive, LONG_TIMEOUT, all_but};

@@ -2,16 +2,17 @@
 
 use std::thread;
 
-use hive_status::Transition;
+use hive_local::nodes::NodePart;
+use hive_status::problem::Code;
+use hive_status::{Transition, TransitionKind};
 use hive_test_support::dns::DnsFault;
 use hive_test_support::keys::{assert_all_have_keys, missing_keys_at, write_keys};
 use hive_test_support::wait;
-use redis_hive::cli::dev::nodes::NodePart;
 
 use crate::helpers::checks::assert_lacks_keys;
 use crate::helpers::commands::{hive_with_rescue_dir, rescue_dir, secret_flag, sorted_files};
 use crate::helpers::hive::Hive;
-use crate::helpers::problems::read_status;
+use crate::helpers::problems::{follow_advice, read_status};
 use crate::helpers::servers::{open, write_keys_at_once};
 
 /// Starts two nodes that do not know of each other, so that both lead.
@@ -46,7 +47,9 @@ fn the_discarded_copy_is_saved() {
     assert_all_have_keys(&mut hive, 2, &winning_keys);
     assert_lacks_keys(&hive, &[2], &discarded_keys);
     let journal = read_status(&hive, 2).transitions;
-    let names_data = |entry: &Transition| entry.kind == "resigned" && entry.reason.contains("data");
+    let names_data = |entry: &Transition| {
+        entry.kind == TransitionKind::SteppedDown && entry.reason.contains("data")
+    };
     assert!(journal.iter().any(names_data), "{journal:#?}");
 
     let saved = sorted_files(&rescue_dir(&hive));
@@ -55,6 +58,23 @@ fn the_discarded_copy_is_saved() {
     assert!(name.contains(&hive.ip(2).to_string()) && name.ends_with(".rdb"), "{name}");
     let _server = hive.start_server_from_file(file, 200);
     assert_eq!(missing_keys_at(&hive, hive.redis_addr(200), &discarded_keys), [""; 0]);
+}
+
+#[test]
+fn a_copy_that_could_not_be_saved_is_reported_until_redis_restarts() {
+    let Some(mut hive) = start_split_brain() else { return };
+    write_keys(&hive, 1, "kept", 3_000, 0);
+    write_keys(&hive, 2, "discarded", 50, 0);
+    std::fs::remove_dir(rescue_dir(&hive)).expect("the directory is empty");
+    let dir = hive.dir().join("rescued");
+    std::fs::write(&dir, "no directory").expect("the file is written");
+    let loser = 3 - resolve_split_brain(&mut hive);
+    follow_advice(&mut hive, loser, Code::RescueFails, |hive| {
+        std::fs::remove_file(dir).expect("the file exists");
+        rescue_dir(hive);
+        hive.kill(loser, NodePart::Redis);
+        hive.restart(loser, NodePart::Redis);
+    });
 }
 
 /// While clients read large values, Redis reports a wrong size of its data: off by some MiB, or

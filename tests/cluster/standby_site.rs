@@ -4,12 +4,12 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use hive_local::nodes::NodePart;
 use hive_status::RouteKind;
 use hive_status::problem::Code;
 use hive_test_support::keys::{assert_all_have_keys, write_keys};
 use hive_test_support::wait;
 use hive_test_support::writer::Writer;
-use redis_hive::cli::dev::nodes::NodePart;
 
 use crate::helpers::commands::{
     assert_refused, assert_succeeds, cli_command, hive_with_rescue_dir, import_command,
@@ -23,7 +23,8 @@ use crate::helpers::old_server::{
     OLD_HOST, assert_cutover_succeeds, wait_for_import_text, wait_until_following,
 };
 use crate::helpers::problems::{
-    has_problem, read_status, wait_for_first_problem, wait_for_status, wait_until_healthy,
+    follow_advice, has_problem, read_status, wait_for_first_problem, wait_for_status,
+    wait_until_healthy,
 };
 use crate::helpers::releases::first_release_exe;
 use crate::helpers::servers::{first_reply_line, query_redis};
@@ -87,7 +88,7 @@ fn a_standby_site_takes_over_from_a_running_hive() {
     let promoted = site.wait_until_stable_for(LONG_TIMEOUT);
     assert_all_have_keys(&mut site, killed, &keys);
     // This node was dead during the promotion, so it has to ask the others.
-    wait_for_explanation(&site, killed, &[], &["Imported at ", ": ada"]);
+    wait_for_explanation(&site, killed, &[], &["Imported", ": ada at ", "imported redis:"]);
     // Even without keys, and after a failover, the site does not become a standby site again.
     query_redis::<()>(&site, promoted.master, "FLUSHALL");
     site.kill(promoted.master, NodePart::Both);
@@ -102,7 +103,9 @@ fn a_standby_site_takes_over_from_a_running_hive() {
         "the first site has a master"
     );
     assert_refused(cli_command(&first, other, &["resume"]), "another hive has taken over the data");
-    assert_succeeds(cli_command(&first, other, &["resume", "--take-back"]));
+    follow_advice(&mut first, other, Code::HandedOver, |first| {
+        assert_succeeds(cli_command(first, other, &["resume", "--take-back"]));
+    });
     wait_for_reply_to_write(&first, other, "+OK");
 }
 
@@ -170,7 +173,9 @@ fn a_standby_site_takes_over_from_a_dead_hive_only_with_force() {
     (1..=2).for_each(|host| first.kill(host, NodePart::Both));
     (1..=2).for_each(|host| wait_for_first_problem(&site, host, Code::StandbyBehind));
     assert_refused(import_command(&site, 1, &["cutover"]), "has been away since");
-    assert_cutover_succeeds(&mut site, &["--force"], &keys);
+    follow_advice(&mut site, 1, Code::StandbyBehind, |site| {
+        assert_cutover_succeeds(site, &["--force"], &keys);
+    });
 }
 
 #[test]
@@ -188,6 +193,7 @@ fn a_standby_site_reports_what_it_waits_for() {
 /// Nodes of the first release do not understand the handover, and elect another master. The
 /// promotion is then refused, and nothing is lost.
 #[test]
+#[ignore = "needs the first release: a part of `tests/run matrix`"]
 fn a_first_site_of_the_first_release_keeps_its_clients() {
     let Some(released) = first_release_exe() else { return };
     let Some(mut first) = Hive::with_options(0, |options| options.exe = released) else { return };

@@ -2,10 +2,10 @@
 
 use std::net::IpAddr;
 
+use hive_local::nodes::NodePart;
 use hive_test_support::keys::{assert_all_have_keys, get, put_with_retry, write_keys};
 use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
-use redis_hive::cli::dev::nodes::NodePart;
 
 use crate::helpers::checks::assert_hive_works;
 use crate::helpers::hive::{Hive, all_but};

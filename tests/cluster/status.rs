@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use hive_local::nodes::NodePart;
 use hive_status::problem::{Code, ProblemInfo};
 use hive_status::{PeerStatus, Status};
 use hive_test_support::keys::write_keys;
@@ -11,7 +12,6 @@ use hive_test_support::prerequisites::find_tool;
 use hive_test_support::process::{exe, run_for_stdout};
 use hive_test_support::wait::TIMEOUT;
 use hive_test_support::{http, metrics, promql, wait};
-use redis_hive::cli::dev::nodes::NodePart;
 
 use crate::helpers::checks::assert_hive_works;
 use crate::helpers::commands::{
@@ -322,7 +322,10 @@ fn assert_queries_match_metrics(page: &str) {
         labels.or_else(|| documented[name].labels.clone())
     };
     // A response has only the current problems, so all possible ones are added.
-    let problem = |entry: &ProblemInfo| format!("redis_hive_problem{{code=\"{}\"}} 1\n", entry.id);
+    let problem = |entry: &ProblemInfo| {
+        let (code, level) = (entry.id, entry.severity.as_str());
+        format!("redis_hive_problem{{code=\"{code}\",level=\"{level}\"}} 1\n")
+    };
     let page = &Code::entries().iter().map(problem).chain([page.to_owned()]).collect::<String>();
     let faults = promql::all_queries().into_iter().flat_map(|query| {
         let unknown = promql::unknown_values(&query, page);

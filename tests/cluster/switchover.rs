@@ -4,12 +4,12 @@
 use std::thread;
 use std::time::Duration;
 
+use hive_local::nodes::NodePart;
 use hive_status::ReportedRole;
 use hive_status::admin::AdminResponseBody;
 use hive_test_support::keys::{assert_all_have_keys, put, write_keys};
 use hive_test_support::wait;
 use hive_test_support::writer::{Writer, WriterGroup};
-use redis_hive::cli::dev::nodes::NodePart;
 
 use crate::helpers::commands::{
     assert_refused, assert_succeeds, cli_command, pause_failovers, resume_failovers, run_cli,

@@ -7,6 +7,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::thread;
 use std::time::Duration;
 
+use hive_local::nodes::NodePart;
 use hive_status::problem::Code;
 use hive_test_support::hive::Agreement;
 use hive_test_support::keys::{
@@ -16,13 +17,14 @@ use hive_test_support::wait;
 use hive_test_support::writer::{
     WriteCommand, Writer, WriterGroup, WriterOptions, wait_for_writes,
 };
-use redis_hive::cli::dev::nodes::NodePart;
 
 use crate::helpers::app_proxy::AppProxyProcess;
 use crate::helpers::commands::{
     assert_refused, assert_succeeds, cli_command, import_command, restore_command, take_backup,
 };
-use crate::helpers::hive::{Hive, LONG_TIMEOUT, QUORUM_FLAGS, SHORT_HOLD_TIMEOUT_FLAG, all_but};
+use crate::helpers::hive::{
+    Hive, LONG_TIMEOUT, QUORUM_FLAGS, SHORT_HOLD_TIMEOUT_FLAG, add_missing_flags, all_but,
+};
 use crate::helpers::old_server::{OldServer, assert_cutover_succeeds, wait_until_following};
 use crate::helpers::problems::{read_status, wait_for_problem};
 use crate::helpers::servers::{open, query, query_redis, write_keys_at_once};
@@ -38,7 +40,10 @@ fn start_member(hive: &mut Hive, host: u8, sync_replicas: u32) {
 
 /// Starts three members with a quorum, and waits until both replicas confirm writes.
 fn start_members(sync_replicas: u32, more_flags: &[&str]) -> Option<(Hive, Agreement)> {
-    let mut hive = Hive::with_flags(0, &[&QUORUM_FLAGS, more_flags].concat())?;
+    let mut hive = Hive::with_options(0, |options| {
+        options.add_flags(more_flags);
+        add_missing_flags(&mut options.sidecar_args, &QUORUM_FLAGS);
+    })?;
     (1..=3).for_each(|host| start_member(&mut hive, host, sync_replicas));
     hive.wait_until_stable_for(LONG_TIMEOUT);
     wait_for_sync_state(&hive, &[1, 2, 3], SyncState::in_force(2, sync_replicas));
@@ -221,6 +226,46 @@ fn send_raw(addr: SocketAddr, requests: &str) -> BufReader<TcpStream> {
     stream.set_read_timeout(Some(LONG_TIMEOUT)).expect("a timeout");
     stream.write_all(requests.as_bytes()).expect("the node reads requests");
     BufReader::new(stream)
+}
+
+#[test]
+fn sessions_continue_when_the_masters_sidecar_stalls_past_its_lease() {
+    /// A little longer than the lease with this `--peer-timeout`.
+    const STALL: Duration = Duration::from_millis(3100);
+    for pool_mode in ["session", "shared"] {
+        let flags = ["--pool-mode", pool_mode, "--peer-timeout=5s"];
+        let Some((mut hive, before)) = start_members(1, &flags) else { return };
+        let open_all = |request| [1, 2, 3].map(|host| send_raw(hive.write_addr(host), request));
+        let (blocked, subscribers) =
+            (open_all("BLPOP queue 0\r\n"), open_all("SUBSCRIBE news\r\n"));
+        wait::until("all six wait", || {
+            let count = |field| hive.info_counter(before.master, field);
+            let listeners =
+                query_redis::<(String, u64)>(&hive, before.master, "PUBSUB NUMSUB news");
+            (count("blocked_clients"), listeners.1) == (3, 3)
+        });
+        let options = WriterOptions::for_hive(&hive, &[1, 2, 3].map(|host| hive.write_addr(host)));
+        let client = options.client.clone().with_timeout(LONG_TIMEOUT);
+        let writers = WriterGroup::spawn("key", &WriterOptions { client, ..options }, 3);
+        writers.wait_for(20);
+
+        // Redis keeps running: after a second without an answer, an election may replace it.
+        hive.freeze(before.master, NodePart::Sidecar);
+        thread::sleep(STALL);
+        hive.thaw(before.master, NodePart::Sidecar);
+        writers.wait_for(20);
+        let after = hive.wait_until_stable();
+        assert!(after.master == before.master && after.epoch > before.epoch, "{after:?}");
+
+        let history = writers.stop();
+        history.assert_no_errors();
+        assert_all_have_keys(&mut hive, after.leader, &history.acked);
+        query_redis::<()>(&hive, after.master, "RPUSH queue still still still");
+        query_redis::<()>(&hive, after.master, "PUBLISH news still");
+        for client in blocked.into_iter().chain(subscribers) {
+            assert!(client.lines().map_while(Result::ok).any(|line| line == "still"));
+        }
+    }
 }
 
 #[test]

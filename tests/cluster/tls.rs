@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::thread;
 use std::thread::JoinHandle;
 
+use hive_local::nodes::{NodePart, REDIS_PORT};
 use hive_test_support::certificates::{
     CertFiles, CertificateAuthority, Identity, cert_file_contents,
 };
@@ -16,7 +17,6 @@ use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
 use hive_test_support::writer::WriterGroup;
 use redis::{ClientTlsConfig, RedisResult, TlsCertificates};
-use redis_hive::cli::dev::nodes::{NodePart, REDIS_PORT};
 
 use crate::helpers::checks::{
     assert_failover_works, assert_replicas_reconnect, wait_until_credentials_work,

@@ -7,6 +7,7 @@ use std::process::Command;
 use std::thread;
 use std::time::Duration;
 
+use hive_local::nodes::{NodePart, REDIS_PORT};
 use hive_status::problem::Code;
 use hive_test_support::client::password_auth;
 use hive_test_support::hive::http_code;
@@ -15,7 +16,6 @@ use hive_test_support::process::exe;
 use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
 use hive_test_support::writer::Writer;
-use redis_hive::cli::dev::nodes::{NodePart, REDIS_PORT};
 
 use crate::helpers::checks::assert_warns_without_flooding;
 use crate::helpers::commands::{
@@ -24,7 +24,9 @@ use crate::helpers::commands::{
 use crate::helpers::hive::Hive;
 use crate::helpers::namespaces::enter_namespaces;
 use crate::helpers::old_server::OldServer;
-use crate::helpers::problems::{wait_for_first_problem, wait_for_problem, wait_until_healthy};
+use crate::helpers::problems::{
+    advised_command, follow_advice, wait_for_first_problem, wait_for_problem, wait_until_healthy,
+};
 use crate::helpers::servers::{open, query, query_redis};
 use crate::helpers::switchover::run_switchover;
 
@@ -233,7 +235,7 @@ fn a_master_whose_password_was_changed_by_hand_is_replaced() {
     wait::until("only the old master's node is not ready", || {
         (1..=3).all(|host| is_ready(&hive, host) == (host != before.master))
     });
-    set_password("correct-horse");
+    follow_advice(&mut hive, before.master, Code::RedisRelogin, |_| set_password("correct-horse"));
     wait::until("the node is ready again", || is_ready(&hive, before.master));
 }
 
@@ -251,7 +253,9 @@ fn a_redis_that_refuses_replicas_serves_only_while_no_other_can() {
     wait_for_first_problem(&hive, 1, Code::CopyRights);
     wait_for_problem(&hive, 1, Code::CopyRights, "REPLCONF");
     wait::until("a single node is ready", || is_ready(&hive, 1));
-    query_redis::<()>(&hive, 1, "ACL SETUSER hive +replconf");
+    follow_advice(&mut hive, 1, Code::CopyRights, |hive| {
+        query_redis(hive, 1, &advised_command(Code::CopyRights).replace("USER +", "hive +"))
+    });
     hive.start_with(3, &["--priority=200"], &user);
     wait_until_healthy(&hive, &[1, 3]);
 

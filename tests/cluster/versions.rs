@@ -1,27 +1,33 @@
 //! Nodes of a released version and of this one form one hive. No write is lost in rollouts in both
 //! directions, with switchovers, killed sidecars and killed masters in between.
 //!
-//! `HIVE_RELEASED_BIN` names the released program; the default is the one that `tests/released`
-//! builds. `HIVE_VERSIONS_ROUNDS` is the number of upgrades, each with a downgrade (default 1).
+//! `HIVE_RELEASED_BIN` names the released program; the default is the latest release, which
+//! `tests/released` builds. `HIVE_VERSIONS_ROUNDS` is the number of upgrades, each with a downgrade
+//! (default 1).
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
-use hive_test_support::keys::{assert_all_have_keys, write_keys};
-use hive_test_support::process::exe;
+use hive_local::nodes::NodePart;
+use hive_test_support::client::{Auth, ClientConfig};
+use hive_test_support::hive::http_code;
+use hive_test_support::keys::{assert_all_have_keys, put_with_retry, write_keys, write_replicated};
+use hive_test_support::process::{combined_output, exe};
 use hive_test_support::wait;
 use hive_test_support::writer::WriterGroup;
-use redis_hive::cli::dev::nodes::NodePart;
 
 use crate::helpers::checks::assert_failover_works;
 use crate::helpers::commands::{
-    assert_succeeds, create_dir, rescue_dir, restore_command, sorted_files, start_with_rescue_dir,
-    take_backup,
+    SECRET, assert_succeeds, create_dir, rescue_dir, restore_command, secret_flag, sorted_files,
+    start_with_rescue_dir, take_backup, write_file,
 };
-use crate::helpers::hive::{Hive, LONG_TIMEOUT};
+use crate::helpers::hive::{Hive, LONG_TIMEOUT, QUORUM_FLAGS};
 use crate::helpers::releases::released_exe;
 use crate::helpers::servers::query_redis;
 use crate::helpers::switchover::switch_over_to;
+use crate::helpers::volumes::require_volumes;
 
 #[test]
 fn the_released_version_and_this_one_form_one_hive() {
@@ -45,10 +51,83 @@ fn the_released_version_and_this_one_form_one_hive() {
     assert_all_have_keys(&mut hive, hosts[0], &keys);
 }
 
+/// The release leaves an old disk, and two that it has started without that one. This version must
+/// choose as the release would, and the release must read what this version records.
+#[test]
+fn volumes_and_users_survive_an_upgrade_and_a_rollback_in_total_outages() {
+    const USERS: &str = "# The shop.\n\
+        user shop on password-file=shop-password ~shop:* &shop:* +@all -@dangerous +info\n\
+        user retired off password-file=shop-password ~* +@read\n";
+    let Some(released) = released_exe() else { return };
+    let Some(mut hive) = Hive::with_options(0, |options| {
+        (options.exe, options.persistence) = (released.clone(), true);
+        options.add_flags(&QUORUM_FLAGS);
+        options.add_flags(&["--members=n1,n2,n3", "--sync-replicas=1"]);
+        options.add_redis_args(&["--appendfsync", "always"]);
+    }) else {
+        return;
+    };
+    let Some(()) = require_volumes(&hive) else { return };
+    write_file(&hive, "shop-password", "sesame");
+    let users_flag = format!("--users-file={}", write_file(&hive, "users.acl", USERS));
+    let secret = secret_flag(&hive);
+    for host in 1..=3 {
+        hive.start_with(host, &[&format!("--member-name=n{host}"), &users_flag, &secret], &[]);
+    }
+    let mut keys = write_as_shop(&mut hive, "shop:first");
+    let users = read_users(&hive, 2);
+    restart_all_as(&mut hive, &released, &[2, 3]);
+    wait::within("the release starts without a member", LONG_TIMEOUT, || {
+        let mut command = Command::new(&released);
+        command.args(["start-without", "n1", "--http", &hive.http_addr(2).to_string()]);
+        let output = command.env("HIVE_SECRET", SECRET).output().expect("the program exists");
+        if output.status.success() { Ok(()) } else { Err(combined_output(&output)) }
+    });
+    keys.extend(write_as_shop(&mut hive, "shop:without"));
+
+    for (program, prefix) in [(exe(), "shop:upgraded"), (released.clone(), "shop:rolled-back")] {
+        restart_all_as(&mut hive, &program, &[1, 2, 3]);
+        keys.extend(write_as_shop(&mut hive, prefix));
+        assert_all_have_keys(&mut hive, 1, &keys);
+        for host in 1..=3 {
+            assert_eq!(read_users(&hive, host), users, "{prefix}");
+        }
+    }
+}
+
+/// The rules of each user. Redis 7.0 lists commands in another order after every start.
+fn read_users(hive: &Hive, host: u8) -> Vec<BTreeSet<String>> {
+    let users = query_redis::<Vec<String>>(hive, host, "ACL LIST");
+    users.iter().map(|rules| rules.split(' ').map(str::to_owned).collect()).collect()
+}
+
+/// Kills all three nodes, and starts `hosts` from their volumes with this sidecar.
+fn restart_all_as(hive: &mut Hive, program: &Path, hosts: &[u8]) {
+    for host in hive.running_hosts() {
+        hive.freeze(host, NodePart::Both);
+    }
+    (1..=3).for_each(|host| hive.kill(host, NodePart::Both));
+    hive.set_sidecar_exe(program.to_owned());
+    hosts.iter().for_each(|host| hive.restart(*host, NodePart::Both));
+}
+
+/// Waits until all running nodes are ready, and so have recorded their copies. Then writes keys as
+/// a user of the users file.
+fn write_as_shop(hive: &mut Hive, prefix: &str) -> Vec<String> {
+    let master = hive.wait_until_stable_for(LONG_TIMEOUT).master;
+    for host in hive.running_hosts() {
+        wait::until(&format!("{host} is ready"), || http_code(hive.ip(host), "/readyz") == 200);
+    }
+    put_with_retry(hive, master, "probe", prefix);
+    let auth = Auth::User { name: "shop".into(), password: "sesame".into() };
+    let client = ClientConfig { auth, ..hive.login() }.connect(hive.write_addr(master));
+    write_replicated(&mut client.expect("the user exists"), prefix, 100, 1)
+}
+
 /// The name `a_b` gives backups other file names now than in the release.
 #[test]
 #[ignore = "needs 215ae6a2 in HIVE_RELEASED_BIN: a part of `tests/run matrix`"]
-fn what_the_released_version_has_stored_is_used() {
+fn the_backups_and_rescued_copies_of_a_release_are_used() {
     let Some(released) = released_exe() else { return };
     let Some(mut hive) = Hive::with_options(0, |options| options.exe = released) else { return };
     let dir = create_dir(&hive, "backups");

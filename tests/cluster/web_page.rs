@@ -1,10 +1,10 @@
 //! The web page of a real hive in a real browser.
 
+use hive_local::nodes::NodePart;
 use hive_test_support::browser::Browser;
 use hive_test_support::hive::Agreement;
 use hive_test_support::wait;
 use hive_test_support::writer::Writer;
-use redis_hive::cli::dev::nodes::NodePart;
 
 use crate::helpers::hive::Hive;
 

@@ -1,6 +1,7 @@
 //! The tables that are generated from the program: its flags in `docs/reference/configuration.md`,
 //! and its problems in `docs/reference/problems.md`.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use clap::{Arg, Command, CommandFactory as _};
@@ -80,17 +81,39 @@ fn flag_row(arg: &Arg) -> String {
     format!("| `--{flag}{value}` | {variable} | {} | {help} |\n", default_cell(arg, help_default))
 }
 
-/// A table for each command that takes flags; `check` takes those of `run`.
+/// A table for each command that takes flags; `check` takes those of `run`. A flag whose row an
+/// earlier table has is only named.
 fn flag_tables() -> String {
     let mut tables = String::new();
+    // Each row, with the command in whose table it is.
+    let mut listed: Vec<(String, String)> = Vec::new();
     for command in Cli::command().get_subcommands_mut() {
         command.build();
-        if command.get_name() == "check" || visible_flags(command).next().is_none() {
+        let name = command.get_name();
+        if name == "check" || visible_flags(command).next().is_none() {
             continue;
         }
-        write!(tables, "\n## `redis-hive {}`\n\n", command.get_name()).expect("a string has space");
-        tables.push_str("| flag | variable | default | |\n|---|---|---|---|\n");
-        tables.extend(visible_flags(command).map(flag_row));
+        let (mut rows, mut repeated) = (String::new(), BTreeMap::<String, Vec<String>>::new());
+        for flag in visible_flags(command) {
+            let row = flag_row(flag);
+            if let Some((_, earlier)) = listed.iter().find(|(it, _)| *it == row) {
+                let flag = format!("`--{}`", flag.get_long().unwrap_or_default());
+                repeated.entry(earlier.clone()).or_default().push(flag);
+            } else {
+                rows.push_str(&row);
+                listed.push((row, name.to_owned()));
+            }
+        }
+        write!(tables, "\n## `redis-hive {name}`\n").expect("a string has space");
+        if !rows.is_empty() {
+            tables.push_str("\n| flag | variable | default | |\n|---|---|---|---|\n");
+            tables.push_str(&rows);
+        }
+        for (earlier, flags) in repeated {
+            let flags = flags.join(", ");
+            writeln!(tables, "\nAs for [`{earlier}`](#redis-hive-{earlier}): {flags}.")
+                .expect("a string has space");
+        }
     }
     tables
 }
@@ -108,6 +131,7 @@ fn a_row_has_flag_variable_default_and_meaning() {
         "| `--watch` |  | off | Repeat every second until interrupted. If the node dies, another one is asked |",
         "| `--base-port PORT` |  | `7000` |",
         "| `--witness[=true\\|false]` | `HIVE_WITNESS` | off |",
+        "## `redis-hive explain`\n\nAs for [`status`](#redis-hive-status): `--http`.\n",
     ] {
         assert!(tables.contains(row), "{row} is missing in\n{tables}");
     }
@@ -118,17 +142,13 @@ fn a_row_has_flag_variable_default_and_meaning() {
 // Problems
 
 fn problem_row(entry: &ProblemInfo) -> String {
-    let ProblemInfo {
-        id: code, template: message, meaning, advice, docs_link: link, causes, ..
-    } = entry;
+    let ProblemInfo { id: code, template: message, meaning, advice, docs_link: link, .. } = entry;
     let message = message.replace("{}", "…");
     let link = match *link {
         "" => String::new(),
         link => format!("; [more](../{link})"),
     };
-    let cause_codes: Vec<String> = causes.iter().map(|it| format!("`{}`", it.entry().id)).collect();
-    let cause_list = cause_codes.join(", ");
-    format!("| `{code}` | {message} | {meaning} | {advice}{link} | {cause_list} |\n")
+    format!("| `{code}` | {message} | {meaning} | {advice}{link} |\n")
 }
 
 fn problem_tables() -> String {
@@ -139,9 +159,7 @@ fn problem_tables() -> String {
         (Severity::Notice, "Care: no risk yet"),
     ] {
         write!(tables, "\n## {heading}\n\n").expect("a string has space");
-        tables.push_str(
-            "| code | message | meaning | what to do | possible causes |\n|---|---|---|---|---|\n",
-        );
+        tables.push_str("| code | message | meaning | what to do |\n|---|---|---|---|\n");
         tables.extend(
             Code::entries().iter().filter(|entry| entry.severity == level).map(problem_row),
         );

@@ -1,5 +1,6 @@
 //! The documents match the program, and their links lead somewhere.
 
+mod advice;
 mod generated_tables;
 mod help;
 mod json;

@@ -99,6 +99,17 @@ async fn sixty_addresses_come_over_tcp_after_truncation() {
     assert!(dns.queries().iter().any(|query| query.tcp && query.kind == RecordType::A));
 }
 
+#[tokio::test]
+async fn a_name_below_localhost_is_asked_like_any_other() {
+    let (dns, name) = (start_dns().await, "peers.hive.localhost.");
+    let mut discovery = TestDiscovery::start(&dns, &[name], LONG_INTERVAL);
+    assert_eq!(discovery.next_result().await, FAILED);
+    for truncate in [false, true] {
+        dns.set(name, Zone { truncate, ..Zone::with_addresses(&["10.0.0.1", "10.0.0.2"]) });
+        assert_eq!(discovery.resolve_now().await, RESOLVED);
+    }
+}
+
 /// As with glibc, a changed file is read again.
 #[tokio::test]
 async fn the_hosts_file_takes_precedence_over_dns() {

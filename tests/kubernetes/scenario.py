@@ -295,7 +295,7 @@ def upgrade_beside_dead_machine() -> str:
     command = ["helm", "upgrade", "redis-hive", CHART, DURABLE,
                "--set=upgradeCheck.enabled=true,hive.settings.hold-timeout=7s"]
     refusal_of(*command)
-    if "only 2 of the 3 members" not in (log := kubectl("logs", "redis-hive-upgrade-check")):
+    if "a rollout could stop all writes" not in (log := kubectl("logs", "redis-hive-upgrade-check")):
         sys.exit(f"FAILED: the check before the upgrade says: {log}")
     query_apps("report", dead)
     run(*command, "--no-hooks")
@@ -594,6 +594,11 @@ def release() -> None:
     run(str(ROOT / "tests/release/install"), program)
 
 
+def sharding() -> None:
+    if subprocess.run([sys.executable, "-B", str(Path(__file__).with_name("sharding.py"))]).returncode != 0:
+        sys.exit("FAILED: sharding")
+
+
 # These change one hive, to which the applications write.
 SCENARIOS: dict[str, Callable[[], None]] = {
     "changes": changes,
@@ -610,6 +615,7 @@ INSTALLATIONS: dict[str, Callable[[], None]] = {
     "tls": tls,
     "other-chart": other_chart,
     "release": release,
+    "sharding": sharding,
 }
 
 

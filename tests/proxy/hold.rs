@@ -1,5 +1,5 @@
-//! The route `Held`, with which a switchover begins: replies are forwarded, requests wait, and
-//! sessions keep their connections.
+//! The route `HoldAtMaster`, with which a switchover begins: replies are forwarded, requests wait,
+//! and sessions keep their connections.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};

@@ -1,5 +1,5 @@
 //! The routes `Hold`, `Forward` and `Refuse`: what each does to new clients, and to sessions that
-//! may not move. `hold.rs` has the route `Held`, and `master_change/` the sessions that move.
+//! may not move. `hold.rs` has `HoldAtMaster`, and `master_change/` the sessions that move.
 
 use std::io::{Read, Write};
 use std::net::Shutdown;

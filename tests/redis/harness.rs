@@ -10,6 +10,7 @@ use hive_election::{
     Input, Master, OrderError, RedisAddr, RedisOrder, RedisRole, RedisState, ReplicationInfo,
     RunId, Target,
 };
+use hive_local::nodes::BOOT_FENCE;
 use hive_redis::client::{RedisAccess, TlsFiles};
 use hive_redis::{LocalRedisStatus, RedisClientCounts, RedisController, RedisSettings};
 use hive_status::problem::{Code, Problem};
@@ -21,7 +22,6 @@ use hive_test_support::redis_server::{PORT, RedisServer, send};
 use hive_test_support::settings::redis_settings;
 use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
-use redis_hive::cli::dev::nodes::BOOT_FENCE;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 

@@ -4,14 +4,16 @@
 use hive_election::{
     Epoch, Input, RunId, StoredCopy, StoredMetadata, StoredSyncState, Target, Term,
 };
+use hive_status::problem::Code;
 use hive_test_support::prerequisites::installed_servers;
 use hive_test_support::redis_server::RedisServer;
 use hive_test_support::wait;
 
 use crate::harness::{Driver, system_redis};
+use crate::settings::has_warning;
 
 const ONLY_EPOCH: StoredMetadata =
-    StoredMetadata { handovers: 0, epoch: Epoch(7), copy: None, next_copy: None, sync: None };
+    StoredMetadata { site_takeovers: 0, epoch: Epoch(7), copy: None, next_copy: None, sync: None };
 
 async fn next_metadata(driver: &mut Driver) -> (RunId, Option<StoredMetadata>) {
     let read = driver.expect("the metadata of the local Redis", |input| match input {
@@ -74,7 +76,7 @@ async fn a_stored_sync_state_is_reported_back_to_the_election() {
 }
 
 #[tokio::test]
-async fn a_redis_that_cannot_store_metadata_is_still_used() {
+async fn a_redis_that_cannot_store_metadata_is_reported_and_still_used() {
     let Some(binary) = system_redis() else { return };
     let server = RedisServer::fenced(&binary);
     server.query(&["ACL", "SETUSER", "default", "-config"]);
@@ -83,4 +85,5 @@ async fn a_redis_that_cannot_store_metadata_is_still_used() {
     assert_eq!(metadata, None);
     driver.redis.store_metadata(Target::Local, run_id, ONLY_EPOCH);
     driver.promote_empty(run_id).await;
+    driver.expect_status("the warning", |it| has_warning(it, Code::MetadataRefused)).await;
 }

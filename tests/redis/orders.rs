@@ -54,6 +54,22 @@ async fn orders_reach_the_watched_master_and_no_other_run() {
     assert!(server.replication_info().is_detached());
 }
 
+#[tokio::test]
+async fn the_watched_master_is_read_on_request() {
+    let Some(binary) = system_redis() else { return };
+    let (server, mut driver) = (RedisServer::master(&binary), Driver::witness());
+    driver.watch(&server).await;
+    with_stopped_clock(async {
+        for keys in 1..=2 {
+            server.query(&["SET", &format!("key{keys}"), "value"]);
+            driver.redis.poll_master();
+            let has_key = |it: &RedisState| matches!(it, RedisState::Up(it) if it.keys == keys);
+            driver.expect_watched("the key is seen", has_key).await;
+        }
+    })
+    .await;
+}
+
 /// An acting leader attaches the old master to its successor, and watches the successor a moment
 /// later.
 #[tokio::test]
@@ -115,16 +131,16 @@ async fn an_unanswered_promotion_is_undone_whatever_order_follows() {
     // A pause does not change the role, so it would leave the promotion in effect.
     for next_order in [None, Some(RedisOrder::Detach), Some(RedisOrder::PauseWrites { ms: 10 })] {
         let server = RedisServer::fenced(&binary);
-        let (relay, mut client) = (FreezingRelay::in_front_of(&server), server.client());
+        let (mut relay, mut client) = (FreezingRelay::in_front_of(&server), server.client());
         let mut driver = Driver::for_addr(relay.addr);
         let run_id = driver.expect_run().await;
         let mut id = driver.send(Target::Local, run_id, PROMOTE);
-        relay.wait_until_frozen().await;
+        relay.wait_for_replicaof().await;
         if let Some(order) = next_order {
             id = driver.send(Target::Local, run_id, order);
         }
         assert_eq!(driver.expect_order_result(id).await, Err(OrderError::Silent), "{next_order:?}");
-        run_ready_tasks().await;
+        relay.wait_for_replicaof().await;
         server.thaw();
         let thawed = driver.expect_up("the server is back", |_| true).await;
         assert!(thawed.is_detached(), "{next_order:?}: {thawed:?}");
@@ -137,14 +153,14 @@ async fn an_unanswered_promotion_is_undone_whatever_order_follows() {
 async fn a_promotion_of_a_master_that_is_no_longer_watched_fails_and_is_undone() {
     let Some(binary) = system_redis() else { return };
     let server = RedisServer::fenced(&binary);
-    let (relay, mut client) = (FreezingRelay::in_front_of(&server), server.client());
+    let (mut relay, mut client) = (FreezingRelay::in_front_of(&server), server.client());
     let (mut driver, master) =
         (Driver::witness(), Master { addr: relay.addr, ..master_of(&server) });
     driver.redis.watch(Some(master));
     driver.expect_watched("the server is up", is_up).await;
     with_stopped_clock(async {
         let id = driver.send(Target::Watched, master.run_id, PROMOTE);
-        relay.wait_until_frozen().await;
+        relay.wait_for_replicaof().await;
         driver.redis.watch(None);
         assert_eq!(driver.expect_order_result(id).await, Err(OrderError::Gone));
     })

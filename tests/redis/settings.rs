@@ -2,22 +2,25 @@
 
 mod users;
 
+use std::io::Write;
+use std::net::TcpStream;
 use std::time::Duration;
 
 use hive_election::{HexId, RedisOrder, RedisState, Target};
+use hive_local::nodes::BOOT_FENCE;
 use hive_redis::{BootFenceState, LocalRedisStatus};
 use hive_status::problem::Code;
+use hive_test_support::fake_redis::start_relay;
 use hive_test_support::prerequisites::installed_servers;
 use hive_test_support::redis_server::RedisServer;
 use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
-use redis_hive::cli::dev::nodes::BOOT_FENCE;
 
 use crate::harness::{Driver, master_of, system_redis};
 
 const MIN_REPLICAS: &str = "min-replicas-to-write";
 
-fn has_warning(status: &LocalRedisStatus, code: Code) -> bool {
+pub fn has_warning(status: &LocalRedisStatus, code: Code) -> bool {
     status.warnings.iter().any(|problem| problem.code == code)
 }
 
@@ -129,6 +132,24 @@ async fn min_replicas_waits_for_a_silent_server_and_only_the_newest_number_is_se
     let detached = driver.order(run_id, RedisOrder::Detach).await;
     assert!(detached.expect("Redis is detached").is_detached());
     expect_setting(&server, MIN_REPLICAS, "0").await;
+}
+
+/// The delay ends before the time limit of the next poll, so no poll can find the server silent.
+#[tokio::test]
+async fn a_server_that_does_not_answer_a_setting_is_reported_as_silent() {
+    let Some(binary) = system_redis() else { return };
+    let server = RedisServer::master(&binary);
+    let delay_setting = |request: &mut [u8], server: &mut TcpStream| {
+        if String::from_utf8_lossy(request).contains(&format!("{MIN_REPLICAS}\r\n$1\r\n4")) {
+            std::thread::sleep(Duration::from_millis(1800));
+        }
+        server.write_all(request)
+    };
+    let relay = start_relay(&server, delay_setting, |reply, client| client.write_all(reply));
+    let mut driver = Driver::for_addr(relay);
+    let run_id = driver.expect_run().await;
+    driver.redis.set_min_replicas(Target::Local, run_id, 4);
+    driver.expect_state(RedisState::Silent).await;
 }
 
 #[tokio::test]

@@ -15,7 +15,7 @@ use hive_test_support::files::{SecretMount, temp_dir};
 use hive_test_support::redis_server::RedisServer;
 use hive_test_support::settings::redis_settings;
 use hive_test_support::wait;
-use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, KeyPair};
+use rcgen::{BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair};
 
 use crate::fences::freeze_and_fence;
 use crate::harness::{Driver, assert_alive_when_full, system_redis, tls_files, tls_server};
@@ -160,6 +160,33 @@ async fn a_failed_handshake_makes_the_server_unusable_and_is_explained() {
         assert!(problem.contains(reason), "{reason}: {problem}");
         assert_eq!(driver.probe(server.addr).await, RedisState::Unusable, "{reason}");
     }
+}
+
+/// Redis and its sidecar share their files, so advice to use the same CA would be of no use.
+#[tokio::test]
+async fn what_a_shared_certificate_lacks_is_named() {
+    let Some(binary) = system_redis() else { return };
+    let root = CertificateAuthority::new("root");
+    let intermediate = root.intermediate("intermediate");
+    let only_for = |purpose| {
+        let mut params = CertificateParams::new(vec![SERVER_NAME.to_owned()]).expect("a name");
+        params.extended_key_usages = vec![purpose];
+        root.sign(params)
+    };
+    let leaf = intermediate.identity(&[]);
+    for (files, reason) in [
+        (mount(&intermediate.pem, &leaf), "add the root CA"),
+        (mount(&root.pem, &leaf), "intermediate CA, append it"),
+        (mount(&root.pem, &only_for(ExtendedKeyUsagePurpose::ServerAuth)), "not made for clients"),
+        (mount(&root.pem, &only_for(ExtendedKeyUsagePurpose::ClientAuth)), "not made for servers"),
+    ] {
+        let server = tls_server(&binary, &files);
+        let problem = start_driver(&server, tls_files(&files)).expect_problem(Code::RedisTls).await;
+        assert!(problem.contains(reason), "{reason}: {problem}");
+    }
+    let as_advised = mount(&format!("{}{}", intermediate.pem, root.pem), &leaf);
+    assert!(!access(tls_files(&as_advised)).ca_lacks_root());
+    start_driver(&tls_server(&binary, &as_advised), tls_files(&as_advised)).expect_run().await;
 }
 
 /// `openssl req -x509` makes such a certificate, and `redis-cli --cacert` accepts it.

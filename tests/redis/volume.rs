@@ -8,6 +8,7 @@ use hive_election::{
     Epoch, HexId, Input, Position, Record, RedisState, RunId, Term, VolumeInput, VolumeOrder,
     VolumeResult,
 };
+use hive_local::nodes::BOOT_FENCE;
 use hive_redis::RedisSettings;
 use hive_status::problem::Code;
 use hive_test_support::files::{repo_root, temp_dir};
@@ -17,10 +18,10 @@ use hive_test_support::process::run_for_stdout;
 use hive_test_support::redis_server::RedisServer;
 use hive_test_support::settings::redis_settings;
 use hive_test_support::wait;
-use redis_hive::cli::dev::nodes::BOOT_FENCE;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::harness::Driver;
+use crate::settings::has_warning;
 
 /// A Redis with an AOF, and the driver of its node.
 struct Node {
@@ -105,11 +106,28 @@ fn driver_for(server: &RedisServer, dir: &Path) -> Driver {
 fn record(offset: u64) -> Record {
     let (id, term) = (HexId([7; 20]), Term::default());
     let position = Position { lineage: id, replid: id, term, offset, epoch: Epoch(1) };
-    Record { position, was_master: true, handovers: 0, last_write: term, members: Vec::new() }
+    Record {
+        position,
+        was_master: true,
+        site_takeovers: 0,
+        last_write: term,
+        tolerated_losses: 1,
+        members: Vec::new(),
+        writes: hive_election::WriteLevel::Written,
+    }
 }
 
 fn servers_with_volumes() -> impl Iterator<Item = (&'static str, PathBuf)> {
     installed_servers().filter(|(name, _)| *name != "redis-6.2")
+}
+
+/// Lets the running save or rewrite of this server fail.
+fn kill_children(server: &RedisServer) {
+    let pid = server.info_field("process_id");
+    let children = fs::read_to_string(format!("/proc/{pid}/task/{pid}/children"));
+    for child in children.expect("this is Linux").split_whitespace() {
+        let _ = kill_process(Pid::from_raw(child.parse().unwrap()).unwrap(), Signal::KILL);
+    }
 }
 
 /// Cuts the end of the last command off the only incremental file.
@@ -161,11 +179,7 @@ async fn nothing_is_recorded_until_the_rewrite_after_a_full_sync_has_succeeded()
         assert_eq!(refusal.code(), Some("ERR"), "{name}");
         // After three failures Redis waits a minute before it tries again.
         wait::until("the rewrite has failed for now", || {
-            let pid = node.server.info_field("process_id");
-            let children = fs::read_to_string(format!("/proc/{pid}/task/{pid}/children"));
-            for child in children.expect("this is Linux").split_whitespace() {
-                let _ = kill_process(Pid::from_raw(child.parse().unwrap()).unwrap(), Signal::KILL);
-            }
+            kill_children(&node.server);
             node.server.info_field("aof_rewrites_consecutive_failures") == "3"
         });
         assert_eq!(node.order(postponed.0).await, postponed.1, "{name}");
@@ -181,6 +195,54 @@ async fn nothing_is_recorded_until_the_rewrite_after_a_full_sync_has_succeeded()
         node.server.follow(&master);
         node.await_rewrite().await;
         node.write(3).await;
+    }
+}
+
+/// Of these three rewrites, only the first leaves the files complete. A full sync may end the save.
+#[tokio::test]
+async fn a_rewrite_that_waits_for_a_save_delays_the_record_only_if_the_files_lack_data() {
+    for (name, binary) in servers_with_volumes() {
+        for cause in ["BGREWRITEAOF", "appendonly", "full sync"] {
+            let (mut node, master) = (Node::recorded(&binary).await, RedisServer::master(&binary));
+            master.query(&["SET", "other", "1"]);
+            // Valkey cannot take a full sync as its AOF if it loads it from the socket.
+            node.server.config_set("repl-diskless-load", "swapdb");
+            if cause == "full sync" {
+                node.server.follow(&master);
+                node.await_rewrite().await;
+                node.write(1).await;
+            }
+            node.server.config_set("rdb-key-save-delay", "60000000");
+            node.server.query(&["BGSAVE"]);
+            // The driver stands still until the next order, so it sees none of these steps.
+            match cause {
+                "BGREWRITEAOF" => drop(node.server.query(&["BGREWRITEAOF"])),
+                "appendonly" => {
+                    ["no", "yes"].iter().for_each(|it| node.server.config_set("appendonly", it))
+                }
+                _ => {
+                    master.config_set("repl-backlog-size", "16384");
+                    node.server.query(&["REPLICAOF", "127.0.0.1", "1"]);
+                    // The saving child keeps the old link open, and with it the master's backlog.
+                    master.query(&["CLIENT", "KILL", "TYPE", "replica"]);
+                    let value = "x".repeat(100_000);
+                    (0..20).for_each(|_| drop(master.query(&["SET", "large", &value])));
+                    node.server.follow(&master);
+                    assert_eq!(master.info_field("sync_full"), "2", "{name}");
+                }
+            }
+            let _ = node.server.try_query(&["SET", "second", "1"]);
+            let result = node.order(VolumeOrder::Write(record(2))).await;
+            let is_scheduled = node.server.info_field("aof_rewrite_scheduled") == "1";
+            kill_children(&node.server);
+            // Valkey may make the file of the full sync its third base, and needs no rewrite then.
+            let has_all_data = cause == "BGREWRITEAOF"
+                || node.aof_dir().join("appendonly.aof.3.base.rdb").exists();
+            let expected = if has_all_data { VolumeResult::Done } else { VolumeResult::Postponed };
+            assert_eq!(result, expected, "{name}: {cause}");
+            assert!(is_scheduled || cause == "full sync", "{name}: {cause}");
+            node.server.config_set("appendonly", "no");
+        }
     }
 }
 
@@ -237,12 +299,28 @@ async fn a_redis_is_not_used_while_its_record_cannot_be_read() {
 }
 
 #[tokio::test]
+async fn every_setting_that_voids_the_promise_is_reported() {
+    let Some(binary) = find_server("redis-system") else { return };
+    let settings = "--appendonly yes --appendfsync no --no-appendfsync-on-rewrite yes \
+                    --replica-ignore-maxmemory no";
+    let flags: Vec<&str> = BOOT_FENCE.into_iter().chain(settings.split(' ')).collect();
+    let server = RedisServer::start(&binary, &flags);
+    let driver = driver_for(&server, &server.dir);
+    driver.expect_status("a warning", |it| has_warning(it, Code::UnsafeSetting)).await;
+    let warnings = driver.status().warnings;
+    for setting in settings.split("--").skip(2) {
+        let quoted = format!("has `{}`", setting.trim());
+        assert!(warnings.iter().any(|it| it.contains(&quoted)), "{setting}: {warnings:?}");
+    }
+}
+
+#[tokio::test]
 async fn the_manual_makes_an_rdb_file_of_a_rescued_aof() {
     let Some(binary) = find_server("redis-system") else { return };
     let mut node = Node::recorded(&binary).await;
     for _ in 0..2 {
         node.restart_after(|_| {}).await;
-        assert_eq!(node.order(VolumeOrder::Rescue).await, VolumeResult::Done);
+        assert_eq!(node.order(VolumeOrder::Rescue { keep: false }).await, VolumeResult::Done);
     }
     let master = RedisServer::master(&binary);
     node.server.follow(&master);

@@ -26,11 +26,15 @@ pub struct Identity {
 
 impl CertificateAuthority {
     pub fn new(name: &str) -> CertificateAuthority {
-        let mut params = CertificateParams::new(Vec::new()).expect("no names");
-        params.distinguished_name.push(rcgen::DnType::CommonName, name);
-        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        let key = KeyPair::generate().expect("a key");
+        let (params, key) = authority_params(name);
         let pem = params.self_signed(&key).expect("a certificate").pem();
+        CertificateAuthority { issuer: Issuer::new(params, key), pem }
+    }
+
+    /// An authority whose certificate this one has signed.
+    pub fn intermediate(&self, name: &str) -> CertificateAuthority {
+        let (params, key) = authority_params(name);
+        let pem = params.signed_by(&key, &self.issuer).expect("a certificate").pem();
         CertificateAuthority { issuer: Issuer::new(params, key), pem }
     }
 
@@ -61,6 +65,13 @@ impl CertificateAuthority {
         let cert = params.signed_by(&key, &self.issuer).expect("a certificate").pem();
         Identity { cert, key: key.serialize_pem() }
     }
+}
+
+fn authority_params(name: &str) -> (CertificateParams, KeyPair) {
+    let mut params = CertificateParams::new(Vec::new()).expect("no names");
+    params.distinguished_name.push(rcgen::DnType::CommonName, name);
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    (params, KeyPair::generate().expect("a key"))
 }
 
 /// The paths of the TLS files of a server or a sidecar.

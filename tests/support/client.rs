@@ -29,7 +29,7 @@ impl Auth {
             Auth::None => return Vec::new(),
             Auth::Password(password) => format!("--requirepass {password} --masterauth {password}"),
             Auth::User { name, password } => format!(
-                "--user default off --user {name} on >{password} ~* &* +@all \
+                "--user default off ~* &* +@all --user {name} on >{password} ~* &* +@all \
                  --masteruser {name} --masterauth {password}"
             ),
         };

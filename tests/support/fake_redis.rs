@@ -5,7 +5,7 @@ use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::{Arc, Condvar, Mutex};
 
 use hive_election::RedisAddr;
-use tokio::sync::oneshot;
+use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use crate::redis_server::{RedisServer, unused_address};
@@ -63,26 +63,31 @@ pub fn is_replicaof(request: &[u8]) -> bool {
 /// waits in the server's socket, and is executed whenever the test thaws the server.
 pub struct FreezingRelay {
     pub addr: RedisAddr,
-    frozen: oneshot::Receiver<()>,
+    forwarded: mpsc::UnboundedReceiver<()>,
 }
 
 impl FreezingRelay {
     pub fn in_front_of(server: &RedisServer) -> FreezingRelay {
-        let (sender, frozen) = oneshot::channel();
-        let trigger = Mutex::new(Some((server.freeze_handle(), sender)));
+        let (sender, forwarded) = mpsc::unbounded_channel();
+        let freezer = Mutex::new(Some(server.freeze_handle()));
         let forward_request = move |request: &mut [u8], server: &mut TcpStream| {
-            let fired = trigger.lock().expect("no panic").take_if(|_| is_replicaof(request));
-            let Some((freezer, sender)) = fired else { return server.write_all(request) };
-            freezer.freeze();
+            if !is_replicaof(request) {
+                return server.write_all(request);
+            }
+            if let Some(freezer) = freezer.lock().expect("no panic").take() {
+                freezer.freeze();
+            }
             server.write_all(request).inspect(|()| _ = sender.send(()))
         };
         let addr = start_relay(server, forward_request, |reply, client| client.write_all(reply));
-        FreezingRelay { addr, frozen }
+        FreezingRelay { addr, forwarded }
     }
 
-    /// Waits until the server is frozen and the command is forwarded. The relay continues to run.
-    pub async fn wait_until_frozen(self) {
-        timeout(TIMEOUT, self.frozen).await.expect("a REPLICAOF arrives").expect("the relay runs");
+    /// Waits until the next `REPLICAOF` is in the socket of the server. A command that is still in
+    /// the relay when the server thaws can be overtaken by those of other connections.
+    pub async fn wait_for_replicaof(&mut self) {
+        let forwarded = timeout(TIMEOUT, self.forwarded.recv()).await;
+        forwarded.expect("a REPLICAOF arrives").expect("the relay runs");
     }
 }
 

@@ -12,12 +12,12 @@ use std::path::{Path, PathBuf};
 use std::sync::{Condvar, Mutex, PoisonError};
 use std::time::Duration;
 
-use redis::TlsCertificates;
-use redis_hive::cli::dev::nodes::{
+use hive_local::nodes::{
     HTTP_PORT, LocalHive, LocalHiveOptions, LocalNode, NodePart, PROXY_PORT, READ_PORT, REDIS_PORT,
     base_sidecar_args,
 };
-use redis_hive::cli::dev::process::ChildProcess;
+use hive_local::process::ChildProcess;
+use redis::TlsCertificates;
 use serde_json::Value;
 
 use crate::client::{Auth, ClientConfig};

@@ -17,8 +17,8 @@ pub fn documented_metrics() -> MetricFamilies {
     let rows = page.lines().filter(|line| line.starts_with("| `redis_hive_"));
     let row = |line: &str| {
         let cells: Vec<&str> = line.trim_matches('|').split('|').map(str::trim).collect();
-        let [name, kind, labels, _unit, meaning, action] = cells[..] else {
-            panic!("not six columns: {line}");
+        let [name, kind, labels, meaning, action] = cells[..] else {
+            panic!("not five columns: {line}");
         };
         assert!(!meaning.is_empty() && !action.is_empty(), "{line}");
         let names = labels.split(',').map(|label| label.trim().trim_matches('`'));

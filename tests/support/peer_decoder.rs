@@ -51,7 +51,7 @@ impl AnnotatingReader<'_> {
             Decoded::Frame(Box::new(Frame {
                 node: self.node("node")?,
                 incarnation: self.incarnation("incarnation")?,
-                seq: self.u64("number")?,
+                seq: self.u64("seq")?,
                 message: self.message(kind)?,
             }))
         };
@@ -63,10 +63,10 @@ impl AnnotatingReader<'_> {
             0x10 => Message::Heartbeat(Box::new(self.heartbeat()?)),
             0x11 => Message::VoteRequest(VoteRequest {
                 epoch: self.epoch("epoch")?,
-                election_timestamp: self.wall_time("since")?,
+                election_timestamp: self.wall_time("election_timestamp")?,
                 copy: self.option("copy", Self::copy)?,
-                surviving_master: self.option("living", Self::surviving_master)?,
-                ranks_by_term: self.bool("by_term")?,
+                surviving_master: self.option("surviving_master", Self::surviving_master)?,
+                ranks_by_term: self.bool("ranks_by_term")?,
                 term: self.option("term", Self::term)?,
                 ranking: self.u8("ranking")?,
             }),
@@ -78,11 +78,11 @@ impl AnnotatingReader<'_> {
             0x13 => Message::VoteRefusal(self.vote_refusal()?),
             0x14 => Message::VoteRequestWithdrawal(VoteRequestWithdrawal {
                 epoch: self.epoch("epoch")?,
-                better_candidate: self.option("in_favour", Self::node)?,
+                better_candidate: self.option("better_candidate", Self::node)?,
             }),
             0x15 => Message::TransferLeadership(TransferLeadership {
                 epoch: self.epoch("epoch")?,
-                previous: self.leadership("from")?,
+                previous: self.leadership("previous")?,
                 master: self.master("master")?,
                 lease_ms: self.option("lease_ms", Self::u32)?,
             }),
@@ -90,16 +90,16 @@ impl AnnotatingReader<'_> {
             0x17 => Message::Held(Held { epoch: self.epoch("epoch")? }),
             0x18 => Message::SwitchoverRequest(SwitchoverRequest {
                 epoch: self.epoch("epoch")?,
-                successor: self.option("to", Self::node)?,
+                successor: self.option("successor", Self::node)?,
             }),
             0x19 => Message::SwitchoverResponse(SwitchoverResponse {
                 epoch: self.epoch("epoch")?,
-                result: match self.u8("verdict")? {
+                result: match self.u8("result")? {
                     1 => AdminResult::Done,
                     2 => AdminResult::Conflict,
                     3 => AdminResult::Ineligible,
                     4 => AdminResult::Failed,
-                    _ => return Err("verdict".into()),
+                    _ => return Err("result".into()),
                 },
                 reason: self.text("reason")?,
             }),
@@ -107,7 +107,7 @@ impl AnnotatingReader<'_> {
                 to: self.incarnation("to")?,
                 epoch: self.epoch("epoch")?,
                 number: self.u64("number")?,
-                required_copies: self.option("needs", Self::u32)?,
+                required_copies: self.option("required_copies", Self::u32)?,
             }),
             _ => return Err("kind".into()),
         })
@@ -115,14 +115,14 @@ impl AnnotatingReader<'_> {
 
     fn hello(&mut self) -> ReadResult<Hello> {
         let minor = self.u16("minor version")?;
-        let abilities = self.u32("abilities")?;
+        let abilities = self.u32("capabilities")?;
         Ok(Hello {
             minor,
             capabilities: abilities,
             name: self.text("name")?,
             node: self.node("node")?,
             incarnation: self.incarnation("incarnation")?,
-            connection_number: self.u64("dial")?,
+            connection_number: self.u64("connection_number")?,
         })
     }
 
@@ -138,40 +138,41 @@ impl AnnotatingReader<'_> {
             },
             start_age_ms: self.u64("start_age_ms")?,
             stopping: self.bool("stopping")?,
-            wants_reply: self.bool("asks")?,
+            wants_reply: self.bool("wants_reply")?,
             witness: self.bool("witness")?,
             priority: self.u32("priority")?,
             failed_promotion: self.bool("failed_promotion")?,
             redis: self.option("redis", Self::redis)?,
             copy: self.option("copy", Self::copy)?,
-            redis_responsive: self.bool("redis_answers")?,
-            following: self.option("follows", Self::following)?,
-            election_timestamp: self.option("since", Self::wall_time)?,
-            voted_for: self.option("promise", Self::voted_for)?,
-            surviving_master: self.option("living", Self::surviving_master)?,
-            step_downs: self.list("resignations", 64, Self::step_down)?,
+            redis_responsive: self.bool("redis_responsive")?,
+            following: self.option("following", Self::following)?,
+            election_timestamp: self.option("election_timestamp", Self::wall_time)?,
+            voted_for: self.option("voted_for", Self::voted_for)?,
+            surviving_master: self.option("surviving_master", Self::surviving_master)?,
+            step_downs: self.list("step_downs", 64, Self::step_down)?,
             leaders: self.list("leaders", 64, Self::known_leader)?,
-            summaries: self.list("sheets", 64, Self::leader_summary)?,
-            heard_peers: self.list("hears", 256, Self::heard_peer)?,
-            usable_peers: self.list("usable", 256, Self::node)?,
+            summaries: self.list("summaries", 64, Self::leader_summary)?,
+            heard_peers: self.list("heard_peers", 256, Self::heard_peer)?,
+            usable_peers: self.list("usable_peers", 256, Self::node)?,
             pause: self.option("pause", Self::pause)?,
             reach: self.u16("reach")?,
-            wall_time: self.wall_time("clock")?,
+            wall_time: self.wall_time("wall_time")?,
             version: self.version("version")?,
-            problems: NodeProblems(self.u32("troubles")?),
-            supports_terms: self.bool("states_terms")?,
-            peers_support_terms: self.bool("hears_terms")?,
+            problems: NodeProblems(self.u32("problems")?),
+            supports_terms: self.bool("supports_terms")?,
+            peers_support_terms: self.bool("peers_support_terms")?,
             term: self.option("term", Self::term)?,
             master_term: self.option("master_term", Self::term)?,
-            summary_terms: self.list("sheet_terms", 64, |it, name| it.option(name, Self::term))?,
+            summary_terms: self
+                .list("summary_terms", 64, |it, name| it.option(name, Self::term))?,
             membership: self.membership("membership")?.into(),
             abstains: self.bool("abstains")?,
             sync: SyncState {
                 replicas: self.u32("sync.replicas")?,
-                tolerated_losses: self.u32("sync.spared")?,
-                required_copies: self.u32("sync.needed")?,
-                lost_until: self.option("sync.lost", Self::epoch)?,
-                stored_epoch: self.epoch("sync.stored")?,
+                tolerated_losses: self.u32("sync.tolerated_losses")?,
+                required_copies: self.u32("sync.required_copies")?,
+                lost_until: self.option("sync.lost_until", Self::epoch)?,
+                stored_epoch: self.epoch("sync.stored_epoch")?,
             },
             place: Place { pod: self.text("place.pod")?, machine: self.text("place.machine")? }
                 .into(),
@@ -182,13 +183,24 @@ impl AnnotatingReader<'_> {
             ranking: self.u8("ranking")?,
             peers_ranking: self.u8("peers_ranking")?,
             summary_replid2s: self
-                .list("sheet_replid2s", 64, |it, name| it.option(name, Self::id))?,
+                .list("summary_replid2s", 64, |it, name| it.option(name, Self::id))?,
             last_write: self.term("last_write")?,
             handover: self.option("handover", |it, name| {
                 let lineage = it.id(&format!("{name}.lineage"))?;
-                Ok(Handover { lineage, counter: it.u64(&format!("{name}.counter"))? })
+                Ok(SiteTakeover { lineage, counter: it.u64(&format!("{name}.counter"))? })
             })?,
             volume: self.option("volume", Self::volume)?,
+            data_set: self.option("data_set", |it, name| {
+                use hive_election::WriteLevel::{Confirmed, Unwritten, Written};
+                let writes = match it.u8(&format!("{name}.writes"))? {
+                    1 => Unwritten,
+                    2 => Written,
+                    3 => Confirmed,
+                    tag => return Err(format!("{name}.writes {tag}")),
+                };
+                let held_back = it.option(&format!("{name}.held_back"), Self::id)?;
+                Ok(hive_election::DataSetState { writes, held_back })
+            })?,
         })
     }
 
@@ -244,8 +256,8 @@ impl AnnotatingReader<'_> {
         let leader = self.option("leader", Self::leadership)?;
         let better = self.option("better", Self::node)?;
         let highest = self.option("highest", Self::epoch)?;
-        let voted_for = self.option("promise", Self::voted_for)?;
-        let surviving_master = self.option("living", Self::surviving_master)?;
+        let voted_for = self.option("voted_for", Self::voted_for)?;
+        let surviving_master = self.option("surviving_master", Self::surviving_master)?;
         let present = [
             leader.is_some(),
             better.is_some(),
@@ -268,7 +280,7 @@ impl AnnotatingReader<'_> {
         };
         match reason {
             Some(reason) if is_consistent => Ok(VoteRefusal { epoch, reason }),
-            _ => Err("denial reason".into()),
+            _ => Err("refusal reason".into()),
         }
     }
 
@@ -301,18 +313,18 @@ impl AnnotatingReader<'_> {
     fn copy(&mut self, name: &str) -> ReadResult<DataCopy> {
         let field = |field: &str| format!("{name}.{field}");
         Ok(DataCopy {
-            info: self.replication_info(&field("passport"))?,
+            info: self.replication_info(&field("info"))?,
             state: match self.u8(&field("state"))? {
                 1 => CopyState::Empty,
                 2 => CopyState::Loading,
                 3 => CopyState::Complete,
                 _ => return Err("copy state".into()),
             },
-            lineage: self.option(&field("root"), Self::id)?,
-            provisional_lineage: self.bool(&field("provisional"))?,
+            lineage: self.option(&field("lineage"), Self::id)?,
+            provisional_lineage: self.bool(&field("provisional_lineage"))?,
             stored: None,
             offset: self.u64(&field("offset"))?,
-            in_sync: self.bool(&field("current"))?,
+            in_sync: self.bool(&field("in_sync"))?,
             term: None,
         })
     }
@@ -322,7 +334,7 @@ impl AnnotatingReader<'_> {
             addr: self.redis(&format!("{name}.addr"))?,
             run_id: self.id(&format!("{name}.run_id"))?,
             replid: self.id(&format!("{name}.replid"))?,
-            lineage: self.id(&format!("{name}.root"))?,
+            lineage: self.id(&format!("{name}.lineage"))?,
         })
     }
 
@@ -338,7 +350,7 @@ impl AnnotatingReader<'_> {
     fn following(&mut self, name: &str) -> ReadResult<FollowedLeadership> {
         Ok(FollowedLeadership {
             leadership: self.leadership(&format!("{name}.leadership"))?,
-            heard_ago_ms: self.option(&format!("{name}.heard_ms"), Self::u32)?,
+            heard_ago_ms: self.option(&format!("{name}.heard_ago_ms"), Self::u32)?,
             lease_ms: self.option(&format!("{name}.lease_ms"), Self::u32)?,
         })
     }
@@ -346,7 +358,7 @@ impl AnnotatingReader<'_> {
     fn voted_for(&mut self, name: &str) -> ReadResult<VotedFor> {
         Ok(VotedFor {
             epoch: self.epoch(&format!("{name}.epoch"))?,
-            candidate: self.node(&format!("{name}.to"))?,
+            candidate: self.node(&format!("{name}.candidate"))?,
         })
     }
 
@@ -381,15 +393,15 @@ impl AnnotatingReader<'_> {
         Ok(LeaderSummary {
             replid2: None,
             leadership: self.leadership(&field("leadership"))?,
-            rival: self.node(&field("against"))?,
-            rival_incarnation: self.incarnation(&field("against_incarnation"))?,
-            rival_epoch: self.epoch(&field("against_epoch"))?,
-            lineage: self.id(&field("root"))?,
+            rival: self.node(&field("rival"))?,
+            rival_incarnation: self.incarnation(&field("rival_incarnation"))?,
+            rival_epoch: self.epoch(&field("rival_epoch"))?,
+            lineage: self.id(&field("lineage"))?,
             dataset_bytes: self.u64(&field("dataset_bytes"))?,
             keys: self.u64(&field("keys"))?,
             holders: self.u32(&field("holders"))?,
             offset: self.u64(&field("offset"))?,
-            election_timestamp: self.wall_time(&field("since"))?,
+            election_timestamp: self.wall_time(&field("election_timestamp"))?,
             term: None,
         })
     }
@@ -398,7 +410,7 @@ impl AnnotatingReader<'_> {
         Ok(HeardPeer {
             node: self.node(&format!("{name}.node"))?,
             incarnation: self.incarnation(&format!("{name}.incarnation"))?,
-            seq: self.u64(&format!("{name}.number"))?,
+            seq: self.u64(&format!("{name}.seq"))?,
         })
     }
 

@@ -6,7 +6,7 @@ use std::io::Write as _;
 use std::path::PathBuf;
 use std::process::Command;
 
-use redis_hive::cli::dev::nodes::find_redis_server;
+use hive_local::nodes::find_redis_server;
 
 use crate::files::repo_root;
 

@@ -1,14 +1,15 @@
 //! Starts and stops real Redis and Valkey servers. Each gets a loopback address of its own, so that
 //! the address of a dead server keeps refusing connections and no test meets another test's server.
 
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::Mutex;
 
 use hive_election::{RedisAddr, ReplicationInfo};
+use hive_local::nodes::{BOOT_FENCE, LoopbackNetwork};
+use hive_net::lock;
 use hive_redis::RedisInfo;
-use redis_hive::cli::dev::nodes::BOOT_FENCE;
 use rustix::process::Signal;
 
 use crate::files::{TempDir, temp_dir};
@@ -271,19 +272,18 @@ impl RedisServer {
     }
 }
 
-/// A loopback address that no other test on this machine uses. It is derived from the process id.
+/// A loopback address that no other test on this machine uses while this process lives.
 pub fn unused_address() -> RedisAddr {
-    static NEXT: AtomicU32 = AtomicU32::new(0);
-    let process = std::process::id();
-    loop {
-        // Without nextest, one process runs all tests, and they need more than 254 addresses.
-        let number = NEXT.fetch_add(1, Ordering::Relaxed);
-        let parts = [127, 1 + process % 250, process / 250 + number / 254, 1 + number % 254];
-        let ip = Ipv4Addr::from(parts.map(|part| part as u8));
-        if TcpListener::bind((ip, PORT)).is_ok() {
-            return RedisAddr::new(ip.into(), PORT);
-        }
+    /// The reserved networks, and the number of addresses that were taken from them.
+    static TAKEN: Mutex<(Vec<LoopbackNetwork>, usize)> = Mutex::new((Vec::new(), 0));
+    let (networks, count) = &mut *lock(&TAKEN);
+    // Without nextest, one process runs all tests, and they need more than 254 addresses.
+    let (index, host) = (*count / 254, *count % 254 + 1);
+    if index == networks.len() {
+        networks.push(LoopbackNetwork::reserve_random().expect("a network is free"));
     }
+    *count += 1;
+    RedisAddr::new(networks[index].ip(host as u8).into(), PORT)
 }
 
 /// Freezes a server from another thread.

@@ -135,6 +135,11 @@ fn poll_interval(started: Instant, polled: Instant) -> Duration {
     interval.clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL)
 }
 
+/// Whether `text` is the message of a wait that has reached its limit.
+pub fn is_timeout_message(text: &str) -> bool {
+    text.starts_with("waited ") && text.contains(" in vain for ")
+}
+
 fn timeout_message(description: &str, limit: Duration, last: &str) -> String {
     format!("waited {limit:?} in vain for \"{description}\"{last}")
 }

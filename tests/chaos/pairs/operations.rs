@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use hive_local::nodes::{NodePart, PROXY_PORT};
 use hive_test_support::chaos::data_types::{Digest, write_all_types};
 use hive_test_support::chaos::history::ClientHistory;
 use hive_test_support::chaos::hive::{ChaosHive, PlainServer};
@@ -11,11 +12,12 @@ use hive_test_support::chaos::workload::{Workload, WriteService};
 use hive_test_support::chaos::{network, now_us};
 use hive_test_support::wait;
 use redis::Connection;
-use redis_hive::cli::dev::nodes::{NodePart, PROXY_PORT};
 
+use super::acts;
 use super::scenario::{CommandOutput, Scenario, masters};
 use super::table::Operation;
 use crate::step::{RECOVERY_TIMEOUT, SLOW_RECOVERY_TIMEOUT, StepResult, start_nodes};
+use crate::volumes::{self, Origin};
 
 /// About how long a command and the replacement of a pod take. A fault begins within that time.
 const COMMAND_WINDOW: Duration = Duration::from_millis(300);
@@ -24,7 +26,7 @@ const POD_WINDOW: Duration = Duration::from_secs(2);
 /// New data has this many more keys, and a full sync pauses this long after each. So a fault can
 /// come while only one node has the new data, as it does with gigabytes.
 const FILLER_KEYS: u32 = 3000;
-const KEY_SAVE_DELAY_US: u32 = 200;
+const KEY_SAVE_DELAY_US: u64 = 200;
 
 /// A backup comes from a replica, which may lack the writes of this time.
 const MAX_BACKUP_LAG_US: u64 = 1_000_000;
@@ -41,10 +43,16 @@ pub fn run(it: &mut Scenario, operation: Operation) -> Attempt {
         Operation::Backup => back_up(it),
         Operation::Restore => restore(it),
         Operation::Import => import(it),
-        Operation::Promotion => promote_standby_site(it),
+        Operation::Promotion => promote_standby_site(it, false),
         Operation::Grow => grow(it).map(Ok),
         Operation::Shrink => shrink(it).map(Ok),
         Operation::ChangeOfK => change_k(it).map(Ok),
+        Operation::ForeignVolume => acts::attach_wrong_volume(it, Origin::OtherHive).map(Ok),
+        Operation::EarlierVolume => acts::attach_wrong_volume(it, Origin::EarlierLife).map(Ok),
+        Operation::Snapshot => acts::attach_wrong_volume(it, Origin::Snapshot).map(Ok),
+        Operation::SwappedVolumes => acts::swap_volumes(it).map(Ok),
+        Operation::StartWithout => acts::start_without_twice(it).map(Ok),
+        Operation::StandbyOutage => promote_standby_site(it, true),
     }
 }
 
@@ -191,12 +199,16 @@ fn add_filler_keys(server: &mut Connection) -> redis::RedisResult<()> {
     redis::cmd("DEBUG").arg(("POPULATE", FILLER_KEYS, "filler")).exec(server)
 }
 
-/// Only replicas become slow: a replaced master stays a master until it has saved its data, which
-/// must not take as long as a split brain. Dead servers start again without the setting.
-fn slow_down_full_syncs(hive: &ChaosHive, delay_us: u32) {
-    for mut server in hive.data_hosts().into_iter().flat_map(|host| hive.redis(host)) {
-        let info = redis::cmd("INFO").arg("replication").query::<String>(&mut server);
-        let delay_us = if info.is_ok_and(|it| it.contains("role:slave")) { delay_us } else { 0 };
+/// A replaced master stays a master until it has saved its data, which must not take as long as a
+/// split brain. So its pauses add up to a second at most. Dead servers start again without the
+/// setting.
+fn slow_down_full_syncs(hive: &ChaosHive, delay_us: u64) {
+    for host in hive.data_hosts() {
+        let Ok(mut server) = hive.redis(host) else { continue };
+        let delay_us = match volumes::is_master(hive, host) {
+            true => delay_us.min(1_000_000 / volumes::count_keys(&mut server).unwrap_or(0).max(1)),
+            false => delay_us,
+        };
         let _ = redis::cmd("CONFIG").arg(("SET", "rdb-key-save-delay", delay_us)).exec(&mut server);
     }
 }
@@ -219,7 +231,7 @@ fn start_next_load(it: &mut Scenario) {
 /// Compares what a restore or a cutover has reported with the data that the hive has after the
 /// fault. Succeeds if these are the new data.
 fn check_replacement(it: &mut Scenario, output: &CommandOutput, new_digest: Digest) -> Attempt {
-    it.finish_fault()?;
+    it.end_operation()?;
     slow_down_full_syncs(&it.chaos.hive, 0);
     let is_replaced = Digest::read(&mut it.recover()?)? == new_digest;
     let mut master = it.recover()?;
@@ -234,29 +246,57 @@ fn check_replacement(it: &mut Scenario, output: &CommandOutput, new_digest: Dige
     Ok(check_report(it, output, is_replaced))
 }
 
-/// A command that reports success must have taken effect, and one that reports a failure must not,
-/// unless it says that it does not know.
+/// Records a wrong report of a command. Succeeds if the command took effect.
 fn check_report(
     it: &mut Scenario,
     output: &CommandOutput,
     took_effect: bool,
 ) -> Result<(), String> {
+    // Without `--sync-replicas`, the new data is lost with the only node that has it.
+    let may_be_lost = it.hit_successor && !it.chaos.mode.is_durable();
+    it.chaos.broken.extend(find_wrong_report(output, took_effect, may_be_lost));
+    if took_effect { Ok(()) } else { Err(format!("no effect: {}", output.text)) }
+}
+
+/// A command that reports success must have taken effect, and one that reports a failure must not,
+/// unless it says that it does not know.
+fn find_wrong_report(
+    output: &CommandOutput,
+    took_effect: bool,
+    may_be_lost: bool,
+) -> Option<String> {
     const UNKNOWN_RESULT: [&str; 3] =
         ["the connection to", "ended before it reported a result", "shows whether"];
     let is_unknown =
         output.code == Some(69) || UNKNOWN_RESULT.iter().any(|text| output.text.contains(text));
-    // Without `--sync-replicas`, the new data is lost with the only node that has it.
-    let may_be_lost = it.hit_successor && !it.chaos.mode.is_durable();
     match (output.result(), took_effect) {
         (Ok(()), false) if !may_be_lost => {
-            it.chaos.broken.push(format!("THE NEW DATA IS LOST after a success: {}", output.text));
+            Some(format!("THE NEW DATA IS LOST after a success: {}", output.text))
         }
         (Err(text), true) if !is_unknown => {
-            it.chaos.broken.push(format!("THE DATA WAS REPLACED after a failure: {text}"));
+            Some(format!("THE DATA WAS REPLACED after a failure: {text}"))
         }
-        _ => {}
+        _ => None,
     }
-    if took_effect { Ok(()) } else { Err(format!("no effect: {}", output.text)) }
+}
+
+/// Tests that an unknown result and a loss that the mode allows each excuse only their own case.
+pub fn self_check_reports() -> Result<(), String> {
+    // The exit code and the text, whether the command took effect, whether its data may be lost,
+    // and whether the report is wrong.
+    for case @ (code, text, took_effect, may_be_lost, is_wrong) in [
+        (0, "done", false, false, true),
+        (0, "`status` shows whether all have it", false, false, true),
+        (0, "done", false, true, false),
+        (1, "refused", true, true, true),
+        (1, "`status` shows whether it is done", true, false, false),
+    ] {
+        let output = CommandOutput { code: Some(code), text: text.to_owned() };
+        if find_wrong_report(&output, took_effect, may_be_lost).is_some() != is_wrong {
+            return Err(format!("{case:?} is misjudged"));
+        }
+    }
+    Ok(())
 }
 
 fn expect_writes(
@@ -275,10 +315,14 @@ fn expect_writes(
 
 /// Starts a second site in the same mode, and promotes it. Clients try both sites throughout, and
 /// the fault may hit either. If the promotion succeeds, later steps use the second site.
-fn promote_standby_site(it: &mut Scenario) -> Attempt {
+fn promote_standby_site(it: &mut Scenario, after_outage: bool) -> Attempt {
     let first_hosts = it.chaos.hive.hosts();
     add_filler_keys(&mut it.recover()?)?;
-    let site = start_standby_site(it)?;
+    let mut site = start_standby_site(it)?;
+    if after_outage {
+        acts::restart_standby_site(it, &mut site)?;
+    }
+    slow_down_full_syncs(&site, KEY_SAVE_DELAY_US);
     let second_hosts = site.hosts();
     let second_load = site.start_load(it.chaos.load_config);
     let (first_history, second_history) =
@@ -296,7 +340,7 @@ fn promote_standby_site(it: &mut Scenario) -> Attempt {
     if output.result().is_ok() {
         move_to_second_site(it);
     }
-    it.finish_fault()?;
+    it.end_operation()?;
     it.other_site.iter().chain([&it.chaos.hive]).for_each(|site| slow_down_full_syncs(site, 0));
     let writable = wait::try_within("a site accepts writes", SLOW_RECOVERY_TIMEOUT, || {
         let accepts_writes =
@@ -349,12 +393,14 @@ fn start_standby_site(it: &mut Scenario) -> StepResult<ChaosHive> {
     start_nodes(&mut site, it.chaos.mode, first.data_hosts().len(), it.chaos.way_in)?;
     // Later pods start without the setting, as the manual advises.
     site.settings = first.settings.clone();
-    it.wait("the standby site follows", |_| {
-        let statuses: Option<Vec<_>> = site.hosts().into_iter().map(|h| site.status(h)).collect();
-        statuses.is_some_and(|all| all.iter().any(|it| it["standby"]["lag_bytes"].is_number()))
-    })?;
-    slow_down_full_syncs(&site, KEY_SAVE_DELAY_US);
+    it.wait("the standby site follows", |_| is_following(&site, &site.hosts()))?;
     Ok(site)
+}
+
+/// Whether these nodes of a standby site answer, and one of them receives the first site's writes.
+pub fn is_following(site: &ChaosHive, hosts: &[u8]) -> bool {
+    let statuses: Option<Vec<_>> = hosts.iter().map(|host| site.status(*host)).collect();
+    statuses.is_some_and(|all| all.iter().any(|it| it["standby"]["lag_bytes"].is_number()))
 }
 
 /// The first site must have acknowledged no write since the second one began to. Without a quorum,
@@ -412,7 +458,7 @@ pub fn replace_pods(it: &mut Scenario, hosts: &[u8], with_fault: bool) -> StepRe
 }
 
 pub fn add_pod(it: &mut Scenario, with_fault: bool) -> StepResult {
-    it.replaced_pod = Some(it.chaos.hive.add()?);
+    it.replaced_pods = vec![it.chaos.hive.add()?];
     if with_fault {
         it.arm(COMMAND_WINDOW);
     }
@@ -422,7 +468,7 @@ pub fn add_pod(it: &mut Scenario, with_fault: bool) -> StepResult {
 /// Stops a pod as Kubernetes does: it leaves the Service and its sidecar gets SIGTERM. Redis gets
 /// the signal after the sidecar has exited.
 fn stop_pod(it: &mut Scenario, host: u8) -> StepResult {
-    it.replaced_pod = Some(host);
+    it.replaced_pods = vec![host];
     it.chaos.hive.service.remove(host);
     for part in [NodePart::Sidecar, NodePart::Redis] {
         it.chaos.hive.terminate(host, part)?;
@@ -440,7 +486,7 @@ fn wait_for_all_pods(it: &mut Scenario) -> StepResult {
     };
     it.finish_fault()?;
     it.wait("all pods are ready", all_ready)?;
-    it.replaced_pod = None;
+    it.replaced_pods.clear();
     Ok(())
 }
 

@@ -4,21 +4,23 @@
 //! A child process ends with the thread that started it, so all of this runs on one thread: the
 //! operation only waits in [`Scenario::wait`], which also starts, watches and ends the fault.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
+use hive_local::nodes::NodePart;
+use hive_local::process::ChildProcess;
 use hive_test_support::chaos::hive::ChaosHive;
 use hive_test_support::chaos::membership::Membership;
 use hive_test_support::chaos::network::{self, Ports};
-use hive_test_support::chaos::now_us;
+use hive_test_support::chaos::{now_us, too_late};
 use hive_test_support::process::exe;
 use hive_test_support::wait::{self, Outcome};
-use redis_hive::cli::dev::nodes::NodePart;
-use redis_hive::cli::dev::process::ChildProcess;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::runner::SECRET_FILE;
-use crate::step::{ChaosRun, SLOW_RECOVERY_TIMEOUT, StepResult};
+use crate::step::{ChaosRun, SLOW_RECOVERY_TIMEOUT, StepResult, describe_error};
+use crate::volumes;
 
 const SECOND_US: u64 = 1_000_000;
 
@@ -43,6 +45,10 @@ pub enum NodeFault {
     /// Only the packets that the node sends are dropped.
     DropOutbound,
     DropInbound,
+    /// All nodes of the node's site end at once.
+    Outage,
+    /// See [`Scenario::end_operation`].
+    OutageAfter,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -106,12 +112,13 @@ pub struct Scenario<'a> {
     pub other_site: Option<ChaosHive>,
     /// The membership that some pods still have during a rollout.
     pub old_membership: Option<Membership>,
-    /// The pod that the operation stops or starts now.
-    pub replaced_pod: Option<u8>,
+    /// The pods that the operation stops or starts now.
+    pub replaced_pods: Vec<u8>,
     /// The node that had the fault.
     pub victim: Option<u8>,
     /// The fault hit the node that had loaded new data, or had just become the master.
     pub hit_successor: bool,
+    pub had_outage: bool,
     phase: Phase,
     errors: Vec<String>,
 }
@@ -128,13 +135,14 @@ impl<'a> Scenario<'a> {
             chaos,
             other_site: None,
             old_membership: None,
-            replaced_pod: None,
+            replaced_pods: Vec::new(),
+            had_outage: false,
             victim: None,
             hit_successor: false,
             phase: plan.map_or(Phase::Idle, Phase::Planned),
             errors: Vec::new(),
         };
-        let result = operation(&mut scenario).and_then(|it| scenario.finish_fault().map(|()| it));
+        let result = operation(&mut scenario).and_then(|it| scenario.end_operation().map(|()| it));
         scenario.heal()?;
         if let Some(site) = scenario.other_site.take() {
             scenario.errors.extend(site.panics());
@@ -145,7 +153,7 @@ impl<'a> Scenario<'a> {
         match result {
             Ok(value) if scenario.errors.is_empty() => return Ok(value),
             Ok(_) => {}
-            Err(error) => scenario.errors.push(error.to_string()),
+            Err(error) => scenario.errors.push(describe_error(&*error)),
         }
         Err(scenario.errors.join("\n       ").into())
     }
@@ -154,6 +162,9 @@ impl<'a> Scenario<'a> {
     /// calls have no effect.
     pub fn arm(&mut self, window: Duration) {
         let Phase::Planned(plan) = self.phase else { return };
+        if plan.fault == NodeFault::OutageAfter {
+            return;
+        }
         let masters = masters(&self.statuses());
         let delay = self.chaos.rng.between(0, window.as_micros() as u64);
         let waits_for_change = !window.is_zero() && self.chaos.rng.chance(1, 2);
@@ -167,6 +178,27 @@ impl<'a> Scenario<'a> {
             *at = 0;
         }
         self.wait("the fault ends", |it| matches!(it.phase, Phase::Idle | Phase::Planned(_)))
+    }
+
+    /// Like [`Self::finish_fault`], once the operation has reported its result. If an outage is
+    /// planned for this moment, it takes as many volumes as the hive promises to survive, first the
+    /// master's.
+    pub fn end_operation(&mut self) -> StepResult {
+        let Phase::Planned(FaultPlan { fault: NodeFault::OutageAfter, .. }) = self.phase else {
+            return self.finish_fault();
+        };
+        self.phase = Phase::Idle;
+        let mut hosts = self.chaos.hive.hosts();
+        let chaos = &mut *self.chaos;
+        hosts
+            .sort_by_cached_key(|it| (!volumes::is_master(&chaos.hive, *it), chaos.rng.next_u64()));
+        let lost = &hosts[..chaos.hive.membership.sync_replicas];
+        let record = chaos.start_fault(format!("an outage that loses {lost:?}"), Vec::new());
+        chaos.hive.switch_off(&hosts)?;
+        lost.iter().try_for_each(|host| chaos.hive.lose_volume(*host))?;
+        volumes::await_all(chaos)?;
+        chaos.end_fault(record);
+        Ok(())
     }
 
     /// Waits for a condition, and attends to the fault meanwhile.
@@ -264,7 +296,7 @@ impl<'a> Scenario<'a> {
     ) -> u8 {
         let mut hosts = self.chaos.hive.hosts();
         let has_copy = |(host, status): &&(u8, Value)| {
-            hosts.contains(host) && Some(*host) != self.replaced_pod && has_complete_copy(status)
+            hosts.contains(host) && !self.replaced_pods.contains(host) && has_complete_copy(status)
         };
         let copies: Vec<u8> = statuses.iter().filter(has_copy).map(|(host, _)| *host).collect();
         hosts.extend(self.other_site.iter().flat_map(ChaosHive::hosts));
@@ -288,6 +320,7 @@ impl<'a> Scenario<'a> {
         match fault {
             NodeFault::Kill(part) => site.kill(host, part)?,
             NodeFault::Freeze(part) => site.freeze(host, part)?,
+            NodeFault::Outage => site.switch_off(&site.hosts())?,
             _ => site.network.update(|net| {
                 for other in others {
                     match fault {
@@ -305,6 +338,7 @@ impl<'a> Scenario<'a> {
         let min_end = start + plan.min_duration.as_micros() as u64;
         let (sound, resumed) = ((true, start), false);
         self.victim = Some(host);
+        self.had_outage = fault == NodeFault::Outage;
         self.phase =
             Phase::Active(LastingFault { fault, host, record, start, min_end, sound, resumed });
         Ok(())
@@ -318,17 +352,7 @@ impl<'a> Scenario<'a> {
         if now < due {
             return Ok(());
         }
-        // If only one node has the restored or imported data, writes wait for its Redis port.
-        // Each site counts its own restores.
-        let hosts = self.chaos.hive.hosts();
-        let guards_data =
-            matches!(active.fault, NodeFault::Cut(Ports::Redis | Ports::RedisInbound))
-                && hosts.contains(&active.host)
-                && self.chaos.hive.status(active.host).is_some_and(|victim| {
-                    let mut site = self.statuses().into_iter().filter(|it| hosts.contains(&it.0));
-                    site.all(|(_, other)| restores(&other) < restores(&victim))
-                });
-        let sound_nodes = self.sound_nodes().filter(|_| !guards_data);
+        let sound_nodes = self.view(active).sound_nodes();
         if sound_nodes.is_some() != active.sound.0 {
             let is_first_check = active.sound == (true, active.start);
             active.sound = (sound_nodes.is_some(), if is_first_check { active.start } else { now });
@@ -349,7 +373,8 @@ impl<'a> Scenario<'a> {
                 now >= active.min_end
             }
             Some(Err(reason)) if now > limit => {
-                self.errors.push(format!("WRITES STAY DOWN {seconds:.1} s after {name}: {reason}"));
+                let text = format!("WRITES STAY DOWN {seconds:.1} s after {name}: {reason}");
+                self.errors.push(too_late(text));
                 self.chaos.hive.dump_status("status-in-fault.log");
                 true
             }
@@ -359,34 +384,19 @@ impl<'a> Scenario<'a> {
         if has_ended { self.heal() } else { Ok(()) }
     }
 
-    /// The nodes that neither the fault nor the operation affects, if they are a quorum with K + 1
-    /// copies and no pause is on. During a change of the members, both lists must be satisfied.
-    fn sound_nodes(&self) -> Option<Vec<u8>> {
-        let hosts = self.chaos.hive.hosts();
-        let mut sound = self.statuses();
-        sound.retain(|(host, status)| {
-            // In a durable hive, a new copy counts only after an epoch that the faulty node may block.
-            let is_unready = Some(*host) == self.replaced_pod
-                && (self.chaos.mode.is_durable()
-                    || status["readiness"]["draining"] == true
-                    || !self.chaos.hive.is_ready(*host));
-            hosts.contains(host) && !is_unready
-        });
-        // Data from before a restore or an import is no copy of the data after it.
-        let copies = || sound.iter().filter(|(_, status)| has_complete_copy(status));
-        let newest = copies().map(|(_, status)| restores(status)).max();
-        let suffice = |membership: &Membership| {
-            let members = sound.iter().filter(|(host, _)| membership.counts(*host));
-            let copies = copies().filter(|(host, status)| {
-                membership.counts(*host) && Some(restores(status)) == newest
-            });
-            members.count() >= membership.quorum() && copies.count() > membership.sync_replicas
-        };
-        let is_paused = sound.iter().any(|(_, status)| status["paused"] == true);
-        (!is_paused
-            && suffice(&self.chaos.hive.membership)
-            && self.old_membership.iter().all(suffice))
-        .then(|| sound.iter().map(|(host, _)| *host).collect())
+    fn view(&self, active: LastingFault) -> SiteView {
+        let (hive, hosts) = (&self.chaos.hive, self.chaos.hive.hosts());
+        let mut statuses = self.statuses();
+        statuses.retain(|(host, _)| hosts.contains(host));
+        let is_blocked = matches!(active.fault, NodeFault::Cut(Ports::Redis | Ports::RedisInbound))
+            && hosts.contains(&active.host);
+        SiteView {
+            statuses,
+            blocked: is_blocked.then(|| hive.status(active.host)).flatten(),
+            replaced_pods: self.replaced_pods.iter().map(|it| (*it, hive.is_ready(*it))).collect(),
+            is_durable: self.chaos.mode.is_durable(),
+            memberships: self.old_membership.iter().chain([&hive.membership]).cloned().collect(),
+        }
     }
 
     /// Each of these nodes must accept a write, and the clients must get acknowledgements.
@@ -404,7 +414,10 @@ impl<'a> Scenario<'a> {
         };
         self.phase = Phase::Idle;
         // The operation may have removed the pod meanwhile.
+        let hosts = self.chaos.hive.hosts();
         match (fault, self.site_of(host)) {
+            (NodeFault::Outage, Some(site)) if !hosts.contains(&host) => start_all(site)?,
+            (NodeFault::Outage, _) => start_all(&mut self.chaos.hive)?,
             (NodeFault::Kill(part), Some(site)) => site.restart(host, part)?,
             (NodeFault::Freeze(part), Some(site)) => site.thaw(host, part)?,
             _ => self.chaos.hive.network.update(|net| net.heal())?,
@@ -419,6 +432,97 @@ impl<'a> Scenario<'a> {
         let (agreed, _) = self.chaos.hive.wait_until_stable(2 * SLOW_RECOVERY_TIMEOUT)?;
         Ok(self.chaos.hive.redis(agreed.master)?)
     }
+}
+
+/// Starts all pods of a site, and waits until they accept commands.
+fn start_all(site: &mut ChaosHive) -> StepResult {
+    let hosts = site.hosts();
+    hosts.iter().try_for_each(|host| site.restart(*host, NodePart::Both))?;
+    Ok(wait::try_within("all nodes answer", WAIT_TIMEOUT, || {
+        hosts.iter().all(|host| site.status(*host).is_some())
+    })?)
+}
+
+/// The facts about the serving site that decide whether writes must work during a fault.
+#[derive(Clone)]
+struct SiteView {
+    /// The nodes that answer and have no fault.
+    statuses: Vec<(u8, Value)>,
+    /// The status of the node with the fault, if that blocks only its Redis port.
+    blocked: Option<Value>,
+    /// The pods that the operation stops or starts, and whether each is ready.
+    replaced_pods: BTreeMap<u8, bool>,
+    is_durable: bool,
+    /// During a change of the members, both lists must be satisfied.
+    memberships: Vec<Membership>,
+}
+
+impl SiteView {
+    /// The nodes that neither the fault nor the operation affects, if they are a quorum with K + 1
+    /// copies and no pause is on.
+    fn sound_nodes(mut self) -> Option<Vec<u8>> {
+        // If only one node has the restored or imported data, writes wait for its Redis port.
+        let is_newest = |it: &Value| self.statuses.iter().all(|(_, s)| restores(s) < restores(it));
+        if self.blocked.as_ref().is_some_and(is_newest) {
+            return None;
+        }
+        // In a durable hive, a new copy counts only after an epoch that the faulty node may block.
+        self.statuses.retain(|(host, status)| {
+            self.replaced_pods.get(host).is_none_or(|is_ready| {
+                *is_ready && !self.is_durable && status["readiness"]["draining"] != true
+            })
+        });
+        let sound = &self.statuses;
+        // Data from before a restore or an import is no copy of the data after it.
+        let copies = || sound.iter().filter(|(_, status)| has_complete_copy(status));
+        let newest = copies().map(|(_, status)| restores(status)).max();
+        let suffice = |membership: &Membership| {
+            let members = sound.iter().filter(|(host, _)| membership.counts(*host));
+            let copies = copies().filter(|(host, status)| {
+                membership.counts(*host) && Some(restores(status)) == newest
+            });
+            members.count() >= membership.quorum() && copies.count() > membership.sync_replicas
+        };
+        let is_paused = sound.iter().any(|(_, status)| status["paused"] == true);
+        (!is_paused && self.memberships.iter().all(suffice))
+            .then(|| sound.iter().map(|(host, _)| *host).collect())
+    }
+}
+
+/// Tests that each reason for which writes may wait covers only its own case.
+pub fn self_check_sound_nodes() -> Result<(), String> {
+    let copy = |restores: u64| json!({ "redis": { "complete": true, "restores": restores } });
+    // The first member has the fault. The others have copies with these counts of restores.
+    let hive = |restores: &[u64], sync_replicas: usize| SiteView {
+        statuses: (2..).zip(restores.iter().copied().map(copy)).collect(),
+        blocked: None,
+        replaced_pods: BTreeMap::new(),
+        is_durable: sync_replicas > 0,
+        memberships: vec![Membership {
+            data: (1..=restores.len() as u8 + 1).collect(),
+            sync_replicas,
+            ..Membership::default()
+        }],
+    };
+    let blocked = |view| SiteView { blocked: Some(copy(1)), ..view };
+    let replaced = |view| SiteView { replaced_pods: [(2, true)].into(), ..view };
+    let cases = [
+        ("two sound copies", hive(&[0, 0], 1), true),
+        ("a blocked node with the only new data", blocked(hive(&[0, 0], 0)), false),
+        ("a blocked node whose data another has", blocked(hive(&[1, 0], 0)), true),
+        ("a blocked node whose data all have", blocked(hive(&[1, 1], 1)), true),
+        ("K copies of the new data", hive(&[1, 0], 1), false),
+        ("K + 1 copies of the new data", hive(&[1, 1, 0, 0], 1), true),
+        ("a replaced pod of a durable hive", replaced(hive(&[0, 0], 1)), false),
+        ("a replaced pod beside K + 1 copies", replaced(hive(&[0; 4], 2)), true),
+        ("a replaced pod without K", replaced(hive(&[0, 0], 0)), true),
+    ];
+    for (name, view, must_write) in cases {
+        if view.sound_nodes().is_some() != must_write {
+            return Err(format!("with {name}, writes are demanded: {}", !must_write));
+        }
+    }
+    Ok(())
 }
 
 /// The nodes whose Redis is a master.

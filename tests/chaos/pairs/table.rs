@@ -36,6 +36,8 @@ column!(Mode {
     Witness = "witness",
     /// The durable mode with `--persistence aof` and `appendfsync always`.
     Volumes = "volumes",
+    /// The same with five members and `--sync-replicas 2`.
+    FiveMembers = "five-members",
 });
 
 column!(Operation {
@@ -51,6 +53,18 @@ column!(Operation {
     Shrink = "shrink",
     /// `--sync-replicas` is raised by one, and lowered again.
     ChangeOfK = "change-of-k",
+    /// A member starts on a volume of another hive.
+    ForeignVolume = "foreign-volume",
+    /// A member starts on its volume from an earlier life of the hive.
+    EarlierVolume = "earlier-volume",
+    /// A member starts on an old snapshot.
+    Snapshot = "snapshot",
+    /// Two members start on each other's volumes.
+    SwappedVolumes = "swapped-volumes",
+    /// Two outages, each followed by `start-without`.
+    StartWithout = "start-without",
+    /// An outage of a standby site, `start-without` there, and later its promotion.
+    StandbyOutage = "standby-outage",
 });
 
 column!(
@@ -62,6 +76,10 @@ column!(
         Freeze = "freeze",
         Partition = "partition",
         OnePort = "one-port",
+        /// All nodes of its site end at once.
+        Outage = "outage",
+        /// The same right after the operation. The volumes of the master and K - 1 others are lost.
+        OutageAfter = "outage-after",
     }
 );
 
@@ -90,8 +108,21 @@ column!(
 const COLUMNS: [&[&str]; 5] =
     [Mode::NAMES, Operation::NAMES, Fault::NAMES, WayIn::NAMES, Server::NAMES];
 
-/// The pair that no row has, because such a Redis does not start.
-const IMPOSSIBLE_PAIR: (Mode, Server) = (Mode::Volumes, Server::Redis6);
+/// Whether the operation and the fault can happen in this mode. Some of them need volumes.
+pub fn is_possible(mode: Mode, operation: Operation, fault: Fault) -> bool {
+    use Operation::*;
+    let needs_volumes = matches!(fault, Fault::Outage | Fault::OutageAfter)
+        || matches!(
+            operation,
+            ForeignVolume
+                | EarlierVolume
+                | Snapshot
+                | SwappedVolumes
+                | StartWithout
+                | StandbyOutage
+        );
+    mode.has_volumes() || !needs_volumes
+}
 
 /// The reason with which the program must refuse this operation in this mode, if any.
 pub fn refusal(mode: Mode, operation: Operation) -> Option<&'static str> {
@@ -151,7 +182,9 @@ fn all_combinations() -> Vec<Row> {
             }
         }
     }
-    rows.retain(|row| (row.mode, row.server) != IMPOSSIBLE_PAIR);
+    rows.retain(|row| is_possible(row.mode, row.operation, row.fault));
+    // Volumes need Redis 7.0.
+    rows.retain(|row| !row.mode.has_volumes() || row.server != Server::Redis6);
     rows
 }
 
@@ -193,23 +226,21 @@ pub fn select(values: &str) -> Result<Vec<Row>, String> {
     Ok(rows)
 }
 
-/// Tests that every pair of values occurs in a row that really runs, or is the refused pair itself.
+/// Tests that every possible pair of values occurs in a row that really runs, or is the refused
+/// pair itself, and that every operation meets every fault.
 pub fn self_check_table() -> Result<(), String> {
-    let mut pairs = BTreeSet::from([(IMPOSSIBLE_PAIR.0.name(), IMPOSSIBLE_PAIR.1.name())]);
-    for row in table() {
-        let names = row.names();
-        let names = &names[..refusal(row.mode, row.operation).map_or(names.len(), |_| 2)];
-        pairs.extend(names.iter().flat_map(|a| names.iter().map(|b| (*a, *b))));
-    }
-    for (position, column) in COLUMNS.iter().enumerate() {
-        for (a, b) in column
-            .iter()
-            .flat_map(|a| COLUMNS[position + 1..].iter().copied().flatten().map(move |b| (*a, *b)))
-        {
-            if !pairs.contains(&(a, b)) {
-                return Err(format!("no row of the table has {a} and {b}"));
-            }
+    let pairs_of = |rows: Vec<Row>| {
+        let mut pairs = BTreeSet::new();
+        for row in rows {
+            let names = row.names();
+            pairs.extend(row.tested_pairs().map(|(first, second)| (names[first], names[second])));
         }
+        pairs
+    };
+    let mut wanted = pairs_of(all_combinations());
+    wanted.extend(Operation::NAMES.iter().flat_map(|a| Fault::NAMES.iter().map(|b| (*a, *b))));
+    match wanted.difference(&pairs_of(table())).next() {
+        Some((a, b)) => Err(format!("no row of the table has {a} and {b}")),
+        None => Ok(()),
     }
-    Ok(())
 }

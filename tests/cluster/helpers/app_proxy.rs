@@ -3,12 +3,12 @@
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 
+use hive_local::process::ChildProcess;
 use hive_test_support::dns::SERVICE;
 use hive_test_support::hive::choose_pool_mode;
 use hive_test_support::ports::free_ports;
 use hive_test_support::process::exe;
 use hive_test_support::wait;
-use redis_hive::cli::dev::process::ChildProcess;
 
 use crate::helpers::hive::{Hive, add_missing_flags};
 

@@ -3,13 +3,13 @@
 use std::fs;
 use std::time::{Duration, Instant};
 
+use hive_local::nodes::NodePart;
+use hive_local::process::ChildProcess;
 use hive_test_support::hive::http_code;
 use hive_test_support::keys::{
     assert_all_have_keys, assert_has_keys, missing_keys_at, put, write_keys,
 };
 use hive_test_support::wait;
-use redis_hive::cli::dev::nodes::NodePart;
-use redis_hive::cli::dev::process::ChildProcess;
 
 use crate::helpers::hive::{Hive, LONG_TIMEOUT};
 use crate::helpers::problems::wait_for_status;

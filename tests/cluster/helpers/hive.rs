@@ -5,12 +5,12 @@ use std::fs;
 use std::ops::{Deref, DerefMut};
 use std::time::Duration;
 
+use hive_local::nodes::NodePart;
+use hive_local::process::ChildProcess;
 use hive_test_support::hive::{Agreement, HiveOptions, TestHive};
 use hive_test_support::process::exe;
 use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
-use redis_hive::cli::dev::nodes::NodePart;
-use redis_hive::cli::dev::process::ChildProcess;
 
 /// The limit for waits that include a lease, a full sync or several elections.
 pub const LONG_TIMEOUT: Duration = TIMEOUT.saturating_mul(2);

@@ -12,3 +12,4 @@ pub mod problems;
 pub mod releases;
 pub mod servers;
 pub mod switchover;
+pub mod volumes;

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::thread;
 
+use hive_local::process::ChildProcess;
 use hive_test_support::client::{Auth, ClientConfig};
 use hive_test_support::keys::assert_all_have_keys;
 use hive_test_support::process::exe;
@@ -13,7 +14,6 @@ use hive_test_support::redis_server::info_value;
 use hive_test_support::wait::TIMEOUT;
 use hive_test_support::{http, wait};
 use redis::{Connection, FromRedisValue, RedisResult};
-use redis_hive::cli::dev::process::ChildProcess;
 use serde_json::Value;
 
 use crate::helpers::commands::{SECRET, assert_succeeds, create_dir, import_command, run_to_end};

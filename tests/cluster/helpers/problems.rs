@@ -1,11 +1,11 @@
 //! Reads the status of a node, and waits for the problems that it reports.
 
 use hive_status::problem::Code;
-use hive_status::{Diagnosis, Status};
+use hive_status::{Diagnosis, ReportedRole, Status};
 use hive_test_support::wait;
 
 use crate::helpers::commands::run_cli;
-use crate::helpers::hive::Hive;
+use crate::helpers::hive::{Hive, LONG_TIMEOUT};
 
 /// `/status` of a node. Waits until the node answers.
 #[track_caller]
@@ -41,6 +41,38 @@ pub fn has_problem(status: &Status, code: Code) -> bool {
 pub fn wait_for_problem(hive: &Hive, host: u8, code: Code, detail: &str) {
     wait_for_status(hive, host, &format!("{code:?} is reported with {detail:?}"), |status| {
         problems_with(status, code).any(|problem| problem.text.contains(detail))
+    });
+}
+
+/// Waits until a node reports a problem, does what its advice says, and waits until it has ended.
+/// `tests/docs/advice.rs` looks for the calls of this function.
+#[track_caller]
+pub fn follow_advice(hive: &mut Hive, host: u8, code: Code, act: impl FnOnce(&mut Hive)) {
+    let wait_for = |hive: &Hive, expected: bool| {
+        wait::within(&format!("node {host} reports {code:?}: {expected}"), LONG_TIMEOUT, || {
+            let status = read_status(hive, host);
+            // A node that has just started has not looked for most problems yet.
+            let has_looked = status.redis.up || status.role == ReportedRole::Witness;
+            let is_right = has_problem(&status, code) == expected && (expected || has_looked);
+            if is_right { Ok(()) } else { Err(format!("{:#?}", status.problems)) }
+        });
+    };
+    wait_for(hive, true);
+    act(hive);
+    wait_for(hive, false);
+}
+
+/// The first command or setting that the advice for a problem quotes.
+pub fn advised_command(code: Code) -> &'static str {
+    code.entry().advice.split('`').nth(1).expect("the advice quotes something")
+}
+
+/// Waits until a node has logged the beginning of a problem.
+#[track_caller]
+pub fn wait_for_logged_problem(hive: &Hive, host: u8, code: Code) {
+    let id = format!("\"{}\"", code.entry().id);
+    wait::until(&format!("node {host} logs {code:?}"), || {
+        hive.sidecar_log(host).lines().any(|it| it.contains("problem_began") && it.contains(&id))
     });
 }
 

@@ -68,6 +68,12 @@ pub fn repeat_until_unnoticed(needed: usize, mut change: impl FnMut(usize) -> bo
     assert_eq!(unnoticed, needed, "too few of {rounds} changes went unnoticed");
 }
 
+#[test]
+#[should_panic(expected = "too few of 10 changes went unnoticed")]
+fn changes_that_mostly_disturb_clients_fail_in_spite_of_the_repetitions() {
+    repeat_until_unnoticed(2, |round| round == 3 || round >= 10);
+}
+
 /// Sends a POST request to a node. Returns the status code and the body of the response.
 #[track_caller]
 pub fn post(addr: SocketAddr, path: &str) -> (u16, AdminResponseBody) {

@@ -30,7 +30,8 @@ pub fn start_applications(
     let service = service.clone();
     let options = WriterOptions {
         endpoints: Arc::new(move |number| service.pick(number, port)),
-        client: application_client(password),
+        // A pod that loses its network first resets no connection. Only the timeout ends a write to it.
+        client: ClientConfig { timeout: TIMEOUT / 4, ..application_client(password) },
         write_interval: Duration::from_millis(2),
         reconnect_delay: Duration::from_millis(20),
         retry_for: TIMEOUT,

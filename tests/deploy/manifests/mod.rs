@@ -3,6 +3,7 @@
 //! These tests start no Redis and wait for nothing, so `tests/run` gives them the lowest priority.
 
 mod chart;
+mod cluster_chart;
 pub mod compose;
 mod lint;
 mod monitoring;

@@ -17,14 +17,23 @@ pub const KUBE_VERSIONS: [&str; 3] = ["1.29", "1.33", "1.37"];
 /// Versions without native sidecars.
 pub const OLD_KUBE_VERSIONS: [&str; 2] = ["1.25", "1.28"];
 
+/// Runs `kubernetes-validate`. By itself it reads all definitions again for each object, and parses
+/// YAML in Python, which together takes three quarters of its time.
+const VALIDATE_SCRIPT: &str = "
+import functools, sys, yaml
+from kubernetes_validate import __main__ as cli, utils
+utils.schema_contents = functools.cache(utils.schema_contents)
+utils.all_versions = functools.cache(utils.all_versions)
+yaml.SafeLoader = getattr(yaml, 'CSafeLoader', yaml.SafeLoader)
+sys.exit(cli.main())";
+
 /// Validates manifests against the schemas of one version of Kubernetes.
 pub fn validate(version: &str, manifests: &str) -> Option<Output> {
-    let program = find_tool("kubernetes-validate")?;
+    let mut python = Command::new(find_tool("venv/bin/python")?);
     let dir = temp_dir();
     let file = dir.write("manifests.yaml", manifests);
-    let output =
-        run_command(Command::new(program).args(["--strict", "-k", version]).arg(&file), b"");
-    Some(output)
+    python.args(["-c", VALIDATE_SCRIPT, "--strict", "-k", version]).arg(&file);
+    Some(run_command(&mut python, b""))
 }
 
 /// Joins YAML streams without duplicates: validation is slow, and most overlays share objects.

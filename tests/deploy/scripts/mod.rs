@@ -6,6 +6,7 @@ mod compose_secrets;
 mod documented_commands;
 mod helm_test;
 mod liveness_probe;
+mod replay;
 mod secret_rotation;
 mod start_redis;
 mod stop_order;

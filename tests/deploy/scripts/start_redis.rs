@@ -2,10 +2,12 @@
 //! and configuration files that were written for a whole machine.
 
 use std::ffi::OsString;
-use std::os::unix::fs::symlink;
+use std::os::unix::fs::{PermissionsExt as _, symlink};
+use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
+use hive_local::nodes::BOOT_FENCE;
 use hive_redis::client::PasswordList;
 use hive_test_support::files::{TempDir, repo_root, temp_dir, write_script};
 use hive_test_support::ports::free_ports;
@@ -13,7 +15,6 @@ use hive_test_support::prerequisites::find_server;
 use hive_test_support::process::{ChildGuard, run_for_stdout};
 use hive_test_support::redis_server::{RedisServer, send, unused_address};
 use hive_test_support::wait;
-use redis_hive::cli::dev::nodes::BOOT_FENCE;
 use secrecy::ExposeSecret as _;
 
 use crate::checkout::read_file;
@@ -26,16 +27,16 @@ const SERVERS: [(&str, &str); 4] = [
 ];
 
 /// The password in the file, unless a test writes others. It has characters that need quoting.
-const PASSWORD: &str = r#"a "quoted" \x41 $word 'and' more"#;
+pub(super) const PASSWORD: &str = r#"a "quoted" \x41 $word 'and' more"#;
 
 /// What the script sees of a container: folders for settings, secrets and data, and few programs.
-struct FakeContainer {
+pub(super) struct FakeContainer {
     // Fields are dropped in order, and the server must end before its files are removed.
-    child: Option<ChildGuard>,
+    pub child: Option<ChildGuard>,
     /// Has the folders `bin`, `conf`, `data` and `secrets`.
-    dir: TempDir,
+    pub dir: TempDir,
     /// The sidecar's ACL user, or empty for the default user.
-    username: &'static str,
+    pub username: &'static str,
     /// `HIVE_PERSISTENCE`
     persistence: &'static str,
     ip: String,
@@ -50,7 +51,7 @@ impl FakeContainer {
         for folder in ["bin", "conf", "data", "secrets"] {
             std::fs::create_dir_all(dir.join(folder)).expect("a folder");
         }
-        for program in ["rm", "mkfifo", "sed", "tr", "flock", "wc", "head", "tail", "dd", "mv"] {
+        for program in "rm mkfifo sed tr flock wc head tail dd mv date sleep".split(' ') {
             let candidates = ["/usr/bin", "/bin"].map(|bin_dir| Path::new(bin_dir).join(program));
             let found = candidates.into_iter().find(|path| path.exists()).expect("a usual program");
             symlink(found, dir.join("bin").join(program)).expect("a link");
@@ -65,12 +66,12 @@ impl FakeContainer {
         container
     }
 
-    fn write(&self, file: &str, text: &str) {
+    pub fn write(&self, file: &str, text: &str) {
         self.dir.write(file, text);
     }
 
     /// The script with the environment of the container.
-    fn command(&self) -> Command {
+    pub fn command(&self) -> Command {
         let mut command = Command::new("/bin/sh");
         command
             .arg(start_script())
@@ -96,7 +97,7 @@ impl FakeContainer {
     }
 
     /// Like [`Self::start`], with a changed [`Self::command`].
-    fn start_command(&mut self, mut command: Command) {
+    pub fn start_command(&mut self, mut command: Command) {
         let log = std::fs::File::create(self.dir.join("log")).expect("a log");
         command.stdout(log.try_clone().expect("the log")).stderr(log);
         self.child = Some(ChildGuard::spawn(&mut command));
@@ -106,8 +107,8 @@ impl FakeContainer {
         self.child.as_ref().expect("the script was started").id()
     }
 
-    /// Waits for the server, sends `AUTH` with the arguments `login` if there are any, then `args`.
-    fn query(&self, login: &[&str], args: &[&str]) -> redis::RedisResult<redis::Value> {
+    /// Waits for the server, and sends `AUTH` with the arguments `login` if there are any.
+    pub fn connect(&self, login: &[&str]) -> redis::RedisResult<redis::Connection> {
         let address = format!("redis://{}:{}/", self.ip, self.port);
         let client = redis::Client::open(address).expect("an address");
         let mut connection =
@@ -115,7 +116,11 @@ impl FakeContainer {
         if !login.is_empty() {
             send(&mut connection, &[&["AUTH"], login].concat())?;
         }
-        send(&mut connection, args)
+        Ok(connection)
+    }
+
+    fn query(&self, login: &[&str], args: &[&str]) -> redis::RedisResult<redis::Value> {
+        send(&mut self.connect(login)?, args)
     }
 
     fn config_get(&self, name: &str) -> String {
@@ -182,7 +187,7 @@ fn assert_refused(container: &FakeContainer, expected: &str) {
 const NEXT_PASSWORD: &str = "the-one-after";
 /// Settings that would undo the boot fence if the script let them win.
 const FENCE_BREAKING_CONF: &str = "save 60 1\nappendonly yes\nreplica-serve-stale-data yes\nrepl-backlog-ttl 3600\n\
-    dbfilename kept\nrepl-diskless-load swapdb\nrequirepass other\nmaxmemory 64mb";
+    dbfilename kept\nrepl-diskless-load swapdb\nrequirepass other\nmaxmemory 64mb\nrepl-backlog-size 1mb";
 
 #[test]
 fn no_setting_undoes_the_boot_fence() {
@@ -218,7 +223,7 @@ fn no_setting_undoes_the_boot_fence() {
 #[test]
 fn files_beside_redis_conf_win_over_it() {
     let prepare = |container: &mut FakeContainer| {
-        container.write("conf/my.conf", "maxmemory 32mb\n");
+        container.write("conf/my.conf", "maxmemory 32mb\nrepl-backlog-size 1mb\n");
         container.write("conf/redis.conf", "maxmemory 64mb\nmaxclients 99\n");
         container.write("conf/tls.conf", "maxclients 98\n");
     };
@@ -694,7 +699,7 @@ const MANIFEST: &str = "data/appendonlydir/appendonly.aof.manifest";
 
 impl FakeContainer {
     /// A container with `HIVE_PERSISTENCE=aof` and this server, which is not started yet.
-    fn with_volume(name: &str) -> Option<FakeContainer> {
+    pub fn with_volume(name: &str) -> Option<FakeContainer> {
         let path = std::fs::canonicalize(find_server(name)?).expect("a program");
         let mut container = FakeContainer::new(Some((&path, "redis-server")));
         container.persistence = "aof";
@@ -779,9 +784,10 @@ fn a_damaged_aof_stays_as_it_is() {
     container.child = None;
     let damaged = [b"damage", &container.read(INCR_FILE)[..]].concat();
     container.dir.write(INCR_FILE, &damaged);
-    let output = container.run_to_exit();
-    assert!(!output.status.success());
-    assert!(String::from_utf8_lossy(&output.stdout).contains("appendonly.aof.1.incr.aof"));
+    container.start();
+    container.await_log("cannot load its AOF: Bad file format");
+    container.await_log("appendonly.aof.1.incr.aof");
+    container.child = None;
     std::fs::remove_file(container.dir.join(MANIFEST)).expect("the file exists");
     assert_refused(&container, "appendonly.aof.manifest is missing");
     assert_eq!(container.read(INCR_FILE), damaged);
@@ -813,4 +819,164 @@ fn wrong_settings_for_a_volume_are_refused_and_an_ignored_aof_is_reported() {
     assert_refused(&container, "set it to off or aof");
     let Some(old) = FakeContainer::with_volume("redis-6.2") else { return };
     assert_refused(&old, "needs Redis 7.0");
+}
+
+/// The messages of a [`config_echo_container`] with this variable, and its configuration.
+fn run_with(container: &FakeContainer, name: &str, value: &str) -> (String, String) {
+    let output = container.command().env(name, value).output().expect("a shell");
+    let [stderr, stdout] = [output.stderr, output.stdout].map(|it| String::from_utf8(it).unwrap());
+    (stderr, stdout)
+}
+
+#[test]
+fn always_wins_and_every_overridden_setting_is_named() {
+    let mut container = config_echo_container();
+    container.persistence = "aof";
+    let settings = "appendfsync always\nno-appendfsync-on-rewrite yes\nSAVE 60 1\ndir /old\n\
+                    slaveof old 6379\nrequirepass hidden\ndaemonize no\n";
+    container.write("conf/redis.conf", settings);
+    let (messages, config) = run_with(&container, "REDIS_APPENDFSYNC", "everysec");
+    assert!(!config.contains("appendfsync everysec"), "{config}");
+    assert!(messages.contains("always counts") && !messages.contains("hidden"), "{messages}");
+    let overridden = "overridden: no-appendfsync-on-rewrite, replicaof, save, dir, requirepass.";
+    assert!(messages.contains(overridden), "{messages}");
+    container.write("conf/redis.conf", "appendfsync everysec\n");
+    let (messages, config) = run_with(&container, "REDIS_APPENDFSYNC", "always");
+    assert!(config.contains("appendfsync always") && messages.contains("overridden: appendfsync."));
+}
+
+#[test]
+fn a_default_user_that_cannot_replay_is_refused_on_a_new_volume_and_reported_on_a_used_one() {
+    for (rule, in_acl_file, is_denied) in [
+        ("off", false, false),
+        ("off", true, true),
+        ("off ~* &* +@all", true, false),
+        ("on >x allkeys allcommands -config -@admin", false, false),
+        ("on >x ~* +@read", false, true),
+        ("off ON >x ~app:* +@all", false, true),
+        ("on >x ~* +@all -@dangerous", false, true),
+        ("on >x ~* +@all resetkeys", false, true),
+        ("on >x ~* +@all db=0", false, true),
+        ("off (~* +get)", false, true),
+    ] {
+        let mut container = config_echo_container();
+        (container.persistence, container.username) = ("aof", SIDECAR_USER);
+        let mut file = "conf/users.conf";
+        if in_acl_file {
+            container.write(file, "aclfile users.acl\n");
+            file = "data/users.acl";
+        }
+        let other = if in_acl_file { "user hive on >x" } else { "# The users." };
+        container.write(file, &format!("{other}\nuser default {rule}\n"));
+        let cure = format!("change line 2 of {} to", container.dir.join(file).display());
+        if is_denied {
+            assert_refused(&container, &cure);
+        }
+        container.write("data/redis-hive.record", "x");
+        let (messages, config) = run_with(&container, "REDIS_MODULES", "");
+        assert_eq!(messages.contains(&cure), is_denied, "{rule}: {messages}");
+        assert_eq!(config.contains("auto-aof-rewrite-min-size"), is_denied, "{rule}: {config}");
+        assert_eq!(config.contains("(~* &* +@all)"), rule == "off" && !in_acl_file, "{config}");
+    }
+}
+
+#[test]
+fn nothing_is_changed_while_a_data_file_cannot_be_read() {
+    for unreadable in ["appendonlydir", "appendonlydir/appendonly.aof.manifest", "dump.rdb"] {
+        let mut container = config_echo_container();
+        container.persistence = "aof";
+        std::fs::create_dir(container.dir.join("data/appendonlydir")).expect("a folder");
+        for file in [MANIFEST, "data/dump.rdb", "data/temp-1.rdb"] {
+            container.write(file, "data");
+        }
+        let script =
+            container.dir.write("start-redis.sh", read_file(start_script().to_str().unwrap()));
+        run_for_stdout(Command::new("chmod").args(["-R", "a+rwX"]).arg(&*container.dir), b"");
+        let (data, permissions) = (container.dir.join("data"), std::fs::Permissions::from_mode);
+        std::fs::set_permissions(data.join(unreadable), permissions(0)).expect("a file");
+        let mut command = Command::new("/bin/sh");
+        let usual = container.command();
+        command.arg(script).envs(usual.get_envs().filter_map(|(name, it)| Some((name, it?))));
+        // Root reads every file.
+        if rustix::process::geteuid().is_root() {
+            command.uid(65534).gid(65534);
+        }
+        let output = command.output().expect("a shell");
+        std::fs::set_permissions(data.join(unreadable), permissions(0o700)).expect("the same file");
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert!(stderr.contains(&format!("{unreadable} cannot be read")), "{stderr}");
+        assert_eq!(std::fs::read_dir(data).expect("a folder").count(), 3, "{unreadable}");
+    }
+}
+
+#[test]
+fn redis_starts_on_a_volume_that_cannot_hold_a_pipe() {
+    let container = config_echo_container();
+    let mkfifo = std::fs::read_link(container.dir.join("bin/mkfifo")).expect("a link");
+    std::fs::remove_file(container.dir.join("bin/mkfifo")).expect("a link");
+    let script =
+        format!("case $1 in \"$REDIS_DATA\"/*) exit 1 ;; esac\n{} \"$1\"", mkfifo.display());
+    install_script(&container, "bin/mkfifo", &script);
+    assert!(effective_config(&container).iter().any(|line| line == "replicaof 127.0.0.1 1"));
+}
+
+#[test]
+fn a_line_end_after_the_value_of_a_variable_is_dropped() {
+    let mut container = config_echo_container();
+    (container.persistence, container.username) = ("aof", SIDECAR_USER);
+    container.write("exporter.json", "{\"a\": \"password\"}");
+    install_script(&container, "bin/module.so", "");
+    let run = |end: &str| {
+        let mut command = container.command();
+        command.env("REDIS_APPENDFSYNC", "always").env("HIVE_USERS_FILE", "");
+        command.env("REDIS_MODULES", container.dir.join("bin"));
+        command.env("REDIS_EXPORTER_LOGIN_FILE", container.dir.join("exporter.json"));
+        let values = command.get_envs().filter(|(name, _)| *name != "PATH");
+        let values =
+            values.map(|(name, it)| (name.to_owned(), format!("{}{end}", it.unwrap().display())));
+        let values: Vec<_> = values.collect();
+        command.envs(values).output().expect("a shell")
+    };
+    let plain = run("");
+    assert!(plain.status.success(), "{plain:?}");
+    for end in ["\r", "\r\n", "\n"] {
+        assert_eq!(run(end), plain, "{end:?}");
+    }
+    let stderr = String::from_utf8(run("\rmore").stderr).expect("text");
+    assert!(stderr.contains("REDIS_CONF_DIR has a line end in its value"), "{stderr}");
+}
+
+/// The second server has the backlog that Redis has by itself, as the user's own setting.
+#[test]
+fn the_backlog_holds_a_burst_and_takes_no_room_from_the_data() {
+    let Some(binary) = find_server("redis-system") else { return };
+    let value = "x".repeat(30_000);
+    let run = |settings: &str| {
+        let mut container = FakeContainer::new(Some((&binary, "redis-server")));
+        container.write("conf/redis.conf", settings);
+        container.start_as_master();
+        let replica = RedisServer::start(&binary, &["--masterauth", PASSWORD]);
+        replica.query(&["REPLICAOF", &container.ip, "6379"]);
+        let mut master = container.connect(&[PASSWORD]).expect("a login");
+        let await_replica = |master: &mut redis::Connection| {
+            send(master, &["INCR", "counter"]).expect("a write");
+            wait::until("the replica has every write", || {
+                send(master, &["WAIT", "1", "100"]).is_ok_and(|it| it == redis::Value::Int(1))
+            });
+        };
+        await_replica(&mut master);
+        await_replica(&mut master);
+        let mut burst = redis::pipe();
+        burst.atomic().cmd("CLIENT").arg(("KILL", "TYPE", "replica"));
+        (0..100).for_each(|_| _ = burst.set("burst", &value));
+        burst.exec(&mut master).expect("the writes");
+        await_replica(&mut master);
+        let stats = format!("{:?}", send(&mut master, &["INFO", "stats"]));
+        let fits = |key: &u32| send(&mut master, &["SET", &key.to_string(), &value]).is_ok();
+        (stats.contains("sync_full:1\\r"), (0..).take_while(fits).count())
+    };
+    let (continues, keys) = run("maxmemory 64mb");
+    let (continues_with_own, keys_with_own) = run("maxmemory 64mb\nrepl-backlog-size 1mb");
+    assert!(continues && !continues_with_own, "{continues}, {continues_with_own}");
+    assert!(keys >= keys_with_own, "{keys} keys, and {keys_with_own} with the small backlog");
 }

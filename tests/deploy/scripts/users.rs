@@ -149,12 +149,24 @@ fn only_another_secret_replaces_the_pods() {
 }
 
 #[test]
+fn a_comment_in_the_rules_hides_no_later_rule() {
+    let Some(helm) = newest_helm() else { return };
+    let values =
+        r##"users: {a: {rules: "# No reset\n~* +@all # All,\r\n#\n-flushall ## but this"}}"##;
+    let objects = chart_objects(&helm, values, KUBE_VERSION);
+    let file = config_map(&objects, "redis-hive-users")["users.acl"].as_str().expect("a file");
+    assert!(file.trim_end().ends_with("/a ~* +@all -flushall"), "{file}");
+}
+
+#[test]
 fn users_that_would_be_lost_or_have_no_effect_are_refused() {
     let Some(helm) = newest_helm() else { return };
     let one = "users: {a: {rules: +get}}";
     for (values, expected) in [
         ("users: {default: {rules: +get}}", "users.default"),
         ("users: {a: {rule: +get}}", "rule"),
+        ("users: {a: {rules: 'on NOPASS +get'}}", "users.a.rules: `nopass`"),
+        ("users: {a: {rules: 'reset +get'}}", "users.a.rules: `reset`"),
         (&format!("{one}\nauth: {{username: a}}"), "users.a"),
         (&format!("{one}\nauth: {{enabled: false}}"), "auth.enabled"),
         (&format!("{one}\nredis: {{config: 'user old on nopass'}}"), "user old"),
@@ -185,6 +197,10 @@ fn the_exporter_gets_a_login_that_only_reads() {
             let reply = send(&mut client, &command.split(' ').collect::<Vec<_>>());
             assert!(reply.is_ok(), "{name}: {command}: {reply:?}");
         }
+        let unknown = send(&mut client, &["EVALSHA", &"0".repeat(40), "0"]);
+        let code = unknown.as_ref().err().and_then(|error| error.code());
+        // Redis checks the rights first, and then refuses because of the boot fence.
+        assert!(matches!(code, Some("MASTERDOWN" | "NOSCRIPT")), "{name}: {unknown:?}");
         let refused = send(&mut client, &["CONFIG", "SET", "maxmemory", "1"]);
         assert!(refused.is_err_and(|error| error.code() == Some("NOPERM")), "{name}");
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use hive_election::{AdminRequest, AdminResult};
 use hive_status::admin::{AdminCall, ClientListEntry};
-use hive_status::journal::{Transition, TransitionPhase};
+use hive_status::journal::{Transition, TransitionKind, TransitionPhase};
 use hive_test_support::files::temp_dir;
 use hive_test_support::redis_server::unused_address;
 use hive_test_support::wait::TIMEOUT;
@@ -119,7 +119,7 @@ async fn a_switchover_prints_its_progress_into_a_pipe() {
 /// Adds failovers to the journal. One response of `/transitions` has only the oldest 64 KiB.
 fn fill_journal(node: &FakeNode, count: u64, bytes_each: usize) {
     for epoch in 1..=count {
-        let (kind, why) = ("failover".to_owned(), "x".repeat(bytes_each));
+        let (kind, why) = (TransitionKind::Failover, "x".repeat(bytes_each));
         node.journal.push(Transition { epoch, kind, why, ..Transition::default() });
     }
 }
@@ -129,7 +129,8 @@ async fn a_switchover_is_found_at_the_end_of_a_long_journal() {
     let mut node = FakeNode::start();
     fill_journal(&node, 200, 1_000);
     let phase = |name: &str, us| TransitionPhase { name: name.into(), us };
-    let (kind, phases) = ("switchover".into(), vec![phase("hold", 7_000), phase("promote", 5_000)]);
+    let (kind, phases) =
+        (TransitionKind::Switchover, vec![phase("hold", 7_000), phase("promote", 5_000)]);
     node.journal.push(Transition { epoch: 8, kind, phases, ..Transition::default() });
     let first_page = get(node.addr, "/transitions").await.body;
     assert!(!first_page.contains("switchover"), "the journal is too short for this test");

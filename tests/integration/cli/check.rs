@@ -5,6 +5,7 @@ use std::fmt::Display;
 use std::net::SocketAddr;
 use std::path::Path;
 
+use hive_local::nodes::BOOT_FENCE;
 use hive_test_support::certificates::{
     CertFiles, CertificateAuthority, SERVER_NAME, cert_file_contents,
 };
@@ -15,7 +16,6 @@ use hive_test_support::ports::free_ports;
 use hive_test_support::prerequisites::{find_redis, find_server, installed_servers};
 use hive_test_support::redis_server::{PORT, RedisServer, send, unused_address};
 use hive_test_support::settings::port_flags;
-use redis_hive::cli::dev::nodes::BOOT_FENCE;
 
 use super::{CliOutput, run_cli, silent_server, start_foreign_server};
 use crate::fake_node::FakeNode;
@@ -105,6 +105,13 @@ async fn nothing_is_wrong_with_a_fenced_redis() {
     assert!(report.passed(), "{report:#?}");
     report.assert_has("ok", "dns", "peers.test. lists 2 addresses");
     report.assert_has("ok", "fence", "detached");
+}
+
+#[tokio::test]
+async fn a_peer_with_the_port_of_redis_is_reported() {
+    let Some(redis) = fenced_redis(&[]) else { return };
+    let peer = format!("--peer=127.0.0.2:{}", redis.addr.port);
+    check(redis.addr, &[&peer], &[]).await.assert_has("bad", "address.peer", "port of --redis");
 }
 
 #[tokio::test]

@@ -3,6 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::process::Stdio;
 
+use hive_local::nodes::BOOT_FENCE;
 use hive_status::{ReportedRole, RouteKind, Status};
 use hive_test_support::files::{TempDir, temp_dir};
 use hive_test_support::http::get_async;
@@ -13,7 +14,6 @@ use hive_test_support::redis_server::RedisServer;
 use hive_test_support::settings::port_flags;
 use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
-use redis_hive::cli::dev::nodes::BOOT_FENCE;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::process::{Child, Command};

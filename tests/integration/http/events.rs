@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use hive_status::Status;
-use hive_status::journal::{CandidateCopy, Transition};
+use hive_status::journal::{CandidateCopy, Transition, TransitionKind};
 use hive_test_support::clock::{run_ready_tasks, with_stopped_clock};
 use hive_test_support::settings::follower_status;
 use hive_test_support::wait;
@@ -22,7 +22,12 @@ pub const MAX_STREAMS: usize = 128;
 fn failover(epoch: u64) -> Transition {
     let state = Some("complete".to_owned());
     let copy = CandidateCopy { node: LOCALHOST, state, offset: 1, keys: 1, priority: 100 };
-    Transition { epoch, kind: "failover".to_owned(), offers: vec![copy], ..Transition::default() }
+    Transition {
+        epoch,
+        kind: TransitionKind::Failover,
+        offers: vec![copy],
+        ..Transition::default()
+    }
 }
 
 /// A node whose journal has failovers to the epochs from 1 to `count`.

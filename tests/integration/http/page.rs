@@ -4,12 +4,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hive_status::journal::Transition;
+use hive_status::journal::{Transition, TransitionKind};
 use hive_status::problem::{Code, Problem, sort_by_cause};
-use hive_status::{
-    Diagnosis, MembersStatus, PeerStatus, ReportedCopyState, ReportedRole, RouteKind,
-    StandbyStatus, Status,
-};
+use hive_status::{Diagnosis, PeerStatus, ReportedRole, RouteKind, Status, StopAdvice};
 use hive_test_support::browser::Browser;
 use hive_test_support::settings::follower_status;
 
@@ -88,7 +85,7 @@ async fn text_from_the_network_is_never_interpreted_as_html() {
     });
     let text = || XSS_PAYLOAD.to_owned();
     node.journal.push(Transition {
-        kind: "failover".to_owned(),
+        kind: TransitionKind::Failover,
         reason: text(),
         why: text(),
         at: text(),
@@ -241,121 +238,37 @@ async fn without_events_the_page_polls() {
     });
 }
 
-/// The page's answer to whether a machine can be drained, for this status.
-fn drain_advice(browser: &mut Browser, modify: impl FnOnce(&mut Status)) -> String {
-    let mut status = follower_status();
-    modify(&mut status);
+/// The page's answer to whether a machine can be drained, if the node reports these obstacles for
+/// itself and for its peers. An empty one means that the node may stop.
+fn drain_advice(browser: &mut Browser, obstacles: &[&str]) -> String {
+    let advice =
+        |why: &&str| StopAdvice { safe: why.is_empty(), why: (*why).to_owned(), permanent: false };
+    let (mut status, mut all) = (follower_status(), obstacles.iter().map(advice));
+    status.stop = all.next();
+    status.peers.truncate(all.len());
+    status.peers.iter_mut().for_each(|peer| peer.stop = all.next());
     let status = serde_json::to_string(&status).expect("valid JSON");
-    let script = format!(
-        "import('/page/model.js').then((it) => it.drainWords(it.nodes({status}), {status}))"
-    );
+    let script =
+        format!("import('/page/model.js').then((it) => it.drainWords(it.nodes({status})))");
     browser.eval(&script).as_str().expect("the result is text").to_owned()
 }
 
-/// 10.0.0.1 leads beside the master, 10.0.0.2 and 10.0.0.3 follow.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_drain_is_called_safe_only_where_it_is() {
+async fn a_drain_is_called_safe_only_where_the_node_says_so() {
     let Some(mut browser) = Browser::start() else { return };
     let node = FakeNode::start();
     tokio::task::block_in_place(|| {
         browser.open(&page_url(&node));
         browser.wait_until("document.querySelectorAll('#nodes tr').length === 3");
-        let mut advice_for = |modify: fn(&mut Status)| drain_advice(&mut browser, modify);
-        assert_eq!(advice_for(|_| {}), "yes, any one node at a time");
-        assert_eq!(
-            advice_for(|status| _ = status.peers.pop()),
-            "yes, any one node at a time; then only one copy is left"
-        );
-        assert_eq!(
-            advice_for(|status| {
-                status.peers.pop();
-                status.redis.current = false;
-            }),
-            "yes, except 10.0.0.1 (no other node has a copy in sync)"
-        );
-        assert_eq!(
-            advice_for(|status| status.peers.clear()),
-            "no: no other node has a copy in sync"
-        );
-        assert_eq!(
-            advice_for(|status| status.paused = true),
-            "yes, except 10.0.0.1 (during a pause the master does not move)"
-        );
-        assert_eq!(
-            advice_for(|status| status.peers[0].reachable = false),
-            "no: 10.0.0.1 (it does not answer), 10.0.0.2 (10.0.0.1 does not answer), \
-             10.0.0.3 (10.0.0.1 does not answer)"
-        );
-        assert_eq!(
-            advice_for(|status| {
-                status.standby = Some(StandbyStatus::default());
-                let redis = status.peers[1].redis.as_mut().expect("the peer has a Redis");
-                (redis.imports, redis.current) = (true, false);
-                redis.state = Some(ReportedCopyState::Empty);
-            }),
-            "yes, except 10.0.0.3 (it has the only copy of the first site)"
-        );
-        let third = "yes, except 10.0.0.1 (10.0.0.3 has no copy in sync), \
-                     10.0.0.2 (10.0.0.3 has no copy in sync)";
-        assert_eq!(
-            advice_for(|status| status.peers[1]
-                .redis
-                .as_mut()
-                .expect("the peer has a Redis")
-                .current = false),
-            third
-        );
-        let one_left = "yes, any one node at a time; then only one copy is left";
-        assert_eq!(
-            advice_for(
-                |status| (status.peers[1].reachable, status.peers[1].listed) = (false, false)
-            ),
-            one_left,
-            "10.0.0.3 was replaced"
-        );
-        assert_eq!(
-            advice_for(|status| {
-                let stopped = &mut status.peers[1];
-                (stopped.reachable, stopped.role) = (false, Some(ReportedRole::Draining));
-            }),
-            one_left
-        );
-        assert_eq!(
-            advice_for(|status| status.peers[1].role = Some(ReportedRole::Draining)),
-            "no: 10.0.0.1 (10.0.0.3 is stopping), 10.0.0.2 (10.0.0.3 is stopping), \
-             10.0.0.3 (it is already stopping)"
-        );
-        assert_eq!(
-            advice_for(|status| status.quorum = 3),
-            "no: only 2 nodes would be left, but --quorum is 3"
-        );
-        assert_eq!(advice_for(|status| status.quorum = 2), "yes, any one node at a time");
-        assert_eq!(
-            advice_for(|status| {
-                // 10.0.0.3 is not in --members, and the third member is gone.
-                status.quorum = 2;
-                status.names.member = "b".to_owned();
-                status.peers[0].names.member = "a".to_owned();
-                status.peers[1].names.member = "d".to_owned();
-                status.members = Some(MembersStatus {
-                    name: "b".to_owned(),
-                    listed: ["a", "b", "c"].map(str::to_owned).into(),
-                    counted: 2,
-                    in_force: true,
-                });
-            }),
-            "yes, except a (only 1 member would be left, but --quorum is 2), \
-             b (only 1 member would be left, but --quorum is 2)"
-        );
-        assert_eq!(advice_for(|status| status.master = None), "no: there is no master now");
-        assert_eq!(
-            advice_for(|status| {
-                let witness = &mut status.peers[1];
-                (witness.role, witness.redis) = (Some(ReportedRole::Witness), None);
-                status.redis.up = false;
-            }),
-            "yes, except 10.0.0.1 (no other node has a copy in sync)"
-        );
+        for (obstacles, expected) in [
+            (&["", "", ""][..], "yes, any one node at a time"),
+            (&["", ""], "yes, any one node at a time; then only one copy is left"),
+            (&["", "a pause", ""], "yes, except 10.0.0.1 (a pause)"),
+            (&["no master", "no master"], "no: no master"),
+            (&["this", "that"], "no: 10.0.0.1 (that), 10.0.0.2 (this)"),
+        ] {
+            assert_eq!(drain_advice(&mut browser, obstacles), expected);
+        }
         assert_eq!(browser.errors(), [] as [&str; 0]);
     });
 }
@@ -367,19 +280,24 @@ async fn a_loss_is_described_correctly() {
     tokio::task::block_in_place(|| {
         browser.open(&page_url(&node));
         browser.wait_until("document.querySelectorAll('#nodes tr').length === 3");
-        let mut loss_text = |kind: &str, lost_bytes| {
+        let mut loss_text = |kind: TransitionKind, lost_bytes| {
             let from = "10.0.0.1:6379".parse().ok();
-            let kind = kind.to_owned();
             let it = Transition { kind, from, bytes_given_up: lost_bytes, ..Transition::default() };
             let it = serde_json::to_string(&it).expect("valid JSON");
             let script = format!("import('/page/model.js').then((it) => it.loss({it}).words)");
             browser.eval(&script).as_str().expect("the result is text").to_owned()
         };
-        assert_eq!(loss_text("switchover", Some(0)), "none");
-        assert_eq!(loss_text("failover", Some(0)), "none that the old master had reported");
-        assert_eq!(loss_text("failover", None), "unknown to this node: see the page of the leader");
-        assert_eq!(loss_text("leads", None), "none: same master as before");
-        for kind in ["failover", "switchover"] {
+        assert_eq!(loss_text(TransitionKind::Switchover, Some(0)), "none");
+        assert_eq!(
+            loss_text(TransitionKind::Failover, Some(0)),
+            "none that the old master had reported"
+        );
+        assert_eq!(
+            loss_text(TransitionKind::Failover, None),
+            "unknown to this node: see the page of the leader"
+        );
+        assert_eq!(loss_text(TransitionKind::Leads, None), "none: same master as before");
+        for kind in [TransitionKind::Failover, TransitionKind::Switchover] {
             let lost = "71234 bytes that the old master had reported and the new one lacks";
             assert_eq!(loss_text(kind, Some(71_234)), lost);
         }

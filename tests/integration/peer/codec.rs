@@ -104,7 +104,9 @@ fn an_older_heartbeat_lacks_the_newer_fields() {
                 9 * usize::from(it.stored.is_some()) + 64 * usize::from(it.announced.is_some());
             4 + options + 8 + 8 + names.sum::<usize>()
         });
-        let since_1_9 = since_1_9 + 1 + volume.unwrap_or(0);
+        let data_set = heartbeat.data_set.map(|it| 2 + 20 * usize::from(it.held_back.is_some()));
+        let since_1_10 = 1 + data_set.unwrap_or(0);
+        let since_1_9 = since_1_9 + 1 + volume.unwrap_or(0) + since_1_10;
         let last = 4 + 1 + since_1_9;
         let place_len =
             8 + heartbeat.place.pod.len() + 8 + heartbeat.place.machine.len() + 1 + pause + last;
@@ -112,6 +114,7 @@ fn an_older_heartbeat_lacks_the_newer_fields() {
             4 + 4 + 4 + 1 + 8 * usize::from(heartbeat.sync.lost_until.is_some()) + 8 + place_len;
         let members = 8 + membership.name.len() + 4 + 8 + names.sum::<usize>() + 1 + sync;
         let terms = terms + members;
+        let of_1_9 = Heartbeat { data_set: None, ..Heartbeat::clone(heartbeat) };
         let of_1_8 = Heartbeat {
             backup_offer: None,
             handover: None,
@@ -120,7 +123,7 @@ fn an_older_heartbeat_lacks_the_newer_fields() {
             peers_ranking: 0,
             summary_replid2s: vec![],
             last_write: Default::default(),
-            ..Heartbeat::clone(heartbeat)
+            ..of_1_9.clone()
         };
         let of_1_7 = Heartbeat { peer_timeout_ms: 0, handed_over: false, ..of_1_8.clone() };
         let of_1_6 = Heartbeat { place: Default::default(), pause_left_ms: None, ..of_1_7.clone() };
@@ -149,6 +152,7 @@ fn an_older_heartbeat_lacks_the_newer_fields() {
             (6, place_len, of_1_6),
             (7, last, of_1_7),
             (8, since_1_9, of_1_8),
+            (9, since_1_10, of_1_9),
         ] {
             let bytes = codec::encode(&frame);
             let old = &bytes[HEADER_LEN..bytes.len() - missing_len];
@@ -261,8 +265,8 @@ fn giant_lengths_are_refused_without_allocation() {
     }
     let (_, frame) = examples::golden_frames().swap_remove(0);
     let heartbeat = codec::encode(&frame);
-    // The lengths of the five lists come right before the last 117 bytes of this heartbeat.
-    let lists = heartbeat.len() - 117 - 5 * 8;
+    // The lengths of the five lists come right before the last 118 bytes of this heartbeat.
+    let lists = heartbeat.len() - 118 - 5 * 8;
     for (list, length) in (0..5).flat_map(|list| [65, 257, 1 << 32, u64::MAX].map(|l| (list, l))) {
         let mut bytes = heartbeat.to_vec();
         bytes[lists + list * 8..][..8].copy_from_slice(&length.to_be_bytes());

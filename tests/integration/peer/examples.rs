@@ -303,6 +303,7 @@ fn starting_heartbeat() -> Heartbeat {
         last_write: Term::default(),
         handover: None,
         volume: None,
+        data_set: None,
     }
 }
 
@@ -382,7 +383,7 @@ fn leader_heartbeat() -> Heartbeat {
         peers_ranking: 2,
         summary_replid2s: vec![Some(HexId([0x77; 20]))],
         last_write: Term::from_number(5),
-        handover: Some(Handover { lineage: HexId([0x78; 20]), counter: 1 }),
+        handover: Some(SiteTakeover { lineage: HexId([0x78; 20]), counter: 1 }),
         volume: Some(hive_election::VolumeState {
             stored: Some(hive_election::StoredRank { epoch: Epoch(4), was_master: true }),
             recorded: false,
@@ -396,6 +397,10 @@ fn leader_heartbeat() -> Heartbeat {
             }),
             members: vec!["redis-0".into(), "redis-1".into()],
             start_without: vec!["redis-1".into()],
+        }),
+        data_set: Some(hive_election::DataSetState {
+            writes: hive_election::WriteLevel::Confirmed,
+            held_back: Some(HexId([0x7a; 20])),
         }),
         backup_offer: Some(BackupOffer {
             searching: false,

@@ -146,7 +146,7 @@ impl FrameGenerator {
             peers_ranking: self.u32() as u8,
             summary_replid2s: self.list(64, |it| it.option(Self::id)),
             last_write: self.term(),
-            handover: self.option(|it| Handover { lineage: it.id(), counter: it.u64() }),
+            handover: self.option(|it| SiteTakeover { lineage: it.id(), counter: it.u64() }),
             volume: self.option(|it| hive_election::VolumeState {
                 stored: it.option(|it| hive_election::StoredRank {
                     epoch: it.epoch(),
@@ -163,6 +163,11 @@ impl FrameGenerator {
                 }),
                 members: it.list(8, Self::text),
                 start_without: it.list(8, Self::text),
+            }),
+            data_set: self.option(|it| {
+                use hive_election::WriteLevel::{Confirmed, Unwritten, Written};
+                let writes = [Unwritten, Written, Confirmed][it.u32() as usize % 3];
+                hive_election::DataSetState { writes, held_back: it.option(Self::id) }
             }),
             backup_offer: self.option(|it| BackupOffer {
                 searching: it.bool(),

@@ -68,7 +68,7 @@ fn expected_from_1_3(name: &str) -> Frame {
         (heartbeat.place, heartbeat.pause_left_ms) = Default::default();
         (heartbeat.peer_timeout_ms, heartbeat.handed_over) = Default::default();
         (heartbeat.backup_offer, heartbeat.last_write, heartbeat.handover) = Default::default();
-        heartbeat.volume = None;
+        (heartbeat.volume, heartbeat.data_set) = (None, None);
         (heartbeat.ranking, heartbeat.peers_ranking, heartbeat.summary_replid2s) = (0, 0, vec![]);
     }
     match &mut frame.message {
@@ -79,6 +79,17 @@ fn expected_from_1_3(name: &str) -> Frame {
         _ => {}
     }
     frame
+}
+
+#[test]
+fn the_specification_names_the_current_version() {
+    let page = std::fs::read_to_string(vectors::vectors_dir().join("../peer.md"))
+        .expect("the specification");
+    let (major, minor) = (codec::PROTOCOL_MAJOR, codec::PROTOCOL_MINOR);
+    for text in [format!("This is version **{major}.{minor}**"), format!("\n| {major}.{minor} | ")]
+    {
+        assert!(page.contains(&text), "proto/peer.md lacks {text:?}");
+    }
 }
 
 #[test]

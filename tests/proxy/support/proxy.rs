@@ -279,7 +279,7 @@ pub fn held_route(epoch: u64, to: SocketAddr) -> Route {
 
 pub fn held_route_with_run(epoch: u64, to: SocketAddr, run: u8) -> Route {
     let master = RedisAddr::new(to.ip(), to.port());
-    Route::Held { epoch: Epoch(epoch), master, run_id: HexId([run; 20]) }
+    Route::HoldAtMaster { epoch: Epoch(epoch), master, run_id: HexId([run; 20]) }
 }
 
 pub fn refuse_route(reason: &str) -> Route {

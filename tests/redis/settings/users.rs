@@ -138,3 +138,38 @@ async fn missing_rights_are_named() {
     let problem = driver.status().users_problem.expect("a problem");
     assert!(problem.contains(USER_RIGHTS), "{problem}");
 }
+
+#[tokio::test]
+async fn a_rule_that_cancels_the_password_lets_nobody_in() {
+    let Some(binary) = system_redis() else { return };
+    let file = "user shop on password-file=shop nopass ~* +@all\n";
+    let mount = SecretMount::new(&[("users.acl", file), ("shop", "old")]);
+    let (server, mut driver) = start(&binary, &mount, USER_RIGHTS);
+    driver.expect_run().await;
+    assert!(log_in(&server, "shop", "a guess").is_none());
+    let problem = driver.status().users_problem.expect("a problem");
+    assert!(problem.contains("line 1: `nopass` cancels the password"), "{problem}");
+}
+
+#[tokio::test]
+async fn the_file_that_redis_saves_is_applied_and_changes_by_hand_are_undone() {
+    let Some(binary) = system_redis() else { return };
+    let saved = SecretMount::new(&[("users.acl", "user hive on >other +info\n")]);
+    let path = saved.path("users.acl");
+    let old = RedisServer::start(&binary, &["--aclfile", &path.to_string_lossy()]);
+    old.query(&["ACL", "SETUSER", "mail", "on", ">letter", "~mail:*", "+@all"]);
+    old.query(&["ACL", "SAVE"]);
+    let (server, mut driver) = start(&binary, &saved, USER_RIGHTS);
+    driver.expect_run().await;
+    assert!(driver.status().users_problem.is_none(), "{:?}", driver.status().users_problem);
+    assert!(log_in(&server, "hive", "other").is_none(), "the user of the hive is not changed");
+    let mut mail = log_in(&server, "mail", "letter").expect("the saved hash works");
+
+    server.query(&["ACL", "SETUSER", "mail", "nopass"]);
+    server.query(&["ACL", "SETUSER", "by-hand", "on", "nopass"]);
+    wait::until_async("the changes are undone", async || {
+        ["mail", "by-hand"].iter().all(|user| log_in(&server, user, "a guess").is_none())
+    })
+    .await;
+    assert!(send(&mut mail, &["AUTH", "mail", "letter"]).is_ok(), "the client stays connected");
+}

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use redis::{Connection, RedisResult, Value};
 
-const DATABASE: u8 = 5;
+pub const DATABASE: u8 = 5;
 
 /// Collections with this many elements leave their compact encoding.
 const LARGE_COLLECTION: u32 = 600;

@@ -32,6 +32,11 @@ impl Disk {
         Ok(disk)
     }
 
+    /// Syncs everything that was written so far.
+    pub fn sync(&self) -> io::Result<()> {
+        run_program("sync", &["--file-system", &self.dir.to_string_lossy()], "")
+    }
+
     /// Loses everything that was not synced. The disk is unusable until [`Disk::remount`].
     pub fn cut_power(&self) -> io::Result<()> {
         run_program("python3", &["-S", "-c", CUT_POWER, &self.dir.to_string_lossy()], "")
@@ -57,9 +62,10 @@ impl Disk {
         Ok(())
     }
 
-    /// Undoes [`Disk::fill`], if it was called.
+    /// Undoes [`Disk::fill`], if it was called. A later power cut does not bring the filler back.
     pub fn free(&self) {
         let _ = fs::remove_file(self.dir.join(FILLER));
+        let _ = File::open(&self.dir).and_then(|dir| dir.sync_all());
     }
 
     /// Shows that a power cut works here, so that no outage passes because nothing was lost.

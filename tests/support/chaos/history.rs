@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use redis::{Connection, RedisResult, Value};
 
-use super::lock;
 use super::registers::RegisterHistory;
+use super::{is_missed_time_limit, lock, too_late};
 
 /// A write that was acknowledged this shortly before a crash may not have been replicated yet.
 const REPLICATION_LAG_US: u64 = 500_000;
@@ -265,35 +265,52 @@ impl ClientHistory {
     }
 
     /// Returns a line for each pair of masters that acknowledged writes at the same time after
-    /// `since`. With `late_replies`, as in the durable mode, a reply of the old master may wait until
-    /// the new one has the write. Then only a write that was sent after the new master opened counts.
+    /// `since`.
+    ///
+    /// If a write was sent after the new master's first acknowledgement, and the old master
+    /// acknowledged it, no delay explains that. If only the reply came later, the client may have
+    /// waited for a CPU, so that is a missed time limit. With `late_replies`, as in the durable
+    /// mode, it is allowed: a reply of the old master may wait until the new one has the write.
     pub fn overlapping_masters(&self, since: u64, late_replies: bool) -> Vec<String> {
-        // For each promotion: the node, and the times of its first and last acknowledgement.
-        let mut promotions: BTreeMap<u64, (u8, u64, u64)> = BTreeMap::new();
+        struct Master {
+            host: u8,
+            first_ack: u64,
+            last_sent: u64,
+            last_ack: u64,
+        }
+        let mut by_promotion: BTreeMap<u64, Master> = BTreeMap::new();
         for writer in &self.writers {
             let writes = lock(writer);
             let first = writes.acks.partition_point(|a| a.acked_at < since);
             for ack in writes.acks.get(first..).unwrap_or_default() {
                 let Some(id) = ack.promotion else { continue };
-                let last = if late_replies { ack.sent_at } else { ack.acked_at };
-                let promotion =
-                    promotions.entry(id).or_insert((ack.executed_by, ack.acked_at, last));
-                promotion.1 = promotion.1.min(ack.acked_at);
-                promotion.2 = promotion.2.max(last);
+                let host = ack.executed_by;
+                let new = Master { host, first_ack: u64::MAX, last_sent: 0, last_ack: 0 };
+                let master = by_promotion.entry(id).or_insert(new);
+                master.first_ack = master.first_ack.min(ack.acked_at);
+                master.last_sent = master.last_sent.max(ack.sent_at);
+                master.last_ack = master.last_ack.max(ack.acked_at);
             }
         }
-        let mut promotions: Vec<(u8, u64, u64)> = promotions.into_values().collect();
-        promotions.sort_by_key(|(_, first, _)| *first);
-        let pairs = promotions.iter().zip(promotions.iter().skip(1));
-        // A plain server also takes a new replication id when it gets its first replica.
-        let overlap = pairs.filter(|((old, _, last), (new, first, _))| old != new && last >= first);
-        let describe = |((old, _, last), (new, first, _)): (&(u8, u64, u64), &(u8, u64, u64))| {
-            let overlap_ms = (last - first) as f64 / 1000.0;
-            format!(
-                "TWO MASTERS: {old} acknowledged a write {overlap_ms:.1} ms after {new} had opened"
-            )
-        };
-        overlap.map(describe).collect()
+        let mut masters: Vec<Master> = by_promotion.into_values().collect();
+        masters.sort_by_key(|master| master.first_ack);
+        let mut found = Vec::new();
+        for (index, old) in masters.iter().enumerate() {
+            // A plain server also takes a new replication id when it gets its first replica.
+            for new in masters[index + 1..].iter().filter(|new| new.host != old.host) {
+                let describe = |event: &str, at: u64| {
+                    let ms = (at - new.first_ack) as f64 / 1000.0;
+                    format!("{} {event} {ms:.1} ms after {} had opened", old.host, new.host)
+                };
+                if old.last_sent >= new.first_ack {
+                    let text = describe("acknowledged a write that was sent", old.last_sent);
+                    found.push(format!("TWO MASTERS: {text}"));
+                } else if old.last_ack >= new.first_ack && !late_replies {
+                    found.push(too_late(describe("replied to a write", old.last_ack)));
+                }
+            }
+        }
+        found
     }
 
     /// Returns the longest time from `since` to `until` in which no writer had an acknowledgement,
@@ -324,14 +341,26 @@ impl ClientHistory {
         until: u64,
         recheck_all: bool,
     ) -> RedisResult<Vec<(u8, AckedWrite)>> {
+        let mut acks = Vec::new();
+        for (id, writer) in (0..).zip(&self.writers) {
+            let writes = lock(writer);
+            let end = writes.acks.partition_point(|a| a.acked_at <= until);
+            let start = if recheck_all { 0 } else { writes.checked.min(end) };
+            acks.extend(writes.acks[start..end].iter().map(|ack| (id, *ack)));
+        }
+        self.missing_among(server, &acks)
+    }
+
+    /// Returns those of the `writes`, each with its writer, that the server lacks.
+    pub fn missing_among(
+        &self,
+        server: &mut Connection,
+        writes: &[(u8, AckedWrite)],
+    ) -> RedisResult<Vec<(u8, AckedWrite)>> {
         let mut lost = Vec::new();
-        for ((id, writer), kind) in (0..).zip(&self.writers).zip(&self.kinds) {
-            let acks: Vec<AckedWrite> = {
-                let writes = lock(writer);
-                let end = writes.acks.partition_point(|a| a.acked_at <= until);
-                let start = if recheck_all { 0 } else { writes.checked.min(end) };
-                writes.acks.get(start..end).unwrap_or_default().to_vec()
-            };
+        for (id, kind) in (0..).zip(&self.kinds) {
+            let own = writes.iter().filter(|(writer, _)| *writer == id);
+            let acks: Vec<AckedWrite> = own.map(|(_, ack)| *ack).collect();
             let stored = self.stored_numbers(server, id, *kind, &acks)?;
             lost.extend(acks.iter().filter(|a| !stored.contains(&a.number)).map(|ack| (id, *ack)));
         }
@@ -522,19 +551,19 @@ pub fn self_check_history() -> Result<(), String> {
     if outage != (Duration::from_millis(7), Duration::from_millis(7)) {
         return Err(format!("an outage of 7 ms is measured as {outage:?}"));
     }
-    history.record_ack(
-        1,
-        AckedWrite {
-            number: 0,
-            sent_at: 0,
-            acked_at: 9_500,
-            via: 2,
-            executed_by: 2,
-            promotion: Some(0),
-        },
-    );
-    if history.overlapping_masters(0, false).len() != 1 {
-        return Err("two masters are not noticed".into());
+    // The old master replies after the new one has opened at 9 ms: first to an earlier write, then
+    // to a later one. Each entry of a result says whether a busy machine excuses it.
+    for (sent_at, expected) in [(0, [&[true][..], &[]]), (9_200, [&[false], &[false]])] {
+        let (executed_by, promotion) = (2, Some(0));
+        let ack =
+            AckedWrite { number: 0, sent_at, acked_at: 9_500, via: 2, executed_by, promotion };
+        history.record_ack(1, ack);
+        for (late_replies, expected) in [false, true].into_iter().zip(expected) {
+            let found = history.overlapping_masters(0, late_replies);
+            if !found.iter().map(|it| is_missed_time_limit(it)).eq(expected.iter().copied()) {
+                return Err(format!("sent at {sent_at}, late replies {late_replies}: {found:?}"));
+            }
+        }
     }
     Ok(())
 }

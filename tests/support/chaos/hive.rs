@@ -11,9 +11,9 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use hive_local::nodes::{BOOT_FENCE, HTTP_PORT, NodePart, PROXY_PORT, REDIS_PORT};
+use hive_local::process::ChildProcess;
 use redis::{ClientTlsConfig, TlsCertificates};
-use redis_hive::cli::dev::nodes::{BOOT_FENCE, HTTP_PORT, NodePart, PROXY_PORT, REDIS_PORT};
-use redis_hive::cli::dev::process::ChildProcess;
 use serde_json::Value;
 
 use super::disk::Disk;
@@ -200,14 +200,22 @@ impl ChaosHive {
         Workload::start(proxy.as_ref().unwrap_or(&self.service), &self.client, load_config)
     }
 
-    /// Starts a server without a sidecar, and waits until it has loaded the RDB `file`, if any.
-    pub fn start_plain_server(&self, file: Option<&Path>) -> io::Result<PlainServer> {
+    /// Starts a server without a sidecar, and waits until it has loaded `data`, if any: an RDB
+    /// file, or a directory with an AOF.
+    pub fn start_plain_server(&self, data: Option<&Path>) -> io::Result<PlainServer> {
         let host = self.network.add()?;
         let dir = self.dir.join(format!("plain-{host}"));
         std::fs::create_dir_all(&dir)?;
         let rdb_file = dir.join("dump.rdb");
-        file.map(|file| std::fs::copy(file, &rdb_file)).transpose()?;
         let mut args = self.redis_args(host, PROXY_PORT, &dir)?;
+        match data {
+            Some(volume) if volume.is_dir() => {
+                copy_files(&volume.join("appendonlydir"), &dir.join("appendonlydir"))?;
+                args.extend(["--appendonly", "yes"].map(OsString::from));
+            }
+            Some(file) => drop(std::fs::copy(file, &rdb_file)?),
+            None => {}
+        }
         args.extend(["--save", "", "--repl-diskless-sync-delay", "0"].map(OsString::from));
         let _process = launch(host, &self.settings.server, args, dir.join("redis.log"))?;
         let server = PlainServer { host, rdb_file, client: self.client.clone(), _process };
@@ -237,7 +245,8 @@ impl ChaosHive {
         Ok(args)
     }
 
-    fn data_dir(&self, host: u8) -> PathBuf {
+    /// The volume of a pod, if the hive has volumes.
+    pub fn data_dir(&self, host: u8) -> PathBuf {
         self.dir.join(format!("node-{host}/redis"))
     }
 
@@ -338,6 +347,12 @@ impl ChaosHive {
         hosts.iter().try_for_each(|host| self.disk(*host)?.remount())
     }
 
+    /// Ends these pods at the same moment: by a power cut if they have real disks.
+    pub fn switch_off(&mut self, hosts: &[u8]) -> io::Result<()> {
+        let has_disks = hosts.iter().all(|host| self.disk(*host).is_ok());
+        if has_disks { self.cut_power(hosts) } else { self.kill_at_once(hosts) }
+    }
+
     fn freeze_at_once(&mut self, hosts: &[u8]) -> io::Result<()> {
         for host in hosts {
             self.pod_mut(*host)?.processes(NodePart::Both).for_each(ChildProcess::freeze);
@@ -350,11 +365,33 @@ impl ChaosHive {
         disk.ok_or_else(|| io::Error::other(format!("node {host} has no disk")))
     }
 
-    /// Gives a pod that does not run an empty disk.
-    pub fn replace_disk(&mut self, host: u8) -> io::Result<()> {
-        self.pod_mut(host)?.disk = None;
-        self.pod_mut(host)?.disk = Some(Disk::new(&self.data_dir(host))?);
+    /// Gives a pod that does not run an empty volume.
+    pub fn lose_volume(&mut self, host: u8) -> io::Result<()> {
+        let volume = self.data_dir(host);
+        if self.pod_mut(host)?.disk.take().is_none() {
+            return std::fs::remove_dir_all(&volume).and_then(|()| std::fs::create_dir(&volume));
+        }
+        self.pod_mut(host)?.disk = Some(Disk::new(&volume)?);
         Ok(())
+    }
+
+    /// Copies the volume of a pod that is frozen or does not run into a new directory.
+    pub fn copy_volume(&self, host: u8, to: &Path) -> io::Result<()> {
+        // A child that Redis has forked may still rename a file.
+        wait::try_within("the volume is copied", wait::TIMEOUT, || {
+            let _ = std::fs::remove_dir_all(to);
+            copy_files(&self.data_dir(host), to)
+        })
+        .map_err(io::Error::other)
+    }
+
+    /// Gives a pod that does not run a new volume with the files of the directory `from`.
+    pub fn replace_volume(&mut self, host: u8, from: &Path) -> io::Result<()> {
+        self.lose_volume(host)?;
+        let volume = self.data_dir(host);
+        copy_files(from, &volume)?;
+        // The files must survive a power cut, as they did where they come from.
+        Ok(rustix::fs::syncfs(std::fs::File::open(volume)?)?)
     }
 
     /// Sends SIGTERM to the processes of `part`.
@@ -601,6 +638,11 @@ impl PlainServer {
     pub fn connect(&self) -> redis::RedisResult<redis::Connection> {
         self.client.connect(SocketAddr::from((network::monitor_ip(self.host), PROXY_PORT)))
     }
+}
+
+/// Copies the contents of a directory, with their times and hard links.
+fn copy_files(from: &Path, to: &Path) -> io::Result<()> {
+    network::run_program("cp", &["-aT", &from.to_string_lossy(), &to.to_string_lossy()], "")
 }
 
 /// Writes one certificate for all hosts into `dir`, and returns the settings of a client.

@@ -26,7 +26,7 @@ impl Membership {
     }
 
     /// The flags of a node's sidecar.
-    pub(super) fn flags(&self, host: u8) -> Vec<String> {
+    pub fn flags(&self, host: u8) -> Vec<String> {
         if !self.has_list() {
             return Vec::new();
         }

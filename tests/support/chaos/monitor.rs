@@ -10,10 +10,10 @@ use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use redis_hive::cli::dev::nodes::REDIS_PORT;
+use hive_local::nodes::REDIS_PORT;
 
 use super::network::NetworkFaults;
-use super::{lock, network, now_us};
+use super::{is_missed_time_limit, lock, network, now_us, too_late};
 use crate::client::ClientConfig;
 use crate::redis_server::info_value;
 
@@ -26,6 +26,9 @@ const MAX_PROBE_AGE: Duration = Duration::from_millis(500);
 /// Two masters that reach each other must resolve the split brain within this time. They need a
 /// connection, a heartbeat, and the step-down of one of them.
 const MAX_SPLIT_BRAIN: Duration = Duration::from_secs(3);
+/// As many probes as fit into [`MAX_SPLIT_BRAIN`]. A stalled machine accepts no writes, so it cannot
+/// add to the probes in which both masters have new ones.
+const MAX_PROBES_WITH_WRITES: u128 = MAX_SPLIT_BRAIN.as_millis() / PROBE_INTERVAL.as_millis();
 
 /// The result of the last probe of a Redis.
 #[derive(Clone, Debug)]
@@ -33,6 +36,17 @@ struct RoleProbe {
     at: Instant,
     is_master: bool,
     offset: String,
+    is_saving: bool,
+    /// It has saved its data, or still does, and has accepted no write since that began.
+    is_unchanged_since_save: bool,
+}
+
+impl RoleProbe {
+    /// A former master keeps its role while its copy is rescued, but its writes are paused. Only its
+    /// sidecar can end the rescue.
+    fn is_rescued(&self, is_sidecar_stopped: bool) -> bool {
+        self.is_unchanged_since_save && (self.is_saving || is_sidecar_stopped)
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -116,6 +130,11 @@ impl Monitor {
     /// Sets whether the loss of the [`CANARY_KEY`] is a violation.
     pub fn require_canary(&self, required: bool) {
         lock(&self.state).canary_required = required;
+    }
+
+    /// False while a step replaces or destroys the data on purpose.
+    pub fn requires_canary(&self) -> bool {
+        lock(&self.state).canary_required
     }
 
     /// Returns the violations since the last call.
@@ -219,12 +238,13 @@ fn record_probe(
     let field = |name: &str| info_value(info, name).unwrap_or_default().to_owned();
     let run = field("run_id");
     let mut state = lock(state);
-    // A former master keeps its role while its copy is rescued, but its writes are paused.
-    let offset = field("master_repl_offset");
-    let is_rescued = field("rdb_bgsave_in_progress") == "1"
-        && state.probes.get(&host).is_some_and(|previous| previous.offset == offset);
-    let is_master = field("role") == "master" && !is_rescued;
-    state.probes.insert(host, RoleProbe { at: Instant::now(), is_master, offset });
+    let (offset, is_saving) = (field("master_repl_offset"), field("rdb_bgsave_in_progress") == "1");
+    let is_unchanged_since_save = state.probes.get(&host).is_some_and(|previous| {
+        previous.offset == offset && (is_saving || previous.is_unchanged_since_save)
+    });
+    let (at, is_master) = (Instant::now(), field("role") == "master");
+    let probe = RoleProbe { at, is_master, offset, is_saving, is_unchanged_since_save };
+    state.probes.insert(host, probe);
     let same = canary_run.as_ref() == Some(&run);
     match canary {
         Some(true) => *canary_run = Some(run),
@@ -257,38 +277,103 @@ fn detect_stalls(longest: &AtomicU64, stop: &AtomicBool) {
 
 /// Reports two masters that have reached each other for longer than [`MAX_SPLIT_BRAIN`].
 fn detect_split_brain(net: &Mutex<NetworkFaults>, state: &Mutex<MonitorState>, stop: &AtomicBool) {
-    let mut since: BTreeMap<(u8, u8), Instant> = BTreeMap::new();
+    let mut split_brains = SplitBrains::default();
     while !stop.load(Ordering::Relaxed) {
         std::thread::sleep(PROBE_INTERVAL);
         let net = lock(net).clone();
-        let (masters, hosts): (Vec<u8>, Vec<u8>) = {
-            let state = lock(state);
-            let fresh = |l: &RoleProbe| l.at.elapsed() < MAX_PROBE_AGE;
-            let master = state.probes.iter().filter(|(_, l)| l.is_master && fresh(l));
-            (master.map(|(h, _)| *h).collect(), state.probes.keys().copied().collect())
+        split_brains.check(&net, &mut lock(state), Instant::now());
+    }
+}
+
+/// The pairs of masters that reach each other.
+#[derive(Default)]
+struct SplitBrains(BTreeMap<(u8, u8), SplitBrain>);
+
+struct SplitBrain {
+    since: Instant,
+    is_reported: bool,
+    /// The offsets of both masters when both had last accepted writes, and how often that was.
+    offsets: [String; 2],
+    probes_with_writes: u128,
+}
+
+impl SplitBrains {
+    fn check(&mut self, net: &NetworkFaults, state: &mut MonitorState, now: Instant) {
+        let MonitorState { probes, violations, .. } = state;
+        let hosts: Vec<u8> = probes.keys().copied().collect();
+        let is_master = |host: &u8| {
+            let probe = &probes[host];
+            probe.is_master
+                && !probe.is_rescued(net.stopped.contains(host))
+                && now - probe.at < MAX_PROBE_AGE
         };
-        let mut pairs = Vec::new();
-        for one in &masters {
-            let group = net.connected_group(*one, &hosts);
-            pairs.extend(
-                masters.iter().filter(|o| *o > one && group.contains(o)).map(|o| (*one, *o)),
-            );
-        }
-        since.retain(|pair, _| pairs.contains(pair));
-        for pair in pairs {
-            let first = since.entry(pair).or_insert_with(Instant::now);
-            // The time of the split brain counts from the last change of the network, because that
-            // change may have separated the two masters for a moment.
-            let start = net.changed_at.map_or(*first, |changed| changed.max(*first));
-            if start.elapsed() > MAX_SPLIT_BRAIN {
-                let (a, b) = pair;
-                let found = format!(
-                    "{} ms: {a} and {b} are both master and reach each other",
-                    now_us() / 1000
-                );
-                lock(state).violations.push(found);
-                *first = Instant::now() + Duration::from_secs(60);
+        let mut earlier = std::mem::take(&mut self.0);
+        for a in hosts.iter().copied().filter(is_master) {
+            for b in net.connected_group(a, &hosts).into_iter().filter(|b| *b > a && is_master(b)) {
+                let offsets = [a, b].map(|host| probes[&host].offset.clone());
+                // A change of the network may have separated the two masters for a moment.
+                let is_unbroken = |it: &SplitBrain| net.changed_at.is_none_or(|at| at <= it.since);
+                let mut pair = earlier.remove(&(a, b)).filter(is_unbroken).unwrap_or(SplitBrain {
+                    since: now,
+                    is_reported: false,
+                    offsets: offsets.clone(),
+                    probes_with_writes: 0,
+                });
+                let describe = |text| format!("{a} and {b} {text} at {} ms", now_us() / 1000);
+                if now - pair.since > MAX_SPLIT_BRAIN && !pair.is_reported {
+                    pair.is_reported = true;
+                    violations.push(too_late(describe("are both master and reach each other")));
+                }
+                if offsets.iter().zip(&pair.offsets).all(|(new, old)| new != old) {
+                    (pair.offsets, pair.probes_with_writes) =
+                        (offsets, pair.probes_with_writes + 1);
+                    if pair.probes_with_writes == MAX_PROBES_WITH_WRITES + 1 {
+                        let text = describe("reach each other, and both still accept writes");
+                        violations.push(format!("TWO MASTERS: {text}"));
+                    }
+                }
+                self.0.insert((a, b), pair);
             }
         }
     }
+}
+
+/// Tests the check for two masters with four seconds of known probes. The first master always
+/// accepts writes.
+pub fn self_check_split_brain() -> Result<(), String> {
+    // For how many probes the second master saves its data, whether its sidecar is stopped, whether
+    // it accepts writes, and for each violation whether a busy machine excuses it.
+    let cases: [(u32, bool, bool, &[bool]); 8] = [
+        (40, false, false, &[]),
+        (3, true, false, &[]),
+        (3, false, false, &[true]),
+        (0, true, false, &[true]),
+        (0, false, false, &[true]),
+        (40, false, true, &[true, false]),
+        (3, true, true, &[true, false]),
+        (0, false, true, &[true, false]),
+    ];
+    for (saves, is_stopped, writes, expected) in cases {
+        let stopped = is_stopped.then_some(2).into_iter().collect();
+        let net = NetworkFaults { stopped, ..NetworkFaults::default() };
+        let (state, mut split_brains) = (Mutex::default(), SplitBrains::default());
+        let start = Instant::now();
+        for probe in 0..40 {
+            for (host, saves, writes) in [(1, false, true), (2, probe < saves, writes)] {
+                let (saves, offset) = (u8::from(saves), probe * u32::from(writes));
+                let info = format!(
+                    "role:master\r\nrdb_bgsave_in_progress:{saves}\r\nmaster_repl_offset:{offset}\r\n"
+                );
+                record_probe(host, &state, &info, None, &mut None);
+            }
+            let (now, mut state) = (start + PROBE_INTERVAL * probe, lock(&state));
+            state.probes.values_mut().for_each(|it| it.at = now);
+            split_brains.check(&net, &mut state, now);
+        }
+        let found = &lock(&state).violations;
+        if !found.iter().map(|it| is_missed_time_limit(it)).eq(expected.iter().copied()) {
+            return Err(format!("saves {saves}, stopped {is_stopped}, writes {writes}: {found:?}"));
+        }
+    }
+    Ok(())
 }

@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
-use redis_hive::cli::dev::nodes::{PEER_PORT, REDIS_PORT};
+use hive_local::nodes::{PEER_PORT, REDIS_PORT};
 
 use super::lock;
 

@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use hive_local::nodes::PROXY_PORT;
 use redis::{Connection, RedisResult, Value};
-use redis_hive::cli::dev::nodes::PROXY_PORT;
 
 use super::history::{
     AckedWrite, ClientHistory, CounterRegression, FINISHED_JOBS, QUEUE, STREAM, WriterKind,

@@ -2,6 +2,7 @@
 
 mod certificate;
 mod conformance;
+mod images;
 mod kustomize_parity;
 mod rendering;
 mod subchart;

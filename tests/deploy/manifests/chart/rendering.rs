@@ -398,6 +398,8 @@ const NOTES_CASES: &[(&str, &[&str], &[&str])] = &[
         &["Scaling to 0 deletes all data"],
         &["there is one replica"],
     ),
+    ("{quorum: 2, persistence: {enabled: true}}", &[], &["WARNING"]),
+    ("{quorum: 2, persistence: {enabled: true, size: 2Gi}}", &["size is 2Gi", "4096Mi"], &[]),
     ("witness: {enabled: true}", &["WARNING: the witness decides nothing"], &[]),
     (
         ALL_FEATURES_VALUES,

@@ -1,0 +1,236 @@
+//! States that are easy to misreport: `status`, `explain`, `check` and the log have to say what is
+//! so, and name the true cause.
+
+use std::fs;
+use std::path::PathBuf;
+use std::process::Command;
+
+use hive_local::nodes::NodePart;
+use hive_status::TransitionKind;
+use hive_status::problem::Code;
+use hive_test_support::keys::put_with_retry;
+use hive_test_support::process::exe;
+use hive_test_support::wait;
+
+use crate::helpers::commands::{assert_refused, run_cli, wait_for_explanation, write_file};
+use crate::helpers::hive::{Hive, LONG_TIMEOUT, QUORUM_FLAGS, all_but};
+use crate::helpers::problems::{
+    follow_advice, has_problem, read_status, wait_for_first_problem, wait_for_logged_problem,
+    wait_for_problem, wait_for_status, wait_until_healthy,
+};
+use crate::helpers::servers::{open, query, query_redis, write_keys_at_once};
+use crate::helpers::volumes::require_volumes;
+
+const DURABLE_FLAGS: [&str; 3] = [QUORUM_FLAGS[0], QUORUM_FLAGS[1], "--sync-replicas=1"];
+
+/// Starts the members n1 to n3, and waits until they are healthy.
+fn start_members(hive: &mut Hive, members: &str) {
+    for host in 1..=3 {
+        let (list, name) = (format!("--members={members}"), format!("--member-name=n{host}"));
+        if members.contains(&format!("n{host}:witness")) {
+            hive.start_with(host, &[&list, &name, "--witness"], &[]);
+            hive.kill(host, NodePart::Redis);
+        } else {
+            hive.start_with(host, &[&list, &name], &[]);
+        }
+    }
+    hive.wait_until_stable_for(LONG_TIMEOUT);
+    wait_until_healthy(hive, &[1, 2, 3]);
+}
+
+/// Three members with volumes and `appendfsync always`.
+fn persistent_hive() -> Option<Hive> {
+    let mut hive = Hive::with_options(0, |options| {
+        options.persistence = true;
+        options.add_flags(&DURABLE_FLAGS);
+        options.add_redis_args(&["--appendfsync", "always"]);
+    })?;
+    require_volumes(&hive)?;
+    start_members(&mut hive, "n1,n2,n3");
+    Some(hive)
+}
+
+fn stop_all(hive: &mut Hive) {
+    (1..=3).for_each(|host| hive.freeze(host, NodePart::Both));
+    (1..=3).for_each(|host| hive.kill(host, NodePart::Both));
+}
+
+/// Waits until a command at a node exits with `code`, and prints all `parts`.
+#[track_caller]
+fn wait_for_output(hive: &Hive, host: u8, args: &[&str], code: i32, parts: &[&str]) {
+    wait::within(&format!("{args:?} prints {parts:?}"), LONG_TIMEOUT, || {
+        let output = run_cli(hive, host, args);
+        let text = output.unwrapped();
+        let is_right = output.code == Some(code) && parts.iter().all(|part| text.contains(part));
+        if is_right { Ok(()) } else { Err(format!("{:?}: {text}", output.code)) }
+    });
+}
+
+#[test]
+fn a_member_that_was_stopped_is_missed_and_no_other_one_may_stop() {
+    let Some(mut hive) = Hive::with_flags(0, &DURABLE_FLAGS) else { return };
+    start_members(&mut hive, "n1,n2,n3");
+    wait_for_output(&hive, 1, &["status", "--before-rollout"], 0, &["no member is missing"]);
+
+    hive.delete_pod(3);
+    for host in [1, 2] {
+        let parts = ["Writes work. ! the member n3 is missing", "replicas 1 of 2 in sync"];
+        wait_for_output(&hive, host, &["status"], 1, &parts);
+    }
+    let reason = "--quorum needs 2 nodes, and 1 would be left";
+    wait_for_output(&hive, 1, &["status", "--before-rollout"], 1, &[reason]);
+    assert_eq!(read_status(&hive, 2).stop.map(|stop| stop.why).as_deref(), Some(reason));
+    wait_for_logged_problem(&hive, 1, Code::MemberMissing);
+
+    follow_advice(&mut hive, 1, Code::MemberMissing, |hive| {
+        hive.start_with(3, &["--members=n1,n2,n3", "--member-name=n3"], &[]);
+    });
+    wait::until("the end is logged", || hive.sidecar_log(1).contains("problem_ended"));
+}
+
+#[test]
+fn with_two_copies_and_a_witness_only_the_witness_may_stop() {
+    let Some(mut hive) = Hive::with_flags(0, &DURABLE_FLAGS) else { return };
+    start_members(&mut hive, "n1,n2,n3:witness");
+    let reason = "--sync-replicas needs 2 copies, and 1 would be left";
+    wait_for_output(&hive, 3, &["status", "--before-rollout"], 0, &["warning: ", reason]);
+    wait_for_status(&hive, 3, "only the witness may stop", |status| {
+        let mut peers = status.peers.iter().map(|peer| peer.stop.clone().unwrap_or_default());
+        status.stop.as_ref().is_some_and(|stop| stop.safe)
+            && peers.all(|stop| !stop.safe && stop.permanent && stop.why == reason)
+    });
+
+    // A missing member still refuses the rollout.
+    hive.delete_pod(3);
+    wait_for_output(&hive, 1, &["status", "--before-rollout"], 1, &["could stop all writes"]);
+}
+
+#[test]
+fn after_a_total_stop_the_status_shows_that_writes_wait_for_a_replica() {
+    let Some(mut hive) = persistent_hive() else { return };
+    write_keys_at_once(&mut open(&hive, hive.write_addr(1)), "key", 100, 10);
+    stop_all(&mut hive);
+    // The first full sync takes longer than this test.
+    hive.options_mut().redis_args.extend(["--rdb-key-save-delay", "5000000"].map(String::from));
+    (1..=2).for_each(|host| hive.restart(host, NodePart::Both));
+    follow_advice(&mut hive, 1, Code::WaitsForDisks, |hive| {
+        wait_for_output(hive, 1, &["start-without", "n3"], 0, &[]);
+    });
+    for host in [1, 2] {
+        let parts = ["Writes have been down", "0 of the 1 that", "every write waits for 1 replica"];
+        wait_for_status(&hive, host, "there is a master", |status| status.master.is_some());
+        wait_for_output(&hive, host, &["status", "--all"], 1, &parts);
+    }
+    wait_for_status(&hive, 1, "only the replica is missing", |status| {
+        status.lease_ms.is_some() && status.proxy.requests == 0 && !status.is_writable()
+    });
+}
+
+#[test]
+fn disks_without_records_wait_until_a_person_names_all_but_one() {
+    let Some(mut hive) = persistent_hive() else { return };
+    put_with_retry(&hive, 1, "key", "value");
+    wait::until("all copies have the key", || {
+        (1..=3).all(|host| query_redis::<u8>(&hive, host, "DBSIZE") == 1)
+    });
+    stop_all(&mut hive);
+    for host in 1..=3 {
+        let record = aof_dir(&hive, host).with_file_name("redis-hive.record");
+        fs::remove_file(record).expect("the node has recorded");
+        hive.restart(host, NodePart::Both);
+    }
+    let waiting = wait::within("a node asks for a choice", LONG_TIMEOUT, || {
+        (1..=3).find(|host| has_problem(&read_status(&hive, *host), Code::DisksUnranked))
+    });
+    follow_advice(&mut hive, waiting, Code::DisksUnranked, |hive| {
+        wait_for_output(hive, waiting, &["start-without", "n2", "n3"], 0, &[]);
+    });
+}
+
+fn aof_dir(hive: &Hive, host: u8) -> PathBuf {
+    hive.dir().join(format!("node-{host}/redis/appendonlydir"))
+}
+
+#[test]
+fn a_failing_disk_is_named_as_the_cause_in_the_status_the_log_and_the_explanation() {
+    let Some(mut hive) = persistent_hive() else { return };
+    let master = hive.wait_until_stable().master;
+    let [other, _] = all_but(master);
+
+    // Redis begins a rewrite by writing this file.
+    let obstacle = aof_dir(&hive, other).join("temp-appendonly.aof.manifest");
+    fs::create_dir(&obstacle).expect("the volume is writable");
+    let rewrite =
+        |hive: &Hive| query::<()>(&mut open(hive, hive.redis_addr(other)), "BGREWRITEAOF");
+    assert!(rewrite(&hive).is_err());
+    wait_for_problem(&hive, master, Code::DiskElsewhere, "");
+    wait_for_logged_problem(&hive, other, Code::RewriteFails);
+    follow_advice(&mut hive, other, Code::RewriteFails, |hive| {
+        fs::remove_dir(&obstacle).expect("the directory is empty");
+        rewrite(hive).expect("the rewrite begins");
+    });
+
+    // Redis keeps writing to its open file, but the sidecar finds no AOF to record.
+    let aof = aof_dir(&hive, master);
+    fs::rename(&aof, aof.with_extension("away")).expect("the volume is writable");
+    query_redis::<()>(&hive, master, "SET key value");
+    let cause = "stepped down: cannot record its copy on its disk";
+    for host in all_but(master) {
+        let text = wait_for_explanation(&hive, host, &[], &["switchover (automatic)", cause]);
+        assert!(!text.contains("planned"), "{text}");
+    }
+    assert!(hive.sidecar_log(master).contains("cannot record its copy on its disk"));
+}
+
+#[test]
+fn a_node_with_another_password_is_reported_as_such() {
+    let Some(mut hive) = Hive::with_nodes(0) else { return };
+    let start = |hive: &mut Hive, host: u8, password: &str| {
+        let file = write_file(hive, &format!("password-{host}"), password);
+        let flag = format!("--redis-password-file={file}");
+        hive.start_with(host, &[&flag], &["--requirepass", password]);
+        flag
+    };
+    for host in [1, 2] {
+        start(&mut hive, host, "the-usual-password");
+    }
+    wait_until_healthy(&hive, &[1, 2]);
+    let flag = start(&mut hive, 3, "another-password");
+    for host in 1..=3 {
+        wait_for_first_problem(&hive, host, Code::PeerLogin);
+        wait_for_logged_problem(&hive, host, Code::PeerLogin);
+    }
+    let mut check = Command::new(exe());
+    check.arg("check").args(&hive.sidecar_args(hive.ip(3))[1..]).arg(flag);
+    assert_refused(check, "cannot log in to the Redis of");
+
+    follow_advice(&mut hive, 1, Code::PeerLogin, |hive| {
+        hive.remove(3);
+        start(hive, 3, "the-usual-password");
+    });
+    wait_until_healthy(&hive, &[1, 2, 3]);
+}
+
+#[test]
+fn a_node_that_started_after_a_failover_explains_it_from_the_journal_of_another() {
+    let Some(mut hive) = Hive::with_nodes(3) else { return };
+    let old = hive.wait_until_stable().master;
+    put_with_retry(&hive, old, "key", "value");
+    hive.kill(old, NodePart::Both);
+    let new = hive.wait_until_stable().master;
+    hive.restart(old, NodePart::Both);
+    hive.wait_until_stable();
+
+    let text = wait_for_explanation(&hive, old, &[], &["failover (unplanned) at ", "which saw"]);
+    let seen_at = all_but(old).map(|host| {
+        let mut changes = read_status(&hive, host).transitions.into_iter();
+        changes
+            .find(|it| it.kind == TransitionKind::Failover)
+            .expect("the node saw the failover")
+            .at
+    });
+    assert!(seen_at.iter().any(|at| text.contains(&format!("(unplanned) at {at}"))), "{text}");
+    assert!(text.contains(&format!("to {}", hive.redis_addr(new))), "{text}");
+    assert!(!text.contains("just started"), "{text}");
+    wait_for_output(&hive, old, &["status"], 0, &[" UTC or earlier"]);
+}

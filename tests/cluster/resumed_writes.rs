@@ -1,0 +1,186 @@
+//! Writes resume by themselves beside a quorum with K + 1 sound copies, and none is lost.
+
+use hive_local::nodes::NodePart;
+use hive_status::problem::Code;
+use hive_test_support::keys::{assert_all_have_keys, put_with_retry};
+use hive_test_support::wait;
+
+use crate::helpers::commands::{run_cli, secret_flag};
+use crate::helpers::hive::{
+    Hive, LONG_TIMEOUT, SHORT_HOLD_TIMEOUT_FLAG, SHORT_PEER_TIMEOUT_FLAG, all_but,
+};
+use crate::helpers::problems::{read_status, wait_for_problem, wait_for_status};
+use crate::helpers::servers::{open, query, query_redis};
+use crate::helpers::volumes::{
+    DURABLE_FLAGS, require_volumes, supports_volumes, wait_until_recorded,
+};
+
+/// Makes a save or a rewrite of one key last longer than a test waits.
+const ENDLESS_SAVES: &str = "CONFIG SET rdb-key-save-delay 100000000";
+
+fn empty_hive() -> Option<Hive> {
+    Hive::with_flags(0, &[SHORT_PEER_TIMEOUT_FLAG, SHORT_HOLD_TIMEOUT_FLAG])
+}
+
+/// Starts the member whose number is the last digit of `host`.
+fn start_member(hive: &mut Hive, host: u8, flags: &[&str]) {
+    hive.start_with(host, &[flags, &[&format!("--member-name=n{}", host % 10)]].concat(), &[]);
+}
+
+/// Starts the members 1 to `members`, and confirms the key `before`. Returns the master.
+fn start_members(hive: &mut Hive, members: u8, flags: &[&str]) -> u8 {
+    (1..=members).for_each(|host| start_member(hive, host, flags));
+    hive.wait_until_stable_for(LONG_TIMEOUT);
+    (1..=members).for_each(|host| wait_until_in_force(hive, host, u32::from(members) - 1));
+    put_with_retry(hive, 1, "before", "yes");
+    hive.wait_until_stable().master
+}
+
+/// Three members in the persistent mode, and their master.
+fn start_persistent(redis_args: &[&str]) -> Option<(Hive, u8)> {
+    let mut hive = empty_hive()?;
+    require_volumes(&hive)?;
+    let secret = secret_flag(&hive);
+    let options = hive.options_mut();
+    options.persistence = true;
+    options
+        .redis_args
+        .extend(["--appendfsync", "always"].iter().chain(redis_args).map(ToString::to_string));
+    let master = start_members(&mut hive, 3, &[&DURABLE_FLAGS[..], &[&secret]].concat());
+    wait_until_recorded(&hive, &[1, 2, 3]);
+    Some((hive, master))
+}
+
+#[track_caller]
+fn wait_until_in_force(hive: &Hive, host: u8, confirming: u32) {
+    wait_for_status(hive, host, &format!("{confirming} copies confirm writes"), |status| {
+        status.sync.as_ref().is_some_and(|sync| sync.in_force && sync.confirming == confirming)
+    });
+}
+
+#[track_caller]
+fn assert_writes_resume(hive: &mut Hive, host: u8) {
+    put_with_retry(hive, host, "after", "yes");
+    assert_all_have_keys(hive, host, &["before".to_owned(), "after".to_owned()]);
+}
+
+#[test]
+fn three_of_five_copies_elect_beside_a_member_that_has_restarted_empty() {
+    let Some(mut hive) = empty_hive() else { return };
+    let flags = ["--quorum=3", "--members=n1,n2,n3,n4,n5", "--sync-replicas=2"];
+    let master = start_members(&mut hive, 5, &flags);
+    hive.kill(all_but(master)[0], NodePart::Both);
+    hive.kill(master, NodePart::Both);
+    hive.restart(master, NodePart::Both);
+    assert_writes_resume(&mut hive, master);
+}
+
+#[test]
+fn a_hive_that_has_started_without_a_member_outlives_the_loss_of_its_lease() {
+    let Some((mut hive, missing)) = start_persistent(&[]) else { return };
+    let [one, two] = all_but(missing);
+    (1..=3).for_each(|host| hive.kill(host, NodePart::Both));
+    [one, two].into_iter().for_each(|host| hive.restart(host, NodePart::Both));
+    wait::until("the hive starts without the member", || {
+        let output = run_cli(&hive, one, &["start-without", &format!("n{missing}")]);
+        if output.code == Some(0) { Ok(()) } else { Err(output.text) }
+    });
+    put_with_retry(&hive, one, "between", "yes");
+    let leader = hive.wait_until_stable().leader;
+    let replica = one + two - leader;
+    hive.freeze(replica, NodePart::Sidecar);
+    wait::until("the leader steps down", || read_status(&hive, leader).leader.is_none());
+    hive.thaw(replica, NodePart::Sidecar);
+    assert_writes_resume(&mut hive, leader);
+    wait_until_in_force(&hive, leader, 1);
+}
+
+/// Switching the AOF off and on leaves Redis in the same state as a full sync does.
+#[test]
+fn a_master_whose_first_rewrite_does_not_end_hands_over() {
+    let Some((mut hive, master)) = start_persistent(&[]) else { return };
+    query_redis::<()>(&hive, master, ENDLESS_SAVES);
+    let mut commands = redis::pipe();
+    for value in ["no", "yes"] {
+        commands.cmd("CONFIG").arg(&["SET", "appendonly", value]);
+    }
+    commands.exec(&mut open(&hive, hive.redis_addr(master))).expect("the rewrite begins");
+    assert_writes_resume(&mut hive, master);
+    assert_ne!(hive.wait_until_stable().master, master);
+}
+
+#[test]
+fn a_rewrite_that_waits_for_a_save_delays_no_write() {
+    let Some((mut hive, master)) = start_persistent(&[]) else { return };
+    for host in 1..=3 {
+        for command in [ENDLESS_SAVES, "BGSAVE", "BGREWRITEAOF"] {
+            query_redis::<()>(&hive, host, command);
+        }
+    }
+    assert_writes_resume(&mut hive, master);
+    assert_eq!([1, 2, 3].map(|host| hive.info_counter(host, "aof_rewrite_scheduled")), [1; 3]);
+    assert_eq!(hive.wait_until_stable().master, master);
+}
+
+#[test]
+fn a_replica_that_hangs_in_its_full_sync_does_not_block_the_other() {
+    // The data is larger than the buffers of a socket, and its transfer takes four seconds.
+    let slow_saves = ["--rdbcompression", "no", "--rdb-key-save-delay", "100000"];
+    let Some((mut hive, master)) = start_persistent(&slow_saves) else { return };
+    let mut client = open(&hive, hive.redis_addr(master));
+    for key in 0..40 {
+        query::<()>(&mut client, &format!("SETRANGE bulk:{key} 500000 x")).expect("a write");
+    }
+    put_with_retry(&hive, master, "before", "yes");
+    (1..=3).for_each(|host| hive.kill(host, NodePart::Both));
+    (1..=3).for_each(|host| hive.restart(host, NodePart::Both));
+    let receiver = wait::until("a replica receives its copy", || {
+        let received = |host: u8| hive.info_field(host, "master_sync_read_bytes");
+        (1..=3).find(|host| received(*host).is_some_and(|bytes| bytes != "0"))
+    });
+    hive.freeze(receiver, NodePart::Both);
+    for host in all_but(receiver) {
+        query_redis::<()>(&hive, host, "CONFIG SET rdb-key-save-delay 0");
+    }
+    assert_writes_resume(&mut hive, all_but(receiver)[0]);
+}
+
+#[test]
+fn the_first_activation_waits_for_the_last_pod_of_a_rollout() {
+    let Some(mut hive) = empty_hive() else { return };
+    // With priority 0, the last pod stays a replica.
+    (1..=2).for_each(|host| start_member(&mut hive, host, &[]));
+    start_member(&mut hive, 3, &["--priority=0"]);
+    hive.wait_until_stable_for(LONG_TIMEOUT);
+    put_with_retry(&hive, 1, "before", "yes");
+    for host in [1, 2] {
+        hive.delete_pod(host);
+        start_member(&mut hive, host + 10, &DURABLE_FLAGS);
+        hive.wait_until_stable_for(LONG_TIMEOUT);
+    }
+    hive.delete_pod(3);
+    wait_for_problem(&hive, 11, Code::SyncPending, " s at the latest, writes wait for them");
+    assert_writes_resume(&mut hive, 11);
+    start_member(&mut hive, 13, &DURABLE_FLAGS);
+    wait_until_in_force(&hive, 11, 2);
+}
+
+#[test]
+fn a_replica_that_cannot_confirm_is_not_in_sync_until_that_is_repaired() {
+    let Some(mut hive) = empty_hive() else { return };
+    if supports_volumes(&hive) {
+        hive.options_mut().redis_args.extend(["--enable-debug-command", "yes"].map(String::from));
+    }
+    let master = start_members(&mut hive, 3, &DURABLE_FLAGS);
+    let [replica, _] = all_but(master);
+    query_redis::<()>(&hive, master, "DEBUG CHANGE-REPL-ID");
+    wait_until_in_force(&hive, master, 0);
+    assert_writes_resume(&mut hive, master);
+    wait_until_in_force(&hive, master, 2);
+
+    query_redis::<()>(&hive, replica, "ACL SETUSER default resetchannels");
+    wait::until("the replica is not in sync", || !hive.is_in_sync(replica));
+    wait_until_in_force(&hive, master, 1);
+    query_redis::<()>(&hive, replica, "ACL SETUSER default allchannels");
+    wait_until_in_force(&hive, master, 2);
+}

@@ -1,0 +1,158 @@
+//! The chart `redis-hive-cluster`.
+
+use std::path::Path;
+use std::process::Command;
+
+use hive_cluster::identity::ClusterName;
+use hive_test_support::files::repo_root;
+use hive_test_support::prerequisites::find_tool;
+use hive_test_support::process::{combined_output, exe, run_command, run_for_stdout};
+use serde_json::{Value, json};
+
+use super::schemas::{KUBE_VERSIONS, validate};
+use crate::checkout::read_file;
+use crate::helm::{KUBE_VERSION, helm_binaries, newest_helm};
+use crate::objects::{as_slice, containers, expect_str, of_kind, parse_yaml};
+
+const ALL_FEATURES: &str = r#"
+drainingShards: 1
+antiAffinity: preferred
+auth: {redisPassword: a-password, hiveSecret: a-secret-of-the-test, username: hive}
+users: {shop: {rules: "~* +@all"}}
+tls: {enabled: true}
+persistence: {enabled: true}
+backup: {schedule: "0 * * * *", restoreFrom: old, volume: {persistentVolumeClaim: {claimName: b}}}
+monitoring: {podMonitor: {enabled: true}, rules: {enabled: true}}
+"#;
+
+fn render(helm: &Path, values: &str) -> Result<String, String> {
+    let mut command = Command::new(helm);
+    command.args(["template", "redis-hive-cluster"]);
+    command.arg(repo_root().join("deploy/helm/redis-hive-cluster"));
+    command.args(["--values=-", "--namespace=shop", "--kube-version", KUBE_VERSION]);
+    let output = run_command(&mut command, values.as_bytes());
+    let text = |bytes| String::from_utf8(bytes).expect("Helm writes text");
+    if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
+}
+
+fn objects(values: &str) -> Option<Vec<Value>> {
+    parse_yaml(&render(&newest_helm()?, values).expect("the values are valid"))
+}
+
+#[test]
+fn all_features_fit_the_schemas_with_each_helm() {
+    let rendered = helm_binaries().into_iter().map(|helm| render(&helm, ALL_FEATURES).unwrap());
+    let Some(text) = rendered.collect::<Vec<_>>().pop() else { return };
+    let Some(output) = validate(KUBE_VERSIONS[0], &text) else { return };
+    assert!(output.status.success(), "{}", combined_output(&output));
+}
+
+#[test]
+fn each_shard_has_its_own_budget_and_machines() {
+    let Some(objects) = objects("") else { return };
+    let budgets: Vec<_> = of_kind(&objects, "PodDisruptionBudget").collect();
+    assert_eq!((of_kind(&objects, "StatefulSet").count(), budgets.len()), (3, 3));
+    for (shard, set) in of_kind(&objects, "StatefulSet").enumerate() {
+        let selector = &set["spec"]["selector"];
+        assert_eq!(selector["matchLabels"]["redis-hive/shard"], shard.to_string());
+        assert_eq!(budgets[shard]["spec"]["selector"], *selector);
+        let apart = &set["spec"]["template"]["spec"]["affinity"]["podAntiAffinity"];
+        assert_eq!(
+            apart["requiredDuringSchedulingIgnoredDuringExecution"][0]["labelSelector"],
+            *selector
+        );
+        let variable = json!({"name": "HIVE_SHARD", "value": shard.to_string()});
+        assert!(containers(set).all(|it| as_slice(&it["env"]).contains(&variable)));
+    }
+}
+
+#[test]
+fn a_resize_restarts_no_pod_and_checks_the_shards_that_it_removes() {
+    let sizes = ["shards: 4", "{shards: 3, drainingShards: 1}", "shards: 3"].map(objects);
+    let [Some(four), Some(draining), Some(three)] = sizes else { return };
+    let sets = |objects| of_kind(objects, "StatefulSet").collect::<Vec<_>>();
+    assert_eq!(sets(&four), sets(&draining));
+    assert_eq!(sets(&four)[..3], sets(&three));
+    for (objects, wanted, staying) in [(&four, "4", "4"), (&draining, "3", "4"), (&three, "3", "3")]
+    {
+        assert!(of_kind(objects, "ConfigMap").any(|map| map["data"]["shards"] == wanted));
+        let check = of_kind(objects, "Pod").next().expect("the hook");
+        assert_eq!(check["spec"]["containers"][0]["args"][2], staying);
+    }
+}
+
+#[test]
+fn only_the_pods_of_the_cluster_reach_the_port_of_its_bus() {
+    let Some(objects) = objects("") else { return };
+    let bus =
+        json!({"protocol": "TCP", "port": ClusterName::new("redis-hive-cluster.shop").bus_port()});
+    let policy = &of_kind(&objects, "NetworkPolicy").next().expect("a policy")["spec"];
+    let rules =
+        as_slice(&policy["ingress"]).iter().filter(|it| as_slice(&it["ports"]).contains(&bus));
+    let senders: Vec<_> = rules.map(|rule| &rule["from"]).collect();
+    assert_eq!(senders, [&json!([{"podSelector": policy["podSelector"]}])]);
+}
+
+/// The files that the variables name only exist in a pod, so these are the only errors.
+#[test]
+fn the_program_accepts_the_arguments_and_variables_of_its_containers() {
+    let Some(objects) = objects(ALL_FEATURES) else { return };
+    let set = of_kind(&objects, "StatefulSet").next().expect("a shard");
+    let job = &of_kind(&objects, "CronJob").next().expect("the backup")["spec"]["jobTemplate"];
+    for container in [set, job].map(|it| containers(it).last().expect("a container")) {
+        let variables = as_slice(&container["env"]).iter();
+        let variables =
+            variables.filter_map(|it| Some((expect_str(&it["name"]), it["value"].as_str()?)));
+        let mut command = Command::new(exe());
+        command
+            .env_clear()
+            .envs(variables)
+            .args(as_slice(&container["args"]).iter().map(expect_str));
+        let errors = combined_output(&run_command(&mut command, b""));
+        assert!(errors.contains("--secret-file"), "{errors}");
+        assert!(
+            errors.lines().all(|line| line.contains("cannot read /etc/redis-hive")),
+            "{errors}"
+        );
+    }
+}
+
+#[test]
+fn bad_values_are_refused_with_their_name() {
+    let Some(helm) = newest_helm() else { return };
+    for (values, expected) in [
+        ("shards: 0", "shards"),
+        ("{shards: 60, drainingShards: 5}", "at most 64"),
+        ("syncReplicas: 1", "syncReplicas"),
+        ("backup: {schedule: '@daily'}", "backup.volume"),
+        ("backup: {restoreFrom: old, volume: {emptyDir: {}}}", "set persistence.enabled"),
+        ("auth: {redisPassword: alone}", "give both"),
+        ("redis: {config: 'requirepass x'}", "remove requirepass"),
+    ] {
+        let error = render(&helm, values).expect_err(values);
+        assert!(error.split_once("Error:").is_some_and(|it| it.1.contains(expected)), "{error}");
+    }
+}
+
+#[test]
+fn each_alert_fires_for_its_fault_and_has_a_runbook_entry() {
+    let alerts = read_file("deploy/helm/redis-hive-cluster/files/alerts.yaml");
+    let page = read_file("docs/reference/cluster.md");
+    for alert in alerts.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")) {
+        assert!(page.contains(&format!("\n### {alert}\n")), "{alert}");
+        assert!(alerts.contains(&format!("docs/reference/cluster.md#{}\n", alert.to_lowercase())));
+    }
+    let Some(promtool) = find_tool("promtool") else { return };
+    let tests = repo_root().join("tests/deploy/manifests/cluster-alerts.test.yaml");
+    run_for_stdout(Command::new(promtool).args(["test", "rules"]).arg(tests), b"");
+}
+
+#[test]
+fn the_chart_has_the_version_of_the_program() {
+    let chart = read_file("deploy/helm/redis-hive-cluster/Chart.yaml");
+    let version = env!("CARGO_PKG_VERSION");
+    assert!(
+        chart.contains(&format!("\nversion: {version}\nappVersion: \"{version}\"\n")),
+        "{chart}"
+    );
+}

@@ -1,0 +1,236 @@
+//! Servers and pods that die, and what they return with.
+
+use std::process::Command;
+use std::time::Duration;
+
+use hive_cluster::identity::ClusterName;
+use hive_cluster::slots::SLOT_COUNT;
+use hive_cluster::status::NodeState;
+use hive_local::cluster::LocalClusterOptions;
+use hive_local::nodes::NodePart;
+use hive_test_support::process::{rerun_this_test, run_for_stdout};
+use hive_test_support::wait;
+
+use crate::harness::{Cluster, LIMIT, VOLUMES, Writer, options, state_of};
+
+fn with_node_timeout(options: LocalClusterOptions, milliseconds: u32) -> LocalClusterOptions {
+    LocalClusterOptions { redis_conf: format!("cluster-node-timeout {milliseconds}"), ..options }
+}
+
+/// The node timeout outlasts the test, so Cluster alone would never fail over.
+#[test]
+fn a_master_that_dies_or_restarts_empty_is_replaced_without_the_timeout_of_cluster() {
+    let Some(options) = options(&[]) else { return };
+    let mut cluster = Cluster::formed(with_node_timeout(options, 200_000));
+    let keys = cluster.write_keys("old", 300);
+    cluster.wait_until_replicated();
+
+    let (dead, restarted) = (cluster.roles(0).0, cluster.roles(1).0);
+    cluster.nodes[dead].kill(NodePart::Redis);
+    cluster.assert_has(&keys);
+    cluster.nodes[restarted].kill(NodePart::Redis);
+    cluster.start(restarted);
+    cluster.assert_has(&keys);
+    cluster.write_keys("new", 100);
+    assert!(cluster.roles(0).0 != dead && cluster.roles(1).0 != restarted);
+}
+
+#[test]
+fn a_replica_that_was_cut_off_waits_for_the_newer_disk_of_its_master() {
+    let Some(options) = options(&[VOLUMES]) else { return };
+    let mut cluster = Cluster::formed(options);
+    let mut keys = cluster.write_keys("old", 100);
+    cluster.wait_until_replicated();
+    let (master, replicas) = cluster.roles(0);
+    cluster.query::<()>(master, &["ACL", "DELUSER", "dev-shard-0"]).unwrap();
+    keys.extend(cluster.write_keys("new", 100));
+    wait::until("no replica may be elected", || {
+        let command = ["CONFIG", "GET", "cluster-replica-no-failover"];
+        replicas.iter().all(|it| cluster.query::<Vec<String>>(*it, &command).unwrap()[1] == "yes")
+    });
+
+    cluster.nodes[master].kill(NodePart::Redis);
+    cluster.wait_for("the replica waits", |status| {
+        let text = status.to_string();
+        text.starts_with("dev: 5462 of 16384 slots take NO writes") && text.contains("best copy")
+    });
+    cluster.start(master);
+    cluster.wait_until_complete();
+    assert_eq!(cluster.roles(0).0, master);
+    cluster.assert_has(&keys);
+}
+
+#[test]
+fn all_pods_return_at_each_others_addresses_with_their_volumes() {
+    let Some(options) = options(&[VOLUMES]) else { return };
+    let mut cluster = Cluster::formed(options);
+    let writer = Writer::start(cluster.client(), "key");
+    let all = cluster.all();
+    cluster.kill(&all);
+    let written = writer.finish();
+    for node in &all {
+        cluster.nodes[*node].ip = cluster.ip(((node + 3) % all.len() + 2) as u8);
+    }
+    cluster.start_all();
+    cluster.wait_until_complete();
+    cluster.assert_has(&written.keys());
+}
+
+#[test]
+#[ignore = "takes long"]
+fn a_master_that_returns_with_an_old_disk_becomes_a_replica() {
+    let Some(options) = options(&[VOLUMES]) else { return };
+    let mut cluster = Cluster::formed(options);
+    let mut keys = cluster.write_keys("old", 100);
+    let master = cluster.roles(0).0;
+    let (data, snapshot) = (cluster.nodes[master].dir.join("data"), cluster.dir().join("snapshot"));
+    run_for_stdout(Command::new("cp").arg("-a").arg(&data).arg(&snapshot), b"");
+    keys.extend(cluster.write_keys("new", 100));
+    cluster.wait_until_replicated();
+    cluster.kill(&[master]);
+    cluster.wipe_volume(master);
+    std::fs::rename(snapshot, data).unwrap();
+    cluster.start(master);
+    cluster.wait_until_complete();
+    assert_ne!(cluster.roles(0).0, master);
+    cluster.assert_has(&keys);
+}
+
+#[test]
+#[ignore = "takes long"]
+fn pods_of_one_and_then_of_most_masters_die_and_are_replaced() {
+    let Some(options) = options(&[]) else { return };
+    let mut cluster = Cluster::formed(with_node_timeout(options, 2000));
+    let keys = cluster.write_keys("key", 300);
+    for shards in [&[0][..], &[1, 2]] {
+        cluster.wait_until_replicated();
+        let masters: Vec<usize> = shards.iter().map(|shard| cluster.roles(*shard).0).collect();
+        cluster.kill(&masters);
+        if let [_] = shards {
+            cluster.assert_has(&keys);
+        }
+        masters.iter().for_each(|master| cluster.move_to_new_address(*master));
+        cluster.start_all();
+        cluster.wait_until_complete();
+        cluster.assert_has(&keys);
+    }
+    wait::within("the dead nodes are forgotten", LIMIT, || {
+        let table = |node| cluster.query::<String>(node, &["CLUSTER", "NODES"]).unwrap();
+        cluster.all().into_iter().all(|node| table(node).lines().count() == cluster.nodes.len())
+    });
+}
+
+#[test]
+#[ignore = "takes long"]
+fn a_shard_that_loses_all_copies_starts_empty_and_reports_it() {
+    let Some(options) = options(&[]) else { return };
+    let mut cluster = Cluster::formed(with_node_timeout(options, 2000));
+    let keys = cluster.write_keys("key", 300);
+    let (master, mut members) = cluster.roles(0);
+    let on_shard: usize = cluster.query(master, &["DBSIZE"]).unwrap();
+    members.push(master);
+    cluster.kill(&members);
+    cluster.start_all();
+    cluster.wait_until_complete();
+    assert_eq!(cluster.missing(&keys).len(), on_shard);
+    let master = cluster.roles(0).0;
+    assert!(cluster.log(master, "hive.log").contains("cluster_data_lost"));
+}
+
+/// Needs root or user namespaces, and `nft`.
+#[test]
+#[ignore = "takes long"]
+fn a_master_that_is_cut_off_loses_only_its_own_writes_since_the_cut() {
+    if std::env::var_os("IN_NAMESPACE").is_none() {
+        let mut unshare = Command::new("unshare");
+        unshare.args(["--net", "--map-root-user", "sh", "-c"]);
+        unshare.args(["ip link set lo up && exec \"$@\" --ignored", "sh"]).env("IN_NAMESPACE", "1");
+        return assert_eq!(rerun_this_test(&mut unshare).0, Some(0));
+    }
+    let Some(options) = options(&[]) else { return };
+    let mut cluster = Cluster::formed(with_node_timeout(options, 2000));
+    let keys = cluster.write_keys("old", 300);
+    cluster.wait_until_replicated();
+    let master = cluster.roles(0).0;
+    let (ip, writer) = (cluster.nodes[master].ip, Writer::start(cluster.client(), "new"));
+    let rules = format!(
+        "table ip cut {{ chain cut {{ type filter hook input priority 0;
+            ip saddr {ip} ip daddr != {{ 127.0.0.1, {ip} }} drop;
+            ip daddr {ip} ip saddr != {{ 127.0.0.1, {ip} }} drop;
+            ip daddr {ip} tcp dport 6391 drop; }}; }}\n"
+    );
+    run_for_stdout(Command::new("nft").args(["-f", "-"]), rules.as_bytes());
+    wait::within("the master refuses writes", LIMIT, || {
+        cluster
+            .query::<String>(master, &["CLUSTER", "INFO"])
+            .unwrap()
+            .contains("cluster_state:fail")
+    });
+    let replicas =
+        cluster.all().into_iter().filter(|it| *it != master && cluster.nodes[*it].shard == 0);
+    let replicas: Vec<usize> = replicas.collect();
+    wait::within("a replica takes over", LIMIT, || {
+        let role = |node| cluster.query::<String>(node, &["INFO", "replication"]).unwrap();
+        replicas.iter().any(|node| role(*node).contains("role:master"))
+    });
+    run_for_stdout(Command::new("nft").args(["flush", "ruleset"]), b"");
+    cluster.wait_until_complete();
+    writer.wait_for_writes();
+    let written = writer.finish().acknowledged.into_iter();
+    let elsewhere = written.filter(|(.., node)| node.ip() != ip).map(|(key, ..)| key);
+    cluster.assert_has(&elsewhere.chain(keys).collect::<Vec<_>>());
+}
+
+/// Both clusters have the same secret, and no password. Each is told to meet the other, as a
+/// sidecar does whose report is a moment too old.
+#[test]
+#[ignore = "takes long"]
+fn two_clusters_stay_apart_when_their_pods_swap_addresses() {
+    let Some(options) = options(&[VOLUMES]) else { return };
+    let mut shop = Cluster::formed(with_node_timeout(options.clone(), 2000));
+    let mut blog = Cluster::new(with_node_timeout(options, 2000));
+    blog.options.env.push("HIVE_NAME=blog".to_owned());
+    std::fs::copy(shop.dir().join("secret"), blog.dir().join("secret")).unwrap();
+    blog.start_all();
+    blog.wait_until_complete();
+    let (shop_keys, blog_keys) = (shop.write_keys("shop", 100), blog.write_keys("blog", 100));
+    shop.wait_until_replicated();
+    blog.wait_until_replicated();
+
+    let (a, b) = (shop.roles(0).0, blog.roles(0).0);
+    shop.kill(&[a]);
+    blog.kill(&[b]);
+    std::mem::swap(&mut shop.nodes[a].ip, &mut blog.nodes[b].ip);
+    shop.start(a);
+    blog.start(b);
+    shop.wait_until_complete();
+    blog.wait_until_complete();
+    for (cluster, name, stranger) in
+        [(&shop, "dev", blog.nodes[b].ip), (&blog, "blog", shop.nodes[a].ip)]
+    {
+        let (ip, port) = (stranger.to_string(), ClusterName::new(name).bus_port().to_string());
+        cluster.query::<()>(2, &["CLUSTER", "MEET", &ip, "6379", &port]).unwrap();
+        wait::holds_for("the table has only this cluster", Duration::from_secs(3), || {
+            let table: String = cluster.query(2, &["CLUSTER", "NODES"]).unwrap();
+            table.lines().filter(|line| !line.contains("handshake")).count() == cluster.nodes.len()
+        });
+    }
+    shop.assert_has(&shop_keys);
+    blog.assert_has(&blog_keys);
+    assert_eq!((shop.missing(&blog_keys).len(), blog.missing(&shop_keys).len()), (100, 100));
+}
+
+#[test]
+#[ignore = "takes long"]
+fn a_dead_sidecar_changes_nothing_for_clients() {
+    let Some(options) = options(&[]) else { return };
+    let mut cluster = Cluster::formed(options);
+    let (master, writer) = (cluster.roles(0).0, Writer::start(cluster.client(), "key"));
+    let ip = cluster.nodes[master].ip;
+    cluster.nodes[master].kill(NodePart::Sidecar);
+    let status = cluster.wait_for("the sidecar is missing", |it| state_of(it, ip).is_none());
+    assert_eq!((status.writable_slots, status.is_healthy()), (SLOT_COUNT, false), "{status}");
+    cluster.start(master);
+    assert_eq!(state_of(&cluster.wait_until_complete(), ip), Some(NodeState::Master));
+    writer.assert_undisturbed(&cluster);
+}

@@ -1,0 +1,503 @@
+//! A cluster of real servers, and a client that remembers which writes were acknowledged.
+
+use std::collections::HashMap;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::ops::{Deref, DerefMut};
+use std::path::PathBuf;
+use std::process::Command;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use hive_cluster::slots::SLOT_COUNT;
+use hive_cluster::status::{ClusterStatus, NodeState};
+use hive_cluster::table::Table;
+use hive_local::cluster::{LocalCluster, LocalClusterOptions};
+use hive_local::nodes::{HTTP_PORT, NodePart, REDIS_PORT};
+use hive_test_support::client::ClientConfig;
+use hive_test_support::prerequisites::find_server;
+use hive_test_support::process::{combined_output, exe, run_command, run_for_stdout};
+use hive_test_support::redis_server::{info_value, send};
+use hive_test_support::{http, wait};
+use redis::{Connection, FromRedisValue, RedisResult, Value};
+
+/// Cluster has delays of its own of several node timeouts, and a resize has many steps.
+pub const LIMIT: Duration = Duration::from_secs(90);
+/// So many writes reach every shard.
+const SOME_WRITES: usize = 50;
+pub const VOLUMES: &str = "REDIS_APPENDFSYNC=always";
+
+pub fn variable(name: &str, default: u64) -> u64 {
+    std::env::var(name).map_or(default, |text| text.parse().expect("the variable is a number"))
+}
+
+/// The options of a cluster with these variables; `None` after skipping the test.
+pub fn options(env: &[&str]) -> Option<LocalClusterOptions> {
+    let server = std::env::var_os("HIVE_TEST_REDIS_SERVER").map(PathBuf::from);
+    let nodes_per_shard = variable("HIVE_SHARDING_NODES", 2) as u8;
+    Some(LocalClusterOptions {
+        exe: exe(),
+        redis_server: server.or_else(|| find_server("valkey-9.1"))?,
+        nodes_per_shard,
+        addresses: nodes_per_shard * 4,
+        redis_conf: String::new(),
+        env: env.iter().chain(&["HIVE_LOG_FORMAT=text"]).map(|it| (*it).to_owned()).collect(),
+        sidecar_args: Vec::new(),
+    })
+}
+
+/// Prints the ends of all logs if the test fails.
+pub struct Cluster {
+    local: LocalCluster,
+    pub login: ClientConfig,
+    /// The next address that no node has had.
+    next_host: u8,
+}
+
+impl Cluster {
+    /// Three shards that are not started yet.
+    pub fn new(options: LocalClusterOptions) -> Cluster {
+        let next_host = options.addresses + 1;
+        let local = LocalCluster::new(options, 3).expect("a free network");
+        Cluster { local, login: ClientConfig::default(), next_host }
+    }
+
+    /// Three shards that are complete.
+    pub fn formed(options: LocalClusterOptions) -> Cluster {
+        let mut cluster = Cluster::new(options);
+        cluster.start_all();
+        cluster.wait_until_complete();
+        cluster
+    }
+
+    pub fn start(&mut self, node: usize) {
+        self.start_part(node, NodePart::Both);
+    }
+
+    pub fn start_part(&mut self, node: usize, part: NodePart) {
+        self.local.start(node, part).expect("the node starts");
+    }
+
+    pub fn start_all(&mut self) {
+        (0..self.nodes.len()).rev().for_each(|node| self.start(node));
+    }
+
+    /// Kills all these nodes at the same moment.
+    pub fn kill(&mut self, nodes: &[usize]) {
+        for node in nodes {
+            self.nodes[*node].processes(NodePart::Both).for_each(|it| it.freeze());
+        }
+        nodes.iter().for_each(|node| self.nodes[*node].kill(NodePart::Both));
+    }
+
+    pub fn all(&self) -> Vec<usize> {
+        (0..self.nodes.len()).collect()
+    }
+
+    /// Ends a node as Kubernetes does: first its sidecar, then its Redis.
+    pub fn stop(&mut self, node: usize) {
+        for process in self.nodes[node].processes(NodePart::Both) {
+            process.terminate();
+            let status = process.wait(LIMIT);
+            assert!(status.is_some_and(|it| it.success()), "{status:?}");
+        }
+    }
+
+    /// Replaces these nodes at the same time, as their StatefulSets do, and waits for their readiness.
+    pub fn replace(&mut self, nodes: &[usize]) {
+        for node in nodes {
+            self.nodes[*node].processes(NodePart::Sidecar).for_each(|it| it.terminate());
+        }
+        for node in nodes {
+            let has_ended = || !self.nodes[*node].is_running(NodePart::Sidecar);
+            wait::within("the sidecar ends", LIMIT, has_ended);
+            self.stop(*node);
+            self.move_to_new_address(*node);
+            self.start(*node);
+        }
+        for node in nodes {
+            let addr = (self.nodes[*node].ip, HTTP_PORT).into();
+            wait::within("the node is ready", LIMIT, || {
+                http::get(addr, "/readyz", wait::TIMEOUT).is_ok_and(|(code, _)| code == 200)
+            });
+        }
+    }
+
+    /// Replaces all nodes, one of each shard at a time.
+    pub fn roll_out(&mut self) {
+        let size = usize::from(self.options.nodes_per_shard);
+        for member in (0..size).rev() {
+            self.replace(&self.all().into_iter().skip(member).step_by(size).collect::<Vec<_>>());
+        }
+    }
+
+    pub fn grow_to_four(&mut self) {
+        self.add_shard(3);
+        self.set_shards(4).expect("a file");
+        self.start_all();
+        let status = self.wait_until_complete();
+        assert_eq!(status.shards.iter().map(|it| it.slots).collect::<Vec<_>>(), [4096; 4]);
+    }
+
+    pub fn shrink_to_three(&mut self) {
+        let (code, output) = self.run(0, &["cluster", "check-drained", "3"]);
+        assert!(code == 1 && output.contains("shard 3 still has 4096 slots"), "{output}");
+        self.set_shards(3).expect("a file");
+        assert!(self.wait_until_complete().to_string().contains("shard 3 has no slots"));
+        assert_eq!(self.run(0, &["cluster", "check-drained", "3"]), (0, String::new()));
+        while let Some(node) = self.nodes.iter().rposition(|node| node.shard == 3) {
+            self.stop(node);
+            self.nodes.remove(node);
+        }
+    }
+
+    /// Gives a stopped node an address that no running sidecar lists.
+    pub fn move_to_new_address(&mut self, node: usize) {
+        self.nodes[node].ip = self.ip(self.next_host);
+        self.next_host = self.next_host.checked_add(1).expect("a free address");
+        self.update_peers();
+    }
+
+    /// Lets the sidecars that start from now on find all nodes, as DNS would.
+    pub fn update_peers(&mut self) {
+        let peers: Vec<String> = self.nodes.iter().map(|node| node.ip.to_string()).collect();
+        self.options.env.retain(|it| !it.starts_with("HIVE_PEER="));
+        self.options.env.push(format!("HIVE_PEER={}", peers.join(",")));
+    }
+
+    pub fn wipe_volume(&self, node: usize) {
+        std::fs::remove_dir_all(self.nodes[node].dir.join("data")).expect("a volume");
+    }
+
+    #[track_caller]
+    pub fn wait_for(
+        &mut self,
+        what: &str,
+        is_met: impl Fn(&ClusterStatus) -> bool,
+    ) -> ClusterStatus {
+        wait::within(what, LIMIT, || {
+            std::thread::sleep(Duration::from_millis(250));
+            match self.status() {
+                Some(status) if is_met(&status) => Ok(status),
+                other => Err(other.map(|status| status.to_string()).unwrap_or_default()),
+            }
+        })
+    }
+
+    /// Waits until all slots are in their place and take writes, and all nodes are ready.
+    #[track_caller]
+    pub fn wait_until_complete(&mut self) -> ClusterStatus {
+        let shards = std::fs::read_to_string(self.dir().join("shards")).expect("the number");
+        let is_wanted = |status: &ClusterStatus| status.wanted_shards.to_string() == shards;
+        // The status alone could still be from before the last fault.
+        for node in self.all() {
+            wait::within("the node serves", LIMIT, || {
+                std::thread::sleep(Duration::from_millis(50));
+                let info = self.query::<String>(node, &["CLUSTER", "INFO"]);
+                // The state is also ok while a node has not heard of the slots of another shard.
+                let wanted = ["cluster_state:ok", "cluster_slots_assigned:16384"];
+                let is_ok = info.is_ok_and(|info| wanted.iter().all(|line| info.contains(line)));
+                is_ok.then_some(()).ok_or(&self.nodes[node].name)
+            });
+        }
+        // The limit applies to each step of a resize.
+        let mut left = u16::MAX;
+        while left > 0 {
+            let has_moved = |it: &ClusterStatus| it.misplaced_slots < left && is_wanted(it);
+            left = self.wait_for("slots move", has_moved).misplaced_slots;
+        }
+        self.wait_for("the cluster is complete", |status| {
+            status.is_healthy() && status.misplaced_slots == 0
+        })
+    }
+
+    pub fn addr(&self, node: usize) -> SocketAddr {
+        (self.nodes[node].ip, REDIS_PORT).into()
+    }
+
+    pub fn query<T: FromRedisValue>(&self, node: usize, command: &[&str]) -> RedisResult<T> {
+        let value = send(&mut self.login.connect(self.addr(node))?, command)?;
+        Ok(redis::from_redis_value(value)?)
+    }
+
+    fn replication(&self, node: usize, field: &str) -> Option<String> {
+        let info: String = self.query(node, &["INFO", "replication"]).ok()?;
+        info_value(&info, field).map(str::to_owned)
+    }
+
+    /// The master of a shard, and its replicas.
+    #[track_caller]
+    pub fn roles(&mut self, shard: u16) -> (usize, Vec<usize>) {
+        let members: Vec<_> =
+            self.all().into_iter().filter(|it| self.nodes[*it].shard == shard).collect();
+        wait::within("the shard has one master", LIMIT, || {
+            let is_master =
+                |node: &usize| self.replication(*node, "role").as_deref() == Some("master");
+            let (masters, replicas): (Vec<_>, Vec<_>) =
+                members.iter().copied().partition(is_master);
+            (masters.len() == 1).then(|| (masters[0], replicas))
+        })
+    }
+
+    /// Waits until every replica has what its master has now.
+    pub fn wait_until_replicated(&mut self) {
+        for shard in 0..3 {
+            let (master, replicas) = self.roles(shard);
+            let offset = |node| self.replication(node, "master_repl_offset")?.parse::<u64>().ok();
+            let written = offset(master).expect("the master answers");
+            wait::until("the replicas catch up", || {
+                replicas.iter().all(|it| offset(*it) >= Some(written))
+            });
+        }
+    }
+
+    pub fn client(&self) -> Client {
+        let seeds = self.all().into_iter().map(|node| self.addr(node)).collect();
+        Client { login: self.login.clone(), seeds, table: None, open: HashMap::new() }
+    }
+
+    /// Writes `count` keys that start with `prefix`, and returns them.
+    pub fn write_keys(&self, prefix: &str, count: usize) -> Vec<Key> {
+        let mut client = self.client();
+        let keys: Vec<Key> = (0..count).map(|number| Key::new(prefix, number)).collect();
+        for key in &keys {
+            wait::within("the key is written", LIMIT, || client.set(key));
+        }
+        keys
+    }
+
+    /// The keys that the cluster lacks.
+    pub fn missing<'a>(&self, keys: &'a [Key]) -> Vec<&'a Key> {
+        let mut client = self.client();
+        let mut exists = |key| wait::within("the key is read", LIMIT, || client.exists(key));
+        keys.iter().filter(|key| !exists(key)).collect()
+    }
+
+    #[track_caller]
+    pub fn assert_has(&self, keys: &[Key]) {
+        let missing = self.missing(keys);
+        assert!(!keys.is_empty());
+        assert!(
+            missing.is_empty(),
+            "{} of {} keys are lost: {:?}",
+            missing.len(),
+            keys.len(),
+            missing[0]
+        );
+    }
+
+    /// The program with the variables of a node.
+    pub fn command(&self, node: usize, args: &[&str]) -> Command {
+        let mut command = Command::new("env");
+        // The program would warn of the variables of the tests, such as `HIVE_BIN`.
+        command.arg("-i");
+        command.args(self.env(&self.nodes[node])).arg(format!("HIVE_HTTP={}", self.nodes[node].ip));
+        command.arg(exe()).args(args);
+        command
+    }
+
+    /// Returns the exit code and the output of [`Cluster::command`].
+    pub fn run(&self, node: usize, args: &[&str]) -> (i32, String) {
+        let output = run_command(&mut self.command(node, args), b"");
+        (output.status.code().expect("an exit code"), combined_output(&output))
+    }
+
+    pub fn log(&self, node: usize, name: &str) -> String {
+        std::fs::read_to_string(self.nodes[node].dir.join(name)).unwrap_or_default()
+    }
+
+    /// Of the servers of the tests, only Redis 7 cannot move slots.
+    pub fn can_resize(&self) -> bool {
+        let mut server = Command::new(&self.options.redis_server);
+        !run_for_stdout(server.arg("--version"), b"").contains(" v=7.")
+    }
+}
+
+pub fn state_of(status: &ClusterStatus, ip: Ipv4Addr) -> Option<NodeState> {
+    let mut nodes = status.shards.iter().flat_map(|shard| &shard.nodes);
+    nodes.find(|node| node.address == ip).map(|node| node.state)
+}
+
+impl Deref for Cluster {
+    type Target = LocalCluster;
+
+    fn deref(&self) -> &LocalCluster {
+        &self.local
+    }
+}
+
+impl DerefMut for Cluster {
+    fn deref_mut(&mut self) -> &mut LocalCluster {
+        &mut self.local
+    }
+}
+
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        for node in self.all().into_iter().filter(|_| std::thread::panicking()) {
+            for name in ["hive.log", "redis.log"] {
+                let log = self.log(node, name);
+                let lines: Vec<&str> = log.lines().collect();
+                let end = lines[lines.len().saturating_sub(12)..].join("\n");
+                eprintln!("---- {} {} {name}\n{end}", self.nodes[node].name, self.nodes[node].ip);
+            }
+        }
+    }
+}
+
+#[derive(Clone, Debug)]
+pub struct Key {
+    pub name: String,
+}
+
+impl Key {
+    pub fn new(prefix: &str, number: usize) -> Key {
+        Key { name: format!("{prefix}{number}") }
+    }
+
+    /// The CRC-16 of the specification of Cluster. The name has no hash tag.
+    fn slot(&self) -> u16 {
+        const CRC16: crc::Crc<u16> = crc::Crc::<u16>::new(&crc::CRC_16_XMODEM);
+        CRC16.checksum(self.name.as_bytes()) % SLOT_COUNT
+    }
+}
+
+/// Follows redirections, as every client of Cluster does, but repeats no command after an error.
+pub struct Client {
+    login: ClientConfig,
+    /// The nodes that are asked for the table, in this order.
+    seeds: Vec<SocketAddr>,
+    table: Option<Table>,
+    open: HashMap<SocketAddr, Connection>,
+}
+
+impl Client {
+    pub fn set(&mut self, key: &Key) -> RedisResult<SocketAddr> {
+        self.send(key, &["SET", &key.name, "1"]).map(|(_, master)| master)
+    }
+
+    pub fn exists(&mut self, key: &Key) -> RedisResult<bool> {
+        self.send(key, &["EXISTS", &key.name]).map(|(value, _)| value == Value::Int(1))
+    }
+
+    pub fn send(&mut self, key: &Key, command: &[&str]) -> RedisResult<(Value, SocketAddr)> {
+        // Two nodes may name each other until both have heard of a change.
+        let deadline = Instant::now() + wait::TIMEOUT;
+        let mut addr = self.owner(key.slot());
+        loop {
+            let error = match self.send_to(addr, command) {
+                Ok(value) => return Ok((value, addr)),
+                Err(error) => error,
+            };
+            self.table = None;
+            let target = error.redirect_node().and_then(|(target, _)| target.parse().ok());
+            let Some(target) = target.filter(|_| Instant::now() < deadline) else {
+                self.seeds.rotate_left(1);
+                return Err(error);
+            };
+            addr = target;
+            self.seeds.retain(|seed| *seed != addr);
+            self.seeds.insert(0, addr);
+        }
+    }
+
+    /// The master of a slot. If none is known, any node, which redirects or refuses.
+    fn owner(&mut self, slot: u16) -> SocketAddr {
+        if self.table.is_none() {
+            let reply = self.send_to(self.seeds[0], &["CLUSTER", "NODES"]).ok();
+            let text = reply.and_then(|reply| redis::from_redis_value::<String>(reply).ok());
+            self.table = text.and_then(|text| Table::parse(&text));
+        }
+        let mut nodes = self.table.iter().flat_map(Table::nodes);
+        let ip = nodes.find(|node| node.slots.contains(slot)).and_then(|node| node.ip);
+        ip.map_or(self.seeds[0], |ip| (ip, REDIS_PORT).into())
+    }
+
+    fn send_to(&mut self, addr: SocketAddr, command: &[&str]) -> RedisResult<Value> {
+        let mut connection =
+            self.open.remove(&addr).map_or_else(|| self.login.connect(addr), Ok)?;
+        let reply = send(&mut connection, command).and_then(Value::extract_error);
+        if reply.as_ref().err().is_none_or(|error| error.redirect_node().is_some()) {
+            self.open.insert(addr, connection);
+        }
+        reply
+    }
+}
+
+/// Writes new keys on a thread of its own.
+pub struct Writer {
+    stop: Arc<AtomicBool>,
+    count: Arc<AtomicUsize>,
+    written: Arc<Mutex<Written>>,
+    thread: Option<JoinHandle<()>>,
+}
+
+#[derive(Default)]
+pub struct Written {
+    /// The acknowledged keys, each with the time at which it was sent and the node that took it.
+    pub acknowledged: Vec<(Key, Instant, SocketAddr)>,
+    pub errors: Vec<String>,
+}
+
+impl Written {
+    pub fn keys(&self) -> Vec<Key> {
+        self.acknowledged.iter().map(|(key, ..)| key.clone()).collect()
+    }
+}
+
+impl Writer {
+    pub fn start(mut client: Client, prefix: &str) -> Writer {
+        let mut writer = Writer {
+            stop: Arc::default(),
+            count: Arc::default(),
+            written: Arc::default(),
+            thread: None,
+        };
+        let (stop, count, written) =
+            (writer.stop.clone(), writer.count.clone(), writer.written.clone());
+        let prefix = prefix.to_owned();
+        writer.thread = Some(std::thread::spawn(move || {
+            for number in (0..).take_while(|_| !stop.load(Ordering::Relaxed)) {
+                let (key, sent_at) = (Key::new(&prefix, number), Instant::now());
+                match client.set(&key) {
+                    Ok(master) => {
+                        written.lock().unwrap().acknowledged.push((key, sent_at, master));
+                        count.fetch_add(1, Ordering::Relaxed);
+                    }
+                    Err(error) => written.lock().unwrap().errors.push(error.to_string()),
+                }
+                // The pause leaves the processor to the nodes.
+                std::thread::sleep(Duration::from_millis(10));
+            }
+        }));
+        writer.wait_for_writes();
+        writer
+    }
+
+    pub fn wait_for_writes(&self) {
+        let wanted = self.count.load(Ordering::Relaxed) + SOME_WRITES;
+        wait::within("writes succeed", LIMIT, || self.count.load(Ordering::Relaxed) >= wanted);
+    }
+
+    pub fn finish(mut self) -> Written {
+        self.stop.store(true, Ordering::Relaxed);
+        self.thread.take().expect("one thread").join().expect("the writer does not panic");
+        std::mem::take(&mut self.written.lock().unwrap())
+    }
+
+    /// Ends the writer, which must have had no error and lost no write.
+    #[track_caller]
+    pub fn assert_undisturbed(self, cluster: &Cluster) {
+        self.wait_for_writes();
+        let written = self.finish();
+        assert_eq!(written.errors, [""; 0]);
+        cluster.assert_has(&written.keys());
+    }
+}
+
+impl Drop for Writer {
+    fn drop(&mut self) {
+        self.stop.store(true, Ordering::Relaxed);
+    }
+}

@@ -1,0 +1,18 @@
+//! `redis-hive cluster`: its rules against a model of Redis Cluster, and whole nodes on real servers.
+//!
+//! Ignored tests take minutes, and run in `tests/run sharding_long`.
+//!
+//! | variable | |
+//! |---|---|
+//! | `HIVE_TEST_REDIS_SERVER` | the server, instead of Valkey 9.1 |
+//! | `HIVE_SHARDING_NODES` | the nodes of each shard, instead of 2 |
+//! | `HIVE_SHARDING_SEEDS`, `HIVE_SHARDING_SEED` | how many runs of the model, and the first seed |
+//! | `HIVE_SHARDING_SECONDS` | the length of the run with random faults on real servers |
+
+mod credentials;
+mod failover;
+mod harness;
+mod inputs;
+mod model;
+mod operations;
+mod random_faults;

@@ -1,0 +1,223 @@
+//! What people do to a cluster: resize, roll out, back up, restore, and look at it.
+
+use std::io::{BufRead, BufReader, Write};
+use std::process::{Command, Stdio};
+use std::sync::mpsc::{self, Receiver};
+
+use hive_cluster::status::NodeState;
+use hive_local::cluster::LocalClusterOptions;
+use hive_local::nodes::{HTTP_PORT, NodePart};
+use hive_test_support::files::{repo_root, temp_dir};
+use hive_test_support::prerequisites::find_server;
+use hive_test_support::process::{ChildGuard, exe, run_for_stdout};
+use hive_test_support::redis_server::RedisServer;
+use hive_test_support::{http, wait};
+
+use crate::harness::{Cluster, Key, LIMIT, VOLUMES, Writer, options, state_of};
+
+fn page(cluster: &Cluster, node: usize, path: &str) -> String {
+    http::get((cluster.nodes[node].ip, HTTP_PORT).into(), path, wait::TIMEOUT).unwrap().1
+}
+
+fn read_lines(child: &mut ChildGuard) -> Receiver<String> {
+    let (sender, lines) = mpsc::channel();
+    let output = BufReader::new(child.stdout.take().unwrap());
+    std::thread::spawn(move || output.lines().try_for_each(|line| sender.send(line.unwrap())));
+    lines
+}
+
+#[track_caller]
+fn wait_for_output(lines: &Receiver<String>, expected: &[&str]) {
+    let mut seen = String::new();
+    wait::within("the output has the text", LIMIT, || {
+        seen.extend(lines.try_iter());
+        let is_complete = expected.iter().all(|text| seen.contains(text));
+        is_complete.then_some(()).ok_or_else(|| format!("{expected:?}: {seen}"))
+    });
+}
+
+#[test]
+fn a_cluster_grows_and_replaces_a_master_under_load_and_shows_its_state() {
+    let Some(options) = options(&[]) else { return };
+    let mut cluster = Cluster::formed(options);
+    let output = wait::until("status succeeds", || match cluster.run(0, &["status"]) {
+        (0, output) => Ok(output),
+        (_, output) => Err(output),
+    });
+    assert!(output.starts_with("dev: all 16384 slots take writes\n"), "{output}");
+    assert_eq!(output.lines().count(), 5, "{output}");
+    assert!(page(&cluster, 0, "/").contains("<h1>dev: all 16384 slots take writes</h1>"));
+    let master = cluster.roles(0).0;
+    let metrics = page(&cluster, master, "/metrics");
+    assert!(metrics.contains("redis_hive_cluster_writable_slots{shard=\"0\"} 5462\n"), "{metrics}");
+
+    let writer = Writer::start(cluster.client(), "key");
+    if cluster.can_resize() {
+        cluster.grow_to_four();
+    }
+    let mut watch = cluster.command(master, &["status", "--watch"]);
+    let mut watch = ChildGuard::spawn(watch.stdout(Stdio::piped()));
+    let pages = read_lines(&mut watch);
+    wait_for_output(&pages, &["all 16384 slots take writes"]);
+    cluster.replace(&[master]);
+    writer.assert_undisturbed(&cluster);
+    // The node that the command has asked is gone, so another one must report its successor.
+    wait_for_output(&pages, &[&format!("{} (replica)", cluster.nodes[master].name)]);
+}
+
+#[test]
+#[ignore = "takes long"]
+fn a_signal_to_all_pods_loses_nothing() {
+    let Some(options) = options(&[VOLUMES, "HIVE_LAST_COPY_TIMEOUT=3s"]) else { return };
+    let mut cluster = Cluster::formed(options);
+    let writer = Writer::start(cluster.client(), "key");
+    cluster
+        .nodes
+        .iter_mut()
+        .flat_map(|it| it.processes(NodePart::Sidecar))
+        .for_each(|it| it.terminate());
+    for node in cluster.all() {
+        wait::until("the sidecar ends", || !cluster.nodes[node].is_running(NodePart::Sidecar));
+        cluster.stop(node);
+    }
+    let written = writer.finish();
+    cluster.start_all();
+    cluster.wait_until_complete();
+    cluster.assert_has(&written.keys());
+}
+
+#[test]
+#[ignore = "takes long"]
+fn masters_spread_over_the_machines() {
+    let Some(options) = options(&[]) else { return };
+    let mut cluster = Cluster::new(options);
+    for node in &mut cluster.nodes {
+        node.machine =
+            if node.name.ends_with("-0") { "first".to_owned() } else { node.name.clone() };
+    }
+    cluster.start_all();
+    cluster.wait_until_complete();
+    let writer = Writer::start(cluster.client(), "key");
+    cluster.wait_for("one master is left on the first machine", |status| {
+        let masters = status.shards.iter().filter_map(|shard| shard.master());
+        status.is_healthy() && masters.filter(|node| node.machine == "first").count() == 1
+    });
+    writer.assert_undisturbed(&cluster);
+}
+
+#[test]
+#[ignore = "takes long"]
+fn redis_7_forms_a_cluster_and_refuses_a_resize_with_the_reason() {
+    let (Some(options), Some(redis_server)) = (options(&[]), find_server("redis-7.0")) else {
+        return;
+    };
+    let mut cluster = Cluster::formed(LocalClusterOptions { redis_server, ..options });
+    let writer = Writer::start(cluster.client(), "key");
+    cluster.set_shards(2).unwrap();
+    cluster.wait_for("the reason", |status| {
+        status.misplaced_slots == 5461 && status.to_string().contains("needs Valkey 9 or Redis 8.4")
+    });
+    writer.assert_undisturbed(&cluster);
+}
+
+#[test]
+fn a_backup_restores_into_a_new_cluster_and_never_into_a_running_one() {
+    let Some(options) = options(&[VOLUMES]) else { return };
+    let (mut cluster, dir) = (Cluster::formed(options), temp_dir());
+    let mut keys = cluster.write_keys("old", 300);
+    cluster.wait_until_replicated();
+    for name in
+        ["dev-20200101T000000Z", "dev-20210101T000000Z", "dev-20220101T000000Z.part", "dev-notes"]
+    {
+        std::fs::create_dir(dir.join(name)).unwrap();
+    }
+    let (code, output) = cluster.run(0, &["cluster", "backup", dir.to_str().unwrap(), "--keep=2"]);
+    assert_eq!(code, 0, "{output}");
+    let mut left: Vec<_> = std::fs::read_dir(&dir).unwrap().map(|it| it.unwrap().path()).collect();
+    left.sort();
+    assert!(left.len() == 3 && left[0].ends_with("dev-20210101T000000Z"), "{left:?}");
+    cluster.options.env.push(format!("REDIS_RESTORE_FROM={}", left[1].display()));
+
+    let all = cluster.all();
+    cluster.kill(&all);
+    all.iter().for_each(|node| cluster.wipe_volume(*node));
+    cluster.start_all();
+    cluster.wait_until_complete();
+    cluster.assert_has(&keys);
+
+    keys.extend(cluster.write_keys("new", 100));
+    cluster.wait_until_replicated();
+    cluster.kill(&[0]);
+    cluster.wipe_volume(0);
+    cluster.start(0);
+    let status =
+        cluster.wait_for("the pod stays apart", |it| it.to_string().contains("stays apart"));
+    assert_eq!(state_of(&status, cluster.nodes[0].ip), Some(NodeState::Closed));
+    cluster.assert_has(&keys);
+}
+
+#[test]
+#[ignore = "takes long"]
+fn the_backup_of_a_hive_spreads_over_the_shards() {
+    let Some(mut options) = options(&[VOLUMES]) else { return };
+    let hive = RedisServer::master(&options.redis_server);
+    let keys: Vec<Key> = (0..2000).map(|number| Key::new("key", number)).collect();
+    let pairs = keys.iter().flat_map(|key| [key.name.as_str(), "1"]);
+    hive.query(&std::iter::once("MSET").chain(pairs).collect::<Vec<_>>());
+    hive.query(&["SAVE"]);
+    options.env.push(format!("REDIS_RESTORE_FROM={}", hive.dir.join("dump.rdb").display()));
+    let mut cluster = Cluster::new(options);
+    cluster.start_all();
+    cluster.wait_for("all slots take writes", |status| status.writable_slots == 16384);
+    if cluster.can_resize() {
+        let status = cluster.wait_until_complete();
+        assert!(status.shards.iter().all(|shard| shard.master().unwrap().keys > 0), "{status}");
+    }
+    cluster.assert_has(&keys);
+}
+
+/// Each library writes in its cluster mode until its input ends, and then reads all keys.
+#[test]
+#[ignore = "takes long"]
+fn client_libraries_see_no_error_in_a_resize_and_a_rollout() {
+    let Some(options) = options(&[]) else { return };
+    let script = repo_root().join("tests/sharding/clients/run");
+    run_for_stdout(Command::new(&script).arg("install"), b"");
+    let mut cluster = Cluster::formed(options);
+    let clients = ["redis-py", "ioredis", "node-redis"].map(|library| {
+        let mut command = Command::new(&script);
+        command.arg(library).arg(cluster.nodes[2].ip.to_string());
+        let mut client = ChildGuard::spawn(command.stdin(Stdio::piped()).stdout(Stdio::piped()));
+        let mut lines = BufReader::new(client.stdout.take().unwrap()).lines().map(Result::unwrap);
+        assert_eq!(lines.next().as_deref(), Some("writing"), "{library}");
+        (library, client, lines)
+    });
+    if cluster.can_resize() {
+        cluster.grow_to_four();
+    }
+    cluster.roll_out();
+    let results = clients.map(|(library, mut client, lines)| {
+        drop(client.stdin.take());
+        format!("{library}: {}", lines.collect::<Vec<_>>().join("; "))
+    });
+    assert!(results.iter().all(|it| it.ends_with(": 0 errors, 0 lost")), "{results:#?}");
+}
+
+#[test]
+#[ignore = "takes long"]
+fn dev_starts_a_cluster_and_takes_commands() {
+    let mut command = Command::new(exe());
+    command.args(["dev", "--shards=3", "--nodes=2"]).stdin(Stdio::piped()).stdout(Stdio::piped());
+    let mut dev = ChildGuard::spawn(&mut command);
+    let lines = read_lines(&mut dev);
+    for (input, expected) in [
+        ("", ["shard0-1 (replica)", "all 16384 slots take writes"]),
+        ("kill redis 1\n", ["node 1: killed", "shard0-0 (down)"]),
+        ("revive 1\n", ["node 1: started", "shard0-0 (replica)"]),
+    ] {
+        dev.stdin.as_mut().unwrap().write_all(input.as_bytes()).unwrap();
+        wait_for_output(&lines, &expected);
+    }
+    dev.stdin.as_mut().unwrap().write_all(b"quit\n").unwrap();
+    assert!(dev.wait().unwrap().success());
+}

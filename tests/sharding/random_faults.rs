@@ -1,0 +1,100 @@
+//! Random faults on real servers under load, with a check of every acknowledged write.
+//!
+//! Replication is asynchronous, so a master that is killed may lose its last writes. Only those are
+//! excused: writes that this master took after the test last saw its replicas catch up.
+
+use std::time::{Duration, Instant};
+
+use hive_local::nodes::NodePart;
+use hive_test_support::rng::Rng;
+
+use crate::harness::{Cluster, VOLUMES, Writer, options, variable};
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Fault {
+    RedisRestarts,
+    SidecarRestarts,
+    PodMoves,
+    PodLosesVolume,
+    PodFreezes,
+    PodStops,
+    ShardRestarts,
+    AllPodsMove,
+}
+
+#[test]
+#[ignore = "takes long"]
+fn random_faults_lose_no_replicated_write() {
+    use Fault::*;
+    let Some(mut options) = options(&[VOLUMES]) else { return };
+    options.redis_conf = "cluster-node-timeout 2000".to_owned();
+    let seed = variable("HIVE_SHARDING_SEED", hive_net::random_u64() % 1_000_000);
+    let (mut rng, mut cluster) = (Rng::new(seed), Cluster::formed(options));
+    let end = Instant::now() + Duration::from_secs(variable("HIVE_SHARDING_SECONDS", 60));
+    let mut surviving = Vec::new();
+    for round in (0..).take_while(|_| Instant::now() < end) {
+        let writer = Writer::start(cluster.client(), &format!("round{round}-"));
+        let replicated_until = Instant::now();
+        writer.wait_for_writes();
+        cluster.wait_until_replicated();
+        let fault = rng.pick(&[
+            RedisRestarts,
+            SidecarRestarts,
+            PodMoves,
+            PodLosesVolume,
+            PodFreezes,
+            PodStops,
+            ShardRestarts,
+            AllPodsMove,
+        ]);
+        let (master, replicas) = cluster.roles(rng.below(3) as u16);
+        let node = if rng.chance(3, 4) { master } else { rng.pick(&replicas) };
+        let addr = cluster.addr(node);
+        println!(
+            "HIVE_SHARDING_SEED={seed}, round {round}: {fault:?} at {}",
+            cluster.nodes[node].name
+        );
+        let victims = match fault {
+            AllPodsMove => cluster.all(),
+            ShardRestarts => [vec![master], replicas].concat(),
+            _ => vec![node],
+        };
+        match fault {
+            RedisRestarts => cluster.nodes[node].kill(NodePart::Redis),
+            SidecarRestarts => cluster.nodes[node].kill(NodePart::Sidecar),
+            PodFreezes => cluster.nodes[node].processes(NodePart::Both).for_each(|it| it.freeze()),
+            PodStops => cluster.stop(node),
+            PodMoves | PodLosesVolume | ShardRestarts | AllPodsMove => cluster.kill(&victims),
+        }
+        // The length of the fault is a part of it.
+        std::thread::sleep(Duration::from_millis(rng.pick(&[0, 300, 1500, 5000])));
+        match fault {
+            PodFreezes => cluster.nodes[node].processes(NodePart::Both).for_each(|it| it.thaw()),
+            PodLosesVolume => cluster.wipe_volume(node),
+            PodMoves | AllPodsMove => take_other_addresses(&mut cluster, &victims, &mut rng),
+            _ => {}
+        }
+        cluster.start_all();
+        cluster.wait_until_complete();
+        writer.wait_for_writes();
+        let may_lose = matches!(fault, RedisRestarts | PodMoves | PodLosesVolume | PodFreezes);
+        let acknowledged = writer.finish().acknowledged.into_iter();
+        let is_excused = |sent_at, taker| may_lose && taker == addr && sent_at >= replicated_until;
+        let keys: Vec<_> =
+            acknowledged.filter(|(_, at, taker)| !is_excused(*at, *taker)).map(|it| it.0).collect();
+        cluster.assert_has(&keys);
+        surviving.extend(keys);
+    }
+    cluster.assert_has(&surviving);
+}
+
+/// Gives these stopped nodes random addresses that are free, also those of each other.
+fn take_other_addresses(cluster: &mut Cluster, nodes: &[usize], rng: &mut Rng) {
+    let staying = cluster.all().into_iter().filter(|node| !nodes.contains(node));
+    let used: Vec<_> = staying.map(|node| cluster.nodes[node].ip).collect();
+    let mut free: Vec<_> = (1..=cluster.options.addresses).map(|host| cluster.ip(host)).collect();
+    free.retain(|ip| !used.contains(ip));
+    for node in nodes {
+        cluster.nodes[*node].ip = free.swap_remove(rng.below(free.len()));
+    }
+}
