@@ -12,6 +12,8 @@ use std::time::{Duration, Instant};
 
 use clap::Parser;
 use hive_app_proxy::route_protocol::{PING_INTERVAL, ROUTE_PATH, ROUTE_PROTOCOL, RoutePing};
+use hive_local::nodes::{HTTP_PORT, NodePart, PROXY_PORT, REDIS_PORT};
+use hive_local::process::ChildProcess;
 use hive_net::boot_time_us;
 use hive_test_support::chaos::hive::{ChaosHive, HiveSettings};
 use hive_test_support::chaos::network;
@@ -21,8 +23,6 @@ use hive_test_support::prerequisites::redis_binary;
 use hive_test_support::wait::TIMEOUT;
 use hive_test_support::writer::{Writer, wait_for_writes};
 use hive_test_support::{process, wait};
-use redis_hive::cli::dev::nodes::{HTTP_PORT, NodePart, PROXY_PORT, REDIS_PORT};
-use redis_hive::cli::dev::process::ChildProcess;
 
 use crate::support::exchange::{Exchange, SMALL_VALUE_BYTES};
 use crate::support::load::LoadGenerator;

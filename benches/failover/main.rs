@@ -1,6 +1,7 @@
 //! A real hive of three nodes: what clients see of faults and switchovers, how soon a new hive
 //! accepts writes, and what an idle one costs. See `benches/README.md`.
 
+mod durable;
 mod outage;
 mod round;
 mod startup_and_idle;
@@ -28,7 +29,7 @@ struct Arguments {
     #[arg(long, default_value_t = 20)]
     rounds: usize,
     /// Only these: node-killed, redis-killed, hive-killed, hive-terminated, hive-frozen,
-    /// node-vanished, switchover, start, idle
+    /// node-vanished, switchover, durable, start, idle
     #[arg(long, value_delimiter = ',')]
     only: Vec<String>,
     /// One more argument for every sidecar, for example --hive-arg=--log-level=debug
@@ -57,7 +58,8 @@ impl Arguments {
 
 fn main() {
     let arguments: Arguments = support::parse_arguments("failover");
-    let known = FAULTS.iter().map(|fault| fault.name).chain(["switchover", "start", "idle"]);
+    let known =
+        FAULTS.iter().map(|fault| fault.name).chain(["switchover", "durable", "start", "idle"]);
     support::check_selection("--only", &arguments.only, &known.collect::<Vec<_>>());
     let is_selected = |name: &str| support::is_selected(&arguments.only, name);
     let mut table = Vec::new();
@@ -67,6 +69,9 @@ fn main() {
     }
     if is_selected("switchover") {
         table.extend(measure_switchovers(&arguments));
+    }
+    if is_selected("durable") {
+        table.extend(durable::measure_durable(arguments.rounds, arguments.default_options()));
     }
     if is_selected("start") {
         table.extend(measure_startup(&arguments));

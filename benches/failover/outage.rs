@@ -4,11 +4,11 @@
 use std::fmt::Write as _;
 use std::time::{Duration, Instant, SystemTime};
 
+use hive_local::nodes::NodePart;
 use hive_test_support::hive::TestHive;
 use hive_test_support::keys::missing_keys_at;
 use hive_test_support::wait;
 use hive_test_support::writer::{WriteHistory, Writer, wait_for_writes};
-use redis_hive::cli::dev::nodes::NodePart;
 
 use crate::round::{
     HOSTS, RoundLogs, WRITES_PER_PHASE, format_time_of_day, log_lengths, reset_hive,

@@ -5,11 +5,11 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant, SystemTime};
 
+use hive_local::nodes::HTTP_PORT;
 use hive_test_support::hive::TestHive;
 use hive_test_support::http;
 use hive_test_support::keys::missing_keys_at;
 use hive_test_support::writer::{WriterGroup, WriterOptions, longest_gap};
-use redis_hive::cli::dev::nodes::HTTP_PORT;
 
 use crate::outage::SWITCHOVER_BUDGET;
 use crate::round::{

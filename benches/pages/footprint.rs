@@ -5,10 +5,10 @@ use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
+use hive_local::nodes::{HTTP_PORT, NodePart};
 use hive_test_support::hive::TestHive;
 use hive_test_support::http;
 use hive_test_support::process::exe;
-use redis_hive::cli::dev::nodes::{HTTP_PORT, NodePart};
 
 use crate::support::sidecar_pid;
 use crate::support::table::{Budget, Metric};

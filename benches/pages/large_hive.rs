@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use hive_election::{Cause, RedisAddr};
 use hive_sentinel::{Topology, TopologyInstance, TopologyMaster, TopologyReplica};
-use hive_status::journal::{CandidateCopy, Journal, Transition, VoteRecord};
+use hive_status::journal::{CandidateCopy, Journal, Transition, TransitionKind, VoteRecord};
 use hive_status::metrics::{MetricFamily, MetricsPage, MetricsSource, by_label, to_labels};
 use hive_status::{PeerStatus, Status};
 
@@ -65,7 +65,7 @@ pub fn transition(epoch: u64) -> Transition {
         |host| VoteRecord { by: ip(host), to: ip(0), epoch, granted: true, why: String::new() };
     Transition {
         epoch,
-        kind: "failover".to_owned(),
+        kind: TransitionKind::Failover,
         reason: "following 10.0.1.1:6390 with master 10.0.1.1:6379".to_owned(),
         offers: (1..=PEERS).map(offer).collect(),
         votes: (1..=PEERS).map(vote).collect(),

@@ -5,6 +5,8 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
+use hive_local::nodes::{PROXY_PORT, REDIS_PORT};
+use hive_local::process::ChildProcess;
 use hive_test_support::chaos::hive::{ChaosHive, HiveSettings};
 use hive_test_support::chaos::membership::Membership;
 use hive_test_support::chaos::network::node_ip;
@@ -12,8 +14,6 @@ use hive_test_support::files::{repo_root, temp_dir};
 use hive_test_support::prerequisites::redis_binary;
 use hive_test_support::process::built_exe;
 use hive_test_support::wait;
-use redis_hive::cli::dev::nodes::{PROXY_PORT, REDIS_PORT};
-use redis_hive::cli::dev::process::ChildProcess;
 
 use crate::durable::{AccessPath, BASELINE, Load, STARTUP_TIMEOUT, is_ready_master, measure_paths};
 use crate::report::Report;

@@ -6,11 +6,11 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use hive_local::nodes::{LocalHive, LocalHiveOptions, PROXY_PORT, REDIS_PORT};
+use hive_local::process::ChildProcess;
 use hive_test_support::prerequisites::redis_binary;
 use hive_test_support::process::built_exe;
 use hive_test_support::wait;
-use redis_hive::cli::dev::nodes::{LocalHive, LocalHiveOptions, PROXY_PORT, REDIS_PORT};
-use redis_hive::cli::dev::process::ChildProcess;
 
 use crate::bare_durable::{CONFIRM_FLAG, RELAY_FLAG};
 use crate::report::{

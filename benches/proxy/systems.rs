@@ -5,11 +5,11 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use hive_local::nodes::{LocalHive, LocalHiveOptions, NodePart, PROXY_PORT, REDIS_PORT};
+use hive_local::process::ChildProcess;
 use hive_test_support::prerequisites::redis_binary;
 use hive_test_support::process::built_exe;
 use hive_test_support::wait;
-use redis_hive::cli::dev::nodes::{LocalHive, LocalHiveOptions, NodePart, PROXY_PORT, REDIS_PORT};
-use redis_hive::cli::dev::process::ChildProcess;
 
 use crate::bare;
 use crate::competitors::{COMPETITORS, Competitor, LaunchParams};

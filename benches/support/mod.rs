@@ -11,8 +11,8 @@ pub mod writer;
 
 use std::time::Duration;
 
+use hive_local::nodes::NodePart;
 use hive_test_support::hive::TestHive;
-use redis_hive::cli::dev::nodes::NodePart;
 
 /// Parses the command line of the bench with this name.
 pub fn parse_arguments<T: clap::Parser>(name: &str) -> T {

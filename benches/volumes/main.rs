@@ -9,10 +9,10 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use clap::Parser;
+use hive_local::nodes::NodePart;
 use hive_test_support::hive::TestHive;
 use hive_test_support::redis_server::send;
 use hive_test_support::wait;
-use redis_hive::cli::dev::nodes::NodePart;
 
 use crate::support::exchange::{Exchange, SMALL_VALUE_BYTES};
 use crate::support::load::LoadGenerator;
@@ -33,20 +33,24 @@ struct Arguments {
     /// Number of rounds of each row
     #[arg(long, default_value_t = 5)]
     rounds: usize,
-    /// Only these: everysec, always, start
+    /// Only these: everysec, always, start, restart
     #[arg(long, value_delimiter = ',')]
     only: Vec<String>,
     /// Duration of each measurement of throughput
     #[arg(long, default_value_t = 2.0)]
     seconds: f64,
-    /// The sizes of the data in the rows `start`
+    /// The sizes of the data in the rows `start` and `restart`
     #[arg(long, value_delimiter = ',', default_value = "100,1000")]
     megabytes: Vec<u64>,
 }
 
 fn main() -> BenchResult<()> {
     let arguments: Arguments = support::parse_arguments("volumes");
-    support::check_selection("--only", &arguments.only, &["everysec", "always", "start"]);
+    support::check_selection(
+        "--only",
+        &arguments.only,
+        &["everysec", "always", "start", "restart"],
+    );
     let is_selected = |name: &str| support::is_selected(&arguments.only, name);
     let mut table = Vec::new();
     if is_selected("everysec") {
@@ -57,6 +61,9 @@ fn main() -> BenchResult<()> {
     }
     for megabytes in arguments.megabytes.iter().filter(|_| is_selected("start")) {
         table.extend(measure_start(&arguments, *megabytes)?);
+    }
+    for megabytes in arguments.megabytes.iter().filter(|_| is_selected("restart")) {
+        table.extend(measure_restart(&arguments, *megabytes)?);
     }
     print_table("Volumes, three nodes on one machine", &table);
     Ok(())
@@ -71,7 +78,7 @@ fn start_hive(
     let configure = |options: &mut hive_test_support::hive::HiveOptions| {
         options.persistence = appendfsync.is_some();
         options.add_flags(&["--members=n1,n2,n3", "--quorum=2"]);
-        options.add_flags(&[&format!("--sync-replicas={sync_replicas}")]);
+        options.add_flags(&[&format!("--sync-replicas={sync_replicas}"), "--drain-timeout=1s"]);
         options.add_redis_args(&["--appendfsync", appendfsync.unwrap_or("everysec")]);
         options.add_redis_args(&["--rdbcompression", "no"]);
         options.client_timeout = LARGE_TIMEOUT;
@@ -139,7 +146,7 @@ fn measure_always(arguments: &Arguments) -> BenchResult<Vec<Metric>> {
         Metric::new("always: SET and WAITAOF 1 1, directly", "/s", 0),
         Metric::new("always: SET with --sync-replicas 1", "/s", 0),
         Metric::new("always: --sync-replicas 1 / WAITAOF 1 1", "x", 2)
-            .with_budget(Budget::min_median(0.5)),
+            .with_budget(Budget::min_median(0.6)),
     ];
     for _ in 0..arguments.rounds {
         let [direct, through] = measure_both_ways(arguments, &mut hive, &direct)?;
@@ -148,9 +155,7 @@ fn measure_always(arguments: &Arguments) -> BenchResult<Vec<Metric>> {
     Ok(table)
 }
 
-/// Kills all nodes, and starts the previous master when the others have loaded their data.
-fn measure_start(arguments: &Arguments, megabytes: u64) -> BenchResult<Vec<Metric>> {
-    let mut hive = start_hive(None, Some("everysec"), 0)?;
+fn fill(hive: &mut TestHive, megabytes: u64) -> BenchResult<()> {
     let master = hive.wait_until_stable().master;
     let mut client = hive.connect(hive.write_addr(master))?;
     let value = "x".repeat(VALUE_BYTES as usize);
@@ -162,6 +167,63 @@ fn measure_start(arguments: &Arguments, megabytes: u64) -> BenchResult<Vec<Metri
         pipe.exec(&mut client)?;
         send(&mut client, &["WAIT", "2", "0"])?;
     }
+    Ok(())
+}
+
+/// Returns the master, once every copy is recorded on its volume.
+fn wait_until_ready(hive: &mut TestHive) -> u8 {
+    let master = hive.wait_until_stable_for(LARGE_TIMEOUT).master;
+    for host in HOSTS {
+        wait::within("the node is ready", LARGE_TIMEOUT, || {
+            hive_test_support::hive::http_code(hive.ip(host), "/readyz") == 200
+        });
+    }
+    master
+}
+
+fn wait_until_loaded(hive: &TestHive, host: u8) -> BenchResult<()> {
+    let is_loaded = || hive.info_field(host, "loading").is_some_and(|it| it == "0");
+    Ok(wait::try_within("Redis has loaded its AOF", LARGE_TIMEOUT, is_loaded)?)
+}
+
+/// Stops all nodes of a hive in the persistent mode as Kubernetes does, and starts them together.
+fn measure_restart(arguments: &Arguments, megabytes: u64) -> BenchResult<Vec<Metric>> {
+    let mut hive = start_hive(None, Some("always"), 1)?;
+    fill(&mut hive, megabytes)?;
+    let label = |text: &str| format!("restart, {megabytes} MB: {text}");
+    let mut table = vec![
+        Metric::new(label("all have loaded their AOFs"), "s", 2),
+        Metric::new(label("first write"), "s", 2),
+        Metric::new(label("first write / that load"), "x", 2).with_budget(Budget::median(2.5)),
+    ];
+    let set = Exchange::set(SMALL_VALUE_BYTES);
+    for _ in 0..arguments.rounds {
+        let master = wait_until_ready(&mut hive);
+        for part in [NodePart::Sidecar, NodePart::Redis] {
+            for host in HOSTS {
+                hive.node(host)?.processes(part).for_each(|process| process.terminate());
+            }
+            for host in HOSTS {
+                let node = hive.node(host)?;
+                wait::try_within("the process ends", LARGE_TIMEOUT, || !node.is_running(part))?;
+            }
+        }
+        let started_at = Instant::now();
+        HOSTS.into_iter().try_for_each(|host| hive.restart(host, NodePart::Both))?;
+        HOSTS.into_iter().try_for_each(|host| wait_until_loaded(&hive, host))?;
+        let loaded = started_at.elapsed().as_secs_f64();
+        let write = || set.run_once(hive.write_addr(master));
+        wait::try_within("the first write", LARGE_TIMEOUT, write)?;
+        let written = started_at.elapsed().as_secs_f64();
+        add_samples(&mut table, &[loaded, written, written / loaded]);
+    }
+    Ok(table)
+}
+
+/// Kills all nodes, and starts the previous master when the others have loaded their data.
+fn measure_start(arguments: &Arguments, megabytes: u64) -> BenchResult<Vec<Metric>> {
+    let mut hive = start_hive(None, Some("everysec"), 0)?;
+    fill(&mut hive, megabytes)?;
     let label = |text: &str| format!("start, {megabytes} MB: {text}");
     let mut table = vec![
         Metric::new(label("the last Redis has loaded its AOF"), "s", 2),
@@ -170,19 +232,13 @@ fn measure_start(arguments: &Arguments, megabytes: u64) -> BenchResult<Vec<Metri
     ];
     let set = Exchange::set(SMALL_VALUE_BYTES);
     for _ in 0..arguments.rounds {
-        let last = hive.wait_until_stable_for(LARGE_TIMEOUT).master;
-        for host in HOSTS {
-            wait::within("the node is ready", LARGE_TIMEOUT, || {
-                hive_test_support::hive::http_code(hive.ip(host), "/readyz") == 200
-            });
-        }
+        let last = wait_until_ready(&mut hive);
         HOSTS.into_iter().try_for_each(|host| hive.freeze(host, NodePart::Both))?;
         HOSTS.into_iter().try_for_each(|host| hive.kill(host, NodePart::Both))?;
         let mut load = |host: u8| -> BenchResult<Instant> {
             let started_at = Instant::now();
             hive.restart(host, NodePart::Both)?;
-            let is_loaded = || hive.info_field(host, "loading").is_some_and(|it| it == "0");
-            wait::try_within("Redis has loaded its AOF", LARGE_TIMEOUT, is_loaded)?;
+            wait_until_loaded(&hive, host)?;
             Ok(started_at)
         };
         HOSTS.into_iter().filter(|host| *host != last).try_for_each(|it| load(it).map(drop))?;
