@@ -360,10 +360,15 @@ impl Election {
             }
             _ => candidate.wait_for(Some(best.node), now),
         }
-        if timeout.is_none() {
-            let reason = format!("waiting for {}: it has the best copy", best.node);
-            self.report_wait_reason(WaitKind::Node.with_text(reason));
-        }
+        let reason = if timeout.is_none() {
+            WaitKind::Node.with_text(format!("waiting for {}: it has the best copy", best.node))
+        } else {
+            // A short wait needs no reason, but an earlier one stays for as long as it is true.
+            let current = candidacy::may_lead(&self.facts, &self.sync, &self.lease, &self.pause);
+            let reported = self.event_log.wait_reason().kind;
+            current.err().filter(|reason| reason.kind == reported).unwrap_or_default()
+        };
+        self.report_wait_reason(reason);
     }
 
     // --- The vote request ---

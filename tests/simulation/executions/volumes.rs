@@ -102,6 +102,22 @@ pub fn the_oldest_disk_starts_first(w: &mut World) {
     assert!(waits, "the node says what it waits for");
 }
 
+/// The node that waited has not the best copy, and the winner needs a while for its promotion.
+#[test]
+fn a_node_no_longer_reports_missing_disks_once_all_are_there() {
+    run_scenario(3, durable_volumes, |w| {
+        let [master, first, _] = start(w);
+        stop(w, first);
+        w.write_some(master, 10);
+        w.kill_all();
+        w.start_node(first);
+        w.expect(30 * SEC, "it waits for disks", |w| wait_kind(w, first) == WaitKind::Disks);
+        w.start_all(50 * MS);
+        w.expect(10 * SEC, "it waits for no disk", |w| wait_kind(w, first) != WaitKind::Disks);
+        assert_eq!(w.leader_count(), 0, "only the new leader has ended the reason");
+    });
+}
+
 /// The second outage comes before any replica has copied the new master. Its offset has begun anew,
 /// and is lower than those in the old records.
 pub fn two_outages_in_a_row(w: &mut World) {
