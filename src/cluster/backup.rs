@@ -3,7 +3,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
+use std::time::{Duration, Instant, SystemTime};
 use std::{fs, io};
 
 use anyhow::{Context, anyhow, bail, ensure};
@@ -13,11 +13,16 @@ use hive_redis::rdb::{RdbChunk, RdbWriter, TEMP_SUFFIX, receive_rdb};
 use hive_status::{format_compact_utc, parse_compact_utc};
 use tokio::sync::mpsc;
 
+use crate::decider::TURN;
 use crate::identity::Shard;
 use crate::peers::survey_cluster;
 use crate::report::Report;
 use crate::settings::{ClusterSettings, connector};
 use crate::slots::layout;
+
+/// How long a backup waits for its sources. A healthy master may be silent for a moment, as in the
+/// fork for its own file.
+const SOURCES_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Writes a backup below `dir`, and returns its directory. Then deletes the oldest backups of this
 /// cluster there, until `keep` are left.
@@ -50,7 +55,7 @@ pub async fn run(
 
 async fn write_shards(settings: &ClusterSettings, dir: &Path) -> anyhow::Result<()> {
     let access = settings.read_access().map_err(|error| anyhow!(error))?;
-    let sources = find_sources(settings).await?;
+    let sources = wait_for_sources(settings).await?;
     for (shard, source) in sources.iter().enumerate() {
         let path = dir.join(format!("shard-{shard}-of-{}.rdb", sources.len()));
         let connector = connector(SocketAddr::new(source.ip, settings.redis_port), &access);
@@ -60,7 +65,7 @@ async fn write_shards(settings: &ClusterSettings, dir: &Path) -> anyhow::Result<
     // Keys that moved to a shard after its file was written would be in no file. A move raises the
     // epoch of its target, and so does a failover.
     let epochs = |sources: &[Source]| sources.iter().map(|it| it.epoch).collect::<Vec<_>>();
-    let is_unchanged = epochs(&find_sources(settings).await?) == epochs(&sources);
+    let is_unchanged = epochs(&wait_for_sources(settings).await?) == epochs(&sources);
     ensure!(is_unchanged, "a master or its slots changed meanwhile: try again");
     Ok(())
 }
@@ -69,6 +74,16 @@ async fn write_shards(settings: &ClusterSettings, dir: &Path) -> anyhow::Result<
 struct Source {
     ip: IpAddr,
     epoch: u64,
+}
+
+async fn wait_for_sources(settings: &ClusterSettings) -> anyhow::Result<Vec<Source>> {
+    let started = Instant::now();
+    loop {
+        match find_sources(settings).await {
+            Err(_) if started.elapsed() < SOURCES_TIMEOUT => tokio::time::sleep(TURN).await,
+            result => return result,
+        }
+    }
 }
 
 /// For each shard a replica in sync, so that the master need not fork, or else the master.

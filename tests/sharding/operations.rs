@@ -3,6 +3,7 @@
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Command, Stdio};
 use std::sync::mpsc::{self, Receiver};
+use std::time::Duration;
 
 use hive_cluster::status::NodeState;
 use hive_local::cluster::LocalClusterOptions;
@@ -15,8 +16,13 @@ use hive_test_support::{http, wait};
 
 use crate::harness::{Cluster, Key, LIMIT, VOLUMES, Writer, options, state_of};
 
-fn page(cluster: &Cluster, node: usize, path: &str) -> String {
-    http::get((cluster.nodes[node].ip, HTTP_PORT).into(), path, wait::TIMEOUT).unwrap().1
+#[track_caller]
+fn wait_for_page(cluster: &Cluster, node: usize, path: &str, expected: &str) {
+    let addr = (cluster.nodes[node].ip, HTTP_PORT).into();
+    wait::until(expected, || {
+        let (_, page) = http::get(addr, path, wait::TIMEOUT).unwrap();
+        if page.contains(expected) { Ok(()) } else { Err(page) }
+    });
 }
 
 fn read_lines(child: &mut ChildGuard) -> Receiver<String> {
@@ -36,6 +42,18 @@ fn wait_for_output(lines: &Receiver<String>, expected: &[&str]) {
     });
 }
 
+/// Waits for a new page of `status --watch` with this text, from a node that answers.
+#[track_caller]
+fn wait_for_watch(lines: &Receiver<String>, expected: &str) {
+    lines.try_iter().for_each(drop);
+    wait::within(expected, LIMIT, || {
+        let lines = std::iter::from_fn(|| lines.recv_timeout(LIMIT).ok());
+        let page: String = lines.take_while(|line| !line.is_empty()).collect();
+        let is_current = page.starts_with("-- ") && !page.contains("last known state");
+        if is_current && page.contains(expected) { Ok(()) } else { Err(page) }
+    });
+}
+
 #[test]
 fn a_cluster_grows_and_replaces_a_master_under_load_and_shows_its_state() {
     let Some(options) = options(&[]) else { return };
@@ -46,10 +64,10 @@ fn a_cluster_grows_and_replaces_a_master_under_load_and_shows_its_state() {
     });
     assert!(output.starts_with("dev: all 16384 slots take writes\n"), "{output}");
     assert_eq!(output.lines().count(), 5, "{output}");
-    assert!(page(&cluster, 0, "/").contains("<h1>dev: all 16384 slots take writes</h1>"));
+    wait_for_page(&cluster, 0, "/", "<h1>dev: all 16384 slots take writes</h1>");
     let master = cluster.roles(0).0;
-    let metrics = page(&cluster, master, "/metrics");
-    assert!(metrics.contains("redis_hive_cluster_writable_slots{shard=\"0\"} 5462\n"), "{metrics}");
+    let writable = "redis_hive_cluster_writable_slots{shard=\"0\"} 5462\n";
+    wait_for_page(&cluster, master, "/metrics", writable);
 
     let writer = Writer::start(cluster.client(), "key");
     if cluster.can_resize() {
@@ -58,11 +76,11 @@ fn a_cluster_grows_and_replaces_a_master_under_load_and_shows_its_state() {
     let mut watch = cluster.command(master, &["status", "--watch"]);
     let mut watch = ChildGuard::spawn(watch.stdout(Stdio::piped()));
     let pages = read_lines(&mut watch);
-    wait_for_output(&pages, &["all 16384 slots take writes"]);
+    wait_for_watch(&pages, "all 16384 slots take writes");
     cluster.replace(&[master]);
     writer.assert_undisturbed(&cluster);
     // The node that the command has asked is gone, so another one must report its successor.
-    wait_for_output(&pages, &[&format!("{} (replica)", cluster.nodes[master].name)]);
+    wait_for_watch(&pages, &format!("{} (replica)", cluster.nodes[master].name));
 }
 
 #[test]
@@ -131,8 +149,17 @@ fn a_backup_restores_into_a_new_cluster_and_never_into_a_running_one() {
     {
         std::fs::create_dir(dir.join(name)).unwrap();
     }
-    let (code, output) = cluster.run(0, &["cluster", "backup", dir.to_str().unwrap(), "--keep=2"]);
-    assert_eq!(code, 0, "{output}");
+    // The backup begins while a master stalls.
+    let master = cluster.roles(1).0;
+    cluster.nodes[master].processes(NodePart::Redis).for_each(|it| it.freeze());
+    let ip = cluster.nodes[master].ip;
+    cluster.wait_for("the master is silent", |it| state_of(it, ip) == Some(NodeState::Down));
+    let mut backup = cluster.command(0, &["cluster", "backup", dir.to_str().unwrap(), "--keep=2"]);
+    let backup = std::thread::spawn(move || backup.output().unwrap());
+    wait::holds_for("the backup waits", Duration::from_millis(300), || !backup.is_finished());
+    cluster.nodes[master].processes(NodePart::Redis).for_each(|it| it.thaw());
+    let output = backup.join().unwrap();
+    assert!(output.status.success(), "{output:?}");
     let mut left: Vec<_> = std::fs::read_dir(&dir).unwrap().map(|it| it.unwrap().path()).collect();
     left.sort();
     assert!(left.len() == 3 && left[0].ends_with("dev-20210101T000000Z"), "{left:?}");
