@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use hive_local::nodes::{NodePart, PROXY_PORT};
-use hive_test_support::chaos::network;
 use hive_test_support::chaos::network::Ports;
+use hive_test_support::chaos::{network, too_late};
 use hive_test_support::client::connect_with_timeout;
 use hive_test_support::redis_server::info_value;
 use hive_test_support::wait;
@@ -69,10 +69,9 @@ fn old_master_returns_with_more_bytes(chaos: &mut ChaosRun) -> StepResult {
     let (long, short) =
         (replication_offset(chaos, before.master)?, replication_offset(chaos, leader)?);
     if long <= short {
-        return Err(format!(
-            "the old master has {long} bytes after {alone} writes, the new one {short}"
-        )
-        .into());
+        // With a quorum, the writes must come before the lease ends.
+        let sizes = format!("{long} bytes after {alone} writes, the new one {short}");
+        return Err(too_late(format!("the old master has {sizes}")).into());
     }
     write_confirmed(&mut master)?;
     let slow = ("SET", "rdb-key-save-delay", KEY_SAVE_DELAY_US);
@@ -120,7 +119,11 @@ fn sidecars_forget_the_lineage(chaos: &mut ChaosRun) -> StepResult {
             .arg(("SETUSER", "default", "-config", "+config|get"))
             .exec(&mut server)?;
     }
-    Scenario::run(chaos, None, |it| Ok(it.command(&["switchover"])?.result()?))?;
+    Scenario::run(chaos, None, |it| {
+        it.wait("the master moves", |it| {
+            it.command(&["switchover"]).map_err(|e| e.to_string())?.result()
+        })
+    })?;
     let before = chaos.wait_until_ready()?;
     let others = chaos.others(before.master);
     chaos.hive.network.update(|net| net.cut(&[before.master], &others, Ports::All))?;

@@ -253,7 +253,7 @@ fn foreign_redis_takes_address(chaos: &mut ChaosRun) -> StepResult {
     if !text.contains("role:master") || !text.contains("db0:keys=1,") {
         return Err("a node has changed the foreign Redis".into());
     }
-    let master = chaos.hive.agreement()?.master;
+    let master = chaos.hive.wait_until_stable(RECOVERY_TIMEOUT)?.0.master;
     let mut found = chaos.hive.redis(master)?;
     let has_foreign_key: bool = redis::cmd("EXISTS").arg("foreign").query(&mut found)?;
     if has_foreign_key {
