@@ -35,12 +35,14 @@ fn switchovers_lose_nothing() {
         let (target, target_ip) = (followers[0], hive.ip(followers[0]).to_string());
         let to_target = ["switchover", "--to", &target_ip];
         writers.wait_for(50);
+        let mut was_slow = false;
         let response = match round {
             0 => run_switchover(|| cli_command(&hive, before.leader, &["switchover"])),
             1 => wait::within("a switchover is not undone", LONG_TIMEOUT, || {
                 let (code, body) = post(hive.http_addr(followers[1]), "/switchover");
                 let is_done = code == 200 && body.verdict == "done";
-                assert!(is_done || was_too_slow(&body.text), "{code} {body:?}");
+                was_slow |= was_too_slow(&body.text);
+                assert!(is_done || was_slow, "{code} {body:?}");
                 is_done.then_some(body.text)
             }),
             2 => run_switchover(|| cli_command(&hive, before.leader, &to_target)),
@@ -145,6 +147,7 @@ fn two_switchovers_at_once() {
     let full_syncs = hive.full_sync_counts(&[1, 2, 3]);
     let writers = WriterGroup::start(&hive, "meanwhile", &[1, 2, 3], 3);
     wait::within("a switchover is not undone", LONG_TIMEOUT, || {
+        hive.wait_until_stable();
         let requests = all_but(before.leader).map(|to| {
             let (addr, path) = (hive.http_addr(to), format!("/switchover?to={}", hive.ip(to)));
             thread::spawn(move || post(addr, &path))

@@ -23,13 +23,15 @@ pub fn was_too_slow(response: &str) -> bool {
     SLOWNESS_REASONS.iter().any(|reason| response.contains(reason))
 }
 
-/// Runs a command for a switchover, again if it [`was_too_slow`]. Any other refusal fails the test.
-/// Returns the output of the command that succeeded.
+/// Runs a command for a switchover, again if it [`was_too_slow`] and until the hive has recovered
+/// from that. Any other refusal fails the test. Returns the output of the command that succeeded.
 #[track_caller]
 pub fn run_switchover(mut command: impl FnMut() -> Command) -> String {
+    let mut was_slow = false;
     wait::within("a switchover is not undone", LONG_TIMEOUT, || {
         let output = run_to_end(command());
-        assert!(output.code == Some(0) || was_too_slow(&output.text), "{output:?}");
+        was_slow |= was_too_slow(&output.text);
+        assert!(output.code == Some(0) || was_slow, "{output:?}");
         if output.code == Some(0) { Ok(output.text) } else { Err(output.text) }
     })
 }
@@ -72,6 +74,20 @@ pub fn repeat_until_unnoticed(needed: usize, mut change: impl FnMut(usize) -> bo
 #[should_panic(expected = "too few of 10 changes went unnoticed")]
 fn changes_that_mostly_disturb_clients_fail_in_spite_of_the_repetitions() {
     repeat_until_unnoticed(2, |round| round == 3 || round >= 10);
+}
+
+/// For what a switchover skips if Redis needs more than 100 ms for it: two of three rounds must
+/// return `true`. One would be too few, because periodic work may do the same by chance.
+#[track_caller]
+pub fn assert_mostly(description: &str, mut round: impl FnMut(usize) -> bool) {
+    let successes = (0..3).filter(|number| round(*number)).take(2).count();
+    assert_eq!(successes, 2, "too rarely: {description}");
+}
+
+#[test]
+#[should_panic(expected = "too rarely")]
+fn one_success_in_three_rounds_fails() {
+    assert_mostly("it succeeds", |round| round == 0);
 }
 
 /// Sends a POST request to a node. Returns the status code and the body of the response.
