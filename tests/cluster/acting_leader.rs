@@ -130,14 +130,16 @@ fn kill_sidecar_and_wait_for_acting_leader(hive: &mut Hive, before: Agreement) {
     let old_epoch = read_status(hive, before.leader).epoch;
     hive.kill(before.leader, NodePart::Sidecar);
     let old_leader = IpAddr::from(hive.ip(before.leader));
-    for host in all_but(before.leader) {
-        let entry = wait::until("another node leads", || {
+    let entries = all_but(before.leader).map(|host| {
+        wait::until("another node leads", || {
             read_status(hive, host).transitions.into_iter().find(|entry| {
                 entry.epoch > old_epoch && entry.leader.is_some_and(|leader| leader != old_leader)
             })
-        });
-        assert_eq!(entry.to, Some(hive.redis_addr(before.master)), "a living master stays");
-    }
+        })
+    });
+    // A slow follower may miss a leadership that moves the master at once.
+    let first = entries.iter().min_by_key(|entry| entry.epoch).expect("two entries");
+    assert_eq!(first.to, Some(hive.redis_addr(before.master)), "a living master stays");
 }
 
 #[track_caller]

@@ -7,6 +7,7 @@ use std::thread;
 use hive_local::nodes::NodePart;
 use hive_status::problem::Code;
 use hive_test_support::client::password_auth;
+use hive_test_support::keys::get;
 use hive_test_support::markdown::documented_acl_rules;
 use hive_test_support::wait;
 
@@ -208,10 +209,10 @@ fn giving_a_second_node_the_settings_of_the_first_helps() {
     replace(&mut hive, 2, "| --rename-command APPEND ''");
     hive.wait_until_stable();
     // The first skipped write only causes a new full sync.
-    wait::within("the replica skips writes", LONG_TIMEOUT, || {
-        query_redis::<()>(&hive, 1, "APPEND text a");
-        has_problem(&read_status(&hive, 2), Code::CopySkips)
-    });
+    query_redis::<()>(&hive, 1, "APPEND text a");
+    wait::until("the replica has a new copy", || get(&hive, hive.redis_addr(2), "text").ok()?);
+    hive.wait_until_stable();
+    query_redis::<()>(&hive, 1, "APPEND text b");
     follow_advice(&mut hive, 2, Code::CopySkips, |hive| replace(hive, 2, ""));
     wait_until_healthy(&hive, &[1, 2]);
 
@@ -260,6 +261,7 @@ fn giving_all_members_their_names_and_the_same_settings_helps() {
     start(&mut hive, 4, "n3", durable);
     follow_advice(&mut hive, 1, Code::MemberTwice, |hive| hive.remove(4));
     follow_advice(&mut hive, 1, Code::SyncPending, |hive| start(hive, 3, "n3", durable));
+    hive.wait_until_in_sync(3);
     query_redis::<()>(&hive, 3, "ACL SETUSER hive resetchannels");
     follow_advice(&mut hive, 3, Code::SyncRights, |hive| {
         query_redis(hive, 3, &advised_command(Code::SyncRights).replace("USER +", "hive +"))

@@ -82,9 +82,12 @@ fn exhaust_connections(endpoints: &[SocketAddr], minimum: usize) -> Vec<TcpStrea
 #[track_caller]
 fn assert_budget_is_kept(hive: &Hive, host: u8, endpoints: &[SocketAddr]) {
     let clients = exhaust_connections(endpoints, CLIENT_BUDGET - 15);
-    // The connection that reads the number is counted too.
-    let connections = hive.info_counter(host, "connected_clients") as usize - 1;
-    assert!(connections <= CLIENT_BUDGET, "the Redis of node {host} has {connections} connections");
+    // The clients stay, whereas the connection of a probe ends at once.
+    wait::until(&format!("the Redis of node {host} keeps the budget"), || {
+        // The connection that reads the number is counted too.
+        let connections = hive.info_counter(host, "connected_clients") as usize - 1;
+        if connections <= CLIENT_BUDGET { Ok(()) } else { Err(connections) }
+    });
     drop(clients);
     wait::until("the clients have left", || hive.info_counter(host, "connected_clients") < 30);
 }

@@ -12,6 +12,7 @@ use std::{fs, thread};
 use hive_local::nodes::{HTTP_PORT, LocalHive, LocalNode, LoopbackNetwork, NodePart};
 use hive_test_support::client::{Auth, connect};
 use hive_test_support::files::{TempDir, temp_dir};
+use hive_test_support::hive::http_code;
 use hive_test_support::ports::free_ports;
 use hive_test_support::prerequisites::{find_redis, find_server};
 use hive_test_support::process::{ChildGuard, exe, send_signal};
@@ -45,6 +46,7 @@ impl DevProcess {
         Self::spawn(|port| {
             let mut dev = Command::new(exe());
             dev.args(["dev", "--nodes", &nodes.to_string(), "--base-port", &port.to_string()]);
+            dev.args(PATIENT_FLAGS);
             dev
         })
     }
@@ -146,7 +148,12 @@ fn dev_serves_survives_a_kill_and_leaves_nothing_behind() {
     wait_for_reply(read, "GET one", "value");
     let line = dev.expect_line(&["hive leader"]);
     let leader = line.split_whitespace().nth(1).expect("the line names a node");
-    wait_for_reply(write, "WAIT 2 100", "2");
+    // `WAIT` only covers the writes of its own connection.
+    wait::until("both replicas have the key", || {
+        let mut client = connect(write, &Auth::None).ok()?;
+        query::<()>(&mut client, "SET one value").ok()?;
+        query::<u8>(&mut client, "WAIT 2 100").ok().filter(|replicas| *replicas == 2)
+    });
 
     dev.send(&format!("kill {leader}\n"));
     dev.expect_line(&["killed node", leader]);
@@ -243,6 +250,9 @@ fn with_persistence_the_data_returns_after_all_nodes_were_killed() {
     };
     let line = dev.expect_line(&["hive leader"]);
     let leader = line.split_whitespace().nth(1).expect("the line names a node");
+    let ip = line.split_whitespace().nth(2).and_then(|it| it.trim_end_matches(':').parse().ok());
+    let ip: Ipv4Addr = ip.expect("the line has an address");
+    wait::until("the master has recorded its copy", || http_code(ip, "/readyz") == 200);
     ask("SET one value");
     let mut nodes = ["1", "2", "3"];
     nodes.sort_by_key(|node| *node == leader);

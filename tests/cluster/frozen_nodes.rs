@@ -1,7 +1,7 @@
 //! Processes hang with open sockets (SIGSTOP), and wake up again.
 
 use std::net::SocketAddr;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use hive_local::nodes::NodePart;
 use hive_status::ReportedRole;
@@ -41,6 +41,18 @@ fn a_frozen_leader_sidecar_is_replaced() {
     assert_all_have_keys(&mut hive, follower, &[written.acked, waiting.stop().acked].concat());
 }
 
+/// Returns the new leadership once the leader has been frozen for longer than its timeout. The others
+/// count from its last heartbeat, and may replace it before that.
+#[track_caller]
+fn freeze_leader_until_replaced(hive: &mut Hive, before: Agreement) -> Agreement {
+    hive.freeze(before.leader, NodePart::Both);
+    let frozen_at = Instant::now();
+    let after = hive.wait_until_stable();
+    assert!(after.master != before.master && after.epoch > before.epoch, "{after:?}");
+    wait::until("the freeze is long enough", || frozen_at.elapsed() > SHORT_PEER_TIMEOUT * 4 / 3);
+    after
+}
+
 /// When the node wakes, its Redis accepts no write as a master: neither through its sidecar nor
 /// from direct clients.
 #[test]
@@ -49,14 +61,9 @@ fn a_frozen_leader_is_replaced_and_wakes_fenced() {
     let before = hive.wait_until_stable();
     let keys = write_keys(&hive, before.leader, "kept", 200, 2);
     let follower = hive.follower(before);
-    hive.freeze(before.leader, NodePart::Both);
-    let after = hive.wait_until_stable();
-    assert_ne!(after.master, before.master);
-    assert!(after.epoch > before.epoch);
+    let after = freeze_leader_until_replaced(&mut hive, before);
     assert_has_keys(&hive, follower, &[after.master], &keys);
 
-    // The others count from the last heartbeat, so the freeze may still be shorter than the timeout.
-    std::thread::sleep(std::time::Duration::from_secs(1));
     let proxied = start_one_shot_writers(hive.write_addr(before.leader), "proxied");
     let direct = start_one_shot_writers(hive.redis_addr(before.leader), "direct");
     thaw_and_assert_step_down(&mut hive, before, NodePart::Both);
@@ -74,9 +81,7 @@ fn a_woken_leader_serves_nothing_stale() {
     put(&hive, addr, "value", "old").expect("the leader accepts writes");
     // Half of the clients connect before the freeze, and half of them during it.
     let mut clients: Vec<Connection> = (0..4).map(|_| open(&hive, addr)).collect();
-    hive.freeze(before.leader, NodePart::Both);
-    let after = hive.wait_until_stable();
-    assert_ne!(after.master, before.master);
+    let after = freeze_leader_until_replaced(&mut hive, before);
     put(&hive, hive.write_addr(follower), "value", "new").expect("the new master accepts writes");
     let login = ClientConfig { skip_handshake: true, ..hive.login() };
     clients.extend((0..4).map(|_| login.connect(addr).expect("the kernel accepts connections")));

@@ -297,6 +297,7 @@ fn a_copy_that_has_skipped_a_write_is_only_taken_with_force() {
     };
     old.query::<()>("EXTEND skipped value").expect("the old server accepts writes");
     assert_refused(import_command(&hive, 1, &["cutover"]), "could not execute 1 of");
+    wait_for_import_text(&hive, 1, "could not execute 1 of");
     assert_refused(import_command(&hive, 1, &["status"]), "has 500 keys");
     let keys = [keys, vec![old.write("later")]].concat();
     let output = assert_cutover_succeeds(&mut hive, &["--force"], &keys);

@@ -303,7 +303,6 @@ fn a_restored_master_without_a_replica_loses_to_later_writes() {
     wait_for_status(&hive, receiver, "the receiver leads", |status| {
         status.leader == Some(status.node)
     });
-    config_set(&hive, hive.redis_addr(receiver), "rdb-key-save-delay", "0");
     hive.freeze(receiver, NodePart::Both);
 
     wait::until("the others agree", || hive.agreement(&[before.master, other]));
@@ -311,6 +310,7 @@ fn a_restored_master_without_a_replica_loses_to_later_writes() {
     writer.wait_for(200);
     keys.extend(writer.stop().acked);
     hive.thaw(receiver, NodePart::Both);
+    config_set(&hive, hive.redis_addr(receiver), "rdb-key-save-delay", "0");
     let output = command.join().expect("no panic");
     hive.wait_until_stable_for(LONG_TIMEOUT);
     assert_all_have_keys(&mut hive, other, &keys);

@@ -82,8 +82,7 @@ fn a_hive_that_has_started_without_a_member_outlives_the_loss_of_its_lease() {
     (1..=3).for_each(|host| hive.kill(host, NodePart::Both));
     [one, two].into_iter().for_each(|host| hive.restart(host, NodePart::Both));
     wait::until("the hive starts without the member", || {
-        let output = run_cli(&hive, one, &["start-without", &format!("n{missing}")]);
-        if output.code == Some(0) { Ok(()) } else { Err(output.text) }
+        run_cli(&hive, one, &["start-without", &format!("n{missing}")]).success()
     });
     put_with_retry(&hive, one, "between", "yes");
     let leader = hive.wait_until_stable().leader;

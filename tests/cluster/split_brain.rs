@@ -12,8 +12,8 @@ use hive_test_support::wait;
 use crate::helpers::checks::assert_lacks_keys;
 use crate::helpers::commands::{hive_with_rescue_dir, rescue_dir, secret_flag, sorted_files};
 use crate::helpers::hive::Hive;
-use crate::helpers::problems::{follow_advice, read_status};
-use crate::helpers::servers::{open, write_keys_at_once};
+use crate::helpers::problems::{follow_advice, read_status, wait_for_status};
+use crate::helpers::servers::{open, query_redis, write_keys_at_once};
 
 /// Starts two nodes that do not know of each other, so that both lead.
 fn start_split_brain() -> Option<Hive> {
@@ -85,6 +85,12 @@ fn the_larger_data_set_wins_while_clients_read_the_smaller_one() {
     // Both get the same number of keys, so that the size decides.
     for (host, prefix, mib) in [(1, "large", 20), (2, "small", 1)] {
         write_keys_at_once(&mut open(&hive, hive.redis_addr(host)), prefix, 4, mib << 20);
+    }
+    // A node takes the median of its last nine readings of the size.
+    for _ in 0..5 {
+        query_redis::<()>(&hive, 1, "SETRANGE large:0 0 y");
+        let offset = hive.info_counter(1, "master_repl_offset");
+        wait_for_status(&hive, 1, "the size is read again", |it| it.redis.offset >= offset);
     }
     for number in 0..4 {
         let mut connection = open(&hive, hive.redis_addr(2));

@@ -279,9 +279,13 @@ fn one_frozen_replica_blocks_no_write_and_two_cause_errors() {
     for expected in 2..50 {
         assert_eq!(query(&mut writer, "INCR n"), Ok(expected), "one copy is enough");
     }
-    let clients: String = query_redis(&hive, before.master, "CLIENT LIST");
-    let has_marker = |line: &str| line.contains("publish ") && !line.contains("redis-hive-marker");
-    assert!(clients.lines().any(has_marker), "no marker travels behind a write: {clients}");
+    // A write gets no marker of its own while a periodic one is under way.
+    wait::until("a marker travels behind a write", || {
+        query::<u64>(&mut writer, "INCR other").expect("one copy is enough");
+        let clients: String = query_redis(&hive, before.master, "CLIENT LIST");
+        let has_marker = |it: &str| it.contains("publish ") && !it.contains("redis-hive-marker");
+        if clients.lines().any(has_marker) { Ok(()) } else { Err(clients) }
+    });
     query::<()>(&mut writer, "ACL SETUSER app on nopass ~* +@all").expect("a new user");
     let blocked = send_raw(hive.write_addr(before.leader), "BLPOP queue 0\r\n");
     hive.freeze(replicas[1], NodePart::Redis);
@@ -333,8 +337,10 @@ fn a_replica_that_skips_a_write_is_not_in_sync_without_a_new_copy() {
     // The first time, each replica gets a full sync at once.
     assert_eq!(query(&mut client, "APPEND text a"), Ok(1));
     assert!(copies(&hive).contains(&Some("a".to_owned())), "no replica has a confirmed write");
+    wait::within("both replicas have a new copy", LONG_TIMEOUT, || {
+        copies(&hive) == ["a", "a"].map(|it| Some(it.to_owned()))
+    });
     hive.wait_until_stable_for(LONG_TIMEOUT);
-    assert_eq!(copies(&hive), ["a", "a"].map(|it| Some(it.to_owned())));
 
     let writer = thread::spawn(move || query::<u64>(&mut client, "APPEND text b"));
     for host in [2, 3] {

@@ -11,7 +11,7 @@ use hive_test_support::keys::{assert_all_have_keys, assert_has_keys, put_with_re
 use hive_test_support::wait;
 
 use crate::helpers::commands::{
-    assert_refused, assert_succeeds, cli_command, import_command, restore_command, take_backup,
+    assert_refused, assert_succeeds, import_command, restore_command, run_cli, take_backup,
 };
 use crate::helpers::hive::{Hive, LONG_TIMEOUT, SHORT_PEER_TIMEOUT_FLAG, all_but};
 use crate::helpers::old_server::wait_until_following;
@@ -55,15 +55,20 @@ fn wait_until_rescued(hive: &Hive, host: u8) {
     });
 }
 
-/// Runs the command by which `status` says that the data of `holder` is kept.
+/// Runs the command by which `status` says that the data of `holder` is kept. It is refused until
+/// all members have loaded their data.
 #[track_caller]
 fn choose_data_of(hive: &Hive, holder: u8) {
-    wait_for_problem(hive, 1, Code::LineageConflict, "; `redis-hive start-without ");
-    let status = read_status(hive, 1);
-    let problem = problems_with(&status, Code::LineageConflict).next().expect("the conflict");
-    let mut parts = problem.text.split("`redis-hive ").filter_map(|part| part.split_once('`'));
-    let (command, _) = parts.find(|(_, effect)| effect.contains(&format!(" n{holder} "))).unwrap();
-    assert_succeeds(cli_command(hive, 1, &command.split(' ').collect::<Vec<_>>()));
+    wait::until(&format!("the data of n{holder} is chosen"), || {
+        let status = read_status(hive, 1);
+        let conflicts = problems_with(&status, Code::LineageConflict);
+        let parts = conflicts.flat_map(|problem| problem.text.split("`redis-hive "));
+        let (command, _) = parts
+            .filter_map(|part| part.split_once('`'))
+            .find(|(_, effect)| effect.contains(&format!(" n{holder} ")))
+            .ok_or_else(|| format!("{:#?}", status.problems))?;
+        run_cli(hive, 1, &command.split(' ').collect::<Vec<_>>()).success()
+    });
 }
 
 /// A hive with 400 keys, one of whose replicas has just got a volume of an earlier life.
@@ -164,7 +169,7 @@ fn a_copy_that_cannot_be_kept_waits_until_a_person_discards_it() {
     fs::write(volume_of(&hive, 3).join("rescued"), "").expect("a file blocks the directory");
     hive.restart(3, NodePart::Both);
     wait_for_problem(&hive, 3, Code::RescueBlocks, "`redis-hive start-without n3`");
-    assert_succeeds(cli_command(&hive, 1, &["start-without", "n3"]));
+    wait::until("the copy is discarded", || run_cli(&hive, 1, &["start-without", "n3"]).success());
     wait_until_recorded(&hive, &[3]);
     assert_all_have_keys(&mut hive, 3, &keys);
 }
@@ -182,6 +187,7 @@ fn a_standby_site_stays_one_after_start_without_and_names_its_rescued_copy() {
         let aof = |field| site.info_field(importer, field).is_some_and(|it| it == "0");
         aof("aof_rewrite_in_progress") && aof("aof_rewrite_scheduled")
     });
+    wait_until_recorded(&site, &all_but(importer));
     kill_all(&mut first);
     let [missing, other] = all_but(importer);
     restart_without(&mut site, missing);
@@ -200,7 +206,8 @@ fn a_restore_that_has_succeeded_outlives_an_outage_and_the_volume_of_its_master(
     let Some(mut hive) = persistent_hive(&[]) else { return };
     let keys = write(&hive, 1, "restored", 400);
     let file = take_backup(&hive);
-    query_redis::<()>(&hive, hive.agreement(&[1, 2, 3]).expect("a leader").master, "FLUSHALL");
+    let master = hive.wait_until_stable().master;
+    query_redis::<()>(&hive, master, "FLUSHALL");
     // Each rewrite of the AOF takes this much longer for each key.
     let [receiver, _] = all_but(hive.wait_until_stable().master);
     for host in all_but(receiver) {

@@ -28,6 +28,11 @@ impl CliOutput {
     pub fn unwrapped(&self) -> String {
         self.text.split_whitespace().collect::<Vec<_>>().join(" ")
     }
+
+    /// For a wait that repeats a command until it exits with 0.
+    pub fn success(self) -> Result<(), String> {
+        if self.code == Some(0) { Ok(()) } else { Err(self.text) }
+    }
 }
 
 /// Writes [`SECRET`] to a file, and returns the flag with which a node reads that file.

@@ -99,8 +99,7 @@ pub fn wait_for_first_problem(hive: &Hive, host: u8, code: Code) {
 pub fn wait_until_healthy(hive: &Hive, hosts: &[u8]) {
     for host in hosts {
         wait::until(&format!("node {host} is healthy"), || {
-            let output = run_cli(hive, *host, &["status"]);
-            if output.code == Some(0) { Ok(()) } else { Err(output.text) }
+            run_cli(hive, *host, &["status"]).success()
         });
     }
 }

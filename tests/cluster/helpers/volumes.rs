@@ -74,7 +74,6 @@ pub fn restart_without(hive: &mut Hive, missing: u8) {
     let present = all_but(missing);
     present.into_iter().for_each(|host| hive.restart(host, NodePart::Both));
     wait::within("the hive starts without the member", LONG_TIMEOUT, || {
-        let output = run_cli(hive, present[0], &["start-without", &format!("n{missing}")]);
-        if output.code == Some(0) { Ok(()) } else { Err(output.text) }
+        run_cli(hive, present[0], &["start-without", &format!("n{missing}")]).success()
     });
 }
