@@ -590,8 +590,12 @@ impl ChaosRun {
             self.counters.missing += lost.len() as u64;
             violations.extend(history::describe_losses(&lost, &self.faults));
             wait_for_data("all copies are equal", CATCH_UP_TIMEOUT, &mut violations, || {
-                let digest =
-                    |host| redis::cmd("DEBUG").arg("DIGEST").query(&mut self.hive.redis(host)?);
+                let digest = |host| {
+                    let mut server = self.hive.redis(host)?;
+                    // Redis needs seconds for the digest of a large data set.
+                    server.set_read_timeout(Some(CATCH_UP_TIMEOUT))?;
+                    redis::cmd("DEBUG").arg("DIGEST").query(&mut server)
+                };
                 let digests: redis::RedisResult<BTreeSet<String>> =
                     self.hive.data_hosts().into_iter().map(digest).collect();
                 if digests.as_ref().is_ok_and(|all| all.len() == 1) {
