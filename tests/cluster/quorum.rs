@@ -214,8 +214,11 @@ fn clients_wait_for_the_replicas_of_a_new_master() {
     writers.wait_for(100);
     for history in writers.stop_each() {
         for error in history.errors.iter().filter(|error| error.kind == "NOREPLICAS") {
-            let last_ack = history.ack_times.iter().rfind(|acked_at| **acked_at < error.at);
-            let waited = error.at - *last_ack.expect("every writer began with a success");
+            // The last reply may be read when the hold has begun. Its request was sent before the
+            // hold, and after the reply before it.
+            let acks = history.ack_times.iter().rev().filter(|acked_at| **acked_at < error.at);
+            let waited =
+                error.at - *acks.take(2).last().expect("every writer began with a success");
             assert!(waited >= REPLICA_ATTACH_TIMEOUT, "a write was refused after {waited:?}");
         }
     }
