@@ -331,7 +331,8 @@ async fn poll_node_status(addr: SocketAddr, index: usize, statuses: SharedStatus
         let status =
             timeout(STATUS_TIMEOUT, node_api::fetch_status(&addr.to_string())).await.ok().flatten();
         if let Some(slot) = lock(&statuses).get_mut(index) {
-            *slot = status;
+            // While node 1 is down, another node answers at its address (`HttpStandIn`).
+            *slot = status.filter(|status| status.node == addr.ip());
         }
         sleep(REFRESH_INTERVAL).await;
     }
