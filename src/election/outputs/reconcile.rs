@@ -15,8 +15,8 @@ use crate::roles::candidate::Candidacy;
 use crate::roles::role::Role;
 use crate::rules::{PauseState, ranking, surviving_master};
 use crate::{
-    Action, CopyState, Election, Master, RedisOrder, RedisRole, RedisState, ReplicationFault,
-    ReplicationInfo, copy_state, lost_bytes,
+    Action, CopyState, DataCopy, Election, Master, RedisOrder, RedisRole, RedisState,
+    ReplicationFault, ReplicationInfo, copy_state, lost_bytes,
 };
 
 /// All that decides what happens to a Redis that is not the master of the hive.
@@ -203,6 +203,8 @@ impl Election {
             // Reading every key takes long, so it is only done for data that no other node has had.
             Link::Detached => has_superseded_copy(facts),
             _ if facts.local.is_deposed() => true,
+            // The leader hands over once this Redis is detached, and a rescue would delay that.
+            _ if master.is_some_and(|master| has_later_restore(facts, &master)) => false,
             _ => {
                 master_info.is_some_and(|it| !info.shares_replid(&it) || lost_bytes(info, &it) > 0)
             }
@@ -313,6 +315,15 @@ fn has_superseded_copy(facts: &Facts) -> bool {
         facts.local.copy().filter(|it| it.term.is_some_and(|term| term.data_version > 0));
     let running = restored.filter(|copy| copy.stored.is_none());
     running.is_some_and(|copy| ranking::order(facts).effective_term(&copy).data_version == 0)
+}
+
+/// Whether the local copy wins against the master's as restored data (rule 2.11). It can only lose
+/// by being superseded, and is rescued then.
+fn has_later_restore(facts: &Facts, master: &Master) -> bool {
+    let data_version = |copy: Option<DataCopy>| copy?.term.map(|term| term.data_version);
+    let versions = data_version(facts.local.copy()).zip(data_version(facts.copy_of_master(master)));
+    versions.is_some_and(|(own, theirs)| own > theirs)
+        && rank_master(facts, master) == MasterRank::BelowCopy
 }
 
 /// Ranks the master's copy against the local one (rule 2.8).

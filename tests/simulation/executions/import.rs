@@ -431,6 +431,25 @@ fn imported_data_in_one_copy_wins_if_nothing_was_written_since() {
     });
 }
 
+/// The new master is cut off with the only copy of the imported data, and clients write to the old
+/// data. It must lead as soon as it returns: all that they write until then is discarded.
+#[test]
+fn imported_data_that_returns_is_taken_without_a_rescue() {
+    run_scenario(3, quorum_of_two, |w| {
+        w.config.rescue = true;
+        let import = prepare_cutover(w);
+        w.config.transfer_time = (SEC, 2 * SEC);
+        detach_old_server(w, &import, PLAIN);
+        w.expect(2 * SEC, "B leads", |w| w.leads(B));
+        w.partition_groups(&[A, C], &[B]);
+        w.expect(10 * SEC, "the old data is served", |w| w.leads(A) || w.leads(C));
+        w.write_some(C, 20);
+        w.config.rescue_time = (5 * SEC, 6 * SEC);
+        w.heal_network();
+        w.expect(2 * SEC, "B leads again", |w| w.leads(B));
+    });
+}
+
 /// The new master has the only copy of the imported data, and no node can use its Redis. It must not
 /// step down for the old data: writes wait instead.
 #[test]

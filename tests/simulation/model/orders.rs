@@ -123,7 +123,7 @@ impl World {
         if let Some(order) = self.pending_order(host, generation, order_no) {
             order.saved = true;
         }
-        let duration = self.rng.between(20 * MS, 300 * MS);
+        let duration = self.rng.between(self.config.rescue_time.0, self.config.rescue_time.1);
         self.schedule_in(duration, SimEvent::Order { host, generation, order_no });
     }
 

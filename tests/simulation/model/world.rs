@@ -71,6 +71,8 @@ pub struct SimConfig {
     pub sync_reads: bool,
     /// Whether `--rescue-dir` is set.
     pub rescue: bool,
+    /// How long it takes to save a copy there.
+    pub rescue_time: (Micros, Micros),
     /// Whether each node reports a different set of problems in its heartbeats.
     pub with_problems: bool,
     /// Whether all actions and events are hashed into an [`ActionTrace`].
@@ -118,6 +120,7 @@ impl SimConfig {
             sync_preferred: false,
             sync_reads: false,
             rescue: false,
+            rescue_time: (20 * MS, 300 * MS),
             restores: false,
             standby_site: false,
             with_problems: false,
