@@ -6,10 +6,10 @@ use hive_simulation::history::{Dataset, WriteHistory};
 use hive_simulation::network::{DnsMode, Network, NetworkConditions, PathState, Ports, SimDns};
 use hive_simulation::redis::{BACKLOG_BYTES, FullSync, PsyncReply, ReplicaLink, SimRedis};
 use hive_simulation::rng::Rng;
-use hive_simulation::scenario::{A, B, default_config, run_scenario, try_scenario};
-use hive_simulation::world::{MS, SEC, SimConfig};
+use hive_simulation::scenario::{A, B, C, default_config, run_scenario, try_scenario};
+use hive_simulation::world::{MS, SEC, SimConfig, World};
 
-use crate::executions::volumes;
+use crate::executions::{leader_first, one_sync_replica, volumes};
 
 fn addr(last: u8) -> RedisAddr {
     RedisAddr::new([10, 0, 0, last].into(), 6379)
@@ -259,6 +259,27 @@ fn the_end_of_the_last_copy_is_a_violation_beside_other_data() {
         w.start_drain(A);
     });
     assert!(result.as_ref().is_err_and(|it| it.contains("INV-42")), "{result:?}");
+}
+
+/// Faults must spare the copies of restored data that has acknowledged writes, even if the restore
+/// has reported no result and the nodes agree on no master.
+#[test]
+fn restored_data_with_acknowledged_writes_counts_as_a_copy() {
+    run_scenario(3, one_sync_replica, |w| {
+        w.start_sync_hive();
+        let [old_master, host, other] = leader_first(w, [A, B, C]);
+        let (restore, data) = w.restore(host, 10);
+        w.expect(5 * SEC, "another node has the file", |w| w.data(other) == data);
+        w.crash_sidecar(host);
+        w.start_sidecar(host);
+        w.expect(10 * SEC, "all copies are equal", World::copies_equal);
+        w.run_for(3 * SEC);
+        w.write_some(other, 5);
+        w.isolate(old_master, Ports::Peer);
+        w.run_for(3 * SEC);
+        assert!(restore.result() != Some(Ok(())) && w.agreed_master().is_none());
+        assert_eq!(w.copies_missing(), 0);
+    });
 }
 
 /// Only a rescue that has the writes excuses their loss in a full sync.

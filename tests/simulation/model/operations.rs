@@ -453,13 +453,14 @@ impl World {
     }
 
     /// Whether an operation may replace the copy of this host at any moment, or has replaced it by
-    /// data that the hive has not adopted.
+    /// data that the hive has not adopted. An acknowledged write shows that it has.
     pub(crate) fn is_receiver(&self, host: usize) -> bool {
         let is_unadopted = |(_, it): (usize, &Replacement)| {
             !it.operation.has_succeeded()
                 && self
                     .agreed_master()
                     .is_none_or(|at| self.history.lineage(self.data(at)) != it.lineage)
+                && self.history.acked_missing_from(self.data(host), Dataset::EMPTY) == 0
         };
         self.operations.all.iter().any(|it| it.host() == host && self.is_running(it))
             || self.replacement(self.data(host)).is_some_and(is_unadopted)
