@@ -10,7 +10,7 @@ use alloc::vec::Vec;
 use core::cmp::Ordering;
 
 use crate::facts::Facts;
-use crate::rules::{PauseState, SyncReplicas, quorum, ranking, volume};
+use crate::rules::{PauseState, SyncReplicas, candidacy, quorum, ranking, volume};
 use crate::{CopyState, DataCopy, NodeId, NodeRole, StopObstacle, Time};
 
 /// Why a node that has received a stop signal keeps running. The status and the log show its text.
@@ -79,6 +79,8 @@ pub(crate) struct NodeFacts {
     keeps_copy: bool,
     /// Other nodes can use the node's Redis, and its volume has recorded the copy.
     is_usable: bool,
+    /// No switchover chooses this node at present (rule 2.6).
+    failed_promotion: bool,
     copy: Option<DataCopy>,
 }
 
@@ -124,6 +126,7 @@ fn node_facts(
         keeps_copy: keeping.contains(&id),
         is_usable: !heartbeat.reports_unreachable(id)
             && heartbeat.volume.as_ref().is_none_or(|volume| volume.recorded),
+        failed_promotion: heartbeat.failed_promotion,
         copy: heartbeat.copy,
     });
     let own = NodeFacts {
@@ -135,6 +138,7 @@ fn node_facts(
         keeps_copy: !facts.role.is_stopping()
             && facts.local.responsive_copy().is_some_and(|copy| copy.in_sync),
         is_usable: !facts.is_redis_unreachable() && !volume::is_unrecorded(facts, pause),
+        failed_promotion: candidacy::should_avoid_promotion(facts, sync),
         copy: facts.local.copy(),
     };
     peers.chain([own]).collect()
@@ -163,6 +167,9 @@ fn stop_obstacles(
                 node.copy.is_some_and(|copy| copy.info.run_id == leadership.master.run_id);
             let would_move = has_master || leadership.leader == id;
             obstacles.extend((would_move && pause.is_on()).then_some(StopObstacle::Paused));
+            let successors = || others().filter(|other| other.keeps_copy && other.is_usable);
+            let all_failed = successors().count() > 0 && successors().all(|it| it.failed_promotion);
+            obstacles.extend((would_move && all_failed).then_some(StopObstacle::NoSuccessor));
         }
     }
     let stopping = others().find(|other| other.stopping);
@@ -348,6 +355,21 @@ mod tests {
         assert_eq!(obstacles(&facts), [quorum, StopObstacle::Missing("n3".into())]);
         facts.hear_member(3, |_| {});
         assert_eq!(obstacles(&facts), []);
+    }
+
+    #[test]
+    fn a_leader_may_stop_only_while_another_node_can_be_promoted() {
+        let mut facts = Facts::example(default_settings());
+        let obstacles = |facts: &Facts| {
+            of_all_nodes(facts, &SyncReplicas::new(), &PauseState::default())[&node_id(1)].clone()
+        };
+        facts.join_leader(1);
+        facts.advance_to(100);
+        facts.hear_member(2, |it| it.failed_promotion = true);
+        facts.hear_member(3, |_| {});
+        assert_eq!(obstacles(&facts), []);
+        facts.hear_member(3, |it| it.failed_promotion = true);
+        assert_eq!(obstacles(&facts), [StopObstacle::NoSuccessor]);
     }
 
     #[test]
