@@ -2,7 +2,7 @@
 //! rest. Plain Cluster is the same cluster after its sidecars have been killed.
 
 #[allow(dead_code)]
-#[path = "../../tests/sharding/harness.rs"]
+#[path = "../../tests/redis_cluster/harness.rs"]
 mod harness;
 #[path = "../support/mod.rs"]
 mod support;

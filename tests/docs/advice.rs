@@ -16,10 +16,10 @@ fn asks_for_a_change(entry: &ProblemInfo) -> bool {
     quoted.any(|text| !NO_CHANGES.contains(&text)) && !WARNINGS.contains(&entry.code)
 }
 
-/// The parts of `tests/cluster` that name the problems whose advice is followed: the first
+/// The parts of `tests/hive` that name the problems whose advice is followed: the first
 /// arguments of each call of `follow_advice`, and the file whose tables lead to such calls.
 fn tested_parts() -> Vec<String> {
-    let dir = repo_root().join("tests/cluster");
+    let dir = repo_root().join("tests/hive");
     let mut parts = vec![fs::read_to_string(dir.join("advice.rs")).expect("the file exists")];
     for file in fs::read_dir(dir).expect("the folder exists").flatten() {
         let source = fs::read_to_string(file.path()).unwrap_or_default();
@@ -40,5 +40,5 @@ fn a_test_follows_each_advice_that_names_a_command_or_a_setting() {
     let changing: Vec<_> = Code::entries().iter().filter(|it| asks_for_a_change(it)).collect();
     assert!(changing.len() > 40, "too few problems were found: {changing:?}");
     let untested: Vec<_> = changing.iter().filter(|it| !is_tested(it)).map(|it| it.id).collect();
-    assert!(untested.is_empty(), "no test in tests/cluster calls follow_advice for {untested:?}");
+    assert!(untested.is_empty(), "no test in tests/hive calls follow_advice for {untested:?}");
 }

@@ -1,4 +1,4 @@
-//! `deploy/kubernetes/to-statefulset` together with Helm and Argo CD. `tests/cluster` runs the
+//! `deploy/kubernetes/to-statefulset` together with Helm and Argo CD. `tests/hive` runs the
 //! script with real nodes.
 
 use std::process::{Command, Output};

@@ -208,7 +208,7 @@ fn the_backup_of_a_hive_spreads_over_the_shards() {
 #[ignore = "takes long"]
 fn client_libraries_see_no_error_in_a_resize_and_a_rollout() {
     let Some(options) = options(&[]) else { return };
-    let script = repo_root().join("tests/sharding/clients/run");
+    let script = repo_root().join("tests/redis_cluster/clients/run");
     run_for_stdout(Command::new(&script).arg("install"), b"");
     let mut cluster = Cluster::formed(options);
     let clients = ["redis-py", "ioredis", "node-redis"].map(|library| {
