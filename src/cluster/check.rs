@@ -47,7 +47,11 @@ pub async fn run(settings: NodeSettings) -> Vec<Result<String, String>> {
 
 async fn check_redis(settings: &Arc<NodeSettings>) -> Result<String, String> {
     let mut redis = LocalRedis::new(settings.clone(), settings.cluster.read_access()?);
-    let resizing = match redis.read(settings.shards).await {
+    let state = redis.read(settings.shards).await;
+    if let Some(warning) = redis.check_login(&state).await {
+        return Err(warning.to_owned());
+    }
+    let resizing = match state {
         RedisState::Gone => return Err(format!("{}: check --redis", Wait::RedisGone)),
         RedisState::Silent => return Err(format!("{}: check --redis-tls", Wait::RedisSilent)),
         RedisState::Unusable(reason) => return Err(reason),

@@ -6,8 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hive_redis::client::{BusyReason, ConnectError, RedisAccess, RedisConnection, RedisReply};
+use hive_redis::{ACL_CHECK_INTERVAL, CREDENTIAL_RETRY_INTERVAL, allows_anonymous_access};
 use secrecy::ExposeSecret;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::identity::Shard;
 use crate::report::RedisState::Unusable;
@@ -23,6 +24,8 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const NO_FAILOVER: &str = "cluster-replica-no-failover";
 const START_ADVICE: &str = "start Redis with the start-redis.sh of the chart redis-hive-cluster";
+const NO_LOGIN_WARNING: &str = "Redis accepts clients without a login, although it has a password: \
+    give the user `default` a password in the settings of Redis, or switch that user off";
 
 pub(crate) struct LocalRedis {
     settings: Arc<NodeSettings>,
@@ -31,11 +34,21 @@ pub(crate) struct LocalRedis {
     connection: Option<Arc<RedisConnection>>,
     /// The slots of this node, and the offset at which they were first seen.
     slots_since: Option<(Slots, u64)>,
+    /// When to test next whether Redis accepts clients without a login; `None` for at once.
+    next_login_check: Option<Instant>,
+    needs_no_login: bool,
 }
 
 impl LocalRedis {
     pub fn new(settings: Arc<NodeSettings>, access: RedisAccess) -> LocalRedis {
-        LocalRedis { settings, access, connection: None, slots_since: None }
+        LocalRedis {
+            settings,
+            access,
+            connection: None,
+            slots_since: None,
+            next_login_check: None,
+            needs_no_login: false,
+        }
     }
 
     pub fn connection(&self) -> Option<&Arc<RedisConnection>> {
@@ -58,6 +71,24 @@ impl LocalRedis {
             self.disconnect();
         }
         state
+    }
+
+    /// The warning about a Redis that has a password and accepts clients without one. Redis counts
+    /// each refused test as an error, so a Redis that refuses such clients is rarely tested again.
+    pub async fn check_login(&mut self, state: &RedisState) -> Option<&'static str> {
+        let RedisState::Running(server) = state else { return None };
+        let now = Instant::now();
+        if self.next_login_check.is_none_or(|due_at| now >= due_at) {
+            let NodeSettings { cluster, redis_ip, side_port, .. } = &*self.settings;
+            let port = if server.open { cluster.redis_port } else { *side_port };
+            let connector = connector(SocketAddr::new(*redis_ip, port), &self.access);
+            let result = allows_anonymous_access(&connector, REPLY_TIMEOUT).await;
+            let pause =
+                if result == Some(false) { ACL_CHECK_INTERVAL } else { CREDENTIAL_RETRY_INTERVAL };
+            self.next_login_check = Some(now + pause);
+            self.needs_no_login = result.unwrap_or(self.needs_no_login);
+        }
+        self.needs_no_login.then_some(NO_LOGIN_WARNING)
     }
 
     fn disconnect(&mut self) {
@@ -126,7 +157,7 @@ impl LocalRedis {
 
     async fn connect(&mut self) -> Result<Arc<RedisConnection>, RedisState> {
         let NodeSettings { cluster, redis_ip, side_port, .. } = &*self.settings;
-        (self.connection, self.slots_since) = (None, None);
+        (self.connection, self.slots_since, self.next_login_check) = (None, None, None);
         // A restarted Redis has read the files anew. If they are broken, the last content stays.
         if let Ok(access) = cluster.read_access() {
             self.access = access;

@@ -30,7 +30,7 @@ pub struct Report {
     pub redis: RedisState,
     /// For people: why the sidecar waited in its last turn.
     pub waiting: Option<String>,
-    /// For people: a file that the sidecar cannot use.
+    /// For people: a Redis that needs no login, or a file that the sidecar cannot use.
     pub warning: Option<String>,
 }
 

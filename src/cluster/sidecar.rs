@@ -81,7 +81,8 @@ struct Sidecar {
     counters: Counters,
     started_at: Instant,
     last_decision: Decision,
-    last_warning: Option<String>,
+    last_login_warning: Option<&'static str>,
+    last_file_warning: Option<String>,
 }
 
 impl Sidecar {
@@ -120,7 +121,8 @@ impl Sidecar {
             counters: Counters::default(),
             started_at: Instant::now(),
             last_decision: Decision { ask_everyone: true, ..Decision::default() },
-            last_warning: None,
+            last_login_warning: None,
+            last_file_warning: None,
             settings,
         })
     }
@@ -184,13 +186,21 @@ impl Sidecar {
         if redis != RedisState::Silent && self.apply_files().await.is_err() {
             redis = RedisState::Silent;
         }
-        let warning = shards_error
+        let login_warning = self.redis.check_login(&redis).await;
+        if let Some(what) = login_warning.filter(|_| login_warning != self.last_login_warning) {
+            tracing::warn!(event = "setting_warning", what, "a setting needs attention");
+        }
+        self.last_login_warning = login_warning;
+        let file_warning = shards_error
             .or_else(|| self.users.as_ref()?.warning())
             .or_else(|| self.certificates.as_ref()?.warning());
-        if let Some(what) = warning.as_ref().filter(|_| warning != self.last_warning) {
+        if let Some(what) = file_warning.as_ref().filter(|_| file_warning != self.last_file_warning)
+        {
             tracing::warn!(event = "cluster_file_unusable", what, "cannot use a file");
         }
-        self.last_warning.clone_from(&warning);
+        self.last_file_warning.clone_from(&file_warning);
+        let warnings = login_warning.map(str::to_owned).into_iter().chain(file_warning);
+        let warning = warnings.reduce(|first, second| format!("{first}; {second}"));
         Report {
             cluster: self.settings.cluster.name.as_str().to_owned(),
             member: self.settings.member.clone(),

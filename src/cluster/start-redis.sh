@@ -64,9 +64,15 @@ read_passwords() {
     accepted=$(printf '%s\n' "$lines" | sed -e '1!{/^[[:blank:]]*$/d;}' -e 's/.*/">&"/' | tr '\n' ' ')
 }
 
-has_setting() { # PATTERN
-    cat "$conf_dir"/*.conf 2>/dev/null | grep -Eiq "^[[:blank:]]*$1"
+# The lines of the settings, without quotes. The last line of a file may have no end.
+setting_lines() {
+    for file in "$conf_dir"/*.conf; do
+        [ ! -f "$file" ] || { tr -d "\"'\r" <"$file" && echo; }
+    done
 }
+
+# Unless the settings define exactly this user, it needs the password. Redis ignores the case of settings, not of names.
+defines_default_user() { setting_lines | grep -Eq '^[[:blank:]]*[Uu][Ss][Ee][Rr][[:blank:]]+default([[:blank:]]|$)'; }
 
 has_aof() { [ -e "$data/appendonly.aof" ] || [ -n "$(ls "$data/appendonlydir" 2>/dev/null)" ]; }
 
@@ -164,10 +170,10 @@ settings() {
         "user $replication_user on $accepted +psync +sync +replconf +ping"
     [ -z "$username" ] || printf 'user "%s" on %s %s\n' "$(quoted "$username")" "$accepted" \
         '+info +cluster +config|get +config|set +client|setname +client|list +acl +flushall +psync +sync +replconf'
-    has_setting 'user[[:blank:]]+default' || printf 'user default on %s ~* &* +@all\n' "$accepted"
+    defines_default_user || printf 'user default on %s ~* &* +@all\n' "$accepted"
 }
 
-! has_setting '(aclfile|requirepass|replicaof|slaveof|rename-command)[[:blank:]]' ||
+! setting_lines | grep -Eiq '^[[:blank:]]*(aclfile|requirepass|replicaof|slaveof|rename-command)[[:blank:]]' ||
     fail "$conf_dir must not set aclfile, requirepass, replicaof or rename-command: use REDIS_PASSWORD_FILE and --users-file"
 read_passwords
 if [ -n "$appendfsync" ]; then

@@ -50,10 +50,13 @@ pub use markers::{
     MARKER_CHANNEL, MarkerConnection, MarkerEncoder, MarkerPublisher, check_marker_rights,
 };
 pub use probe::{
-    check_own_address, query_local_redis, refused_replication_commands, replication_rights_problem,
+    allows_anonymous_access, check_own_address, query_local_redis, refused_replication_commands,
+    replication_rights_problem,
 };
 pub use settings::checks::{REQUIRED_SETTINGS, inspected_settings, setting_warnings};
 pub use settings::users::UsersFile;
 pub use settings::{RedisConfigValues, read_settings};
-pub use timing::{FILE_FINISH_TIMEOUT, MIN_RESYNC_BACKOFF};
+pub use timing::{
+    ACL_CHECK_INTERVAL, CREDENTIAL_RETRY_INTERVAL, FILE_FINISH_TIMEOUT, MIN_RESYNC_BACKOFF,
+};
 pub use volume::{AOF_SETTINGS, VolumeReport, examine_volume, replay_problem};

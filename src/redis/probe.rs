@@ -318,7 +318,7 @@ async fn diagnose_own_address(
 
 /// Whether clients can read data without a login, although the nodes have a password. Returns
 /// `None` if Redis is busy or does not reply.
-async fn allows_anonymous_access(external: &Connector, max_wait: Duration) -> Option<bool> {
+pub async fn allows_anonymous_access(external: &Connector, max_wait: Duration) -> Option<bool> {
     if !external.access.has_password() {
         return Some(false);
     }
@@ -331,6 +331,12 @@ async fn allows_anonymous_access(external: &Connector, max_wait: Duration) -> Op
     };
     match timeout(max_wait, query).await.ok()? {
         Ok(RedisReply::Text(_)) => Some(true),
+        // A node of Redis Cluster checks the rights before it looks for the owner of the key.
+        Ok(RedisReply::Error(error))
+            if ["MOVED", "ASK", "CLUSTERDOWN"].iter().any(|code| error.starts_with(code)) =>
+        {
+            Some(true)
+        }
         Ok(RedisReply::Denied(_))
         | Err(ConnectError::Failed(RedisReply::Denied(_) | RedisReply::ProtectedMode)) => {
             Some(false)

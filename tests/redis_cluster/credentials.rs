@@ -1,5 +1,7 @@
 //! Passwords, users and TLS, and their changes in a running cluster.
 
+use hive_cluster::slots::SLOT_COUNT;
+use hive_cluster::status::NodeState;
 use hive_test_support::certificates::{CertFiles, CertificateAuthority, Identity};
 use hive_test_support::client::{Auth, ClientConfig};
 use hive_test_support::files::{TempDir, temp_dir};
@@ -7,7 +9,7 @@ use hive_test_support::redis_server::send;
 use hive_test_support::wait;
 use redis::{ClientTlsConfig, TlsCertificates};
 
-use crate::harness::{Cluster, VOLUMES, Writer, options};
+use crate::harness::{Cluster, VOLUMES, Writer, options, state_of};
 
 const SHOP: &str = "user shop on >sesame ~* +@all -acl\n";
 
@@ -69,6 +71,66 @@ fn wait_for_login(cluster: &Cluster, login: &ClientConfig, is_accepted: bool) {
             reply.is_ok() == is_accepted
         });
     }
+}
+
+/// Starts one node that has a password, a user for its sidecar, and these settings of Redis.
+fn start_node_with_password(dir: &TempDir, redis_conf: &str) -> Option<Cluster> {
+    let password = dir.write("password", "sesame");
+    let mut options = options(&["HIVE_REDIS_USERNAME=hive"])?;
+    options.redis_conf = redis_conf.to_owned();
+    options.env.push(format!("REDIS_PASSWORD_FILE={}", password.display()));
+    options.env.push(format!("HIVE_REDIS_PASSWORD_FILE={}", password.display()));
+    let mut cluster = Cluster::new(options);
+    cluster.start(0);
+    let ip = cluster.nodes[0].ip;
+    cluster.wait_for("Redis runs", |it| state_of(it, ip) == Some(NodeState::Closed));
+    Some(cluster)
+}
+
+#[test]
+fn only_a_rule_for_exactly_the_user_default_replaces_its_password() {
+    for (setting, password) in [
+        ("user default-ro on >other ~* +get", "sesame"),
+        ("user Default on >other ~* +get", "sesame"),
+        ("# user default on nopass", "sesame"),
+        ("\tUSER \"default\" on >other ~* +@all\r", "other"),
+    ] {
+        let dir = temp_dir();
+        let Some(cluster) = start_node_with_password(&dir, setting) else { return };
+        let ping = |auth| {
+            let login = ClientConfig { auth, ..ClientConfig::default() };
+            let side_port = (cluster.nodes[0].ip, 6378).into();
+            send(&mut login.connect(side_port)?, &["PING"])?.extract_error()
+        };
+        assert_eq!(ping(Auth::None).expect_err(setting).code(), Some("NOAUTH"), "{setting}");
+        ping(Auth::User { name: "default".into(), password: password.into() }).expect(setting);
+        let output = cluster.run(0, &["status"]).1 + &cluster.run(0, &["cluster", "check"]).1;
+        assert!(!output.contains("without a login"), "{setting}: {output}");
+    }
+}
+
+#[test]
+fn a_redis_that_accepts_anyone_beside_a_password_is_a_problem_until_it_refuses_them() {
+    const PROBLEM: &str = "Redis accepts clients without a login";
+    let (dir, setting) = (temp_dir(), "user default on nopass ~* &* +@all");
+    let Some(mut cluster) = start_node_with_password(&dir, setting) else { return };
+    let (_, output) = cluster.run(0, &["cluster", "check"]);
+    assert!(output.starts_with(&format!("FIX  {PROBLEM}")), "{output}");
+
+    cluster.start_all();
+    let (nodes, is_reported) = (cluster.nodes.len(), |it: &&String| it.contains(PROBLEM));
+    cluster.wait_for("only this problem is left, at every node", |status| {
+        let counts = [status.problems.len(), status.problems.iter().filter(is_reported).count()];
+        status.writable_slots == SLOT_COUNT && counts == [nodes; 2]
+    });
+    let (code, output) = cluster.run(0, &["status"]);
+    assert!(code == 1 && output.contains(&format!("problem: shard0-0: {PROBLEM}")), "{output}");
+    assert!(cluster.log(0, "hive.log").contains(PROBLEM));
+
+    for node in cluster.all() {
+        cluster.query::<()>(node, &["ACL", "SETUSER", "default", "resetpass", ">sesame"]).unwrap();
+    }
+    cluster.wait_for("the problem ends", |status| status.is_healthy());
 }
 
 #[test]

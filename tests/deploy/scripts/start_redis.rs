@@ -657,6 +657,16 @@ fn other_users_are_those_of_the_settings() {
     });
 }
 
+/// To Redis these are other users, so `default` still needs its password.
+#[test]
+fn users_with_names_like_default_leave_its_password_in_force() {
+    let prepare = |container: &mut FakeContainer| {
+        use_two_passwords(container);
+        container.write("conf/users.conf", "user Default on >a +get\nuser default-ro on >b +get");
+    };
+    for_each_server(prepare, assert_sidecar_user);
+}
+
 /// The SHA-256 of a password, in the syntax of an ACL rule.
 fn acl_password_hash(password: &str) -> String {
     let sum = run_for_stdout(&mut Command::new("sha256sum"), password.as_bytes());
@@ -683,7 +693,7 @@ fn beside_an_acl_file_no_user_is_made() {
 fn the_settings_must_not_define_the_sidecars_user() {
     for (username, setting, expected) in [
         ("", "user default on nopass ~* +@all", "has the user default"),
-        ("Hive", "\"user\" 'Hive' on nopass", "has the user hive"),
+        ("Hive", "\"user\" 'Hive' on nopass", "has the user Hive"),
     ] {
         let mut container = FakeContainer::new(Some((Path::new("/bin/false"), "redis-server")));
         container.username = username;

@@ -321,17 +321,26 @@ read_exporter_password() {
     exporter_password=$(sed 's/.*"\([^"]*\)"}$/\1/' "$exporter_file")
 }
 
+# Whether the settings define exactly this user. Redis ignores the case of settings, not of names.
+defines_user() { # USER
+    each_conf lines_in | {
+        while read -r word name _; do
+            case $word:$name in [Uu][Ss][Ee][Rr]:"$1") exit 0 ;; esac
+        done
+        exit 1
+    }
+}
+
 # As whom this Redis logs in to its master, and who may log in here.
 users() {
     printf 'masterauth "%s"\n' "$first"
     [ -z "$username" ] || printf 'masteruser "%s"\n' "$(quoted "$username")"
     # Beside such a file Redis takes no user from elsewhere.
     [ -z "$acl_file" ] || return 0
-    own_user=$(printf '%s' "${username:-default}" | tr '[:upper:]' '[:lower:]')
-    ! is_set user "$own_user" || fail "$conf_dir has the user $own_user, who is made of $password_file"
+    ! defines_user "${username:-default}" || fail "$conf_dir has the user ${username:-default}, who is made of $password_file"
     [ -z "$username" ] || printf 'user "%s" on%s %s\n' "$(quoted "$username")" "$accepted" "$rights"
     [ -z "$exporter_file" ] || printf 'user redis-hive-exporter on >%s %s\n' "$exporter_password" "$exporter_rights"
-    ! is_set user default || return 0
+    ! defines_user default || return 0
     printf 'requirepass "%s"\n' "$first"
     [ "$count" -eq 1 ] || printf 'user default on ~* &* +@all%s\n' "$accepted"
 }
