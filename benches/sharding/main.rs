@@ -46,7 +46,7 @@ enum Fault {
 }
 
 fn options(env: &[&str]) -> LocalClusterOptions {
-    harness::options(env).expect("tests/servers installs the server")
+    harness::options_with_default_limits(env).expect("tests/servers installs the server")
 }
 
 /// The time until all slots take writes again, and the number of older keys that are lost.

@@ -20,7 +20,7 @@ use hive_election_api::{MovePolicy, RedisAddr, Route, RunId, Time};
 use hive_http::auth::bearer_token;
 use hive_http::response::{HttpResponse, build_response, text_response};
 use hive_http::server::HttpContext;
-use hive_net::boot_time_us;
+use hive_net::{ShortLimit, boot_time_us};
 use hive_secrets::{Keyring, Secrets};
 use hyper::StatusCode;
 use hyper::header::{AUTHORIZATION, CONNECTION, HeaderMap, HeaderValue, UPGRADE, WWW_AUTHENTICATE};
@@ -45,7 +45,7 @@ const MAX_READS_PER_UPDATE: u32 = 16;
 const MAX_PING_BYTES: usize = 64;
 /// How long a switchover waits for proxies to hold their clients. This must be well below the 150
 /// ms for which the leader waits for each node.
-const HOLD_ACK_TIMEOUT: Duration = Duration::from_millis(40);
+const HOLD_ACK_TIMEOUT: ShortLimit = ShortLimit::from_millis(40);
 
 /// The handler of `GET /route`. An upgraded connection leaves the HTTP server, and no longer counts
 /// towards its limit on connections.
@@ -532,7 +532,7 @@ impl HoldBarrier {
         self.hold.set(Some(PendingHold {
             route_id,
             missing_acks,
-            deadline: Instant::now() + HOLD_ACK_TIMEOUT,
+            deadline: Instant::now() + HOLD_ACK_TIMEOUT.get(),
         }));
         self.confirm_if_complete();
     }

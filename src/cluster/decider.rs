@@ -15,6 +15,7 @@ pub const TURN: Duration = Duration::from_millis(200);
 pub struct Decider {
     name: ClusterName,
     nodes_per_shard: usize,
+    report_life: Duration,
     machines: BTreeMap<NodeId, String>,
     table: Unchanged<Table>,
     wait: Unchanged<Wait>,
@@ -23,9 +24,18 @@ pub struct Decider {
 }
 
 impl Decider {
-    pub fn new(name: ClusterName, nodes_per_shard: usize) -> Decider {
+    /// `report_life` is the highest age of the reports that the turns get.
+    pub fn new(name: ClusterName, nodes_per_shard: usize, report_life: Duration) -> Decider {
         let (table, wait) = (Unchanged(None), Unchanged(None));
-        Decider { name, nodes_per_shard, machines: BTreeMap::new(), table, wait, recent: vec![] }
+        Decider {
+            name,
+            nodes_per_shard,
+            report_life,
+            machines: BTreeMap::new(),
+            table,
+            wait,
+            recent: vec![],
+        }
     }
 
     /// Decides one turn. `now` is the time since any fixed moment.
@@ -37,6 +47,7 @@ impl Decider {
             nodes_per_shard: self.nodes_per_shard,
             me,
             others,
+            report_life: self.report_life,
             machines: &self.machines,
             table_age: self.table.get(now).map_or(Duration::ZERO, |(_, age)| age),
             waiting: self.wait.get(now),

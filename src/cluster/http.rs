@@ -91,7 +91,7 @@ impl HttpHandler for Router {
             REPORT_PATH => {
                 let nonce = query_parameter(request.uri().query(), "nonce").unwrap_or_default();
                 match peers::sign(&self.client.keyring, &nonce, report) {
-                    Some(body) if age < REPORT_LIFE => text_response(StatusCode::OK, &body),
+                    Some(body) if age < REPORT_LIFE.get() => text_response(StatusCode::OK, &body),
                     _ => unavailable("the report is too old"),
                 }
             }

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use hive_net::ShortLimit;
 use hive_redis::client::{BusyReason, ConnectError, RedisAccess, RedisConnection, RedisReply};
 use hive_redis::{ACL_CHECK_INTERVAL, CREDENTIAL_RETRY_INTERVAL, allows_anonymous_access};
 use secrecy::ExposeSecret;
@@ -19,7 +20,7 @@ use crate::slots::Slots;
 use crate::table::Table;
 
 /// After this time without a reply, Redis counts as silent.
-const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
+const REPLY_TIMEOUT: ShortLimit = ShortLimit::from_millis(1_000);
 /// For the login and the check of the settings, which take several round trips.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const NO_FAILOVER: &str = "cluster-replica-no-failover";
@@ -65,7 +66,7 @@ impl LocalRedis {
             },
         };
         // The connection to a slow Redis stays, because new TLS handshakes would slow it further.
-        let state = timeout(REPLY_TIMEOUT, self.query_state(&redis, shards)).await;
+        let state = timeout(REPLY_TIMEOUT.get(), self.query_state(&redis, shards)).await;
         let state = state.unwrap_or(Err(RedisState::Silent)).unwrap_or_else(|state| state);
         if matches!(state, Unusable(_)) {
             self.disconnect();
@@ -82,7 +83,7 @@ impl LocalRedis {
             let NodeSettings { cluster, redis_ip, side_port, .. } = &*self.settings;
             let port = if server.open { cluster.redis_port } else { *side_port };
             let connector = connector(SocketAddr::new(*redis_ip, port), &self.access);
-            let result = allows_anonymous_access(&connector, REPLY_TIMEOUT).await;
+            let result = allows_anonymous_access(&connector, REPLY_TIMEOUT.get()).await;
             let pause =
                 if result == Some(false) { ACL_CHECK_INTERVAL } else { CREDENTIAL_RETRY_INTERVAL };
             self.next_login_check = Some(now + pause);
@@ -231,7 +232,7 @@ impl LocalRedis {
     pub async fn execute(&mut self, action: &Action) -> Result<(), String> {
         let redis = self.connection.clone().ok_or("there is no connection to Redis")?;
         for command in self.commands(action) {
-            let reply = timeout(REPLY_TIMEOUT, redis.query(&command)).await;
+            let reply = timeout(REPLY_TIMEOUT.get(), redis.query(&command)).await;
             match reply {
                 // A number is the reply to a cancelled migration.
                 Ok(RedisReply::Text(_) | RedisReply::Unexpected) => {}
@@ -311,7 +312,7 @@ pub(crate) async fn query(
     redis: &RedisConnection,
     command: &[&str],
 ) -> Result<RedisReply, NoReply> {
-    match timeout(REPLY_TIMEOUT, redis.query(command)).await {
+    match timeout(REPLY_TIMEOUT.get(), redis.query(command)).await {
         Err(_) | Ok(RedisReply::Disconnected | RedisReply::Busy(_)) => Err(NoReply),
         Ok(reply) => Ok(reply),
     }

@@ -12,7 +12,7 @@ use blake2::Blake2sMac256;
 use blake2::digest::Mac;
 use futures_util::future::join_all;
 use hive_discovery::ServiceState;
-use hive_net::random_u64;
+use hive_net::{ShortLimit, random_u64};
 use hive_secrets::{Keyring, Secret};
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
@@ -24,7 +24,7 @@ use crate::report::Report;
 use crate::settings::ClusterSettings;
 
 /// An older report counts as no answer.
-pub(crate) const REPORT_LIFE: Duration = Duration::from_secs(1);
+pub(crate) const REPORT_LIFE: ShortLimit = ShortLimit::from_millis(1_000);
 /// How long a command or a person waits for a report.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) const REPORT_PATH: &str = "/node";
@@ -179,7 +179,7 @@ impl Peers {
         for (&ip, peer) in chosen {
             (peer.asked_at, peer.is_pending) = (Some(now), true);
             let client = self.client.clone();
-            self.requests.spawn(async move { (ip, client.fetch(ip, REPORT_LIFE).await) });
+            self.requests.spawn(async move { (ip, client.fetch(ip, REPORT_LIFE.get()).await) });
         }
         while let Ok(Some(Ok((ip, result)))) =
             timeout_at(now + TURN / 2, self.requests.join_next()).await
@@ -206,7 +206,10 @@ impl Peers {
 
     pub fn reports(&self) -> Vec<&Report> {
         let reports = self.peers.values().filter_map(|peer| peer.report.as_ref());
-        reports.filter(|(asked_at, _)| asked_at.elapsed() < REPORT_LIFE).map(|(_, it)| it).collect()
+        reports
+            .filter(|(asked_at, _)| asked_at.elapsed() < REPORT_LIFE.get())
+            .map(|(_, it)| it)
+            .collect()
     }
 }
 

@@ -114,7 +114,11 @@ impl Sidecar {
             discovery: hive_discovery::start(cluster.discovery.clone(), lookups),
             listed: cluster.peers.iter().copied().collect(),
             peers: Peers::new(client),
-            decider: Decider::new(cluster.name.clone(), settings.nodes_per_shard),
+            decider: Decider::new(
+                cluster.name.clone(),
+                settings.nodes_per_shard,
+                peers::REPORT_LIFE.get(),
+            ),
             shards: watch_shards(&settings),
             stopping,
             publisher,
@@ -169,7 +173,7 @@ impl Sidecar {
 
         self.peers.refresh(me, addresses, self.last_decision.ask_everyone).await;
         // After a suspension of this process, the state of the local Redis may have changed.
-        if published.at.elapsed() < peers::REPORT_LIFE {
+        if published.at.elapsed() < peers::REPORT_LIFE.get() {
             let decision = self.decider.turn(self.started_at.elapsed(), me, &self.peers.reports());
             if decision.wait != self.last_decision.wait {
                 decision.wait.iter().for_each(log_wait);

@@ -80,7 +80,6 @@ use crate::rules::{
     Lease, MarkerAcks, MinReplicas, PauseState, ReachTracker, Recorder, ReplicationLinks,
     RescueState, SyncReplicas, stored_copy,
 };
-use crate::timers::MAX_HOLD;
 pub use hive_election_api::*;
 
 /// The state of the election on one node.
@@ -464,14 +463,15 @@ impl Election {
             self.switchover_deadline(),
             self.pending_switchovers.deadline(),
             // A leader stops holding its own clients for its switchover (rule 6.2).
-            self.switchover_hold_started_at().map(|since| since + MAX_HOLD),
+            self.switchover_hold_deadline(),
             self.routing.master_wait_deadline(),
         ];
         let candidate = self.role.candidate().into_iter().flat_map(|it| it.deadlines(facts));
         let leader = self.role.leader().into_iter().flat_map(|it| it.deadlines(facts));
         let all = deadlines.into_iter().chain(candidate).chain(leader);
-        let all =
-            all.chain(self.voter.deadlines(settings)).chain(self.hold.deadlines(&self.sessions));
+        let all = all
+            .chain(self.voter.deadlines(settings))
+            .chain(self.hold.deadlines(&self.sessions, settings));
         // Past deadlines are skipped: a tick has already run for them, and they would make the driver
         // spin. An overdue heartbeat is the exception, because the next tick always sends it.
         let heartbeat = self.heartbeats.due_at(settings.heartbeat_interval).max(now);

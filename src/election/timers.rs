@@ -1,6 +1,9 @@
-//! Every duration of the election that is not a setting.
+//! Every duration of the election that is not a setting. A [`ShortTimer`] is longer in tests on
+//! real servers.
 
 use core::time::Duration;
+
+use crate::ShortTimer;
 
 // Time and silence (rules 3, 4.1)
 
@@ -35,7 +38,7 @@ pub(crate) const REPLICA_COUNT_DELAY: Duration = Duration::from_millis(2_500);
 /// How long clients wait at most for the replicas of a new master, which refuses writes without
 /// them. Attaching takes milliseconds, and a replica that fails retries after a second. The same
 /// limit applies to the first record of a new master (rule 9.2).
-pub(crate) const REPLICA_ATTACH_TIMEOUT: Duration = Duration::from_secs(1);
+pub(crate) const REPLICA_ATTACH_TIMEOUT: ShortTimer = ShortTimer::from_millis(1_000);
 
 // Addresses (rule 4.9)
 
@@ -118,7 +121,7 @@ pub(crate) const LEADERLESS_REPORT_INTERVAL: Duration = Duration::from_secs(60);
 // Two leaders (rule 5)
 
 /// How long clients are held at most while two leaders compare their data.
-pub(crate) const MAX_SPLIT_BRAIN_HOLD: Duration = Duration::from_millis(250);
+pub(crate) const MAX_SPLIT_BRAIN_HOLD: ShortTimer = ShortTimer::from_millis(250);
 
 // An acting leader (rule 4.3)
 
@@ -135,40 +138,40 @@ pub(crate) const CRASH_LOOP_WINDOW: Duration = Duration::from_secs(60);
 
 /// How long the leader waits for the first answer from the successor's Redis. No clients are held
 /// yet, and a busy machine may need several probes.
-pub(crate) const SUCCESSOR_PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+pub(crate) const SUCCESSOR_PROBE_TIMEOUT: ShortTimer = ShortTimer::from_millis(1_000);
 
-/// How long the leader waits for the successor's copy to be in sync. A master may start to feed a
-/// new replica a second late.
-pub(crate) const SUCCESSOR_SYNC_TIMEOUT: Duration = Duration::from_secs(2);
+/// How much longer than [`SUCCESSOR_PROBE_TIMEOUT`] the leader waits for the successor's copy to be
+/// in sync. A master may start to feed a new replica a second late.
+pub(crate) const SUCCESSOR_SYNC_MARGIN: Duration = Duration::from_secs(1);
 
 /// How often the leader probes the successor's Redis before it holds clients.
 pub(crate) const SUCCESSOR_PROBE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How long the leader waits for the other nodes to hold their clients.
-pub(crate) const HOLD_ACK_TIMEOUT: Duration = Duration::from_millis(150);
+pub(crate) const HOLD_ACK_TIMEOUT: ShortTimer = ShortTimer::from_millis(150);
 
 /// How long a follower that holds its clients waits for the master's offset before it confirms the
 /// hold. It is shorter than [`HOLD_ACK_TIMEOUT`].
-pub(crate) const HELD_OFFSET_TIMEOUT: Duration = Duration::from_millis(50);
+pub(crate) const HELD_OFFSET_TIMEOUT: ShortTimer = ShortTimer::from_millis(50);
 
 /// A periodic `INFO` is requested after the previous reply has arrived. This margin is subtracted
 /// from that arrival time, in case the arrival was recorded late.
 pub(crate) const READ_TIME_MARGIN: Duration = Duration::from_millis(20);
 
 /// How long the leader waits for the successor to reach the master's offset.
-pub(crate) const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(300);
+pub(crate) const CATCH_UP_TIMEOUT: ShortTimer = ShortTimer::from_millis(300);
 
 /// Limits a switchover from the moment when clients are held, so that it ends before the hold
 /// expires.
-pub(crate) const SWITCHOVER_TIMEOUT: Duration = Duration::from_millis(900);
+pub(crate) const SWITCHOVER_TIMEOUT: ShortTimer = ShortTimer::from_millis(900);
 
 /// A hold of clients ends by itself after this time, in case the leader dies. It is longer than
 /// [`SWITCHOVER_TIMEOUT`].
-pub(crate) const MAX_HOLD: Duration = Duration::from_secs(1);
+pub(crate) const MAX_HOLD: ShortTimer = ShortTimer::from_millis(1_000);
 
 /// How long a switchover pauses writes on the master, in case the leader dies before it resumes
 /// them. It is longer than [`MAX_HOLD`].
-pub(crate) const SWITCHOVER_PAUSE_MS: u32 = 2_000;
+pub(crate) const SWITCHOVER_PAUSE: ShortTimer = ShortTimer::from_millis(2_000);
 
 /// The interval between two attempts at one order of a rollback.
 pub(crate) const ROLLBACK_RETRY_INTERVAL: Duration = Duration::from_millis(50);
@@ -249,15 +252,21 @@ pub(crate) const LEADER_LEASE_RETENTION: Duration = Duration::from_secs(60);
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::MAX_REACH_SWITCHOVER_DELAY;
+    use crate::{MAX_REACH_SWITCHOVER_DELAY, examples};
 
     const SECOND: Duration = Duration::from_secs(1);
+
+    /// The limit outside tests on real servers.
+    fn time(limit: ShortTimer) -> Duration {
+        examples::default_settings().stretch(limit)
+    }
 
     /// A replica acknowledges once a second, and a master counts its replicas once a second.
     #[test]
     fn timeouts_cover_the_one_second_cycle_of_redis() {
         assert!(SECOND < FIRST_DATA_DELAY && FIRST_DATA_DELAY < NEW_REPLICA_TIMEOUT);
-        assert!(FIRST_DATA_DELAY < SUCCESSOR_SYNC_TIMEOUT, "a new replica can be the successor");
+        let sync_timeout = time(SUCCESSOR_PROBE_TIMEOUT) + SUCCESSOR_SYNC_MARGIN;
+        assert!(FIRST_DATA_DELAY < sync_timeout, "a new replica can be the successor");
         assert!(SECOND * 2 < REPLICA_COUNT_DELAY);
     }
 
@@ -265,17 +274,20 @@ mod tests {
     #[test]
     fn a_switchover_fits_into_the_hold_of_clients() {
         assert!(
-            HELD_OFFSET_TIMEOUT < HOLD_ACK_TIMEOUT,
+            time(HELD_OFFSET_TIMEOUT) < time(HOLD_ACK_TIMEOUT),
             "a follower confirms the hold before the leader stops waiting"
         );
-        assert!(HOLD_ACK_TIMEOUT + CATCH_UP_TIMEOUT * 2 < SWITCHOVER_TIMEOUT);
-        assert!(SWITCHOVER_TIMEOUT < MAX_HOLD);
-        assert!(MAX_HOLD < Duration::from_millis(SWITCHOVER_PAUSE_MS.into()));
+        assert!(time(HOLD_ACK_TIMEOUT) + time(CATCH_UP_TIMEOUT) * 2 < time(SWITCHOVER_TIMEOUT));
+        assert!(time(SWITCHOVER_TIMEOUT) < time(MAX_HOLD) && time(MAX_HOLD) == SECOND);
+        assert!(time(MAX_HOLD) < time(SWITCHOVER_PAUSE));
         assert!(
-            SUCCESSOR_PROBE_INTERVAL < SUCCESSOR_PROBE_TIMEOUT
+            SUCCESSOR_PROBE_INTERVAL < time(SUCCESSOR_PROBE_TIMEOUT)
                 && ROLLBACK_RETRY_INTERVAL < ROLLBACK_TIMEOUT
         );
-        assert!(MAX_SPLIT_BRAIN_HOLD < MAX_HOLD && REPLICA_ATTACH_TIMEOUT <= MAX_HOLD);
+        assert!(
+            time(MAX_SPLIT_BRAIN_HOLD) < time(MAX_HOLD)
+                && time(REPLICA_ATTACH_TIMEOUT) <= time(MAX_HOLD)
+        );
     }
 
     #[test]
@@ -301,9 +313,9 @@ mod tests {
     /// An operator waits for ten seconds at most, even if the switchover has to be rolled back.
     #[test]
     fn admin_requests_are_answered_in_time() {
-        assert!(
-            SUCCESSOR_SYNC_TIMEOUT + SWITCHOVER_TIMEOUT + ROLLBACK_TIMEOUT < ADMIN_REQUEST_TIMEOUT
-        );
+        let sync_timeout = time(SUCCESSOR_PROBE_TIMEOUT) + SUCCESSOR_SYNC_MARGIN;
+        let total = sync_timeout + time(SWITCHOVER_TIMEOUT) + ROLLBACK_TIMEOUT;
+        assert!(total < ADMIN_REQUEST_TIMEOUT);
         assert!(ADMIN_REQUEST_TIMEOUT < SECOND * 10);
     }
 }

@@ -41,6 +41,7 @@ pub fn default_settings() -> Settings {
         bootstrap_timeout: Duration::from_secs(60),
         last_copy_timeout: Duration::from_secs(60),
         keep_quorum_timeout: Duration::from_secs(60),
+        stretch_factor: 1,
         quorum: 1,
         member_name: String::from("n1"),
         place: Arc::default(),

@@ -11,6 +11,17 @@ use super::types::{Incarnation, NodeId, RedisAddr, Version};
 /// does not move the master.
 pub const MAX_REACH_SWITCHOVER_DELAY: Duration = Duration::from_secs(5);
 
+/// A time limit of the election that a process on a busy machine can miss. [`Settings::stretch`]
+/// gives its duration.
+#[derive(Clone, Copy, Debug)]
+pub struct ShortTimer(Duration);
+
+impl ShortTimer {
+    pub const fn from_millis(milliseconds: u64) -> ShortTimer {
+        ShortTimer(Duration::from_millis(milliseconds))
+    }
+}
+
 /// The settings of one node. They are validated where the flags are read.
 #[derive(Clone, Debug)]
 pub struct Settings {
@@ -64,11 +75,18 @@ pub struct Settings {
     pub is_standby_site: bool,
     /// `--persistence`: the local Redis keeps its data on a volume.
     pub persistence: bool,
+    /// The factor of [`Settings::stretch`]. It is 1 except in tests on real servers.
+    pub stretch_factor: u32,
     /// Seeds the random delay between two vote requests, the only randomness in the election.
     pub seed: u64,
 }
 
 impl Settings {
+    /// The time that a short limit allows on this node.
+    pub fn stretch(&self, limit: ShortTimer) -> Duration {
+        limit.0 * self.stretch_factor
+    }
+
     /// How long a vote, a vote request and a named successor block other candidates (rules 4.4 to
     /// 4.6).
     pub fn vote_timeout(&self) -> Duration {

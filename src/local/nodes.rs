@@ -60,6 +60,8 @@ pub struct LocalHiveOptions {
     pub network: Option<[u8; 3]>,
     /// Additional arguments for every sidecar.
     pub sidecar_args: Vec<String>,
+    /// Additional variables for every sidecar.
+    pub sidecar_env: Vec<(&'static str, String)>,
     /// Additional arguments for every Redis.
     pub redis_args: Vec<String>,
     /// Runs the nodes with `--persistence aof`, so that a restarted Redis has its data. The
@@ -71,8 +73,16 @@ impl LocalHiveOptions {
     /// Options with a random free network and no additional arguments.
     #[must_use]
     pub fn new(exe: PathBuf, redis_server: PathBuf) -> Self {
-        let (sidecar_args, redis_args) = (Vec::new(), Vec::new());
-        Self { exe, redis_server, network: None, sidecar_args, redis_args, persistence: false }
+        let (sidecar_args, sidecar_env, redis_args) = (Vec::new(), Vec::new(), Vec::new());
+        Self {
+            exe,
+            redis_server,
+            network: None,
+            sidecar_args,
+            sidecar_env,
+            redis_args,
+            persistence: false,
+        }
     }
 }
 
@@ -446,7 +456,8 @@ fn launch_sidecar(options: &LocalHiveOptions, node: &LocalNode) -> io::Result<Ch
         args.push(node.dir.join(DATA_DIR).into());
     }
     args.extend(extra_args().map(OsString::from));
-    ChildProcess::start(&options.exe, &options.exe, args, node.sidecar_log())
+    let LocalHiveOptions { exe, sidecar_env, .. } = options;
+    ChildProcess::start_with_env(exe, exe, args, sidecar_env, node.sidecar_log())
 }
 
 /// The arguments of a sidecar at `ip`, without `--service` or `--peer`.

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
+use hive_net::STRETCH_VARIABLE;
 use rustix::process::{Pid, Signal};
 
 /// How long to wait for the end of a killed process. The kernel needs microseconds; a process that
@@ -33,7 +34,8 @@ pub struct ChildProcess {
 
 impl ChildProcess {
     /// Starts `program` with `args` through `exe dev --guard`. The output is appended to `log`. The
-    /// process does not inherit `POD_IP` and variables that start with `HIVE_`.
+    /// process does not inherit `POD_IP` and variables that start with `HIVE_`, except
+    /// [`STRETCH_VARIABLE`].
     ///
     /// The calling thread must live as long as the process should: the kernel kills the process
     /// when that thread ends.
@@ -48,16 +50,32 @@ impl ChildProcess {
         args: impl IntoIterator<Item = A>,
         log: PathBuf,
     ) -> io::Result<Self> {
+        Self::start_with_env(exe, program, args, &[], log)
+    }
+
+    /// Like [`ChildProcess::start`], with more variables.
+    ///
+    /// # Errors
+    ///
+    /// The log cannot be opened, or `exe` cannot be started.
+    pub fn start_with_env<A: AsRef<OsStr>>(
+        exe: &Path,
+        program: &Path,
+        args: impl IntoIterator<Item = A>,
+        env: &[(&str, String)],
+        log: PathBuf,
+    ) -> io::Result<Self> {
         let log_file = File::options().create(true).append(true).open(&log)?;
         let log_start = log_file.metadata()?.len();
         let mut command = Command::new(exe);
         command.args(["dev", "--guard"]).arg(std::process::id().to_string()).arg("--");
         command.arg(program).args(args).process_group(0);
-        for (key, _) in std::env::vars_os() {
+        for (key, _) in std::env::vars_os().filter(|(key, _)| key != STRETCH_VARIABLE) {
             if key == "POD_IP" || key.as_encoded_bytes().starts_with(b"HIVE_") {
                 command.env_remove(key);
             }
         }
+        command.envs(env.iter().cloned());
         command.stdin(Stdio::null()).stdout(log_file.try_clone()?).stderr(log_file);
         Ok(Self { child: command.spawn()?, log, log_start, frozen: false, is_end_known: false })
     }

@@ -1,8 +1,9 @@
-//! Small tools that all ports and tasks of the process share: listeners, a timer, a limit on
-//! repeated log lines, and a few system calls.
+//! Small tools that all ports and tasks of the process share: listeners, a timer, short time
+//! limits, a limit on repeated log lines, and a few system calls.
 
 mod listener;
 mod log_limiter;
+mod short_limit;
 mod timer;
 
 use std::net::{IpAddr, SocketAddr, UdpSocket};
@@ -11,6 +12,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 pub use listener::{Listener, bind_socket, fallback_ip, open_listener};
 pub use log_limiter::LogLimiter;
 use rustix::time::{ClockId, clock_gettime};
+pub use short_limit::{MAX_STRETCH_FACTOR, STRETCH_VARIABLE, ShortLimit, stretch_factor};
 pub use timer::{DeadlineTimer, yield_to_readers};
 
 /// Locks a mutex and ignores poisoning. Every value that this program keeps behind a mutex is valid

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use hive_election::{
     CopyState, DataCopy, Epoch, MovePolicy, RedisAddr, RedisOrder, RedisRole, Route, RunId, Time,
 };
+use hive_net::ShortLimit;
 use hive_proxy::Proxy;
 
 use super::maxclients_budget::{ConnectionBudget, SharedConnections};
@@ -18,7 +19,7 @@ use super::maxclients_budget::{ConnectionBudget, SharedConnections};
 /// Clients still read from the local Redis for `--peer-timeout` plus this time after its copy was
 /// last in sync. A failover takes less, so they stay connected while the replica switches to the
 /// new master.
-const READ_GRACE: Duration = Duration::from_secs(1);
+const READ_GRACE: ShortLimit = ShortLimit::from_millis(1_000);
 /// A copy must be in sync for this long without interruption before readers return to it.
 const MIN_STABLE_TIME: Duration = Duration::from_secs(5);
 /// Clients that were redirected to the master are disconnected gradually over this time, so that
@@ -49,7 +50,7 @@ impl ReadEndpoint {
         ReadEndpoint {
             proxy,
             local_redis,
-            selector: ReadTargetSelector::new(peer_timeout + READ_GRACE),
+            selector: ReadTargetSelector::new(peer_timeout + READ_GRACE.get()),
             write_route: Route::Hold,
             lease: None,
             target: ReadTarget::WriteEndpoint,
@@ -533,6 +534,9 @@ mod tests {
 
     #[test]
     fn intervals_fit_into_the_limits_that_they_serve() {
-        assert!(READER_RETURN_INTERVAL * 10 < READER_RETURN_WINDOW && READ_GRACE < MIN_STABLE_TIME);
+        assert!(
+            READER_RETURN_INTERVAL * 10 < READER_RETURN_WINDOW
+                && READ_GRACE.get() <= MIN_STABLE_TIME
+        );
     }
 }

@@ -274,6 +274,7 @@ fn election_settings(config: &Config, me: NodeId, incarnation: Incarnation) -> S
         has_restore_source: config.restore_from.is_some() && !config.witness,
         persistence: config.data_dir.is_some(),
         is_standby_site: config.standby.is_some(),
+        stretch_factor: hive_net::stretch_factor(),
         seed: hive_net::random_u64(),
     }
 }

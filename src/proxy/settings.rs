@@ -3,6 +3,8 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use hive_net::ShortLimit;
+
 #[derive(Clone, Debug)]
 pub struct ProxySettings {
     /// Addresses for clients: usually one, `[::]:6380` (which accepts IPv4 too) or `0.0.0.0:6380`.
@@ -65,10 +67,10 @@ pub struct ProxyTimers {
 impl Default for ProxyTimers {
     fn default() -> ProxyTimers {
         ProxyTimers {
-            hold_ack_timeout: Duration::from_millis(50),
-            late_reply_timeout: Duration::from_millis(500),
+            hold_ack_timeout: ShortLimit::from_millis(50).get(),
+            late_reply_timeout: ShortLimit::from_millis(500).get(),
             pool_busy_window: Duration::from_millis(5),
-            preload_timeout: Duration::from_secs(1),
+            preload_timeout: ShortLimit::from_millis(1_000).get(),
             setup_timeout: None,
         }
     }

@@ -203,7 +203,7 @@ impl ConnectionTask {
             let reply = connection.info().await;
             Ok((connection, reply))
         });
-        let mut deadline = Instant::now() + REPLY_TIMEOUT;
+        let mut deadline = Instant::now() + REPLY_TIMEOUT.get();
         let mut spare = None;
         loop {
             let race = async {
@@ -596,7 +596,7 @@ impl ConnectionTask {
             return self.finish_order(pending, Err(OrderError::Silent)).await;
         }
         let reply = send_order(connection, pending.order);
-        match self.context.wait_during_order(REPLY_TIMEOUT, reply).await {
+        match self.context.wait_during_order(REPLY_TIMEOUT.get(), reply).await {
             WaitResult::Done(RedisReply::Text(_)) => self.complete_order(connection, pending).await,
             WaitResult::Done(RedisReply::Busy(_)) => self.retry_order(pending),
             WaitResult::Done(
@@ -651,7 +651,7 @@ impl ConnectionTask {
         }
         let paused = self.paused_for_rescue || self.paused_by_order;
         let followup = resume_and_query_info(connection, pending.order, paused);
-        match self.context.wait_during_order(REPLY_TIMEOUT, followup).await {
+        match self.context.wait_during_order(REPLY_TIMEOUT.get(), followup).await {
             WaitResult::Done((RedisReply::Text(text), resumed)) => match RedisInfo::parse(&text) {
                 Ok(info) => {
                     let mut replication = info.replication;
@@ -695,7 +695,7 @@ impl ConnectionTask {
         pending: PendingOrder,
     ) -> Option<OrderProgress> {
         let trigger = trigger_backlog(self.context.connector.clone(), connection);
-        match self.context.wait_during_order(BACKLOG_TIMEOUT, trigger).await {
+        match self.context.wait_during_order(BACKLOG_TIMEOUT.get(), trigger).await {
             WaitResult::Interrupted => Some(OrderProgress::Superseded),
             WaitResult::Stopped => Some(self.finish_order(pending, Err(OrderError::Gone)).await),
             WaitResult::Done(()) | WaitResult::TimedOut if connection.is_closed() => {

@@ -26,7 +26,7 @@ impl DirectClients {
     ///
     /// Redis does not reply, is busy, or refuses the command.
     pub async fn list(&self) -> Result<DirectClientList, StreamingError> {
-        let mut connection = StreamingConnection::open(&self.0, REPLY_TIMEOUT).await?;
+        let mut connection = StreamingConnection::open(&self.0, REPLY_TIMEOUT.get()).await?;
         let (mut clients, mut line) = (Vec::new(), Vec::new());
         let read_lines = |chunk: &[u8]| {
             for byte in chunk {

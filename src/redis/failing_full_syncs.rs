@@ -171,7 +171,7 @@ pub(crate) async fn query_remote_info(
 ) -> Option<RedisInfo> {
     let connector = context.connector_to(addr?, "version");
     let query = Box::pin(connector.connect_and_info());
-    match context.wait_until(Instant::now() + REPLY_TIMEOUT / 2, query).await {
+    match context.wait_until(Instant::now() + REPLY_TIMEOUT.get() / 2, query).await {
         WaitResult::Done(Ok((_, RedisReply::Text(text)))) => RedisInfo::parse(&text).ok(),
         _ => None,
     }

@@ -55,7 +55,7 @@ impl MarkerPublisher {
             let (encoder, replies) = (MarkerEncoder { command, user }, VecDeque::new());
             is_expected_master.then_some(MarkerConnection { connection, encoder, replies })
         };
-        timeout(MARKER_TIMEOUT, connect).await.ok().flatten()
+        timeout(MARKER_TIMEOUT.get(), connect).await.ok().flatten()
     }
 }
 
@@ -92,7 +92,7 @@ impl MarkerConnection {
     pub fn publish(&mut self, marker: &Marker) {
         let (reply_tx, reply) = oneshot::channel();
         self.connection.send(self.encoder.encode(marker), vec![reply_tx]);
-        self.replies.push_back((Instant::now() + MARKER_TIMEOUT, reply));
+        self.replies.push_back((Instant::now() + MARKER_TIMEOUT.get(), reply));
     }
 
     /// Returns when the master has refused a marker, has not replied in time, or has closed the
@@ -149,10 +149,12 @@ impl MarkerReader {
 
     async fn subscribe(&self, is_refused: &mut bool) -> Result<(), StreamingError> {
         let unreachable = || StreamingError::Failed("it cannot be reached".to_owned());
-        let Ok(Ok(connection)) = timeout(MARKER_TIMEOUT, self.connector.connect()).await else {
+        let Ok(Ok(connection)) = timeout(MARKER_TIMEOUT.get(), self.connector.connect()).await
+        else {
             return Err(unreachable());
         };
-        let mut subscription = StreamingConnection::open(&self.connector, MARKER_TIMEOUT).await?;
+        let mut subscription =
+            StreamingConnection::open(&self.connector, MARKER_TIMEOUT.get()).await?;
         // Redis 6.2 accepts only one section, but has both among its default sections.
         let info_command: &[&str] = match connection.query(&MARKER_INFO_COMMAND).await {
             RedisReply::Text(_) => &MARKER_INFO_COMMAND,
@@ -217,8 +219,8 @@ fn newest_markers(lines: &str) -> Vec<Marker> {
 /// then the subscription reports a refusal later.
 pub async fn check_marker_rights(settings: &RedisSettings) -> Option<String> {
     let connector = settings.connector(settings.local.clone()?, "marker-");
-    let attempt = timeout(MARKER_TIMEOUT, async {
-        let mut connection = StreamingConnection::open(&connector, MARKER_TIMEOUT).await?;
+    let attempt = timeout(MARKER_TIMEOUT.get(), async {
+        let mut connection = StreamingConnection::open(&connector, MARKER_TIMEOUT.get()).await?;
         query_sharded_or_plain(&mut connection, &["SPUBLISH", MARKER_CHANNEL, ""]).await?;
         query_sharded_or_plain(&mut connection, &["SSUBSCRIBE", MARKER_CHANNEL]).await
     });

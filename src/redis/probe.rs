@@ -280,13 +280,13 @@ pub async fn check_own_address(
     let result = diagnose_own_address(
         connector(local),
         &external,
-        query_own_address(&external, DIAGNOSIS_TIMEOUT).await,
+        query_own_address(&external, DIAGNOSIS_TIMEOUT.get()).await,
     )
     .await;
     if let Some(problem) = result.problem {
         return Err(problem);
     }
-    let open = allows_anonymous_access(&external, DIAGNOSIS_TIMEOUT).await == Some(true);
+    let open = allows_anonymous_access(&external, DIAGNOSIS_TIMEOUT.get()).await == Some(true);
     Ok(open.then(|| Problem::new(Code::RedisOpen, &[&addr])))
 }
 
@@ -312,7 +312,7 @@ async fn diagnose_own_address(
         return OwnAddressProbe { state, problem: None };
     }
     let lookup = NetworkSettings::read(&local);
-    let settings = timeout(DIAGNOSIS_TIMEOUT, lookup).await.ok().flatten();
+    let settings = timeout(DIAGNOSIS_TIMEOUT.get(), lookup).await.ok().flatten();
     explain_refusal(&external.endpoint, state, refusal, settings.as_ref())
 }
 

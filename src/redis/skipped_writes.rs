@@ -46,7 +46,7 @@ impl SkipSupervisor {
         if errors.is_none() && info.replication.role == RedisRole::Replica {
             let query = connection.query(&["INFO", "stats"]);
             if let WaitResult::Done(RedisReply::Text(stats)) =
-                context.wait_during_order(REPLY_TIMEOUT, query).await
+                context.wait_during_order(REPLY_TIMEOUT.get(), query).await
             {
                 errors = parse_unexpected_errors(&stats);
             }

@@ -23,7 +23,8 @@ pub(crate) async fn end_full_syncs(connector: Connector) {
         }
         Ok(())
     };
-    if let Err(reason) = timeout(REPLY_TIMEOUT, end).await.unwrap_or(Err(RedisReply::Disconnected))
+    if let Err(reason) =
+        timeout(REPLY_TIMEOUT.get(), end).await.unwrap_or(Err(RedisReply::Disconnected))
     {
         tracing::warn!(event = "full_sync_stalled", ?reason, "cannot end a stalled full sync");
     }

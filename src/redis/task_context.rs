@@ -252,7 +252,7 @@ impl TaskContext {
 
     /// Waits for a query to Redis, for at most [`REPLY_TIMEOUT`].
     pub async fn await_reply<T>(&mut self, query: impl Future<Output = T>) -> WaitResult<T> {
-        self.wait_until(Instant::now() + REPLY_TIMEOUT, Box::pin(query)).await
+        self.wait_until(Instant::now() + REPLY_TIMEOUT.get(), Box::pin(query)).await
     }
 
     /// Waits for a query that the caller can repeat after the next poll. Returns `None` if Redis
@@ -436,7 +436,7 @@ pub(crate) struct OrderDeadline {
 impl OrderDeadline {
     pub fn start() -> OrderDeadline {
         OrderDeadline {
-            expires_at: Instant::now() + REPLY_TIMEOUT,
+            expires_at: Instant::now() + REPLY_TIMEOUT.get(),
             started_boot_time: boot_time_us(),
         }
     }
@@ -444,7 +444,7 @@ impl OrderDeadline {
     /// Whether the time limit expired longer ago than a late timer can explain. That means that
     /// this process was suspended, or that the machine slept.
     pub fn is_overdue(&self) -> bool {
-        elapsed_boot_time(self.started_boot_time) >= REPLY_TIMEOUT + MAX_LATENESS
+        elapsed_boot_time(self.started_boot_time) >= REPLY_TIMEOUT.get() + MAX_LATENESS
     }
 }
 

@@ -1,12 +1,14 @@
 //! The timeouts and intervals of this crate that no flag sets. The tests below state how they
-//! depend on each other.
+//! depend on each other. A [`ShortLimit`] is longer in tests.
 
 use std::time::Duration;
+
+use hive_net::ShortLimit;
 
 // Connections
 
 /// A Redis that has not replied for this long is reported as silent, and its order fails.
-pub const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
+pub const REPLY_TIMEOUT: ShortLimit = ShortLimit::from_millis(1_000);
 /// How soon an order is sent again to a Redis that is busy or loading.
 pub const BUSY_RETRY_INTERVAL: Duration = Duration::from_millis(20);
 /// The shortest interval between polls of a replica that is connecting to its new master.
@@ -18,7 +20,7 @@ pub const UNUSABLE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// queues all connections to a stopped process.
 pub const SPARE_CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long an order waits for Redis to create its replication backlog.
-pub const BACKLOG_TIMEOUT: Duration = Duration::from_millis(500);
+pub const BACKLOG_TIMEOUT: ShortLimit = ShortLimit::from_millis(500);
 /// The interval between polls while an order waits for the replication backlog.
 pub const BACKLOG_POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// How long a connection stays open for the command that undoes an abandoned promotion.
@@ -29,7 +31,7 @@ pub const STARTUP_GRACE_PERIOD: Duration = Duration::from_secs(10);
 // Probes
 
 /// The time limit of the search for the setting that keeps other nodes out of the local Redis.
-pub const DIAGNOSIS_TIMEOUT: Duration = Duration::from_secs(1);
+pub const DIAGNOSIS_TIMEOUT: ShortLimit = ShortLimit::from_millis(1_000);
 /// The time limit for `CLIENT LIST` on the master, which shows whether its sidecar is connected.
 pub const SIDECAR_CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -59,7 +61,7 @@ pub const DIFFERENCES_REPORT_PERIOD: Duration = Duration::from_secs(15);
 /// The time limit for copying settings to one successor.
 pub const SETTINGS_SYNC_TIMEOUT: Duration = Duration::from_secs(3);
 /// The time limit for copying settings during a switchover, while clients are held.
-pub const FINAL_SETTINGS_SYNC_TIMEOUT: Duration = Duration::from_millis(100);
+pub const FINAL_SETTINGS_SYNC_TIMEOUT: ShortLimit = ShortLimit::from_millis(100);
 /// The time limit for a test of new credentials on a separate connection.
 pub const CREDENTIAL_TEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// Pause before refused credentials are tested again, because the server may accept them later.
@@ -74,13 +76,14 @@ pub const ACL_CHECK_INTERVAL: Duration = Duration::from_secs(3600);
 // Markers (`--sync-replicas`)
 
 /// The time limit for opening a connection for markers, and for publishing one marker.
-pub const MARKER_TIMEOUT: Duration = Duration::from_secs(1);
+pub const MARKER_TIMEOUT: ShortLimit = ShortLimit::from_millis(1_000);
 /// How long a subscription to markers may be silent. Without writes there are no markers.
 pub const MARKER_IDLE_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 /// The pause between two attempts to subscribe to markers.
 pub const RESUBSCRIBE_DELAY: Duration = Duration::from_millis(100);
 /// A marker is ignored if reading the replication id after it takes this long, because a full sync
-/// may have replaced the data meanwhile.
+/// may have replaced the data meanwhile. Tests do not stretch it: they could not slow down a full
+/// sync to match, and the next marker makes up for an ignored one.
 pub const MAX_MARKER_AGE: Duration = Duration::from_millis(100);
 
 // Full syncs and RDB files
@@ -126,10 +129,14 @@ mod tests {
     #[test]
     fn timeouts_leave_time_for_several_retries() {
         assert!(
-            BUSY_RETRY_INTERVAL * 10 < REPLY_TIMEOUT && REPLY_TIMEOUT < SPARE_CONNECTION_TIMEOUT
+            BUSY_RETRY_INTERVAL * 10 < REPLY_TIMEOUT.get()
+                && REPLY_TIMEOUT.get() < SPARE_CONNECTION_TIMEOUT
         );
-        assert!(BACKLOG_POLL_INTERVAL * 10 < BACKLOG_TIMEOUT && BACKLOG_TIMEOUT < REPLY_TIMEOUT);
-        assert!(RESUBSCRIBE_DELAY < MARKER_TIMEOUT);
+        assert!(
+            BACKLOG_POLL_INTERVAL * 10 < BACKLOG_TIMEOUT.get()
+                && BACKLOG_TIMEOUT.get() < REPLY_TIMEOUT.get()
+        );
+        assert!(RESUBSCRIBE_DELAY < MARKER_TIMEOUT.get());
     }
 
     /// The `CLIENT PAUSE` of a rescue has a timeout, in case the sidecar dies. So the pause must be

@@ -33,7 +33,7 @@ use crate::helpers::releases::first_release_exe;
 use crate::helpers::servers::{
     first_reply_line, open, query, query_redis, wait_until_sessions_are_idle,
 };
-use crate::helpers::switchover::{repeat_until_unnoticed, switch_over};
+use crate::helpers::switchover::switch_over;
 
 /// The hive's timeouts are a minute, so neither the nodes nor the proxy have waited for one.
 #[test]
@@ -64,7 +64,7 @@ fn a_switchover_is_not_noticed() {
     let Some(mut hive) = Hive::with_nodes(3) else { return };
     let proxy = AppProxyProcess::start(&hive, &[]);
     let options = WriterOptions::for_hive(&hive, &[proxy.addr]);
-    repeat_until_unnoticed(3, |round| {
+    for round in 0..3 {
         let before = hive.wait_until_stable();
         let writers = WriterGroup::spawn(&format!("round{round}"), &options, 5);
         writers.wait_for(50);
@@ -72,8 +72,8 @@ fn a_switchover_is_not_noticed() {
         writers.wait_for(50);
         let written = writers.stop();
         assert_all_have_keys(&mut hive, before.leader, &written.acked);
-        written.errors.is_empty()
-    });
+        written.assert_no_errors();
+    }
 }
 
 /// All nodes are replaced by nodes at new addresses, one after the other.
@@ -81,7 +81,7 @@ fn a_switchover_is_not_noticed() {
 fn a_rollout_is_not_noticed() {
     let Some(mut hive) = Hive::with_nodes(3) else { return };
     let proxy = AppProxyProcess::start(&hive, &[]);
-    repeat_until_unnoticed(2, |round| {
+    for round in 0..2 {
         let writer = Writer::start(&hive, &format!("round{round}"), &[proxy.addr]);
         for old in hive.running_hosts() {
             let new = if old < 100 { old + 100 } else { old - 100 };
@@ -93,8 +93,8 @@ fn a_rollout_is_not_noticed() {
         let after = hive.wait_until_stable();
         let written = writer.stop();
         assert_all_have_keys(&mut hive, after.leader, &written.acked);
-        written.errors.is_empty()
-    });
+        written.assert_no_errors();
+    }
 }
 
 /// All pods are deleted by force. The proxy hears a new node before the new hive has a master.

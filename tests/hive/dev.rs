@@ -15,7 +15,7 @@ use hive_test_support::files::{TempDir, temp_dir};
 use hive_test_support::hive::http_code;
 use hive_test_support::ports::free_ports;
 use hive_test_support::prerequisites::{find_redis, find_server};
-use hive_test_support::process::{ChildGuard, exe, send_signal};
+use hive_test_support::process::{ChildGuard, exe, send_signal, stretched_limits};
 use hive_test_support::wait;
 use rustix::process::Signal;
 
@@ -69,6 +69,7 @@ impl DevProcess {
         find_redis()?;
         let ([port, _], tmp) = (free_ports(), temp_dir());
         let mut command = command_for_port(port);
+        command.envs([stretched_limits()]);
         command.env("TMPDIR", &tmp).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child = ChildGuard::spawn(&mut command);
         let stdout = BufReader::new(child.stdout.take().expect("the output is piped"));

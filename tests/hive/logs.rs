@@ -6,16 +6,16 @@ use std::collections::BTreeSet;
 use hive_local::nodes::NodePart;
 use hive_test_support::client::password_auth;
 use hive_test_support::hive::Agreement;
-use hive_test_support::keys::{put_with_retry, write_keys};
+use hive_test_support::keys::write_keys;
 use hive_test_support::wait::TIMEOUT;
 use hive_test_support::{log_events, wait};
 use serde_json::Value;
 
 use crate::helpers::checks::assert_secret_not_leaked;
-use crate::helpers::commands::{SECRET, cli_command, secret_flag};
+use crate::helpers::commands::{SECRET, secret_flag};
 use crate::helpers::hive::Hive;
 use crate::helpers::servers::first_reply_line;
-use crate::helpers::switchover::run_switchover;
+use crate::helpers::switchover::switch_over;
 
 /// The most lines that a node logs for one change, according to `docs/reference/logs.md`.
 const MAX_LINES_PER_CHANGE: usize = 10;
@@ -86,23 +86,13 @@ fn a_start_a_switchover_and_a_failover_log_few_lines() {
     let first = hive.wait_until_stable();
     assert_start_is_logged(&hive, first);
 
-    let mut lengths = log_lengths(&hive);
+    let lengths = log_lengths(&hive);
     let reply = first_reply_line(hive.write_addr(1), "SET key value", TIMEOUT).unwrap_or_default();
     assert!(reply.starts_with("-NOAUTH"), "a client without the password got {reply:?}");
     write_keys(&hive, first.leader, "kept", 200, 2);
     assert_eq!(log_lengths(&hive), lengths, "clients or requests were logged");
 
-    let mut attempts = 0;
-    run_switchover(|| {
-        // The lines of a switchover that was undone do not count.
-        if attempts > 0 {
-            (1..=3).for_each(|host| put_with_retry(&hive, host, "served", "again"));
-            lengths = log_lengths(&hive);
-        }
-        attempts += 1;
-        cli_command(&hive, first.leader, &["switchover"])
-    });
-    let second = hive.wait_until_stable();
+    let second = switch_over(&mut hive, first);
     assert_switchover_is_logged(&hive, first, second, lengths);
 
     let lengths = log_lengths(&hive);

@@ -14,8 +14,9 @@
 //!   caused by one of them.
 //! - Tests with frozen nodes or with a quorum need `--peer-timeout` to expire. They set
 //!   `SHORT_PEER_TIMEOUT_FLAG`.
-//! - No flag sets the time limits of a switchover. A node on a busy machine may miss them, and then
-//!   undoes the switchover or disconnects clients. [`helpers::switchover`] allows for both.
+//! - No flag sets the shortest limits, such as those of a switchover. The sidecars stretch them
+//!   (`hive_net::ShortLimit`), so a test requests a switchover once, and expects no client to
+//!   notice it.
 
 mod helpers;
 

@@ -196,8 +196,6 @@ fn no_write_is_refused_when_the_only_replica_wakes() {
 /// after five switchovers and two failovers.
 #[test]
 fn clients_wait_for_the_replicas_of_a_new_master() {
-    /// A node holds its clients at most for this long, which a busy machine may exceed.
-    const REPLICA_ATTACH_TIMEOUT: Duration = Duration::from_secs(1);
     let flags = [&QUORUM_FLAGS[..], &["--min-replicas-to-write=1"]].concat();
     let Some(mut hive) = Hive::with_flags(3, &flags) else { return };
     let writers = WriterGroup::start(&hive, "meanwhile", &[1, 2, 3], 3);
@@ -212,16 +210,7 @@ fn clients_wait_for_the_replicas_of_a_new_master() {
         }
     }
     writers.wait_for(100);
-    for history in writers.stop_each() {
-        for error in history.errors.iter().filter(|error| error.kind == "NOREPLICAS") {
-            // The last reply may be read when the hold has begun. Its request was sent before the
-            // hold, and after the reply before it.
-            let acks = history.ack_times.iter().rev().filter(|acked_at| **acked_at < error.at);
-            let waited =
-                error.at - *acks.take(2).last().expect("every writer began with a success");
-            assert!(waited >= REPLICA_ATTACH_TIMEOUT, "a write was refused after {waited:?}");
-        }
-    }
+    assert_eq!(writers.stop().errors_by_kind().get("NOREPLICAS"), None, "writes were refused");
 }
 
 #[track_caller]

@@ -11,10 +11,11 @@ use std::time::{Duration, Instant};
 use std::{io, thread};
 
 use hive_local::nodes::NodePart;
+use hive_net::MAX_STRETCH_FACTOR;
 use hive_test_support::keys::{get, write_keys};
 use hive_test_support::redis_server::info_value;
 use hive_test_support::wait;
-use redis::{Connection, RedisError, RedisResult};
+use redis::{Connection, RedisResult};
 
 use crate::helpers::commands::{pause_failovers, resume_failovers};
 use crate::helpers::hive::{
@@ -27,7 +28,8 @@ use crate::helpers::servers::{first_reply_line, open, query, query_redis};
 use crate::helpers::switchover::switch_over;
 
 /// With [`SHORT_PEER_TIMEOUT_FLAG`], a copy is read for this long after it was last in sync.
-const SHORT_READ_GRACE: Duration = SHORT_PEER_TIMEOUT.saturating_add(Duration::from_secs(1));
+const SHORT_READ_GRACE: Duration =
+    SHORT_PEER_TIMEOUT.saturating_add(Duration::from_secs(MAX_STRETCH_FACTOR as u64));
 
 /// The run id of the Redis that answers on this connection.
 fn run_id_of(connection: &mut Connection) -> RedisResult<String> {
@@ -49,8 +51,8 @@ fn reader_count(hive: &Hive, host: u8) -> u64 {
     read_status(hive, host).proxy.read.expect("the node has a read endpoint").clients
 }
 
-/// How a [`Reader`] has ended: without an error, or with its first error and the time of it.
-type ReaderResult = Result<(), (Instant, RedisError)>;
+/// How a [`Reader`] has ended: without an error, or with its first error.
+type ReaderResult = RedisResult<()>;
 
 /// A thread that reads the key `kept:0` again and again from a node's own Redis, on one connection.
 struct Reader {
@@ -68,8 +70,7 @@ impl Reader {
         let thread = thread::spawn(move || {
             while !is_stopped.load(Ordering::Relaxed) {
                 // A missing key is an error too, because it is no string.
-                query::<String>(&mut connection, "GET kept:0")
-                    .map_err(|it| (Instant::now(), it))?;
+                query::<String>(&mut connection, "GET kept:0")?;
                 counter.fetch_add(1, Ordering::Relaxed);
                 thread::sleep(Duration::from_millis(1));
             }
@@ -125,7 +126,7 @@ fn no_reader_is_disconnected_by_switchovers_or_a_failover() {
         agreed = switch_over(&mut hive, agreed);
     }
     assert_eq!(readers.map(Reader::stop), [Ok(()), Ok(()), Ok(())]);
-    assert_eq!(read_through_failover(&mut hive).1, [Ok(()), Ok(())]);
+    assert_eq!(read_through_failover(&mut hive), [Ok(()), Ok(())]);
 }
 
 /// The election has to wait for the end of the old lease, and reads of a replica do not.
@@ -133,25 +134,18 @@ fn no_reader_is_disconnected_by_switchovers_or_a_failover() {
 fn no_reader_of_a_replica_is_disconnected_by_a_failover_with_a_quorum() {
     let Some(mut hive) = Hive::with_flags(3, &QUORUM_FLAGS) else { return };
     write_keys(&hive, 1, "kept", 10, 2);
-    let (killed_at, results) = read_through_failover(&mut hive);
-    // The grace is only one second longer than the wait for the lease, which a busy machine may
-    // use up.
-    for (failed_at, error) in results.into_iter().filter_map(Result::err) {
-        let after = failed_at - killed_at;
-        assert!(after >= SHORT_READ_GRACE, "a reader failed after only {after:?}: {error}");
-    }
+    assert_eq!(read_through_failover(&mut hive), [Ok(()), Ok(())]);
 }
 
 /// Kills the leader while clients read from the two replicas, and checks that they are served while
-/// there is no master. Returns the time of the kill, and how each reader ended.
+/// there is no master. Returns how each reader ended.
 #[track_caller]
-fn read_through_failover(hive: &mut Hive) -> (Instant, [ReaderResult; 2]) {
+fn read_through_failover(hive: &mut Hive) -> [ReaderResult; 2] {
     let before = hive.wait_until_stable();
     let others = all_but(before.leader);
     let readers = others.map(|host| Reader::start(hive, host));
     // The pause keeps the hive without a master for as long as the test needs.
     pause_failovers(hive, before.leader);
-    let killed_at = Instant::now();
     hive.kill(before.leader, NodePart::Both);
     for (host, reader) in others.into_iter().zip(&readers) {
         wait_for_status(hive, host, "the leader is lost", |status| status.leader.is_none());
@@ -161,7 +155,7 @@ fn read_through_failover(hive: &mut Hive) -> (Instant, [ReaderResult; 2]) {
     hive.wait_until_stable();
     let results = readers.map(Reader::stop);
     others.into_iter().for_each(|host| drop(wait_for_reader(hive, host, host)));
-    (killed_at, results)
+    results
 }
 
 /// A Redis that becomes a replica keeps its connections with all their state, and so does the read

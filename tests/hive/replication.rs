@@ -13,7 +13,7 @@ use hive_test_support::writer::Writer;
 use crate::helpers::hive::{Hive, all_but};
 use crate::helpers::problems::wait_for_problem;
 use crate::helpers::servers::{config_get, config_set, query_redis};
-use crate::helpers::switchover::{assert_mostly, switch_over};
+use crate::helpers::switchover::switch_over;
 
 /// A follower's Redis is pointed at a dead address, then at the other replica, and then made a
 /// master. Its sidecar undoes each change without an election.
@@ -94,16 +94,12 @@ fn keyspace_events_survive_a_switchover_a_failover_and_a_restart() {
     };
 
     // The switchover itself copies the setting, so the test does not wait before it.
-    let mut enabled = String::new();
-    assert_mostly("the switchover copies the setting", |round| {
-        let before = hive.wait_until_stable();
-        config_set(&hive, hive.write_addr(before.leader), SETTING, ["KEA", "KEg", "KEl"][round]);
-        // Redis reorders the letters.
-        enabled = config_get(&hive, hive.redis_addr(before.master), SETTING).expect("a value");
-        let after = switch_over(&mut hive, before);
-        config_get(&hive, hive.write_addr(after.leader), SETTING).as_ref() == Some(&enabled)
-    });
-    let second = hive.wait_until_stable();
+    let first = hive.wait_until_stable();
+    config_set(&hive, hive.write_addr(first.leader), SETTING, "KEA");
+    // Redis reorders the letters.
+    let enabled = config_get(&hive, hive.redis_addr(first.master), SETTING).expect("a value");
+    let second = switch_over(&mut hive, first);
+    assert_eq!(config_get(&hive, hive.write_addr(second.leader), SETTING).as_ref(), Some(&enabled));
 
     // A return to the initial value is copied too.
     for value in ["", &enabled] {

@@ -12,7 +12,7 @@ use redis::{Connection, RedisResult};
 use crate::helpers::hive::{Hive, all_but};
 use crate::helpers::problems::{read_status, wait_for_status};
 use crate::helpers::servers::{open, query, query_redis, wait_until_sessions_are_idle};
-use crate::helpers::switchover::{repeat_until_unnoticed, switch_over};
+use crate::helpers::switchover::switch_over;
 
 /// The debug log shows why a session was closed, if a test fails.
 const DEBUG_LOG_FLAG: &str = "--log-level=debug";
@@ -107,21 +107,20 @@ fn assert_switchovers_are_unnoticed(shares_connections: bool) {
                 progress.increments.load(Ordering::SeqCst) > target
             });
         };
-        repeat_until_unnoticed(SWITCHOVERS, |round| {
+        for round in 0..SWITCHOVERS {
             let before = hive.wait_until_stable();
             wait::until("all workers block", || {
                 hive.info_counter(before.master, "blocked_clients") == 3
             });
             wait_for_increments();
-            let errors = progress.errors.load(Ordering::SeqCst);
             let after = switch_over(&mut hive, before);
             wait_for_increments();
             query_redis::<()>(&hive, after.master, "RPUSH queue job");
             wait::until("every job is done once", || {
                 progress.jobs.load(Ordering::SeqCst) == round as u64 + 1
             });
-            progress.errors.load(Ordering::SeqCst) == errors
-        });
+            assert_eq!(progress.errors.load(Ordering::SeqCst), 0, "sessions have ended");
+        }
         drop(stop);
         // These jobs end the blocking commands of the workers.
         query::<()>(&mut open(&hive, addrs[0]), "RPUSH queue end end end").expect("a write");

@@ -15,7 +15,8 @@ use hive_test_support::{http, metrics, promql, wait};
 
 use crate::helpers::checks::assert_hive_works;
 use crate::helpers::commands::{
-    CliOutput, assert_refused, cli_command, run_cli, secret_flag, wait_for_explanation,
+    CliOutput, assert_refused, assert_succeeds, cli_command, run_cli, secret_flag,
+    wait_for_explanation,
 };
 use crate::helpers::hive::{Hive, SHORT_PEER_TIMEOUT_FLAG};
 use crate::helpers::problems::{
@@ -23,7 +24,7 @@ use crate::helpers::problems::{
     wait_for_status, wait_until_healthy,
 };
 use crate::helpers::servers::{open, query, query_redis};
-use crate::helpers::switchover::{assert_mostly, run_switchover};
+use crate::helpers::switchover::wait_until_leader_has_heard_all;
 
 /// Two data nodes and a witness; then a third data node comes and goes.
 #[test]
@@ -192,18 +193,11 @@ fn nodes_are_shown_and_addressed_by_their_names() {
 
     // `--http` takes a name too, which the node in `HIVE_HTTP` resolves. Case is ignored.
     let to = hive.follower(before);
-    run_switchover(|| {
-        let mut command = Command::new(exe());
-        command.env("HIVE_HTTP", hive.http_addr(before.leader).to_string()).stdin(Stdio::null());
-        command.args([
-            "switchover",
-            "--http",
-            &format!("redis-{to}"),
-            "--to",
-            &format!("REDIS-{to}"),
-        ]);
-        command
-    });
+    wait_until_leader_has_heard_all(&mut hive);
+    let mut command = Command::new(exe());
+    command.env("HIVE_HTTP", hive.http_addr(before.leader).to_string()).stdin(Stdio::null());
+    command.args(["switchover", "--http", &format!("redis-{to}"), "--to", &format!("REDIS-{to}")]);
+    assert_succeeds(command);
     assert_eq!(hive.wait_until_stable().master, to);
     assert_refused(cli_command(&hive, 1, &["switchover", "--to", "redis-7"]), "no node has");
     // Only the old leader logs the steps of a switchover.
@@ -226,14 +220,11 @@ fn a_switchover_warns_of_a_lost_user_and_clients_of_all_nodes_are_listed() {
         if text.contains(&heading) && text.ends_with(" cart") { Ok(()) } else { Err(text) }
     });
 
-    assert_mostly("the switchover names the user", |round| {
-        let master = hive.wait_until_stable().master;
-        query_redis::<()>(&hive, master, &format!("ACL SETUSER bob{round} on nopass +get"));
-        let text = run_switchover(|| cli_command(&hive, 3 - master, &["switchover"]));
-        let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
-        println!("{text}");
-        text.contains("warning: ") && text.contains(&format!("bob{round} is missing there"))
-    });
+    wait_until_leader_has_heard_all(&mut hive);
+    query_redis::<()>(&hive, before.master, "ACL SETUSER bob on nopass +get");
+    let text = assert_succeeds(cli_command(&hive, follower, &["switchover"]));
+    let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
+    assert!(text.contains("warning: ") && text.contains("bob is missing there"), "{text}");
 }
 
 /// Every node names the old and the new master, the kind of change, its duration and what was lost.
@@ -257,7 +248,7 @@ fn every_node_explains_and_counts_a_failover_and_a_switchover() {
     hive.kill(first.master, NodePart::Redis);
     let second = hive.wait_until_stable();
     hive.restart(first.master, NodePart::Redis);
-    hive.wait_until_stable();
+    wait_until_leader_has_heard_all(&mut hive);
     let failover = [first.master, second.master];
     for host in 1..=3 {
         wait::until("the lost bytes are known", || {
@@ -269,7 +260,7 @@ fn every_node_explains_and_counts_a_failover_and_a_switchover() {
     wait_for_change(&hive, second.leader, &[], failover, &election);
 
     let args = ["switchover", "--by", "Ada", "--reason", "new kernel"];
-    run_switchover(|| cli_command(&hive, second.leader, &args));
+    assert_succeeds(cli_command(&hive, second.leader, &args));
     let third = hive.wait_until_stable();
     for host in 1..=3 {
         let expected = [

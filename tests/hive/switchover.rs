@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use hive_local::nodes::NodePart;
 use hive_status::ReportedRole;
-use hive_status::admin::AdminResponseBody;
 use hive_test_support::keys::{assert_all_have_keys, put, write_keys};
 use hive_test_support::wait;
 use hive_test_support::writer::{Writer, WriterGroup};
@@ -14,12 +13,10 @@ use hive_test_support::writer::{Writer, WriterGroup};
 use crate::helpers::commands::{
     assert_refused, assert_succeeds, cli_command, pause_failovers, resume_failovers, run_cli,
 };
-use crate::helpers::hive::{Hive, LONG_TIMEOUT, all_but};
+use crate::helpers::hive::{Hive, all_but};
 use crate::helpers::problems::{read_status, wait_for_status};
 use crate::helpers::servers::{open, query};
-use crate::helpers::switchover::{
-    post, repeat_until_unnoticed, run_switchover, switch_over_to, was_too_slow,
-};
+use crate::helpers::switchover::{post, switch_over_to, wait_until_leader_has_heard_all};
 
 /// With `redis-hive switchover` and with `POST /switchover`, at the leader and at a follower, with
 /// and without a target. Ten clients write through all nodes.
@@ -29,24 +26,21 @@ fn switchovers_lose_nothing() {
     let full_syncs = hive.full_sync_counts(&[1, 2, 3]);
     let writers = WriterGroup::start(&hive, "meanwhile", &[1, 2, 3], 10);
     for round in 0..4 {
-        let before = hive.wait_until_stable();
+        let before = wait_until_leader_has_heard_all(&mut hive);
         let followers = all_but(before.leader);
         // Without a target the leader prefers the node that started last, so this is the other one.
         let (target, target_ip) = (followers[0], hive.ip(followers[0]).to_string());
         let to_target = ["switchover", "--to", &target_ip];
         writers.wait_for(50);
-        let mut was_slow = false;
         let response = match round {
-            0 => run_switchover(|| cli_command(&hive, before.leader, &["switchover"])),
-            1 => wait::within("a switchover is not undone", LONG_TIMEOUT, || {
+            0 => assert_succeeds(cli_command(&hive, before.leader, &["switchover"])),
+            1 => {
                 let (code, body) = post(hive.http_addr(followers[1]), "/switchover");
-                let is_done = code == 200 && body.verdict == "done";
-                was_slow |= was_too_slow(&body.text);
-                assert!(is_done || was_slow, "{code} {body:?}");
-                is_done.then_some(body.text)
-            }),
-            2 => run_switchover(|| cli_command(&hive, before.leader, &to_target)),
-            _ => run_switchover(|| cli_command(&hive, target, &to_target)),
+                assert!(code == 200 && body.verdict == "done", "{code} {body:?}");
+                body.text
+            }
+            2 => assert_succeeds(cli_command(&hive, before.leader, &to_target)),
+            _ => assert_succeeds(cli_command(&hive, target, &to_target)),
         };
         writers.wait_for(50);
         let after = hive.wait_until_stable();
@@ -143,24 +137,16 @@ fn a_switchover_to_a_frozen_redis_is_undone() {
 #[test]
 fn two_switchovers_at_once() {
     let Some(mut hive) = Hive::with_nodes(3) else { return };
-    let before = hive.wait_until_stable();
+    let before = wait_until_leader_has_heard_all(&mut hive);
     let full_syncs = hive.full_sync_counts(&[1, 2, 3]);
     let writers = WriterGroup::start(&hive, "meanwhile", &[1, 2, 3], 3);
-    wait::within("a switchover is not undone", LONG_TIMEOUT, || {
-        hive.wait_until_stable();
-        let requests = all_but(before.leader).map(|to| {
-            let (addr, path) = (hive.http_addr(to), format!("/switchover?to={}", hive.ip(to)));
-            thread::spawn(move || post(addr, &path))
-        });
-        let responses = requests.map(|request| request.join().expect("the node responds"));
-        let is_done = responses.iter().any(|(code, _)| *code == 200);
-        let is_expected = |(code, body): &(u16, AdminResponseBody)| {
-            [200, 409, 422].contains(code) || was_too_slow(&body.text)
-        };
-        assert!(responses.iter().all(is_expected), "{responses:?}");
-        assert!(is_done || responses.iter().any(|it| was_too_slow(&it.1.text)), "{responses:?}");
-        is_done
+    let requests = all_but(before.leader).map(|to| {
+        let (addr, path) = (hive.http_addr(to), format!("/switchover?to={}", hive.ip(to)));
+        thread::spawn(move || post(addr, &path))
     });
+    let responses = requests.map(|request| request.join().expect("the node responds"));
+    assert!(responses.iter().all(|(code, _)| [200, 409, 422].contains(code)), "{responses:?}");
+    assert!(responses.iter().any(|(code, _)| *code == 200), "{responses:?}");
     let after = hive.wait_until_stable();
     assert_ne!(after.master, before.master);
     assert_all_have_keys(&mut hive, after.leader, &writers.stop().acked);
@@ -214,19 +200,16 @@ fn assert_crash_in_switchover_loses_nothing(kills_leader: bool) {
 #[test]
 fn a_switchover_right_after_a_start_is_not_undone() {
     let Some(mut hive) = Hive::with_nodes(1) else { return };
-    repeat_until_unnoticed(3, |round| {
-        let (old, new) = (round as u8 + 1, round as u8 + 2);
+    for (old, new) in [(1, 2), (2, 3), (3, 4)] {
         // Redis deletes the file when it has loaded it.
         let file = format!("{}.rdb", hive.ip(new));
         hive.start_with(new, &[], &["--dir", "/dev/shm", "--dbfilename", &file]);
         hive.wait_until_stable();
         let writer = Writer::start(&hive, &format!("for{new}"), &[hive.write_addr(old)]);
-        let (_, first) = post(hive.http_addr(old), &format!("/switchover?to={}", hive.ip(new)));
         switch_over_to(&mut hive, new);
         drop(writer);
         hive.remove(old);
-        !first.text.contains("did not catch up in time")
-    });
+    }
 }
 
 /// A node with `--priority 0` leads only until another node has a copy.

@@ -28,7 +28,7 @@ use crate::helpers::hive::{
 use crate::helpers::old_server::{OldServer, assert_cutover_succeeds, wait_until_following};
 use crate::helpers::problems::{read_status, wait_for_problem};
 use crate::helpers::servers::{open, query, query_redis, write_keys_at_once};
-use crate::helpers::switchover::{repeat_until_unnoticed, switch_over};
+use crate::helpers::switchover::switch_over;
 
 const MEMBERS_FLAG: &str = "--members=n1,n2,n3";
 
@@ -362,7 +362,7 @@ fn a_replica_that_skips_a_write_is_not_in_sync_without_a_new_copy() {
 
 /// Replies are waiting for their confirmation when the switchover begins.
 #[test]
-fn switchovers_lose_nothing_and_move_most_clients() {
+fn switchovers_lose_nothing_and_move_all_clients() {
     for mode in ["session", "shared"] {
         let Some((mut hive, _)) = start_members(1, &["--sync-reads=on", "--pool-mode", mode])
         else {
@@ -370,7 +370,7 @@ fn switchovers_lose_nothing_and_move_most_clients() {
         };
         let app_proxy = AppProxyProcess::start(&hive, &["--pool-mode", mode]);
         let options = WriterOptions::for_hive(&hive, &[app_proxy.addr]);
-        repeat_until_unnoticed(2, |round| {
+        for round in 0..2 {
             let before = hive.wait_until_stable();
             wait_for_sync_state(&hive, &[1, 2, 3], SyncState::in_force(2, 1));
             let groups = [
@@ -384,14 +384,11 @@ fn switchovers_lose_nothing_and_move_most_clients() {
             let after = switch_over(&mut hive, before);
             wait_for_all_clients();
             let [at_nodes, at_proxy] = groups.map(WriterGroup::stop);
-            assert_all_have_keys(
-                &mut hive,
-                after.leader,
-                &[at_nodes.acked, at_proxy.acked].concat(),
-            );
-            // A switchover does not wait for a slow node or proxy, whose clients then get an error.
-            at_nodes.errors.len() < 3 && at_proxy.errors.len() < 2
-        });
+            for written in [at_nodes, at_proxy] {
+                assert_all_have_keys(&mut hive, after.leader, &written.acked);
+                written.assert_no_errors();
+            }
+        }
     }
 }
 

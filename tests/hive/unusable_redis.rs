@@ -19,7 +19,7 @@ use hive_test_support::writer::Writer;
 
 use crate::helpers::checks::assert_warns_without_flooding;
 use crate::helpers::commands::{
-    assert_refused, cli_command, run_cli, run_to_end, secret_flag, write_file,
+    assert_refused, assert_succeeds, cli_command, run_cli, run_to_end, secret_flag, write_file,
 };
 use crate::helpers::hive::Hive;
 use crate::helpers::namespaces::enter_namespaces;
@@ -28,7 +28,6 @@ use crate::helpers::problems::{
     advised_command, follow_advice, wait_for_first_problem, wait_for_problem, wait_until_healthy,
 };
 use crate::helpers::servers::{open, query, query_redis};
-use crate::helpers::switchover::run_switchover;
 
 #[test]
 fn a_missing_redis_is_reported() {
@@ -193,7 +192,7 @@ fn a_redis_that_only_its_own_pod_can_use_is_not_ready_and_no_master() {
         (1..=5).all(|host| is_ready(&hive, host) == (host <= 2))
     });
     assert_switchover_is_refused(&hive, 4);
-    run_switchover(|| cli_command(&hive, 5, &["switchover"]));
+    assert_succeeds(cli_command(&hive, 5, &["switchover"]));
     let next_master = 3 - before.master;
     wait::until("the other usable Redis is the master", || {
         hive.agreement(&[1, 2]).filter(|now| now.master == next_master)
@@ -210,12 +209,7 @@ fn a_redis_that_only_its_own_pod_can_use_is_not_ready_and_no_master() {
 /// The sidecar and the replicas stay logged in, but new connections are refused.
 #[test]
 fn a_master_whose_password_was_changed_by_hand_is_replaced() {
-    let Some(mut hive) = Hive::with_options(3, |options| {
-        options.auth = password_auth();
-        // If a busy machine undoes the switchover, the sidecar may lose its connection and cannot
-        // log in again. The master is then replaced after this time.
-        options.add_flags(&["--redis-timeout=10s"]);
-    }) else {
+    let Some(mut hive) = Hive::with_options(3, |options| options.auth = password_auth()) else {
         return;
     };
     let before = hive.wait_until_stable();

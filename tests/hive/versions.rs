@@ -12,7 +12,7 @@ use std::process::Command;
 
 use hive_local::nodes::NodePart;
 use hive_test_support::client::{Auth, ClientConfig};
-use hive_test_support::hive::http_code;
+use hive_test_support::hive::{Agreement, http_code};
 use hive_test_support::keys::{assert_all_have_keys, put_with_retry, write_keys, write_replicated};
 use hive_test_support::process::{combined_output, exe};
 use hive_test_support::wait;
@@ -20,13 +20,12 @@ use hive_test_support::writer::WriterGroup;
 
 use crate::helpers::checks::assert_failover_works;
 use crate::helpers::commands::{
-    SECRET, assert_succeeds, create_dir, rescue_dir, restore_command, secret_flag, sorted_files,
-    start_with_rescue_dir, take_backup, write_file,
+    SECRET, assert_succeeds, create_dir, rescue_dir, restore_command, run_cli, secret_flag,
+    sorted_files, start_with_rescue_dir, take_backup, write_file,
 };
 use crate::helpers::hive::{Hive, LONG_TIMEOUT, QUORUM_FLAGS};
 use crate::helpers::releases::released_exe;
 use crate::helpers::servers::query_redis;
-use crate::helpers::switchover::switch_over_to;
 use crate::helpers::volumes::require_volumes;
 
 #[test]
@@ -173,6 +172,20 @@ fn wait_for_backup_other_than(dir: &Path, old: &Path) -> PathBuf {
     wait::within("a backup is written", LONG_TIMEOUT, || {
         let is_new = |file: &PathBuf| file != old && file.extension().is_some_and(|it| it == "rdb");
         sorted_files(dir).into_iter().find(is_new)
+    })
+}
+
+/// Repeats a switchover until the node `to` has the master. A release cannot stretch its time limits,
+/// so it undoes a switchover on a busy machine.
+#[track_caller]
+fn switch_over_to(hive: &mut Hive, to: u8) -> Agreement {
+    let target = hive.ip(to).to_string();
+    wait::within(&format!("node {to} has the master"), LONG_TIMEOUT, || {
+        let now = hive.wait_until_stable();
+        match now.master == to {
+            true => Ok(now),
+            false => Err(run_cli(hive, now.leader, &["switchover", "--to", &target]).text),
+        }
     })
 }
 

@@ -17,7 +17,9 @@ use hive_local::cluster::{LocalCluster, LocalClusterOptions};
 use hive_local::nodes::{HTTP_PORT, NodePart, REDIS_PORT};
 use hive_test_support::client::ClientConfig;
 use hive_test_support::prerequisites::find_server;
-use hive_test_support::process::{combined_output, exe, run_command, run_for_stdout};
+use hive_test_support::process::{
+    combined_output, exe, run_command, run_for_stdout, stretched_limits,
+};
 use hive_test_support::redis_server::{info_value, send};
 use hive_test_support::{http, wait};
 use redis::{Connection, FromRedisValue, RedisResult, Value};
@@ -32,8 +34,15 @@ pub fn variable(name: &str, default: u64) -> u64 {
     std::env::var(name).map_or(default, |text| text.parse().expect("the variable is a number"))
 }
 
-/// The options of a cluster with these variables; `None` after skipping the test.
+/// The options of a cluster with these variables and stretched limits; `None` after skipping the
+/// test.
 pub fn options(env: &[&str]) -> Option<LocalClusterOptions> {
+    let (name, value) = stretched_limits();
+    options_with_default_limits(&[env, &[&format!("{name}={value}")]].concat())
+}
+
+/// Like [`options`], for the search and the benches.
+pub fn options_with_default_limits(env: &[&str]) -> Option<LocalClusterOptions> {
     let server = std::env::var_os("HIVE_TEST_REDIS_SERVER").map(PathBuf::from);
     let nodes_per_shard = variable("HIVE_SHARDING_NODES", 2) as u8;
     Some(LocalClusterOptions {

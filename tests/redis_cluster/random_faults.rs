@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use hive_local::nodes::NodePart;
 use hive_test_support::rng::Rng;
 
-use crate::harness::{Cluster, VOLUMES, Writer, options, variable};
+use crate::harness::{Cluster, VOLUMES, Writer, options_with_default_limits, variable};
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Fault {
@@ -26,7 +26,7 @@ enum Fault {
 #[ignore = "takes long"]
 fn random_faults_lose_no_replicated_write() {
     use Fault::*;
-    let Some(mut options) = options(&[VOLUMES]) else { return };
+    let Some(mut options) = options_with_default_limits(&[VOLUMES]) else { return };
     options.redis_conf = "cluster-node-timeout 2000".to_owned();
     let seed = variable("HIVE_SHARDING_SEED", hive_net::random_u64() % 1_000_000);
     let (mut rng, mut cluster) = (Rng::new(seed), Cluster::formed(options));

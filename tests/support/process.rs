@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use hive_net::{MAX_STRETCH_FACTOR, STRETCH_VARIABLE};
 use rustix::process::{Pid, Resource, Signal, getrlimit, kill_process, setrlimit};
 
 /// The `redis-hive` that whole hives run: `HIVE_BIN`, or else [`built_exe`].
@@ -16,6 +17,12 @@ pub fn exe() -> PathBuf {
 /// The `redis-hive` that was built with this test. Cargo puts it one directory above the tests.
 pub fn built_exe() -> PathBuf {
     test_exe().ancestors().nth(2).expect("a directory of cargo").join("redis-hive")
+}
+
+/// The variable that stretches the short time limits of the program, so that a busy machine meets
+/// them too. Chaos and the benches do not set it.
+pub fn stretched_limits() -> (&'static str, String) {
+    (STRETCH_VARIABLE, MAX_STRETCH_FACTOR.to_string())
 }
 
 /// The running test program.

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use super::{Action, ClaimReason, Cluster, Decision, Pod, VOTE_TIME, Wait, require};
+use super::{Action, ClaimReason, Cluster, Decision, Pod, Wait, require};
 use crate::slots::{Slots, layout};
 use crate::table::Node;
 
@@ -98,7 +98,7 @@ impl Cluster<'_> {
         // Reports are not of one moment, so slots that have just moved may seem to have no owner.
         let had_owner =
             !former.is_empty() || self.pods.iter().any(|pod| pod.table().assigned().overlaps(&add));
-        let delay = if had_owner { VOTE_TIME } else { Duration::ZERO };
+        let delay = if had_owner { self.vote_time() } else { Duration::ZERO };
         decision.ask_everyone = true;
         self.wait_out(Wait::AboutToClaim(add.clone()), delay)?;
         Ok(Some(Action::Claim { release: &add & &table.assigned(), add, reason }))

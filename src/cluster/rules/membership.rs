@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use super::{Action, Cluster, Decision, Pod, VOTE_TIME, Wait, require};
+use super::{Action, Cluster, Decision, Pod, Wait, require};
 use crate::slots::Slots;
 use crate::table::{Health, Node};
 
@@ -34,7 +34,7 @@ impl Cluster<'_> {
         for pod in self.other_pods() {
             let ip = pod.report.ip;
             let has_moved = |node: &Node| match node.health {
-                Health::AddressReused => self.view.table_age >= VOTE_TIME,
+                Health::AddressReused => self.view.table_age >= self.vote_time(),
                 _ => node.ip != Some(ip),
             };
             if self.me.table().get(pod.id()).is_none_or(has_moved) {

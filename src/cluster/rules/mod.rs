@@ -27,8 +27,8 @@ use crate::slots::Slots;
 use crate::table::{Node, Table};
 
 /// A vote takes milliseconds, and so does the gossip about a new owner of slots. A sidecar waits
-/// this long for them before it acts alone. It exceeds the age of the reports of other nodes.
-const VOTE_TIME: Duration = Duration::from_millis(1500);
+/// for them this much longer than the report of another node lasts, before it acts alone.
+const VOTE_MARGIN: Duration = Duration::from_millis(500);
 
 /// Everything that a decision depends on.
 pub struct View<'a> {
@@ -37,6 +37,8 @@ pub struct View<'a> {
     pub me: &'a Report,
     /// The sidecars that have just answered.
     pub others: &'a [&'a Report],
+    /// The highest age of a report in `others`.
+    pub report_life: Duration,
     /// The machine of each node, from reports of any age.
     pub machines: &'a BTreeMap<NodeId, String>,
     /// For how long the local table has not changed.
@@ -176,6 +178,11 @@ impl<'a> Cluster<'a> {
     /// Whether Cluster has had the time to react to the last change.
     fn is_calm(&self) -> bool {
         self.view.table_age > self.me.server.node_timeout.saturating_mul(2)
+    }
+
+    /// After this time a vote has ended, and all reports are newer than its start.
+    fn vote_time(&self) -> Duration {
+        self.view.report_life + VOTE_MARGIN
     }
 
     fn has_met_everyone(&self) -> bool {

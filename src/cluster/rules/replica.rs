@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::{Action, Cluster, Decision, FailoverReason, Pod, VOTE_TIME, Wait, require};
+use super::{Action, Cluster, Decision, FailoverReason, Pod, Wait, require};
 use crate::identity::NodeId;
 use crate::report::{RedisState, Report};
 use crate::table::{Health, Node};
@@ -119,7 +119,7 @@ impl<'a> Cluster<'a> {
             && self.has_met_everyone()
             && (is_suspected_by_all || self.address_proves_death(master));
         require(may_take_over, Wait::VoteOrAllMembers)?;
-        self.wait_out(Wait::Vote, VOTE_TIME)?;
+        self.wait_out(Wait::Vote, self.vote_time())?;
         decision.actions.push(Action::Failover(FailoverReason::NoVote));
         Ok(())
     }

@@ -17,8 +17,8 @@ use crate::journal_events::{EventKind, Phase};
 use crate::outputs::report::describe_version_risk;
 use crate::rules::{MoveReason, successor};
 use crate::timers::{
-    CATCH_UP_TIMEOUT, HOLD_ACK_TIMEOUT, ROLLBACK_RETRY_INTERVAL, ROLLBACK_TIMEOUT,
-    SUCCESSOR_PROBE_INTERVAL, SUCCESSOR_PROBE_TIMEOUT, SUCCESSOR_SYNC_TIMEOUT, SWITCHOVER_PAUSE_MS,
+    CATCH_UP_TIMEOUT, HOLD_ACK_TIMEOUT, MAX_HOLD, ROLLBACK_RETRY_INTERVAL, ROLLBACK_TIMEOUT,
+    SUCCESSOR_PROBE_INTERVAL, SUCCESSOR_PROBE_TIMEOUT, SUCCESSOR_SYNC_MARGIN, SWITCHOVER_PAUSE,
     SWITCHOVER_TIMEOUT,
 };
 use crate::{
@@ -269,8 +269,10 @@ impl Election {
         if self.pause.is_on() {
             return Some(String::from("failovers were paused meanwhile"));
         }
-        let elapsed = now.since(switchover.started_at);
-        if switchover.step != SwitchoverStep::CheckingSuccessor && elapsed >= SWITCHOVER_TIMEOUT {
+        let (elapsed, settings) = (now.since(switchover.started_at), &self.facts.settings);
+        if switchover.step != SwitchoverStep::CheckingSuccessor
+            && elapsed >= settings.stretch(SWITCHOVER_TIMEOUT)
+        {
             return Some(String::from("it took too long"));
         }
         let to = switchover.successor;
@@ -284,12 +286,15 @@ impl Election {
         if let Some(Err(error)) = &switchover.order_result {
             return Some(format!("the master does not accept commands: {error:?}"));
         }
-        let late = |since: Time| now.since(since) >= CATCH_UP_TIMEOUT;
+        let late = |since: Time| now.since(since) >= settings.stretch(CATCH_UP_TIMEOUT);
+        let probe_timeout = settings.stretch(SUCCESSOR_PROBE_TIMEOUT);
         let checking_for =
             |limit| switchover.step == SwitchoverStep::CheckingSuccessor && elapsed >= limit;
         Some(match switchover.step {
-            _ if checking_for(SUCCESSOR_SYNC_TIMEOUT) => format!("the copy of {to} is not in sync"),
-            _ if checking_for(SUCCESSOR_PROBE_TIMEOUT) && !switchover.successor_probed => {
+            _ if checking_for(probe_timeout + SUCCESSOR_SYNC_MARGIN) => {
+                format!("the copy of {to} is not in sync")
+            }
+            _ if checking_for(probe_timeout) && !switchover.successor_probed => {
                 format!("the Redis of {to} does not answer")
             }
             SwitchoverStep::CatchingUp(_, since) if late(since) => {
@@ -369,14 +374,16 @@ impl Election {
     fn pause_writes_when_held(&mut self, missing: &BTreeSet<NodeId>, now: Time) {
         let late = self.switchover().is_some_and(|switchover| {
             let needs_all = switchover.is_for(MoveReason::Restore) && self.facts.needs_quorum();
-            !needs_all && now.since(switchover.started_at) >= HOLD_ACK_TIMEOUT
+            !needs_all
+                && now.since(switchover.started_at) >= self.facts.settings.stretch(HOLD_ACK_TIMEOUT)
         });
         if !self.routing.is_applied() {
             return;
         }
         self.mark_sessions_held();
         if missing.is_empty() || late {
-            self.send_master_order(RedisOrder::PauseWrites { ms: SWITCHOVER_PAUSE_MS });
+            let ms = self.facts.settings.stretch(SWITCHOVER_PAUSE).as_millis() as u32;
+            self.send_master_order(RedisOrder::PauseWrites { ms });
             self.set_switchover_step(SwitchoverStep::PausingWrites);
         }
     }
@@ -636,11 +643,11 @@ impl Election {
         }
     }
 
-    /// When the running switchover began to hold clients; `None` before that step.
-    pub(crate) fn switchover_hold_started_at(&self) -> Option<Time> {
+    /// When the hold of the running switchover ends by itself; `None` before it holds clients.
+    pub(crate) fn switchover_hold_deadline(&self) -> Option<Time> {
         self.switchover()
             .filter(|switchover| switchover.step != SwitchoverStep::CheckingSuccessor)
-            .map(|switchover| switchover.started_at)
+            .map(|switchover| switchover.started_at + self.facts.settings.stretch(MAX_HOLD))
     }
 
     /// Whether the running switchover has ordered the master to detach, and has not undone that.
@@ -657,14 +664,18 @@ impl Election {
 
     /// When the current step of the switchover times out or is repeated.
     pub(crate) fn switchover_deadline(&self) -> Option<Time> {
-        let switchover = self.switchover()?;
+        let (switchover, settings) = (self.switchover()?, &self.facts.settings);
         Some(match &switchover.step {
             SwitchoverStep::CheckingSuccessor => self.facts.now() + SUCCESSOR_PROBE_INTERVAL,
-            SwitchoverStep::HoldingClients(_) => switchover.started_at + HOLD_ACK_TIMEOUT,
+            SwitchoverStep::HoldingClients(_) => {
+                switchover.started_at + settings.stretch(HOLD_ACK_TIMEOUT)
+            }
             SwitchoverStep::CatchingUp(_, since)
-            | SwitchoverStep::AwaitingFinalOffset(_, since) => *since + CATCH_UP_TIMEOUT,
+            | SwitchoverStep::AwaitingFinalOffset(_, since) => {
+                *since + settings.stretch(CATCH_UP_TIMEOUT)
+            }
             SwitchoverStep::PausingWrites | SwitchoverStep::Demoting => {
-                switchover.started_at + SWITCHOVER_TIMEOUT
+                switchover.started_at + settings.stretch(SWITCHOVER_TIMEOUT)
             }
             SwitchoverStep::RollingBack(rollback, since) => match rollback.tried_at {
                 Some(tried_at) if switchover.pending_order.is_none() => {

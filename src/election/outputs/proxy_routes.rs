@@ -22,7 +22,7 @@ use crate::timers::{
 };
 use crate::{
     Action, DataCopy, Election, Epoch, Leadership, Master, Message, MovePolicy, NodeId, RedisAddr,
-    RedisRole, ReplicationInfo, Route, RunId, Time, lost_bytes,
+    RedisRole, ReplicationInfo, Route, RunId, Settings, Time, lost_bytes,
 };
 
 /// How many recent offsets of the master are kept. If the next master has not reached the newest
@@ -39,8 +39,8 @@ pub(crate) struct RoutingState {
     /// The latest epoch in which clients were routed. They never return to an older one.
     forwarded_epoch: Epoch,
     clients: ClientFlow,
-    /// The run id of the newest master, and since when clients have been held until it is ready for
-    /// writes. The inner `None` means that clients are not held for that.
+    /// The run id of the newest master, and until when clients are held at most while it is not
+    /// ready for writes. The inner `None` means that clients are not held for that.
     master_wait: Option<(RunId, Option<Time>)>,
 }
 
@@ -160,7 +160,8 @@ impl Election {
     fn should_wait_for_new_master(&mut self, leadership: &Leadership) -> bool {
         let is_unready = awaits_replicas(&self.facts, leadership)
             || volume::awaits_first_record(&self.facts, leadership);
-        self.routing.update_master_wait(leadership.master.run_id, is_unready, self.facts.now())
+        let (limit, now) = (self.facts.settings.stretch(REPLICA_ATTACH_TIMEOUT), self.facts.now());
+        self.routing.update_master_wait(leadership.master.run_id, is_unready, limit, now)
     }
 
     // --- Holding clients for a switchover ---
@@ -197,7 +198,7 @@ impl Election {
         if !hold.hold {
             return self.end_hold();
         }
-        self.hold.start(&leadership, now);
+        self.hold.start(&leadership, now + self.facts.settings.stretch(MAX_HOLD));
         self.report_phase(Phase::Hold);
         self.open_route(leadership);
     }
@@ -228,7 +229,7 @@ impl Election {
     pub(crate) fn is_holding_for(&self, leadership: &Leadership) -> bool {
         let now = self.facts.now();
         self.hold.applies_to(leadership, now)
-            || self.switchover_hold_started_at().is_some_and(|at| now < at + MAX_HOLD)
+            || self.switchover_hold_deadline().is_some_and(|until| now < until)
     }
 
     // --- Which sessions move to the next master ---
@@ -271,7 +272,7 @@ impl Election {
         let now = self.facts.now();
         self.probe(master, held_since);
         self.facts.probes.has_outcome_since(master, held_since)
-            || now.since(held_since) >= HELD_OFFSET_TIMEOUT
+            || now.since(held_since) >= self.facts.settings.stretch(HELD_OFFSET_TIMEOUT)
     }
 
     /// Updates the lease, and sends it to the proxies if it has changed. This happens in every
@@ -362,17 +363,23 @@ impl RoutingState {
 
     /// Whether clients still wait for this master to be ready. They wait only once for each
     /// master, so a replica that fails later does not hold them again.
-    fn update_master_wait(&mut self, run_id: RunId, is_unready: bool, now: Time) -> bool {
+    fn update_master_wait(
+        &mut self,
+        run_id: RunId,
+        is_unready: bool,
+        limit: Duration,
+        now: Time,
+    ) -> bool {
         let known = self.master_wait.filter(|(master, _)| *master == run_id);
-        let since = known.map_or(Some(now), |(_, since)| since);
-        let since = since.filter(|since| is_unready && now.since(*since) < REPLICA_ATTACH_TIMEOUT);
-        self.master_wait = Some((run_id, since));
-        since.is_some()
+        let until = known.map_or(Some(now + limit), |(_, until)| until);
+        let until = until.filter(|until| is_unready && now < *until);
+        self.master_wait = Some((run_id, until));
+        until.is_some()
     }
 
     /// When clients stop waiting for a new master to be ready.
     pub(crate) fn master_wait_deadline(&self) -> Option<Time> {
-        self.master_wait.and_then(|(_, since)| since).map(|since| since + REPLICA_ATTACH_TIMEOUT)
+        self.master_wait.and_then(|(_, until)| until)
     }
 
     /// Returns `false` if clients were already forwarded in a later epoch. Otherwise records this
@@ -390,19 +397,13 @@ impl RoutingState {
 
 impl HoldState {
     /// Starts a hold that the leader has requested, and that this node has to confirm.
-    fn start(&mut self, leadership: &Leadership, now: Time) {
-        self.active =
-            Some(ActiveHold { leadership: *leadership, until: now + MAX_HOLD, ack_pending: true });
+    fn start(&mut self, leadership: &Leadership, until: Time) {
+        self.active = Some(ActiveHold { leadership: *leadership, until, ack_pending: true });
     }
 
-    /// Keeps holding the clients after this leader has transferred the leadership. The hold began
-    /// at `since`, and expires [`MAX_HOLD`] later.
-    pub(crate) fn continue_after_transfer(&mut self, leadership: &Leadership, since: Time) {
-        self.active = Some(ActiveHold {
-            leadership: *leadership,
-            until: since + MAX_HOLD,
-            ack_pending: false,
-        });
+    /// Keeps holding the clients after this leader has transferred the leadership.
+    pub(crate) fn continue_after_transfer(&mut self, leadership: &Leadership, until: Time) {
+        self.active = Some(ActiveHold { leadership: *leadership, until, ack_pending: false });
     }
 
     /// Ends the hold. Returns `false` if there is none.
@@ -454,9 +455,17 @@ impl HoldState {
 
     /// When an automatic switchover may start again, when the hold ends, and when a follower confirms
     /// it without the master's offset.
-    pub(crate) fn deadlines(&self, sessions: &SessionTracker) -> [Option<Time>; 3] {
+    pub(crate) fn deadlines(
+        &self,
+        sessions: &SessionTracker,
+        settings: &Settings,
+    ) -> [Option<Time>; 3] {
         let held_since = self.pending_ack().and(sessions.held_since);
-        [self.retry_at, self.until(), held_since.map(|since| since + HELD_OFFSET_TIMEOUT)]
+        [
+            self.retry_at,
+            self.until(),
+            held_since.map(|since| since + settings.stretch(HELD_OFFSET_TIMEOUT)),
+        ]
     }
 }
 
@@ -583,17 +592,17 @@ mod tests {
     #[test]
     fn clients_wait_for_the_replicas_of_each_master_once_and_not_for_long() {
         let mut route = RoutingState::new();
-        let (one, two) = (HexId([1; 20]), HexId([2; 20]));
-        assert!(route.update_master_wait(one, true, Time(5)));
-        assert_eq!(route.master_wait_deadline(), Some(Time(5) + REPLICA_ATTACH_TIMEOUT));
-        assert!(!route.update_master_wait(one, false, Time(6)));
+        let (one, two, limit) = (HexId([1; 20]), HexId([2; 20]), Duration::from_secs(1));
+        assert!(route.update_master_wait(one, true, limit, Time(5)));
+        assert_eq!(route.master_wait_deadline(), Some(Time(5) + limit));
+        assert!(!route.update_master_wait(one, false, limit, Time(6)));
         assert!(
-            !route.update_master_wait(one, true, Time(7)),
+            !route.update_master_wait(one, true, limit, Time(7)),
             "clients wait only once for each master"
         );
         assert_eq!(route.master_wait_deadline(), None);
-        assert!(route.update_master_wait(two, true, Time(8)));
-        assert!(!route.update_master_wait(two, true, Time(8) + REPLICA_ATTACH_TIMEOUT));
+        assert!(route.update_master_wait(two, true, limit, Time(8)));
+        assert!(!route.update_master_wait(two, true, limit, Time(8) + limit));
     }
 
     #[test]
@@ -607,14 +616,11 @@ mod tests {
     #[test]
     fn a_hold_is_for_one_leadership_and_ends_by_itself() {
         let mut state = HoldState::default();
-        state.start(&LEADERSHIP, Time(0));
+        state.start(&LEADERSHIP, Time(9));
         assert_eq!(state.pending_ack(), Some((NODE_1, LEADERSHIP.epoch)));
         state.mark_acked();
         assert_eq!(state.pending_ack(), None);
-        assert!(
-            state.applies_to(&LEADERSHIP, Time(0))
-                && !state.applies_to(&LEADERSHIP, Time(0) + MAX_HOLD)
-        );
+        assert!(state.applies_to(&LEADERSHIP, Time(0)) && !state.applies_to(&LEADERSHIP, Time(9)));
         assert!(
             !state
                 .applies_to(&Leadership { epoch: LEADERSHIP.epoch.next(), ..LEADERSHIP }, Time(0))

@@ -302,8 +302,8 @@ impl Election {
             let holder = successor.unwrap_or(self.facts.settings.me);
             self.lease.record_vote_lease(&self.facts, holder, leadership.epoch);
         }
-        if let Some(started_at) = self.switchover_hold_started_at() {
-            self.hold.continue_after_transfer(&leadership, started_at);
+        if let Some(until) = self.switchover_hold_deadline() {
+            self.hold.continue_after_transfer(&leadership, until);
         }
         let lost_bytes = self.event_log.split_brain_loss();
         self.report(EventKind::SteppedDown { cause, lost_bytes }, leadership.epoch, reason.clone());
@@ -554,7 +554,7 @@ impl LeaderState {
     pub(crate) fn deadlines(&self, facts: &Facts) -> [Option<Time>; 2] {
         let checked_at = self.sidecar_check.requested_at.filter(|_| facts.is_acting_leader());
         [
-            self.rivals.deadline(facts.settings.peer_timeout, facts.now()),
+            self.rivals.deadline(&facts.settings, facts.now()),
             checked_at.map(|at| at + SIDECAR_CHECK_INTERVAL),
         ]
     }

@@ -20,7 +20,7 @@ use crate::rules::{compat, ranking};
 use crate::timers::MAX_SPLIT_BRAIN_HOLD;
 use crate::{
     Action, Cause, DataCopy, Election, Epoch, Incarnation, Leadership, NodeId, RedisState, ReplId,
-    ReplicationInfo, Time, WallTime, lost_bytes,
+    ReplicationInfo, Settings, Time, WallTime, lost_bytes,
 };
 
 /// The other leaders that this leader currently knows of.
@@ -193,7 +193,9 @@ impl Election {
     /// Whether this leader holds its clients while it compares its data with a rival's. The
     /// winner's sessions continue afterwards, and the loser's are closed when it steps down.
     pub(crate) fn is_holding_for_split_brain(&self) -> bool {
-        self.role.leader().is_some_and(|leader| leader.rivals.should_hold_clients(self.facts.now()))
+        self.role.leader().is_some_and(|leader| {
+            leader.rivals.should_hold_clients(&self.facts.settings, self.facts.now())
+        })
     }
 
     // --- Counting the lost bytes ---
@@ -317,8 +319,9 @@ impl RivalLeaders {
     }
 
     /// Whether a rival appeared less than [`MAX_SPLIT_BRAIN_HOLD`] ago.
-    fn should_hold_clients(&self, now: Time) -> bool {
-        self.first_seen.iter().any(|(_, seen_at)| now.since(*seen_at) < MAX_SPLIT_BRAIN_HOLD)
+    fn should_hold_clients(&self, settings: &Settings, now: Time) -> bool {
+        let limit = settings.stretch(MAX_SPLIT_BRAIN_HOLD);
+        self.first_seen.iter().any(|(_, seen_at)| now.since(*seen_at) < limit)
     }
 
     /// Notes since when each rival in `one_way` has not heard this leader. Returns a rival for
@@ -342,10 +345,11 @@ impl RivalLeaders {
         None
     }
 
-    /// When the hold of clients ends, or a rival has not heard this leader for `timeout`.
-    pub(crate) fn deadline(&self, timeout: Duration, now: Time) -> Option<Time> {
-        let hold_ends = self.first_seen.iter().map(|(_, seen_at)| *seen_at + MAX_SPLIT_BRAIN_HOLD);
-        let one_way = self.one_way_since.iter().map(|(_, since)| *since + timeout);
+    /// When the hold of clients ends, or a rival has not heard this leader for `--peer-timeout`.
+    pub(crate) fn deadline(&self, settings: &Settings, now: Time) -> Option<Time> {
+        let limit = settings.stretch(MAX_SPLIT_BRAIN_HOLD);
+        let hold_ends = self.first_seen.iter().map(|(_, seen_at)| *seen_at + limit);
+        let one_way = self.one_way_since.iter().map(|(_, since)| *since + settings.peer_timeout);
         hold_ends.chain(one_way).filter(|at| *at > now).min()
     }
 
@@ -370,23 +374,26 @@ fn is_summary_for(summary: &LeaderSummary, leadership: &Leadership) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::examples::{LEADERSHIP, NODE_2};
+    use crate::examples::{LEADERSHIP, NODE_2, default_settings};
 
     #[test]
     fn clients_are_held_for_a_moment_when_a_rival_appears() {
-        let mut rivals = RivalLeaders::default();
+        let (mut rivals, settings) = (RivalLeaders::default(), default_settings());
         assert_eq!(
             (rivals.record(&LEADERSHIP, Time(5)), rivals.record(&LEADERSHIP, Time(9))),
             (Time(5), Time(5))
         );
         assert!(
-            rivals.should_hold_clients(Time(5))
-                && !rivals.should_hold_clients(Time(5) + MAX_SPLIT_BRAIN_HOLD)
+            rivals.should_hold_clients(&settings, Time(5))
+                && !rivals.should_hold_clients(
+                    &settings,
+                    Time(5) + settings.stretch(MAX_SPLIT_BRAIN_HOLD)
+                )
         );
         let restarted = Leadership { incarnation: Incarnation(9), ..LEADERSHIP };
         assert_eq!(rivals.record(&restarted, Time(9)), Time(9), "a restarted rival is a new one");
         rivals.retain(&[]);
-        assert_eq!(rivals.deadline(MAX_SPLIT_BRAIN_HOLD, Time(0)), None);
+        assert_eq!(rivals.deadline(&settings, Time(0)), None);
     }
 
     #[test]

@@ -20,6 +20,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use hive_election_api::{Route, Time};
+use hive_net::ShortLimit;
 use tokio::io::ReadBuf;
 use tokio::sync::watch;
 use tokio::task::spawn_local;
@@ -39,7 +40,7 @@ use crate::worker::{RouteSnapshot, Worker};
 /// If a master closes an idle connection and still answers, the session waits this long for a new
 /// route. If none comes, the master has closed on purpose (CLIENT KILL, `timeout`, too many
 /// clients), and the client is closed too.
-const ROUTE_CHANGE_GRACE: Duration = Duration::from_millis(50);
+const ROUTE_CHANGE_GRACE: ShortLimit = ShortLimit::from_millis(50);
 /// Pause before the next attempt to connect, while the master is too busy for new connections.
 const MOVE_RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// An idle session with a name connects to a new master after this time, so that the clients with
@@ -419,9 +420,11 @@ impl MovingSession {
             self.alive_since = alive.then(Instant::now);
             return ConnectFailure::Retry;
         };
-        let result =
-            tokio::time::timeout_at(since + ROUTE_CHANGE_GRACE, self.wait_for_change(route_rx))
-                .await;
+        let result = tokio::time::timeout_at(
+            since + ROUTE_CHANGE_GRACE.get(),
+            self.wait_for_change(route_rx),
+        )
+        .await;
         result.unwrap_or(ConnectFailure::Ended(SessionEnd::UpstreamClosed))
     }
 

@@ -306,7 +306,7 @@ impl SettingsSync {
         }
         let user_query = self.user_query.unwrap_or(UserQuery::Nothing);
         let read = read_snapshot(connection, replication.version, COPIED_SETTINGS, user_query);
-        match context.wait_during_order(FINAL_SETTINGS_SYNC_TIMEOUT, read).await {
+        match context.wait_during_order(FINAL_SETTINGS_SYNC_TIMEOUT.get(), read).await {
             WaitResult::Done(Some(snapshot)) => self.tracker.observe_partial(snapshot, true),
             WaitResult::Done(None) | WaitResult::TimedOut => return WaitResult::Done(()),
             WaitResult::Interrupted => return WaitResult::Interrupted,
@@ -328,7 +328,7 @@ impl SettingsSync {
         }
         let tasks = pending.into_iter().map(|(successor, pending)| {
             let connector = context.connector_to(successor.0, "settings");
-            tokio::spawn(timeout(FINAL_SETTINGS_SYNC_TIMEOUT, async move {
+            tokio::spawn(timeout(FINAL_SETTINGS_SYNC_TIMEOUT.get(), async move {
                 (successor, sync_successor(connector, successor, pending, compare).await)
             }))
         });
@@ -342,7 +342,7 @@ impl SettingsSync {
             }
             results
         };
-        match context.wait_during_order(FINAL_SETTINGS_SYNC_TIMEOUT * 2, join_all).await {
+        match context.wait_during_order(FINAL_SETTINGS_SYNC_TIMEOUT.get() * 2, join_all).await {
             WaitResult::Done(results) => {
                 for (successor, result) in results {
                     self.tracker.record_result(successor, result);

@@ -194,7 +194,7 @@ impl LoadCheck {
 
     /// While no Redis runs: the reason, if the start script has noted one.
     pub async fn start_problem(&mut self, context: &mut TaskContext) -> Option<Problem> {
-        if self.start_failure.as_ref().is_none_or(|(at, _)| at.elapsed() >= REPLY_TIMEOUT) {
+        if self.start_failure.as_ref().is_none_or(|(at, _)| at.elapsed() >= REPLY_TIMEOUT.get()) {
             let notes = self.on_disk(context, |dir| Ok(ScriptNotes::read(dir))).await;
             self.start_failure = Some((Instant::now(), notes.ok().and_then(|it| it.failure)));
         }
@@ -304,7 +304,7 @@ impl LoadCheck {
         if !self.is_incomplete() {
             return Ok(());
         }
-        if context.registry.has_master_replied_within(REPLY_TIMEOUT + context.heartbeat * 2) {
+        if context.registry.has_master_replied_within(REPLY_TIMEOUT.get() + context.heartbeat * 2) {
             if self.stage == Stage::Incomplete(Incomplete::Rescued) {
                 wait_for(context, volume.execute(run_id, VolumeOrder::Void)).await??;
                 context.send_input(Input::Volume(VolumeInput::RecordErased)).await;
@@ -402,7 +402,7 @@ async fn wait_for<T>(
     context: &mut TaskContext,
     work: impl Future<Output = T>,
 ) -> Result<T, NotDone> {
-    let (deadline, mut work) = (Instant::now() + REPLY_TIMEOUT, Box::pin(work));
+    let (deadline, mut work) = (Instant::now() + REPLY_TIMEOUT.get(), Box::pin(work));
     loop {
         match context.wait_until(deadline, &mut work).await {
             WaitResult::Done(result) => return Ok(result),

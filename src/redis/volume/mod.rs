@@ -350,7 +350,7 @@ impl VolumeTask {
     async fn read_state(&mut self, run_id: RunId) -> Result<AofState, NotDone> {
         let connection = self.connect(run_id).await?;
         let query = connection.query(&["INFO", "persistence", "replication"]);
-        match timeout(REPLY_TIMEOUT, query).await {
+        match timeout(REPLY_TIMEOUT.get(), query).await {
             Ok(RedisReply::Text(text)) => {
                 let state = AofState::parse(&text);
                 self.appending = state.is_appending(self.appending).then_some(state);
@@ -367,7 +367,8 @@ impl VolumeTask {
         let connection = self.connect(run_id).await?;
         // One name in each command, which every version accepts.
         let query = read_settings(&connection, Version::default(), &AOF_SETTINGS);
-        let reply = timeout(REPLY_TIMEOUT, query).await.ok().flatten().ok_or(REDIS_IS_SILENT)?;
+        let reply =
+            timeout(REPLY_TIMEOUT.get(), query).await.ok().flatten().ok_or(REDIS_IS_SILENT)?;
         reply.map_err(|text| NotDone::Failed(format!("Redis refuses CONFIG GET: {text}")))
     }
 
@@ -378,7 +379,7 @@ impl VolumeTask {
         {
             return Ok(connection.clone());
         }
-        match timeout(REPLY_TIMEOUT, self.connector.connect_and_info()).await {
+        match timeout(REPLY_TIMEOUT.get(), self.connector.connect_and_info()).await {
             Ok(Ok((connection, RedisReply::Text(info))))
                 if info_field(&info, "run_id").and_then(RunId::parse) == Some(run_id) =>
             {

@@ -38,8 +38,7 @@ impl AppProxyProcess {
         args.extend(flags.iter().map(ToString::to_string));
         add_missing_flags(&mut args, &["--hold-timeout=60s", "--drain-timeout=60s"]);
         choose_pool_mode(&exe(), &mut args);
-        let log = hive.dir().join(format!("app-proxy-{port}.log"));
-        let process = ChildProcess::start(&exe(), &exe(), args, log).expect("the proxy starts");
+        let process = hive.start_program(args, &format!("app-proxy-{port}.log"));
         wait::until("the proxy listens", || TcpStream::connect(addr));
         AppProxyProcess { process, addr }
     }

@@ -1,6 +1,7 @@
 //! The hive of these tests: its timeouts suit a busy machine, and a fault that cannot be injected
 //! fails the test.
 
+use std::ffi::OsStr;
 use std::fs;
 use std::ops::{Deref, DerefMut};
 use std::time::Duration;
@@ -8,7 +9,7 @@ use std::time::Duration;
 use hive_local::nodes::NodePart;
 use hive_local::process::ChildProcess;
 use hive_test_support::hive::{Agreement, HiveOptions, TestHive};
-use hive_test_support::process::exe;
+use hive_test_support::process::{exe, stretched_limits};
 use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
 
@@ -42,7 +43,7 @@ const DEFAULT_FLAGS: [&str; 6] = [
     "--drain-timeout=1s",
 ];
 
-/// A [`TestHive`] with [`DEFAULT_FLAGS`], whose clients wait for [`TIMEOUT`].
+/// A [`TestHive`] with [`DEFAULT_FLAGS`] and stretched limits, whose clients wait for [`TIMEOUT`].
 pub struct Hive(TestHive);
 
 impl Hive {
@@ -105,8 +106,13 @@ impl Hive {
     pub fn start_lone_sidecar(&self, host: u8, more_flags: &[&str]) -> ChildProcess {
         let mut args = self.sidecar_args(self.ip(host));
         args.extend(more_flags.iter().map(Into::into));
-        let log = self.dir().join(format!("lone-{host}.log"));
-        ChildProcess::start(&exe(), &exe(), args, log).expect("the sidecar starts")
+        self.start_program(args, &format!("lone-{host}.log"))
+    }
+
+    /// Starts `redis-hive` with the variables of the sidecars, and a log of this name beside theirs.
+    pub fn start_program(&self, args: Vec<impl AsRef<OsStr>>, log: &str) -> ChildProcess {
+        let (env, log) = (&self.options().sidecar_env, self.dir().join(log));
+        ChildProcess::start_with_env(&exe(), &exe(), args, env, log).expect("the program starts")
     }
 
     /// Starts the processes that are not running. Redis starts empty.
@@ -183,6 +189,7 @@ impl DerefMut for Hive {
 
 fn add_defaults(options: &mut HiveOptions) {
     add_missing_flags(&mut options.sidecar_args, &DEFAULT_FLAGS);
+    options.sidecar_env.push(stretched_limits());
     options.client_timeout = TIMEOUT;
 }
 

@@ -111,7 +111,7 @@ impl World {
             pod.redis = Some(Redis::start(pod.volume.take().unwrap_or(new), pod.ip(), loaded_at));
         }
         pod.sidecar.get_or_insert_with(|| Sidecar {
-            decider: Decider::new(self.name.clone(), self.nodes_per_shard),
+            decider: Decider::new(self.name.clone(), self.nodes_per_shard, Duration::from_secs(1)),
             reports: VecDeque::new(),
             decision: Decision { ask_everyone: true, ..Decision::default() },
             stopping: false,

@@ -239,6 +239,7 @@ impl World {
             bootstrap_timeout: Duration::from_secs(10),
             last_copy_timeout: Duration::from_secs(60),
             keep_quorum_timeout: Duration::from_secs(70),
+            stretch_factor: 1,
             quorum: self.hosts[host].quorum,
             member_name: if old_version {
                 String::new()
