@@ -65,9 +65,7 @@ fn failover(fault: Fault, has_sidecars: bool) -> (Duration, usize) {
     match fault {
         Fault::RedisDies | Fault::RedisRestartsEmpty => cluster.nodes[master].kill(NodePart::Redis),
         Fault::PodDies => cluster.kill(&[master]),
-        Fault::MachineDies => {
-            cluster.nodes[master].processes(NodePart::Both).for_each(|it| it.freeze())
-        }
+        Fault::MachineDies => cluster.nodes[master].freeze(NodePart::Both),
     }
     let mut candidates = replicas;
     if fault == Fault::RedisRestartsEmpty {

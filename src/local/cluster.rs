@@ -2,6 +2,7 @@
 //! with the script of the chart.
 
 use std::net::{Ipv4Addr, SocketAddr};
+use std::ops::{Deref, DerefMut};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fs, io};
@@ -13,6 +14,7 @@ use hive_net::random_u64;
 use tokio::runtime::Runtime;
 use tokio::time::timeout;
 
+use crate::node_processes::NodeProcesses;
 use crate::nodes::{HTTP_PORT, LoopbackNetwork, NodePart, REDIS_PORT, TempDir, create_private_dir};
 use crate::process::ChildProcess;
 
@@ -53,27 +55,20 @@ pub struct ClusterNode {
     pub machine: String,
     /// Holds the logs, and the volume as `data`.
     pub dir: PathBuf,
-    pub redis: Option<ChildProcess>,
-    pub sidecar: Option<ChildProcess>,
+    processes: NodeProcesses,
 }
 
-impl ClusterNode {
-    /// The selected processes that were started, the sidecar first.
-    pub fn processes(&mut self, part: NodePart) -> impl Iterator<Item = &mut ChildProcess> {
-        let sidecar = self.sidecar.as_mut().filter(|_| part != NodePart::Redis);
-        sidecar.into_iter().chain(self.redis.as_mut().filter(|_| part != NodePart::Sidecar))
-    }
+impl Deref for ClusterNode {
+    type Target = NodeProcesses;
 
-    pub fn is_running(&mut self, part: NodePart) -> bool {
-        let wanted = if part == NodePart::Both { 2 } else { 1 };
-        self.processes(part).filter_map(|it| it.exit_status().is_none().then_some(())).count()
-            == wanted
+    fn deref(&self) -> &NodeProcesses {
+        &self.processes
     }
+}
 
-    /// Ends the processes at the same moment, as a power failure does.
-    pub fn kill(&mut self, part: NodePart) {
-        self.processes(part).for_each(ChildProcess::freeze);
-        self.processes(part).for_each(ChildProcess::kill);
+impl DerefMut for ClusterNode {
+    fn deref_mut(&mut self) -> &mut NodeProcesses {
+        &mut self.processes
     }
 }
 
@@ -125,8 +120,7 @@ impl LocalCluster {
                 ip,
                 machine,
                 dir,
-                redis: None,
-                sidecar: None,
+                processes: NodeProcesses::default(),
             });
         }
     }

@@ -8,5 +8,6 @@
 //! | [`process`] | child processes that cannot outlive their parent |
 
 pub mod cluster;
+pub mod node_processes;
 pub mod nodes;
 pub mod process;

@@ -6,6 +6,7 @@
 
 use std::ffi::OsString;
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
+use std::ops::{Deref, DerefMut};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -14,6 +15,7 @@ use std::{fs, io};
 use hive_net::random_u64;
 use tokio::net::TcpSocket;
 
+use crate::node_processes::NodeProcesses;
 use crate::process::ChildProcess;
 
 pub const REDIS_PORT: u16 = 6379;
@@ -200,8 +202,7 @@ impl LocalHive {
             host,
             ip,
             dir,
-            redis: None,
-            sidecar: None,
+            processes: NodeProcesses::default(),
             sidecar_args: to_owned(sidecar_args),
             redis_args: to_owned(redis_args),
         });
@@ -232,12 +233,7 @@ impl LocalHive {
     ///
     /// No such node.
     pub fn kill(&mut self, host: u8, part: NodePart) -> io::Result<()> {
-        // Suspend both first, so that they end at the same moment, as in a power failure.
-        let node = self.node(host)?;
-        if part == NodePart::Both {
-            node.processes(part).for_each(ChildProcess::freeze);
-        }
-        node.processes(part).for_each(ChildProcess::kill);
+        self.node(host)?.kill(part);
         Ok(())
     }
 
@@ -270,7 +266,7 @@ impl LocalHive {
     ///
     /// No such node.
     pub fn freeze(&mut self, host: u8, part: NodePart) -> io::Result<()> {
-        self.node(host)?.processes(part).for_each(ChildProcess::freeze);
+        self.node(host)?.freeze(part);
         Ok(())
     }
 
@@ -280,7 +276,7 @@ impl LocalHive {
     ///
     /// No such node.
     pub fn thaw(&mut self, host: u8, part: NodePart) -> io::Result<()> {
-        self.node(host)?.processes(part).for_each(ChildProcess::thaw);
+        self.node(host)?.thaw(part);
         Ok(())
     }
 
@@ -300,7 +296,7 @@ impl Drop for LocalHive {
     fn drop(&mut self) {
         // Suspend all processes before any is killed, so that no remaining node starts an election.
         for node in &mut self.nodes {
-            node.processes(NodePart::Both).for_each(ChildProcess::freeze);
+            node.freeze(NodePart::Both);
         }
         self.nodes.clear();
     }
@@ -312,8 +308,7 @@ pub struct LocalNode {
     host: u8,
     ip: Ipv4Addr,
     dir: PathBuf,
-    redis: Option<ChildProcess>,
-    sidecar: Option<ChildProcess>,
+    processes: NodeProcesses,
     sidecar_args: Vec<String>,
     redis_args: Vec<String>,
 }
@@ -334,34 +329,6 @@ impl LocalNode {
         SocketAddr::from((self.ip, port))
     }
 
-    /// Whether all processes that `part` selects were started and have not ended.
-    pub fn is_running(&mut self, part: NodePart) -> bool {
-        let is_up = |process: &mut Option<ChildProcess>| {
-            process.as_mut().is_some_and(|process| process.exit_status().is_none())
-        };
-        (!part.includes_redis() || is_up(&mut self.redis))
-            && (!part.includes_sidecar() || is_up(&mut self.sidecar))
-    }
-
-    /// Whether one of the processes that `part` names was stopped with SIGSTOP.
-    #[must_use]
-    pub fn is_frozen(&self, part: NodePart) -> bool {
-        let is_stopped =
-            |process: &Option<ChildProcess>| process.as_ref().is_some_and(ChildProcess::is_frozen);
-        (part.includes_redis() && is_stopped(&self.redis))
-            || (part.includes_sidecar() && is_stopped(&self.sidecar))
-    }
-
-    /// The ids of the running processes, Redis first.
-    pub fn pids(&mut self) -> Vec<u32> {
-        let running_pid =
-            |process: &mut ChildProcess| process.exit_status().is_none().then(|| process.id());
-        [&mut self.redis, &mut self.sidecar]
-            .into_iter()
-            .filter_map(|process| process.as_mut().and_then(running_pid))
-            .collect()
-    }
-
     /// The log file of the sidecar. Every restart appends to it.
     #[must_use]
     pub fn sidecar_log(&self) -> PathBuf {
@@ -373,12 +340,19 @@ impl LocalNode {
     pub fn redis_log(&self) -> PathBuf {
         self.dir.join("redis.log")
     }
+}
 
-    /// The selected processes that were started.
-    pub fn processes(&mut self, part: NodePart) -> impl Iterator<Item = &mut ChildProcess> {
-        let redis = self.redis.as_mut().filter(|_| part.includes_redis());
-        let sidecar = self.sidecar.as_mut().filter(|_| part.includes_sidecar());
-        redis.into_iter().chain(sidecar)
+impl Deref for LocalNode {
+    type Target = NodeProcesses;
+
+    fn deref(&self) -> &NodeProcesses {
+        &self.processes
+    }
+}
+
+impl DerefMut for LocalNode {
+    fn deref_mut(&mut self) -> &mut NodeProcesses {
+        &mut self.processes
     }
 }
 

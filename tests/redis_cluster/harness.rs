@@ -95,7 +95,7 @@ impl Cluster {
     /// Kills all these nodes at the same moment.
     pub fn kill(&mut self, nodes: &[usize]) {
         for node in nodes {
-            self.nodes[*node].processes(NodePart::Both).for_each(|it| it.freeze());
+            self.nodes[*node].freeze(NodePart::Both);
         }
         nodes.iter().for_each(|node| self.nodes[*node].kill(NodePart::Both));
     }

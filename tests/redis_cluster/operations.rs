@@ -151,13 +151,13 @@ fn a_backup_restores_into_a_new_cluster_and_never_into_a_running_one() {
     }
     // The backup begins while a master stalls.
     let master = cluster.roles(1).0;
-    cluster.nodes[master].processes(NodePart::Redis).for_each(|it| it.freeze());
+    cluster.nodes[master].freeze(NodePart::Redis);
     let ip = cluster.nodes[master].ip;
     cluster.wait_for("the master is silent", |it| state_of(it, ip) == Some(NodeState::Down));
     let mut backup = cluster.command(0, &["cluster", "backup", dir.to_str().unwrap(), "--keep=2"]);
     let backup = std::thread::spawn(move || backup.output().unwrap());
     wait::holds_for("the backup waits", Duration::from_millis(300), || !backup.is_finished());
-    cluster.nodes[master].processes(NodePart::Redis).for_each(|it| it.thaw());
+    cluster.nodes[master].thaw(NodePart::Redis);
     let output = backup.join().unwrap();
     assert!(output.status.success(), "{output:?}");
     let mut left: Vec<_> = std::fs::read_dir(&dir).unwrap().map(|it| it.unwrap().path()).collect();

@@ -62,14 +62,14 @@ fn random_faults_lose_no_replicated_write() {
         match fault {
             RedisRestarts => cluster.nodes[node].kill(NodePart::Redis),
             SidecarRestarts => cluster.nodes[node].kill(NodePart::Sidecar),
-            PodFreezes => cluster.nodes[node].processes(NodePart::Both).for_each(|it| it.freeze()),
+            PodFreezes => cluster.nodes[node].freeze(NodePart::Both),
             PodStops => cluster.stop(node),
             PodMoves | PodLosesVolume | ShardRestarts | AllPodsMove => cluster.kill(&victims),
         }
         // The length of the fault is a part of it.
         std::thread::sleep(Duration::from_millis(rng.pick(&[0, 300, 1500, 5000])));
         match fault {
-            PodFreezes => cluster.nodes[node].processes(NodePart::Both).for_each(|it| it.thaw()),
+            PodFreezes => cluster.nodes[node].thaw(NodePart::Both),
             PodLosesVolume => cluster.wipe_volume(node),
             PodMoves | AllPodsMove => take_other_addresses(&mut cluster, &victims, &mut rng),
             _ => {}

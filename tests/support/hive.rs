@@ -199,9 +199,7 @@ impl TestHive {
     }
 
     fn hosts_running(&mut self, part: NodePart) -> Vec<u8> {
-        let host = |node: &mut LocalNode| {
-            (node.is_running(part) && !node.is_frozen(part)).then_some(node.host())
-        };
+        let host = |node: &mut LocalNode| node.is_awake(part).then_some(node.host());
         self.nodes_mut().iter_mut().filter_map(host).collect()
     }
 

@@ -84,8 +84,7 @@ fn apply(
     index: usize,
 ) -> io::Result<&'static str> {
     let node = cluster.nodes.get_mut(index).ok_or(io::Error::other("there is no such node"))?;
-    let (is_running, is_frozen) =
-        (node.is_running(part), node.processes(part).any(|it| it.is_frozen()));
+    let (is_running, is_frozen) = (node.is_running(part), node.is_frozen(part));
     let (verb, change): (_, fn(&mut ChildProcess)) = match action {
         NodeAction::Restart => return cluster.start(index, part).map(|()| "started"),
         NodeAction::ToggleRunning if !is_running => {

@@ -11,6 +11,7 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use hive_local::node_processes::NodeProcesses;
 use hive_local::nodes::{BOOT_FENCE, HTTP_PORT, NodePart, PROXY_PORT, REDIS_PORT};
 use hive_local::process::ChildProcess;
 use redis::{ClientTlsConfig, TlsCertificates};
@@ -140,7 +141,7 @@ impl ChaosHive {
         let sidecar_args = self.sidecar_args(host);
         let has_disk = self.settings.volumes.is_some_and(|volumes| volumes.real_disks);
         let disk = has_disk.then(|| Disk::new(&self.data_dir(host))).transpose()?;
-        let pod = Pod { dir, redis: None, sidecar: None, sidecar_args, fenced: true, disk };
+        let pod = Pod { dir, node: NodeProcesses::default(), sidecar_args, fenced: true, disk };
         self.nodes.insert(host, pod);
         self.restart(host, NodePart::Both)?;
         self.add_to_service(host);
@@ -275,7 +276,7 @@ impl ChaosHive {
             script.display().to_string(),
         ];
         let args = args.map(OsString::from).into();
-        self.pod_mut(host)?.redis =
+        self.pod_mut(host)?.node.redis =
             Some(launch(host, Path::new("env"), args, dir.join("redis.log"))?);
         Ok(())
     }
@@ -294,7 +295,7 @@ impl ChaosHive {
         std::fs::create_dir_all(&data)?;
         let mut args = self.redis_args(host, REDIS_PORT, &data)?;
         args.extend(boot_flags.map(OsString::from));
-        self.pod_mut(host)?.redis = Some(launch(host, &self.settings.server, args, log)?);
+        self.pod_mut(host)?.node.redis = Some(launch(host, &self.settings.server, args, log)?);
         Ok(())
     }
 
@@ -308,28 +309,26 @@ impl ChaosHive {
 
     /// Starts the processes of `part` that do not run.
     pub fn restart(&mut self, host: u8, part: NodePart) -> io::Result<()> {
-        let dead =
-            |p: &mut Option<ChildProcess>| p.as_mut().is_none_or(|p| p.exit_status().is_some());
         let has_redis = Some(host) != self.membership.witness;
-        if part != NodePart::Sidecar && has_redis && dead(&mut self.pod_mut(host)?.redis) {
+        if part != NodePart::Sidecar
+            && has_redis
+            && !self.pod_mut(host)?.node.is_running(NodePart::Redis)
+        {
             self.start_redis(host)?;
         }
         let pod = self.pod_mut(host)?;
-        if part != NodePart::Redis && dead(&mut pod.sidecar) {
+        if part != NodePart::Redis && !pod.node.is_running(NodePart::Sidecar) {
             let args = pod.sidecar_args.iter().map(OsString::from).collect();
-            pod.sidecar = Some(launch(host, &exe(), args, pod.dir.join("hive.log"))?);
+            pod.node.sidecar = Some(launch(host, &exe(), args, pod.dir.join("hive.log"))?);
         }
         let pids = pod.pids();
         self.monitor.watch_node(host, pids, has_redis);
         self.update_network_state(host)
     }
 
-    /// Kills the processes of `part`. All are frozen first, so that none can react to the death of
-    /// another.
+    /// Kills the processes of `part` at the same moment.
     pub fn kill(&mut self, host: u8, part: NodePart) -> io::Result<()> {
-        let pod = self.pod_mut(host)?;
-        pod.processes(part).for_each(ChildProcess::freeze);
-        pod.processes(part).for_each(ChildProcess::kill);
+        self.pod_mut(host)?.node.kill(part);
         self.update_network_state(host)
     }
 
@@ -355,7 +354,7 @@ impl ChaosHive {
 
     fn freeze_at_once(&mut self, hosts: &[u8]) -> io::Result<()> {
         for host in hosts {
-            self.pod_mut(*host)?.processes(NodePart::Both).for_each(ChildProcess::freeze);
+            self.pod_mut(*host)?.node.freeze(NodePart::Both);
         }
         Ok(())
     }
@@ -396,24 +395,24 @@ impl ChaosHive {
 
     /// Sends SIGTERM to the processes of `part`.
     pub fn terminate(&mut self, host: u8, part: NodePart) -> io::Result<()> {
-        self.pod_mut(host)?.processes(part).for_each(ChildProcess::terminate);
+        self.pod_mut(host)?.node.processes(part).for_each(ChildProcess::terminate);
         Ok(())
     }
 
     /// Whether all processes of `part` have ended.
     pub fn has_exited(&mut self, host: u8, part: NodePart) -> io::Result<bool> {
-        let exited = self.pod_mut(host)?.processes(part).all(|p| p.exit_status().is_some());
+        let exited = self.pod_mut(host)?.node.processes(part).all(|p| p.exit_status().is_some());
         self.update_network_state(host)?;
         Ok(exited)
     }
 
     pub fn freeze(&mut self, host: u8, part: NodePart) -> io::Result<()> {
-        self.pod_mut(host)?.processes(part).for_each(ChildProcess::freeze);
+        self.pod_mut(host)?.node.freeze(part);
         self.update_network_state(host)
     }
 
     pub fn thaw(&mut self, host: u8, part: NodePart) -> io::Result<()> {
-        self.pod_mut(host)?.processes(part).for_each(ChildProcess::thaw);
+        self.pod_mut(host)?.node.thaw(part);
         self.update_network_state(host)
     }
 
@@ -422,8 +421,7 @@ impl ChaosHive {
         self.service.remove(host);
         self.monitor.remove(host);
         if let Some(mut pod) = self.nodes.remove(&host) {
-            pod.processes(NodePart::Both).for_each(ChildProcess::freeze);
-            pod.processes(NodePart::Both).for_each(ChildProcess::kill);
+            pod.node.kill(NodePart::Both);
         }
         self.dns.unlist(network::node_ip(host));
         self.network.remove(host)
@@ -431,7 +429,7 @@ impl ChaosHive {
 
     /// Whether the processes run and are not frozen.
     pub fn is_running(&mut self, host: u8, part: NodePart) -> bool {
-        self.nodes.get_mut(&host).is_some_and(|n| n.is_running(part))
+        self.nodes.get_mut(&host).is_some_and(|n| n.node.is_awake(part))
     }
 
     pub fn redis_pid(&self, host: u8) -> Option<u32> {
@@ -463,7 +461,7 @@ impl ChaosHive {
         let mut summaries = Vec::new();
         for host in &hosts {
             let status = self.status(*host).ok_or_else(|| format!("{host} does not answer"))?;
-            let has_redis = self.nodes.get(host).is_some_and(|n| n.redis.is_some());
+            let has_redis = self.nodes.get(host).is_some_and(|n| n.node.redis.is_some());
             let redis_status = &status["redis"];
             let master = format!("{}:{REDIS_PORT}", network::node_ip(*host));
             let role_matches =
@@ -501,7 +499,7 @@ impl ChaosHive {
     /// because the sidecars may not have noticed the last fault yet.
     fn check_replication(&mut self, hosts: &[u8], master: u8) -> Result<(), String> {
         for host in hosts {
-            let running = self.nodes.get_mut(host).is_some_and(|n| n.redis.is_some());
+            let running = self.nodes.get_mut(host).is_some_and(|n| n.node.redis.is_some());
             if !running || !self.is_running(*host, NodePart::Redis) {
                 continue;
             }
@@ -593,34 +591,18 @@ impl ChaosHive {
     }
 }
 
-/// The processes of one node.
 struct Pod {
     dir: PathBuf,
-    redis: Option<ChildProcess>,
-    sidecar: Option<ChildProcess>,
+    node: NodeProcesses,
     sidecar_args: Vec<String>,
     fenced: bool,
     disk: Option<Disk>,
 }
 
 impl Pod {
-    fn processes(&mut self, part: NodePart) -> impl Iterator<Item = &mut ChildProcess> {
-        let redis = self.redis.as_mut().filter(|_| part != NodePart::Sidecar);
-        let sidecar = self.sidecar.as_mut().filter(|_| part != NodePart::Redis);
-        redis.into_iter().chain(sidecar)
-    }
-
-    fn is_running(&mut self, part: NodePart) -> bool {
-        let up = |p: &mut Option<ChildProcess>| {
-            p.as_mut().is_some_and(|p| p.exit_status().is_none() && !p.is_frozen())
-        };
-        (part == NodePart::Sidecar || up(&mut self.redis))
-            && (part == NodePart::Redis || up(&mut self.sidecar))
-    }
-
     /// The process ids of the Redis and of the sidecar, if they were started.
     fn pids(&self) -> [Option<u32>; 2] {
-        [&self.redis, &self.sidecar].map(|p| p.as_ref().map(ChildProcess::id))
+        [&self.node.redis, &self.node.sidecar].map(|p| p.as_ref().map(ChildProcess::id))
     }
 }
 
