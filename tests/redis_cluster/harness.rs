@@ -16,6 +16,7 @@ use hive_cluster::table::Table;
 use hive_local::cluster::{LocalCluster, LocalClusterOptions};
 use hive_local::nodes::{HTTP_PORT, NodePart, REDIS_PORT};
 use hive_test_support::client::ClientConfig;
+use hive_test_support::node_logs::check_logs;
 use hive_test_support::prerequisites::find_server;
 use hive_test_support::process::{
     combined_output, exe, run_command, run_for_stdout, stretched_limits,
@@ -56,7 +57,7 @@ pub fn options_with_default_limits(env: &[&str]) -> Option<LocalClusterOptions> 
     })
 }
 
-/// Prints the ends of all logs if the test fails.
+/// Prints the ends of all logs if the test fails, and fails the test if a sidecar has panicked.
 pub struct Cluster {
     local: LocalCluster,
     pub login: ClientConfig,
@@ -344,14 +345,7 @@ impl DerefMut for Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        for node in self.all().into_iter().filter(|_| std::thread::panicking()) {
-            for name in ["hive.log", "redis.log"] {
-                let log = self.log(node, name);
-                let lines: Vec<&str> = log.lines().collect();
-                let end = lines[lines.len().saturating_sub(12)..].join("\n");
-                eprintln!("---- {} {} {name}\n{end}", self.nodes[node].name, self.nodes[node].ip);
-            }
-        }
+        check_logs(self.dir());
     }
 }
 

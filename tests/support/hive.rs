@@ -22,6 +22,7 @@ use serde_json::Value;
 
 use crate::client::{Auth, ClientConfig};
 use crate::dns::{SERVICE, ServiceDns};
+use crate::node_logs::check_logs;
 use crate::prerequisites::{find_redis, skip};
 use crate::process::exe;
 use crate::redis_server::{info_value, is_linked_to};
@@ -401,20 +402,13 @@ impl DerefMut for TestHive {
 
 impl Drop for TestHive {
     fn drop(&mut self) {
-        let panics = find_panics(self.dir());
         if std::thread::panicking() {
             for host in self.running_hosts() {
                 let status = self.status(host).map(|s| s.to_string());
                 eprintln!("---- status of {}: {}", self.ip(host), status.unwrap_or_default());
             }
-            for log in log_files(self.dir()) {
-                eprintln!("---- end of {}\n{}", log.display(), log_tail(&log));
-            }
         }
-        for panic in &panics {
-            eprintln!("---- A SIDECAR PANICKED: {panic}");
-        }
-        assert!(panics.is_empty() || std::thread::panicking(), "a sidecar panicked");
+        check_logs(self.dir());
     }
 }
 
@@ -441,49 +435,6 @@ pub(crate) fn fetch_status(ip: Ipv4Addr, timeout: Duration) -> Option<Value> {
 pub fn http_code(ip: Ipv4Addr, path: &str) -> u16 {
     let addr = SocketAddr::from((ip, HTTP_PORT));
     http::get(addr, path, TIMEOUT).map_or(0, |(code, _)| code)
-}
-
-/// The logs in `dir` and its subdirectories, including those of processes that a test started
-/// itself.
-fn log_files(dir: &Path) -> Vec<PathBuf> {
-    let list_dir = |dir: &Path| {
-        let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
-        entries.map(|e| e.path()).collect::<Vec<_>>()
-    };
-    let mut files = list_dir(dir);
-    files.extend(files.clone().iter().flat_map(|path| list_dir(path)));
-    files.retain(|path| path.extension().is_some_and(|e| e == "log"));
-    files.sort();
-    files
-}
-
-/// The messages of all panics in the logs below `dir`.
-pub(crate) fn find_panics(dir: &Path) -> Vec<String> {
-    let mut found = Vec::new();
-    for log in log_files(dir) {
-        let text = std::fs::read_to_string(&log).unwrap_or_default();
-        let mut lines = text.lines();
-        while let Some(line) = lines.by_ref().find(|line| line.contains("panicked at")) {
-            found.push(format!("{}: {line} {}", log.display(), lines.next().unwrap_or("")));
-        }
-    }
-    found
-}
-
-/// The last lines of a log, without stack frames and without the lines of a fenced Redis that
-/// retries its closed port every second.
-fn log_tail(log: &Path) -> String {
-    let text = std::fs::read_to_string(log).unwrap_or_default();
-    let is_noise = |l: &&str| {
-        let start = l.trim_start();
-        start.starts_with("at ")
-            || start.split_once(": ").is_some_and(|(n, _)| n.parse::<u8>().is_ok())
-            || l.contains("Connecting to MASTER 127.0.0.1:1")
-            || l.contains("sync started")
-            || l.contains("socket for SYNC")
-    };
-    let lines: Vec<&str> = text.lines().filter(|l| !is_noise(l)).collect();
-    lines[lines.len().saturating_sub(40)..].join("\n")
 }
 
 /// More hives than this disturb each other's timing on two cores. The limit matters under

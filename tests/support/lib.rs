@@ -2,7 +2,8 @@
 //!
 //! - Time: [`wait`], [`clock`].
 //! - Settings of every part of a node: [`settings`].
-//! - Whole hives as processes: [`hive`], and [`chaos`] in network namespaces.
+//! - Whole hives as processes: [`hive`], and [`chaos`] in network namespaces. Both use
+//!   [`node_logs`].
 //! - Clients: [`client`], [`keys`], [`writer`], [`http`], [`browser`].
 //! - Single servers: [`redis_server`], [`fake_redis`], [`dns`].
 //! - The machine: [`files`], [`process`], [`ports`], [`certificates`], [`prerequisites`].
@@ -25,6 +26,7 @@ pub mod keys;
 pub mod log_events;
 pub mod markdown;
 pub mod metrics;
+pub mod node_logs;
 pub mod peer_decoder;
 pub mod ports;
 pub mod prerequisites;
