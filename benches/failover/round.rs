@@ -5,7 +5,8 @@ use std::fmt::Write as _;
 use std::path::PathBuf;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use hive_test_support::hive::{Agreement, TestHive};
+use hive_test_support::agreement::Agreement;
+use hive_test_support::hive::TestHive;
 use hive_test_support::wait;
 
 /// How many writes each client completes before a change, and again after it.

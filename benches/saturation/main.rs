@@ -11,7 +11,8 @@ use std::time::{Duration, Instant};
 
 use clap::Parser;
 use clients::{BusyClients, Endpoint};
-use hive_test_support::hive::{Agreement, TestHive};
+use hive_test_support::agreement::Agreement;
+use hive_test_support::hive::TestHive;
 
 use crate::support::table::{Budget, Metric, print_table};
 

@@ -3,11 +3,11 @@
 
 use std::time::Duration;
 
+use hive_test_support::agreement::Agreement;
 use hive_test_support::chaos::data_types::DATABASE;
 use hive_test_support::chaos::history::{AckedWrite, self_check_history, self_check_message_order};
 use hive_test_support::chaos::monitor::self_check_split_brain;
 use hive_test_support::chaos::{now_us, too_late};
-use hive_test_support::hive::Agreement;
 use hive_test_support::wait;
 
 use crate::pairs::operations::{self, self_check_reports};

@@ -10,6 +10,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use hive_local::nodes::{NodePart, PROXY_PORT};
+use hive_test_support::agreement::Agreement;
 use hive_test_support::chaos::data_types::{Digest, write_all_types};
 use hive_test_support::chaos::history::{AckedWrite, ClientHistory, FaultRecord, Observations};
 use hive_test_support::chaos::hive::{ChaosHive, HiveSettings};
@@ -21,7 +22,6 @@ use hive_test_support::chaos::{
     history, is_missed_time_limit, network, now_us, registers, too_late,
 };
 use hive_test_support::dns::DnsFault;
-use hive_test_support::hive::Agreement;
 use hive_test_support::rng::Rng;
 use hive_test_support::wait;
 

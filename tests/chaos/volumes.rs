@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use hive_local::nodes::{NodePart, PROXY_PORT};
+use hive_test_support::agreement::Agreement;
 use hive_test_support::chaos::history::AckedWrite;
 use hive_test_support::chaos::hive::{ChaosHive, VolumeSettings};
 use hive_test_support::chaos::{network, now_us};
-use hive_test_support::hive::Agreement;
 use hive_test_support::process::{combined_output, exe};
 use hive_test_support::redis_server::info_value;
 use hive_test_support::wait;

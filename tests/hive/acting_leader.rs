@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use hive_local::nodes::NodePart;
-use hive_test_support::hive::Agreement;
+use hive_test_support::agreement::Agreement;
 use hive_test_support::keys::{assert_all_have_keys, assert_has_keys};
 use hive_test_support::wait;
 use hive_test_support::writer::{Writer, WriterGroup};

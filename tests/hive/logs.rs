@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 
 use hive_local::nodes::NodePart;
+use hive_test_support::agreement::Agreement;
 use hive_test_support::client::password_auth;
-use hive_test_support::hive::Agreement;
 use hive_test_support::keys::write_keys;
 use hive_test_support::wait::TIMEOUT;
 use hive_test_support::{log_events, wait};

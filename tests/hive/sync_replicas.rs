@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use hive_local::nodes::NodePart;
 use hive_status::problem::Code;
-use hive_test_support::hive::Agreement;
+use hive_test_support::agreement::Agreement;
 use hive_test_support::keys::{
     assert_all_have_keys, get, missing_keys_at, put, put_with_retry, write_keys,
 };

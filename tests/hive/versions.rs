@@ -11,8 +11,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use hive_local::nodes::NodePart;
+use hive_test_support::agreement::Agreement;
 use hive_test_support::client::{Auth, ClientConfig};
-use hive_test_support::hive::{Agreement, http_code};
+use hive_test_support::hive::http_code;
 use hive_test_support::keys::{assert_all_have_keys, put_with_retry, write_keys, write_replicated};
 use hive_test_support::process::{combined_output, exe};
 use hive_test_support::wait;

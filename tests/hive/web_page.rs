@@ -1,8 +1,8 @@
 //! The web page of a real hive in a real browser.
 
 use hive_local::nodes::NodePart;
+use hive_test_support::agreement::Agreement;
 use hive_test_support::browser::Browser;
-use hive_test_support::hive::Agreement;
 use hive_test_support::wait;
 use hive_test_support::writer::Writer;
 

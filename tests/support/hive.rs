@@ -3,7 +3,6 @@
 //!
 //! A node is named by its `host`, the last byte of its address.
 
-use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -20,33 +19,16 @@ use hive_local::process::ChildProcess;
 use redis::TlsCertificates;
 use serde_json::Value;
 
+use crate::agreement::{Agreement, has_agreed_role};
 use crate::client::{Auth, ClientConfig};
 use crate::dns::{SERVICE, ServiceDns};
 use crate::node_logs::check_logs;
 use crate::prerequisites::{find_redis, skip};
 use crate::process::exe;
-use crate::redis_server::{info_value, is_linked_to};
+use crate::redis_server::info_value;
 use crate::settings::forced_pool_mode;
 use crate::wait::TIMEOUT;
 use crate::{http, wait};
-
-/// The leadership that all running nodes report.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Agreement {
-    pub epoch: u64,
-    /// The last byte of the leader's address.
-    pub leader: u8,
-    /// The last byte of the master's address.
-    pub master: u8,
-}
-
-impl Agreement {
-    /// Whether leader and master are the same. The epoch may have grown, because a leader that
-    /// loses a replica continues in a new epoch.
-    pub fn is_unchanged_from(self, before: Agreement) -> bool {
-        (self.leader, self.master) == (before.leader, before.master) && self.epoch >= before.epoch
-    }
-}
 
 /// What a test changes about its nodes before they start.
 pub struct HiveOptions {
@@ -206,28 +188,8 @@ impl TestHive {
 
     /// The leadership, if all `hosts` report the same one and its leader is among them.
     pub fn agreement(&self, hosts: &[u8]) -> Option<Agreement> {
-        let mut views = BTreeSet::new();
-        for host in hosts {
-            let status = self.status(*host)?;
-            let leader: Ipv4Addr = status["leader"].as_str()?.parse().ok()?;
-            let master: SocketAddr = status["master"].as_str()?.parse().ok()?;
-            let role = status["role"].as_str()?;
-            let role_matches = match leader == self.ip(*host) {
-                true => role == "leader",
-                false => role == "follower" || role == "witness",
-            };
-            if !role_matches {
-                return None;
-            }
-            views.insert((status["epoch"].as_u64()?, leader, master.ip()));
-        }
-        let host = |ip: Ipv4Addr| ip.octets()[3];
-        match views.into_iter().collect::<Vec<_>>()[..] {
-            [(epoch, leader, std::net::IpAddr::V4(master))] if hosts.contains(&host(leader)) => {
-                Some(Agreement { epoch, leader: host(leader), master: host(master) })
-            }
-            _ => None,
-        }
+        let statuses = hosts.iter().map(|host| Some((*host, self.status(*host)?)));
+        Agreement::of(&statuses.collect::<Option<Vec<_>>>()?).ok()
     }
 
     /// Whether each of the `hosts` that answers still reports this leader and master, in any epoch.
@@ -266,8 +228,7 @@ impl TestHive {
     }
 
     /// Waits until all running nodes agree, and each of their running Redis servers is in sync and
-    /// is the master or linked to it. Redis itself is asked, because the sidecars may not have
-    /// noticed yet what the test has just done to the master.
+    /// is the master or linked to it.
     #[track_caller]
     pub fn wait_until_stable(&mut self) -> Agreement {
         self.wait_until_stable_for(TIMEOUT)
@@ -303,12 +264,7 @@ impl TestHive {
 
     /// Whether the Redis of `host` itself reports that it is the master, or is linked to `master`.
     fn replicates(&self, host: u8, master: u8) -> bool {
-        let Some(info) = self.full_info(host) else { return false };
-        if host == master {
-            info_value(&info, "role") == Some("master")
-        } else {
-            is_linked_to(&info, self.ip(master))
-        }
+        self.full_info(host).is_some_and(|it| has_agreed_role(&it, self.ip(host), self.ip(master)))
     }
 
     pub fn write_addr(&self, host: u8) -> SocketAddr {

@@ -3,7 +3,7 @@
 //! - Time: [`wait`], [`clock`].
 //! - Settings of every part of a node: [`settings`].
 //! - Whole hives as processes: [`hive`], and [`chaos`] in network namespaces. Both use
-//!   [`node_logs`].
+//!   [`agreement`] and [`node_logs`].
 //! - Clients: [`client`], [`keys`], [`writer`], [`http`], [`browser`].
 //! - Single servers: [`redis_server`], [`fake_redis`], [`dns`].
 //! - The machine: [`files`], [`process`], [`ports`], [`certificates`], [`prerequisites`].
@@ -11,6 +11,7 @@
 //! - Second implementations and random input: [`peer_decoder`], [`resp_reference`],
 //!   [`fuzz_targets`], [`rng`].
 
+pub mod agreement;
 pub mod browser;
 pub mod certificates;
 pub mod chaos;

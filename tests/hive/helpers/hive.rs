@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use hive_local::nodes::NodePart;
 use hive_local::process::ChildProcess;
-use hive_test_support::hive::{Agreement, HiveOptions, TestHive};
+use hive_test_support::agreement::Agreement;
+use hive_test_support::hive::{HiveOptions, TestHive};
 use hive_test_support::process::{exe, stretched_limits};
 use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use hive_status::ReportedRole;
 use hive_status::admin::AdminResponseBody;
-use hive_test_support::hive::Agreement;
+use hive_test_support::agreement::Agreement;
 use hive_test_support::http;
 
 use crate::helpers::commands::{assert_succeeds, cli_command};

@@ -2,7 +2,7 @@
 //!
 //! A node is named by its `host`, the last byte of its address.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -23,14 +23,14 @@ use super::monitor::Monitor;
 use super::network;
 use super::network::VirtualNetwork;
 use super::workload::{LoadConfig, Workload, WriteService};
+use crate::agreement::{Agreement, has_agreed_role};
 use crate::certificates::{CertFiles, CertificateAuthority, cert_file_contents};
 use crate::client::ClientConfig;
 use crate::dns::{SERVICE, ServiceDns};
 use crate::files::repo_root;
-use crate::hive::{Agreement, fetch_status};
+use crate::hive::fetch_status;
 use crate::node_logs::find_panics;
 use crate::process::exe;
-use crate::redis_server::{info_value, is_linked_to};
 use crate::{http, wait};
 
 /// A node that does not answer a status request or a write within this time counts as not stable.
@@ -455,72 +455,36 @@ impl ChaosHive {
     /// The leadership that all running nodes report. Fails with the view of each node if they
     /// disagree, or if a running Redis is not in sync.
     pub fn agreement(&mut self) -> Result<Agreement, String> {
-        let hosts = self.hosts();
-        let hosts: Vec<u8> =
-            hosts.into_iter().filter(|h| self.is_running(*h, NodePart::Sidecar)).collect();
-        let mut views = BTreeSet::new();
-        let mut summaries = Vec::new();
-        for host in &hosts {
-            let status = self.status(*host).ok_or_else(|| format!("{host} does not answer"))?;
-            let has_redis = self.nodes.get(host).is_some_and(|n| n.node.redis.is_some());
-            let redis_status = &status["redis"];
-            let master = format!("{}:{REDIS_PORT}", network::node_ip(*host));
-            let role_matches =
-                (redis_status["role"] == "master") == (status["master"] == master.as_str());
-            let in_sync = !has_redis
-                || !self.is_running(*host, NodePart::Redis)
-                || (role_matches && redis_status["current"] == true);
-            let epoch = status["epoch"].as_u64().unwrap_or(0);
-            let ip = |v: &Value| v.as_str().and_then(|s| s.parse::<IpAddr>().ok());
-            let addr = |v: &Value| v.as_str().and_then(|s| s.parse::<SocketAddr>().ok());
-            let (leader, master) = (ip(&status["leader"]), addr(&status["master"]));
-            let host_number = |a: IpAddr| if let IpAddr::V4(a) = a { a.octets()[3] } else { 0 };
-            let view = (epoch, leader.map(host_number), master.map(|m| host_number(m.ip())));
-            let role = status["role"].as_str().unwrap_or("?");
-            let mark = if in_sync { "" } else { " NOT IN SYNC" };
-            summaries.push(format!(
-                "{host}: {role} e{epoch} leader {:?} master {:?}{mark}",
-                view.1, view.2
-            ));
-            views.insert(view);
-            if !in_sync {
-                views.insert((0, None, None));
+        let mut statuses = Vec::new();
+        for host in self.hosts() {
+            if self.is_running(host, NodePart::Sidecar) {
+                let status = self.status(host).ok_or_else(|| format!("{host} does not answer"))?;
+                statuses.push((host, status));
             }
         }
-        match views.into_iter().collect::<Vec<_>>()[..] {
-            [(epoch, Some(leader), Some(master))] if hosts.contains(&leader) => {
-                self.check_replication(&hosts, master)?;
-                Ok(Agreement { epoch, leader, master })
+        let agreed = Agreement::of(&statuses)?;
+        for (host, status) in statuses {
+            if self.is_running(host, NodePart::Redis) {
+                self.check_copy(host, &status["redis"], agreed.master)?;
             }
-            _ => Err(summaries.join("; ")),
         }
+        Ok(agreed)
     }
 
-    /// Checks that every running Redis is the master or linked to it. Redis itself is asked,
-    /// because the sidecars may not have noticed the last fault yet.
-    fn check_replication(&mut self, hosts: &[u8], master: u8) -> Result<(), String> {
-        for host in hosts {
-            let running = self.nodes.get_mut(host).is_some_and(|n| n.node.redis.is_some());
-            if !running || !self.is_running(*host, NodePart::Redis) {
-                continue;
-            }
-            let query_info = |mut c: redis::Connection| {
-                redis::cmd("INFO").arg("replication").query::<String>(&mut c)
-            };
-            let info =
-                self.redis(*host).and_then(query_info).map_err(|e| format!("Redis {host}: {e}"))?;
-            let as_reported = if *host == master {
-                info_value(&info, "role") == Some("master")
-            } else {
-                is_linked_to(&info, network::node_ip(master))
-            };
-            if !as_reported {
-                return Err(format!(
-                    "the Redis of {host} does not have the role that the nodes report"
-                ));
-            }
+    /// Checks that a Redis is the master or in sync with it, by its own word and by the `reported`
+    /// one of its node.
+    fn check_copy(&self, host: u8, reported: &Value, master: u8) -> Result<(), String> {
+        if reported["current"] != true || (reported["role"] == "master") != (host == master) {
+            return Err(format!("the copy of {host} is not in sync with the master {master}"));
         }
-        Ok(())
+        let query_info = |mut it| redis::cmd("INFO").arg("replication").query::<String>(&mut it);
+        let info =
+            self.redis(host).and_then(query_info).map_err(|e| format!("Redis {host}: {e}"))?;
+        has_agreed_role(&info, network::node_ip(host), network::node_ip(master))
+            .then_some(())
+            .ok_or_else(|| {
+                format!("the Redis of {host} does not have the role that the nodes report")
+            })
     }
 
     /// Waits until all nodes agree and are in sync, and a write through each proxy succeeds.
