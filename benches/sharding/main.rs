@@ -10,7 +10,7 @@ mod support;
 use std::time::{Duration, Instant};
 
 use clap::Parser;
-use harness::{Cluster, Key, LIMIT, VOLUMES, Writer};
+use harness::{Cluster, LIMIT, VOLUMES};
 use hive_local::cluster::LocalClusterOptions;
 use hive_local::nodes::NodePart;
 use hive_test_support::redis_server::send;
@@ -60,7 +60,7 @@ fn failover(fault: Fault, has_sidecars: bool) -> (Duration, usize) {
     }
     let mut client = cluster.client();
     let key = keys.iter().find(|key| client.set(key).is_ok_and(|it| it == cluster.addr(master)));
-    let command = ["SET", &key.expect("a key of the shard").name, "1"];
+    let command = ["SET", key.expect("a key of the shard"), "1"];
     let started = Instant::now();
     match fault {
         Fault::RedisDies | Fault::RedisRestartsEmpty => cluster.nodes[master].kill(NodePart::Redis),
@@ -121,15 +121,15 @@ fn failovers(rounds: usize) {
 /// load and for `data`.
 fn measure(
     cluster: &mut Cluster,
-    data: &[Key],
+    data: &[String],
     label: &str,
     change: fn(&mut Cluster),
 ) -> [Metric; 3] {
-    let (writer, started) = (Writer::start(cluster.client(), label), Instant::now());
+    let (writer, started) = (cluster.start_writer(label), Instant::now());
     change(cluster);
     cluster.wait_until_complete();
-    let (seconds, written) = (started.elapsed().as_secs_f64(), writer.finish());
-    let lost = cluster.missing(&written.keys()).len() + cluster.missing(data).len();
+    let (seconds, written) = (started.elapsed().as_secs_f64(), writer.stop());
+    let lost = cluster.missing(&written.acked).len() + cluster.missing(data).len();
     [(seconds, "s"), (written.errors.len() as f64, "errors"), (lost as f64, "lost")].map(
         |(value, unit)| {
             let mut metric = Metric::new(label, unit, 1);
@@ -143,9 +143,9 @@ fn changes(megabytes: usize) {
     let mut cluster = Cluster::formed(options(&[VOLUMES]));
     let (mut client, value) = (cluster.client(), "x".repeat(VALUE_BYTES));
     let count = megabytes * 1_000_000 / VALUE_BYTES;
-    let data: Vec<Key> = (0..count).map(|number| Key::new("large", number)).collect();
+    let data: Vec<String> = (0..count).map(|number| format!("large{number}")).collect();
     for key in &data {
-        client.send(key, &["SET", &key.name, &value]).expect("a write");
+        client.send(key, &["SET", key, &value]).expect("a write");
     }
     let mut metrics = Vec::new();
     let mut run = |label, change| metrics.extend(measure(&mut cluster, &data, label, change));

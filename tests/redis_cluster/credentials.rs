@@ -9,7 +9,7 @@ use hive_test_support::redis_server::send;
 use hive_test_support::wait;
 use redis::{ClientTlsConfig, TlsCertificates};
 
-use crate::harness::{Cluster, VOLUMES, Writer, options, state_of};
+use crate::harness::{Cluster, VOLUMES, options, state_of};
 
 const SHOP: &str = "user shop on >sesame ~* +@all -acl\n";
 
@@ -152,12 +152,12 @@ fn with_passwords_users_and_tls_a_cluster_resizes_under_load() {
     replace(&dir, "users", SHOP);
     wait_for_login(&cluster, &login("old", "x"), false);
 
-    let writer = Writer::start(cluster.client(), "key");
+    let writer = cluster.start_writer("key");
     if cluster.can_resize() {
         cluster.grow_to_four();
         cluster.shrink_to_three();
     }
-    writer.assert_undisturbed(&cluster);
+    cluster.assert_undisturbed(writer);
     let (code, output) = cluster.run(0, &["cluster", "backup", dir.to_str().unwrap()]);
     assert_eq!(code, 0, "{output}");
 }
@@ -183,7 +183,7 @@ fn the_ca_the_password_and_the_secret_change_under_load() {
     cluster.login = login("shop", "sesame", &both, None);
     cluster.start_all();
     cluster.wait_until_complete();
-    let writer = Writer::start(cluster.client(), "key");
+    let writer = cluster.start_writer("key");
 
     write_certificates(&dir, &both, &old);
     wait_for_login(&cluster, &login("shop", "sesame", &both, Some(&new)), true);
@@ -201,5 +201,5 @@ fn the_ca_the_password_and_the_secret_change_under_load() {
     }
     wait_for_login(&cluster, &login("default", new_word, &both, None), true);
     wait_for_login(&cluster, &login("default", old_word, &both, None), false);
-    writer.assert_undisturbed(&cluster);
+    cluster.assert_undisturbed(writer);
 }

@@ -10,8 +10,9 @@ use hive_local::cluster::LocalClusterOptions;
 use hive_local::nodes::NodePart;
 use hive_test_support::process::{rerun_this_test, run_for_stdout};
 use hive_test_support::wait;
+use hive_test_support::writer::WriteHistory;
 
-use crate::harness::{Cluster, LIMIT, VOLUMES, Writer, options, state_of};
+use crate::harness::{Cluster, LIMIT, VOLUMES, options, state_of, wait_for_writes};
 
 fn with_node_timeout(options: LocalClusterOptions, milliseconds: u32) -> LocalClusterOptions {
     LocalClusterOptions { redis_conf: format!("cluster-node-timeout {milliseconds}"), ..options }
@@ -64,16 +65,16 @@ fn a_replica_that_was_cut_off_waits_for_the_newer_disk_of_its_master() {
 fn all_pods_return_at_each_others_addresses_with_their_volumes() {
     let Some(options) = options(&[VOLUMES]) else { return };
     let mut cluster = Cluster::formed(options);
-    let writer = Writer::start(cluster.client(), "key");
+    let writer = cluster.start_writer("key");
     let all = cluster.all();
     cluster.kill(&all);
-    let written = writer.finish();
+    let written = writer.stop();
     for node in &all {
         cluster.nodes[*node].ip = cluster.ip(((node + 3) % all.len() + 2) as u8);
     }
     cluster.start_all();
     cluster.wait_until_complete();
-    cluster.assert_has(&written.keys());
+    cluster.assert_has(&written.acked);
 }
 
 #[test]
@@ -152,7 +153,7 @@ fn a_master_that_is_cut_off_loses_only_its_own_writes_since_the_cut() {
     let keys = cluster.write_keys("old", 300);
     cluster.wait_until_replicated();
     let master = cluster.roles(0).0;
-    let (ip, writer) = (cluster.nodes[master].ip, Writer::start(cluster.client(), "new"));
+    let (ip, writer) = (cluster.nodes[master].ip, cluster.start_writer("new"));
     let rules = format!(
         "table ip cut {{ chain cut {{ type filter hook input priority 0;
             ip saddr {ip} ip daddr != {{ 127.0.0.1, {ip} }} drop;
@@ -175,9 +176,10 @@ fn a_master_that_is_cut_off_loses_only_its_own_writes_since_the_cut() {
     });
     run_for_stdout(Command::new("nft").args(["flush", "ruleset"]), b"");
     cluster.wait_until_complete();
-    writer.wait_for_writes();
-    let written = writer.finish().acknowledged.into_iter();
-    let elsewhere = written.filter(|(.., node)| node.ip() != ip).map(|(key, ..)| key);
+    wait_for_writes(&writer);
+    let WriteHistory { acked, requests, .. } = writer.stop();
+    let written = acked.into_iter().zip(requests);
+    let elsewhere = written.filter(|(_, (_, node))| node.ip() != ip).map(|(key, _)| key);
     cluster.assert_has(&elsewhere.chain(keys).collect::<Vec<_>>());
 }
 
@@ -225,12 +227,12 @@ fn two_clusters_stay_apart_when_their_pods_swap_addresses() {
 fn a_dead_sidecar_changes_nothing_for_clients() {
     let Some(options) = options(&[]) else { return };
     let mut cluster = Cluster::formed(options);
-    let (master, writer) = (cluster.roles(0).0, Writer::start(cluster.client(), "key"));
+    let (master, writer) = (cluster.roles(0).0, cluster.start_writer("key"));
     let ip = cluster.nodes[master].ip;
     cluster.nodes[master].kill(NodePart::Sidecar);
     let status = cluster.wait_for("the sidecar is missing", |it| state_of(it, ip).is_none());
     assert_eq!((status.writable_slots, status.is_healthy()), (SLOT_COUNT, false), "{status}");
     cluster.start(master);
     assert_eq!(state_of(&cluster.wait_until_complete(), ip), Some(NodeState::Master));
-    writer.assert_undisturbed(&cluster);
+    cluster.assert_undisturbed(writer);
 }

@@ -1,13 +1,10 @@
-//! A cluster of real servers, and a client that remembers which writes were acknowledged.
+//! A cluster of real servers, and a client that follows its redirections.
 
 use std::collections::HashMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::{Deref, DerefMut};
 use std::path::PathBuf;
 use std::process::Command;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
-use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use hive_cluster::slots::SLOT_COUNT;
@@ -22,13 +19,14 @@ use hive_test_support::process::{
     combined_output, exe, run_command, run_for_stdout, stretched_limits,
 };
 use hive_test_support::redis_server::{info_value, send};
+use hive_test_support::writer::{Writer, WriterOptions};
 use hive_test_support::{http, wait};
 use redis::{Connection, FromRedisValue, RedisResult, Value};
 
 /// Cluster has delays of its own of several node timeouts, and a resize has many steps.
 pub const LIMIT: Duration = Duration::from_secs(90);
 /// So many writes reach every shard.
-const SOME_WRITES: usize = 50;
+const SOME_WRITES: u64 = 50;
 pub const VOLUMES: &str = "REDIS_APPENDFSYNC=always";
 
 pub fn variable(name: &str, default: u64) -> u64 {
@@ -267,10 +265,34 @@ impl Cluster {
         Client { login: self.login.clone(), seeds, table: None, open: HashMap::new() }
     }
 
+    /// Starts a writer of new keys, and waits until it has reached every shard.
+    pub fn start_writer(&self, name: &str) -> Writer {
+        // The pauses leave the processor to the nodes.
+        let (mut client, pause) = (self.client(), Duration::from_millis(10));
+        let options = WriterOptions {
+            write_interval: pause,
+            reconnect_delay: pause,
+            ..WriterOptions::new(&[])
+        };
+        let write = move |key: &str| Ok((key.to_owned(), client.set(key)?));
+        let writer = Writer::spawn_with_client(name, options, write);
+        wait_for_writes(&writer);
+        writer
+    }
+
+    /// Ends a writer, which must have had no error and lost no write.
+    #[track_caller]
+    pub fn assert_undisturbed(&self, writer: Writer) {
+        wait_for_writes(&writer);
+        let written = writer.stop();
+        written.assert_no_errors();
+        self.assert_has(&written.acked);
+    }
+
     /// Writes `count` keys that start with `prefix`, and returns them.
-    pub fn write_keys(&self, prefix: &str, count: usize) -> Vec<Key> {
+    pub fn write_keys(&self, prefix: &str, count: usize) -> Vec<String> {
         let mut client = self.client();
-        let keys: Vec<Key> = (0..count).map(|number| Key::new(prefix, number)).collect();
+        let keys: Vec<String> = (0..count).map(|number| format!("{prefix}{number}")).collect();
         for key in &keys {
             wait::within("the key is written", LIMIT, || client.set(key));
         }
@@ -278,14 +300,14 @@ impl Cluster {
     }
 
     /// The keys that the cluster lacks.
-    pub fn missing<'a>(&self, keys: &'a [Key]) -> Vec<&'a Key> {
+    pub fn missing<'a>(&self, keys: &'a [String]) -> Vec<&'a String> {
         let mut client = self.client();
-        let mut exists = |key| wait::within("the key is read", LIMIT, || client.exists(key));
+        let mut exists = |key: &str| wait::within("the key is read", LIMIT, || client.exists(key));
         keys.iter().filter(|key| !exists(key)).collect()
     }
 
     #[track_caller]
-    pub fn assert_has(&self, keys: &[Key]) {
+    pub fn assert_has(&self, keys: &[String]) {
         let missing = self.missing(keys);
         assert!(!keys.is_empty());
         assert!(
@@ -349,21 +371,17 @@ impl Drop for Cluster {
     }
 }
 
-#[derive(Clone, Debug)]
-pub struct Key {
-    pub name: String,
+/// The CRC-16 of the specification of Cluster. The key has no hash tag.
+fn slot_of(key: &str) -> u16 {
+    const CRC16: crc::Crc<u16> = crc::Crc::<u16>::new(&crc::CRC_16_XMODEM);
+    CRC16.checksum(key.as_bytes()) % SLOT_COUNT
 }
 
-impl Key {
-    pub fn new(prefix: &str, number: usize) -> Key {
-        Key { name: format!("{prefix}{number}") }
-    }
-
-    /// The CRC-16 of the specification of Cluster. The name has no hash tag.
-    fn slot(&self) -> u16 {
-        const CRC16: crc::Crc<u16> = crc::Crc::<u16>::new(&crc::CRC_16_XMODEM);
-        CRC16.checksum(self.name.as_bytes()) % SLOT_COUNT
-    }
+/// Waits until a writer has reached every shard once more.
+#[track_caller]
+pub fn wait_for_writes(writer: &Writer) {
+    let wanted = writer.acked() + SOME_WRITES;
+    wait::within("writes succeed", LIMIT, || writer.acked() >= wanted);
 }
 
 /// Follows redirections, as every client of Cluster does, but repeats no command after an error.
@@ -376,18 +394,18 @@ pub struct Client {
 }
 
 impl Client {
-    pub fn set(&mut self, key: &Key) -> RedisResult<SocketAddr> {
-        self.send(key, &["SET", &key.name, "1"]).map(|(_, master)| master)
+    pub fn set(&mut self, key: &str) -> RedisResult<SocketAddr> {
+        self.send(key, &["SET", key, "1"]).map(|(_, master)| master)
     }
 
-    pub fn exists(&mut self, key: &Key) -> RedisResult<bool> {
-        self.send(key, &["EXISTS", &key.name]).map(|(value, _)| value == Value::Int(1))
+    pub fn exists(&mut self, key: &str) -> RedisResult<bool> {
+        self.send(key, &["EXISTS", key]).map(|(value, _)| value == Value::Int(1))
     }
 
-    pub fn send(&mut self, key: &Key, command: &[&str]) -> RedisResult<(Value, SocketAddr)> {
+    pub fn send(&mut self, key: &str, command: &[&str]) -> RedisResult<(Value, SocketAddr)> {
         // Two nodes may name each other until both have heard of a change.
         let deadline = Instant::now() + wait::TIMEOUT;
-        let mut addr = self.owner(key.slot());
+        let mut addr = self.owner(slot_of(key));
         loop {
             let error = match self.send_to(addr, command) {
                 Ok(value) => return Ok((value, addr)),
@@ -425,82 +443,5 @@ impl Client {
             self.open.insert(addr, connection);
         }
         reply
-    }
-}
-
-/// Writes new keys on a thread of its own.
-pub struct Writer {
-    stop: Arc<AtomicBool>,
-    count: Arc<AtomicUsize>,
-    written: Arc<Mutex<Written>>,
-    thread: Option<JoinHandle<()>>,
-}
-
-#[derive(Default)]
-pub struct Written {
-    /// The acknowledged keys, each with the time at which it was sent and the node that took it.
-    pub acknowledged: Vec<(Key, Instant, SocketAddr)>,
-    pub errors: Vec<String>,
-}
-
-impl Written {
-    pub fn keys(&self) -> Vec<Key> {
-        self.acknowledged.iter().map(|(key, ..)| key.clone()).collect()
-    }
-}
-
-impl Writer {
-    pub fn start(mut client: Client, prefix: &str) -> Writer {
-        let mut writer = Writer {
-            stop: Arc::default(),
-            count: Arc::default(),
-            written: Arc::default(),
-            thread: None,
-        };
-        let (stop, count, written) =
-            (writer.stop.clone(), writer.count.clone(), writer.written.clone());
-        let prefix = prefix.to_owned();
-        writer.thread = Some(std::thread::spawn(move || {
-            for number in (0..).take_while(|_| !stop.load(Ordering::Relaxed)) {
-                let (key, sent_at) = (Key::new(&prefix, number), Instant::now());
-                match client.set(&key) {
-                    Ok(master) => {
-                        written.lock().unwrap().acknowledged.push((key, sent_at, master));
-                        count.fetch_add(1, Ordering::Relaxed);
-                    }
-                    Err(error) => written.lock().unwrap().errors.push(error.to_string()),
-                }
-                // The pause leaves the processor to the nodes.
-                std::thread::sleep(Duration::from_millis(10));
-            }
-        }));
-        writer.wait_for_writes();
-        writer
-    }
-
-    pub fn wait_for_writes(&self) {
-        let wanted = self.count.load(Ordering::Relaxed) + SOME_WRITES;
-        wait::within("writes succeed", LIMIT, || self.count.load(Ordering::Relaxed) >= wanted);
-    }
-
-    pub fn finish(mut self) -> Written {
-        self.stop.store(true, Ordering::Relaxed);
-        self.thread.take().expect("one thread").join().expect("the writer does not panic");
-        std::mem::take(&mut self.written.lock().unwrap())
-    }
-
-    /// Ends the writer, which must have had no error and lost no write.
-    #[track_caller]
-    pub fn assert_undisturbed(self, cluster: &Cluster) {
-        self.wait_for_writes();
-        let written = self.finish();
-        assert_eq!(written.errors, [""; 0]);
-        cluster.assert_has(&written.keys());
-    }
-}
-
-impl Drop for Writer {
-    fn drop(&mut self) {
-        self.stop.store(true, Ordering::Relaxed);
     }
 }

@@ -14,7 +14,7 @@ use hive_test_support::process::{ChildGuard, exe, run_for_stdout};
 use hive_test_support::redis_server::RedisServer;
 use hive_test_support::{http, wait};
 
-use crate::harness::{Cluster, Key, LIMIT, VOLUMES, Writer, options, state_of};
+use crate::harness::{Cluster, LIMIT, VOLUMES, options, state_of};
 
 #[track_caller]
 fn wait_for_page(cluster: &Cluster, node: usize, path: &str, expected: &str) {
@@ -69,7 +69,7 @@ fn a_cluster_grows_and_replaces_a_master_under_load_and_shows_its_state() {
     let writable = "redis_hive_cluster_writable_slots{shard=\"0\"} 5462\n";
     wait_for_page(&cluster, master, "/metrics", writable);
 
-    let writer = Writer::start(cluster.client(), "key");
+    let writer = cluster.start_writer("key");
     if cluster.can_resize() {
         cluster.grow_to_four();
     }
@@ -78,7 +78,7 @@ fn a_cluster_grows_and_replaces_a_master_under_load_and_shows_its_state() {
     let pages = read_lines(&mut watch);
     wait_for_watch(&pages, "all 16384 slots take writes");
     cluster.replace(&[master]);
-    writer.assert_undisturbed(&cluster);
+    cluster.assert_undisturbed(writer);
     // The node that the command has asked is gone, so another one must report its successor.
     wait_for_watch(&pages, &format!("{} (replica)", cluster.nodes[master].name));
 }
@@ -88,7 +88,7 @@ fn a_cluster_grows_and_replaces_a_master_under_load_and_shows_its_state() {
 fn a_signal_to_all_pods_loses_nothing() {
     let Some(options) = options(&[VOLUMES, "HIVE_LAST_COPY_TIMEOUT=3s"]) else { return };
     let mut cluster = Cluster::formed(options);
-    let writer = Writer::start(cluster.client(), "key");
+    let writer = cluster.start_writer("key");
     cluster
         .nodes
         .iter_mut()
@@ -98,10 +98,10 @@ fn a_signal_to_all_pods_loses_nothing() {
         wait::until("the sidecar ends", || !cluster.nodes[node].is_running(NodePart::Sidecar));
         cluster.stop(node);
     }
-    let written = writer.finish();
+    let written = writer.stop();
     cluster.start_all();
     cluster.wait_until_complete();
-    cluster.assert_has(&written.keys());
+    cluster.assert_has(&written.acked);
 }
 
 #[test]
@@ -115,12 +115,12 @@ fn masters_spread_over_the_machines() {
     }
     cluster.start_all();
     cluster.wait_until_complete();
-    let writer = Writer::start(cluster.client(), "key");
+    let writer = cluster.start_writer("key");
     cluster.wait_for("one master is left on the first machine", |status| {
         let masters = status.shards.iter().filter_map(|shard| shard.master());
         status.is_healthy() && masters.filter(|node| node.machine == "first").count() == 1
     });
-    writer.assert_undisturbed(&cluster);
+    cluster.assert_undisturbed(writer);
 }
 
 #[test]
@@ -130,12 +130,12 @@ fn redis_7_forms_a_cluster_and_refuses_a_resize_with_the_reason() {
         return;
     };
     let mut cluster = Cluster::formed(LocalClusterOptions { redis_server, ..options });
-    let writer = Writer::start(cluster.client(), "key");
+    let writer = cluster.start_writer("key");
     cluster.set_shards(2).unwrap();
     cluster.wait_for("the reason", |status| {
         status.misplaced_slots == 5461 && status.to_string().contains("needs Valkey 9 or Redis 8.4")
     });
-    writer.assert_undisturbed(&cluster);
+    cluster.assert_undisturbed(writer);
 }
 
 #[test]
@@ -188,8 +188,8 @@ fn a_backup_restores_into_a_new_cluster_and_never_into_a_running_one() {
 fn the_backup_of_a_hive_spreads_over_the_shards() {
     let Some(mut options) = options(&[VOLUMES]) else { return };
     let hive = RedisServer::master(&options.redis_server);
-    let keys: Vec<Key> = (0..2000).map(|number| Key::new("key", number)).collect();
-    let pairs = keys.iter().flat_map(|key| [key.name.as_str(), "1"]);
+    let keys: Vec<String> = (0..2000).map(|number| format!("key{number}")).collect();
+    let pairs = keys.iter().flat_map(|key| [key.as_str(), "1"]);
     hive.query(&std::iter::once("MSET").chain(pairs).collect::<Vec<_>>());
     hive.query(&["SAVE"]);
     options.env.push(format!("REDIS_RESTORE_FROM={}", hive.dir.join("dump.rdb").display()));

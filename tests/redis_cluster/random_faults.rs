@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use hive_local::nodes::NodePart;
 use hive_test_support::rng::Rng;
 
-use crate::harness::{Cluster, VOLUMES, Writer, options_with_default_limits, variable};
+use crate::harness::{Cluster, VOLUMES, options_with_default_limits, variable, wait_for_writes};
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Fault {
@@ -33,9 +33,9 @@ fn random_faults_lose_no_replicated_write() {
     let end = Instant::now() + Duration::from_secs(variable("HIVE_SHARDING_SECONDS", 60));
     let mut surviving = Vec::new();
     for round in (0..).take_while(|_| Instant::now() < end) {
-        let writer = Writer::start(cluster.client(), &format!("round{round}-"));
+        let writer = cluster.start_writer(&format!("round{round}-"));
         let replicated_until = Instant::now();
-        writer.wait_for_writes();
+        wait_for_writes(&writer);
         cluster.wait_until_replicated();
         let fault = rng.pick(&[
             RedisRestarts,
@@ -76,12 +76,15 @@ fn random_faults_lose_no_replicated_write() {
         }
         cluster.start_all();
         cluster.wait_until_complete();
-        writer.wait_for_writes();
+        wait_for_writes(&writer);
         let may_lose = matches!(fault, RedisRestarts | PodMoves | PodLosesVolume | PodFreezes);
-        let acknowledged = writer.finish().acknowledged.into_iter();
+        let written = writer.stop();
+        let acknowledged = written.acked.into_iter().zip(written.requests);
         let is_excused = |sent_at, taker| may_lose && taker == addr && sent_at >= replicated_until;
-        let keys: Vec<_> =
-            acknowledged.filter(|(_, at, taker)| !is_excused(*at, *taker)).map(|it| it.0).collect();
+        let keys: Vec<_> = acknowledged
+            .filter(|(_, (at, taker))| !is_excused(*at, *taker))
+            .map(|it| it.0)
+            .collect();
         cluster.assert_has(&keys);
         surviving.extend(keys);
     }

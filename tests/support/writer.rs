@@ -104,14 +104,21 @@ impl Writer {
 
     /// Starts a writer and returns at once, for servers that cannot answer yet.
     pub fn spawn(name: &str, options: WriterOptions) -> Self {
+        let mut client =
+            EndpointClient { options: options.clone(), connection: None, connections_opened: 0 };
+        Self::spawn_with_client(name, options, move |key| client.write(key))
+    }
+
+    /// Like [`Self::spawn`], for a client that finds its servers by itself. `write` makes one
+    /// attempt for a key, and returns what to remember and the server that acknowledged it.
+    pub fn spawn_with_client(
+        name: &str,
+        options: WriterOptions,
+        write: impl FnMut(&str) -> RedisResult<(String, SocketAddr)> + Send + 'static,
+    ) -> Self {
         let progress = Arc::<Progress>::default();
-        let task = WriterTask {
-            name: name.to_owned(),
-            options,
-            progress: Arc::clone(&progress),
-            connection: None,
-            connections_opened: 0,
-        };
+        let task =
+            WriterTask { name: name.to_owned(), options, progress: Arc::clone(&progress), write };
         Self { progress, thread: Some(std::thread::spawn(move || task.run())) }
     }
 
@@ -204,6 +211,7 @@ impl WriterGroup {
         for history in self.stop_each() {
             all.acked.extend(history.acked);
             all.ack_times.extend(history.ack_times);
+            all.requests.extend(history.requests);
             all.errors.extend(history.errors);
             all.abandoned.extend(history.abandoned);
             all.longest_outage = all.longest_outage.max(history.longest_outage);
@@ -225,6 +233,8 @@ pub struct WriteHistory {
     pub acked: Vec<String>,
     /// When each element of `acked` was acknowledged.
     pub ack_times: Vec<Instant>,
+    /// When each element of `acked` was sent, and which server acknowledged it.
+    pub requests: Vec<(Instant, SocketAddr)>,
     /// One element for each failed attempt.
     pub errors: Vec<WriteError>,
     /// The writes that failed even after [`WriterOptions::retry_for`], each with its last error.
@@ -288,15 +298,14 @@ struct Progress {
     acked: AtomicU64,
 }
 
-struct WriterTask {
+struct WriterTask<F> {
     name: String,
     options: WriterOptions,
     progress: Arc<Progress>,
-    connection: Option<Connection>,
-    connections_opened: usize,
+    write: F,
 }
 
-impl WriterTask {
+impl<F: FnMut(&str) -> RedisResult<(String, SocketAddr)>> WriterTask<F> {
     fn run(mut self) -> WriteHistory {
         let mut history = WriteHistory::default();
         let started = Instant::now();
@@ -314,10 +323,16 @@ impl WriterTask {
 
     fn write_with_retries(&mut self, number: u64, history: &mut WriteHistory) {
         let started = Instant::now();
+        let key = match self.options.command {
+            WriteCommand::Set => format!("{}:{number}", self.name),
+            WriteCommand::Incr => self.name.clone(),
+        };
         loop {
             self.progress.attempts.fetch_add(1, Ordering::Relaxed);
-            let error = match self.write(number) {
-                Ok(acked) => {
+            let sent_at = Instant::now();
+            let error = match (self.write)(&key) {
+                Ok((acked, server)) => {
+                    history.requests.push((sent_at, server));
                     history.ack_times.push(Instant::now());
                     history.acked.push(acked);
                     self.progress.acked.fetch_add(1, Ordering::Relaxed);
@@ -333,30 +348,39 @@ impl WriterTask {
             }
         }
     }
+}
 
+/// The client that connects to [`WriterOptions::endpoints`].
+struct EndpointClient {
+    options: WriterOptions,
+    connection: Option<(Connection, SocketAddr)>,
+    connections_opened: usize,
+}
+
+impl EndpointClient {
     /// Makes one attempt. An error closes the connection, because a late reply on it would be taken
     /// for the reply to the next write.
-    fn write(&mut self, number: u64) -> RedisResult<String> {
-        let mut connection = match self.connection.take() {
-            Some(connection) => connection,
+    fn write(&mut self, key: &str) -> RedisResult<(String, SocketAddr)> {
+        let (mut connection, addr) = match self.connection.take() {
+            Some(open) => open,
             None => {
                 let addr = (self.options.endpoints)(self.connections_opened);
                 self.connections_opened += 1;
-                self.options.client.connect(addr.ok_or((ErrorKind::Io, "no endpoint is ready"))?)?
+                let addr = addr.ok_or((ErrorKind::Io, "no endpoint is ready"))?;
+                (self.options.client.connect(addr)?, addr)
             }
         };
         let acked = match self.options.command {
             WriteCommand::Set => {
-                let key = format!("{}:{number}", self.name);
-                redis::cmd("SET").arg(&key).arg("1").exec(&mut connection)?;
-                key
+                redis::cmd("SET").arg(key).arg("1").exec(&mut connection)?;
+                key.to_owned()
             }
-            WriteCommand::Incr => redis::cmd("INCR").arg(&self.name).query(&mut connection)?,
+            WriteCommand::Incr => redis::cmd("INCR").arg(key).query(&mut connection)?,
         };
         if self.options.reconnect != Reconnect::ForEveryWrite {
-            self.connection = Some(connection);
+            self.connection = Some((connection, addr));
         }
-        Ok(acked)
+        Ok((acked, addr))
     }
 }
 
