@@ -688,7 +688,7 @@ impl ConnectionTask {
 
     /// Makes a master create its replication backlog. Without one, its offset does not count
     /// writes, so its data could not be ranked (ELECTION 2.5). Returns `None` if the order can
-    /// continue; the next `INFO` shows whether the backlog exists.
+    /// continue. No later poll creates the backlog, so the order is repeated if Redis stalls.
     async fn ensure_backlog(
         &mut self,
         connection: &RedisConnection,
@@ -698,10 +698,11 @@ impl ConnectionTask {
         match self.context.wait_during_order(BACKLOG_TIMEOUT.get(), trigger).await {
             WaitResult::Interrupted => Some(OrderProgress::Superseded),
             WaitResult::Stopped => Some(self.finish_order(pending, Err(OrderError::Gone)).await),
-            WaitResult::Done(()) | WaitResult::TimedOut if connection.is_closed() => {
+            WaitResult::Done(_) | WaitResult::TimedOut if connection.is_closed() => {
                 Some(self.retry_after_reconnect(pending).await)
             }
-            WaitResult::Done(()) | WaitResult::TimedOut => None,
+            WaitResult::Done(true) => None,
+            WaitResult::Done(false) | WaitResult::TimedOut => Some(self.retry_order(pending)),
         }
     }
 
@@ -714,7 +715,7 @@ impl ConnectionTask {
         OrderProgress::Finished
     }
 
-    /// Schedules the order again after Redis refused it as busy or loading, unless a newer order
+    /// Schedules the order again because Redis is busy or loading, unless a newer order
     /// has arrived.
     fn retry_order(&mut self, pending: PendingOrder) -> OrderProgress {
         self.context.pending_order.get_or_insert(pending);
@@ -867,29 +868,46 @@ async fn resume_and_query_info(
 
 /// Asks for a full sync on a second connection, because Redis creates its backlog for the first
 /// replica. Disconnects as soon as `connection` shows the backlog, or the full sync is refused.
-async fn trigger_backlog(connector: Connector, connection: &RedisConnection) {
-    if has_backlog(connection).await != Some(false) {
-        return;
+/// Returns whether the result is final: the backlog exists, or Redis does not allow the sync.
+async fn trigger_backlog(connector: Connector, connection: &RedisConnection) -> bool {
+    if has_backlog(connection).await == Some(true) {
+        return true;
     }
-    let Ok(psync_connection) = connector.connect().await else { return };
+    let psync_connection = match connector.connect().await {
+        Ok(connection) => connection,
+        Err(ConnectError::Failed(refused)) => return is_final_refusal(&refused),
+        Err(ConnectError::Refused | ConnectError::Unreachable) => return false,
+    };
     // With `capa eof`, Redis sends the data to the socket instead of writing a file first.
     psync_connection.query(&["REPLCONF", "capa", "eof", "capa", "psync2"]).await;
     let psync = pin!(psync_connection.query(&["PSYNC", "?", "-1"]));
     let wait_for_backlog = || async {
-        while has_backlog(connection).await == Some(false) {
-            sleep(BACKLOG_POLL_INTERVAL).await;
+        loop {
+            match has_backlog(connection).await {
+                Some(false) => sleep(BACKLOG_POLL_INTERVAL).await,
+                answer => return answer.is_some(),
+            }
         }
     };
     tokio::select! {
         reply = psync => match reply {
             RedisReply::Text(_) => wait_for_backlog().await,
-            refused => tracing::warn!(
-                event = "backlog_failed", reason = ?refused,
-                "cannot start the replication backlog of Redis"
-            ),
+            refused => is_final_refusal(&refused),
         },
-        () = wait_for_backlog() => {}
+        exists = wait_for_backlog() => exists,
     }
+}
+
+/// Whether Redis would refuse another request for its backlog too. Logs such a refusal.
+fn is_final_refusal(reply: &RedisReply) -> bool {
+    let is_final = !matches!(reply, RedisReply::Busy(_) | RedisReply::Disconnected);
+    if is_final {
+        tracing::warn!(
+            event = "backlog_failed", reason = ?reply,
+            "cannot start the replication backlog of Redis"
+        );
+    }
+    is_final
 }
 
 async fn has_backlog(connection: &RedisConnection) -> Option<bool> {

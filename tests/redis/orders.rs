@@ -4,7 +4,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use hive_election::{HexId, Master, OrderError, RedisOrder, RedisRole, RedisState, RunId, Target};
-use hive_test_support::clock::{run_ready_tasks, with_stopped_clock};
+use hive_test_support::clock::{run_ready_tasks, step_clock, with_stopped_clock};
 use hive_test_support::fake_redis::FreezingRelay;
 use hive_test_support::prerequisites::installed_servers;
 use hive_test_support::redis_server::{RedisServer, send};
@@ -107,6 +107,30 @@ async fn an_empty_server_is_promoted_so_that_its_writes_count() {
         assert!(detached.is_detached() && detached.has_backlog && detached.keys == 1, "{name}");
         let promoted_again = driver.order(run_id, PROMOTE).await.expect("Redis is promoted");
         assert_eq!(promoted_again.replid2, detached.replid, "{name}");
+    }
+}
+
+/// A master without a backlog and keys counts as empty, so its node would not become ready.
+#[tokio::test]
+async fn a_promotion_does_not_succeed_without_the_backlog_when_redis_stalls() {
+    let Some(binary) = system_redis() else { return };
+    let server = RedisServer::fenced(&binary);
+    let mut driver = Driver::for_addr(server.addr);
+    let run_id = driver.expect_run().await;
+    step_clock();
+    let id = driver.send(Target::Local, run_id, RedisOrder::Promote { was_empty: true });
+    // The driver takes one step for each yield, and needs several round trips until its `PSYNC`.
+    while server.replication_info().role != RedisRole::Master {
+        tokio::task::yield_now().await;
+    }
+    server.freeze();
+    // This is longer than one attempt to create the backlog, and shorter than an order may take.
+    tokio::time::sleep(Duration::from_millis(600)).await;
+    server.thaw();
+    match driver.expect_order_result(id).await {
+        Ok(promoted) => assert!(promoted.has_backlog, "{promoted:?}"),
+        // On a slow machine the order expires, and the election repeats it.
+        Err(error) => assert_eq!(error, OrderError::Silent),
     }
 }
 
