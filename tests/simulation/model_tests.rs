@@ -9,7 +9,7 @@ use hive_simulation::rng::Rng;
 use hive_simulation::scenario::{A, B, C, default_config, run_scenario, try_scenario};
 use hive_simulation::world::{MS, SEC, SimConfig, World};
 
-use crate::executions::{leader_first, one_sync_replica, volumes};
+use crate::executions::{import, leader_first, one_sync_replica, volumes};
 
 fn addr(last: u8) -> RedisAddr {
     RedisAddr::new([10, 0, 0, last].into(), 6379)
@@ -293,4 +293,21 @@ fn a_full_sync_over_writes_without_a_rescue_is_a_violation() {
         result.is_err_and(|it| it.contains("INV-52"))
     };
     assert!((0..24).any(is_noticed));
+}
+
+/// An import excuses the loss of a copy only until that Redis has the master's data again.
+#[test]
+fn the_loss_of_a_copy_that_is_back_from_an_import_is_a_violation() {
+    let result = try_scenario(SimConfig::new(0), 2, |w| {
+        w.start_hive();
+        let SimRedis { generation, replid, offset, data, .. } = w.hosts[A].redis;
+        let (from, started_at, ends_at) = ((A, generation), 0, 0);
+        let older = FullSync { from, replid, offset, data, started_at, ends_at };
+        w.write_some(A, 10);
+        import::start_slow_import(w, B).cancel();
+        w.expect(5 * SEC, "B follows A again", World::copies_equal);
+        w.run_for(2 * SEC);
+        w.start_load(B, older, 0);
+    });
+    assert!(result.as_ref().is_err_and(|it| it.contains("INV-30")), "{result:?}");
 }

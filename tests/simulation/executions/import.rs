@@ -167,6 +167,40 @@ fn an_aborted_import_does_not_win_when_the_master_dies_before_it_is_replaced() {
     });
 }
 
+/// The import ends before its data has arrived, and the master is gone. The Redis still has the
+/// hive's newest data, but that counts as empty, so the older copy of a returning node replaces it.
+#[test]
+fn an_import_gives_up_the_copy_even_if_its_data_never_arrives() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive_on(&[A]);
+        w.start_node(C);
+        w.expect(5 * SEC, "C has loaded its copy", |w| w.is_caught_up(C, A));
+        w.isolate(C, Ports::Both);
+        w.start_node(B);
+        w.expect(15 * SEC, "C leads alone", |w| w.leads(C));
+        w.write_some(A, 30);
+        w.expect_in_sync(B);
+        let import = start_slow_import(w, B);
+        w.crash_node(A);
+        import.cancel();
+        w.run_for(2 * SEC);
+        let expected = w.data(C);
+        w.heal_network();
+        w.assert_converges_to(15 * SEC, expected);
+        assert_eq!(w.data(B), expected);
+    });
+}
+
+/// Lets this host import, and returns while its Redis waits for data that takes a minute to arrive.
+pub fn start_slow_import(w: &mut World, host: usize) -> Operation {
+    let usual = std::mem::replace(&mut w.config.transfer_time, (60 * SEC, 60 * SEC));
+    let import = w.import(host);
+    w.expect(5 * SEC, "the import begins", |w| w.hosts[host].redis.follows_loader());
+    w.run_for(100 * MS);
+    w.config.transfer_time = usual;
+    import
+}
+
 /// The old server dies. Only `--force` takes the copy then, and an abort changes nothing.
 #[test]
 fn an_import_that_ends_early_changes_nothing() {

@@ -2,7 +2,7 @@
 //! The model calls them when something happens, and they see the true state of all hosts, which no
 //! node does. What must hold at the end of a run is checked in [`crate::seeded_run`].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use hive_election::journal_events::{Event, EventKind, NewLeader};
 use hive_election::{
@@ -77,6 +77,9 @@ pub struct Invariants {
     /// The data that leaders had when they stepped down for a leader with more replicas, or for one
     /// that more nodes reach. Losing this data is no violation.
     discarded: Vec<Dataset>,
+    /// The hosts whose Redis has left a restore or an import, and has not synced since. Its data
+    /// counts as empty, even if nothing has replaced the hive's copy there (ELECTION 2.11, 2.12).
+    abandoned_loads: BTreeSet<usize>,
     two_masters_since: Option<Micros>,
     /// How often the periodic checks have run.
     rounds: u64,
@@ -400,6 +403,11 @@ impl World {
             self.record_violation("INV-27", host, || format!("a foreign Redis got {order:?}"));
         }
         let redis = &self.hosts[host].redis;
+        if redis.follows_loader() && matches!(order, RedisOrder::Follow(_)) {
+            self.invariants.abandoned_loads.insert(host);
+        } else if !order.preserves_role() {
+            self.invariants.abandoned_loads.remove(&host);
+        }
         let promotable = redis.upstream.is_some() && !self.hosts[host].cannot_promote;
         if promotable && matches!(order, RedisOrder::Promote { .. }) {
             self.record_promoted_data(host);
@@ -547,6 +555,7 @@ impl World {
 
     /// INV-29: a partial resync continues exactly the data that the replica has.
     pub(crate) fn check_partial_resync(&mut self, host: usize, source: usize) {
+        self.invariants.abandoned_loads.remove(&host);
         let (own_data, other_data) = (self.hosts[host].redis.data, self.hosts[source].redis.data);
         if !self.history.is_prefix(own_data, other_data) {
             let host_name = host_name(source);
@@ -561,6 +570,7 @@ impl World {
     /// another lineage (INV-26), or rank lower in the same lineage (INV-30).
     pub(crate) fn check_flush(&mut self, host: usize, sync: FullSync) {
         let source = sync.from.0;
+        let is_abandoned = self.invariants.abandoned_loads.remove(&host);
         if self.hosts[source].foreign.is_some() {
             // The foreign Redis has taken over the address of this replica's former master, and a
             // replica reconnects to that address by itself. Only its sidecar can prevent that, so
@@ -618,7 +628,7 @@ impl World {
             .is_none();
         let discarded =
             self.invariants.discarded.iter().any(|data| self.history.is_prefix(own_data, *data));
-        let discardable = discardable || (term_unknown && discarded);
+        let discardable = discardable || is_abandoned || (term_unknown && discarded);
         if self.ranks_first(host, (master, sync.offset)) && supervised && !discardable {
             self.record_violation("INV-30", host, || {
                 format!("{lost} writes discarded for {host_name}")
