@@ -37,13 +37,14 @@ pub(crate) fn peer_ranks(facts: &Facts, pause: &PauseState) -> impl Iterator<Ite
 }
 
 /// Whether the local Redis should become master only as a last resort: its promotion failed
-/// recently, other nodes cannot use it, its writes could not be confirmed, or its keys must not
-/// be served.
+/// recently, other nodes cannot use it, its writes could not be confirmed, or it loads or has
+/// keys that must not be served.
 pub(crate) fn should_avoid_promotion(facts: &Facts, sync: &SyncReplicas) -> bool {
     facts.orders.promotion_failed_within(PROMOTION_FAILURE_RETENTION, facts.now())
         || facts.is_redis_unreachable()
         || sync.cannot_confirm_writes(facts)
         || facts.is_passed_over()
+        || facts.is_restoring()
         || facts.has_abandoned_load()
 }
 

@@ -146,7 +146,7 @@ fn objection(facts: &Facts, sync: &SyncReplicas, node: NodeId, it: &Heartbeat) -
         format!("{node} is a witness")
     } else if it.stopping {
         format!("{node} is stopping")
-    } else if it.failed_promotion {
+    } else if it.failed_promotion && !it.copy.is_some_and(|it| it.info.is_loading_from_sidecar()) {
         format!("{node} could not be promoted recently")
     } else if !it.redis_responsive {
         format!("{node} has a Redis that does not answer")

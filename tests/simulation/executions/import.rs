@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use hive_election::{AdminRequest, AdminResult, RedisAddr, RedisOrder};
 use hive_operations::import::CutoverOptions;
+use hive_simulation::hosts::host_ip;
 use hive_simulation::network::{PathState, Ports};
 use hive_simulation::operations::Operation;
 use hive_simulation::scenario::{A, B, C, default_config, run_scenario};
@@ -199,6 +200,21 @@ pub fn start_slow_import(w: &mut World, host: usize) -> Operation {
     w.run_for(100 * MS);
     w.config.transfer_time = usual;
     import
+}
+
+/// The master's pod vanishes during an import, and its replacement is empty. The importing node
+/// cannot lead, so it must not rank first by its keys: it would be left out of the election, and
+/// keep its route to the old master.
+#[test]
+fn an_importing_node_votes_for_an_empty_one() {
+    run_scenario(2, default_config, |w| {
+        w.start_hive();
+        start_import(w, B);
+        let votes = w.invariants.votes_sent_by(B);
+        w.move_to(A, host_ip(220, 0));
+        w.expect(15 * SEC, "the empty node leads", |w| w.is_master(A));
+        assert!(w.invariants.votes_sent_by(B) > votes, "B has not voted");
+    });
 }
 
 /// The old server dies. Only `--force` takes the copy then, and an abort changes nothing.

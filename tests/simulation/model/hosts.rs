@@ -267,7 +267,7 @@ impl World {
     }
 
     /// Replaces the pod with an empty one at another address.
-    pub(crate) fn move_to(&mut self, host: usize, ip: IpAddr) {
+    pub fn move_to(&mut self, host: usize, ip: IpAddr) {
         self.power_off(host);
         self.hosts[host].ip = ip;
         self.power_on(host);
