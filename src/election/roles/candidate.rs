@@ -24,6 +24,7 @@ use crate::frame::{
 use crate::journal_events::{EventKind, Phase};
 use crate::outputs::report::{copy_summaries, describe_version_risk};
 use crate::roles::role::{Role, TransitionReason};
+use crate::roles::startup::is_local_redis_known;
 use crate::rules::compat::RankingVersion;
 use crate::rules::{
     CandidateRank, bootstrap, candidacy, cold_start, compat, quorum, ranking, surviving_master,
@@ -814,7 +815,7 @@ impl Election {
         match &self.role {
             Role::Candidate(candidate) => candidate.probes_done,
             Role::Starting => {
-                facts.all_probed_since(facts.clock.woke_at(), false)
+                facts.all_probed_since(facts.clock.woke_at(), false) && is_local_redis_known(facts)
                     || facts.elapsed(facts.clock.woke_at()) >= facts.settings.election_timeout
             }
             _ => true,

@@ -32,12 +32,9 @@ impl Election {
                 .report_wait_reason(WaitKind::Dns.with_text("starting: DNS has not answered yet"));
         }
         let upstream_known = is_upstream_accounted_for(&self.facts);
-        let redis_known = self.facts.local.info().is_some()
-            || self.facts.local.is_gone()
-            || self.facts.settings.witness;
         if self.facts.addresses.all_accounted_for(heard, timeout, now)
             && (upstream_known || late)
-            && (redis_known || late)
+            && (is_local_redis_known(&self.facts) || late)
         {
             let (cause, reason) = match self.facts.clock.has_slept() {
                 true => {
@@ -64,6 +61,14 @@ impl Election {
         self.set_route(Route::Hold);
         self.actions.push(Action::Resolve);
     }
+}
+
+/// Whether the local Redis was read since this node started or woke. After an earlier reading it may
+/// have loaded a copy and received writes, which a vote must report.
+pub(crate) fn is_local_redis_known(facts: &Facts) -> bool {
+    facts.local.read_at() >= Some(facts.clock.woke_at())
+        || facts.local.is_gone()
+        || facts.settings.witness
 }
 
 /// Whether the master of the local Redis, if it has one, belongs to a heard node or refuses

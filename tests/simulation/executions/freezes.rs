@@ -2,8 +2,11 @@
 //! failover, and a long one must not leave two masters (ELECTION 3, 7).
 
 use hive_election::Input;
+use hive_simulation::network::PathState;
 use hive_simulation::scenario::{A, B, C, default_config, run_scenario};
 use hive_simulation::world::{MS, SEC};
+
+use crate::executions::quorum_of_two;
 
 /// A follower freezes for longer than the peer timeout. When it wakes, it must not take its own
 /// freeze for the leader's silence and start an election.
@@ -126,5 +129,31 @@ fn an_answer_from_before_a_suspension_is_not_taken_for_a_new_one() {
         w.expect(3 * SEC, "B's Redis answers", |w| {
             w.running_sidecar(B).election.redis_answered_at().is_some()
         });
+    });
+}
+
+/// C's sidecar freezes while its Redis loads a copy, which then receives writes that B lacks. C wakes
+/// in an election. It must read its Redis before it votes, or B's copy would win.
+#[test]
+fn a_node_that_wakes_reads_its_redis_before_it_votes() {
+    run_scenario(3, quorum_of_two, |w| {
+        w.start_hive_at_once();
+        w.config.load_time = (300 * MS, 300 * MS);
+        w.crash_redis(C);
+        w.start_redis(C);
+        w.expect(5 * SEC, "C loads", |w| w.hosts[C].redis.is_loading());
+        w.run_for(150 * MS);
+        w.stall_stream(B);
+        w.freeze_sidecar(B, 2_900 * MS);
+        w.freeze_sidecar(C, 3 * SEC);
+        w.write_some(A, 9);
+        w.expect(2 * SEC, "C has the writes", |w| w.is_caught_up(C, A));
+        w.crash_redis(A);
+        w.start_redis(A);
+        w.block_redis_port(C, B, PathState::Dropped);
+        w.expect(6 * SEC, "a copy is promoted", |w| w.is_master(B) || w.is_master(C));
+        assert!(w.is_master(C), "the older copy has won");
+        w.heal_network();
+        w.assert_converges_without_loss(10 * SEC);
     });
 }
