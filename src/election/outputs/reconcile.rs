@@ -363,7 +363,8 @@ fn is_blocked_by_pause(
 
 /// Whether a node with a leader must detach its Redis (rule 2.10). That is so if Redis
 /// replicates from an address that belongs to no heard node, and cannot be attached to the
-/// master now. It would otherwise copy whichever server gets that address next.
+/// master now. It would otherwise copy whichever server gets that address next. It is also so if a
+/// complete copy has lost its link to a Redis that is not the master.
 fn should_detach_with_leader(facts: &Facts, pause: &PauseState, info: &ReplicationInfo) -> bool {
     let Some(watched) = facts.leadership().and(facts.watch.current()) else {
         return false;
@@ -373,6 +374,9 @@ fn should_detach_with_leader(facts: &Facts, pause: &PauseState, info: &Replicati
         // that sync.
         copy_state(info) == CopyState::Complete
             && watched.silent_since.is_some_and(|since| facts.local.drained_since(since))
+    } else if !pause.is_on() && !info.link_up && copy_state(info) == CopyState::Complete {
+        // Even a node of this hive may have other data by the time the link is back.
+        return info.is_attached();
     } else {
         // In a pause an operator may have chosen any master, so a replica is detached only if
         // it replicates from a former node, or the hive's master is gone or silent.

@@ -157,3 +157,25 @@ fn a_node_that_wakes_reads_its_redis_before_it_votes() {
         w.assert_converges_without_loss(10 * SEC);
     });
 }
+
+/// C's Redis hangs during an election, so its vote does not detach it. It wakes as a replica of A's
+/// address, where B's older data is by now, and C cannot read the new master. C must detach it, or
+/// Redis would replace a copy that was never ranked.
+#[test]
+fn a_redis_that_missed_an_election_copies_nothing_from_its_old_master() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
+        w.stall_stream(B);
+        w.write_some(A, 9);
+        w.expect(SEC, "C has the writes", |w| w.is_caught_up(C, A));
+        let expected = w.data(C);
+        w.freeze_redis(C, 1_800 * MS);
+        w.run_for(1_300 * MS);
+        w.config.transfer_time = (200 * MS, 200 * MS);
+        w.crash_redis(A);
+        w.start_redis(A);
+        w.expect(3 * SEC, "B is promoted", |w| w.is_master(B));
+        w.block_redis_port(C, B, PathState::Dropped);
+        w.assert_always(3 * SEC, "C keeps its copy", |w| w.data(C) == expected);
+    });
+}
