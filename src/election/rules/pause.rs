@@ -12,7 +12,7 @@ use core::time::Duration;
 
 use crate::facts::Facts;
 use crate::facts::epochs::is_plausible;
-use crate::frame::{Heartbeat, Pause, SurvivingMaster};
+use crate::frame::{Heartbeat, Pause, StepDown, SurvivingMaster};
 use crate::rules::pause::site_takeover::SiteTakeoverState;
 use crate::rules::{SyncReplicas, compat, surviving_master};
 use crate::{Leadership, Master, NodeId, NodeRole, RedisAddr, Time, WallTime};
@@ -95,9 +95,9 @@ impl PauseState {
             let heartbeat = facts.heartbeat(node);
             node == facts.settings.me || heartbeat.is_some_and(Heartbeat::is_leaderless)
         };
-        let last = facts.role.last_leadership().filter(|_| !self.is_taken_over());
-        let mut step_downs = last.into_iter().flat_map(|last| facts.step_downs.ending(last));
-        self.is_on() && !step_downs.any(|it| it.successor.is_some_and(leaderless))
+        let is_unfinished =
+            || last_step_downs(facts).any(|it| it.successor.is_some_and(leaderless));
+        self.is_on() && (self.is_taken_over() || !is_unfinished())
     }
 
     /// The master of this node's leader. A pause may prevent an election for long, so there a
@@ -198,6 +198,19 @@ impl PauseState {
     pub(crate) fn newest(&self) -> Option<Pause> {
         self.newest
     }
+}
+
+/// The step-downs that may have ended the last leadership of the hive. A node that has just started
+/// or woken has missed that leadership, so the newest step-down of a later one counts too, unless
+/// the term of a copy shows that another leader has followed.
+fn last_step_downs(facts: &Facts) -> impl Iterator<Item = &StepDown> {
+    let last = facts.role.last_leadership();
+    let missed = facts.step_downs.all().max_by_key(|it| it.epoch).filter(|newest| {
+        let mut terms = facts.all_copies().filter_map(|copy| copy.term);
+        last.is_none_or(|last| last.epoch < newest.epoch)
+            && terms.all(|term| term.epoch <= newest.epoch)
+    });
+    last.into_iter().flat_map(|last| facts.step_downs.ending(last)).chain(missed)
 }
 
 /// The end of a pause that has `ms` milliseconds left.

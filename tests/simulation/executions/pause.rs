@@ -272,6 +272,47 @@ fn a_pause_does_not_stop_a_switchover_halfway() {
     });
 }
 
+/// The successor stops and ignores its order to lead, and a pause begins. C has just started, and
+/// has never had a leader. It must not refuse the election that completes the switchover, or the
+/// hive would have no master until `resume`.
+#[test]
+fn a_node_that_has_just_started_lets_a_switchover_complete_in_a_pause() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive_on(&[A, B]);
+        w.admin_request(A, AdminRequest::Switchover { to: None });
+        w.expect(SEC, "the master is detached", |w| w.is_detached(A));
+        // A starts no election until it hears of B again, and by then C has arrived.
+        w.delay_frames(B, A, 300 * MS);
+        w.config.drain_time = (5 * SEC, 5 * SEC);
+        w.stop_sidecar(B);
+        w.expect(SEC, "the order to lead is sent", |w| !w.invariants.transfers.is_empty());
+        w.admin_request(A, AdminRequest::Pause { duration: None });
+        w.start_node(C);
+        w.expect(2 * SEC, "a node leads with a master", |w| {
+            [A, B].into_iter().any(|host| w.leads(host) && w.is_master(host))
+        });
+        assert!(w.is_paused(C));
+    });
+}
+
+/// A switchover has succeeded just before the pause, so its step-down is still passed on. The new
+/// master dies, and all sidecars restart in turn. They must not take that switchover for unfinished.
+#[test]
+fn restarted_nodes_do_not_fail_over_in_a_pause_that_follows_a_switchover() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
+        w.admin_request(A, AdminRequest::Switchover { to: Some(w.hosts[B].ip) });
+        w.expect(SEC, "B leads", |w| w.agreed_leader() == Some(B));
+        pause_via_random_node(w);
+        w.crash_node(B);
+        for host in [B, A, C] {
+            w.crash_sidecar(host);
+            w.start_node(host);
+            w.assert_always(2 * SEC, "no master", |w| (A..=C).all(|host| !w.is_master(host)));
+        }
+    });
+}
+
 /// A pause begins during a failover. Either no master is elected until it ends, or the new master
 /// gets its replica: it must not accept writes as the only copy.
 #[test]
