@@ -593,7 +593,11 @@ impl Election {
         }
         let is_late = now.since(since) >= ROLLBACK_TIMEOUT;
         if !remaining.needs_promote && (!remaining.needs_resume || is_late) {
-            self.end_switchover();
+            self.set_switchover_step(SwitchoverStep::RollingBack(remaining, since));
+            self.refresh_master_replid();
+            if !self.is_holding_for_replicas() {
+                self.end_switchover();
+            }
             return false;
         }
         if is_late {

@@ -164,6 +164,13 @@ impl Election {
         self.routing.update_master_wait(leadership.master.run_id, is_unready, limit, now)
     }
 
+    /// Whether an undone switchover keeps its hold, because the promotion of the master has
+    /// disconnected the replicas that a write needs. The hold still expires on time.
+    pub(crate) fn is_holding_for_replicas(&self) -> bool {
+        let is_unready = |it| self.is_holding_for(&it) && awaits_replicas(&self.facts, &it);
+        self.facts.leadership().is_some_and(is_unready)
+    }
+
     // --- Holding clients for a switchover ---
 
     /// Handles the leader's requests to hold or release clients, confirms a hold once the proxies
@@ -297,8 +304,9 @@ fn awaits_replicas(facts: &Facts, leadership: &Leadership) -> bool {
     // An empty or stored copy is not waited for: it needs a full sync first, which may take long.
     let copies = copies.filter(|copy| copy.stored.is_none());
     let complete = copies.filter(|copy| copy.is_complete() && copy.info.run_id != master.run_id);
-    let (attached, detached): (Vec<DataCopy>, Vec<DataCopy>) =
-        complete.partition(|copy| copy.is_attached_to(&master));
+    // Each promotion begins a stream, so a link that was reported in another one has ended.
+    let (attached, detached): (Vec<DataCopy>, Vec<DataCopy>) = complete
+        .partition(|copy| copy.is_attached_to(&master) && copy.info.replid == master.replid);
     attached.len() < needed && needed <= attached.len() + detached.len()
 }
 
@@ -333,6 +341,8 @@ impl RoutingState {
 
     /// Sets a route, and returns its number.
     fn set(&mut self, route: Route) -> u64 {
+        // An election may promote the same Redis again, and its replicas then have to reconnect.
+        self.master_wait.take_if(|_| route == Route::Hold);
         self.route = route;
         self.id += 1;
         self.id
@@ -362,7 +372,7 @@ impl RoutingState {
     }
 
     /// Whether clients still wait for this master to be ready. They wait only once for each
-    /// master, so a replica that fails later does not hold them again.
+    /// master and election, so a replica that fails later does not hold them again.
     fn update_master_wait(
         &mut self,
         run_id: RunId,

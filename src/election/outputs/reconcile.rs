@@ -297,8 +297,9 @@ impl Election {
     }
 
     fn reconcile_min_replicas(&mut self) {
+        let is_demoted = self.switchover_may_have_demoted();
         let Some((target, run_id, replicas, warning)) =
-            self.min_replicas.take_change(&self.facts, &self.sync)
+            self.min_replicas.take_change(&self.facts, &self.sync, is_demoted)
         else {
             return;
         };

@@ -152,7 +152,7 @@ impl Election {
 
     /// Updates the leadership when the master's replication id changes. As long as the run id is
     /// the same, the master still has the same data (rule 2.5).
-    fn refresh_master_replid(&mut self) {
+    pub(crate) fn refresh_master_replid(&mut self) {
         let copy = self.facts.master_copy();
         if let Some(mut leadership) = self.facts.leadership()
             && let Some(copy) = copy

@@ -9,12 +9,15 @@ use core::mem;
 use crate::facts::Facts;
 use crate::rules::SyncReplicas;
 use crate::timers::REPLICA_COUNT_DELAY;
-use crate::{RedisRole, RunId, Target};
+use crate::{RedisRole, RunId, Target, Time};
 
 /// The master for which this node last set `min-replicas-to-write`, and the number.
 #[derive(Debug, Default)]
 pub(crate) struct MinReplicas {
     setting: Option<(RunId, u32)>,
+    /// When a switchover last had the master detached. If it is promoted again, its replicas have to
+    /// reconnect like those of a new master.
+    demoted_at: Time,
 }
 
 /// A new `min-replicas-to-write` for a Redis, and the warning if it is less than configured.
@@ -28,8 +31,14 @@ impl MinReplicas {
     }
 
     /// The number of replicas in sync, if that has changed. It is at most `--min-replicas-to-write`,
-    /// and at least what `--quorum` and `--sync-replicas` need.
-    pub(crate) fn take_change(&mut self, facts: &Facts, sync: &SyncReplicas) -> Option<Change> {
+    /// and at least what `--quorum` and `--sync-replicas` need. `is_demoted` says that a switchover
+    /// may have detached the master.
+    pub(crate) fn take_change(
+        &mut self,
+        facts: &Facts,
+        sync: &SyncReplicas,
+        is_demoted: bool,
+    ) -> Option<Change> {
         // With `--sync-replicas`, Redis should refuse a write that could not be confirmed (rule
         // 8.3).
         let sync = sync.copies_needed(facts);
@@ -41,6 +50,10 @@ impl MinReplicas {
             return self.reset(facts);
         };
         let now = facts.now();
+        if is_demoted {
+            self.demoted_at = now;
+        }
+        let is_counted = |since: Time| now.since(since.max(self.demoted_at)) >= REPLICA_COUNT_DELAY;
         let followers = facts
             .reachable()
             .filter(|(_, _, it)| it.follows_leader(leadership.leader) && it.redis_responsive);
@@ -51,15 +64,13 @@ impl MinReplicas {
         // Just after a change of the master, a replica may still be in sync with the previous one.
         let attached =
             all.filter(|(copy, _)| copy.in_sync && copy.is_attached_to(&leadership.master));
-        let in_sync =
-            attached.filter(|(_, at)| now.since(*at) >= REPLICA_COUNT_DELAY).count() as u32;
+        let in_sync = attached.filter(|(_, at)| is_counted(*at)).count() as u32;
         // The replicas of a new master need a moment to attach. Until then the limit for
         // `--sync-replicas` is not set, so that writes wait in the proxies instead of failing.
         let covers_master =
             |(run, replicas): (RunId, u32)| run == leadership.master.run_id && replicas >= sync;
-        let already_set = self.setting.is_some_and(covers_master);
-        let leader_for = facts.role.leader_since().map(|since| now.since(since));
-        let delay_elapsed = leader_for >= Some(REPLICA_COUNT_DELAY);
+        let already_set = !is_demoted && self.setting.is_some_and(covers_master);
+        let delay_elapsed = facts.role.leader_since().is_some_and(is_counted);
         let sync = if delay_elapsed || already_set { sync } else { 0 };
         let configured = facts.settings.min_replicas;
         let replicas = configured.min(in_sync).max(floor(facts)).max(sync);
@@ -67,7 +78,7 @@ impl MinReplicas {
         if mem::replace(&mut self.setting, setting) == setting {
             return None;
         }
-        let warning = (replicas < configured).then(|| {
+        let warning = (replicas < configured && !is_demoted).then(|| {
             format!(
                 "writes need only {replicas} replicas for now, not {configured}, \
                  because {in_sync} are in sync"
@@ -105,7 +116,9 @@ mod tests {
         let mut facts = Facts::example(Settings { min_replicas: 2, ..default_settings() });
         let mut setting = MinReplicas::default();
         let mut change = |facts: &Facts| {
-            setting.take_change(facts, &SyncReplicas::new()).map(|(_, _, replicas, _)| replicas)
+            setting
+                .take_change(facts, &SyncReplicas::new(), false)
+                .map(|(_, _, replicas, _)| replicas)
         };
         facts.join_leader(1);
         assert_eq!(change(&facts), Some(1), "--quorum 2 needs one, although none is in sync");

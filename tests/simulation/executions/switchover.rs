@@ -8,7 +8,7 @@ use hive_simulation::network::{PathState, Ports};
 use hive_simulation::scenario::{A, B, C, D, default_config, run_scenario};
 use hive_simulation::world::{MS, Micros, SEC, SimConfig, World};
 
-use crate::executions::{frequent_writes, move_policy, take_master_changes};
+use crate::executions::{frequent_writes, move_policy, one_sync_replica, take_master_changes};
 
 /// Asks the node `at` for a switchover, to a given host or to any. Returns the token.
 fn request_switchover(w: &mut World, at: usize, to: Option<usize>) -> u64 {
@@ -152,6 +152,64 @@ fn no_write_is_refused_when_a_replica_comes_back() {
         w.run_for(2 * SEC);
         assert_eq!(w.clients.errors, 0, "writes were refused");
     });
+}
+
+/// A pause undoes a switchover whose master is already detached. Its promotion disconnects the
+/// replicas, so it must not refuse writes for `min-replicas-to-write` until they are back.
+#[test]
+fn no_write_is_refused_after_an_undone_switchover() {
+    let without_quorum = |config: &mut SimConfig| config.min_replicas = 1;
+    for configure in [without_quorum, quorum_with_min_replicas, one_sync_replica] {
+        run_scenario(3, configure, |w| {
+            let master = start_switchover_with_min_replicas(w);
+            w.expect(SEC, "the master is detached", |w| w.is_detached(master));
+            w.admin_request(master, AdminRequest::Pause { duration: None });
+            assert_serves_again(w, master);
+        });
+    }
+}
+
+/// The successor dies with its order to lead, and the old master is elected again. Clients must
+/// wait for its replica as for that of any new master.
+#[test]
+fn no_write_is_refused_when_the_old_master_is_elected_again() {
+    run_scenario(3, quorum_with_min_replicas, |w| {
+        let master = start_switchover_with_min_replicas(w);
+        w.expect(SEC, "the order to lead is sent", |w| !w.invariants.transfers.is_empty());
+        w.crash_node(successor(w));
+        assert_serves_again(w, master);
+    });
+}
+
+fn quorum_with_min_replicas(config: &mut SimConfig) {
+    (config.quorum, config.min_replicas) = (2, 1);
+}
+
+/// Waits until a write needs a replica, and requests a switchover under load. Returns the master.
+fn start_switchover_with_min_replicas(w: &mut World) -> usize {
+    (A..=C).for_each(|host| w.start_node(host));
+    w.expect(30 * SEC, "all follow", World::copies_equal);
+    w.run_for(4 * SEC);
+    let master = w.agreed_leader().expect("the nodes agree");
+    assert_eq!(w.hosts[master].redis.min_replicas, 1);
+    w.config.write_interval = MS;
+    w.start_writers();
+    w.run_up_to(100 * MS);
+    request_switchover(w, master, None);
+    master
+}
+
+/// Waits until the detached `master` is promoted again, and lets its replicas reconnect 100 ms late.
+/// It must refuse no write, and need a replica again in the end.
+fn assert_serves_again(w: &mut World, master: usize) {
+    w.expect(5 * SEC, "the master is promoted", |w| w.is_master(master));
+    (A..=C).filter(|host| *host != master).for_each(|host| w.freeze_redis(host, 50 * MS));
+    w.expect(5 * SEC, "the master is back", |w| w.agreed_master() == Some(master));
+    w.run_for(100 * MS);
+    assert_eq!(w.clients.refused, 0, "writes were refused");
+    w.stop_writers();
+    w.expect(4 * SEC, "a write needs a replica", |w| w.hosts[master].redis.min_replicas == 1);
+    w.assert_converges_without_loss(3 * SEC);
 }
 
 /// The successor hears of the leader's resignation through another node, before the order to lead
