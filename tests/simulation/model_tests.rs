@@ -261,24 +261,45 @@ fn the_end_of_the_last_copy_is_a_violation_beside_other_data() {
     assert!(result.as_ref().is_err_and(|it| it.contains("INV-42")), "{result:?}");
 }
 
+/// Restores a file on all nodes, but kills the sidecar that would report the result. Returns the old
+/// master, the node that has received the file, and the third one.
+fn restore_without_result(w: &mut World) -> [usize; 3] {
+    w.start_sync_hive();
+    let [old_master, host, other] = leader_first(w, [A, B, C]);
+    let (restore, data) = w.restore(host, 10);
+    w.expect(5 * SEC, "another node has the file", |w| w.data(other) == data);
+    w.crash_sidecar(host);
+    w.start_sidecar(host);
+    w.expect(10 * SEC, "all copies are equal", World::copies_equal);
+    w.run_for(3 * SEC);
+    assert!(restore.result() != Some(Ok(())));
+    [old_master, host, other]
+}
+
 /// Faults must spare the copies of restored data that has acknowledged writes, even if the restore
 /// has reported no result and the nodes agree on no master.
 #[test]
 fn restored_data_with_acknowledged_writes_counts_as_a_copy() {
     run_scenario(3, one_sync_replica, |w| {
-        w.start_sync_hive();
-        let [old_master, host, other] = leader_first(w, [A, B, C]);
-        let (restore, data) = w.restore(host, 10);
-        w.expect(5 * SEC, "another node has the file", |w| w.data(other) == data);
-        w.crash_sidecar(host);
-        w.start_sidecar(host);
-        w.expect(10 * SEC, "all copies are equal", World::copies_equal);
-        w.run_for(3 * SEC);
+        let [old_master, _, other] = restore_without_result(w);
         w.write_some(other, 5);
         w.isolate(old_master, Ports::Peer);
         w.run_for(3 * SEC);
-        assert!(restore.result() != Some(Ok(())) && w.agreed_master().is_none());
+        assert!(w.agreed_master().is_none());
         assert_eq!(w.copies_missing(), 0);
+    });
+}
+
+/// Without acknowledged writes such data is no copy, but no promise covers the loss of all data.
+#[test]
+fn faults_spare_restored_data_if_it_is_all_that_the_hive_has() {
+    run_scenario(3, one_sync_replica, |w| {
+        let [old_master, host, other] = restore_without_result(w);
+        w.crash_node(old_master);
+        w.crash_node(host);
+        w.run_for(3 * SEC);
+        assert_eq!(w.copies_missing(), 3);
+        assert!(!w.may_lose_copy(other));
     });
 }
 

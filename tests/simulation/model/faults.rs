@@ -398,9 +398,15 @@ impl World {
 
     /// Whether the copy of this host may be destroyed. `--sync-replicas K` only promises to keep
     /// every write while at most K copies are missing at a time.
-    pub(crate) fn may_lose_copy(&self, host: usize) -> bool {
+    pub fn may_lose_copy(&self, host: usize) -> bool {
         let redis = &self.hosts[host].redis;
-        let gone = !redis.alive || !redis.counts_for_sync() || self.is_receiver(host);
+        // Data that no result and no write has confirmed may still have replaced all other copies.
+        let has_data = |other: usize| {
+            let redis = &self.hosts[other].redis;
+            other != host && redis.is_complete() && redis.counts_for_sync()
+        };
+        let is_spare = self.is_receiver(host) && (0..self.config.members).any(has_data);
+        let gone = !redis.alive || !redis.counts_for_sync() || is_spare;
         let max_missing = self.config.sync_replicas as usize;
         let is_kept = self.config.persistence == Some(Fsync::Always);
         self.config.sync_replicas == 0 || is_kept || gone || self.copies_missing() < max_missing
