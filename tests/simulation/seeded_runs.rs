@@ -12,7 +12,7 @@ fn replay_command(plan: &str, seed: u64) -> String {
     format!("HIVE_SIM_PLAN={plan} HIVE_SIM_SEED={seed} cargo simulate replay -- --nocapture")
 }
 
-/// `tests/run` derives the first seed from the commit, so that every change meets new runs.
+/// `tests/run` keeps the default, and `tests/run all` chooses a new seed each time.
 fn first_seed() -> u64 {
     env_number("HIVE_SIM_FIRST_SEED").unwrap_or(0)
 }
@@ -35,7 +35,10 @@ fn assert_seeds_pass(name: &str, percent: u64) {
     );
     if let Some((seed, violation)) = stats.failures.first() {
         let log = run_catching_panics(&plan, *seed, true).log;
-        panic!("{log}\nseed {seed}: {violation}\nreplay: {}", replay_command(name, *seed));
+        let replay = replay_command(name, *seed);
+        panic!(
+            "{log}\nseed {seed}: {violation}\nreplay: {replay}\nWith the fix, add it to ONCE_FAILED."
+        );
     }
     assert!(!plan.operations || seeds < 100 || stats.operations > 0, "no operation has succeeded");
 }
@@ -76,6 +79,25 @@ plans! {
     clean_stops_seeds: "clean-stops", clean_stops, 4;
     /// Wrong volumes and `start-without` erase no acknowledged write.
     people_seeds: "people", people, 8;
+}
+
+/// Every seed that has ever failed, with its plan. A change of the model gives a seed another run, so
+/// each fault has a scripted execution too.
+const ONCE_FAILED: &[(&str, &[u64])] = &[
+    ("general", &[884, 2898, 3393, 7296, 13958, 15023, 5002703, 5002730, 5002796]),
+    ("quorum", &[1831, 2170, 5001318]),
+    ("sync", &[3349, 110259425]),
+    ("changes", &[9000030]),
+];
+
+#[test]
+fn seeds_that_once_failed_pass() {
+    let runs = ONCE_FAILED.iter().flat_map(|(name, seeds)| seeds.iter().map(move |it| (name, *it)));
+    let failures = runs.filter_map(|(name, seed)| {
+        let violations = run_catching_panics(&plan_by_name(name), seed, false).violations;
+        Some(format!("{}\nreplay: {}", violations.first()?, replay_command(name, seed)))
+    });
+    assert_eq!(failures.collect::<Vec<_>>().join("\n"), "");
 }
 
 #[test]
