@@ -1,9 +1,10 @@
 //! `deploy/release/run`, without compiling: what it refuses, and what it relies on.
 
+use std::path::Path;
 use std::process::Command;
 
 use hive_test_support::files::{repo_root, temp_dir};
-use hive_test_support::process::{run_command, run_for_stdout};
+use hive_test_support::process::{combined_output, run_command, run_for_stdout};
 
 use crate::checkout::read_file;
 use crate::helm;
@@ -28,6 +29,8 @@ fn only_the_program_comes_from_the_build_stage() {
     assert!(!last.contains("\nFROM ") && !last.contains("\nRUN "), "{last}");
 }
 
+/// Some files of the chart are links that lead out of its folder. A package, and so a dependency of
+/// another chart, must have their contents.
 #[test]
 fn the_packed_chart_renders_the_same() {
     for helm in helm::helm_binaries() {
@@ -38,8 +41,27 @@ fn the_packed_chart_renders_the_same() {
             b"",
         );
         let packed = to.join(concat!("redis-hive-", env!("CARGO_PKG_VERSION"), ".tgz"));
-        let render =
-            |chart| run_for_stdout(Command::new(&helm).args(["template", "cache"]).arg(chart), b"");
-        assert_eq!(render(packed), render(helm::chart_dir()), "{}", helm.display());
+        for example in ["monitoring.yaml", "old-clusters.yaml"] {
+            let render = |chart: &Path| {
+                let mut command = Command::new(&helm);
+                command.args(["template", "cache"]).arg(chart).arg("--values");
+                run_for_stdout(command.arg(helm::chart_dir().join("examples").join(example)), b"")
+            };
+            assert_eq!(render(&packed), render(&helm::chart_dir()), "{}", helm.display());
+        }
     }
+}
+
+/// Where git cannot make links, it writes files that hold the target. Pods would get such a line as
+/// their start script.
+#[test]
+fn a_checkout_without_symbolic_links_is_refused_with_the_cure() {
+    let Some(helm) = helm::newest_helm() else { return };
+    let dir = temp_dir();
+    run_for_stdout(Command::new("cp").arg("-RL").arg(helm::chart_dir()).arg(&dir), b"");
+    let link = std::fs::read_link(helm::chart_dir().join("files/defaults.yaml")).expect("a link");
+    dir.write("redis-hive/files/defaults.yaml", link.as_os_str().as_encoded_bytes());
+    let output = run_command(Command::new(helm).arg("template").arg(dir.join("redis-hive")), b"");
+    let printed = combined_output(&output);
+    assert!(!output.status.success() && printed.contains("core.symlinks=true"), "{printed}");
 }

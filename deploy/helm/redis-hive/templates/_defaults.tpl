@@ -2,6 +2,9 @@
 has dropped the default below it. Every template begins with this. */}}
 {{- define "redis-hive.defaults" -}}
 {{- $defaults := .Files.Get "files/defaults.yaml" | fromYaml -}}
+{{- if not $defaults.redis -}}
+{{- fail "files/defaults.yaml is no longer a symbolic link: install the chart of a release, or clone with `git clone --config core.symlinks=true`" -}}
+{{- end -}}
 {{- include "redis-hive.fill" (dict "given" .Values "defaults" $defaults) -}}
 {{- /* A quota may refuse the pod of `helm test` without resources, and values of an older release have none for it. */}}
 {{- if not .Values.test.resources -}}

@@ -7,8 +7,8 @@ use serde_json::Value;
 
 use crate::checkout::read_file;
 use crate::helm::{
-    KUBE_VERSION, RELEASE, chart_file, chart_objects, example_values, helm_binaries, newest_helm,
-    render_chart, try_render_release,
+    KUBE_VERSION, RELEASE, chart_objects, example_values, helm_binaries, newest_helm, render_chart,
+    try_render_release,
 };
 use crate::kustomize;
 use crate::kustomize::{Rendered, applied_overlays};
@@ -182,9 +182,8 @@ fn differences_are_detected() {
     }
 }
 
-/// A chart cannot include files from outside its folder, so it has copies of the scripts.
 #[test]
-fn the_chart_has_exact_copies_of_the_scripts() {
+fn the_chart_renders_the_same_scripts() {
     let locations = [
         ("overlays/old-clusters", "start-redis.sh"),
         ("overlays/old-clusters", "wait-for-hive.sh"),
@@ -193,11 +192,6 @@ fn the_chart_has_exact_copies_of_the_scripts() {
     for (overlay, script) in locations {
         let Some(rendered) = kustomize::overlay(overlay) else { return };
         let original = &config_map(&rendered.objects, "redis-hive")[script];
-        assert_eq!(
-            original.as_str(),
-            Some(chart_file(&format!("files/{script}")).as_str()),
-            "{script}"
-        );
         for helm in helm_binaries() {
             let from_helm = objects_for(&helm, overlay);
             assert_eq!(&config_map(&from_helm, "redis-hive")[script], original, "{script}");

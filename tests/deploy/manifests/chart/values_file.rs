@@ -7,7 +7,7 @@ use hive_test_support::files::repo_root;
 use serde_json::{Value, json};
 
 use crate::checkout::read_file;
-use crate::helm::{KUBE_VERSION, chart_dir, chart_file, helm_binaries, render_chart};
+use crate::helm::{KUBE_VERSION, chart_file, helm_binaries, render_chart};
 use crate::objects::parse_yaml;
 
 const VALUES_PAGE: &str = "docs/reference/chart-values.md";
@@ -235,20 +235,6 @@ fn nulled_at_depth(value: &Value, path: &str, depth: usize) -> Option<Value> {
     });
     let inner: serde_json::Map<String, Value> = inner.collect();
     (!inner.is_empty()).then_some(Value::Object(inner))
-}
-
-/// Templates cannot read `values.yaml`, so they read the defaults from a copy.
-#[test]
-fn the_copy_of_the_defaults_is_up_to_date() {
-    let copy = "files/defaults.yaml";
-    if std::env::var_os(WRITE_TABLE_ENV).is_some() {
-        std::fs::write(chart_dir().join(copy), chart_file("values.yaml"))
-            .expect("the copy is written");
-    }
-    assert!(
-        chart_file(copy) == chart_file("values.yaml"),
-        "run with HIVE_WRITE_TABLE=1 to copy values.yaml"
-    );
 }
 
 /// YAML reads a key without a value as null, and Helm then drops the default. The templates must

@@ -14,7 +14,6 @@ use hive_test_support::promql;
 use hive_test_support::promql::PromQuery;
 
 use crate::checkout::read_file;
-use crate::helm::chart_file;
 
 /// A file of `deploy/monitoring`.
 fn monitoring_file(name: &str) -> String {
@@ -77,16 +76,4 @@ fn values_of_labels_are_looked_up() {
     assert_eq!(unknown("redis_hive_role{job=\"x\", role=~\"leader|witness\"}"), [""; 0]);
     assert_eq!(unknown("redis_hive_role{role=~\"leader|boss\"}").len(), 1);
     assert_eq!(unknown("redis_hive_route{route=\"x\"}"), [""; 0], "no series to compare with");
-}
-
-/// A chart cannot include files from outside its folder, so it has copies.
-#[test]
-fn the_chart_has_exact_copies() {
-    for name in ["prometheusrule.yaml", "dashboard.json"] {
-        let copy = chart_file(&format!("files/monitoring/{name}"));
-        assert!(
-            copy == monitoring_file(name),
-            "copy deploy/monitoring/{name} to the chart's files/monitoring"
-        );
-    }
 }
