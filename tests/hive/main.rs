@@ -53,6 +53,7 @@ mod standby_site;
 mod startup;
 mod statefulset;
 mod status;
+mod stored_files;
 mod switchover;
 mod sync_replicas;
 mod tls;

@@ -17,7 +17,6 @@ use crate::helpers::hive::{
     Hive, LONG_TIMEOUT, QUORUM_FLAGS, SHORT_LEASE, SHORT_PEER_TIMEOUT_FLAG, all_but,
 };
 use crate::helpers::problems::{problems_with, read_status, wait_for_status, wait_until_healthy};
-use crate::helpers::releases::released_exe;
 use crate::helpers::servers::config_get;
 use crate::helpers::switchover::switch_over;
 
@@ -99,12 +98,12 @@ fn two_nodes_and_a_witness_survive_the_loss_of_one_but_not_of_two() {
     assert_has_keys(&hive, after.leader, &[1, 2], &keys);
 }
 
-/// A rollout adds `--members` to nodes of a released version. From then on names count for the
-/// quorum, so a dead address that stays in DNS does not.
+/// A rollout adds `--members` to nodes of this version, or of the one in `HIVE_RELEASED_BIN`. From
+/// then on names count for the quorum, so a dead address that stays in DNS does not.
 #[test]
 fn a_running_hive_gets_members_and_survives_an_address_that_stays() {
     let Some(mut hive) = Hive::with_options(3, |options| {
-        options.exe = released_exe().unwrap_or_else(exe);
+        options.exe = std::env::var_os("HIVE_RELEASED_BIN").map_or_else(exe, Into::into);
         options.add_flags(&QUORUM_FLAGS);
     }) else {
         return;

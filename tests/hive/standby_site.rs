@@ -8,6 +8,7 @@ use hive_local::nodes::NodePart;
 use hive_status::RouteKind;
 use hive_status::problem::Code;
 use hive_test_support::keys::{assert_all_have_keys, write_keys};
+use hive_test_support::releases::first_release_exe;
 use hive_test_support::wait;
 use hive_test_support::writer::Writer;
 
@@ -26,7 +27,6 @@ use crate::helpers::problems::{
     follow_advice, has_problem, read_status, wait_for_first_problem, wait_for_status,
     wait_until_healthy,
 };
-use crate::helpers::releases::first_release_exe;
 use crate::helpers::servers::{first_reply_line, query_redis};
 
 /// Starts a hive that copies the first site through the write endpoint of its node 1.

@@ -16,6 +16,7 @@ use hive_test_support::client::{Auth, ClientConfig};
 use hive_test_support::hive::http_code;
 use hive_test_support::keys::{assert_all_have_keys, put_with_retry, write_keys, write_replicated};
 use hive_test_support::process::{combined_output, exe};
+use hive_test_support::releases::released_exe;
 use hive_test_support::wait;
 use hive_test_support::writer::WriterGroup;
 
@@ -25,7 +26,6 @@ use crate::helpers::commands::{
     sorted_files, start_with_rescue_dir, take_backup, write_file,
 };
 use crate::helpers::hive::{Hive, LONG_TIMEOUT, QUORUM_FLAGS};
-use crate::helpers::releases::released_exe;
 use crate::helpers::servers::query_redis;
 use crate::helpers::volumes::require_volumes;
 

@@ -325,7 +325,7 @@ impl Cluster {
         // The program would warn of the variables of the tests, such as `HIVE_BIN`.
         command.arg("-i");
         command.args(self.env(&self.nodes[node])).arg(format!("HIVE_HTTP={}", self.nodes[node].ip));
-        command.arg(exe()).args(args);
+        command.arg(&self.options.exe).args(args);
         command
     }
 

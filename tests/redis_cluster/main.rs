@@ -1,6 +1,6 @@
 //! `redis-hive cluster`: its rules against a model of Redis Cluster, and whole nodes on real servers.
 //!
-//! Ignored tests take minutes, and run in `tests/run sharding_long`.
+//! Ignored tests take long, or need a released program. `tests/run all` runs them.
 //!
 //! | variable | |
 //! |---|---|
@@ -16,3 +16,4 @@ mod inputs;
 mod model;
 mod operations;
 mod random_faults;
+mod versions;

@@ -52,6 +52,11 @@ impl AsRef<OsStr> for TempDir {
     }
 }
 
+/// Copies the contents of a directory, with their times and hard links.
+pub fn copy_dir(from: &Path, to: &Path) {
+    run_for_stdout(Command::new("cp").arg("-aT").args([from, to]), b"");
+}
+
 /// Writes an executable script.
 ///
 /// Another process writes the file. If this process did, a program that another thread starts at

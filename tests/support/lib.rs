@@ -5,6 +5,7 @@
 //! - Whole hives as processes: [`hive`], and [`chaos`] in network namespaces. Both use
 //!   [`agreement`] and [`node_logs`].
 //! - Clients: [`client`], [`keys`], [`writer`], [`http`], [`browser`].
+//! - Programs and files of earlier versions: [`releases`].
 //! - Single servers: [`redis_server`], [`fake_redis`], [`dns`].
 //! - The machine: [`files`], [`process`], [`ports`], [`certificates`], [`prerequisites`].
 //! - What the documents promise: [`markdown`], [`log_events`], [`metrics`], [`promql`].
@@ -34,6 +35,7 @@ pub mod prerequisites;
 pub mod process;
 pub mod promql;
 pub mod redis_server;
+pub mod releases;
 pub mod resp_reference;
 pub mod rng;
 pub mod settings;

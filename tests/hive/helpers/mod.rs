@@ -9,7 +9,6 @@ pub mod hive;
 pub mod namespaces;
 pub mod old_server;
 pub mod problems;
-pub mod releases;
 pub mod servers;
 pub mod switchover;
 pub mod volumes;
