@@ -58,6 +58,7 @@ mod switchover;
 mod sync_replicas;
 mod tls;
 mod unusable_redis;
+mod valkey;
 mod versions;
 mod volumes;
 mod web_page;

@@ -10,7 +10,7 @@ use hive_local::cluster::LocalClusterOptions;
 use hive_local::nodes::{HTTP_PORT, NodePart};
 use hive_test_support::files::{repo_root, temp_dir};
 use hive_test_support::prerequisites::find_server;
-use hive_test_support::process::{ChildGuard, exe, run_for_stdout};
+use hive_test_support::process::{ChildGuard, exe, run_for_stdout, stretched_limits};
 use hive_test_support::redis_server::RedisServer;
 use hive_test_support::{http, wait};
 
@@ -57,6 +57,17 @@ fn wait_for_watch(lines: &Receiver<String>, expected: &str) {
 #[test]
 fn a_cluster_grows_and_replaces_a_master_under_load_and_shows_its_state() {
     let Some(options) = options(&[]) else { return };
+    assert_grows_and_replaces_a_master(options);
+}
+
+/// Redis moves slots with other commands than Valkey.
+#[test]
+fn a_cluster_of_redis_8_grows_and_replaces_a_master_too() {
+    let Some((options, redis_server)) = options(&[]).zip(find_server("redis-8.8")) else { return };
+    assert_grows_and_replaces_a_master(LocalClusterOptions { redis_server, ..options });
+}
+
+fn assert_grows_and_replaces_a_master(options: LocalClusterOptions) {
     let mut cluster = Cluster::formed(options);
     let output = wait::until("status succeeds", || match cluster.run(0, &["status"]) {
         (0, output) => Ok(output),
@@ -84,7 +95,7 @@ fn a_cluster_grows_and_replaces_a_master_under_load_and_shows_its_state() {
 }
 
 #[test]
-#[ignore = "takes long"]
+#[ignore = "a part of `tests/run all`"]
 fn a_signal_to_all_pods_loses_nothing() {
     let Some(options) = options(&[VOLUMES, "HIVE_LAST_COPY_TIMEOUT=3s"]) else { return };
     let mut cluster = Cluster::formed(options);
@@ -105,7 +116,6 @@ fn a_signal_to_all_pods_loses_nothing() {
 }
 
 #[test]
-#[ignore = "takes long"]
 fn masters_spread_over_the_machines() {
     let Some(options) = options(&[]) else { return };
     let mut cluster = Cluster::new(options);
@@ -124,7 +134,7 @@ fn masters_spread_over_the_machines() {
 }
 
 #[test]
-#[ignore = "takes long"]
+#[ignore = "a part of `tests/run all`"]
 fn redis_7_forms_a_cluster_and_refuses_a_resize_with_the_reason() {
     let (Some(options), Some(redis_server)) = (options(&[]), find_server("redis-7.0")) else {
         return;
@@ -184,7 +194,6 @@ fn a_backup_restores_into_a_new_cluster_and_never_into_a_running_one() {
 }
 
 #[test]
-#[ignore = "takes long"]
 fn the_backup_of_a_hive_spreads_over_the_shards() {
     let Some(mut options) = options(&[VOLUMES]) else { return };
     let hive = RedisServer::master(&options.redis_server);
@@ -205,7 +214,7 @@ fn the_backup_of_a_hive_spreads_over_the_shards() {
 
 /// Each library writes in its cluster mode until its input ends, and then reads all keys.
 #[test]
-#[ignore = "takes long"]
+#[ignore = "a part of `tests/run all`"]
 fn client_libraries_see_no_error_in_a_resize_and_a_rollout() {
     let Some(options) = options(&[]) else { return };
     let script = repo_root().join("tests/redis_cluster/clients/run");
@@ -231,10 +240,10 @@ fn client_libraries_see_no_error_in_a_resize_and_a_rollout() {
 }
 
 #[test]
-#[ignore = "takes long"]
 fn dev_starts_a_cluster_and_takes_commands() {
     let mut command = Command::new(exe());
     command.args(["dev", "--shards=3", "--nodes=2"]).stdin(Stdio::piped()).stdout(Stdio::piped());
+    command.envs([stretched_limits()]);
     let mut dev = ChildGuard::spawn(&mut command);
     let lines = read_lines(&mut dev);
     for (input, expected) in [
