@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 use std::fmt::Display;
+use std::fs::File;
 use std::io::Write as _;
 use std::path::PathBuf;
 use std::process::Command;
@@ -20,8 +21,14 @@ pub fn skip(reason: impl Display) {
     let mark = if REPORTED.replace(true) { "" } else { "==== " };
     let thread = std::thread::current();
     let line = format!("\n{mark}SKIPPED: {}: {reason}\n", thread.name().unwrap_or_default());
-    // `cargo test` would hide the output of `eprintln!`, because the test passes.
-    std::io::stderr().write_all(line.as_bytes()).expect("standard error is open");
+    // nextest hides all output of a test that passes, so `tests/run` names a file. `cargo test`
+    // only hides that of `eprintln!`.
+    let append = |path| File::options().append(true).open(path).ok();
+    let written = match std::env::var_os("HIVE_TEST_SKIPS").and_then(append) {
+        Some(mut file) => file.write_all(line.as_bytes()),
+        None => std::io::stderr().write_all(line.as_bytes()),
+    };
+    written.expect("the skip is reported");
 }
 
 /// Reports the test as skipped because something that can be installed is missing. If the variable
