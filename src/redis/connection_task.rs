@@ -1001,8 +1001,8 @@ mod tests {
             run_order(OrderDeadline { expires_at: far_future, started_boot_time: u64::MAX }).await,
             (Ok(()), true)
         );
-        let after_sleep =
-            OrderDeadline { expires_at: far_future, started_boot_time: boot_time_us() - 2_000_000 };
+        let started_boot_time = boot_time_us() - REPLY_TIMEOUT.get().as_micros() as u64 * 2;
+        let after_sleep = OrderDeadline { expires_at: far_future, started_boot_time };
         assert_eq!(run_order(after_sleep).await, (Err(OrderError::Silent), false));
     }
 }

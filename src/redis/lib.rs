@@ -57,6 +57,7 @@ pub use settings::checks::{REQUIRED_SETTINGS, inspected_settings, setting_warnin
 pub use settings::users::UsersFile;
 pub use settings::{RedisConfigValues, read_settings};
 pub use timing::{
-    ACL_CHECK_INTERVAL, CREDENTIAL_RETRY_INTERVAL, FILE_FINISH_TIMEOUT, MIN_RESYNC_BACKOFF,
+    ACL_CHECK_INTERVAL, BACKLOG_TIMEOUT, CREDENTIAL_RETRY_INTERVAL, FILE_FINISH_TIMEOUT,
+    MIN_RESYNC_BACKOFF, REPLY_TIMEOUT,
 };
 pub use volume::{AOF_SETTINGS, VolumeReport, examine_volume, replay_problem};

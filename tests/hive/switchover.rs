@@ -195,8 +195,7 @@ fn assert_crash_in_switchover_loses_nothing(kills_leader: bool) {
 }
 
 /// A master sends writes to a new replica only after an acknowledgement. A replica with a fast disk
-/// sends its first one too early, and the next one a second later. If its node reported the copy as
-/// in sync before that, the replica could never catch up in time.
+/// sends its first one too early, and the next one a second later.
 #[test]
 fn a_switchover_right_after_a_start_is_not_undone() {
     let Some(mut hive) = Hive::with_nodes(1) else { return };

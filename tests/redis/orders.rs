@@ -1,9 +1,11 @@
 //! What the orders of the election do to a Redis, and that an abandoned order has no effect.
 
 use std::thread::JoinHandle;
-use std::time::Duration;
 
-use hive_election::{HexId, Master, OrderError, RedisOrder, RedisRole, RedisState, RunId, Target};
+use hive_election::{
+    HexId, MAX_LATENESS, Master, OrderError, RedisOrder, RedisRole, RedisState, RunId, Target,
+};
+use hive_redis::{BACKLOG_TIMEOUT, REPLY_TIMEOUT};
 use hive_test_support::clock::{run_ready_tasks, step_clock, with_stopped_clock};
 use hive_test_support::fake_redis::FreezingRelay;
 use hive_test_support::prerequisites::installed_servers;
@@ -125,7 +127,7 @@ async fn a_promotion_does_not_succeed_without_the_backlog_when_redis_stalls() {
     }
     server.freeze();
     // This is longer than one attempt to create the backlog, and shorter than an order may take.
-    tokio::time::sleep(Duration::from_millis(600)).await;
+    tokio::time::sleep(BACKLOG_TIMEOUT.get() * 6 / 5).await;
     server.thaw();
     match driver.expect_order_result(id).await {
         Ok(promoted) => assert!(promoted.has_backlog, "{promoted:?}"),
@@ -216,8 +218,7 @@ async fn an_order_from_before_a_suspension_is_not_sent() {
         let id = driver.send(target, before.run_id, order);
         run_ready_tasks().await;
         server.thaw();
-        // An order is valid for a second.
-        std::thread::sleep(Duration::from_millis(1_200));
+        std::thread::sleep(REPLY_TIMEOUT.get() + MAX_LATENESS * 2);
         assert_eq!(driver.expect_order_result(id).await, Err(OrderError::Silent));
         assert_eq!(server.replication_info().upstream, before.upstream, "{order:?}");
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use hive_election::{HexId, RedisOrder, RedisState, Target};
 use hive_local::nodes::BOOT_FENCE;
-use hive_redis::{BootFenceState, LocalRedisStatus};
+use hive_redis::{BootFenceState, LocalRedisStatus, REPLY_TIMEOUT};
 use hive_status::problem::Code;
 use hive_test_support::fake_redis::start_relay;
 use hive_test_support::prerequisites::installed_servers;
@@ -141,7 +141,7 @@ async fn a_server_that_does_not_answer_a_setting_is_reported_as_silent() {
     let server = RedisServer::master(&binary);
     let delay_setting = |request: &mut [u8], server: &mut TcpStream| {
         if String::from_utf8_lossy(request).contains(&format!("{MIN_REPLICAS}\r\n$1\r\n4")) {
-            std::thread::sleep(Duration::from_millis(1800));
+            std::thread::sleep(REPLY_TIMEOUT.get() * 9 / 5);
         }
         server.write_all(request)
     };

@@ -810,6 +810,24 @@ mod tests {
         assert!(is_in_sync(&local));
     }
 
+    /// Until its first acknowledgement the replica gets no writes, so a switchover to it would fail.
+    #[test]
+    fn after_a_full_sync_a_replica_is_in_sync_when_data_arrives_or_must_have_arrived() {
+        for (offset, at) in [(51, Time(4)), (50, Time(2) + FIRST_DATA_DELAY)] {
+            let mut local = LocalRedis::default();
+            local.record_info(
+                ReplicationInfo { replid: HexId([7; 20]), ..replica(0, false) },
+                Time(1),
+            );
+            local.record_info(replica(50, true), Time(2));
+            local.record_master_offset(50, Time(3));
+            local.record_info(replica(50, true), Time(3));
+            assert!(!is_in_sync(&local));
+            local.record_info(replica(offset, true), at);
+            assert!(is_in_sync(&local), "{offset}");
+        }
+    }
+
     #[test]
     fn a_restart_forgets_all_that_was_known_of_the_copy() {
         let mut local = LocalRedis::default();

@@ -53,7 +53,7 @@ fn a_hold_is_applied_when_the_outstanding_replies_are_delivered() {
 #[test]
 fn a_hold_is_applied_after_50_ms_without_a_reply() {
     let timeout = ProxyTimers::default().hold_ack_timeout;
-    assert_eq!(timeout, Duration::from_millis(50));
+    assert_eq!(timeout, Duration::from_millis(50) * hive_net::stretch_factor());
     let (old, new) = (FakeMaster::never_answering("SET"), FakeMaster::start());
     let (proxy, mut client) = proxy_with_outstanding(&old, SET, |_| {});
     let started = Instant::now();
