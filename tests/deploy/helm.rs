@@ -28,8 +28,16 @@ pub fn chart_file(name: &str) -> String {
 }
 
 /// Helm 3 and Helm 4, as far as they are installed. [`find_tool`] reports a missing one.
-pub fn helm_binaries() -> Vec<PathBuf> {
+pub fn both_helm_versions() -> Vec<PathBuf> {
     ["helm-3", "helm-4"].into_iter().filter_map(find_tool).collect()
+}
+
+/// The version of Helm that `HIVE_TEST_HELM` names, or else both.
+pub fn helm_binaries() -> Vec<PathBuf> {
+    match std::env::var("HIVE_TEST_HELM").ok().filter(|name| !name.is_empty()) {
+        Some(name) => find_tool(&name).into_iter().collect(),
+        None => both_helm_versions(),
+    }
 }
 
 /// For tests whose result does not depend on the version of Helm.

@@ -22,6 +22,7 @@ const SIDECAR_DEAD_TIMEOUT: Duration = Duration::from_secs(2);
 /// No acknowledged write is lost, and no replica needs a full sync. If the sidecar returns in time,
 /// the master stays and clients of the other nodes notice nothing.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn the_leaders_sidecar_restarts_under_load() {
     let Some(mut hive) = Hive::with_nodes(3) else { return };
     let before = hive.wait_until_stable();
@@ -73,6 +74,7 @@ fn the_leaders_sidecar_dies_and_stays_away() {
 
 /// After the third death in a minute the master moves, although the sidecar returns every time.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_sidecar_that_keeps_dying_loses_the_master() {
     let Some(mut hive) = Hive::with_nodes(3) else { return };
     let before = hive.wait_until_stable();
@@ -91,6 +93,7 @@ fn a_sidecar_that_keeps_dying_loses_the_master() {
 /// At the third death no other Redis can take over. The node that started last is preferred as the
 /// successor, but the master must not be told to replicate from itself.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_master_is_never_its_own_successor() {
     let Some(mut hive) = Hive::with_nodes(3) else { return };
     let before = hive.wait_until_stable();

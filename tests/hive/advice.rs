@@ -49,6 +49,7 @@ fn assert_new_arguments_help(hive: &mut Hive, cases: &[(Code, &str, &str)]) {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn other_arguments_of_redis_help() {
     let Some(mut hive) = Hive::with_nodes(0) else { return };
     let advised = |code| format!("| {}", advised_command(code).replace("\"\"", "''"));
@@ -75,6 +76,7 @@ fn other_arguments_of_redis_help() {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn other_flags_of_the_sidecar_help() {
     let Some(mut hive) = Hive::with_nodes(0) else { return };
     let no_redis = TcpListener::bind((hive.ip(1), 6378)).expect("the port is free");
@@ -141,6 +143,7 @@ fn other_network_settings_help() {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn commands_for_a_running_node_help() {
     let Some(mut hive) = Hive::with_nodes(0) else { return };
     let write_users = |hive: &Hive, rule: &str| {
@@ -177,6 +180,7 @@ fn commands_for_a_running_node_help() {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn the_rights_in_the_manual_and_the_setting_in_the_message_help() {
     let Some(mut hive) = Hive::with_options(0, |options| options.auth = password_auth()) else {
         return;
@@ -197,6 +201,7 @@ fn the_rights_in_the_manual_and_the_setting_in_the_message_help() {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn giving_a_second_node_the_settings_of_the_first_helps() {
     let Some(mut hive) = Hive::with_nodes(1) else { return };
     replace(&mut hive, 2, "--name=another");
@@ -229,6 +234,7 @@ fn giving_a_second_node_the_settings_of_the_first_helps() {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn creating_a_user_on_every_redis_helps() {
     let Some(mut hive) = Hive::with_nodes(0) else { return };
     replace(&mut hive, 1, "| --user bob on nopass +get");
@@ -240,6 +246,7 @@ fn creating_a_user_on_every_redis_helps() {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn giving_all_members_their_names_and_the_same_settings_helps() {
     let Some(mut hive) = Hive::with_options(0, |options| {
         options.auth = password_auth();

@@ -43,6 +43,7 @@ fn writes_continue_after_the_master_is_killed() {
 
 /// A frozen node resembles a lost machine: its connections stay open.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn writes_continue_after_the_master_is_frozen() {
     assert_writes_continue_after(Hive::freeze, &[SHORT_PEER_TIMEOUT_FLAG]);
 }
@@ -78,6 +79,7 @@ fn a_switchover_is_not_noticed() {
 
 /// All nodes are replaced by nodes at new addresses, one after the other.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_rollout_is_not_noticed() {
     let Some(mut hive) = Hive::with_nodes(3) else { return };
     let proxy = AppProxyProcess::start(&hive, &[]);
@@ -99,6 +101,7 @@ fn a_rollout_is_not_noticed() {
 
 /// All pods are deleted by force. The proxy hears a new node before the new hive has a master.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_hive_that_began_anew_is_followed() {
     let Some(mut hive) = Hive::with_nodes(2) else { return };
     let proxy = AppProxyProcess::start(&hive, &[]);
@@ -137,6 +140,7 @@ fn idle_connections_outlive_a_crash() {
 
 /// The proxy must read the new route before it forwards a request that arrived during the freeze.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_frozen_proxy_wakes_up_at_the_new_master() {
     let Some(mut hive) = Hive::with_nodes(3) else { return };
     let mut proxy = AppProxyProcess::start(&hive, &[]);
@@ -158,6 +162,7 @@ fn a_frozen_proxy_wakes_up_at_the_new_master() {
 
 /// Two of the sidecars from which the proxy gets its routes restart, one after the other.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_sidecar_that_dies_is_not_noticed() {
     let Some(mut hive) = Hive::with_nodes(3) else { return };
     let proxy = AppProxyProcess::start(&hive, &[]);
@@ -177,6 +182,7 @@ fn a_sidecar_that_dies_is_not_noticed() {
 
 /// With a quorum, a node without a lease serves no client. The proxy must not serve one either.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn clients_wait_without_a_lease() {
     let Some(mut hive) = Hive::with_flags(3, &QUORUM_FLAGS) else { return };
     let proxy = AppProxyProcess::start(&hive, &[SHORT_HOLD_TIMEOUT_FLAG]);
@@ -205,6 +211,7 @@ fn clients_wait_without_a_lease() {
 
 /// Such nodes send fewer keepalives than the proxy's own `--peer-timeout` of one second expects.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_node_with_a_longer_timeout_does_not_count_as_silent() {
     let Some(hive) = Hive::with_nodes(1) else { return };
     let proxy = AppProxyProcess::start(&hive, &["--log-level=debug"]);
@@ -321,6 +328,7 @@ fn the_master_is_found_among_nodes_of_the_first_release() {
 
 /// Every node has 300 subscribers of its routes, and gets new ones without a break.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn many_proxies_neither_cause_nor_prevent_a_failover() {
     raise_open_files();
     let Some(mut hive) = Hive::with_flags(3, &[SHORT_PEER_TIMEOUT_FLAG]) else { return };

@@ -114,6 +114,7 @@ fn dump_keys(hive: &Hive, host: u8) -> BTreeMap<(u8, String), (Vec<u8>, bool)> {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn one_replica_writes_backups_with_exactly_the_data() {
     let Some((mut hive, dir)) = hive_with_backup_dir(3, &["--backup-every=10s"]) else { return };
     let master = hive.wait_until_stable().master;
@@ -182,6 +183,7 @@ fn the_command_saves_exactly_the_data_from_a_replica() {
 
 /// The survivor is detached, and Redis sends no full sync in that state.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn the_command_saves_the_best_copy_when_the_quorum_is_lost() {
     let Some(mut hive) = Hive::with_flags(3, &QUORUM_FLAGS) else { return };
     let master = hive.wait_until_stable().master;
@@ -211,6 +213,7 @@ fn the_command_saves_the_best_copy_when_the_quorum_is_lost() {
 
 /// The hive is scaled to 0 while clients write, one of them directly to the master.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn the_last_copy_is_saved_with_every_acknowledged_write() {
     let flags = ["--backup-every=1h", "--last-copy-timeout=2s"];
     let Some((mut hive, dir)) = hive_with_backup_dir(2, &flags) else { return };
@@ -288,6 +291,7 @@ fn every_node_leads_to_the_newest_file_and_another_node_takes_over() {
 
 /// Another node writes a backup, and deletes the unfinished file.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_node_that_is_killed_during_a_backup_leaves_no_broken_file() {
     let Some((mut hive, dir)) = hive_with_backup_dir(3, &[]) else { return };
     let (keys, unfinished) = start_slow_backup(&mut hive, &dir, SLOW_KEY_COUNT);
@@ -309,6 +313,7 @@ fn a_node_that_is_killed_during_a_backup_leaves_no_broken_file() {
 /// Without a replica, the backup is a full sync from the master. It must not satisfy
 /// `min-replicas-to-write`.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_backup_does_not_count_as_a_replica() {
     let Some((mut hive, dir)) = hive_with_backup_dir(1, &[]) else { return };
     start_slow_backup(&mut hive, &dir, 1_000);
@@ -324,6 +329,7 @@ fn a_backup_does_not_count_as_a_replica() {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_backup_that_breaks_off_is_reported_and_harms_nothing() {
     let Some((mut hive, dir)) = hive_with_backup_dir(1, &[]) else { return };
     start_slow_backup(&mut hive, &dir, SLOW_KEY_COUNT);
@@ -349,6 +355,7 @@ fn assert_third_node_writes_instead(hive: &mut Hive, bad_dir: &Path) {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_missing_directory_is_one_problem_and_another_node_writes() {
     let Some(mut hive) = Hive::with_nodes(0) else { return };
     let missing = hive.dir().join("missing");
@@ -364,6 +371,7 @@ fn a_missing_directory_is_one_problem_and_another_node_writes() {
 
 /// The directory behaves like a file server that is out of reach.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_hanging_directory_is_a_problem_and_another_node_writes() {
     let Some(mut hive) = Hive::with_nodes(0) else { return };
     let hanging = create_dir(&hive, "hanging");

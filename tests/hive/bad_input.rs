@@ -125,6 +125,7 @@ fn a_peer_with_another_protocol_version_is_disconnected_and_logged() {
 const NODE_PORTS: [u16; 4] = [PROXY_PORT, READ_PORT, PEER_PORT, HTTP_PORT];
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn ten_megabytes_of_random_bytes_on_every_port() {
     let mut rng = Rng::new(1);
     let noise: Vec<u8> = (0..(10 << 20) / 8).flat_map(|_| rng.next_u64().to_le_bytes()).collect();
@@ -148,6 +149,7 @@ fn send_over_any_connections(addr: SocketAddr, mut bytes: &[u8]) {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_thousand_idle_connections_on_every_port() {
     raise_open_files();
     assert_undisturbed_by(|hive, leader| {

@@ -94,6 +94,7 @@ fn assert_budget_is_kept(hive: &Hive, host: u8, endpoints: &[SocketAddr]) {
 
 /// Clients come through all nodes, and then through a single one.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn the_last_connections_of_the_master_are_not_for_clients() {
     let Some(mut hive) = hive_with_low_maxclients(3, &[]) else { return };
     let agreed = hive.wait_until_stable();
@@ -105,6 +106,7 @@ fn the_last_connections_of_the_master_are_not_for_clients() {
 
 /// At the node of the master, the read and the write endpoint share one budget.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn readers_keep_the_connection_budget_too() {
     let Some(mut hive) = hive_with_low_maxclients(3, &[]) else { return };
     let agreed = hive.wait_until_stable();
@@ -117,6 +119,7 @@ fn readers_keep_the_connection_budget_too() {
 
 /// An application that leaks connections through `redis-hive proxy` leaves some for others.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn one_application_gets_half_of_the_connections() {
     let Some(mut hive) = hive_with_low_maxclients(3, &[]) else { return };
     let leader = hive.wait_until_stable().leader;
@@ -132,6 +135,7 @@ fn one_application_gets_half_of_the_connections() {
 
 /// There are more of them than the master accepts, before and after a switchover.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn idle_clients_that_share_connections_lock_no_client_out() {
     let Some(mut hive) = hive_with_low_maxclients(2, &["--pool-mode", "shared"]) else { return };
     let before = hive.wait_until_stable();
@@ -147,6 +151,7 @@ fn idle_clients_that_share_connections_lock_no_client_out() {
 /// After a switchover, idle sessions have no connection to the new master. They keep their share of
 /// the budget, and do not take that of other nodes.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn idle_clients_lock_no_client_out_after_a_switchover() {
     let Some(mut hive) = hive_with_low_maxclients(3, &[]) else { return };
     let before = hive.wait_until_stable();

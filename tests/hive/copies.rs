@@ -42,11 +42,13 @@ fn can_load(source: Server, target: Server) -> bool {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn valkey_copies_hash_fields_that_expire() {
     copy_from(VALKEY_9_1, &[VALKEY_9_1]);
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn redis_refuses_the_format_of_valkey_before_it_asks_for_a_copy() {
     copy_from(VALKEY_9_0, &[REDIS[2]]);
 }

@@ -171,6 +171,7 @@ fn dev_serves_survives_a_kill_and_leaves_nothing_behind() {
 
 /// The commands of the README use the default address, so they need a network of their own.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn the_commands_reach_a_node_of_dev_whichever_node_is_dead() {
     if !enter_namespaces("true", &[]) {
         return;
@@ -233,6 +234,7 @@ fn several_dev_take_no_address_or_port_from_each_other() {
 
 /// A user kills all nodes, the master last, and revives the master last.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn with_persistence_the_data_returns_after_all_nodes_were_killed() {
     let Some(binary) = find_server("redis-system") else { return };
     let Some(mut dev) = DevProcess::spawn(|port| {

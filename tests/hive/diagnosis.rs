@@ -67,6 +67,7 @@ fn wait_for_output(hive: &Hive, host: u8, args: &[&str], code: i32, parts: &[&st
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_member_that_was_stopped_is_missed_and_no_other_one_may_stop() {
     let Some(mut hive) = Hive::with_flags(0, &DURABLE_FLAGS) else { return };
     start_members(&mut hive, "n1,n2,n3");
@@ -106,6 +107,7 @@ fn with_two_copies_and_a_witness_only_the_witness_may_stop() {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn after_a_total_stop_the_status_shows_that_writes_wait_for_a_replica() {
     let Some(mut hive) = persistent_hive() else { return };
     write_keys_at_once(&mut open(&hive, hive.write_addr(1)), "key", 100, 10);
@@ -127,6 +129,7 @@ fn after_a_total_stop_the_status_shows_that_writes_wait_for_a_replica() {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn disks_without_records_wait_until_a_person_names_all_but_one() {
     let Some(mut hive) = persistent_hive() else { return };
     put_with_retry(&hive, 1, "key", "value");
@@ -152,6 +155,7 @@ fn aof_dir(hive: &Hive, host: u8) -> PathBuf {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_failing_disk_is_named_as_the_cause_in_the_status_the_log_and_the_explanation() {
     let Some(mut hive) = persistent_hive() else { return };
     let master = hive.wait_until_stable().master;
@@ -183,6 +187,7 @@ fn a_failing_disk_is_named_as_the_cause_in_the_status_the_log_and_the_explanatio
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_node_with_another_password_is_reported_as_such() {
     let Some(mut hive) = Hive::with_nodes(0) else { return };
     let start = |hive: &mut Hive, host: u8, password: &str| {
@@ -212,6 +217,7 @@ fn a_node_with_another_password_is_reported_as_such() {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_node_that_started_after_a_failover_explains_it_from_the_journal_of_another() {
     let Some(mut hive) = Hive::with_nodes(3) else { return };
     let old = hive.wait_until_stable().master;

@@ -29,6 +29,7 @@ use crate::helpers::problems::{read_status, wait_for_first_problem, wait_for_pro
 /// unlisted peer after 30 s and an old answer after 60 s, so a shorter fault would prove less.
 /// Afterwards a failover needs no DNS either.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn dns_fails_for_a_minute_with_no_effect() {
     let Some(mut hive) = Hive::with_nodes(3) else { return };
     let before = hive.wait_until_stable();
@@ -69,6 +70,7 @@ fn empty_nodes_wait_for_dns() {
 
 /// The sidecar keeps running, is not ready, and names the service.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_service_that_never_resolves_is_named() {
     let Some(hive) = Hive::with_nodes(0) else { return };
     // This is the second `--service`, and the first one has no address either.
@@ -81,6 +83,7 @@ fn a_service_that_never_resolves_is_named() {
 
 /// `tests/integration/discovery.rs` checks that such a resolver does not delay a lookup.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn empty_nodes_elect_a_leader_behind_a_resolver_without_aaaa() {
     let [failing, silent] = [false, true].map(|silent| DnsFault::NoAaaa { silent });
     for fault in [DnsFault::AaaaNxDomain, failing, silent] {
@@ -93,6 +96,7 @@ fn empty_nodes_elect_a_leader_behind_a_resolver_without_aaaa() {
 /// A resolver with DNS64 invents an IPv6 address for every node. Three nodes must not count as six,
 /// for which a quorum of two would be too small.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn ipv6_addresses_that_lead_nowhere_are_no_nodes() {
     // Empty nodes wait for `--bootstrap-timeout` if a listed address is silent.
     let flags = [&QUORUM_FLAGS[..], &["--bootstrap-timeout=3s"]].concat();
@@ -105,6 +109,7 @@ fn ipv6_addresses_that_lead_nowhere_are_no_nodes() {
 
 /// Neither the start nor a failover waits for a timeout, and the address is reported.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn dns_lists_a_dead_address() {
     let Some(mut hive) = Hive::with_nodes(0) else { return };
     let dead = hive.ip(200);
@@ -117,6 +122,7 @@ fn dns_lists_a_dead_address() {
 
 /// `redis-hive check` reads a real `/etc/resolv.conf`, as people and other programs write it.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn an_invalid_line_of_resolv_conf_is_named_and_the_others_are_used() {
     const FILE_VAR: &str = "HIVE_TEST_RESOLV_CONF";
     const SERVER: &str = "nameserver 127.0.0.53";

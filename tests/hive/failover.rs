@@ -40,9 +40,10 @@ enum Termination {
 
 /// Defines one test of [`assert_loss_is_survived`] for each row.
 macro_rules! loss_tests {
-    ($($name:ident: $victim:ident $part:ident $termination:ident;)*) => {
+    ($($(#[$attribute:meta])* $name:ident: $victim:ident $part:ident $termination:ident;)*) => {
         $(
             #[test]
+            $(#[$attribute])*
             fn $name() {
                 let termination = Termination::$termination;
                 assert_loss_is_survived(Victim::$victim, NodePart::$part, termination);
@@ -52,13 +53,18 @@ macro_rules! loss_tests {
 }
 
 loss_tests! {
+    #[ignore = "a part of `tests/run all`"]
     a_followers_sidecar_is_killed: Follower Sidecar Killed;
+    #[ignore = "a part of `tests/run all`"]
     a_followers_sidecar_is_stopped: Follower Sidecar Stopped;
+    #[ignore = "a part of `tests/run all`"]
     a_followers_redis_is_stopped: Follower Redis Stopped;
     a_follower_is_stopped: Follower Both Stopped;
     the_leaders_redis_is_killed: Leader Redis Killed;
     the_leader_is_killed: Leader Both Killed;
+    #[ignore = "a part of `tests/run all`"]
     the_leaders_sidecar_is_stopped: Leader Sidecar Stopped;
+    #[ignore = "a part of `tests/run all`"]
     the_leaders_redis_is_stopped: Leader Redis Stopped;
     the_leader_is_stopped: Leader Both Stopped;
 }
@@ -112,6 +118,7 @@ fn assert_loss_is_survived(victim: Victim, part: NodePart, termination: Terminat
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn the_master_serves_while_all_followers_die_and_return_empty() {
     let Some(mut hive) = Hive::with_nodes(3) else { return };
     let before = hive.wait_until_stable();
@@ -130,6 +137,7 @@ fn the_master_serves_while_all_followers_die_and_return_empty() {
 
 /// Clients of that follower are served too, while its Redis is down.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn every_node_serves_writes_while_a_followers_redis_keeps_dying() {
     let Some(mut hive) = Hive::with_nodes(3) else { return };
     let before = hive.wait_until_stable();
@@ -163,6 +171,7 @@ fn the_leaders_redis_restarts_empty_at_once() {
 
 /// Two masters die one after the other.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn survivors_of_failovers_resync_partially() {
     let Some(mut hive) = Hive::with_nodes(4) else { return };
     let mut survivors = vec![1, 2, 3, 4];
@@ -184,6 +193,7 @@ fn survivors_of_failovers_resync_partially() {
 /// address as a number: .9 before .10. Timestamps have milliseconds, so a round may or may not have
 /// equal ones. The unit tests of the election always have that case.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn the_earlier_timestamp_and_then_the_lower_address_wins() {
     let Some(mut hive) = Hive::with_options(0, |options| {
         // A ping that reaches only one replica would make the copies unequal.
@@ -236,6 +246,7 @@ fn the_master_dies_while_the_only_replica_loads() {
 /// The oldest node is killed and started empty twenty times, while a client reads and rewrites 26
 /// keys. No key may return to a value older than one that a replica has confirmed.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn confirmed_writes_survive_twenty_restarts_of_the_oldest_node() {
     let Some(mut hive) = Hive::with_nodes(3) else { return };
     let (login, addrs) = (hive.login(), [1, 2, 3].map(|host| hive.write_addr(host)));

@@ -21,6 +21,7 @@ use crate::helpers::servers::open;
 /// The master stays. The woken sidecar does not lead in its old epoch, but may be handed the
 /// leadership in a new one.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_frozen_leader_sidecar_is_replaced() {
     let Some(mut hive) = Hive::with_flags(3, &[SHORT_PEER_TIMEOUT_FLAG]) else { return };
     let before = hive.wait_until_stable();
@@ -100,6 +101,7 @@ fn a_woken_leader_serves_nothing_stale() {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_frozen_master_is_replaced() {
     let Some(mut hive) = Hive::with_options(3, |options| {
         // `--redis-timeout` must exceed the time for which a script may block Redis.
@@ -123,6 +125,7 @@ fn a_frozen_master_is_replaced() {
 
 /// First a follower's sidecar is frozen for longer than `--peer-timeout`, then the whole node.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_frozen_follower_changes_nothing() {
     let Some(mut hive) = Hive::with_flags(3, &[SHORT_PEER_TIMEOUT_FLAG]) else { return };
     let before = hive.wait_until_stable();

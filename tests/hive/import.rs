@@ -98,6 +98,7 @@ fn the_hive_takes_over_while_clients_write() {
 /// Writers get errors for a moment instead of waiting. After a failed cutover the server has its
 /// earlier settings.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn redis_6_0_is_imported_while_clients_write() {
     let Some(program) = find_server(REDIS_6_0) else { return };
     let Some(mut hive) = hive_with_rescue_dir(2) else { return };
@@ -146,6 +147,7 @@ fn writers_of_the_old_server_can_be_held_after_the_cutover() {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_node_answers_requests_while_it_holds_the_writers() {
     let Some((mut hive, _old, _)) = start_import(&[]) else { return };
     let importing_host = wait_until_following(&mut hive);
@@ -158,6 +160,7 @@ fn a_node_answers_requests_while_it_holds_the_writers() {
 /// Clients keep their address, which leads to the hive after the cutover. The commands with which
 /// the nodes end the hold at the old server must not reach the hive through that address.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn the_address_of_the_old_server_may_lead_to_the_hive_while_clients_are_held() {
     let Some(hive) = hive_with_rescue_dir(2) else { return };
     let old = OldServer::start(&hive, &[]);
@@ -244,6 +247,7 @@ fn a_refused_start_names_its_reason_and_changes_nothing() {
 /// A cutover is refused in a pause of failovers, without the last writes, and without the old
 /// server. Both sides keep their data.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_refused_cutover_names_its_reason_and_the_old_server_keeps_working() {
     let Some((mut hive, mut old, _)) = start_import(&[]) else { return };
     let before = wait::until("the nodes agree", || hive.agreement(&[1, 2]));
@@ -258,12 +262,14 @@ fn a_refused_cutover_names_its_reason_and_the_old_server_keeps_working() {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_denied_command_does_not_stop_the_writers_of_the_old_server() {
     let Some(program) = find_redis() else { return };
     assert_denied_replicaof_is_harmless(&program, &["--hold", "2"]);
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_denied_command_does_not_stop_the_writers_of_redis_6_0() {
     let Some(program) = find_server(REDIS_6_0) else { return };
     assert_denied_replicaof_is_harmless(&program, &[]);
@@ -343,6 +349,7 @@ fn a_server_with_a_password_is_imported_and_the_password_stays_secret() {
 /// The old server never denies anything to a user with exactly the rules of
 /// `docs/operate/migrate.md`.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn the_documented_acl_rules_suffice_for_an_import() {
     let Some(mut hive) = hive_with_rescue_dir(2) else { return };
     let page =
@@ -441,6 +448,7 @@ fn a_server_is_found_through_its_sentinel() {
 
 /// The old server is the write endpoint of another hive, whose master moves and then dies.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn the_old_server_is_a_hive_that_changes_its_master() {
     let Some(mut hive) = hive_with_rescue_dir(2) else { return };
     let mut first = hive.second_hive();
@@ -535,6 +543,7 @@ fn a_managed_server_is_dumped_and_restored() {
 /// The cutover stores in the old server's configuration file that it is detached. The documented
 /// way back must undo that too.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn the_way_back_lasts_over_a_restart_of_the_old_server() {
     let Some(mut hive) = hive_with_rescue_dir(2) else { return };
     let mut old = OldServer::start(&hive, &[]);
@@ -576,6 +585,7 @@ fn write_15_megabytes(old: &OldServer) {
 /// A full cache uses more than `maxmemory`, because the output buffer of a slow replica does not
 /// count towards that limit.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_full_cache_is_imported_by_servers_of_its_size() {
     let cache_args = ["--maxmemory", "12mb", "--maxmemory-policy", "allkeys-lru"];
     let Some(hive) = hive_with_redis_args(&cache_args) else { return };
@@ -595,6 +605,7 @@ fn a_full_cache_is_imported_by_servers_of_its_size() {
 /// The old server grows during the import. The importing replica ignores `maxmemory`, but as the
 /// master it would refuse all writes.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn data_that_has_outgrown_the_hive_is_not_taken_over() {
     let Some(mut hive) = hive_with_redis_args(&["--maxmemory", "12mb"]) else { return };
     let old = OldServer::start(&hive, &[]);
@@ -617,6 +628,7 @@ fn data_that_has_outgrown_the_hive_is_not_taken_over() {
 
 /// The importing Redis dies in a first import, and the master in a second one.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn deaths_before_the_cutover_lose_nothing() {
     let Some(mut hive) = hive_with_rescue_dir(3) else { return };
     let before = hive.wait_until_stable();
@@ -646,6 +658,7 @@ fn the_old_server_accepts_writes_again_if_the_importing_node_dies() {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn redis_6_0_accepts_writes_again_if_the_importing_node_dies() {
     let Some(program) = find_server(REDIS_6_0) else { return };
     assert_death_in_cutover_is_undone(&program);
@@ -711,6 +724,7 @@ fn interrupt_cutover(
 
 /// A node that is only silent may return with the data, so the hive leaves the decision to a person.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_person_reopens_the_old_server_if_the_importing_node_falls_silent() {
     let Some(mut hive) = hive_with_rescue_dir(2) else { return };
     let old = OldServer::start(&hive, &[]);
@@ -734,6 +748,7 @@ fn a_person_reopens_the_old_server_if_the_importing_node_falls_silent() {
 
 /// Each attempt costs the old server a fork. The import continues once the cause is removed.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn full_syncs_that_the_old_server_breaks_off_are_reported_and_paused() {
     let Some(mut hive) = hive_with_rescue_dir(2) else { return };
     let old = OldServer::start(&hive, &["--repl-diskless-sync", "no"]);
@@ -752,6 +767,7 @@ fn full_syncs_that_the_old_server_breaks_off_are_reported_and_paused() {
 
 /// The server returns with the data of its last `SAVE`, and is imported with that.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn the_old_server_restarts() {
     let Some((mut hive, mut old, mut keys)) = start_import(&[]) else { return };
     old.query::<()>("SAVE").expect("the old server saves");
@@ -768,6 +784,7 @@ fn the_old_server_restarts() {
 /// The empty server does not replace the copy, even when its clients fill it again. With `--force`
 /// the hive takes over that copy.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn the_old_server_returns_without_its_data() {
     let Some((mut hive, mut old, keys)) = start_import(&[]) else { return };
     old.restart();
@@ -782,6 +799,7 @@ fn the_old_server_returns_without_its_data() {
 /// The load takes 12 s, which is longer than a first connection to the old server may take. The
 /// copy is complete all the same.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn the_old_server_dies_while_its_copy_is_loaded() {
     let Some(mut hive) = hive_with_rescue_dir(2) else { return };
     if hive.is_too_old(SILENT_LOAD_REASON) {
@@ -803,6 +821,7 @@ fn the_old_server_dies_while_its_copy_is_loaded() {
 /// The server restarts with older data, dies during the full sync of that data, and returns empty.
 /// The importing Redis must still have the first copy.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn the_old_server_returns_without_its_data_after_a_full_sync_that_broke_off() {
     let Some((mut hive, mut old, mut keys)) = start_import(&[]) else { return };
     if hive.is_too_old("a full sync that breaks off makes Redis forget its earlier offset") {
@@ -827,6 +846,7 @@ fn the_old_server_returns_without_its_data_after_a_full_sync_that_broke_off() {
 
 /// Redis would discard its copy before it notices that it cannot read the new one.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn an_old_server_that_returns_in_a_newer_version_does_not_destroy_the_copy() {
     let Some(newer_program) = find_server("redis-8.8") else { return };
     let Some((mut hive, mut old, keys)) = start_import(&[]) else { return };

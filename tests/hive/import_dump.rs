@@ -63,6 +63,7 @@ fn a_nearly_full_cache_evicts_nothing_for_a_dump() {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_dump_waits_for_its_reader_and_reports_evictions() {
     let Some(server) = nearly_full_cache() else { return };
     let mut child = dump_command(server.addr).spawn().expect("the program exists");

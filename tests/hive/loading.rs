@@ -139,6 +139,7 @@ fn a_default_user_that_is_off_has_all_rights_only_while_redis_loads() {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_copy_that_has_skipped_writes_follows_a_master_but_is_not_promoted() {
     let flags = [&QUORUM_FLAGS[..], &["--members=n1,n2,n3", "--sync-replicas=1"]].concat();
     let Some(mut hive) = hive_with_volumes("redis-system", &flags, true) else { return };
@@ -249,6 +250,7 @@ fn a_node_waits_and_names_data_that_redis_does_not_load() {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn status_names_why_redis_cannot_load_its_aof_and_the_command_that_sets_it_aside() {
     let Some(system) = find_server("redis-system") else { return };
     for (writer, settings, cause) in [

@@ -4,6 +4,9 @@
 //! test is skipped, or fails if `CI=true`. With `HIVE_TEST_POOL_MODE=shared`, clients share
 //! connections to the master.
 //!
+//! `tests/run` runs the tests that are not ignored: at least one for each command and feature.
+//! `tests/run all` adds the long ones, further variants, and those that need a released program.
+//!
 //! # Time
 //!
 //! A result must not depend on who gets the CPU, so no test limits how long something takes.

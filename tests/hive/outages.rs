@@ -68,6 +68,7 @@ fn node_name(hive: &Hive, host: u8) -> String {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn every_outage_of_the_default_mode_is_reported() {
     let Some(mut hive) = Hive::with_nodes(3) else { return };
     let healthy = record_health(&mut hive);
@@ -101,6 +102,7 @@ fn every_outage_of_the_default_mode_is_reported() {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn every_outage_of_the_durable_mode_is_reported_and_a_failover_raises_no_alert() {
     let flags = [&QUORUM_FLAGS[..], &["--members=n1,n2,n3", "--sync-replicas=1"]].concat();
     let Some(mut hive) = Hive::with_flags(0, &flags) else { return };

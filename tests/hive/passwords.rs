@@ -45,6 +45,7 @@ fn a_hive_works_with_the_default_user_disabled() {
 
 /// No server denies the user anything in a start, a switchover, a failover or a restart.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn the_documented_acl_rules_suffice_for_a_sidecar() {
     let Some((mut hive, _mount)) = hive_with_documented_user("sesame") else { return };
     let before = hive.wait_until_stable();

@@ -78,6 +78,7 @@ fn a_pause_ends_by_itself_without_its_leader() {
 /// The sidecars restart one after another, the leader's first. Clients of the other nodes notice
 /// nothing, and the pause and the master stay.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_pause_outlives_restarts() {
     let Some(mut hive) = Hive::with_nodes(3) else { return };
     let before = hive.wait_until_stable();
@@ -118,6 +119,7 @@ fn a_pause_outlives_restarts() {
 /// With a quorum, the lease ends with the leader's sidecar. The pause has no end, so writes only
 /// continue if the other nodes vote for the sidecar that returns.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn writes_continue_after_the_leader_restarts_in_a_pause() {
     let Some(mut hive) = Hive::with_flags(3, &QUORUM_FLAGS) else { return };
     let before = hive.wait_until_stable();

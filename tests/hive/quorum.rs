@@ -101,6 +101,7 @@ fn two_nodes_and_a_witness_survive_the_loss_of_one_but_not_of_two() {
 /// A rollout adds `--members` to nodes of this version, or of the one in `HIVE_RELEASED_BIN`. From
 /// then on names count for the quorum, so a dead address that stays in DNS does not.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_running_hive_gets_members_and_survives_an_address_that_stays() {
     let Some(mut hive) = Hive::with_options(3, |options| {
         options.exe = std::env::var_os("HIVE_RELEASED_BIN").map_or_else(exe, Into::into);
@@ -166,6 +167,7 @@ fn min_replicas_is_lowered_while_the_replica_is_gone() {
 /// The master counts a woken replica only after its next acknowledgement, so the sidecar must not
 /// raise `min-replicas-to-write` before that.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn no_write_is_refused_when_the_only_replica_wakes() {
     const MAX_LAG_SECONDS: u32 = 3;
     let Some(mut hive) = Hive::with_options(2, |options| {

@@ -116,6 +116,7 @@ fn every_node_reads_from_its_own_redis() {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn no_reader_is_disconnected_by_switchovers_or_a_failover() {
     let Some(mut hive) = Hive::with_nodes(3) else { return };
     let mut agreed = hive.wait_until_stable();
@@ -131,6 +132,7 @@ fn no_reader_is_disconnected_by_switchovers_or_a_failover() {
 
 /// The election has to wait for the end of the old lease, and reads of a replica do not.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn no_reader_of_a_replica_is_disconnected_by_a_failover_with_a_quorum() {
     let Some(mut hive) = Hive::with_flags(3, &QUORUM_FLAGS) else { return };
     write_keys(&hive, 1, "kept", 10, 2);
@@ -205,6 +207,7 @@ fn a_replication_link_that_keeps_breaking_disconnects_no_reader() {
 /// When the local Redis dies, reads go to the master without waiting for a timeout. When its new
 /// copy has been in sync for a while, new clients use it, and the others are sent back gradually.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn reads_leave_a_dead_redis_at_once_and_return_gradually() {
     const READERS: u64 = 50;
     const MIN_STABLE_TIME: Duration = Duration::from_secs(5);
@@ -248,6 +251,7 @@ fn reads_leave_a_dead_redis_at_once_and_return_gradually() {
 /// A frozen Redis keeps its connections open, so the sidecar has to close those of its readers. It
 /// does so after the grace, long before `--redis-timeout`.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn readers_of_a_frozen_redis_are_disconnected_after_a_grace() {
     let Some(mut hive) = Hive::with_flags(3, &[SHORT_PEER_TIMEOUT_FLAG]) else { return };
     let agreed = hive.wait_until_stable();

@@ -64,6 +64,7 @@ fn all_nodes_take_the_file_while_clients_write_and_the_old_data_is_saved() {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_refused_restore_names_its_reason_and_changes_nothing() {
     let Some(mut hive) = hive_with_rescue_dir(2) else { return };
     let keys = write_keys(&hive, 1, "kept", 2_000, 1);
@@ -140,6 +141,7 @@ fn gzip(bytes: &[u8]) -> Vec<u8> {
 const RDB_VERSION_2: &[u8] = b"REDIS0002\xfe\x00\x00\x07ancient\x011\xff";
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn files_are_restored_as_people_have_them() {
     let Some(mut hive) = hive_with_rescue_dir(2) else { return };
     let old = OldServer::start(&hive, &["--appendonly", "yes"]);
@@ -183,6 +185,7 @@ fn files_are_restored_as_people_have_them() {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn data_that_fits_is_restored_whatever_memory_its_server_reported() {
     let Some(mut hive) = hive_with_rescue_dir(2) else { return };
     set_maxmemory(&hive, 8 << 20);
@@ -273,6 +276,7 @@ fn a_restore_whose_command_is_ended_does_not_complete() {
 /// With `--sync-replicas`, the new master is frozen before another node has its data. The others
 /// confirm writes to the old data, so the restore must fail when that master returns.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_restored_master_without_a_replica_loses_to_later_writes() {
     let Some(mut hive) = Hive::with_flags(0, &QUORUM_FLAGS) else { return };
     let rescue_flag = format!("--rescue-dir={}", create_dir(&hive, "lost").display());
@@ -434,6 +438,7 @@ fn start_together(hive: &mut Hive, start: impl FnOnce(&mut Hive)) {
 /// The newest backup is valid, but Redis exits each time it loads it. An older one would lack
 /// writes, so an operator has to decide.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_valid_backup_that_ends_redis_is_not_passed_over() {
     let Some(mut hive) = Hive::with_nodes(0) else { return };
     start_restoring_node(&mut hive, 1, &[]);

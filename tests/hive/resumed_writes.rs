@@ -76,6 +76,7 @@ fn three_of_five_copies_elect_beside_a_member_that_has_restarted_empty() {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_hive_that_has_started_without_a_member_outlives_the_loss_of_its_lease() {
     let Some((mut hive, missing)) = start_persistent(&[]) else { return };
     let [one, two] = all_but(missing);
@@ -96,6 +97,7 @@ fn a_hive_that_has_started_without_a_member_outlives_the_loss_of_its_lease() {
 
 /// Switching the AOF off and on leaves Redis in the same state as a full sync does.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_master_whose_first_rewrite_does_not_end_hands_over() {
     let Some((mut hive, master)) = start_persistent(&[]) else { return };
     query_redis::<()>(&hive, master, ENDLESS_SAVES);
@@ -109,6 +111,7 @@ fn a_master_whose_first_rewrite_does_not_end_hands_over() {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_rewrite_that_waits_for_a_save_delays_no_write() {
     let Some((mut hive, master)) = start_persistent(&[]) else { return };
     for host in 1..=3 {
@@ -122,6 +125,7 @@ fn a_rewrite_that_waits_for_a_save_delays_no_write() {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_replica_that_hangs_in_its_full_sync_does_not_block_the_other() {
     // The data is larger than the buffers of a socket, and its transfer takes four seconds.
     let slow_saves = ["--rdbcompression", "no", "--rdb-key-save-delay", "100000"];
@@ -145,6 +149,7 @@ fn a_replica_that_hangs_in_its_full_sync_does_not_block_the_other() {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn the_first_activation_waits_for_the_last_pod_of_a_rollout() {
     let Some(mut hive) = empty_hive() else { return };
     // With priority 0, the last pod stays a replica.
@@ -165,6 +170,7 @@ fn the_first_activation_waits_for_the_last_pod_of_a_rollout() {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_replica_that_cannot_confirm_is_not_in_sync_until_that_is_repaired() {
     let Some(mut hive) = empty_hive() else { return };
     if supports_volumes(&hive) {

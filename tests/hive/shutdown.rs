@@ -20,6 +20,7 @@ const SLOW_SYNC_ARGS: [&str; 2] = ["--rdb-key-save-delay", "1000"];
 
 /// From one node to five, and down to the last of them. New nodes disturb no client.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn scaling_up_and_down_loses_nothing() {
     let Some(mut hive) = Hive::with_nodes(1) else { return };
     assert_hive_works(&mut hive);
@@ -42,6 +43,7 @@ fn scaling_up_and_down_loses_nothing() {
 
 /// The followers end, and the leader stays until a new node is in sync.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn the_last_copy_waits_for_a_slow_first_sync() {
     let hive = Hive::with_options(3, |options| options.add_redis_args(&SLOW_SYNC_ARGS));
     let Some(mut hive) = hive else { return };
@@ -130,6 +132,7 @@ fn single_node_with_data(flags: &[&str]) -> Option<Hive> {
 /// The other node dies while the stopping node waits for its last client. The stopping node accepts
 /// clients again, and ends only when the other node has a copy again.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_stopping_node_stays_when_it_gets_the_last_copy() {
     let Some(mut hive) = Hive::with_flags(2, &["--drain-timeout=60s"]) else { return };
     let before = hive.wait_until_stable();

@@ -112,6 +112,7 @@ fn a_standby_site_takes_over_from_a_running_hive() {
 /// A follower of the first site misses the promotion and then leads alone. When it hears the others
 /// again, no node of that site may accept writes.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_node_that_missed_the_promotion_does_not_open_the_first_site_again() {
     let flags = [SHORT_PEER_TIMEOUT_FLAG, "--bootstrap-timeout=3s", "--redis-timeout=3s"];
     let Some(mut first) = Hive::with_flags(0, &flags) else { return };
@@ -141,6 +142,7 @@ fn a_node_that_missed_the_promotion_does_not_open_the_first_site_again() {
 
 /// "Go back" in `docs/operate/standby.md`, with new nodes that still hear the old ones.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn the_first_site_becomes_the_standby_site_at_once_and_is_promoted() {
     let Some(mut first) = hive_with_rescue_dir(2) else { return };
     let mut second = start_standby_site(&first, 2);
@@ -179,6 +181,7 @@ fn a_standby_site_takes_over_from_a_dead_hive_only_with_force() {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_standby_site_reports_what_it_waits_for() {
     let Some(mut site) = Hive::with_nodes(0) else { return };
     let first_site = site.redis_addr(OLD_HOST);
@@ -210,6 +213,7 @@ fn a_first_site_of_the_first_release_keeps_its_clients() {
 
 /// Each full sync costs the first site a fork, so a site that could not use one requests none.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_paused_standby_site_requests_no_full_sync() {
     let Some(mut site) = Hive::with_nodes(0) else { return };
     // The first site starts only when the standby site is paused.

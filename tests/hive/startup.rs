@@ -23,6 +23,7 @@ fn three_empty_nodes_accept_writes() {
 /// The pod of a follower is replaced, then the pod of the leader. Each new pod has another address
 /// and an empty Redis.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_node_returns_with_a_new_address() {
     let Some(mut hive) = Hive::with_nodes(3) else { return };
     let before = hive.wait_until_stable();

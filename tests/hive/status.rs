@@ -28,6 +28,7 @@ use crate::helpers::switchover::wait_until_leader_has_heard_all;
 
 /// Two data nodes and a witness; then a third data node comes and goes.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn hives_of_every_size_are_healthy() {
     let Some(mut hive) = Hive::with_nodes(2) else { return };
     hive.start_witness(3);
@@ -46,6 +47,7 @@ fn hives_of_every_size_are_healthy() {
 
 /// A sidecar that finds a running Redis must know as much about it as the first sidecar did.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_hive_is_healthy_after_its_sidecars_have_restarted() {
     let Some(mut hive) = Hive::with_nodes(3) else { return };
     for host in 1..=3 {
@@ -99,6 +101,7 @@ fn common_status_text(text: &str) -> String {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn every_node_shows_the_same_status_and_a_dead_node_is_missed_until_it_is_replaced() {
     let Some(mut hive) = Hive::with_nodes(3) else { return };
     let before = hive.wait_until_stable();

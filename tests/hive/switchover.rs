@@ -159,6 +159,7 @@ fn the_leaders_sidecar_dies_during_a_switchover() {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn the_successors_sidecar_dies_during_a_switchover() {
     assert_crash_in_switchover_loses_nothing(false);
 }
@@ -197,6 +198,7 @@ fn assert_crash_in_switchover_loses_nothing(kills_leader: bool) {
 /// A master sends writes to a new replica only after an acknowledgement. A replica with a fast disk
 /// sends its first one too early, and the next one a second later.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_switchover_right_after_a_start_is_not_undone() {
     let Some(mut hive) = Hive::with_nodes(1) else { return };
     for (old, new) in [(1, 2), (2, 3), (3, 4)] {

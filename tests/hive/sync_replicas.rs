@@ -156,6 +156,7 @@ fn read_a_write_that_is_lost(sync_reads: &str) -> Option<Option<String>> {
 
 /// After a restore, acknowledged writes survive a failover again. An import works too.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_restore_and_an_import_replace_the_data() {
     let Some((mut hive, before)) = start_members(1, &[]) else { return };
     let keys = write_keys(&hive, before.leader, "kept", 300, 2);
@@ -186,6 +187,7 @@ fn a_restore_and_an_import_replace_the_data() {
 
 /// The replication link of the standby site carries the markers, so it must not wait for them.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_standby_site_takes_over_and_causes_no_markers() {
     let Some((first, before)) = start_members(1, &["--sync-reads=on"]) else { return };
     let keys = write_keys(&first, before.leader, "kept", 100, 2);
@@ -229,6 +231,7 @@ fn send_raw(addr: SocketAddr, requests: &str) -> BufReader<TcpStream> {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn sessions_continue_when_the_masters_sidecar_stalls_past_its_lease() {
     /// A little longer than the lease with this `--peer-timeout`.
     const STALL: Duration = Duration::from_millis(3100);
@@ -318,6 +321,7 @@ fn one_frozen_replica_blocks_no_write_and_two_cause_errors() {
 
 /// The replicas lack a command, as older versions do. They skip it, and advance their offsets.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_replica_that_skips_a_write_is_not_in_sync_without_a_new_copy() {
     let flags = [QUORUM_FLAGS[0], QUORUM_FLAGS[1], MEMBERS_FLAG, "--sync-replicas=1"];
     let Some(mut hive) = Hive::with_flags(0, &flags) else { return };
@@ -431,6 +435,7 @@ const SYNC_REPLICAS_STEPS: [u32; 4] = [1, 2, 0, 1];
 
 /// Rollouts replace one pod after the other, while clients write through every node.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn the_number_of_copies_changes_while_clients_write() {
     let Some(mut set) = StatefulSet::start() else { return };
     for sync_replicas in SYNC_REPLICAS_STEPS.into_iter().skip(1) {

@@ -153,6 +153,7 @@ fn certificates_are_changed_while_clients_write() {
 
 /// The proxies of the first site cannot read the replication link, which must not wait for markers.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_standby_site_takes_over_from_a_durable_hive_with_tls() {
     let authority = CertificateAuthority::new("CA");
     let Some((mut first, mount)) = prepare_tls_hive(&authority, &QUORUM_FLAGS) else { return };

@@ -30,6 +30,7 @@ use crate::helpers::problems::{
 use crate::helpers::servers::{open, query, query_redis};
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_missing_redis_is_reported() {
     assert_reported_and_harmless(Code::RedisAbsent, "6379", |_| ());
 }
@@ -42,6 +43,7 @@ fn another_program_on_the_port_of_redis_is_reported() {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_redis_with_another_password_is_reported() {
     assert_reported_and_harmless(Code::RedisLogin, "credentials", |hive| {
         start_bad_server(hive, &["--requirepass", "unknown"])
@@ -49,6 +51,7 @@ fn a_redis_with_another_password_is_reported() {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_redis_cluster_node_is_reported() {
     assert_reported_and_harmless(Code::RedisCluster, "luster", |hive| {
         start_bad_server(hive, &["--cluster-enabled", "yes"])
@@ -56,6 +59,7 @@ fn a_redis_cluster_node_is_reported() {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_redis_that_is_too_old_is_reported() {
     assert_reported_and_harmless(Code::RedisOld, "6.2", |hive| {
         start_fake_server(hive.redis_addr(BAD_HOST), reply_as_redis_6_0);
@@ -144,6 +148,7 @@ fn assert_switchover_is_refused(hive: &Hive, to: u8) {
 
 /// Three of five Redis servers accept only connections from their own machine.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_redis_that_only_its_own_pod_can_use_is_not_ready_and_no_master() {
     // For Redis all of 127.0.0.0/8 is its own machine, so protected mode needs other addresses.
     if !enter_namespaces("ip address add 10.77.0.1/24 dev lo", &[]) {
@@ -208,6 +213,7 @@ fn a_redis_that_only_its_own_pod_can_use_is_not_ready_and_no_master() {
 
 /// The sidecar and the replicas stay logged in, but new connections are refused.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_master_whose_password_was_changed_by_hand_is_replaced() {
     let Some(mut hive) = Hive::with_options(3, |options| options.auth = password_auth()) else {
         return;
@@ -235,6 +241,7 @@ fn a_master_whose_password_was_changed_by_hand_is_replaced() {
 
 /// The ACL user of the nodes may not replicate from this Redis.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_redis_that_refuses_replicas_serves_only_while_no_other_can() {
     let Some(mut hive) = Hive::with_options(0, |options| {
         options.auth = password_auth();

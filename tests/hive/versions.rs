@@ -30,10 +30,13 @@ use crate::helpers::servers::query_redis;
 use crate::helpers::volumes::require_volumes;
 
 #[test]
+#[ignore = "needs the latest release: a part of `tests/run all`"]
 fn the_released_version_and_this_one_form_one_hive() {
     let Some(released) = released_exe() else { return };
     let hive = Hive::with_options(3, |options| options.exe = released.clone());
     let Some(mut hive) = hive else { return };
+    // Both versions have the time limits of a real rollout.
+    hive.options_mut().sidecar_env.clear();
     let rounds = std::env::var("HIVE_VERSIONS_ROUNDS").ok().and_then(|text| text.parse().ok());
     let mut hosts = [1, 2, 3];
     let mut keys = write_keys(&hive, 1, "kept", 500, 2);
@@ -54,6 +57,7 @@ fn the_released_version_and_this_one_form_one_hive() {
 /// The release leaves an old disk, and two that it has started without that one. This version must
 /// choose as the release would, and the release must read what this version records.
 #[test]
+#[ignore = "needs the latest release: a part of `tests/run all`"]
 fn volumes_and_users_survive_an_upgrade_and_a_rollback_in_total_outages() {
     const USERS: &str = "# The shop.\n\
         user shop on password-file=shop-password ~shop:* &shop:* +@all -@dangerous +info\n\

@@ -116,6 +116,7 @@ fn a_volume_of_an_earlier_life_waits_until_a_person_chooses() {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_person_chooses_the_volume_of_an_earlier_life_in_a_running_hive() {
     let Some(TwoLives { mut hive, replica, earlier_keys, .. }) = two_lives() else { return };
     choose_data_of(&hive, replica);
@@ -162,6 +163,7 @@ fn a_disk_from_before_the_latest_start_without_is_kept_and_follows() {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_copy_that_cannot_be_kept_waits_until_a_person_discards_it() {
     let Some(mut hive) = persistent_hive(&[]) else { return };
     let keys = write(&hive, 1, "before", 10);
@@ -175,6 +177,7 @@ fn a_copy_that_cannot_be_kept_waits_until_a_person_discards_it() {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_standby_site_stays_one_after_start_without_and_names_its_rescued_copy() {
     let Some(mut first) = persistent_hive(&[]) else { return };
     write(&first, 1, "first", 300);
@@ -202,6 +205,7 @@ fn a_standby_site_stays_one_after_start_without_and_names_its_rescued_copy() {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_restore_that_has_succeeded_outlives_an_outage_and_the_volume_of_its_master() {
     let Some(mut hive) = persistent_hive(&[]) else { return };
     let keys = write(&hive, 1, "restored", 400);

@@ -134,7 +134,6 @@ fn a_redis_that_accepts_anyone_beside_a_password_is_a_problem_until_it_refuses_t
 }
 
 #[test]
-#[ignore = "takes long"]
 fn with_passwords_users_and_tls_a_cluster_resizes_under_load() {
     let (dir, authority) = (temp_dir(), CertificateAuthority::new("cluster"));
     let Some(mut cluster) = secured_cluster(&dir) else { return };
@@ -164,7 +163,7 @@ fn with_passwords_users_and_tls_a_cluster_resizes_under_load() {
 
 /// The rollouts come last, so that all connections are made anew with the new certificates.
 #[test]
-#[ignore = "takes long"]
+#[ignore = "a part of `tests/run all`"]
 fn the_ca_the_password_and_the_secret_change_under_load() {
     let dir = temp_dir();
     let Some(mut cluster) = secured_cluster(&dir) else { return };

@@ -78,7 +78,7 @@ fn all_pods_return_at_each_others_addresses_with_their_volumes() {
 }
 
 #[test]
-#[ignore = "takes long"]
+#[ignore = "a part of `tests/run all`"]
 fn a_master_that_returns_with_an_old_disk_becomes_a_replica() {
     let Some(options) = options(&[VOLUMES]) else { return };
     let mut cluster = Cluster::formed(options);
@@ -98,7 +98,7 @@ fn a_master_that_returns_with_an_old_disk_becomes_a_replica() {
 }
 
 #[test]
-#[ignore = "takes long"]
+#[ignore = "a part of `tests/run all`"]
 fn pods_of_one_and_then_of_most_masters_die_and_are_replaced() {
     let Some(options) = options(&[]) else { return };
     let mut cluster = Cluster::formed(with_node_timeout(options, 2000));
@@ -122,7 +122,6 @@ fn pods_of_one_and_then_of_most_masters_die_and_are_replaced() {
 }
 
 #[test]
-#[ignore = "takes long"]
 fn a_shard_that_loses_all_copies_starts_empty_and_reports_it() {
     let Some(options) = options(&[]) else { return };
     let mut cluster = Cluster::formed(with_node_timeout(options, 2000));
@@ -140,12 +139,12 @@ fn a_shard_that_loses_all_copies_starts_empty_and_reports_it() {
 
 /// Needs root or user namespaces, and `nft`.
 #[test]
-#[ignore = "takes long"]
+#[ignore = "a part of `tests/run all`"]
 fn a_master_that_is_cut_off_loses_only_its_own_writes_since_the_cut() {
     if std::env::var_os("IN_NAMESPACE").is_none() {
         let mut unshare = Command::new("unshare");
         unshare.args(["--net", "--map-root-user", "sh", "-c"]);
-        unshare.args(["ip link set lo up && exec \"$@\" --ignored", "sh"]).env("IN_NAMESPACE", "1");
+        unshare.args(["ip link set lo up && exec \"$@\"", "sh"]).env("IN_NAMESPACE", "1");
         return assert_eq!(rerun_this_test(&mut unshare).0, Some(0));
     }
     let Some(options) = options(&[]) else { return };
@@ -186,7 +185,7 @@ fn a_master_that_is_cut_off_loses_only_its_own_writes_since_the_cut() {
 /// Both clusters have the same secret, and no password. Each is told to meet the other, as a
 /// sidecar does whose report is a moment too old.
 #[test]
-#[ignore = "takes long"]
+#[ignore = "a part of `tests/run all`"]
 fn two_clusters_stay_apart_when_their_pods_swap_addresses() {
     let Some(options) = options(&[VOLUMES]) else { return };
     let mut shop = Cluster::formed(with_node_timeout(options.clone(), 2000));
@@ -223,7 +222,7 @@ fn two_clusters_stay_apart_when_their_pods_swap_addresses() {
 }
 
 #[test]
-#[ignore = "takes long"]
+#[ignore = "a part of `tests/run all`"]
 fn a_dead_sidecar_changes_nothing_for_clients() {
     let Some(options) = options(&[]) else { return };
     let mut cluster = Cluster::formed(options);

@@ -23,7 +23,7 @@ enum Fault {
 }
 
 #[test]
-#[ignore = "takes long"]
+#[ignore = "a part of `tests/run all`"]
 fn random_faults_lose_no_replicated_write() {
     use Fault::*;
     let Some(mut options) = options_with_default_limits(&[VOLUMES]) else { return };

@@ -6,6 +6,7 @@
 //! |---|---|
 //! | `HIVE_SIM_SEEDS` | the number of seeded runs, which the plans share |
 //! | `HIVE_SIM_FIRST_SEED` | the seed with which each plan and `survey` begin; 0 unless it is set |
+//! | `HIVE_SIM_TIMINGS` | the number of seeds for each execution; 12 unless it is set |
 //! | `HIVE_SIM_SEED` | the one seed for `replay` or for an execution |
 //! | `HIVE_SIM_PLAN` | the plan for `replay` and `survey`; see `seeded_runs.rs` |
 //!

@@ -41,7 +41,8 @@ pub fn rerun_this_test(wrapper: &mut Command) -> (Option<i32>, String) {
     // The test runner names each thread after its test.
     let thread = std::thread::current();
     let test = thread.name().expect("this is the thread of a test");
-    wrapper.arg(test_exe()).args([test, "--exact", "--nocapture", "--test-threads=1"]);
+    wrapper.arg(test_exe()).args([test, "--exact", "--include-ignored"]);
+    wrapper.args(["--nocapture", "--test-threads=1"]);
     let output = run_command(wrapper, b"");
     let printed = combined_output(&output);
     println!("{printed}");

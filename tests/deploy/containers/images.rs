@@ -15,7 +15,7 @@ use super::podman::ContainerEngine;
 pub const BUILD_DIR: &str = "image";
 const BUILDER_IMAGE: &str = "localhost/redis-hive-builder:local";
 /// The release profile would keep a core busy for five minutes, so the image is compiled with less
-/// optimisation, and is larger than a release. Overflow checks are on because `tests/run` also runs
+/// optimisation, and is larger than a release. Overflow checks are on because `tests/run all` runs
 /// the cluster tests with this program.
 const BUILDER_INSTRUCTIONS: [&str; 7] = [
     "ENV PATH=/usr/bin:/bin",

@@ -44,6 +44,7 @@ fn every_overlay_is_there() {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn an_older_kustomize_renders_the_same() {
     let Some(all) = all_overlays() else { return };
     for rendered in all {

@@ -17,14 +17,16 @@ pub const D: usize = 3;
 
 pub const E: usize = 4;
 
-/// How many seeds, and so how many different timings, each scenario is run with.
+/// How many seeds, and so how many different timings, each scenario is run with, unless
+/// `HIVE_SIM_TIMINGS` is set.
 const SEEDS_PER_SCENARIO: u64 = 12;
 
 /// Runs `body` in a new world of `hosts` hosts, once for each seed, or only for `HIVE_SIM_SEED`.
 /// Panics with the log of the first seed that fails.
 pub fn run_scenario(hosts: usize, configure: fn(&mut SimConfig), body: fn(&mut World)) {
-    let only: Option<u64> = std::env::var("HIVE_SIM_SEED").ok().and_then(|s| s.parse().ok());
-    for seed in only.map_or(0..SEEDS_PER_SCENARIO, |seed| seed..seed + 1) {
+    let number = |name| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
+    let all = 0..number("HIVE_SIM_TIMINGS").unwrap_or(SEEDS_PER_SCENARIO);
+    for seed in number("HIVE_SIM_SEED").map_or(all, |seed| seed..seed + 1) {
         let mut config = SimConfig::new(seed);
         configure(&mut config);
         if let Err(reason) = try_scenario(config.clone(), hosts, body) {

@@ -8,8 +8,8 @@ use hive_test_support::process::run_command;
 use serde_json::json;
 
 use crate::helm::{
-    ALL_FEATURES_VALUES, KUBE_VERSION, chart_dir, chart_objects, example_values, helm_binaries,
-    newest_helm, render_chart, try_render_release,
+    ALL_FEATURES_VALUES, KUBE_VERSION, both_helm_versions, chart_dir, chart_objects,
+    example_values, helm_binaries, newest_helm, render_chart, try_render_release,
 };
 use crate::manifests::schemas::{KUBE_VERSIONS, OLD_KUBE_VERSIONS, distinct_documents, validate};
 use crate::manifests::{rules, settings};
@@ -44,7 +44,7 @@ fn lint_passes() {
 /// Because of this, most other tests need only one version of Helm.
 #[test]
 fn both_helm_versions_render_the_same() {
-    let helms = helm_binaries();
+    let helms = both_helm_versions();
     let [old, new] = helms.as_slice() else { return };
     for (name, values) in all_values() {
         let render = |helm: &Path| chart_objects(helm, &values, KUBE_VERSION);

@@ -174,6 +174,7 @@ fn components_reach_the_witness_too() {
 
 /// If the comparison missed differences, the tests above would prove nothing.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn differences_are_detected() {
     let Some(base) = kustomize::overlay("base") else { return };
     let Some(applied) = applied_overlays() else { return };

@@ -296,6 +296,7 @@ fn sample_values(flag: &str) -> Vec<Value> {
 
 /// `hive.settings` must accept exactly the values that `redis-hive run` accepts.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn the_chart_accepts_what_the_program_accepts() {
     let schema = schema();
     let settings = schema.pointer("/properties/hive/properties/settings/properties");

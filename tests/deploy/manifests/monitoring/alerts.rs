@@ -48,6 +48,7 @@ fn the_unit_tests_of_the_alerts_pass() {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn the_unit_tests_of_the_alerts_detect_a_fault() {
     let tests = monitoring_file("rules.test.yaml");
     let (first_tests, _) =
