@@ -1,4 +1,5 @@
-# Makes a release of each tag: the files on its page, and the image and the chart among the packages of the repository.
+# Makes a release of each tag that passes `tests/run all`: the files on its page, and the image and the chart among the
+# packages of the repository.
 # If the variable IMAGE of the repository names a place such as registry.example.com/team/redis-hive, the image goes there
 # too. The secrets IMAGE_USER and IMAGE_PASSWORD log in.
 # The manual of the release goes to the branch gh-pages, from which GitHub Pages can serve it.
@@ -9,7 +10,10 @@ on:
 permissions:
   contents: read
 jobs:
+  search:
+    uses: ./.github/workflows/tests.yaml
   release:
+    needs: search
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     permissions:

@@ -1,4 +1,5 @@
-//! Static checks of the checkout: shellcheck for scripts, trivy for Dockerfiles, and line ends.
+//! Static checks of the checkout: shellcheck for scripts, actionlint for workflows, trivy for
+//! Dockerfiles, and line ends.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
@@ -42,6 +43,19 @@ fn shellcheck_detects_a_fault() {
     let script = b"#!/bin/sh\nrm -rf $1/*\n";
     let output = run_command(Command::new(program).args([SHELLCHECK_EXCLUDES, "-"]), script);
     assert!(!output.status.success(), "an unquoted variable passes");
+}
+
+#[test]
+fn all_workflows_pass_actionlint() {
+    let Some((program, shellcheck)) = find_tool("actionlint").zip(find_tool("shellcheck")) else {
+        return;
+    };
+    let workflows = tracked_files()
+        .into_iter()
+        .filter(|it| it.starts_with(repo_root().join(".github/workflows")));
+    let output =
+        run_command(Command::new(program).arg("-shellcheck").arg(shellcheck).args(workflows), b"");
+    assert!(output.status.success(), "{output:?}");
 }
 
 /// So [`all_scripts_pass_shellcheck`] covers the scripts in the ConfigMaps too.
