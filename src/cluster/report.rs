@@ -144,8 +144,10 @@ impl Server {
         self.open && (self.is_master() || self.is_in_sync() || (self.electable && is_recent))
     }
 
-    /// Whether a master that is alive has writes that this replica lacks.
-    pub fn is_cut_off(&self) -> bool {
-        !matches!(self.link, Link::Up(..=MAX_SILENCE_IN_SYNC) | Link::Down(..=MAX_SILENCE_IN_SYNC))
+    /// Whether a master that was alive at most `report_life` ago has writes that this replica lacks.
+    /// The silence must be longer than that, or the master may have died after its last report.
+    pub fn is_cut_off(&self, report_life: Duration) -> bool {
+        let max_silence = MAX_SILENCE_IN_SYNC.max(report_life.as_secs() + 1);
+        !matches!(self.link, Link::Up(silence) | Link::Down(silence) if silence <= max_silence)
     }
 }

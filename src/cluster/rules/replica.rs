@@ -18,7 +18,8 @@ impl<'a> Cluster<'a> {
     /// newer disk.
     pub(super) fn update_electable(&self, decision: &mut Decision) {
         let server = self.me.server;
-        let misses_writes = server.is_cut_off() && self.open_master().is_some();
+        let misses_writes =
+            server.is_cut_off(self.view.report_life) && self.open_master().is_some();
         let electable = server.is_current() && !misses_writes;
         if server.electable != electable {
             decision.actions.push(Action::SetElectable(electable));
