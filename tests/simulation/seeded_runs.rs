@@ -81,10 +81,10 @@ plans! {
     people_seeds: "people", people, 8;
 }
 
-/// Every seed that has ever failed, with its plan. A change of the model gives a seed another run, so
-/// each fault has a scripted execution too.
+/// Every seed that has ever failed, with its plan. A change of the model gives a seed another run, so a
+/// fault of the program needs a scripted execution too.
 const ONCE_FAILED: &[(&str, &[u64])] = &[
-    ("general", &[884, 2898, 3393, 7296, 13958, 15023, 5002703, 5002730, 5002796]),
+    ("general", &[884, 2898, 3393, 7296, 13958, 15023, 5002703, 5002730, 5002796, 1798559164]),
     ("quorum", &[1831, 2170, 5001318]),
     ("sync", &[3349, 110259425]),
     ("changes", &[9000030]),

@@ -80,6 +80,9 @@ pub struct Invariants {
     /// The hosts whose Redis has left a restore or an import, and has not synced since. Its data
     /// counts as empty, even if nothing has replaced the hive's copy there (ELECTION 2.11, 2.12).
     abandoned_loads: BTreeSet<usize>,
+    /// The data of each host at its last promotion, with the newest term among the copies that this
+    /// data contained then. A full sync replaces those copies, but not what the data is worth.
+    promoted_terms: BTreeMap<usize, (Dataset, Term)>,
     two_masters_since: Option<Micros>,
     /// How often the periodic checks have run.
     rounds: u64,
@@ -411,6 +414,9 @@ impl World {
         let promotable = redis.upstream.is_some() && !self.hosts[host].cannot_promote;
         if promotable && matches!(order, RedisOrder::Promote { .. }) {
             self.record_promoted_data(host);
+            let data = self.data(host);
+            let contained = self.contained_term(data).map(|term| (host, (data, term)));
+            self.invariants.promoted_terms.extend(contained);
             let old = self.predecessor(host);
             (0..self.hosts.len())
                 .for_each(|other| self.check_promotion(host, other, old.is_some()));
@@ -452,7 +458,7 @@ impl World {
             && !machine.cannot_promote
             && self.reaches_quorum(other);
         let same = self.history.lineage(winner.data) == self.history.lineage(redis.data);
-        let ahead = same && self.ranks_first(other, (winner.data, winner.offset));
+        let ahead = same && self.ranks_first(other, (self.term_of(winner.data), winner.offset));
         if consulted
             && eligible
             && ahead
@@ -527,30 +533,39 @@ impl World {
         }
     }
 
-    /// Whether the copy of this host ranks before `other`, a data set and offset of the same
+    /// Whether the copy of this host ranks before `other`, a term and offset of the same
     /// lineage. Copies rank by term, then by offset. If any node runs the first release, which has
     /// no terms, this host's copy must also have the larger offset.
-    fn ranks_first(&self, host: usize, other: (Dataset, u64)) -> bool {
+    fn ranks_first(&self, host: usize, other: (Term, u64)) -> bool {
         let machine = &self.hosts[host];
         let (data, offset) = (machine.redis.data, machine.redis.offset);
         let copy = machine.sidecar.as_ref().and_then(|sidecar| sidecar.election.local_copy().0);
         let term = copy.and_then(|copy| copy.term).unwrap_or_else(|| self.term_of(data));
         let any_old_version = self.hosts.iter().any(|machine| machine.old_version);
-        (term, offset) > (self.term_of(other.0), other.1) && !(any_old_version && offset <= other.1)
+        (term, offset) > other && !(any_old_version && offset <= other.1)
     }
 
     /// Estimates the term of `data`: the newest term among the nodes' copies that are a prefix of
     /// `data`. If none of them has a known term, returns the newest term of any copy, because an
     /// unknown term may be as new as any other.
     fn term_of(&self, data: Dataset) -> Term {
-        let known = self.hosts.iter().filter_map(|machine| {
+        let newest = || self.known_terms().map(|(_, term)| term).max();
+        self.contained_term(data).or_else(newest).unwrap_or_default()
+    }
+
+    fn contained_term(&self, data: Dataset) -> Option<Term> {
+        let contained =
+            self.known_terms().filter(|(other, _)| self.history.is_prefix(*other, data));
+        contained.map(|(_, term)| term).max()
+    }
+
+    /// The data of each complete copy whose node knows its term.
+    fn known_terms(&self) -> impl Iterator<Item = (Dataset, Term)> {
+        self.hosts.iter().filter_map(|machine| {
             let copy = machine.sidecar.as_ref()?.election.local_copy().0?;
             let same = copy.info.replid == machine.redis.replid && machine.redis.is_complete();
             Some((machine.redis.data, copy.term.filter(|_| same)?))
-        });
-        let contained = known.clone().filter(|(other, _)| self.history.is_prefix(*other, data));
-        let term = contained.map(|(_, term)| term).max();
-        term.or_else(|| known.map(|(_, term)| term).max()).unwrap_or_default()
+        })
     }
 
     /// INV-29: a partial resync continues exactly the data that the replica has.
@@ -629,7 +644,10 @@ impl World {
         let discarded =
             self.invariants.discarded.iter().any(|data| self.history.is_prefix(own_data, *data));
         let discardable = discardable || is_abandoned || (term_unknown && discarded);
-        if self.ranks_first(host, (master, sync.offset)) && supervised && !discardable {
+        let promoted = self.invariants.promoted_terms.get(&source);
+        let promoted = promoted.filter(|(data, _)| self.history.is_prefix(*data, master));
+        let term = self.term_of(master).max(promoted.map(|(_, term)| *term).unwrap_or_default());
+        if self.ranks_first(host, (term, sync.offset)) && supervised && !discardable {
             self.record_violation("INV-30", host, || {
                 format!("{lost} writes discarded for {host_name}")
             });
