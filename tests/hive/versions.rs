@@ -25,7 +25,7 @@ use crate::helpers::commands::{
     SECRET, assert_succeeds, create_dir, rescue_dir, restore_command, run_cli, secret_flag,
     sorted_files, start_with_rescue_dir, take_backup, write_file,
 };
-use crate::helpers::hive::{Hive, LONG_TIMEOUT, QUORUM_FLAGS};
+use crate::helpers::hive::{Hive, LONG_TIMEOUT};
 use crate::helpers::servers::query_redis;
 use crate::helpers::volumes::require_volumes;
 
@@ -65,7 +65,8 @@ fn volumes_and_users_survive_an_upgrade_and_a_rollback_in_total_outages() {
     let Some(released) = released_exe() else { return };
     let Some(mut hive) = Hive::with_options(0, |options| {
         (options.exe, options.persistence) = (released.clone(), true);
-        options.add_flags(&QUORUM_FLAGS);
+        // The release waits for good if its lease ends right after `start-without`.
+        options.add_flags(&["--quorum=2", "--peer-timeout=8s"]);
         options.add_flags(&["--members=n1,n2,n3", "--sync-replicas=1"]);
         options.add_redis_args(&["--appendfsync", "always"]);
     }) else {
