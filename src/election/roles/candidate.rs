@@ -696,6 +696,11 @@ impl Election {
         self.event_log.record_win_reason(
             copy.stored.map(|_| cold_start::describe_win(&self.facts, &self.sync, &copy)),
         );
+        // The winner keeps the term by which it has won. A replica with a newer data version than
+        // its master would never confirm a write.
+        if copy.stored.is_none() {
+            self.facts.local.raise_term(ranking::order(&self.facts).known_term(&copy));
+        }
         // A sidecar that restarts during the promotion has to find the new term in Redis.
         self.store_metadata();
         // Like an empty Redis, one with a stored copy has no backlog yet.

@@ -58,6 +58,11 @@ impl CopyRanking {
         if rank.superseded.0 { Term::default() } else { rank.term }
     }
 
+    /// The newest term among that of `copy` and those of the copies whose data it contains.
+    pub(crate) fn known_term(&self, copy: &DataCopy) -> Option<Term> {
+        known_term(&self.copies, copy)
+    }
+
     /// Compares two copies by their data. The greater one is better (rule 2.6).
     pub(crate) fn compare(&self, a: &DataCopy, b: &DataCopy) -> Ordering {
         if self.version == RankingVersion::ByOffset {
@@ -227,9 +232,13 @@ fn disk_position(copies: &[DataCopy], copy: &DataCopy) -> (u64, u64) {
 }
 
 fn effective_term(copies: &[DataCopy], copy: &DataCopy) -> Term {
-    let contained = copies.iter().filter(|other| contains_copy(copy, other));
-    let known = contained.filter_map(|other| other.term).chain(copy.term).max();
+    let known = known_term(copies, copy);
     known.or_else(|| copies.iter().filter_map(|copy| copy.term).max()).unwrap_or_default()
+}
+
+fn known_term(copies: &[DataCopy], copy: &DataCopy) -> Option<Term> {
+    let contained = copies.iter().filter(|other| contains_copy(copy, other));
+    contained.filter_map(|other| other.term).chain(copy.term).max()
 }
 
 /// Whether `copy` has all data of `other`: it is at least as far in the same stream, or in the

@@ -402,6 +402,43 @@ fn later_writes_stay_whenever_the_restoring_sidecar_restarts() {
 
 // --- With `--sync-replicas` ---
 
+/// A Redis without a sidecar copies a restore, so its node never learns the new data version. That
+/// node may win the next election, and then depends on a replica that has the version.
+#[test]
+fn a_winner_that_copied_a_restore_without_its_sidecar_gets_writes_confirmed() {
+    run_scenario(3, one_sync_replica, |w| {
+        w.start_sync_hive();
+        w.crash_node(A);
+        w.expect(10 * SEC, "another node is the master", |w| w.is_master(B) || w.is_master(C));
+        w.start_node(A);
+        w.assert_converges_without_loss(15 * SEC);
+        let [replica, restoring] = if w.is_master(B) { [B, C] } else { [C, B] };
+        w.crash_sidecar(A);
+        w.run_for(3 * SEC);
+        let (restore, data) = w.restore(restoring, 10);
+        assert_eq!(w.expect_result(&restore), Ok(()));
+        w.run_for(2 * SEC);
+        w.write_some(restoring, 5);
+        w.expect(10 * SEC, "A has copied the new data", |w| {
+            [A, replica].iter().all(|host| w.data(*host) == w.data(restoring))
+        });
+        w.crash_sidecar(replica);
+        w.crash_node(restoring);
+        w.start_sidecar(A);
+        w.start_sidecar(replica);
+        w.start_node(restoring);
+        w.expect(20 * SEC, "a survivor is the master", |w| w.is_master(A) || w.is_master(replica));
+        w.run_for(3 * SEC);
+        w.crash_node(restoring);
+        w.run_for(3 * SEC);
+        let before = w.history.acknowledged();
+        w.write_some(A, 5);
+        assert!(w.history.acknowledged() > before, "no write is confirmed");
+        w.start_node(restoring);
+        w.assert_converges_to(15 * SEC, data);
+    });
+}
+
 /// The restoring node dies as soon as the restore has succeeded. Other members must have its data
 /// by then, and no write after the restore may be lost.
 #[test]
