@@ -181,13 +181,19 @@ fn run(seed: u64) {
         }
         world.heal();
     }
-    assert!(world.promised.len() > 10);
+    let before = world.promised.len();
+    world.run_for(5 * SECOND);
+    world.heal();
+    assert!(world.promised.len() > before + 10, "the healed cluster takes no writes");
 }
+
+/// The seeds that have ever failed.
+const ONCE_FAILED: [u64; 1] = [1798562027];
 
 #[test]
 fn seeded_faults_lose_no_promised_write_and_the_cluster_heals() {
     let first = variable("HIVE_SHARDING_SEED", 0);
-    let seeds = first..first + variable("HIVE_SHARDING_SEEDS", 50);
+    let seeds = (first..first + variable("HIVE_SHARDING_SEEDS", 50)).chain(ONCE_FAILED);
     let fails = |seed: &u64| std::panic::catch_unwind(|| run(*seed)).is_err();
     assert_eq!(seeds.filter(fails).take(3).collect::<Vec<_>>(), [0; 0]);
 }
