@@ -5,7 +5,7 @@
 //! connections to the master.
 //!
 //! `tests/run` runs the tests that are not ignored: at least one for each command and feature.
-//! `tests/run all` adds the long ones, further variants, and those that need a released program.
+//! `tests/run all` adds long tests, variants, and tests that need a released program.
 //!
 //! # Time
 //!

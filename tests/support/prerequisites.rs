@@ -22,7 +22,7 @@ pub fn skip(reason: impl Display) {
     let thread = std::thread::current();
     let line = format!("\n{mark}SKIPPED: {}: {reason}\n", thread.name().unwrap_or_default());
     // nextest hides all output of a test that passes, so `tests/run` names a file. `cargo test`
-    // only hides that of `eprintln!`.
+    // hides only what `eprintln!` prints.
     let append = |path| File::options().append(true).open(path).ok();
     let written = match std::env::var_os("HIVE_TEST_SKIPS").and_then(append) {
         Some(mut file) => file.write_all(line.as_bytes()),

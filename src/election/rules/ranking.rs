@@ -58,7 +58,7 @@ impl CopyRanking {
         if rank.superseded.0 { Term::default() } else { rank.term }
     }
 
-    /// The newest term among that of `copy` and those of the copies whose data it contains.
+    /// The newest known term of `copy` or of any copy whose data it contains.
     pub(crate) fn known_term(&self, copy: &DataCopy) -> Option<Term> {
         known_term(&self.copies, copy)
     }

@@ -170,7 +170,7 @@ fn no_write_is_refused_after_an_undone_switchover() {
 }
 
 /// The successor dies with its order to lead, and the old master is elected again. Clients must
-/// wait for its replica as for that of any new master.
+/// wait until it has a replica, as after any election.
 #[test]
 fn no_write_is_refused_when_the_old_master_is_elected_again() {
     run_scenario(3, quorum_with_min_replicas, |w| {
