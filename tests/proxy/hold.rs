@@ -218,6 +218,8 @@ fn half_closed_clients_get_their_replies() {
     answered_client.shutdown(Shutdown::Write).unwrap();
     proxy.wait_for("the request is forwarded", |c| c.bytes_up == 6);
     proxy.wait_for("both sessions are connected", |c| c.attached == 2);
+    // An end of file that the session has not read yet would be held too.
+    proxy.settle();
     proxy.set_route(held_route(1, server.addr));
     waiting_client.write_all(b"late\r\n").unwrap();
     waiting_client.shutdown(Shutdown::Write).unwrap();
