@@ -128,6 +128,10 @@ impl ReplicatedPair {
             forward_route(self.epoch, self.master.socket_addr()),
             MovePolicy::Switchover { replied_before: before },
         );
+        if !self.refuses_waiting_requests {
+            // The pause ends next. A session that sees the refusal first would repeat its write.
+            self.proxy.settle();
+        }
         self.attach_replica();
     }
 
