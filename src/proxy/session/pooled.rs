@@ -529,7 +529,13 @@ impl PooledSession {
 
     /// Whether the client has a request that was not sent yet, and no reply is outstanding.
     fn has_only_unsent_requests(&self) -> bool {
-        let nothing_sent = matches!(self.chunk_state, ChunkState::Idle | ChunkState::Queued);
+        let nothing_sent = matches!(
+            self.chunk_state,
+            ChunkState::Idle
+                | ChunkState::Queued
+                // The pool opens no connection in a hold, so the request waits outside of it.
+                | ChunkState::Ended(SessionEnd::Reconnect(ReconnectReason::SwitchUpstream(_)))
+        );
         nothing_sent && !self.input.is_empty() && self.replies.is_empty()
     }
 

@@ -80,14 +80,18 @@ fn an_idle_session_with_a_name_appears_at_the_new_master() {
     assert_eq!(client.call(&["INCR", "count"]), "1");
 }
 
-/// The first switchover is rolled back, and the second one succeeds.
+/// The first switchover is rolled back, and the second one succeeds. The request comes at the start
+/// of the hold, or when that is long already.
 #[test]
 fn a_client_is_notified_when_a_switchover_takes_long() {
-    for share in [false, true] {
+    for (share, is_late) in [(false, false), (false, true), (true, false), (true, true)] {
         let ([old, new], proxy, mut client) = opted_in_client(share);
         let next = [forward_route(1, old.addr), forward_route(2, new.addr)];
         for (count, next) in (1..).zip(next) {
             proxy.set_route(held_route(1, old.addr));
+            if is_late {
+                std::thread::sleep(LONG_SWITCHOVER);
+            }
             client.send(&["INCR", "count"]);
             assert_eq!(client.reply(), FAILING_OVER);
             client.expect_silence("the client waits for a master");
