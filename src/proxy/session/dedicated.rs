@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use hive_election_api::Time;
 use hive_resp::Replies;
+use tokio::io::ReadBuf;
 use tokio::net::TcpStream;
 use tokio::task::{coop, spawn_local};
 
@@ -167,7 +168,7 @@ impl DedicatedSession {
 
     /// Moves the data of both directions, while the master is the current one.
     fn poll_forward(&mut self, cx: &mut Context<'_>) -> Poll<SessionEnd> {
-        if !update_hold_notification(&self.session, || self.has_only_unsent_requests()) {
+        if !update_hold_notification(&self.session, || self.has_only_unsent_requests(cx)) {
             return Poll::Ready(SessionEnd::ClientGone);
         }
         // Replies come first, so that data that a master sent before its connection broke is
@@ -330,9 +331,14 @@ impl DedicatedSession {
             && self.session.state.check_move(MasterChangeKind::Switchover).is_ok()
     }
 
-    /// Whether the client has a request that was not sent yet, and no reply is outstanding.
-    fn has_only_unsent_requests(&self) -> bool {
-        let client_has_data = || matches!(socket::peek_now(&self.session.client), Ok(1..));
+    /// Whether the client has a request that was not sent yet, and no reply is outstanding. A later
+    /// request wakes the task, although a held flow does not wait for data.
+    fn has_only_unsent_requests(&self, cx: &mut Context<'_>) -> bool {
+        let client = &self.session.client;
+        let mut client_has_data = || {
+            let peeked = client.poll_peek(cx, &mut ReadBuf::new(&mut [0]));
+            matches!(peeked, Poll::Ready(Ok(1..))) || matches!(socket::peek_now(client), Ok(1..))
+        };
         self.is_idle() && (!self.requests.is_empty() || client_has_data())
     }
 
