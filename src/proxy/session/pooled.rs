@@ -317,6 +317,10 @@ impl PooledSession {
             // The worker wakes this session when requests may be sent again.
             Poll::Pending => {
                 self.chunk_state = ChunkState::Idle;
+                // The hold may have become long while the chunk was queued.
+                if !update_hold_notification(&self.session, || self.has_only_unsent_requests()) {
+                    self.set_state_and_wake(ChunkState::Ended(SessionEnd::ClientGone));
+                }
                 return None;
             }
             Poll::Ready(Err(_)) => {
@@ -629,7 +633,8 @@ impl AttachedSession for PooledSession {
             // The session had already ended for one of these reasons, and a change of master does
             // not undo them.
             ChunkState::Ended(
-                end @ (SessionEnd::OverUserLimit(_)
+                end @ (SessionEnd::ClientGone
+                | SessionEnd::OverUserLimit(_)
                 | SessionEnd::Cut(_)
                 | SessionEnd::Unconfirmed
                 | SessionEnd::Reconnect(
