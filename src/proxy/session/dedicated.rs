@@ -168,7 +168,7 @@ impl DedicatedSession {
 
     /// Moves the data of both directions, while the master is the current one.
     fn poll_forward(&mut self, cx: &mut Context<'_>) -> Poll<SessionEnd> {
-        if !update_hold_notification(&self.session, || self.has_only_unsent_requests(cx)) {
+        if !self.notify_of_hold(cx) {
             return Poll::Ready(SessionEnd::ClientGone);
         }
         // Replies come first, so that data that a master sent before its connection broke is
@@ -193,9 +193,17 @@ impl DedicatedSession {
             (false, false) if self.may_return_to_pool() => {
                 Poll::Ready(SessionEnd::Reconnect(ReconnectReason::SwitchUpstream(None)))
             }
+            // The last reply may just have been forwarded, and then the next request waits.
+            (false, false) if !self.notify_of_hold(cx) => Poll::Ready(SessionEnd::ClientGone),
             (false, false) => Poll::Pending,
             _ => self.poll_half_closed(),
         }
+    }
+
+    /// Returns `false` if the client has to be disconnected.
+    #[inline(always)]
+    fn notify_of_hold(&self, cx: &mut Context<'_>) -> bool {
+        update_hold_notification(&self.session, || self.has_only_unsent_requests(cx))
     }
 
     /// Moves the data of one direction. Inlined, so that `direction` is a constant.

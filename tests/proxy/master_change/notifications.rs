@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use hive_election::{MovePolicy, Route};
+use hive_election::Route;
 
 use crate::support::*;
 
@@ -107,10 +107,10 @@ fn a_client_is_notified_when_a_switchover_takes_long() {
 fn a_client_that_ends_its_transaction_in_the_hold_is_notified_of_its_next_request() {
     let ([old, _], proxy, mut client) = opted_in_client(false);
     client.call_ok(&["MULTI"]);
-    let hold = proxy.submit_route(held_route(1, old.addr), MovePolicy::None);
-    client.call_ok(&["DISCARD"]);
-    proxy.await_applied(hold);
+    proxy.set_route(held_route(1, old.addr));
     std::thread::sleep(LONG_SWITCHOVER);
+    client.call_ok(&["DISCARD"]);
+    client.expect_silence("no request waits");
     client.send(&["INCR", "count"]);
     assert_eq!(client.reply(), FAILING_OVER);
 }
