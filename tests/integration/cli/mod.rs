@@ -27,16 +27,17 @@ struct CliOutput {
     stderr: String,
 }
 
-/// Runs `redis-hive` to its end.
+/// Runs `redis-hive` to its end. Leaves out the lines of progress, which depend on its speed.
 async fn run_cli(args: &[&str], env: &[(&str, &str)]) -> CliOutput {
     let mut command = Command::new(built_exe());
     command.args(args).envs(env.iter().copied()).kill_on_drop(true);
     let output = timeout(TIMEOUT, command.output()).await.expect("the command ends");
     let output = output.expect("the program starts");
+    let stderr = String::from_utf8(output.stderr).expect("the output is text");
     CliOutput {
         code: output.status.code(),
         stdout: String::from_utf8(output.stdout).expect("the output is text"),
-        stderr: String::from_utf8(output.stderr).expect("the output is text"),
+        stderr: stderr.split_inclusive('\n').filter(|line| !line.starts_with("... ")).collect(),
     }
 }
 

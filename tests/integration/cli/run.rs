@@ -106,8 +106,7 @@ async fn a_single_node_is_paused_and_resumed_and_has_no_successor() {
     let run_admin = async |args: &[&str]| {
         let output = run_cli(&[args, &[&node.http_flag()]].concat(), &[]).await;
         let text = format!("{}{}", output.stdout, output.stderr);
-        // A command that takes a while also prints its progress.
-        let lines: Vec<&str> = text.lines().filter(|line| !line.starts_with("... ")).collect();
+        let lines: Vec<&str> = text.lines().collect();
         assert!(matches!(lines[..], [_, last] if last.contains("next: ")), "{output:?}");
         output.code
     };
