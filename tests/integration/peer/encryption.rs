@@ -321,17 +321,20 @@ async fn a_replayed_connection_is_refused() {
 async fn repeated_reordered_and_missing_records_end_the_link() {
     let mut a = start_with_secret([127, 72, 8, 1], 1).await;
     let me = fake_hello(8, 9);
-    for order in [vec![0, 0], vec![1, 0], vec![0, 2]] {
+    for order in [[0, 0], [1, 0], [0, 2]] {
         let mut raw = NoiseConnection::connect_with_hello(a.id, &me, SECRET).await;
         let records: Vec<Vec<u8>> =
             (1..4).map(|number| raw.encrypt(&encoded_held_frame(&me, number))).collect();
         let before = a.peers.counters().forged;
-        for at in &order {
-            let _ = raw.stream.write_all(&records[*at]).await;
+        raw.stream.write_all(&records[order[0]]).await.unwrap();
+        if order[0] == 0 {
+            // A good record is dropped too if the node reads it together with a bad one.
+            a.next_frame().await;
         }
+        let _ = raw.stream.write_all(&records[order[1]]).await;
         read_until_closed(&mut raw.stream).await;
         wait::until_async("the counter", async || a.peers.counters().forged == before + 1).await;
-        assert_eq!(take_frame_count(&mut a), usize::from(order[0] == 0), "{order:?}");
+        assert_eq!(take_frame_count(&mut a), 0, "{order:?}");
     }
 }
 
