@@ -16,7 +16,7 @@ use redis::Connection;
 
 use crate::helpers::hive::{Hive, SHORT_PEER_TIMEOUT, SHORT_PEER_TIMEOUT_FLAG, all_but};
 use crate::helpers::problems::read_status;
-use crate::helpers::servers::open;
+use crate::helpers::servers::{open, query_redis};
 
 /// The master stays. The woken sidecar does not lead in its old epoch, but may be handed the
 /// leadership in a new one.
@@ -54,6 +54,19 @@ fn freeze_leader_until_replaced(hive: &mut Hive, before: Agreement) -> Agreement
     after
 }
 
+/// The winner of an election fences a frozen master over a connection that it has identified before.
+#[track_caller]
+fn wait_until_master_is_watched(hive: &Hive, master: u8) {
+    wait::until("the other nodes watch the master", || {
+        let clients: String = query_redis(hive, master, "CLIENT LIST");
+        let is_watching = |host: &u8| {
+            let name = format!(" name=redis-hive-watch-{}:", hive.ip(*host));
+            clients.lines().any(|line| line.contains(&name) && line.contains(" cmd=info "))
+        };
+        if all_but(master).iter().all(is_watching) { Ok(()) } else { Err(clients) }
+    });
+}
+
 /// When the node wakes, its Redis accepts no write as a master: neither through its sidecar nor
 /// from direct clients.
 #[test]
@@ -62,6 +75,7 @@ fn a_frozen_leader_is_replaced_and_wakes_fenced() {
     let before = hive.wait_until_stable();
     let keys = write_keys(&hive, before.leader, "kept", 200, 2);
     let follower = hive.follower(before);
+    wait_until_master_is_watched(&hive, before.master);
     let after = freeze_leader_until_replaced(&mut hive, before);
     assert_has_keys(&hive, follower, &[after.master], &keys);
 
