@@ -84,7 +84,10 @@ plans! {
 /// Every seed that has ever failed, with its plan. A change of the model gives a seed another run, so a
 /// fault of the program needs a scripted execution too.
 const ONCE_FAILED: &[(&str, &[u64])] = &[
-    ("general", &[884, 2898, 3393, 7296, 13958, 15023, 5002703, 5002730, 5002796, 1798559164]),
+    (
+        "general",
+        &[884, 2898, 3393, 7296, 13958, 15023, 5002703, 5002730, 5002796, 1798559164, 1798567208],
+    ),
     ("quorum", &[1831, 2170, 5001318]),
     ("sync", &[3349, 110259425, 1798560611]),
     ("changes", &[9000030]),

@@ -192,6 +192,22 @@ fn an_import_gives_up_the_copy_even_if_its_data_never_arrives() {
     });
 }
 
+/// The same loss if the master returns empty, so that no node has data (ELECTION 2.12).
+#[test]
+fn a_copy_that_an_import_has_given_up_does_not_win_over_an_empty_one() {
+    run_scenario(2, default_config, |w| {
+        w.start_hive();
+        w.write_some(A, 30);
+        w.expect_in_sync(B);
+        let import = start_slow_import(w, B);
+        w.crash_node(A);
+        import.cancel();
+        w.start_node(A);
+        w.expect(15 * SEC, "B follows the empty master", |w| w.leads(A) && w.copies_equal());
+        assert_eq!(w.data(B).keys(), 0);
+    });
+}
+
 /// Lets this host import, and returns while its Redis waits for data that takes a minute to arrive.
 pub fn start_slow_import(w: &mut World, host: usize) -> Operation {
     let usual = std::mem::replace(&mut w.config.transfer_time, (60 * SEC, 60 * SEC));

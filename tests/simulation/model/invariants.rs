@@ -606,7 +606,7 @@ impl World {
         }
         let (own_data, other_data) = (redis.data, sync.data);
         let host_name = host_name(source);
-        let discardable = self.hosts[host].discardable_run == Some(redis.run_id);
+        let discardable = self.hosts[host].discardable_run == Some(redis.run_id) || is_abandoned;
         if self.replaces(own_data, other_data) && self.is_reported_as_restored(own_data) {
             return self.record_violation("INV-48", host, || {
                 format!("restored data wiped by {host_name}")
@@ -643,7 +643,7 @@ impl World {
             .is_none();
         let discarded =
             self.invariants.discarded.iter().any(|data| self.history.is_prefix(own_data, *data));
-        let discardable = discardable || is_abandoned || (term_unknown && discarded);
+        let discardable = discardable || (term_unknown && discarded);
         let promoted = self.invariants.promoted_terms.get(&source);
         let promoted = promoted.filter(|(data, _)| self.history.is_prefix(*data, master));
         let term = self.term_of(master).max(promoted.map(|(_, term)| *term).unwrap_or_default());
