@@ -86,7 +86,7 @@ fn volumes_and_users_survive_an_upgrade_and_a_rollback_in_total_outages() {
         let mut command = Command::new(&released);
         command.args(["start-without", "n1", "--http", &hive.http_addr(2).to_string()]);
         let output = command.env("HIVE_SECRET", SECRET).output().expect("the program exists");
-        // A command that gives up waiting for the election has its effect all the same.
+        // The command may time out before the election. The hive then still starts.
         hive.agreement(&[2, 3]).ok_or_else(|| combined_output(&output))
     });
     keys.extend(write_as_shop(&mut hive, "shop:without"));

@@ -340,7 +340,7 @@ impl DedicatedSession {
     }
 
     /// Whether the client has a request that was not sent yet, and no reply is outstanding. A later
-    /// request wakes the task, although a held flow does not wait for data.
+    /// request wakes the task: this registers its waker, which a held flow does not do.
     fn has_only_unsent_requests(&self, cx: &mut Context<'_>) -> bool {
         let client = &self.session.client;
         let mut client_has_data = || {

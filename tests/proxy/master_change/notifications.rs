@@ -81,7 +81,7 @@ fn an_idle_session_with_a_name_appears_at_the_new_master() {
 }
 
 /// The first switchover is rolled back, and the second one succeeds. The request comes at the start
-/// of the hold, or when that is long already.
+/// of the hold, or after the hold has become long.
 #[test]
 fn a_client_is_notified_when_a_switchover_takes_long() {
     for (share, is_late) in [(false, false), (false, true), (true, false), (true, true)] {
