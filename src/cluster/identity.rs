@@ -39,12 +39,16 @@ impl ClusterName {
     /// Only the servers of this shard have this user. So a replica cannot copy a pod of another
     /// shard or cluster that has received the address of its master.
     pub fn replication_user(&self, shard: Shard) -> String {
-        format!("{}-shard-{shard}", self.text)
+        format!("{}{shard}", self.replication_user_prefix())
+    }
+
+    pub fn replication_user_prefix(&self) -> String {
+        format!("{}-shard-", self.text)
     }
 
     /// The shard whose replication user has this name.
     pub fn shard_of_user(&self, user: &str) -> Option<Shard> {
-        user.strip_prefix(&self.text)?.strip_prefix("-shard-")?.parse().ok()
+        user.strip_prefix(&self.replication_user_prefix())?.parse().ok()
     }
 
     pub fn owns(&self, id: NodeId) -> bool {

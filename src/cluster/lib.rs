@@ -11,7 +11,6 @@
 //! | [`rules`] | the pure function, with its actions and its reasons for waiting |
 //! | [`decider`] | what the rules need to know about time |
 //! | `local_redis` | reading the local Redis, and executing actions there |
-//! | `users`, `certificates` | applying changed files to the local Redis |
 //! | `peers` | finding the other sidecars, and authenticating their reports |
 //! | `http`, [`status`] | probes, metrics, the status and the web page |
 //! | [`check`], [`backup`] | the commands of these names |
@@ -20,7 +19,6 @@
 //! `start-redis.sh` starts a Redis with the settings that the rules rely on.
 
 pub mod backup;
-mod certificates;
 pub mod check;
 pub mod decider;
 mod http;
@@ -34,7 +32,6 @@ mod sidecar;
 pub mod slots;
 pub mod status;
 pub mod table;
-mod users;
 
 pub use settings::{ClusterSettings, MAX_SHARDS, NodeSettings, read_shards_file};
 pub use sidecar::run;

@@ -3,11 +3,15 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use hive_net::ShortLimit;
 use hive_redis::client::{BusyReason, ConnectError, RedisAccess, RedisConnection, RedisReply};
-use hive_redis::{ACL_CHECK_INTERVAL, CREDENTIAL_RETRY_INTERVAL, allows_anonymous_access};
+use hive_redis::{
+    ACL_CHECK_INTERVAL, CREDENTIAL_RETRY_INTERVAL, CertificateReload, UserSync,
+    allows_anonymous_access,
+};
+use hive_status::problem::Problem;
 use secrecy::ExposeSecret;
 use tokio::time::{Instant, timeout};
 
@@ -33,6 +37,9 @@ pub(crate) struct LocalRedis {
     access: RedisAccess,
     /// A connection never reconnects, so an action reaches only the process it was decided for.
     connection: Option<Arc<RedisConnection>>,
+    /// The ID of the process on that connection.
+    run_id: String,
+    certificates: CertificateReload,
     /// The slots of this node, and the offset at which they were first seen.
     slots_since: Option<(Slots, u64)>,
     /// When to test next whether Redis accepts clients without a login; `None` for at once.
@@ -46,14 +53,32 @@ impl LocalRedis {
             settings,
             access,
             connection: None,
+            run_id: String::new(),
+            certificates: CertificateReload::default(),
             slots_since: None,
             next_login_check: None,
             needs_no_login: false,
         }
     }
 
-    pub fn connection(&self) -> Option<&Arc<RedisConnection>> {
-        self.connection.as_ref()
+    /// Gives Redis the users and certificates of their files. Returns `None` if Redis does not
+    /// reply, so that it may lack a change.
+    pub async fn apply_files(&mut self, users: Option<&mut UserSync>) -> Option<()> {
+        let Some(redis) = self.connection.clone() else { return Some(()) };
+        if let Some(users) = users.filter(|users| users.is_due(&self.run_id)) {
+            timeout(REPLY_TIMEOUT.get(), users.apply(&redis, &self.run_id)).await.ok()??;
+        }
+        if self.certificates.is_due(&self.access) {
+            timeout(REPLY_TIMEOUT.get(), self.certificates.reload(&redis, &self.access))
+                .await
+                .ok()?;
+        }
+        Some(())
+    }
+
+    /// The problems of the files with passwords and certificates.
+    pub fn credential_problems(&self) -> impl Iterator<Item = Problem> {
+        self.access.problems(SystemTime::now()).into_iter().chain(self.certificates.problem.clone())
     }
 
     pub async fn read(&mut self, shards: Shard) -> RedisState {
@@ -159,10 +184,6 @@ impl LocalRedis {
     async fn connect(&mut self) -> Result<Arc<RedisConnection>, RedisState> {
         let NodeSettings { cluster, redis_ip, side_port, .. } = &*self.settings;
         (self.connection, self.slots_since, self.next_login_check) = (None, None, None);
-        // A restarted Redis has read the files anew. If they are broken, the last content stays.
-        if let Ok(access) = cluster.read_access() {
-            self.access = access;
-        }
         let connector = |port| connector(SocketAddr::new(*redis_ip, port), &self.access);
         let connected = match connector(*side_port).connect().await {
             Err(ConnectError::Refused) => connector(cluster.redis_port).connect().await,
@@ -173,12 +194,14 @@ impl LocalRedis {
             ConnectError::Unreachable => RedisState::Silent,
             ConnectError::Failed(reply) => failure(reply),
         })?;
-        self.check_settings(&redis).await?;
+        self.run_id = self.check_settings(&redis).await?;
+        // The files may have changed while no sidecar was running.
+        self.certificates = CertificateReload::default();
         Ok(self.connection.insert(redis).clone())
     }
 
-    /// Refuses a Redis whose settings would make the rules unsafe.
-    async fn check_settings(&self, redis: &RedisConnection) -> Result<(), RedisState> {
+    /// Refuses a Redis whose settings would make the rules unsafe. Returns its run ID.
+    async fn check_settings(&self, redis: &RedisConnection) -> Result<String, RedisState> {
         let info = text(redis.query(&["INFO"]).await)?;
         let info = Fields::of_info(&info);
         if info.major_version("redis_version") < Some(7) {
@@ -205,7 +228,7 @@ impl LocalRedis {
         let config = list(redis.query(&command).await)?;
         let config = Fields::of_config(&config);
         for (name, wanted) in required {
-            let value = config.0.get(name).copied().unwrap_or_default();
+            let value = config.text(name);
             if value != wanted {
                 return Err(Unusable(format!(
                     "Redis has {name} '{value}' instead of '{wanted}': {START_ADVICE}, and give \
@@ -213,7 +236,7 @@ impl LocalRedis {
                 )));
             }
         }
-        Ok(())
+        Ok(info.text("run_id").to_owned())
     }
 
     fn check_identity(&self, table: &Table) -> Result<(), RedisState> {
@@ -305,19 +328,6 @@ impl LocalRedis {
     }
 }
 
-/// Redis did not reply, so it may lack a change.
-pub(crate) struct NoReply;
-
-pub(crate) async fn query(
-    redis: &RedisConnection,
-    command: &[&str],
-) -> Result<RedisReply, NoReply> {
-    match timeout(REPLY_TIMEOUT.get(), redis.query(command)).await {
-        Err(_) | Ok(RedisReply::Disconnected | RedisReply::Busy(_)) => Err(NoReply),
-        Ok(reply) => Ok(reply),
-    }
-}
-
 fn ranges(slots: &Slots) -> String {
     slots.ranges().map(|(first, last)| format!("{first} {last} ")).collect()
 }
@@ -367,6 +377,10 @@ impl<'a> Fields<'a> {
 
     fn of_config(words: &'a [String]) -> Fields<'a> {
         Fields(words.chunks_exact(2).map(|pair| (pair[0].as_str(), pair[1].as_str())).collect())
+    }
+
+    fn text(&self, name: &str) -> &'a str {
+        self.0.get(name).copied().unwrap_or_default()
     }
 
     fn is(&self, name: &str, value: &str) -> bool {

@@ -7,21 +7,20 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use hive_discovery::Discovery;
+use hive_redis::UserSync;
 use hive_secrets::{RELOAD_INTERVAL, reload_periodically};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 
-use crate::certificates::Certificates;
 use crate::decider::{Decider, TURN};
 use crate::http::{Counters, Published, Router};
 use crate::identity::Shard;
-use crate::local_redis::{LocalRedis, NoReply};
+use crate::local_redis::LocalRedis;
 use crate::peers::{self, Peers, ReportClient};
 use crate::report::{RedisState, Report};
 use crate::rules::{Action, ClaimReason, Decision, Wait};
 use crate::settings::{NodeSettings, read_shards_file};
-use crate::users::Users;
 
 /// How long an open node stays after its last slot has gone, so that its clients are redirected.
 const REDIRECT_TIME: Duration = Duration::from_secs(2);
@@ -67,8 +66,7 @@ type ShardCount = (Shard, Option<String>);
 struct Sidecar {
     settings: Arc<NodeSettings>,
     redis: LocalRedis,
-    users: Option<Users>,
-    certificates: Option<Certificates>,
+    users: Option<UserSync>,
     discovery: Discovery,
     /// The last answer of DNS that had addresses, and `--peer`.
     listed: BTreeSet<IpAddr>,
@@ -94,11 +92,13 @@ impl Sidecar {
     ) -> anyhow::Result<Sidecar> {
         let cluster = &settings.cluster;
         let access = cluster.read_access().map_err(|error| anyhow!(error))?;
+        access.start_reloading(false);
         // Each turn reads the addresses from the state of the discovery instead.
         let (lookups, mut results) = mpsc::channel(1);
         tokio::spawn(async move { while results.recv().await.is_some() {} });
-        let start_users =
-            |path| Users::start(path, cluster.name.clone(), cluster.access.username.clone());
+        let (own_user, prefix) =
+            (cluster.access.username.as_deref(), cluster.name.replication_user_prefix());
+        let start_users = |path| UserSync::start(path, own_user, Some(prefix));
         tracing::info!(
             event = "cluster_started",
             version = env!("CARGO_PKG_VERSION"),
@@ -110,7 +110,6 @@ impl Sidecar {
         Ok(Sidecar {
             redis: LocalRedis::new(settings.clone(), access),
             users: settings.users_file.clone().map(start_users),
-            certificates: cluster.access.tls.clone().map(Certificates::start),
             discovery: hive_discovery::start(cluster.discovery.clone(), lookups),
             listed: cluster.peers.iter().copied().collect(),
             peers: Peers::new(client),
@@ -187,7 +186,9 @@ impl Sidecar {
     async fn read_report(&mut self) -> Report {
         let (shards, shards_error) = self.shards.borrow().clone();
         let mut redis = self.redis.read(shards).await;
-        if redis != RedisState::Silent && self.apply_files().await.is_err() {
+        if redis != RedisState::Silent
+            && self.redis.apply_files(self.users.as_mut()).await.is_none()
+        {
             redis = RedisState::Silent;
         }
         let login_warning = self.redis.check_login(&redis).await;
@@ -196,8 +197,8 @@ impl Sidecar {
         }
         self.last_login_warning = login_warning;
         let file_warning = shards_error
-            .or_else(|| self.users.as_ref()?.warning())
-            .or_else(|| self.certificates.as_ref()?.warning());
+            .or_else(|| self.users.as_ref()?.problem().map(String::from))
+            .or_else(|| self.redis.credential_problems().next().map(String::from));
         if let Some(what) = file_warning.as_ref().filter(|_| file_warning != self.last_file_warning)
         {
             tracing::warn!(event = "cluster_file_unusable", what, "cannot use a file");
@@ -217,17 +218,6 @@ impl Sidecar {
             waiting: self.last_decision.wait.as_ref().map(Wait::to_string),
             warning,
         }
-    }
-
-    async fn apply_files(&mut self) -> Result<(), NoReply> {
-        let Some(connection) = self.redis.connection() else { return Ok(()) };
-        if let Some(users) = &mut self.users {
-            users.apply(connection).await?;
-        }
-        if let Some(certificates) = &mut self.certificates {
-            certificates.apply(connection).await?;
-        }
-        Ok(())
     }
 
     async fn execute(&mut self, actions: &[Action]) {

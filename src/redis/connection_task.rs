@@ -477,7 +477,12 @@ impl ConnectionTask {
                 .chain(self.resync.problem.clone())
                 .chain(self.skips.problem.clone())
                 .chain(self.credential_rotation.problems())
-                .chain(self.users.as_ref().and_then(UserSync::problem))
+                .chain(
+                    self.users
+                        .as_ref()
+                        .and_then(UserSync::problem)
+                        .filter(|it| it.code == Code::UsersFile),
+                )
                 .chain(self.settings_sync.problems());
             self.context.registry.set_problems(problems.collect());
         }

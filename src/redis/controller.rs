@@ -305,7 +305,8 @@ impl RedisController {
             TaskContext::new(connector, heartbeat, target, registry, inputs, commands);
         context.volume = self.volume.clone().filter(|_| context.is_local());
         let users_file = self.settings.users_file.clone().filter(|_| context.is_local());
-        let users = users_file.map(|path| UserSync::start(path, self.settings.access.username()));
+        let users =
+            users_file.map(|path| UserSync::start(path, self.settings.access.username(), None));
         let data_dir = self.settings.data_dir.clone().filter(|_| context.is_local());
         let mut task =
             ConnectionTask::new(context, self.rescue_dir.clone(), self.successors.clone(), users);

@@ -53,8 +53,9 @@ pub use probe::{
     allows_anonymous_access, check_own_address, query_local_redis, refused_replication_commands,
     replication_rights_problem,
 };
+pub use settings::certificates::CertificateReload;
 pub use settings::checks::{REQUIRED_SETTINGS, inspected_settings, setting_warnings};
-pub use settings::users::UsersFile;
+pub use settings::users::{UserSync, UsersFile};
 pub use settings::{RedisConfigValues, read_settings};
 pub use timing::{
     ACL_CHECK_INTERVAL, BACKLOG_TIMEOUT, CREDENTIAL_RETRY_INTERVAL, FILE_FINISH_TIMEOUT,

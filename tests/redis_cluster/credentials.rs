@@ -187,7 +187,7 @@ fn the_ca_the_password_and_the_secret_change_under_load() {
     write_certificates(&dir, &both, &old);
     wait_for_login(&cluster, &login("shop", "sesame", &both, Some(&new)), true);
     replace(&dir, CertFiles::in_dir(&dir).cert, &new.cert);
-    cluster.wait_for("a warning", |it| it.to_string().contains("refuses the new certificates"));
+    cluster.wait_for("a warning", |it| it.to_string().contains("--redis-key"));
     write_certificates(&dir, &both, &new);
     wait_for_login(&cluster, &login("shop", "sesame", &new_ca.pem, None), true);
     write_certificates(&dir, &new_ca.pem, &new);

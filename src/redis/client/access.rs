@@ -245,7 +245,7 @@ impl RedisAccess {
 
     /// Starts the task that reloads the files. With `has_local`, the local Redis has to accept new
     /// credentials. Must be called within a tokio runtime.
-    pub(crate) fn start_reloading(&self, has_local: bool) {
+    pub fn start_reloading(&self, has_local: bool) {
         self.set_required(ServerKind::Local, has_local);
         if !self.settings.has_files() {
             return;

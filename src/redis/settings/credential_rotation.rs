@@ -9,17 +9,13 @@ use hive_status::problem::{Code, Problem};
 use tokio::time::{Instant, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
+use super::certificates::CertificateReload;
 use super::checks::{MASTERAUTH_SET_MESSAGE, set_masterauth};
-use super::{get_setting, set_setting};
 use crate::client::{ConnectError, InfoQueryResult, RedisConnection, RedisLogin, RedisReply};
 use crate::task_context::{TaskContext, WaitInterrupted};
 use crate::timing::{
     CREDENTIAL_CHECK_INTERVAL, CREDENTIAL_RETRY_INTERVAL, CREDENTIAL_TEST_TIMEOUT,
 };
-
-/// `CONFIG SET` of this setting makes Redis reload all its certificates, even if the value stays
-/// the same.
-const CERTIFICATE_SETTING: &str = "tls-cert-file";
 
 /// The part of a connection task that applies new credentials. A `u64` in its fields is a
 /// generation, which increases with every change of the credentials.
@@ -28,10 +24,7 @@ pub(crate) struct CredentialRotation {
     test: Option<CredentialTest>,
     /// The generation that was tested last, and the time of the test.
     last_test: Option<(u64, Instant)>,
-    /// The generation for which the local Redis last reloaded its certificates, and the time.
-    last_reload: Option<(u64, Instant)>,
-    /// Why this Redis process could not reload its certificates.
-    reload_problem: Option<Problem>,
+    certificates: CertificateReload,
     /// The login that was last reported as accepted, so that it is reported only once: its
     /// connection, the generation of its credentials, and the index of its password.
     reported_login: Option<(Weak<RedisConnection>, u64, Option<usize>)>,
@@ -51,13 +44,13 @@ impl CredentialRotation {
     /// is the generation of the `masterauth` that was sent to that process, and `refused` is
     /// whether the process refused it.
     pub fn start_run(&mut self, generation: u64, refused: bool) {
-        self.reload_problem = None;
+        self.certificates.problem = None;
         self.record_masterauth(generation, refused);
     }
 
     pub fn problems(&self) -> impl Iterator<Item = Problem> {
         let refused = self.masterauth_refused.map(|_| Problem::new(Code::MasterAuth, &[]));
-        self.reload_problem.clone().into_iter().chain(refused)
+        self.certificates.problem.clone().into_iter().chain(refused)
     }
 
     /// Records that Redis has accepted the credentials of the open connection, once for each login.
@@ -94,8 +87,12 @@ impl CredentialRotation {
         }
         self.report_login(context);
         let test_due = self.is_credential_test_due(context);
-        if (test_due || self.reload_problem.is_some()) && self.is_reload_due(context) {
-            self.reload_certificates(context).await?;
+        let access = context.connector.access.clone();
+        if (test_due || self.certificates.problem.is_some())
+            && self.certificates.is_due(&access)
+            && let Some(connection) = context.connection.clone().filter(|_| context.is_local())
+        {
+            context.try_query(self.certificates.reload(&connection, &access)).await?;
         }
         if test_due {
             self.start_credential_test(context);
@@ -159,38 +156,6 @@ impl CredentialRotation {
         }
     }
 
-    /// Whether the local Redis may be told to reload its certificates now. That is the case after
-    /// each change of the sidecar's credential files, because the files of Redis change together
-    /// with them, and otherwise once in every `CREDENTIAL_CHECK_INTERVAL`.
-    fn is_reload_due(&self, context: &TaskContext) -> bool {
-        let access = &context.connector.access;
-        context.is_local()
-            && access.uses_tls()
-            && is_retry_due(self.last_reload, access.newest().generation, CREDENTIAL_CHECK_INTERVAL)
-    }
-
-    /// Makes Redis reload its certificates, because it does not watch its files.
-    async fn reload_certificates(
-        &mut self,
-        context: &mut TaskContext,
-    ) -> Result<(), WaitInterrupted> {
-        let Some(connection) = context.connection.clone() else { return Ok(()) };
-        let reload = async move {
-            let name = get_setting(&connection, CERTIFICATE_SETTING)
-                .await
-                .filter(|name| !name.is_empty())?;
-            set_setting(&connection, CERTIFICATE_SETTING, &name).await
-        };
-        let Some(result) = context.try_query(reload).await? else { return Ok(()) };
-        let generation = context.connector.access.newest().generation;
-        self.last_reload = Some((generation, Instant::now()));
-        if let Some(result) = result {
-            let to_problem = |text| Problem::new(Code::CertificatesUnread, &[&text]);
-            self.reload_problem = result.err().map(to_problem);
-        }
-        Ok(())
-    }
-
     /// Sets a changed `masterauth` on the local Redis.
     async fn update_masterauth(
         &mut self,
@@ -234,7 +199,11 @@ fn is_newer_login(tested: &RedisLogin, current: &RedisLogin) -> bool {
 /// Whether to try again: there was no attempt, or the last one was for older credentials than
 /// `newest`, or was at least `interval` ago. `last_attempt` holds the generation of the credentials
 /// and the time of that attempt.
-fn is_retry_due(last_attempt: Option<(u64, Instant)>, newest: u64, interval: Duration) -> bool {
+pub(super) fn is_retry_due(
+    last_attempt: Option<(u64, Instant)>,
+    newest: u64,
+    interval: Duration,
+) -> bool {
     last_attempt.is_none_or(|(generation, at)| generation != newest || at.elapsed() >= interval)
 }
 

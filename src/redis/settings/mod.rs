@@ -1,6 +1,7 @@
 //! The settings of a Redis. This file reads and writes them with `CONFIG`. The modules are the
 //! parts of a connection task that check, correct, store and copy settings.
 
+pub(crate) mod certificates;
 pub(crate) mod checks;
 pub(crate) mod copy_to_replicas;
 pub(crate) mod credential_rotation;

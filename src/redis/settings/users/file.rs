@@ -125,13 +125,8 @@ impl UsersFile {
         Ok(Some(User { line: number, name: name.to_owned(), rules }))
     }
 
-    /// The name of each user, with the command that gives it its rules.
-    pub fn commands(&self) -> impl Iterator<Item = (&str, Vec<&str>)> {
-        self.users.iter().map(|user| (user.name.as_str(), super::set_user(&user.name, user)))
-    }
-
     /// Reads the file now, and again whenever it changes. Must be called within a tokio runtime.
-    pub fn watch(path: PathBuf, own_user: Option<String>) -> watch::Receiver<Arc<Self>> {
+    pub(super) fn watch(path: PathBuf, own_user: Option<String>) -> watch::Receiver<Arc<Self>> {
         let read = move || {
             let unreadable = |error| UsersFile { errors: vec![error], ..UsersFile::default() };
             Arc::new(UsersFile::read(&path, own_user.as_deref()).unwrap_or_else(unreadable))

@@ -1,7 +1,7 @@
 //! `--users-file`: gives the local Redis the users of a file, and removes all others.
 //!
-//! Redis does not replicate users, so each node applies the file to its own Redis: before the
-//! election learns of a new Redis process, whenever the file changes, and at intervals, which undoes
+//! Redis does not replicate users, so each node applies the file to its own Redis: before a
+//! new Redis process gets clients, whenever the file changes, and at intervals, which undoes
 //! changes by hand. A file with an error changes no user. Only a Redis that has none of its users
 //! yet gets the last good version of the file, or else the good lines, so that one typo does not
 //! lock out all applications after a restart.
@@ -27,16 +27,19 @@ pub(super) const EXPORTER_USER: &str = "redis-hive-exporter";
 /// Rules are tested on this user, which is switched off and deleted in the same batch.
 const TRIAL_USER: &str = "redis-hive-trial";
 
-/// The part of the local connection task that applies the file.
-pub(crate) struct UserSync {
+/// Applies the file to one Redis process after another.
+pub struct UserSync {
     file: watch::Receiver<Arc<UsersFile>>,
+    own_user: Option<String>,
+    /// The beginning of the names of further users that the file can neither change nor remove.
+    reserved_prefix: Option<String>,
     /// The newest version of the file that a Redis has accepted as a whole.
     last_good: Option<Arc<UsersFile>>,
     last_attempt: Option<Attempt>,
 }
 
 struct Attempt {
-    run_id: RunId,
+    run_id: String,
     file: Arc<UsersFile>,
     at: Instant,
     error: Option<String>,
@@ -46,36 +49,60 @@ struct Attempt {
 
 impl UserSync {
     /// `own_user` is `--redis-username`. Must be called within a tokio runtime.
-    pub fn start(path: PathBuf, own_user: Option<&str>) -> UserSync {
-        let file = UsersFile::watch(path, own_user.map(str::to_owned));
-        UserSync { file, last_good: None, last_attempt: None }
+    pub fn start(path: PathBuf, own_user: Option<&str>, reserved_prefix: Option<String>) -> Self {
+        let own_user = own_user.map(str::to_owned);
+        let file = UsersFile::watch(path, own_user.clone());
+        UserSync { file, own_user, reserved_prefix, last_good: None, last_attempt: None }
     }
 
+    /// The first error of the file.
     pub fn problem(&self) -> Option<Problem> {
-        let attempt = self.last_attempt.as_ref().filter(|attempt| !attempt.lacks_users)?;
-        Some(Problem::new(Code::UsersFile, &[attempt.error.as_ref()?]))
+        let attempt = self.last_attempt.as_ref()?;
+        let code = if attempt.lacks_users { Code::UsersMissing } else { Code::UsersFile };
+        Some(Problem::new(code, &[attempt.error.as_ref()?]))
     }
 
-    /// Applies the file if it or the Redis process is new, or the interval has passed. Returns
-    /// `false` if a new process did not reply, so that it must not get clients yet.
-    pub async fn advance(&mut self, context: &mut TaskContext, run_id: RunId) -> bool {
-        let file = self.file.borrow().clone();
-        let last = self.last_attempt.as_ref().filter(|last| last.run_id == run_id);
+    fn last_attempt_at(&self, run_id: &str) -> Option<&Attempt> {
+        self.last_attempt.as_ref().filter(|last| last.run_id == run_id)
+    }
+
+    /// Whether the file or the Redis process is new, or the interval has passed.
+    pub fn is_due(&self, run_id: &str) -> bool {
+        self.last_attempt_at(run_id).is_none_or(|last| {
+            last.file != *self.file.borrow() || last.at.elapsed() >= SETTINGS_CHECK_INTERVAL
+        })
+    }
+
+    /// Applies the file if that is due. Returns `false` if a new process did not reply, so that it
+    /// must not get clients yet.
+    pub(crate) async fn advance(&mut self, context: &mut TaskContext, run_id: RunId) -> bool {
+        let run_id = run_id.to_string();
+        let is_known = self.last_attempt_at(&run_id).is_some();
         // An order goes first, because clients may be waiting for it.
-        if let Some(last) = last {
-            let is_due = last.at.elapsed() >= SETTINGS_CHECK_INTERVAL;
-            if context.pending_order.is_some() || (last.file == file && !is_due) {
-                return true;
-            }
+        if !self.is_due(&run_id) || (is_known && context.pending_order.is_some()) {
+            return true;
         }
         let Some(connection) = context.connection.clone() else { return false };
-        let access = context.connector.access.clone();
+        let Ok(Some(Some(()))) = context.try_query(self.apply(&connection, &run_id)).await else {
+            return is_known;
+        };
+        context
+            .registry
+            .set_users_problem(self.problem().filter(|it| it.code == Code::UsersMissing));
+        true
+    }
+
+    /// Returns `None` if Redis does not reply. The caller sets the time limit.
+    pub async fn apply(&mut self, connection: &RedisConnection, run_id: &str) -> Option<()> {
+        let file = self.file.borrow().clone();
+        let last = self.last_attempt_at(run_id);
         let fallback = last.is_none().then(|| self.last_good.as_deref().unwrap_or(&file));
         let is_repeated = last.is_some_and(|last| last.file == file && last.error.is_none());
-        let applying = apply(&connection, &file, is_repeated, fallback, access.username());
-        let Ok(Some(Some(outcome))) = context.try_query(applying).await else {
-            return last.is_some();
+        let is_reserved = |name: &str| {
+            is_reserved(name, self.own_user.as_deref())
+                || self.reserved_prefix.as_ref().is_some_and(|prefix| name.starts_with(prefix))
         };
+        let outcome = apply(connection, &file, is_repeated, fallback, is_reserved).await?;
         let (error, lacks_users) = match outcome {
             Outcome::Applied { removed: 0 } if is_repeated => (None, false),
             Outcome::Applied { removed } => {
@@ -96,12 +123,9 @@ impl UserSync {
             Outcome::Unchanged(error) => (Some(error), last.is_some_and(|last| last.lacks_users)),
             Outcome::FellBack(error) => (Some(error), self.last_good.is_none()),
         };
-        let missing = error.as_ref().filter(|_| lacks_users);
-        context
-            .registry
-            .set_users_problem(missing.map(|it| Problem::new(Code::UsersMissing, &[it])));
-        self.last_attempt = Some(Attempt { run_id, file, at: Instant::now(), error, lacks_users });
-        true
+        let (run_id, at) = (run_id.to_owned(), Instant::now());
+        self.last_attempt = Some(Attempt { run_id, file, at, error, lacks_users });
+        Some(())
     }
 }
 
@@ -120,7 +144,7 @@ async fn apply(
     file: &UsersFile,
     is_repeated: bool,
     fallback: Option<&UsersFile>,
-    own_user: Option<&str>,
+    is_reserved: impl Fn(&str) -> bool,
 ) -> Option<Outcome> {
     let untried = if is_repeated { &[] } else { file.users.as_slice() };
     let mut trials: Vec<_> = untried.iter().map(|user| set_user(TRIAL_USER, user)).collect();
@@ -131,15 +155,20 @@ async fn apply(
         Some(RedisReply::List(names)) => names.iter().map(String::as_str).collect(),
         _ => Vec::new(),
     };
-    existing.retain(|name| !is_reserved(name, own_user));
-    let error = file.errors.first().cloned().or_else(|| first_refusal(untried, &replies));
+    existing.retain(|name| !is_reserved(name));
+    let reserved = file.users.iter().find(|user| is_reserved(&user.name)).map(|user| {
+        format!("line {}: {} belongs to the replication", user.line, sanitize_text(&user.name))
+    });
+    let error = file.errors.first().cloned().or(reserved);
+    let error = error.or_else(|| first_refusal(untried, &replies));
     let is_new = |user: &User| !existing.contains(&user.name.as_str());
     let source = match (&error, fallback) {
         (None, _) => file,
         (Some(_), Some(fallback)) if fallback.users.iter().all(is_new) => fallback,
         (Some(error), _) => return Some(Outcome::Unchanged(error.clone())),
     };
-    let mut commands: Vec<_> = source.users.iter().map(|user| set_user(&user.name, user)).collect();
+    let users = source.users.iter().filter(|user| !is_reserved(&user.name));
+    let mut commands: Vec<_> = users.map(|user| set_user(&user.name, user)).collect();
     existing.retain(|name| error.is_none() && file.users.iter().all(|user| user.name != *name));
     commands.extend(existing.iter().map(|name| vec!["ACL", "DELUSER", name]));
     let replies = query_unless_busy(connection, &commands).await?;
