@@ -23,6 +23,11 @@ line_end='
 '
 # With a volume: the file in which the sidecar finds what it has to report or to undo.
 notes=
+# The process for which this script waits.
+child=
+
+# As the first process of a container, a shell ignores these signals unless it has a trap.
+trap '[ -z "$child" ] || kill -KILL "$child" 2>/dev/null; exit 1' TERM INT
 
 warn() { printf 'start-redis: %s\n' "$1" >&2; }
 
@@ -490,7 +495,11 @@ prepare_volume() {
     exec 9>>"$data/redis.lock"
     flock -n 9 || {
         warn "another Redis uses $data: waiting until it has ended"
-        flock 9
+        # A trap does not interrupt a command in the foreground.
+        flock 9 &
+        child=$!
+        wait "$child"
+        child=
     }
     rm -f -- "$notes"
     allow_replay
@@ -585,12 +594,14 @@ try_loading() {
     ! find_setting tls-port || tls_off='tls-port 0'
     open_settings 'port 0' "$tls_off" "unixsocket $log.socket" 'unixsocketperm 700' 'loglevel notice' 'auto-aof-rewrite-percentage 0'
     "$program" - <&4 >"$log" 2>&1 &
-    while [ $((polls += 1)) -le 200 ] && kill -0 $! 2>/dev/null && [ -z "$(sed -n '/eady to accept/p' "$log")" ]; do
+    child=$!
+    while [ $((polls += 1)) -le 200 ] && kill -0 "$child" 2>/dev/null && [ -z "$(sed -n '/eady to accept/p' "$log")" ]; do
         sleep 0.1
     done
-    kill -KILL $! 2>/dev/null ||
+    kill -KILL "$child" 2>/dev/null ||
         reason=$(sed -n -E 's/^[^#]* # (.*(RDB|AOF|append only|databases).*)/\1;/p' "$log" | head -n 3 | tr '\n' ' ')
-    wait $! 2>/dev/null || true
+    wait "$child" 2>/dev/null || true
+    child=
     rm -f -- "$log" "$log.socket"
 }
 
@@ -607,7 +618,6 @@ explain_failed_load() {
         if [ -n "$reason" ]; then
             warn "Redis cannot load its AOF: ${reason%; }. $cure"
             note failed "it cannot load its AOF: ${reason%; }. $cure"
-            trap 'exit 1' TERM INT
             seconds=0
             while [ -e "$aof.manifest" ]; do
                 [ $((seconds += 1)) -le 60 ] || exit 1
