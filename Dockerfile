@@ -20,12 +20,14 @@ ENV CARGO_HOME=/cargo CARGO_TARGET_DIR=/target
 WORKDIR /src
 # Sources are mounted, not copied: so they keep their times, and a cargo that finds its former /target mounted sees
 # what has changed. Cargo needs the manifests of all members of the workspace, also those of the tests.
+# src/cluster links to the start script.
 RUN --mount=type=bind,source=Cargo.toml,target=/src/Cargo.toml \
     --mount=type=bind,source=Cargo.lock,target=/src/Cargo.lock \
     --mount=type=bind,source=src,target=/src/src \
     --mount=type=bind,source=tests/simulation/Cargo.toml,target=/src/tests/simulation/Cargo.toml \
     --mount=type=bind,source=tests/support/Cargo.toml,target=/src/tests/support/Cargo.toml \
     --mount=type=bind,source=docs,target=/src/docs \
+    --mount=type=bind,source=deploy/kubernetes/base/config/start-redis.sh,target=/src/deploy/kubernetes/base/config/start-redis.sh \
     --mount=type=bind,source=deploy/release/compile,target=/src/deploy/release/compile \
     deploy/release/compile /redis-hive
 

@@ -81,13 +81,19 @@ fn a_volume_of_something_else_is_refused_and_unchanged() {
 
     let data = cluster.nodes[0].dir.join("data");
     let assert_refused = |variable: &str, expected: &str| {
-        let before = files(&data);
+        // The script may leave the reason for the sidecar.
+        let files = || {
+            let mut found = files(&data);
+            found.remove(&data.join("start-redis.notes"));
+            found
+        };
+        let before = files();
         let mut command = Command::new("env");
         command.args(cluster.env(&cluster.nodes[0])).args([variable, "timeout", "20", "sh"]);
         let output = run_command(command.arg(cluster.dir().join("start-redis.sh")), b"");
         let text = combined_output(&output);
         assert!(output.status.code() == Some(64) && text.contains(expected), "{text}");
-        assert_eq!((text.lines().count(), files(&data)), (1, before));
+        assert_eq!((text.lines().count(), files()), (1, before));
     };
     assert_refused("HIVE_SHARD=1", "belongs to shard 0, not to shard 1");
     assert_refused("HIVE_NAME=blog", "belongs to another cluster than blog");

@@ -1,5 +1,6 @@
 //! `start-redis.sh`, which starts Redis in a container: the boot fence, passwords and ACL users,
-//! and configuration files that were written for a whole machine.
+//! and configuration files that were written for a whole machine. Tests with [`MODES`] also start a
+//! node of a cluster.
 
 use std::ffi::OsString;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
@@ -12,7 +13,7 @@ use hive_redis::client::PasswordList;
 use hive_test_support::files::{TempDir, repo_root, temp_dir, write_script};
 use hive_test_support::ports::free_ports;
 use hive_test_support::prerequisites::find_server;
-use hive_test_support::process::{ChildGuard, run_for_stdout};
+use hive_test_support::process::{ChildGuard, run_for_stdout, send_signal};
 use hive_test_support::redis_server::{RedisServer, send, unused_address};
 use hive_test_support::wait;
 use secrecy::ExposeSecret as _;
@@ -29,6 +30,15 @@ const SERVERS: [(&str, &str); 4] = [
 /// The password in the file, unless a test writes others. It has characters that need quoting.
 pub(super) const PASSWORD: &str = r#"a "quoted" \x41 $word 'and' more"#;
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Mode {
+    Hive,
+    /// Shard 0 of the cluster `dev`.
+    Cluster,
+}
+
+const MODES: [Mode; 2] = [Mode::Hive, Mode::Cluster];
+
 /// What the script sees of a container: folders for settings, secrets and data, and few programs.
 pub(super) struct FakeContainer {
     // Fields are dropped in order, and the server must end before its files are removed.
@@ -37,9 +47,10 @@ pub(super) struct FakeContainer {
     pub dir: TempDir,
     /// The sidecar's ACL user, or empty for the default user.
     pub username: &'static str,
-    /// `HIVE_PERSISTENCE`
-    persistence: &'static str,
-    ip: String,
+    /// `HIVE_PERSISTENCE`. In a cluster, `aof` sets `REDIS_APPENDFSYNC`.
+    pub persistence: &'static str,
+    mode: Mode,
+    pub ip: String,
     port: u16,
 }
 
@@ -51,7 +62,10 @@ impl FakeContainer {
         for folder in ["bin", "conf", "data", "secrets"] {
             std::fs::create_dir_all(dir.join(folder)).expect("a folder");
         }
-        for program in "rm mkfifo sed tr flock wc head tail dd mv date sleep".split(' ') {
+        let of_cluster = "cat chmod cut od sha1sum sync".split(' ');
+        for program in
+            "rm mkfifo sed tr flock wc head tail dd mv date sleep".split(' ').chain(of_cluster)
+        {
             let candidates = ["/usr/bin", "/bin"].map(|bin_dir| Path::new(bin_dir).join(program));
             let found = candidates.into_iter().find(|path| path.exists()).expect("a usual program");
             symlink(found, dir.join("bin").join(program)).expect("a link");
@@ -59,11 +73,22 @@ impl FakeContainer {
         if let Some((binary, name)) = server {
             symlink(binary, dir.join("bin").join(name)).expect("a link");
         }
-        let container =
-            FakeContainer { dir, username: "", persistence: "", ip, port: 6379, child: None };
+        let container = FakeContainer {
+            dir,
+            username: "",
+            persistence: "",
+            mode: Mode::Hive,
+            ip,
+            port: 6379,
+            child: None,
+        };
         container.write("conf/a.conf", &format!("bind {}\n", container.ip));
         container.write("secrets/redis-password", PASSWORD);
         container
+    }
+
+    pub fn of(self, mode: Mode) -> FakeContainer {
+        FakeContainer { mode, ..self }
     }
 
     pub fn write(&self, file: &str, text: &str) {
@@ -83,6 +108,11 @@ impl FakeContainer {
             .env("HIVE_REDIS_USERNAME", self.username)
             .env("HIVE_PERSISTENCE", self.persistence)
             .stdin(Stdio::null());
+        if self.mode == Mode::Cluster {
+            command.envs([("HIVE_NAME", "dev"), ("HIVE_SHARD", "0"), ("POD_IP", &self.ip)]);
+            command.env("HIVE_SIDE_PORT", self.port.to_string()).env_remove("HIVE_PERSISTENCE");
+            command.envs((self.persistence == "aof").then_some(("REDIS_APPENDFSYNC", "everysec")));
+        }
         command
     }
 
@@ -92,7 +122,7 @@ impl FakeContainer {
     }
 
     /// Starts the script in the background. Its output goes to the file `log`.
-    fn start(&mut self) {
+    pub fn start(&mut self) {
         self.start_command(self.command());
     }
 
@@ -119,7 +149,7 @@ impl FakeContainer {
         Ok(connection)
     }
 
-    fn query(&self, login: &[&str], args: &[&str]) -> redis::RedisResult<redis::Value> {
+    pub fn query(&self, login: &[&str], args: &[&str]) -> redis::RedisResult<redis::Value> {
         send(&mut self.connect(login)?, args)
     }
 
@@ -152,7 +182,7 @@ fn start_script() -> PathBuf {
 }
 
 /// A container whose `redis-server` only prints the configuration that it gets.
-fn config_echo_container() -> FakeContainer {
+pub(super) fn config_echo_container() -> FakeContainer {
     let container = FakeContainer::new(None);
     install_script(
         &container,
@@ -162,13 +192,13 @@ fn config_echo_container() -> FakeContainer {
     container
 }
 
-fn install_script(container: &FakeContainer, file: &str, text: &str) {
+pub(super) fn install_script(container: &FakeContainer, file: &str, text: &str) {
     write_script(&container.dir.join(file), &format!("#!/bin/sh\n{text}\n"));
 }
 
 /// Runs a [`config_echo_container`], and returns the lines of the configuration.
 #[track_caller]
-fn effective_config(container: &FakeContainer) -> Vec<String> {
+pub(super) fn effective_config(container: &FakeContainer) -> Vec<String> {
     let output = container.run_to_exit();
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{stderr}");
@@ -401,41 +431,47 @@ fn the_installed_redis_conf_starts_a_container() {
 /// Redis must report the right line, even if the script passes the file on through a pipe.
 #[test]
 fn an_error_in_a_file_is_found_by_its_line() {
-    let Some(path) = find_server("redis-system") else { return };
-    for before in ["maxclients 99\n", "dir /nowhere\n", "logfile /nowhere/log\n"] {
-        let container = FakeContainer::new(Some((&path, "redis-server")));
-        container.write("conf/redis.conf", &format!("# A comment.\n{before}\nmaxclient 98\n"));
-        let output = container.run_to_exit();
-        let stderr = String::from_utf8_lossy(&output.stderr);
-        assert!(stderr.contains("at line 4\n>>> 'maxclient 98'"), "{before}: {stderr}");
+    for mode in MODES {
+        let Some(path) = find_server("redis-system") else { return };
+        for before in ["maxclients 99\n", "dir /nowhere\n", "logfile /nowhere/log\n"] {
+            let container = FakeContainer::new(Some((&path, "redis-server"))).of(mode);
+            container.write("conf/0.conf", &format!("# A comment.\n{before}\nmaxclient 98\n"));
+            let output = container.run_to_exit();
+            let stderr = String::from_utf8_lossy(&output.stderr);
+            assert!(stderr.contains("at line 4\n>>> 'maxclient 98'"), "{before}: {stderr}");
+        }
     }
 }
 
 #[test]
 fn a_long_file_is_read_by_redis_itself() {
-    let container = config_echo_container();
-    container.write("conf/redis.conf", &format!("dir ./\n{}", "maxclients 99\n".repeat(4_000)));
-    let config = effective_config(&container);
-    assert!(config.iter().any(|line| line.starts_with("include ")), "{config:?}");
+    for mode in MODES {
+        let container = config_echo_container().of(mode);
+        container.write("conf/redis.conf", &format!("dir ./\n{}", "maxclients 99\n".repeat(4_000)));
+        let config = effective_config(&container);
+        assert!(config.iter().any(|line| line.starts_with("include ")), "{config:?}");
+    }
 }
 
 #[test]
 fn only_a_bind_that_shuts_others_out_is_replaced() {
-    for (written, replaced) in [
-        ("bind 127.0.0.1 -::1", true),
-        ("  BIND \"127.0.0.1\"\r", true),
-        ("bind 10.0.0.7\nbind localhost", true),
-        ("bind localhost\nbind 10.0.0.7", false),
-        ("bind 127.0.0.1 10.0.0.7", false),
-        ("bind * -::*", false),
-        ("# bind 127.0.0.1", false),
-        ("maxmemory 1gb", false),
-    ] {
-        let container = config_echo_container();
-        container.write("conf/a.conf", written);
-        let config = effective_config(&container);
-        assert_eq!(config.iter().any(|line| line == "bind * -::*"), replaced, "{written:?}");
-        assert!(config.iter().any(|line| line == "protected-mode no"), "{written:?}");
+    for mode in MODES {
+        for (written, replaced) in [
+            ("bind 127.0.0.1 -::1", true),
+            ("  BIND \"127.0.0.1\"\r", true),
+            ("bind 10.0.0.7\nbind localhost", true),
+            ("bind localhost\nbind 10.0.0.7", false),
+            ("bind 127.0.0.1 10.0.0.7", false),
+            ("bind * -::*", false),
+            ("# bind 127.0.0.1", false),
+            ("maxmemory 1gb", false),
+        ] {
+            let container = config_echo_container().of(mode);
+            container.write("conf/a.conf", written);
+            let config = effective_config(&container);
+            assert_eq!(config.iter().any(|line| line == "bind * -::*"), replaced, "{written:?}");
+            assert!(config.iter().any(|line| line == "protected-mode no"), "{written:?}");
+        }
     }
 }
 
@@ -475,30 +511,33 @@ fn an_acl_file_must_define_the_default_user_and_the_sidecars_user() {
 /// The script replaces the entrypoint of the official image, which loads these modules.
 #[test]
 fn modules_of_the_image_are_loaded_once() {
-    let container = config_echo_container();
-    for module in ["a.so", "rejson.so", "not-a-module.txt"] {
-        install_script(&container, &format!("data/{module}"), "");
-    }
-    container.write("data/empty.so", "");
-    container.write("data/not-executable.so", "x");
-    container.write("conf/modules.conf", "loadmodule /elsewhere/ReJSON.so\n");
-    let folder = container.dir.join("data");
-    // The official images keep their modules in different folders.
-    let other = container.dir.join("other");
-    std::fs::create_dir(&other).expect("a folder");
-    install_script(&container, "other/libjson.so", "");
-    let folders = format!("/nowhere:{}:{}", folder.display(), other.display());
-    let output = container.command().env("REDIS_MODULES", folders).output().expect("a shell");
-    let config = String::from_utf8(output.stdout).expect("text");
-    let loaded: Vec<&str> = config.lines().filter(|line| line.starts_with("loadmodule")).collect();
-    let module =
-        |folder: &std::path::Path, name| format!("loadmodule \"{}/{name}\"", folder.display());
-    assert_eq!(loaded, [module(&folder, "a.so"), module(&other, "libjson.so")]);
-    for missing_dir in ["", "/nowhere"] {
-        let output =
-            container.command().env("REDIS_MODULES", missing_dir).output().expect("a shell");
-        assert!(output.status.success());
-        assert!(!String::from_utf8_lossy(&output.stdout).contains("loadmodule"));
+    for mode in MODES {
+        let container = config_echo_container().of(mode);
+        for module in ["a.so", "rejson.so", "not-a-module.txt"] {
+            install_script(&container, &format!("data/{module}"), "");
+        }
+        container.write("data/empty.so", "");
+        container.write("data/not-executable.so", "x");
+        container.write("conf/modules.conf", "loadmodule /elsewhere/ReJSON.so\n");
+        let folder = container.dir.join("data");
+        // The official images keep their modules in different folders.
+        let other = container.dir.join("other");
+        std::fs::create_dir(&other).expect("a folder");
+        install_script(&container, "other/libjson.so", "");
+        let folders = format!("/nowhere:{}:{}", folder.display(), other.display());
+        let output = container.command().env("REDIS_MODULES", folders).output().expect("a shell");
+        let config = String::from_utf8(output.stdout).expect("text");
+        let loaded: Vec<&str> =
+            config.lines().filter(|line| line.starts_with("loadmodule")).collect();
+        let module =
+            |folder: &std::path::Path, name| format!("loadmodule \"{}/{name}\"", folder.display());
+        assert_eq!(loaded, [module(&folder, "a.so"), module(&other, "libjson.so")]);
+        for missing_dir in ["", "/nowhere"] {
+            let output =
+                container.command().env("REDIS_MODULES", missing_dir).output().expect("a shell");
+            assert!(output.status.success());
+            assert!(!String::from_utf8_lossy(&output.stdout).contains("loadmodule"));
+        }
     }
 }
 
@@ -529,8 +568,8 @@ const PASSWORD_FILE_CASES: &[(&str, &[&str])] = &[
 ];
 
 /// The passwords that the script gives to Redis, or its error if it refuses the file.
-fn script_passwords(file: &[u8]) -> Result<Vec<String>, String> {
-    let container = config_echo_container();
+fn script_passwords(mode: Mode, file: &[u8]) -> Result<Vec<String>, String> {
+    let container = config_echo_container().of(mode);
     container.dir.write("secrets/redis-password", file);
     let output = container.run_to_exit();
     if !output.status.success() {
@@ -559,12 +598,26 @@ fn sidecar_passwords(path: &Path) -> Vec<String> {
 #[test]
 fn the_script_and_the_sidecar_read_the_same_passwords() {
     for (file, passwords) in PASSWORD_FILE_CASES {
-        let from_script = script_passwords(file.as_bytes()).unwrap_or_default();
+        let from_script = script_passwords(Mode::Hive, file.as_bytes()).unwrap_or_default();
         assert_eq!(from_script, *passwords, "the script: {file:?}");
         let container = FakeContainer::new(None);
         container.write("secrets/redis-password", file);
         let used = sidecar_passwords(&container.dir.join("secrets/redis-password"));
         assert_eq!(used, *passwords, "the sidecar: {file:?}");
+    }
+}
+
+/// A cluster accepts more than a hive, because its released script did.
+#[test]
+fn a_cluster_accepts_the_passwords_that_its_released_script_accepted() {
+    for (file, passwords) in [
+        ("\u{feff}one\r\n \ntwo\r", Some("one,two\r,\u{feff}one,two")),
+        ("1\n2\n3\n4\n5\n", Some("1,2,3,4,5")),
+        ("\none", None),
+        ("o\0n\0e\0", None),
+    ] {
+        let accepted = script_passwords(Mode::Cluster, file.as_bytes()).map(|it| it.join(","));
+        assert_eq!(accepted.ok().as_deref(), passwords, "{file:?}");
     }
 }
 
@@ -575,7 +628,7 @@ fn the_script_refuses_utf_16_and_says_what_to_do() {
     for text in ["\u{feff}one\r\n", "one", "\u{feff}пароль"] {
         for bytes in [u16::to_le_bytes, u16::to_be_bytes] {
             let file: Vec<u8> = text.encode_utf16().flat_map(bytes).collect();
-            let stderr = script_passwords(&file).expect_err("UTF-16 is refused");
+            let stderr = script_passwords(Mode::Hive, &file).expect_err("UTF-16 is refused");
             assert!(stderr.contains("save it as UTF-8"), "{text:?}: {stderr}");
         }
     }
@@ -704,7 +757,7 @@ fn the_settings_must_not_define_the_sidecars_user() {
 
 // Volumes
 
-const INCR_FILE: &str = "data/appendonlydir/appendonly.aof.1.incr.aof";
+pub(super) const INCR_FILE: &str = "data/appendonlydir/appendonly.aof.1.incr.aof";
 const MANIFEST: &str = "data/appendonlydir/appendonly.aof.manifest";
 
 impl FakeContainer {
@@ -716,24 +769,56 @@ impl FakeContainer {
         Some(container)
     }
 
-    /// Starts the server, and promotes it when it has loaded its data.
-    fn start_as_master(&mut self) {
+    /// Starts the server, and promotes it when it has loaded its data. A node of a cluster is a
+    /// master already.
+    pub fn start_as_master(&mut self) {
         self.start();
+        if self.mode == Mode::Cluster {
+            return self.await_load();
+        }
         let role = format!("{:?}", self.query(&[PASSWORD], &["ROLE"]));
         assert!(role.contains("slave"), "the boot fence is missing: {role}");
         wait::until("Redis is promoted", || self.query(&[PASSWORD], &["REPLICAOF", "NO", "ONE"]));
+    }
+
+    /// Also removes the script's mark, as a sidecar does. Until the server runs, a trial load of a
+    /// cluster's node may listen on its port.
+    pub fn await_load(&self) {
+        self.await_log("eady to accept");
+        let _ = std::fs::remove_file(self.dir.join("data/start-redis.loading"));
+    }
+
+    /// Appends a transaction to the AOF of a stopped server. A node of a cluster would refuse writes
+    /// for two seconds after its start.
+    pub fn append_to_aof(&self, key: &str, value: &str) {
+        let mut commands = redis::pipe();
+        commands.atomic().set(key, value);
+        self.dir.write(INCR_FILE, [self.read(INCR_FILE), commands.get_packed_pipeline()].concat());
+    }
+
+    pub fn key_count(&self, login: &[&str]) -> usize {
+        redis::from_redis_value(self.query(login, &["DBSIZE"]).expect("a reply")).expect("a number")
+    }
+
+    /// The code 1 is from the script's trap, without which a container's first process ignores the signal.
+    #[track_caller]
+    fn assert_ends_on_sigterm(&mut self) {
+        send_signal(self.pid(), rustix::process::Signal::TERM);
+        let child = self.child.as_mut().expect("the script was started");
+        let status = wait::until("the script ends", || child.try_wait().expect("our child"));
+        assert_eq!(status.code(), Some(1));
     }
 
     fn get(&self, key: &str) -> Option<String> {
         redis::from_redis_value(self.query(&[PASSWORD], &["GET", key]).expect("a reply")).unwrap()
     }
 
-    fn read(&self, file: &str) -> Vec<u8> {
+    pub fn read(&self, file: &str) -> Vec<u8> {
         std::fs::read(self.dir.join(file)).expect("the file exists")
     }
 
     #[track_caller]
-    fn await_log(&self, expected: &str) {
+    pub fn await_log(&self, expected: &str) {
         wait::until(expected, || String::from_utf8_lossy(&self.read("log")).contains(expected));
     }
 }
@@ -788,19 +873,30 @@ fn a_lone_dump_becomes_the_aof_and_a_dump_beside_an_aof_is_kept() {
 
 #[test]
 fn a_damaged_aof_stays_as_it_is() {
-    let Some(mut container) = FakeContainer::with_volume("redis-system") else { return };
-    container.start_as_master();
-    container.query(&[PASSWORD], &["SET", "key", "value"]).expect("a write");
-    container.child = None;
-    let damaged = [b"damage", &container.read(INCR_FILE)[..]].concat();
-    container.dir.write(INCR_FILE, &damaged);
-    container.start();
-    container.await_log("cannot load its AOF: Bad file format");
-    container.await_log("appendonly.aof.1.incr.aof");
-    container.child = None;
-    std::fs::remove_file(container.dir.join(MANIFEST)).expect("the file exists");
-    assert_refused(&container, "appendonly.aof.manifest is missing");
-    assert_eq!(container.read(INCR_FILE), damaged);
+    for mode in MODES {
+        let Some(mut container) = FakeContainer::with_volume("redis-system").map(|it| it.of(mode))
+        else {
+            return;
+        };
+        container.start_as_master();
+        container.child = None;
+        container.append_to_aof("key", "value");
+        container.write("data/start-redis.loading", "");
+        let damaged = [b"damage", &container.read(INCR_FILE)[..]].concat();
+        container.dir.write(INCR_FILE, &damaged);
+        container.start();
+        container.await_log("cannot load its AOF: Bad file format");
+        container.await_log("appendonly.aof.1.incr.aof");
+        wait::until("the sidecar can read the reason", || {
+            let notes = std::fs::read_to_string(container.dir.join("data/start-redis.notes"));
+            notes.is_ok_and(|it| it.starts_with("failed it cannot load its AOF: Bad file format"))
+        });
+        container.assert_ends_on_sigterm();
+        container.child = None;
+        std::fs::remove_file(container.dir.join(MANIFEST)).expect("the file exists");
+        assert_refused(&container, "appendonly.aof.manifest is missing");
+        assert_eq!(container.read(INCR_FILE), damaged);
+    }
 }
 
 /// A pod that is deleted by force still runs while its successor starts.
@@ -818,6 +914,19 @@ fn a_second_redis_waits_for_the_volume() {
 }
 
 #[test]
+fn a_script_that_waits_for_the_volume_ends_on_sigterm() {
+    for mode in MODES {
+        let mut container = config_echo_container().of(mode);
+        container.persistence = "aof";
+        let lock = std::fs::File::create(container.dir.join("data/redis.lock")).expect("a file");
+        rustix::fs::flock(&lock, rustix::fs::FlockOperation::LockExclusive).expect("the lock");
+        container.start();
+        container.await_log("another Redis uses");
+        container.assert_ends_on_sigterm();
+    }
+}
+
+#[test]
 fn wrong_settings_for_a_volume_are_refused_and_an_ignored_aof_is_reported() {
     let mut container = config_echo_container();
     container.write("conf/redis.conf", "appendonly yes\nappendfsync no\n");
@@ -832,7 +941,7 @@ fn wrong_settings_for_a_volume_are_refused_and_an_ignored_aof_is_reported() {
 }
 
 /// The messages of a [`config_echo_container`] with this variable, and its configuration.
-fn run_with(container: &FakeContainer, name: &str, value: &str) -> (String, String) {
+pub(super) fn run_with(container: &FakeContainer, name: &str, value: &str) -> (String, String) {
     let output = container.command().env(name, value).output().expect("a shell");
     let [stderr, stdout] = [output.stderr, output.stdout].map(|it| String::from_utf8(it).unwrap());
     (stderr, stdout)
@@ -857,103 +966,116 @@ fn always_wins_and_every_overridden_setting_is_named() {
 
 #[test]
 fn a_default_user_that_cannot_replay_is_refused_on_a_new_volume_and_reported_on_a_used_one() {
-    for (rule, in_acl_file, is_denied) in [
-        ("off", false, false),
-        ("off", true, true),
-        ("off ~* &* +@all", true, false),
-        ("on >x allkeys allcommands -config -@admin", false, false),
-        ("on >x ~* +@read", false, true),
-        ("off ON >x ~app:* +@all", false, true),
-        ("on >x ~* +@all -@dangerous", false, true),
-        ("on >x ~* +@all resetkeys", false, true),
-        ("on >x ~* +@all db=0", false, true),
-        ("off (~* +get)", false, true),
-    ] {
-        let mut container = config_echo_container();
-        (container.persistence, container.username) = ("aof", SIDECAR_USER);
-        let mut file = "conf/users.conf";
-        if in_acl_file {
-            container.write(file, "aclfile users.acl\n");
-            file = "data/users.acl";
+    for mode in MODES {
+        for (rule, in_acl_file, is_denied) in [
+            ("off", false, false),
+            ("off", true, true),
+            ("off ~* &* +@all", true, false),
+            ("on >x allkeys allcommands -config -@admin", false, false),
+            ("on >x ~* +@read", false, true),
+            ("off ON >x ~app:* +@all", false, true),
+            ("on >x ~* +@all -@dangerous", false, true),
+            ("on >x ~* +@all resetkeys", false, true),
+            ("on >x ~* +@all db=0", false, true),
+            ("off (~* +get)", false, true),
+        ] {
+            if in_acl_file && mode == Mode::Cluster {
+                continue;
+            }
+            let mut container = config_echo_container().of(mode);
+            (container.persistence, container.username) = ("aof", SIDECAR_USER);
+            let mut file = "conf/users.conf";
+            if in_acl_file {
+                container.write(file, "aclfile users.acl\n");
+                file = "data/users.acl";
+            }
+            let other = if in_acl_file { "user hive on >x" } else { "# The users." };
+            container.write(file, &format!("{other}\nuser default {rule}\n"));
+            let cure = format!("change line 2 of {} to", container.dir.join(file).display());
+            if is_denied {
+                assert_refused(&container, &cure);
+            }
+            container.write("data/redis-hive.record", "x");
+            let (messages, config) = run_with(&container, "REDIS_MODULES", "");
+            assert_eq!(messages.contains(&cure), is_denied, "{rule}: {messages}");
+            assert_eq!(config.contains("auto-aof-rewrite-min-size"), is_denied, "{rule}: {config}");
+            assert_eq!(config.contains("(~* &* +@all)"), rule == "off" && !in_acl_file, "{config}");
         }
-        let other = if in_acl_file { "user hive on >x" } else { "# The users." };
-        container.write(file, &format!("{other}\nuser default {rule}\n"));
-        let cure = format!("change line 2 of {} to", container.dir.join(file).display());
-        if is_denied {
-            assert_refused(&container, &cure);
-        }
-        container.write("data/redis-hive.record", "x");
-        let (messages, config) = run_with(&container, "REDIS_MODULES", "");
-        assert_eq!(messages.contains(&cure), is_denied, "{rule}: {messages}");
-        assert_eq!(config.contains("auto-aof-rewrite-min-size"), is_denied, "{rule}: {config}");
-        assert_eq!(config.contains("(~* &* +@all)"), rule == "off" && !in_acl_file, "{config}");
     }
 }
 
 #[test]
 fn nothing_is_changed_while_a_data_file_cannot_be_read() {
-    for unreadable in ["appendonlydir", "appendonlydir/appendonly.aof.manifest", "dump.rdb"] {
-        let mut container = config_echo_container();
-        container.persistence = "aof";
-        std::fs::create_dir(container.dir.join("data/appendonlydir")).expect("a folder");
-        for file in [MANIFEST, "data/dump.rdb", "data/temp-1.rdb"] {
-            container.write(file, "data");
+    for mode in MODES {
+        let other = if mode == Mode::Hive { "dump.rdb" } else { "nodes.conf" };
+        for unreadable in ["appendonlydir", "appendonlydir/appendonly.aof.manifest", other] {
+            let mut container = config_echo_container().of(mode);
+            container.persistence = "aof";
+            std::fs::create_dir(container.dir.join("data/appendonlydir")).expect("a folder");
+            for file in [MANIFEST, &format!("data/{other}"), "data/temp-1.rdb"] {
+                container.write(file, "data");
+            }
+            let script =
+                container.dir.write("start-redis.sh", read_file(start_script().to_str().unwrap()));
+            run_for_stdout(Command::new("chmod").args(["-R", "a+rwX"]).arg(&*container.dir), b"");
+            let (data, permissions) = (container.dir.join("data"), std::fs::Permissions::from_mode);
+            std::fs::set_permissions(data.join(unreadable), permissions(0)).expect("a file");
+            let mut command = Command::new("/bin/sh");
+            let usual = container.command();
+            command.arg(script).envs(usual.get_envs().filter_map(|(name, it)| Some((name, it?))));
+            // Root reads every file.
+            if rustix::process::geteuid().is_root() {
+                command.uid(65534).gid(65534);
+            }
+            let output = command.output().expect("a shell");
+            std::fs::set_permissions(data.join(unreadable), permissions(0o700))
+                .expect("the same file");
+            let stderr = String::from_utf8_lossy(&output.stderr);
+            assert!(stderr.contains(&format!("{unreadable} cannot be read")), "{stderr}");
+            assert_eq!(std::fs::read_dir(data).expect("a folder").count(), 3, "{unreadable}");
         }
-        let script =
-            container.dir.write("start-redis.sh", read_file(start_script().to_str().unwrap()));
-        run_for_stdout(Command::new("chmod").args(["-R", "a+rwX"]).arg(&*container.dir), b"");
-        let (data, permissions) = (container.dir.join("data"), std::fs::Permissions::from_mode);
-        std::fs::set_permissions(data.join(unreadable), permissions(0)).expect("a file");
-        let mut command = Command::new("/bin/sh");
-        let usual = container.command();
-        command.arg(script).envs(usual.get_envs().filter_map(|(name, it)| Some((name, it?))));
-        // Root reads every file.
-        if rustix::process::geteuid().is_root() {
-            command.uid(65534).gid(65534);
-        }
-        let output = command.output().expect("a shell");
-        std::fs::set_permissions(data.join(unreadable), permissions(0o700)).expect("the same file");
-        let stderr = String::from_utf8_lossy(&output.stderr);
-        assert!(stderr.contains(&format!("{unreadable} cannot be read")), "{stderr}");
-        assert_eq!(std::fs::read_dir(data).expect("a folder").count(), 3, "{unreadable}");
     }
 }
 
 #[test]
 fn redis_starts_on_a_volume_that_cannot_hold_a_pipe() {
-    let container = config_echo_container();
-    let mkfifo = std::fs::read_link(container.dir.join("bin/mkfifo")).expect("a link");
-    std::fs::remove_file(container.dir.join("bin/mkfifo")).expect("a link");
-    let script =
-        format!("case $1 in \"$REDIS_DATA\"/*) exit 1 ;; esac\n{} \"$1\"", mkfifo.display());
-    install_script(&container, "bin/mkfifo", &script);
-    assert!(effective_config(&container).iter().any(|line| line == "replicaof 127.0.0.1 1"));
+    for mode in MODES {
+        let container = config_echo_container().of(mode);
+        let mkfifo = std::fs::read_link(container.dir.join("bin/mkfifo")).expect("a link");
+        std::fs::remove_file(container.dir.join("bin/mkfifo")).expect("a link");
+        let script =
+            format!("case $1 in \"$REDIS_DATA\"/*) exit 1 ;; esac\n{} \"$1\"", mkfifo.display());
+        install_script(&container, "bin/mkfifo", &script);
+        assert!(effective_config(&container).iter().any(|line| line == "daemonize no"));
+    }
 }
 
 #[test]
 fn a_line_end_after_the_value_of_a_variable_is_dropped() {
-    let mut container = config_echo_container();
-    (container.persistence, container.username) = ("aof", SIDECAR_USER);
-    container.write("exporter.json", "{\"a\": \"password\"}");
-    install_script(&container, "bin/module.so", "");
-    let run = |end: &str| {
-        let mut command = container.command();
-        command.env("REDIS_APPENDFSYNC", "always").env("HIVE_USERS_FILE", "");
-        command.env("REDIS_MODULES", container.dir.join("bin"));
-        command.env("REDIS_EXPORTER_LOGIN_FILE", container.dir.join("exporter.json"));
-        let values = command.get_envs().filter(|(name, _)| *name != "PATH");
-        let values =
-            values.map(|(name, it)| (name.to_owned(), format!("{}{end}", it.unwrap().display())));
-        let values: Vec<_> = values.collect();
-        command.envs(values).output().expect("a shell")
-    };
-    let plain = run("");
-    assert!(plain.status.success(), "{plain:?}");
-    for end in ["\r", "\r\n", "\n"] {
-        assert_eq!(run(end), plain, "{end:?}");
+    for mode in MODES {
+        let mut container = config_echo_container().of(mode);
+        (container.persistence, container.username) = ("aof", SIDECAR_USER);
+        container.write("exporter.json", "{\"a\": \"password\"}");
+        install_script(&container, "bin/module.so", "");
+        let run = |end: &str| {
+            let mut command = container.command();
+            command.env("REDIS_APPENDFSYNC", "always").env("HIVE_USERS_FILE", "");
+            command.env("REDIS_MODULES", container.dir.join("bin"));
+            command.env("REDIS_EXPORTER_LOGIN_FILE", container.dir.join("exporter.json"));
+            let values = command.get_envs().filter(|(name, _)| *name != "PATH");
+            let values = values
+                .map(|(name, it)| (name.to_owned(), format!("{}{end}", it.unwrap().display())));
+            let values: Vec<_> = values.collect();
+            command.envs(values).output().expect("a shell")
+        };
+        let plain = run("");
+        assert!(plain.status.success(), "{plain:?}");
+        for end in ["\r", "\r\n", "\n"] {
+            assert_eq!(run(end), plain, "{end:?}");
+        }
+        let stderr = String::from_utf8(run("\rmore").stderr).expect("text");
+        assert!(stderr.contains("REDIS_CONF_DIR has a line end in its value"), "{stderr}");
     }
-    let stderr = String::from_utf8(run("\rmore").stderr).expect("text");
-    assert!(stderr.contains("REDIS_CONF_DIR has a line end in its value"), "{stderr}");
 }
 
 /// The second server has the backlog that Redis has by itself, as the user's own setting.

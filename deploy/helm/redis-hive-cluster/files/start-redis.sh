@@ -1,1 +1,1 @@
-../../../../src/cluster/start-redis.sh
+../../../kubernetes/base/config/start-redis.sh

@@ -1,19 +1,34 @@
 #!/bin/sh
-# Starts Redis or Valkey so that it can never be a master by accident: detached, and empty or with its AOF. The hive
-# beside it decides what it becomes. The configuration goes in on standard input, so that no secret is ever an
-# argument or in a file of the container.
+# Starts Redis or Valkey so that it can never be a master by accident. The sidecar beside it decides what it becomes.
+# - A node of a hive starts detached, and empty or with its AOF.
+# - With HIVE_SHARD, a node of a cluster starts closed: it listens on a port that only its sidecar knows, and cannot be
+#   elected. `redis-hive cluster` opens it when that is safe.
+# The configuration goes in on standard input, so that no secret is ever an argument or in a file of the container.
 #
-# REDIS_CONF_DIR       more settings, *.conf: redis.conf, then the others by name; all of them are read
+# REDIS_CONF_DIR       more settings, *.conf, by name; in a hive redis.conf is the first. All of them are read
 #                      before what follows here, so that they cannot undo it. `dir` and `logfile` have no effect
 # REDIS_PASSWORD_FILE  passwords, one a line: the first is used, all are accepted; empty: none is asked for
-# HIVE_REDIS_USERNAME  the ACL user as which hive and replicas log in, made here; empty: the default one
-# HIVE_USERS_FILE      as the sidecar has it; if it is set, the user of the hive may change users
-# REDIS_EXPORTER_LOGIN_FILE  where the password of a user for redis_exporter is written, as JSON; empty: there is no such user
+# HIVE_REDIS_USERNAME  the ACL user as which the sidecar logs in, made here; empty: the default one
 # REDIS_DATA           the working directory of Redis
-# HIVE_PERSISTENCE     as the sidecar has it: aof keeps the data in REDIS_DATA; off or empty starts without data
-# REDIS_APPENDFSYNC    with aof: everysec or always; always in the settings wins; empty: as the settings have it, else everysec
+# REDIS_APPENDFSYNC    everysec or always; always in the settings wins. In a cluster it keeps the data and the node's ID
+#                      in REDIS_DATA, and empty starts a new, empty node. Empty in a hive: as in the settings, else everysec
 # REDIS_MODULES        the folders, separated by colons, whose modules (*.so) are loaded, as the official images of Redis and
 #                      valkey-bundle do; empty: none
+#
+# Only for a hive:
+# HIVE_PERSISTENCE     as the sidecar has it: aof keeps the data in REDIS_DATA; off or empty starts without data
+# HIVE_USERS_FILE      as the sidecar has it; if it is set, the user of the hive may change users
+# REDIS_EXPORTER_LOGIN_FILE  where the password of a user for redis_exporter is written, as JSON; empty: there is no such user
+#
+# Only for a cluster:
+# HIVE_NAME, HIVE_SHARD, HIVE_ADVERTISE or POD_IP    as the sidecar has them; required
+# HIVE_SIDE_PORT                                     as the sidecar has it
+# HIVE_REDIS_CA, HIVE_REDIS_CERT, HIVE_REDIS_KEY     with HIVE_REDIS_TLS=true: TLS for clients, replication and the bus
+# REDIS_PORT           the port of --redis
+# REDIS_SERVER         the program; empty: redis-server or valkey-server
+# REDIS_RESTORE_FROM   the directory of a backup, or the RDB file of a hive, which a new volume begins with. It needs
+#                      HIVE_SHARDS or HIVE_SHARDS_FILE. Only the first node of a shard may load it: that is a node
+#                      without HIVE_POD_NAME, or with one that ends in -0
 set -eu
 umask 077
 
@@ -43,9 +58,22 @@ fail() {
     exit 64
 }
 
+# Leaves no note, because the files are not this node's to change.
+fail_untouched() {
+    notes=
+    fail "$1"
+}
+
+is_cluster() { [ -n "${HIVE_SHARD+set}" ]; }
+
+# Stops a hive. Earlier versions started a cluster with this fault, and an update must not stop it.
+fail_hive() { if is_cluster; then warn "$1"; else fail "$1"; fi; }
+
 # A file of variables that was saved on Windows leaves a carriage return at the end of each value.
 for name in REDIS_CONF_DIR REDIS_PASSWORD_FILE HIVE_REDIS_USERNAME HIVE_USERS_FILE REDIS_EXPORTER_LOGIN_FILE REDIS_DATA \
-    HIVE_PERSISTENCE REDIS_APPENDFSYNC REDIS_MODULES; do
+    HIVE_PERSISTENCE REDIS_APPENDFSYNC REDIS_MODULES ${HIVE_SHARD+HIVE_NAME HIVE_SHARD HIVE_SHARDS HIVE_SHARDS_FILE \
+    HIVE_ADVERTISE POD_IP HIVE_POD_NAME HIVE_SIDE_PORT HIVE_REDIS_TLS HIVE_REDIS_CA HIVE_REDIS_CERT HIVE_REDIS_KEY \
+    REDIS_PORT REDIS_SERVER REDIS_RESTORE_FROM}; do
     eval "value=\${$name-}"
     # shellcheck disable=SC2154
     case $value in
@@ -57,7 +85,12 @@ done
 conf_dir=${REDIS_CONF_DIR-/etc/redis-hive}
 password_file=${REDIS_PASSWORD_FILE-}
 username=${HIVE_REDIS_USERNAME-}
-data=${REDIS_DATA-/data}
+data=${REDIS_DATA:-/data}
+record=$data/redis-hive.record
+nodes=$data/nodes.conf
+aof_name=appendonly.aof
+aof_dir=$data/appendonlydir
+aof=$aof_dir/$aof_name
 persistence=${HIVE_PERSISTENCE:-off}
 modules_dirs=${REDIS_MODULES-/usr/local/lib/redis/modules:/usr/lib/valkey}
 # The most passwords that the hive takes.
@@ -70,10 +103,13 @@ empty_base_max=256
 # What the user of the hive may do: docs/reference/redis.md.
 rights='-@all +info +replicaof +config|get +config|set +client|setname +client|list +client|pause +client|unpause +client|kill +psync +sync +replconf +acl|users +@pubsub resetchannels &redis-hive:*'
 [ -z "${HIVE_USERS_FILE-}" ] || rights="$rights +acl|setuser +acl|deluser"
+cluster_rights='+info +cluster +config|get +config|set +client|setname +client|list +client|kill +acl +flushall +function +psync +sync +replconf'
 # What redis_exporter runs, also with its options for keys, clients and scripts.
 exporter_rights='~* -@all +@read +ping +select +info +config|get +client|setname +client|list +slowlog +latency +eval +evalsha'
 exporter_file=${REDIS_EXPORTER_LOGIN_FILE-}
 mib=1048576
+# The default of a cluster.
+node_timeout='cluster-node-timeout 5000'
 # The line of settings, or of a file of users, that defines the user default.
 quote="[\"']\{0,1\}"
 default_user="^[[:blank:]]*${quote}[Uu][Ss][Ee][Rr]${quote}[[:blank:]]\{1,\}${quote}default$quote\([[:space:]].*\)\{0,1\}\$"
@@ -82,15 +118,13 @@ lent_rights=
 # Set if Redis must not rewrite the AOF that it loads.
 rewrite_min_size=
 
-server() {
-    command -v redis-server || command -v valkey-server || fail "neither redis-server nor valkey-server is here"
-}
-
 # Calls this with each file of settings, in the order in which Redis reads them.
 each_conf() { # COMMAND...
-    [ ! -f "$conf_dir/redis.conf" ] || "$@" "$conf_dir/redis.conf"
+    first_conf=$conf_dir/redis.conf
+    ! is_cluster || first_conf=
+    [ ! -f "$first_conf" ] || "$@" "$first_conf"
     for conf in "$conf_dir"/*.conf; do
-        [ "$conf" = "$conf_dir/redis.conf" ] || [ ! -f "$conf" ] || "$@" "$conf"
+        [ "$conf" = "$first_conf" ] || [ ! -f "$conf" ] || "$@" "$conf"
     done
 }
 
@@ -147,17 +181,20 @@ arguments_of() { # NAME, as a pattern for either case
     }
 }
 
-# The hive controls Redis by these commands, under their own names. What a file includes is not looked at.
+# Refuses what would keep the sidecar from controlling Redis. What a file includes is not looked at.
 check() { # FILE
     names_in "$1" | while read -r name first; do
-        case $name in
-        include) fail "$1 includes $first: put that file into $conf_dir, which is read as a whole" ;;
-        rename-command) ;;
-        *) continue ;;
-        esac
-        case $first in
-        acl | auth | client | config | hello | info | ping | psync | replconf | replicaof | role | script | slaveof)
-            fail "$1 renames $first, which the hive needs; take the right from users by ACL instead"
+        case ${HIVE_SHARD+cluster}:$name in
+        *:include) fail_hive "$1 includes $first: put that file into $conf_dir, which is read as a whole" ;;
+        cluster:aclfile | cluster:requirepass | cluster:replicaof | cluster:rename-command)
+            fail "$conf_dir must not set aclfile, requirepass, replicaof or rename-command: use REDIS_PASSWORD_FILE and --users-file"
+            ;;
+        :rename-command)
+            case $first in
+            acl | auth | client | config | hello | info | ping | psync | replconf | replicaof | role | script | slaveof)
+                fail "$1 renames $first, which the hive needs; take the right from users by ACL instead"
+                ;;
+            esac
             ;;
         esac
     done
@@ -172,6 +209,7 @@ read_passwords() {
     marked=
     count=0
     lines=0
+    [ -r "$password_file" ] || fail "$password_file cannot be read: mount the password there"
     # UTF-8 has none of these bytes, UTF-16 with Latin letters has many.
     [ -z "$(tr -cd '\000\376\377' <"$password_file" | tr '\000' 0)" ] ||
         fail "$password_file holds a password in UTF-16, as editors of Windows save it: save it as UTF-8"
@@ -181,9 +219,11 @@ read_passwords() {
     # What follows the last end of a line.
     [ -z "$line" ] || take "$line"
     [ "$count" -gt 0 ] || fail "$password_file holds no password"
-    [ "$count" -le "$passwords_max" ] || fail "$password_file holds more than $passwords_max passwords"
+    [ "$count" -le "$passwords_max" ] || fail_hive "$password_file holds more than $passwords_max passwords"
     # Nodes of earlier versions take the mark for a part of the password.
     [ -z "$marked" ] || accept "$marked"
+    # Earlier nodes of a cluster drop a carriage return at the end of the file.
+    ! is_cluster || [ "$line" = "${line%"$carriage_return"}" ] || take "${line%"$carriage_return"}"
 }
 
 take() { # LINE
@@ -271,12 +311,8 @@ is_loopback_only() ( # ADDRESSES
     done
 )
 
-# Other nodes and clients connect from outside.
-open_to_others() {
-    # This mode refuses them as long as the default user has no password.
-    echo 'protected-mode no'
-    ! is_loopback_only "$bind" || echo 'bind * -::*'
-}
+# Whether other nodes could not connect to the address of this node.
+is_unreachable() { is_loopback_only "$bind" && ! { is_cluster && is_loopback_only "$ip"; }; }
 
 # Whether the file of users has a rule for this one.
 has_rule() { # USER
@@ -336,13 +372,27 @@ defines_user() { # USER
     }
 }
 
+check_login() {
+    if [ -z "$password_file" ]; then
+        ! is_unreachable ||
+            fail_hive "$conf_dir has 'bind $bind', so no other node could connect to Redis: set a password, or write 'bind * -::*' to let everybody in without one"
+        return 0
+    fi
+    read_passwords
+    [ -z "$exporter_file" ] || read_exporter_password
+    if [ -n "$acl_file" ]; then
+        check_acl_file
+    elif defines_user "${username:-default}"; then
+        fail_hive "$conf_dir has the user ${username:-default}, who is made of $password_file"
+    fi
+}
+
 # As whom this Redis logs in to its master, and who may log in here.
-users() {
+hive_users() {
     printf 'masterauth "%s"\n' "$first"
     [ -z "$username" ] || printf 'masteruser "%s"\n' "$(quoted "$username")"
     # Beside such a file Redis takes no user from elsewhere.
     [ -z "$acl_file" ] || return 0
-    ! defines_user "${username:-default}" || fail "$conf_dir has the user ${username:-default}, who is made of $password_file"
     [ -z "$username" ] || printf 'user "%s" on%s %s\n' "$(quoted "$username")" "$accepted" "$rights"
     [ -z "$exporter_file" ] || printf 'user redis-hive-exporter on >%s %s\n' "$exporter_password" "$exporter_rights"
     ! defines_user default || return 0
@@ -350,11 +400,14 @@ users() {
     [ "$count" -eq 1 ] || printf 'user default on ~* &* +@all%s\n' "$accepted"
 }
 
-# Deletes the data of an earlier Redis, which would be loaded as if it were fresh.
-prepare_memory() {
-    ! is_set appendonly yes ||
-        warn "$conf_dir has 'appendonly yes', which is switched off: the data is only in memory. To keep it on a volume, set HIVE_PERSISTENCE=aof for Redis and for the sidecar"
-    rm -f -- "$data"/*.rdb
+# A replica only logs in if it has some password.
+cluster_users() {
+    [ -n "$password_file" ] || first=none accepted=' nopass'
+    replication_user=$cluster-shard-$shard
+    printf '%s\n' "masteruser $replication_user" "masterauth \"$first\"" \
+        "user $replication_user on$accepted +psync +sync +replconf +ping"
+    [ -z "$username" ] || printf 'user "%s" on%s %s\n' "$(quoted "$username")" "$accepted" "$cluster_rights"
+    defines_user default || printf 'user default on%s ~* &* +@all\n' "$accepted"
 }
 
 # The number of bytes in these files, of which some may be missing.
@@ -435,7 +488,7 @@ allow_replay() {
         # does not have them if it is switched on later. Then the sidecar drops its own right to do that.
         lent_rights=' (~* \&* +@all)'
         note lent
-        if [ -n "$password_file" ] && [ -n "$username" ] && [ -z "${HIVE_USERS_FILE-}" ]; then
+        if ! is_cluster && [ -n "$password_file" ] && [ -n "$username" ] && [ -z "${HIVE_USERS_FILE-}" ]; then
             rights="$rights +acl|setuser"
             note granted
         fi
@@ -443,7 +496,7 @@ allow_replay() {
         ;;
     esac
     cure="change $default_at to 'user default off ~* &* +@all', or end it with '~* &* +@all'"
-    [ -s "$aof.manifest" ] || [ -s "$record" ] ||
+    [ -s "$aof.manifest" ] || [ -s "$record" ] || { is_cluster && [ -e "$nodes" ]; } ||
         fail "after a restart Redis would skip the transactions and scripts in its AOF, because the user default may not write everything: $cure"
     warn "Redis skips the transactions and scripts in its AOF, because the user default may not write everything: $cure"
     note denied "$cure"
@@ -453,22 +506,22 @@ allow_replay() {
 }
 
 # A file that cannot be read looks empty or missing, so other files could be taken for the only data.
-check_readable() {
-    for file in "$aof_dir" "$aof_dir"/* "$data/$aof_name" "$data"/*.rdb "$record"; do
-        [ ! -e "$file" ] || { [ -r "$file" ] && { [ ! -d "$file" ] || [ -x "$file" ]; }; } || {
-            notes=
-            fail "$file cannot be read: give the files of the volume to the user of Redis"
-        }
+check_readable() { # FILE...
+    for file; do
+        [ ! -e "$file" ] || { [ -r "$file" ] && { [ ! -d "$file" ] || [ -x "$file" ]; }; } ||
+            fail_untouched "$file cannot be read: give the files of the volume to the user of Redis"
     done
 }
 
-# Makes the volume ready to be loaded. Any file there may hold the only copy of the data, so only files that Redis has
-# never completed are deleted.
-prepare_volume() {
+check_version_and_directory() {
     version=$("$program" --version)
     case $version in
-    *' v='[1-6].*) fail "HIVE_PERSISTENCE=aof needs Redis 7.0 or later, or Valkey" ;;
+    *' v='[1-6].*) fail "$program is too old: a volume or a cluster needs Redis 7.0 or later, or Valkey" ;;
     esac
+    [ -w "$data/." ] || fail "$data is not a directory that this user may write to: mount the volume there"
+}
+
+choose_appendfsync() {
     find_setting appendfsync || value=everysec
     appendfsync=$(printf '%s' "${REDIS_APPENDFSYNC:-$value}" | tr '[:upper:]' '[:lower:]')
     case $appendfsync:$value in
@@ -480,15 +533,10 @@ prepare_volume() {
     everysec:* | always:*) ;;
     *) fail "appendfsync is '$appendfsync': set REDIS_APPENDFSYNC to everysec or always" ;;
     esac
-    aof_name=$(arguments_of '[Aa][Pp][Pp][Ee][Nn][Dd][Ff][Ii][Ll][Ee][Nn][Aa][Mm][Ee]')
-    aof_name=${aof_name:-appendonly.aof}
-    aof_dir=$(arguments_of '[Aa][Pp][Pp][Ee][Nn][Dd][Dd][Ii][Rr][Nn][Aa][Mm][Ee]')
-    aof_dir=$data/${aof_dir:-appendonlydir}
-    aof=$aof_dir/$aof_name
-    record=$data/redis-hive.record
-    [ -w "$data/." ] || fail "$data is not a directory that this user may write to: mount the volume there"
-    check_readable
-    command -v flock >/dev/null || fail "HIVE_PERSISTENCE=aof needs the program flock: use an image that has it"
+}
+
+lock_volume() {
+    command -v flock >/dev/null || fail "a volume needs the program flock: use an image that has it"
     # The sidecar reads these files, and may be another user of the same group.
     umask 027
     # A pod that was deleted by force still runs while its successor starts. Redis inherits the lock.
@@ -501,63 +549,268 @@ prepare_volume() {
         wait "$child"
         child=
     }
-    rm -f -- "$notes"
-    allow_replay
-    if [ -s "$aof.manifest" ] || [ -f "$data/$aof_name" ]; then
-        : # Redis loads this AOF.
-    elif [ "$(bytes_in "$aof" "$aof".*.incr.aof)" -gt 0 ] || [ "$(bytes_in "$aof".*.base.*)" -gt "$empty_base_max" ] ||
+}
+
+has_loadable_aof() { [ -s "$aof.manifest" ] || [ -f "$data/$aof_name" ]; }
+
+check_manifest() {
+    ! has_loadable_aof || return 0
+    if [ "$(bytes_in "$aof" "$aof".*.incr.aof)" -gt 0 ] || [ "$(bytes_in "$aof".*.base.*)" -gt "$empty_base_max" ] ||
         { [ -s "$record" ] && [ "$(bytes_in "$aof".*.base.*)" -gt 0 ]; }; then
-        fail "$aof.manifest is missing or empty, so Redis would start empty and overwrite the files beside it. Write it again, or move $aof_dir away: docs/operate/volumes.md#faults-of-disks"
-    elif [ -f "$data/dump.rdb" ] && [ ! -s "$record" ]; then
-        # With an AOF switched on, Redis ignores an RDB file, but it loads one under this name.
-        warn "$data has only a dump.rdb: it becomes the AOF"
-        mv -- "$data/dump.rdb" "$data/$aof_name"
+        fail "$aof.manifest is missing or empty, so Redis would start empty and overwrite the files beside it. Write it again, or move ${HIVE_SHARD+$nodes and }$aof_dir away: docs/operate/volumes.md#faults-of-disks"
     fi
+}
+
+# Any file may hold the only copy of the data, so only files that Redis has never completed are deleted.
+tidy_volume() {
     for file in "$data"/*.rdb; do
         case ${file##*/} in '*.rdb' | full-sync.rdb | temp-*) continue ;; esac
-        [ -s "$aof.manifest" ] || [ -f "$data/$aof_name" ] || [ -s "$record" ] ||
-            fail "Redis would start empty beside $file: rename that file to dump.rdb, or move it away"
+        if is_cluster; then
+            [ "$file" = "$restore_from" ] || warn "$file is not loaded: REDIS_RESTORE_FROM loads such a file into a new cluster"
+            continue
+        fi
+        has_loadable_aof || [ -s "$record" ] || fail "Redis would start empty beside $file: rename that file to dump.rdb, or move it away"
         warn "$file is not loaded: \`redis-hive restore\` loads such a file"
     done
     for file in "$aof".*.incr.aof; do
         remove_trailing_zeros "$file"
     done
-    rm -f -- "$data"/temp-*.rdb "$data"/temp-rewriteaof-*.aof "$aof_dir/temp-$aof_name.incr"
+    # The sidecar of a cluster writes temp-record.rdb. Earlier versions delete it, which shows that they have used the volume.
+    for file in "$data"/temp-*.rdb "$data"/temp-rewriteaof-*.aof "$aof_dir/temp-$aof_name.incr"; do
+        [ "$file" = "$data/temp-record.rdb" ] || [ ! -e "$file" ] || rm -f -- "$file"
+    done
 }
 
-persistence_settings() {
+warn_of_ignored_aof() { # CURE
+    ! is_set appendonly yes ||
+        warn "$conf_dir has 'appendonly yes', which is switched off: the data is only in memory. To keep it on a volume, set $1"
+}
+
+# A node of a hive
+
+# The IDs that create_node makes begin with the number of the shard.
+refuse_cluster() {
+    [ -z "${HIVE_SHARDS-}${HIVE_SHARDS_FILE-}" ] ||
+        fail "HIVE_SHARDS or HIVE_SHARDS_FILE is set, but HIVE_SHARD is not: give the number of this node's shard, from 0"
+    [ ! -f "$nodes" ] || [ -z "$(sed -n '/^00[0-6][0-9a-f]* [^ ]* myself/p' "$nodes")" ] ||
+        fail "$data belongs to a node of a cluster: set HIVE_SHARD, or mount the volume of a hive or an empty one"
+}
+
+prepare_hive() {
     if [ "$persistence" = off ]; then
-        printf '%s\n' 'appendonly no' 'dbfilename dump.rdb'
+        warn_of_ignored_aof 'HIVE_PERSISTENCE=aof for Redis and for the sidecar'
+        # The data of an earlier Redis would be loaded as if it were fresh.
+        rm -f -- "$data"/*.rdb
         return 0
     fi
-    # A full sync overwrites the RDB file, so it must not be a dump.rdb that somebody has put there.
-    printf '%s\n' \
-        'appendonly yes' \
-        "appendfsync $appendfsync" \
-        'no-appendfsync-on-rewrite no' \
-        'aof-load-truncated yes' \
-        'dbfilename full-sync.rdb'
-    [ -z "$rewrite_min_size" ] || echo "auto-aof-rewrite-min-size $rewrite_min_size"
+    [ "$persistence" = aof ] || fail "HIVE_PERSISTENCE is '$persistence': set it to off or aof"
+    check_version_and_directory
+    choose_appendfsync
+    value=$(arguments_of '[Aa][Pp][Pp][Ee][Nn][Dd][Ff][Ii][Ll][Ee][Nn][Aa][Mm][Ee]')
+    aof_name=${value:-$aof_name}
+    value=$(arguments_of '[Aa][Pp][Pp][Ee][Nn][Dd][Dd][Ii][Rr][Nn][Aa][Mm][Ee]')
+    aof_dir=$data/${value:-appendonlydir}
+    aof=$aof_dir/$aof_name
+    check_readable "$aof_dir" "$aof_dir"/* "$data/$aof_name" "$data"/*.rdb "$record"
+    lock_volume
+    rm -f -- "$notes"
+    allow_replay
+    check_manifest
+    if ! has_loadable_aof && [ -f "$data/dump.rdb" ] && [ ! -s "$record" ]; then
+        # With an AOF switched on, Redis ignores an RDB file, but it loads one under this name.
+        warn "$data has only a dump.rdb: it becomes the AOF"
+        mv -- "$data/dump.rdb" "$data/$aof_name"
+    fi
+    tidy_volume
 }
+
+hive_settings() {
+    # A full sync overwrites the RDB file, so on a volume it must not be a dump.rdb that somebody has put there.
+    if [ "$persistence" = off ]; then echo 'dbfilename dump.rdb'; else echo 'dbfilename full-sync.rdb'; fi
+    printf '%s\n' 'replicaof 127.0.0.1 1' 'replica-serve-stale-data no' 'repl-backlog-ttl 0' 'rdb-del-sync-files yes'
+}
+
+# A node of a cluster
+
+read_cluster_variables() {
+    cluster=${HIVE_NAME-}
+    shard=$HIVE_SHARD
+    ip=${HIVE_ADVERTISE:-${POD_IP-}}
+    port=${REDIS_PORT:-6379}
+    side_port=${HIVE_SIDE_PORT:-6378}
+    restore_from=${REDIS_RESTORE_FROM-}
+    program=${REDIS_SERVER-}
+    exporter_file=
+    if [ -n "${REDIS_APPENDFSYNC-}" ]; then persistence=aof; else persistence=off; fi
+    case $cluster in '' | *[!A-Za-z0-9._-]*) fail "HIVE_NAME is '$cluster': give letters, digits, dots, dashes or underscores" ;; esac
+    case $shard in '' | *[!0-9]* | 0?* | ???*) fail "HIVE_SHARD is '$shard': give the number of the shard, from 0" ;; esac
+    [ -n "$ip" ] || fail "set HIVE_ADVERTISE or POD_IP to the address at which other nodes reach this one"
+    [ -z "$restore_from" ] || [ "$persistence" = aof ] || fail "REDIS_RESTORE_FROM needs a volume: set REDIS_APPENDFSYNC"
+    # The sidecar derives the same values from the name.
+    hash=$(printf '%s' "$cluster" | sha1sum | cut -c 1-8)
+    bus_port=$((16384 + 0x${hash%????} % 16384))
+    id_prefix=$(printf '%04x' "$shard")$hash
+}
+
+# The lines of nodes.conf, without the padding that Redis skips.
+node_lines() { tr -d '\000\r' <"$nodes" | sed '/^$/d'; }
+
+exists() { # FILE...
+    for file; do [ ! -e "$file" ] || return 0; done
+    return 1
+}
+
+# Refuses the files of anything but this shard. Each of them may be the only copy of some data.
+check_owner() {
+    cure="mount the volume of this node, or an empty one"
+    if [ ! -e "$nodes" ]; then
+        # Beside a draft of create_node, appendonly.aof is the incomplete copy of a backup.
+        if exists "$aof_dir"/* "$data"/*/*.manifest || { [ ! -e "$nodes.new" ] && exists "$data/$aof_name" "$data/dump.rdb"; }; then
+            fail_untouched "$data has data but no nodes.conf, so it is not from this cluster: $cure"
+        fi
+        return 0
+    fi
+    id=$(node_lines | sed -n 's/^\([0-9a-f]\{40\}\) [^ ]* myself.*/\1/p')
+    case $id in
+    '' | *"$line_end"*) fail "$nodes is damaged, it must name this node once: $cure" ;;
+    "$id_prefix"*) ;;
+    ????"$hash"*) fail_untouched "$data belongs to shard $((0x$(echo "$id" | cut -c 1-4))), not to shard $shard: $cure" ;;
+    *) fail_untouched "$data belongs to another cluster than $cluster: $cure" ;;
+    esac
+    if [ "$persistence" = off ]; then
+        ! exists "$data/$aof_name" "$aof_dir"/* || fail "$data has an AOF, but this node would start empty: set REDIS_APPENDFSYNC"
+        return 0
+    fi
+    # Redis ends the file with its epochs. It would load a file that was cut off, and forget slots and votes.
+    [ "$(node_lines | sed -E -e '$s/^vars currentEpoch [0-9]+ lastVoteEpoch [0-9]+( .*)?$/whole/' \
+        -e '/^[0-9a-f]{40} [^ ]*:[0-9]+@[^ ]+ [^ ]+ (-|[0-9a-f]{40})( [0-9]+){3} (dis)?connected( [[0-9][^ ]*)* *$/d')" = whole ] ||
+        fail "$nodes is damaged, a line is malformed or missing: $cure"
+}
+
+# Sets `backup` to the file with which this node begins. Empty: it begins without data.
+find_backup() {
+    backup=
+    [ -n "$restore_from" ] || return 0
+    case ${HIVE_POD_NAME:--0} in *-0) ;; *) return 0 ;; esac
+    if [ -f "$restore_from" ]; then
+        [ "$shard" -eq 0 ] || return 0
+        backup=$restore_from
+    else
+        set -- "$restore_from"/shard-0-of-*.rdb
+        [ -f "$1" ] || fail "REDIS_RESTORE_FROM: $restore_from is neither the directory of a backup nor a file"
+        files=${1##*-of-}
+        files=${files%.rdb}
+        shards=${HIVE_SHARDS:-$(cat "${HIVE_SHARDS_FILE-}" 2>/dev/null)} ||
+            fail "REDIS_RESTORE_FROM needs the number of shards: set HIVE_SHARDS, or HIVE_SHARDS_FILE to a file that has it"
+        shards=${shards%"$carriage_return"}
+        [ "$files" -le "$shards" ] || fail "$restore_from has $files shards: start the cluster with as many, not with $shards"
+        [ "$shard" -lt "$files" ] || return 0
+        backup=$restore_from/shard-$shard-of-$files.rdb
+    fi
+    case $(head -c 6 "$backup" 2>/dev/null) in REDIS? | VALKEY) ;; *) fail "$backup is missing, cannot be read, or is no RDB file" ;; esac
+}
+
+# Prints nodes.conf without the addresses of other nodes, and without nodes that have not completed their handshake.
+without_addresses() {
+    node_lines | sed -E -e '/^[^ ]+ [^ ]+ [^ ]*handshake/d' -e '/^vars |^[^ ]+ [^ ]+ myself/b' \
+        -e 's/ [^ ,]+/ :0@0/' -e '/^[^ ]+ [^ ]+ [^ ]*noaddr/b' -e 's/^[^ ]+ [^ ]+ [^ ]+/&,noaddr/'
+}
+
+# Renames a file to nodes.conf, so that a power cut leaves the old or the new one.
+install_nodes() { # FILE
+    sync "$1" && mv -- "$1" "$nodes" && sync "$data"
+}
+
+# The draft marks a restore that is not complete. Without a shard-id, CLUSTER SHARDS of Valkey is empty.
+create_node() {
+    find_backup
+    id=$id_prefix$(od -An -N14 -tx1 /dev/urandom | tr -d ' \n')
+    printf '%s :0@0,,shard-id=%s myself,master - 0 0 0 connected\nvars currentEpoch 0 lastVoteEpoch 0\n' "$id" "$id" >"$nodes.new" ||
+        fail "$nodes.new cannot be written: make room on the volume"
+    rm -f -- "$record" "$data/$aof_name"
+    # Redis takes an RDB file under this name for the beginning of its AOF, and claims the slots of the keys.
+    [ -z "$backup" ] || { cat -- "$backup" >"$data/$aof_name" && sync "$data/$aof_name"; } || fail "$backup cannot be copied to $data"
+    install_nodes "$nodes.new" || fail "$nodes cannot be written: check the volume"
+}
+
+prepare_cluster() {
+    check_version_and_directory
+    backup=
+    if [ "$persistence" = off ]; then
+        warn_of_ignored_aof REDIS_APPENDFSYNC
+        check_owner
+        create_node
+    else
+        choose_appendfsync
+        check_readable "$nodes" "$aof_dir" "$aof" "$aof".* "$data/$aof_name"
+        lock_volume
+        check_owner
+        rm -f -- "$notes"
+        allow_replay
+        if [ ! -e "$nodes" ]; then
+            create_node
+        fi
+        check_manifest
+        # Earlier versions made these files for their owner alone.
+        chmod -R g+rX "$nodes" "$aof_dir" 2>/dev/null || true
+    fi
+    tidy_volume
+    rm -f -- "$data/full-sync.rdb"
+}
+
+cluster_settings() {
+    if [ "${HIVE_REDIS_TLS:-false}" = true ]; then
+        printf '%s\n' 'port 0' "tls-port $side_port" "cluster-announce-tls-port $port" \
+            'tls-cluster yes' 'tls-replication yes' "tls-ca-cert-file \"${HIVE_REDIS_CA-}\"" \
+            "tls-cert-file \"${HIVE_REDIS_CERT-}\"" "tls-key-file \"${HIVE_REDIS_KEY-}\""
+    else
+        printf '%s\n' "port $side_port" "cluster-announce-port $port"
+    fi
+    find_setting include || find_setting cluster-node-timeout || echo "$node_timeout"
+    printf '%s\n' \
+        'cluster-enabled yes' \
+        'cluster-config-file nodes.conf' \
+        "cluster-port $bus_port" \
+        "cluster-announce-bus-port $bus_port" \
+        "cluster-announce-ip $ip" \
+        "replica-announce-ip $ip" \
+        "replica-announce-port $port" \
+        'cluster-require-full-coverage no' \
+        'cluster-allow-replica-migration no' \
+        'cluster-replica-validity-factor 5' \
+        'cluster-replica-no-failover yes' \
+        'repl-ping-replica-period 1' \
+        'dbfilename full-sync.rdb' \
+        "appendfilename $aof_name" \
+        'appenddirname appendonlydir'
+}
+
+# The start
 
 # What follows the settings of the user, and wins.
 own_settings() {
-    persistence_settings
-    backlog_settings
+    if [ "$persistence" = off ]; then
+        echo 'appendonly no'
+    else
+        printf '%s\n' 'appendonly yes' "appendfsync $appendfsync" 'no-appendfsync-on-rewrite no' 'aof-load-truncated yes'
+        [ -z "$rewrite_min_size" ] || echo "auto-aof-rewrite-min-size $rewrite_min_size"
+    fi
+    if is_cluster; then cluster_settings; else hive_settings; fi
+    # The protected mode refuses other nodes and clients as long as the default user has no password.
     printf '%s\n' \
-        'replicaof 127.0.0.1 1' \
-        'replica-serve-stale-data no' \
         'save ""' \
         'repl-diskless-sync yes' \
         'repl-diskless-sync-delay 0' \
-        'repl-backlog-ttl 0' \
-        'rdb-del-sync-files yes' \
         'repl-diskless-load disabled' \
+        'protected-mode no' \
         'daemonize no' \
         'logfile ""' \
         "dir \"$data\""
-    open_to_others
-    [ -z "$password_file" ] || users
+    [ -z "$password_file" ] || ! is_unreachable || echo 'bind * -::*'
+    if is_cluster; then cluster_users; elif [ -n "$password_file" ]; then hive_users; fi
+    # An included file may set the sizes, or load the modules, and Redis ends if it loads one twice.
+    ! find_setting include || return 0
+    backlog_settings
     modules
 }
 
@@ -580,6 +833,8 @@ open_settings() { # LINE...
     # shellcheck disable=SC2094
     exec 3<>"$pipe" 4<"$pipe"
     rm -f -- "$pipe"
+    # Only a cluster starts with an included file, which may change these defaults.
+    ! find_setting include || printf '%s\n' "$node_timeout" 'repl-backlog-size 16mb' >&3
     each_conf pass_on >&3
     printf '%s\n' "$own" "$@" >&3
     exec 3>&-
@@ -590,19 +845,26 @@ open_settings() { # LINE...
 try_loading() {
     reason='' polls=0 log=/dev/shm/start-redis.$$.log
     (: >"$log") 2>/dev/null || return 0
-    tls_off=
-    ! find_setting tls-port || tls_off='tls-port 0'
-    open_settings 'port 0' "$tls_off" "unixsocket $log.socket" 'unixsocketperm 700' 'loglevel notice' 'auto-aof-rewrite-percentage 0'
+    set -- 'port 0' "unixsocket $log.socket" 'unixsocketperm 700' 'loglevel notice' 'auto-aof-rewrite-percentage 0'
+    ! find_setting tls-port || set -- "$@" 'tls-port 0'
+    if is_cluster; then
+        # Redis insists on a bus. Other nodes do not look for one on the side port, and the copy has no address of theirs.
+        without_addresses >"$log.nodes"
+        set -- "$@" "cluster-config-file $log.nodes" "cluster-port $side_port"
+        [ "${HIVE_REDIS_TLS:-false}" != true ] || set -- "$@" 'tls-port 0'
+    fi
+    open_settings "$@"
     "$program" - <&4 >"$log" 2>&1 &
     child=$!
     while [ $((polls += 1)) -le 200 ] && kill -0 "$child" 2>/dev/null && [ -z "$(sed -n '/eady to accept/p' "$log")" ]; do
         sleep 0.1
     done
     kill -KILL "$child" 2>/dev/null ||
-        reason=$(sed -n -E 's/^[^#]* # (.*(RDB|AOF|append only|databases).*)/\1;/p' "$log" | head -n 3 | tr '\n' ' ')
+        reason=$(sed -n -E -e '/Changing databases/d' -e 's/^[^#]* # (.*(RDB|AOF|append only|databases|crashed by).*)/\1;/p' "$log" |
+            head -n 3 | tr '\n' ' ')
     wait "$child" 2>/dev/null || true
     child=
-    rm -f -- "$log" "$log.socket"
+    rm -f -- "$log" "$log".*
 }
 
 # The reason why Redis ends while it loads is only in its log, and no command can be run in a container that has ended.
@@ -612,7 +874,7 @@ explain_failed_load() {
     loading=$data/start-redis.loading
     if [ -e "$loading" ] && [ -s "$aof.manifest" ]; then
         aside=$data/rescued/$(date -u +%Y%m%dT%H%M%SZ)
-        cure="Start it with the version, modules and commands that wrote the AOF. Or, if another node has the data, set the files aside in the container of Redis: sh -c 'mkdir -p $aside && mv $aof_dir $aside'"
+        cure="Start it with the version, modules and commands that wrote the AOF. Or, if another node has the data, set the files aside in the container of Redis: sh -c 'mkdir -p $aside && mv ${HIVE_SHARD+$nodes }$aof_dir $aside'"
         try_loading
         [ "$polls" -le 200 ] || note failed "it has ended while it loaded its AOF, and its log has the reason. $cure"
         if [ -n "$reason" ]; then
@@ -629,8 +891,11 @@ explain_failed_load() {
     (: >"$loading") 2>/dev/null || true
 }
 
+program=
+if is_cluster; then read_cluster_variables; else refuse_cluster; fi
 [ "$persistence" != aof ] || notes=$data/start-redis.notes
-program=$(server)
+program=${program:-$(command -v redis-server || command -v valkey-server)} || fail "neither redis-server nor valkey-server is here"
+command -v "$program" >/dev/null || fail "REDIS_SERVER is '$program': give a program that exists"
 each_conf check
 names=$line_end$(each_conf names_in)$line_end
 bind=$(arguments_of '[Bb][Ii][Nn][Dd]')
@@ -639,18 +904,8 @@ case $acl_file in
 '' | /*) ;;
 *) acl_file=$data/$acl_file ;;
 esac
-if [ -n "$password_file" ]; then
-    read_passwords
-    [ -z "$exporter_file" ] || read_exporter_password
-    [ -z "$acl_file" ] || check_acl_file
-elif is_loopback_only "$bind"; then
-    fail "$conf_dir has 'bind $bind', so no other node could connect to Redis: set a password, or write 'bind * -::*' to let everybody in without one"
-fi
-case $persistence in
-off) prepare_memory ;;
-aof) prepare_volume ;;
-*) fail "HIVE_PERSISTENCE is '$persistence': set it to off or aof" ;;
-esac
+check_login
+if is_cluster; then prepare_cluster; else prepare_hive; fi
 own=$(own_settings)
 report_overridden
 [ "$persistence" = off ] || explain_failed_load

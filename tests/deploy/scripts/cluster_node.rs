@@ -1,0 +1,223 @@
+//! `start-redis.sh` for a node of a cluster, with one server and no sidecar. `start_redis.rs` has
+//! the guards that a hive and a cluster share.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use hive_test_support::files::copy_dir;
+use hive_test_support::process::{combined_output, run_for_stdout};
+use hive_test_support::redis_server::send;
+use hive_test_support::releases::stored_by;
+
+use super::start_redis::{
+    FakeContainer, INCR_FILE, Mode, PASSWORD, config_echo_container, effective_config,
+    install_script, run_with,
+};
+
+const NODES: &str = "data/nodes.conf";
+const NOTES: &str = "data/start-redis.notes";
+const RECORD: &str = "data/redis-hive.record";
+
+fn node(server: &str) -> Option<FakeContainer> {
+    Some(FakeContainer::with_volume(server)?.of(Mode::Cluster))
+}
+
+/// A node whose server only prints its settings.
+fn echo_node() -> FakeContainer {
+    let mut container = config_echo_container().of(Mode::Cluster);
+    container.persistence = "aof";
+    container
+}
+
+/// An [`echo_node`] with the volume that a release has left of the master of shard 0.
+fn stored_node() -> FakeContainer {
+    let container = echo_node();
+    fs::remove_dir(container.dir.join("data")).expect("an empty folder");
+    copy_dir(&stored_by("5962851e").join("cluster/shard0-0"), &container.dir.join("data"));
+    container
+}
+
+fn text(container: &FakeContainer, file: &str) -> String {
+    String::from_utf8(container.read(file)).expect("text")
+}
+
+/// All files but the notes.
+fn files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    let paths = fs::read_dir(dir).expect("a folder").map(|entry| entry.expect("an entry").path());
+    let content = |path: PathBuf| match path.is_dir() {
+        true => files(&path),
+        false => BTreeMap::from([(path.clone(), fs::read(path).expect("a file"))]),
+    };
+    paths.filter(|path| !path.ends_with(NOTES)).flat_map(content).collect()
+}
+
+#[track_caller]
+fn assert_refused_unchanged(container: &FakeContainer, command: &mut Command, expected: &str) {
+    let before = files(&container.dir.join("data"));
+    let output = command.output().expect("a shell");
+    let message = combined_output(&output);
+    assert!(output.status.code() == Some(64) && message.contains(expected), "{message}");
+    assert_eq!(message.lines().count(), 1, "{message}");
+    assert!(files(&container.dir.join("data")) == before, "{message}");
+}
+
+#[test]
+fn transactions_return_although_the_user_default_is_off_and_the_aof_is_torn() {
+    let Some(mut container) = node("valkey-9.1") else { return };
+    container.username = "hive";
+    container.write("conf/redis.conf", "user default off\nuser app on >secret ~* +@all\n");
+    container.start_as_master();
+    container.child = None;
+    container.append_to_aof("key", "value");
+    let whole = container.read(INCR_FILE);
+    for end in [&b""[..], b"*3\r\n$3\r\nSE\0\0\0"] {
+        container.dir.write(INCR_FILE, [&whole, end].concat());
+        container.start_as_master();
+        assert_eq!(container.key_count(&["app", "secret"]), 1);
+        assert_eq!(text(&container, NOTES), "lent \n");
+        container.child = None;
+    }
+}
+
+#[test]
+fn always_in_the_settings_wins_and_the_backlog_takes_no_room_from_the_data() {
+    let Some(mut container) = node("valkey-9.1") else { return };
+    container.username = "hive";
+    let settings =
+        "\u{feff}appendfsync always\r\nmaxmemory 64mb\ndir /nowhere\nuser default-ro on >x";
+    container.write("conf/redis.conf", settings);
+    container.start_as_master();
+    let mut sidecar = container.connect(&["hive", PASSWORD]).expect("a login");
+    for (name, value) in [("appendfsync", "always"), ("maxmemory", &(68 << 20).to_string())] {
+        let reply = send(&mut sidecar, &["CONFIG", "GET", name]).expect("a reply");
+        assert_eq!(redis::from_redis_value::<Vec<String>>(reply).expect("a pair"), [name, value]);
+    }
+    for command in [&["FUNCTION", "DUMP"][..], &["CLIENT", "KILL", "TYPE", "replica"]] {
+        send(&mut sidecar, command).expect("the sidecar has the right");
+    }
+    assert_eq!(send(&mut sidecar, &["GET", "key"]).expect_err("no keys").code(), Some("NOPERM"));
+    assert_eq!(container.query(&[], &["DBSIZE"]).expect_err("no login").code(), Some("NOAUTH"));
+}
+
+/// A hive refuses each of these. The released script started a cluster with them.
+#[test]
+fn an_update_stops_no_running_cluster() {
+    for (file, contents, warning) in [
+        ("conf/redis.conf", "include /etc/other.conf", "includes /etc/other.conf"),
+        ("conf/redis.conf", "user default on >x ~* &* +@all", "has the user default"),
+        ("conf/redis.conf", "user default on >x ~app:* +@all", "Redis skips the transactions"),
+        ("conf/redis.conf", "appendfsync no", "overridden: appendfsync"),
+        ("data/dump.rdb", "REDIS0011", "dump.rdb is not loaded"),
+    ] {
+        let container = stored_node();
+        container.write(file, contents);
+        let (messages, config) = run_with(&container, "REDIS_MODULES", "");
+        assert!(messages.contains(warning) && config.contains("cluster-enabled yes"), "{messages}");
+    }
+    let container = stored_node();
+    container.write("conf/a.conf", "bind 127.0.0.1");
+    let (messages, config) = run_with(&container, "REDIS_PASSWORD_FILE", "");
+    assert!(messages.contains("no other node could") && config.contains("cluster-enabled yes"));
+    assert!(!config.contains("bind *"), "without a password, Redis would be open to everybody");
+}
+
+/// Each setting of a hive's script is also one of a cluster, or is listed here with the reason.
+#[test]
+fn a_cluster_has_every_setting_of_a_hive_but_these() {
+    const ONLY_IN_A_HIVE: [(&str, &str); 6] = [
+        ("replicaof", "Redis refuses it in a cluster, where the side port is the fence"),
+        ("replica-serve-stale-data", "a closed node has no clients"),
+        ("repl-backlog-ttl", "only the election of a hive needs a backlog without replicas"),
+        ("rdb-del-sync-files", "the script deletes full-sync.rdb, and loads no RDB file"),
+        ("requirepass", "the rule of the user default has the passwords"),
+        ("user redis-hive-exporter", "the chart of a cluster has no exporter"),
+    ];
+    let [hive, cluster] = [Mode::Hive, Mode::Cluster].map(|mode| {
+        let container = echo_node().of(mode);
+        install_script(&container, "bin/module.so", "");
+        container.write("conf/redis.conf", "maxmemory 64mb\nbind localhost");
+        let mut command = container.command();
+        command.env("REDIS_MODULES", container.dir.join("bin"));
+        command.env("REDIS_EXPORTER_LOGIN_FILE", container.dir.join("exporter.json"));
+        run_for_stdout(&mut command, b"").replace(container.dir.to_str().expect("text"), "")
+    });
+    let missing: Vec<_> =
+        hive.lines().filter(|it| !cluster.lines().any(|line| line == *it)).collect();
+    assert_eq!(missing.len(), ONLY_IN_A_HIVE.len(), "{missing:?}");
+    for (setting, _reason) in ONLY_IN_A_HIVE {
+        assert!(missing.iter().any(|line| line.starts_with(setting)), "{setting}: {missing:?}");
+    }
+}
+
+/// The released script read the files by name alone, and left the defaults to an included file.
+#[test]
+fn the_files_of_a_cluster_keep_their_order_and_an_included_file_its_effect() {
+    let container = echo_node();
+    install_script(&container, "bin/module.so", "");
+    container.write("conf/redis.conf", "maxmemory 64mb\ninclude /etc/other.conf");
+    let (_, config) =
+        run_with(&container, "REDIS_MODULES", &container.dir.join("bin").to_string_lossy());
+    let (before, after) = config.split_once("/redis.conf").expect("the file is read");
+    for text in ["/a.conf", "cluster-node-timeout", "repl-backlog-size"] {
+        assert!(before.contains(text) && !after.contains(text), "{text}: {config}");
+    }
+    assert!(!after.contains("maxmemory") && !after.contains("loadmodule"), "{config}");
+}
+
+#[test]
+fn bad_and_foreign_files_get_one_error_and_stay() {
+    let container = stored_node();
+    let refused = |name: &str, value: &str, expected: &str| {
+        assert_refused_unchanged(&container, container.command().env(name, value), expected);
+    };
+    refused("HIVE_SHARD", "", "HIVE_SHARD is ''");
+    refused("HIVE_SHARD", "1", "belongs to shard 0");
+    let mut of_hive = container.command();
+    assert_refused_unchanged(
+        &container,
+        of_hive.env_remove("HIVE_SHARD"),
+        "belongs to a node of a",
+    );
+    assert_refused_unchanged(&container, of_hive.env("HIVE_SHARDS", "3"), "but HIVE_SHARD is not");
+    assert!(!container.dir.join(NOTES).exists(), "the volume of another node gets no note");
+    let whole = text(&container, NODES);
+    let without_epochs = &whole[..whole.find("vars").expect("the last line")];
+    for damaged in [without_epochs, &whole.repeat(2), &whole.replace("8192-", "x")] {
+        container.write(NODES, damaged);
+        refused("REDIS_MODULES", "", "nodes.conf is damaged");
+        assert!(text(&container, NOTES).starts_with("failed "));
+    }
+    container.write(NODES, &whole);
+    fs::remove_file(container.dir.join("data/appendonlydir/appendonly.aof.manifest")).unwrap();
+    refused("REDIS_MODULES", "", "manifest is missing");
+    // The volume of a hive, also with another `appenddirname`.
+    fs::remove_file(container.dir.join(NODES)).expect("a file");
+    container.write(RECORD, "of a hive");
+    container.write("data/appendonlydir/appendonly.aof.manifest", "x");
+    refused("REDIS_MODULES", "", "has data but no nodes.conf");
+    fs::rename(container.dir.join("data/appendonlydir"), container.dir.join("data/aof")).unwrap();
+    refused("REDIS_MODULES", "", "has data but no nodes.conf");
+}
+
+#[test]
+fn the_sidecar_keeps_its_files_and_can_read_the_others() {
+    let container = stored_node();
+    run_for_stdout(Command::new("chmod").args(["-R", "go="]).arg(container.dir.join("data")), b"");
+    for file in [RECORD, "data/temp-record.rdb", "data/temp-1.rdb"] {
+        container.write(file, "x");
+    }
+    effective_config(&container);
+    let exists = |file| container.dir.join(file).exists();
+    assert!(exists(RECORD) && exists("data/temp-record.rdb") && !exists("data/temp-1.rdb"));
+    for file in [NODES, INCR_FILE, "data/appendonlydir", "data/start-redis.loading"] {
+        let mode = fs::metadata(container.dir.join(file)).expect("a file").permissions().mode();
+        assert_eq!(mode & 0o047, 0o040, "{file}");
+    }
+    let new = echo_node();
+    new.write(RECORD, "of an earlier node");
+    effective_config(&new);
+    assert!(!new.dir.join(RECORD).exists());
+}
