@@ -20,6 +20,7 @@ use super::start_redis::{
 const NODES: &str = "data/nodes.conf";
 const NOTES: &str = "data/start-redis.notes";
 const RECORD: &str = "data/redis-hive.record";
+pub(super) const SERVERS: [&str; 4] = ["valkey-9.1", "redis-8.8", "redis-7.4", "redis-7.0"];
 
 fn node(server: &str) -> Option<FakeContainer> {
     Some(FakeContainer::with_volume(server)?.of(Mode::Cluster))
@@ -220,4 +221,51 @@ fn the_sidecar_keeps_its_files_and_can_read_the_others() {
     new.write(RECORD, "of an earlier node");
     effective_config(&new);
     assert!(!new.dir.join(RECORD).exists());
+}
+
+// Addresses
+
+/// The node is a replica. Each server first writes the file in its own format.
+pub(super) fn assert_addresses_are_cleared(server: &str) {
+    let Some(mut container) = node(server) else { return };
+    container.start_as_master();
+    container.child = None;
+    let written = text(&container, NODES);
+    let (id, rest) = written.split_once(' ').expect("this node");
+    let [master, other, handshake] = ["a", "b", "c"].map(|digit| digit.repeat(40));
+    let own_address = rest.split(' ').next().expect("an address");
+    let fields = own_address.find(',').map_or("", |at| &own_address[at..]);
+    let [fields, other_fields] = [&master, &other].map(|it| fields.replace(id, it));
+    // No server listens on this port of the test's own address.
+    let address = format!("{}:1@1", container.ip);
+    container.write(
+        NODES,
+        &format!(
+            "{master} {address}{fields} master - 0 0 5 connected 0-99 200\n\
+             {id} {own_address} myself,slave {master} 0 0 5 connected\n\
+             {other} {address}{other_fields} master,fail? - 0 0 6 disconnected 100-199\n\
+             {handshake} {address} handshake - 0 0 0 disconnected\n\
+             vars currentEpoch 7 lastVoteEpoch 6\n"
+        ),
+    );
+    for _ in 0..2 {
+        container.start_as_master();
+        let table = container.query(&[PASSWORD], &["CLUSTER", "NODES"]).expect("a reply");
+        let table: String = redis::from_redis_value(table).expect("text");
+        container.child = None;
+        assert_eq!(table.lines().count(), 3, "{server}: {table}");
+        for (id, end) in [(&master, "connected 0-99 200"), (&other, "connected 100-199")] {
+            let line = table.lines().find(|it| it.starts_with(&format!("{id} :0@0")));
+            let is_cleared = line.is_some_and(|it| it.contains("noaddr") && it.ends_with(end));
+            assert!(is_cleared, "{server}: {table}");
+        }
+        let file = text(&container, NODES);
+        assert!(file.contains("vars currentEpoch 7 lastVoteEpoch 6"), "{server}: {file}");
+        assert!(file.contains(&format!("{other} :0@0{other_fields} ")), "{server}: {file}");
+    }
+}
+
+#[test]
+fn a_node_starts_without_the_addresses_of_others() {
+    assert_addresses_are_cleared("redis-8.8");
 }

@@ -8,6 +8,7 @@ use hive_test_support::redis_server::send;
 use hive_test_support::wait;
 use redis::{Connection, Value};
 
+use super::cluster_node;
 use super::start_redis::{FakeContainer, PASSWORD};
 
 /// The clients' user in all setups. `APP` stands for its rule, and `ACL` for a file with the rules
@@ -170,6 +171,12 @@ fn every_server_loads_what_it_wrote_under_every_setup() {
     {
         SETUPS.into_iter().for_each(|setup| assert_loads_what_it_wrote(name, setup));
     }
+}
+
+#[test]
+#[ignore = "a part of `tests/run all`"]
+fn every_server_of_a_cluster_loads_a_table_without_addresses() {
+    cluster_node::SERVERS.into_iter().for_each(cluster_node::assert_addresses_are_cleared);
 }
 
 /// The promise in the manual names this loss, and has to change when the servers do.

@@ -733,6 +733,16 @@ create_node() {
     install_nodes "$nodes.new" || fail "$nodes cannot be written: check the volume"
 }
 
+# Another node may have an old address by now. Redis would credit its epoch to the node that it expects there, and an old
+# replica could then replace newer data. The sidecars introduce the nodes again.
+forget_addresses() {
+    kept=$(without_addresses)
+    [ "$kept" != "$(cat -- "$nodes")" ] || return 0
+    printf '%s\n' "$kept" 2>/dev/null >"$nodes.next" && install_nodes "$nodes.next" && return 0
+    rm -f -- "$nodes.next"
+    fail "$nodes cannot be replaced: make room on the volume"
+}
+
 prepare_cluster() {
     check_version_and_directory
     backup=
@@ -910,4 +920,5 @@ own=$(own_settings)
 report_overridden
 [ "$persistence" = off ] || explain_failed_load
 open_settings
+! is_cluster || forget_addresses
 exec "$program" - <&4 4<&-
