@@ -8,8 +8,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use hive_test_support::files::copy_dir;
+use hive_test_support::prerequisites::find_server;
 use hive_test_support::process::{combined_output, run_for_stdout};
-use hive_test_support::redis_server::send;
+use hive_test_support::redis_server::{RedisServer, send};
 use hive_test_support::releases::stored_by;
 
 use super::start_redis::{
@@ -268,4 +269,87 @@ pub(super) fn assert_addresses_are_cleared(server: &str) {
 #[test]
 fn a_node_starts_without_the_addresses_of_others() {
     assert_addresses_are_cleared("redis-8.8");
+}
+
+// Restores
+
+/// An RDB file of Redis 7.0, which every server reads, with one key in each of these databases.
+fn backup_with(databases: &[&str]) -> Option<Vec<u8>> {
+    let server = RedisServer::master(&find_server("redis-7.0")?);
+    let mut client = server.client();
+    for database in databases {
+        send(&mut client, &["SELECT", database]).expect("a database");
+        send(&mut client, &["SET", "key", &"value".repeat(3)]).expect("a write");
+    }
+    send(&mut client, &["SAVE"]).expect("a file");
+    fs::read(server.dir.join("dump.rdb")).ok()
+}
+
+fn restoring(container: &FakeContainer, backup: &[u8]) -> Command {
+    let mut command = container.command();
+    command.env("REDIS_RESTORE_FROM", container.dir.write("backup.rdb", backup));
+    command
+}
+
+pub(super) fn assert_restores_are_repeated(server: &str) {
+    let Some(mut container) = node(server) else { return };
+    let Some((good, two_databases)) = backup_with(&["0"]).zip(backup_with(&["0", "1"])) else {
+        return;
+    };
+    let newer = [b"REDIS0099", &good[9..]].concat();
+    for (backup, cause) in [
+        (&good[..good.len() - 15], "use a complete file"),
+        (&newer, "RDB format version 99"),
+        (&two_databases, "keys outside of database 0"),
+    ] {
+        container.start_command(restoring(&container, backup));
+        container.await_log(cause);
+        let status = container.child.as_mut().expect("the script").wait().expect("our child");
+        let note = text(&container, NOTES);
+        assert_eq!(status.code(), Some(64), "{server}");
+        assert!(note.starts_with("failed ") && note.contains(cause), "{server}: {note}");
+    }
+    assert_refused_unchanged(&container, &mut restoring(&container, b"text"), "is no RDB file");
+    // Once the node has slots, it keeps its data whatever the variable names.
+    for backup in [&good, &two_databases] {
+        container.start_command(restoring(&container, backup));
+        container.await_load();
+        assert_eq!(container.key_count(&[PASSWORD]), 1, "{server}");
+        container.child = None;
+    }
+    container.start_as_master();
+    assert_eq!(container.key_count(&[PASSWORD]), 1, "{server}");
+}
+
+#[test]
+fn a_backup_that_cannot_be_loaded_is_named_and_the_restore_is_repeated() {
+    assert_restores_are_repeated("valkey-9.1");
+}
+
+#[test]
+fn without_the_variable_only_a_node_that_was_never_used_drops_its_backup() {
+    let container = echo_node();
+    effective_config(&container);
+    let unused = text(&container, NODES);
+    let peer = format!("{} :0@0 master,noaddr - 0 0 0 connected\n{unused}", "a".repeat(40));
+    fs::create_dir(container.dir.join("data/appendonlydir")).expect("a folder");
+    let backup = "data/appendonlydir/appendonly.aof";
+    for (nodes, writes, is_kept) in [
+        (&unused.replace("connected", "connected 7"), "", true),
+        (&peer, "", true),
+        (&unused, "*1\r\n$8\r\nFLUSHALL\r\n", true),
+        (&unused, "", false),
+    ] {
+        let manifest = format!("{backup}.manifest");
+        for (file, contents) in
+            [(NODES, &**nodes), (INCR_FILE, writes), (backup, "REDIS"), (&manifest, "x")]
+        {
+            container.write(file, contents);
+        }
+        fs::remove_file(container.dir.join("data/start-redis.loading")).expect("the mark");
+        effective_config(&container);
+        for file in [backup, &manifest] {
+            assert_eq!(container.dir.join(file).exists(), is_kept, "{nodes}{writes}");
+        }
+    }
 }

@@ -179,6 +179,12 @@ fn every_server_of_a_cluster_loads_a_table_without_addresses() {
     cluster_node::SERVERS.into_iter().for_each(cluster_node::assert_addresses_are_cleared);
 }
 
+#[test]
+#[ignore = "a part of `tests/run all`"]
+fn every_server_of_a_cluster_repeats_a_restore_that_has_not_loaded() {
+    cluster_node::SERVERS.into_iter().for_each(cluster_node::assert_restores_are_repeated);
+}
+
 /// The promise in the manual names this loss, and has to change when the servers do.
 #[test]
 fn redis_loses_a_hash_field_whose_removed_expiry_has_passed_and_valkey_keeps_it() {

@@ -100,6 +100,8 @@ passed_max=32000
 passed=0
 # The most bytes of an AOF without data, as Redis writes it at its first start.
 empty_base_max=256
+# The most tenths of a second for a trial load of the AOF, because a probe of a hive waits for the port.
+polls_max=200
 # What the user of the hive may do: docs/reference/redis.md.
 rights='-@all +info +replicaof +config|get +config|set +client|setname +client|list +client|pause +client|unpause +client|kill +psync +sync +replconf +acl|users +@pubsub resetchannels &redis-hive:*'
 [ -z "${HIVE_USERS_FILE-}" ] || rights="$rights +acl|setuser +acl|deluser"
@@ -721,13 +723,24 @@ install_nodes() { # FILE
     sync "$1" && mv -- "$1" "$nodes" && sync "$data"
 }
 
+# Whether this node has never had slots, peers or writes. Its AOF is then at most a backup that Redis has not loaded.
+is_unused() {
+    [ "$(node_lines | sed -E '/ myself,master - [0-9]+ [0-9]+ 0 connected$/d')" = 'vars currentEpoch 0 lastVoteEpoch 0' ] &&
+        ! exists "$aof".*.base.* && [ "$(bytes_in "$aof".*.incr.aof)" -eq 0 ]
+}
+
 # The draft marks a restore that is not complete. Without a shard-id, CLUSTER SHARDS of Valkey is empty.
 create_node() {
     find_backup
     id=$id_prefix$(od -An -N14 -tx1 /dev/urandom | tr -d ' \n')
     printf '%s :0@0,,shard-id=%s myself,master - 0 0 0 connected\nvars currentEpoch 0 lastVoteEpoch 0\n' "$id" "$id" >"$nodes.new" ||
         fail "$nodes.new cannot be written: make room on the volume"
-    rm -f -- "$record" "$data/$aof_name"
+    if exists "$aof" "$data/$aof_name"; then
+        warn "Redis has never loaded the backup in $data: it is ${backup:+replaced by }${backup:-removed}"
+        # The last attempt may have ended late in a large file.
+        polls_max=36000
+    fi
+    rm -f -- "$record" "$aof.manifest" "$aof" "$aof".*.incr.aof "$data/$aof_name"
     # Redis takes an RDB file under this name for the beginning of its AOF, and claims the slots of the keys.
     [ -z "$backup" ] || { cat -- "$backup" >"$data/$aof_name" && sync "$data/$aof_name"; } || fail "$backup cannot be copied to $data"
     install_nodes "$nodes.new" || fail "$nodes cannot be written: check the volume"
@@ -757,7 +770,7 @@ prepare_cluster() {
         check_owner
         rm -f -- "$notes"
         allow_replay
-        if [ ! -e "$nodes" ]; then
+        if [ ! -e "$nodes" ] || is_unused; then
             create_node
         fi
         check_manifest
@@ -850,8 +863,8 @@ open_settings() { # LINE...
     exec 3>&-
 }
 
-# Lets a Redis without a port load the AOF, for at most 20 s, because a probe waits for the port. Sets `reason` to its
-# words if it gives up, and `polls` to more than 200 if it needs longer.
+# Lets a Redis without a port load the AOF. Sets `reason` to its words if it gives up, and `polls` to more than
+# `polls_max` if it needs longer.
 try_loading() {
     reason='' polls=0 log=/dev/shm/start-redis.$$.log
     (: >"$log") 2>/dev/null || return 0
@@ -866,7 +879,7 @@ try_loading() {
     open_settings "$@"
     "$program" - <&4 >"$log" 2>&1 &
     child=$!
-    while [ $((polls += 1)) -le 200 ] && kill -0 "$child" 2>/dev/null && [ -z "$(sed -n '/eady to accept/p' "$log")" ]; do
+    while [ $((polls += 1)) -le "$polls_max" ] && kill -0 "$child" 2>/dev/null && [ -z "$(sed -n '/eady to accept/p' "$log")" ]; do
         sleep 0.1
     done
     kill -KILL "$child" 2>/dev/null ||
@@ -879,14 +892,22 @@ try_loading() {
 
 # The reason why Redis ends while it loads is only in its log, and no command can be run in a container that has ended.
 # So after such a start this finds the reason, and waits a minute for a person. The sidecar removes the file `loading`
-# when Redis has loaded its data.
+# when Redis has loaded its data. A backup is tried before its first start.
 explain_failed_load() {
     loading=$data/start-redis.loading
-    if [ -e "$loading" ] && [ -s "$aof.manifest" ]; then
+    if is_cluster && [ -n "$backup" ]; then
+        try_loading
+        cure="use a complete file that this version of the server can read"
+        case $reason in
+        *databases*) cure="it has keys outside of database 0, which a cluster lacks. Move or delete them, and take a new backup" ;;
+        *crashed*) cure="use a complete file without keys outside of database 0, on which Redis 7.0 crashes" ;;
+        esac
+        [ -z "$reason" ] || fail "REDIS_RESTORE_FROM: Redis cannot load $backup: $cure. Redis reports: ${reason%; }"
+    elif [ -e "$loading" ] && [ -s "$aof.manifest" ]; then
         aside=$data/rescued/$(date -u +%Y%m%dT%H%M%SZ)
         cure="Start it with the version, modules and commands that wrote the AOF. Or, if another node has the data, set the files aside in the container of Redis: sh -c 'mkdir -p $aside && mv ${HIVE_SHARD+$nodes }$aof_dir $aside'"
         try_loading
-        [ "$polls" -le 200 ] || note failed "it has ended while it loaded its AOF, and its log has the reason. $cure"
+        [ "$polls" -le "$polls_max" ] || note failed "it has ended while it loaded its AOF, and its log has the reason. $cure"
         if [ -n "$reason" ]; then
             warn "Redis cannot load its AOF: ${reason%; }. $cure"
             note failed "it cannot load its AOF: ${reason%; }. $cure"
