@@ -611,7 +611,9 @@ impl ConnectionTask {
                 self.finish_order(pending, Err(OrderError::Refused(text))).await;
                 OrderProgress::RetryAfter(Duration::ZERO)
             }
-            WaitResult::Done(RedisReply::Unexpected | RedisReply::List(_)) => {
+            WaitResult::Done(
+                RedisReply::Unexpected | RedisReply::List(_) | RedisReply::Maps(_),
+            ) => {
                 self.context.drop_connection();
                 self.finish_order(pending, Err(OrderError::Gone)).await
             }

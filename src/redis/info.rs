@@ -258,7 +258,7 @@ pub fn classify_reply(
         RedisReply::Disconnected => (RedisState::Silent, None, None),
         RedisReply::Denied(text) => unusable_with(Code::RedisLogin, text.clone()),
         RedisReply::TlsRefused(reason) => unusable_with(Code::RedisTls, reason.clone()),
-        RedisReply::Unexpected | RedisReply::List(_) => {
+        RedisReply::Unexpected | RedisReply::List(_) | RedisReply::Maps(_) => {
             unusable("what answers there is no Redis".to_owned())
         }
         RedisReply::Error(text) => unusable(format!("it refuses INFO: {text}")),

@@ -126,6 +126,13 @@ impl RedisAccess {
         Ok(RedisAccess::new(AccessSettings::default(), credentials))
     }
 
+    /// The same TLS settings, with another user and password.
+    pub fn with_login(&self, username: String, password: SecretString) -> RedisAccess {
+        let mut credentials = self.newest().without_login();
+        (credentials.username, credentials.passwords) = (Some(username), vec![password]);
+        RedisAccess::new(AccessSettings::default(), credentials)
+    }
+
     /// A fixed user and password, without TLS.
     pub fn fixed(username: Option<String>, password: Option<SecretString>) -> RedisAccess {
         let password = password.map_or(PasswordSource::None, PasswordSource::Fixed);

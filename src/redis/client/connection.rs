@@ -216,6 +216,7 @@ impl Connector {
             // A real Redis never answers `CLIENT SETNAME` with `-MASTERDOWN`. That error comes from
             // the proxy of a hive without a master, which then closes the connection.
             fatal @ (RedisReply::Disconnected
+            | RedisReply::Maps(_)
             | RedisReply::Unexpected
             | RedisReply::TlsRefused(_)
             | RedisReply::ProtectedMode
@@ -366,6 +367,11 @@ impl RedisConnection {
         self.send(hive_resp::encode_request(command), vec![reply_tx]);
         let final_reply = || self.final_reply.get().cloned().unwrap_or(RedisReply::Disconnected);
         reply_rx.await.unwrap_or_else(|_| final_reply())
+    }
+
+    /// Sends a command whose reply is of no interest.
+    pub fn send_without_waiting(&self, command: &[&str]) {
+        self.send(hive_resp::encode_request(command), vec![oneshot::channel().0]);
     }
 
     /// Sends several commands in one write. Returns `None` if the connection ends before the last

@@ -1,6 +1,7 @@
 //! Decodes the replies of a Redis within a memory limit, and classifies its errors by what the
 //! caller can do about them.
 
+use std::collections::BTreeMap;
 use std::string::FromUtf8Error;
 
 use hive_resp::{Replies, Reply};
@@ -23,6 +24,8 @@ pub enum RedisReply {
     Text(String),
     /// A list of strings, as from `CONFIG GET`.
     List(Vec<String>),
+    /// A list of maps, as from `FUNCTION LIST`. Only the values that are strings are kept.
+    Maps(Vec<BTreeMap<String, String>>),
     /// Redis is alive, but cannot execute the command now: try again.
     Busy(BusyReason),
     /// Redis is in protected mode, and accepts connections only from its own machine or pod.
@@ -59,6 +62,10 @@ impl RedisReply {
     }
 
     fn from_value(value: Value) -> RedisReply {
+        let text = |item| match RedisReply::from_value(item) {
+            RedisReply::Text(text) => Some(text),
+            _ => None,
+        };
         match value {
             Value::Okay => RedisReply::Text("OK".to_owned()),
             Value::SimpleString(text) => RedisReply::Text(text),
@@ -67,11 +74,15 @@ impl RedisReply {
                 let lossy = |it: FromUtf8Error| String::from_utf8_lossy(it.as_bytes()).into_owned();
                 RedisReply::Text(String::from_utf8(bytes).unwrap_or_else(lossy))
             }
-            Value::Array(items) => {
-                let text = |item| match RedisReply::from_value(item) {
-                    RedisReply::Text(text) => Some(text),
-                    _ => None,
+            Value::Array(items) if matches!(items.first(), Some(Value::Array(_))) => {
+                let map = |item: Value| {
+                    let mut words = item.into_sequence().unwrap_or_default().into_iter().map(text);
+                    let pairs = std::iter::from_fn(|| words.next().zip(words.next()));
+                    pairs.filter_map(|(name, value)| name.zip(value)).collect()
                 };
+                RedisReply::Maps(items.into_iter().map(map).collect())
+            }
+            Value::Array(items) => {
                 let texts: Option<_> = items.into_iter().map(text).collect();
                 texts.map_or(RedisReply::Unexpected, RedisReply::List)
             }
