@@ -61,4 +61,7 @@ pub use timing::{
     ACL_CHECK_INTERVAL, BACKLOG_TIMEOUT, CREDENTIAL_RETRY_INTERVAL, FILE_FINISH_TIMEOUT,
     MIN_RESYNC_BACKOFF, REPLY_TIMEOUT,
 };
-pub use volume::{AOF_SETTINGS, VolumeReport, examine_volume, replay_problem};
+pub use volume::{
+    AOF_SETTINGS, FirstRewrite, ShardRecord, ShardVolume, ShardVolumeState, VolumeReport,
+    examine_volume, replay_problem, start_failure,
+};

@@ -30,7 +30,7 @@ const SCRIPT_NOTES: &str = "start-redis.notes";
 const SCRIPT_LOADING: &str = "start-redis.loading";
 /// Has the number of the base file of an AOF of which Redis has skipped commands. After a rewrite
 /// nothing else would show that.
-const INCOMPLETE: &str = "redis-hive.incomplete";
+pub(super) const INCOMPLETE: &str = "redis-hive.incomplete";
 /// How many files a problem names.
 const MAX_NAMED_FILES: usize = 4;
 
@@ -71,7 +71,7 @@ pub(crate) struct LoadCheck {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
+pub(super) enum Stage {
     New,
     /// Redis loads its AOF, and no other file stands against that.
     Loading,
@@ -81,7 +81,7 @@ enum Stage {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Incomplete {
+pub(super) enum Incomplete {
     Found,
     Rescued,
     /// The record is erased too, so the copy counts as empty and follows the master.
@@ -101,22 +101,22 @@ impl From<NotDone> for Withheld {
 }
 
 #[derive(Clone, Default)]
-struct ScriptNotes {
+pub(super) struct ScriptNotes {
     /// Why the script or Redis has failed.
-    failure: Option<String>,
+    pub failure: Option<String>,
     /// The line to change, because the user `default` may not replay the AOF.
-    replay_cure: Option<String>,
+    pub replay_cure: Option<String>,
     /// The script has given `default` a selector with all rights, for the replay.
     has_lent_rights: bool,
     /// The script has given `ACL SETUSER` to the user of the hive, only to remove that selector.
     has_granted_setuser: bool,
     /// No sidecar has seen the end of this load yet.
-    is_loading: bool,
+    pub is_loading: bool,
 }
 
 impl ScriptNotes {
     /// Blocks. Without the script there are no notes.
-    fn read(data_dir: &Path) -> ScriptNotes {
+    pub fn read(data_dir: &Path) -> ScriptNotes {
         let text = fs::read_to_string(data_dir.join(SCRIPT_NOTES)).unwrap_or_default();
         let note = |kind| {
             let mut notes = text.lines().filter_map(|line| line.split_once(' '));
@@ -129,6 +129,42 @@ impl ScriptNotes {
             has_granted_setuser: note("granted").is_some(),
             is_loading: data_dir.join(SCRIPT_LOADING).exists(),
         }
+    }
+
+    /// Takes back the rights that the script has given for this start.
+    pub(super) async fn take_back_rights(
+        &self,
+        connection: &RedisConnection,
+        own_user: Option<&str>,
+    ) -> Result<(), NotDone> {
+        let mut commands = Vec::new();
+        if self.has_lent_rights {
+            commands.push(vec!["ACL", "SETUSER", "default", "clearselectors"]);
+        }
+        if let Some(user) = own_user.filter(|_| self.has_granted_setuser) {
+            commands.push(vec!["ACL", "SETUSER", user, "-acl|setuser"]);
+        }
+        for command in commands {
+            match connection.query(&command).await {
+                // A user that the script has not made may lack the right, and `default` is off.
+                RedisReply::Text(_) | RedisReply::Denied(_) | RedisReply::Error(_) => {}
+                _ => return Err(REDIS_IS_SILENT),
+            }
+        }
+        Ok(())
+    }
+
+    /// Shows the next start that Redis has loaded its data. Blocks.
+    pub(super) fn end_loading(self, dir: &Path) -> ScriptNotes {
+        // A read-only volume is reported when the first record fails.
+        let _ = fs::remove_file(dir.join(SCRIPT_LOADING));
+        if self.failure.is_some()
+            && let Ok(text) = fs::read_to_string(dir.join(SCRIPT_NOTES))
+        {
+            let kept = text.split_inclusive('\n').filter(|line| !line.starts_with("failed "));
+            let _ = fs::write(dir.join(SCRIPT_NOTES), kept.collect::<String>());
+        }
+        self
     }
 
     /// Whether the next replay of the AOF depends on the rights that the user `default` has now.
@@ -148,6 +184,52 @@ impl ScriptNotes {
             Some(command) => command.map(|it| self.replay_cure.unwrap_or_else(|| cure(it))),
             None => self.replay_cure,
         }
+    }
+}
+
+/// What Redis loads or has loaded.
+pub(super) struct Load {
+    pub is_loading: bool,
+    pub is_empty: bool,
+    pub has_skipped: bool,
+    /// An AOF with keys needs no record to count as the data of the volume, whatever lies beside it.
+    pub trusts_keys: bool,
+    /// What to change, if Redis would skip writes at its next start.
+    pub replay_cure: Option<String>,
+}
+
+impl Load {
+    /// Compares the load with the volume. Blocks.
+    pub fn examine(self, dir: &Path, aof: &Aof) -> io::Result<Result<Stage, Problem>> {
+        let (files, has_record) = (aof.list()?, RecordFile::peek(dir)?.entry.is_some());
+        // The record of an AOF without keys does not show that the other files are obsolete.
+        if !(has_record || self.trusts_keys) || (self.is_empty && !self.is_loading) {
+            let unloaded = unloaded_files::find(dir, aof, &files);
+            if !unloaded.is_empty() {
+                let parts: [&dyn std::fmt::Display; 2] =
+                    [&name_files(&unloaded), &aof.dir.display()];
+                return Ok(Err(Problem::new(Code::DataNotLoaded, &parts)));
+            }
+        }
+        Ok(match self.replay_cure {
+            _ if self.is_loading => Ok(Stage::Loading),
+            _ if note_incomplete(dir, files.base_number, self.has_skipped)? => {
+                Ok(Stage::Incomplete(Incomplete::Found))
+            }
+            // A volume that has never been used can be refused without stopping a hive.
+            Some(cure) if !has_record && self.is_empty && files.base_number <= 1 => {
+                Err(Problem::new(Code::ReplayDenied, &[&cure]))
+            }
+            _ => Ok(Stage::Complete),
+        })
+    }
+}
+
+/// Whether commands of the AOF have failed; `None` if Redis does not reply.
+pub(super) async fn has_skipped_commands(connection: &RedisConnection) -> Option<bool> {
+    match connection.query(&["INFO", "stats"]).await {
+        RedisReply::Text(stats) => Some(parse_unexpected_errors(&stats).unwrap_or(0) > 0),
+        _ => None,
     }
 }
 
@@ -244,7 +326,6 @@ impl LoadCheck {
         }
     }
 
-    /// Compares the volume with what Redis loads or has loaded.
     async fn examine(
         &self,
         context: &mut TaskContext,
@@ -253,39 +334,19 @@ impl LoadCheck {
         let connection = context.connection.clone().ok_or(REDIS_IS_SILENT)?;
         let query = async {
             let settings = read_settings(&connection, replication.version, &AOF_SETTINGS).await?;
-            match connection.query(&["INFO", "stats"]).await {
-                RedisReply::Text(stats) => Some((settings.ok()?, parse_unexpected_errors(&stats))),
-                _ => None,
-            }
+            Some((settings.ok()?, has_skipped_commands(&connection).await?))
         };
-        let (settings, errors) = wait_for(context, query).await?.ok_or(REDIS_IS_SILENT)?;
+        let (settings, has_skipped) = wait_for(context, query).await?.ok_or(REDIS_IS_SILENT)?;
         let aof = Aof::locate(&self.data_dir, &settings).map_err(NotDone::Failed)?;
         let (is_loading, is_empty) = (replication.loading, replication.keys == 0);
-        let (replay_cure, has_skipped) = (self.replay_cure.clone(), errors.unwrap_or(0) > 0);
-        let examine = move |dir: &Path| {
-            let (files, has_record) = (aof.list()?, RecordFile::peek(dir)?.entry.is_some());
-            // The record of an AOF without keys does not show that the other files are obsolete.
-            if !has_record || (is_empty && !is_loading) {
-                let unloaded = unloaded_files::find(dir, &aof, &files);
-                if !unloaded.is_empty() {
-                    let parts: [&dyn std::fmt::Display; 2] =
-                        [&name_files(&unloaded), &aof.dir.display()];
-                    return Ok(Err(Problem::new(Code::DataNotLoaded, &parts)));
-                }
-            }
-            Ok(match replay_cure {
-                _ if is_loading => Ok(Stage::Loading),
-                _ if note_incomplete(dir, files.base_number, has_skipped)? => {
-                    Ok(Stage::Incomplete(Incomplete::Found))
-                }
-                // A volume that has never been used can be refused without stopping a hive.
-                Some(cure) if !has_record && is_empty && files.base_number <= 1 => {
-                    Err(Problem::new(Code::ReplayDenied, &[&cure]))
-                }
-                _ => Ok(Stage::Complete),
-            })
+        let load = Load {
+            is_loading,
+            is_empty,
+            has_skipped,
+            trusts_keys: false,
+            replay_cure: self.replay_cure.clone(),
         };
-        self.on_disk(context, examine).await?.map_err(Withheld::Problem)
+        self.on_disk(context, move |dir| load.examine(dir, &aof)).await?.map_err(Withheld::Problem)
     }
 
     /// Keeps an incomplete copy out of elections. It is only used to follow a running master, or
@@ -354,31 +415,8 @@ impl LoadCheck {
             return Ok(notes);
         }
         let access = context.connector.access.clone();
-        let mut commands = Vec::new();
-        if notes.has_lent_rights {
-            commands.push(vec!["ACL", "SETUSER", "default", "clearselectors"]);
-        }
-        if let Some(user) = access.username().filter(|_| notes.has_granted_setuser) {
-            commands.push(vec!["ACL", "SETUSER", user, "-acl|setuser"]);
-        }
-        for command in commands {
-            match wait_for(context, connection.query(&command)).await? {
-                // A user that the script has not made may lack the right, and `default` is off.
-                RedisReply::Text(_) | RedisReply::Denied(_) | RedisReply::Error(_) => {}
-                _ => return Err(REDIS_IS_SILENT),
-            }
-        }
-        let has_failure = notes.failure.is_some();
-        let clean_up = move |dir: &Path| {
-            // A read-only volume is reported when the first record fails.
-            let _ = fs::remove_file(dir.join(SCRIPT_LOADING));
-            if has_failure && let Ok(text) = fs::read_to_string(dir.join(SCRIPT_NOTES)) {
-                let kept = text.split_inclusive('\n').filter(|line| !line.starts_with("failed "));
-                let _ = fs::write(dir.join(SCRIPT_NOTES), kept.collect::<String>());
-            }
-            Ok(notes)
-        };
-        self.on_disk(context, clean_up).await
+        wait_for(context, notes.take_back_rights(connection, access.username())).await??;
+        self.on_disk(context, move |dir| Ok(notes.end_loading(dir))).await
     }
 
     async fn on_disk<T: Send + 'static>(

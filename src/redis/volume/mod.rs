@@ -9,6 +9,7 @@ mod aof;
 mod loading;
 mod record_file;
 mod rescued_aofs;
+mod shard_volume;
 mod unloaded_files;
 
 use std::io;
@@ -27,6 +28,7 @@ pub use loading::replay_problem;
 pub(crate) use loading::{LoadCheck, Withheld};
 use record_file::{Entry, RecordFile};
 pub(crate) use rescued_aofs::is_kept;
+pub use shard_volume::{FirstRewrite, ShardRecord, ShardVolume, ShardVolumeState, start_failure};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_blocking;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
@@ -88,18 +90,7 @@ impl Volume {
         inputs: mpsc::Sender<Input>,
     ) -> (Volume, impl Future<Output = ()>) {
         let (sender, requests) = mpsc::unbounded_channel();
-        let disk = Disk { data_dir, record_file: None, synced: AofFiles::default() };
-        let disk = Arc::new(Mutex::new(disk));
-        let task = VolumeTask {
-            connector,
-            connection: None,
-            registry,
-            inputs,
-            disk,
-            run: None,
-            appending: None,
-        };
-        (Volume(sender), task.run(requests))
+        (Volume(sender), VolumeTask::new(data_dir, connector, registry, inputs).run(requests))
     }
 
     /// Reports the record of this Redis process to the election, once.
@@ -144,6 +135,25 @@ struct RedisRun {
 }
 
 impl VolumeTask {
+    fn new(
+        data_dir: PathBuf,
+        connector: Connector,
+        registry: StatusRegistry,
+        inputs: mpsc::Sender<Input>,
+    ) -> VolumeTask {
+        let disk = Disk { data_dir, record_file: None, synced: AofFiles::default() };
+        let disk = Arc::new(Mutex::new(disk));
+        VolumeTask {
+            connector,
+            connection: None,
+            registry,
+            inputs,
+            disk,
+            run: None,
+            appending: None,
+        }
+    }
+
     async fn run(mut self, mut requests: mpsc::UnboundedReceiver<Request>) {
         let mut inspections = interval(VOLUME_INSPECTION_INTERVAL);
         inspections.set_missed_tick_behavior(MissedTickBehavior::Delay);

@@ -16,7 +16,7 @@ use rustix::fs::{FlockOperation, flock};
 use super::aof::{AofFiles, sync_path, with_path};
 
 /// The name of the file in `--data-dir`. `start-redis.sh` knows it too.
-const FILE_NAME: &str = "redis-hive.record";
+pub(super) const FILE_NAME: &str = "redis-hive.record";
 const FORMAT: &str = "redis-hive-record";
 const VERSION: &str = "1";
 /// Room for the longest `--members`, and for the files that 200 failed rewrites leave.
