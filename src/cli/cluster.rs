@@ -21,7 +21,7 @@ use super::terminal::{print_line, sanitize};
 use super::{init_logging, node_api, run_service};
 
 /// The flags that `cluster` shares with `run`. A second text that is not empty replaces the help.
-const SHARED_FLAGS: [(&str, &str); 23] = [
+const SHARED_FLAGS: [(&str, &str); 24] = [
     ("service", ""),
     ("peer", "IP address of another node, in addition to --service or instead; may be repeated"),
     ("advertise", "IP address at which other nodes and clients reach this one [default: POD_IP]"),
@@ -34,6 +34,10 @@ const SHARED_FLAGS: [(&str, &str); 23] = [
     ("redis-username", "ACL user for redis-hive"),
     ("redis-password-file", "File with the passwords of Redis; or set HIVE_REDIS_PASSWORD"),
     ("users-file", ""),
+    (
+        "data-dir",
+        "The volume of the local Redis, as this process sees it. The node records there how recent the data is. REDIS_DATA replaces the default",
+    ),
     ("redis-tls", "Use TLS for clients, replication and the bus"),
     ("redis-ca", "PEM file with the CA certificates that signed the certificates of Redis"),
     ("redis-cert", ""),
@@ -223,6 +227,13 @@ impl ClusterArgs {
         Ok((settings, checked))
     }
 
+    /// Version 0.2.0 refuses `--data-dir`, so only the variable of the start script survives a
+    /// rollback of the image alone.
+    fn data_dir(&self) -> PathBuf {
+        let of_script = std::env::var_os("REDIS_DATA").filter(|_| self.flags.data_dir == "/data");
+        of_script.map_or_else(|| self.flags.data_dir.clone().into(), PathBuf::from)
+    }
+
     /// The error lists all problems.
     fn node_settings(&self, outside: &Outside) -> Result<(NodeSettings, Checked), Vec<String>> {
         let shard = self.shard.ok_or("--shard: give the shard of this node, from 0".to_owned());
@@ -259,6 +270,7 @@ impl ClusterArgs {
             bind: config.bind,
             redis_ip: config.redis.ip(),
             side_port: self.side_port,
+            data_dir: self.data_dir(),
             users_file: config.users_file.clone(),
             shard,
             nodes_per_shard: self.nodes_per_shard.into(),

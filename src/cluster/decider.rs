@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::identity::{ClusterName, NodeId};
-use crate::report::Report;
+use crate::master_history::{Configuration, MasterHistory};
+use crate::report::{RedisState, Report, Server};
 use crate::rules::{Action, Decision, View, Wait, decide};
 use crate::table::Table;
 
@@ -18,7 +19,12 @@ pub struct Decider {
     report_life: Duration,
     machines: BTreeMap<NodeId, String>,
     table: Unchanged<Table>,
+    configuration: Unchanged<Configuration>,
     wait: Unchanged<Wait>,
+    /// `None` until the first state of the local Redis.
+    master: Option<MasterHistory>,
+    /// The last state of the local Redis, while it is a replica.
+    replica: Option<Box<Server>>,
     /// Recent actions, each with the time from which it may be repeated.
     recent: Vec<(Action, Duration)>,
 }
@@ -26,22 +32,56 @@ pub struct Decider {
 impl Decider {
     /// `report_life` is the highest age of the reports that the turns get.
     pub fn new(name: ClusterName, nodes_per_shard: usize, report_life: Duration) -> Decider {
-        let (table, wait) = (Unchanged(None), Unchanged(None));
         Decider {
             name,
             nodes_per_shard,
             report_life,
             machines: BTreeMap::new(),
-            table,
-            wait,
+            table: Unchanged(None),
+            configuration: Unchanged(None),
+            wait: Unchanged(None),
+            master: None,
+            replica: None,
             recent: vec![],
         }
     }
 
-    /// Decides one turn. `now` is the time since any fixed moment.
+    /// Completes the report of this turn before it is published. `now` is the time since any fixed
+    /// moment, and includes suspensions. Returns whether a copy that was not current has just taken
+    /// over slots, for whatever reason.
+    pub fn observe(&mut self, now: Duration, me: &mut Report) -> bool {
+        let members = usize::from(me.shards) * self.nodes_per_shard;
+        let server = match &mut me.redis {
+            RedisState::Running(server) => &mut **server,
+            // The copy of a suspended Redis gets older too.
+            RedisState::Silent => match &mut self.replica {
+                Some(server) => &mut **server,
+                None => return false,
+            },
+            _ => {
+                (self.master, self.replica) = (Some(MasterHistory::default()), None);
+                return false;
+            }
+        };
+        let history = self.master.get_or_insert_with(|| MasterHistory::resume(now, server));
+        server.caught_up = Some(history.is_caught_up(now, server, members, self.report_life));
+        let Some(server) = me.server() else { return false };
+        let replica = (!server.is_master()).then(|| Box::new(server.clone()));
+        let before = std::mem::replace(&mut self.replica, replica);
+        server.table.myself.has_slots() && before.is_some_and(|it| !it.is_current())
+    }
+
+    /// Decides one turn, with the report that [`Decider::observe`] has completed.
     pub fn turn(&mut self, now: Duration, me: &Report, others: &[&Report]) -> Decision {
         self.table.update(now, me.server().map(|server| &server.table));
         self.update_machines(me, others);
+        self.configuration.update(now, Configuration::of(me).as_ref());
+        let history = self.master.get_or_insert_default();
+        if let Some(server) = me.server() {
+            let age_needed = server.node_timeout.saturating_mul(2);
+            let settled = self.configuration.get(now).filter(|(_, age)| *age >= age_needed);
+            history.add(now, server, others, settled.map(|(it, _)| it));
+        }
         let mut decision = decide(&View {
             name: &self.name,
             nodes_per_shard: self.nodes_per_shard,
@@ -49,12 +89,16 @@ impl Decider {
             others,
             report_life: self.report_life,
             machines: &self.machines,
+            last_contact: &history.last_contact,
+            last_replica: self.replica.as_deref(),
             table_age: self.table.get(now).map_or(Duration::ZERO, |(_, age)| age),
             waiting: self.wait.get(now),
         });
         self.wait.update(now, decision.wait.as_ref());
         self.recent.retain(|(_, repeat_at)| *repeat_at > now);
-        decision.actions.retain(|action| self.recent.iter().all(|(recent, _)| recent != action));
+        decision
+            .actions
+            .retain(|action| self.recent.iter().all(|(recent, _)| !action.repeats(recent)));
         self.recent.extend(decision.actions.iter().map(|it| (it.clone(), now + it.repeat_after())));
         decision
     }

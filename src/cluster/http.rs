@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use hive_http::response::{
     HttpResponse, build_response, json_response, method_not_allowed, metrics_response, not_found,
     probe_response, text_response,
 };
 use hive_http::server::{HttpContext, HttpHandler, query_parameter};
+use hive_redis::VolumeStatus;
 use hive_status::metrics::{MetricFamily, MetricsPage, MetricsSource, by_label, unlabelled};
 use hyper::body::Incoming;
 use hyper::{Method, Request, StatusCode};
@@ -34,11 +35,14 @@ pub(crate) struct Published {
     pub report: Report,
     pub addresses: BTreeSet<IpAddr>,
     pub counters: Counters,
+    pub volume: Option<VolumeStatus>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Counters {
     pub data_losses: u64,
+    /// When this node claimed slots in a new cluster.
+    pub formed_at: Option<SystemTime>,
 }
 
 #[derive(Clone)]
@@ -115,9 +119,9 @@ struct Metrics<'a>(&'a Published, usize);
 
 impl MetricsSource for Metrics<'_> {
     fn write(&self, page: &mut MetricsPage) {
-        let Metrics(Published { report, counters, .. }, nodes_per_shard) = self;
+        let Metrics(Published { report, counters, volume, .. }, nodes_per_shard) = self;
         let server = report.server();
-        let writable = server.filter(|it| it.open && it.cluster_ok);
+        let writable = server.filter(|it| it.takes_writes());
         let mut gauge = |name, help, value: u64| {
             let shard = [(report.shard.to_string(), value)];
             page.gauge(MetricFamily::new(name, help), by_label("shard", shard));
@@ -139,10 +143,18 @@ impl MetricsSource for Metrics<'_> {
             "Slots that a resize still has to move, as this node sees them.",
             server.map_or(0, |it| misplaced_slots(&it.table, report.shards).len().into()),
         );
+        if let Some(time) = counters.formed_at.and_then(|at| at.duration_since(UNIX_EPOCH).ok()) {
+            let help = "When this node claimed slots in a new cluster.";
+            gauge("cluster_formed_timestamp_seconds", help, time.as_secs());
+        }
+        if let Some(volume) = volume {
+            gauge("cluster_volume_size_bytes", "The size of the volume.", volume.total_bytes);
+            gauge("cluster_volume_free_bytes", "The free space of the volume.", volume.free_bytes);
+        }
         page.counter(
             MetricFamily::new(
                 "cluster_data_losses",
-                "Times that this node took over its shard without the data of the last master.",
+                "Times that this node took over its shard with a copy that was not current.",
             ),
             unlabelled(Some(counters.data_losses)),
         );

@@ -1,6 +1,6 @@
 //! `redis-hive cluster`, the sidecar of a node of Redis Cluster. Cluster does the sharding, the
 //! gossip and the votes. The sidecar does what people otherwise do by hand: it forms the cluster,
-//! replaces nodes and moves slots. It has no election, no proxy and no state file.
+//! replaces nodes and moves slots. It has no election and no proxy.
 //!
 //! In each turn a sidecar reads its own Redis, publishes that as a report, and fetches the reports
 //! of other sidecars. One pure function turns them into commands for its own Redis only.
@@ -9,8 +9,9 @@
 //! |---|---|
 //! | `sidecar` | the loop, and its end after a signal |
 //! | [`rules`] | the pure function, with its actions and its reasons for waiting |
-//! | [`decider`] | what the rules need to know about time |
+//! | [`decider`], [`master_history`] | what the rules need to know about time |
 //! | `local_redis` | reading the local Redis, and executing actions there |
+//! | `local_volume` | the record of its copy, and the problems of its volume |
 //! | `peers` | finding the other sidecars, and authenticating their reports |
 //! | `http`, [`status`] | probes, metrics, the status and the web page |
 //! | [`check`], [`backup`] | the commands of these names |
@@ -24,6 +25,8 @@ pub mod decider;
 mod http;
 pub mod identity;
 mod local_redis;
+mod local_volume;
+pub mod master_history;
 mod peers;
 pub mod report;
 pub mod rules;

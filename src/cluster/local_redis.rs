@@ -1,14 +1,16 @@
 //! Reads the state of the local Redis, and executes actions there.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use hive_net::ShortLimit;
-use hive_redis::client::{BusyReason, ConnectError, RedisAccess, RedisConnection, RedisReply};
+use hive_redis::client::{
+    BusyReason, ConnectError, Connector, RedisAccess, RedisConnection, RedisReply,
+};
 use hive_redis::{
-    ACL_CHECK_INTERVAL, CREDENTIAL_RETRY_INTERVAL, CertificateReload, UserSync,
+    ACL_CHECK_INTERVAL, CREDENTIAL_RETRY_INTERVAL, CertificateReload, FirstRewrite, UserSync,
     allows_anonymous_access,
 };
 use hive_status::problem::Problem;
@@ -16,8 +18,9 @@ use secrecy::ExposeSecret;
 use tokio::time::{Instant, timeout};
 
 use crate::identity::Shard;
+use crate::local_volume::LocalVolume;
 use crate::report::RedisState::Unusable;
-use crate::report::{Link, MigrationSide, RedisState, Server, VALIDITY_FACTOR};
+use crate::report::{Link, MigrationSide, RedisState, Refusal, Server, VALIDITY_FACTOR};
 use crate::rules::{Action, FailoverReason, misplaced_slots};
 use crate::settings::{NodeSettings, connector};
 use crate::slots::Slots;
@@ -28,6 +31,7 @@ const REPLY_TIMEOUT: ShortLimit = ShortLimit::from_millis(1_000);
 /// For the login and the check of the settings, which take several round trips.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const NO_FAILOVER: &str = "cluster-replica-no-failover";
+const MIN_REPLICAS: &str = "min-replicas-to-write";
 const START_ADVICE: &str = "start Redis with the start-redis.sh of the chart redis-hive-cluster";
 const NO_LOGIN_WARNING: &str = "Redis accepts clients without a login, although it has a password: \
     give the user `default` a password in the settings of Redis, or switch that user off";
@@ -40,6 +44,10 @@ pub(crate) struct LocalRedis {
     /// The ID of the process on that connection.
     run_id: String,
     certificates: CertificateReload,
+    first_rewrite: FirstRewrite,
+    has_aof: bool,
+    /// `None` until the process has loaded its data.
+    volume: Option<LocalVolume>,
     /// The slots of this node, and the offset at which they were first seen.
     slots_since: Option<(Slots, u64)>,
     /// When to test next whether Redis accepts clients without a login; `None` for at once.
@@ -55,6 +63,9 @@ impl LocalRedis {
             connection: None,
             run_id: String::new(),
             certificates: CertificateReload::default(),
+            first_rewrite: FirstRewrite::default(),
+            has_aof: false,
+            volume: None,
             slots_since: None,
             next_login_check: None,
             needs_no_login: false,
@@ -81,6 +92,58 @@ impl LocalRedis {
         self.access.problems(SystemTime::now()).into_iter().chain(self.certificates.problem.clone())
     }
 
+    pub fn volume(&self) -> Option<&LocalVolume> {
+        self.volume.as_ref()
+    }
+
+    /// Adds the record to the state. Until its volume has been read, a closed Redis counts as loading.
+    pub async fn read_volume(&mut self, state: &mut RedisState) {
+        let (RedisState::Running(server), Some(redis)) = (&mut *state, &self.connection) else {
+            return;
+        };
+        if self.volume.is_none() {
+            let (dir, connector) = (&self.settings.data_dir, self.local_connector(server.open));
+            self.volume = match self.has_aof {
+                true => {
+                    LocalVolume::open(dir, connector, redis.clone(), &self.run_id, server).await
+                }
+                false => Some(LocalVolume::in_memory()),
+            };
+        }
+        if self.volume.as_ref().and_then(|it| it.describe(server)).is_none() && !server.open {
+            *state = RedisState::Loading { open: false };
+        }
+    }
+
+    fn local_connector(&self, open: bool) -> Connector {
+        let NodeSettings { cluster, redis_ip, side_port, .. } = &*self.settings;
+        let port = if open { cluster.redis_port } else { *side_port };
+        connector(SocketAddr::new(*redis_ip, port), &self.access)
+    }
+
+    /// Logs in at the master as the local Redis does, because only its log shows why it cannot.
+    /// Returns the cause, if that fails too.
+    pub async fn test_link(&self, master: IpAddr) -> Option<String> {
+        let NodeSettings { cluster, shard, .. } = &*self.settings;
+        let test = async {
+            let reply = self.connection.as_ref()?.query(&["CONFIG", "GET", "masterauth"]).await;
+            let password = list(reply).ok()?.pop().filter(|it| !it.is_empty())?;
+            let access =
+                self.access.with_login(cluster.name.replication_user(*shard), password.into());
+            connector(SocketAddr::new(master, cluster.redis_port), &access).connect().await.err()
+        };
+        match timeout(REPLY_TIMEOUT.get() / 2, test).await.ok()?? {
+            ConnectError::Failed(RedisReply::Denied(_)) => Some(format!(
+                "the master at {master} refuses the password with which this Redis replicates: \
+                 restart the pod that has started with another password file"
+            )),
+            ConnectError::Failed(RedisReply::TlsRefused(error)) => {
+                Some(format!("TLS to the master at {master} fails: {error}"))
+            }
+            _ => None,
+        }
+    }
+
     pub async fn read(&mut self, shards: Shard) -> RedisState {
         let redis = match self.connection.clone().filter(|it| !it.is_closed()) {
             Some(connection) => connection,
@@ -105,9 +168,7 @@ impl LocalRedis {
         let RedisState::Running(server) = state else { return None };
         let now = Instant::now();
         if self.next_login_check.is_none_or(|due_at| now >= due_at) {
-            let NodeSettings { cluster, redis_ip, side_port, .. } = &*self.settings;
-            let port = if server.open { cluster.redis_port } else { *side_port };
-            let connector = connector(SocketAddr::new(*redis_ip, port), &self.access);
+            let connector = self.local_connector(server.open);
             let result = allows_anonymous_access(&connector, REPLY_TIMEOUT.get()).await;
             let pause =
                 if result == Some(false) { ACL_CHECK_INTERVAL } else { CREDENTIAL_RETRY_INTERVAL };
@@ -130,10 +191,11 @@ impl LocalRedis {
         let (nodes, cluster, config, info) = tokio::join!(biased;
             redis.query(&["CLUSTER", "NODES"]),
             redis.query(&["CLUSTER", "INFO"]),
-            redis.query(&["CONFIG", "GET", NO_FAILOVER, "cluster-node-timeout"]),
-            redis.query(&["INFO", "server", "persistence", "replication", "keyspace"]),
+            redis.query(&["CONFIG", "GET", NO_FAILOVER, "cluster-node-timeout", MIN_REPLICAS]),
+            redis.query(&["INFO", "server", "memory", "persistence", "replication", "keyspace"]),
         );
         let info = text(info)?;
+        let rewriting_aof = self.first_rewrite.is_pending(&info);
         let info = Fields::of_info(&info);
         let open = info.number("tcp_port") == Some(self.settings.cluster.redis_port.into());
         let loading = RedisReply::Busy(BusyReason::Loading);
@@ -156,8 +218,14 @@ impl LocalRedis {
             offset,
             link: link(&info),
             electable: config.is(NO_FAILOVER, "no"),
-            rewriting_aof: info.is("aof_rewrite_in_progress", "1")
-                || info.is("aof_rewrite_scheduled", "1"),
+            replid: Some(info.text("master_replid").to_owned()),
+            current_epoch: cluster.number("cluster_current_epoch").unwrap_or(0),
+            master_ip: info.text("master_host").parse().ok(),
+            caught_up: None,
+            record: None,
+            withheld: None,
+            refusal: refusal(&info, config.number(MIN_REPLICAS).unwrap_or(0)),
+            rewriting_aof,
             replica_lag: info.parts("slave", "lag").max().unwrap_or(0),
             slots_offset: self.slots_since.insert(since).1,
             migration_starter: None,
@@ -182,11 +250,10 @@ impl LocalRedis {
     }
 
     async fn connect(&mut self) -> Result<Arc<RedisConnection>, RedisState> {
-        let NodeSettings { cluster, redis_ip, side_port, .. } = &*self.settings;
         (self.connection, self.slots_since, self.next_login_check) = (None, None, None);
-        let connector = |port| connector(SocketAddr::new(*redis_ip, port), &self.access);
-        let connected = match connector(*side_port).connect().await {
-            Err(ConnectError::Refused) => connector(cluster.redis_port).connect().await,
+        (self.volume, self.first_rewrite) = (None, FirstRewrite::default());
+        let connected = match self.local_connector(false).connect().await {
+            Err(ConnectError::Refused) => self.local_connector(true).connect().await,
             other => other,
         };
         let redis = connected.map_err(|error| match error {
@@ -194,14 +261,14 @@ impl LocalRedis {
             ConnectError::Unreachable => RedisState::Silent,
             ConnectError::Failed(reply) => failure(reply),
         })?;
-        self.run_id = self.check_settings(&redis).await?;
+        self.check_settings(&redis).await?;
         // The files may have changed while no sidecar was running.
         self.certificates = CertificateReload::default();
         Ok(self.connection.insert(redis).clone())
     }
 
-    /// Refuses a Redis whose settings would make the rules unsafe. Returns its run ID.
-    async fn check_settings(&self, redis: &RedisConnection) -> Result<String, RedisState> {
+    /// Refuses a Redis whose settings would make the rules unsafe.
+    async fn check_settings(&mut self, redis: &RedisConnection) -> Result<(), RedisState> {
         let info = text(redis.query(&["INFO"]).await)?;
         let info = Fields::of_info(&info);
         if info.major_version("redis_version") < Some(7) {
@@ -223,7 +290,7 @@ impl LocalRedis {
             ("cluster-replica-validity-factor", VALIDITY_FACTOR.to_string()),
             ("repl-ping-replica-period", "1".to_owned()),
         ];
-        let names = required.iter().map(|(name, _)| *name);
+        let names = required.iter().map(|(name, _)| *name).chain(["appendonly"]);
         let command: Vec<&str> = ["CONFIG", "GET"].into_iter().chain(names).collect();
         let config = list(redis.query(&command).await)?;
         let config = Fields::of_config(&config);
@@ -236,7 +303,9 @@ impl LocalRedis {
                 )));
             }
         }
-        Ok(info.text("run_id").to_owned())
+        (self.run_id, self.has_aof) =
+            (info.text("run_id").to_owned(), config.is("appendonly", "yes"));
+        Ok(())
     }
 
     fn check_identity(&self, table: &Table) -> Result<(), RedisState> {
@@ -254,12 +323,17 @@ impl LocalRedis {
     /// Sends the commands of an action, up to the first one that fails.
     pub async fn execute(&mut self, action: &Action) -> Result<(), String> {
         let redis = self.connection.clone().ok_or("there is no connection to Redis")?;
+        if let (Action::Record(record), Some(volume)) = (action, &mut self.volume) {
+            volume.record(record.clone());
+        }
         for command in self.commands(action) {
             let reply = timeout(REPLY_TIMEOUT.get(), redis.query(&command)).await;
             match reply {
-                // A number is the reply to a cancelled migration.
+                // A number is the reply to a cancelled migration, or to killed clients.
                 Ok(RedisReply::Text(_) | RedisReply::Unexpected) => {}
                 Ok(RedisReply::Error(error) | RedisReply::Denied(error)) => return Err(error),
+                // A suspended Redis must execute this one before it can be elected.
+                Err(_) if *action == Action::SetElectable(false) => {}
                 _ => {
                     // This discards the command, which a suspended Redis would execute too late.
                     self.disconnect();
@@ -282,7 +356,11 @@ impl LocalRedis {
             }
             Action::SetElectable(true) => format!("CONFIG SET {NO_FAILOVER} no"),
             Action::SetElectable(false) => format!("CONFIG SET {NO_FAILOVER} yes"),
-            Action::Close => format!("CONFIG SET {port_setting} {side_port} {NO_FAILOVER} yes"),
+            Action::Close => format!(
+                "CONFIG SET {port_setting} {side_port} {NO_FAILOVER} yes\nCLIENT KILL TYPE normal"
+            ),
+            Action::Record(_) => String::new(),
+            Action::Release(slots) => format!("CLUSTER DELSLOTSRANGE {}", ranges(slots)),
             Action::Follow { master, discard, .. } => {
                 format!(
                     "{}CLUSTER REPLICATE {master}",
@@ -302,7 +380,9 @@ impl LocalRedis {
                     + &change("ADDSLOTSRANGE", add)
             }
             Action::Failover(FailoverReason::MasterDead) => "CLUSTER FAILOVER FORCE".to_owned(),
-            Action::Failover(FailoverReason::NoVote) => "CLUSTER FAILOVER TAKEOVER".to_owned(),
+            Action::Failover(FailoverReason::NoVote | FailoverReason::HalfSilent) => {
+                "CLUSTER FAILOVER TAKEOVER".to_owned()
+            }
             Action::Failover(_) => "CLUSTER FAILOVER".to_owned(),
             Action::Forget(id) => format!("CLUSTER FORGET {id}"),
             Action::AdmitSource(source) => {
@@ -337,6 +417,23 @@ fn link(info: &Fields<'_>) -> Link {
         return Link::Up(info.number("master_last_io_seconds_ago").unwrap_or(0));
     }
     info.number("master_link_down_since_seconds").map_or(Link::Never, Link::Down)
+}
+
+/// Why a write would fail.
+fn refusal(info: &Fields<'_>, min_replicas: u64) -> Option<Refusal> {
+    let number = |name| info.number(name).unwrap_or(0);
+    let policy = info.text("maxmemory_policy");
+    let can_evict = policy.starts_with("allkeys")
+        || (policy.starts_with("volatile") && info.parts("db", "expires").any(|keys| keys > 0));
+    let used = number("used_memory").saturating_sub(number("mem_not_counted_for_evict"));
+    let good_replicas = info.number("min_slaves_good_slaves").filter(|_| info.is("role", "master"));
+    if info.is("aof_last_write_status", "err") {
+        Some(Refusal::Disk)
+    } else if !can_evict && (1..used).contains(&number("maxmemory")) {
+        Some(Refusal::Memory)
+    } else {
+        good_replicas.is_some_and(|count| count < min_replicas).then_some(Refusal::Replicas)
+    }
 }
 
 fn failure(reply: RedisReply) -> RedisState {

@@ -229,6 +229,7 @@ mod tests {
     fn only_a_new_and_unchanged_report_of_this_cluster_counts() {
         let ip = IpAddr::from([10, 0, 0, 1]);
         let report = Report {
+            version: 0,
             cluster: "shop".into(),
             member: "a".into(),
             ip,
@@ -239,6 +240,7 @@ mod tests {
             redis: RedisState::Gone,
             waiting: None,
             warning: None,
+            notes: Vec::new(),
         };
         let (old, new) = ("the-old-secret-of-shop", "the-new-secret-of-shop");
         let sender = client("shop", old);

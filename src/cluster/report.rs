@@ -9,6 +9,8 @@ use serde::{Deserialize, Serialize};
 use crate::identity::Shard;
 use crate::table::Table;
 
+/// The version of the reports and rules. Nodes of version 0 keep no record.
+pub const REPORT_VERSION: u32 = 1;
 /// A master pings its replicas every second, and Redis rounds the time to whole seconds. A replica
 /// that has heard nothing for longer than this misses writes, unless its master is dead.
 const MAX_SILENCE_IN_SYNC: u64 = 2;
@@ -19,6 +21,8 @@ pub const VALIDITY_FACTOR: u32 = 5;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Report {
+    #[serde(default)]
+    pub version: u32,
     pub cluster: String,
     pub member: String,
     pub ip: IpAddr,
@@ -30,8 +34,11 @@ pub struct Report {
     pub redis: RedisState,
     /// For people: why the sidecar waited in its last turn.
     pub waiting: Option<String>,
-    /// For people: a Redis that needs no login, or a file that the sidecar cannot use.
+    /// For people: the problems that no rule waits for, such as a file that cannot be used.
     pub warning: Option<String>,
+    /// For people: what is worth knowing, and is no problem now.
+    #[serde(default)]
+    pub notes: Vec<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -60,8 +67,29 @@ pub struct Server {
     pub keys: u64,
     pub offset: u64,
     pub link: Link,
+    /// The ID of the stream to which the offset belongs.
+    #[serde(default)]
+    pub replid: Option<String>,
+    /// The highest epoch that this node knows. Each vote raises it.
+    #[serde(default)]
+    pub current_epoch: u64,
+    /// The address from which this replica tries to copy.
+    #[serde(default)]
+    pub master_ip: Option<IpAddr>,
+    /// Whether the offset of this replica shows that it has the recent writes of its master.
+    #[serde(default)]
+    pub caught_up: Option<bool>,
+    #[serde(default)]
+    pub record: Option<Record>,
+    /// Why this copy must not become the master: its volume may have more than Redis has loaded.
+    #[serde(default)]
+    pub withheld: Option<String>,
+    /// Why this Redis refuses writes as a master.
+    #[serde(default)]
+    pub refusal: Option<Refusal>,
     /// `cluster-replica-no-failover` is off.
     pub electable: bool,
+    /// After a full sync the volume has the old data until the AOF is rewritten.
     pub rewriting_aof: bool,
     /// Seconds since the slowest connected replica acknowledged.
     pub replica_lag: u64,
@@ -72,6 +100,33 @@ pub struct Server {
     pub migrating: bool,
     /// The shards that may send slots to this Valkey. Only read during a resize.
     pub admitted: Vec<Shard>,
+}
+
+/// How recent a copy is, as its own node has noted it: on its volume, or else in the sidecar.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Record {
+    /// The config epoch of the master whose data this is.
+    pub epoch: u64,
+    /// Grows from 1 with each new stream of that master, as after a restart. So two records with the
+    /// same epoch and term have offsets that compare.
+    pub term: u64,
+    pub replid: String,
+    pub offset: u64,
+    /// The master has writes beyond its record, and no other copy can have more.
+    pub was_master: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub enum Refusal {
+    #[error(
+        "Redis cannot write its AOF, and refuses writes with MISCONF: its volume is full, read-only \
+         or broken"
+    )]
+    Disk,
+    #[error("Redis has reached maxmemory, and refuses writes with OOM: delete keys, or raise it")]
+    Memory,
+    #[error("Redis refuses writes with NOREPLICAS: it has fewer than min-replicas-to-write")]
+    Replicas,
 }
 
 /// The link of a replica to its master, with the seconds since it heard from it.
@@ -131,23 +186,37 @@ impl Server {
         self.open && (self.is_master() || self.is_linked())
     }
 
-    /// Whether this copy may become the master without a comparison with the other copies.
-    ///
-    /// A replica that was once too old stays so until it has synced, because `electable` stays off.
-    /// Redis alone would count the time anew when it closes a link that has been silent.
-    pub fn is_current(&self) -> bool {
-        let max_silence = self.node_timeout.saturating_mul(VALIDITY_FACTOR + 1);
-        let is_recent = match self.link {
-            Link::Never => false,
-            Link::Up(silence) | Link::Down(silence) => Duration::from_secs(silence) <= max_silence,
-        };
-        self.open && (self.is_master() || self.is_in_sync() || (self.electable && is_recent))
+    /// Whether a write to a slot of this node succeeds.
+    pub fn takes_writes(&self) -> bool {
+        self.open && self.cluster_ok && self.refusal.is_none()
     }
 
-    /// Whether a master that was alive at most `report_life` ago has writes that this replica lacks.
-    /// The silence must be longer than that, or the master may have died after its last report.
-    pub fn is_cut_off(&self, report_life: Duration) -> bool {
-        let max_silence = MAX_SILENCE_IN_SYNC.max(report_life.as_secs() + 1);
-        !matches!(self.link, Link::Up(silence) | Link::Down(silence) if silence <= max_silence)
+    /// Whether this replica has the stream of its master up to this offset.
+    pub fn has_reached(&self, replid: Option<&str>, offset: u64) -> bool {
+        // A report of version 0 has no ID of its stream.
+        let has_stream = replid.map_or(self.is_in_sync(), |it| self.replid.as_deref() == Some(it));
+        has_stream && self.offset >= offset
+    }
+
+    /// The time since this replica heard from its master.
+    pub fn silence(&self) -> Option<Duration> {
+        match self.link {
+            Link::Never => None,
+            Link::Up(seconds) | Link::Down(seconds) => Some(Duration::from_secs(seconds)),
+        }
+    }
+
+    /// How long a replica stays current after its last contact with its master.
+    pub fn max_replica_age(&self) -> Duration {
+        self.node_timeout.saturating_mul(VALIDITY_FACTOR + 1)
+    }
+
+    /// Whether this copy may become the master without a comparison with the other copies.
+    pub fn is_current(&self) -> bool {
+        let by_rules_of_version_0 = || {
+            let is_recent = self.silence().is_some_and(|it| it <= self.max_replica_age());
+            self.is_in_sync() || (self.electable && is_recent)
+        };
+        self.open && (self.is_master() || self.caught_up.unwrap_or_else(by_rules_of_version_0))
     }
 }

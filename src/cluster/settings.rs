@@ -57,6 +57,8 @@ pub struct NodeSettings {
     pub redis_ip: IpAddr,
     /// The port on which the local Redis listens while it is closed.
     pub side_port: u16,
+    /// The directory of the local Redis, as this process sees it.
+    pub data_dir: PathBuf,
     pub users_file: Option<PathBuf>,
     pub shard: Shard,
     pub nodes_per_shard: usize,

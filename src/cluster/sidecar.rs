@@ -3,12 +3,14 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, anyhow};
 use hive_discovery::Discovery;
 use hive_redis::UserSync;
 use hive_secrets::{RELOAD_INTERVAL, reload_periodically};
+use hive_status::problem::Code;
+use hive_status::timestamp_now;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
@@ -17,13 +19,16 @@ use crate::decider::{Decider, TURN};
 use crate::http::{Counters, Published, Router};
 use crate::identity::Shard;
 use crate::local_redis::LocalRedis;
+use crate::local_volume::{LocalVolume, start_failure};
 use crate::peers::{self, Peers, ReportClient};
-use crate::report::{RedisState, Report};
+use crate::report::{REPORT_VERSION, RedisState, Report};
 use crate::rules::{Action, ClaimReason, Decision, Wait};
 use crate::settings::{NodeSettings, read_shards_file};
 
 /// How long an open node stays after its last slot has gone, so that its clients are redirected.
 const REDIRECT_TIME: Duration = Duration::from_secs(2);
+/// How often the cause of a wait is looked for, which costs a login at the master.
+const CAUSE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Runs the sidecar until SIGTERM or SIGINT, and then until another node has its slots or
 /// `--last-copy-timeout` has passed. A second signal ends it at once.
@@ -77,10 +82,12 @@ struct Sidecar {
     stopping: watch::Receiver<Option<Instant>>,
     publisher: watch::Sender<Option<Arc<Published>>>,
     counters: Counters,
-    started_at: Instant,
     last_decision: Decision,
-    last_login_warning: Option<&'static str>,
-    last_file_warning: Option<String>,
+    /// When the cause of the present wait was last looked for, and the result.
+    cause_of_wait: (Instant, Option<String>),
+    /// The warnings of the last turn.
+    logged: Vec<String>,
+    last_data_loss: Option<String>,
 }
 
 impl Sidecar {
@@ -122,10 +129,10 @@ impl Sidecar {
             stopping,
             publisher,
             counters: Counters::default(),
-            started_at: Instant::now(),
             last_decision: Decision { ask_everyone: true, ..Decision::default() },
-            last_login_warning: None,
-            last_file_warning: None,
+            cause_of_wait: (Instant::now(), None),
+            logged: Vec::new(),
+            last_data_loss: None,
             settings,
         })
     }
@@ -164,8 +171,8 @@ impl Sidecar {
             self.listed = peers::listed(&self.settings.cluster, services);
         }
         let addresses = self.listed.iter().copied().chain(peers::known_to(&me)).collect();
-        let published =
-            Published { at: Instant::now(), report: me, addresses, counters: self.counters };
+        let (counters, volume) = (self.counters, self.redis.volume().and_then(LocalVolume::status));
+        let published = Published { at: Instant::now(), report: me, addresses, counters, volume };
         let published = Arc::new(published);
         self.publisher.send_replace(Some(published.clone()));
         let Published { report: me, addresses, .. } = &*published;
@@ -173,9 +180,10 @@ impl Sidecar {
         self.peers.refresh(me, addresses, self.last_decision.ask_everyone).await;
         // After a suspension of this process, the state of the local Redis may have changed.
         if published.at.elapsed() < peers::REPORT_LIFE.get() {
-            let decision = self.decider.turn(self.started_at.elapsed(), me, &self.peers.reports());
+            let decision = self.decider.turn(boot_time(), me, &self.peers.reports());
             if decision.wait != self.last_decision.wait {
                 decision.wait.iter().for_each(log_wait);
+                self.cause_of_wait = (Instant::now(), None);
             }
             self.execute(&decision.actions).await;
             self.last_decision = decision;
@@ -191,22 +199,9 @@ impl Sidecar {
         {
             redis = RedisState::Silent;
         }
-        let login_warning = self.redis.check_login(&redis).await;
-        if let Some(what) = login_warning.filter(|_| login_warning != self.last_login_warning) {
-            tracing::warn!(event = "setting_warning", what, "a setting needs attention");
-        }
-        self.last_login_warning = login_warning;
-        let file_warning = shards_error
-            .or_else(|| self.users.as_ref()?.problem().map(String::from))
-            .or_else(|| self.redis.credential_problems().next().map(String::from));
-        if let Some(what) = file_warning.as_ref().filter(|_| file_warning != self.last_file_warning)
-        {
-            tracing::warn!(event = "cluster_file_unusable", what, "cannot use a file");
-        }
-        self.last_file_warning.clone_from(&file_warning);
-        let warnings = login_warning.map(str::to_owned).into_iter().chain(file_warning);
-        let warning = warnings.reduce(|first, second| format!("{first}; {second}"));
-        Report {
+        self.redis.read_volume(&mut redis).await;
+        let mut report = Report {
+            version: REPORT_VERSION,
             cluster: self.settings.cluster.name.as_str().to_owned(),
             member: self.settings.member.clone(),
             ip: self.settings.advertise,
@@ -216,8 +211,68 @@ impl Sidecar {
             stopping: self.stopping.borrow().is_some(),
             redis,
             waiting: self.last_decision.wait.as_ref().map(Wait::to_string),
-            warning,
+            warning: None,
+            notes: Vec::new(),
+        };
+        if self.decider.observe(boot_time(), &mut report) {
+            self.count_data_loss("a copy that was not current has taken over");
         }
+        if let Some(cause) = self.find_cause_of_wait(&report).await {
+            report.waiting = Some(cause);
+        }
+        self.add_warnings(&mut report, shards_error).await;
+        report
+    }
+
+    /// What the rules cannot know: why Redis does not start, or cannot copy its master.
+    async fn find_cause_of_wait(&mut self, report: &Report) -> Option<String> {
+        let (wait, (since, cause)) = (&self.last_decision.wait, &mut self.cause_of_wait);
+        if since.elapsed() >= CAUSE_INTERVAL {
+            let found = match (wait, report.server().and_then(|it| it.master_ip)) {
+                (Some(Wait::RedisGone), _) => start_failure(&self.settings.data_dir).await,
+                (Some(Wait::Sync), Some(master)) => self.redis.test_link(master).await,
+                _ => None,
+            };
+            if let Some(what) = found.as_ref().filter(|_| found != *cause) {
+                tracing::error!(event = "cluster_blocked", what, "the sidecar needs a person");
+            }
+            (*since, *cause) = (Instant::now(), found);
+        }
+        cause.clone()
+    }
+
+    /// Adds the problems and notes that no rule knows, and logs the new ones.
+    async fn add_warnings(&mut self, report: &mut Report, shards_error: Option<String>) {
+        let login = self.redis.check_login(&report.redis).await.map(str::to_owned);
+        let master = report.server().filter(|it| it.open && it.table.myself.has_slots());
+        let refusal = master.and_then(|it| it.refusal).map(|it| it.to_string());
+        let (expiring, credentials): (Vec<_>, Vec<_>) =
+            self.redis.credential_problems().partition(|it| it.code == Code::CertificateEnds);
+        let users = self.users.as_ref().and_then(UserSync::problem);
+        let volume = self.redis.volume();
+        let files = users.into_iter().chain(credentials).map(String::from).chain(shards_error);
+        let files: Vec<String> = files.chain(volume.and_then(LocalVolume::problem)).collect();
+        let settings: Vec<String> = refusal.into_iter().chain(login).collect();
+        let notes =
+            expiring.into_iter().map(String::from).chain(volume.and_then(LocalVolume::note));
+        report.notes = notes.collect();
+        for what in settings.iter().chain(&report.notes).filter(|it| !self.logged.contains(it)) {
+            tracing::warn!(event = "setting_warning", what, "a setting needs attention");
+        }
+        for what in files.iter().filter(|it| !self.logged.contains(it)) {
+            tracing::warn!(event = "cluster_file_unusable", what, "cannot use a file");
+        }
+        let problems = [settings, files].concat();
+        report.warning = (!problems.is_empty()).then(|| problems.join("; "));
+        self.logged = [problems, report.notes.clone()].concat();
+        report.notes.extend(self.last_data_loss.clone());
+    }
+
+    fn count_data_loss(&mut self, what: &str) {
+        self.counters.data_losses += 1;
+        let (shard, time) = (self.settings.shard, timestamp_now());
+        self.last_data_loss = Some(format!("shard {shard} has lost data at {time}: {what}"));
+        tracing::error!(event = "cluster_data_lost", what, "the shard has lost data");
     }
 
     async fn execute(&mut self, actions: &[Action]) {
@@ -232,17 +287,23 @@ impl Sidecar {
                 );
                 continue;
             }
+            if matches!(action, Action::Claim { reason: ClaimReason::NewCluster, .. }) {
+                self.counters.formed_at = Some(SystemTime::now());
+            }
             match action {
+                Action::Record(_) => {}
                 Action::Claim {
                     reason: ClaimReason::DataLost | ClaimReason::OlderCopy, ..
-                } => {
-                    self.counters.data_losses += 1;
-                    tracing::error!(event = "cluster_data_lost", what, "the shard has lost data");
-                }
+                } => self.count_data_loss(&what),
                 _ => tracing::info!(event = "cluster_action", what, "changed the local Redis"),
             }
         }
     }
+}
+
+/// The age of a copy must include the time in which its machine was suspended.
+fn boot_time() -> Duration {
+    Duration::from_micros(hive_net::boot_time_us())
 }
 
 fn log_wait(wait: &Wait) {
@@ -251,6 +312,7 @@ fn log_wait(wait: &Wait) {
         Wait::RedisUnusable(_)
         | Wait::ForeignNode(_)
         | Wait::SlotsOwnedElsewhere
+        | Wait::Withheld(_)
         | Wait::ServerTooOld => {
             tracing::error!(event = "cluster_blocked", what, "the sidecar needs a person");
         }

@@ -31,8 +31,9 @@ pub enum Health {
     Reachable,
     /// The node has been silent for the node timeout.
     Silent,
-    /// A Redis with another ID has answered at the node's address.
-    AddressReused,
+    /// The start script has cleared the address, or a Redis with another ID has answered there.
+    #[serde(rename = "AddressReused")]
+    NoAddress,
 }
 
 impl Node {
@@ -91,7 +92,7 @@ impl Table {
                 epoch: epoch.parse().ok()?,
                 slots: parse_slots(slots)?,
                 health: match (has_flag("noaddr"), has_flag("fail") || has_flag("fail?")) {
-                    (true, _) => Health::AddressReused,
+                    (true, _) => Health::NoAddress,
                     (false, true) => Health::Silent,
                     (false, false) => Health::Reachable,
                 },
@@ -144,7 +145,7 @@ mod tests {
         assert_eq!(myself.slots.ranges().collect::<Vec<_>>(), [(0, 5), (7, 7)]);
         let [replica, replaced] = &others[..] else { panic!("{others:?}") };
         assert_eq!((replica.ip, replica.master()), ("fd00::2".parse().ok(), Some(myself.id)));
-        assert_eq!((replica.health, replaced.health), (Health::Silent, Health::AddressReused));
+        assert_eq!((replica.health, replaced.health), (Health::Silent, Health::NoAddress));
         assert_eq!((replaced.ip, replaced.epoch), (None, 3));
     }
 

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use crate::identity::{NodeId, Shard};
-use crate::report::MigrationSide;
+use crate::report::{MigrationSide, Record};
 use crate::slots::Slots;
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -26,8 +26,12 @@ pub enum Action {
         ip: IpAddr,
     },
     SetElectable(bool),
-    /// Closes a master without slots, so that no replica copies it.
+    /// Closes a master that must get no more writes, and that no replica may copy.
     Close,
+    /// Notes how recent the copy is, or erases the record.
+    Record(Option<Record>),
+    /// Removes the owner of these slots from the local table, which then accepts the true one.
+    Release(Slots),
     /// Redis refuses to become a replica while it has keys, which `discard` deletes.
     Follow {
         member: String,
@@ -58,7 +62,11 @@ pub enum Action {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClaimReason {
+    /// No node serves yet, and no slot of this shard has an owner.
+    NewCluster,
     NoOwner,
+    /// Another table has a higher epoch for a member of the shard than that member has.
+    WrongEpoch,
     /// The owner is dead, and this node has an older copy.
     OlderCopy,
     /// The owner is dead, and all members of the shard are empty.
@@ -69,17 +77,33 @@ pub enum ClaimReason {
 pub enum FailoverReason {
     MasterDead,
     NoVote,
+    HalfSilent,
     MasterStops,
+    DiskFails,
     SpreadMasters,
 }
 
 impl Action {
+    /// A record follows another one after a pause, unless it begins a new epoch or term.
+    pub fn repeats(&self, earlier: &Action) -> bool {
+        match (self, earlier) {
+            (Action::Record(Some(new)), Action::Record(Some(old))) => {
+                (new.epoch, new.term) == (old.epoch, old.term)
+            }
+            _ => self == earlier,
+        }
+    }
+
     /// How long the same action is not repeated, because its effect takes time.
     pub fn repeat_after(&self) -> Duration {
         Duration::from_millis(match self {
             Action::SetElectable(_) | Action::Close => 0,
             // Redis abandons a manual failover after 5 s, and a repetition would begin it anew.
-            Action::Failover(FailoverReason::MasterDead | FailoverReason::MasterStops) => 5_500,
+            Action::Failover(
+                FailoverReason::MasterDead
+                | FailoverReason::MasterStops
+                | FailoverReason::DiskFails,
+            ) => 5_500,
             // Each attempt pauses the writes of the shard.
             Action::Failover(FailoverReason::SpreadMasters) => 30_000,
             _ => 1_000,
@@ -93,13 +117,17 @@ impl fmt::Display for Action {
             Action::Meet { member, ip } => write!(f, "meet {member} at {ip}"),
             Action::SetElectable(true) => write!(f, "allow the election of this current copy"),
             Action::SetElectable(false) => write!(f, "forbid the election of this outdated copy"),
-            Action::Close => write!(f, "close this master, which has no slots"),
+            Action::Close => write!(f, "close this master, which has no slots or no majority"),
+            Action::Record(_) => write!(f, "record the position of this copy"),
+            Action::Release(slots) => write!(f, "remove the wrong owner of {} slots", slots.len()),
             Action::Follow { member, .. } => write!(f, "become a replica of {member}"),
             Action::OpenAsMaster { keys } => write!(f, "open as the master, with {keys} keys"),
             Action::OpenAsReplica => write!(f, "open as a replica in sync"),
             Action::Claim { add, reason, .. } => {
                 let reason = match reason {
+                    ClaimReason::NewCluster => "the cluster is new",
                     ClaimReason::NoOwner => "they have no owner",
+                    ClaimReason::WrongEpoch => "another node has a wrong epoch for this shard",
                     ClaimReason::OlderCopy => "their master is lost, and this copy is older",
                     ClaimReason::DataLost => "their data is lost with all copies",
                 };
@@ -108,7 +136,9 @@ impl fmt::Display for Action {
             Action::Failover(reason) => f.write_str(match reason {
                 FailoverReason::MasterDead => "ask for votes: the master is dead",
                 FailoverReason::NoVote => "take over: the master is dead, and no vote succeeded",
+                FailoverReason::HalfSilent => "take over: half of the masters are silent",
                 FailoverReason::MasterStops => "switch over: the master stops",
+                FailoverReason::DiskFails => "switch over: the disk of the master fails",
                 FailoverReason::SpreadMasters => "switch over: spread the masters over machines",
             }),
             Action::Forget(id) => write!(f, "forget the replaced or removed node {id}"),
@@ -118,6 +148,16 @@ impl fmt::Display for Action {
             }
             Action::CancelMove(_) => write!(f, "cancel the move of slots: a copy is missing"),
         }
+    }
+}
+
+/// The machines on which silent masters last ran, as far as they are known.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Machines(pub Vec<String>);
+
+impl fmt::Display for Machines {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.0.is_empty() { Ok(()) } else { write!(f, " (on {})", self.0.join(", ")) }
     }
 }
 
@@ -145,6 +185,16 @@ pub enum Wait {
     AllNodes,
     #[error("all members of shard {0} must answer and load their data: any may have the best copy")]
     AllMembers(Shard),
+    #[error("the shard waits for a person, because {0} may have more data than it has loaded")]
+    Withheld(String),
+    #[error("this master stays closed until it has met most of the masters")]
+    NoMajority,
+    #[error("this node does not know the owners of all slots yet")]
+    UnknownOwners,
+    #[error(
+        "another node has a wrong epoch for this shard, so this master is about to take a new one"
+    )]
+    WrongEpoch,
     #[error("this node has not met all others yet")]
     Meeting,
     #[error("{0} has the running copy")]
@@ -159,13 +209,27 @@ pub enum Wait {
     AboutToClaim(Slots),
     #[error("the sync with the master is not complete")]
     Sync,
+    #[error(
+        "this replica lacks recent writes of its master, or has not rewritten its AOF since its \
+         full sync, so it cannot take over"
+    )]
+    Behind,
     #[error("the masters must learn of this replica")]
     UnknownToMasters,
     #[error("the master is dead, and the masters vote")]
     Vote,
     #[error("the master is dead: most masters must vote, or all members of the shard must answer")]
     VoteOrAllMembers,
-    #[error("the master stops, and shard {0} is the next to switch over")]
+    #[error("the master is silent, but other nodes still reach it")]
+    MasterUnreachable,
+    #[error(
+        "half of the masters are silent{0}: this replica takes over as soon as they must have \
+         stopped"
+    )]
+    HalfSilent(Machines),
+    #[error("no majority of the masters can vote, so the shard waits for the silent ones{0}: {1}")]
+    NoTakeover(Machines, &'static str),
+    #[error("the master hands over, and shard {0} is the next to switch over")]
     Switchover(Shard),
     #[error("slots cannot move: a change of the number of shards needs Valkey 9 or Redis 8.4")]
     ServerTooOld,

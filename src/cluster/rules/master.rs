@@ -1,16 +1,19 @@
-//! Which copy opens when a shard has no running one, and which slots a master claims.
+//! When a master opens or closes, and which slots it claims.
 
-use std::cmp::Reverse;
 use std::time::Duration;
 
-use super::{Action, ClaimReason, Cluster, Decision, Pod, Wait, require};
+use super::{Action, ClaimReason, Cluster, Decision, Wait, require};
 use crate::slots::{Slots, layout};
-use crate::table::Node;
+use crate::table::{Health, Node};
 
 impl Cluster<'_> {
     pub(super) fn act_as_master(&self, decision: &mut Decision) -> Result<(), Wait> {
         let me = self.me;
         decision.may_stop |= !me.node().has_slots();
+        if me.server.open && self.miscounts_majority() {
+            decision.actions.push(Action::Close);
+            return Err(Wait::NoMajority);
+        }
         if !me.server.open {
             self.has_best_copy()?;
             require(self.has_met_everyone(), Wait::Meeting)?;
@@ -20,34 +23,53 @@ impl Cluster<'_> {
             return Ok(());
         }
         if me.server.open {
-            return self.move_slots(decision);
+            let Some(claim) = self.outbid_wrong_epoch(decision)? else {
+                return self.move_slots(decision);
+            };
+            decision.actions.push(claim);
+            return Ok(());
         }
+        require(!self.miscounts_majority(), Wait::NoMajority)?;
         require(!me.node().slots.overlaps(&self.slots_of_others()), Wait::SlotsDisputed)?;
         // A master without slots may only open as a new shard of a complete cluster.
         let is_new_shard = || self.slots_of_other_shards() == Slots::all();
         require(me.node().has_slots() || is_new_shard(), Wait::AllNodes)?;
+        self.knows_owners()?;
         decision.actions.push(Action::OpenAsMaster { keys: me.server.keys });
         Ok(())
     }
 
-    /// Succeeds if no member has a current copy, and this one has the best of all others.
-    pub(super) fn has_best_copy(&self) -> Result<(), Wait> {
-        let members = || self.pods_of(self.shard());
-        if let Some(current) = members().find(|pod| pod.server.is_current()) {
-            return Err(Wait::RunningCopy(current.member().to_owned()));
+    /// Redis never suspects a node without an address, and counts it for its majority. So it would
+    /// take writes while the other masters elect its replica.
+    fn miscounts_majority(&self) -> bool {
+        let masters = || self.me.table().nodes().filter(|node| node.has_slots());
+        let is_majority = |count: usize| count * 2 > masters().count();
+        self.me.node().has_slots()
+            && is_majority(masters().filter(|node| node.health != Health::Silent).count())
+            && !is_majority(masters().filter(|node| !node.is_suspected()).count())
+    }
+
+    /// Redis credits the epoch of a PONG to the node that it expected at the address. A table with
+    /// such an epoch denies the votes of this shard, and ignores its new roles, until the shard has
+    /// a higher one. That must not outbid a true successor, so all members must have answered for
+    /// longer than a vote takes.
+    fn outbid_wrong_epoch(&self, decision: &mut Decision) -> Result<Option<Action>, Wait> {
+        let me = self.me.node();
+        let is_higher =
+            |it: &Node| it.shard() == self.shard() && it.is_master() && it.epoch > me.epoch;
+        let mut entries = self.pods.iter().flat_map(|pod| &pod.table().others);
+        if !entries.any(|entry| is_higher(entry) && self.pod(entry.id).is_some())
+            || !me.has_slots()
+            || !self.shard_has_loaded(self.shard())
+            || self.pods.iter().any(|pod| is_higher(pod.node()) || pod.server.migrating)
+            || me.slots.overlaps(&self.slots_of_others())
+        {
+            return Ok(None);
         }
-        require(self.shard_has_loaded(self.shard()), Wait::AllMembers(self.shard()))?;
-        // An AOF has no offset, so offsets only compare replicas that have kept running.
-        let has_offsets = members().all(|pod| pod.server.is_master() || pod.server.open);
-        let best = members().max_by_key(|pod| {
-            let offset = if has_offsets && pod.server.open { pod.server.offset } else { 0 };
-            let (keys, was_master) = (pod.server.keys, pod.node().has_slots());
-            (keys > 0, epoch_of_data(*pod), was_master, offset, keys, Reverse(pod.member()))
-        });
-        match best.filter(|best| best.id() != self.me.id()) {
-            Some(best) => Err(Wait::BetterCopy(best.member().to_owned())),
-            None => Ok(()),
-        }
+        decision.ask_everyone = true;
+        self.wait_out(Wait::WrongEpoch, self.vote_time())?;
+        let (add, release) = (Slots::default(), Slots::default());
+        Ok(Some(Action::Claim { add, release, reason: ClaimReason::WrongEpoch }))
     }
 
     /// The slots that other shards have, or that another answering node claims.
@@ -73,7 +95,8 @@ impl Cluster<'_> {
         let former: Vec<&Node> =
             self.silent_nodes().filter(|node| is_rival(node)).filter(is_former_master).collect();
         let (slots, reason) = if former.is_empty() {
-            (wanted, ClaimReason::NoOwner)
+            let is_new = !self.pods.iter().any(|pod| pod.server.open);
+            (wanted, if is_new { ClaimReason::NewCluster } else { ClaimReason::NoOwner })
         } else {
             let is_empty = self.me.server.keys == 0;
             let reason = if is_empty { ClaimReason::DataLost } else { ClaimReason::OlderCopy };
@@ -103,13 +126,4 @@ impl Cluster<'_> {
         self.wait_out(Wait::AboutToClaim(add.clone()), delay)?;
         Ok(Some(Action::Claim { release: &add & &table.assigned(), add, reason }))
     }
-}
-
-/// The epoch of the master whose data this node has. Each master had every write of its epoch.
-fn epoch_of_data(pod: Pod<'_>) -> Option<u64> {
-    let owner = match pod.node().master() {
-        Some(master) => pod.table().get(master)?,
-        None => pod.node(),
-    };
-    owner.has_slots().then_some(owner.epoch)
 }

@@ -6,12 +6,16 @@ use super::{Action, Cluster, Decision, Pod, Wait, require};
 use crate::slots::Slots;
 use crate::table::{Health, Node};
 
-impl Cluster<'_> {
+impl<'a> Cluster<'a> {
     /// Redis claims the slots of the keys that it loads. If a pod with an old backup met the
     /// cluster and won these slots, their owner would delete its keys.
     pub(super) fn exclude_unsafe_newcomers(&mut self) -> Result<(), Wait> {
         self.may_join(self.me)?;
-        self.pods = self.pods.iter().copied().filter(|pod| self.may_join(*pod).is_ok()).collect();
+        let with_result = |result| -> Vec<Pod<'a>> {
+            self.pods.iter().copied().filter(|pod| self.may_join(*pod) == result).collect()
+        };
+        (self.pods, self.apart) =
+            (with_result(Ok(())), with_result(Err(Wait::SlotsOwnedElsewhere)));
         Ok(())
     }
 
@@ -23,18 +27,22 @@ impl Cluster<'_> {
         {
             return Ok(());
         }
-        let is_owned = tables().any(|table| table.assigned().overlaps(&pod.node().slots));
+        // A node that has never met another one cannot keep out one that has.
+        let mut rivals =
+            tables().filter(|it| !it.others.is_empty() || pod.table().others.is_empty());
+        let is_owned = rivals.any(|table| table.assigned().overlaps(&pod.node().slots));
         require(!is_owned, Wait::SlotsOwnedElsewhere)?;
         require(self.everyone_agrees(), Wait::AllNodes)
     }
 
     /// `CLUSTER MEET` reaches whatever has the address. If Redis has just found another node at an
-    /// address, the last report of its predecessor must expire first.
+    /// address, the last report of its predecessor must expire first. A closed Redis has started
+    /// without addresses, and has found nothing.
     pub(super) fn meet(&self, decision: &mut Decision) {
         for pod in self.other_pods() {
             let ip = pod.report.ip;
             let has_moved = |node: &Node| match node.health {
-                Health::AddressReused => self.view.table_age >= self.vote_time(),
+                Health::NoAddress if self.me.server.open => self.view.table_age >= self.vote_time(),
                 _ => node.ip != Some(ip),
             };
             if self.me.table().get(pod.id()).is_none_or(has_moved) {
@@ -62,16 +70,35 @@ impl Cluster<'_> {
                 (pod.node().has_slots().then_some(pod.node().epoch), Reverse(pod.member()))
             });
         let Some(master) = best else { return false };
-        if master.id() == me.id() || Some(master.id()) == me.node().master() {
+        // Redis keeps copying from the old address of a master whose new one it has from gossip.
+        let is_following = Some(master.id()) == me.node().master()
+            && me.server.master_ip.is_none_or(|ip| ip == master.report.ip);
+        if master.id() == me.id() || is_following {
             return false;
         }
         decision.actions.extend(me.is_open_master().then_some(Action::Close));
-        decision.actions.push(Action::Follow {
-            member: master.member().to_owned(),
-            master: master.id(),
-            discard: me.server.is_master() && me.server.keys > 0,
+        let discard = me.server.is_master() && me.server.keys > 0;
+        decision.actions.push(match discard && me.server.record.is_some() {
+            true => Action::Record(None),
+            false => {
+                Action::Follow { member: master.member().to_owned(), master: master.id(), discard }
+            }
         });
         true
+    }
+
+    /// If a new master has answered at the address of the former one, Redis has its epoch for both,
+    /// and leaves the slots with the former one for good.
+    pub(super) fn release_misassigned(&self, decision: &mut Decision) {
+        let masters = self.other_pods().filter(|pod| pod.is_open_master() && self.me.has_met(*pod));
+        for master in masters.map(Pod::node).filter(|_| self.is_calm()) {
+            let is_former = |it: &&Node| {
+                it.id != master.id && it.shard() == master.shard() && it.epoch == master.epoch
+            };
+            let former = self.me.table().others.iter().filter(is_former);
+            let slots = &master.slots & &former.map(|node| &node.slots).collect();
+            decision.actions.extend((!slots.is_empty()).then_some(Action::Release(slots)));
+        }
     }
 
     /// `CLUSTER FORGET` spreads by gossip, and the replicas of a forgotten master cannot win a

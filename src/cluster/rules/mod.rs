@@ -3,12 +3,14 @@
 //! | module | decides |
 //! |---|---|
 //! | `membership` | which nodes meet, which master a node follows, and which nodes are forgotten |
-//! | `master` | which copy opens after a restart, and which slots it claims |
-//! | `replica` | when a replica opens, and when it takes over |
+//! | `copies` | what each node records, and which copy is the best |
+//! | `master` | when a master opens or closes, and which slots it claims |
+//! | `replica` | when a replica opens, and when it takes over from a dead or running master |
 //! | `resize` | which slots move next |
 //!
 //! A rule that cannot act returns the reason as its error.
 
+mod copies;
 mod decision;
 mod master;
 mod membership;
@@ -18,10 +20,11 @@ mod resize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-pub use decision::{Action, ClaimReason, Decision, FailoverReason, Wait};
+pub use decision::{Action, ClaimReason, Decision, FailoverReason, Machines, Wait};
 pub use resize::misplaced_slots;
 
 use crate::identity::{ClusterName, NodeId, Shard};
+use crate::master_history::LastContact;
 use crate::report::{RedisState, Report, Server};
 use crate::slots::Slots;
 use crate::table::{Node, Table};
@@ -41,6 +44,9 @@ pub struct View<'a> {
     pub report_life: Duration,
     /// The machine of each node, from reports of any age.
     pub machines: &'a BTreeMap<NodeId, String>,
+    pub last_contact: &'a LastContact,
+    /// The last known state of the local Redis, while it is a replica.
+    pub last_replica: Option<&'a Server>,
     /// For how long the local table has not changed.
     pub table_age: Duration,
     /// The reason for which the last turns have waited, and for how long without a break.
@@ -58,7 +64,13 @@ pub fn decide(view: &View<'_>) -> Decision {
 fn apply_rules(view: &View<'_>, decision: &mut Decision) -> Result<(), Wait> {
     let me = match &view.me.redis {
         RedisState::Gone => return Err(Wait::RedisGone),
-        RedisState::Silent => return Err(Wait::RedisSilent),
+        RedisState::Silent => {
+            // A suspended Redis reads this command before it can ask for votes.
+            if view.last_replica.is_some_and(|it| it.electable && !it.is_current()) {
+                decision.actions.push(Action::SetElectable(false));
+            }
+            return Err(Wait::RedisSilent);
+        }
         RedisState::Unusable(reason) => return Err(Wait::RedisUnusable(reason.clone())),
         RedisState::Loading { .. } => return Err(Wait::RedisLoading),
         RedisState::Running(server) => Pod { report: view.me, server },
@@ -68,11 +80,13 @@ fn apply_rules(view: &View<'_>, decision: &mut Decision) -> Result<(), Wait> {
     }
     let reports: Vec<_> = std::iter::once(view.me).chain(view.others.iter().copied()).collect();
     let pods = reports.iter().filter_map(|report| Some(Pod { report, server: report.server()? }));
-    let mut cluster = Cluster { view, me, pods: pods.collect(), reports };
+    let mut cluster = Cluster { view, me, pods: pods.collect(), reports, apart: Vec::new() };
     cluster.exclude_unsafe_newcomers()?;
     cluster.meet(decision);
     cluster.update_electable(decision);
+    cluster.record(decision);
     cluster.forget_replaced(decision);
+    cluster.release_misassigned(decision);
     if cluster.follow_master(decision) {
         Ok(())
     } else if me.server.is_master() {
@@ -125,6 +139,8 @@ struct Cluster<'a> {
     reports: Vec<&'a Report>,
     /// The reports with a loaded Redis that may take part, with the node's own.
     pods: Vec<Pod<'a>>,
+    /// The pods that must never take part. They count as empty.
+    apart: Vec<Pod<'a>>,
 }
 
 impl<'a> Cluster<'a> {
@@ -138,6 +154,10 @@ impl<'a> Cluster<'a> {
 
     fn pods_of(&self, shard: Shard) -> impl Iterator<Item = Pod<'a>> {
         self.pods.iter().copied().filter(move |pod| pod.report.shard == shard)
+    }
+
+    fn pod(&self, id: NodeId) -> Option<Pod<'a>> {
+        self.pods.iter().copied().find(|pod| pod.id() == id)
     }
 
     fn other_pods(&self) -> impl Iterator<Item = Pod<'a>> {
@@ -165,7 +185,9 @@ impl<'a> Cluster<'a> {
     }
 
     fn shard_has_loaded(&self, shard: Shard) -> bool {
-        self.shard_answers(shard) && self.pods_of(shard).count() == self.reports_of(shard).count()
+        let apart = self.apart.iter().filter(|pod| pod.report.shard == shard);
+        self.shard_answers(shard)
+            && self.pods_of(shard).chain(apart.copied()).count() == self.reports_of(shard).count()
     }
 
     fn everyone_agrees(&self) -> bool {
@@ -187,6 +209,17 @@ impl<'a> Cluster<'a> {
 
     fn has_met_everyone(&self) -> bool {
         self.pods.iter().all(|pod| self.me.has_met(*pod))
+    }
+
+    /// Clients ask any open node for the owners of all slots, and some refuse to start without them.
+    /// The first node of a new cluster waits until all slots have one.
+    fn knows_owners(&self) -> Result<(), Wait> {
+        let is_new = !self.pods.iter().any(|pod| pod.server.open);
+        let assigned: Vec<Slots> = self.pods.iter().map(|pod| pod.table().assigned()).collect();
+        let owned = if is_new { Slots::all() } else { assigned.iter().collect() };
+        let dead = self.silent_nodes().filter(|node| node.is_suspected()).map(|node| &node.slots);
+        let unknown = &(&owned - &self.me.table().assigned()) - &dead.collect();
+        require(unknown.is_empty(), Wait::UnknownOwners)
     }
 
     /// Succeeds once the last turns have waited for this reason for `duration`.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::{Action, Cluster, Decision, FailoverReason, Pod, Wait, require};
 use crate::identity::NodeId;
-use crate::report::{RedisState, Report};
+use crate::report::{RedisState, Refusal, Report};
 use crate::table::{Health, Node};
 
 /// Redis abandons a switchover after 5 s, so a longer one of another shard is not waited for.
@@ -17,10 +17,7 @@ impl<'a> Cluster<'a> {
     /// only becomes the master after a comparison with all others, so that it cannot replace a
     /// newer disk.
     pub(super) fn update_electable(&self, decision: &mut Decision) {
-        let server = self.me.server;
-        let misses_writes =
-            server.is_cut_off(self.view.report_life) && self.open_master().is_some();
-        let electable = server.is_current() && !misses_writes;
+        let (server, electable) = (self.me.server, self.me.server.is_current());
         if server.electable != electable {
             decision.actions.push(Action::SetElectable(electable));
         }
@@ -34,18 +31,14 @@ impl<'a> Cluster<'a> {
             return self.replace_dead_master(master, decision);
         }
         decision.may_stop |= !master.is_suspected();
-        if !me.server.is_linked() {
-            let may_wait_for_disk = master.is_suspected() && !me.server.is_current();
-            return Err(if may_wait_for_disk {
-                Wait::AllMembers(self.shard())
-            } else {
-                Wait::Sync
-            });
+        if master.is_suspected() && self.pod(master.id).is_none() {
+            return Err(Wait::AllMembers(self.shard()));
         }
-        // After a full sync the volume has the old data until the AOF is rewritten.
-        let Some(master) = self.open_master().filter(|_| !me.server.rewriting_aof) else {
+        require(me.server.is_linked(), Wait::Sync)?;
+        let Some(master) = self.open_master() else {
             return require(me.server.open, Wait::Sync);
         };
+        require(me.server.caught_up == Some(true), Wait::Behind)?;
         if me.server.open {
             return self.switch_over(master, decision);
         }
@@ -56,12 +49,13 @@ impl<'a> Cluster<'a> {
         };
         let is_known = self.pods.iter().filter(|pod| pod.node().has_slots()).all(knows_me);
         require(is_known && self.has_met_everyone(), Wait::UnknownToMasters)?;
+        self.knows_owners()?;
         decision.actions.push(Action::OpenAsReplica);
         Ok(())
     }
 
     /// The master of this replica, if it answers and is open.
-    fn open_master(&self) -> Option<Pod<'a>> {
+    pub(super) fn open_master(&self) -> Option<Pod<'a>> {
         let master = self.me.node().master()?;
         self.pods_of(self.shard()).find(|pod| pod.id() == master && pod.server.open)
     }
@@ -75,50 +69,57 @@ impl<'a> Cluster<'a> {
 
     /// Whether the master has ended or restarted. Silence alone waits for the timeout of Cluster.
     fn is_dead(&self, master: &Node) -> bool {
-        if let Some(pod) = self.pods_of(self.shard()).find(|pod| pod.id() == master.id) {
-            return !pod.server.open;
+        if let Some(pod) = self.pod(master.id) {
+            // A wrong epoch in some table can make two nodes replicas of each other.
+            return !pod.server.open || pod.node().master() == Some(self.me.id());
         }
         let has_moved = self.shard_answers(self.shard())
             && self.reports_of(self.shard()).all(|report| Some(report.ip) != master.ip);
         self.address_proves_death(master) || (master.is_suspected() && has_moved)
     }
 
-    /// Whether something else than this master is at its address.
+    /// Whether something else than this master is at its address. Each Redis starts without the
+    /// addresses of others, so only an open replica can have lost that of its master.
     fn address_proves_death(&self, master: &Node) -> bool {
         let is_another = |report: &Report| match &report.redis {
             RedisState::Gone | RedisState::Loading { open: false } => true,
             RedisState::Running(server) => !server.open || server.table.myself.id != master.id,
             _ => false,
         };
-        master.health == Health::AddressReused
+        (master.health == Health::NoAddress && self.me.server.open)
             || self.reports_of(self.shard()).any(|it| Some(it.ip) == master.ip && is_another(it))
     }
 
-    fn replace_dead_master(&self, master: &Node, decision: &mut Decision) -> Result<(), Wait> {
-        if self.me.server.is_current() {
-            let rank = |pod: &Pod<'a>| (pod.server.offset, Reverse(pod.member()));
-            let best = self.current_replicas().max_by_key(rank).unwrap_or(self.me);
-            require(best.id() == self.me.id(), Wait::BetterCopy(best.member().to_owned()))?;
-        } else {
-            self.has_best_copy()?;
-        }
+    /// Succeeds if this copy is the one to replace its master.
+    pub(super) fn is_successor_of(&self, master: &Node) -> Result<(), Wait> {
         // The successor of the master may be so new that this Redis has not heard of it.
-        let is_successor = |pod: &Pod<'a>| {
-            pod.is_open_master() && pod.node().has_slots() && pod.node().epoch > master.epoch
-        };
+        let is_successor =
+            |pod: &Pod<'a>| pod.is_open_master() && pod.node().has_slots() && pod.id() != master.id;
         if let Some(successor) = self.pods_of(self.shard()).find(is_successor) {
             return Err(Wait::RunningCopy(successor.member().to_owned()));
         }
+        if !self.me.server.is_current() {
+            return self.has_best_copy();
+        }
+        let rank = |pod: &Pod<'a>| (pod.server.offset, Reverse(pod.member()));
+        let best = self.current_replicas().max_by_key(rank).unwrap_or(self.me);
+        require(best.id() == self.me.id(), Wait::BetterCopy(best.member().to_owned()))
+    }
+
+    pub(super) fn is_suspected_by_all(&self, master: &Node) -> bool {
+        self.silent_nodes().filter(|node| node.id == master.id).all(Node::is_suspected)
+    }
+
+    fn replace_dead_master(&self, master: &Node, decision: &mut Decision) -> Result<(), Wait> {
+        self.is_successor_of(master)?;
         decision.actions.push(Action::Failover(FailoverReason::MasterDead));
 
         // Without a vote, nothing else keeps a replica from claiming slots that have moved to
         // another shard, or from replacing a master that other nodes still reach.
         require(!master.slots.overlaps(&self.slots_of_other_shards()), Wait::SlotsDisputed)?;
-        let is_suspected_by_all =
-            self.silent_nodes().filter(|node| node.id == master.id).all(Node::is_suspected);
         let may_take_over = self.shard_answers(self.shard())
             && self.has_met_everyone()
-            && (is_suspected_by_all || self.address_proves_death(master));
+            && (self.is_suspected_by_all(master) || self.address_proves_death(master));
         require(may_take_over, Wait::VoteOrAllMembers)?;
         self.wait_out(Wait::Vote, self.vote_time())?;
         decision.actions.push(Action::Failover(FailoverReason::NoVote));
@@ -130,7 +131,7 @@ impl<'a> Cluster<'a> {
         if self.me.report.stopping || master.server.migrating {
             return Ok(());
         }
-        if !master.report.stopping {
+        if !must_hand_over(master) {
             if self.is_calm() && self.replica_to_promote() == Some(self.me.id()) {
                 decision.actions.push(Action::Failover(FailoverReason::SpreadMasters));
             }
@@ -146,16 +147,19 @@ impl<'a> Cluster<'a> {
         let first = waiting.map(|pod| pod.report.shard).min().unwrap_or(self.shard());
         let patience = if first == self.shard() { Duration::ZERO } else { SWITCHOVER_TIME };
         self.wait_out(Wait::Switchover(first), patience)?;
-        decision.actions.push(Action::Failover(FailoverReason::MasterStops));
+        decision.actions.push(Action::Failover(match master.report.stopping {
+            true => FailoverReason::MasterStops,
+            false => FailoverReason::DiskFails,
+        }));
         Ok(())
     }
 
-    /// The replica that should take over, if this is a stopping master with slots.
+    /// The replica that should take over, if this master has slots and must hand them over.
     fn successor_of(&self, master: Pod<'_>) -> Option<Pod<'a>> {
         self.pods_of(master.report.shard)
-            .filter(|_| master.report.stopping && master.node().has_slots())
+            .filter(|_| must_hand_over(master) && master.node().has_slots())
             .filter(|pod| pod.node().master() == Some(master.id()) && pod.server.is_current())
-            .filter(|pod| pod.report.is_ready() && !pod.server.rewriting_aof)
+            .filter(|pod| pod.report.is_ready() && pod.server.refusal != Some(Refusal::Disk))
             .min_by_key(|pod| pod.member())
     }
 
@@ -176,4 +180,8 @@ impl<'a> Cluster<'a> {
         });
         candidates.min()
     }
+}
+
+fn must_hand_over(master: Pod<'_>) -> bool {
+    master.report.stopping || master.server.refusal == Some(Refusal::Disk)
 }

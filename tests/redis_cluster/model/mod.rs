@@ -9,7 +9,7 @@ mod world;
 use std::rc::Rc;
 use std::time::Duration;
 
-use hive_cluster::report::RedisState;
+use hive_cluster::report::{RedisState, Refusal};
 use hive_cluster::rules::Action;
 use hive_cluster::slots::layout;
 use hive_cluster::table::Health;
@@ -27,6 +27,7 @@ enum Fault {
     PodMoves,
     PodLosesVolume,
     PodIsCutOff,
+    PodIsSuspended,
     PodStops,
     ReplicationIsBlocked,
     AllPodsMove,
@@ -51,7 +52,7 @@ impl World {
         others
             .iter()
             .filter_map(|it| self.reachable(*it))
-            .any(|it| it.open && (it.linked || it.me().has_slots()))
+            .any(|it| it.open && it.old_aof.is_none() && (it.linked || it.me().has_slots()))
     }
 
     /// A replica that is not too old may take over, without the writes that it lacks.
@@ -74,7 +75,8 @@ impl World {
 
     fn kill_pod(&mut self, index: usize) {
         self.kill_redis(index);
-        (self.pods[index].sidecar, self.pods[index].cut_off) = (None, false);
+        let pod = &mut self.pods[index];
+        (pod.sidecar, pod.cut_off, pod.suspended) = (None, false, false);
         self.pods[index].host = self.free_host();
     }
 
@@ -101,7 +103,13 @@ impl World {
         }
         match fault {
             Fault::RedisDies => self.kill_redis(index),
-            Fault::SidecarDies => self.pods[index].sidecar = None,
+            Fault::SidecarDies => {
+                let pod = &mut self.pods[index];
+                pod.sidecar = None;
+                let in_memory = pod.redis.iter_mut().filter(|_| !self.has_volumes);
+                in_memory.for_each(|redis| redis.disk.record = None);
+            }
+            Fault::PodIsSuspended => self.pods[index].suspended = true,
             Fault::PodMoves => self.kill_pod(index),
             Fault::PodLosesVolume => {
                 self.kill_pod(index);
@@ -111,10 +119,7 @@ impl World {
             Fault::PodStops => self.stop(index),
             Fault::ReplicationIsBlocked => self.pods[index].replication_blocked = true,
             Fault::AllPodsMove => self.indexes().for_each(|index| self.kill_pod(index)),
-            Fault::PodReturns => {
-                (self.pods[index].cut_off, self.pods[index].replication_blocked) = (false, false);
-                self.start(index);
-            }
+            Fault::PodReturns => self.bring_back(index),
         }
     }
 
@@ -163,6 +168,7 @@ fn run(seed: u64) {
                 PodMoves,
                 PodLosesVolume,
                 PodIsCutOff,
+                PodIsSuspended,
                 PodStops,
                 ReplicationIsBlocked,
                 AllPodsMove,
@@ -190,12 +196,18 @@ fn run(seed: u64) {
 /// The seeds that have ever failed.
 const ONCE_FAILED: [u64; 1] = [1798562027];
 
+/// Runs one of every `cost` seeds that the variables ask for, and those that have ever failed.
+fn run_seeds(run: fn(u64), cost: u64, once_failed: &[u64]) {
+    let first = variable("HIVE_SHARDING_SEED", 0);
+    let seeds = first..first + variable("HIVE_SHARDING_SEEDS", 50).div_ceil(cost);
+    let fails = |seed: &u64| std::panic::catch_unwind(|| run(*seed)).is_err();
+    let failed = seeds.chain(once_failed.iter().copied()).filter(fails);
+    assert_eq!(failed.take(3).collect::<Vec<_>>(), [0; 0]);
+}
+
 #[test]
 fn seeded_faults_lose_no_promised_write_and_the_cluster_heals() {
-    let first = variable("HIVE_SHARDING_SEED", 0);
-    let seeds = (first..first + variable("HIVE_SHARDING_SEEDS", 50)).chain(ONCE_FAILED);
-    let fails = |seed: &u64| std::panic::catch_unwind(|| run(*seed)).is_err();
-    assert_eq!(seeds.filter(fails).take(3).collect::<Vec<_>>(), [0; 0]);
+    run_seeds(run, 1, &ONCE_FAILED);
 }
 
 #[test]
@@ -226,7 +238,7 @@ fn the_last_report_of_a_replaced_pod_causes_no_meeting() {
     let (mut me, last_report) = ((*sidecar.reports[0]).clone(), &*replaced.reports[0]);
     let RedisState::Running(server) = &mut me.redis else { panic!("{me:?}") };
     let entry = server.table.others.iter_mut().find(|it| it.ip == Some(last_report.ip)).unwrap();
-    (entry.ip, entry.health) = (None, Health::AddressReused);
+    (entry.ip, entry.health) = (None, Health::NoAddress);
     let meets = [1, 2, 3].map(|seconds| {
         let decision = sidecar.decider.turn(world.now + seconds * SECOND, &me, &[last_report]);
         decision.actions.iter().any(|action| matches!(action, Action::Meet { .. }))
@@ -250,22 +262,142 @@ fn masters_that_have_restored_all_their_slots_outrank_a_new_node() {
     assert!(![0, 1, 2].map(epoch).contains(&0));
 }
 
-/// No write is excused here: a sidecar that sees the master notices within seconds that its replica
-/// is cut off, and one that does not see it within the bound of the manual.
+/// Three shards of two nodes that have run for a while, and the master and replica of shard 0.
+fn calm_world(has_volumes: bool) -> (World, usize, usize) {
+    let mut world = World::new(Rng::new(1), 3, 2, has_volumes);
+    world.heal();
+    world.run_for(20 * SECOND);
+    let master = world.master_of(0).expect("a master");
+    let replica = world.others_of_shard(master)[0];
+    (world, master, replica)
+}
+
+/// The ways in which a replica misses writes, each for longer than the manual allows.
+const ABSENCES: [(Fault, Duration); 3] = [
+    (Fault::ReplicationIsBlocked, Duration::from_secs(4)),
+    (Fault::PodIsCutOff, Duration::from_secs(4)),
+    (Fault::PodIsSuspended, MAX_REPLICA_AGE.saturating_add(SECOND)),
+];
+
+/// No write is excused here.
 #[test]
 fn an_old_replica_never_replaces_the_newer_disk_of_its_master() {
-    for (is_silent, duration) in [(false, 4 * SECOND), (true, MAX_REPLICA_AGE + 2 * SECOND)] {
-        let mut world = World::new(Rng::new(1), 3, 2, true);
+    for (absence, duration) in ABSENCES {
+        let (mut world, master, replica) = calm_world(true);
+        world.apply(absence, replica);
+        world.run_for(duration);
+        let promised = world.promised.clone();
+        world.kill_pod(master);
+        world.bring_back(replica);
+        world.run_for(30 * SECOND);
+        world.check(world.master_of(0).is_none(), &format!("{absence:?}: the replica was elected"));
+        world.promised.extend(promised);
         world.heal();
-        world.run_for(20 * SECOND);
-        let master = world.master_of(0).expect("a master");
-        let replica = world.others_of_shard(master)[0];
-        (world.pods[replica].replication_blocked, world.pods[replica].cut_off) = (true, is_silent);
+        assert_eq!(world.data_losses, 0);
+    }
+}
+
+#[test]
+fn a_takeover_by_a_copy_that_is_not_current_counts_as_a_loss() {
+    for (absence, duration) in ABSENCES.into_iter().chain([(Fault::PodReturns, SECOND)]) {
+        let (mut world, master, replica) = calm_world(false);
+        world.apply(absence, replica);
         world.run_for(duration);
         world.kill_pod(master);
-        world.apply(Fault::PodReturns, replica);
-        world.run_for(30 * SECOND);
-        world.check(world.master_of(0).is_none(), "the old replica was elected");
+        world.promised.clear();
         world.heal();
+        world.step();
+        let is_loss = !matches!(absence, Fault::PodReturns);
+        assert_eq!((world.master_of(0), world.data_losses), (Some(replica), is_loss.into()));
+    }
+}
+
+#[test]
+fn a_shard_that_was_emptied_stays_empty() {
+    let (mut world, master, replica) = calm_world(true);
+    world.kill_pod(replica);
+    world.kill_pod(master);
+    world.pods[master].volume.as_mut().expect("a volume").keys = Rc::default();
+    world.promised.clear();
+    world.heal();
+    assert_eq!((world.master_of(0), world.data_losses), (Some(master), 0));
+}
+
+#[test]
+fn a_replica_outranks_an_earlier_snapshot_of_its_master() {
+    for reopenings in 0..2 {
+        let (mut world, master, replica) = calm_world(true);
+        let snapshot = world.pods[master].redis.as_ref().expect("Redis").disk.clone();
+        for _ in 0..reopenings {
+            world.apply(Fault::AllPodsMove, 0);
+            world.heal();
+        }
+        world.run_for(5 * SECOND);
+        world.apply(Fault::AllPodsMove, 0);
+        world.pods[master].volume = Some(snapshot);
+        world.heal();
+        assert_eq!(world.master_of(0), Some(replica));
+    }
+}
+
+/// Each pod in turn answers at the address of a master, to a node that has missed its failover or
+/// not. `heal` demands that all tables are true in the end.
+#[test]
+fn tables_that_have_met_another_node_at_an_address_are_repaired() {
+    for (stranger, has_failover) in (0..6).flat_map(|it| [(it, false), (it, true)]) {
+        let (mut world, master, replica) = calm_world(true);
+        let witness = world.master_of(1).expect("a master");
+        let (host, witness) = (world.pods[master].host, world.others_of_shard(witness)[0]);
+        if [master, witness].contains(&stranger) {
+            continue;
+        }
+        world.pods[witness].suspended = true;
+        world.kill_pod(master);
+        if has_failover {
+            world.run_for(10 * SECOND);
+        } else {
+            world.kill_pod(replica);
+        }
+        world.apply(Fault::PodMoves, stranger);
+        world.pods[stranger].host = host;
+        for pod in world.indexes().filter(|it| *it != stranger) {
+            while world.pods[pod].host == host {
+                world.pods[pod].host = world.free_host();
+            }
+        }
+        world.start(stranger);
+        world.run_for(10 * SECOND);
+        world.bring_back(witness);
+        world.run_for(5 * SECOND);
+        world.heal();
+    }
+}
+
+/// Its table has no address for the master that is missing, so Redis counts that one.
+#[test]
+fn a_master_that_has_restarted_stops_when_it_meets_no_majority() {
+    let (mut world, master, _) = calm_world(true);
+    world.apply(Fault::AllPodsMove, 0);
+    (0..2).for_each(|pod| world.start(pod));
+    world.run_for(20 * SECOND);
+    world.check(world.writers().all(|(_, slots)| slots.is_empty()), "a master writes alone");
+    (2..4).for_each(|pod| world.start(pod));
+    world.run_for(20 * SECOND);
+    world.check(world.writers().any(|(pod, _)| pod == master), "the majority does not write");
+    (2..4).for_each(|pod| world.pods[pod].cut_off = true);
+    world.run_for(2 * redis::NODE_TIMEOUT);
+    world.check(world.writers().all(|(pod, it)| pod > 1 || it.is_empty()), "a master writes alone");
+    world.heal();
+}
+
+#[test]
+fn a_master_whose_disk_fails_hands_over_to_a_sound_replica() {
+    for is_sound in [true, false] {
+        let (mut world, master, replica) = calm_world(true);
+        for pod in [master].into_iter().chain((!is_sound).then_some(replica)) {
+            world.pods[pod].redis.as_mut().expect("Redis").refusal = Some(Refusal::Disk);
+        }
+        world.run_for(20 * SECOND);
+        assert_eq!(world.master_of(0), Some(if is_sound { replica } else { master }));
     }
 }

@@ -7,18 +7,19 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use hive_cluster::identity::{NodeId, Shard};
-use hive_cluster::report::{Link, MigrationSide, Server};
+use hive_cluster::report::{Link, MigrationSide, Record, Refusal, Server};
 use hive_cluster::slots::Slots;
 use hive_cluster::table::{Health, Node, Role, Table};
 
 pub const NODE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What a volume keeps: `nodes.conf` and the AOF.
+/// What a volume keeps: `nodes.conf`, the AOF and the record.
 #[derive(Clone)]
 pub struct Disk {
     pub table: Table,
     pub current_epoch: u64,
     pub keys: Rc<BTreeSet<u16>>,
+    pub record: Option<Record>,
 }
 
 impl Disk {
@@ -27,6 +28,7 @@ impl Disk {
             table: Table { myself: unknown(id, None), others: vec![] },
             current_epoch: 0,
             keys: Rc::default(),
+            record: None,
         }
     }
 }
@@ -48,9 +50,18 @@ pub struct Redis {
     pub open: bool,
     pub electable: bool,
     pub offset: u64,
+    /// The ID of the stream, and the one before the last promotion.
+    pub replids: [u64; 2],
     pub linked: bool,
-    /// When this replica last heard from its master.
+    /// When this replica last copied its master.
     pub synced_at: Option<Duration>,
+    /// When it last read bytes of its master, which may have waited in its socket.
+    pub read_at: Option<Duration>,
+    /// After a full sync: the keys that the AOF still has, and when its rewrite ends.
+    pub old_aof: Option<(Rc<BTreeSet<u16>>, Duration)>,
+    pub refusal: Option<Refusal>,
+    /// How much later than the node timeout this node suspects another, because it pings rarely.
+    pub ping_delay: Duration,
     pub heard: BTreeMap<NodeId, Duration>,
     /// Gossip does not bring these nodes back.
     pub forgotten: BTreeSet<NodeId>,
@@ -62,8 +73,12 @@ pub struct Redis {
 }
 
 impl Redis {
-    pub fn start(mut disk: Disk, ip: IpAddr, loaded_at: Duration) -> Redis {
+    /// The start script clears the addresses of all other nodes.
+    pub fn start(mut disk: Disk, ip: IpAddr, loaded_at: Duration, replid: u64) -> Redis {
         disk.table.myself.ip = Some(ip);
+        for node in &mut disk.table.others {
+            (node.ip, node.health) = (None, Health::NoAddress);
+        }
         Redis {
             heard: disk.table.others.iter().map(|node| (node.id, loaded_at)).collect(),
             disk,
@@ -72,7 +87,12 @@ impl Redis {
             electable: false,
             offset: 0,
             linked: false,
+            replids: [replid; 2],
             synced_at: None,
+            read_at: None,
+            old_aof: None,
+            refusal: None,
+            ping_delay: Duration::ZERO,
             forgotten: BTreeSet::new(),
             writable_at: loaded_at + NODE_TIMEOUT,
             admitted: Vec::new(),
@@ -108,15 +128,40 @@ impl Redis {
         now >= self.writable_at && self.has_majority()
     }
 
+    /// A node without an address is never suspected, so it counts.
     fn has_majority(&self) -> bool {
-        self.voters().filter(|node| !node.is_suspected()).count() > self.voters().count() / 2
+        self.voters().filter(|node| node.health != Health::Silent).count()
+            > self.voters().count() / 2
+    }
+
+    /// The epoch that this node's messages have: its own, or else that of its master.
+    pub fn announced(&self) -> Node {
+        let master = self.me().master().and_then(|id| self.table().get(id));
+        Node { epoch: master.unwrap_or(self.me()).epoch, ..self.me().clone() }
+    }
+
+    /// Another node has answered at the address of `expected`. Redis credits the epochs of the pong
+    /// to that entry before it compares the IDs.
+    pub fn hear_stranger(&mut self, expected: NodeId, stranger: &Node, current_epoch: u64) {
+        self.disk.current_epoch = self.disk.current_epoch.max(current_epoch);
+        let entry = self.entry(expected).expect("an entry");
+        entry.epoch = entry.epoch.max(stranger.epoch);
+        entry.ip = None;
+        if entry.health == Health::Reachable {
+            entry.health = Health::NoAddress;
+        }
     }
 
     /// Takes in a ping or pong, if it knows the sender.
     pub fn hear(&mut self, sender: &Node, current_epoch: u64, now: Duration) {
         let Some(entry) = self.entry(sender.id) else { return };
-        (entry.ip, entry.health, entry.role) = (sender.ip, Health::Reachable, sender.role);
-        if !sender.is_master() {
+        (entry.ip, entry.health) = (sender.ip, Health::Reachable);
+        // A master that has become a replica with a lower epoch is taken for an outdated message.
+        if sender.is_master() || !entry.has_slots() || entry.epoch <= sender.epoch {
+            entry.role = sender.role;
+        }
+        entry.epoch = entry.epoch.max(sender.epoch);
+        if !entry.is_master() {
             entry.slots = Slots::default();
         }
         self.heard.insert(sender.id, now);
@@ -167,22 +212,36 @@ impl Redis {
         self.assign(slots, self.me().id);
     }
 
+    /// `CLUSTER BUMPEPOCH` leaves the highest epoch as it is.
+    pub fn claim(&mut self, slots: &Slots) {
+        if self.me().epoch > 0 && self.me().epoch == self.disk.current_epoch {
+            self.assign(slots, self.me().id);
+        } else {
+            self.take(slots);
+        }
+    }
+
+    pub fn release(&mut self, slots: &Slots) {
+        self.disk.table.others.iter_mut().for_each(|node| node.slots = &node.slots - slots);
+    }
+
     pub fn follow(&mut self, master: NodeId) {
         self.disk.table.myself.role = Role::Replica(Some(master));
         (self.linked, self.migration) = (false, None);
     }
 
-    pub fn promote(&mut self) {
+    pub fn promote(&mut self, replid: u64) {
         let master = self.me().master().and_then(|id| self.table().get(id));
         let slots = master.map(|master| master.slots.clone()).unwrap_or_default();
         self.disk.table.myself.role = Role::Master;
-        (self.linked, self.synced_at) = (false, None);
+        (self.linked, self.synced_at, self.read_at) = (false, None, None);
+        self.replids = [replid, self.replids[0]];
         self.take(&slots);
     }
 
     pub fn suspect_silent_nodes(&mut self, now: Duration) {
         for node in self.disk.table.others.iter_mut().filter(|node| !node.is_suspected()) {
-            if now > self.heard[&node.id] + NODE_TIMEOUT {
+            if now > self.heard[&node.id] + NODE_TIMEOUT + self.ping_delay {
                 node.health = Health::Silent;
             }
         }
@@ -192,20 +251,28 @@ impl Redis {
     }
 
     pub fn report(&self, now: Duration, starter: MigrationSide) -> Server {
+        let master = self.me().master().and_then(|id| self.table().get(id));
         Server {
             open: self.open,
-            table: self.table().clone(),
+            table: Table { myself: self.announced(), others: self.table().others.clone() },
             cluster_ok: self.cluster_ok(now),
             node_timeout: NODE_TIMEOUT,
             keys: self.disk.keys.len() as u64,
             offset: self.offset,
-            link: match self.synced_at {
+            link: match self.read_at {
                 None => Link::Never,
                 Some(_) if self.linked => Link::Up(0),
                 Some(at) => Link::Down((now - at).as_secs()),
             },
             electable: self.electable,
-            rewriting_aof: false,
+            replid: Some(self.replids[0].to_string()),
+            current_epoch: self.disk.current_epoch,
+            master_ip: master.and_then(|master| master.ip),
+            caught_up: None,
+            record: self.disk.record.clone(),
+            withheld: None,
+            refusal: self.refusal,
+            rewriting_aof: self.old_aof.is_some(),
             replica_lag: 0,
             slots_offset: 0,
             migration_starter: Some(starter),

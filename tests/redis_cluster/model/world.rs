@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use hive_cluster::decider::{Decider, TURN};
 use hive_cluster::identity::{ClusterName, NodeId, Shard};
-use hive_cluster::report::{MigrationSide, RedisState, Report, VALIDITY_FACTOR};
-use hive_cluster::rules::{Action, Decision, FailoverReason};
-use hive_cluster::slots::{SLOT_COUNT, layout};
+use hive_cluster::report::{MigrationSide, REPORT_VERSION, RedisState, Report, VALIDITY_FACTOR};
+use hive_cluster::rules::{Action, ClaimReason, Decision, FailoverReason};
+use hive_cluster::slots::{SLOT_COUNT, Slots, layout};
 use hive_cluster::table::{Health, Node};
 use hive_test_support::rng::Rng;
 
@@ -24,12 +24,25 @@ pub struct Pod {
     pub shard: Shard,
     pub member: usize,
     pub host: u8,
+    pub machine: usize,
     pub redis: Option<Redis>,
     pub volume: Option<Disk>,
     pub sidecar: Option<Sidecar>,
     /// Nothing reaches the pod, and it reaches nothing.
     pub cut_off: bool,
+    /// Like `cut_off`, but neither process notices the time that passes.
+    pub suspended: bool,
     pub replication_blocked: bool,
+}
+
+/// Pairs of pods of which the first cannot connect to the second. Clients reach all pods.
+#[derive(Clone, Default)]
+pub struct Partition {
+    pub blocked: BTreeSet<(usize, usize)>,
+    /// Pairs of which the second still gets the messages of the first for half a node timeout, as
+    /// when packets are dropped in one direction only.
+    pub trailing: BTreeSet<(usize, usize)>,
+    pub since: Duration,
 }
 
 pub struct Sidecar {
@@ -55,6 +68,13 @@ pub struct World {
     pub has_volumes: bool,
     /// The acknowledged writes that must survive.
     pub promised: BTreeSet<u16>,
+    pub partition: Partition,
+    /// Begins when the next node has taken slots, before that node can tell any other.
+    pub partition_at_change: Option<Partition>,
+    /// The takeovers because half of the masters were silent.
+    pub takeovers: usize,
+    /// What the sidecars have counted.
+    pub data_losses: usize,
     pub log: Vec<String>,
     name: ClusterName,
     starter: MigrationSide,
@@ -74,6 +94,10 @@ impl World {
             nodes_per_shard,
             has_volumes,
             promised,
+            partition: Partition::default(),
+            partition_at_change: None,
+            takeovers: 0,
+            data_losses: 0,
             log,
             name,
             starter,
@@ -91,14 +115,15 @@ impl World {
     pub fn add_shard(&mut self, shard: Shard) {
         for member in 0..self.nodes_per_shard {
             let host = self.free_host();
-            self.pods.push(Pod { shard, member, host, ..Pod::default() });
+            self.pods.push(Pod { shard, member, host, machine: member, ..Pod::default() });
         }
     }
 
     /// There are few addresses, so pods often receive those of dead ones.
     pub fn free_host(&mut self) -> u8 {
-        let free: Vec<u8> =
-            (1..=16).filter(|host| self.pods.iter().all(|it| it.host != *host)).collect();
+        let free: Vec<u8> = (1..=self.pods.len().max(12) as u8 + 2)
+            .filter(|host| self.pods.iter().all(|it| it.host != *host))
+            .collect();
         self.rng.pick(&free)
     }
 
@@ -108,7 +133,8 @@ impl World {
         let pod = &mut self.pods[index];
         if pod.redis.is_none() {
             let new = Disk::new(self.name.node_id(pod.shard, self.rng.next_u64()));
-            pod.redis = Some(Redis::start(pod.volume.take().unwrap_or(new), pod.ip(), loaded_at));
+            let disk = pod.volume.take().unwrap_or(new);
+            pod.redis = Some(Redis::start(disk, pod.ip(), loaded_at, self.rng.next_u64()));
         }
         pod.sidecar.get_or_insert_with(|| Sidecar {
             decider: Decider::new(self.name.clone(), self.nodes_per_shard, Duration::from_secs(1)),
@@ -120,7 +146,10 @@ impl World {
 
     pub fn kill_redis(&mut self, index: usize) {
         let pod = &mut self.pods[index];
-        if let Some(redis) = pod.redis.take() {
+        if let Some(mut redis) = pod.redis.take() {
+            if let Some((keys, _)) = redis.old_aof {
+                redis.disk.keys = keys;
+            }
             pod.volume = self.has_volumes.then_some(redis.disk);
         }
     }
@@ -128,15 +157,24 @@ impl World {
     /// The servers that take part in the bus.
     pub fn reachable(&self, index: usize) -> Option<&Redis> {
         let pod = &self.pods[index];
-        pod.redis.as_ref().filter(|redis| !pod.cut_off && redis.loaded_at <= self.now)
+        pod.redis
+            .as_ref()
+            .filter(|redis| !pod.cut_off && !pod.suspended && redis.loaded_at <= self.now)
     }
 
     fn redis(&mut self, index: usize) -> &mut Redis {
         self.pods[index].redis.as_mut().expect("Redis runs")
     }
 
-    fn at(&self, ip: Option<IpAddr>) -> Option<usize> {
-        self.indexes().find(|it| Some(self.pods[*it].ip()) == ip && self.reachable(*it).is_some())
+    fn connects(&self, from: usize, to: usize) -> bool {
+        let is_away = |it: usize| self.pods[it].cut_off || self.pods[it].suspended;
+        !is_away(from) && !is_away(to) && !self.partition.blocked.contains(&(from, to))
+    }
+
+    /// The server that `from` reaches at this address.
+    fn at(&self, from: usize, ip: Option<IpAddr>) -> Option<usize> {
+        let pod = self.indexes().find(|it| Some(self.pods[*it].ip()) == ip);
+        pod.filter(|it| self.reachable(*it).is_some() && self.connects(from, *it))
     }
 
     fn find(&self, id: NodeId) -> Option<usize> {
@@ -153,13 +191,14 @@ impl World {
 
     pub fn step(&mut self) {
         self.now += TURN;
-        self.indexes().for_each(|index| self.publish(index));
-        self.indexes().for_each(|index| self.run_sidecar(index));
+        let awake: Vec<usize> = self.indexes().filter(|it| !self.pods[*it].suspended).collect();
+        awake.iter().for_each(|index| self.publish(*index));
+        awake.iter().for_each(|index| self.run_sidecar(*index));
         self.indexes().for_each(|index| self.elect_by_timeout(index));
         self.indexes().for_each(|index| self.finish_migration(index));
-        self.indexes().for_each(|index| self.ping_all(index));
+        awake.iter().for_each(|index| self.ping_all(*index));
         self.write();
-        self.indexes().for_each(|index| self.replicate(index));
+        awake.iter().for_each(|index| self.replicate(*index));
     }
 
     fn publish(&mut self, index: usize) {
@@ -167,11 +206,12 @@ impl World {
         let ip = pod.ip();
         let Some(sidecar) = &mut pod.sidecar else { return };
         sidecar.reports.truncate(1);
-        sidecar.reports.push_front(Rc::new(Report {
+        let mut report = Report {
+            version: REPORT_VERSION,
             cluster: String::new(),
             member: format!("{}-{}", pod.shard, pod.member),
             ip,
-            machine: format!("machine-{}", pod.member),
+            machine: format!("machine-{}", pod.machine),
             shard: pod.shard,
             shards: self.shards,
             stopping: sidecar.stopping,
@@ -182,14 +222,18 @@ impl World {
             },
             waiting: None,
             warning: None,
-        }));
+            notes: Vec::new(),
+        };
+        self.data_losses += usize::from(sidecar.decider.observe(self.now, &mut report));
+        sidecar.reports.push_front(Rc::new(report));
     }
 
     fn run_sidecar(&mut self, index: usize) {
         let Some(mut sidecar) = self.pods[index].sidecar.take() else { return };
-        let (shard, is_cut_off) = (self.pods[index].shard, self.pods[index].cut_off);
+        let shard = self.pods[index].shard;
+        let peers: Vec<usize> = self.indexes().filter(|it| self.connects(index, *it)).collect();
         let mut others = Vec::new();
-        for pod in self.pods.iter().filter(|pod| !pod.cut_off && !is_cut_off) {
+        for pod in peers.into_iter().map(|it| &self.pods[it]) {
             if pod.shard == shard || sidecar.decision.ask_everyone || self.rng.chance(1, 4) {
                 let age = self.rng.below(2);
                 others.extend(
@@ -199,7 +243,7 @@ impl World {
         }
         let decision = sidecar.decider.turn(self.now, &sidecar.reports[0], &others);
         for action in &decision.actions {
-            if !matches!(action, Action::Meet { .. } | Action::Forget(_)) {
+            if !matches!(action, Action::Meet { .. } | Action::Forget(_) | Action::Record(_)) {
                 self.note(index, action);
             }
             self.execute(index, action);
@@ -212,8 +256,7 @@ impl World {
         let redis = self.redis(index);
         match action {
             Action::Meet { ip, .. } => {
-                if let Some(other) = self.at(Some(*ip)).filter(|_| self.reachable(index).is_some())
-                {
+                if let Some(other) = self.at(index, Some(*ip)) {
                     for (from, to) in [(index, other), (other, index)] {
                         let (Node { id, ip, .. }, now) = (self.redis(from).me().clone(), self.now);
                         self.redis(to).add(id, ip, now);
@@ -232,8 +275,19 @@ impl World {
                 }
                 redis.follow(*master);
             }
-            Action::Claim { add, .. } => redis.take(add),
-            Action::Failover(FailoverReason::NoVote) => redis.promote(),
+            Action::Record(record) => redis.disk.record.clone_from(record),
+            Action::Release(slots) => redis.release(slots),
+            Action::Claim { add, reason, .. } => {
+                redis.claim(add);
+                let is_loss = matches!(reason, ClaimReason::DataLost | ClaimReason::OlderCopy);
+                self.data_losses += usize::from(is_loss);
+            }
+            Action::Failover(_) if redis.me().is_master() => {}
+            Action::Failover(FailoverReason::NoVote) => self.promote(index),
+            Action::Failover(FailoverReason::HalfSilent) => {
+                self.takeovers += 1;
+                self.promote(index);
+            }
             // Votes can split, or be lost.
             Action::Failover(FailoverReason::MasterDead) => {
                 if self.rng.chance(3, 4) {
@@ -261,35 +315,60 @@ impl World {
     fn elect_by_timeout(&mut self, index: usize) {
         let Some(redis) = self.reachable(index).filter(|redis| redis.electable) else { return };
         let master = redis.me().master().and_then(|id| redis.table().get(id));
-        let is_recent = redis.synced_at.is_some_and(|at| self.now - at <= MAX_REPLICA_AGE);
+        let is_recent = redis.read_at.is_some_and(|at| self.now - at <= MAX_REPLICA_AGE);
         // The replica with the highest offset asks first.
-        let mut rivals = self.indexes().filter_map(|it| self.reachable(it));
-        let is_first = !rivals
+        let rivals = redis.table().nodes().filter_map(|it| self.reachable(self.at(index, it.ip)?));
+        let is_first = !{ rivals }
             .any(|it| it.electable && it.me().role == redis.me().role && it.offset > redis.offset);
-        if is_recent
-            && is_first
-            && master.is_some_and(|it| it.is_suspected() && self.find(it.id).is_none())
-        {
+        let has_failed = |master: &Node| {
+            let suspects = |it: &&Redis| {
+                it.table().get(master.id).is_some_and(|it| it.health == Health::Silent)
+            };
+            let voters = redis.voters().filter_map(|it| self.reachable(self.at(index, it.ip)?));
+            master.is_suspected() && voters.filter(suspects).count() > redis.voters().count() / 2
+        };
+        if is_recent && is_first && master.is_some_and(has_failed) {
             self.elect(index);
         }
+    }
+
+    fn promote(&mut self, index: usize) {
+        let replid = self.rng.next_u64();
+        self.redis(index).promote(replid);
+        self.announce_change(index);
+    }
+
+    fn announce_change(&mut self, index: usize) {
+        if let Some(partition) = self.partition_at_change.take() {
+            self.note(index, "==== the partition begins");
+            self.partition = Partition { since: self.now, ..partition };
+        }
+        self.ping_all(index);
     }
 
     fn elect(&mut self, index: usize) {
         let Some(redis) = self.reachable(index) else { return };
         let master = redis.me().master().and_then(|id| redis.table().get(id));
         let Some(master) = master.filter(|master| master.has_slots()) else { return };
-        let grants = |voter: &&Redis| {
+        let grants = |voter: &&usize| {
+            let voter = self.reachable(**voter).expect("a voter");
             let is_newer =
                 |node: &Node| node.epoch > master.epoch && node.slots.overlaps(&master.slots);
             voter.me().has_slots()
                 && voter.table().get(redis.me().id).and_then(Node::master) == Some(master.id)
                 && !voter.table().nodes().any(is_newer)
         };
-        let voters = redis.voters().filter_map(|node| self.reachable(self.at(node.ip)?));
-        if voters.filter(grants).count() > redis.voters().count() / 2 {
+        let voters: Vec<usize> =
+            redis.voters().filter_map(|node| self.at(index, node.ip)).collect();
+        let has_won = voters.iter().filter(grants).count() > redis.voters().count() / 2;
+        let epoch = redis.disk.current_epoch + 1;
+        for voter in voters.into_iter().chain((!has_won).then_some(index)) {
+            let disk = &mut self.redis(voter).disk;
+            disk.current_epoch = disk.current_epoch.max(epoch);
+        }
+        if has_won {
             self.note(index, "(elected)");
-            self.redis(index).promote();
-            self.ping_all(index);
+            self.promote(index);
         }
     }
 
@@ -305,29 +384,41 @@ impl World {
         let (Some(source), Some(target)) = (source, self.find(to).filter(is_target)) else {
             return;
         };
+        if !self.connects(source, target) {
+            return;
+        }
         let keys = self.redis(source).disk.keys.clone();
         self.send(source, target);
         let redis = self.redis(target);
         Rc::make_mut(&mut redis.disk.keys).extend(keys.iter().filter(|key| slots.contains(**key)));
         redis.offset += 1;
         redis.take(&slots);
-        self.ping_all(target);
+        self.announce_change(target);
     }
 
     fn ping_all(&mut self, index: usize) {
         let now = self.now;
         let Some(redis) = &mut self.pods[index].redis else { return };
         redis.suspect_silent_nodes(now);
+        redis.old_aof.take_if(|(_, end)| now >= *end);
+        if now < self.partition.since + NODE_TIMEOUT / 2 {
+            let trailing = self.partition.trailing.iter().filter(|(from, _)| *from == index);
+            for to in trailing.map(|(_, to)| *to).collect::<Vec<_>>() {
+                let id = self.redis(index).me().id;
+                self.pods[to].redis.iter_mut().for_each(|it| _ = it.heard.insert(id, now));
+            }
+        }
         let Some(redis) = self.reachable(index) else { return };
         for (id, ip) in redis.table().others.iter().map(|it| (it.id, it.ip)).collect::<Vec<_>>() {
-            match self.at(ip) {
+            match self.at(index, ip) {
                 Some(other) if self.redis(other).me().id == id => {
                     self.send(index, other);
                     self.send(other, index);
                 }
-                Some(_) => {
-                    let entry = self.redis(index).entry(id).expect("an entry");
-                    (entry.ip, entry.health) = (None, Health::AddressReused);
+                Some(other) => {
+                    let other = self.redis(other);
+                    let (stranger, epoch) = (other.announced(), other.disk.current_epoch);
+                    self.redis(index).hear_stranger(id, &stranger, epoch);
                 }
                 None => {}
             }
@@ -340,7 +431,7 @@ impl World {
         let sender = self.redis(from);
         let others = &sender.table().others;
         let gossip = others.get(random % others.len().max(1)).map(|it| (it.id, it.ip));
-        let (node, epoch) = (sender.me().clone(), sender.disk.current_epoch);
+        let (node, epoch) = (sender.announced(), sender.disk.current_epoch);
         let receiver = self.redis(to);
         receiver.hear(&node, epoch, now);
         if let Some((id, ip @ Some(_))) = gossip
@@ -361,30 +452,46 @@ impl World {
     /// A replica copies whatever open server of its shard has the address of its master.
     fn replicate(&mut self, index: usize) {
         let source = self.reachable(index).filter(|_| !self.pods[index].replication_blocked);
-        let source = source.and_then(|redis| self.at(redis.table().get(redis.me().master()?)?.ip));
+        let source =
+            source.and_then(|redis| self.at(index, redis.table().get(redis.me().master()?)?.ip));
         let source =
             source.filter(|it| *it != index && self.pods[*it].shard == self.pods[index].shard);
         let source =
             source.and_then(|it| self.reachable(it)).filter(|it| it.open && it.me().is_master());
-        let (copy, now) = (source.map(|it| (it.disk.keys.clone(), it.offset)), self.now);
+        let (copy, now) =
+            (source.map(|it| (it.disk.keys.clone(), it.offset, it.replids)), self.now);
+        let rewrite_time = TURN * self.rng.below(8) as u32;
         let Some(redis) = &mut self.pods[index].redis else { return };
         redis.linked = copy.is_some();
-        if let Some(copy) = copy {
-            ((redis.disk.keys, redis.offset), redis.synced_at) = (copy, Some(now));
+        let Some((keys, offset, replids)) = copy else { return };
+        if self.has_volumes && !replids.contains(&redis.replids[0]) {
+            let old = redis.old_aof.take().map_or(redis.disk.keys.clone(), |(keys, _)| keys);
+            redis.old_aof = Some((old, now + rewrite_time));
         }
+        (redis.disk.keys, redis.offset, redis.replids) = (keys, offset, replids);
+        (redis.synced_at, redis.read_at) = (Some(now), Some(now));
+    }
+
+    /// The pods that take writes, with their slots.
+    pub fn writers(&self) -> impl Iterator<Item = (usize, &Slots)> {
+        let takes =
+            |redis: &&Redis| redis.open && redis.cluster_ok(self.now) && redis.refusal.is_none();
+        self.indexes()
+            .filter_map(move |it| Some((it, &self.reachable(it).filter(takes)?.me().slots)))
     }
 
     fn writer_of(&self, key: u16) -> Option<usize> {
-        let takes = |redis: &Redis| {
-            redis.open && redis.me().slots.contains(key) && redis.cluster_ok(self.now)
-        };
-        let mut writers = self.indexes().filter(|it| self.reachable(*it).is_some_and(takes));
-        let first = writers.next();
-        self.check(writers.next().is_none(), &format!("two masters take writes for slot {key}"));
-        first
+        self.writers().find(|(_, slots)| slots.contains(key)).map(|(index, _)| index)
     }
 
     fn write(&mut self) {
+        // In a partition, Cluster itself lets a former master write until its node timeout.
+        if self.partition.blocked.is_empty() || self.takeovers > 0 {
+            let owned = || self.writers().map(|(_, slots)| slots);
+            let sum: usize = owned().map(|slots| usize::from(slots.len())).sum();
+            let is_unique = sum == usize::from(owned().collect::<Slots>().len());
+            self.check(is_unique, "two masters take writes for one slot");
+        }
         // An odd step visits every slot once.
         self.next_key = (self.next_key + 6151) % SLOT_COUNT;
         let key = self.next_key;
@@ -392,10 +499,13 @@ impl World {
         let redis = self.redis(master);
         Rc::make_mut(&mut redis.disk.keys).insert(key);
         redis.offset += 1;
-        self.promised.insert(key);
+        if self.partition.blocked.is_empty() {
+            self.promised.insert(key);
+        }
     }
 
-    /// Whether all slots are in their place, all copies in service, and all dead nodes forgotten.
+    /// Whether all slots are in their place, all copies in service, all dead nodes forgotten, and
+    /// all tables true.
     pub fn is_complete(&self) -> bool {
         let layout = layout(self.shards);
         let servers: Vec<&Redis> = self.indexes().filter_map(|it| self.reachable(it)).collect();
@@ -412,16 +522,33 @@ impl World {
                     && is_in_place(redis.me())
                     && redis.table().nodes().count() == servers.len()
                     && redis.table().nodes().all(|node| !node.is_suspected())
+                    && servers.iter().all(|other| {
+                        let entry = redis.table().get(other.me().id);
+                        let (own, is_master) = (other.me(), other.me().is_master());
+                        entry.is_some_and(|it| {
+                            (it.role, &it.slots) == (own.role, &own.slots)
+                                && (!is_master || !own.has_slots() || it.epoch == own.epoch)
+                        })
+                    })
             })
+    }
+
+    /// Ends the faults of a pod, and starts what does not run.
+    pub fn bring_back(&mut self, index: usize) {
+        let pod = &mut self.pods[index];
+        if std::mem::take(&mut pod.suspended)
+            && let Some(redis) = pod.redis.as_mut().filter(|redis| redis.linked)
+        {
+            redis.read_at = Some(self.now);
+        }
+        (pod.cut_off, pod.replication_blocked) = (false, false);
+        self.start(index);
     }
 
     /// Starts all that is missing, waits until the cluster is complete, and checks all writes.
     #[track_caller]
     pub fn heal(&mut self) {
-        for index in self.indexes() {
-            (self.pods[index].cut_off, self.pods[index].replication_blocked) = (false, false);
-            self.start(index);
-        }
+        self.indexes().for_each(|index| self.bring_back(index));
         let deadline = self.now + Duration::from_secs(120);
         self.step();
         while !self.is_complete() {
@@ -445,7 +572,10 @@ impl World {
         println!("{}", self.log[self.log.len().saturating_sub(70)..].join("\n"));
         for pod in &self.pods {
             let wait = pod.sidecar.as_ref().map(|it| &it.decision.wait);
-            let redis = pod.redis.as_ref().map(|it| (it.open, it.disk.keys.len(), it.me()));
+            let redis = pod
+                .redis
+                .as_ref()
+                .map(|it| (it.open, it.disk.keys.len(), it.me(), &it.disk.record));
             println!("{}-{}: {wait:?} {redis:?}", pod.shard, pod.member);
         }
         panic!("at {:?}: {failure}", self.now);

@@ -1,0 +1,117 @@
+//! Keeps the record of the local copy: on the volume of Redis, or else in memory.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use hive_redis::client::{Connector, RedisConnection};
+use hive_redis::{ShardRecord, ShardVolume, ShardVolumeState, VolumeStatus};
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
+
+use crate::identity::NodeId;
+use crate::report::{Link, Record, Server};
+
+/// A disk that hangs must not stop the turns.
+const DISK_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Where the record of one Redis process is.
+pub(crate) enum LocalVolume {
+    /// Redis has no volume, or the sidecar does not see it at this path.
+    Memory {
+        record: Option<Record>,
+        unseen: Option<PathBuf>,
+    },
+    Volume(ShardVolume),
+}
+
+impl LocalVolume {
+    pub fn in_memory() -> LocalVolume {
+        LocalVolume::Memory { record: None, unseen: None }
+    }
+
+    /// Returns `None` if the disk does not answer.
+    pub async fn open(
+        dir: &Path,
+        connector: Connector,
+        connection: Arc<RedisConnection>,
+        run_id: &str,
+        server: &Server,
+    ) -> Option<LocalVolume> {
+        if !belongs_to(dir, server.table.myself.id).await? {
+            return Some(LocalVolume::Memory { record: None, unseen: Some(dir.to_owned()) });
+        }
+        let stored_keys = (!server.open && server.link == Link::Never).then_some(server.keys);
+        let volume = ShardVolume::start(dir.to_owned(), connector, connection, run_id, stored_keys);
+        Some(LocalVolume::Volume(volume))
+    }
+
+    fn state(&self) -> Option<ShardVolumeState> {
+        match self {
+            LocalVolume::Memory { .. } => None,
+            LocalVolume::Volume(volume) => volume.state(),
+        }
+    }
+
+    /// Adds the record to the state of Redis. Returns `None` until the volume has been read.
+    pub fn describe(&self, server: &mut Server) -> Option<()> {
+        if let LocalVolume::Memory { record, .. } = self {
+            server.record.clone_from(record);
+            return Some(());
+        }
+        let ShardVolumeState { record, withheld, .. } = self.state()?;
+        server.withheld = withheld;
+        server.record = record.map(|ShardRecord { epoch, term, replid, offset, was_master }| {
+            Record { epoch, term, replid, offset, was_master }
+        });
+        Some(())
+    }
+
+    pub fn record(&mut self, new: Option<Record>) {
+        match self {
+            LocalVolume::Memory { record, .. } => *record = new,
+            LocalVolume::Volume(volume) => {
+                volume.record(new.map(|Record { epoch, term, replid, offset, was_master }| {
+                    ShardRecord { epoch, term, replid, offset, was_master }
+                }));
+            }
+        }
+    }
+
+    pub fn status(&self) -> Option<VolumeStatus> {
+        self.state().map(|state| state.status).filter(|status| status.total_bytes > 0)
+    }
+
+    pub fn problem(&self) -> Option<String> {
+        let state = self.state()?;
+        let is_full = self.status().is_some_and(|status| status.is_full());
+        let full = "the volume has no room for the next rewrite of the AOF: enlarge it";
+        state.withheld.or_else(|| is_full.then(|| full.to_owned())).or(state.problem)
+    }
+
+    pub fn note(&self) -> Option<String> {
+        let LocalVolume::Memory { unseen: Some(dir), .. } = self else { return None };
+        Some(format!(
+            "the sidecar does not see the volume of Redis in {}, so after an outage a worse copy \
+             may win: mount it there, or set --data-dir",
+            dir.display()
+        ))
+    }
+}
+
+/// Whether this directory has the `nodes.conf` of this node; `None` if the disk does not answer.
+pub(crate) async fn belongs_to(dir: &Path, id: NodeId) -> Option<bool> {
+    let path = dir.join("nodes.conf");
+    let text = on_disk(move || std::fs::read_to_string(path).unwrap_or_default()).await?;
+    Some(text.lines().any(|line| line.starts_with(&id.to_string()) && line.contains("myself")))
+}
+
+/// Why Redis does not start, if the start script has noted a reason.
+pub(crate) async fn start_failure(dir: &Path) -> Option<String> {
+    let dir = dir.to_owned();
+    on_disk(move || hive_redis::start_failure(&dir)).await?.map(String::from)
+}
+
+async fn on_disk<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
+    timeout(DISK_TIMEOUT, spawn_blocking(work)).await.ok()?.ok()
+}

@@ -1,0 +1,127 @@
+//! What a replica remembers of its master's reports. They show whether its copy is current, which
+//! the state of the link does not: Redis takes old bytes in its socket for contact.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use crate::identity::{NodeId, Shard};
+use crate::report::{RedisState, Report, Server};
+use crate::rules::misplaced_slots;
+use crate::slots::Slots;
+
+/// A current copy has reached a position that its master reported at most this long, and the life
+/// of a report, before its last report.
+const MAX_LAG: Duration = Duration::from_secs(2);
+
+/// Who counts for a majority, as one node sees it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Configuration {
+    owners: Vec<(NodeId, Slots)>,
+    current_epoch: u64,
+    shards: Shard,
+}
+
+impl Configuration {
+    /// `None` during a resize, in which masters gain or lose their vote without an election.
+    pub fn of(report: &Report) -> Option<Configuration> {
+        let server = report.server()?;
+        let owners = server.table.nodes().filter(|node| node.has_slots());
+        let mut owners: Vec<_> = owners.map(|node| (node.id, node.slots.clone())).collect();
+        owners.sort_by_key(|(id, _)| *id);
+        let (current_epoch, shards) = (server.current_epoch, report.shards);
+        let is_resizing = !misplaced_slots(&server.table, shards).is_empty();
+        (!is_resizing).then_some(Configuration { owners, current_epoch, shards })
+    }
+}
+
+/// What the last reports of a master show.
+#[derive(Clone, Debug, Default)]
+pub struct LastContact {
+    /// The configuration of the master, if the replica had had the same for two node timeouts.
+    pub settled: Option<Configuration>,
+    /// The nodes that the master reached.
+    pub reached: Vec<NodeId>,
+    /// Its sidecar has reported that it no longer runs.
+    pub has_ended: bool,
+}
+
+struct Position {
+    reported_at: Duration,
+    replid: Option<String>,
+    offset: u64,
+}
+
+#[derive(Default)]
+pub(crate) struct MasterHistory {
+    master: Option<NodeId>,
+    /// The positions that count, oldest first.
+    positions: VecDeque<Position>,
+    /// When the newest position was reported that the replica has reached.
+    reached: Option<Duration>,
+    pub last_contact: LastContact,
+}
+
+impl MasterHistory {
+    /// The history for a sidecar that starts beside a running Redis. Only the setting that its
+    /// predecessor has left there shows whether the copy was current.
+    pub fn resume(now: Duration, me: &Server) -> MasterHistory {
+        let silence = me.silence().filter(|_| me.open && me.electable);
+        MasterHistory {
+            master: me.table.myself.master(),
+            reached: silence.and_then(|silence| now.checked_sub(silence)),
+            ..MasterHistory::default()
+        }
+    }
+
+    /// Takes in the reports of a turn. `settled` is the replica's own configuration, if it has not
+    /// changed for two node timeouts.
+    pub fn add(
+        &mut self,
+        now: Duration,
+        me: &Server,
+        others: &[&Report],
+        settled: Option<&Configuration>,
+    ) {
+        let Some(entry) = self.master.and_then(|id| me.table.get(id)) else { return };
+        for report in others.iter().filter(|report| Some(report.ip) == entry.ip) {
+            self.last_contact.has_ended |= report.redis == RedisState::Gone;
+            let is_master =
+                |it: &&Server| it.open && it.is_master() && it.table.myself.id == entry.id;
+            let Some(master) = report.server().filter(is_master) else { continue };
+            let (replid, offset) = (master.replid.clone(), master.offset);
+            self.positions.push_back(Position { reported_at: now, replid, offset });
+            let reached = master.table.nodes().filter(|node| !node.is_suspected());
+            self.last_contact = LastContact {
+                settled: Configuration::of(report).filter(|it| Some(it) == settled),
+                reached: reached.map(|node| node.id).collect(),
+                has_ended: false,
+            };
+        }
+    }
+
+    /// Whether the replica has the recent writes of its master, in memory and on its volume.
+    /// `members` is the number of nodes that the cluster should have.
+    pub fn is_caught_up(
+        &mut self,
+        now: Duration,
+        me: &Server,
+        members: usize,
+        report_life: Duration,
+    ) -> bool {
+        let max_lag = MAX_LAG + report_life;
+        let last_report = self.positions.back().map(|it| it.reported_at);
+        // A replica that is cut off from most nodes cannot tell whether its master still writes.
+        let is_isolated = me.table.nodes().filter(|it| !it.is_suspected()).count() * 2 <= members
+            && last_report.or(self.reached).is_none_or(|at| now > at + max_lag);
+        let master = me.table.myself.master();
+        if master != self.master || is_isolated || !(me.open || me.is_linked()) {
+            *self = MasterHistory { master, ..MasterHistory::default() };
+        }
+        let oldest = last_report.unwrap_or_default().saturating_sub(max_lag);
+        self.positions.retain(|position| position.reported_at >= oldest);
+        let is_reached = |it: &&Position| me.has_reached(it.replid.as_deref(), it.offset);
+        let reached = self.positions.iter().rfind(is_reached).map(|it| it.reported_at);
+        self.reached = self.reached.max(reached).filter(|at| *at >= oldest);
+        !me.rewriting_aof && self.reached.is_some_and(|at| now <= at + me.max_replica_age())
+    }
+}

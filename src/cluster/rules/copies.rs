@@ -1,0 +1,88 @@
+//! What each node records of its copy, and which copy is the best when none is current.
+//!
+//! The master records first, and a replica only records what its master has reported as recorded.
+//! So within one term no replica outranks the master, whose disk has the most.
+
+use std::cmp::Reverse;
+
+use super::{Action, Cluster, Decision, Pod, Wait, require};
+use crate::report::Record;
+
+impl Cluster<'_> {
+    pub(super) fn record(&self, decision: &mut Decision) {
+        let server = self.me.server;
+        let record = if self.me.is_open_master() {
+            self.own_position()
+        } else {
+            let announced = self.open_master().and_then(|master| master.server.record.clone());
+            announced
+                .filter(|it| server.has_reached(Some(&it.replid), it.offset) && server.is_linked())
+                .filter(|it| it.was_master && !server.rewriting_aof)
+                .map(|record| Record { was_master: false, ..record })
+        };
+        if record.is_some() && record != server.record {
+            decision.actions.push(Action::Record(record));
+        }
+    }
+
+    fn own_position(&self) -> Option<Record> {
+        let (server, epoch) = (self.me.server, self.me.node().epoch);
+        let replid = server.replid.clone().filter(|_| self.me.node().has_slots())?;
+        let term = match &server.record {
+            Some(last) if last.was_master && last.replid == replid => last.term,
+            // Without an own record, an absent member may have any term of this epoch.
+            None if !self.shard_has_loaded(self.shard()) => return None,
+            _ => {
+                let records = self.pods_of(self.shard()).filter_map(|it| it.server.record.as_ref());
+                records.map(|record| record.term).max().unwrap_or(0).saturating_add(1)
+            }
+        };
+        Some(Record { epoch, term, replid, offset: server.offset, was_master: true })
+    }
+
+    /// Succeeds if no member has a current copy, and this one has the best of all others.
+    pub(super) fn has_best_copy(&self) -> Result<(), Wait> {
+        let members = || self.pods_of(self.shard());
+        if let Some(current) = members().find(|pod| pod.server.is_current()) {
+            return Err(Wait::RunningCopy(current.member().to_owned()));
+        }
+        require(self.shard_has_loaded(self.shard()), Wait::AllMembers(self.shard()))?;
+        if let Some(pod) = members().find(|pod| pod.server.withheld.is_some()) {
+            return Err(Wait::Withheld(pod.member().to_owned()));
+        }
+        // All members must rank alike, so one without a record decides for the whole shard.
+        let has_records = members()
+            .all(|it| it.report.version > 0 && (it.server.record.is_some() || it.server.keys == 0));
+        // An AOF has no offset, so offsets only compare replicas that have kept running.
+        let has_offsets = members().all(|pod| pod.server.is_master() || pod.server.open);
+        let best = members().max_by_key(|pod| {
+            let offset = if has_offsets && pod.server.open { pod.server.offset } else { 0 };
+            let (keys, was_master) = (pod.server.keys, pod.node().has_slots());
+            let unrecorded = (keys > 0, self.epoch_of_data(*pod), was_master, offset, keys);
+            (recorded_rank(*pod).filter(|_| has_records), unrecorded, Reverse(pod.member()))
+        });
+        match best.filter(|best| best.id() != self.me.id()) {
+            Some(best) => Err(Wait::BetterCopy(best.member().to_owned())),
+            None => Ok(()),
+        }
+    }
+
+    /// The epoch of the master whose data a node has. A table may have the epoch of whichever node
+    /// has answered at the address of that master, so the master's own word comes first.
+    fn epoch_of_data(&self, pod: Pod<'_>) -> Option<u64> {
+        let owner = match pod.node().master() {
+            Some(master) => pod.table().get(master)?,
+            None => pod.node(),
+        };
+        let own_word = self.pod(owner.id).map_or(owner.epoch, |owner| owner.node().epoch);
+        owner.has_slots().then_some(owner.epoch.min(own_word))
+    }
+}
+
+/// Cluster also promotes a replica whose sidecar is dead. That master has no record of its epoch,
+/// but Redis has written the epoch into `nodes.conf`.
+fn recorded_rank(pod: Pod<'_>) -> Option<(u64, u64, u64, bool)> {
+    let record = pod.server.record.as_ref()?;
+    let as_master = pod.node().has_slots().then_some((pod.node().epoch, 0, 0, true));
+    as_master.max(Some((record.epoch, record.term, record.offset, record.was_master)))
+}
