@@ -6,6 +6,7 @@
 //! | `copies` | what each node records, and which copy is the best |
 //! | `master` | when a master opens or closes, and which slots it claims |
 //! | `replica` | when a replica opens, and when it takes over from a dead or running master |
+//! | `silent_master` | when a replica takes over from a master that may still run |
 //! | `resize` | which slots move next |
 //!
 //! A rule that cannot act returns the reason as its error.
@@ -16,6 +17,7 @@ mod master;
 mod membership;
 mod replica;
 mod resize;
+mod silent_master;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

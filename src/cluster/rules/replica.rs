@@ -32,7 +32,8 @@ impl<'a> Cluster<'a> {
         }
         decision.may_stop |= !master.is_suspected();
         if master.is_suspected() && self.pod(master.id).is_none() {
-            return Err(Wait::AllMembers(self.shard()));
+            decision.ask_everyone = true;
+            return self.replace_silent_master(master, decision);
         }
         require(me.server.is_linked(), Wait::Sync)?;
         let Some(master) = self.open_master() else {

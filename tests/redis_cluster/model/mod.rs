@@ -3,6 +3,7 @@
 //! At every step at most one master takes writes for a slot. After the faults the cluster heals by
 //! itself, and has every acknowledged write, except those that the manual says a failover can lose.
 
+mod machines;
 mod redis;
 mod world;
 

@@ -1,0 +1,74 @@
+//! When a replica takes over from a master that does not answer, and may still run.
+//!
+//! Cluster holds that vote by itself. It cannot if half of the masters are silent, as after the death
+//! of one of three machines with four shards. Neither half has a majority then, so both stop, and the
+//! half with most of the members may take over without a vote.
+
+use std::collections::BTreeSet;
+
+use super::{Action, Cluster, Decision, FailoverReason, Machines, Pod, Wait, require};
+use crate::master_history::Configuration;
+use crate::table::Node;
+
+impl Cluster<'_> {
+    pub(super) fn replace_silent_master(
+        &self,
+        master: &Node,
+        decision: &mut Decision,
+    ) -> Result<(), Wait> {
+        require(self.me.server.is_current(), Wait::AllMembers(self.shard()))?;
+        self.is_successor_of(master)?;
+        require(self.is_suspected_by_all(master), Wait::MasterUnreachable)?;
+        let masters = self.me.table().nodes().filter(|node| node.has_slots());
+        let (answering, silent): (Vec<_>, Vec<_>) =
+            masters.partition(|it| self.pod(it.id).is_some());
+        // A master stops at most one node timeout after the last node has begun to suspect it.
+        let stop_time = self.me.server.node_timeout + self.vote_time();
+        if answering.len() > silent.len() {
+            // Cluster holds no vote if the voters have restarted, because they never suspect a node
+            // without an address.
+            self.wait_out(Wait::Vote, stop_time)?;
+            decision.actions.push(Action::Failover(FailoverReason::MasterDead));
+            return Ok(());
+        }
+        let machines = silent.iter().filter_map(|node| self.view.machines.get(&node.id));
+        let machines: BTreeSet<_> = machines.filter(|name| !name.is_empty()).cloned().collect();
+        let machines = Machines(machines.into_iter().collect());
+        if let Some(obstacle) = self.find_obstacle(answering.len() == silent.len()) {
+            return Err(Wait::NoTakeover(machines, obstacle));
+        }
+        self.wait_out(Wait::HalfSilent(machines), stop_time)?;
+        decision.actions.push(Action::Failover(FailoverReason::HalfSilent));
+        Ok(())
+    }
+
+    /// Why the silent masters may still take writes, or their side may take over too.
+    fn find_obstacle(&self, is_half: bool) -> Option<&'static str> {
+        let contact = self.view.last_contact;
+        // A pod that has replaced a silent one must not count for this side while that one counts
+        // for the other.
+        let counts = |pod: &&Pod<'_>| {
+            contact.reached.contains(&pod.id()) && pod.report.shard < pod.report.shards
+        };
+        let members: BTreeSet<&str> =
+            self.pods.iter().filter(counts).map(|it| it.member()).collect();
+        let is_settled = |pod: &Pod<'_>| {
+            contact.settled.is_some() && Configuration::of(pod.report) == contact.settled
+        };
+        let mut voters = self.pods.iter().filter(|pod| pod.node().has_slots());
+        if !is_half {
+            Some("they are more than half")
+        } else if members.len() * 2
+            <= usize::from(self.me.report.shards) * self.view.nodes_per_shard
+        {
+            Some("too few other nodes are left to take over")
+        } else if !self.silent_nodes().all(Node::is_suspected) || !self.has_met_everyone() {
+            // Gossip through such a node keeps a master from suspecting the nodes of this side.
+            Some("the remaining nodes do not agree on which nodes are silent")
+        } else if !(contact.has_ended || (is_settled(&self.me) && voters.all(is_settled))) {
+            Some("a master or its slots had just changed, so they may count another majority")
+        } else {
+            None
+        }
+    }
+}

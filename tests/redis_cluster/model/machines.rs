@@ -1,0 +1,161 @@
+//! Clusters on three machines: the death of one, and partitions in which both sides keep running.
+
+use std::collections::BTreeSet;
+
+use hive_cluster::decider::TURN;
+use hive_cluster::slots::Slots;
+use hive_test_support::rng::Rng;
+
+use super::redis::NODE_TIMEOUT;
+use super::world::{Partition, World};
+use super::{Fault, SECOND, run_seeds};
+
+const MACHINES: usize = 3;
+
+impl World {
+    /// Places the pods as the chart does: evenly, and the copies of a shard apart.
+    fn on_three_machines(mut rng: Rng, shards: u16, nodes: usize) -> World {
+        let mut world = World::new(Rng::new(rng.next_u64()), shards, nodes, true);
+        let mut counts = [0; MACHINES];
+        for shard in world.pods.chunks_mut(nodes) {
+            let mut machines: Vec<_> =
+                (0..MACHINES).map(|it| (counts[it], rng.below(99), it)).collect();
+            machines.sort_unstable();
+            machines.truncate(nodes);
+            for pod in shard {
+                pod.machine = machines.swap_remove(rng.below(machines.len())).2;
+                counts[pod.machine] += 1;
+            }
+        }
+        world.heal();
+        world
+    }
+
+    /// Runs until the masters are spread, and have been for two node timeouts.
+    fn settle(&mut self) {
+        let (mut owners, deadline) = (Vec::new(), self.now + 600 * SECOND);
+        loop {
+            self.run_for(2 * NODE_TIMEOUT + 2 * SECOND);
+            let now: Vec<_> = self.writers().map(|(pod, slots)| (pod, slots.clone())).collect();
+            if std::mem::replace(&mut owners, now) == owners {
+                return;
+            }
+            self.check(self.now < deadline, "the masters keep changing");
+        }
+    }
+
+    fn pods_on(&self, machine: usize) -> Vec<usize> {
+        self.indexes().filter(|it| self.pods[*it].machine == machine).collect()
+    }
+
+    fn takes_all_writes(&self) -> bool {
+        self.writers().map(|(_, slots)| slots).collect::<Slots>() == Slots::all()
+    }
+
+    /// Cuts off a machine or any set of pods: in both directions, for packets or connections of one
+    /// direction, or but for a few links.
+    fn random_partition(&mut self) -> Partition {
+        let machine = self.rng.below(MACHINES);
+        let far: BTreeSet<usize> = match self.rng.chance(1, 2) {
+            true => self.pods_on(machine).into_iter().collect(),
+            false => self.indexes().filter(|_| self.rng.chance(2, 5)).collect(),
+        };
+        let near: Vec<usize> = self.indexes().filter(|it| !far.contains(it)).collect();
+        let outward: BTreeSet<_> = near.iter().flat_map(|a| far.iter().map(|b| (*a, *b))).collect();
+        let inward: BTreeSet<_> = outward.iter().map(|(a, b)| (*b, *a)).collect();
+        let (mut blocked, mut trailing) = (&outward | &inward, BTreeSet::new());
+        match self.rng.below(8) {
+            0 => blocked = outward,
+            1 => blocked = inward,
+            2 => blocked.retain(|_| self.rng.chance(9, 10)),
+            3 => trailing = inward,
+            4 | 5 => trailing = outward,
+            _ => {}
+        }
+        Partition { blocked, trailing, since: self.now }
+    }
+}
+
+/// The pods of the dead machine stay away, as in Kubernetes.
+fn lose_each_machine(seed: u64) {
+    let mut rng = Rng::new(seed);
+    let shards = if seed.is_multiple_of(2) { 4 } else { 3 + (seed / 2 % 6) as u16 };
+    let nodes = if shards > 4 { 2 } else { rng.pick(&[2, 2, 3]) };
+    println!("HIVE_SHARDING_SEED={seed}: {shards} shards of {nodes}");
+    let mut world = World::on_three_machines(rng, shards, nodes);
+    for machine in 0..MACHINES {
+        world.settle();
+        let pods = world.pods_on(machine);
+        // The sidecars may outlive their servers for a moment.
+        if world.rng.chance(1, 3) {
+            pods.iter().for_each(|pod| world.kill_redis(*pod));
+            world.run_for(3 * TURN);
+        }
+        pods.iter().for_each(|pod| world.kill_pod(*pod));
+        world.run_for(5 * NODE_TIMEOUT);
+        world
+            .check(world.takes_all_writes(), &format!("machine {machine} has stopped the cluster"));
+        world.heal();
+    }
+    world.check(world.data_losses == 0, "a loss was counted");
+}
+
+#[test]
+fn any_one_of_three_machines_may_die() {
+    run_seeds(lose_each_machine, 2, &[]);
+}
+
+/// Every step after a takeover checks that no slot has two masters that take writes. Returns the
+/// number of takeovers.
+fn partition(seed: u64) -> usize {
+    let mut rng = Rng::new(seed);
+    let (shards, nodes) = rng.pick(&[(2, 3), (4, 2), (4, 2), (4, 2), (4, 3), (6, 2)]);
+    println!("HIVE_SHARDING_SEED={seed}: {shards} shards of {nodes}");
+    let mut world = World::on_three_machines(rng, shards, nodes);
+    for redis in world.pods.iter_mut().flat_map(|pod| &mut pod.redis) {
+        redis.ping_delay = NODE_TIMEOUT / 10 * world.rng.below(6) as u32;
+    }
+    let change = world.rng.below(6);
+    if change == 0 {
+        world.add_shard(shards);
+        world.heal();
+    }
+    world.settle();
+    let mut partition = world.random_partition();
+    match change {
+        0 => world.shards += 1,
+        1 => world.shards -= 1,
+        2 | 3 => {
+            let shard = world.rng.below(shards.into()) as u16;
+            let master = world.master_of(shard).expect("a master");
+            world.pods[master].sidecar.as_mut().expect("a sidecar").stopping = true;
+        }
+        _ => {}
+    }
+    if change < 4 {
+        world.partition_at_change = world.rng.chance(3, 4).then(|| partition.clone());
+        let pause = TURN * world.rng.between(5, 30) as u32;
+        world.run_for(pause);
+    }
+    partition.since = world.now;
+    world.partition = partition;
+    world.run_for(2 * NODE_TIMEOUT);
+    let pod = world.rng.below(world.pods.len());
+    if world.rng.chance(1, 4) {
+        world.apply(Fault::RedisDies, pod);
+        world.start(pod);
+    }
+    world.run_for(5 * NODE_TIMEOUT);
+    let takeovers = std::mem::take(&mut world.takeovers);
+    (world.partition, world.partition_at_change) = (Partition::default(), None);
+    world.pods.iter_mut().flat_map(|pod| &mut pod.sidecar).for_each(|it| it.stopping = false);
+    world.promised.clear();
+    world.heal();
+    takeovers
+}
+
+#[test]
+fn a_takeover_never_gives_a_slot_two_masters_in_any_partition() {
+    run_seeds(|seed| _ = partition(seed), 1, &[]);
+    assert!((0..).take(100).any(|seed| partition(seed) > 0), "no seed has a takeover");
+}
