@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::identity::Shard;
 use crate::peers::{FetchError, Survey};
-use crate::report::{RedisState, Report};
+use crate::report::{RedisState, Report, Server};
 use crate::rules::misplaced_slots;
 use crate::slots::{SLOT_COUNT, Slots};
 use crate::table::Node;
@@ -24,6 +24,9 @@ pub struct ClusterStatus {
     pub misplaced_slots: u16,
     pub shards: Vec<ShardStatus>,
     pub problems: Vec<String>,
+    /// Risks and past losses. They leave the cluster healthy.
+    #[serde(default)]
+    pub warnings: Vec<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,6 +45,8 @@ pub struct NodeStatus {
     pub machine: String,
     pub state: NodeState,
     pub keys: u64,
+    #[serde(default)]
+    pub wanted_shards: Shard,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,6 +62,10 @@ pub enum NodeState {
 }
 
 impl NodeStatus {
+    fn is_in_service(&self) -> bool {
+        matches!(self.state, NodeState::Master | NodeState::Replica)
+    }
+
     fn new(report: &Report) -> NodeStatus {
         let state = match &report.redis {
             RedisState::Running(server) if !server.open => NodeState::Closed,
@@ -72,6 +81,7 @@ impl NodeStatus {
             machine: report.machine.clone(),
             state,
             keys: report.server().map_or(0, |server| server.keys),
+            wanted_shards: report.shards,
         }
     }
 }
@@ -82,8 +92,7 @@ impl ShardStatus {
     }
 
     fn copies(&self) -> usize {
-        let states = self.nodes.iter().map(|node| node.state);
-        states.filter(|state| matches!(state, NodeState::Master | NodeState::Replica)).count()
+        self.nodes.iter().filter(|node| node.is_in_service()).count()
     }
 }
 
@@ -98,7 +107,7 @@ impl ClusterStatus {
             node.ip.and_then(|ip| survey.get(&ip)).is_some_and(Result::is_err)
                 && entries.iter().all(|entry| entry.id != node.id || !entry.is_suspected())
         };
-        let writers = servers().filter(|it| it.open && it.cluster_ok).map(|it| &it.table.myself);
+        let writers = servers().filter(|it| it.takes_writes()).map(|it| &it.table.myself);
         let writers: Vec<&Node> =
             writers.chain(entries.iter().copied().filter(is_unattended)).collect();
         let slots_of = |nodes: &[&Node], shard| -> Slots {
@@ -127,13 +136,87 @@ impl ClusterStatus {
             misplaced_slots: misplaced.iter().collect::<Slots>().len(),
             shards: numbers.into_iter().map(shard_status).collect(),
             problems: Vec::new(),
+            warnings: Vec::new(),
         };
         status.problems = status.find_problems(nodes_per_shard, &reports, survey);
+        let notes = reports.iter().flat_map(|report| {
+            report.notes.iter().map(|note| format!("{}: {note}", report.member))
+        });
+        status.warnings = notes.chain(status.find_fatal_machines(nodes_per_shard)).collect();
         status
     }
 
+    fn nodes(&self) -> impl Iterator<Item = &NodeStatus> {
+        self.shards.iter().flat_map(|shard| &shard.nodes)
+    }
+
+    /// The machines whose death would cost more than a failover, each with the reason.
+    fn find_fatal_machines(&self, nodes_per_shard: usize) -> Vec<String> {
+        let shards: Vec<_> = self.shards.iter().filter(|shard| shard.slots > 0).collect();
+        let members = usize::from(self.wanted_shards) * nodes_per_shard;
+        let machines: BTreeSet<&str> = self.nodes().map(|node| node.machine.as_str()).collect();
+        let describe = |machine: &str| {
+            let is_there = |node: &NodeStatus| node.machine == machine;
+            let masters = shards.iter().filter(|it| it.master().is_some_and(is_there)).count();
+            let left = shards.iter().flat_map(|it| &it.nodes).filter(|it| !is_there(it)).count();
+            let is_alone = |it: &&&ShardStatus| {
+                it.nodes.len() >= nodes_per_shard && it.nodes.iter().all(is_there)
+            };
+            let all = shards.len();
+            let reason = if masters * 2 > all {
+                format!("the cluster: it has {masters} of {all} masters")
+            } else if masters * 2 == all && left * 2 <= members {
+                format!(
+                    "the cluster: it has half of the masters, and only {left} of {members} nodes would be left"
+                )
+            } else {
+                format!("shard {}: it has all its copies", shards.iter().find(is_alone)?.shard)
+            };
+            Some(format!("the death of the machine {machine} would stop {reason}"))
+        };
+        machines
+            .into_iter()
+            .filter(|name| !name.is_empty() && !shards.is_empty())
+            .filter_map(describe)
+            .collect()
+    }
+
+    /// Why the nodes of all shards from `staying` on must not be removed now.
+    pub fn find_removal_obstacle(&self, staying: Shard) -> Option<String> {
+        if let Some(shard) = self.shards.iter().find(|it| it.shard >= staying && it.slots > 0) {
+            return Some(format!(
+                "shard {} still has {} slots: keep its nodes (drainingShards) until `redis-hive \
+                 status` shows that it has none",
+                shard.shard, shard.slots
+            ));
+        }
+        let wanted = self.nodes().map(|it| it.wanted_shards).fold(self.wanted_shards, Shard::max);
+        (wanted > staying).then(|| {
+            format!(
+                "a node wants {wanted} shards, so slots may move to shard {staying}: lower `shards`, \
+                 and keep the nodes (drainingShards) until `redis-hive status` says to remove them"
+            )
+        })
+    }
+
+    /// Why the pods must not be replaced now. A StatefulSet stops its highest pod first, and each
+    /// further one when the last is ready.
+    pub fn find_rollout_obstacle(&self, nodes_per_shard: usize) -> Option<String> {
+        self.shards.iter().filter(|it| it.slots > 0 && it.copies() == 1).find_map(|shard| {
+            let only = &shard.nodes.iter().find(|node| node.is_in_service())?.name;
+            let ordinal = only.rsplit('-').next().and_then(|it| it.parse::<usize>().ok());
+            ordinal.is_none_or(|it| it + 1 >= nodes_per_shard.max(2)).then(|| {
+                format!(
+                    "{only} has the only copy of shard {}, and the rollout would stop it: wait until \
+                     `redis-hive status` shows another copy, or set upgradeCheck.enabled=false",
+                    shard.shard
+                )
+            })
+        })
+    }
+
     fn find_problems(&self, wanted: usize, reports: &[&Report], survey: &Survey) -> Vec<String> {
-        let mut problems = Vec::new();
+        let mut problems = Vec::from_iter(find_missing_majority(reports));
         for shard in self.shards.iter().filter(|it| it.shard < self.wanted_shards || it.slots > 0) {
             let (number, copies) = (shard.shard, shard.copies());
             if copies < wanted {
@@ -171,11 +254,13 @@ impl ClusterStatus {
         let (shards, misplaced) = (self.wanted_shards, self.misplaced_slots);
         let resize = (misplaced > 0)
             .then(|| format!("resize to {shards} shards: {misplaced} slots still have to move"));
-        let drained = self.shards.iter().filter(|it| it.shard >= shards && it.slots == 0);
+        let drained =
+            self.shards.iter().filter(|it| self.find_removal_obstacle(it.shard).is_none());
         let drained =
             drained.map(|it| format!("shard {} has no slots: remove its nodes", it.shard));
         let problems = self.problems.iter().map(|problem| format!("problem: {problem}"));
-        resize.into_iter().chain(drained).chain(problems).collect()
+        let warnings = self.warnings.iter().map(|warning| format!("warning: {warning}"));
+        resize.into_iter().chain(drained).chain(problems).chain(warnings).collect()
     }
 
     /// The heading, and a row for each shard.
@@ -226,6 +311,21 @@ impl ClusterStatus {
         page.extend(self.notes().iter().map(|note| element("p", note)));
         page
     }
+}
+
+/// The cause of an outage of all slots, if no node that answers has a majority.
+fn find_missing_majority(reports: &[&Report]) -> Option<String> {
+    let count_masters = |server: &Server| {
+        let masters = || server.table.nodes().filter(|node| node.has_slots());
+        (masters().filter(|node| node.is_suspected()).count(), masters().count())
+    };
+    let counts = reports.iter().filter_map(|report| report.server()).map(count_masters);
+    let (silent, all) = counts.filter(|(_, all)| *all > 0).min()?;
+    (silent * 2 >= all).then(|| {
+        format!(
+            "{silent} of {all} masters are silent, and without a majority no master takes writes"
+        )
+    })
 }
 
 impl fmt::Display for ClusterStatus {
