@@ -107,7 +107,7 @@ enum ClusterCommand {
         #[arg(long, value_name = "N", value_parser = value_parser!(u16).range(1..))]
         keep: Option<u16>,
     },
-    /// Fail if a shard that is about to be removed has slots. Succeeds if no node answers
+    /// Fail if a shard that is about to be removed has slots, or may get some. Succeeds if no node answers
     CheckDrained {
         /// The number of shards that stay
         #[arg(value_name = "N")]
@@ -115,6 +115,9 @@ enum ClusterCommand {
         /// Address or name of a node to ask
         #[arg(long, env = "HIVE_HTTP", value_name = "ADDR", default_value = "127.0.0.1:6391")]
         http: String,
+        /// Also fail if a rollout to --nodes-per-shard pods would stop the only copy of a shard
+        #[arg(long)]
+        before_rollout: bool,
     },
 }
 
@@ -175,7 +178,9 @@ pub(super) async fn run(
             let (settings, _) = args.cluster_settings(outside).map_err(usage_error)?;
             backup(&settings, dir, keep.map(usize::from)).await
         }
-        Some(ClusterCommand::CheckDrained { staying, http }) => check_drained(http, *staying).await,
+        Some(ClusterCommand::CheckDrained { staying, http, before_rollout }) => {
+            check_drained(http, *staying, before_rollout.then_some(args.nodes_per_shard)).await
+        }
     }
 }
 
@@ -314,7 +319,11 @@ async fn backup(
 }
 
 /// A cluster that is down must not keep an upgrade from repairing it, so silence is a success.
-async fn check_drained(http: &str, staying: Shard) -> Result<(), CommandError> {
+async fn check_drained(
+    http: &str,
+    staying: Shard,
+    nodes_after_rollout: Option<u8>,
+) -> Result<(), CommandError> {
     let response = match node_api::get(http, STATUS_PATH, None).await {
         Ok(response) => response,
         Err(reason) => {
@@ -324,15 +333,11 @@ async fn check_drained(http: &str, staying: Shard) -> Result<(), CommandError> {
     };
     let status: ClusterStatus =
         node_api::parse_json(http, &response).map_err(|reason| (EXIT_FAILED, reason))?;
-    let Some(shard) = status.shards.iter().find(|it| it.shard >= staying && it.slots > 0) else {
-        return Ok(());
-    };
-    let reason = format!(
-        "shard {} still has {} slots: keep its nodes (drainingShards) until `redis-hive status` \
-         shows that it has none",
-        shard.shard, shard.slots
-    );
-    Err((EXIT_FAILED, reason))
+    let rollout = || status.find_rollout_obstacle(nodes_after_rollout?.into());
+    status
+        .find_removal_obstacle(staying)
+        .or_else(rollout)
+        .map_or(Ok(()), |it| Err((EXIT_FAILED, sanitize(&it))))
 }
 
 /// The output and the exit code of `redis-hive status`. With `--json` it prints `json`.
