@@ -244,7 +244,7 @@ pub(super) fn assert_addresses_are_cleared(server: &str) {
         &format!(
             "{master} {address}{fields} master - 0 0 5 connected 0-99 200\n\
              {id} {own_address} myself,slave {master} 0 0 5 connected\n\
-             {other} {address}{other_fields} master,fail? - 0 0 6 disconnected 100-199\n\
+             {other} {address}{other_fields} master,fail?,noaddr - 0 0 6 disconnected 100-199\n\
              {handshake} {address} handshake - 0 0 0 disconnected\n\
              vars currentEpoch 7 lastVoteEpoch 6\n"
         ),
@@ -256,13 +256,13 @@ pub(super) fn assert_addresses_are_cleared(server: &str) {
         container.child = None;
         assert_eq!(table.lines().count(), 3, "{server}: {table}");
         for (id, end) in [(&master, "connected 0-99 200"), (&other, "connected 100-199")] {
-            let line = table.lines().find(|it| it.starts_with(&format!("{id} :0@0")));
-            let is_cleared = line.is_some_and(|it| it.contains("noaddr") && it.ends_with(end));
+            let line = table.lines().find(|it| it.starts_with(&format!("{id} 0.0.0.0:0@0")));
+            let is_cleared = line.is_some_and(|it| !it.contains("noaddr") && it.ends_with(end));
             assert!(is_cleared, "{server}: {table}");
         }
         let file = text(&container, NODES);
         assert!(file.contains("vars currentEpoch 7 lastVoteEpoch 6"), "{server}: {file}");
-        assert!(file.contains(&format!("{other} :0@0{other_fields} ")), "{server}: {file}");
+        assert!(file.contains(&format!("{other} 0.0.0.0:0@0{other_fields} ")), "{server}: {file}");
     }
 }
 
@@ -331,7 +331,7 @@ fn without_the_variable_only_a_node_that_was_never_used_drops_its_backup() {
     let container = echo_node();
     effective_config(&container);
     let unused = text(&container, NODES);
-    let peer = format!("{} :0@0 master,noaddr - 0 0 0 connected\n{unused}", "a".repeat(40));
+    let peer = format!("{} 0.0.0.0:0@0 master - 0 0 0 connected\n{unused}", "a".repeat(40));
     fs::create_dir(container.dir.join("data/appendonlydir")).expect("a folder");
     let backup = "data/appendonlydir/appendonly.aof";
     for (nodes, writes, is_kept) in [

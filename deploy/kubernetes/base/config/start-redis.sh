@@ -713,9 +713,11 @@ find_backup() {
 }
 
 # Prints nodes.conf without the addresses of other nodes, and without nodes that have not completed their handshake.
+# They get an address that refuses connections. With the flag noaddr, Redis would count them for its majority for ever,
+# and Valkey would stay down for two node timeouts after it has met them.
 without_addresses() {
     node_lines | sed -E -e '/^[^ ]+ [^ ]+ [^ ]*handshake/d' -e '/^vars |^[^ ]+ [^ ]+ myself/b' \
-        -e 's/ [^ ,]+/ :0@0/' -e '/^[^ ]+ [^ ]+ [^ ]*noaddr/b' -e 's/^[^ ]+ [^ ]+ [^ ]+/&,noaddr/'
+        -e 's/ [^ ,]+/ 0.0.0.0:0@0/' -e 's/^([^ ]+ [^ ]+ [^ ]+),noaddr/\1/'
 }
 
 # Renames a file to nodes.conf, so that a power cut leaves the old or the new one.
