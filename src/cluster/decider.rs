@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::identity::{ClusterName, NodeId};
 use crate::master_history::{Configuration, MasterHistory};
 use crate::report::{RedisState, Report, Server};
-use crate::rules::{Action, Decision, View, Wait, decide};
+use crate::rules::{Action, BatchAttempts, Decision, View, Wait, decide};
 use crate::table::Table;
 
 /// The time between two turns.
@@ -25,6 +25,7 @@ pub struct Decider {
     master: Option<MasterHistory>,
     /// The last state of the local Redis, while it is a replica.
     replica: Option<Box<Server>>,
+    batch: BatchAttempts,
     /// Recent actions, each with the time from which it may be repeated.
     recent: Vec<(Action, Duration)>,
 }
@@ -42,6 +43,7 @@ impl Decider {
             wait: Unchanged(None),
             master: None,
             replica: None,
+            batch: BatchAttempts::default(),
             recent: vec![],
         }
     }
@@ -91,6 +93,7 @@ impl Decider {
             machines: &self.machines,
             last_contact: &history.last_contact,
             last_replica: self.replica.as_deref(),
+            batch: &self.batch,
             table_age: self.table.get(now).map_or(Duration::ZERO, |(_, age)| age),
             waiting: self.wait.get(now),
         });
@@ -100,6 +103,7 @@ impl Decider {
             .actions
             .retain(|action| self.recent.iter().all(|(recent, _)| !action.repeats(recent)));
         self.recent.extend(decision.actions.iter().map(|it| (it.clone(), now + it.repeat_after())));
+        self.batch.update(now, me.server(), &decision.actions);
         decision
     }
 

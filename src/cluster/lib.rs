@@ -10,8 +10,7 @@
 //! | `sidecar` | the loop, and its end after a signal |
 //! | [`rules`] | the pure function, with its actions and its reasons for waiting |
 //! | [`decider`], [`master_history`] | what the rules need to know about time |
-//! | `local_redis` | reading the local Redis, and executing actions there |
-//! | `local_volume` | the record of its copy, and the problems of its volume |
+//! | `local_redis` | reading the local Redis and its volume, and executing actions there |
 //! | `peers` | finding the other sidecars, and authenticating their reports |
 //! | `http`, [`status`] | probes, metrics, the status and the web page |
 //! | [`check`], [`backup`] | the commands of these names |
@@ -25,7 +24,6 @@ pub mod decider;
 mod http;
 pub mod identity;
 mod local_redis;
-mod local_volume;
 pub mod master_history;
 mod peers;
 pub mod report;

@@ -29,7 +29,9 @@ impl Configuration {
         let mut owners: Vec<_> = owners.map(|node| (node.id, node.slots.clone())).collect();
         owners.sort_by_key(|(id, _)| *id);
         let (current_epoch, shards) = (server.current_epoch, report.shards);
-        let is_resizing = !misplaced_slots(&server.table, shards).is_empty();
+        let is_resizing = server.table.marked_slot.is_some()
+            || (server.migration_starter.is_some()
+                && !misplaced_slots(&server.table, shards).is_empty());
         (!is_resizing).then_some(Configuration { owners, current_epoch, shards })
     }
 }

@@ -1,6 +1,7 @@
 //! What a sidecar tells the others about its node. During a rollout, sidecars of two versions read
 //! each other's reports as JSON, so a new field needs a default.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -98,8 +99,23 @@ pub struct Server {
     /// `None` if the server cannot move slots atomically.
     pub migration_starter: Option<MigrationSide>,
     pub migrating: bool,
-    /// The shards that may send slots to this Valkey. Only read during a resize.
+    /// The shards that may send slots to this Valkey.
     pub admitted: Vec<Shard>,
+    /// The batches that this sidecar has started.
+    #[serde(default)]
+    pub batches: u64,
+    /// Why the last of them has failed.
+    #[serde(default)]
+    pub batch_error: Option<String>,
+    /// The memory that the keys need.
+    #[serde(default)]
+    pub data_bytes: u64,
+    /// The memory that is left for more keys; `None` if Redis has no limit, or evicts keys.
+    #[serde(default)]
+    pub free_bytes: Option<u64>,
+    /// The name of each library of functions, with a hash of its code; `None` if they are not known.
+    #[serde(default)]
+    pub libraries: Option<BTreeMap<String, String>>,
 }
 
 /// How recent a copy is, as its own node has noted it: on its volume, or else in the sidecar.

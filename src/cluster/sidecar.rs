@@ -19,7 +19,7 @@ use crate::decider::{Decider, TURN};
 use crate::http::{Counters, Published, Router};
 use crate::identity::Shard;
 use crate::local_redis::LocalRedis;
-use crate::local_volume::{LocalVolume, start_failure};
+use crate::local_redis::volume::{LocalVolume, start_failure};
 use crate::peers::{self, Peers, ReportClient};
 use crate::report::{REPORT_VERSION, RedisState, Report};
 use crate::rules::{Action, ClaimReason, Decision, Wait};
@@ -228,7 +228,9 @@ impl Sidecar {
     async fn find_cause_of_wait(&mut self, report: &Report) -> Option<String> {
         let (wait, (since, cause)) = (&self.last_decision.wait, &mut self.cause_of_wait);
         if since.elapsed() >= CAUSE_INTERVAL {
-            let found = match (wait, report.server().and_then(|it| it.master_ip)) {
+            let master_ip =
+                report.server().and_then(|it| it.master_ip).filter(|ip| !ip.is_unspecified());
+            let found = match (wait, master_ip) {
                 (Some(Wait::RedisGone), _) => start_failure(&self.settings.data_dir).await,
                 (Some(Wait::Sync), Some(master)) => self.redis.test_link(master).await,
                 _ => None,
@@ -313,6 +315,8 @@ fn log_wait(wait: &Wait) {
         | Wait::ForeignNode(_)
         | Wait::SlotsOwnedElsewhere
         | Wait::Withheld(_)
+        | Wait::MarkedSlot(_)
+        | Wait::NoRoom { .. }
         | Wait::ServerTooOld => {
             tracing::error!(event = "cluster_blocked", what, "the sidecar needs a person");
         }

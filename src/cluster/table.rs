@@ -11,6 +11,7 @@ use crate::slots::Slots;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Node {
     pub id: NodeId,
+    /// `None` until the two nodes have met, also after each restart.
     pub ip: Option<IpAddr>,
     pub role: Role,
     /// The config epoch. If two masters claim a slot, the higher one wins.
@@ -31,9 +32,8 @@ pub enum Health {
     Reachable,
     /// The node has been silent for the node timeout.
     Silent,
-    /// The start script has cleared the address, or a Redis with another ID has answered there.
-    #[serde(rename = "AddressReused")]
-    NoAddress,
+    /// A Redis with another ID has answered at the node's address.
+    AddressReused,
 }
 
 impl Node {
@@ -66,12 +66,15 @@ pub struct Table {
     pub myself: Node,
     /// Sorted by ID, so that equal tables compare as equal.
     pub others: Vec<Node>,
+    /// The first slot that `CLUSTER SETSLOT` has marked as migrating or importing at this node.
+    #[serde(default)]
+    pub marked_slot: Option<u16>,
 }
 
 impl Table {
     /// Returns `None` if a line is invalid, or none is the node's own.
     pub fn parse(text: &str) -> Option<Table> {
-        let (mut myself, mut others) = (None, Vec::new());
+        let (mut myself, mut others, mut marked_slot) = (None, Vec::new(), None);
         for line in text.lines().filter(|line| !line.is_empty()) {
             let words: Vec<&str> = line.split(' ').collect();
             let [id, address, flags, master, _, _, epoch, _, slots @ ..] = &words[..] else {
@@ -82,9 +85,10 @@ impl Table {
             if has_flag("handshake") {
                 continue;
             }
+            let ip = address.split('@').next()?.rsplit_once(':')?.0.parse().ok();
             let node = Node {
                 id: id.parse().ok()?,
-                ip: address.split('@').next()?.rsplit_once(':')?.0.parse().ok(),
+                ip: ip.filter(|ip: &IpAddr| !ip.is_unspecified()),
                 role: match has_flag("master") {
                     true => Role::Master,
                     false => Role::Replica(master.parse().ok()),
@@ -92,15 +96,18 @@ impl Table {
                 epoch: epoch.parse().ok()?,
                 slots: parse_slots(slots)?,
                 health: match (has_flag("noaddr"), has_flag("fail") || has_flag("fail?")) {
-                    (true, _) => Health::NoAddress,
+                    (true, _) => Health::AddressReused,
                     (false, true) => Health::Silent,
                     (false, false) => Health::Reachable,
                 },
             };
+            let marked =
+                slots.iter().find_map(|it| it.strip_prefix('[')?.split('-').next()?.parse().ok());
+            marked_slot = marked_slot.or(marked);
             if has_flag("myself") { myself = Some(node) } else { others.push(node) }
         }
         others.sort_by_key(|node| node.id);
-        Some(Table { myself: myself?, others })
+        Some(Table { myself: myself?, others, marked_slot })
     }
 
     pub fn nodes(&self) -> impl Iterator<Item = &Node> {
@@ -141,11 +148,12 @@ mod tests {
              {b} fd00::2:6379@20000 slave,fail?,nofailover {a} 0 0 7 connected\n\
              {d} 10.0.0.4:6379@20000 handshake - 0 0 0 connected\n"
         ));
-        let Table { myself, others } = table.expect("a table");
+        let Table { myself, others, marked_slot } = table.expect("a table");
+        assert_eq!(marked_slot, Some(7));
         assert_eq!(myself.slots.ranges().collect::<Vec<_>>(), [(0, 5), (7, 7)]);
         let [replica, replaced] = &others[..] else { panic!("{others:?}") };
         assert_eq!((replica.ip, replica.master()), ("fd00::2".parse().ok(), Some(myself.id)));
-        assert_eq!((replica.health, replaced.health), (Health::Silent, Health::NoAddress));
+        assert_eq!((replica.health, replaced.health), (Health::Silent, Health::AddressReused));
         assert_eq!((replaced.ip, replaced.epoch), (None, 3));
     }
 

@@ -52,6 +52,10 @@ pub enum Action {
     Forget(NodeId),
     /// Lets the master of this shard send slots to this Valkey.
     AdmitSource(Shard),
+    /// Takes that right back.
+    DismissSource(Shard),
+    /// Loads the libraries of functions that the master at this address has, and this one lacks.
+    CopyLibraries(IpAddr),
     MoveSlots {
         slots: Slots,
         from: Shard,
@@ -146,7 +150,9 @@ impl fmt::Display for Action {
             Action::MoveSlots { slots, from, to } => {
                 write!(f, "move {} slots from shard {from} to shard {}", slots.len(), to.shard())
             }
-            Action::CancelMove(_) => write!(f, "cancel the move of slots: a copy is missing"),
+            Action::DismissSource(shard) => write!(f, "accept no more slots from shard {shard}"),
+            Action::CopyLibraries(ip) => write!(f, "copy the libraries of functions from {ip}"),
+            Action::CancelMove(_) => write!(f, "cancel the move of slots"),
         }
     }
 }
@@ -235,4 +241,20 @@ pub enum Wait {
     ServerTooOld,
     #[error("slots move when shard {0} has all its copies in sync, and none stops")]
     ShardIncomplete(Shard),
+    #[error(
+        "slot {0} is marked as migrating or importing, as after an interrupted reshard by hand, so \
+         no resize or backup is possible: run `redis-cli --cluster fix` with the address of this node"
+    )]
+    MarkedSlot(u16),
+    #[error(
+        "slots cannot move: shard {target} has no room for about {mebibytes} MiB of shard {from}: \
+         raise maxmemory, delete keys, or keep more shards"
+    )]
+    NoRoom { from: Shard, target: Shard, mebibytes: u64 },
+    #[error("the libraries of functions of shard {0} must be copied first: the log has any error")]
+    Libraries(Shard),
+    #[error("no slots move, and the sidecar tries again after a pause: {0}")]
+    BatchFailed(String),
+    #[error("no slots move: {0}")]
+    NoProgress(&'static str),
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Action, ClaimReason, Cluster, Decision, Wait, require};
+use super::{Action, ClaimReason, Cluster, Decision, Pod, Wait, require};
 use crate::slots::{Slots, layout};
 use crate::table::{Health, Node};
 
@@ -23,11 +23,9 @@ impl Cluster<'_> {
             return Ok(());
         }
         if me.server.open {
-            let Some(claim) = self.outbid_wrong_epoch(decision)? else {
-                return self.move_slots(decision);
-            };
-            decision.actions.push(claim);
-            return Ok(());
+            self.outbid_wrong_epoch(decision)?;
+            self.claim_leftover_slots(decision)?;
+            return self.move_slots(decision);
         }
         require(!self.miscounts_majority(), Wait::NoMajority)?;
         require(!me.node().slots.overlaps(&self.slots_of_others()), Wait::SlotsDisputed)?;
@@ -35,25 +33,38 @@ impl Cluster<'_> {
         let is_new_shard = || self.slots_of_other_shards() == Slots::all();
         require(me.node().has_slots() || is_new_shard(), Wait::AllNodes)?;
         self.knows_owners()?;
+        self.begin_with_libraries(decision)?;
         decision.actions.push(Action::OpenAsMaster { keys: me.server.keys });
         Ok(())
     }
 
-    /// Redis never suspects a node without an address, and counts it for its majority. So it would
-    /// take writes while the other masters elect its replica.
+    /// A shard that is new, or has lost its data, gets the functions of the others. It opens without
+    /// them if that fails.
+    fn begin_with_libraries(&self, decision: &mut Decision) -> Result<(), Wait> {
+        let server = self.me.server;
+        let mut donors = self.other_pods().filter(|pod| pod.is_open_master());
+        let donor = donors.find(|donor| self.me.lacks_libraries_of(*donor));
+        let Some(donor) = donor.filter(|_| server.keys == 0) else { return Ok(()) };
+        decision.actions.push(Action::CopyLibraries(donor.report.ip));
+        self.wait_out(Wait::Libraries(donor.report.shard), self.vote_time() * 2)
+    }
+
+    /// Redis counts a master without an address for its majority: for a node timeout after its
+    /// start, and for ever if another node has answered at the address. So it would take writes
+    /// while the other masters elect its replica.
     fn miscounts_majority(&self) -> bool {
         let masters = || self.me.table().nodes().filter(|node| node.has_slots());
         let is_majority = |count: usize| count * 2 > masters().count();
         self.me.node().has_slots()
             && is_majority(masters().filter(|node| node.health != Health::Silent).count())
-            && !is_majority(masters().filter(|node| !node.is_suspected()).count())
+            && !is_majority(masters().filter(|it| it.ip.is_some() && !it.is_suspected()).count())
     }
 
     /// Redis credits the epoch of a PONG to the node that it expected at the address. A table with
     /// such an epoch denies the votes of this shard, and ignores its new roles, until the shard has
     /// a higher one. That must not outbid a true successor, so all members must have answered for
     /// longer than a vote takes.
-    fn outbid_wrong_epoch(&self, decision: &mut Decision) -> Result<Option<Action>, Wait> {
+    fn outbid_wrong_epoch(&self, decision: &mut Decision) -> Result<(), Wait> {
         let me = self.me.node();
         let is_higher =
             |it: &Node| it.shard() == self.shard() && it.is_master() && it.epoch > me.epoch;
@@ -64,12 +75,36 @@ impl Cluster<'_> {
             || self.pods.iter().any(|pod| is_higher(pod.node()) || pod.server.migrating)
             || me.slots.overlaps(&self.slots_of_others())
         {
-            return Ok(None);
+            return Ok(());
         }
         decision.ask_everyone = true;
         self.wait_out(Wait::WrongEpoch, self.vote_time())?;
         let (add, release) = (Slots::default(), Slots::default());
-        Ok(Some(Action::Claim { add, release, reason: ClaimReason::WrongEpoch }))
+        decision.actions.push(Action::Claim { add, release, reason: ClaimReason::WrongEpoch });
+        Err(Wait::WrongEpoch)
+    }
+
+    /// A master that is cut off in the moment when it gets a batch keeps these slots, because its
+    /// replica takes over only those that it knows. The shard would have two masters for good.
+    fn claim_leftover_slots(&self, decision: &mut Decision) -> Result<(), Wait> {
+        let me = self.me.node();
+        let former = self.pods_of(self.shard()).map(Pod::node).filter(|it| it.epoch < me.epoch);
+        let leftover: Slots = former.map(|node| &node.slots).collect();
+        let taken = self.slots_of_other_shards();
+        let add = &(&leftover - &me.slots) - &taken;
+        if add.is_empty() || !me.has_slots() || me.slots.overlaps(&taken) {
+            return Ok(());
+        }
+        decision.ask_everyone = true;
+        require(self.everyone_agrees(), Wait::AllNodes)?;
+        self.wait_out(Wait::AboutToClaim(add.clone()), self.vote_time())?;
+        let release = &add & &self.me.table().assigned();
+        decision.actions.push(Action::Claim {
+            add: add.clone(),
+            release,
+            reason: ClaimReason::OlderCopy,
+        });
+        Err(Wait::AboutToClaim(add))
     }
 
     /// The slots that other shards have, or that another answering node claims.

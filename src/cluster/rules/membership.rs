@@ -36,13 +36,12 @@ impl<'a> Cluster<'a> {
     }
 
     /// `CLUSTER MEET` reaches whatever has the address. If Redis has just found another node at an
-    /// address, the last report of its predecessor must expire first. A closed Redis has started
-    /// without addresses, and has found nothing.
+    /// address, the last report of its predecessor must expire first.
     pub(super) fn meet(&self, decision: &mut Decision) {
         for pod in self.other_pods() {
             let ip = pod.report.ip;
             let has_moved = |node: &Node| match node.health {
-                Health::NoAddress if self.me.server.open => self.view.table_age >= self.vote_time(),
+                Health::AddressReused => self.view.table_age >= self.vote_time(),
                 _ => node.ip != Some(ip),
             };
             if self.me.table().get(pod.id()).is_none_or(has_moved) {

@@ -23,7 +23,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 pub use decision::{Action, ClaimReason, Decision, FailoverReason, Machines, Wait};
-pub use resize::misplaced_slots;
+pub use resize::{BatchAttempts, misplaced_slots};
 
 use crate::identity::{ClusterName, NodeId, Shard};
 use crate::master_history::LastContact;
@@ -49,6 +49,7 @@ pub struct View<'a> {
     pub last_contact: &'a LastContact,
     /// The last known state of the local Redis, while it is a replica.
     pub last_replica: Option<&'a Server>,
+    pub batch: &'a BatchAttempts,
     /// For how long the local table has not changed.
     pub table_age: Duration,
     /// The reason for which the last turns have waited, and for how long without a break.
@@ -89,6 +90,7 @@ fn apply_rules(view: &View<'_>, decision: &mut Decision) -> Result<(), Wait> {
     cluster.record(decision);
     cluster.forget_replaced(decision);
     cluster.release_misassigned(decision);
+    cluster.end_resize(decision);
     if cluster.follow_master(decision) {
         Ok(())
     } else if me.server.is_master() {
@@ -125,6 +127,13 @@ impl<'a> Pod<'a> {
 
     fn is_open_master(self) -> bool {
         self.server.open && self.server.is_master()
+    }
+
+    fn lacks_libraries_of(self, other: Pod<'_>) -> bool {
+        let (own, others) = (&self.server.libraries, &other.server.libraries);
+        own.as_ref()
+            .zip(others.as_ref())
+            .is_some_and(|(own, it)| it.keys().any(|it| !own.contains_key(it)))
     }
 
     fn has_met(self, other: Pod<'_>) -> bool {

@@ -17,7 +17,11 @@ impl<'a> Cluster<'a> {
     /// only becomes the master after a comparison with all others, so that it cannot replace a
     /// newer disk.
     pub(super) fn update_electable(&self, decision: &mut Decision) {
-        let (server, electable) = (self.me.server, self.me.server.is_current());
+        // Cluster suspects a master that has returned for two more node timeouts, and would replace
+        // it without its last writes.
+        let server = self.me.server;
+        let has_returned = self.open_master().is_some_and(|master| !self.me.has_met(master));
+        let electable = server.is_current() && (server.electable || !has_returned);
         if server.electable != electable {
             decision.actions.push(Action::SetElectable(electable));
         }
@@ -79,15 +83,14 @@ impl<'a> Cluster<'a> {
         self.address_proves_death(master) || (master.is_suspected() && has_moved)
     }
 
-    /// Whether something else than this master is at its address. Each Redis starts without the
-    /// addresses of others, so only an open replica can have lost that of its master.
+    /// Whether something else than this master is at its address.
     fn address_proves_death(&self, master: &Node) -> bool {
         let is_another = |report: &Report| match &report.redis {
             RedisState::Gone | RedisState::Loading { open: false } => true,
             RedisState::Running(server) => !server.open || server.table.myself.id != master.id,
             _ => false,
         };
-        (master.health == Health::NoAddress && self.me.server.open)
+        master.health == Health::AddressReused
             || self.reports_of(self.shard()).any(|it| Some(it.ip) == master.ip && is_another(it))
     }
 

@@ -1,16 +1,61 @@
 //! Moves slots toward the layout of the wanted number of shards, one batch at a time.
 
+use std::time::Duration;
+
 use super::{Action, Cluster, Decision, Pod, Wait, require};
 use crate::identity::Shard;
-use crate::report::MigrationSide;
+use crate::report::{MigrationSide, Server};
 use crate::slots::{Slots, layout};
 use crate::table::{Node, Table};
 
 /// The most that a resize can lose: the slots that the target has taken, but not yet replicated.
 const BATCH_SLOTS: u16 = 256;
-/// A batch starts while the replicas of the target acknowledge within this many seconds, and is
-/// cancelled at one second more.
+/// A batch starts while the replicas of the target acknowledge within this many seconds.
 const MAX_REPLICA_LAG: u64 = 1;
+/// A batch hangs after this time, and one second more for so many bytes. Each failure doubles that.
+const BATCH_TIME: Duration = Duration::from_secs(10);
+const BATCH_BYTES_PER_SECOND: u64 = 4 << 20;
+/// Each attempt costs the source a fork. So the pause after a failure doubles, up to this many times.
+const MAX_DOUBLINGS: u32 = 6;
+/// Longer than the longest pause.
+const FORGET_TIME: Duration = Duration::from_secs(600);
+
+/// The attempts of this sidecar to move one batch.
+#[derive(Default)]
+pub struct BatchAttempts {
+    slots: Slots,
+    count: u32,
+    started_at: Duration,
+    /// When the last attempt was last seen to run.
+    ran_at: Duration,
+    now: Duration,
+}
+
+impl BatchAttempts {
+    /// Takes the result of a turn.
+    pub(crate) fn update(&mut self, now: Duration, me: Option<&Server>, actions: &[Action]) {
+        self.now = now;
+        // A later resize may move the same slots again.
+        if now > self.ran_at + FORGET_TIME {
+            *self = BatchAttempts { now, ..Self::default() };
+        }
+        if me.is_some_and(|server| server.migrating) {
+            self.ran_at = now;
+        }
+        for action in actions {
+            if let Action::MoveSlots { slots, .. } = action {
+                if *slots != self.slots {
+                    *self = BatchAttempts { slots: slots.clone(), now, ..Self::default() };
+                }
+                (self.count, self.started_at, self.ran_at) = (self.count + 1, now, now);
+            }
+        }
+    }
+
+    fn factor(&self) -> u32 {
+        1 << self.count.saturating_sub(1).min(MAX_DOUBLINGS)
+    }
+}
 
 /// The slots whose owner is in another shard than the layout wants.
 pub fn misplaced_slots(table: &Table, shards: Shard) -> Slots {
@@ -27,6 +72,13 @@ struct Batch<'a> {
     source: &'a Node,
     target: Shard,
     slots: Slots,
+    /// With those of later batches between the same shards.
+    all_slots: Slots,
+}
+
+/// An estimate of the bytes in these slots of a master.
+fn share_of_data(master: Pod<'_>, slots: &Slots) -> u64 {
+    master.server.data_bytes / u64::from(master.node().slots.len().max(1)) * u64::from(slots.len())
 }
 
 /// All sidecars compute the same batch.
@@ -36,12 +88,31 @@ fn next_batch(table: &Table, shards: Shard) -> Option<Batch<'_>> {
     let source = sources.min_by_key(|node| node.id)?;
     let leaving = &source.slots & &misplaced;
     let (target, wanted) = (0..).zip(layout(shards)).find(|(_, it)| it.overlaps(&leaving))?;
-    Some(Batch { source, target, slots: (&leaving & &wanted).lowest(BATCH_SLOTS) })
+    let all_slots = &leaving & &wanted;
+    Some(Batch { source, target, slots: all_slots.lowest(BATCH_SLOTS), all_slots })
 }
 
 impl<'a> Cluster<'a> {
+    /// Ends a batch that is no longer wanted, and the rights that batches have needed.
+    pub(super) fn end_resize(&self, decision: &mut Decision) {
+        let server = self.me.server;
+        let sources: Vec<Shard> =
+            server.admitted.iter().copied().filter(|it| *it != self.shard()).collect();
+        let is_own_batch = server.migrating && self.view.batch.count > 0;
+        if (is_own_batch || !sources.is_empty())
+            && misplaced_slots(self.me.table(), self.me.report.shards).is_empty()
+        {
+            decision.actions.extend(sources.into_iter().map(Action::DismissSource));
+            let side = server.migration_starter.filter(|_| is_own_batch && self.is_calm());
+            decision.actions.extend(side.map(Action::CancelMove));
+        }
+    }
+
     pub(super) fn move_slots(&self, decision: &mut Decision) -> Result<(), Wait> {
         let me = self.me;
+        if let Some(slot) = me.table().marked_slot {
+            return require(!self.is_calm(), Wait::MarkedSlot(slot));
+        }
         let Some(batch) = next_batch(me.table(), me.report.shards) else { return Ok(()) };
         let from = batch.source.shard();
         let side = match self.shard() {
@@ -51,37 +122,106 @@ impl<'a> Cluster<'a> {
         };
         let starter = me.server.migration_starter.ok_or(Wait::ServerTooOld)?;
         decision.ask_everyone = true;
+        if side == MigrationSide::Target && !me.server.migrating {
+            let donor = self.pod(batch.source.id).filter(|source| me.lacks_libraries_of(*source));
+            decision.actions.extend(donor.map(|source| Action::CopyLibraries(source.report.ip)));
+        }
         if side != starter {
             if side == MigrationSide::Target && !me.server.admitted.contains(&from) {
                 decision.actions.push(Action::AdmitSource(from));
             }
-            return Ok(());
+            Ok(())
+        } else if me.server.migrating {
+            self.watch_batch(&batch, side, decision)
+        } else {
+            self.start_batch(batch, starter, decision)
         }
-        let masters = self.master_of_complete(from).and_then(|source| {
-            self.master_of_complete(batch.target).map(|target| (source, target))
-        });
-        if me.server.migrating {
-            let is_safe = masters.is_ok_and(|(_, it)| it.server.replica_lag <= MAX_REPLICA_LAG + 1);
-            decision.actions.extend((!is_safe).then_some(Action::CancelMove(side)));
-            return Ok(());
-        }
-        let (source, target) = masters?;
+    }
+
+    fn start_batch(
+        &self,
+        batch: Batch<'_>,
+        starter: MigrationSide,
+        decision: &mut Decision,
+    ) -> Result<(), Wait> {
+        let (from, attempts) = (batch.source.shard(), self.view.batch);
+        let (source, target) =
+            (self.master_of_complete(from)?, self.master_of_complete(batch.target)?);
         require(self.everyone_agrees(), Wait::AllNodes)?;
         require(target.server.migration_starter == Some(starter), Wait::ServerTooOld)?;
         require(source.server.migration_starter == Some(starter), Wait::ServerTooOld)?;
-        // The remaining conditions end by themselves within a few turns.
-        let has_replicated_last_batch = target.server.replica_lag <= MAX_REPLICA_LAG
-            && me.table().get(target.id()).is_some_and(|it| it.slots == target.node().slots)
+        // Half a move would leave the target full, so all that it gets from this source must fit.
+        let needed = share_of_data(source, &batch.all_slots);
+        let no_room =
+            Wait::NoRoom { from, target: batch.target, mebibytes: needed.div_ceil(1 << 20) };
+        require(target.server.free_bytes.is_none_or(|free| needed <= free), no_room)?;
+
+        let is_replicated = target.server.replica_lag <= MAX_REPLICA_LAG
             && self.pods_of(batch.target).all(|it| it.server.offset >= target.server.slots_offset);
-        if has_replicated_last_batch
-            && source.id() == batch.source.id
-            && (&batch.slots - &source.node().slots).is_empty()
-            && !self.pods.iter().any(|pod| pod.server.migrating)
-            && (starter == MigrationSide::Target || target.server.admitted.contains(&from))
-        {
+        let tables_agree =
+            self.me.table().get(target.id()).is_some_and(|it| it.slots == target.node().slots)
+                && source.id() == batch.source.id
+                && (&batch.slots - &source.node().slots).is_empty();
+        let is_busy = |pod: &Pod<'_>| pod.server.migrating || pod.table().marked_slot.is_some();
+        let is_admitted =
+            starter == MigrationSide::Target || target.server.admitted.contains(&from);
+        let obstacle = [
+            (target.lacks_libraries_of(source), Wait::Libraries(from)),
+            (
+                self.pods.iter().any(is_busy),
+                Wait::NoProgress("another node has a migration under way"),
+            ),
+            (!is_replicated, Wait::NoProgress("a replica of the target lags behind its master")),
+            (!tables_agree, Wait::NoProgress("the nodes do not agree on the owners of the slots")),
+            (!is_admitted, Wait::NoProgress("the target cannot create the user of the source")),
+        ];
+        // These end by themselves within a few turns, unless something is wrong.
+        if let Some((_, wait)) = obstacle.into_iter().find(|(holds, _)| *holds) {
+            return require(!self.is_calm(), wait);
+        }
+        let failures = if attempts.slots == batch.slots { attempts.count } else { 0 };
+        if failures == 0 || attempts.now >= attempts.ran_at + self.vote_time() * attempts.factor() {
             decision.actions.push(Action::MoveSlots { slots: batch.slots, from, to: target.id() });
         }
-        Ok(())
+        // The news of a batch that has succeeded may still be on its way.
+        require(failures <= 1, self.batch_failure())
+    }
+
+    fn batch_failure(&self) -> Wait {
+        let cause =
+            self.me.server.batch_error.as_deref().unwrap_or("the batch did not complete in time");
+        Wait::BatchFailed(cause.to_owned())
+    }
+
+    /// Cancels a batch that hangs, or whose target cannot keep it. A large batch keeps a replica busy
+    /// for a moment, so only a copy that stays away is a reason.
+    fn watch_batch(
+        &self,
+        batch: &Batch<'_>,
+        side: MigrationSide,
+        decision: &mut Decision,
+    ) -> Result<(), Wait> {
+        let (attempts, from) = (self.view.batch, batch.source.shard());
+        let bytes = self.pod(batch.source.id).map_or(0, |it| share_of_data(it, &batch.slots));
+        let limit =
+            (BATCH_TIME + Duration::from_secs(bytes / BATCH_BYTES_PER_SECOND)) * attempts.factor();
+        let hangs =
+            self.view.table_age.min(attempts.now.saturating_sub(attempts.started_at)) > limit;
+        let must_end = |pod: Pod<'_>| pod.report.stopping || pod.server.refusal.is_some();
+        let source_stops = self.pods_of(from).any(|pod| pod.report.stopping);
+        let missing =
+            self.master_of_complete(from).and(self.master_of_complete(batch.target)).err();
+        let has_stayed_away =
+            |wait: &Wait| self.wait_out(wait.clone(), self.me.server.node_timeout).is_ok();
+        if hangs
+            || source_stops
+            || self.pods_of(batch.target).any(must_end)
+            || missing.as_ref().is_some_and(has_stayed_away)
+        {
+            decision.actions.push(Action::CancelMove(side));
+        }
+        missing.map_or(Ok(()), Err)?;
+        require(attempts.count <= 1 || attempts.slots != batch.slots, self.batch_failure())
     }
 
     /// The master of a shard whose members are all ready. A new master refuses clients for some

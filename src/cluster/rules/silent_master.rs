@@ -25,8 +25,7 @@ impl Cluster<'_> {
         // A master stops at most one node timeout after the last node has begun to suspect it.
         let stop_time = self.me.server.node_timeout + self.vote_time();
         if answering.len() > silent.len() {
-            // Cluster holds no vote if the voters have restarted, because they never suspect a node
-            // without an address.
+            // Cluster holds no vote if another node has answered the voters at the master's address.
             self.wait_out(Wait::Vote, stop_time)?;
             decision.actions.push(Action::Failover(FailoverReason::MasterDead));
             return Ok(());

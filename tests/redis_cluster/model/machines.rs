@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use hive_cluster::decider::TURN;
-use hive_cluster::slots::Slots;
+use hive_cluster::slots::{Slots, layout};
 use hive_test_support::rng::Rng;
 
 use super::redis::NODE_TIMEOUT;
@@ -105,6 +105,24 @@ fn any_one_of_three_machines_may_die() {
     run_seeds(lose_each_machine, 2, &[]);
 }
 
+/// Its replica takes over the other slots, and the shard must not keep two masters.
+#[test]
+fn a_master_that_is_cut_off_with_a_new_batch_loses_only_that_batch() {
+    let mut world = World::on_three_machines(Rng::new(1), 4, 2);
+    world.settle();
+    let target = world.master_of(0).expect("a master");
+    let others = world.indexes().filter(|pod| *pod != target);
+    let blocked = others.flat_map(|pod| [(pod, target), (target, pod)]).collect();
+    (world.partition_at_change, world.shards) =
+        (Some(Partition { blocked, ..Partition::default() }), 3);
+    world.run_for(5 * NODE_TIMEOUT);
+    let batch = &world.reachable(target).expect("Redis").me().slots - &layout(4)[0];
+    world.promised.retain(|key| !batch.contains(*key));
+    world.partition = Partition::default();
+    world.heal();
+    assert_eq!((batch.len(), world.data_losses), (256, 1));
+}
+
 /// Every step after a takeover checks that no slot has two masters that take writes. Returns the
 /// number of takeovers.
 fn partition(seed: u64) -> usize {
@@ -156,6 +174,6 @@ fn partition(seed: u64) -> usize {
 
 #[test]
 fn a_takeover_never_gives_a_slot_two_masters_in_any_partition() {
-    run_seeds(|seed| _ = partition(seed), 1, &[]);
+    run_seeds(|seed| _ = partition(seed), 1, &[11]);
     assert!((0..).take(100).any(|seed| partition(seed) > 0), "no seed has a takeover");
 }

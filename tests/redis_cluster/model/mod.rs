@@ -239,7 +239,7 @@ fn the_last_report_of_a_replaced_pod_causes_no_meeting() {
     let (mut me, last_report) = ((*sidecar.reports[0]).clone(), &*replaced.reports[0]);
     let RedisState::Running(server) = &mut me.redis else { panic!("{me:?}") };
     let entry = server.table.others.iter_mut().find(|it| it.ip == Some(last_report.ip)).unwrap();
-    (entry.ip, entry.health) = (None, Health::NoAddress);
+    (entry.ip, entry.health) = (None, Health::AddressReused);
     let meets = [1, 2, 3].map(|seconds| {
         let decision = sidecar.decider.turn(world.now + seconds * SECOND, &me, &[last_report]);
         decision.actions.iter().any(|action| matches!(action, Action::Meet { .. }))
@@ -374,7 +374,6 @@ fn tables_that_have_met_another_node_at_an_address_are_repaired() {
     }
 }
 
-/// Its table has no address for the master that is missing, so Redis counts that one.
 #[test]
 fn a_master_that_has_restarted_stops_when_it_meets_no_majority() {
     let (mut world, master, _) = calm_world(true);

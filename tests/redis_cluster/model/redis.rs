@@ -25,7 +25,7 @@ pub struct Disk {
 impl Disk {
     pub fn new(id: NodeId) -> Disk {
         Disk {
-            table: Table { myself: unknown(id, None), others: vec![] },
+            table: Table { myself: unknown(id, None), others: vec![], marked_slot: None },
             current_epoch: 0,
             keys: Rc::default(),
             record: None,
@@ -77,7 +77,10 @@ impl Redis {
     pub fn start(mut disk: Disk, ip: IpAddr, loaded_at: Duration, replid: u64) -> Redis {
         disk.table.myself.ip = Some(ip);
         for node in &mut disk.table.others {
-            (node.ip, node.health) = (None, Health::NoAddress);
+            node.ip = None;
+            if node.health == Health::AddressReused {
+                node.health = Health::Reachable;
+            }
         }
         Redis {
             heard: disk.table.others.iter().map(|node| (node.id, loaded_at)).collect(),
@@ -128,7 +131,7 @@ impl Redis {
         now >= self.writable_at && self.has_majority()
     }
 
-    /// A node without an address is never suspected, so it counts.
+    /// A node whose address was reused is never suspected, so it counts.
     fn has_majority(&self) -> bool {
         self.voters().filter(|node| node.health != Health::Silent).count()
             > self.voters().count() / 2
@@ -148,7 +151,7 @@ impl Redis {
         entry.epoch = entry.epoch.max(stranger.epoch);
         entry.ip = None;
         if entry.health == Health::Reachable {
-            entry.health = Health::NoAddress;
+            entry.health = Health::AddressReused;
         }
     }
 
@@ -199,7 +202,7 @@ impl Redis {
     }
 
     fn assign(&mut self, slots: &Slots, owner: NodeId) {
-        let Table { myself, others } = &mut self.disk.table;
+        let Table { myself, others, .. } = &mut self.disk.table;
         for node in others.iter_mut().chain([myself]) {
             node.slots = if node.id == owner { &node.slots | slots } else { &node.slots - slots };
         }
@@ -254,7 +257,7 @@ impl Redis {
         let master = self.me().master().and_then(|id| self.table().get(id));
         Server {
             open: self.open,
-            table: Table { myself: self.announced(), others: self.table().others.clone() },
+            table: Table { myself: self.announced(), ..self.table().clone() },
             cluster_ok: self.cluster_ok(now),
             node_timeout: NODE_TIMEOUT,
             keys: self.disk.keys.len() as u64,
@@ -278,6 +281,11 @@ impl Redis {
             migration_starter: Some(starter),
             migrating: self.migration.is_some(),
             admitted: self.admitted.clone(),
+            batches: 0,
+            batch_error: None,
+            data_bytes: 0,
+            free_bytes: None,
+            libraries: None,
         }
     }
 }

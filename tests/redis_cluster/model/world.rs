@@ -305,6 +305,8 @@ impl World {
                 redis.forgotten.insert(*id);
             }
             Action::AdmitSource(shard) => redis.admitted.push(*shard),
+            Action::DismissSource(shard) => redis.admitted.retain(|it| it != shard),
+            Action::CopyLibraries(_) => unreachable!("the model has no functions"),
             Action::MoveSlots { slots, from, to } => {
                 redis.migration = Some((slots.clone(), *from, *to))
             }
@@ -430,15 +432,17 @@ impl World {
         let (now, random) = (self.now, self.rng.below(usize::MAX));
         let sender = self.redis(from);
         let others = &sender.table().others;
-        let gossip = others.get(random % others.len().max(1)).map(|it| (it.id, it.ip));
+        let gossip = others.get(random % others.len().max(1)).map(|it| (it.id, it.ip, it.health));
         let (node, epoch) = (sender.announced(), sender.disk.current_epoch);
         let receiver = self.redis(to);
         receiver.hear(&node, epoch, now);
-        if let Some((id, ip @ Some(_))) = gossip
+        if let Some((id, ip @ Some(_), health)) = gossip
             && receiver.table().get(node.id).is_some()
             && !receiver.forgotten.contains(&id)
         {
             receiver.add(id, ip, now);
+            let silent = receiver.entry(id).filter(|it| it.health == Health::Silent);
+            silent.filter(|_| health == Health::Reachable).into_iter().for_each(|it| it.ip = ip);
         }
         let is_newer = |it: &&Node| {
             node.has_slots() && it.epoch > node.epoch && it.slots.overlaps(&node.slots)
@@ -518,6 +522,7 @@ impl World {
                 redis.open
                     && redis.cluster_ok(self.now)
                     && redis.electable
+                    && redis.admitted.is_empty()
                     && (redis.linked || redis.me().is_master())
                     && is_in_place(redis.me())
                     && redis.table().nodes().count() == servers.len()

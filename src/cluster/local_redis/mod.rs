@@ -1,5 +1,11 @@
 //! Reads the state of the local Redis, and executes actions there.
 
+mod batches;
+mod commands;
+mod libraries;
+mod replies;
+pub(crate) mod volume;
+
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -14,14 +20,16 @@ use hive_redis::{
     allows_anonymous_access,
 };
 use hive_status::problem::Problem;
-use secrecy::ExposeSecret;
 use tokio::time::{Instant, timeout};
 
+use self::batches::Batches;
+use self::commands::commands;
+use self::replies::{Fields, failure, list, text};
+use self::volume::LocalVolume;
 use crate::identity::Shard;
-use crate::local_volume::LocalVolume;
 use crate::report::RedisState::Unusable;
-use crate::report::{Link, MigrationSide, RedisState, Refusal, Server, VALIDITY_FACTOR};
-use crate::rules::{Action, FailoverReason, misplaced_slots};
+use crate::report::{Link, RedisState, Refusal, Server, VALIDITY_FACTOR};
+use crate::rules::{Action, misplaced_slots};
 use crate::settings::{NodeSettings, connector};
 use crate::slots::Slots;
 use crate::table::Table;
@@ -30,6 +38,8 @@ use crate::table::Table;
 const REPLY_TIMEOUT: ShortLimit = ShortLimit::from_millis(1_000);
 /// For the login and the check of the settings, which take several round trips.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// A library can be replaced without a change of their number.
+const LIBRARIES_INTERVAL: Duration = Duration::from_secs(10);
 const NO_FAILOVER: &str = "cluster-replica-no-failover";
 const MIN_REPLICAS: &str = "min-replicas-to-write";
 const START_ADVICE: &str = "start Redis with the start-redis.sh of the chart redis-hive-cluster";
@@ -45,6 +55,9 @@ pub(crate) struct LocalRedis {
     run_id: String,
     certificates: CertificateReload,
     first_rewrite: FirstRewrite,
+    batches: Batches,
+    /// When the libraries were last read, their number then, and the result.
+    libraries: Option<(Instant, u64, Option<BTreeMap<String, String>>)>,
     has_aof: bool,
     /// `None` until the process has loaded its data.
     volume: Option<LocalVolume>,
@@ -64,6 +77,8 @@ impl LocalRedis {
             run_id: String::new(),
             certificates: CertificateReload::default(),
             first_rewrite: FirstRewrite::default(),
+            batches: Batches::default(),
+            libraries: None,
             has_aof: false,
             volume: None,
             slots_since: None,
@@ -231,27 +246,45 @@ impl LocalRedis {
             migration_starter: None,
             migrating: false,
             admitted: Vec::new(),
+            batches: 0,
+            batch_error: None,
+            data_bytes: 0,
+            free_bytes: None,
+            libraries: None,
             table,
         };
-        if let Some(tasks) = cluster.number("cluster_slot_migration_active_tasks") {
-            (server.migration_starter, server.migrating) = (Some(MigrationSide::Target), tasks > 0);
-        } else if info.major_version("valkey_version") >= Some(9) {
-            server.migration_starter = Some(MigrationSide::Source);
-            if server.is_master() && !misplaced_slots(&server.table, shards).is_empty() {
-                // Each export has a client with the flag E for as long as it runs.
-                let exports = text(redis.query(&["CLIENT", "LIST", "FLAGS", "E"]).await)?;
-                server.migrating = !exports.trim().is_empty();
-                let users = list(redis.query(&["ACL", "USERS"]).await)?;
-                let name = &self.settings.cluster.name;
-                server.admitted = users.iter().filter_map(|it| name.shard_of_user(it)).collect();
-            }
-        }
+        let (name, is_resizing) =
+            (&self.settings.cluster.name, !misplaced_slots(&server.table, shards).is_empty());
+        self.batches.read(redis, [&info, &cluster], name, is_resizing, &mut server).await?;
+        let count = info.number("number_of_libraries").filter(|_| server.is_master());
+        server.libraries = self.read_libraries(count, open).await;
         Ok(RedisState::Running(Box::new(server)))
+    }
+
+    async fn read_libraries(
+        &mut self,
+        count: Option<u64>,
+        open: bool,
+    ) -> Option<BTreeMap<String, String>> {
+        let count = count?;
+        let is_fresh =
+            |(at, then, _): &(Instant, u64, _)| *then == count && at.elapsed() < LIBRARIES_INTERVAL;
+        if !self.libraries.as_ref().is_some_and(is_fresh) {
+            // A read that takes too long is not repeated in each turn.
+            self.libraries = Some((Instant::now(), count, None));
+            let hashes = match count {
+                0 => Some(BTreeMap::new()),
+                _ => libraries::read_hashes(&self.local_connector(open)).await,
+            };
+            self.libraries = Some((Instant::now(), count, hashes));
+        }
+        self.libraries.as_ref()?.2.clone()
     }
 
     async fn connect(&mut self) -> Result<Arc<RedisConnection>, RedisState> {
         (self.connection, self.slots_since, self.next_login_check) = (None, None, None);
         (self.volume, self.first_rewrite) = (None, FirstRewrite::default());
+        (self.batches, self.libraries) = (Batches::default(), None);
         let connected = match self.local_connector(false).connect().await {
             Err(ConnectError::Refused) => self.local_connector(true).connect().await,
             other => other,
@@ -320,13 +353,32 @@ impl LocalRedis {
         )))
     }
 
-    /// Sends the commands of an action, up to the first one that fails.
     pub async fn execute(&mut self, action: &Action) -> Result<(), String> {
         let redis = self.connection.clone().ok_or("there is no connection to Redis")?;
-        if let (Action::Record(record), Some(volume)) = (action, &mut self.volume) {
-            volume.record(record.clone());
+        let result = self.send_commands(&redis, action).await;
+        match action {
+            Action::Record(record) => {
+                self.volume.iter_mut().for_each(|it| it.record(record.clone()))
+            }
+            Action::MoveSlots { .. } => self.batches.note_start(&result),
+            Action::CopyLibraries(ip) => {
+                let source =
+                    connector((*ip, self.settings.cluster.redis_port).into(), &self.access);
+                let copied = timeout(REPLY_TIMEOUT.get(), libraries::copy(&source, &redis)).await;
+                return copied.unwrap_or_else(|_| Err("a Redis does not answer".to_owned()));
+            }
+            _ => {}
         }
-        for command in self.commands(action) {
+        result
+    }
+
+    /// Sends the commands of an action, up to the first one that fails.
+    async fn send_commands(
+        &mut self,
+        redis: &RedisConnection,
+        action: &Action,
+    ) -> Result<(), String> {
+        for command in commands(action, &self.settings, &self.access) {
             let reply = timeout(REPLY_TIMEOUT.get(), redis.query(&command)).await;
             match reply {
                 // A number is the reply to a cancelled migration, or to killed clients.
@@ -343,73 +395,6 @@ impl LocalRedis {
         }
         Ok(())
     }
-
-    fn commands(&self, action: &Action) -> Vec<Vec<String>> {
-        let NodeSettings { cluster, side_port, shard, .. } = &*self.settings;
-        let words =
-            |text: &str| -> Vec<String> { text.split_whitespace().map(Into::into).collect() };
-        let port_setting = if cluster.access.tls.is_some() { "tls-port" } else { "port" };
-        let port = cluster.redis_port;
-        let lines = match action {
-            Action::Meet { ip, .. } => {
-                format!("CLUSTER MEET {ip} {port} {}", cluster.name.bus_port())
-            }
-            Action::SetElectable(true) => format!("CONFIG SET {NO_FAILOVER} no"),
-            Action::SetElectable(false) => format!("CONFIG SET {NO_FAILOVER} yes"),
-            Action::Close => format!(
-                "CONFIG SET {port_setting} {side_port} {NO_FAILOVER} yes\nCLIENT KILL TYPE normal"
-            ),
-            Action::Record(_) => String::new(),
-            Action::Release(slots) => format!("CLUSTER DELSLOTSRANGE {}", ranges(slots)),
-            Action::Follow { master, discard, .. } => {
-                format!(
-                    "{}CLUSTER REPLICATE {master}",
-                    if *discard { "FLUSHALL ASYNC\n" } else { "" }
-                )
-            }
-            Action::OpenAsMaster { .. } | Action::OpenAsReplica => {
-                format!("CONFIG SET {port_setting} {port} {NO_FAILOVER} no")
-            }
-            Action::Claim { add, release, .. } => {
-                let change = |command, slots: &Slots| match slots.is_empty() {
-                    true => String::new(),
-                    false => format!("CLUSTER {command} {}\n", ranges(slots)),
-                };
-                change("DELSLOTSRANGE", release)
-                    + "CLUSTER BUMPEPOCH\n"
-                    + &change("ADDSLOTSRANGE", add)
-            }
-            Action::Failover(FailoverReason::MasterDead) => "CLUSTER FAILOVER FORCE".to_owned(),
-            Action::Failover(FailoverReason::NoVote | FailoverReason::HalfSilent) => {
-                "CLUSTER FAILOVER TAKEOVER".to_owned()
-            }
-            Action::Failover(_) => "CLUSTER FAILOVER".to_owned(),
-            Action::Forget(id) => format!("CLUSTER FORGET {id}"),
-            Action::AdmitSource(source) => {
-                // Valkey sends slots as the replication user of the source, which must not be able
-                // to copy this shard.
-                let user = cluster.name.replication_user(*source);
-                let mut command = words(&format!("ACL SETUSER {user} on ~* &* +@all -psync -sync"));
-                let passwords = self.access.passwords();
-                command.extend(passwords.iter().map(|it| format!(">{}", it.expose_secret())));
-                command.extend(passwords.is_empty().then(|| "nopass".to_owned()));
-                return vec![command];
-            }
-            Action::MoveSlots { slots, to, .. } if to.shard() == *shard => {
-                format!("CLUSTER MIGRATION IMPORT {}", ranges(slots))
-            }
-            Action::MoveSlots { slots, to, .. } => {
-                format!("CLUSTER MIGRATESLOTS SLOTSRANGE {} NODE {to}", ranges(slots))
-            }
-            Action::CancelMove(MigrationSide::Source) => "CLUSTER CANCELSLOTMIGRATIONS".to_owned(),
-            Action::CancelMove(MigrationSide::Target) => "CLUSTER MIGRATION CANCEL ALL".to_owned(),
-        };
-        lines.lines().map(words).collect()
-    }
-}
-
-fn ranges(slots: &Slots) -> String {
-    slots.ranges().map(|(first, last)| format!("{first} {last} ")).collect()
 }
 
 fn link(info: &Fields<'_>) -> Link {
@@ -419,83 +404,22 @@ fn link(info: &Fields<'_>) -> Link {
     info.number("master_link_down_since_seconds").map_or(Link::Never, Link::Down)
 }
 
+fn can_evict(info: &Fields<'_>) -> bool {
+    let policy = info.text("maxmemory_policy");
+    policy.starts_with("allkeys")
+        || (policy.starts_with("volatile") && info.parts("db", "expires").any(|keys| keys > 0))
+}
+
 /// Why a write would fail.
 fn refusal(info: &Fields<'_>, min_replicas: u64) -> Option<Refusal> {
     let number = |name| info.number(name).unwrap_or(0);
-    let policy = info.text("maxmemory_policy");
-    let can_evict = policy.starts_with("allkeys")
-        || (policy.starts_with("volatile") && info.parts("db", "expires").any(|keys| keys > 0));
     let used = number("used_memory").saturating_sub(number("mem_not_counted_for_evict"));
     let good_replicas = info.number("min_slaves_good_slaves").filter(|_| info.is("role", "master"));
     if info.is("aof_last_write_status", "err") {
         Some(Refusal::Disk)
-    } else if !can_evict && (1..used).contains(&number("maxmemory")) {
+    } else if !can_evict(info) && (1..used).contains(&number("maxmemory")) {
         Some(Refusal::Memory)
     } else {
         good_replicas.is_some_and(|count| count < min_replicas).then_some(Refusal::Replicas)
-    }
-}
-
-fn failure(reply: RedisReply) -> RedisState {
-    match reply {
-        RedisReply::Denied(error) => Unusable(format!(
-            "Redis refuses the sidecar ({error}): check --redis-password-file and --redis-username"
-        )),
-        RedisReply::TlsRefused(error) => Unusable(format!("TLS to Redis fails: {error}")),
-        RedisReply::Error(error) => Unusable(format!("Redis refuses a command: {error}")),
-        RedisReply::ProtectedMode => {
-            Unusable(format!("Redis is in protected mode: {START_ADVICE}"))
-        }
-        _ => RedisState::Silent,
-    }
-}
-
-fn text(reply: RedisReply) -> Result<String, RedisState> {
-    match reply {
-        RedisReply::Text(text) => Ok(text),
-        other => Err(failure(other)),
-    }
-}
-
-fn list(reply: RedisReply) -> Result<Vec<String>, RedisState> {
-    match reply {
-        RedisReply::List(list) => Ok(list),
-        other => Err(failure(other)),
-    }
-}
-
-/// The names and values in a reply to `INFO` or `CONFIG GET`.
-struct Fields<'a>(BTreeMap<&'a str, &'a str>);
-
-impl<'a> Fields<'a> {
-    fn of_info(text: &'a str) -> Fields<'a> {
-        Fields(text.lines().filter_map(|line| line.split_once(':')).collect())
-    }
-
-    fn of_config(words: &'a [String]) -> Fields<'a> {
-        Fields(words.chunks_exact(2).map(|pair| (pair[0].as_str(), pair[1].as_str())).collect())
-    }
-
-    fn text(&self, name: &str) -> &'a str {
-        self.0.get(name).copied().unwrap_or_default()
-    }
-
-    fn is(&self, name: &str, value: &str) -> bool {
-        self.0.get(name) == Some(&value)
-    }
-
-    fn number(&self, name: &str) -> Option<u64> {
-        self.0.get(name)?.parse().ok()
-    }
-
-    fn major_version(&self, name: &str) -> Option<u64> {
-        self.0.get(name)?.split('.').next()?.parse().ok()
-    }
-
-    /// The numbers called `part` in lines such as `db0:keys=1,expires=0`.
-    fn parts(&self, prefix: &str, part: &str) -> impl Iterator<Item = u64> {
-        let lines = self.0.iter().filter(move |(name, _)| name.starts_with(prefix));
-        let pairs = lines.flat_map(|(_, line)| line.split(',')).filter_map(|it| it.split_once('='));
-        pairs.filter(move |(name, _)| *name == part).filter_map(|(_, value)| value.parse().ok())
     }
 }
