@@ -223,6 +223,7 @@ impl ClusterStatus {
                 problems.push(format!("shard {number} has {copies} of {wanted} copies in service"));
             }
         }
+        problems.extend(find_different_libraries(reports));
         // An address that does not answer is only a problem if its shard lacks a copy.
         for (ip, error) in survey.iter().filter_map(|(ip, it)| Some((ip, it.as_ref().err()?))) {
             if *error != FetchError::NoAnswer && !problems.is_empty() {
@@ -326,6 +327,21 @@ fn find_missing_majority(reports: &[&Report]) -> Option<String> {
             "{silent} of {all} masters are silent, and without a majority no master takes writes"
         )
     })
+}
+
+/// `FCALL` then works for some keys only.
+fn find_different_libraries(reports: &[&Report]) -> Option<String> {
+    let mut masters = reports.iter().filter_map(|report| {
+        let server = report.server().filter(|it| it.open && it.table.myself.has_slots())?;
+        Some((&report.member, server.libraries.as_ref()?))
+    });
+    let (first, wanted) = masters.next()?;
+    let (other, found) = masters.find(|(_, libraries)| *libraries != wanted)?;
+    let name = wanted.keys().chain(found.keys()).find(|it| wanted.get(*it) != found.get(*it))?;
+    Some(format!(
+        "the masters {first} and {other} differ in the library {name}: run FUNCTION LOAD REPLACE, \
+         or FUNCTION DELETE, on all masters"
+    ))
 }
 
 impl fmt::Display for ClusterStatus {
