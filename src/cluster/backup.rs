@@ -17,8 +17,10 @@ use crate::decider::TURN;
 use crate::identity::Shard;
 use crate::peers::survey_cluster;
 use crate::report::Report;
+use crate::rules::Wait;
 use crate::settings::{ClusterSettings, connector};
-use crate::slots::layout;
+use crate::slots::{SLOT_COUNT, Slots};
+use crate::table::Node;
 
 /// How long a backup waits for its sources. A healthy master may be silent for a moment, as in the
 /// fork for its own file.
@@ -62,18 +64,20 @@ async fn write_shards(settings: &ClusterSettings, dir: &Path) -> anyhow::Result<
         let received = receive_file(connector, path).await;
         received.map_err(|error| anyhow!("shard {shard} at {}: {error}", source.ip))?;
     }
-    // Keys that moved to a shard after its file was written would be in no file. A move raises the
-    // epoch of its target, and so does a failover.
-    let epochs = |sources: &[Source]| sources.iter().map(|it| it.epoch).collect::<Vec<_>>();
-    let is_unchanged = epochs(&wait_for_sources(settings).await?) == epochs(&sources);
+    // Keys that moved to a shard after its file was written would be in no file, and those of a
+    // batch that was under way in two.
+    let masters =
+        |sources: Vec<Source>| sources.into_iter().map(|it| it.master).collect::<Vec<_>>();
+    let is_unchanged = masters(wait_for_sources(settings).await?) == masters(sources);
     ensure!(is_unchanged, "a master or its slots changed meanwhile: try again");
     Ok(())
 }
 
-/// The node that sends the file of a shard, and the epoch of its master.
+/// The node that sends the file of a shard.
 struct Source {
     ip: IpAddr,
-    epoch: u64,
+    /// The epoch and the slots of its master, and the number of batches that this one has started.
+    master: (u64, Slots, u64),
 }
 
 async fn wait_for_sources(settings: &ClusterSettings) -> anyhow::Result<Vec<Source>> {
@@ -90,28 +94,40 @@ async fn wait_for_sources(settings: &ClusterSettings) -> anyhow::Result<Vec<Sour
 async fn find_sources(settings: &ClusterSettings) -> anyhow::Result<Vec<Source>> {
     let survey = survey_cluster(settings).await;
     let reports: Vec<&Report> = survey.values().flatten().collect();
-    let Some(shards) = reports.first().map(|report| report.shards) else {
+    if reports.is_empty() {
         match survey.iter().find_map(|(ip, it)| Some((ip, it.as_ref().err()?))) {
             Some((ip, error)) => bail!("the sidecar at {ip} {error}"),
             None => bail!("--service lists no node"),
         }
-    };
+    }
+    let nodes = reports.iter().filter_map(|report| report.server()).flat_map(|it| it.table.nodes());
+    let last_shard = nodes.filter(|node| node.has_slots()).map(|node| node.shard()).max();
     let open = |shard: Shard| {
         let members = reports.iter().filter(move |report| report.shard == shard);
         members.filter_map(|it| Some((it.ip, it.server().filter(|server| server.open)?)))
     };
     let mut sources = Vec::new();
-    for (shard, slots) in (0..).zip(layout(shards)) {
+    for shard in 0..=last_shard.unwrap_or(0) {
         let masters = open(shard).filter(|(_, server)| server.is_master());
         let Some((ip, master)) = masters.max_by_key(|(_, server)| server.table.myself.epoch) else {
             bail!("shard {shard} has no master: see `redis-hive status`");
         };
-        let master = &master.table.myself;
-        ensure!(master.slots == slots, "shard {shard} is being resized: try again afterwards");
-        let replica = open(shard)
-            .find(|(_, it)| it.is_in_sync() && it.table.myself.master() == Some(master.id));
-        sources.push(Source { ip: replica.map_or(ip, |(ip, _)| ip), epoch: master.epoch });
+        if let Some(slot) = master.table.marked_slot {
+            bail!("shard {shard} at {ip}: {}", Wait::MarkedSlot(slot));
+        }
+        ensure!(!master.migrating, "shard {shard} is being resized: try again afterwards");
+        let Node { id, epoch, slots, .. } = master.table.myself.clone();
+        let replica = open(shard).find(|(_, it)| {
+            it.is_in_sync() && it.is_current() && it.table.myself.master() == Some(id)
+        });
+        let ip = replica.map_or(ip, |(ip, _)| ip);
+        sources.push(Source { ip, master: (epoch, slots, master.batches) });
     }
+    let slots = || sources.iter().map(|source| &source.master.1);
+    let count: usize = slots().map(|it| usize::from(it.len())).sum();
+    let is_complete =
+        count == usize::from(SLOT_COUNT) && slots().collect::<Slots>() == Slots::all();
+    ensure!(is_complete, "not every slot has exactly one master: see `redis-hive status`");
     Ok(sources)
 }
 
