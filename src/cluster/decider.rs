@@ -53,24 +53,20 @@ impl Decider {
     /// over slots, for whatever reason.
     pub fn observe(&mut self, now: Duration, me: &mut Report) -> bool {
         let members = usize::from(me.shards) * self.nodes_per_shard;
-        let server = match &mut me.redis {
-            RedisState::Running(server) => &mut **server,
-            // The copy of a suspended Redis gets older too.
-            RedisState::Silent => match &mut self.replica {
-                Some(server) => &mut **server,
-                None => return false,
-            },
-            _ => {
+        let RedisState::Running(server) = &mut me.redis else {
+            if me.redis != RedisState::Silent {
                 (self.master, self.replica) = (Some(MasterHistory::default()), None);
-                return false;
             }
+            return false;
         };
         let history = self.master.get_or_insert_with(|| MasterHistory::resume(now, server));
-        server.caught_up = Some(history.is_caught_up(now, server, members, self.report_life));
-        let Some(server) = me.server() else { return false };
-        let replica = (!server.is_master()).then(|| Box::new(server.clone()));
-        let before = std::mem::replace(&mut self.replica, replica);
-        server.table.myself.has_slots() && before.is_some_and(|it| !it.is_current())
+        let mut is_caught_up =
+            |it: &Server| history.is_caught_up(now, it, members, self.report_life);
+        let before = self.replica.take().filter(|_| server.table.myself.has_slots());
+        let has_lost_data = before.is_some_and(|it| !(it.open && is_caught_up(&it)));
+        server.caught_up = Some(is_caught_up(server));
+        self.replica = (!server.is_master()).then(|| server.clone());
+        has_lost_data
     }
 
     /// Decides one turn, with the report that [`Decider::observe`] has completed.
@@ -92,7 +88,6 @@ impl Decider {
             report_life: self.report_life,
             machines: &self.machines,
             last_contact: &history.last_contact,
-            last_replica: self.replica.as_deref(),
             batch: &self.batch,
             table_age: self.table.get(now).map_or(Duration::ZERO, |(_, age)| age),
             waiting: self.wait.get(now),

@@ -113,7 +113,7 @@ impl MasterHistory {
         let max_lag = MAX_LAG + report_life;
         let last_report = self.positions.back().map(|it| it.reported_at);
         // A replica that is cut off from most nodes cannot tell whether its master still writes.
-        let is_isolated = me.table.nodes().filter(|it| !it.is_suspected()).count() * 2 <= members
+        let is_isolated = me.table.nodes().filter(|it| !it.is_suspected()).count() * 2 < members
             && last_report.or(self.reached).is_none_or(|at| now > at + max_lag);
         let master = me.table.myself.master();
         if master != self.master || is_isolated || !(me.open || me.is_linked()) {

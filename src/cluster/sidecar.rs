@@ -200,6 +200,7 @@ impl Sidecar {
             redis = RedisState::Silent;
         }
         self.redis.read_volume(&mut redis).await;
+        self.redis.renew_election_timer(&redis).await;
         let mut report = Report {
             version: REPORT_VERSION,
             cluster: self.settings.cluster.name.as_str().to_owned(),

@@ -8,6 +8,12 @@ use crate::identity::Shard;
 
 pub const SLOT_COUNT: u16 = 16384;
 
+/// The slot of a key without a hash tag.
+pub fn slot_of(key: &str) -> u16 {
+    const CRC16: crc::Crc<u16> = crc::Crc::<u16>::new(&crc::CRC_16_XMODEM);
+    CRC16.checksum(key.as_bytes()) % SLOT_COUNT
+}
+
 /// A set of slots. It holds the ascending numbers at which a range begins or ends, so a slot is in
 /// the set if an odd count of them is at or below it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -176,7 +176,7 @@ impl ClusterStatus {
         };
         machines
             .into_iter()
-            .filter(|name| !name.is_empty() && !shards.is_empty())
+            .filter(|name| !name.is_empty() && self.writable_slots == SLOT_COUNT)
             .filter_map(describe)
             .collect()
     }

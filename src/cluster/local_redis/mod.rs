@@ -2,6 +2,7 @@
 
 mod batches;
 mod commands;
+mod election_timer;
 mod libraries;
 mod replies;
 pub(crate) mod volume;
@@ -24,6 +25,7 @@ use tokio::time::{Instant, timeout};
 
 use self::batches::Batches;
 use self::commands::commands;
+use self::election_timer::ElectionTimer;
 use self::replies::{Fields, failure, list, text};
 use self::volume::LocalVolume;
 use crate::identity::Shard;
@@ -56,6 +58,7 @@ pub(crate) struct LocalRedis {
     certificates: CertificateReload,
     first_rewrite: FirstRewrite,
     batches: Batches,
+    election_timer: ElectionTimer,
     /// When the libraries were last read, their number then, and the result.
     libraries: Option<(Instant, u64, Option<BTreeMap<String, String>>)>,
     has_aof: bool,
@@ -78,6 +81,7 @@ impl LocalRedis {
             certificates: CertificateReload::default(),
             first_rewrite: FirstRewrite::default(),
             batches: Batches::default(),
+            election_timer: ElectionTimer::default(),
             libraries: None,
             has_aof: false,
             volume: None,
@@ -127,6 +131,14 @@ impl LocalRedis {
         }
         if self.volume.as_ref().and_then(|it| it.describe(server)).is_none() && !server.open {
             *state = RedisState::Loading { open: false };
+        }
+    }
+
+    pub async fn renew_election_timer(&mut self, state: &RedisState) {
+        if let RedisState::Running(server) = state {
+            let connector = self.local_connector(server.open);
+            let _ =
+                timeout(REPLY_TIMEOUT.get(), self.election_timer.renew(server, &connector)).await;
         }
     }
 
@@ -384,8 +396,6 @@ impl LocalRedis {
                 // A number is the reply to a cancelled migration, or to killed clients.
                 Ok(RedisReply::Text(_) | RedisReply::Unexpected) => {}
                 Ok(RedisReply::Error(error) | RedisReply::Denied(error)) => return Err(error),
-                // A suspended Redis must execute this one before it can be elected.
-                Err(_) if *action == Action::SetElectable(false) => {}
                 _ => {
                     // This discards the command, which a suspended Redis would execute too late.
                     self.disconnect();

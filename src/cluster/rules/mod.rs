@@ -47,8 +47,6 @@ pub struct View<'a> {
     /// The machine of each node, from reports of any age.
     pub machines: &'a BTreeMap<NodeId, String>,
     pub last_contact: &'a LastContact,
-    /// The last known state of the local Redis, while it is a replica.
-    pub last_replica: Option<&'a Server>,
     pub batch: &'a BatchAttempts,
     /// For how long the local table has not changed.
     pub table_age: Duration,
@@ -67,13 +65,7 @@ pub fn decide(view: &View<'_>) -> Decision {
 fn apply_rules(view: &View<'_>, decision: &mut Decision) -> Result<(), Wait> {
     let me = match &view.me.redis {
         RedisState::Gone => return Err(Wait::RedisGone),
-        RedisState::Silent => {
-            // A suspended Redis reads this command before it can ask for votes.
-            if view.last_replica.is_some_and(|it| it.electable && !it.is_current()) {
-                decision.actions.push(Action::SetElectable(false));
-            }
-            return Err(Wait::RedisSilent);
-        }
+        RedisState::Silent => return Err(Wait::RedisSilent),
         RedisState::Unusable(reason) => return Err(Wait::RedisUnusable(reason.clone())),
         RedisState::Loading { .. } => return Err(Wait::RedisLoading),
         RedisState::Running(server) => Pod { report: view.me, server },

@@ -16,8 +16,7 @@ impl Cluster<'_> {
         master: &Node,
         decision: &mut Decision,
     ) -> Result<(), Wait> {
-        require(self.me.server.is_current(), Wait::AllMembers(self.shard()))?;
-        self.is_successor_of(master)?;
+        require(self.me.server.open, Wait::AllMembers(self.shard()))?;
         require(self.is_suspected_by_all(master), Wait::MasterUnreachable)?;
         let masters = self.me.table().nodes().filter(|node| node.has_slots());
         let (answering, silent): (Vec<_>, Vec<_>) =
@@ -25,6 +24,7 @@ impl Cluster<'_> {
         // A master stops at most one node timeout after the last node has begun to suspect it.
         let stop_time = self.me.server.node_timeout + self.vote_time();
         if answering.len() > silent.len() {
+            self.is_successor_of(master)?;
             // Cluster holds no vote if another node has answered the voters at the master's address.
             self.wait_out(Wait::Vote, stop_time)?;
             decision.actions.push(Action::Failover(FailoverReason::MasterDead));
@@ -36,6 +36,7 @@ impl Cluster<'_> {
         if let Some(obstacle) = self.find_obstacle(answering.len() == silent.len()) {
             return Err(Wait::NoTakeover(machines, obstacle));
         }
+        self.is_successor_of(master)?;
         self.wait_out(Wait::HalfSilent(machines), stop_time)?;
         decision.actions.push(Action::Failover(FailoverReason::HalfSilent));
         Ok(())

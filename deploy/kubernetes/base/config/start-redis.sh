@@ -105,7 +105,7 @@ polls_max=200
 # What the user of the hive may do: docs/reference/redis.md.
 rights='-@all +info +replicaof +config|get +config|set +client|setname +client|list +client|pause +client|unpause +client|kill +psync +sync +replconf +acl|users +@pubsub resetchannels &redis-hive:*'
 [ -z "${HIVE_USERS_FILE-}" ] || rights="$rights +acl|setuser +acl|deluser"
-cluster_rights='+info +cluster +config|get +config|set +client|setname +client|list +client|kill +acl +flushall +function +psync +sync +replconf'
+cluster_rights='+info +cluster +config|get +config|set +client|setname +client|list +client|kill +acl +flushall +function +psync +sync +replconf +readonly +xread %R~redis-hive:*'
 # What redis_exporter runs, also with its options for keys, clients and scripts.
 exporter_rights='~* -@all +@read +ping +select +info +config|get +client|setname +client|list +slowlog +latency +eval +evalsha'
 exporter_file=${REDIS_EXPORTER_LOGIN_FILE-}
