@@ -82,6 +82,14 @@ fn a_resize_restarts_no_pod_and_checks_the_shards_that_it_removes() {
 }
 
 #[test]
+fn both_containers_may_write_to_the_volume() {
+    let Some(objects) = objects(ALL_FEATURES) else { return };
+    let mount = json!({"name": "data", "mountPath": "/data"});
+    let set = of_kind(&objects, "StatefulSet").next().expect("a shard");
+    assert!(containers(set).all(|it| as_slice(&it["volumeMounts"]).contains(&mount)));
+}
+
+#[test]
 fn only_the_pods_of_the_cluster_reach_the_port_of_its_bus() {
     let Some(objects) = objects("") else { return };
     let bus =

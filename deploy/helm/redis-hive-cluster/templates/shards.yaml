@@ -107,6 +107,10 @@ spec:
             failureThreshold: 6
             terminationGracePeriodSeconds: 5
           volumeMounts:
+            {{- if $values.persistence.enabled }}
+            # The sidecar records there which data the volume has.
+            - {name: data, mountPath: /data}
+            {{- end }}
             - {name: shards, mountPath: /etc/redis-hive-shards, readOnly: true}
             {{- include "redis-hive-cluster.secretMounts" (dict "root" $ "secrets" "hive-secrets") | nindent 12 }}
             {{- with include "redis-hive.usersMounts" $ }}
