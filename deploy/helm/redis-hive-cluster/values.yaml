@@ -8,6 +8,7 @@ drainingShards: 0
 # The copies of each shard, with its master.
 nodesPerShard: 2
 # required: a pod stays pending rather than share a machine with a copy of its shard. preferred: it may share one.
+# With both, a new pod prefers the machine with the fewest pods of the cluster.
 antiAffinity: required
 
 # imageRegistry and imagePullSecrets of a parent chart.

@@ -61,6 +61,12 @@ fn each_shard_has_its_own_budget_and_machines() {
             apart["requiredDuringSchedulingIgnoredDuringExecution"][0]["labelSelector"],
             *selector
         );
+        let spread = &apart["preferredDuringSchedulingIgnoredDuringExecution"][0];
+        let service = of_kind(&objects, "Service").next().expect("a Service");
+        assert_eq!(
+            spread["podAffinityTerm"]["labelSelector"]["matchLabels"],
+            service["spec"]["selector"]
+        );
         let variable = json!({"name": "HIVE_SHARD", "value": shard.to_string()});
         assert!(containers(set).all(|it| as_slice(&it["env"]).contains(&variable)));
     }

@@ -95,13 +95,24 @@ resources:
 {{ include "redis-hive.containerSecurity" . }}
 {{- end -}}
 
-{{/* Keeps the copies of a shard on different machines. Takes a dict: root, shard. */}}
+{{/* Keeps the copies of a shard on different machines, and spreads all pods evenly: a cluster only survives the death of a
+machine if most nodes are elsewhere. The topology spread alone is too weak for that. The scheduler ignores it on machines
+without a zone, and lets uneven zones or the load of other pods outweigh it. The spread is no requirement, which could leave
+a pod pending beside a dead machine or a local volume. Takes a dict: root, shard. */}}
 {{- define "redis-hive-cluster.affinity" -}}
-{{- $labels := include "redis-hive-cluster.shardLabels" . | fromYaml -}}
-{{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" $labels) -}}
-{{- if eq .root.Values.antiAffinity "preferred" }}{{ $term = dict "weight" 100 "podAffinityTerm" $term }}{{ end -}}
+{{- $machine := dict "topologyKey" "kubernetes.io/hostname" -}}
+{{- $shard := merge (dict "labelSelector" (dict "matchLabels" (include "redis-hive-cluster.shardLabels" . | fromYaml))) $machine -}}
+{{- $all := merge (dict "labelSelector" (dict "matchLabels" (include "redis-hive.selectorLabels" .root | fromYaml))) $machine -}}
 podAntiAffinity:
-  {{ .root.Values.antiAffinity }}DuringSchedulingIgnoredDuringExecution: [{{ toJson $term }}]
+  {{- if eq .root.Values.antiAffinity "required" }}
+  requiredDuringSchedulingIgnoredDuringExecution: [{{ toJson $shard }}]
+  {{- end }}
+  preferredDuringSchedulingIgnoredDuringExecution:
+    # The scheduler scales the sums of the weights to its full range, so 1 is not weak.
+    - {weight: 1, podAffinityTerm: {{ toJson $all }}}
+    {{- if eq .root.Values.antiAffinity "preferred" }}
+    - {weight: 100, podAffinityTerm: {{ toJson $shard }}}
+    {{- end }}
 {{- end -}}
 
 {{- define "redis-hive-cluster.checks" -}}
