@@ -1,4 +1,4 @@
-{{/* What only this chart has. The other files that begin with `_` are those of the chart redis-hive. */}}
+{{/* What only this chart has. The files that are links belong to the chart redis-hive. */}}
 
 {{- define "redis-hive-cluster.name" -}}
 {{ include "redis-hive.fullname" . }}.{{ .Release.Namespace }}

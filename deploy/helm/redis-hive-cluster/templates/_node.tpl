@@ -1,0 +1,103 @@
+{{/* The pod template of a shard. Takes a dict: root, shard. */}}
+{{- define "redis-hive-cluster.pod" -}}
+{{- $this := . -}}
+{{- $root := .root -}}
+{{- $values := $root.Values -}}
+{{- $name := include "redis-hive.fullname" $root -}}
+metadata:
+  labels:
+    {{- $labels := include "redis-hive-cluster.shardLabels" $this | fromYaml }}
+    {{- merge $labels (include "redis-hive.podLabels" $root | fromYaml) $values.podLabels $values.commonLabels | toYaml | nindent 4 }}
+  annotations:
+    {{- $own := dict "kubectl.kubernetes.io/default-container" "hive" "checksum/config" (include "redis-hive-cluster.config" $root | sha256sum) }}
+    {{- merge (dict) $values.podAnnotations $own $values.commonAnnotations | toYaml | nindent 4 }}
+spec:
+  {{- $affinity := include "redis-hive-cluster.affinity" $this | fromYaml }}
+  {{- include "redis-hive.podSettings" (merge (dict "root" $root "affinity" $affinity) (pick $values "nodeSelector" "tolerations")) | nindent 2 }}
+  initContainers:
+    # A native sidecar: it starts before redis-hive and stops after it.
+    - name: redis
+      {{- include "redis-hive.imageLines" (dict "image" $values.redis.image) | nindent 6 }}
+      restartPolicy: Always
+      command: [/bin/sh, /etc/redis-hive/start-redis.sh]
+      env:
+        {{- include "redis-hive-cluster.nodeEnv" $this | nindent 8 }}
+        - {name: REDIS_PASSWORD_FILE, value: /etc/redis-hive-secrets/redis-password}
+        {{- if $values.persistence.enabled }}
+        - {name: REDIS_APPENDFSYNC, value: {{ $values.persistence.appendfsync }}}
+        {{- end }}
+        {{- with $values.backup.restoreFrom }}
+        - {name: REDIS_RESTORE_FROM, value: {{ print "/backup/" . | quote }}}
+        {{- end }}
+      ports:
+        - {name: tcp-redis, containerPort: 6379, protocol: TCP}
+        - {name: tcp-bus, containerPort: {{ include "redis-hive-cluster.busPort" $root }}, protocol: TCP}
+      # Only a restart helps a Redis that has answered nothing for five minutes. An error is an answer, and so is the
+      # refusal of a closed Redis.
+      livenessProbe:
+        exec:
+          command: [/bin/sh, -c, "$(command -v redis-cli || command -v valkey-cli) ping; true"]
+        periodSeconds: 30
+        timeoutSeconds: 20
+        failureThreshold: 11
+        terminationGracePeriodSeconds: 5
+      resources:
+        {{- toYaml $values.redis.resources | nindent 8 }}
+      {{- include "redis-hive.containerSecurity" $root | nindent 6 }}
+      volumeMounts:
+        - {name: data, mountPath: /data}
+        - {name: config, mountPath: /etc/redis-hive, readOnly: true}
+        - {name: shards, mountPath: /etc/redis-hive-shards, readOnly: true}
+        {{- include "redis-hive-cluster.secretMounts" (dict "root" $root "secrets" "redis-secrets") | nindent 8 }}
+        {{- if $values.backup.restoreFrom }}
+        - {name: backup, mountPath: /backup, readOnly: true}
+        {{- end }}
+  containers:
+    - name: hive
+      {{- include "redis-hive-cluster.program" $root | nindent 6 }}
+      args: [cluster]
+      env:
+        {{- include "redis-hive-cluster.nodeEnv" $this | nindent 8 }}
+        - {name: HIVE_NODES_PER_SHARD, value: {{ int $values.nodesPerShard | quote }}}
+        - {name: HIVE_LAST_COPY_TIMEOUT, value: {{ sub $values.terminationGracePeriodSeconds 30 }}s}
+        {{- with concat (include "redis-hive.usersEnv" $root | fromYamlArray) $values.hive.extraEnv }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+      ports:
+        - {name: http, containerPort: 6391, protocol: TCP}
+      readinessProbe:
+        httpGet: {path: /readyz, port: http}
+        periodSeconds: 2
+        timeoutSeconds: 2
+      livenessProbe:
+        httpGet: {path: /livez, port: http}
+        periodSeconds: 5
+        timeoutSeconds: 3
+        failureThreshold: 6
+        terminationGracePeriodSeconds: 5
+      volumeMounts:
+        {{- if $values.persistence.enabled }}
+        # The sidecar records there which data the volume has.
+        - {name: data, mountPath: /data}
+        {{- end }}
+        - {name: shards, mountPath: /etc/redis-hive-shards, readOnly: true}
+        {{- include "redis-hive-cluster.secretMounts" (dict "root" $root "secrets" "hive-secrets") | nindent 8 }}
+        {{- with include "redis-hive.usersMounts" $root }}
+        {{- . | nindent 8 }}
+        {{- end }}
+  volumes:
+    {{- if not $values.persistence.enabled }}
+    - {name: data, emptyDir: {}}
+    {{- end }}
+    - {name: config, configMap: {name: {{ $name }}, defaultMode: 0444}}
+    - {name: shards, configMap: {name: {{ $name }}-shards, defaultMode: 0444}}
+    {{- include "redis-hive.secretVolume" (dict "root" $root "name" "redis-secrets" "files" (list "redis-password")) | nindent 4 }}
+    {{- include "redis-hive-cluster.secretVolumes" $root | nindent 4 }}
+    {{- if $values.backup.restoreFrom }}
+    - name: backup
+      {{- toYaml $values.backup.volume | nindent 6 }}
+    {{- end }}
+    {{- with include "redis-hive.usersVolumes" $root }}
+    {{- . | nindent 4 }}
+    {{- end }}
+{{- end -}}
