@@ -2,6 +2,7 @@
 //!
 //! These tests start no Redis and wait for nothing, so `tests/run` gives them the lowest priority.
 
+mod api_server;
 mod chart;
 mod cluster_chart;
 pub mod compose;
