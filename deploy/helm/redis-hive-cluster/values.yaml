@@ -113,6 +113,11 @@ monitoring:
     enabled: false
     labels: {}
 
+upgradeCheck:
+  # Refuse an upgrade that changes the pods while the rollout would stop the only copy of a shard.
+  # The check for shards that still have slots always runs.
+  enabled: true
+
 # A master that finds no successor stays until 30 s before this time.
 terminationGracePeriodSeconds: 90
 imagePullSecrets: []

@@ -1,6 +1,6 @@
 //! The chart `redis-hive-cluster`.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use hive_cluster::identity::ClusterName;
@@ -9,6 +9,7 @@ use hive_test_support::prerequisites::find_tool;
 use hive_test_support::process::{combined_output, exe, run_command, run_for_stdout};
 use serde_json::{Value, json};
 
+use super::api_server::{existing_object, render_chart_beside};
 use super::schemas::{KUBE_VERSIONS, validate};
 use crate::checkout::read_file;
 use crate::helm::{KUBE_VERSION, helm_binaries, newest_helm};
@@ -25,10 +26,14 @@ backup: {schedule: "0 * * * *", restoreFrom: old, volume: {persistentVolumeClaim
 monitoring: {podMonitor: {enabled: true}, rules: {enabled: true}}
 "#;
 
+fn chart_dir() -> PathBuf {
+    repo_root().join("deploy/helm/redis-hive-cluster")
+}
+
 fn render(helm: &Path, values: &str) -> Result<String, String> {
     let mut command = Command::new(helm);
     command.args(["template", "redis-hive-cluster"]);
-    command.arg(repo_root().join("deploy/helm/redis-hive-cluster"));
+    command.arg(chart_dir());
     command.args(["--values=-", "--namespace=shop", "--kube-version", KUBE_VERSION]);
     let output = run_command(&mut command, values.as_bytes());
     let text = |bytes| String::from_utf8(bytes).expect("Helm writes text");
@@ -82,8 +87,8 @@ fn a_resize_restarts_no_pod_and_checks_the_shards_that_it_removes() {
     for (objects, wanted, staying) in [(&four, "4", "4"), (&draining, "3", "4"), (&three, "3", "3")]
     {
         assert!(of_kind(objects, "ConfigMap").any(|map| map["data"]["shards"] == wanted));
-        let check = of_kind(objects, "Pod").next().expect("the hook");
-        assert_eq!(check["spec"]["containers"][0]["args"][2], staying);
+        let hooks = of_kind(objects, "Pod").map(|it| &it["spec"]["containers"][0]["args"][2]);
+        assert_eq!(hooks.collect::<Vec<_>>(), [staying, staying]);
     }
 }
 
@@ -93,6 +98,37 @@ fn both_containers_may_write_to_the_volume() {
     let mount = json!({"name": "data", "mountPath": "/data"});
     let set = of_kind(&objects, "StatefulSet").next().expect("a shard");
     assert!(containers(set).all(|it| as_slice(&it["volumeMounts"]).contains(&mount)));
+}
+
+#[test]
+fn only_an_upgrade_that_may_change_the_pods_checks_the_rollout() {
+    let Some(helm) = newest_helm() else { return };
+    let upgrade = |existing: Option<Value>, values| {
+        render_chart_beside(&helm, &chart_dir(), Vec::from_iter(existing), values, None).unwrap()
+    };
+    let Some(installed) = parse_yaml(&upgrade(None, "")) else { return };
+    let checks_rollout = |hook: &&Value| {
+        as_slice(&hook["spec"]["containers"][0]["args"]).contains(&json!("--before-rollout"))
+    };
+    let hooks: Vec<_> = of_kind(&installed, "Pod").filter(checks_rollout).collect();
+    let [hook] = hooks[..] else { panic!("{hooks:?}") };
+    assert_eq!(hook["metadata"]["annotations"]["helm.sh/hook"], "pre-upgrade");
+    let variable = json!({"name": "HIVE_NODES_PER_SHARD", "value": "2"});
+    assert_eq!(hook["spec"]["containers"][0]["env"], json!([variable]));
+
+    let set = &of_kind(&installed, "StatefulSet").next().expect("a shard")["metadata"];
+    let mut running = existing_object("statefulsets", expect_str(&set["name"]), json!({})).unwrap();
+    running["metadata"]["annotations"]["checksum/pod"] = set["annotations"]["checksum/pod"].clone();
+    for (values, expected) in [
+        ("shards: 4", false),
+        ("{nodesPerShard: 3, upgradeCheck: {enabled: false}}", false),
+        // With `--reuse-values`, the values of an older release have no `upgradeCheck`.
+        ("{nodesPerShard: 3, upgradeCheck: null}", true),
+    ] {
+        let text = upgrade(Some(running.clone()), values);
+        assert!(text.contains("check-drained"), "{values}");
+        assert_eq!(text.contains("--before-rollout"), expected, "{values}");
+    }
 }
 
 #[test]

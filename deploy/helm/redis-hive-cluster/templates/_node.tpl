@@ -101,3 +101,14 @@ spec:
     {{- . | nindent 4 }}
     {{- end }}
 {{- end -}}
+
+{{/* An annotation of each StatefulSet. The pods of all shards change together, so shard 0 stands for all. */}}
+{{- define "redis-hive-cluster.podChecksum" -}}
+{{- include "redis-hive-cluster.pod" (dict "root" . "shard" 0) | fromYaml | toJson | sha256sum -}}
+{{- end -}}
+
+{{/* Empty if the upgrade certainly restarts no pod. Without `lookup`, as under Argo CD, it is never empty. */}}
+{{- define "redis-hive-cluster.mayChangePods" -}}
+{{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace (printf "%s-0" (include "redis-hive.fullname" .)) -}}
+{{- if ne (dig "metadata" "annotations" "checksum/pod" "" $running) (include "redis-hive-cluster.podChecksum" .) }}true{{ end -}}
+{{- end -}}

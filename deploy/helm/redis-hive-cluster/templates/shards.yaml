@@ -2,14 +2,15 @@
 {{- include "redis-hive-cluster.checks" . }}
 {{- $values := .Values }}
 {{- $name := include "redis-hive.fullname" . }}
+{{- $checksum := dict "checksum/pod" (include "redis-hive-cluster.podChecksum" .) }}
 {{- range $shard := include "redis-hive-cluster.shardCount" . | int | until }}
 {{- $this := dict "root" $ "shard" $shard }}
-{{- $metadata := include "redis-hive.metadata" (dict "root" $ "suffix" (printf "-%d" $shard) "component" "data") }}
+{{- $metadata := dict "root" $ "suffix" (printf "-%d" $shard) "component" "data" }}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  {{- $metadata | nindent 2 }}
+  {{- include "redis-hive.metadata" (merge (dict "annotations" $checksum) $metadata) | nindent 2 }}
 spec:
   replicas: {{ int $values.nodesPerShard }}
   serviceName: {{ $name }}-peers
@@ -40,7 +41,7 @@ spec:
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  {{- $metadata | nindent 2 }}
+  {{- include "redis-hive.metadata" $metadata | nindent 2 }}
 spec:
   maxUnavailable: 1
   selector:

@@ -5,6 +5,8 @@ has dropped the default below it. Every template begins with this. */}}
 {{- if not $defaults.redis -}}
 {{- fail "files/defaults.yaml is no longer a symbolic link: install the chart of a release, or clone with `git clone --config core.symlinks=true`" -}}
 {{- end -}}
+{{- /* The chart redis-hive-cluster shares this file, and differs in a default. */}}
+{{- $defaults = mergeOverwrite $defaults (.Files.Get "files/own-defaults.yaml" | fromYaml) -}}
 {{- include "redis-hive.fill" (dict "given" .Values "defaults" $defaults) -}}
 {{- /* A quota may refuse the pod of `helm test` without resources, and values of an older release have none for it. */}}
 {{- if not .Values.test.resources -}}

@@ -1,0 +1,4 @@
+# `helm upgrade --reuse-values` ignores values.yaml, so a value that the installed release lacks comes from
+# defaults.yaml, which belongs to the chart redis-hive. These values replace those of that file.
+upgradeCheck:
+  enabled: true
