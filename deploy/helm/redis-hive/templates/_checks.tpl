@@ -1,6 +1,6 @@
 {{/* What the schema cannot say: values that do not go together. Each refusal names the value and the reason. */}}
 {{- define "redis-hive.checks" -}}
-{{- include "redis-hive.checks.aliases" . -}}
+{{- with include "redis-hive.findings" . }}{{ splitList "\n" . | first | fail }}{{ end -}}
 {{- include "redis-hive.checks.kind" . -}}
 {{- include "redis-hive.checks.quorum" . -}}
 {{- include "redis-hive.checks.copies" . -}}
@@ -13,26 +13,9 @@
 {{- include "redis-hive.checks.persistence" . -}}
 {{- include "redis-hive.checks.env" . -}}
 {{- include "redis-hive.checks.settings" . -}}
-{{- include "redis-hive.checks.labels" . -}}
 {{- include "redis-hive.checks.backup" . -}}
-{{- include "redis-hive.checks.network" . -}}
 {{- range $name := list "write" "read" -}}
 {{- include "redis-hive.checks.service" (dict "name" $name "service" (get $.Values.services $name)) -}}
-{{- end -}}
-{{- end -}}
-
-{{/* Two hives of one release must not share their objects or their pods. Shorter names would rename the objects of
-hives that work, so only a real collision is refused. `.Release` is the one map that all subcharts share, and each
-hive notes its names there. */}}
-{{- define "redis-hive.checks.aliases" -}}
-{{- $names := dict "fullnameOverride" (include "redis-hive.fullname" .) "nameOverride" (default .Chart.Name .Values.nameOverride) -}}
-{{- range $value, $name := $names -}}
-{{- $key := printf "redis-hive/%s/%s" $value $name -}}
-{{- $owner := get $.Release $key | default $.Template.BasePath -}}
-{{- if ne $owner $.Template.BasePath -}}
-{{- fail (printf "%s: the hives %s and %s would both be called '%s', and would be mixed up. Give each a %s of its own, of at most 44 characters" $value (dir $owner) (dir $.Template.BasePath) $name $value) -}}
-{{- end -}}
-{{- $_ := set $.Release $key $owner -}}
 {{- end -}}
 {{- end -}}
 
@@ -94,9 +77,6 @@ hive notes its names there. */}}
 {{- if and $given (not .Values.auth.enabled) -}}
 {{- fail "auth.redisPassword and auth.hiveSecret are not used: auth.enabled is false" -}}
 {{- end -}}
-{{- if and $given .Values.auth.existingSecret -}}
-{{- fail "auth.existingSecret: a Secret that exists has the password and the secret already; leave auth.redisPassword and auth.hiveSecret empty" -}}
-{{- end -}}
 {{- if eq (len $given) 1 -}}
 {{- fail "auth.redisPassword and auth.hiveSecret: give both, or none and a Secret that exists. The chart invents no secrets: they would change with each upgrade" -}}
 {{- end -}}
@@ -123,9 +103,6 @@ hive notes its names there. */}}
 {{- $renamed := regexFind `(?im)^[ \t]*["']?rename-command["']?[ \t]+["']?(acl|auth|client|config|hello|info|ping|psync|replconf|replicaof|role|script|slaveof)["']?([ \t]|$)` .Values.redis.config | trim -}}
 {{- if $renamed -}}
 {{- fail (printf "redis.config: '%s': the hive steers Redis by this command, and replicas copy by it; without it there is no replication. Forbid it to users by their ACL instead" $renamed) -}}
-{{- end -}}
-{{- with regexFind `(?im)^[ \t]*["']?include["']?[ \t].*` .Values.redis.config | trim -}}
-{{- fail (printf "redis.config: '%s': what an included file does to Redis is not checked; write its lines here" .) -}}
 {{- end -}}
 {{- /* With TLS the chart sets the ports. */ -}}
 {{- $port := regexFindAll `(?im)^[ \t]*["']?port["']?[ \t]+["']?[0-9]+` .Values.redis.config -1 | last | default "port 6379" | trim -}}
@@ -162,37 +139,6 @@ hive notes its names there. */}}
 {{- $span := include "redis-hive.ms" .every | int64 -}}
 {{- if or (lt $span 10000) (gt $span 2678400000) -}}
 {{- fail (printf "backup.every: %s is out of range: give 10s to 744h" .every) -}}
-{{- end -}}
-{{- end -}}
-{{- end -}}
-
-{{/* The API server refuses a peer that selects nothing, such as `podSelector:` without `{}`. */}}
-{{- define "redis-hive.checks.network" -}}
-{{- if .Values.networkPolicy.enabled -}}
-{{- $all := dict "networkPolicy.clients" .Values.networkPolicy.clients "networkPolicy.metrics" .Values.networkPolicy.metrics -}}
-{{- if .Values.applicationProxies.enabled }}{{ $_ := set $all "applicationProxies.from" .Values.applicationProxies.from }}{{ end -}}
-{{- range $at, $rule := .Values.networkPolicy.extraIngress }}{{ $_ := set $all (printf "networkPolicy.extraIngress[%d].from" $at) $rule.from }}{{ end -}}
-{{- range $at, $rule := .Values.networkPolicy.extraEgress }}{{ $_ := set $all (printf "networkPolicy.extraEgress[%d].to" $at) $rule.to }}{{ end -}}
-{{- range $place, $peers := $all -}}
-{{- range $at, $peer := $peers -}}
-{{- $selects := false -}}
-{{- range $peer }}{{ if kindIs "map" . }}{{ $selects = true }}{{ end }}{{ end -}}
-{{- if not $selects -}}
-{{- fail (printf "%s[%d]: it selects nothing: write `podSelector: {}`, with the braces, for all pods of this namespace" $place $at) -}}
-{{- end -}}
-{{- end -}}
-{{- end -}}
-{{- end -}}
-{{- end -}}
-
-{{- define "redis-hive.checks.labels" -}}
-{{- $own := list "app.kubernetes.io/name" "app.kubernetes.io/instance" "app.kubernetes.io/component"
-    "app.kubernetes.io/part-of" "app.kubernetes.io/version" "app.kubernetes.io/managed-by" "helm.sh/chart" -}}
-{{- range $name := list "commonLabels" "podLabels" -}}
-{{- range $key := keys (get $.Values $name) -}}
-{{- if has $key $own -}}
-{{- fail (printf "%s: %s is set by the chart; selectors go by such labels" $name $key) -}}
-{{- end -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}

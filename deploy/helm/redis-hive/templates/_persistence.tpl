@@ -49,6 +49,12 @@ eight times maxmemory, at least {{ div (add $advised 1048575) 1048576 }}Mi
 {{- end -}}
 {{- end -}}
 
+{{/* Not empty below half of the advised size. Hives run with that half, and without `lookup`, as under Argo CD, they look like
+new ones. So they only get a warning. */}}
+{{- define "redis-hive.volumeIsTooSmall" -}}
+{{- if lt (include "redis-hive.volumeBytes" . | int64) (mul 4 (include "redis-hive.maxmemory" .)) }}true{{ end -}}
+{{- end -}}
+
 {{- define "redis-hive.checks.persistence" -}}
 {{- $claim := dict -}}
 {{- if .Values.persistence.enabled -}}
@@ -58,8 +64,7 @@ eight times maxmemory, at least {{ div (add $advised 1048575) 1048576 }}Mi
 {{- else if not (include "redis-hive.members" .) -}}
 {{- fail "persistence.enabled: with nodes elsewhere it needs sites.members, because after an outage the hive waits for the volume of every member" -}}
 {{- end -}}
-{{- /* Hives run with half the size. Without `lookup`, as under Argo CD, they look like new ones, so they only get a warning. */ -}}
-{{- if lt (include "redis-hive.volumeBytes" . | int64) (mul 4 (include "redis-hive.maxmemory" .)) -}}
+{{- if include "redis-hive.volumeIsTooSmall" . -}}
 {{- fail (printf "persistence.size: %s is too little for two append-only files, a full sync and a rescued copy: give %s" .Values.persistence.size (include "redis-hive.advisedVolume" .)) -}}
 {{- end -}}
 {{- end -}}
