@@ -50,6 +50,7 @@ tls:
 # A volume with an AOF for each pod. It cannot be switched on or off in a running cluster.
 persistence:
   enabled: false
+  # Eight times maxmemory. A first installation with less than four times is refused. It cannot change in an upgrade.
   size: 8Gi
   storageClass: ""
   # everysec or always

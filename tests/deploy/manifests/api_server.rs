@@ -70,6 +70,10 @@ fn api_object(path: &str, objects: &[Value]) -> Option<Value> {
         "/version" => Some(json!({"major": "1", "minor": "33", "gitVersion": "v1.33.0"})),
         "/api" => Some(json!({"kind": "APIVersions", "versions": ["v1"]})),
         "/apis" => Some(json!({"kind": "APIGroupList", "apiVersion": "v1", "groups": versions})),
+        "/apis/apps/v1/namespaces/default/statefulsets" => {
+            let items: Vec<_> = objects.iter().filter(|it| it["kind"] == "StatefulSet").collect();
+            Some(json!({"kind": "StatefulSetList", "apiVersion": "apps/v1", "items": items}))
+        }
         _ if !resources.is_empty() => {
             Some(json!({"kind": "APIResourceList", "groupVersion": group, "resources": resources}))
         }

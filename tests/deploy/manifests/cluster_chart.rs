@@ -178,10 +178,57 @@ fn bad_values_are_refused_with_their_name() {
         ("backup: {restoreFrom: old, volume: {emptyDir: {}}}", "set persistence.enabled"),
         ("auth: {redisPassword: alone}", "give both"),
         ("redis: {config: 'requirepass x'}", "remove requirepass"),
+        ("redis: {config: '\"aclfile\" x'}", "aclfile"),
     ] {
         let error = render(&helm, values).expect_err(values);
         assert!(error.split_once("Error:").is_some_and(|it| it.1.contains(expected)), "{error}");
     }
+}
+
+#[test]
+fn mistakes_with_which_a_cluster_may_run_only_stop_a_first_installation() {
+    let Some(helm) = newest_helm() else { return };
+    let values = r"
+persistence: {enabled: true, size: 256Mi}
+auth: {existingSecret: mine, redisPassword: a-password, hiveSecret: a-secret-of-the-test}
+redis: {config: include /more.conf}
+podLabels: {app.kubernetes.io/name: mine, redis-hive/shard: mine}
+networkPolicy: {clients: [{podSelector: null}]}
+hive: {extraEnv: [{name: HIVE_SHARD, value: '1'}, {name: HIVE_LOG, value: debug}]}
+";
+    let beside_nothing = |flag| render_chart_beside(&helm, &chart_dir(), Vec::new(), values, flag);
+    let refusal = beside_nothing(None).expect_err("a first installation");
+    let upgrade = beside_nothing(Some("--is-upgrade".to_owned())).unwrap();
+    let without_lookup = render(&helm, values).unwrap();
+    for finding in [
+        "persistence.size: 256Mi is too little",
+        "auth.existingSecret:",
+        "redis.config: 'include",
+        "podLabels: app.kubernetes.io/name",
+        "podLabels: redis-hive/shard",
+        "networkPolicy.clients[0]",
+        "hive.extraEnv: HIVE_SHARD",
+    ] {
+        assert!(refusal.contains(finding), "{finding}: {refusal}");
+        let warning = format!("# WARNING: {finding}");
+        assert!(upgrade.contains(&warning) && without_lookup.contains(&warning), "{finding}");
+    }
+    assert!(!refusal.contains("HIVE_LOG"), "{refusal}");
+}
+
+#[test]
+fn an_upgrade_cannot_change_the_volumes() {
+    let Some(helm) = newest_helm() else { return };
+    let claim = json!({"spec": {"resources": {"requests": {"storage": "8Gi"}}}});
+    let set = json!({"spec": {"volumeClaimTemplates": [claim]}});
+    let upgrade = |persistence| {
+        let running = Vec::from_iter(existing_object("statefulsets", "mine-0", set.clone()));
+        let values = format!("{{fullnameOverride: mine, persistence: {persistence}}}");
+        render_chart_beside(&helm, &chart_dir(), running, &values, None)
+    };
+    upgrade("{enabled: true, size: 8192Mi}").unwrap();
+    let refusal = upgrade("{enabled: false}").expect_err("the volumes would go");
+    assert!(refusal.contains("cannot change that to no volumes"), "{refusal}");
 }
 
 #[test]

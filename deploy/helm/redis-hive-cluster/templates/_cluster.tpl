@@ -115,17 +115,18 @@ podAntiAffinity:
     {{- end }}
 {{- end -}}
 
-{{- define "redis-hive-cluster.checks" -}}
-{{- include "redis-hive.checks.memory" . -}}
-{{- $backup := .Values.backup -}}
-{{- if and (or $backup.schedule $backup.restoreFrom) (not $backup.volume) -}}
-{{- fail "backup.volume: give the volume of the backups, such as `persistentVolumeClaim: {claimName: backups}`" -}}
-{{- else if and $backup.restoreFrom (not .Values.persistence.enabled) -}}
-{{- fail "backup.restoreFrom: set persistence.enabled, or every restart would load the backup again" -}}
-{{- else if ne (empty .Values.auth.redisPassword) (empty .Values.auth.hiveSecret) -}}
-{{- fail "auth: give both redisPassword and hiveSecret, or neither and a Secret" -}}
+{{/* The StatefulSet of shard 0 as JSON; `{}` if there is none, or without `lookup`. */}}
+{{- define "redis-hive-cluster.runningShard" -}}
+{{- lookup "apps/v1" "StatefulSet" .Release.Namespace (printf "%s-0" (include "redis-hive.fullname" .)) | toJson -}}
 {{- end -}}
-{{- with regexFind `(?im)^[ \t]*(aclfile|requirepass|replicaof|slaveof|rename-command)[ \t]` .Values.redis.config -}}
-{{- fail (printf "redis.config: remove %s: the sidecar needs the servers as the chart starts them" (trim .)) -}}
-{{- end -}}
+
+{{/* The `spec` of each claim. */}}
+{{- define "redis-hive-cluster.claim" -}}
+accessModes: [ReadWriteOnce]
+{{- with .Values.persistence.storageClass }}
+storageClassName: {{ quote . }}
+{{- end }}
+resources:
+  requests:
+    storage: {{ .Values.persistence.size }}
 {{- end -}}

@@ -109,6 +109,6 @@ spec:
 
 {{/* Empty if the upgrade certainly restarts no pod. Without `lookup`, as under Argo CD, it is never empty. */}}
 {{- define "redis-hive-cluster.mayChangePods" -}}
-{{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace (printf "%s-0" (include "redis-hive.fullname" .)) -}}
+{{- $running := include "redis-hive-cluster.runningShard" . | fromJson -}}
 {{- if ne (dig "metadata" "annotations" "checksum/pod" "" $running) (include "redis-hive-cluster.podChecksum" .) }}true{{ end -}}
 {{- end -}}

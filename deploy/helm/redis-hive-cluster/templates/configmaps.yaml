@@ -1,4 +1,8 @@
 {{- include "redis-hive.defaults" . }}
+{{- /* `helm template` does not print NOTES.txt. */}}
+{{- range include "redis-hive-cluster.warnings" . | splitList "\n" | compact }}
+# WARNING: {{ . }}
+{{- end }}
 apiVersion: v1
 kind: ConfigMap
 metadata:

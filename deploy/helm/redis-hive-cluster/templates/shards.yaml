@@ -20,20 +20,12 @@ spec:
   selector:
     matchLabels:
       {{- include "redis-hive-cluster.shardLabels" $this | nindent 6 }}
-  {{- with $values.persistence }}
-  {{- if .enabled }}
+  {{- if $values.persistence.enabled }}
   volumeClaimTemplates:
     - metadata:
         name: data
       spec:
-        accessModes: [ReadWriteOnce]
-        {{- with .storageClass }}
-        storageClassName: {{ quote . }}
-        {{- end }}
-        resources:
-          requests:
-            storage: {{ .size }}
-  {{- end }}
+        {{- include "redis-hive-cluster.claim" $ | nindent 8 }}
   {{- end }}
   template:
     {{- include "redis-hive-cluster.pod" $this | nindent 4 }}

@@ -1,0 +1,91 @@
+{{/* What the schema cannot say. Each refusal names the value and the reason. */}}
+{{- define "redis-hive-cluster.checks" -}}
+{{- include "redis-hive.checks.memory" . -}}
+{{- $backup := .Values.backup -}}
+{{- if and (or $backup.schedule $backup.restoreFrom) (not $backup.volume) -}}
+{{- fail "backup.volume: give the volume of the backups, such as `persistentVolumeClaim: {claimName: backups}`" -}}
+{{- else if and $backup.restoreFrom (not .Values.persistence.enabled) -}}
+{{- fail "backup.restoreFrom: set persistence.enabled, or every restart would load the backup again" -}}
+{{- else if ne (empty .Values.auth.redisPassword) (empty .Values.auth.hiveSecret) -}}
+{{- fail "auth: give both redisPassword and hiveSecret, or neither and a Secret" -}}
+{{- end -}}
+{{- with regexFind `(?im)^[ \t]*["']?(aclfile|requirepass|replicaof|slaveof|rename-command)["']?[ \t]` .Values.redis.config -}}
+{{- fail (printf "redis.config: remove %s: the sidecar needs the servers as the chart starts them" (trim .)) -}}
+{{- end -}}
+{{- include "redis-hive-cluster.checks.claim" . -}}
+{{- with include "redis-hive-cluster.findings" . -}}
+{{- if include "redis-hive-cluster.isNew" $ }}{{ trim . | fail }}{{ end -}}
+{{- end -}}
+{{- end -}}
+
+{{/* Not empty for a first installation. Argo CD renders each upgrade as an installation, but without `lookup`, which then
+returns no list at all. */}}
+{{- define "redis-hive-cluster.isNew" -}}
+{{- if .Release.IsInstall -}}
+{{- if lookup "apps/v1" "StatefulSet" .Release.Namespace "" -}}
+{{- if not (include "redis-hive-cluster.runningShard" . | fromJson) }}true{{ end -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{/* Kubernetes would refuse the StatefulSets, but only after Helm has changed the other objects. */}}
+{{- define "redis-hive-cluster.checks.claim" -}}
+{{- with include "redis-hive-cluster.runningShard" . | fromJson -}}
+{{- if include "redis-hive-cluster.hasPlainSize" $ -}}
+{{- $old := dig "spec" "volumeClaimTemplates" list . | first | default dict | dig "spec" dict | include "redis-hive.describeClaim" -}}
+{{- $new := ternary (include "redis-hive-cluster.claim" $ | fromYaml) dict $.Values.persistence.enabled | include "redis-hive.describeClaim" -}}
+{{- if ne $old $new -}}
+{{- fail (printf "persistence: the cluster has %s, and Kubernetes cannot change that to %s in an upgrade. Keep the values, or restore a backup into a new cluster: docs/operate/cluster.md#back-up-and-restore" $old $new) -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{/* Empty for a size such as 1e10, which Kubernetes accepts and redis-hive.bytes refuses. */}}
+{{- define "redis-hive-cluster.hasPlainSize" -}}
+{{- if regexMatch `^[0-9]+(\.[0-9]+)?([kMGTP]|[KMGTP]i)?$` (toString .Values.persistence.size) }}true{{ end -}}
+{{- end -}}
+
+{{/* Mistakes with which a cluster may already run, one a line. A first installation is refused, and an upgrade warns. */}}
+{{- define "redis-hive-cluster.findings" -}}
+{{- include "redis-hive.findings" . -}}
+{{- if and .Values.persistence.enabled (include "redis-hive-cluster.hasPlainSize" .) -}}
+{{- if include "redis-hive.volumeIsTooSmall" . -}}
+{{- printf "persistence.size: %s is too little for two append-only files and a full sync: give %s\n" .Values.persistence.size (include "redis-hive.advisedVolume" .) -}}
+{{- end -}}
+{{- end -}}
+{{- range $name := list "commonLabels" "podLabels" -}}
+{{- if hasKey (get $.Values $name) "redis-hive/shard" -}}
+{{- printf "%s: redis-hive/shard is set by the chart; selectors go by such labels\n" $name -}}
+{{- end -}}
+{{- end -}}
+{{- $names := list -}}
+{{- range (include "redis-hive-cluster.pod" (dict "root" . "shard" 0) | fromYaml).spec.containers -}}
+{{- range .env -}}
+{{- if has .name $names }}{{ printf "hive.extraEnv: %s is already set; remove it\n" .name }}{{ end -}}
+{{- $names = append $names .name -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{/* All warnings, one a line. */}}
+{{- define "redis-hive-cluster.warnings" -}}
+{{- include "redis-hive-cluster.findings" . -}}
+{{- if and .Values.persistence.enabled (include "redis-hive-cluster.hasPlainSize" .) -}}
+{{- with and (not (include "redis-hive.volumeIsTooSmall" .)) (include "redis-hive.advisedVolume" .) -}}
+{{- printf "persistence.size is %s, which a full Redis can fill after a crash. Give %s.\n" $.Values.persistence.size . -}}
+{{- end -}}
+{{- end -}}
+{{- if and (eq (int .Values.nodesPerShard) 1) (not .Values.persistence.enabled) -}}
+{{- println "each shard has one copy: when its pod is gone, the data is lost." -}}
+{{- end -}}
+{{- if .Values.auth.redisPassword -}}
+{{- println "the password and the secret are in the values of this release. Anybody who can read its Secrets can read them." -}}
+{{- end -}}
+{{- if not .Values.networkPolicy.enabled -}}
+{{- println "networkPolicy.enabled is false. Every pod of Kubernetes reaches every port, also the bus, which has no login." -}}
+{{- end -}}
+{{- if and (not .Values.security.fsGroup) (not (.Capabilities.APIVersions.Has "security.openshift.io/v1")) -}}
+{{- println "security.fsGroup is null, and this is no OpenShift. Unless something else sets one, no container can read the Secret." -}}
+{{- end -}}
+{{- end -}}
