@@ -23,3 +23,25 @@ tests:
           - {labels: '{job="sick", alertname="RedisHiveClusterDataLost"}', value: 1}
           - {labels: '{job="sick", alertname="RedisHiveClusterCopyMissing"}', value: 1}
           - {labels: '{job="sick", alertname="RedisHiveClusterResizeStalled"}', value: 1}
+  # `anew` loses all pods ten minutes after its installation. `first` is a slow first installation, with a clock that is ahead.
+  - interval: 1m
+    input_series:
+      - {series: 'redis_hive_cluster_writable_slots{job="anew", shard="0"}', values: 16384x10 stale _x3 16384x80}
+      - {series: 'redis_hive_cluster_formed_timestamp_seconds{job="anew", shard="0"}', values: 0x10 stale _x3 890x5 stale}
+      - {series: 'redis_hive_cluster_writable_slots{job="first", shard="0"}', values: 0 8192x90}
+      - {series: 'redis_hive_cluster_formed_timestamp_seconds{job="first", shard="0"}', values: _ 50x3 stale}
+      - {series: 'redis_hive_cluster_writable_slots{job="first", shard="1"}', values: 0x9 8192x80}
+      - {series: 'redis_hive_cluster_formed_timestamp_seconds{job="first", shard="1"}', values: _x10 620x80}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertstate="firing", alertname="RedisHiveClusterDataLost"})
+        eval_time: 9m
+        exp_samples: []
+      - expr: count by (job) (ALERTS{alertstate="firing", alertname="RedisHiveClusterDataLost"})
+        eval_time: 16m
+        exp_samples: [{labels: '{job="anew"}', value: 1}]
+      - expr: count by (job) (ALERTS{alertstate="firing", alertname="RedisHiveClusterDataLost"})
+        eval_time: 60m
+        exp_samples: [{labels: '{job="anew"}', value: 1}]
+      - expr: count by (job) (ALERTS{alertstate="firing", alertname="RedisHiveClusterDataLost"})
+        eval_time: 80m
+        exp_samples: []

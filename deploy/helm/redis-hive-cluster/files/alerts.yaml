@@ -12,11 +12,24 @@ groups:
         annotations:
           summary: Slots of {{ $labels.namespace }}/{{ $labels.job }} take no writes
           runbook_url: docs/reference/cluster.md#redishiveclusterslotsdown
+      # The time of each evaluation at which all slots took writes.
+      - record: namespace_job:redis_hive_cluster_writable:timestamp
+        expr: timestamp(sum by (namespace, job) (redis_hive_cluster_writable_slots) >= 16384)
+      # The last part finds a cluster that was formed within the last hour, but took writes before that. The 30 s allow
+      # for a difference between the clocks of Prometheus and the node.
       - alert: RedisHiveClusterDataLost
-        expr: increase(redis_hive_cluster_data_losses_total[1h]) > 0 or (redis_hive_cluster_data_losses_total > 0 unless redis_hive_cluster_data_losses_total offset 1h)
+        expr: |-
+          increase(redis_hive_cluster_data_losses_total[1h]) > 0
+          or (redis_hive_cluster_data_losses_total > 0 unless redis_hive_cluster_data_losses_total offset 1h)
+          or (
+            max by (namespace, job) (max_over_time(redis_hive_cluster_formed_timestamp_seconds[1h]) > time() - 3600)
+            > min by (namespace, job) (min_over_time(namespace_job:redis_hive_cluster_writable:timestamp[7d])) + 30
+          )
         labels: {severity: critical}
         annotations:
-          summary: The pod {{ $labels.pod }} took over its shard without the data of the last master
+          summary: >-
+            {{ with $labels.instance }}The pod {{ or $labels.pod . }} took over its shard without all data of the last master
+            {{- else }}{{ $labels.namespace }}/{{ $labels.job }} has lost all its data, and was formed anew{{ end }}
           runbook_url: docs/reference/cluster.md#redishiveclusterdatalost
       - alert: RedisHiveClusterCopyMissing
         expr: |-
