@@ -1,4 +1,4 @@
-# For `promtool test rules`. The cluster `well` raises no alert, and `sick` raises each.
+# For `promtool test rules`. The cluster `well` raises no alert, and `sick` raises four.
 rule_files: [../../../deploy/helm/redis-hive-cluster/files/alerts.yaml]
 tests:
   - interval: 1m
@@ -6,6 +6,7 @@ tests:
       - {series: 'redis_hive_cluster_writable_slots{job="well", shard="0"}', values: 8192x30}
       - {series: 'redis_hive_cluster_writable_slots{job="well", shard="1"}', values: 8192x30}
       - {series: 'redis_hive_cluster_writable_slots{job="sick", shard="0"}', values: 8192x30}
+      - {series: 'redis_hive_cluster_wanted_shards{job="well", shard="0"}', values: 2x30}
       - {series: 'redis_hive_cluster_data_losses_total{job="well"}', values: 0x30}
       - {series: 'redis_hive_cluster_data_losses_total{job="sick"}', values: 1x30}
       - {series: 'redis_hive_cluster_copy_in_service{job="well", shard="0", pod="a"}', values: 1x30}
@@ -45,3 +46,19 @@ tests:
       - expr: count by (job) (ALERTS{alertstate="firing", alertname="RedisHiveClusterDataLost"})
         eval_time: 80m
         exp_samples: []
+  # All pods of `gone` vanish. One of the two alerts fires at any time.
+  - interval: 1m
+    input_series:
+      - {series: 'redis_hive_cluster_writable_slots{job="gone", shard="0"}', values: 16384x4 stale}
+      - {series: 'redis_hive_cluster_wanted_shards{job="gone", shard="0"}', values: 1x4 stale}
+      - {series: 'redis_hive_cluster_wanted_shards{job="well", shard="0"}', values: 1x90}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertstate="firing", alertname="RedisHiveClusterSlotsDown"})
+        eval_time: 8m
+        exp_samples: [{labels: '{job="gone"}', value: 1}]
+      - expr: count by (job) (ALERTS{alertstate="firing", alertname="RedisHiveClusterAbsent"})
+        eval_time: 8m
+        exp_samples: [{labels: '{job="gone"}', value: 1}]
+      - expr: count by (job) (ALERTS{alertstate="firing", alertname="RedisHiveClusterAbsent"})
+        eval_time: 60m
+        exp_samples: [{labels: '{job="gone"}', value: 1}]

@@ -12,6 +12,19 @@ groups:
         annotations:
           summary: Slots of {{ $labels.namespace }}/{{ $labels.job }} take no writes
           runbook_url: docs/reference/cluster.md#redishiveclusterslotsdown
+      # Begins before RedisHiveClusterSlotsDown ends. A cluster stays known for a day.
+      - alert: RedisHiveClusterAbsent
+        expr: |-
+          (
+            group by (namespace, job) (last_over_time(redis_hive_cluster_wanted_shards[1d]))
+            unless group by (namespace, job) (redis_hive_cluster_wanted_shards)
+          )
+          or on () absent(redis_hive_cluster_wanted_shards)
+        for: 3m
+        labels: {severity: critical}
+        annotations:
+          summary: Prometheus sees no node of {{ with $labels.job }}{{ $labels.namespace }}/{{ . }}{{ else }}any cluster{{ end }}
+          runbook_url: docs/reference/cluster.md#redishiveclusterabsent
       # The time of each evaluation at which all slots took writes.
       - record: namespace_job:redis_hive_cluster_writable:timestamp
         expr: timestamp(sum by (namespace, job) (redis_hive_cluster_writable_slots) >= 16384)
