@@ -62,3 +62,21 @@ tests:
       - expr: count by (job) (ALERTS{alertstate="firing", alertname="RedisHiveClusterAbsent"})
         eval_time: 60m
         exp_samples: [{labels: '{job="gone"}', value: 1}]
+  # `split` has two masters in one shard, and `full` has a full volume. `well` shows two masters in one scrape of a switchover.
+  - interval: 1m
+    input_series:
+      - {series: 'redis_hive_cluster_writable_slots{job="split", shard="0", pod="a"}', values: 16384x5}
+      - {series: 'redis_hive_cluster_writable_slots{job="split", shard="0", pod="b"}', values: 16384x5}
+      - {series: 'redis_hive_cluster_writable_slots{job="well", shard="0", pod="a"}', values: 16384x3 0x2}
+      - {series: 'redis_hive_cluster_writable_slots{job="well", shard="0", pod="b"}', values: 0x2 16384x3}
+      - {series: 'redis_hive_cluster_volume_free_bytes{job="full", shard="0"}', values: 9x5}
+      - {series: 'redis_hive_cluster_volume_size_bytes{job="full", shard="0"}', values: 100x5}
+      - {series: 'redis_hive_cluster_volume_free_bytes{job="well", shard="0"}', values: 11x5}
+      - {series: 'redis_hive_cluster_volume_size_bytes{job="well", shard="0"}', values: 100x5}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertstate="firing", alertname="RedisHiveClusterTwoMasters"})
+        eval_time: 3m
+        exp_samples: [{labels: '{job="split"}', value: 1}]
+      - expr: count by (job) (ALERTS{alertstate="firing", alertname="RedisHiveClusterDiskFull"})
+        eval_time: 3m
+        exp_samples: [{labels: '{job="full"}', value: 1}]

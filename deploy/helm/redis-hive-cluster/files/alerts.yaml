@@ -44,6 +44,22 @@ groups:
             {{ with $labels.instance }}The pod {{ or $labels.pod . }} took over its shard without all data of the last master
             {{- else }}{{ $labels.namespace }}/{{ $labels.job }} has lost all its data, and was formed anew{{ end }}
           runbook_url: docs/reference/cluster.md#redishiveclusterdatalost
+      - alert: RedisHiveClusterTwoMasters
+        expr: |-
+          count by (namespace, job, shard) (redis_hive_cluster_writable_slots > 0) > 1
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: Shard {{ $labels.shard }} of {{ $labels.namespace }}/{{ $labels.job }} has {{ $value }} masters that take writes
+          runbook_url: docs/reference/cluster.md#redishiveclustertwomasters
+      - alert: RedisHiveClusterDiskFull
+        expr: |-
+          redis_hive_cluster_volume_free_bytes < 0.1 * redis_hive_cluster_volume_size_bytes
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: Less than a tenth of the volume of {{ $labels.pod }} is free
+          runbook_url: docs/reference/cluster.md#redishiveclusterdiskfull
       - alert: RedisHiveClusterCopyMissing
         expr: |-
           sum by (namespace, job, shard) (redis_hive_cluster_copy_in_service)
