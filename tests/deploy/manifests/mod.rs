@@ -5,6 +5,7 @@
 mod api_server;
 mod chart;
 mod cluster_chart;
+mod cluster_parity;
 pub mod compose;
 mod lint;
 mod monitoring;
