@@ -594,9 +594,9 @@ def release() -> None:
     run(str(ROOT / "tests/release/install"), program)
 
 
-def sharding() -> None:
-    if subprocess.run([sys.executable, "-B", str(Path(__file__).with_name("sharding.py"))]).returncode != 0:
-        sys.exit("FAILED: sharding")
+def sharding(name: str) -> None:
+    if subprocess.run([sys.executable, "-B", str(Path(__file__).with_name("sharding.py")), name]).returncode != 0:
+        sys.exit(f"FAILED: {name}")
 
 
 # These change one hive, to which the applications write.
@@ -615,7 +615,9 @@ INSTALLATIONS: dict[str, Callable[[], None]] = {
     "tls": tls,
     "other-chart": other_chart,
     "release": release,
-    "sharding": sharding,
+    "sharding": lambda: sharding("sharding"),
+    "sharding-dead-machine": lambda: sharding("sharding-dead-machine"),
+    "sharding-hooks": lambda: sharding("sharding-hooks"),
 }
 
 

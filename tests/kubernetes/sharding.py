@@ -1,6 +1,7 @@
 """Follows the manual of the chart redis-hive-cluster, while redis-py writes in its cluster mode.
 
 `tests/kubernetes/run sharding` starts this program inside the cluster. It prints a line for each step.
+The argument is one of the `SCENARIOS`.
 """
 
 import itertools
@@ -9,12 +10,17 @@ import subprocess
 import sys
 import threading
 import time
+from collections import Counter
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+from redis import Redis
+from redis.backoff import NoBackoff
 from redis.cluster import RedisCluster
 from redis.exceptions import RedisClusterException, RedisError
+from redis.retry import Retry
 from scenario import (
     PASSWORD,
     TIMEOUT,
@@ -35,6 +41,10 @@ PODS = f"--selector=app.kubernetes.io/name={NAME}"
 HELM_UPGRADE = [
     "helm", "upgrade", "--install", NAME, f"deploy/helm/{NAME}", "--reuse-values", "--wait", f"--timeout={TIMEOUT}s",
 ]
+# In seconds. A takeover beside silent masters needs masters that have not changed for two node timeouts.
+STABLE_MASTERS = 2 * 5 + 5
+# The longest time in seconds from the death of a machine until every shard takes writes.
+MAX_OUTAGE = 25
 
 # The acknowledged keys of all steps.
 written: list[str] = []
@@ -44,11 +54,20 @@ def upgrade(*values: str) -> None:
     run(*HELM_UPGRADE, *(f"--set={value}" for value in values))
 
 
+def wanted_shards() -> int:
+    return int(kubectl("get", "configmap", f"{NAME}-shards", "--output=jsonpath={.data.shards}"))
+
+
+def healthy_status() -> dict:
+    """The status of the cluster, or nothing while it has a problem."""
+    command = ["kubectl", "exec", f"{NAME}-0-0", "--", "redis-hive", "status", "--json"]
+    result = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT)
+    return json.loads(result.stdout) if result.returncode == 0 else {}
+
+
 def wait_until_complete(shards: int) -> None:
     def is_complete() -> bool:
-        command = ["kubectl", "exec", f"{NAME}-0-0", "--", "redis-hive", "status", "--json"]
-        result = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT)
-        status = json.loads(result.stdout) if result.returncode == 0 else {}
+        status = healthy_status()
         return status.get("wanted_shards") == shards and status["misplaced_slots"] == 0
 
     wait_until(f"the cluster has {shards} shards", is_complete)
@@ -65,7 +84,7 @@ def count_lost(client: RedisCluster) -> int:
     return pipeline.execute().count(None)
 
 
-def step(name: str, shards: int, change: Callable[[], object], planned: bool = True) -> None:
+def step(name: str, change: Callable[[], object], planned: bool = True) -> None:
     """Makes a change under load. Ends the test if a write is lost, or fails in a planned change."""
     client, stop = connect(), threading.Event()
     errors: list[str] = []
@@ -83,7 +102,7 @@ def step(name: str, shards: int, change: Callable[[], object], planned: bool = T
     writer.start()
     wait_until("the client writes", lambda: len(written) > earlier)
     change()
-    wait_until_complete(shards)
+    wait_until_complete(wanted_shards())
     if not writer.is_alive():
         sys.exit(f"FAILED: {name}: the client has crashed")
     stop.set()
@@ -103,15 +122,16 @@ def drain() -> None:
 def resize_and_upgrade() -> None:
     grow, shrink = documented(PAGE, "Resize")
     move_slots, _, remove_pods = shrink.splitlines()
-    step("3 to 4 shards", 4, lambda: run_block(grow))
-    step("helm upgrade", 4, lambda: upgrade("podAnnotations.restarted=once"))
-    step("drain", 4, drain)
+    step("3 to 4 shards", lambda: run_block(grow))
+    step("helm upgrade", lambda: upgrade("podAnnotations.restarted=once"))
+    expect_even_pods()
+    step("drain", drain)
     if "upgrade-check" not in refusal_of(*HELM_UPGRADE, "--set=shards=3"):
         sys.exit("FAILED: the upgrade that drops a shard fails for another reason")
     if "shard 3 still has 4096 slots" not in kubectl("logs", f"{NAME}-upgrade-check"):
         sys.exit("FAILED: the log of the hook lacks the reason")
-    step("4 to 3 shards", 3, lambda: run_block(move_slots))
-    step("remove the drained shard", 3, lambda: run_block(remove_pods))
+    step("4 to 3 shards", lambda: run_block(move_slots))
+    step("remove the drained shard", lambda: run_block(remove_pods))
 
 
 def back_up(folder: Path) -> str:
@@ -152,11 +172,7 @@ def restore_with_tls(backup: str) -> None:
         sys.exit("FAILED: the restored cluster lacks keys")
 
 
-def main() -> None:
-    kubectl("create", "namespace", "sharding")
-    kubectl("label", "namespace", "sharding", "pod-security.kubernetes.io/enforce=restricted")
-    kubectl("config", "set-context", "--current", "--namespace=sharding")
-    create_secret("sharding")
+def follow_manual() -> None:
     run_documented(PAGE, "Install")
     wait_until_complete(3)
     kubectl("exec", f"{NAME}-0-0", "--", "redis-hive", "cluster", "check")
@@ -164,12 +180,189 @@ def main() -> None:
     kubectl("exec", f"{NAME}-0-0", "--container=redis", "--", *through_service)
     written.append("service")
     resize_and_upgrade()
-    step("all pods are deleted", 3, lambda: kubectl("delete", "pods", PODS, "--grace-period=5"), planned=False)
+    step("all pods are deleted", lambda: kubectl("delete", "pods", PODS, "--grace-period=5"), planned=False)
     with TemporaryDirectory(dir="/tmp") as folder:
         backup = back_up(Path(folder))
         uninstall()
         restore_with_tls(backup)
         uninstall()
+
+
+def expect_even_pods() -> None:
+    counts = Counter(pod["spec"]["nodeName"] for pod in list_pods(PODS))
+    if sorted(counts.values()) != [2, 3, 3]:
+        sys.exit(f"FAILED: the pods are not spread evenly: {dict(counts)}")
+
+
+def master_machines(status: dict) -> list[str]:
+    return [node["machine"] for shard in status["shards"] for node in shard["nodes"] if node["state"] == "master"]
+
+
+def wait_until_spread() -> dict:
+    """Returns the status once any machine may die, and the masters have stayed in place for long enough."""
+    status: dict = {}
+    masters: list[str] = []
+    since = time.monotonic()
+
+    def is_spread() -> bool:
+        nonlocal status, masters, since
+        status, earlier = healthy_status(), masters
+        masters = master_machines(status) if status else []
+        at_risk = any("would stop the cluster" in warning for warning in status.get("warnings", []))
+        if not masters or masters != earlier or at_risk or 2 * max(Counter(masters).values()) > len(masters):
+            since = time.monotonic()
+        return time.monotonic() - since > STABLE_MASTERS
+
+    wait_until("the masters are spread", is_spread)
+    return status
+
+
+class ShardWriter(threading.Thread):
+    """Writes to one shard, through any of its nodes that accepts it. `written` only gets the replicated keys."""
+
+    def __init__(self, shard: dict, prefix: str, stop: threading.Event) -> None:
+        super().__init__(daemon=True)
+        nodes = sorted(shard["nodes"], key=lambda node: node["state"] != "master")
+        self.clients = [
+            Redis(host=node["address"], password=PASSWORD, socket_timeout=0.5, socket_connect_timeout=0.5,
+                  retry=Retry(NoBackoff(), 0))
+            for node in nodes
+        ]
+        self.prefix, self.stop = prefix, stop
+        self.last_write = 0.0
+
+    def find_tag(self) -> int:
+        """Returns a hash tag of the shard. The master answers MOVED for the others."""
+        for tag in range(1000):
+            with suppress(RedisError):
+                self.clients[0].exists(f"{{{tag}}}")
+                return tag
+        raise RuntimeError("the master serves no key")
+
+    def run(self) -> None:
+        tag = self.find_tag()
+        for number in itertools.takewhile(lambda _: not self.stop.wait(0.02), itertools.count()):
+            key = f"{{{tag}}} {self.prefix} {number}"
+            try:
+                _, replicas = self.clients[0].pipeline(transaction=False).set(key, 1).wait(1, 100).execute()
+            except RedisError:
+                self.clients.append(self.clients.pop(0))
+                continue
+            self.last_write = time.monotonic()
+            if replicas:
+                written.append(key)
+
+
+def lose_machine(machine: str, status: dict) -> None:
+    """Takes the network link of a machine down until every shard takes writes again."""
+    stop, earlier = threading.Event(), len(written)
+    writers = [ShardWriter(shard, machine, stop) for shard in status["shards"]]
+    for writer in writers:
+        writer.start()
+
+    def all_write_since(start: float) -> bool:
+        # The surviving masters take writes until the node timeout, so an old write proves nothing.
+        return all(writer.last_write > max(start, time.monotonic() - 1) for writer in writers)
+
+    wait_until("every shard takes writes", lambda: all_write_since(0) and len(written) > earlier + 200)
+    run("ip", "link", "set", machine, "down")
+    died = time.monotonic()
+    try:
+        # A reply that was on its way at the death does not count.
+        while not (serves := all_write_since(died + 0.5)) and time.monotonic() - died < 2 * MAX_OUTAGE:
+            time.sleep(0.1)
+        seconds = time.monotonic() - died
+    finally:
+        run("ip", "link", "set", machine, "up")
+    kubectl("wait", "--for=condition=Ready", f"node/{machine}", f"--timeout={TIMEOUT}s")
+    wait_until_complete(len(writers))
+    stop.set()
+    for writer in writers:
+        writer.join()
+    name, lost = f"{machine} dies with {master_machines(status).count(machine)} masters", count_lost(connect())
+    print(f"{name:34} {seconds:5.1f} s {len(written) - earlier:7} writes {lost:14} lost", flush=True)
+    if lost:
+        sys.exit(f"FAILED: {name}: replicated writes are lost")
+    if seconds > MAX_OUTAGE:
+        sys.exit(f"FAILED: {name}: " + (f"more than {MAX_OUTAGE} s" if serves else "no writes until it returned"))
+
+
+def dead_machines() -> None:
+    """Four shards on three machines, so one machine has half of the masters. That machine dies first."""
+    upgrade("auth.existingSecret=redis-hive", "shards=4", "persistence.enabled=true")
+    expect_even_pods()
+    remaining = {pod["spec"]["nodeName"] for pod in list_pods(PODS)}
+    while remaining:
+        status = wait_until_spread()
+        machine = max(sorted(remaining), key=master_machines(status).count)
+        remaining.remove(machine)
+        lose_machine(machine, status)
+    uninstall()
+
+
+def upgrade_beside_pending_pod() -> None:
+    """Pod 0 of shard 1 stays pending, because only the machine of pod 1 accepts pods."""
+    machine = kubectl("get", "pod", f"{NAME}-1-1", "--output=jsonpath={.spec.nodeName}")
+    others = f"--selector=kubernetes.io/hostname!={machine}"
+    kubectl("cordon", others)
+    kubectl("delete", "pod", f"{NAME}-1-0")
+    without_wait = [word for word in HELM_UPGRADE if word != "--wait"]
+    # This upgrade changes no pod.
+    run(*without_wait, "--set=backup.keep=7")
+    change = [*without_wait, "--set=podAnnotations.restarted=once"]
+    refusal_of(*change)
+    log = kubectl("logs", f"{NAME}-upgrade-check")
+    if "shard 1" not in log and f"{NAME}-1-1" not in log:
+        sys.exit(f"FAILED: the check before the upgrade says: {log}")
+    run(*change, "--set=upgradeCheck.enabled=false")
+    # The pod with the only copy stays until the other pod has the data.
+    kubectl("uncordon", others)
+    for statefulset in kubectl("get", "statefulsets", PODS, "--output=name").split():
+        kubectl("rollout", "status", statefulset, f"--timeout={TIMEOUT}s")
+    upgrade("upgradeCheck.enabled=true")
+
+
+def grow_and_roll_back(wait: bool) -> None:
+    """Ends with four shards if the hook refuses the rollback, and else with three."""
+    run(*(word for word in HELM_UPGRADE if wait or word != "--wait"), "--set=shards=4")
+    result = subprocess.run(["helm", "rollback", NAME], capture_output=True, text=True, timeout=TIMEOUT)
+    if result.returncode == 0:
+        # A kubelet may deliver the ConfigMap of the growth after the rollback, while the new pods still stop.
+        wait_until("the pods of shard 3 are gone", lambda: not list_pods(f"{PODS},redis-hive/shard=3"))
+    elif "rollback-check" in result.stderr:
+        print(f"    refused: {kubectl('logs', f'{NAME}-rollback-check').strip()}", flush=True)
+        # Helm leaves a refused rollback pending, and accepts no upgrade until that revision is deleted.
+        kubectl("delete", "secrets", f"--selector=owner=helm,name={NAME},status=pending-rollback")
+        upgrade()
+    else:
+        sys.exit(f"FAILED: the rollback fails for another reason: {result.stderr}")
+
+
+def hooks() -> None:
+    """Without volumes, the data is gone with the pods that Helm stops."""
+    upgrade("auth.existingSecret=redis-hive")
+    wait_until_complete(3)
+    step("helm upgrade beside a pending pod", upgrade_beside_pending_pod, planned=False)
+    step("growth and rollback at once", lambda: grow_and_roll_back(wait=False), planned=False)
+    if wanted_shards() == 3:
+        step("growth, ready pods and rollback", lambda: grow_and_roll_back(wait=True), planned=False)
+    uninstall()
+
+
+SCENARIOS: dict[str, Callable[[], None]] = {
+    "sharding": follow_manual,
+    "sharding-dead-machine": dead_machines,
+    "sharding-hooks": hooks,
+}
+
+
+def main() -> None:
+    name = sys.argv[1]
+    kubectl("create", "namespace", name)
+    kubectl("label", "namespace", name, "pod-security.kubernetes.io/enforce=restricted")
+    kubectl("config", "set-context", "--current", f"--namespace={name}")
+    create_secret(name)
+    SCENARIOS[name]()
 
 
 if __name__ == "__main__":
