@@ -52,7 +52,9 @@ impl Decider {
     /// moment, and includes suspensions. Returns whether a copy that was not current has just taken
     /// over slots, for whatever reason.
     pub fn observe(&mut self, now: Duration, me: &mut Report) -> bool {
-        let members = usize::from(me.shards) * self.nodes_per_shard;
+        // The nodes of a new shard may not exist yet, and replaced ones may not be forgotten yet.
+        let known = me.server().map_or(0, |server| server.table.nodes().count());
+        let members = known.min(usize::from(me.shards) * self.nodes_per_shard);
         let RedisState::Running(server) = &mut me.redis else {
             if me.redis != RedisState::Silent {
                 (self.master, self.replica) = (Some(MasterHistory::default()), None);

@@ -102,7 +102,7 @@ impl MasterHistory {
     }
 
     /// Whether the replica has the recent writes of its master, in memory and on its volume.
-    /// `members` is the number of nodes that the cluster should have.
+    /// `members` is the number of nodes in the cluster.
     pub fn is_caught_up(
         &mut self,
         now: Duration,

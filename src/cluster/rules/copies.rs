@@ -43,7 +43,9 @@ impl Cluster<'_> {
     /// Succeeds if no member has a current copy, and this one has the best of all others.
     pub(super) fn has_best_copy(&self) -> Result<(), Wait> {
         let members = || self.pods_of(self.shard());
-        if let Some(current) = members().find(|pod| pod.server.is_current()) {
+        if let Some(current) =
+            members().find(|it| it.server.is_current() && !self.is_superseded(*it))
+        {
             return Err(Wait::RunningCopy(current.member().to_owned()));
         }
         require(self.shard_has_loaded(self.shard()), Wait::AllMembers(self.shard()))?;
@@ -65,6 +67,15 @@ impl Cluster<'_> {
             Some(best) => Err(Wait::BetterCopy(best.member().to_owned())),
             None => Ok(()),
         }
+    }
+
+    /// Whether the shard has had a later master than this node's. After a partition in a resize, the
+    /// former master stays one, with a few slots or none.
+    fn is_superseded(&self, pod: Pod<'_>) -> bool {
+        let mut masters = self.pods_of(self.shard()).map(Pod::node).filter(|it| it.has_slots());
+        masters.any(|it| {
+            Some(it.id) != pod.node().master() && Some(it.epoch) > self.epoch_of_data(pod)
+        })
     }
 
     /// The epoch of the master whose data a node has. A table may have the epoch of whichever node

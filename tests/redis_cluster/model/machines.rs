@@ -102,7 +102,7 @@ fn lose_each_machine(seed: u64) {
 
 #[test]
 fn any_one_of_three_machines_may_die() {
-    run_seeds(lose_each_machine, 2, &[]);
+    run_seeds(lose_each_machine, 10, &[]);
 }
 
 /// Its replica takes over the other slots, and the shard must not keep two masters.
@@ -115,7 +115,11 @@ fn a_master_that_is_cut_off_with_a_new_batch_loses_only_that_batch() {
     let blocked = others.flat_map(|pod| [(pod, target), (target, pod)]).collect();
     (world.partition_at_change, world.shards) =
         (Some(Partition { blocked, ..Partition::default() }), 3);
-    world.run_for(5 * NODE_TIMEOUT);
+    world.run_for(NODE_TIMEOUT);
+    // Otherwise the replica would take the same epoch as the target, and either could win.
+    let replica = world.others_of_shard(target)[0];
+    world.pods[replica].redis.as_mut().expect("Redis").disk.current_epoch += 2;
+    world.run_for(4 * NODE_TIMEOUT);
     let batch = &world.reachable(target).expect("Redis").me().slots - &layout(4)[0];
     world.promised.retain(|key| !batch.contains(*key));
     world.partition = Partition::default();
@@ -130,7 +134,8 @@ fn partition(seed: u64) -> usize {
     let (shards, nodes) = rng.pick(&[(2, 3), (4, 2), (4, 2), (4, 2), (4, 3), (6, 2)]);
     println!("HIVE_SHARDING_SEED={seed}: {shards} shards of {nodes}");
     let mut world = World::on_three_machines(rng, shards, nodes);
-    for redis in world.pods.iter_mut().flat_map(|pod| &mut pod.redis) {
+    for (redis, bit) in world.pods.iter_mut().flat_map(|pod| &mut pod.redis).zip(0..) {
+        redis.trusts_gossip = seed >> bit & 1 == 1;
         redis.ping_delay = NODE_TIMEOUT / 10 * world.rng.below(6) as u32;
     }
     let change = world.rng.below(6);
@@ -174,6 +179,8 @@ fn partition(seed: u64) -> usize {
 
 #[test]
 fn a_takeover_never_gives_a_slot_two_masters_in_any_partition() {
-    run_seeds(|seed| _ = partition(seed), 1, &[11]);
-    assert!((0..).take(100).any(|seed| partition(seed) > 0), "no seed has a takeover");
+    run_seeds(|seed| _ = partition(seed), 10, &[11, 148, 2342]);
+    // Each of these fails without one of the conditions of the takeover.
+    let takeovers: usize = [37, 42, 103, 150].map(partition).iter().sum();
+    assert!(takeovers > 0);
 }

@@ -62,6 +62,8 @@ pub struct Redis {
     pub refusal: Option<Refusal>,
     /// How much later than the node timeout this node suspects another, because it pings rarely.
     pub ping_delay: Duration,
+    /// It does not ping a node of which gossip has a recent pong, so it never misses that node.
+    pub trusts_gossip: bool,
     pub heard: BTreeMap<NodeId, Duration>,
     /// Gossip does not bring these nodes back.
     pub forgotten: BTreeSet<NodeId>,
@@ -96,6 +98,7 @@ impl Redis {
             old_aof: None,
             refusal: None,
             ping_delay: Duration::ZERO,
+            trusts_gossip: false,
             forgotten: BTreeSet::new(),
             writable_at: loaded_at + NODE_TIMEOUT,
             admitted: Vec::new(),

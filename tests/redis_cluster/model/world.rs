@@ -434,6 +434,7 @@ impl World {
         let others = &sender.table().others;
         let gossip = others.get(random % others.len().max(1)).map(|it| (it.id, it.ip, it.health));
         let (node, epoch) = (sender.announced(), sender.disk.current_epoch);
+        let pong = gossip.and_then(|(id, ..)| sender.heard.get(&id).copied());
         let receiver = self.redis(to);
         receiver.hear(&node, epoch, now);
         if let Some((id, ip @ Some(_), health)) = gossip
@@ -441,6 +442,9 @@ impl World {
             && !receiver.forgotten.contains(&id)
         {
             receiver.add(id, ip, now);
+            if let Some(heard) = receiver.heard.get_mut(&id).filter(|_| receiver.trusts_gossip) {
+                *heard = pong.unwrap_or_default().max(*heard);
+            }
             let silent = receiver.entry(id).filter(|it| it.health == Health::Silent);
             silent.filter(|_| health == Health::Reachable).into_iter().for_each(|it| it.ip = ip);
         }
