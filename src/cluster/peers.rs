@@ -14,6 +14,7 @@ use futures_util::future::join_all;
 use hive_discovery::ServiceState;
 use hive_net::{ShortLimit, random_u64};
 use hive_secrets::{Keyring, Secret};
+use hive_status::problem::Problem;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -202,6 +203,10 @@ impl Peers {
         peer.is_pending = false;
         peer.shard = result.as_ref().map(|report| report.shard).ok().or(peer.shard);
         peer.report = peer.asked_at.zip(result.ok());
+    }
+
+    pub fn secret_problem(&self) -> Option<Problem> {
+        self.client.keyring.problem()
     }
 
     pub fn reports(&self) -> Vec<&Report> {

@@ -113,10 +113,13 @@ pub struct Server {
     /// The memory that is left for more keys; `None` if Redis has no limit, or evicts keys.
     #[serde(default)]
     pub free_bytes: Option<u64>,
-    /// The name of each library of functions, with a hash of its code; `None` if they are not known.
+    /// `None` if they are not known.
     #[serde(default)]
-    pub libraries: Option<BTreeMap<String, String>>,
+    pub libraries: Option<Libraries>,
 }
+
+/// The name of each library of functions, with a hash of its code.
+pub type Libraries = BTreeMap<String, String>;
 
 /// How recent a copy is, as its own node has noted it: on its volume, or else in the sidecar.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -247,15 +247,25 @@ impl Sidecar {
     /// Adds the problems and notes that no rule knows, and logs the new ones.
     async fn add_warnings(&mut self, report: &mut Report, shards_error: Option<String>) {
         let login = self.redis.check_login(&report.redis).await.map(str::to_owned);
+        let unsafe_settings = match report.server() {
+            Some(_) => self.redis.check_unsafe_settings().await,
+            None => Vec::new(),
+        };
         let master = report.server().filter(|it| it.open && it.table.myself.has_slots());
         let refusal = master.and_then(|it| it.refusal).map(|it| it.to_string());
         let (expiring, credentials): (Vec<_>, Vec<_>) =
             self.redis.credential_problems().partition(|it| it.code == Code::CertificateEnds);
         let users = self.users.as_ref().and_then(UserSync::problem);
         let volume = self.redis.volume();
-        let files = users.into_iter().chain(credentials).map(String::from).chain(shards_error);
+        let files = users
+            .into_iter()
+            .chain(credentials)
+            .chain(self.peers.secret_problem())
+            .map(String::from)
+            .chain(shards_error);
         let files: Vec<String> = files.chain(volume.and_then(LocalVolume::problem)).collect();
-        let settings: Vec<String> = refusal.into_iter().chain(login).collect();
+        let settings: Vec<String> =
+            refusal.into_iter().chain(login).chain(unsafe_settings).collect();
         let notes =
             expiring.into_iter().map(String::from).chain(volume.and_then(LocalVolume::note));
         report.notes = notes.collect();

@@ -18,9 +18,9 @@ use hive_redis::client::{
 };
 use hive_redis::{
     ACL_CHECK_INTERVAL, CREDENTIAL_RETRY_INTERVAL, CertificateReload, FirstRewrite, UserSync,
-    allows_anonymous_access,
+    allows_anonymous_access, inspected_settings, setting_warnings,
 };
-use hive_status::problem::Problem;
+use hive_status::problem::{Code, Problem};
 use tokio::time::{Instant, timeout};
 
 use self::batches::Batches;
@@ -30,7 +30,7 @@ use self::replies::{Fields, failure, list, text};
 use self::volume::LocalVolume;
 use crate::identity::Shard;
 use crate::report::RedisState::Unusable;
-use crate::report::{Link, RedisState, Refusal, Server, VALIDITY_FACTOR};
+use crate::report::{Libraries, Link, RedisState, Refusal, Server, VALIDITY_FACTOR};
 use crate::rules::{Action, misplaced_slots};
 use crate::settings::{NodeSettings, connector};
 use crate::slots::Slots;
@@ -40,8 +40,8 @@ use crate::table::Table;
 const REPLY_TIMEOUT: ShortLimit = ShortLimit::from_millis(1_000);
 /// For the login and the check of the settings, which take several round trips.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// A library can be replaced without a change of their number.
-const LIBRARIES_INTERVAL: Duration = Duration::from_secs(10);
+/// For what only people change: settings, and the code of libraries.
+const SLOW_READ_INTERVAL: Duration = Duration::from_secs(10);
 const NO_FAILOVER: &str = "cluster-replica-no-failover";
 const MIN_REPLICAS: &str = "min-replicas-to-write";
 const START_ADVICE: &str = "start Redis with the start-redis.sh of the chart redis-hive-cluster";
@@ -60,8 +60,10 @@ pub(crate) struct LocalRedis {
     batches: Batches,
     election_timer: ElectionTimer,
     /// When the libraries were last read, their number then, and the result.
-    libraries: Option<(Instant, u64, Option<BTreeMap<String, String>>)>,
+    libraries: Option<(Instant, u64, Option<Libraries>)>,
     has_aof: bool,
+    /// When the settings were last read, and their problems.
+    unsafe_settings: Option<(Instant, Vec<String>)>,
     /// `None` until the process has loaded its data.
     volume: Option<LocalVolume>,
     /// The slots of this node, and the offset at which they were first seen.
@@ -84,6 +86,7 @@ impl LocalRedis {
             election_timer: ElectionTimer::default(),
             libraries: None,
             has_aof: false,
+            unsafe_settings: None,
             volume: None,
             slots_since: None,
             next_login_check: None,
@@ -104,6 +107,23 @@ impl LocalRedis {
                 .ok()?;
         }
         Some(())
+    }
+
+    /// The settings with which Redis loses writes, as far as it answers.
+    pub async fn check_unsafe_settings(&mut self) -> Vec<String> {
+        let is_due =
+            self.unsafe_settings.as_ref().is_none_or(|(at, _)| at.elapsed() >= SLOW_READ_INTERVAL);
+        if let Some(redis) = self.connection.as_ref().filter(|_| is_due) {
+            let command: Vec<&str> =
+                ["CONFIG", "GET"].into_iter().chain(inspected_settings(self.has_aof)).collect();
+            let reply = timeout(REPLY_TIMEOUT.get(), redis.query(&command)).await;
+            let words = reply.ok().and_then(|it| list(it).ok()).unwrap_or_default();
+            let values = words.chunks_exact(2).map(|it| (it[0].clone(), it[1].clone())).collect();
+            let problems = setting_warnings(&values, Duration::MAX).into_iter().map(|(_, it)| it);
+            let texts = problems.filter(|it| it.code == Code::UnsafeSetting).map(String::from);
+            self.unsafe_settings = Some((Instant::now(), texts.collect()));
+        }
+        self.unsafe_settings.as_ref().map(|(_, texts)| texts.clone()).unwrap_or_default()
     }
 
     /// The problems of the files with passwords and certificates.
@@ -273,14 +293,10 @@ impl LocalRedis {
         Ok(RedisState::Running(Box::new(server)))
     }
 
-    async fn read_libraries(
-        &mut self,
-        count: Option<u64>,
-        open: bool,
-    ) -> Option<BTreeMap<String, String>> {
+    async fn read_libraries(&mut self, count: Option<u64>, open: bool) -> Option<Libraries> {
         let count = count?;
         let is_fresh =
-            |(at, then, _): &(Instant, u64, _)| *then == count && at.elapsed() < LIBRARIES_INTERVAL;
+            |(at, then, _): &(Instant, u64, _)| *then == count && at.elapsed() < SLOW_READ_INTERVAL;
         if !self.libraries.as_ref().is_some_and(is_fresh) {
             // A read that takes too long is not repeated in each turn.
             self.libraries = Some((Instant::now(), count, None));
@@ -296,7 +312,7 @@ impl LocalRedis {
     async fn connect(&mut self) -> Result<Arc<RedisConnection>, RedisState> {
         (self.connection, self.slots_since, self.next_login_check) = (None, None, None);
         (self.volume, self.first_rewrite) = (None, FirstRewrite::default());
-        (self.batches, self.libraries) = (Batches::default(), None);
+        (self.batches, self.libraries, self.unsafe_settings) = (Batches::default(), None, None);
         let connected = match self.local_connector(false).connect().await {
             Err(ConnectError::Refused) => self.local_connector(true).connect().await,
             other => other,

@@ -84,9 +84,16 @@ impl LocalVolume {
 
     pub fn problem(&self) -> Option<String> {
         let state = self.state()?;
-        let is_full = self.status().is_some_and(|status| status.is_full());
-        let full = "the volume has no room for the next rewrite of the AOF: enlarge it";
-        state.withheld.or_else(|| is_full.then(|| full.to_owned())).or(state.problem)
+        let of_disk = self.status().and_then(|status| match status {
+            it if it.is_full() => {
+                Some("the volume has no room for the next rewrite of the AOF: enlarge it")
+            }
+            it if it.rewrite_fails => {
+                Some("the last rewrite of the AOF failed: the log of Redis has the reason")
+            }
+            _ => None,
+        });
+        state.withheld.or(of_disk.map(str::to_owned)).or(state.problem)
     }
 
     pub fn note(&self) -> Option<String> {
