@@ -116,7 +116,7 @@ enum ClusterCommand {
         #[arg(long, env = "HIVE_HTTP", value_name = "ADDR", default_value = "127.0.0.1:6391")]
         http: String,
         /// Also fail if a rollout to --nodes-per-shard pods would stop the only copy of a shard
-        #[arg(long)]
+        #[arg(long, env = "HIVE_BEFORE_ROLLOUT")]
         before_rollout: bool,
     },
 }

@@ -107,14 +107,13 @@ fn only_an_upgrade_that_may_change_the_pods_checks_the_rollout() {
         render_chart_beside(&helm, &chart_dir(), Vec::from_iter(existing), values, None).unwrap()
     };
     let Some(installed) = parse_yaml(&upgrade(None, "")) else { return };
-    let checks_rollout = |hook: &&Value| {
-        as_slice(&hook["spec"]["containers"][0]["args"]).contains(&json!("--before-rollout"))
-    };
+    let checks_rollout =
+        |hook: &&Value| hook["spec"]["containers"][0]["env"][0]["name"] == "HIVE_BEFORE_ROLLOUT";
     let hooks: Vec<_> = of_kind(&installed, "Pod").filter(checks_rollout).collect();
     let [hook] = hooks[..] else { panic!("{hooks:?}") };
     assert_eq!(hook["metadata"]["annotations"]["helm.sh/hook"], "pre-upgrade");
     let variable = json!({"name": "HIVE_NODES_PER_SHARD", "value": "2"});
-    assert_eq!(hook["spec"]["containers"][0]["env"], json!([variable]));
+    assert_eq!(hook["spec"]["containers"][0]["env"][1], variable);
 
     let set = &of_kind(&installed, "StatefulSet").next().expect("a shard")["metadata"];
     let mut running = existing_object("statefulsets", expect_str(&set["name"]), json!({})).unwrap();
@@ -127,7 +126,7 @@ fn only_an_upgrade_that_may_change_the_pods_checks_the_rollout() {
     ] {
         let text = upgrade(Some(running.clone()), values);
         assert!(text.contains("check-drained"), "{values}");
-        assert_eq!(text.contains("--before-rollout"), expected, "{values}");
+        assert_eq!(text.contains("HIVE_BEFORE_ROLLOUT"), expected, "{values}");
     }
 }
 

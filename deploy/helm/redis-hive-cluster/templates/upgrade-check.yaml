@@ -1,6 +1,8 @@
 {{- include "redis-hive.defaults" . }}
 {{- $name := include "redis-hive.fullname" . }}
-{{- $checksRollout := and .Values.upgradeCheck.enabled (include "redis-hive-cluster.mayChangePods" .) }}
+{{- /* Each rollout stops the single node of a shard, and its volume keeps the data. */}}
+{{- $isHarmless := and .Values.persistence.enabled (eq (int .Values.nodesPerShard) 1) }}
+{{- $checksRollout := and .Values.upgradeCheck.enabled (not $isHarmless) (include "redis-hive-cluster.mayChangePods" .) }}
 {{- /* A rollback runs the hook that was stored with its target, so it cannot know whether the pods change, and no value could
 switch the check of the rollout off. It must stay possible after a broken upgrade, and only checks the slots. */}}
 {{- range $action := list "upgrade" "rollback" }}
@@ -24,8 +26,9 @@ spec:
         - {{ include "redis-hive-cluster.shardCount" $ | quote }}
         - --http={{ $name }}
       {{- if and $checksRollout (eq $action "upgrade") }}
-        - --before-rollout
+      # An older image would refuse the flag, and ignores the variable.
       env:
+        - {name: HIVE_BEFORE_ROLLOUT, value: "true"}
         - {name: HIVE_NODES_PER_SHARD, value: {{ int $.Values.nodesPerShard | quote }}}
       {{- end }}
 {{- end }}
