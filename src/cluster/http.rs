@@ -31,11 +31,17 @@ const STATUS_LIFE: Duration = Duration::from_millis(250);
 /// What the loop of the sidecar has last seen.
 #[derive(Debug)]
 pub(crate) struct Published {
-    pub at: Instant,
+    pub at: Duration,
     pub report: Report,
     pub addresses: BTreeSet<IpAddr>,
     pub counters: Counters,
     pub volume: Option<VolumeStatus>,
+}
+
+impl Published {
+    pub fn age(&self) -> Duration {
+        peers::boot_time().saturating_sub(self.at)
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -85,7 +91,7 @@ impl HttpHandler for Router {
         let Some(published) = self.published.borrow().clone() else {
             return unavailable("the sidecar starts");
         };
-        let (report, age) = (&published.report, published.at.elapsed());
+        let (report, age) = (&published.report, published.age());
         match request.uri().path() {
             "/livez" | "/readyz" if age > LIVENESS_TIMEOUT => unavailable("the control loop hangs"),
             "/livez" => probe_response(Ok(())),

@@ -30,6 +30,11 @@ pub(crate) const REPORT_LIFE: ShortLimit = ShortLimit::from_millis(1_000);
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) const REPORT_PATH: &str = "/node";
 
+/// The age of a report or a copy must include the time in which the machine was suspended.
+pub(crate) fn boot_time() -> Duration {
+    Duration::from_micros(hive_net::boot_time_us())
+}
+
 /// The first line of a response. The report follows as JSON.
 #[derive(Serialize, Deserialize)]
 struct Signature([u8; 32]);
@@ -144,11 +149,12 @@ pub(crate) struct Peers {
 
 #[derive(Default)]
 struct Peer {
-    asked_at: Option<Instant>,
+    /// All times here are those of [`boot_time`].
+    asked_at: Option<Duration>,
     /// There is one request at a time, so that an old report never replaces a newer one.
     is_pending: bool,
     /// The last answer, with the time of its request.
-    report: Option<(Instant, Report)>,
+    report: Option<(Duration, Report)>,
     /// The shard of the last report, also after a request has failed.
     shard: Option<Shard>,
     error: Option<FetchError>,
@@ -178,7 +184,7 @@ impl Peers {
         chosen.extend(rest.into_iter().min_by_key(|(_, peer)| peer.asked_at));
         let now = Instant::now();
         for (&ip, peer) in chosen {
-            (peer.asked_at, peer.is_pending) = (Some(now), true);
+            (peer.asked_at, peer.is_pending) = (Some(boot_time()), true);
             let client = self.client.clone();
             self.requests.spawn(async move { (ip, client.fetch(ip, REPORT_LIFE.get()).await) });
         }
@@ -212,7 +218,7 @@ impl Peers {
     pub fn reports(&self) -> Vec<&Report> {
         let reports = self.peers.values().filter_map(|peer| peer.report.as_ref());
         reports
-            .filter(|(asked_at, _)| asked_at.elapsed() < REPORT_LIFE.get())
+            .filter(|(asked_at, _)| boot_time().saturating_sub(*asked_at) < REPORT_LIFE.get())
             .map(|(_, it)| it)
             .collect()
     }

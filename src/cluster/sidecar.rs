@@ -20,7 +20,7 @@ use crate::http::{Counters, Published, Router};
 use crate::identity::Shard;
 use crate::local_redis::LocalRedis;
 use crate::local_redis::volume::{LocalVolume, start_failure};
-use crate::peers::{self, Peers, ReportClient};
+use crate::peers::{self, Peers, ReportClient, boot_time};
 use crate::report::{REPORT_VERSION, RedisState, Report};
 use crate::rules::{Action, ClaimReason, Decision, Wait};
 use crate::settings::{NodeSettings, read_shards_file};
@@ -172,14 +172,14 @@ impl Sidecar {
         }
         let addresses = self.listed.iter().copied().chain(peers::known_to(&me)).collect();
         let (counters, volume) = (self.counters, self.redis.volume().and_then(LocalVolume::status));
-        let published = Published { at: Instant::now(), report: me, addresses, counters, volume };
+        let published = Published { at: boot_time(), report: me, addresses, counters, volume };
         let published = Arc::new(published);
         self.publisher.send_replace(Some(published.clone()));
         let Published { report: me, addresses, .. } = &*published;
 
         self.peers.refresh(me, addresses, self.last_decision.ask_everyone).await;
         // After a suspension of this process, the state of the local Redis may have changed.
-        if published.at.elapsed() < peers::REPORT_LIFE.get() {
+        if published.age() < peers::REPORT_LIFE.get() {
             let decision = self.decider.turn(boot_time(), me, &self.peers.reports());
             if decision.wait != self.last_decision.wait {
                 decision.wait.iter().for_each(log_wait);
@@ -312,11 +312,6 @@ impl Sidecar {
             }
         }
     }
-}
-
-/// The age of a copy must include the time in which its machine was suspended.
-fn boot_time() -> Duration {
-    Duration::from_micros(hive_net::boot_time_us())
 }
 
 fn log_wait(wait: &Wait) {
