@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 
 use crate::identity::Shard;
+use crate::master_history::Configuration;
 use crate::peers::{FetchError, Survey};
 use crate::report::{RedisState, Report, Server};
 use crate::rules::misplaced_slots;
@@ -102,9 +103,12 @@ impl ClusterStatus {
         reports.sort_by_key(|report| &report.member);
         let servers = || reports.iter().filter_map(|report| report.server());
         let entries: Vec<&Node> = servers().flat_map(|server| server.table.nodes()).collect();
-        // A master takes writes without its sidecar too, as long as Cluster reaches it.
+        // A master takes writes without its sidecar too, as long as Cluster reaches it. If it has
+        // restarted, it is closed, and no replica has a link to it.
         let is_unattended = |node: &&Node| {
+            let replicas = || servers().filter(|it| it.table.myself.master() == Some(node.id));
             node.ip.and_then(|ip| survey.get(&ip)).is_some_and(Result::is_err)
+                && (replicas().any(Server::is_linked) || replicas().next().is_none())
                 && entries.iter().all(|entry| entry.id != node.id || !entry.is_suspected())
         };
         let writers = servers().filter(|it| it.takes_writes()).map(|it| &it.table.myself);
@@ -139,10 +143,13 @@ impl ClusterStatus {
             warnings: Vec::new(),
         };
         status.problems = status.find_problems(nodes_per_shard, &reports, survey);
+        let is_resizing =
+            reports.iter().any(|it| it.server().is_some() && Configuration::of(it).is_none());
         let notes = reports.iter().flat_map(|report| {
             report.notes.iter().map(|note| format!("{}: {note}", report.member))
         });
-        status.warnings = notes.chain(status.find_fatal_machines(nodes_per_shard)).collect();
+        status.warnings =
+            notes.chain(status.find_fatal_machines(nodes_per_shard, is_resizing)).collect();
         status
     }
 
@@ -151,7 +158,7 @@ impl ClusterStatus {
     }
 
     /// The machines whose death would cost more than a failover, each with the reason.
-    fn find_fatal_machines(&self, nodes_per_shard: usize) -> Vec<String> {
+    fn find_fatal_machines(&self, nodes_per_shard: usize, is_resizing: bool) -> Vec<String> {
         let shards: Vec<_> = self.shards.iter().filter(|shard| shard.slots > 0).collect();
         let members = usize::from(self.wanted_shards) * nodes_per_shard;
         let machines: BTreeSet<&str> = self.nodes().map(|node| node.machine.as_str()).collect();
@@ -165,9 +172,12 @@ impl ClusterStatus {
             let all = shards.len();
             let reason = if masters * 2 > all {
                 format!("the cluster: it has {masters} of {all} masters")
+            } else if masters * 2 == all && is_resizing {
+                "the cluster: it has half of the masters, and a resize is under way".to_owned()
             } else if masters * 2 == all && left * 2 <= members {
                 format!(
-                    "the cluster: it has half of the masters, and only {left} of {members} nodes would be left"
+                    "the cluster: it has half of the masters, and only {left} of {members} nodes \
+                     would be left"
                 )
             } else {
                 format!("shard {}: it has all its copies", shards.iter().find(is_alone)?.shard)
@@ -202,16 +212,19 @@ impl ClusterStatus {
     /// Why the pods must not be replaced now. A StatefulSet stops its highest pod first, and each
     /// further one when the last is ready.
     pub fn find_rollout_obstacle(&self, nodes_per_shard: usize) -> Option<String> {
-        self.shards.iter().filter(|it| it.slots > 0 && it.copies() == 1).find_map(|shard| {
-            let only = &shard.nodes.iter().find(|node| node.is_in_service())?.name;
-            let ordinal = only.rsplit('-').next().and_then(|it| it.parse::<usize>().ok());
-            ordinal.is_none_or(|it| it + 1 >= nodes_per_shard.max(2)).then(|| {
-                format!(
-                    "{only} has the only copy of shard {}, and the rollout would stop it: wait until \
-                     `redis-hive status` shows another copy, or set upgradeCheck.enabled=false",
-                    shard.shard
-                )
-            })
+        self.shards.iter().filter(|shard| shard.slots > 0).find_map(|shard| {
+            let has_copy = |it: &&NodeStatus| it.is_in_service() || (shard.copies() == 0 && it.keys > 0);
+            let copies: Vec<&NodeStatus> = shard.nodes.iter().filter(has_copy).collect();
+            let stays = |node: &&NodeStatus| match node.name.rsplit('-').next().map(str::parse::<usize>) {
+                Some(Ok(ordinal)) => ordinal + 1 < nodes_per_shard,
+                _ => copies.len() > 1,
+            };
+            let last = copies.first().filter(|_| !copies.iter().any(stays))?;
+            Some(format!(
+                "{} has the last copy of shard {}, and the rollout would stop it: wait until \
+                 `redis-hive status` shows a copy on a lower pod, or set upgradeCheck.enabled=false",
+                last.name, shard.shard
+            ))
         })
     }
 
@@ -355,5 +368,49 @@ impl fmt::Display for ClusterStatus {
             writeln!(f, "{}", line.trim_end())?;
         }
         self.notes().iter().try_for_each(|note| writeln!(f, "{note}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rollout_needs_a_copy_below_the_highest_pod() {
+        use NodeState::{Closed, Master, Replica, Unlinked};
+        for (states, nodes_after, is_refused) in [
+            (&[Replica, Master][..], 2, false),
+            (&[Master, Closed], 2, false),
+            (&[Closed, Master], 2, true),
+            (&[Closed, Master], 3, false),
+            (&[Closed, Unlinked], 2, true),
+            (&[Closed, Closed], 2, false),
+            (&[Closed, Master, Replica], 2, true),
+            (&[Master, Replica], 1, true),
+        ] {
+            let node = |(ordinal, state): (usize, &NodeState)| NodeStatus {
+                name: format!("shop-0-{ordinal}"),
+                address: [10, 0, 0, 1].into(),
+                machine: String::new(),
+                state: *state,
+                keys: (*state != Closed).into(),
+                wanted_shards: 1,
+            };
+            let nodes = states.iter().enumerate().map(node).collect();
+            let status = ClusterStatus {
+                name: "shop".into(),
+                wanted_shards: 1,
+                writable_slots: 0,
+                misplaced_slots: 0,
+                shards: vec![ShardStatus { shard: 0, slots: 1, writable_slots: 0, nodes }],
+                problems: Vec::new(),
+                warnings: Vec::new(),
+            };
+            assert_eq!(
+                status.find_rollout_obstacle(nodes_after).is_some(),
+                is_refused,
+                "{states:?}"
+            );
+        }
     }
 }
