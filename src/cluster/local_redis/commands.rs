@@ -67,8 +67,8 @@ pub(super) fn commands(
         Action::MoveSlots { slots, to, .. } => {
             format!("CLUSTER MIGRATESLOTS SLOTSRANGE {} NODE {to}", ranges(slots))
         }
-        Action::CancelMove(MigrationSide::Source) => "CLUSTER CANCELSLOTMIGRATIONS".to_owned(),
-        Action::CancelMove(MigrationSide::Target) => "CLUSTER MIGRATION CANCEL ALL".to_owned(),
+        Action::CancelMove(MigrationSide::Source, _) => "CLUSTER CANCELSLOTMIGRATIONS".to_owned(),
+        Action::CancelMove(MigrationSide::Target, _) => "CLUSTER MIGRATION CANCEL ALL".to_owned(),
     };
     lines.lines().map(words).collect()
 }

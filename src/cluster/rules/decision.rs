@@ -61,7 +61,7 @@ pub enum Action {
         from: Shard,
         to: NodeId,
     },
-    CancelMove(MigrationSide),
+    CancelMove(MigrationSide, &'static str),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -152,7 +152,7 @@ impl fmt::Display for Action {
             }
             Action::DismissSource(shard) => write!(f, "accept no more slots from shard {shard}"),
             Action::CopyLibraries(ip) => write!(f, "copy the libraries of functions from {ip}"),
-            Action::CancelMove(_) => write!(f, "cancel the move of slots"),
+            Action::CancelMove(_, reason) => write!(f, "cancel the move of slots: {reason}"),
         }
     }
 }
@@ -251,7 +251,9 @@ pub enum Wait {
          raise maxmemory, delete keys, or keep more shards"
     )]
     NoRoom { from: Shard, target: Shard, mebibytes: u64 },
-    #[error("the libraries of functions of shard {0} must be copied first: the log has any error")]
+    #[error(
+        "the libraries of functions of shard {0} must be copied first: if that fails, the log of the target names the error"
+    )]
     Libraries(Shard),
     #[error("no slots move, and the sidecar tries again after a pause: {0}")]
     BatchFailed(String),

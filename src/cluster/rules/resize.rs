@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{Action, Cluster, Decision, Pod, Wait, require};
 use crate::identity::Shard;
-use crate::report::{MigrationSide, Server};
+use crate::report::{MigrationSide, Refusal, Server};
 use crate::slots::{Slots, layout};
 use crate::table::{Node, Table};
 
@@ -12,7 +12,7 @@ use crate::table::{Node, Table};
 const BATCH_SLOTS: u16 = 256;
 /// A batch starts while the replicas of the target acknowledge within this many seconds.
 const MAX_REPLICA_LAG: u64 = 1;
-/// A batch hangs after this time, and one second more for so many bytes. Each failure doubles that.
+/// The time limit of a batch is this, and the time of its bytes at that rate. Each failure doubles it.
 const BATCH_TIME: Duration = Duration::from_secs(10);
 const BATCH_BYTES_PER_SECOND: u64 = 4 << 20;
 /// Each attempt costs the source a fork. So the pause after a failure doubles, up to this many times.
@@ -28,6 +28,8 @@ pub struct BatchAttempts {
     started_at: Duration,
     /// When the last attempt was last seen to run.
     ran_at: Duration,
+    /// Why the sidecar has last cancelled an attempt.
+    cancelled_for: Option<&'static str>,
     now: Duration,
 }
 
@@ -43,6 +45,9 @@ impl BatchAttempts {
             self.ran_at = now;
         }
         for action in actions {
+            if let Action::CancelMove(_, reason) = action {
+                self.cancelled_for = Some(reason);
+            }
             if let Action::MoveSlots { slots, .. } = action {
                 if *slots != self.slots {
                     *self = BatchAttempts { slots: slots.clone(), now, ..Self::default() };
@@ -104,7 +109,9 @@ impl<'a> Cluster<'a> {
         {
             decision.actions.extend(sources.into_iter().map(Action::DismissSource));
             let side = server.migration_starter.filter(|_| is_own_batch && self.is_calm());
-            decision.actions.extend(side.map(Action::CancelMove));
+            decision
+                .actions
+                .extend(side.map(|side| Action::CancelMove(side, "they are in their place")));
         }
     }
 
@@ -188,8 +195,8 @@ impl<'a> Cluster<'a> {
     }
 
     fn batch_failure(&self) -> Wait {
-        let cause =
-            self.me.server.batch_error.as_deref().unwrap_or("the batch did not complete in time");
+        let cause = self.me.server.batch_error.as_deref().or(self.view.batch.cancelled_for);
+        let cause = cause.unwrap_or("the log of the source's Redis has the reason");
         Wait::BatchFailed(cause.to_owned())
     }
 
@@ -207,19 +214,20 @@ impl<'a> Cluster<'a> {
             (BATCH_TIME + Duration::from_secs(bytes / BATCH_BYTES_PER_SECOND)) * attempts.factor();
         let hangs =
             self.view.table_age.min(attempts.now.saturating_sub(attempts.started_at)) > limit;
-        let must_end = |pod: Pod<'_>| pod.report.stopping || pod.server.refusal.is_some();
-        let source_stops = self.pods_of(from).any(|pod| pod.report.stopping);
+        let stops =
+            self.pods_of(from).chain(self.pods_of(batch.target)).any(|it| it.report.stopping);
+        let refusal = self.pods_of(batch.target).find_map(|pod| pod.server.refusal);
         let missing =
             self.master_of_complete(from).and(self.master_of_complete(batch.target)).err();
-        let has_stayed_away =
-            |wait: &Wait| self.wait_out(wait.clone(), self.me.server.node_timeout).is_ok();
-        if hangs
-            || source_stops
-            || self.pods_of(batch.target).any(must_end)
-            || missing.as_ref().is_some_and(has_stayed_away)
-        {
-            decision.actions.push(Action::CancelMove(side));
-        }
+        let has_stayed_away = |wait| self.wait_out(wait, self.me.server.node_timeout).is_ok();
+        let reasons = [
+            (refusal == Some(Refusal::Memory), "the batch has filled the target to its maxmemory"),
+            (refusal.is_some(), "the target refuses writes"),
+            (stops || missing.clone().is_some_and(has_stayed_away), "a copy is missing, or stops"),
+            (hangs, "the batch did not complete in time"),
+        ];
+        let reason = reasons.into_iter().find(|(holds, _)| *holds);
+        decision.actions.extend(reason.map(|(_, reason)| Action::CancelMove(side, reason)));
         missing.map_or(Ok(()), Err)?;
         require(attempts.count <= 1 || attempts.slots != batch.slots, self.batch_failure())
     }

@@ -310,7 +310,7 @@ impl World {
             Action::MoveSlots { slots, from, to } => {
                 redis.migration = Some((slots.clone(), *from, *to))
             }
-            Action::CancelMove(_) => redis.migration = None,
+            Action::CancelMove(..) => redis.migration = None,
         }
     }
 
