@@ -79,8 +79,8 @@ impl Decider {
         let history = self.master.get_or_insert_default();
         if let Some(server) = me.server() {
             let age_needed = server.node_timeout.saturating_mul(2);
-            let settled = self.configuration.get(now).filter(|(_, age)| *age >= age_needed);
-            history.add(now, server, others, settled.map(|(it, _)| it));
+            let stable = self.configuration.get(now).filter(|(_, age)| *age >= age_needed);
+            history.add(now, server, others, stable.map(|(it, _)| it));
         }
         let mut decision = decide(&View {
             name: &self.name,

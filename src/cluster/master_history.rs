@@ -9,11 +9,11 @@ use crate::report::{RedisState, Report, Server};
 use crate::rules::misplaced_slots;
 use crate::slots::Slots;
 
-/// A current copy has reached a position that its master reported at most this long, and the life
-/// of a report, before its last report.
+/// How far a current copy may lag behind the last report of its master. The life of a report is
+/// added, because a report may have been that old when it was read.
 const MAX_LAG: Duration = Duration::from_secs(2);
 
-/// Who counts for a majority, as one node sees it.
+/// The masters that count for a majority, as one node sees them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Configuration {
     owners: Vec<(NodeId, Slots)>,
@@ -40,14 +40,14 @@ impl Configuration {
 #[derive(Clone, Debug, Default)]
 pub struct LastContact {
     /// The configuration of the master, if the replica had had the same for two node timeouts.
-    pub settled: Option<Configuration>,
+    pub stable: Option<Configuration>,
     /// The nodes that the master reached.
     pub reached: Vec<NodeId>,
     /// Its sidecar has reported that it no longer runs.
     pub has_ended: bool,
 }
 
-struct Position {
+struct ReportedPosition {
     reported_at: Duration,
     replid: Option<String>,
     offset: u64,
@@ -57,7 +57,7 @@ struct Position {
 pub(crate) struct MasterHistory {
     master: Option<NodeId>,
     /// The positions that count, oldest first.
-    positions: VecDeque<Position>,
+    positions: VecDeque<ReportedPosition>,
     /// When the newest position was reported that the replica has reached.
     reached: Option<Duration>,
     pub last_contact: LastContact,
@@ -75,14 +75,14 @@ impl MasterHistory {
         }
     }
 
-    /// Takes in the reports of a turn. `settled` is the replica's own configuration, if it has not
+    /// Takes in the reports of a turn. `stable` is the replica's own configuration, if it has not
     /// changed for two node timeouts.
     pub fn add(
         &mut self,
         now: Duration,
         me: &Server,
         others: &[&Report],
-        settled: Option<&Configuration>,
+        stable: Option<&Configuration>,
     ) {
         let Some(entry) = self.master.and_then(|id| me.table.get(id)) else { return };
         for report in others.iter().filter(|report| Some(report.ip) == entry.ip) {
@@ -91,10 +91,10 @@ impl MasterHistory {
                 |it: &&Server| it.open && it.is_master() && it.table.myself.id == entry.id;
             let Some(master) = report.server().filter(is_master) else { continue };
             let (replid, offset) = (master.replid.clone(), master.offset);
-            self.positions.push_back(Position { reported_at: now, replid, offset });
+            self.positions.push_back(ReportedPosition { reported_at: now, replid, offset });
             let reached = master.table.nodes().filter(|node| !node.is_suspected());
             self.last_contact = LastContact {
-                settled: Configuration::of(report).filter(|it| Some(it) == settled),
+                stable: Configuration::of(report).filter(|it| Some(it) == stable),
                 reached: reached.map(|node| node.id).collect(),
                 has_ended: false,
             };
@@ -121,7 +121,7 @@ impl MasterHistory {
         }
         let oldest = last_report.unwrap_or_default().saturating_sub(max_lag);
         self.positions.retain(|position| position.reported_at >= oldest);
-        let is_reached = |it: &&Position| me.has_reached(it.replid.as_deref(), it.offset);
+        let is_reached = |it: &&ReportedPosition| me.has_reached(it.replid.as_deref(), it.offset);
         let reached = self.positions.iter().rfind(is_reached).map(|it| it.reported_at);
         self.reached = self.reached.max(reached).filter(|at| *at >= oldest);
         !me.rewriting_aof && self.reached.is_some_and(|at| now <= at + me.max_replica_age())

@@ -45,28 +45,33 @@ impl Cluster<'_> {
     /// Why the silent masters may still take writes, or their side may take over too.
     fn find_obstacle(&self, is_half: bool) -> Option<&'static str> {
         let contact = self.view.last_contact;
+        let shards = self.me.report.shards;
         // A pod that has replaced a silent one must not count for this side while that one counts
-        // for the other.
-        let counts = |pod: &&Pod<'_>| {
-            contact.reached.contains(&pod.id()) && pod.report.shard < pod.report.shards
-        };
+        // for the other. And while --nodes-per-shard grows, there are more members than it says.
+        let reached = || contact.reached.iter().filter(|id| id.shard() < shards);
         let members: BTreeSet<&str> =
-            self.pods.iter().filter(counts).map(|it| it.member()).collect();
-        let is_settled = |pod: &Pod<'_>| {
-            contact.settled.is_some() && Configuration::of(pod.report) == contact.settled
+            reached().filter_map(|id| Some(self.pod(*id)?.member())).collect();
+        let all_members = reached().count().max(usize::from(shards) * self.view.nodes_per_shard);
+        let is_stable = |pod: &Pod<'_>| {
+            contact.stable.is_some() && Configuration::of(pod.report) == contact.stable
         };
         let mut voters = self.pods.iter().filter(|pod| pod.node().has_slots());
         if !is_half {
             Some("they are more than half")
-        } else if members.len() * 2
-            <= usize::from(self.me.report.shards) * self.view.nodes_per_shard
-        {
+        } else if members.len() * 2 <= all_members {
             Some("too few other nodes are left to take over")
         } else if !self.silent_nodes().all(Node::is_suspected) || !self.has_met_everyone() {
             // Gossip through such a node keeps a master from suspecting the nodes of this side.
             Some("the remaining nodes do not agree on which nodes are silent")
-        } else if !(contact.has_ended || (is_settled(&self.me) && voters.all(is_settled))) {
-            Some("a master or its slots had just changed, so they may count another majority")
+        } else if contact.has_ended {
+            // This master only reopens after a comparison with this replica, whatever it counts.
+            None
+        } else if Configuration::of(self.me.report).is_none() {
+            Some("a resize is under way, so they may count another majority")
+        } else if !(is_stable(&self.me) && voters.all(is_stable)) {
+            Some(
+                "a master had just changed, or a node runs 0.2.0, so they may count another majority",
+            )
         } else {
             None
         }

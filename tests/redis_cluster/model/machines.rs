@@ -105,6 +105,23 @@ fn any_one_of_three_machines_may_die() {
     run_seeds(lose_each_machine, 10, &[]);
 }
 
+/// The sidecars still have the number from before a third node joined each shard.
+#[test]
+fn neither_of_two_equal_sides_takes_over_while_the_shards_get_more_nodes() {
+    let mut world = World::new(Rng::new(1), 4, 3, true);
+    world.nodes_per_shard = 2;
+    world.heal();
+    world.settle();
+    // Each side has two masters, and a replica of each shard.
+    let masters = [0, 1, 2, 3].map(|shard| world.master_of(shard).expect("a master"));
+    let replicas = masters.map(|master| world.others_of_shard(master)[0]);
+    let is_far = |pod: &usize| masters[..2].contains(pod) || replicas.contains(pod);
+    let pairs = world.indexes().flat_map(|from| world.indexes().map(move |to| (from, to)));
+    world.partition.blocked = pairs.filter(|(from, to)| is_far(from) != is_far(to)).collect();
+    world.run_for(5 * NODE_TIMEOUT);
+    assert_eq!(world.takeovers, 0);
+}
+
 /// Its replica takes over the other slots, and the shard must not keep two masters.
 #[test]
 fn a_master_that_is_cut_off_with_a_new_batch_loses_only_that_batch() {
