@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::identity::{ClusterName, NodeId};
 use crate::master_history::{Configuration, MasterHistory};
 use crate::report::{RedisState, Report, Server};
-use crate::rules::{Action, BatchAttempts, Decision, View, Wait, decide};
+use crate::rules::{Action, BatchAttempts, Decision, FailoverReason, View, Wait, decide};
 use crate::table::Table;
 
 /// The time between two turns.
@@ -25,6 +25,8 @@ pub struct Decider {
     master: Option<MasterHistory>,
     /// The last state of the local Redis, while it is a replica.
     replica: Option<Box<Server>>,
+    /// The last failover that it has asked for waits for all writes of its master.
+    is_switching_over: bool,
     batch: BatchAttempts,
     /// Recent actions, each with the time from which it may be repeated.
     recent: Vec<(Action, Duration)>,
@@ -43,6 +45,7 @@ impl Decider {
             wait: Unchanged(None),
             master: None,
             replica: None,
+            is_switching_over: false,
             batch: BatchAttempts::default(),
             recent: vec![],
         }
@@ -65,7 +68,8 @@ impl Decider {
         let mut is_caught_up =
             |it: &Server| history.is_caught_up(now, it, members, self.report_life);
         let before = self.replica.take().filter(|_| server.table.myself.has_slots());
-        let has_lost_data = before.is_some_and(|it| !(it.open && is_caught_up(&it)));
+        let has_lost_data =
+            before.is_some_and(|it| !(it.open && is_caught_up(&it))) && !self.is_switching_over;
         server.caught_up = Some(is_caught_up(server));
         self.replica = (!server.is_master()).then(|| server.clone());
         has_lost_data
@@ -100,6 +104,13 @@ impl Decider {
             .actions
             .retain(|action| self.recent.iter().all(|(recent, _)| !action.repeats(recent)));
         self.recent.extend(decision.actions.iter().map(|it| (it.clone(), now + it.repeat_after())));
+        for action in &decision.actions {
+            if let Action::Failover(reason) = action {
+                self.is_switching_over =
+                    matches!(reason, FailoverReason::MasterStops | FailoverReason::DiskFails);
+            }
+        }
+        self.is_switching_over &= self.replica.is_some();
         self.batch.update(now, me.server(), &decision.actions);
         decision
     }

@@ -43,7 +43,9 @@ impl<'a> Cluster<'a> {
         let Some(master) = self.open_master() else {
             return require(me.server.open, Wait::Sync);
         };
-        require(me.server.caught_up == Some(true), Wait::Behind)?;
+        // A switchover pauses the writes, so that a replica that lags can catch up.
+        let may_lag = me.server.open && must_hand_over(master) && !me.server.rewriting_aof;
+        require(may_lag || me.server.caught_up == Some(true), Wait::Behind)?;
         if me.server.open {
             return self.switch_over(master, decision);
         }
@@ -162,9 +164,9 @@ impl<'a> Cluster<'a> {
     fn successor_of(&self, master: Pod<'_>) -> Option<Pod<'a>> {
         self.pods_of(master.report.shard)
             .filter(|_| must_hand_over(master) && master.node().has_slots())
-            .filter(|pod| pod.node().master() == Some(master.id()) && pod.server.is_current())
+            .filter(|pod| pod.node().master() == Some(master.id()) && !pod.server.rewriting_aof)
             .filter(|pod| pod.report.is_ready() && pod.server.refusal != Some(Refusal::Disk))
-            .min_by_key(|pod| pod.member())
+            .min_by_key(|pod| (!pod.server.is_current(), pod.member()))
     }
 
     /// Chooses a replica to spread the masters: its machine must run at least two masters fewer

@@ -401,3 +401,14 @@ fn a_master_whose_disk_fails_hands_over_to_a_sound_replica() {
         assert_eq!(world.master_of(0), Some(if is_sound { replica } else { master }));
     }
 }
+
+#[test]
+fn a_replica_that_lags_takes_over_from_a_master_that_stops() {
+    let (mut world, master, replica) = calm_world(false);
+    world.pods[replica].lags = true;
+    world.run_for(5 * SECOND);
+    world.check(!world.reachable(replica).expect("Redis").electable, "the replica is electable");
+    world.stop(master);
+    world.heal();
+    assert_eq!((world.master_of(0), world.data_losses), (Some(replica), 0));
+}

@@ -33,6 +33,8 @@ pub struct Pod {
     /// Like `cut_off`, but neither process notices the time that passes.
     pub suspended: bool,
     pub replication_blocked: bool,
+    /// The replica keeps its link, and only gets new writes when a switchover pauses them.
+    pub lags: bool,
 }
 
 /// Pairs of pods of which the first cannot connect to the second. Clients reach all pods.
@@ -295,6 +297,7 @@ impl World {
                 }
             }
             Action::Failover(_) => {
+                self.pods[index].lags = false;
                 self.replicate(index);
                 if self.redis(index).linked {
                     self.elect(index);
@@ -469,9 +472,10 @@ impl World {
         let (copy, now) =
             (source.map(|it| (it.disk.keys.clone(), it.offset, it.replids)), self.now);
         let rewrite_time = TURN * self.rng.below(8) as u32;
+        let lags = self.pods[index].lags;
         let Some(redis) = &mut self.pods[index].redis else { return };
         redis.linked = copy.is_some();
-        let Some((keys, offset, replids)) = copy else { return };
+        let Some((keys, offset, replids)) = copy.filter(|_| !lags) else { return };
         if self.has_volumes && !replids.contains(&redis.replids[0]) {
             let old = redis.old_aof.take().map_or(redis.disk.keys.clone(), |(keys, _)| keys);
             redis.old_aof = Some((old, now + rewrite_time));
