@@ -127,7 +127,7 @@ pub struct Record {
     /// The config epoch of the master whose data this is.
     pub epoch: u64,
     /// Grows from 1 with each new stream of that master, as after a restart. So two records with the
-    /// same epoch and term have offsets that compare.
+    /// same epoch and term have offsets that compare. It is 0 if the files have lost data.
     pub term: u64,
     pub replid: String,
     pub offset: u64,

@@ -79,14 +79,14 @@ impl Cluster<'_> {
     }
 
     /// The epoch of the master whose data a node has. A table may have the epoch of whichever node
-    /// has answered at the address of that master, so the master's own word comes first.
+    /// has answered at the address of that master, so the master's own report comes first.
     fn epoch_of_data(&self, pod: Pod<'_>) -> Option<u64> {
         let owner = match pod.node().master() {
             Some(master) => pod.table().get(master)?,
             None => pod.node(),
         };
-        let own_word = self.pod(owner.id).map_or(owner.epoch, |owner| owner.node().epoch);
-        owner.has_slots().then_some(owner.epoch.min(own_word))
+        let reported_epoch = self.pod(owner.id).map_or(owner.epoch, |owner| owner.node().epoch);
+        owner.has_slots().then_some(owner.epoch.min(reported_epoch))
     }
 }
 
@@ -94,6 +94,7 @@ impl Cluster<'_> {
 /// but Redis has written the epoch into `nodes.conf`.
 fn recorded_rank(pod: Pod<'_>) -> Option<(u64, u64, u64, bool)> {
     let record = pod.server.record.as_ref()?;
-    let as_master = pod.node().has_slots().then_some((pod.node().epoch, 0, 0, true));
+    let as_master =
+        (pod.node().has_slots() && record.term > 0).then_some((pod.node().epoch, 0, 0, true));
     as_master.max(Some((record.epoch, record.term, record.offset, record.was_master)))
 }

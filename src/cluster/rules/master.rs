@@ -23,7 +23,7 @@ impl Cluster<'_> {
             return Ok(());
         }
         if me.server.open {
-            self.outbid_wrong_epoch(decision)?;
+            self.exceed_wrong_epoch(decision)?;
             self.claim_leftover_slots(decision)?;
             return self.move_slots(decision);
         }
@@ -62,9 +62,9 @@ impl Cluster<'_> {
 
     /// Redis credits the epoch of a PONG to the node that it expected at the address. A table with
     /// such an epoch denies the votes of this shard, and ignores its new roles, until the shard has
-    /// a higher one. That must not outbid a true successor, so all members must have answered for
+    /// a higher one. That must not defeat a true successor, so all members must have answered for
     /// longer than a vote takes.
-    fn outbid_wrong_epoch(&self, decision: &mut Decision) -> Result<(), Wait> {
+    fn exceed_wrong_epoch(&self, decision: &mut Decision) -> Result<(), Wait> {
         let me = self.me.node();
         let is_higher =
             |it: &Node| it.shard() == self.shard() && it.is_master() && it.epoch > me.epoch;
