@@ -266,8 +266,11 @@ impl Sidecar {
         let files: Vec<String> = files.chain(volume.and_then(LocalVolume::problem)).collect();
         let settings: Vec<String> =
             refusal.into_iter().chain(login).chain(unsafe_settings).collect();
-        let notes =
-            expiring.into_iter().map(String::from).chain(volume.and_then(LocalVolume::note));
+        let notes = expiring
+            .into_iter()
+            .map(String::from)
+            .chain(volume.and_then(LocalVolume::note))
+            .chain(self.redis.missing_rights());
         report.notes = notes.collect();
         for what in settings.iter().chain(&report.notes).filter(|it| !self.logged.contains(it)) {
             tracing::warn!(event = "setting_warning", what, "a setting needs attention");

@@ -15,13 +15,15 @@ use super::NO_FAILOVER;
 use crate::report::Server;
 use crate::slots::{Slots, slot_of};
 
-/// The read ends after so many node timeouts, and is replaced after one.
+/// The node timeouts for which the read blocks: fewer than a replica stays current. It is replaced
+/// after one.
 const BLOCKED_TIMEOUTS: u32 = 4;
 
 #[derive(Default)]
 pub(super) struct ElectionTimer {
     connection: Option<Arc<RedisConnection>>,
     renewed_at: Option<Instant>,
+    pub is_denied: bool,
 }
 
 impl ElectionTimer {
@@ -34,27 +36,30 @@ impl ElectionTimer {
         if self.renewed_at.is_none_or(|at| at.elapsed() >= server.node_timeout) {
             self.renewed_at = Some(Instant::now());
             let duration = server.node_timeout.saturating_mul(BLOCKED_TIMEOUTS);
-            self.connection = start(connector, &master.slots, duration).await;
+            let started = start(connector, &master.slots, duration).await;
+            self.is_denied = matches!(started, Err(Some(RedisReply::Denied(_))));
+            self.connection = started.ok();
         }
     }
 }
 
-/// Returns `None` if Redis refuses the read, as while the cluster is down.
+/// Fails if Redis refuses the read, as while the cluster is down.
 async fn start(
     connector: &Connector,
     slots: &Slots,
     duration: Duration,
-) -> Option<Arc<RedisConnection>> {
-    let key = (0..)
-        .map(|it| format!("redis-hive:timer:{it}"))
-        .find(|key| slots.contains(slot_of(key)))?;
-    let (connection, milliseconds) =
-        (connector.connect().await.ok()?, duration.as_millis().to_string());
+) -> Result<Arc<RedisConnection>, Option<RedisReply>> {
+    let mut keys = (0..).map(|number| format!("redis-hive:timer:{number}"));
+    let key = keys.find(|key| slots.contains(slot_of(key))).ok_or(None)?;
+    let connection = connector.connect().await.map_err(|_| None)?;
     connection.query(&["READONLY"]).await;
-    // The stream does not exist, so the reply is nil.
-    (connection.query(&["XREAD", "STREAMS", &key, "$"]).await == RedisReply::Unexpected)
-        .then_some(())?;
+    match connection.query(&["XREAD", "STREAMS", &key, "$"]).await {
+        // The stream does not exist, so the reply is nil.
+        RedisReply::Unexpected => {}
+        refusal => return Err(Some(refusal)),
+    }
+    let milliseconds = duration.as_millis().to_string();
     connection.send_without_waiting(&["XREAD", "BLOCK", &milliseconds, "STREAMS", &key, "$"]);
     connection.send_without_waiting(&["CONFIG", "SET", NO_FAILOVER, "yes"]);
-    Some(connection)
+    Ok(connection)
 }

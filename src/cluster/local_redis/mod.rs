@@ -162,6 +162,13 @@ impl LocalRedis {
         }
     }
 
+    /// The start script of 0.2.0 gives the sidecar's user too few rights.
+    pub fn missing_rights(&self) -> Option<String> {
+        self.election_timer.is_denied.then(|| {
+            format!("the sidecar lacks rights for its guards: {START_ADVICE} of this version")
+        })
+    }
+
     fn local_connector(&self, open: bool) -> Connector {
         let NodeSettings { cluster, redis_ip, side_port, .. } = &*self.settings;
         let port = if open { cluster.redis_port } else { *side_port };
