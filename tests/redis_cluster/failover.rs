@@ -6,17 +6,16 @@ use std::time::Duration;
 use hive_cluster::identity::ClusterName;
 use hive_cluster::slots::SLOT_COUNT;
 use hive_cluster::status::NodeState;
-use hive_local::cluster::LocalClusterOptions;
+use hive_cluster::table::Table;
 use hive_local::nodes::NodePart;
-use hive_test_support::process::{rerun_this_test, run_for_stdout};
+use hive_test_support::process::run_for_stdout;
 use hive_test_support::wait;
 use hive_test_support::writer::WriteHistory;
 
-use crate::harness::{Cluster, LIMIT, VOLUMES, options, state_of, wait_for_writes};
-
-fn with_node_timeout(options: LocalClusterOptions, milliseconds: u32) -> LocalClusterOptions {
-    LocalClusterOptions { redis_conf: format!("cluster-node-timeout {milliseconds}"), ..options }
-}
+use crate::harness::{
+    Cluster, LIMIT, VOLUMES, has_own_network, options, set_firewall, state_of, wait_for_writes,
+    with_node_timeout,
+};
 
 /// The node timeout outlasts the test, so Cluster alone would never fail over.
 #[test]
@@ -61,20 +60,70 @@ fn a_replica_that_was_cut_off_waits_for_the_newer_disk_of_its_master() {
     cluster.assert_has(&keys);
 }
 
+/// Starts all nodes. `witness` finds the stranger at the address of the master before that one runs.
+fn return_at_exchanged_addresses(
+    cluster: &mut Cluster,
+    [master, stranger]: [usize; 2],
+    witness: usize,
+) {
+    let ip = cluster.nodes[master].ip;
+    cluster.nodes[master].ip = std::mem::replace(&mut cluster.nodes[stranger].ip, ip);
+    cluster.start(stranger);
+    cluster.start(witness);
+    let (file, shard) = (cluster.volume(witness).join("nodes.conf"), cluster.nodes[stranger].shard);
+    wait::within("the witness has met the stranger", LIMIT, || {
+        let table = std::fs::read_to_string(&file).unwrap();
+        let mut at_address =
+            table.lines().filter(|line| line.contains(&format!(" {ip}:"))).peekable();
+        at_address.peek().is_some()
+            && at_address.all(|line| line.starts_with(&format!("{shard:04x}")))
+    });
+    cluster.start_all();
+}
+
+/// The replica that has missed writes finds a master with a higher epoch at the address of its own.
 #[test]
 fn all_pods_return_at_each_others_addresses_with_their_volumes() {
     let Some(options) = options(&[VOLUMES]) else { return };
     let mut cluster = Cluster::formed(options);
-    let writer = cluster.start_writer("key");
+    let mut keys = cluster.write_keys("old", 30);
+    cluster.wait_until_replicated();
+    let ((master, replicas), stranger) = (cluster.roles(0), cluster.roles(1).0);
+    cluster.query::<()>(stranger, &["CLUSTER", "BUMPEPOCH"]).unwrap();
+    cluster.kill(&replicas);
+    keys.extend(cluster.write_keys("new", 30));
     let all = cluster.all();
     cluster.kill(&all);
-    let written = writer.stop();
-    for node in &all {
-        cluster.nodes[*node].ip = cluster.ip(((node + 3) % all.len() + 2) as u8);
-    }
-    cluster.start_all();
+    return_at_exchanged_addresses(&mut cluster, [master, stranger], replicas[0]);
     cluster.wait_until_complete();
-    cluster.assert_has(&written.acked);
+    cluster.assert_has(&keys);
+    assert!(!cluster.log(replicas[0], "hive.log").contains("ask for votes"));
+}
+
+/// The voters keep running, and credit the epoch of the other master to the one of shard 0. Its
+/// replicas are new, and have its true epoch.
+#[test]
+#[ignore = "a part of `tests/run all`"]
+fn a_shard_switches_over_after_another_master_has_answered_at_its_address() {
+    let Some(options) = options(&[VOLUMES]) else { return };
+    let mut cluster = Cluster::formed(options);
+    let ((master, replicas), (stranger, its_replicas)) = (cluster.roles(0), cluster.roles(1));
+    cluster.query::<()>(stranger, &["CLUSTER", "BUMPEPOCH"]).unwrap();
+    cluster.kill(&[replicas.clone(), its_replicas, vec![master, stranger]].concat());
+    replicas.iter().for_each(|replica| cluster.wipe_volume(*replica));
+    let voter = cluster.roles(2).0;
+    return_at_exchanged_addresses(&mut cluster, [master, stranger], voter);
+    cluster.wait_until_complete();
+    let epoch_at = |cluster: &Cluster, node| {
+        let table = Table::parse(&cluster.query::<String>(node, &["CLUSTER", "NODES"]).unwrap());
+        table.unwrap().get(cluster.id(master).parse().unwrap()).unwrap().epoch
+    };
+    wait::within("all tables have the epoch of the master", LIMIT, || {
+        cluster.all().into_iter().all(|node| epoch_at(&cluster, node) == epoch_at(&cluster, master))
+    });
+    let writer = cluster.start_writer("key");
+    cluster.replace(&[master]);
+    cluster.assert_undisturbed(writer);
 }
 
 #[test]
@@ -141,11 +190,8 @@ fn a_shard_that_loses_all_copies_starts_empty_and_reports_it() {
 #[test]
 #[ignore = "a part of `tests/run all`"]
 fn a_master_that_is_cut_off_loses_only_its_own_writes_since_the_cut() {
-    if std::env::var_os("IN_NAMESPACE").is_none() {
-        let mut unshare = Command::new("unshare");
-        unshare.args(["--net", "--map-root-user", "sh", "-c"]);
-        unshare.args(["ip link set lo up && exec \"$@\"", "sh"]).env("IN_NAMESPACE", "1");
-        return assert_eq!(rerun_this_test(&mut unshare).0, Some(0));
+    if !has_own_network() {
+        return;
     }
     let Some(options) = options(&[]) else { return };
     let mut cluster = Cluster::formed(with_node_timeout(options, 2000));
@@ -153,13 +199,11 @@ fn a_master_that_is_cut_off_loses_only_its_own_writes_since_the_cut() {
     cluster.wait_until_replicated();
     let master = cluster.roles(0).0;
     let (ip, writer) = (cluster.nodes[master].ip, cluster.start_writer("new"));
-    let rules = format!(
-        "table ip cut {{ chain cut {{ type filter hook input priority 0;
-            ip saddr {ip} ip daddr != {{ 127.0.0.1, {ip} }} drop;
-            ip daddr {ip} ip saddr != {{ 127.0.0.1, {ip} }} drop;
-            ip daddr {ip} tcp dport 6391 drop; }}; }}\n"
-    );
-    run_for_stdout(Command::new("nft").args(["-f", "-"]), rules.as_bytes());
+    set_firewall(&format!(
+        "ip saddr {ip} ip daddr != {{ 127.0.0.1, {ip} }} drop;
+         ip daddr {ip} ip saddr != {{ 127.0.0.1, {ip} }} drop;
+         ip daddr {ip} tcp dport 6391 drop;"
+    ));
     wait::within("the master refuses writes", LIMIT, || {
         cluster
             .query::<String>(master, &["CLUSTER", "INFO"])
@@ -173,7 +217,7 @@ fn a_master_that_is_cut_off_loses_only_its_own_writes_since_the_cut() {
         let role = |node| cluster.query::<String>(node, &["INFO", "replication"]).unwrap();
         replicas.iter().any(|node| role(*node).contains("role:master"))
     });
-    run_for_stdout(Command::new("nft").args(["flush", "ruleset"]), b"");
+    set_firewall("");
     cluster.wait_until_complete();
     wait_for_writes(&writer);
     let WriteHistory { acked, requests, .. } = writer.stop();
@@ -234,4 +278,17 @@ fn a_dead_sidecar_changes_nothing_for_clients() {
     cluster.start(master);
     assert_eq!(state_of(&cluster.wait_until_complete(), ip), Some(NodeState::Master));
     cluster.assert_undisturbed(writer);
+}
+
+#[test]
+#[ignore = "a part of `tests/run all`"]
+fn a_master_that_has_restarted_without_its_sidecar_takes_no_writes_in_the_status() {
+    let Some(options) = options(&[VOLUMES]) else { return };
+    let mut cluster = Cluster::formed(options);
+    let master = cluster.roles(0).0;
+    cluster.kill(&[master]);
+    cluster.start_part(master, NodePart::Redis);
+    cluster.wait_for("the slots are down", |status| status.shards[0].writable_slots == 0);
+    cluster.start(master);
+    cluster.wait_until_complete();
 }

@@ -7,18 +7,20 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use hive_cluster::slots::SLOT_COUNT;
+use hive_cluster::slots::{layout, slot_of};
 use hive_cluster::status::{ClusterStatus, NodeState};
 use hive_cluster::table::Table;
 use hive_local::cluster::{LocalCluster, LocalClusterOptions};
 use hive_local::nodes::{HTTP_PORT, NodePart, REDIS_PORT};
+use hive_test_support::chaos::disk::Disk;
 use hive_test_support::client::ClientConfig;
 use hive_test_support::node_logs::check_logs;
-use hive_test_support::prerequisites::find_server;
+use hive_test_support::prerequisites::{find_server, skip};
 use hive_test_support::process::{
-    combined_output, exe, run_command, run_for_stdout, stretched_limits,
+    combined_output, exe, rerun_this_test, run_command, run_for_stdout, stretched_limits,
 };
 use hive_test_support::redis_server::{info_value, send};
+use hive_test_support::rng::Rng;
 use hive_test_support::writer::{Writer, WriterOptions};
 use hive_test_support::{http, wait};
 use redis::{Connection, FromRedisValue, RedisResult, Value};
@@ -55,6 +57,39 @@ pub fn options_with_default_limits(env: &[&str]) -> Option<LocalClusterOptions> 
     })
 }
 
+pub fn with_node_timeout(options: LocalClusterOptions, milliseconds: u32) -> LocalClusterOptions {
+    LocalClusterOptions { redis_conf: format!("cluster-node-timeout {milliseconds}"), ..options }
+}
+
+/// Runs this test again in a network of its own, which needs root or user namespaces. Returns
+/// whether this is that run.
+pub fn has_own_network() -> bool {
+    if std::env::var_os("IN_NAMESPACE").is_some() {
+        return true;
+    }
+    let mut unshare = Command::new("unshare");
+    unshare.args(["--net", "--map-root-user", "sh", "-c"]);
+    unshare.args(["ip link set lo up && exec \"$@\"", "sh"]).env("IN_NAMESPACE", "1");
+    let (code, output) = rerun_this_test(&mut unshare);
+    assert_eq!(code, Some(0), "{output}");
+    false
+}
+
+/// Replaces all rules of the firewall. Only for a test that [`has_own_network`].
+pub fn set_firewall(rules: &str) {
+    assert!(std::env::var_os("IN_NAMESPACE").is_some());
+    let script = format!(
+        "flush ruleset\ntable ip cut {{ chain cut {{ type filter hook input priority 0;\n{rules}\n}}; }}\n"
+    );
+    run_for_stdout(Command::new("nft").args(["-f", "-"]), script.as_bytes());
+}
+
+/// A key that belongs to this shard of `shards`.
+pub fn key_of(shard: u16, shards: u16, prefix: &str) -> String {
+    let slots = &layout(shards)[usize::from(shard)];
+    (0..).map(|it| format!("{prefix}{it}")).find(|key| slots.contains(slot_of(key))).expect("a key")
+}
+
 /// Prints the ends of all logs if the test fails, and fails the test if a sidecar has panicked.
 pub struct Cluster {
     local: LocalCluster,
@@ -68,6 +103,11 @@ impl Cluster {
     pub fn new(options: LocalClusterOptions) -> Cluster {
         let next_host = options.addresses + 1;
         let local = LocalCluster::new(options, 3).expect("a free network");
+        // With `HIVE_BIN` set to a release, a test shows whether that release had its fault.
+        let released_script = local.options.exe.with_file_name("cluster-start-redis.sh");
+        if released_script.is_file() {
+            std::fs::copy(released_script, local.dir().join("start-redis.sh")).expect("a file");
+        }
         Cluster { local, login: ClientConfig::default(), next_host }
     }
 
@@ -167,6 +207,17 @@ impl Cluster {
         self.update_peers();
     }
 
+    /// Gives these stopped nodes random addresses that are free, also those of each other.
+    pub fn take_other_addresses(&mut self, nodes: &[usize], rng: &mut Rng) {
+        let staying = self.all().into_iter().filter(|node| !nodes.contains(node));
+        let used: Vec<_> = staying.map(|node| self.nodes[node].ip).collect();
+        let mut free: Vec<_> = (1..=self.options.addresses).map(|host| self.ip(host)).collect();
+        free.retain(|ip| !used.contains(ip));
+        for node in nodes {
+            self.nodes[*node].ip = free.swap_remove(rng.below(free.len()));
+        }
+    }
+
     /// Lets the sidecars that start from now on find all nodes, as DNS would.
     pub fn update_peers(&mut self) {
         let peers: Vec<String> = self.nodes.iter().map(|node| node.ip.to_string()).collect();
@@ -175,7 +226,64 @@ impl Cluster {
     }
 
     pub fn wipe_volume(&self, node: usize) {
-        std::fs::remove_dir_all(self.nodes[node].dir.join("data")).expect("a volume");
+        std::fs::remove_dir_all(self.volume(node)).expect("a volume");
+    }
+
+    pub fn volume(&self, node: usize) -> PathBuf {
+        self.nodes[node].dir.join("data")
+    }
+
+    /// Gives each node a file system of its own; `None` after skipping the test.
+    pub fn mount_disks(&self) -> Option<Vec<Disk>> {
+        if let Err(error) = Disk::self_check(&self.dir().join("disk")) {
+            skip(format!("real disks need root, loop devices, mkfs.ext4 and python3: {error}"));
+            return None;
+        }
+        Some(
+            self.all()
+                .into_iter()
+                .map(|node| Disk::new(&self.volume(node)).expect("a disk"))
+                .collect(),
+        )
+    }
+
+    /// The value of a metric of a node, without the common beginning of its name.
+    pub fn metric(&self, node: usize, name: &str) -> Option<u64> {
+        let (_, page) =
+            http::get((self.nodes[node].ip, HTTP_PORT).into(), "/metrics", wait::TIMEOUT).ok()?;
+        metric_in(&page, name)
+    }
+
+    /// Waits until `status` fails, and has this text.
+    #[track_caller]
+    pub fn wait_for_problem(&mut self, text: &str) -> ClusterStatus {
+        self.wait_for(text, |status| status.problems.iter().any(|it| it.contains(text)))
+    }
+
+    pub fn id(&self, node: usize) -> String {
+        self.query(node, &["CLUSTER", "MYID"]).expect("an ID")
+    }
+
+    /// Waits until every node has recorded what its master has now.
+    pub fn wait_until_recorded(&mut self) {
+        for shard in 0..3 {
+            let (master, replicas) = self.roles(shard);
+            let written =
+                self.replication(master, "master_repl_offset").and_then(|it| it.parse().ok());
+            let stream =
+                format!("\nreplid {}\n", self.replication(master, "master_replid").expect("an ID"));
+            let has_recorded = |node: &usize| {
+                let file = std::fs::read_to_string(self.volume(*node).join("redis-hive.record"));
+                file.unwrap_or_default().split("redis-hive-record").any(|slot| {
+                    let offset =
+                        slot.lines().find_map(|it| it.strip_prefix("offset ")?.parse::<u64>().ok());
+                    slot.contains(&stream) && offset >= written
+                })
+            };
+            wait::until("the copies are recorded", || {
+                replicas.iter().chain([&master]).all(has_recorded)
+            });
+        }
     }
 
     #[track_caller]
@@ -229,7 +337,7 @@ impl Cluster {
         Ok(redis::from_redis_value(value)?)
     }
 
-    fn replication(&self, node: usize, field: &str) -> Option<String> {
+    pub fn replication(&self, node: usize, field: &str) -> Option<String> {
         let info: String = self.query(node, &["INFO", "replication"]).ok()?;
         info_value(&info, field).map(str::to_owned)
     }
@@ -346,6 +454,11 @@ impl Cluster {
     }
 }
 
+pub fn metric_in(page: &str, name: &str) -> Option<u64> {
+    let is_wanted = |line: &&str| line.starts_with(&format!("redis_hive_cluster_{name}"));
+    page.lines().find(is_wanted)?.rsplit(' ').next()?.parse().ok()
+}
+
 pub fn state_of(status: &ClusterStatus, ip: Ipv4Addr) -> Option<NodeState> {
     let mut nodes = status.shards.iter().flat_map(|shard| &shard.nodes);
     nodes.find(|node| node.address == ip).map(|node| node.state)
@@ -369,12 +482,6 @@ impl Drop for Cluster {
     fn drop(&mut self) {
         check_logs(self.dir());
     }
-}
-
-/// The CRC-16 of the specification of Cluster. The key has no hash tag.
-fn slot_of(key: &str) -> u16 {
-    const CRC16: crc::Crc<u16> = crc::Crc::<u16>::new(&crc::CRC_16_XMODEM);
-    CRC16.checksum(key.as_bytes()) % SLOT_COUNT
 }
 
 /// Waits until a writer has reached every shard once more.

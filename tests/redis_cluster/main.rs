@@ -8,12 +8,15 @@
 //! | `HIVE_SHARDING_NODES` | the nodes of each shard, instead of 2 |
 //! | `HIVE_SHARDING_SEEDS`, `HIVE_SHARDING_SEED` | how many runs of the model, and the first seed |
 //! | `HIVE_SHARDING_SECONDS` | the length of the run with random faults on real servers |
+//! | `HIVE_SHARDING_OUTAGES` | the number of total outages with power cuts |
 
+mod audit;
 mod credentials;
 mod failover;
 mod harness;
 mod inputs;
 mod model;
 mod operations;
+mod outages;
 mod random_faults;
 mod versions;

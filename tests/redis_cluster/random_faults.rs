@@ -1,4 +1,5 @@
-//! Random faults on real servers under load, with a check of every acknowledged write.
+//! Random faults on real servers under load, with a check of every acknowledged write, and the
+//! audit of what the nodes report.
 //!
 //! Replication is asynchronous, so a master that is killed may lose its last writes. Only those are
 //! excused: writes that this master took after the test last saw its replicas catch up.
@@ -8,6 +9,7 @@ use std::time::{Duration, Instant};
 use hive_local::nodes::NodePart;
 use hive_test_support::rng::Rng;
 
+use crate::audit::Audit;
 use crate::harness::{Cluster, VOLUMES, options_with_default_limits, variable, wait_for_writes};
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -31,7 +33,7 @@ fn random_faults_lose_no_replicated_write() {
     let seed = variable("HIVE_SHARDING_SEED", hive_net::random_u64() % 1_000_000);
     let (mut rng, mut cluster) = (Rng::new(seed), Cluster::formed(options));
     let end = Instant::now() + Duration::from_secs(variable("HIVE_SHARDING_SECONDS", 60));
-    let mut surviving = Vec::new();
+    let (mut surviving, audit) = (Vec::new(), Audit::start(&cluster, 3));
     for round in (0..).take_while(|_| Instant::now() < end) {
         let writer = cluster.start_writer(&format!("round{round}-"));
         let replicated_until = Instant::now();
@@ -71,7 +73,7 @@ fn random_faults_lose_no_replicated_write() {
         match fault {
             PodFreezes => cluster.nodes[node].thaw(NodePart::Both),
             PodLosesVolume => cluster.wipe_volume(node),
-            PodMoves | AllPodsMove => take_other_addresses(&mut cluster, &victims, &mut rng),
+            PodMoves | AllPodsMove => cluster.take_other_addresses(&victims, &mut rng),
             _ => {}
         }
         cluster.start_all();
@@ -89,15 +91,5 @@ fn random_faults_lose_no_replicated_write() {
         surviving.extend(keys);
     }
     cluster.assert_has(&surviving);
-}
-
-/// Gives these stopped nodes random addresses that are free, also those of each other.
-fn take_other_addresses(cluster: &mut Cluster, nodes: &[usize], rng: &mut Rng) {
-    let staying = cluster.all().into_iter().filter(|node| !nodes.contains(node));
-    let used: Vec<_> = staying.map(|node| cluster.nodes[node].ip).collect();
-    let mut free: Vec<_> = (1..=cluster.options.addresses).map(|host| cluster.ip(host)).collect();
-    free.retain(|ip| !used.contains(ip));
-    for node in nodes {
-        cluster.nodes[*node].ip = free.swap_remove(rng.below(free.len()));
-    }
+    audit.finish();
 }
