@@ -15,6 +15,8 @@ mod credentials;
 mod failover;
 mod harness;
 mod inputs;
+mod losses;
+mod machines;
 mod model;
 mod operations;
 mod outages;

@@ -191,6 +191,12 @@ fn a_backup_restores_into_a_new_cluster_and_never_into_a_running_one() {
         cluster.wait_for("the pod stays apart", |it| it.to_string().contains("stays apart"));
     assert_eq!(state_of(&status, cluster.nodes[0].ip), Some(NodeState::Closed));
     cluster.assert_has(&keys);
+
+    // That pod counts as empty, so the other copies do not wait for it.
+    let others: Vec<usize> = (1..cluster.options.nodes_per_shard.into()).collect();
+    cluster.kill(&others);
+    cluster.start_all();
+    cluster.assert_has(&keys);
 }
 
 #[test]

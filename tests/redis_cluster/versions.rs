@@ -11,6 +11,7 @@ use hive_test_support::files::copy_dir;
 use hive_test_support::prerequisites::find_server;
 use hive_test_support::process::{exe, run_for_stdout};
 use hive_test_support::releases::{LATEST_RELEASE, find_release, release_to_record, stored_by};
+use hive_test_support::wait;
 
 use crate::harness::{Cluster, VOLUMES, options, options_with_default_limits};
 
@@ -103,6 +104,36 @@ fn the_released_version_and_this_one_form_one_cluster() {
         cluster.assert_undisturbed(writer);
         keys.extend(cluster.write_keys(&format!("new-{is_upgrade}"), 100));
     }
+    cluster.assert_has(&keys);
+}
+
+/// A rollback and an upgrade, each with a total outage.
+#[test]
+#[ignore = "needs the latest release: a part of `tests/run all`"]
+fn a_record_is_void_once_the_release_has_used_the_volume() {
+    let Some((released, options)) =
+        find_release(LATEST_RELEASE).zip(options_with_default_limits(&[VOLUMES]))
+    else {
+        return;
+    };
+    let mut cluster = Cluster::formed(options);
+    let (mut keys, all) = (cluster.write_keys("old", 50), cluster.all());
+    cluster.wait_until_recorded();
+    cluster.kill(&all);
+    use_release(&mut cluster, &released);
+    cluster.start_all();
+    cluster.wait_until_complete();
+    keys.extend(cluster.write_keys("new", 50));
+    cluster.kill(&all);
+
+    use_this_version(&mut cluster);
+    cluster.start(0);
+    let record = cluster.volume(0).join("redis-hive.record");
+    wait::until("the record is erased", || {
+        !fs::read_to_string(&record).unwrap().contains("offset")
+    });
+    cluster.start_all();
+    cluster.wait_until_complete();
     cluster.assert_has(&keys);
 }
 

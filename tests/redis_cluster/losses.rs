@@ -1,0 +1,223 @@
+//! Copies that are old, empty or incomplete: they replace no better one, and a loss is reported.
+
+use std::time::Duration;
+
+use hive_cluster::status::NodeState;
+use hive_local::nodes::NodePart;
+use hive_test_support::client::{Auth, ClientConfig};
+use hive_test_support::files::{copy_dir, repo_root, temp_dir};
+use hive_test_support::redis_server::send;
+use hive_test_support::wait;
+
+use crate::harness::{
+    Cluster, LIMIT, VOLUMES, key_of, options, options_with_default_limits, state_of,
+    with_node_timeout,
+};
+
+/// The beginning of each row of the manual's table, with the file and the name of its test.
+const TESTS_OF_ROWS: [(&str, &str, &str); 13] = [
+    ("rollout, drain, resize", "operations", "a_cluster_grows_and_replaces_a_master_under_load"),
+    ("a master's Redis dies", "failover", "a_master_that_dies_or_restarts_empty_is_replaced"),
+    ("a master's pod or machine dies", "failover", "pods_of_one_and_then_of_most_masters_die"),
+    ("a machine with half of the masters", "machines", "four_shards_survive_the_death_of_each"),
+    ("a master is cut off", "failover", "a_master_that_is_cut_off_loses_only_its_own_writes"),
+    (
+        "no replica is current when the master dies, with",
+        "losses",
+        "a_replica_that_was_suspended_waits",
+    ),
+    (
+        "no replica is current when the master dies, without",
+        "losses",
+        "a_takeover_by_an_old_copy_is",
+    ),
+    ("all pods of a shard die, and return", "outages", "total_outages_lose_no_acknowledged_write"),
+    ("the same, but the master's volume", "losses", "a_replica_outranks_an_old_snapshot"),
+    (
+        "the same, but a copy with keys has no record",
+        "versions",
+        "a_record_is_void_once_the_release",
+    ),
+    ("all pods of a shard die without", "failover", "a_shard_that_loses_all_copies_starts_empty"),
+    ("all pods of all shards die without", "losses", "a_cluster_that_begins_anew_shows"),
+    ("the target of a resize", "model/machines", "a_master_that_is_cut_off_with_a_new_batch"),
+];
+
+#[test]
+fn each_row_of_the_table_of_losses_has_a_test() {
+    let read = |path: &str| std::fs::read_to_string(repo_root().join(path)).expect(path);
+    let manual = read("docs/operate/cluster.md");
+    let (_, section) = manual.split_once("\n## What can be lost\n").expect("the section");
+    let rows: Vec<&str> =
+        section.lines().filter_map(|line| line.strip_prefix("| ")).skip(1).collect();
+    assert_eq!(rows.len(), TESTS_OF_ROWS.len(), "{rows:#?}");
+    for (row, (beginning, file, test)) in rows.into_iter().zip(TESTS_OF_ROWS) {
+        assert!(row.starts_with(beginning), "{row}");
+        assert!(
+            read(&format!("tests/redis_cluster/{file}.rs")).contains(&format!("\nfn {test}")),
+            "{test}"
+        );
+    }
+}
+
+/// The master drops the replica meanwhile. Its socket still has bytes of the master, which Redis
+/// takes for contact, and a message that the master has failed.
+#[test]
+#[ignore = "a part of `tests/run all`"]
+fn a_replica_that_was_suspended_waits_for_the_disk_of_its_master() {
+    let Some(mut options) = options_with_default_limits(&[VOLUMES]) else { return };
+    options.redis_conf = "cluster-node-timeout 2000\nrepl-timeout 5".to_owned();
+    let mut cluster = Cluster::formed(options);
+    for part in [NodePart::Redis, NodePart::Both] {
+        let (master, replicas) = cluster.roles(0);
+        replicas.iter().for_each(|replica| cluster.nodes[*replica].freeze(part));
+        let is_dropped = || cluster.replication(master, "connected_slaves").as_deref() == Some("0");
+        wait::until("the master drops the replicas", is_dropped);
+        let keys = cluster.write_keys(&format!("{part:?}"), 50);
+        // Six node timeouts are the bound of the manual.
+        wait::holds_for("the replicas stay away", Duration::from_secs(8), is_dropped);
+        cluster.nodes[master].kill(NodePart::Redis);
+        let (voter, id) = (cluster.roles(1).0, cluster.nodes[master].ip.to_string());
+        wait::until("the master has failed", || {
+            let table: String = cluster.query(voter, &["CLUSTER", "NODES"]).unwrap();
+            table.lines().any(|line| line.contains(&format!(" {id}:")) && line.contains(",fail "))
+        });
+        replicas.iter().for_each(|replica| cluster.nodes[*replica].thaw(part));
+        wait::holds_for("no replica takes over", Duration::from_secs(4), || {
+            replicas.iter().all(|it| cluster.replication(*it, "role").as_deref() == Some("slave"))
+        });
+        cluster.start(master);
+        cluster.wait_until_complete();
+        cluster.assert_has(&keys);
+    }
+}
+
+#[test]
+#[ignore = "a part of `tests/run all`"]
+fn a_shard_that_was_emptied_stays_empty() {
+    let Some(options) = options(&[VOLUMES]) else { return };
+    let mut cluster = Cluster::formed(options);
+    let ((master, replicas), queue) = (cluster.roles(0), key_of(0, 3, "queue"));
+    cluster.query::<()>(master, &["RPUSH", &queue, "job"]).unwrap();
+    cluster.wait_until_replicated();
+    cluster.kill(&replicas);
+    cluster.query::<()>(master, &["LPOP", &queue]).unwrap();
+    cluster.kill(&[master]);
+    cluster.start_all();
+    cluster.wait_until_complete();
+    assert_eq!(cluster.missing(&[queue]).len(), 1);
+}
+
+#[test]
+#[ignore = "a part of `tests/run all`"]
+fn a_replica_outranks_an_old_snapshot_of_its_master_and_an_aof_that_has_lost_data() {
+    let Some(options) = options(&[VOLUMES]) else { return };
+    let mut cluster = Cluster::formed(options);
+    for fault in ["snapshot", "missing", "truncated"] {
+        let ((master, replicas), snapshot) = (cluster.roles(0), temp_dir());
+        cluster.wait_until_recorded();
+        copy_dir(&cluster.volume(master), &snapshot.join("data"));
+        let keys = cluster.write_keys(fault, 50);
+        cluster.wait_until_recorded();
+        cluster.kill(&[replicas, vec![master]].concat());
+        let aof = cluster.volume(master).join("appendonlydir");
+        match fault {
+            "snapshot" => {
+                cluster.wipe_volume(master);
+                copy_dir(&snapshot.join("data"), &cluster.volume(master));
+            }
+            "missing" => std::fs::remove_dir_all(aof).unwrap(),
+            _ => {
+                let files = std::fs::read_dir(aof).unwrap().map(|entry| entry.unwrap().path());
+                for file in files.filter(|file| file.to_string_lossy().ends_with(".incr.aof")) {
+                    std::fs::write(file, "").unwrap();
+                }
+            }
+        }
+        cluster.start_all();
+        cluster.wait_until_complete();
+        cluster.assert_has(&keys);
+    }
+}
+
+#[test]
+#[ignore = "a part of `tests/run all`"]
+fn a_takeover_by_an_old_copy_is_counted_logged_and_shown() {
+    let Some(options) = options(&[]) else { return };
+    let mut cluster = Cluster::formed(with_node_timeout(options, 2000));
+    let (master, replicas) = cluster.roles(0);
+    cluster.query::<()>(master, &["ACL", "DELUSER", "dev-shard-0"]).unwrap();
+    cluster.write_keys("lost", 50);
+    wait::until("no replica may be elected", || {
+        let command = ["CONFIG", "GET", "cluster-replica-no-failover"];
+        replicas.iter().all(|it| cluster.query::<Vec<String>>(*it, &command).unwrap()[1] == "yes")
+    });
+    cluster.kill(&[master]);
+    cluster.start(master);
+    let status = cluster.wait_until_complete().to_string();
+    assert!(status.contains("shard 0 has lost data at 20"), "{status}");
+    let successor = cluster.roles(0).0;
+    assert_eq!(cluster.metric(successor, "data_losses_total"), Some(1));
+    assert!(cluster.log(successor, "hive.log").contains("cluster_data_lost"));
+}
+
+/// The alert compares this time with that of earlier samples.
+#[test]
+#[ignore = "a part of `tests/run all`"]
+fn a_cluster_that_begins_anew_shows_the_time_of_its_formation() {
+    for env in [&[][..], &[VOLUMES]] {
+        let Some(options) = options(env) else { return };
+        let mut cluster = Cluster::formed(options);
+        let formed_at = |it: &Cluster| {
+            it.all().into_iter().filter_map(|node| it.metric(node, "formed_timestamp")).max()
+        };
+        let (first, all) = (formed_at(&cluster).expect("a time"), cluster.all());
+        cluster.kill(&all);
+        cluster.start_all();
+        cluster.wait_until_complete();
+        assert_eq!(
+            formed_at(&cluster).map(|second| second > first),
+            env.is_empty().then_some(true)
+        );
+    }
+}
+
+/// Valkey replays transactions with the rights of the user `default`.
+#[test]
+#[ignore = "a part of `tests/run all`"]
+fn transactions_survive_an_outage_whatever_the_user_default_may_do() {
+    let Some(mut options) = options(&[VOLUMES, "HIVE_REDIS_USERNAME=hive"]) else { return };
+    let (dir, shop) = (temp_dir(), "user shop on >sesame ~* &* +@all");
+    let password = dir.write("password", "sesame").display().to_string();
+    options.env.extend(["REDIS", "HIVE_REDIS"].map(|it| format!("{it}_PASSWORD_FILE={password}")));
+    options.redis_conf = format!("user default off\n{shop}");
+    let mut cluster = Cluster::new(options);
+    let auth = Auth::User { name: "shop".into(), password: "sesame".into() };
+    cluster.login = ClientConfig { auth, ..ClientConfig::default() };
+    cluster.start_all();
+    cluster.wait_until_complete();
+    let (master, keys) = (cluster.roles(0).0, [key_of(0, 3, "key")]);
+    let mut client = cluster.login.connect(cluster.addr(master)).unwrap();
+    for command in [&["MULTI"][..], &["INCR", &keys[0]], &["INCR", &keys[0]], &["EXEC"]] {
+        send(&mut client, command).unwrap();
+    }
+    let (all, valid) = (cluster.all(), cluster.options.redis_conf.clone());
+    cluster.kill(&all);
+    if !cluster.log(master, "redis.log").contains("Redis version=8.") {
+        // No rights can be lent to a user that is on, so the shard must wait for a person.
+        cluster.options.redis_conf = format!("user default on >other ~* +get\n{shop}");
+        cluster.start_all();
+        cluster.wait_for_problem("Redis has skipped commands of its AOF");
+        let status = cluster.wait_for_problem("the shard waits for a person");
+        assert_eq!(state_of(&status, cluster.nodes[master].ip), Some(NodeState::Closed));
+        cluster.kill(&all);
+        cluster.options.redis_conf = valid;
+    }
+    cluster.start_all();
+    cluster.wait_until_complete();
+    cluster.assert_has(&keys);
+    wait::within("the lent rights are taken back", LIMIT, || {
+        let users: Vec<String> = cluster.query(master, &["ACL", "LIST"]).unwrap();
+        users.iter().any(|user| user.starts_with("user default off") && !user.contains("+@all"))
+    });
+}
