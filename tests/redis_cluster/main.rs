@@ -21,4 +21,6 @@ mod model;
 mod operations;
 mod outages;
 mod random_faults;
+mod refusals;
+mod resize;
 mod versions;

@@ -1,0 +1,241 @@
+//! Resizes that cannot go on, or must not, and reshards by hand.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use hive_cluster::slots::slot_of;
+use hive_local::cluster::LocalClusterOptions;
+use hive_local::nodes::NodePart;
+use hive_test_support::files::temp_dir;
+use hive_test_support::prerequisites::find_server;
+use hive_test_support::wait;
+
+use crate::harness::{
+    Cluster, LIMIT, VOLUMES, key_of, options, options_with_default_limits, with_node_timeout,
+};
+
+const LIBRARY: &str = "#!lua name=shop\nredis.register_function('one', function() return 1 end)";
+
+/// A formed cluster on a server that can resize; `None` for any other.
+fn resizable(redis_conf: &str) -> Option<Cluster> {
+    let mut options = options_with_default_limits(&[])?;
+    options.redis_conf = format!("cluster-node-timeout 3000\n{redis_conf}");
+    let cluster = Cluster::new(options);
+    let server = match cluster.can_resize() {
+        true => cluster.options.redis_server.clone(),
+        false => find_server("valkey-9.0")?,
+    };
+    Some(Cluster::formed(LocalClusterOptions { redis_server: server, ..cluster.options.clone() }))
+}
+
+/// Writes about so many megabytes into the slots of `keys`, which one master has.
+fn fill(cluster: &Cluster, master: usize, keys: impl Iterator<Item = String>, megabytes: usize) {
+    let value = "x".repeat(100_000);
+    for key in keys.take(megabytes * 10) {
+        cluster.query::<()>(master, &["SET", &key, &value]).unwrap();
+    }
+}
+
+fn keys_in(slots: std::ops::Range<u16>) -> impl Iterator<Item = String> {
+    (0..).map(|number| format!("key{number}")).filter(move |key| slots.contains(&slot_of(key)))
+}
+
+#[test]
+#[ignore = "a part of `tests/run all`"]
+fn a_resize_with_io_threads_ends_after_pipelined_writes_and_leaves_no_rights() {
+    let Some(mut cluster) = resizable("io-threads 2") else { return };
+    let (master, has_ended) = (cluster.roles(0).0, AtomicBool::new(false));
+    let clients = [(); 8].map(|()| cluster.login.connect(cluster.addr(master)).unwrap());
+    let mut pipeline = redis::pipe();
+    keys_in(4096..5462).take(200).for_each(|key| _ = pipeline.cmd("SET").arg(key).arg("1"));
+    std::thread::scope(|scope| {
+        // The replies are redirects once the slots have moved.
+        for mut client in clients {
+            let (pipeline, has_ended) = (&pipeline, &has_ended);
+            scope.spawn(move || {
+                while !has_ended.load(Ordering::Relaxed) {
+                    let _ = pipeline.exec(&mut client);
+                }
+            });
+        }
+        cluster.add_shard(3);
+        cluster.set_shards(4).unwrap();
+        cluster.start_all();
+        let has_moved =
+            |cluster: &mut Cluster| cluster.status().is_some_and(|it| it.shards[0].slots == 4096);
+        let _ = wait::try_within("the slots of shard 0 move", Duration::from_secs(25), || {
+            std::thread::sleep(Duration::from_millis(250));
+            has_moved(&mut cluster)
+        });
+        has_ended.store(true, Ordering::Relaxed);
+    });
+    cluster.wait_until_complete();
+    cluster.assert_has(&keys_in(4096..5462).take(200).collect::<Vec<_>>());
+    wait::until("each node has only its own replication user", || {
+        let users = |node| cluster.query::<Vec<String>>(node, &["ACL", "USERS"]).unwrap();
+        cluster
+            .all()
+            .into_iter()
+            .all(|node| users(node).iter().filter(|it| it.starts_with("dev-")).count() == 1)
+    });
+}
+
+#[test]
+#[ignore = "a part of `tests/run all`"]
+fn a_shrink_that_does_not_fit_moves_nothing_and_says_why() {
+    let Some(mut cluster) = resizable("") else { return };
+    let (target, source) = (cluster.roles(0).0, cluster.roles(2).0);
+    fill(&cluster, target, keys_in(0..5462), 10);
+    fill(&cluster, source, keys_in(5462..8192), 10);
+    fill(&cluster, source, keys_in(13653..16384), 10);
+    let info: String = cluster.query(target, &["INFO", "memory"]).unwrap();
+    let number = |name| {
+        hive_test_support::redis_server::info_value(&info, name).unwrap().parse::<u64>().unwrap()
+    };
+    let limit = number("used_memory") - number("mem_not_counted_for_evict") + 5_000_000;
+    cluster.query::<()>(target, &["CONFIG", "SET", "maxmemory", &limit.to_string()]).unwrap();
+    cluster.set_shards(2).unwrap();
+    let status = cluster.wait_for_problem("shard 0 has no room for about");
+    assert_eq!((status.misplaced_slots, status.writable_slots), (5461, 16384), "{status}");
+    let dir = temp_dir();
+    let (code, output) = cluster.run(0, &["cluster", "backup", dir.to_str().unwrap()]);
+    assert_eq!(code, 0, "{output}");
+    cluster.query::<()>(target, &["CONFIG", "SET", "maxmemory", "0"]).unwrap();
+    cluster.wait_until_complete();
+}
+
+/// The source sends slowly, so the batch outlasts the silence of the replica.
+#[test]
+#[ignore = "a part of `tests/run all`"]
+fn a_batch_outlasts_a_silent_replica_and_one_that_hangs_is_repeated() {
+    let Some(mut cluster) = resizable("") else { return };
+    let ((target, replicas), source) = (cluster.roles(0), cluster.roles(2).0);
+    fill(&cluster, source, keys_in(5462..5718), 1);
+    let set_delay = |cluster: &Cluster, microseconds| {
+        cluster
+            .query::<()>(source, &["CONFIG", "SET", "rdb-key-save-delay", microseconds])
+            .unwrap();
+    };
+    let logs =
+        |cluster: &Cluster| cluster.log(source, "hive.log") + &cluster.log(target, "hive.log");
+    set_delay(&cluster, "60000000");
+    cluster.set_shards(2).unwrap();
+    wait::within("the batch starts", LIMIT, || logs(&cluster).contains("move 256 slots"));
+    cluster.nodes[replicas[0]].freeze(NodePart::Redis);
+    cluster.wait_for_problem("Redis does not answer");
+    cluster.nodes[replicas[0]].thaw(NodePart::Redis);
+    wait::holds_for("the batch goes on", Duration::from_secs(2), || {
+        !logs(&cluster).contains("cancel the move")
+    });
+    cluster.wait_for_problem("no slots move, and the sidecar tries again after a pause");
+    set_delay(&cluster, "0");
+    cluster.wait_until_complete();
+    cluster.assert_has(&keys_in(5462..5718).take(10).collect::<Vec<_>>());
+}
+
+#[test]
+#[ignore = "a part of `tests/run all`"]
+fn functions_reach_a_new_shard_and_one_that_has_lost_its_data() {
+    let Some(mut cluster) = resizable("") else { return };
+    for shard in 0..3 {
+        let master = cluster.roles(shard).0;
+        cluster.query::<()>(master, &["FUNCTION", "LOAD", LIBRARY]).unwrap();
+        if shard == 0 {
+            cluster.wait_for_problem("differ in the library shop");
+        }
+    }
+    let large = format!(
+        "{}\n--{}",
+        LIBRARY.replace("shop", "large").replace("one", "two"),
+        "x".repeat(2 << 20)
+    );
+    let master = cluster.roles(0).0;
+    cluster.query::<()>(master, &["FUNCTION", "LOAD", &large]).unwrap();
+    cluster.wait_for_problem("differ in the library (more than 1 MiB)");
+    cluster.query::<()>(master, &["FUNCTION", "DELETE", "large"]).unwrap();
+    cluster.grow_to_four();
+    let (master, mut members) = cluster.roles(1);
+    members.push(master);
+    cluster.kill(&members);
+    cluster.start_all();
+    cluster.wait_until_complete();
+    for shard in [1, 3] {
+        let key = key_of(shard, 4, "key");
+        cluster.client().send(&key, &["FCALL", "one", "1", &key]).unwrap();
+    }
+}
+
+/// The new shard wants four shards before the kubelets of the others deliver that number.
+#[test]
+#[ignore = "a part of `tests/run all`"]
+fn the_hook_refuses_to_remove_a_shard_that_may_get_slots_or_to_stop_an_only_copy() {
+    let Some(mut cluster) = resizable("") else { return };
+    let (dir, size) = (temp_dir(), cluster.nodes.len());
+    cluster.options.env.push(format!("HIVE_SHARDS_FILE={}", dir.write("shards", "4").display()));
+    cluster.add_shard(3);
+    cluster.start_all();
+    let status = cluster.wait_for_problem("wants 4 shards, not 3").to_string();
+    assert!(!status.contains("remove its nodes"), "{status}");
+    let (code, output) = cluster.run(0, &["cluster", "check-drained", "3"]);
+    assert!(code == 1 && output.contains("a node wants 4 shards"), "{output}");
+    dir.write("shards", "3");
+    cluster.wait_for("the shard may go", |it| it.to_string().contains("remove its nodes"));
+
+    let check = ["cluster", "check-drained", "3", "--before-rollout"];
+    let members: Vec<usize> = (0..size / 3).collect();
+    for (only, is_refused) in [(0, false), (members.len() - 1, true)] {
+        cluster.start_all();
+        cluster.wait_until_complete();
+        members.iter().filter(|node| **node != only).for_each(|node| cluster.stop(*node));
+        cluster.wait_for_problem("shard 0 has 1 of");
+        let (code, output) = cluster.run(only, &check);
+        assert_eq!(
+            (code == 1, output.contains("has the last copy of shard 0")),
+            (is_refused, is_refused),
+            "{output}"
+        );
+        assert_eq!(cluster.run(only, &check[..3]).0, 0);
+    }
+}
+
+#[test]
+#[ignore = "a part of `tests/run all`"]
+fn a_backup_refuses_an_interrupted_reshard_and_restores_a_complete_one() {
+    let Some((options, redis_server)) = options(&[VOLUMES]).zip(find_server("redis-7.4")) else {
+        return;
+    };
+    let mut cluster =
+        Cluster::formed(with_node_timeout(LocalClusterOptions { redis_server, ..options }, 2000));
+    let (keys, dir) = (cluster.write_keys("key", 100), temp_dir());
+    let masters = [0, 1, 2].map(|shard| cluster.roles(shard).0);
+    let [source, target, _] = masters;
+    let moved = key_of(0, 3, "key");
+    let (slot, target_id, ip) =
+        (slot_of(&moved).to_string(), cluster.id(target), cluster.nodes[target].ip.to_string());
+    for (node, command) in [
+        (target, &["CLUSTER", "SETSLOT", &slot, "IMPORTING", &cluster.id(source)][..]),
+        (source, &["CLUSTER", "SETSLOT", &slot, "MIGRATING", &target_id]),
+        (source, &["MIGRATE", &ip, "6379", &moved, "0", "5000"]),
+    ] {
+        cluster.query::<()>(node, command).unwrap();
+    }
+    let marked = format!("slot {slot} is marked as migrating or importing");
+    cluster.wait_for_problem(&marked);
+    let backup = ["cluster", "backup", dir.to_str().unwrap()];
+    let (code, output) = cluster.run(0, &backup);
+    assert!(code == 1 && output.contains(&marked) && output.contains("--cluster fix"), "{output}");
+
+    for node in [target, source, masters[2]] {
+        cluster.query::<()>(node, &["CLUSTER", "SETSLOT", &slot, "NODE", &target_id]).unwrap();
+    }
+    cluster.wait_until_replicated();
+    let (code, output) = cluster.run(0, &backup);
+    assert_eq!(code, 0, "{output}");
+    let path = std::fs::read_dir(&dir).unwrap().next().unwrap().unwrap().path();
+    cluster.options.env.push(format!("REDIS_RESTORE_FROM={}", path.display()));
+    let all = cluster.all();
+    cluster.kill(&all);
+    all.iter().for_each(|node| cluster.wipe_volume(*node));
+    cluster.start_all();
+    cluster.assert_has(&keys);
+}
