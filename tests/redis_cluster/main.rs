@@ -20,6 +20,7 @@ mod machines;
 mod model;
 mod operations;
 mod outages;
+mod problems;
 mod random_faults;
 mod refusals;
 mod resize;
