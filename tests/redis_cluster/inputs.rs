@@ -98,7 +98,7 @@ fn a_volume_of_something_else_is_refused_and_unchanged() {
     assert_refused("HIVE_SHARD=1", "belongs to shard 0, not to shard 1");
     assert_refused("HIVE_NAME=blog", "belongs to another cluster than blog");
     assert_refused("REDIS_APPENDFSYNC=", "has an AOF, but this node would start empty");
-    std::fs::write(data.join("nodes.conf"), "").unwrap();
+    std::fs::write(data.join("nodes.conf"), "damaged").unwrap();
     assert_refused(VOLUMES, "nodes.conf is damaged");
     std::fs::remove_file(data.join("nodes.conf")).unwrap();
     assert_refused(VOLUMES, "has data but no nodes.conf");

@@ -140,6 +140,30 @@ fn a_replica_outranks_an_old_snapshot_of_its_master_and_an_aof_that_has_lost_dat
     }
 }
 
+/// Redis has renamed a new file whose bytes had not reached the disk.
+#[test]
+#[ignore = "a part of `tests/run all`"]
+fn a_master_starts_although_a_power_cut_has_torn_its_nodes_conf() {
+    let Some(options) = options(&[VOLUMES]) else { return };
+    let mut cluster = Cluster::formed(options);
+    for torn in [&[][..], &[0; 900]] {
+        let (master, replicas) = cluster.roles(0);
+        cluster.kill(&replicas);
+        let keys = cluster.write_keys(&torn.len().to_string(), 50);
+        let [file, link] =
+            ["nodes.conf", "nodes.conf.synced"].map(|it| cluster.volume(master).join(it));
+        wait::until("the sidecar has synced the file", || {
+            std::fs::read(&link).ok() == std::fs::read(&file).ok()
+        });
+        cluster.kill(&[master]);
+        std::fs::remove_file(&file).unwrap();
+        std::fs::write(&file, torn).unwrap();
+        cluster.start_all();
+        cluster.wait_until_complete();
+        cluster.assert_has(&keys);
+    }
+}
+
 #[test]
 #[ignore = "a part of `tests/run all`"]
 fn a_takeover_by_an_old_copy_is_counted_logged_and_shown() {

@@ -1,6 +1,7 @@
 //! The volume of a node of Redis Cluster. It has the record and the checks of a hive's volume,
 //! behind an interface without the types of the election.
 
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
@@ -133,6 +134,7 @@ impl ShardVolumeTask {
         loop {
             // What fails here fails in the next record too, and is reported there.
             let _ = self.volume.inspect().await;
+            let _ = self.volume.on_disk(|disk| link_nodes_file(&disk.data_dir)).await;
             while self.inputs.try_recv().is_ok() {}
             if self.state.withheld.is_some() {
                 let _ = self.check_load().await;
@@ -233,6 +235,21 @@ fn void_unmarked_record(disk: &mut Disk) -> io::Result<()> {
         sync_path(&disk.data_dir)?;
     }
     Ok(())
+}
+
+/// Keeps a link to the last `nodes.conf` that is whole on the disk. Redis replaces that file without
+/// syncing it, and the start script uses the link if a power cut has torn it.
+fn link_nodes_file(dir: &Path) -> io::Result<()> {
+    let [file, draft, link] =
+        ["", ".syncing", ".synced"].map(|it| dir.join(format!("nodes.conf{it}")));
+    let inode = |path: &Path| fs::metadata(path).map(|it| it.ino());
+    if inode(&link).ok() == Some(inode(&file)?) {
+        return Ok(());
+    }
+    let _ = fs::remove_file(&draft);
+    fs::hard_link(&file, &draft)?;
+    sync_path(&draft)?;
+    fs::rename(&draft, &link)
 }
 
 fn with_advice(problem: &Problem) -> String {

@@ -662,6 +662,15 @@ exists() { # FILE...
     return 1
 }
 
+# Redis replaces nodes.conf without syncing it, unless an epoch or a slot has changed. So a power cut can leave the file
+# empty, or with zeros. The sidecar keeps a link to the last file that it has synced, and temp-record.rdb shows that no
+# earlier version has used the volume since.
+recover_nodes() {
+    [ -e "$nodes" ] && [ -s "$nodes.synced" ] && [ -e "$data/temp-record.rdb" ] || return 0
+    [ ! -s "$nodes" ] || [ -n "$(tr -cd '\000' <"$nodes" | tr '\000' 0)" ] || return 0
+    ! ln -f -- "$nodes.synced" "$nodes" 2>/dev/null || warn "$nodes is torn, as after a power cut: $nodes.synced replaces it"
+}
+
 # Refuses the files of anything but this shard. Each of them may be the only copy of some data.
 check_owner() {
     cure="mount the volume of this node, or an empty one"
@@ -742,7 +751,7 @@ create_node() {
         # The last attempt may have ended late in a large file.
         polls_max=36000
     fi
-    rm -f -- "$record" "$aof.manifest" "$aof" "$aof".*.incr.aof "$data/$aof_name"
+    rm -f -- "$record" "$nodes.synced" "$aof.manifest" "$aof" "$aof".*.incr.aof "$data/$aof_name"
     # Redis takes an RDB file under this name for the beginning of its AOF, and claims the slots of the keys.
     [ -z "$backup" ] || { cat -- "$backup" >"$data/$aof_name" && sync "$data/$aof_name"; } || fail "$backup cannot be copied to $data"
     install_nodes "$nodes.new" || fail "$nodes cannot be written: check the volume"
@@ -769,6 +778,7 @@ prepare_cluster() {
         choose_appendfsync
         check_readable "$nodes" "$aof_dir" "$aof" "$aof".* "$data/$aof_name"
         lock_volume
+        recover_nodes
         check_owner
         rm -f -- "$notes"
         allow_replay
