@@ -64,7 +64,7 @@ async fn write_shards(settings: &ClusterSettings, dir: &Path) -> anyhow::Result<
         let received = receive_file(connector, path).await;
         received.map_err(|error| anyhow!("shard {shard} at {}: {error}", source.ip))?;
     }
-    // Keys that moved to a shard after its file was written would be in no file, and those of a
+    // Keys that moved to a shard after its file was written would be in no file, and the keys of a
     // batch that was under way in two.
     let masters =
         |sources: Vec<Source>| sources.into_iter().map(|it| it.master).collect::<Vec<_>>();

@@ -149,7 +149,7 @@ pub(crate) struct Peers {
 
 #[derive(Default)]
 struct Peer {
-    /// All times here are those of [`boot_time`].
+    /// All times here come from [`boot_time`].
     asked_at: Option<Duration>,
     /// There is one request at a time, so that an old report never replaces a newer one.
     is_pending: bool,

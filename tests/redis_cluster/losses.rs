@@ -185,7 +185,7 @@ fn a_takeover_by_an_old_copy_is_counted_logged_and_shown() {
     assert!(cluster.log(successor, "hive.log").contains("cluster_data_lost"));
 }
 
-/// The alert compares this time with that of earlier samples.
+/// The alert compares this time with the times of earlier samples.
 #[test]
 #[ignore = "a part of `tests/run all`"]
 fn a_cluster_that_begins_anew_shows_the_time_of_its_formation() {

@@ -26,7 +26,7 @@ pub enum Action {
         ip: IpAddr,
     },
     SetElectable(bool),
-    /// Closes a master that must get no more writes, and that no replica may copy.
+    /// Closes a master that must stop taking writes, and that no replica may copy.
     Close,
     /// Notes how recent the copy is, or erases the record.
     Record(Option<Record>),

@@ -85,7 +85,7 @@ impl Cluster<'_> {
     }
 
     /// A master that is cut off in the moment when it gets a batch keeps these slots, because its
-    /// replica takes over only those that it knows. The shard would have two masters for good.
+    /// replica takes over only the slots that it knows. The shard would then keep two masters.
     fn claim_leftover_slots(&self, decision: &mut Decision) -> Result<(), Wait> {
         let me = self.me.node();
         let former = self.pods_of(self.shard()).map(Pod::node).filter(|it| it.epoch < me.epoch);

@@ -77,7 +77,7 @@ struct Batch<'a> {
     source: &'a Node,
     target: Shard,
     slots: Slots,
-    /// With those of later batches between the same shards.
+    /// These slots, and the slots of later batches between the same shards.
     all_slots: Slots,
 }
 

@@ -123,7 +123,7 @@ fn an_update_stops_no_running_cluster() {
     container.write("conf/a.conf", "bind 127.0.0.1");
     let (messages, config) = run_with(&container, "REDIS_PASSWORD_FILE", "");
     assert!(messages.contains("no other node could") && config.contains("cluster-enabled yes"));
-    assert!(!config.contains("bind *"), "without a password, Redis would be open to everybody");
+    assert!(!config.contains("bind *"), "without a password, Redis would accept any client");
 }
 
 /// Each setting of a hive's script is also one of a cluster, or is listed here with the reason.

@@ -197,7 +197,7 @@ fn run(seed: u64) {
 /// The seeds that have ever failed.
 const ONCE_FAILED: [u64; 1] = [1798562027];
 
-/// Runs one of every `cost` seeds that the variables ask for, and those that have ever failed.
+/// Runs the number of seeds that the variables ask for, divided by `cost`, and then `once_failed`.
 fn run_seeds(run: fn(u64), cost: u64, once_failed: &[u64]) {
     let first = variable("HIVE_SHARDING_SEED", 0);
     let seeds = first..first + variable("HIVE_SHARDING_SEEDS", 50).div_ceil(cost);

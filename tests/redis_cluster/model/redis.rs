@@ -140,7 +140,7 @@ impl Redis {
             > self.voters().count() / 2
     }
 
-    /// The epoch that this node's messages have: its own, or else that of its master.
+    /// This node as its messages describe it: a replica sends its master's epoch.
     pub fn announced(&self) -> Node {
         let master = self.me().master().and_then(|id| self.table().get(id));
         Node { epoch: master.unwrap_or(self.me()).epoch, ..self.me().clone() }

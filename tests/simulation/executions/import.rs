@@ -192,7 +192,7 @@ fn an_import_gives_up_the_copy_even_if_its_data_never_arrives() {
     });
 }
 
-/// An import gives up the copy of its Redis even if the master returns empty (ELECTION 2.12).
+/// An import discards the copy of its Redis even if the master returns empty (ELECTION 2.12).
 #[test]
 fn a_copy_that_an_import_has_given_up_does_not_win_over_an_empty_one() {
     run_scenario(2, default_config, |w| {
