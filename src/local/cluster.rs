@@ -53,6 +53,8 @@ pub struct ClusterNode {
     pub shard: Shard,
     pub ip: Ipv4Addr,
     pub machine: String,
+    /// Variables of this node alone, as `NAME=VALUE`.
+    pub env: Vec<String>,
     /// Holds the logs, and the volume as `data`.
     pub dir: PathBuf,
     processes: NodeProcesses,
@@ -119,6 +121,7 @@ impl LocalCluster {
                 shard,
                 ip,
                 machine,
+                env: Vec::new(),
                 dir,
                 processes: NodeProcesses::default(),
             });
@@ -146,7 +149,7 @@ impl LocalCluster {
             format!("REDIS_CONF_DIR={node_dir}"),
             format!("REDIS_DATA={node_dir}/data"),
         ];
-        own.into_iter().chain(self.options.env.iter().cloned()).collect()
+        own.into_iter().chain(self.options.env.iter().chain(&node.env).cloned()).collect()
     }
 
     /// Starts the selected processes of the node with this index, unless they are running.
