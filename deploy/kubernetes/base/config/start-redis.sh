@@ -22,9 +22,10 @@
 #
 # Only for a cluster:
 # HIVE_NAME, HIVE_SHARD, HIVE_ADVERTISE or POD_IP    as the sidecar has them; required
-# HIVE_SIDE_PORT                                     as the sidecar has it
+# HIVE_SIDE_PORT, HIVE_ANNOUNCE_HOSTNAME             as the sidecar has them
 # HIVE_REDIS_CA, HIVE_REDIS_CERT, HIVE_REDIS_KEY     with HIVE_REDIS_TLS=true: TLS for clients, replication and the bus
 # REDIS_PORT           the port of --redis
+# REDIS_ANNOUNCE_PORT  the port at which clients reach this node under that name, with Valkey 9; empty: REDIS_PORT
 # REDIS_SERVER         the program; empty: redis-server or valkey-server
 # REDIS_RESTORE_FROM   the directory of a backup, or the RDB file of a hive, which a new volume begins with. It needs
 #                      HIVE_SHARDS or HIVE_SHARDS_FILE. Only the first node of a shard may load it: that is a node
@@ -73,7 +74,7 @@ fail_hive() { if is_cluster; then warn "$1"; else fail "$1"; fi; }
 for name in REDIS_CONF_DIR REDIS_PASSWORD_FILE HIVE_REDIS_USERNAME HIVE_USERS_FILE REDIS_EXPORTER_LOGIN_FILE REDIS_DATA \
     HIVE_PERSISTENCE REDIS_APPENDFSYNC REDIS_MODULES ${HIVE_SHARD+HIVE_NAME HIVE_SHARD HIVE_SHARDS HIVE_SHARDS_FILE \
     HIVE_ADVERTISE POD_IP HIVE_POD_NAME HIVE_SIDE_PORT HIVE_REDIS_TLS HIVE_REDIS_CA HIVE_REDIS_CERT HIVE_REDIS_KEY \
-    REDIS_PORT REDIS_SERVER REDIS_RESTORE_FROM}; do
+    HIVE_ANNOUNCE_HOSTNAME REDIS_ANNOUNCE_PORT REDIS_PORT REDIS_SERVER REDIS_RESTORE_FROM}; do
     eval "value=\${$name-}"
     # shellcheck disable=SC2154
     case $value in
@@ -640,6 +641,8 @@ read_cluster_variables() {
     ip=${HIVE_ADVERTISE:-${POD_IP-}}
     port=${REDIS_PORT:-6379}
     side_port=${HIVE_SIDE_PORT:-6378}
+    hostname=${HIVE_ANNOUNCE_HOSTNAME-}
+    client_port=${REDIS_ANNOUNCE_PORT-}
     restore_from=${REDIS_RESTORE_FROM-}
     program=${REDIS_SERVER-}
     exporter_file=
@@ -648,6 +651,9 @@ read_cluster_variables() {
     case $shard in '' | *[!0-9]* | 0?* | ???*) fail "HIVE_SHARD is '$shard': give the number of the shard, from 0" ;; esac
     [ -n "$ip" ] || fail "set HIVE_ADVERTISE or POD_IP to the address at which other nodes reach this one"
     [ -z "$restore_from" ] || [ "$persistence" = aof ] || fail "REDIS_RESTORE_FROM needs a volume: set REDIS_APPENDFSYNC"
+    case $hostname in *[!A-Za-z0-9.-]*) fail "HIVE_ANNOUNCE_HOSTNAME is '$hostname': give letters, digits, dots or dashes" ;; esac
+    case $client_port in *[!0-9]* | 0* | ??????*) fail "REDIS_ANNOUNCE_PORT is '$client_port': give the number of a port" ;; esac
+    [ -z "$client_port" ] || [ -n "$hostname" ] || fail "REDIS_ANNOUNCE_PORT needs the name that has this port: set HIVE_ANNOUNCE_HOSTNAME"
     # The sidecar derives the same values from the name.
     hash=$(printf '%s' "$cluster" | sha1sum | cut -c 1-8)
     bus_port=$((16384 + 0x${hash%????} % 16384))
@@ -801,6 +807,9 @@ cluster_settings() {
     else
         printf '%s\n' "port $side_port" "cluster-announce-port $port"
     fi
+    # The sidecar switches redirects to names once all nodes have one. Until then they would name "?".
+    [ -z "$hostname" ] || printf '%s\n' "cluster-announce-hostname $hostname" 'cluster-preferred-endpoint-type ip'
+    [ -z "$client_port" ] || printf '%s\n' "cluster-announce-client-port $client_port" "cluster-announce-client-tls-port $client_port"
     find_setting include || find_setting cluster-node-timeout || echo "$node_timeout"
     printf '%s\n' \
         'cluster-enabled yes' \
