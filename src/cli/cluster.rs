@@ -12,7 +12,7 @@ use clap::{Arg, ArgMatches, Args, Subcommand, value_parser};
 use hive_cluster::identity::{ClusterName, Shard};
 use hive_cluster::status::{ClusterStatus, STATUS_PATH};
 use hive_cluster::{ClusterSettings, MAX_SHARDS, NodeSettings, read_shards_file};
-use hive_config::{Checked, Config, Flags, Outside};
+use hive_config::{Checked, Config, Flags, Outside, parse_duration};
 use hive_discovery::{DiscoverySettings, DnsSearch};
 use hive_redis::client::{AccessSettings, PasswordSource};
 
@@ -53,7 +53,15 @@ const SHARED_FLAGS: [(&str, &str); 24] = [
     ("log-level", ""),
     ("dns-server", ""),
 ];
-const OWN_FLAGS: [&str; 5] = ["shard", "shards", "shards-file", "nodes-per-shard", "side-port"];
+const OWN_FLAGS: [&str; 7] = [
+    "shard",
+    "shards",
+    "shards-file",
+    "nodes-per-shard",
+    "side-port",
+    "announce-hostname",
+    "hostname-ttl",
+];
 
 pub(super) const HELP: &str = "\
 Examples:
@@ -88,6 +96,15 @@ pub struct ClusterArgs {
     #[arg(long, env = "HIVE_SIDE_PORT", value_name = "PORT", default_value_t = 6378)]
     #[arg(value_parser = value_parser!(u16).range(1..))]
     side_port: u16,
+    /// DNS name under which clients reach this node, as start-redis.sh has it. Redirects use the
+    /// names once all nodes have one
+    #[arg(long, env = "HIVE_ANNOUNCE_HOSTNAME", value_name = "NAME")]
+    announce_hostname: Option<String>,
+    /// How long DNS may keep the previous address of that name. For this time after its start, a
+    /// replica is not ready, and takes over only from a dead master
+    #[arg(long, env = "HIVE_HOSTNAME_TTL", value_name = "TIME", default_value = "35s")]
+    #[arg(value_parser = |text: &str| parse_duration(text).ok_or("give a time, such as 35s"))]
+    hostname_ttl: Duration,
     #[command(flatten)]
     pub(super) flags: Flags,
     #[command(subcommand)]
@@ -272,6 +289,8 @@ impl ClusterArgs {
             member: config.member_name.clone(),
             machine: config.place.machine.clone(),
             advertise,
+            hostname: self.announce_hostname.clone().filter(|name| !name.is_empty()),
+            hostname_ttl: self.hostname_ttl,
             bind: config.bind,
             redis_ip: config.redis.ip(),
             side_port: self.side_port,

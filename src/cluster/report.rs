@@ -32,6 +32,9 @@ pub struct Report {
     /// The number of shards that this node wants.
     pub shards: Shard,
     pub stopping: bool,
+    /// DNS may still answer the name of this node with the address of its predecessor.
+    #[serde(default)]
+    pub dns_may_be_stale: bool,
     pub redis: RedisState,
     /// For people: why the sidecar waited in its last turn.
     pub waiting: Option<String>,
@@ -116,6 +119,16 @@ pub struct Server {
     /// `None` if they are not known.
     #[serde(default)]
     pub libraries: Option<Libraries>,
+    /// `None` without `--announce-hostname`.
+    #[serde(default)]
+    pub redirects: Option<Redirects>,
+}
+
+/// What a Redis calls the nodes in its redirects: `cluster-preferred-endpoint-type`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Redirects {
+    Addresses,
+    Names,
 }
 
 /// The name of each library of functions, with a hash of its code.
@@ -183,7 +196,11 @@ impl Report {
 
     /// Whether Kubernetes may send clients here, and go on with a rollout.
     pub fn is_ready(&self) -> bool {
-        !self.stopping && self.server().is_some_and(|it| it.cluster_ok && it.is_in_service())
+        let is_resolvable = |it: &Server| it.is_master() || !self.dns_may_be_stale;
+        !self.stopping
+            && self
+                .server()
+                .is_some_and(|it| it.cluster_ok && it.is_in_service() && is_resolvable(it))
     }
 }
 

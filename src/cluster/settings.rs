@@ -53,6 +53,10 @@ pub struct NodeSettings {
     /// Empty if the machine is not known.
     pub machine: String,
     pub advertise: IpAddr,
+    /// The name under which clients reach this node.
+    pub hostname: Option<String>,
+    /// How long DNS may keep the previous address of that name.
+    pub hostname_ttl: Duration,
     pub bind: IpAddr,
     pub redis_ip: IpAddr,
     /// The port on which the local Redis listens while it is closed.

@@ -13,6 +13,9 @@ pub struct Node {
     pub id: NodeId,
     /// `None` until the two nodes have met, also after each restart.
     pub ip: Option<IpAddr>,
+    /// The name that the node announces for clients.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hostname: Option<String>,
     pub role: Role,
     /// The config epoch. If two masters claim a slot, the higher one wins.
     pub epoch: u64,
@@ -89,6 +92,7 @@ impl Table {
             let node = Node {
                 id: id.parse().ok()?,
                 ip: ip.filter(|ip: &IpAddr| !ip.is_unspecified()),
+                hostname: address.split(',').nth(1).filter(|it| !it.is_empty()).map(Into::into),
                 role: match has_flag("master") {
                     true => Role::Master,
                     false => Role::Replica(master.parse().ok()),
@@ -145,16 +149,17 @@ mod tests {
         let table = Table::parse(&format!(
             "{c} :0@0 master,fail,noaddr - 1 2 3 disconnected 9\n\
              {a} 10.0.0.1:6379@20000,host myself,master - 0 0 7 connected 0-5 7 [7->-{b}]\n\
-             {b} fd00::2:6379@20000 slave,fail?,nofailover {a} 0 0 7 connected\n\
+             {b} fd00::2:6379@20000,,shard-id=1 slave,fail?,nofailover {a} 0 0 7 connected\n\
              {d} 10.0.0.4:6379@20000 handshake - 0 0 0 connected\n"
         ));
         let Table { myself, others, marked_slot } = table.expect("a table");
-        assert_eq!(marked_slot, Some(7));
+        assert_eq!((marked_slot, myself.hostname.as_deref()), (Some(7), Some("host")));
         assert_eq!(myself.slots.ranges().collect::<Vec<_>>(), [(0, 5), (7, 7)]);
         let [replica, replaced] = &others[..] else { panic!("{others:?}") };
         assert_eq!((replica.ip, replica.master()), ("fd00::2".parse().ok(), Some(myself.id)));
         assert_eq!((replica.health, replaced.health), (Health::Silent, Health::AddressReused));
         assert_eq!((replaced.ip, replaced.epoch), (None, 3));
+        assert_eq!((&replica.hostname, &replaced.hostname), (&None, &None));
     }
 
     #[test]

@@ -18,6 +18,7 @@ mod inputs;
 mod losses;
 mod machines;
 mod model;
+mod names;
 mod operations;
 mod outages;
 mod problems;

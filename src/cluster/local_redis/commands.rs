@@ -3,8 +3,8 @@
 use hive_redis::client::RedisAccess;
 use secrecy::ExposeSecret;
 
-use super::NO_FAILOVER;
-use crate::report::MigrationSide;
+use super::{ENDPOINT_TYPE, NO_FAILOVER};
+use crate::report::{MigrationSide, Redirects};
 use crate::rules::{Action, FailoverReason};
 use crate::settings::NodeSettings;
 use crate::slots::Slots;
@@ -24,6 +24,8 @@ pub(super) fn commands(
         }
         Action::SetElectable(true) => format!("CONFIG SET {NO_FAILOVER} no"),
         Action::SetElectable(false) => format!("CONFIG SET {NO_FAILOVER} yes"),
+        Action::SetRedirects(Redirects::Names) => format!("CONFIG SET {ENDPOINT_TYPE} hostname"),
+        Action::SetRedirects(Redirects::Addresses) => format!("CONFIG SET {ENDPOINT_TYPE} ip"),
         Action::Close => format!(
             "CONFIG SET {port_setting} {side_port} {NO_FAILOVER} yes\nCLIENT KILL TYPE normal"
         ),

@@ -30,7 +30,7 @@ use self::replies::{Fields, failure, list, text};
 use self::volume::LocalVolume;
 use crate::identity::Shard;
 use crate::report::RedisState::Unusable;
-use crate::report::{Libraries, Link, RedisState, Refusal, Server, VALIDITY_FACTOR};
+use crate::report::{Libraries, Link, Redirects, RedisState, Refusal, Server, VALIDITY_FACTOR};
 use crate::rules::{Action, misplaced_slots};
 use crate::settings::{NodeSettings, connector};
 use crate::slots::Slots;
@@ -43,6 +43,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// For what only people change: settings, and the code of libraries.
 const SLOW_READ_INTERVAL: Duration = Duration::from_secs(10);
 const NO_FAILOVER: &str = "cluster-replica-no-failover";
+const ENDPOINT_TYPE: &str = "cluster-preferred-endpoint-type";
 const MIN_REPLICAS: &str = "min-replicas-to-write";
 const START_ADVICE: &str = "start Redis with the start-redis.sh of the chart redis-hive-cluster";
 const NO_LOGIN_WARNING: &str = "Redis accepts clients without a login, although it has a password: \
@@ -245,7 +246,7 @@ impl LocalRedis {
         let (nodes, cluster, config, info) = tokio::join!(biased;
             redis.query(&["CLUSTER", "NODES"]),
             redis.query(&["CLUSTER", "INFO"]),
-            redis.query(&["CONFIG", "GET", NO_FAILOVER, "cluster-node-timeout", MIN_REPLICAS]),
+            redis.query(&["CONFIG", "GET", NO_FAILOVER, "cluster-node-timeout", MIN_REPLICAS, ENDPOINT_TYPE]),
             redis.query(&["INFO", "server", "memory", "persistence", "replication", "keyspace"]),
         );
         let info = text(info)?;
@@ -290,6 +291,10 @@ impl LocalRedis {
             data_bytes: 0,
             free_bytes: None,
             libraries: None,
+            redirects: self.settings.hostname.as_ref().map(|_| match config.text(ENDPOINT_TYPE) {
+                "hostname" => Redirects::Names,
+                _ => Redirects::Addresses,
+            }),
             table,
         };
         let (name, is_resizing) =
@@ -349,8 +354,8 @@ impl LocalRedis {
                 "Redis is not in cluster mode: {START_ADVICE}, or use `redis-hive run`"
             )));
         }
-        let NodeSettings { cluster, advertise, shard, .. } = &*self.settings;
-        let required = [
+        let NodeSettings { cluster, advertise, hostname, shard, .. } = &*self.settings;
+        let mut required = vec![
             ("masteruser", cluster.name.replication_user(*shard)),
             ("cluster-port", cluster.name.bus_port().to_string()),
             ("cluster-announce-ip", advertise.to_string()),
@@ -358,6 +363,7 @@ impl LocalRedis {
             ("cluster-replica-validity-factor", VALIDITY_FACTOR.to_string()),
             ("repl-ping-replica-period", "1".to_owned()),
         ];
+        required.extend(hostname.clone().map(|name| ("cluster-announce-hostname", name)));
         let names = required.iter().map(|(name, _)| *name).chain(["appendonly"]);
         let command: Vec<&str> = ["CONFIG", "GET"].into_iter().chain(names).collect();
         let config = list(redis.query(&command).await)?;
@@ -367,7 +373,7 @@ impl LocalRedis {
             if value != wanted {
                 return Err(Unusable(format!(
                     "Redis has {name} '{value}' instead of '{wanted}': {START_ADVICE}, and give \
-                     it the --name, --shard and --advertise of the sidecar"
+                     it the --name, --shard, --advertise and --announce-hostname of the sidecar"
                 )));
             }
         }

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use crate::identity::{NodeId, Shard};
-use crate::report::{MigrationSide, Record};
+use crate::report::{MigrationSide, Record, Redirects};
 use crate::slots::Slots;
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -26,6 +26,7 @@ pub enum Action {
         ip: IpAddr,
     },
     SetElectable(bool),
+    SetRedirects(Redirects),
     /// Closes a master that must stop taking writes, and that no replica may copy.
     Close,
     /// Notes how recent the copy is, or erases the record.
@@ -101,7 +102,7 @@ impl Action {
     /// How long the same action is not repeated, because its effect takes time.
     pub fn repeat_after(&self) -> Duration {
         Duration::from_millis(match self {
-            Action::SetElectable(_) | Action::Close => 0,
+            Action::SetElectable(_) | Action::SetRedirects(_) | Action::Close => 0,
             // Redis abandons a manual failover after 5 s, and a repetition would begin it anew.
             Action::Failover(
                 FailoverReason::MasterDead
@@ -121,6 +122,10 @@ impl fmt::Display for Action {
             Action::Meet { member, ip } => write!(f, "meet {member} at {ip}"),
             Action::SetElectable(true) => write!(f, "allow the election of this current copy"),
             Action::SetElectable(false) => write!(f, "forbid the election of this outdated copy"),
+            Action::SetRedirects(Redirects::Names) => write!(f, "redirect clients to names"),
+            Action::SetRedirects(Redirects::Addresses) => {
+                write!(f, "redirect clients to addresses: a node has no name")
+            }
             Action::Close => write!(f, "close this master, which has no slots or no majority"),
             Action::Record(_) => write!(f, "record the position of this copy"),
             Action::Release(slots) => write!(f, "remove the wrong owner of {} slots", slots.len()),
@@ -197,6 +202,13 @@ pub enum Wait {
     NoMajority,
     #[error("this node does not know the owners of all slots yet")]
     UnknownOwners,
+    #[error("the nodes must learn which of them announce a name")]
+    Hostnames,
+    #[error(
+        "DNS may still have the previous address of this new replica: until --hostname-ttl has \
+         passed, it takes over only from a dead master"
+    )]
+    StaleDns,
     #[error(
         "another node has a wrong epoch for this shard, so this master is about to take a new one"
     )]

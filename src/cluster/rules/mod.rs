@@ -7,6 +7,7 @@
 //! | `master` | when a master opens or closes, and which slots it claims |
 //! | `replica` | when a replica opens, and when it takes over from a dead or running master |
 //! | `silent_master` | when a replica takes over from a master that may still run |
+//! | `redirects` | whether redirects name pods or addresses |
 //! | `resize` | which slots move next |
 //!
 //! A rule that cannot act returns the reason as its error.
@@ -15,6 +16,7 @@ mod copies;
 mod decision;
 mod master;
 mod membership;
+mod redirects;
 mod replica;
 mod resize;
 mod silent_master;
@@ -79,6 +81,7 @@ fn apply_rules(view: &View<'_>, decision: &mut Decision) -> Result<(), Wait> {
     cluster.exclude_unsafe_newcomers()?;
     cluster.meet(decision);
     cluster.update_electable(decision);
+    cluster.update_redirects(decision);
     cluster.record(decision);
     cluster.forget_replaced(decision);
     cluster.release_misassigned(decision);
@@ -222,7 +225,8 @@ impl<'a> Cluster<'a> {
         let owned = if is_new { Slots::all() } else { assigned.iter().collect() };
         let dead = self.silent_nodes().filter(|node| node.is_suspected()).map(|node| &node.slots);
         let unknown = &(&owned - &self.me.table().assigned()) - &dead.collect();
-        require(unknown.is_empty(), Wait::UnknownOwners)
+        require(unknown.is_empty(), Wait::UnknownOwners)?;
+        self.knows_names()
     }
 
     /// Succeeds once the last turns have waited for this reason for `duration`.

@@ -37,6 +37,7 @@ fn unknown(id: NodeId, ip: Option<IpAddr>) -> Node {
     Node {
         id,
         ip,
+        hostname: None,
         role: Role::Master,
         epoch: 0,
         slots: Slots::default(),
@@ -289,6 +290,7 @@ impl Redis {
             data_bytes: 0,
             free_bytes: None,
             libraries: None,
+            redirects: None,
         }
     }
 }

@@ -217,6 +217,7 @@ impl World {
             shard: pod.shard,
             shards: self.shards,
             stopping: sidecar.stopping,
+            dns_may_be_stale: false,
             redis: match &pod.redis {
                 None => RedisState::Gone,
                 Some(redis) if redis.loaded_at > self.now => RedisState::Loading { open: false },
@@ -309,7 +310,9 @@ impl World {
             }
             Action::AdmitSource(shard) => redis.admitted.push(*shard),
             Action::DismissSource(shard) => redis.admitted.retain(|it| it != shard),
-            Action::CopyLibraries(_) => unreachable!("the model has no functions"),
+            Action::CopyLibraries(_) | Action::SetRedirects(_) => {
+                unreachable!("the model has no functions and no names")
+            }
             Action::MoveSlots { slots, from, to } => {
                 redis.migration = Some((slots.clone(), *from, *to))
             }

@@ -1,0 +1,45 @@
+//! Whether redirects name pods or addresses. A Redis that prefers names redirects to `?` for a node
+//! whose name it lacks. So names come after all nodes have one, and go before a node without one
+//! opens.
+
+use super::{Action, Cluster, Decision, Pod, Wait, require};
+use crate::report::Redirects;
+use crate::table::Node;
+
+impl Cluster<'_> {
+    pub(super) fn update_redirects(&self, decision: &mut Decision) {
+        let Some(redirects) = self.me.server.redirects else { return };
+        // Clients only learn of masters with slots and of replicas, and not of a node that this one
+        // knows from gossip alone.
+        let is_shown =
+            |node: &&Node| node.has_slots() || (node.master().is_some() && !node.is_suspected());
+        let mut shown = self.me.table().nodes().filter(|node| node.ip.is_some()).filter(is_shown);
+        let lacks_name = shown.any(|node| node.hostname.is_none());
+        decision.ask_everyone |= lacks_name || redirects == Redirects::Addresses;
+        // A table lacks the name of a restarted node for a moment. Only a report ends the names,
+        // because clients with TLS cannot use addresses.
+        let wanted = match self.all_have_names() {
+            false => Redirects::Addresses,
+            true if lacks_name => redirects,
+            true => Redirects::Names,
+        };
+        decision.actions.extend((wanted != redirects).then_some(Action::SetRedirects(wanted)));
+    }
+
+    /// Succeeds if this node can open: it will redirect as the others do, and they can name it.
+    pub(super) fn knows_names(&self) -> Result<(), Wait> {
+        let knows = |pod: Pod<'_>, other: Pod<'_>| {
+            let entry = pod.table().get(other.id()).filter(|node| !node.is_suspected());
+            entry.is_none_or(|it| it.hostname.is_some() && it.hostname == other.node().hostname)
+        };
+        let agrees = |other: Pod<'_>| match self.all_have_names() {
+            true => knows(self.me, other) && knows(other, self.me),
+            false => other.server.redirects != Some(Redirects::Names),
+        };
+        require(self.other_pods().all(agrees), Wait::Hostnames)
+    }
+
+    fn all_have_names(&self) -> bool {
+        self.pods.iter().all(|pod| pod.server.redirects.is_some())
+    }
+}
