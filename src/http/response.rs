@@ -14,6 +14,8 @@ use hyper::header::{
 };
 use hyper::{Response, StatusCode};
 
+use crate::server::HttpContext;
+
 const OPEN_METRICS_CONTENT_TYPE: &str =
     "application/openmetrics-text; version=1.0.0; charset=utf-8";
 const PROMETHEUS_CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -70,6 +72,16 @@ pub fn streamed_response(
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     headers.insert(CONNECTION, HeaderValue::from_static("close"));
     response
+}
+
+/// A file that is sent while it is produced. The connection stays as long as it makes progress.
+pub fn download_response(
+    context: &HttpContext,
+    chunks: impl Stream<Item = io::Result<Vec<u8>>> + Send + 'static,
+) -> HttpResponse {
+    let context = context.clone();
+    let chunks = chunks.inspect(move |_| context.mark_progress());
+    streamed_response("application/octet-stream", chunks.map(|chunk| chunk.map(Bytes::from)))
 }
 
 pub fn not_found() -> HttpResponse {

@@ -3,15 +3,14 @@
 //! The request needs the secret of the hive. If another node has the file, the answer is a
 //! redirect.
 
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::stream::unfold;
+use futures_util::StreamExt;
 use hive_http::client::NOTE_HEADER;
-use hive_http::response::{HttpResponse, admin_response, streamed_response};
+use hive_http::response::{HttpResponse, admin_response, download_response};
 use hive_http::server::{HttpContext, redirect_to_node};
-use hive_redis::rdb::RdbChunk;
+use hive_redis::rdb::into_stream;
 use hyper::StatusCode;
 use hyper::header::{CONTENT_DISPOSITION, CONTENT_LENGTH, HeaderValue, RETRY_AFTER};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
@@ -48,7 +47,7 @@ impl BackupEndpoint {
         }
         let _waiting = context.mark_waiting();
         match tokio::time::timeout(FIRST_BYTE_TIMEOUT, reply_rx).await {
-            Ok(Ok(BackupLookup::Local(download))) => download_response(context, download, permit),
+            Ok(Ok(BackupLookup::Local(download))) => backup_response(context, download, permit),
             Ok(Ok(BackupLookup::Redirect(ip))) => redirect_to_node(context, ip, BACKUP_PATH),
             Ok(Ok(BackupLookup::RetryLater(reason))) => retry_later_response(&reason),
             Ok(Ok(BackupLookup::Missing(reason))) => {
@@ -66,24 +65,16 @@ fn retry_later_response(reason: &str) -> HttpResponse {
     response
 }
 
-fn download_response(
+fn backup_response(
     context: &HttpContext,
     download: BackupDownload,
     permit: OwnedSemaphorePermit,
 ) -> HttpResponse {
     let BackupDownload { name, bytes, note, chunks } = download;
-    let chunks = unfold((chunks, context.clone(), permit), |(mut chunks, context, permit)| async {
-        let chunk = match chunks.recv().await {
-            Some(RdbChunk::Bytes(bytes)) => Ok(bytes.into()),
-            Some(RdbChunk::End) => return None,
-            // An error aborts the connection, so the client cannot mistake the part for a whole
-            // file.
-            None => Err(io::Error::other("the copy was not complete")),
-        };
-        context.mark_progress();
-        Some((chunk, (chunks, context, permit)))
+    let chunks = into_stream(chunks).inspect(move |_| {
+        let _held_until_the_end = &permit;
     });
-    let mut response = streamed_response("application/octet-stream", chunks);
+    let mut response = download_response(context, chunks);
     let headers = response.headers_mut();
     if let Some(bytes) = bytes {
         headers.insert(CONTENT_LENGTH, bytes.into());

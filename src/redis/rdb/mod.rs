@@ -23,4 +23,4 @@ pub use key_dump::{ExportEvent, KeyExport, dump_keys, export_keys};
 pub use reader::{ChunkInput, RdbReader, ReadError, refuse_aof_base_name};
 pub use rescued_copies::{Rescue, Rescuer, is_rescued_copy};
 pub(crate) use rescued_copies::{RescueDirectory, RescueTask};
-pub use transfer::{FullSyncHeader, RdbChunk, forward_validated, receive_rdb};
+pub use transfer::{FullSyncHeader, RdbChunk, forward_validated, into_stream, receive_rdb};

@@ -1,8 +1,10 @@
 //! Receives an RDB file from a Redis by asking for a full sync like a replica, and passes the file
 //! on in chunks.
 
+use std::io;
 use std::time::Duration;
 
+use futures_util::stream::{Stream, poll_fn};
 use hive_election_api::ReplId;
 use tokio::sync::mpsc;
 use tokio::task::{JoinHandle, spawn_blocking};
@@ -91,6 +93,20 @@ pub async fn receive_rdb<T: Send + 'static>(
             result.and_then(|_| Err("the disk does not respond".to_owned()))
         }
     }
+}
+
+/// The bytes of a file. If it breaks off, the stream yields an error, so that a reader cannot mistake
+/// the part for the whole.
+pub fn into_stream(
+    mut chunks: mpsc::Receiver<RdbChunk>,
+) -> impl Stream<Item = io::Result<Vec<u8>>> {
+    poll_fn(move |context| {
+        chunks.poll_recv(context).map(|chunk| match chunk {
+            Some(RdbChunk::Bytes(bytes)) => Some(Ok(bytes)),
+            Some(RdbChunk::End) => None,
+            None => Some(Err(io::Error::other("the copy was not complete"))),
+        })
+    })
 }
 
 async fn join_writer<T>(
