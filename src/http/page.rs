@@ -23,10 +23,14 @@ pub(crate) const HTML: &str = "text/html; charset=utf-8";
 const CSS: &str = "text/css; charset=utf-8";
 const JAVASCRIPT: &str = "text/javascript; charset=utf-8";
 
+const STYLE: PageAsset = ("/page/style.css", CSS, include_str!("page/style.css"));
+const ICON: PageAsset = ("/page/icon.svg", "image/svg+xml", include_str!("page/icon.svg"));
+const TEXT: PageAsset = ("/page/text.js", JAVASCRIPT, include_str!("page/text.js"));
+
 const PAGE_ASSETS: [PageAsset; 11] = [
     ("/", HTML, include_str!("page/index.html")),
-    ("/page/style.css", CSS, include_str!("page/style.css")),
-    ("/page/icon.svg", "image/svg+xml", include_str!("page/icon.svg")),
+    STYLE,
+    ICON,
     ("/page/main.js", JAVASCRIPT, include_str!("page/main.js")),
     ("/page/live.js", JAVASCRIPT, include_str!("page/live.js")),
     ("/page/model.js", JAVASCRIPT, include_str!("page/model.js")),
@@ -34,7 +38,17 @@ const PAGE_ASSETS: [PageAsset; 11] = [
     ("/page/details.js", JAVASCRIPT, include_str!("page/details.js")),
     ("/page/clients.js", JAVASCRIPT, include_str!("page/clients.js")),
     ("/page/charts.js", JAVASCRIPT, include_str!("page/charts.js")),
-    ("/page/text.js", JAVASCRIPT, include_str!("page/text.js")),
+    TEXT,
+];
+
+/// The page of a Redis Cluster.
+const CLUSTER_ASSETS: [PageAsset; 6] = [
+    ("/", HTML, include_str!("page/cluster.html")),
+    ("/page/cluster.css", CSS, include_str!("page/cluster.css")),
+    ("/page/cluster.js", JAVASCRIPT, include_str!("page/cluster.js")),
+    STYLE,
+    ICON,
+    TEXT,
 ];
 
 /// Only `/help` loads this file.
@@ -42,6 +56,10 @@ const HELP_STYLE: PageAsset = ("/page/help.css", CSS, include_str!("page/help.cs
 
 pub fn find_asset(path: &str) -> Option<PageAsset> {
     PAGE_ASSETS.into_iter().chain([HELP_STYLE]).find(|(name, ..)| *name == path)
+}
+
+pub fn find_cluster_asset(path: &str) -> Option<PageAsset> {
+    CLUSTER_ASSETS.into_iter().find(|(name, ..)| *name == path)
 }
 
 pub fn asset_response((_, content_type, content): PageAsset) -> HttpResponse {
@@ -68,6 +86,10 @@ mod tests {
     /// The budget for all files of the page together, uncompressed.
     const MAX_BYTES: usize = 64 * 1024;
 
+    fn all_assets() -> impl Iterator<Item = PageAsset> {
+        PAGE_ASSETS.into_iter().chain(CLUSTER_ASSETS)
+    }
+
     #[test]
     fn all_files_together_are_small() {
         let bytes: usize = PAGE_ASSETS.iter().map(|(.., content)| content.len()).sum();
@@ -76,7 +98,7 @@ mod tests {
 
     #[test]
     fn no_asset_refers_to_another_host() {
-        for (name, _, content) in PAGE_ASSETS {
+        for (name, _, content) in all_assets() {
             // The SVG namespace looks like a URL, but no browser fetches it.
             let content = content.replace("http://www.w3.org/2000/svg", "");
             for (at, _) in content.match_indices("//") {
@@ -90,7 +112,7 @@ mod tests {
             }
             for (at, _) in content.match_indices("src=").chain(content.match_indices("href=")) {
                 let value = content[at..].split('"').nth(1).unwrap_or_default();
-                let is_asset = PAGE_ASSETS.iter().any(|(path, ..)| path[1..] == *value);
+                let is_asset = all_assets().any(|(path, ..)| path[1..] == *value);
                 let is_endpoint = ["status", "metrics", "transitions"].contains(&value);
                 assert!(is_asset || is_endpoint || value.starts_with('#'), "{name}: {value}");
             }
@@ -101,7 +123,7 @@ mod tests {
     /// policy forbids them too, but this test finds them without a browser.
     #[test]
     fn no_text_becomes_markup_or_script() {
-        for (name, _, content) in PAGE_ASSETS {
+        for (name, _, content) in all_assets() {
             for word in [
                 "innerHTML",
                 "outerHTML",
