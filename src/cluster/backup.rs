@@ -1,4 +1,4 @@
-//! `redis-hive cluster backup`: one RDB file for each shard, in a new directory that is either
+//! The backup of a cluster: one RDB file for each shard, in a new directory that is either
 //! complete or absent. The files are not of one moment.
 
 use std::net::{IpAddr, SocketAddr};
@@ -7,11 +7,15 @@ use std::time::{Duration, Instant, SystemTime};
 use std::{fs, io};
 
 use anyhow::{Context, anyhow, bail, ensure};
+use hive_http::response::{HttpResponse, download_response, json_response};
+use hive_http::server::HttpContext;
 use hive_redis::FILE_FINISH_TIMEOUT;
 use hive_redis::client::Connector;
-use hive_redis::rdb::{RdbChunk, RdbWriter, TEMP_SUFFIX, receive_rdb};
+use hive_redis::rdb::{RdbChunk, RdbWriter, TEMP_SUFFIX, into_stream, receive_rdb};
 use hive_status::{format_compact_utc, parse_compact_utc};
-use tokio::sync::mpsc;
+use hyper::StatusCode;
+use serde::{Deserialize, Serialize};
+use tokio::sync::{mpsc, oneshot};
 
 use crate::decider::TURN;
 use crate::identity::Shard;
@@ -22,12 +26,14 @@ use crate::settings::{ClusterSettings, connector};
 use crate::slots::{SLOT_COUNT, Slots};
 use crate::table::Node;
 
+pub const SOURCES_PATH: &str = "/backup/sources";
+pub const SHARD_PATH: &str = "/backup/shard";
 /// How long a backup waits for its sources. A healthy master may be silent for a moment, as in the
 /// fork for its own file.
 const SOURCES_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Writes a backup below `dir`, and returns its directory. Then deletes the oldest backups of this
-/// cluster there, until `keep` are left.
+/// Writes a backup below `dir` with files from the servers, and returns its directory. Then deletes
+/// the oldest backups of this cluster there, until `keep` are left.
 ///
 /// # Errors
 ///
@@ -37,47 +43,87 @@ pub async fn run(
     dir: &Path,
     keep: Option<usize>,
 ) -> anyhow::Result<PathBuf> {
-    let prefix = format!("{}-", settings.name.as_str().replace('/', "_"));
-    let name = format!("{prefix}{}", format_compact_utc(SystemTime::now()));
-    let (draft, path) = (dir.join(format!("{name}{TEMP_SUFFIX}")), dir.join(name));
-    fs::create_dir(&draft).with_context(|| format!("cannot write to {}", dir.display()))?;
-    let written = write_shards(settings, &draft).await.and_then(|()| {
-        fs::rename(&draft, &path)?;
-        Ok(fs::File::open(dir)?.sync_all()?)
-    });
-    if let Err(error) = written {
-        let _ = fs::remove_dir_all(&draft);
-        return Err(error.context("there is no new backup"));
-    }
+    let access = settings.read_access().map_err(|error| anyhow!(error))?;
+    let receive = async |_, ip, path| {
+        let connector = connector(SocketAddr::new(ip, settings.redis_port), &access);
+        receive_file(connector, path).await
+    };
+    let name = settings.name.as_str();
+    let path = write(name, dir, async || wait_for_sources(settings).await, receive).await?;
     if let Some(keep) = keep {
-        prune(dir, &prefix, keep, &path).context("cannot delete an old backup")?;
+        prune(dir, &prefix(name), keep, &path).context("cannot delete an old backup")?;
     }
     Ok(path)
 }
 
-async fn write_shards(settings: &ClusterSettings, dir: &Path) -> anyhow::Result<()> {
-    let access = settings.read_access().map_err(|error| anyhow!(error))?;
-    let sources = wait_for_sources(settings).await?;
-    for (shard, source) in sources.iter().enumerate() {
-        let path = dir.join(format!("shard-{shard}-of-{}.rdb", sources.len()));
-        let connector = connector(SocketAddr::new(source.ip, settings.redis_port), &access);
-        let received = receive_file(connector, path).await;
-        received.map_err(|error| anyhow!("shard {shard} at {}: {error}", source.ip))?;
+fn prefix(cluster: &str) -> String {
+    format!("{}-", cluster.replace('/', "_"))
+}
+
+/// Writes a backup of this cluster below `dir`, and returns its directory. `receive` writes the file
+/// of a shard, whose source has this address.
+///
+/// # Errors
+///
+/// There is no new backup.
+pub async fn write(
+    cluster: &str,
+    dir: &Path,
+    find_sources: impl AsyncFn() -> anyhow::Result<Vec<Source>>,
+    receive: impl AsyncFn(usize, IpAddr, PathBuf) -> Result<u64, String>,
+) -> anyhow::Result<PathBuf> {
+    let name = prefix(cluster) + &format_compact_utc(SystemTime::now());
+    let (draft, path) = (dir.join(format!("{name}{TEMP_SUFFIX}")), dir.join(name));
+    fs::create_dir(&draft).with_context(|| format!("cannot write to {}", dir.display()))?;
+    let written = async {
+        let sources = find_sources().await?;
+        for (shard, Source { ip, .. }) in sources.iter().enumerate() {
+            let file = draft.join(format!("shard-{shard}-of-{}.rdb", sources.len()));
+            receive(shard, *ip, file).await.map_err(|it| anyhow!("shard {shard} at {ip}: {it}"))?;
+        }
+        // Keys that moved to a shard after its file was written would be in no file, and the keys
+        // of a batch that was under way in two.
+        let masters = |sources: Vec<Source>| sources.into_iter().map(|it| it.master);
+        let is_unchanged = masters(find_sources().await?).eq(masters(sources));
+        ensure!(is_unchanged, "a master or its slots changed meanwhile: try again");
+        fs::rename(&draft, &path)?;
+        Ok(fs::File::open(dir)?.sync_all()?)
+    };
+    if let Err(error) = written.await {
+        let _ = fs::remove_dir_all(&draft);
+        return Err(error.context("there is no new backup"));
     }
-    // Keys that moved to a shard after its file was written would be in no file, and the keys of a
-    // batch that was under way in two.
-    let masters =
-        |sources: Vec<Source>| sources.into_iter().map(|it| it.master).collect::<Vec<_>>();
-    let is_unchanged = masters(wait_for_sources(settings).await?) == masters(sources);
-    ensure!(is_unchanged, "a master or its slots changed meanwhile: try again");
-    Ok(())
+    Ok(path)
 }
 
 /// The node that sends the file of a shard.
-struct Source {
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Source {
     ip: IpAddr,
     /// The epoch and the slots of its master, and the number of batches that this one has started.
     master: (u64, Slots, u64),
+}
+
+/// Serves an authorized request for [`SOURCES_PATH`], or with `shard` for [`SHARD_PATH`]. So a
+/// command needs no login at Redis, and no route to other nodes.
+pub(crate) async fn serve(
+    settings: &ClusterSettings,
+    context: &HttpContext,
+    shard: Option<&str>,
+) -> anyhow::Result<HttpResponse> {
+    let _waiting = context.mark_waiting();
+    let sources = wait_for_sources(settings).await?;
+    let Some(shard) = shard else { return Ok(json_response(StatusCode::OK, &sources)) };
+    let source = shard.parse().ok().and_then(|shard: usize| sources.get(shard));
+    let addr = (source.context("there is no such shard")?.ip, settings.redis_port).into();
+    let connector = connector(addr, &settings.read_access().map_err(|error| anyhow!(error))?);
+    let (sender, begun) = oneshot::channel();
+    let pass_on = move |_, chunks| sender.send(chunks).map_err(|_| String::new());
+    let transfer = tokio::spawn(receive_rdb(connector, FILE_FINISH_TIMEOUT, pass_on));
+    match begun.await {
+        Ok(chunks) => Ok(download_response(context, into_stream(chunks))),
+        Err(_) => Err(anyhow!(transfer.await?.err().unwrap_or_default())),
+    }
 }
 
 async fn wait_for_sources(settings: &ClusterSettings) -> anyhow::Result<Vec<Source>> {
