@@ -1,14 +1,14 @@
 //! Gives the rules what they need to know about earlier turns, and keeps actions from being
 //! repeated too soon. The caller supplies the time, so that a simulation can run this too.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::identity::{ClusterName, NodeId};
 use crate::master_history::{Configuration, MasterHistory};
 use crate::report::{RedisState, Report, Server};
 use crate::rules::{Action, BatchAttempts, Decision, FailoverReason, View, Wait, decide};
-use crate::table::Table;
+use crate::table::{Node, Table};
 
 /// The time between two turns.
 pub const TURN: Duration = Duration::from_millis(200);
@@ -18,6 +18,9 @@ pub struct Decider {
     nodes_per_shard: usize,
     report_life: Duration,
     machines: BTreeMap<NodeId, String>,
+    chosen_masters: BTreeSet<NodeId>,
+    /// A person waits for this replica to take over.
+    pub is_requested: bool,
     table: Unchanged<Table>,
     configuration: Unchanged<Configuration>,
     wait: Unchanged<Wait>,
@@ -40,6 +43,8 @@ impl Decider {
             nodes_per_shard,
             report_life,
             machines: BTreeMap::new(),
+            chosen_masters: BTreeSet::new(),
+            is_requested: false,
             table: Unchanged(None),
             configuration: Unchanged(None),
             wait: Unchanged(None),
@@ -78,7 +83,7 @@ impl Decider {
     /// Decides one turn, with the report that [`Decider::observe`] has completed.
     pub fn turn(&mut self, now: Duration, me: &Report, others: &[&Report]) -> Decision {
         self.table.update(now, me.server().map(|server| &server.table));
-        self.update_machines(me, others);
+        self.remember_nodes(me, others);
         self.configuration.update(now, Configuration::of(me).as_ref());
         let history = self.master.get_or_insert_default();
         if let Some(server) = me.server() {
@@ -93,6 +98,8 @@ impl Decider {
             others,
             report_life: self.report_life,
             machines: &self.machines,
+            chosen_masters: &self.chosen_masters,
+            is_requested: self.is_requested,
             last_contact: &history.last_contact,
             batch: &self.batch,
             table_age: self.table.get(now).map_or(Duration::ZERO, |(_, age)| age),
@@ -106,8 +113,12 @@ impl Decider {
         self.recent.extend(decision.actions.iter().map(|it| (it.clone(), now + it.repeat_after())));
         for action in &decision.actions {
             if let Action::Failover(reason) = action {
-                self.is_switching_over =
-                    matches!(reason, FailoverReason::MasterStops | FailoverReason::DiskFails);
+                self.is_switching_over = matches!(
+                    reason,
+                    FailoverReason::MasterStops
+                        | FailoverReason::DiskFails
+                        | FailoverReason::Requested
+                );
             }
         }
         self.is_switching_over &= self.replica.is_some();
@@ -115,14 +126,17 @@ impl Decider {
         decision
     }
 
-    fn update_machines(&mut self, me: &Report, others: &[&Report]) {
+    fn remember_nodes(&mut self, me: &Report, others: &[&Report]) {
         let Some(local) = me.server() else { return };
         for report in others.iter().chain([&me]) {
             if let Some(server) = report.server() {
                 self.machines.insert(server.table.myself.id, report.machine.clone());
             }
+            let chosen = report.master_change.as_ref().filter(|change| change.requested);
+            self.chosen_masters.extend(chosen.map(|change| change.id));
         }
         self.machines.retain(|id, _| local.table.get(*id).is_some());
+        self.chosen_masters.retain(|id| local.table.get(*id).is_some_and(Node::has_slots));
     }
 }
 

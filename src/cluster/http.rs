@@ -1,27 +1,34 @@
-//! The HTTP port of a sidecar: its report, probes, metrics, and the status as JSON and as a page.
+//! The HTTP port of a sidecar: its report, probes, metrics, the status, the page, and the
+//! requests of commands.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use hive_http::auth::Authorizer;
+use hive_http::page::{asset_response, find_cluster_asset};
 use hive_http::response::{
-    HttpResponse, build_response, json_response, method_not_allowed, metrics_response, not_found,
-    probe_response, text_response,
+    HttpResponse, json_response, method_not_allowed, metrics_response, not_found, probe_response,
+    refusal_response, text_response,
 };
 use hive_http::server::{HttpContext, HttpHandler, query_parameter};
 use hive_redis::VolumeStatus;
+use hive_secrets::{Keyring, Secrets};
 use hive_status::metrics::{MetricFamily, MetricsPage, MetricsSource, by_label, unlabelled};
 use hyper::body::Incoming;
-use hyper::{Method, Request, StatusCode};
+use hyper::{Method, Request, StatusCode, Uri};
 use tokio::sync::{Mutex, watch};
 use tokio::time::Instant;
 
-use crate::peers::{self, REPORT_LIFE, REPORT_PATH, ReportClient};
+use crate::backup::{self, SHARD_PATH, SOURCES_PATH};
+use crate::decider::TURN;
+use crate::peers::{self, REPORT_LIFE, REPORT_PATH, ReportClient, Survey};
 use crate::report::Report;
 use crate::rules::misplaced_slots;
 use crate::settings::NodeSettings;
 use crate::status::{ClusterStatus, STATUS_PATH};
+use crate::switchover::{self, Requests, SWITCHOVER_PATH};
 
 /// No turn takes this long, because each of its steps has a time limit.
 const LIVENESS_TIMEOUT: Duration = Duration::from_secs(30);
@@ -55,7 +62,9 @@ pub(crate) struct Counters {
 pub(crate) struct Router {
     settings: Arc<NodeSettings>,
     client: ReportClient,
+    authorizer: Authorizer,
     published: watch::Receiver<Option<Arc<Published>>>,
+    requests: Requests,
     status: Arc<Mutex<Option<(Instant, ClusterStatus)>>>,
 }
 
@@ -64,8 +73,47 @@ impl Router {
         settings: Arc<NodeSettings>,
         client: ReportClient,
         published: watch::Receiver<Option<Arc<Published>>>,
+        requests: Requests,
     ) -> Router {
-        Router { settings, client, published, status: Arc::default() }
+        let authorizer =
+            Authorizer::new(client.keyring.clone(), Keyring::fixed(Secrets::default()));
+        Router { settings, client, authorizer, published, requests, status: Arc::default() }
+    }
+
+    async fn survey(&self, Published { report: me, addresses, .. }: &Published) -> Survey {
+        let others = addresses.iter().copied().filter(|ip| *ip != me.ip);
+        let mut survey = self.client.survey(others.collect()).await;
+        survey.insert(me.ip, Ok(me.clone()));
+        survey
+    }
+
+    /// Serves a request that has the secret.
+    async fn serve_command(
+        &self,
+        context: &HttpContext,
+        uri: &Uri,
+        published: &Published,
+    ) -> HttpResponse {
+        if uri.path() != SWITCHOVER_PATH {
+            let shard = (uri.path() == SHARD_PATH)
+                .then(|| query_parameter(uri.query(), "number").unwrap_or_default());
+            let response = backup::serve(&self.settings.cluster, context, shard.as_deref()).await;
+            return response
+                .unwrap_or_else(|it| refusal_response(StatusCode::CONFLICT, &format!("{it:#}")));
+        }
+        let (_waiting, survey) = (context.mark_waiting(), self.survey(published).await);
+        let reports: Vec<&Report> = survey.values().flatten().collect();
+        let response = switchover::serve(
+            uri.query(),
+            &reports,
+            &self.client,
+            &self.requests,
+            self.published.clone(),
+        )
+        .await;
+        // A `status` that follows the command must show its result.
+        tokio::time::sleep(TURN + STATUS_LIFE).await;
+        response
     }
 
     async fn status(&self, published: &Published) -> ClusterStatus {
@@ -73,18 +121,20 @@ impl Router {
         if let Some((_, status)) = cached.as_ref().filter(|(at, _)| at.elapsed() < STATUS_LIFE) {
             return status.clone();
         }
-        let me = &published.report;
-        let others = published.addresses.iter().copied().filter(|ip| *ip != me.ip);
-        let mut survey = self.client.survey(others.collect()).await;
-        survey.insert(me.ip, Ok(me.clone()));
-        let status = ClusterStatus::new(me, self.settings.nodes_per_shard, &survey);
+        let survey = self.survey(published).await;
+        let status = ClusterStatus::new(&published.report, self.settings.nodes_per_shard, &survey);
         cached.insert((Instant::now(), status)).1.clone()
     }
 }
 
 impl HttpHandler for Router {
-    async fn handle(&self, _: &HttpContext, request: Request<Incoming>) -> HttpResponse {
-        if ![Method::GET, Method::HEAD].contains(request.method()) {
+    async fn handle(&self, context: &HttpContext, request: Request<Incoming>) -> HttpResponse {
+        let (path, method) = (request.uri().path(), request.method());
+        if let Some(refusal) = refusal_of_hive_path(path) {
+            return refusal_response(StatusCode::NOT_FOUND, &refusal);
+        } else if path == SWITCHOVER_PATH && method != Method::POST {
+            return method_not_allowed("POST");
+        } else if path != SWITCHOVER_PATH && ![Method::GET, Method::HEAD].contains(method) {
             return method_not_allowed("GET, HEAD");
         }
         let unavailable = |reason: &str| probe_response(Err(reason.to_owned()));
@@ -92,7 +142,7 @@ impl HttpHandler for Router {
             return unavailable("the sidecar starts");
         };
         let (report, age) = (&published.report, published.age());
-        match request.uri().path() {
+        match path {
             "/livez" | "/readyz" if age > LIVENESS_TIMEOUT => unavailable("the control loop hangs"),
             "/livez" => probe_response(Ok(())),
             "/readyz" if report.is_ready() => probe_response(Ok(())),
@@ -110,13 +160,38 @@ impl HttpHandler for Router {
                 metrics_response(&metrics, request.headers())
             }
             STATUS_PATH => json_response(StatusCode::OK, &self.status(&published).await),
-            "/" => {
-                let page = self.status(&published).await.to_html();
-                build_response(StatusCode::OK, "text/html; charset=utf-8", page.into())
+            SWITCHOVER_PATH | SOURCES_PATH | SHARD_PATH => {
+                match self.authorizer.authorize(context, request.headers()) {
+                    Ok(()) => self.serve_command(context, request.uri(), &published).await,
+                    Err(refusal) => *refusal,
+                }
             }
-            _ => not_found(),
+            _ => find_cluster_asset(path).map_or_else(not_found, asset_response),
         }
     }
+}
+
+/// The answer to a command that only a hive has, with what to use instead.
+pub fn refusal_of_hive_path(path: &str) -> Option<String> {
+    let (command, instead) = match path.split('/').nth(1)? {
+        "transitions" => {
+            ("explain", "`redis-hive status` shows when and why each master last changed")
+        }
+        "clients" => ("clients", "run CLIENT LIST at the Redis of a node"),
+        command @ ("pause" | "resume") => (
+            command,
+            "its failovers cannot be paused; `redis-hive switchover --shard N` moves a master away",
+        ),
+        "start-without" => ("start-without", "start the missing node with an empty volume"),
+        command @ ("restore" | "import") => {
+            (command, "install a new cluster with backup.restoreFrom")
+        }
+        "backup" if path == "/backup" => {
+            ("backup FILE", "name an existing directory, which gets a file for each shard")
+        }
+        _ => return None,
+    };
+    Some(format!("`{command}` is for a hive, and this is a Redis Cluster: {instead}"))
 }
 
 /// The metrics of one node, with `--nodes-per-shard`. Alerts add up those of all nodes.

@@ -12,8 +12,8 @@
 //! | [`decider`], [`master_history`] | what the rules need to know about time |
 //! | `local_redis` | reading the local Redis and its volume, and executing actions there |
 //! | `peers` | finding the other sidecars, and authenticating their reports |
-//! | `http`, [`status`] | probes, metrics, the status and the web page |
-//! | [`check`], [`backup`] | the commands of these names |
+//! | `http`, [`status`], [`master_change`] | probes, metrics, the status and the web page |
+//! | [`check`], [`backup`], `switchover` | the commands of these names |
 //! | [`report`], [`table`], [`slots`], [`identity`] | plain data |
 //!
 //! `start-redis.sh` starts a Redis with the settings that the rules rely on.
@@ -24,6 +24,7 @@ pub mod decider;
 mod http;
 pub mod identity;
 mod local_redis;
+pub mod master_change;
 pub mod master_history;
 mod peers;
 pub mod report;
@@ -32,8 +33,10 @@ mod settings;
 mod sidecar;
 pub mod slots;
 pub mod status;
+mod switchover;
 pub mod table;
 
+pub use http::refusal_of_hive_path;
 pub use settings::{ClusterSettings, MAX_SHARDS, NodeSettings, read_shards_file};
 pub use sidecar::run;
 

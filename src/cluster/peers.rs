@@ -72,7 +72,7 @@ pub(crate) type Survey = BTreeMap<IpAddr, Result<Report, FetchError>>;
 #[derive(Clone)]
 pub(crate) struct ReportClient {
     name: ClusterName,
-    port: u16,
+    pub port: u16,
     pub keyring: Keyring,
 }
 
@@ -253,6 +253,7 @@ mod tests {
             waiting: None,
             warning: None,
             notes: Vec::new(),
+            master_change: None,
         };
         let (old, new) = ("the-old-secret-of-shop", "the-new-secret-of-shop");
         let sender = client("shop", old);

@@ -8,6 +8,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::identity::Shard;
+use crate::master_change::MasterChange;
 use crate::table::Table;
 
 /// The version of the reports and rules. Nodes of version 0 keep no record.
@@ -43,6 +44,9 @@ pub struct Report {
     /// For people: what is worth knowing, and is no problem now.
     #[serde(default)]
     pub notes: Vec<String>,
+    /// How the present master of the shard became that.
+    #[serde(default)]
+    pub master_change: Option<MasterChange>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

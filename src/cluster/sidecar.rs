@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, anyhow};
@@ -20,6 +20,7 @@ use crate::http::{Counters, Published, Router};
 use crate::identity::Shard;
 use crate::local_redis::LocalRedis;
 use crate::local_redis::volume::{LocalVolume, start_failure};
+use crate::master_change::MasterChanges;
 use crate::peers::{self, Peers, ReportClient, boot_time};
 use crate::report::{REPORT_VERSION, RedisState, Report};
 use crate::rules::{Action, ClaimReason, Decision, Wait};
@@ -52,11 +53,12 @@ pub async fn run(settings: NodeSettings) -> anyhow::Result<()> {
     let settings = Arc::new(settings);
     let client = ReportClient::new(&settings.cluster);
     let (publisher, published) = watch::channel(None);
-    let router = Router::new(settings.clone(), client.clone(), published);
+    let (requests, request) = watch::channel(Weak::new());
+    let router = Router::new(settings.clone(), client.clone(), published, requests);
     let port = settings.cluster.http_port;
     let _server = hive_http::server::listen(settings.bind, port, router)
         .with_context(|| format!("--http-port {port}: cannot listen"))?;
-    let sidecar = Sidecar::start(settings, client, publisher, stopping)?;
+    let sidecar = Sidecar::start(settings, client, publisher, stopping, request)?;
     tokio::select! {
         () = sidecar.run() => {}
         () = signals => {}
@@ -81,6 +83,9 @@ struct Sidecar {
     shards: watch::Receiver<ShardCount>,
     /// When the signal to stop came.
     stopping: watch::Receiver<Option<Instant>>,
+    /// The person who waits for this node to take over.
+    request: watch::Receiver<Weak<String>>,
+    master_changes: MasterChanges,
     publisher: watch::Sender<Option<Arc<Published>>>,
     counters: Counters,
     last_decision: Decision,
@@ -97,6 +102,7 @@ impl Sidecar {
         client: ReportClient,
         publisher: watch::Sender<Option<Arc<Published>>>,
         stopping: watch::Receiver<Option<Instant>>,
+        request: watch::Receiver<Weak<String>>,
     ) -> anyhow::Result<Sidecar> {
         let cluster = &settings.cluster;
         let access = cluster.read_access().map_err(|error| anyhow!(error))?;
@@ -129,6 +135,8 @@ impl Sidecar {
             ),
             shards: watch_shards(&settings),
             stopping,
+            request,
+            master_changes: MasterChanges::default(),
             publisher,
             counters: Counters::default(),
             last_decision: Decision { ask_everyone: true, ..Decision::default() },
@@ -182,12 +190,14 @@ impl Sidecar {
         self.peers.refresh(me, addresses, self.last_decision.ask_everyone).await;
         // After a suspension of this process, the state of the local Redis may have changed.
         if published.age() < peers::REPORT_LIFE.get() {
+            let requester = self.request.borrow().upgrade();
+            self.decider.is_requested = requester.is_some();
             let decision = self.decider.turn(boot_time(), me, &self.peers.reports());
             if decision.wait != self.last_decision.wait {
                 decision.wait.iter().for_each(log_wait);
                 self.cause_of_wait = (Instant::now(), None);
             }
-            self.execute(&decision.actions).await;
+            self.execute(&decision.actions, requester.as_deref().map(String::as_str)).await;
             self.last_decision = decision;
         }
         me.clone()
@@ -218,7 +228,9 @@ impl Sidecar {
             waiting: self.last_decision.wait.as_ref().map(Wait::to_string),
             warning: None,
             notes: Vec::new(),
+            master_change: None,
         };
+        report.master_change = self.master_changes.update(&report, &self.peers.reports());
         if self.decider.observe(boot_time(), &mut report) {
             self.count_data_loss("a copy that was not current has taken over");
         }
@@ -295,7 +307,7 @@ impl Sidecar {
         tracing::error!(event = "cluster_data_lost", what, "the shard has lost data");
     }
 
-    async fn execute(&mut self, actions: &[Action]) {
+    async fn execute(&mut self, actions: &[Action], requester: Option<&str>) {
         for action in actions {
             let what = action.to_string();
             if let Err(error) = self.redis.execute(action).await {
@@ -307,6 +319,7 @@ impl Sidecar {
                 );
                 continue;
             }
+            self.master_changes.note_action(action, requester);
             if matches!(action, Action::Claim { reason: ClaimReason::NewCluster, .. }) {
                 self.counters.formed_at = Some(SystemTime::now());
             }

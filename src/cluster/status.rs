@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 
 use crate::identity::Shard;
+use crate::master_change::MasterChange;
 use crate::master_history::Configuration;
 use crate::peers::{FetchError, Survey};
 use crate::report::{RedisState, Report, Server};
@@ -36,6 +37,12 @@ pub struct ShardStatus {
     /// The slots that any node gives to this shard.
     pub slots: u16,
     pub writable_slots: u16,
+    /// The first and the last slot of each range in `slots`.
+    #[serde(default)]
+    pub ranges: Vec<(u16, u16)>,
+    /// `None` if no sidecar that answers knows it.
+    #[serde(default)]
+    pub master_change: Option<MasterChange>,
     pub nodes: Vec<NodeStatus>,
 }
 
@@ -60,6 +67,12 @@ pub enum NodeState {
     Closed,
     Loading,
     Down,
+}
+
+impl fmt::Display for NodeState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&format!("{self:?}").to_lowercase())
+    }
 }
 
 impl NodeStatus {
@@ -125,6 +138,12 @@ impl ClusterStatus {
             shard,
             slots: slots_of(&entries, shard).len(),
             writable_slots: slots_of(&writers, shard).len(),
+            ranges: slots_of(&entries, shard).ranges().collect(),
+            master_change: reports
+                .iter()
+                .filter(|it| it.shard == shard)
+                .filter_map(|it| it.master_change.clone())
+                .max_by(|one, other| one.at.cmp(&other.at)),
             nodes: reports
                 .iter()
                 .filter(|it| it.shard == shard)
@@ -153,7 +172,7 @@ impl ClusterStatus {
         status
     }
 
-    fn nodes(&self) -> impl Iterator<Item = &NodeStatus> {
+    pub fn nodes(&self) -> impl Iterator<Item = &NodeStatus> {
         self.shards.iter().flat_map(|shard| &shard.nodes)
     }
 
@@ -232,7 +251,13 @@ impl ClusterStatus {
         let mut problems = Vec::from_iter(find_missing_majority(reports));
         for shard in self.shards.iter().filter(|it| it.shard < self.wanted_shards || it.slots > 0) {
             let (number, copies) = (shard.shard, shard.copies());
-            if copies < wanted {
+            if number >= self.wanted_shards && shard.nodes.is_empty() {
+                problems.push(format!(
+                    "shard {number} still has {} slots, but no nodes: start them (drainingShards) \
+                     until the slots have moved",
+                    shard.slots
+                ));
+            } else if copies < wanted {
                 problems.push(format!("shard {number} has {copies} of {wanted} copies in service"));
             }
         }
@@ -257,7 +282,7 @@ impl ClusterStatus {
     }
 
     /// Whether all slots take writes.
-    fn headline(&self) -> String {
+    pub fn headline(&self) -> String {
         match SLOT_COUNT.saturating_sub(self.writable_slots) {
             0 => format!("{}: all {SLOT_COUNT} slots take writes", self.name),
             down => format!("{}: {down} of {SLOT_COUNT} slots take NO writes", self.name),
@@ -282,11 +307,8 @@ impl ClusterStatus {
         let row = |shard: &ShardStatus| {
             let master = shard.master();
             let others = shard.nodes.iter().filter(|node| Some(*node) != master);
-            let others: Vec<String> = others
-                .map(|node| {
-                    format!("{} ({})", node.name, format!("{:?}", node.state).to_lowercase())
-                })
-                .collect();
+            let others: Vec<String> =
+                others.map(|node| format!("{} ({})", node.name, node.state)).collect();
             let writes = match (shard.slots, shard.writable_slots) {
                 (0, _) => "-",
                 (_, 0) => "NO",
@@ -303,27 +325,6 @@ impl ClusterStatus {
         };
         let heading = ["shard", "writes", "slots", "keys", "master", "others"].map(String::from);
         std::iter::once(heading).chain(self.shards.iter().map(row)).collect()
-    }
-
-    /// The web page, which reloads itself.
-    pub(crate) fn to_html(&self) -> String {
-        let element = |tag: &str, text: &str| {
-            format!("<{tag}>{}</{tag}>", text.replace('&', "&amp;").replace('<', "&lt;"))
-        };
-        let mut page = String::from(
-            "<!doctype html><html lang=en><meta charset=utf-8><meta http-equiv=refresh content=2>\
-             <meta name=viewport content='width=device-width'><meta name=color-scheme \
-             content='light dark'><style>body{font-family:system-ui;margin:2em}\
-             td,th{padding:.3em 1.5em .3em 0;text-align:left}</style>",
-        );
-        page += &(element("title", &self.name) + &element("h1", &self.headline()) + "<table>");
-        for (index, row) in self.rows().iter().enumerate() {
-            page += "<tr>";
-            page.extend(row.iter().map(|cell| element(if index == 0 { "th" } else { "td" }, cell)));
-        }
-        page += "</table>";
-        page.extend(self.notes().iter().map(|note| element("p", note)));
-        page
     }
 }
 
@@ -367,6 +368,11 @@ impl fmt::Display for ClusterStatus {
             let line: String = cells.map(|(at, cell)| format!("{cell:0$}  ", width(at))).collect();
             writeln!(f, "{}", line.trim_end())?;
         }
+        for shard in &self.shards {
+            if let Some(MasterChange { at, reason, .. }) = &shard.master_change {
+                writeln!(f, "the master of shard {} changed at {at}: {reason}", shard.shard)?;
+            }
+        }
         self.notes().iter().try_for_each(|note| writeln!(f, "{note}"))
     }
 }
@@ -402,7 +408,14 @@ mod tests {
                 wanted_shards: 1,
                 writable_slots: 0,
                 misplaced_slots: 0,
-                shards: vec![ShardStatus { shard: 0, slots: 1, writable_slots: 0, nodes }],
+                shards: vec![ShardStatus {
+                    shard: 0,
+                    slots: 1,
+                    writable_slots: 0,
+                    ranges: vec![(0, 0)],
+                    master_change: None,
+                    nodes,
+                }],
                 problems: Vec::new(),
                 warnings: Vec::new(),
             };

@@ -86,6 +86,33 @@ pub enum FailoverReason {
     MasterStops,
     DiskFails,
     SpreadMasters,
+    Requested,
+}
+
+impl ClaimReason {
+    pub fn cause(self) -> &'static str {
+        match self {
+            ClaimReason::NewCluster => "the cluster is new",
+            ClaimReason::NoOwner => "the slots have no owner",
+            ClaimReason::WrongEpoch => "another node has a wrong epoch for this shard",
+            ClaimReason::OlderCopy => "the master is lost, and this copy is older",
+            ClaimReason::DataLost => "the data is lost with all copies",
+        }
+    }
+}
+
+impl FailoverReason {
+    pub fn cause(self) -> &'static str {
+        match self {
+            FailoverReason::MasterDead => "the master is dead",
+            FailoverReason::NoVote => "the master is dead, and no vote succeeded",
+            FailoverReason::HalfSilent => "half of the masters are silent",
+            FailoverReason::MasterStops => "the master stops",
+            FailoverReason::DiskFails => "the disk of the master fails",
+            FailoverReason::SpreadMasters => "spread the masters over machines",
+            FailoverReason::Requested => "a person asks for it",
+        }
+    }
 }
 
 impl Action {
@@ -107,7 +134,8 @@ impl Action {
             Action::Failover(
                 FailoverReason::MasterDead
                 | FailoverReason::MasterStops
-                | FailoverReason::DiskFails,
+                | FailoverReason::DiskFails
+                | FailoverReason::Requested,
             ) => 5_500,
             // Each attempt pauses the writes of the shard.
             Action::Failover(FailoverReason::SpreadMasters) => 30_000,
@@ -133,23 +161,17 @@ impl fmt::Display for Action {
             Action::OpenAsMaster { keys } => write!(f, "open as the master, with {keys} keys"),
             Action::OpenAsReplica => write!(f, "open as a replica in sync"),
             Action::Claim { add, reason, .. } => {
-                let reason = match reason {
-                    ClaimReason::NewCluster => "the cluster is new",
-                    ClaimReason::NoOwner => "they have no owner",
-                    ClaimReason::WrongEpoch => "another node has a wrong epoch for this shard",
-                    ClaimReason::OlderCopy => "their master is lost, and this copy is older",
-                    ClaimReason::DataLost => "their data is lost with all copies",
-                };
-                write!(f, "claim the slots of the shard, {} of them new: {reason}", add.len())
+                let (new, cause) = (add.len(), reason.cause());
+                write!(f, "claim the slots of the shard, {new} of them new: {cause}")
             }
-            Action::Failover(reason) => f.write_str(match reason {
-                FailoverReason::MasterDead => "ask for votes: the master is dead",
-                FailoverReason::NoVote => "take over: the master is dead, and no vote succeeded",
-                FailoverReason::HalfSilent => "take over: half of the masters are silent",
-                FailoverReason::MasterStops => "switch over: the master stops",
-                FailoverReason::DiskFails => "switch over: the disk of the master fails",
-                FailoverReason::SpreadMasters => "switch over: spread the masters over machines",
-            }),
+            Action::Failover(reason) => {
+                let verb = match reason {
+                    FailoverReason::MasterDead => "ask for votes",
+                    FailoverReason::NoVote | FailoverReason::HalfSilent => "take over",
+                    _ => "switch over",
+                };
+                write!(f, "{verb}: {}", reason.cause())
+            }
             Action::Forget(id) => write!(f, "forget the replaced or removed node {id}"),
             Action::AdmitSource(shard) => write!(f, "accept slots from shard {shard}"),
             Action::MoveSlots { slots, from, to } => {

@@ -48,6 +48,10 @@ pub struct View<'a> {
     pub report_life: Duration,
     /// The machine of each node, from reports of any age.
     pub machines: &'a BTreeMap<NodeId, String>,
+    /// The masters that a person has chosen, from reports of any age.
+    pub chosen_masters: &'a BTreeSet<NodeId>,
+    /// A person waits for this replica to take over.
+    pub is_requested: bool,
     pub last_contact: &'a LastContact,
     pub batch: &'a BatchAttempts,
     /// For how long the local table has not changed.

@@ -139,7 +139,9 @@ impl<'a> Cluster<'a> {
             return Ok(());
         }
         if !must_hand_over(master) {
-            if self.is_calm() && self.replica_to_promote() == Some(self.me.id()) {
+            if self.view.is_requested {
+                decision.actions.push(Action::Failover(FailoverReason::Requested));
+            } else if self.is_calm() && self.replica_to_promote() == Some(self.me.id()) {
                 decision.actions.push(Action::Failover(FailoverReason::SpreadMasters));
             }
             return Ok(());
@@ -172,6 +174,7 @@ impl<'a> Cluster<'a> {
 
     /// Chooses a replica to spread the masters: its machine must run at least two masters fewer
     /// than its master's machine. All sidecars choose alike, so there is one switchover at a time.
+    /// A master that a person has chosen stays.
     fn replica_to_promote(&self) -> Option<NodeId> {
         let table = self.me.table();
         let machine = |id| self.view.machines.get(&id).filter(|machine| !machine.is_empty());
@@ -182,7 +185,9 @@ impl<'a> Cluster<'a> {
         }
         let masters_beside = |id| masters.get(machine(id)?).copied();
         let candidates = table.nodes().filter_map(|node| {
-            let master = table.get(node.master()?).filter(|master| master.has_slots())?;
+            let master = table.get(node.master()?).filter(|master| {
+                master.has_slots() && !self.view.chosen_masters.contains(&master.id)
+            })?;
             (masters_beside(master.id)? >= masters_beside(node.id)? + 2).then_some(node.id)
         });
         candidates.min()

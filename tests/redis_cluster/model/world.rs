@@ -226,6 +226,7 @@ impl World {
             waiting: None,
             warning: None,
             notes: Vec::new(),
+            master_change: None,
         };
         self.data_losses += usize::from(sidecar.decider.observe(self.now, &mut report));
         sidecar.reports.push_front(Rc::new(report));
