@@ -13,7 +13,7 @@ use hive_config::{BesideFlags, Flags, Outside, parse_duration};
 use hive_dataset::import::api::MAX_HOLD_SECONDS;
 use hive_election::MAX_PAUSE;
 
-use super::cluster::{self, ClusterArgs};
+use super::cluster::{self, ClusterArgs, ShardArgs};
 use super::config_inputs;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -36,6 +36,9 @@ where
             config_inputs::for_run(flags, sub_matches, &Cli::command())
         }
         (Command::Check(args), Some((_, sub_matches))) => {
+            if args.cluster.shard.is_some() {
+                cluster::refuse_other_flags(sub_matches)?;
+            }
             config_inputs::for_run(&args.flags, sub_matches, &Cli::command())
         }
         (Command::Proxy(flags), Some((_, sub_matches))) => {
@@ -89,7 +92,7 @@ pub enum Command {
     /// Run the sidecar
     #[command(after_help = RUN_HELP, mut_args(shorten_help))]
     Run(Box<Flags>),
-    /// Check the configuration for `run`, and suggest fixes; takes the same flags
+    /// Check the configuration for `run` or `cluster`, and suggest fixes; takes the same flags
     #[command(after_help = CHECK_HELP, mut_args(shorten_help))]
     Check(Box<CheckArgs>),
     /// Run a proxy beside an application, which forwards its clients to the current master
@@ -167,6 +170,9 @@ pub struct CheckArgs {
     /// Print the findings as JSON: docs/reference/json.md
     #[arg(long)]
     pub json: bool,
+    /// With `--shard`, the command checks a node of a Redis Cluster.
+    #[command(flatten, next_help_heading = "Redis Cluster")]
+    pub(super) cluster: ShardArgs,
 }
 
 /// Arguments of `completions`.
@@ -239,6 +245,9 @@ pub struct SwitchoverArgs {
     /// node that started last]
     #[arg(long, value_name = "NODE", value_parser = parse_node_name)]
     pub to: Option<String>,
+    /// In a Redis Cluster: the shard whose master moves
+    #[arg(long, value_name = "I")]
+    pub shard: Option<u16>,
     /// The request.
     #[command(flatten)]
     pub change: ChangeArgs,
@@ -297,7 +306,8 @@ pub struct ChangeArgs {
 /// Arguments of `backup`.
 #[derive(Args, Clone, Debug)]
 pub struct BackupArgs {
-    /// The file, which is replaced when the copy is complete; - = standard output
+    /// The file, which is replaced when the copy is complete; - = standard output. For a Redis
+    /// Cluster: the directory in which a new one with a file for each shard is created
     #[arg(value_name = "FILE")]
     pub file: PathBuf,
     /// The node that receives the request.
@@ -386,7 +396,7 @@ pub struct DevArgs {
     #[arg(value_parser = clap::value_parser!(u8).range(1..=9))]
     pub nodes: u8,
     /// Run a Redis Cluster of this many shards instead, each with --nodes nodes
-    #[arg(long, value_name = "N", conflicts_with = "base_port")]
+    #[arg(long, value_name = "N")]
     #[arg(value_parser = clap::value_parser!(u8).range(1..=9))]
     pub shards: Option<u8>,
     /// Port of the write endpoint on 127.0.0.1; the read endpoint has the next port
@@ -508,6 +518,7 @@ const SWITCHOVER_HELP: &str = "\
 Examples:
   redis-hive switchover                   to the healthy node that started last
   redis-hive switchover --to redis-hive-1
+  redis-hive switchover --shard 2         in a Redis Cluster
   redis-hive switchover --by ada --reason upgrade
   redis-hive switchover --http 10.0.0.1 --secret-file /run/hive/secret
 
@@ -550,6 +561,7 @@ const BACKUP_HELP: &str = "\
 Examples:
   redis-hive backup dump.rdb --http 10.0.0.1 --secret-file /run/hive/secret
   redis-hive backup - > dump.rdb.new && mv dump.rdb.new dump.rdb
+  redis-hive backup backups/              of a Redis Cluster
 
 The copy comes from a replica if one is in sync. No --backup-dir is needed.
 Exit codes: 0 the file is complete and checked, 1 there is no new file, 64 bad

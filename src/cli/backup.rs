@@ -8,13 +8,16 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use hive_http::client::Download;
+use anyhow::anyhow;
+use hive_cluster::backup::{SHARD_PATH, SOURCES_PATH};
+use hive_http::client::{Download, fetch};
 use hive_redis::rdb::{RdbValidator, RdbWriter};
 use secrecy::SecretString;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{sleep, timeout};
 
 use super::args::BackupArgs;
+use super::cluster::print_backup;
 use super::error::{CommandError, EXIT_FAILED, EXIT_USAGE};
 use super::node_api;
 use super::node_api::FetchedResponse;
@@ -32,6 +35,14 @@ const MAX_ERROR_BODY_BYTES: usize = 16 << 10;
 
 pub(super) async fn run(args: BackupArgs) -> Result<(), CommandError> {
     let secret = node_api::load_secret(&args.hive)?;
+    let addr = &args.hive.http;
+    if args.file.is_dir()
+        && let Some(cluster) = node_api::fetch_cluster_status(addr).await
+    {
+        return print_backup(
+            back_up_cluster(&cluster.name, addr, secret.as_ref(), &args.file).await,
+        );
+    }
     // Create the file before requesting the backup, so that a wrong path is noticed before Redis
     // has to fork.
     let output = BackupOutput::open(&args.file).map_err(|error| {
@@ -46,7 +57,7 @@ pub(super) async fn run(args: BackupArgs) -> Result<(), CommandError> {
     let result = tokio::select! { biased;
         // Dropping the transfer deletes the unfinished file.
         () = wait_for_stop_signal(), if is_file => Err((EXIT_FAILED, "stopped: there is no new file".to_owned())),
-        result = download_backup(&args.hive.http, secret.as_ref(), output, &mut progress) => result,
+        result = download_backup(addr, "/backup?fresh", secret.as_ref(), output, &mut progress) => result,
     };
     progress.clear();
     let size = result?;
@@ -58,6 +69,33 @@ pub(super) async fn run(args: BackupArgs) -> Result<(), CommandError> {
         ));
     }
     Ok(())
+}
+
+/// Receives the files of all shards through the node at `addr`.
+async fn back_up_cluster(
+    name: &str,
+    addr: &str,
+    secret: Option<&SecretString>,
+    dir: &Path,
+) -> anyhow::Result<PathBuf> {
+    let addr = &node_api::normalize_addr(addr);
+    let find_sources = async || {
+        let request = fetch(addr, "GET", SOURCES_PATH, "", secret);
+        let response = node_api::with_timeout(addr, BACKUP_RESPONSE_TIMEOUT, request)
+            .await
+            .map_err(|it| anyhow!(it))?;
+        let unsupported = "sends no copies: run `redis-hive cluster backup` in its container";
+        node_api::parse_success_json(addr, &response, unsupported).map_err(|(_, it)| anyhow!(it))
+    };
+    let receive = async |shard, _, file: PathBuf| {
+        let output = BackupOutput::open(&file).map_err(|error| error.to_string())?;
+        let (path, mut progress) =
+            (format!("{SHARD_PATH}?number={shard}"), ProgressReporter::new());
+        let size = download_backup(addr, &path, secret, output, &mut progress).await;
+        progress.clear();
+        size.map_err(|(_, reason)| reason)
+    };
+    hive_cluster::backup::write(name, dir, find_sources, receive).await
 }
 
 /// Waits for SIGINT or SIGTERM. Without a handler they would end the process at once and leave the
@@ -74,12 +112,13 @@ async fn wait_for_stop_signal() {
 
 async fn download_backup(
     addr: &str,
+    path: &str,
     secret: Option<&SecretString>,
     mut output: BackupOutput,
     progress: &mut ProgressReporter,
 ) -> Result<u64, CommandError> {
     let addr = node_api::normalize_addr(addr);
-    let mut download = request_backup(&addr, secret, progress).await?;
+    let mut download = request_backup(&addr, path, secret, progress).await?;
     if let Some(note) = &download.note {
         progress.clear();
         print_error(&sanitize(note));
@@ -106,11 +145,12 @@ async fn download_backup(
 /// Requests a backup, and retries while the node is busy.
 async fn request_backup(
     addr: &str,
+    path: &str,
     secret: Option<&SecretString>,
     progress: &mut ProgressReporter,
 ) -> Result<Download, CommandError> {
     loop {
-        let opened = Download::start(addr, "/backup?fresh", secret);
+        let opened = Download::start(addr, path, secret);
         let opened = node_api::with_timeout(addr, BACKUP_RESPONSE_TIMEOUT, opened).await;
         let download = opened.map_err(node_api::node_unavailable)?;
         let code = download.code;

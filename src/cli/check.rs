@@ -32,7 +32,9 @@ use tokio::time::timeout;
 use super::config_inputs::check_writable;
 use super::error::{CommandError, EXIT_FAILED};
 use super::node_api;
-use super::terminal::{DEFAULT_WIDTH, TextStyle, use_colours, wrap_with_label, write_stdout};
+use super::terminal::{
+    DEFAULT_WIDTH, TextStyle, sanitize, use_colours, wrap_with_label, write_stdout,
+};
 use crate::node;
 
 /// 2024-01-01 in Unix milliseconds: a clock that shows an earlier time was never set.
@@ -73,10 +75,33 @@ const FINDING_INDENT: usize = 15;
 
 /// Checks everything and prints the findings. Fails if one of them has to be fixed.
 pub(super) async fn run(checked: Checked, json: bool) -> Result<(), CommandError> {
-    let findings = run_checks(checked).await;
+    print_findings(&run_checks(checked).await, json)
+}
+
+/// Prints the warnings about the settings of a node of Redis Cluster, and the results of its checks.
+pub(super) fn print_cluster_findings(
+    warnings: Vec<String>,
+    results: Vec<hive_cluster::check::Finding>,
+    json: bool,
+) -> Result<(), CommandError> {
+    let results = results.into_iter().map(|(id, result)| match result {
+        Ok(text) => Finding::ok(id, sanitize(&text)),
+        Err(text) => Finding::bad(id, sanitize(&text), "", ""),
+    });
+    print_findings(
+        &warnings.into_iter().map(config_warning).chain(results).collect::<Vec<_>>(),
+        json,
+    )
+}
+
+fn config_warning(text: String) -> Finding {
+    Finding::warn("config.warning", text, "it may not be what you meant", "see the flag's --help")
+}
+
+fn print_findings(findings: &[Finding], json: bool) -> Result<(), CommandError> {
     let text = match json {
-        true => findings_to_json(&findings),
-        false => findings_to_text(&findings, use_colours(&std::io::stdout())),
+        true => findings_to_json(findings),
+        false => findings_to_text(findings, use_colours(&std::io::stdout())),
     };
     write_stdout(text);
     let has_errors = findings.iter().any(|finding| finding.level == FindingLevel::Bad);
@@ -87,14 +112,7 @@ pub(super) async fn run(checked: Checked, json: bool) -> Result<(), CommandError
 async fn run_checks(checked: Checked) -> Vec<Finding> {
     let Checked { config, warnings } = checked;
     let mut findings = vec![Finding::ok("config", "the settings are valid")];
-    findings.extend(warnings.into_iter().map(|warning| {
-        Finding::warn(
-            "config.warning",
-            warning,
-            "it may not be what you meant",
-            "see the flag's --help",
-        )
-    }));
+    findings.extend(warnings.into_iter().map(config_warning));
     findings.push(check_clock(SystemTime::now()));
     let (dns_findings, listed) = check_dns(&config).await;
     findings.extend(dns_findings);
@@ -191,7 +209,7 @@ fn findings_to_text(findings: &[Finding], colours: bool) -> String {
     let (bad, warnings) = (count(FindingLevel::Bad), count(FindingLevel::Warn));
     let body: String = findings.iter().map(|finding| format_finding(finding, colours)).collect();
     let hint = match (bad, warnings) {
-        (0, 0) => "; next: once the hive runs, look at `redis-hive status`",
+        (0, 0) => "; next: once the nodes run, look at `redis-hive status`",
         _ => "; each says how",
     };
     format!("{body}\n{bad} to fix, {warnings} to think about{hint}\n")

@@ -4,7 +4,7 @@
 //! The flags that it shares with `run` are those of `run`, so they have one parser and one meaning.
 //! The other flags of `run` are hidden, and refused.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::parser::ValueSource;
@@ -77,10 +77,21 @@ Exit codes: 0 success, 1 failure, 64 invalid flags.";
 /// Arguments of `cluster`.
 #[derive(Args, Clone, Debug)]
 pub struct ClusterArgs {
+    #[command(flatten)]
+    node: ShardArgs,
+    #[command(flatten)]
+    pub(super) flags: Flags,
+    #[command(subcommand)]
+    command: Option<ClusterCommand>,
+}
+
+/// The flags that `run` lacks.
+#[derive(Args, Clone, Debug)]
+pub(super) struct ShardArgs {
     /// The shard of this node, from 0
     #[arg(long, env = "HIVE_SHARD", value_name = "I")]
     #[arg(value_parser = value_parser!(u16).range(0..i64::from(MAX_SHARDS)))]
-    shard: Option<Shard>,
+    pub shard: Option<Shard>,
     /// The wanted number of shards. Slots move once all nodes want the same number
     #[arg(long, env = "HIVE_SHARDS", value_name = "N", conflicts_with = "shards_file")]
     #[arg(value_parser = value_parser!(u16).range(1..=i64::from(MAX_SHARDS)))]
@@ -105,10 +116,6 @@ pub struct ClusterArgs {
     #[arg(long, env = "HIVE_HOSTNAME_TTL", value_name = "TIME", default_value = "35s")]
     #[arg(value_parser = |text: &str| parse_duration(text).ok_or("give a time, such as 35s"))]
     hostname_ttl: Duration,
-    #[command(flatten)]
-    pub(super) flags: Flags,
-    #[command(subcommand)]
-    command: Option<ClusterCommand>,
 }
 
 #[derive(Subcommand, Clone, Debug)]
@@ -172,92 +179,102 @@ pub(super) async fn run(
     outside: &Outside,
     hardening_warnings: &[String],
 ) -> Result<(), CommandError> {
-    let usage_error = |errors: Vec<String>| (EXIT_USAGE, errors.join("\n"));
-    match &args.command {
+    let ClusterArgs { node, flags, command } = &args;
+    match command {
         None => {
-            let (settings, checked) = args.node_settings(outside).map_err(usage_error)?;
+            let (settings, checked) = node.node_settings(flags, outside).map_err(usage_error)?;
             let log = init_logging(&checked.config.process, hardening_warnings, &checked.warnings);
             run_service(hive_cluster::run(settings), log).await
         }
-        Some(ClusterCommand::Check) => {
-            let (settings, checked) = args.node_settings(outside).map_err(usage_error)?;
-            checked.warnings.iter().for_each(|warning| print_line(&format!("note {warning}")));
-            let findings = hive_cluster::check::run(settings).await;
-            for finding in &findings {
-                print_line(&match finding {
-                    Ok(text) => format!("ok   {}", sanitize(text)),
-                    Err(text) => format!("FIX  {}", sanitize(text)),
-                });
-            }
-            exit_code(findings.iter().all(Result::is_ok))
-        }
+        Some(ClusterCommand::Check) => check(node, flags, outside, false).await,
         Some(ClusterCommand::Backup { dir, keep }) => {
-            let (settings, _) = args.cluster_settings(outside).map_err(usage_error)?;
-            backup(&settings, dir, keep.map(usize::from)).await
+            let (settings, _) = cluster_settings(flags, outside).map_err(usage_error)?;
+            print_backup(hive_cluster::backup::run(&settings, dir, keep.map(usize::from)).await)
         }
         Some(ClusterCommand::CheckDrained { staying, http, before_rollout }) => {
-            check_drained(http, *staying, before_rollout.then_some(args.nodes_per_shard)).await
+            check_drained(http, *staying, before_rollout.then_some(node.nodes_per_shard)).await
         }
     }
 }
 
-impl ClusterArgs {
-    /// The error lists all problems.
-    fn cluster_settings(
-        &self,
-        outside: &Outside,
-    ) -> Result<(ClusterSettings, Checked), Vec<String>> {
-        let checked =
-            Config::from_flags(&self.flags, outside).map_err(|it| vec![it.to_string()])?;
-        let config = &checked.config;
-        let name = config.name.as_deref().unwrap_or_default();
-        let is_name_char = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
-        collect_errors([
-            (
-                name.is_empty() || !name.chars().all(is_name_char),
-                "--name: give the name of the cluster in letters, digits, dots, dashes or \
+fn usage_error(errors: Vec<String>) -> CommandError {
+    (EXIT_USAGE, errors.join("\n"))
+}
+
+pub(super) async fn check(
+    node: &ShardArgs,
+    flags: &Flags,
+    outside: &Outside,
+    json: bool,
+) -> Result<(), CommandError> {
+    let (settings, checked) = node.node_settings(flags, outside).map_err(usage_error)?;
+    super::check::print_cluster_findings(
+        checked.warnings,
+        hive_cluster::check::run(settings).await,
+        json,
+    )
+}
+
+/// The error lists all problems.
+fn cluster_settings(
+    flags: &Flags,
+    outside: &Outside,
+) -> Result<(ClusterSettings, Checked), Vec<String>> {
+    let checked = Config::from_flags(flags, outside).map_err(|it| vec![it.to_string()])?;
+    let config = &checked.config;
+    let name = config.name.as_deref().unwrap_or_default();
+    let is_name_char = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
+    collect_errors([
+        (
+            name.is_empty() || !name.chars().all(is_name_char),
+            "--name: give the name of the cluster in letters, digits, dots, dashes or \
                  underscores, as HIVE_NAME of start-redis.sh",
-            ),
-            (
-                config.secrets.secrets.is_empty(),
-                "--secret-file: reports of other nodes can cause a failover, so give all nodes \
+        ),
+        (
+            config.secrets.secrets.is_empty(),
+            "--secret-file: reports of other nodes can cause a failover, so give all nodes \
                  one secret, such as `openssl rand -base64 32` makes",
-            ),
-            (
-                config.peers.iter().any(|peer| peer.port != config.peer_port),
-                "--peer: give an address without a port: all nodes use the same --http-port",
-            ),
-        ])?;
-        let settings = ClusterSettings {
-            name: ClusterName::new(name),
-            discovery: DiscoverySettings {
-                services: config.services.clone(),
-                peer_port: config.http_port,
-                nameservers: config.process.dns_server.into_iter().collect(),
-                hosts_path: hive_discovery::HOSTS_PATH.into(),
-                own_ip: config.advertise,
-                uses_ipv6: hive_discovery::ipv6_check_for(config.advertise.unwrap_or(config.bind)),
-                search: DnsSearch::system(),
-                interval: Duration::from_secs(1),
-            },
-            peers: config.peers.iter().map(|peer| peer.ip).collect(),
-            http_port: config.http_port,
-            redis_port: config.redis.port(),
-            access: access_settings(config),
-            secrets: config.secrets.clone(),
-        };
-        Ok((settings, checked))
-    }
+        ),
+        (
+            config.peers.iter().any(|peer| peer.port != config.peer_port),
+            "--peer: give an address without a port: all nodes use the same --http-port",
+        ),
+    ])?;
+    let settings = ClusterSettings {
+        name: ClusterName::new(name),
+        discovery: DiscoverySettings {
+            services: config.services.clone(),
+            peer_port: config.http_port,
+            nameservers: config.process.dns_server.into_iter().collect(),
+            hosts_path: hive_discovery::HOSTS_PATH.into(),
+            own_ip: config.advertise,
+            uses_ipv6: hive_discovery::ipv6_check_for(config.advertise.unwrap_or(config.bind)),
+            search: DnsSearch::system(),
+            interval: Duration::from_secs(1),
+        },
+        peers: config.peers.iter().map(|peer| peer.ip).collect(),
+        http_port: config.http_port,
+        redis_port: config.redis.port(),
+        access: access_settings(config),
+        secrets: config.secrets.clone(),
+    };
+    Ok((settings, checked))
+}
 
-    /// Version 0.2.0 refuses `--data-dir`, so only the variable of the start script survives a
-    /// rollback of the image alone.
-    fn data_dir(&self) -> PathBuf {
-        let of_script = std::env::var_os("REDIS_DATA").filter(|_| self.flags.data_dir == "/data");
-        of_script.map_or_else(|| self.flags.data_dir.clone().into(), PathBuf::from)
-    }
+/// Version 0.2.0 refuses `--data-dir`, so only the variable of the start script survives a
+/// rollback of the image alone.
+fn data_dir(flags: &Flags) -> PathBuf {
+    let of_script = std::env::var_os("REDIS_DATA").filter(|_| flags.data_dir == "/data");
+    of_script.map_or_else(|| flags.data_dir.clone().into(), PathBuf::from)
+}
 
+impl ShardArgs {
     /// The error lists all problems.
-    fn node_settings(&self, outside: &Outside) -> Result<(NodeSettings, Checked), Vec<String>> {
+    fn node_settings(
+        &self,
+        flags: &Flags,
+        outside: &Outside,
+    ) -> Result<(NodeSettings, Checked), Vec<String>> {
         let shard = self.shard.ok_or("--shard: give the shard of this node, from 0".to_owned());
         let shards = match &self.shards_file {
             Some(path) => read_shards_file(path).map_err(|error| format!("--shards-file: {error}")),
@@ -266,7 +283,7 @@ impl ClusterArgs {
             }
         };
         let ((cluster, checked), shard, shards) =
-            match (self.cluster_settings(outside), shard, shards) {
+            match (cluster_settings(flags, outside), shard, shards) {
                 (Ok(settings), Ok(shard), Ok(shards)) => (settings, shard, shards),
                 (settings, shard, shards) => {
                     let errors = settings.err().into_iter().flatten();
@@ -294,7 +311,7 @@ impl ClusterArgs {
             bind: config.bind,
             redis_ip: config.redis.ip(),
             side_port: self.side_port,
-            data_dir: self.data_dir(),
+            data_dir: data_dir(flags),
             users_file: config.users_file.clone(),
             shard,
             nodes_per_shard: self.nodes_per_shard.into(),
@@ -326,12 +343,7 @@ fn access_settings(config: &Config) -> AccessSettings {
     }
 }
 
-async fn backup(
-    settings: &ClusterSettings,
-    dir: &Path,
-    keep: Option<usize>,
-) -> Result<(), CommandError> {
-    let path = hive_cluster::backup::run(settings, dir, keep).await;
+pub(super) fn print_backup(path: anyhow::Result<PathBuf>) -> Result<(), CommandError> {
     let path = path.map_err(|error| (EXIT_FAILED, sanitize(&format!("{error:#}"))))?;
     print_line(&format!("wrote {}: complete and checked", path.display()));
     Ok(())
@@ -363,10 +375,6 @@ async fn check_drained(
 pub(super) fn print_status(status: &ClusterStatus, json: Option<&str>) -> Result<(), CommandError> {
     let text = json.map_or_else(|| status.to_string(), str::to_owned);
     text.lines().for_each(|line| print_line(&sanitize(line)));
-    exit_code(status.is_healthy())
-}
-
-/// The error has no message, because the output already lists the problems.
-fn exit_code(is_well: bool) -> Result<(), CommandError> {
-    if is_well { Ok(()) } else { Err((EXIT_FAILED, String::new())) }
+    // The error has no message, because the output already lists the problems.
+    if status.is_healthy() { Ok(()) } else { Err((EXIT_FAILED, String::new())) }
 }

@@ -5,6 +5,8 @@ use std::fmt::Write;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use hive_cluster::refusal_of_hive_path;
+use hive_cluster::status::ClusterStatus;
 use hive_election::Cause;
 use hive_status::journal::{CandidateCopy, Transition, TransitionKind, VoteRecord};
 use hive_status::{Outage, Status, SyncReplicasStatus};
@@ -30,8 +32,13 @@ const NODE_LOCAL_KINDS: [TransitionKind; 3] =
     [TransitionKind::Requested, TransitionKind::Restored, TransitionKind::Imported];
 
 pub(super) async fn run(args: ExplainArgs) -> Result<(), CommandError> {
+    let response = node_api::get(&args.http, "/status", None).await;
+    let response = response.map_err(node_api::node_unavailable)?;
+    if node_api::parse_json::<ClusterStatus>(&args.http, &response).is_ok() {
+        return Err((EXIT_FAILED, refusal_of_hive_path("/transitions").unwrap_or_default()));
+    }
     let status: Status =
-        get_json(&args.http, "/status").await.map_err(node_api::node_unavailable)?;
+        node_api::parse_json(&args.http, &response).map_err(node_api::node_unavailable)?;
     let own = fetch_journal(&args.http).await.map_err(node_api::node_unavailable)?;
     let (mut journals, silent) = fetch_peer_journals(&args.http, &status).await;
     journals.push((status.node, own));

@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
+use hive_cluster::status::ClusterStatus;
 use hive_http::client;
 pub(super) use hive_http::client::FetchedResponse;
 use hive_secrets::Secrets;
@@ -137,6 +138,11 @@ pub(super) async fn fetch_status(addr: &str) -> Option<Status> {
     parse_json(addr, &get(addr, "/status", None).await.ok()?).ok()
 }
 
+/// The status of the Redis Cluster at this address, if a node of one answers.
+pub(super) async fn fetch_cluster_status(addr: &str) -> Option<ClusterStatus> {
+    parse_json(addr, &get(addr, "/status", None).await.ok()?).ok()
+}
+
 /// Sends `POST path` without a body to `addr`, which is `HOST:PORT`, `HOST` (port 6391), or either
 /// as an `http://` URL.
 ///
@@ -173,7 +179,13 @@ pub(super) async fn resolve_node_name(name: &str) -> Option<String> {
     let (name, explicit_port) = name.split_once(':').unwrap_or((name, ""));
     let port =
         if explicit_port.is_empty() { default_addr.rsplit_once(':')?.1 } else { explicit_port };
-    let ip = fetch_status(&default_addr).await?.directory().find(name).ok()?;
+    let response = get(&default_addr, "/status", None).await.ok()?;
+    let ip = match parse_json::<ClusterStatus>(&default_addr, &response) {
+        Ok(cluster) => cluster.nodes().find(|node| node.name == name)?.address,
+        Err(_) => {
+            parse_json::<Status>(&default_addr, &response).ok()?.directory().find(name).ok()?
+        }
+    };
     Some(SocketAddr::new(ip, port.parse().ok()?).to_string())
 }
 

@@ -4,12 +4,13 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use hive_cluster::status::ClusterStatus;
 use hive_status::TransitionKind;
 use hive_status::problem::Code;
 use hive_status::{Reachability, ReportedRedisRole, ReportedRole, Status};
 
 use super::args::SwitchoverArgs;
-use super::error::CommandError;
+use super::error::{CommandError, EXIT_USAGE};
 use super::explain;
 use super::node_api::{
     self, PROGRESS_DELAY, STATUS_POLL_INTERVAL, post_with_progress, request_path,
@@ -23,10 +24,21 @@ use super::terminal::{
 const REPLICA_SYNC_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) async fn run(args: SwitchoverArgs) -> Result<(), CommandError> {
-    let SwitchoverArgs { to, change } = args;
-    let path = request_path("/switchover", &[("to", to.as_deref())], &change);
+    let SwitchoverArgs { to, shard, change } = args;
+    let (addr, shard) = (&change.hive.http, shard.map(|shard| shard.to_string()));
+    let params = [("to", to.as_deref()), ("shard", shard.as_deref())];
+    let status = node_api::get(addr, "/status", None).await;
+    if status.as_ref().is_ok_and(|it| node_api::parse_json::<ClusterStatus>(addr, it).is_ok()) {
+        let next_step = "next: `redis-hive status` shows the new state";
+        return node_api::request_change(change, "/switchover", &params, next_step).await;
+    } else if shard.is_some() {
+        // A hive would ignore the shard, and move its master.
+        status.map_err(node_api::node_unavailable)?;
+        return Err((EXIT_USAGE, format!("--shard: {addr} is no node of a Redis Cluster")));
+    }
+    let before: Option<Status> = status.ok().and_then(|it| node_api::parse_json(addr, &it).ok());
+    let path = request_path("/switchover", &params, &change);
     let target = change.hive;
-    let before = node_api::fetch_status(&target.http).await;
     let mut progress = ProgressReporter::new();
     let describe_progress =
         |latest: Option<Status>| describe_switchover_phase(before.as_ref(), latest.as_ref());

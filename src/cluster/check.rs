@@ -1,4 +1,4 @@
-//! `redis-hive cluster check`: whether a sidecar with these settings can work. It changes nothing.
+//! `redis-hive check` in a cluster: whether a sidecar with these settings can work. It changes nothing.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -9,38 +9,46 @@ use crate::report::RedisState;
 use crate::rules::Wait;
 use crate::settings::NodeSettings;
 
-/// Returns one sentence for each finding: an error if it needs a fix.
-pub async fn run(settings: NodeSettings) -> Vec<Result<String, String>> {
+/// A subject, and one sentence on it: an error if it needs a fix.
+pub type Finding = (&'static str, Result<String, String>);
+
+pub async fn run(settings: NodeSettings) -> Vec<Finding> {
     let settings = Arc::new(settings);
     let NodeSettings { cluster, shards, nodes_per_shard, .. } = &*settings;
-    let mut findings = vec![check_redis(&settings).await];
+    let mut findings = vec![("redis", check_redis(&settings).await)];
     let survey = survey_cluster(cluster).await;
     for (ip, error) in survey.iter().filter_map(|(ip, it)| Some((ip, it.as_ref().err()?))) {
-        findings.push(Err(format!("the sidecar at {ip} {error}")));
+        findings.push(("peer", Err(format!("the sidecar at {ip} {error}"))));
     }
     for shard in 0..*shards {
         let members = || survey.values().flatten().filter(|report| report.shard == shard);
         let names = members().map(|it| &it.member).collect::<BTreeSet<_>>().len();
         let machines = members().map(|it| &it.machine).collect::<BTreeSet<_>>();
-        findings.push(match machines.first().filter(|machine| !machine.is_empty()) {
-            _ if names < *nodes_per_shard => Err(format!(
-                "shard {shard}: {names} of {nodes_per_shard} members answer: start the others, \
+        findings.push((
+            "shard",
+            match machines.first().filter(|machine| !machine.is_empty()) {
+                _ if names < *nodes_per_shard => Err(format!(
+                    "shard {shard}: {names} of {nodes_per_shard} members answer: start the others, \
                  each with a name of its own, and list them by --service or --peer"
-            )),
-            Some(machine) if names > 1 && machines.len() == 1 => Err(format!(
-                "shard {shard}: all copies are on {machine}: move one to another machine"
-            )),
-            _ => Ok(format!("shard {shard}: {names} members answer")),
-        });
+                )),
+                Some(machine) if names > 1 && machines.len() == 1 => Err(format!(
+                    "shard {shard}: all copies are on {machine}: move one to another machine"
+                )),
+                _ => Ok(format!("shard {shard}: {names} members answer")),
+            },
+        ));
     }
     if *nodes_per_shard == 1 {
-        findings.push(Err("a shard of one node has no failover: raise --nodes-per-shard".into()));
+        findings.push((
+            "layout",
+            Err("a shard of one node has no failover: raise --nodes-per-shard".into()),
+        ));
     }
     if *shards < 3 {
-        findings.push(Err(
+        findings.push(("layout", Err(
             "with fewer than 3 shards, no majority is left when a master's machine dies: add shards"
                 .into(),
-        ));
+        )));
     }
     findings
 }

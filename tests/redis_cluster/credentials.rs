@@ -104,7 +104,7 @@ fn only_a_rule_for_exactly_the_user_default_replaces_its_password() {
         };
         assert_eq!(ping(Auth::None).expect_err(setting).code(), Some("NOAUTH"), "{setting}");
         ping(Auth::User { name: "default".into(), password: password.into() }).expect(setting);
-        let output = cluster.run(0, &["status"]).1 + &cluster.run(0, &["cluster", "check"]).1;
+        let output = cluster.run(0, &["status"]).1 + &cluster.run(0, &["check", "--json"]).1;
         assert!(!output.contains("without a login"), "{setting}: {output}");
     }
 }
@@ -115,7 +115,7 @@ fn a_redis_that_accepts_anyone_beside_a_password_is_a_problem_until_it_refuses_t
     let (dir, setting) = (temp_dir(), "user default on nopass ~* &* +@all");
     let Some(mut cluster) = start_node_with_password(&dir, setting) else { return };
     let (_, output) = cluster.run(0, &["cluster", "check"]);
-    assert!(output.starts_with(&format!("FIX  {PROBLEM}")), "{output}");
+    assert!(output.starts_with(&format!("BAD   redis    {PROBLEM}")), "{output}");
 
     cluster.start_all();
     let (nodes, is_reported) = (cluster.nodes.len(), |it: &&String| it.contains(PROBLEM));

@@ -51,7 +51,7 @@ fn a_redis_without_cluster_mode_is_reported_and_left_alone() {
     let reason = "Redis is not in cluster mode";
     cluster.wait_for("the status has the reason", |status| status.to_string().contains(reason));
     let (code, output) = cluster.run(0, &["cluster", "check"]);
-    assert!(code == 1 && output.starts_with(&format!("FIX  {reason}")), "{output}");
+    assert!(code == 1 && output.starts_with(&format!("BAD   redis    {reason}")), "{output}");
     assert_eq!(cluster.log(0, "hive.log").matches(reason).count(), 1);
     assert_eq!(server.query(&["DBSIZE"]), redis::Value::Int(1));
 }
@@ -70,11 +70,13 @@ fn a_volume_of_something_else_is_refused_and_unchanged() {
     let Some(options) = options(&[VOLUMES]) else { return };
     let mut cluster = Cluster::new(options);
     cluster.start(0);
-    wait::until("Redis runs", || cluster.run(0, &["cluster", "check"]).1.starts_with("ok   Redis"));
+    wait::until("Redis runs", || {
+        cluster.run(0, &["cluster", "check"]).1.starts_with("ok    redis")
+    });
     for (flag, expected) in
         [("--shard=1", "instead of 'dev-shard-1'"), ("--name=blog", "'blog-shard-0'")]
     {
-        let (code, output) = cluster.run(0, &["cluster", flag, "check"]);
+        let (code, output) = cluster.run(0, &["check", flag, "--json"]);
         assert!(code == 1 && output.contains(expected), "{output}");
     }
     cluster.nodes[0].kill(NodePart::Both);

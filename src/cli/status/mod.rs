@@ -70,10 +70,10 @@ impl AnyStatus {
     fn peers(&self, addr: &str) -> Vec<SocketAddr> {
         match self {
             AnyStatus::Hive(status) => node_api::peer_http_addrs(addr, status),
-            AnyStatus::Cluster(status) => {
-                let nodes = status.shards.iter().flat_map(|shard| &shard.nodes);
-                nodes.map(|node| SocketAddr::new(node.address, node_api::http_port(addr))).collect()
-            }
+            AnyStatus::Cluster(status) => status
+                .nodes()
+                .map(|node| SocketAddr::new(node.address, node_api::http_port(addr)))
+                .collect(),
         }
     }
 

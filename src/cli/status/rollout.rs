@@ -8,7 +8,7 @@ use tokio::net::lookup_host;
 use tokio::task::JoinSet;
 
 use crate::cli::error::{CommandError, EXIT_FAILED};
-use crate::cli::node_api::{fetch_status, normalize_addr};
+use crate::cli::node_api::{fetch_cluster_status, fetch_status, normalize_addr};
 use crate::cli::terminal::{print_line, sanitize};
 
 /// Asks every address of the name, because some may belong to dead pods. Succeeds if no node
@@ -31,6 +31,11 @@ pub(super) async fn check(addr: &str) -> Result<(), CommandError> {
                 "warning: {}, so a rollout may interrupt writes",
                 sanitize(reason)
             ));
+        }
+        None if responses.is_empty() && fetch_cluster_status(addr).await.is_some() => {
+            let refusal = "--before-rollout is for a hive, and this is a Redis Cluster: use \
+                           `redis-hive cluster check-drained N --before-rollout`";
+            return Err((EXIT_FAILED, refusal.to_owned()));
         }
         None if responses.is_empty() => print_line(&format!("no node answers at {addr}")),
         None => print_line("no member is missing"),
