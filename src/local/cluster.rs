@@ -81,7 +81,20 @@ impl LocalCluster {
     ///
     /// No network is free, or a file cannot be written.
     pub fn new(options: LocalClusterOptions, shards: Shard) -> io::Result<LocalCluster> {
-        let (network, dir) = (LoopbackNetwork::reserve_random()?, TempDir::new()?);
+        LocalCluster::in_network(options, shards, LoopbackNetwork::reserve_random()?)
+    }
+
+    /// Like [`LocalCluster::new`], in this network.
+    ///
+    /// # Errors
+    ///
+    /// A file cannot be written.
+    pub fn in_network(
+        options: LocalClusterOptions,
+        shards: Shard,
+        network: LoopbackNetwork,
+    ) -> io::Result<LocalCluster> {
+        let dir = TempDir::new()?;
         fs::write(dir.path.join("start-redis.sh"), hive_cluster::START_SCRIPT)?;
         fs::write(dir.path.join("secret"), format!("{:016x}{:016x}", random_u64(), random_u64()))?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;

@@ -1,5 +1,7 @@
 //! The two processes of a node, in a hive or in a Redis Cluster.
 
+use std::time::Duration;
+
 use crate::nodes::NodePart;
 use crate::process::ChildProcess;
 
@@ -46,6 +48,15 @@ impl NodeProcesses {
     /// Resumes suspended processes with SIGCONT.
     pub fn thaw(&mut self, part: NodePart) {
         self.processes(part).for_each(ChildProcess::thaw);
+    }
+
+    /// Sends SIGTERM, and waits at most `timeout` for each process to end. Returns `false` if one is
+    /// still running. Redis receives its signal after the sidecar has ended, as in a pod.
+    pub fn stop(&mut self, part: NodePart, timeout: Duration) -> bool {
+        self.processes(part).all(|process| {
+            process.terminate();
+            process.wait(timeout).is_some()
+        })
     }
 
     /// Sends SIGKILL, and waits for the end. Two processes are suspended first, so that neither

@@ -237,27 +237,13 @@ impl LocalHive {
         Ok(())
     }
 
-    /// Sends SIGTERM, and waits at most `timeout` for each process to end. Returns `Ok(false)` if
-    /// one is still running. With [`NodePart::Both`], Redis receives its signal after the sidecar
-    /// has ended, as in a pod.
+    /// See [`NodeProcesses::stop`].
     ///
     /// # Errors
     ///
     /// No such node.
     pub fn stop(&mut self, host: u8, part: NodePart, timeout: Duration) -> io::Result<bool> {
-        let mut order = Vec::new();
-        order.extend(part.includes_sidecar().then_some(NodePart::Sidecar));
-        order.extend(part.includes_redis().then_some(NodePart::Redis));
-        let node = self.node(host)?;
-        for next_part in order {
-            for process in node.processes(next_part) {
-                process.terminate();
-                if process.wait(timeout).is_none() {
-                    return Ok(false);
-                }
-            }
-        }
-        Ok(true)
+        Ok(self.node(host)?.stop(part, timeout))
     }
 
     /// Suspends the processes with SIGSTOP. Their sockets stay open, as on a machine that hangs.

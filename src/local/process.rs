@@ -125,6 +125,7 @@ impl ChildProcess {
 
     /// Kills the process and its children, and waits for the end.
     pub fn kill(&mut self) {
+        self.frozen = false;
         if self.exit_status().is_none() {
             self.is_end_known = true;
             let pid = Pid::from_child(&self.child);

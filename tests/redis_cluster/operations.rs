@@ -8,10 +8,12 @@ use std::time::Duration;
 use hive_cluster::status::NodeState;
 use hive_local::cluster::LocalClusterOptions;
 use hive_local::nodes::{HTTP_PORT, NodePart};
+use hive_test_support::client::ClientConfig;
 use hive_test_support::files::{repo_root, temp_dir};
+use hive_test_support::ports::free_ports;
 use hive_test_support::prerequisites::find_server;
 use hive_test_support::process::{ChildGuard, exe, run_for_stdout, stretched_limits};
-use hive_test_support::redis_server::RedisServer;
+use hive_test_support::redis_server::{RedisServer, send};
 use hive_test_support::{http, wait};
 
 use crate::harness::{Cluster, LIMIT, VOLUMES, options, state_of};
@@ -74,8 +76,7 @@ fn assert_grows_and_replaces_a_master(options: LocalClusterOptions) {
         (_, output) => Err(output),
     });
     assert!(output.starts_with("dev: all 16384 slots take writes\n"), "{output}");
-    assert_eq!(output.lines().count(), 5, "{output}");
-    wait_for_page(&cluster, 0, "/", "<h1>dev: all 16384 slots take writes</h1>");
+    assert_eq!(output.lines().count(), 8, "{output}");
     let master = cluster.roles(0).0;
     let writable = "redis_hive_cluster_writable_slots{shard=\"0\"} 5462\n";
     wait_for_page(&cluster, master, "/metrics", writable);
@@ -247,18 +248,20 @@ fn client_libraries_see_no_error_in_a_resize_and_a_rollout() {
 
 #[test]
 fn dev_starts_a_cluster_and_takes_commands() {
-    let mut command = Command::new(exe());
-    command.args(["dev", "--shards=3", "--nodes=2"]).stdin(Stdio::piped()).stdout(Stdio::piped());
-    command.envs([stretched_limits()]);
+    let (mut command, [port]) = (Command::new(exe()), free_ports());
+    command.args(["dev", "--shards=3", "--nodes=2", &format!("--base-port={port}")]);
+    command.envs([stretched_limits()]).stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut dev = ChildGuard::spawn(&mut command);
     let lines = read_lines(&mut dev);
     for (input, expected) in [
         ("", ["shard0-1 (replica)", "all 16384 slots take writes"]),
-        ("kill redis 1\n", ["node 1: killed", "shard0-0 (down)"]),
-        ("revive 1\n", ["node 1: started", "shard0-0 (replica)"]),
+        ("kill 1\n", ["shard0-1 (master)", "shard0-0 (down)"]),
+        ("revive 1\n", ["started, empty, node 1", "shard0-0 (replica)"]),
     ] {
         dev.stdin.as_mut().unwrap().write_all(input.as_bytes()).unwrap();
         wait_for_output(&lines, &expected);
+        let mut client = ClientConfig::default().connect(([127, 0, 0, 1], port).into()).unwrap();
+        send(&mut client, &["CLUSTER", "MYID"]).unwrap().extract_error().unwrap();
     }
     dev.stdin.as_mut().unwrap().write_all(b"quit\n").unwrap();
     assert!(dev.wait().unwrap().success());

@@ -1,118 +1,140 @@
-//! `redis-hive dev --shards`: the console of a Redis Cluster on this machine.
+//! The nodes of a Redis Cluster in `dev`: how they start, and their table.
 
 use std::io;
+use std::net::Ipv4Addr;
 use std::path::PathBuf;
-use std::sync::mpsc::{self, RecvTimeoutError, Sender};
+use std::sync::{Arc, Mutex};
 
-use hive_local::cluster::{LocalCluster, LocalClusterOptions};
-use hive_local::nodes::{HTTP_PORT, NodePart};
-use hive_local::process::ChildProcess;
-use tokio::signal::unix::{Signal, SignalKind, signal};
+use hive_cluster::status::{ClusterStatus, NodeState};
+use hive_local::cluster::{ClusterNode, LocalCluster, LocalClusterOptions};
+use hive_local::node_processes::NodeProcesses;
+use hive_local::nodes::{HTTP_PORT, LoopbackNetwork, NodePart, REDIS_PORT};
+use hive_net::lock;
 
-use super::input::{self, DevCommand, DevEvent, KeyCommandParser, NodeAction, RawModeGuard};
-use super::screen::DevScreen;
-use super::{DevArgs, REFRESH_INTERVAL};
+use super::console::{Console, DevNodes, REFRESH_INTERVAL};
+use super::endpoint::EndpointTargets;
+use super::screen::{DevView, kill_command};
+use crate::cli::args::DevArgs;
+use crate::cli::node_api::fetch_cluster_status;
+use crate::cli::terminal::{Column, text_column};
 
-/// Starts the cluster, and shows its status after each change, until the user quits.
-pub(super) fn run(args: &DevArgs, shards: u8, exe: PathBuf, server: PathBuf) -> io::Result<()> {
+const COLUMNS: [Column; 7] = [
+    text_column("node", 0, 0),
+    text_column("address", 0, 1),
+    text_column("name", 0, 0),
+    text_column("redis", 0, 0),
+    text_column("slots", 0, 0),
+    text_column("keys", 0, 2),
+    text_column("end it with", 0, 3),
+];
+
+struct DevCluster {
+    cluster: LocalCluster,
+    /// The latest answer of the first of `sidecars`.
+    status: Arc<Mutex<Option<ClusterStatus>>>,
+    sidecars: EndpointTargets,
+    endpoint: EndpointTargets,
+}
+
+pub(super) fn run(
+    args: &DevArgs,
+    (exe, redis_server): (PathBuf, PathBuf),
+    network: LoopbackNetwork,
+    endpoint: EndpointTargets,
+    console: Console,
+) -> io::Result<()> {
+    let (shards, persistence) = (args.shards.unwrap_or(1), args.persistence == "aof");
     let options = LocalClusterOptions {
         exe,
-        redis_server: server,
+        redis_server,
         nodes_per_shard: args.nodes,
         addresses: args.nodes * shards,
         redis_conf: "cluster-node-timeout 2000".to_owned(),
-        env: Vec::from_iter(
-            (args.persistence == "aof").then(|| "REDIS_APPENDFSYNC=everysec".into()),
-        ),
+        env: Vec::from_iter(persistence.then(|| "REDIS_APPENDFSYNC=everysec".into())),
         sidecar_args: args.hive_arg.clone(),
     };
-    let (events, receiver) = mpsc::channel();
-    forward_signals(events.clone())?;
-    let mut cluster = LocalCluster::new(options, shards.into())?;
+    let mut cluster = LocalCluster::in_network(options, shards.into(), network)?;
     (0..cluster.nodes.len()).try_for_each(|index| cluster.start(index, NodePart::Both))?;
-    let terminal = RawModeGuard::enable();
-    input::spawn_input_reader(events, terminal.is_some())?;
-    let mut screen = DevScreen::new(terminal.is_some());
-    let first = cluster.ip(1);
-    screen.print_lines(&[
-        format!("A Redis Cluster of {shards} shards. The last byte of an address names its node."),
-        format!("  connect: redis-cli -c -h {first}"),
-        format!("  web page: http://{first}:{HTTP_PORT}/"),
-        format!("  logs: {}", cluster.dir().display()),
-    ])?;
-    screen.print_lines(&screen.help())?;
-    let (mut parser, mut shown) = (KeyCommandParser::default(), None);
-    loop {
-        let command = match receiver.recv_timeout(REFRESH_INTERVAL) {
-            Ok(DevEvent::Stop) | Err(RecvTimeoutError::Disconnected) => return Ok(()),
-            Ok(DevEvent::Key(key)) => parser.handle_key(key),
-            Ok(DevEvent::Line(line)) => input::parse_command_line(&line).or(Some(DevCommand::Help)),
-            Err(RecvTimeoutError::Timeout) => None,
-        };
-        match command {
-            Some(DevCommand::Quit) => return Ok(()),
-            Some(DevCommand::Help) => screen.print_lines(&screen.help())?,
-            Some(DevCommand::Hint(hint)) => screen.print_lines(&[hint.to_owned()])?,
-            Some(DevCommand::Node { action, part, host }) => {
-                let result = apply(&mut cluster, action, part, usize::from(host).wrapping_sub(1));
-                let result = result.map_or_else(|error| error.to_string(), str::to_owned);
-                screen.print_lines(&[format!("node {host}: {result}")])?;
-            }
-            None => {
-                for (node, host) in cluster.nodes.iter_mut().zip(1..) {
-                    for part in [NodePart::Redis, NodePart::Sidecar] {
-                        node.processes(part)
-                            .try_for_each(|it| screen.report_unexpected_end(host, part, it))?;
-                    }
-                }
-                let Some(status) = cluster.status() else { continue };
-                // The number of keys alone is no change, or a client's load would flood the screen.
-                let mut state = status.clone();
-                state.shards.iter_mut().flat_map(|it| &mut it.nodes).for_each(|it| it.keys = 0);
-                if shown.replace(state) != shown {
-                    screen.print_lines(&[format!("\n{}", status.to_string().trim_end())])?;
-                }
-            }
-        }
-    }
-}
-
-fn apply(
-    cluster: &mut LocalCluster,
-    action: NodeAction,
-    part: NodePart,
-    index: usize,
-) -> io::Result<&'static str> {
-    let node = cluster.nodes.get_mut(index).ok_or(io::Error::other("there is no such node"))?;
-    let (is_running, is_frozen) = (node.is_running(part), node.is_frozen(part));
-    let (verb, change): (_, fn(&mut ChildProcess)) = match action {
-        NodeAction::Restart => return cluster.start(index, part).map(|()| "started"),
-        NodeAction::ToggleRunning if !is_running => {
-            return cluster.start(index, part).map(|()| "started");
-        }
-        NodeAction::Kill | NodeAction::ToggleRunning => ("killed", ChildProcess::kill),
-        NodeAction::Thaw => ("thawed", ChildProcess::thaw),
-        NodeAction::ToggleFreeze if is_frozen => ("thawed", ChildProcess::thaw),
-        NodeAction::Freeze | NodeAction::ToggleFreeze => ("frozen", ChildProcess::freeze),
-        NodeAction::Stop => ("sent SIGTERM", ChildProcess::terminate),
+    let (port, ip) = (args.base_port, cluster.ip(1));
+    let (exe, dir) = (cluster.options.exe.display(), cluster.dir().display());
+    let banner = [
+        format!("a Redis Cluster of {shards} shards; its files are in {dir}"),
+        format!("  endpoint  127.0.0.1:{port}   try: redis-cli -c -p {port} SET key value"),
+        format!("  web page: http://{ip}:{HTTP_PORT}/"),
+        format!(
+            "  move a master: {exe} switchover --shard 0 --http {ip}:{HTTP_PORT} --secret-file {dir}/secret"
+        ),
+    ];
+    let mut nodes = DevCluster {
+        cluster,
+        status: Arc::default(),
+        sidecars: EndpointTargets::default(),
+        endpoint,
     };
-    node.processes(part).for_each(change);
-    Ok(verb)
+    let (status, sidecars) = (nodes.status.clone(), nodes.sidecars.clone());
+    console.runtime.spawn(async move {
+        loop {
+            let answer = match sidecars.get().first() {
+                Some(addr) => fetch_cluster_status(&addr.to_string()).await,
+                None => None,
+            };
+            *lock(&status) = answer;
+            tokio::time::sleep(REFRESH_INTERVAL).await;
+        }
+    });
+    console.run(&mut nodes, &banner, persistence)
 }
 
-/// Turns signals into [`DevEvent::Stop`], so that the terminal is restored and the files deleted.
-fn forward_signals(events: Sender<DevEvent>) -> io::Result<()> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let kinds = [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()];
-    let signals: io::Result<Vec<Signal>> =
-        runtime.block_on(async { kinds.into_iter().map(signal).collect() });
-    for mut signal in signals? {
-        let events = events.clone();
-        runtime.spawn(async move {
-            signal.recv().await;
-            let _ = events.send(DevEvent::Stop);
-        });
+impl DevNodes for DevCluster {
+    fn nodes(&mut self) -> Vec<(Ipv4Addr, &mut NodeProcesses)> {
+        self.cluster.nodes.iter_mut().map(|node| (node.ip, &mut **node)).collect()
     }
-    std::thread::Builder::new().spawn(move || runtime.block_on(std::future::pending::<()>()))?;
-    Ok(())
+
+    fn start(&mut self, host: u8, part: NodePart) -> io::Result<()> {
+        self.cluster.start(usize::from(host) - 1, part)
+    }
+
+    fn refresh(&mut self) -> DevView {
+        let (sidecars, status) = (self.sidecars(HTTP_PORT), lock(&self.status).clone());
+        self.sidecars.set(sidecars);
+        // A closed Redis refuses the connection, and the endpoint then tries the next one.
+        let servers = self.nodes().into_iter().filter_map(|(ip, node)| {
+            node.is_awake(NodePart::Redis).then_some((ip, REDIS_PORT).into())
+        });
+        let servers = servers.collect();
+        self.endpoint.set(servers);
+        let rows: Vec<_> =
+            self.cluster.nodes.iter_mut().map(|it| row_cells(it, status.as_ref())).collect();
+        let summary = |[node, address, name, redis, ..]: &[String; 7]| {
+            format!("node {node} {address}: {name} ({redis})")
+        };
+        let mut view = DevView::new(&COLUMNS, &rows, rows.iter().map(summary).collect());
+        let headline = status.map_or("no sidecar answers".to_owned(), |it| it.headline());
+        view.table.insert(0, headline.clone());
+        view.summaries.push(headline);
+        view
+    }
+}
+
+fn row_cells(node: &mut ClusterNode, status: Option<&ClusterStatus>) -> [String; 7] {
+    let shard = status.and_then(|it| it.shards.iter().find(|it| it.shard == node.shard));
+    let reported = shard.and_then(|it| it.nodes.iter().find(|it| it.address == node.ip));
+    let reported = reported.filter(|_| node.is_awake(NodePart::Both));
+    let redis = match reported {
+        Some(it) => it.state.to_string(),
+        None if node.is_frozen(NodePart::Both) => "frozen".to_owned(),
+        None if !node.is_running(NodePart::Redis) => "down".to_owned(),
+        None if !node.is_running(NodePart::Sidecar) => "up, no sidecar".to_owned(),
+        None => "up".to_owned(),
+    };
+    let slots = shard.filter(|_| reported.is_some_and(|it| it.state == NodeState::Master));
+    [
+        node.ip.octets()[3].to_string(),
+        node.ip.to_string(),
+        node.name.clone(),
+        redis,
+        slots.map_or("-".to_owned(), |it| it.slots.to_string()),
+        reported.map_or("-".to_owned(), |it| it.keys.to_string()),
+        kill_command(&node.pids()),
+    ]
 }

@@ -131,7 +131,7 @@ impl EndpointTargets {
         *lock(&self.0) = targets;
     }
 
-    fn get(&self) -> Vec<SocketAddr> {
+    pub fn get(&self) -> Vec<SocketAddr> {
         lock(&self.0).clone()
     }
 }
