@@ -27,3 +27,4 @@ mod random_faults;
 mod refusals;
 mod resize;
 mod versions;
+mod web_page;
