@@ -15,7 +15,7 @@
 {{- include "redis-hive.checks.settings" . -}}
 {{- include "redis-hive.checks.backup" . -}}
 {{- range $name := list "write" "read" -}}
-{{- include "redis-hive.checks.service" (dict "name" $name "service" (get $.Values.services $name)) -}}
+{{- include "redis-hive.checks.service" (dict "place" (print "services." $name) "service" (get $.Values.services $name)) -}}
 {{- end -}}
 {{- end -}}
 
@@ -85,20 +85,6 @@
 {{- end -}}
 {{- end -}}
 
-{{- define "redis-hive.checks.certificate" -}}
-{{- with .Values.tls -}}
-{{- if .certManager.enabled -}}
-{{- if or .existingSecret (ne (join " " (list .keys.ca .keys.cert .keys.key)) "ca.crt tls.crt tls.key") -}}
-{{- fail "tls.certManager.enabled: cert-manager writes a Secret of its own; leave tls.existingSecret and tls.keys out" -}}
-{{- else if and .certManager.issuerRef (not .certManager.issuerRef.name) -}}
-{{- fail "tls.certManager.issuerRef: give the name of the issuer, or leave it empty to get a CA for this hive" -}}
-{{- end -}}
-{{- else if or .certManager.issuerRef .certManager.extraNames -}}
-{{- fail "tls.certManager: issuerRef and extraNames are not used; set tls.certManager.enabled" -}}
-{{- end -}}
-{{- end -}}
-{{- end -}}
-
 {{- define "redis-hive.checks.redis" -}}
 {{- $renamed := regexFind `(?im)^[ \t]*["']?rename-command["']?[ \t]+["']?(acl|auth|client|config|hello|info|ping|psync|replconf|replicaof|role|script|slaveof)["']?([ \t]|$)` .Values.redis.config | trim -}}
 {{- if $renamed -}}
@@ -139,21 +125,6 @@
 {{- $span := include "redis-hive.ms" .every | int64 -}}
 {{- if or (lt $span 10000) (gt $span 2678400000) -}}
 {{- fail (printf "backup.every: %s is out of range: give 10s to 744h" .every) -}}
-{{- end -}}
-{{- end -}}
-{{- end -}}
-
-{{/* What the API server would refuse. Takes a dict: name, and service, its values. */}}
-{{- define "redis-hive.checks.service" -}}
-{{- $type := .service.type -}}
-{{- $only := dict
-    "nodePort" (list "NodePort" "LoadBalancer")
-    "externalTrafficPolicy" (list "NodePort" "LoadBalancer")
-    "loadBalancerClass" (list "LoadBalancer")
-    "loadBalancerSourceRanges" (list "LoadBalancer") -}}
-{{- range $key, $types := $only -}}
-{{- if and (get $.service $key) (not (has $type $types)) -}}
-{{- fail (printf "services.%s.%s: only for the type %s, and it is %s" $.name $key (join " or " $types) $type) -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}
