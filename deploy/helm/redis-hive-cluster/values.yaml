@@ -46,6 +46,38 @@ tls:
   serverName: ""
   # optional or required
   clientCertificates: optional
+  certManager:
+    # -- Switch TLS on, with a certificate that cert-manager issues and renews. It covers the Service and the names of all pods
+    enabled: false
+    # -- Your issuer, such as `{kind: ClusterIssuer, name: company}`; empty: a CA for this cluster alone
+    issuerRef: {}
+    # -- More DNS names or IP addresses for the certificate
+    extraNames: []
+    # -- DNS domain of Kubernetes, for the full names of the Service and the pods. `hostnames.enabled` uses it too
+    clusterDomain: cluster.local
+
+hostnames:
+  # -- Redirects name a pod `POD.NAME-peers.NAMESPACE.svc.cluster.local` instead of by its address, as clients with TLS need it
+  enabled: false
+
+external:
+  # -- A Service for each pod, for clients outside of Kubernetes. Redirects then lead all clients to `external.hostname`
+  enabled: false
+  # -- Name under which clients reach a pod, such as `{pod}.redis.example.com`. With `firstPort` it may lack `{pod}`
+  hostname: ""
+  # -- A multiple of 10: each pod gets the port `firstPort` + 10 × shard + ordinal, which needs Valkey 9; 0: all pods have 6379
+  firstPort: 0
+  # -- Type of these Services: `LoadBalancer`, `ClusterIP` behind your own gateway, or `NodePort` with the ports of `firstPort`.
+  # From outside, the NetworkPolicy admits only `loadBalancerSourceRanges` and `networkPolicy.clients`
+  type: LoadBalancer
+  # -- Class of the load balancers
+  loadBalancerClass: ""
+  # -- CIDR ranges that may use the load balancers. The NetworkPolicy admits them too
+  loadBalancerSourceRanges: []
+  # -- `Local` keeps the addresses of clients, `Cluster` uses all machines; empty: the default of Kubernetes
+  externalTrafficPolicy: ""
+  # -- Annotations of these Services. `{pod}` and `{hostname}` in their values are replaced
+  annotations: {}
 
 # A volume with an AOF for each pod. It cannot be switched on or off in a running cluster.
 persistence:

@@ -2,3 +2,14 @@
 # defaults.yaml, which belongs to the chart redis-hive. These values replace those of that file.
 upgradeCheck:
   enabled: true
+hostnames:
+  enabled: false
+external:
+  enabled: false
+  hostname: ""
+  firstPort: 0
+  type: LoadBalancer
+  loadBalancerClass: ""
+  loadBalancerSourceRanges: []
+  externalTrafficPolicy: ""
+  annotations: {}

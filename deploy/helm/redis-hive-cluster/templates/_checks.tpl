@@ -12,6 +12,8 @@
 {{- with regexFind `(?im)^[ \t]*["']?(aclfile|requirepass|replicaof|slaveof|rename-command)["']?[ \t]` .Values.redis.config -}}
 {{- fail (printf "redis.config: remove %s: the sidecar needs the servers as the chart starts them" (trim .)) -}}
 {{- end -}}
+{{- include "redis-hive.checks.certificate" . -}}
+{{- include "redis-hive-cluster.checks.hostnames" . -}}
 {{- include "redis-hive-cluster.checks.claim" . -}}
 {{- with include "redis-hive-cluster.findings" . -}}
 {{- if include "redis-hive-cluster.isNew" $ }}{{ trim . | fail }}{{ end -}}
@@ -82,6 +84,7 @@ returns no list at all. */}}
 {{- if .Values.auth.redisPassword -}}
 {{- println "the password and the secret are in the values of this release. Anybody who can read its Secrets can read them." -}}
 {{- end -}}
+{{- include "redis-hive-cluster.warnings.external" . -}}
 {{- if not .Values.networkPolicy.enabled -}}
 {{- println "networkPolicy.enabled is false. Every pod of Kubernetes reaches every port, also the bus, which has no login." -}}
 {{- end -}}

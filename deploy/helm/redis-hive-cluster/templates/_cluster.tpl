@@ -70,6 +70,9 @@ start-redis.sh: |
 {{- range $name, $field := dict "POD_IP" "status.podIP" "HIVE_POD_NAME" "metadata.name" "HIVE_MACHINE_NAME" "spec.nodeName" }}
 - {name: {{ $name }}, valueFrom: {fieldRef: {apiVersion: v1, fieldPath: {{ $field }}}}}
 {{- end }}
+{{- with include "redis-hive-cluster.hostname" .root }}
+- {name: HIVE_ANNOUNCE_HOSTNAME, value: {{ replace "{pod}" "$(HIVE_POD_NAME)" . | quote }}}
+{{- end }}
 {{- end -}}
 
 {{/* Takes a dict: root, and secrets, the name of the volume with the passwords. */}}

@@ -26,6 +26,11 @@ spec:
         {{- if $values.persistence.enabled }}
         - {name: REDIS_APPENDFSYNC, value: {{ $values.persistence.appendfsync }}}
         {{- end }}
+        {{- with include "redis-hive-cluster.firstPort" $this }}
+        # The ordinal of the pod is the last digit of its port.
+        - {name: POD_INDEX, valueFrom: {fieldRef: {apiVersion: v1, fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}}}
+        - {name: REDIS_ANNOUNCE_PORT, value: "{{ div . 10 }}$(POD_INDEX)"}
+        {{- end }}
         {{- with $values.backup.restoreFrom }}
         - {name: REDIS_RESTORE_FROM, value: {{ print "/backup/" . | quote }}}
         {{- end }}
@@ -60,6 +65,10 @@ spec:
         {{- include "redis-hive-cluster.nodeEnv" $this | nindent 8 }}
         - {name: HIVE_NODES_PER_SHARD, value: {{ int $values.nodesPerShard | quote }}}
         - {name: HIVE_LAST_COPY_TIMEOUT, value: {{ sub $values.terminationGracePeriodSeconds 30 }}s}
+        {{- if $values.external.enabled }}
+        # The name leads to a Service, which keeps its address when the pod is replaced.
+        - {name: HIVE_HOSTNAME_TTL, value: 0s}
+        {{- end }}
         {{- with concat (include "redis-hive.usersEnv" $root | fromYamlArray) $values.hive.extraEnv }}
         {{- toYaml . | nindent 8 }}
         {{- end }}

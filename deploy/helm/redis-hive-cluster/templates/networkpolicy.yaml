@@ -18,6 +18,12 @@ spec:
     - from: {{ append .Values.networkPolicy.clients $backup | toJson }}
       ports:
         {{- include "redis-hive.tcp" (list 6379) | nindent 8 }}
+    {{- with and .Values.external.enabled .Values.external.loadBalancerSourceRanges }}
+    - from:
+        {{- include "redis-hive.blocks" . | nindent 8 }}
+      ports:
+        {{- include "redis-hive.tcp" (list 6379) | nindent 8 }}
+    {{- end }}
     - from: {{ concat .Values.networkPolicy.metrics (list $backup $check) | toJson }}
       ports:
         {{- include "redis-hive.tcp" (list 6391) | nindent 8 }}
