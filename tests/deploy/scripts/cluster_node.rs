@@ -224,6 +224,57 @@ fn the_sidecar_keeps_its_files_and_can_read_the_others() {
     assert!(!new.dir.join(RECORD).exists());
 }
 
+// Names and ports for clients
+
+const HOSTNAME: (&str, &str) = ("HIVE_ANNOUNCE_HOSTNAME", "node-0.example.com");
+
+/// Redirects would name `?` if the node preferred names before all others have one.
+#[test]
+fn a_node_announces_its_name_and_port_but_still_prefers_addresses() {
+    let Some(mut container) = node("valkey-9.1") else { return };
+    container.write("conf/redis.conf", "cluster-preferred-endpoint-type hostname");
+    let mut command = container.command();
+    command.envs([HOSTNAME, ("REDIS_ANNOUNCE_PORT", "30010")]);
+    container.start_command(command);
+    container.await_load();
+    let reply = container.query(&[PASSWORD], &["CONFIG", "GET", "cluster-*"]).expect("a reply");
+    let settings: BTreeMap<String, String> = redis::from_redis_value(reply).expect("pairs");
+    for (name, value) in [
+        ("announce-hostname", HOSTNAME.1),
+        ("announce-client-port", "30010"),
+        ("announce-client-tls-port", "30010"),
+        ("announce-port", "6379"),
+        ("preferred-endpoint-type", "ip"),
+    ] {
+        assert_eq!(settings[&format!("cluster-{name}")], value, "{name}");
+    }
+    let config = effective_config(&echo_node()).join("\n");
+    assert!(!config.contains("hostname") && !config.contains("announce-client"), "{config}");
+}
+
+#[test]
+fn a_name_or_a_port_that_cannot_work_gets_one_error() {
+    let container = echo_node();
+    let refused = |variables: &[(&str, &str)], expected: &str| {
+        let mut command = container.command();
+        assert_refused_unchanged(&container, command.envs(variables.iter().copied()), expected);
+    };
+    refused(&[(HOSTNAME.0, "$(POD).example.com")], "HIVE_ANNOUNCE_HOSTNAME is '$(POD)");
+    refused(&[("REDIS_ANNOUNCE_PORT", "30010")], "set HIVE_ANNOUNCE_HOSTNAME");
+    for port in ["0", "65536", "3001x"] {
+        refused(&[HOSTNAME, ("REDIS_ANNOUNCE_PORT", port)], "give the number of a port");
+    }
+    for version in ["Redis server v=8.8.0", "Redis server v=9.0.0", "Valkey server v=8.1.4"] {
+        install_script(&container, "bin/redis-server", &format!("echo '{version} sha=0:0'"));
+        let expected = format!("needs Valkey 9 or later, and this is {version}: remove");
+        refused(&[HOSTNAME, ("REDIS_ANNOUNCE_PORT", "65535")], &expected);
+    }
+    for line in ["cluster-announce-client-ipv4 192.0.2.1", "\"Cluster-Announce-Client-IPv6\" ::1"] {
+        container.write("conf/redis.conf", line);
+        refused(&[], "with which the cluster never forms");
+    }
+}
+
 // Addresses
 
 /// The node is a replica. Each server first writes the file in its own format.

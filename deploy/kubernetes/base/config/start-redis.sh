@@ -192,6 +192,9 @@ check() { # FILE
         cluster:aclfile | cluster:requirepass | cluster:replicaof | cluster:rename-command)
             fail "$conf_dir must not set aclfile, requirepass, replicaof or rename-command: use REDIS_PASSWORD_FILE and --users-file"
             ;;
+        cluster:cluster-announce-client-ipv[46])
+            fail "$1 sets $name, with which the cluster never forms: remove it, and set HIVE_ANNOUNCE_HOSTNAME"
+            ;;
         :rename-command)
             case $first in
             acl | auth | client | config | hello | info | ping | psync | replconf | replicaof | role | script | slaveof)
@@ -652,7 +655,8 @@ read_cluster_variables() {
     [ -n "$ip" ] || fail "set HIVE_ADVERTISE or POD_IP to the address at which other nodes reach this one"
     [ -z "$restore_from" ] || [ "$persistence" = aof ] || fail "REDIS_RESTORE_FROM needs a volume: set REDIS_APPENDFSYNC"
     case $hostname in *[!A-Za-z0-9.-]*) fail "HIVE_ANNOUNCE_HOSTNAME is '$hostname': give letters, digits, dots or dashes" ;; esac
-    case $client_port in *[!0-9]* | 0* | ??????*) fail "REDIS_ANNOUNCE_PORT is '$client_port': give the number of a port" ;; esac
+    case $client_port in *[!0-9]* | 0* | ??????*) false ;; *) [ "${client_port:-1}" -le 65535 ] ;; esac ||
+        fail "REDIS_ANNOUNCE_PORT is '$client_port': give the number of a port"
     [ -z "$client_port" ] || [ -n "$hostname" ] || fail "REDIS_ANNOUNCE_PORT needs the name that has this port: set HIVE_ANNOUNCE_HOSTNAME"
     # The sidecar derives the same values from the name.
     hash=$(printf '%s' "$cluster" | sha1sum | cut -c 1-8)
@@ -775,6 +779,10 @@ forget_addresses() {
 
 prepare_cluster() {
     check_version_and_directory
+    case $client_port:$version in
+    :* | *:Valkey*' v=9.'* | *:Valkey*' v='[1-9][0-9].*) ;;
+    *) fail "REDIS_ANNOUNCE_PORT needs Valkey 9 or later, and this is ${version%% sha=*}: remove the variable, and give each node a name of its own" ;;
+    esac
     backup=
     if [ "$persistence" = off ]; then
         warn_of_ignored_aof REDIS_APPENDFSYNC
