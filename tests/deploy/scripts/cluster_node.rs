@@ -104,6 +104,23 @@ fn always_in_the_settings_wins_and_the_backlog_takes_no_room_from_the_data() {
     assert_eq!(container.query(&[], &["DBSIZE"]).expect_err("no login").code(), Some("NOAUTH"));
 }
 
+#[test]
+fn the_exporter_may_read_the_state_of_the_cluster_but_not_change_it() {
+    let Some(mut container) = node("valkey-9.1") else { return };
+    let mut command = container.command();
+    command.env("REDIS_EXPORTER_LOGIN_FILE", container.dir.join("login.json"));
+    container.start_command(command);
+    container.await_load();
+    let passwords: BTreeMap<String, String> =
+        serde_json::from_slice(&container.read("login.json")).expect("JSON");
+    let login = ["redis-hive-exporter", &passwords["redis://127.0.0.1:6379"]];
+    for command in [["INFO", "all"], ["CLUSTER", "INFO"]] {
+        container.query(&login, &command).expect("the exporter has the right");
+    }
+    let refusal = container.query(&login, &["CLUSTER", "RESET"]).expect_err("it only reads");
+    assert_eq!(refusal.code(), Some("NOPERM"));
+}
+
 /// A hive refuses each of these. The released script started a cluster with them.
 #[test]
 fn an_update_stops_no_running_cluster() {
@@ -135,7 +152,7 @@ fn a_cluster_has_every_setting_of_a_hive_but_these() {
         ("repl-backlog-ttl", "only the election of a hive needs a backlog without replicas"),
         ("rdb-del-sync-files", "the script deletes full-sync.rdb, and loads no RDB file"),
         ("requirepass", "the rule of the user default has the passwords"),
-        ("user redis-hive-exporter", "the chart of a cluster has no exporter"),
+        ("user redis-hive-exporter", "in a cluster that user has further rights"),
     ];
     let [hive, cluster] = [Mode::Hive, Mode::Cluster].map(|mode| {
         let container = echo_node().of(mode);

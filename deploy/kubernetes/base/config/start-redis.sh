@@ -14,11 +14,11 @@
 #                      in REDIS_DATA, and empty starts a new, empty node. Empty in a hive: as in the settings, else everysec
 # REDIS_MODULES        the folders, separated by colons, whose modules (*.so) are loaded, as the official images of Redis and
 #                      valkey-bundle do; empty: none
+# REDIS_EXPORTER_LOGIN_FILE  where the password of a user for redis_exporter is written, as JSON; empty: there is no such user
 #
 # Only for a hive:
 # HIVE_PERSISTENCE     as the sidecar has it: aof keeps the data in REDIS_DATA; off or empty starts without data
 # HIVE_USERS_FILE      as the sidecar has it; if it is set, the user of the hive may change users
-# REDIS_EXPORTER_LOGIN_FILE  where the password of a user for redis_exporter is written, as JSON; empty: there is no such user
 #
 # Only for a cluster:
 # HIVE_NAME, HIVE_SHARD, HIVE_ADVERTISE or POD_IP    as the sidecar has them; required
@@ -413,6 +413,8 @@ cluster_users() {
     printf '%s\n' "masteruser $replication_user" "masterauth \"$first\"" \
         "user $replication_user on$accepted +psync +sync +replconf +ping"
     [ -z "$username" ] || printf 'user "%s" on%s %s\n' "$(quoted "$username")" "$accepted" "$cluster_rights"
+    [ -z "$password_file" ] || [ -z "$exporter_file" ] ||
+        printf 'user redis-hive-exporter on >%s %s\n' "$exporter_password" "$exporter_rights +cluster|info +cluster|slots +cluster|nodes"
     defines_user default || printf 'user default on%s ~* &* +@all\n' "$accepted"
 }
 
@@ -648,7 +650,6 @@ read_cluster_variables() {
     client_port=${REDIS_ANNOUNCE_PORT-}
     restore_from=${REDIS_RESTORE_FROM-}
     program=${REDIS_SERVER-}
-    exporter_file=
     if [ -n "${REDIS_APPENDFSYNC-}" ]; then persistence=aof; else persistence=off; fi
     case $cluster in '' | *[!A-Za-z0-9._-]*) fail "HIVE_NAME is '$cluster': give letters, digits, dots, dashes or underscores" ;; esac
     case $shard in '' | *[!0-9]* | 0?* | ???*) fail "HIVE_SHARD is '$shard': give the number of the shard, from 0" ;; esac
