@@ -19,6 +19,9 @@ pub const RELEASE: &str = "redis-hive";
 /// A version of Kubernetes that has native sidecars.
 pub const KUBE_VERSION: &str = "1.33.0";
 
+/// With this flag, the pods of hooks have the names that `helm install` and Argo CD give them.
+pub const AS_WITH_A_CLUSTER: &str = "--api-versions=v1/Pod";
+
 pub fn chart_dir() -> PathBuf {
     repo_root().join("deploy/helm/redis-hive")
 }
@@ -69,6 +72,7 @@ pub fn try_render_release(
     let mut command = Command::new(helm);
     command.args(["template", release]).arg(chart_dir()).args(["--values", "-"]);
     command.args(["--namespace", namespace, "--kube-version", kube_version]);
+    command.arg(AS_WITH_A_CLUSTER);
     let output = run_command(&mut command, values.as_bytes());
     let text = |bytes| String::from_utf8(bytes).expect("Helm writes text");
     if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }

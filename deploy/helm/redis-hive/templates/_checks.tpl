@@ -103,12 +103,6 @@
 {{- end -}}
 {{- end -}}
 
-{{- define "redis-hive.checks.monitoring" -}}
-{{- if and .Values.monitoring.scrapeAnnotations .Values.monitoring.podMonitor.enabled -}}
-{{- fail "monitoring.scrapeAnnotations: a Prometheus that also has the PodMonitor would read all metrics twice; choose one" -}}
-{{- end -}}
-{{- end -}}
-
 {{- define "redis-hive.checks.env" -}}
 {{- range .Values.hive.extraEnv -}}
 {{- if or (hasPrefix "HIVE_" .name) (eq .name "POD_IP") -}}

@@ -12,11 +12,12 @@ storageClassName: {{ ternary "" . (eq (toString .) "-") | quote }}
 {{- end }}
 {{- end -}}
 
-{{/* The fields of the StatefulSet. A claim template can never change, so it has none of the labels that may. */}}
+{{/* The fields of the StatefulSet. A claim template can never change, so it has none of the labels that may. Takes a dict:
+root, and claim, its `spec` as text. */}}
 {{- define "redis-hive.claimTemplates" -}}
-{{- if semverCompare ">=1.27.0-0" .Capabilities.KubeVersion.Version -}}
+{{- if semverCompare ">=1.27.0-0" .root.Capabilities.KubeVersion.Version -}}
 persistentVolumeClaimRetentionPolicy:
-  {{- toYaml .Values.persistence.retention | nindent 2 }}
+  {{- toYaml .root.Values.persistence.retention | nindent 2 }}
 {{ end -}}
 volumeClaimTemplates:
   - apiVersion: v1
@@ -24,7 +25,7 @@ volumeClaimTemplates:
     metadata:
       name: data
     spec:
-      {{- include "redis-hive.claim" . | nindent 6 }}
+      {{- .claim | nindent 6 }}
 {{- end -}}
 
 {{/* Size and class of a claim in words, equal for equal claims. Takes its `spec`, or an empty one for none. */}}

@@ -42,6 +42,14 @@ volume, so the view secret, which is added later, has one of its own. */}}
     {{- end }}
 {{- end -}}
 
+{{- define "redis-hive.tlsMount" -}}
+{{- if .Values.tls.enabled -}}
+- name: tls
+  mountPath: /etc/redis-hive-tls
+  readOnly: true
+{{- end -}}
+{{- end -}}
+
 {{/* Not empty where proxies beside applications need a secret. */}}
 {{- define "redis-hive.hasClientSecret" -}}
 {{- if .Values.applicationProxies.enabled -}}{{ .Values.applicationProxies.secret }}{{- end -}}

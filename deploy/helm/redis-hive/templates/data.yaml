@@ -13,7 +13,7 @@ spec:
   minReadySeconds: {{ int $values.minReadySeconds }}
   {{- include (ternary "redis-hive.statefulSet" "redis-hive.strategy" (eq $kind "StatefulSet")) . | nindent 2 }}
   {{- if $values.persistence.enabled }}
-  {{- include "redis-hive.claimTemplates" . | nindent 2 }}
+  {{- include "redis-hive.claimTemplates" (dict "root" . "claim" (include "redis-hive.claim" .)) | nindent 2 }}
   {{- end }}
   selector:
     matchLabels:
@@ -62,12 +62,8 @@ spec:
         {{- if $values.auth.enabled }}
         {{- include "redis-hive.secretVolume" (dict "root" . "name" "redis-secrets" "files" (list "redis-password")) | nindent 8 }}
         {{- include "redis-hive.hiveSecretVolumes" (dict "root" . "files" (list "redis-password" "hive-secret")) | nindent 8 }}
-        {{- if include "redis-hive.createsExporterUser" . }}
-        - name: exporter-login
-          emptyDir:
-            medium: Memory
-        {{- else if $values.exporter.enabled }}
-        {{- include "redis-hive.secretVolume" (dict "root" . "name" "exporter-secrets" "files" (list "exporter-passwords.json")) | nindent 8 }}
+        {{- with include "redis-hive.exporterVolume" . }}
+        {{- . | nindent 8 }}
         {{- end }}
         {{- end }}
         {{- if include "redis-hive.hasClientSecret" . }}

@@ -379,7 +379,7 @@ const NOTES_CASES: &[(&str, &[&str], &[&str])] = &[
     ),
     (
         "services: {read: {type: NodePort, externalTrafficPolicy: Local}}",
-        &["Service for reads is a NodePort", "\nthem in networkPolicy.clients"],
+        &["Service for reads is a NodePort", "Name them in networkPolicy.clients"],
         &["for writes", "SourceRanges", "Local"],
     ),
     (

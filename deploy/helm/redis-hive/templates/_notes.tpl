@@ -1,0 +1,28 @@
+{{/* The Secrets for which the pods wait, and how to create them. */}}
+{{- define "redis-hive.notes.secrets" -}}
+{{- $name := include "redis-hive.fullname" . -}}
+{{ if and .Values.auth.enabled (not .Values.auth.redisPassword) }}
+The pods start once the Secret {{ include "redis-hive.secretName" . }} exists. If it does not yet:
+
+  umask 077
+  printf %s "$(openssl rand -hex 32)" >redis-password
+  printf %s "$(openssl rand -hex 32)" >hive-secret
+{{- if and .Values.exporter.enabled (include "redis-hive.exporterPasswordsKey" .) }}
+  printf '{"{{ include "redis-hive.exporterTarget" . }}": "%s"}' "$(cat redis-password)" >exporter-passwords
+{{- end }}
+  kubectl create secret generic {{ include "redis-hive.secretName" . }} --namespace {{ .Release.Namespace }} \
+    --from-file={{ .Values.auth.keys.redisPassword }}=redis-password \
+{{- if ne .Values.auth.keys.redisPassword "application-password" }}
+    --from-file=application-password=redis-password \
+{{- end }}
+    --from-file={{ .Values.auth.keys.hiveSecret }}=hive-secret
+{{- if and .Values.exporter.enabled (include "redis-hive.exporterPasswordsKey" .) }} \
+    --from-file={{ include "redis-hive.exporterPasswordsKey" . }}=exporter-passwords
+{{- end }}
+{{ end }}
+{{- if .Values.tls.certManager.enabled }}
+The pods start once cert-manager has issued the Certificate {{ $name }}. Clients need ca.crt of the Secret {{ include "redis-hive.tlsSecretName" . }}.
+{{ else if .Values.tls.enabled }}
+TLS needs the Secret {{ include "redis-hive.tlsSecretName" . }} with {{ .Values.tls.keys.ca }}, {{ .Values.tls.keys.cert }} and {{ .Values.tls.keys.key }}.
+{{ end }}
+{{- end -}}
