@@ -1,50 +1,88 @@
-# A value that the chart redis-hive has too means the same here.
+# Every value that this chart knows. A value that the chart redis-hive has too means the same here.
+# A comment that begins with `# --` is the description in the manual's list.
 
-# The number of masters. A change moves slots while clients continue, and restarts no pod.
+# -- Number of masters. A change moves slots while clients continue, and restarts no pod
 shards: 3
-# To shrink, lower `shards` and raise this by as much: the pods of these shards stay until their slots have moved.
-# Set it back to 0 afterwards. An upgrade that would remove a shard with slots is refused.
+# -- Further shards that have pods and get no slots. To shrink, lower `shards` and raise this by as much, and set it back to 0
+# when the slots have moved. An upgrade that would remove a shard with slots is refused
 drainingShards: 0
-# The copies of each shard, with its master.
+# -- Copies of each shard, with its master
 nodesPerShard: 2
-# required: a pod stays pending rather than share a machine with a copy of its shard. preferred: it may share one.
-# With both, a new pod prefers the machine with the fewest pods of the cluster.
+# -- `required`: a pod stays pending rather than share a machine with a copy of its shard. `preferred`: it may share one.
+# With both, a new pod prefers the machine with the fewest pods of the cluster
 antiAffinity: required
 
-# imageRegistry and imagePullSecrets of a parent chart.
+# -- Values of a parent chart. `imageRegistry` applies to every image whose `registry` you have not changed, and
+# `imagePullSecrets` are added to this chart's
 global: {}
+# -- Replaces the chart's name in the names of objects
 nameOverride: ""
-# The name of the cluster is this name and the namespace. Volumes belong to it, so it must never change.
+# -- Replaces the whole name on which the names of all objects are based. The volumes belong to that name and the
+# namespace, so it must never change
 fullnameOverride: ""
+# -- Labels of all objects
 commonLabels: {}
+# -- Annotations of all objects
 commonAnnotations: {}
 
+# -- Seconds that a stopping pod may take. A master that finds no successor stays until 30 s before that
+terminationGracePeriodSeconds: 90
+# -- Seconds that a new pod must be ready before the next old one is stopped
+minReadySeconds: 5
+# -- Number of old revisions to keep
+revisionHistoryLimit: 10
+
+persistence:
+  # -- Give each pod a volume, so that the data outlives all pods. It cannot be switched on or off in a running cluster
+  enabled: false
+  # -- Size of each volume: eight times `maxmemory`. A first installation with less than four times is refused
+  size: 8Gi
+  # -- Storage class of the volumes; empty: the default of Kubernetes; `-`: no class
+  storageClass: ""
+  # -- When Redis writes to the disk: `everysec`, or `always` before it replies. `appendfsync always` in `redis.config` counts too
+  appendfsync: everysec
+  retention:
+    # -- `Retain` keeps the volumes after `helm uninstall` and those of a removed shard, `Delete` deletes them with the data
+    whenDeleted: Retain
+    # -- `Retain` keeps the volume of a pod that is scaled away. With `Delete`, scaling to 0 deletes a shard's data
+    whenScaled: Retain
+
 auth:
-  # The Secret with the password of Redis and the secret of the sidecars. Empty: the name of the chart's objects.
+  # -- Name of an existing Secret, or a template such as `{{ .Release.Name }}-redis`. Empty:
+  # the name of the release's objects; the chart creates that Secret if `auth.redisPassword` and `auth.hiveSecret` are set, otherwise you create it
   existingSecret: ""
   keys:
+    # -- Key of the Secret with the passwords of Redis, one per line. The first is used, all are accepted
     redisPassword: redis-password
+    # -- Key of the Secret with the secrets of the nodes, one per line. The first is used, all are accepted
     hiveSecret: hive-secret
-  # With both of these, the chart creates the Secret.
+  # -- Password of Redis. It stays readable in the values of the release, so prefer an existing Secret
   redisPassword: ""
+  # -- Secret of the nodes, at least 16 characters without blanks. It stays readable in the values of the release, so prefer an existing Secret
   hiveSecret: ""
-  # The ACL user of the sidecar. Empty: default.
+  # -- ACL user with which redis-hive logs in to Redis. It is created with the rights that it needs; empty: the
+  # default user
   username: ""
 
-# The users of applications, such as `shop: {rules: "~shop:* +@all -@admin", secret: shop, key: password}`.
+# -- Users of applications, by name: `shop: {rules: "~shop:* +@all -@dangerous"}`. The passwords, one per line, are in the
+# Secret `secret` (default: the name of the release's objects and `-users`) under `key` (default: the user's name)
 users: {}
 
-# TLS for clients, replication and the bus. It cannot be switched on or off in a running cluster.
 tls:
+  # -- Redis accepts only TLS, from clients, replicas, redis-hive and on the bus. It cannot be switched on or off in a running cluster
   enabled: false
+  # -- Existing Secret with certificate, key and CA, or a template; empty: the name of the release's objects and `-tls`
   existingSecret: ""
   keys:
+    # -- Key of the Secret with the certificate
     cert: tls.crt
+    # -- Key of the Secret with the private key
     key: tls.key
+    # -- Key of the Secret with the certificate of the CA
     ca: ca.crt
-  # The name in the certificate. Empty: the name of the chart's objects.
+  # -- Name that the certificates of all servers contain; empty: the name of the release's objects
   serverName: ""
-  # optional or required
+  # -- Client certificates: `required`, `optional` or `none`
   clientCertificates: optional
   certManager:
     # -- Switch TLS on, with a certificate that cert-manager issues and renews. It covers the Service and the names of all pods
@@ -79,87 +117,217 @@ external:
   # -- Annotations of these Services. `{pod}` and `{hostname}` in their values are replaced
   annotations: {}
 
-# A volume with an AOF for each pod. It cannot be switched on or off in a running cluster.
-persistence:
-  enabled: false
-  # Eight times maxmemory. A first installation with less than four times is refused. It cannot change in an upgrade.
-  size: 8Gi
-  storageClass: ""
-  # everysec or always
-  appendfsync: everysec
-
 backup:
-  # The schedule of a CronJob, such as "0 */6 * * *". Empty: no backups.
+  # -- Schedule of a CronJob that writes backups to `backup.volume`, such as `0 */6 * * *`; empty: no backups
   schedule: ""
+  # -- Number of backups that stay
   keep: 28
-  # Where the backups are, such as `persistentVolumeClaim: {claimName: backups}`.
+  # -- Volume for the files, as in a pod, such as `persistentVolumeClaim: {claimName: backups}`
   volume: {}
-  # A backup on that volume, or the RDB file of a hive, with which new volumes begin. It needs persistence.
-  # Remove it once the cluster runs.
+  # -- A backup on that volume, or the RDB file of a hive, with which new volumes begin. It needs `persistence`. Remove it once
+  # the cluster runs
   restoreFrom: ""
 
 hive:
   image:
+    # -- Registry of the redis-hive image, such as `registry.example.com:5000`
     registry: ""
+    # -- Repository of the redis-hive image
     repository: redis-hive
+    # -- Tag of the redis-hive image; empty: the chart's appVersion
     tag: ""
+    # -- Digest of the redis-hive image, `sha256:...`; it goes before the tag
     digest: ""
+    # -- When the image is pulled: `Always`, `IfNotPresent` or `Never`
     pullPolicy: IfNotPresent
+  # -- More environment variables of redis-hive, such as `HIVE_LOG_LEVEL`
   extraEnv: []
+  # -- ConfigMaps and Secrets with further environment variables of redis-hive
+  extraEnvFrom: []
+  # -- More mounts of redis-hive
+  extraVolumeMounts: []
+  # -- Requests and limits of redis-hive
   resources:
-    requests: {cpu: 50m, memory: 32Mi, ephemeral-storage: 64Mi}
-    limits: {memory: 128Mi, ephemeral-storage: 128Mi}
+    requests:
+      cpu: 50m
+      memory: 32Mi
+      ephemeral-storage: 64Mi
+    limits:
+      memory: 128Mi
+      ephemeral-storage: 128Mi
 
 redis:
-  # A change of `shards` needs Valkey 9 or Redis 8.4.
   image:
+    # -- Registry of the image of Redis or Valkey
     registry: docker.io
+    # -- Repository of the image of Redis or Valkey
     repository: valkey/valkey
+    # -- Tag of the image of Redis or Valkey. A change of `shards` needs Valkey 9 or Redis 8.4
     tag: 9.1-alpine
+    # -- Digest of the image of Redis or Valkey, `sha256:...`; it goes before the tag
     digest: ""
+    # -- When the image is pulled: `Always`, `IfNotPresent` or `Never`
     pullPolicy: IfNotPresent
+  # -- Lines of redis.conf. They cannot undo the settings that the sidecar relies on. `dir` and `logfile` have no effect
   config: |
     maxmemory-policy noeviction
-  # maxmemory, as a share of the memory limit.
+  # -- `maxmemory` in percent of the container's memory limit, unless `redis.config` sets it; 0: no `maxmemory`.
+  # Copying the data to a new replica may need as much again. With many writes use 33
   maxmemoryPercent: 50
+  # -- More environment variables of Redis
+  extraEnv: []
+  # -- More mounts of Redis
+  extraVolumeMounts: []
+  # -- Requests and limits of Redis; without `persistence`, ephemeral storage is at least twice `maxmemory`
   resources:
-    requests: {cpu: 100m, memory: 1Gi, ephemeral-storage: 2Gi}
-    limits: {memory: 1Gi, ephemeral-storage: 2Gi}
+    requests:
+      cpu: 100m
+      memory: 1Gi
+      ephemeral-storage: 2Gi
+    limits:
+      memory: 1Gi
+      ephemeral-storage: 2Gi
 
-# Only the pods of this cluster reach its bus, which has no login.
+services:
+  # -- IP family policy of the Services for clients: `SingleStack`, `PreferDualStack` or `RequireDualStack`
+  ipFamilyPolicy: ""
+  # -- IP families of the Services for clients: `IPv4`, `IPv6` or both. Nodes and the headless Service use the first
+  # family of Kubernetes
+  ipFamilies: []
+  peers:
+    # -- Annotations of the headless Service
+    annotations: {}
+
 networkPolicy:
+  # -- Restrict access to the ports by a NetworkPolicy. The bus has no login, and only this keeps other pods from it
   enabled: true
+  # -- Clients that may read and write, as peers of a NetworkPolicy rule
   clients:
     - podSelector: {}
+  # -- Clients that may read metrics and state, as peers of a NetworkPolicy rule
   metrics:
     - namespaceSelector:
         matchLabels:
           kubernetes.io/metadata.name: monitoring
+  # -- More rules for incoming traffic
+  extraIngress: []
+  # -- More rules for outgoing traffic
+  extraEgress: []
 
-# Objects of the Prometheus Operator.
-monitoring:
-  podMonitor:
-    enabled: false
-    interval: 15s
-    labels: {}
-  rules:
-    enabled: false
-    labels: {}
-
-upgradeCheck:
-  # Refuse an upgrade that changes the pods while the rollout would stop the only copy of a shard.
-  # The check for shards that still have slots always runs.
+podDisruptionBudget:
+  # -- Let drains evict only one pod of a shard at a time
   enabled: true
 
-# A master that finds no successor stays until 30 s before this time.
-terminationGracePeriodSeconds: 90
+# -- Secrets for pulling images, each `{name: ...}`; a name may be a template
 imagePullSecrets: []
+# -- Priority class of the pods
 priorityClassName: ""
+# -- Runtime class of the pods
+runtimeClassName: ""
+# -- Scheduler of the pods
+schedulerName: ""
+# -- Node selector of the pods
 nodeSelector: {}
+# -- Tolerations of the pods
 tolerations: []
+# -- Affinity of the pods, in addition to `antiAffinity`
+affinity: {}
+# -- Topology spread of the pods; null: over machines and zones where possible. With `matchLabelKeys: [redis-hive/shard]`,
+# a constraint spreads the copies of each shard
+topologySpreadConstraints: null
+# -- More labels of the pods
 podLabels: {}
+# -- More annotations of the pods
 podAnnotations: {}
+# -- Host aliases of the pods
+hostAliases: []
+# -- DNS settings of the pods
+dnsConfig: {}
+
 security:
+  # -- User of all containers; 0 or null: chosen by the platform
   runAsUser: 65532
+  # -- Group of all containers; 0 or null: chosen by the platform
   runAsGroup: 65532
+  # -- Group of mounted files; 0 or null: chosen by the platform
   fsGroup: 65532
+
+# -- More volumes of the pods
+extraVolumes: []
+# -- More containers of the pods
+extraContainers: []
+# -- More init containers of the pods; they run before Redis starts
+extraInitContainers: []
+
+exporter:
+  # -- A redis_exporter in each pod
+  enabled: false
+  image:
+    # -- Registry of the exporter's image
+    registry: docker.io
+    # -- Repository of the exporter's image
+    repository: oliver006/redis_exporter
+    # -- Tag of the exporter's image
+    tag: v1.74.0
+    # -- Digest of the exporter's image, `sha256:...`; it goes before the tag
+    digest: ""
+    # -- When the image is pulled: `Always`, `IfNotPresent` or `Never`
+    pullPolicy: IfNotPresent
+  # -- Key of the Secret with the exporter's passwords: `{"redis://127.0.0.1:6379": "PASSWORD"}`, with `rediss` for
+  # TLS. Empty: each pod makes a user for its exporter; with a login in `extraEnv`, `exporter-passwords.json`
+  passwordsKey: ""
+  # -- More environment variables of the exporter
+  extraEnv: []
+  # -- Requests and limits of the exporter
+  resources:
+    requests:
+      cpu: 20m
+      memory: 32Mi
+      ephemeral-storage: 32Mi
+    limits:
+      memory: 128Mi
+      ephemeral-storage: 64Mi
+
+monitoring:
+  # -- Add the annotations `prometheus.io/scrape`, `port` and `path` to the pods. Not together with a PodMonitor
+  scrapeAnnotations: false
+  podMonitor:
+    # -- A PodMonitor for the Prometheus operator, whose CRDs must be there
+    enabled: false
+    # -- Scrape interval
+    interval: 15s
+    # -- More labels of the PodMonitor, such as the label that your Prometheus selects on
+    labels: {}
+  rules:
+    # -- A PrometheusRule with the alerts. They cover all clusters, so enable them in one release
+    enabled: false
+    # -- More labels of the PrometheusRule, such as the label that your Prometheus selects on
+    labels: {}
+    # -- Address of the runbook, up to the `#`; empty: the page in the repository
+    runbook: ""
+  dashboard:
+    # -- A ConfigMap with the dashboard, for the sidecar of Grafana. It covers all clusters, so enable it in one release
+    enabled: false
+    # -- Labels that the sidecar selects on
+    labels:
+      grafana_dashboard: "1"
+    # -- Annotations of the ConfigMap, such as its folder in Grafana
+    annotations: {}
+
+upgradeCheck:
+  # -- Refuse an upgrade that changes the pods while the rollout would stop the only copy of a shard. The check for shards
+  # that still have slots always runs
+  enabled: true
+
+test:
+  # -- `helm test` writes and reads keys in every shard, in a pod with the image of Redis
+  enabled: true
+  # -- Requests and limits of that pod
+  resources:
+    requests:
+      cpu: 10m
+      memory: 16Mi
+      ephemeral-storage: 16Mi
+    limits:
+      memory: 64Mi
+      ephemeral-storage: 32Mi

@@ -33,7 +33,7 @@ const CHECKS: &[(&str, &[Cluster])] = &[
     ("checks.kind", &[ONLY_STATEFUL_SETS]),
     ("checks.members", &[NO_QUORUM; 2]),
     ("checks.memory", &[Has("redis-hive.checks.memory"); 2]),
-    ("checks.monitoring", &[NO_VALUE]),
+    ("checks.monitoring", &[Has("redis-hive.checks.monitoring")]),
     (
         "checks.persistence",
         &[

@@ -2,6 +2,9 @@
 # defaults.yaml, which belongs to the chart redis-hive. These values replace those of that file.
 upgradeCheck:
   enabled: true
+monitoring:
+  rules:
+    runbook: ""
 hostnames:
   enabled: false
 external:

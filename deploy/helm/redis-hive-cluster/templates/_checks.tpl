@@ -13,6 +13,7 @@
 {{- fail (printf "redis.config: remove %s: the sidecar needs the servers as the chart starts them" (trim .)) -}}
 {{- end -}}
 {{- include "redis-hive.checks.certificate" . -}}
+{{- include "redis-hive.checks.monitoring" . -}}
 {{- include "redis-hive-cluster.checks.hostnames" . -}}
 {{- include "redis-hive-cluster.checks.claim" . -}}
 {{- with include "redis-hive-cluster.findings" . -}}
@@ -61,10 +62,11 @@ returns no list at all. */}}
 {{- printf "%s: redis-hive/shard is set by the chart; selectors go by such labels\n" $name -}}
 {{- end -}}
 {{- end -}}
+{{- $pod := (include "redis-hive-cluster.pod" (dict "root" . "shard" 0) | fromYaml).spec -}}
+{{- range $container := list (first $pod.containers) (last $pod.initContainers) -}}
 {{- $names := list -}}
-{{- range (include "redis-hive-cluster.pod" (dict "root" . "shard" 0) | fromYaml).spec.containers -}}
 {{- range .env -}}
-{{- if has .name $names }}{{ printf "hive.extraEnv: %s is already set; remove it\n" .name }}{{ end -}}
+{{- if has .name $names }}{{ printf "%s.extraEnv: %s is already set; remove it\n" $container.name .name }}{{ end -}}
 {{- $names = append $names .name -}}
 {{- end -}}
 {{- end -}}
@@ -83,6 +85,9 @@ returns no list at all. */}}
 {{- end -}}
 {{- if .Values.auth.redisPassword -}}
 {{- println "the password and the secret are in the values of this release. Anybody who can read its Secrets can read them." -}}
+{{- end -}}
+{{- if and .Values.persistence.enabled (eq .Values.persistence.retention.whenScaled "Delete") -}}
+{{- println "persistence.retention.whenScaled is Delete. Scaling a StatefulSet to 0 deletes all data of its shard." -}}
 {{- end -}}
 {{- include "redis-hive-cluster.warnings.external" . -}}
 {{- if not .Values.networkPolicy.enabled -}}

@@ -36,7 +36,7 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 redis.conf: |
   maxmemory {{ include "redis-hive.maxmemory" . }}
   {{- if .Values.tls.enabled }}
-  tls-auth-clients {{ ternary "yes" "optional" (eq .Values.tls.clientCertificates "required") }}
+  tls-auth-clients {{ get (dict "required" "yes" "optional" "optional" "none" "no") .Values.tls.clientCertificates }}
   {{- end }}
   {{- .Values.redis.config | trim | nindent 2 }}
 start-redis.sh: |
@@ -101,21 +101,23 @@ resources:
 {{/* Keeps the copies of a shard on different machines, and spreads all pods evenly: a cluster only survives the death of a
 machine if most nodes are elsewhere. The topology spread alone is too weak for that. The scheduler ignores it on machines
 without a zone, and lets uneven zones or the load of other pods outweigh it. The spread is no requirement, which could leave
-a pod pending beside a dead machine or a local volume. Takes a dict: root, shard. */}}
+a pod pending beside a dead machine or a local volume. The value `affinity` adds to this. Takes a dict: root, shard. */}}
 {{- define "redis-hive-cluster.affinity" -}}
 {{- $machine := dict "topologyKey" "kubernetes.io/hostname" -}}
 {{- $shard := merge (dict "labelSelector" (dict "matchLabels" (include "redis-hive-cluster.shardLabels" . | fromYaml))) $machine -}}
 {{- $all := merge (dict "labelSelector" (dict "matchLabels" (include "redis-hive.selectorLabels" .root | fromYaml))) $machine -}}
-podAntiAffinity:
-  {{- if eq .root.Values.antiAffinity "required" }}
-  requiredDuringSchedulingIgnoredDuringExecution: [{{ toJson $shard }}]
-  {{- end }}
-  preferredDuringSchedulingIgnoredDuringExecution:
-    # The scheduler scales the sums of the weights to its full range, so 1 is not weak.
-    - {weight: 1, podAffinityTerm: {{ toJson $all }}}
-    {{- if eq .root.Values.antiAffinity "preferred" }}
-    - {weight: 100, podAffinityTerm: {{ toJson $shard }}}
-    {{- end }}
+{{- $affinity := deepCopy .root.Values.affinity -}}
+{{- $apart := $affinity.podAntiAffinity | default dict -}}
+{{- $required := $apart.requiredDuringSchedulingIgnoredDuringExecution | default list -}}
+{{- /* The scheduler scales the sums of the weights to its full range, so 1 is not weak. */ -}}
+{{- $preferred := prepend ($apart.preferredDuringSchedulingIgnoredDuringExecution | default list) (dict "weight" 1 "podAffinityTerm" $all) -}}
+{{- if eq .root.Values.antiAffinity "required" -}}
+{{- $_ := set $apart "requiredDuringSchedulingIgnoredDuringExecution" (prepend $required $shard) -}}
+{{- else -}}
+{{- $preferred = append $preferred (dict "weight" 100 "podAffinityTerm" $shard) -}}
+{{- end -}}
+{{- $_ := set $apart "preferredDuringSchedulingIgnoredDuringExecution" $preferred -}}
+{{- set $affinity "podAntiAffinity" $apart | toYaml -}}
 {{- end -}}
 
 {{/* The StatefulSet of shard 0 as JSON; `{}` if there is none, or without `lookup`. */}}
@@ -123,13 +125,7 @@ podAntiAffinity:
 {{- lookup "apps/v1" "StatefulSet" .Release.Namespace (printf "%s-0" (include "redis-hive.fullname" .)) | toJson -}}
 {{- end -}}
 
-{{/* The `spec` of each claim. */}}
+{{/* The `spec` of each claim. The class of `global` does not count: the claims of a running cluster cannot change. */}}
 {{- define "redis-hive-cluster.claim" -}}
-accessModes: [ReadWriteOnce]
-{{- with .Values.persistence.storageClass }}
-storageClassName: {{ quote . }}
-{{- end }}
-resources:
-  requests:
-    storage: {{ .Values.persistence.size }}
+{{- include "redis-hive.claim" (dict "Values" (dict "persistence" .Values.persistence "global" dict)) -}}
 {{- end -}}

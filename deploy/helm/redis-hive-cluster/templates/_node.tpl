@@ -10,11 +10,14 @@ metadata:
     {{- merge $labels (include "redis-hive.podLabels" $root | fromYaml) $values.podLabels $values.commonLabels | toYaml | nindent 4 }}
   annotations:
     {{- $own := dict "kubectl.kubernetes.io/default-container" "hive" "checksum/config" (include "redis-hive-cluster.config" $root | sha256sum) }}
-    {{- merge (dict) $values.podAnnotations $own $values.commonAnnotations | toYaml | nindent 4 }}
+    {{- merge (dict) $values.podAnnotations $own (include "redis-hive.scrapeAnnotations" $root | fromYaml) $values.commonAnnotations | toYaml | nindent 4 }}
 spec:
   {{- $affinity := include "redis-hive-cluster.affinity" $this | fromYaml }}
   {{- include "redis-hive.podSettings" (merge (dict "root" $root "affinity" $affinity) (pick $values "nodeSelector" "tolerations")) | nindent 2 }}
   initContainers:
+    {{- with $values.extraInitContainers }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
     # A native sidecar: it starts before redis-hive and stops after it.
     - name: redis
       {{- include "redis-hive.imageLines" (dict "image" $values.redis.image) | nindent 6 }}
@@ -33,6 +36,12 @@ spec:
         {{- end }}
         {{- with $values.backup.restoreFrom }}
         - {name: REDIS_RESTORE_FROM, value: {{ print "/backup/" . | quote }}}
+        {{- end }}
+        {{- if include "redis-hive.createsExporterUser" $root }}
+        - {name: REDIS_EXPORTER_LOGIN_FILE, value: /run/exporter/passwords.json}
+        {{- end }}
+        {{- with $values.redis.extraEnv }}
+        {{- toYaml . | nindent 8 }}
         {{- end }}
       ports:
         - {name: tcp-redis, containerPort: 6379, protocol: TCP}
@@ -57,10 +66,20 @@ spec:
         {{- if $values.backup.restoreFrom }}
         - {name: backup, mountPath: /backup, readOnly: true}
         {{- end }}
+        {{- if include "redis-hive.createsExporterUser" $root }}
+        - {name: exporter-login, mountPath: /run/exporter}
+        {{- end }}
+        {{- with $values.redis.extraVolumeMounts }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
   containers:
     - name: hive
       {{- include "redis-hive-cluster.program" $root | nindent 6 }}
       args: [cluster]
+      {{- with $values.hive.extraEnvFrom }}
+      envFrom:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
       env:
         {{- include "redis-hive-cluster.nodeEnv" $this | nindent 8 }}
         - {name: HIVE_NODES_PER_SHARD, value: {{ int $values.nodesPerShard | quote }}}
@@ -94,6 +113,16 @@ spec:
         {{- with include "redis-hive.usersMounts" $root }}
         {{- . | nindent 8 }}
         {{- end }}
+        {{- with $values.hive.extraVolumeMounts }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+    {{- if $values.exporter.enabled }}
+    # It has no probe. While Redis is closed, port 6379 refuses it, and it reports `redis_up 0`.
+    {{- include "redis-hive.exporter" $root | nindent 4 }}
+    {{- end }}
+    {{- with $values.extraContainers }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
   volumes:
     {{- if not $values.persistence.enabled }}
     - {name: data, emptyDir: {}}
@@ -108,6 +137,12 @@ spec:
     {{- end }}
     {{- with include "redis-hive.usersVolumes" $root }}
     {{- . | nindent 4 }}
+    {{- end }}
+    {{- with include "redis-hive.exporterVolume" $root }}
+    {{- . | nindent 4 }}
+    {{- end }}
+    {{- with $values.extraVolumes }}
+    {{- toYaml . | nindent 4 }}
     {{- end }}
 {{- end -}}
 

@@ -3,6 +3,10 @@
 {{- $own := dict "podSelector" (dict "matchLabels" (include "redis-hive.selectorLabels" . | fromYaml)) }}
 {{- $backup := dict "podSelector" (dict "matchLabels" (include "redis-hive-cluster.backupLabels" . | fromYaml)) }}
 {{- $check := dict "podSelector" (dict "matchLabels" (include "redis-hive.upgradeCheckLabels" . | fromYaml)) }}
+{{- $clients := append .Values.networkPolicy.clients $backup }}
+{{- if .Values.test.enabled }}
+{{- $clients = append $clients (dict "podSelector" (dict "matchLabels" (include "redis-hive.testLabels" . | fromYaml))) }}
+{{- end }}
 {{- $nodePorts := list 6379 6391 (include "redis-hive-cluster.busPort" .) }}
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
@@ -15,7 +19,7 @@ spec:
     - from: [{{ toJson $own }}]
       ports:
         {{- include "redis-hive.tcp" $nodePorts | nindent 8 }}
-    - from: {{ append .Values.networkPolicy.clients $backup | toJson }}
+    - from: {{ toJson $clients }}
       ports:
         {{- include "redis-hive.tcp" (list 6379) | nindent 8 }}
     {{- with and .Values.external.enabled .Values.external.loadBalancerSourceRanges }}
@@ -27,6 +31,14 @@ spec:
     - from: {{ concat .Values.networkPolicy.metrics (list $backup $check) | toJson }}
       ports:
         {{- include "redis-hive.tcp" (list 6391) | nindent 8 }}
+    {{- with and .Values.exporter.enabled .Values.networkPolicy.metrics }}
+    - from: {{ toJson . }}
+      ports:
+        {{- include "redis-hive.tcp" (list 9121) | nindent 8 }}
+    {{- end }}
+    {{- with .Values.networkPolicy.extraIngress }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
   egress:
     - to: [{{ toJson $own }}]
       ports:
@@ -37,4 +49,7 @@ spec:
         - {protocol: UDP, port: {{ . }}}
         - {protocol: TCP, port: {{ . }}}
         {{- end }}
+    {{- with .Values.networkPolicy.extraEgress }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
 {{- end }}

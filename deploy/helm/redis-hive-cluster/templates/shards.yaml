@@ -16,19 +16,17 @@ spec:
   serviceName: {{ $name }}-peers
   # No pod is ready until all members of its shard have compared their data.
   podManagementPolicy: Parallel
-  minReadySeconds: 5
+  minReadySeconds: {{ int $values.minReadySeconds }}
+  revisionHistoryLimit: {{ int $values.revisionHistoryLimit }}
   selector:
     matchLabels:
       {{- include "redis-hive-cluster.shardLabels" $this | nindent 6 }}
   {{- if $values.persistence.enabled }}
-  volumeClaimTemplates:
-    - metadata:
-        name: data
-      spec:
-        {{- include "redis-hive-cluster.claim" $ | nindent 8 }}
+  {{- include "redis-hive.claimTemplates" (dict "root" $ "claim" (include "redis-hive-cluster.claim" $)) | nindent 2 }}
   {{- end }}
   template:
     {{- include "redis-hive-cluster.pod" $this | nindent 4 }}
+{{- if $values.podDisruptionBudget.enabled }}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -39,4 +37,5 @@ spec:
   selector:
     matchLabels:
       {{- include "redis-hive-cluster.shardLabels" $this | nindent 6 }}
+{{- end }}
 {{- end }}

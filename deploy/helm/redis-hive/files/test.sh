@@ -2,6 +2,7 @@
 # Writes a key through the write Service and reads it through the read Service.
 #
 # WRITE_AT, READ_AT  where they are, HOST:PORT; no READ_AT: there is no read Service
+# SHARDS             the number of shards of a cluster, which all get keys; empty: this is a hive
 # PASSWORD_FILE      its first line is the password; empty: none is asked for
 # TLS_DIR            where ca.crt, tls.crt and tls.key are; empty: no TLS
 # TLS_NAME           the name in the certificates
@@ -36,6 +37,15 @@ expect() { # ANSWER ADDRESS WORDS...
     return 1
 }
 
+if [ -n "${SHARDS-}" ]; then
+    # These hash tags reach every shard, for each number of shards.
+    for tag in $(seq $((SHARDS * 8))); do
+        expect OK "$WRITE_AT" "$@" -c SET "{$tag}$key" here EX 60
+        expect here "$WRITE_AT" "$@" -c GET "{$tag}$key"
+    done
+    echo "written and read in $SHARDS shards through $WRITE_AT"
+    exit
+fi
 expect OK "$WRITE_AT" "$@" SET "$key" here EX 60
 echo "written through $WRITE_AT"
 if [ -n "${READ_AT-}" ]; then

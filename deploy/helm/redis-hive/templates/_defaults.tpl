@@ -7,6 +7,8 @@ has dropped the default below it. Every template begins with this. */}}
 {{- end -}}
 {{- /* The chart redis-hive-cluster shares this file, and differs in a default. */}}
 {{- $defaults = mergeOverwrite $defaults (.Files.Get "files/own-defaults.yaml" | fromYaml) -}}
+{{- /* With `--reuse-values --set exporter.enabled=true`, the values of a cluster's older release have nothing else for it. */}}
+{{- with .Values.exporter }}{{ if not (or .image .resources) }}{{ $_ := set . "resources" $defaults.exporter.resources }}{{ end }}{{ end -}}
 {{- include "redis-hive.fill" (dict "given" .Values "defaults" $defaults) -}}
 {{- /* A quota may refuse the pod of `helm test` without resources, and values of an older release have none for it. */}}
 {{- if not .Values.test.resources -}}

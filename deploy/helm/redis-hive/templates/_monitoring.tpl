@@ -20,7 +20,7 @@ spec:
       path: /metrics
       interval: {{ $monitoring.podMonitor.interval }}
       {{- if $.isJobFullname }}
-      # One release has several hives, each under an alias: their pods have the same instance.
+      # One release may have several hives or clusters, each under an alias: their pods have the same instance.
       relabelings:
         - targetLabel: job
           replacement: {{ include "redis-hive.fullname" $root }}

@@ -1,0 +1,1 @@
+../../redis-hive/files/test.sh
