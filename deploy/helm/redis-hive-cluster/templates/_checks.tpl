@@ -16,6 +16,7 @@
 {{- include "redis-hive.checks.monitoring" . -}}
 {{- include "redis-hive-cluster.checks.hostnames" . -}}
 {{- include "redis-hive-cluster.checks.claim" . -}}
+{{- include "redis-hive-cluster.checks.oldClaims" . -}}
 {{- with include "redis-hive-cluster.findings" . -}}
 {{- if include "redis-hive-cluster.isNew" $ }}{{ trim . | fail }}{{ end -}}
 {{- end -}}
@@ -40,6 +41,31 @@ returns no list at all. */}}
 {{- if ne $old $new -}}
 {{- fail (printf "persistence: the cluster has %s, and Kubernetes cannot change that to %s in an upgrade. Keep the values, or restore a backup into a new cluster: docs/operate/cluster.md#back-up-and-restore" $old $new) -}}
 {{- end -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{/* A new installation continues with the claims of an earlier one. A claim without a pod may have the only copy of some slots,
+or the newest one. */}}
+{{- define "redis-hive-cluster.checks.oldClaims" -}}
+{{- if and .Values.persistence.enabled (include "redis-hive-cluster.isNew" .) -}}
+{{- $prefix := printf "data-%s-" (include "redis-hive.fullname" .) -}}
+{{- $shards := include "redis-hive-cluster.shardCount" . | int -}}
+{{- $nodes := int .Values.nodesPerShard -}}
+{{- $neededShards := $shards -}}
+{{- $neededNodes := $nodes -}}
+{{- $unused := list -}}
+{{- range (lookup "v1" "PersistentVolumeClaim" .Release.Namespace "").items -}}
+{{- $claim := .metadata -}}
+{{- if and (regexMatch (printf "^%s[0-9]+-[0-9]$" $prefix) $claim.name) (hasKey (default dict $claim.labels) "redis-hive/shard") (not $claim.deletionTimestamp) -}}
+{{- $place := trimPrefix $prefix $claim.name | split "-" -}}
+{{- if or (ge (int $place._0) $shards) (ge (int $place._1) $nodes) }}{{ $unused = append $unused $claim.name }}{{ end -}}
+{{- $neededShards = max $neededShards (add1 $place._0) -}}
+{{- $neededNodes = max $neededNodes (add1 $place._1) -}}
+{{- end -}}
+{{- end -}}
+{{- with join " " $unused -}}
+{{- fail (printf "shards: an earlier installation has left claims that no pod would use, and they may have data that no other claim has. Install with drainingShards=%d,nodesPerShard=%d, and shrink afterwards: docs/operate/cluster.md#resize. If you know that they have no such data: kubectl delete pvc --namespace %s %s" (sub $neededShards $.Values.shards) $neededNodes $.Release.Namespace .) -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}
