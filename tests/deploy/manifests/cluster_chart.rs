@@ -227,7 +227,7 @@ fn an_upgrade_cannot_change_the_volumes() {
     };
     upgrade("{enabled: true, size: 8192Mi}").unwrap();
     let refusal = upgrade("{enabled: false}").expect_err("the volumes would go");
-    assert!(refusal.contains("cannot change that to no volumes"), "{refusal}");
+    assert!(refusal.contains("cannot switch its volumes on or off"), "{refusal}");
 }
 
 #[test]

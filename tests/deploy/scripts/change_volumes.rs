@@ -9,7 +9,8 @@ use hive_test_support::process::{combined_output, run_command};
 use super::path_with;
 
 /// Files stand for objects: `statefulset` holds its claim templates, `hive-N` is the claim of a
-/// pod, and `down` means that a member is missing. Changes and waits are logged to `calls`.
+/// pod, and `down` means that a member is missing. The folder `shards` has the StatefulSets of a
+/// cluster. Changes and waits are logged to `calls`.
 const FAKE_KUBECTL: &str = r#"#!/bin/sh
 case $1 in delete | create | wait | rollout) echo "$1 $2" >>calls ;; esac
 case "$*" in
@@ -17,12 +18,18 @@ case "$*" in
     "get statefulset/hive") [ -e statefulset ] ;;
     "get statefulset/hive"*replicas*) [ ! -e statefulset ] || echo 3 ;;
     "get statefulset/hive"*Templates*) cat statefulset ;;
-    "get statefulset/hive"*json) [ ! -e statefulset ] || echo '{}' ;;
+    "get statefulset/hive"*metadata.name*) [ ! -e statefulset ] || echo hive ;;
+    "get statefulset/hive "*json) echo '{}' ;;
+    "get configmap/hive-shards"*) [ ! -d shards ] || echo 2 ;;
+    'get statefulsets'*'serviceName=="hive-peers"'*) ls shards ;;
+    "get statefulset/hive-"?) [ -e "shards/${2#*/}" ] ;;
+    "get statefulset/hive-"*json) echo "${2#*/}" ;;
+    "delete statefulset/hive-"?" --cascade=orphan") rm "shards/${2#*/}" ;;
     "get pod/"*) [ ! -e "${2#pod/}" ] || echo claim ;;
     "get persistentvolumeclaims"*) ls | sed 's|^|persistentvolumeclaim/data-|' ;;
     "delete statefulset/hive --cascade=orphan") rm statefulset ;;
     "delete pod/"*) touch "${2#pod/}" ;;
-    create*) cat >statefulset ;;
+    create*) if [ -d shards ]; then touch "shards/$(cat)"; else cat >statefulset; fi ;;
 esac
 "#;
 
@@ -79,5 +86,23 @@ fn a_refusal_or_a_failed_command_leaves_the_hive_as_it_was() {
         let (code, calls, output) = change_volumes(setup, command);
         assert_eq!((code, &*calls), (Some(expected_code), expected_calls), "{output}");
         assert!(output.contains(message), "{output}");
+    }
+}
+
+#[test]
+fn the_pods_of_a_cluster_stay_and_each_shard_ends_with_a_statefulset() {
+    let create_all = "touch shards/hive-0 shards/hive-1";
+    let running = format!("mkdir shards; {create_all}");
+    let removed = "delete statefulset/hive-0, delete statefulset/hive-1";
+    let (created, awaited) = ("create --filename", "rollout status, rollout status");
+    for (setup, command, expected_code, expected_calls) in [
+        (&*running, create_all, 0, format!("{removed}, {awaited}")),
+        (&running, "exit 3", 3, format!("{removed}, {created}, {created}")),
+        (&running, "touch shards/hive-0", 65, format!("{removed}, {created}")),
+        // The first run was killed.
+        ("mkdir shards", create_all, 0, awaited.to_owned()),
+    ] {
+        let (code, calls, output) = change_volumes(setup, command);
+        assert_eq!((code, calls), (Some(expected_code), expected_calls), "{output}");
     }
 }

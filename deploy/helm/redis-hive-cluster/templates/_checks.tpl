@@ -32,15 +32,27 @@ returns no list at all. */}}
 {{- end -}}
 {{- end -}}
 
-{{/* Kubernetes would refuse the StatefulSets, but only after Helm has changed the other objects. */}}
+{{/* Kubernetes would refuse the StatefulSets, but only after Helm has changed the other objects. While change-volumes has
+removed the StatefulSets, a pod shows whether the cluster has volumes. */}}
 {{- define "redis-hive-cluster.checks.claim" -}}
-{{- with include "redis-hive-cluster.runningShard" . | fromJson -}}
-{{- if include "redis-hive-cluster.hasPlainSize" $ -}}
-{{- $old := dig "spec" "volumeClaimTemplates" list . | first | default dict | dig "spec" dict | include "redis-hive.describeClaim" -}}
-{{- $new := ternary (include "redis-hive-cluster.claim" $ | fromYaml) dict $.Values.persistence.enabled | include "redis-hive.describeClaim" -}}
-{{- if ne $old $new -}}
-{{- fail (printf "persistence: the cluster has %s, and Kubernetes cannot change that to %s in an upgrade. Keep the values, or restore a backup into a new cluster: docs/operate/cluster.md#back-up-and-restore" $old $new) -}}
+{{- $isWanted := .Values.persistence.enabled -}}
+{{- $hasVolumes := $isWanted -}}
+{{- $running := include "redis-hive-cluster.runningShard" . | fromJson -}}
+{{- $claim := dig "spec" "volumeClaimTemplates" list $running | first | default dict | dig "spec" dict -}}
+{{- if $running -}}
+{{- $hasVolumes = not (empty $claim) -}}
+{{- else if .Release.IsUpgrade -}}
+{{- range lookup "v1" "Pod" .Release.Namespace (printf "%s-0-0" (include "redis-hive.fullname" .)) | dig "spec" "volumes" list -}}
+{{- if eq .name "data" }}{{ $hasVolumes = hasKey . "persistentVolumeClaim" }}{{ end -}}
 {{- end -}}
+{{- end -}}
+{{- if ne $hasVolumes $isWanted -}}
+{{- fail "persistence.enabled: a running cluster cannot switch its volumes on or off. Keep the value, or restore a backup into a new cluster: docs/operate/cluster.md#back-up-and-restore" -}}
+{{- else if and $claim (include "redis-hive-cluster.hasPlainSize" .) -}}
+{{- $old := include "redis-hive.describeClaim" $claim -}}
+{{- $new := include "redis-hive-cluster.claim" . | fromYaml | include "redis-hive.describeClaim" -}}
+{{- if ne $old $new -}}
+{{- fail (printf "persistence: the cluster has %s, and Kubernetes cannot change that to %s in an upgrade. Run this upgrade through deploy/kubernetes/change-volumes: docs/operate/volumes-kubernetes.md#make-the-volumes-of-a-cluster-larger" $old $new) -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}
