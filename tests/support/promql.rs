@@ -7,6 +7,7 @@ use serde_json::Value;
 
 pub const ALERT_RULES: &str = include_str!("../../deploy/monitoring/prometheusrule.yaml");
 pub const DASHBOARD: &str = include_str!("../../deploy/monitoring/dashboard.json");
+pub const CLUSTER_DASHBOARD: &str = include_str!("../../deploy/monitoring/cluster-dashboard.json");
 
 /// Labels that Prometheus adds to every scraped series.
 const TARGET_LABELS: [&str; 4] = ["namespace", "job", "pod", "instance"];
@@ -73,9 +74,14 @@ fn parse_alert(text: &str) -> PromQuery {
     PromQuery { location: name.to_owned(), text, displayed_labels: labels_after(more, "$labels.") }
 }
 
-/// The dashboard's queries, with a fixed duration for Grafana's `$__rate_interval`.
+/// The queries of the hive's dashboard.
 pub fn dashboard_queries() -> Vec<PromQuery> {
-    let dashboard: Value = serde_json::from_str(DASHBOARD).expect("JSON");
+    queries_of(DASHBOARD)
+}
+
+/// A dashboard's queries, with a fixed duration for Grafana's `$__rate_interval`.
+pub fn queries_of(dashboard: &str) -> Vec<PromQuery> {
+    let dashboard: Value = serde_json::from_str(dashboard).expect("JSON");
     let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let query = |location: &Value, query: &Value, legend: &Value| PromQuery {

@@ -5,13 +5,16 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use hive_test_support::files::copy_dir;
-use hive_test_support::prerequisites::find_server;
-use hive_test_support::process::{combined_output, run_for_stdout};
+use hive_test_support::prerequisites::{find_server, find_tool};
+use hive_test_support::process::{ChildGuard, combined_output, run_for_stdout};
+use hive_test_support::promql::{CLUSTER_DASHBOARD, parse_references, queries_of};
 use hive_test_support::redis_server::{RedisServer, send};
 use hive_test_support::releases::stored_by;
+use hive_test_support::{http, wait};
 
 use super::start_redis::{
     FakeContainer, INCR_FILE, Mode, PASSWORD, config_echo_container, effective_config,
@@ -105,7 +108,7 @@ fn always_in_the_settings_wins_and_the_backlog_takes_no_room_from_the_data() {
 }
 
 #[test]
-fn the_exporter_may_read_the_state_of_the_cluster_but_not_change_it() {
+fn the_exporter_reports_what_the_dashboard_shows_and_cannot_change_the_cluster() {
     let Some(mut container) = node("valkey-9.1") else { return };
     let mut command = container.command();
     command.env("REDIS_EXPORTER_LOGIN_FILE", container.dir.join("login.json"));
@@ -114,11 +117,26 @@ fn the_exporter_may_read_the_state_of_the_cluster_but_not_change_it() {
     let passwords: BTreeMap<String, String> =
         serde_json::from_slice(&container.read("login.json")).expect("JSON");
     let login = ["redis-hive-exporter", &passwords["redis://127.0.0.1:6379"]];
-    for command in [["INFO", "all"], ["CLUSTER", "INFO"]] {
-        container.query(&login, &command).expect("the exporter has the right");
-    }
     let refusal = container.query(&login, &["CLUSTER", "RESET"]).expect_err("it only reads");
     assert_eq!(refusal.code(), Some("NOPERM"));
+
+    let Some(exporter) = find_tool("prometheus-redis-exporter") else { return };
+    let address = format!("{}:9121", container.ip);
+    let mut command = Command::new(exporter);
+    command.env_clear().envs([("REDIS_USER", login[0]), ("REDIS_PASSWORD", login[1])]);
+    command.env("REDIS_ADDR", format!("redis://{}:6379", container.ip));
+    command.env("REDIS_EXPORTER_WEB_LISTEN_ADDRESS", &address).stderr(Stdio::null());
+    let _exporter = ChildGuard::spawn(&mut command);
+    let address = address.parse().expect("an address");
+    let (_, page) =
+        wait::until("metrics", || http::get(address, "/metrics", Duration::from_secs(5)));
+    let selectors = queries_of(CLUSTER_DASHBOARD)
+        .into_iter()
+        .flat_map(|it| parse_references(&it.text).selectors);
+    let names = selectors.map(|it| it.name).filter(|name| !name.starts_with("redis_hive"));
+    for name in names.chain(["redis_cluster_known_nodes".to_owned()]) {
+        assert!(page.contains(&format!("# TYPE {name} ")), "no {name} in {page}");
+    }
 }
 
 /// A hive refuses each of these. The released script started a cluster with them.

@@ -1,23 +1,24 @@
-//! The Grafana dashboard: its layout, and its queries.
+//! The Grafana dashboards of a hive and of a cluster: their layout, and their queries.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use hive_test_support::files::temp_dir;
 use hive_test_support::process::combined_output;
-use hive_test_support::promql::{DASHBOARD, dashboard_queries, parse_references};
+use hive_test_support::promql::{
+    CLUSTER_DASHBOARD, DASHBOARD, dashboard_queries, parse_references, queries_of, validate_query,
+};
 use serde_json::{Value, json};
 
 use super::promtool;
+use crate::checkout::read_file;
 use crate::kustomize;
 use crate::objects::{as_slice, config_map};
 
 /// The width of Grafana's grid.
 const GRID_COLUMNS: u64 = 24;
 
-fn dashboard() -> Value {
-    serde_json::from_str(DASHBOARD).expect("JSON")
-}
+const DASHBOARDS: [&str; 2] = [DASHBOARD, CLUSTER_DASHBOARD];
 
 /// The panels, without the rows that group them.
 fn panels(dashboard: &Value) -> impl Iterator<Item = &Value> {
@@ -34,24 +35,26 @@ fn grid_cells(panel: &Value) -> Vec<(u64, u64)> {
 
 #[test]
 fn panels_do_not_overlap_and_have_descriptions() {
-    let dashboard = dashboard();
-    let (mut ids, mut covered) = (BTreeSet::new(), BTreeSet::new());
-    for panel in as_slice(&dashboard["panels"]) {
-        let title = &panel["title"];
-        assert!(ids.insert(panel["id"].as_u64()), "the number of {title} is used twice");
-        for cell in grid_cells(panel) {
-            assert!(covered.insert(cell), "{title} covers another one at {cell:?}");
+    for text in DASHBOARDS {
+        let dashboard: Value = serde_json::from_str(text).expect("JSON");
+        let (mut ids, mut covered) = (BTreeSet::new(), BTreeSet::new());
+        for panel in as_slice(&dashboard["panels"]) {
+            let title = &panel["title"];
+            assert!(ids.insert(panel["id"].as_u64()), "the number of {title} is used twice");
+            for cell in grid_cells(panel) {
+                assert!(covered.insert(cell), "{title} covers another one at {cell:?}");
+            }
         }
-    }
-    for panel in panels(&dashboard) {
-        let title = panel["title"].as_str().expect("a title");
-        let description = panel["description"].as_str().unwrap_or_default();
-        assert!(description.len() > 20 && description.ends_with('.'), "{title}: {description}");
-        assert!(panel["fieldConfig"]["defaults"]["unit"].is_string(), "{title}");
-        assert_eq!(panel["datasource"]["uid"], "${datasource}", "{title}");
-        assert!(!as_slice(&panel["targets"]).is_empty(), "{title}");
-        for target in as_slice(&panel["targets"]) {
-            assert_eq!(target["datasource"]["uid"], "${datasource}", "{title}");
+        for panel in panels(&dashboard) {
+            let title = panel["title"].as_str().expect("a title");
+            let description = panel["description"].as_str().unwrap_or_default();
+            assert!(description.len() > 20 && description.ends_with('.'), "{title}: {description}");
+            assert!(panel["fieldConfig"]["defaults"]["unit"].is_string(), "{title}");
+            assert_eq!(panel["datasource"]["uid"], "${datasource}", "{title}");
+            assert!(!as_slice(&panel["targets"]).is_empty(), "{title}");
+            for target in as_slice(&panel["targets"]) {
+                assert_eq!(target["datasource"]["uid"], "${datasource}", "{title}");
+            }
         }
     }
 }
@@ -62,16 +65,23 @@ const OVERVIEW_PANEL: &str = "All hives";
 /// All queries except those of the overview must filter by the selected hive.
 #[test]
 fn queries_filter_by_the_selected_hive() {
-    let dashboard = dashboard();
-    let variables = as_slice(&dashboard["templating"]["list"]);
-    let names: Vec<&str> = variables.iter().filter_map(|it| it["name"].as_str()).collect();
-    assert_eq!(names, ["datasource", "namespace", "job"]);
     assert!(dashboard_queries().iter().any(|query| query.location == OVERVIEW_PANEL));
-    for query in dashboard_queries().into_iter().filter(|query| query.location != OVERVIEW_PANEL) {
-        for selector in parse_references(&query.text).selectors {
-            for (label, value) in [("namespace", "$namespace"), ("job", "$job")] {
-                let chosen = (label.to_owned(), value.to_owned());
-                assert!(selector.matchers.contains(&chosen), "{}: {}", query.location, query.text);
+    for text in DASHBOARDS {
+        let dashboard: Value = serde_json::from_str(text).expect("JSON");
+        let variables = as_slice(&dashboard["templating"]["list"]);
+        let names: Vec<&str> = variables.iter().filter_map(|it| it["name"].as_str()).collect();
+        assert_eq!(names, ["datasource", "namespace", "job"]);
+        for query in queries_of(text).into_iter().filter(|query| query.location != OVERVIEW_PANEL) {
+            for selector in parse_references(&query.text).selectors {
+                for (label, value) in [("namespace", "$namespace"), ("job", "$job")] {
+                    let chosen = (label.to_owned(), value.to_owned());
+                    assert!(
+                        selector.matchers.contains(&chosen),
+                        "{}: {}",
+                        query.location,
+                        query.text
+                    );
+                }
             }
         }
     }
@@ -89,7 +99,7 @@ fn as_recording_rules(queries: impl Iterator<Item = String>) -> String {
 #[test]
 fn prometheus_can_read_the_queries() {
     let folder = temp_dir();
-    let texts = || dashboard_queries().into_iter().map(|query| query.text);
+    let texts = || DASHBOARDS.into_iter().flat_map(queries_of).map(|query| query.text);
     folder.write("rules.yaml", as_recording_rules(texts()));
     let Some(output) = promtool(&folder, &["check", "rules", "rules.yaml"]) else { return };
     assert!(output.status.success(), "{}", combined_output(&output));
@@ -164,4 +174,64 @@ fn the_config_map_holds_the_dashboard() {
     let Some(rendered) = kustomize::overlay("overlays/monitoring") else { return };
     let map = config_map(&rendered.objects, "redis-hive-dashboard");
     assert_eq!(map["redis-hive.json"], DASHBOARD);
+}
+
+/// `scripts/cluster_node.rs` looks up the other metrics at a running exporter.
+#[test]
+fn the_queries_of_a_cluster_name_only_documented_metrics() {
+    let page = read_file("docs/reference/cluster.md");
+    let (_, section) = page.split_once("\n## Metrics\n").expect("a section");
+    let section = section.split("\n## ").next().unwrap_or_default();
+    let labels_of = |name: &str| match name.strip_prefix("redis_hive_cluster_") {
+        Some(name) => section.contains(&format!("`{name}`")).then(|| ["shard".to_owned()].into()),
+        None => (!name.starts_with("redis_hive")).then(BTreeSet::new),
+    };
+    let queries = queries_of(CLUSTER_DASHBOARD);
+    let violations: Vec<_> = queries.iter().flat_map(|it| validate_query(it, labels_of)).collect();
+    assert_eq!(violations, [""; 0]);
+}
+
+/// Shard 0 has the master `a` and the replica `b`. In shard 1, `c` takes no writes, and its replica
+/// is gone. Each row has a metric and its values at these three pods.
+const CLUSTER_SERIES: [(&str, [&str; 3]); 6] = [
+    ("redis_hive_cluster_writable_slots", ["8192x40", "0x40", "0x40"]),
+    ("redis_hive_cluster_wanted_copies", ["2x40"; 3]),
+    ("redis_hive_cluster_copy_in_service", ["1x40"; 3]),
+    ("redis_commands_processed_total", ["0+1500x40", "0+900x40", "0+15x40"]),
+    ("redis_memory_used_bytes", ["25x40", "50x40", "75x40"]),
+    ("redis_memory_max_bytes", ["100x40", "100x40", "0x40"]),
+];
+
+#[test]
+fn the_panels_of_a_cluster_give_the_metrics_of_the_exporter_their_shard() {
+    let series = CLUSTER_SERIES.iter().flat_map(|(name, values)| {
+        [("a", 0), ("b", 0), ("c", 1)].into_iter().zip(values).map(move |((pod, shard), values)| {
+            let own = match name.starts_with("redis_hive") {
+                true => format!("instance='{pod}:6391', shard='{shard}'"),
+                false => format!("instance='{pod}:9121'"),
+            };
+            let series =
+                format!("{name}{{namespace='$namespace', job='$job', pod='{pod}', {own}}}");
+            json!({"series": series, "values": values})
+        })
+    });
+    let queries = queries_of(CLUSTER_DASHBOARD);
+    let checks = [
+        ("Slots without writes", "{}", 8192.0),
+        ("Shards with slots", "{}", 1.0),
+        ("Missing copies", "{}", 1.0),
+        ("Commands", "{shard='0'}", 100.0),
+        ("Memory", "{shard='0'}", 0.5),
+    ]
+    .map(|(title, labels, value)| {
+        let query = &queries.iter().find(|it| it.location == title).expect(title).text;
+        let samples = json!([{"labels": labels, "value": value}]);
+        json!({"expr": format!("round({query}, 0.5)"), "eval_time": "8m", "exp_samples": samples})
+    });
+    let series: Vec<_> = series.collect();
+    let test = json!({"interval": "15s", "input_series": series, "promql_expr_test": checks});
+    let folder = temp_dir();
+    folder.write("panels.yaml", json!({"tests": [test]}).to_string());
+    let Some(output) = promtool(&folder, &["test", "rules", "panels.yaml"]) else { return };
+    assert!(output.status.success(), "{}", combined_output(&output));
 }
