@@ -1,12 +1,18 @@
-//! `files/test.sh` of the chart, which `helm test` runs.
+//! `files/test.sh` of the charts, which `helm test` runs.
 
 use std::process::{Command, Output};
 
+use hive_cluster::MAX_SHARDS;
+use hive_cluster::slots::{layout, slot_of};
+use hive_local::cluster::{LocalCluster, LocalClusterOptions};
+use hive_local::nodes::NodePart;
 use hive_test_support::files::temp_dir;
 use hive_test_support::prerequisites::{find_server, has_program};
+use hive_test_support::process::{combined_output, exe, run_command};
 use hive_test_support::redis_server::RedisServer;
+use hive_test_support::wait;
 
-use crate::helm::chart_dir;
+use crate::helm::{chart_dir, chart_file};
 
 const PASSWORD: &str = "a-password";
 
@@ -56,4 +62,50 @@ fn the_script_fails_with_the_error_of_redis() {
         let printed = String::from_utf8_lossy(&output.stderr);
         assert!(!output.status.success() && printed.contains(expected), "{printed}");
     }
+}
+
+#[test]
+fn the_hash_tags_of_the_script_reach_every_shard_of_every_size() {
+    let script = chart_file("files/test.sh");
+    let (_, rest) = script.split_once("seq $((SHARDS * ").expect("the loop over the tags");
+    let tags: u16 = rest.split(')').next().and_then(|it| it.parse().ok()).expect("a number");
+    for shards in 1..=MAX_SHARDS {
+        for slots in layout(shards) {
+            let has_tag = (1..=shards * tags).any(|tag| slots.contains(slot_of(&tag.to_string())));
+            assert!(has_tag, "{shards} shards");
+        }
+    }
+}
+
+#[test]
+fn the_script_follows_redirects_and_fails_if_one_shard_is_down() {
+    let Some(redis_server) = find_server("valkey-9.1").filter(|_| has_program("redis-cli")) else {
+        return;
+    };
+    let dir = temp_dir();
+    let password = dir.write("password", PASSWORD);
+    let variables = ["REDIS_PASSWORD_FILE", "HIVE_REDIS_PASSWORD_FILE"];
+    let options = LocalClusterOptions {
+        exe: exe(),
+        redis_server,
+        nodes_per_shard: 1,
+        addresses: 2,
+        redis_conf: String::new(),
+        env: variables.map(|name| format!("{name}={}", password.display())).to_vec(),
+        sidecar_args: Vec::new(),
+    };
+    let mut cluster = LocalCluster::new(options, 2).expect("a free network");
+    (0..2).for_each(|node| cluster.start(node, NodePart::Both).expect("the node starts"));
+    wait::until("the cluster has formed", || cluster.status().is_some_and(|it| it.is_healthy()));
+    let mut script = Command::new("/bin/sh");
+    script
+        .arg(chart_dir().join("files/test.sh"))
+        .env("PASSWORD_FILE", &password)
+        .env("SHARDS", "2");
+    script.env("WRITE_AT", format!("{}:6379", cluster.ip(1)));
+    let output = combined_output(&run_command(&mut script, b""));
+    assert!(output.starts_with("written and read in 2 shards"), "{output}");
+    cluster.nodes[1].kill(NodePart::Both);
+    let output = run_command(script.env("TRIES", "1"), b"");
+    assert!(!output.status.success(), "{}", combined_output(&output));
 }
