@@ -1,11 +1,12 @@
-//! Each check of the hive's chart and each of its alerts applies to a cluster too, or a table here
-//! says why not. A new check or alert fails these tests until it is listed.
+//! Each value and check of the hive's chart and each of its alerts applies to a cluster too, or a
+//! table here says why not. A new one fails these tests until it is listed.
 
 use std::collections::BTreeMap;
 
 use hive_test_support::files::repo_root;
 
 use self::Cluster::{Has, Lacks};
+use super::chart::values_file::value_names;
 use crate::checkout::read_file;
 
 #[derive(Clone, Copy, Debug)]
@@ -15,6 +16,31 @@ enum Cluster {
     /// The reason.
     Lacks(&'static str),
 }
+
+/// The values that the cluster's chart lacks, each with the reason. A name that ends in a dot stands
+/// for all values below it.
+#[rustfmt::skip]
+const MISSING_VALUES: &[(&str, &str)] = &[
+    ("kind", "a shard is always a StatefulSet"),
+    ("replicas", "`shards` and `nodesPerShard` give the number of pods"),
+    ("quorum", "the masters vote, by the rules of Cluster"),
+    ("minReplicasToWrite", "with two copies it refuses writes in every rollout; redis.config can set it"),
+    ("syncReplicas", "no proxy holds back replies, so there is no durable mode"),
+    ("nativeSidecar", "the chart needs Kubernetes 1.29, where Redis always is one"),
+    ("progressDeadlineSeconds", "only a Deployment has it"),
+    ("witness.", "only masters vote in a cluster"),
+    ("sites.", "a cluster has one site"),
+    ("auth.enabled", "the sidecars sign their reports with the secret, and each shard has a login for replication"),
+    ("auth.keys.viewSecret", "it guards the lists of clients and imports, which a cluster lacks"),
+    ("sentinel.", "clients of Sentinel cannot follow redirects"),
+    ("applicationProxies.", "there is no proxy for a cluster"),
+    ("backup.enabled", "`backup.schedule` switches the CronJob on"),
+    ("backup.every", "a CronJob has a schedule instead"),
+    ("backup.restore", "`backup.restoreFrom` names the backup, so that all shards load the same one"),
+    ("hive.settings", "they are flags of `redis-hive run`; `hive.extraEnv` takes those of a cluster"),
+    ("services.write.", "one Service cannot lead to all masters; `external` has these values for each pod"),
+    ("services.read.", "clients choose a replica themselves"),
+];
 
 const NO_VALUE: Cluster = Lacks("the chart has no such value");
 const ONLY_STATEFUL_SETS: Cluster = Lacks("a shard is always a StatefulSet, in one site");
@@ -112,6 +138,24 @@ fn assert_holds(entry: Cluster, has: impl Fn(&str) -> bool) {
     match entry {
         Has(name) => assert!(has(name), "the cluster lacks {name}"),
         Lacks(reason) => assert!(!reason.is_empty()),
+    }
+}
+
+#[test]
+fn each_value_of_the_hive_exists_for_the_cluster_or_has_a_reason() {
+    let (hive, cluster) = (value_names("redis-hive"), value_names("redis-hive-cluster"));
+    let covers =
+        |entry: &str, name: &str| name == entry || entry.ends_with('.') && name.starts_with(entry);
+    for name in &hive {
+        let is_listed = MISSING_VALUES.iter().any(|(entry, _)| covers(entry, name));
+        assert_ne!(
+            is_listed,
+            cluster.contains(name),
+            "{name}: is in the chart or in MISSING_VALUES"
+        );
+    }
+    for (entry, reason) in MISSING_VALUES {
+        assert!(hive.iter().any(|name| covers(entry, name)), "the hive has no {entry}: {reason}");
     }
 }
 

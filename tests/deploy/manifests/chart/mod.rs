@@ -8,4 +8,4 @@ mod rendering;
 mod subchart;
 mod upgrade;
 mod validation;
-mod values_file;
+pub mod values_file;

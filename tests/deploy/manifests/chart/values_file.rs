@@ -1,5 +1,5 @@
-//! `values.yaml` agrees with the schema, the manual and the flags, and any value in it may be left
-//! empty.
+//! `values.yaml` of each chart agrees with its schema and the manual. That of the hive also agrees
+//! with the flags, and any value in it may be left empty.
 
 use std::fmt::Write as _;
 
@@ -7,13 +7,14 @@ use hive_test_support::files::repo_root;
 use serde_json::{Value, json};
 
 use crate::checkout::read_file;
-use crate::helm::{KUBE_VERSION, chart_file, helm_binaries, render_chart};
+use crate::helm::{KUBE_VERSION, helm_binaries, render_chart};
 use crate::objects::parse_yaml;
 
 const VALUES_PAGE: &str = "docs/reference/chart-values.md";
 
-/// The lines of the manual that enclose the table of values.
-const TABLE_MARKERS: [&str; 2] = ["<!-- values: begin -->\n", "<!-- values: end -->\n"];
+/// Each chart, and the word in the comments of the manual that enclose its table of values.
+const CHARTS: [(&str, &str); 2] =
+    [("redis-hive", "values"), ("redis-hive-cluster", "cluster values")];
 
 /// If this variable is set, the tests write the generated files instead of comparing them.
 const WRITE_TABLE_ENV: &str = "HIVE_WRITE_TABLE";
@@ -55,13 +56,27 @@ fn documented_values(text: &str) -> Vec<DocumentedValue> {
     rows
 }
 
+fn values_text(chart: &str) -> String {
+    read_file(&format!("deploy/helm/{chart}/values.yaml"))
+}
+
+/// The names of the values of a chart, such as `redis.config`.
+pub fn value_names(chart: &str) -> Vec<String> {
+    documented_values(&values_text(chart)).iter().map(|it| it.path.join(".")).collect()
+}
+
 /// Returns `None` if PyYAML is not installed.
-fn parse_values() -> Option<Value> {
-    parse_yaml(&chart_file("values.yaml")).map(|mut documents| documents.remove(0))
+fn parse_values(chart: &str) -> Option<Value> {
+    parse_yaml(&values_text(chart)).map(|mut documents| documents.remove(0))
 }
 
 pub fn schema() -> Value {
-    serde_json::from_str(&chart_file("values.schema.json")).expect("JSON")
+    schema_of("redis-hive")
+}
+
+fn schema_of(chart: &str) -> Value {
+    serde_json::from_str(&read_file(&format!("deploy/helm/{chart}/values.schema.json")))
+        .expect("JSON")
 }
 
 fn json_pointer(path: &[String]) -> String {
@@ -80,16 +95,19 @@ fn markdown_table(rows: &[DocumentedValue], values: &Value) -> String {
 
 #[test]
 fn the_manual_lists_all_values() {
-    let Some(values) = parse_values() else { return };
-    let table = markdown_table(&documented_values(&chart_file("values.yaml")), &values);
-    let page = read_file(VALUES_PAGE);
-    let (before, rest) = page.split_once(TABLE_MARKERS[0]).expect("the table begins");
-    let (old, after) = rest.split_once(TABLE_MARKERS[1]).expect("the table ends");
-    if std::env::var_os(WRITE_TABLE_ENV).is_some() {
-        let new = [before, TABLE_MARKERS[0], &table, TABLE_MARKERS[1], after].concat();
-        std::fs::write(repo_root().join(VALUES_PAGE), new).expect("the page is written");
-    } else {
-        assert_eq!(old, table, "run with {WRITE_TABLE_ENV}=1 to write the table anew");
+    for (chart, word) in CHARTS {
+        let Some(values) = parse_values(chart) else { return };
+        let table = markdown_table(&documented_values(&values_text(chart)), &values);
+        let [begin, end] = ["begin", "end"].map(|it| format!("<!-- {word}: {it} -->\n"));
+        let page = read_file(VALUES_PAGE);
+        let (before, rest) = page.split_once(&begin).expect("the table begins");
+        let (old, after) = rest.split_once(&end).expect("the table ends");
+        if std::env::var_os(WRITE_TABLE_ENV).is_some() {
+            let new = [before, &begin, &table, &end, after].concat();
+            std::fs::write(repo_root().join(VALUES_PAGE), new).expect("the page is written");
+        } else {
+            assert_eq!(old, table, "run with {WRITE_TABLE_ENV}=1 to write the table anew");
+        }
     }
 }
 
@@ -110,14 +128,16 @@ fn collect_undescribed(value: &Value, path: &str, described: &[String], found: &
 
 #[test]
 fn every_value_has_a_description() {
-    let Some(values) = parse_values() else { return };
-    let described: Vec<String> = documented_values(&chart_file("values.yaml"))
-        .iter()
-        .map(|row| json_pointer(&row.path))
-        .collect();
-    let mut found = Vec::new();
-    collect_undescribed(&values, "", &described, &mut found);
-    assert_eq!(found, [""; 0]);
+    for (chart, _) in CHARTS {
+        let Some(values) = parse_values(chart) else { return };
+        let described: Vec<String> = documented_values(&values_text(chart))
+            .iter()
+            .map(|row| json_pointer(&row.path))
+            .collect();
+        let mut found = Vec::new();
+        collect_undescribed(&values, "", &described, &mut found);
+        assert_eq!(found, [""; 0], "{chart}");
+    }
 }
 
 /// Follows a `$ref`, if the schema is one.
@@ -168,12 +188,14 @@ fn is_allowed_difference(difference: &str) -> bool {
 
 #[test]
 fn the_schema_knows_exactly_the_values() {
-    let Some(values) = parse_values() else { return };
-    let schema = schema();
-    let mut found = Vec::new();
-    collect_schema_differences(&values, &schema, &schema, "", &mut found);
-    found.retain(|difference| !is_allowed_difference(difference));
-    assert_eq!(found, [""; 0]);
+    for (chart, _) in CHARTS {
+        let Some(values) = parse_values(chart) else { return };
+        let schema = schema_of(chart);
+        let mut found = Vec::new();
+        collect_schema_differences(&values, &schema, &schema, "", &mut found);
+        found.retain(|difference| !is_allowed_difference(difference));
+        assert_eq!(found, [""; 0], "{chart}");
+    }
 }
 
 /// Flags that other values of the chart set, or that make no sense in a pod.
@@ -241,7 +263,7 @@ fn nulled_at_depth(value: &Value, path: &str, depth: usize) -> Option<Value> {
 /// restore it.
 #[test]
 fn every_key_may_be_empty() {
-    let Some(defaults) = parse_values() else { return };
+    let Some(defaults) = parse_values("redis-hive") else { return };
     let depths: Vec<Value> =
         (1..9).map_while(|depth| nulled_at_depth(&defaults, "", depth)).collect();
     assert!(depths.len() >= 3, "{depths:?}");
