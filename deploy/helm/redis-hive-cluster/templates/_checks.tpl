@@ -77,7 +77,7 @@ or the newest one. */}}
 {{- end -}}
 {{- end -}}
 {{- with join " " $unused -}}
-{{- fail (printf "shards: an earlier installation has left claims that no pod would use, and they may have data that no other claim has. Install with drainingShards=%d,nodesPerShard=%d, and shrink afterwards: docs/operate/cluster.md#resize. If you know that they have no such data: kubectl delete pvc --namespace %s %s" (sub $neededShards $.Values.shards) $neededNodes $.Release.Namespace .) -}}
+{{- fail (printf "shards: an earlier installation has left claims that no pod would use, and they may have data that no other claim has. Install with drainingShards=%d,nodesPerShard=%d, and shrink afterwards: docs/operate/cluster.md#old-claims. If you know that they have no such data: kubectl delete pvc --namespace %s %s" (sub $neededShards $.Values.shards) $neededNodes $.Release.Namespace .) -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}
