@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex, OnceLock};
 
 use hive_test_support::files::repo_root;
 use hive_test_support::prerequisites::find_tool;
@@ -24,6 +24,10 @@ pub const AS_WITH_A_CLUSTER: &str = "--api-versions=v1/Pod";
 
 pub fn chart_dir() -> PathBuf {
     repo_root().join("deploy/helm/redis-hive")
+}
+
+pub fn cluster_chart_dir() -> PathBuf {
+    repo_root().join("deploy/helm/redis-hive-cluster")
 }
 
 pub fn chart_file(name: &str) -> String {
@@ -48,34 +52,38 @@ pub fn newest_helm() -> Option<PathBuf> {
     helm_binaries().pop()
 }
 
-/// Renders the chart, or returns Helm's error. Results are cached, because several tests use the
-/// same values.
-pub fn try_render_chart(helm: &Path, values: &str, kube_version: &str) -> Result<String, String> {
-    type RenderCache = BTreeMap<(PathBuf, String, String), Result<String, String>>;
+/// Runs `helm template` with these arguments, or returns Helm's error. Results are cached, because
+/// several tests use the same values.
+pub fn template(helm: &Path, chart: &Path, args: &[&str], values: &str) -> Result<String, String> {
+    type RenderCache = BTreeMap<String, Arc<OnceLock<Result<String, String>>>>;
     static RENDER_CACHE: Mutex<RenderCache> = Mutex::new(BTreeMap::new());
-    let key = (helm.to_owned(), values.to_owned(), kube_version.to_owned());
-    let result = RENDER_CACHE.lock().expect("the cache is not poisoned").get(&key).cloned();
-    result.unwrap_or_else(|| {
-        let result = try_render_release([RELEASE, "default"], helm, values, kube_version);
-        RENDER_CACHE.lock().expect("the cache is not poisoned").insert(key, result.clone());
-        result
-    })
+    let mut command = Command::new(helm);
+    command.arg("template").args(args).arg(chart).arg("--values=-");
+    let key = format!("{command:?}{values}");
+    let entry =
+        RENDER_CACHE.lock().expect("the cache is not poisoned").entry(key).or_default().clone();
+    let render = || {
+        let output = run_command(&mut command, values.as_bytes());
+        let text = |bytes| String::from_utf8(bytes).expect("Helm writes text");
+        if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
+    };
+    entry.get_or_init(render).clone()
 }
 
-/// Like [`try_render_chart`] without the cache, for another release name and namespace.
+/// Renders the chart, or returns Helm's error.
+pub fn try_render_chart(helm: &Path, values: &str, kube_version: &str) -> Result<String, String> {
+    try_render_release([RELEASE, "default"], helm, values, kube_version)
+}
+
+/// Like [`try_render_chart`], for another release name and namespace.
 pub fn try_render_release(
     [release, namespace]: [&str; 2],
     helm: &Path,
     values: &str,
     kube_version: &str,
 ) -> Result<String, String> {
-    let mut command = Command::new(helm);
-    command.args(["template", release]).arg(chart_dir()).args(["--values", "-"]);
-    command.args(["--namespace", namespace, "--kube-version", kube_version]);
-    command.arg(AS_WITH_A_CLUSTER);
-    let output = run_command(&mut command, values.as_bytes());
-    let text = |bytes| String::from_utf8(bytes).expect("Helm writes text");
-    if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
+    let args = [release, "-n", namespace, "--kube-version", kube_version, AS_WITH_A_CLUSTER];
+    template(helm, &chart_dir(), &args, values)
 }
 
 /// Like [`try_render_chart`], but panics if Helm refuses the values.

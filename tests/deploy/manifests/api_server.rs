@@ -12,8 +12,9 @@ use serde_json::{Value, json};
 use crate::helm::RELEASE;
 
 /// The kinds that the charts can render here, each with its API version and its resource name.
-const KINDS: [(&str, &str, &str); 8] = [
+const KINDS: [(&str, &str, &str); 9] = [
     ("v1", "ConfigMap", "configmaps"),
+    ("v1", "PersistentVolumeClaim", "persistentvolumeclaims"),
     ("v1", "Pod", "pods"),
     ("v1", "Service", "services"),
     ("v1", "Secret", "secrets"),
@@ -66,14 +67,15 @@ fn api_object(path: &str, objects: &[Value]) -> Option<Value> {
         let name = version.split('/').next();
         json!({"name": name, "versions": [{"groupVersion": version, "version": "v1"}]})
     });
+    let is_listed = |resource| path.ends_with(&format!("/namespaces/default/{resource}"));
+    if let Some((version, kind, _)) = KINDS.iter().find(|(.., resource)| is_listed(resource)) {
+        let items: Vec<_> = objects.iter().filter(|it| it["kind"] == *kind).collect();
+        return Some(json!({"kind": format!("{kind}List"), "apiVersion": version, "items": items}));
+    }
     match path {
         "/version" => Some(json!({"major": "1", "minor": "33", "gitVersion": "v1.33.0"})),
         "/api" => Some(json!({"kind": "APIVersions", "versions": ["v1"]})),
         "/apis" => Some(json!({"kind": "APIGroupList", "apiVersion": "v1", "groups": versions})),
-        "/apis/apps/v1/namespaces/default/statefulsets" => {
-            let items: Vec<_> = objects.iter().filter(|it| it["kind"] == "StatefulSet").collect();
-            Some(json!({"kind": "StatefulSetList", "apiVersion": "apps/v1", "items": items}))
-        }
         _ if !resources.is_empty() => {
             Some(json!({"kind": "APIResourceList", "groupVersion": group, "resources": resources}))
         }

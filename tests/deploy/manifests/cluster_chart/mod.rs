@@ -1,6 +1,10 @@
 //! The chart `redis-hive-cluster`.
 
-use std::path::{Path, PathBuf};
+mod hostnames;
+mod installation;
+mod shared_values;
+
+use std::path::Path;
 use std::process::Command;
 
 use hive_cluster::identity::ClusterName;
@@ -12,41 +16,59 @@ use serde_json::{Value, json};
 use super::api_server::{existing_object, render_chart_beside};
 use super::schemas::{KUBE_VERSIONS, validate};
 use crate::checkout::read_file;
-use crate::helm::{KUBE_VERSION, helm_binaries, newest_helm};
+use crate::helm::{
+    AS_WITH_A_CLUSTER, KUBE_VERSION, both_helm_versions, cluster_chart_dir, newest_helm, template,
+};
 use crate::objects::{as_slice, containers, expect_str, of_kind, parse_yaml};
 
-const ALL_FEATURES: &str = r#"
-drainingShards: 1
-antiAffinity: preferred
-auth: {redisPassword: a-password, hiveSecret: a-secret-of-the-test, username: hive}
-users: {shop: {rules: "~* +@all"}}
-tls: {enabled: true}
-persistence: {enabled: true}
-backup: {schedule: "0 * * * *", restoreFrom: old, volume: {persistentVolumeClaim: {claimName: b}}}
-monitoring: {podMonitor: {enabled: true}, rules: {enabled: true}}
-"#;
+const NAME: &str = "redis-hive-cluster";
+const ALL_FEATURES: &str = include_str!("all-features.yaml");
 
-fn chart_dir() -> PathBuf {
-    repo_root().join("deploy/helm/redis-hive-cluster")
+fn render_from(helm: &Path, chart: &Path, values: &str) -> Result<String, String> {
+    let args = [NAME, "--namespace=shop", "--kube-version", KUBE_VERSION, AS_WITH_A_CLUSTER];
+    template(helm, chart, &args, values)
 }
 
 fn render(helm: &Path, values: &str) -> Result<String, String> {
-    let mut command = Command::new(helm);
-    command.args(["template", "redis-hive-cluster"]);
-    command.arg(chart_dir());
-    command.args(["--values=-", "--namespace=shop", "--kube-version", KUBE_VERSION]);
-    let output = run_command(&mut command, values.as_bytes());
-    let text = |bytes| String::from_utf8(bytes).expect("Helm writes text");
-    if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
+    render_from(helm, &cluster_chart_dir(), values)
 }
 
 fn objects(values: &str) -> Option<Vec<Value>> {
     parse_yaml(&render(&newest_helm()?, values).expect("the values are valid"))
 }
 
+/// The object of this kind whose name is that of the cluster and `suffix`.
+#[track_caller]
+fn object<'a>(objects: &'a [Value], kind: &str, suffix: &str) -> &'a Value {
+    let found =
+        of_kind(objects, kind).find(|it| it["metadata"]["name"] == format!("{NAME}{suffix}"));
+    found.unwrap_or_else(|| panic!("no {kind} {NAME}{suffix}"))
+}
+
+#[track_caller]
+fn container<'a>(workload: &'a Value, name: &str) -> &'a Value {
+    containers(workload).find(|it| it["name"] == name).expect("the container exists")
+}
+
+/// The senders that the NetworkPolicy admits to this port.
+fn senders_to(objects: &[Value], port: u16) -> Vec<&Value> {
+    let rules = as_slice(&object(objects, "NetworkPolicy", "")["spec"]["ingress"]).iter();
+    let rules = rules.filter(|rule| as_slice(&rule["ports"]).iter().any(|it| it["port"] == port));
+    rules.flat_map(|rule| as_slice(&rule["from"])).collect()
+}
+
+/// Before its error, Helm lists the symbolic links of the chart.
+#[track_caller]
+fn assert_refused(result: Result<String, String>, expected: &str) {
+    let Err(output) = result else { panic!("the chart renders, instead of: {expected}") };
+    let (_, error) = output.split_once("Error:").expect("an error");
+    assert!(error.contains(expected), "no '{expected}' in {error}");
+}
+
 #[test]
 fn all_features_fit_the_schemas_with_each_helm() {
-    let rendered = helm_binaries().into_iter().map(|helm| render(&helm, ALL_FEATURES).unwrap());
+    let rendered =
+        both_helm_versions().into_iter().map(|helm| render(&helm, ALL_FEATURES).unwrap());
     let Some(text) = rendered.collect::<Vec<_>>().pop() else { return };
     let Some(output) = validate(KUBE_VERSIONS[0], &text) else { return };
     assert!(output.status.success(), "{}", combined_output(&output));
@@ -79,7 +101,7 @@ fn each_shard_has_its_own_budget_and_machines() {
 
 #[test]
 fn a_resize_restarts_no_pod_and_checks_the_shards_that_it_removes() {
-    let sizes = ["shards: 4", "{shards: 3, drainingShards: 1}", "shards: 3"].map(objects);
+    let sizes = ["shards: 4", "{shards: 3, drainingShards: 1}", ""].map(objects);
     let [Some(four), Some(draining), Some(three)] = sizes else { return };
     let sets = |objects| of_kind(objects, "StatefulSet").collect::<Vec<_>>();
     assert_eq!(sets(&four), sets(&draining));
@@ -87,8 +109,9 @@ fn a_resize_restarts_no_pod_and_checks_the_shards_that_it_removes() {
     for (objects, wanted, staying) in [(&four, "4", "4"), (&draining, "3", "4"), (&three, "3", "3")]
     {
         assert!(of_kind(objects, "ConfigMap").any(|map| map["data"]["shards"] == wanted));
-        let hooks = of_kind(objects, "Pod").map(|it| &it["spec"]["containers"][0]["args"][2]);
-        assert_eq!(hooks.collect::<Vec<_>>(), [staying, staying]);
+        for hook in ["-upgrade-check", "-rollback-check"] {
+            assert_eq!(object(objects, "Pod", hook)["spec"]["containers"][0]["args"][2], staying);
+        }
     }
 }
 
@@ -97,14 +120,17 @@ fn both_containers_may_write_to_the_volume() {
     let Some(objects) = objects(ALL_FEATURES) else { return };
     let mount = json!({"name": "data", "mountPath": "/data"});
     let set = of_kind(&objects, "StatefulSet").next().expect("a shard");
-    assert!(containers(set).all(|it| as_slice(&it["volumeMounts"]).contains(&mount)));
+    for name in ["redis", "hive"] {
+        assert!(as_slice(&container(set, name)["volumeMounts"]).contains(&mount), "{name}");
+    }
 }
 
 #[test]
 fn only_an_upgrade_that_may_change_the_pods_checks_the_rollout() {
     let Some(helm) = newest_helm() else { return };
     let upgrade = |existing: Option<Value>, values| {
-        render_chart_beside(&helm, &chart_dir(), Vec::from_iter(existing), values, None).unwrap()
+        render_chart_beside(&helm, &cluster_chart_dir(), Vec::from_iter(existing), values, None)
+            .unwrap()
     };
     let Some(installed) = parse_yaml(&upgrade(None, "")) else { return };
     let checks_rollout =
@@ -132,14 +158,10 @@ fn only_an_upgrade_that_may_change_the_pods_checks_the_rollout() {
 
 #[test]
 fn only_the_pods_of_the_cluster_reach_the_port_of_its_bus() {
-    let Some(objects) = objects("") else { return };
-    let bus =
-        json!({"protocol": "TCP", "port": ClusterName::new("redis-hive-cluster.shop").bus_port()});
-    let policy = &of_kind(&objects, "NetworkPolicy").next().expect("a policy")["spec"];
-    let rules =
-        as_slice(&policy["ingress"]).iter().filter(|it| as_slice(&it["ports"]).contains(&bus));
-    let senders: Vec<_> = rules.map(|rule| &rule["from"]).collect();
-    assert_eq!(senders, [&json!([{"podSelector": policy["podSelector"]}])]);
+    let Some(objects) = objects(ALL_FEATURES) else { return };
+    let own = &object(&objects, "NetworkPolicy", "")["spec"]["podSelector"];
+    let bus = ClusterName::new("redis-hive-cluster.shop").bus_port();
+    assert_eq!(senders_to(&objects, bus), [&json!({"podSelector": own})]);
 }
 
 /// The files that the variables name only exist in a pod, so these are the only errors.
@@ -148,10 +170,11 @@ fn the_program_accepts_the_arguments_and_variables_of_its_containers() {
     let Some(objects) = objects(ALL_FEATURES) else { return };
     let set = of_kind(&objects, "StatefulSet").next().expect("a shard");
     let job = &of_kind(&objects, "CronJob").next().expect("the backup")["spec"]["jobTemplate"];
-    for container in [set, job].map(|it| containers(it).last().expect("a container")) {
+    for container in [container(set, "hive"), container(job, "backup")] {
         let variables = as_slice(&container["env"]).iter();
-        let variables =
-            variables.filter_map(|it| Some((expect_str(&it["name"]), it["value"].as_str()?)));
+        let expand = |value: &str| value.replace("$(HIVE_POD_NAME)", "pod-0-0");
+        let variables = variables
+            .filter_map(|it| Some((expect_str(&it["name"]), expand(it["value"].as_str()?))));
         let mut command = Command::new(exe());
         command
             .env_clear()
@@ -178,9 +201,10 @@ fn bad_values_are_refused_with_their_name() {
         ("auth: {redisPassword: alone}", "give both"),
         ("redis: {config: 'requirepass x'}", "remove requirepass"),
         ("redis: {config: '\"aclfile\" x'}", "aclfile"),
+        ("monitoring: {scrapeAnnotations: true, podMonitor: {enabled: true}}", "choose one"),
+        ("tls: {existingSecret: mine, certManager: {enabled: true}}", "a Secret of its own"),
     ] {
-        let error = render(&helm, values).expect_err(values);
-        assert!(error.split_once("Error:").is_some_and(|it| it.1.contains(expected)), "{error}");
+        assert_refused(render(&helm, values), expected);
     }
 }
 
@@ -190,12 +214,13 @@ fn mistakes_with_which_a_cluster_may_run_only_stop_a_first_installation() {
     let values = r"
 persistence: {enabled: true, size: 256Mi}
 auth: {existingSecret: mine, redisPassword: a-password, hiveSecret: a-secret-of-the-test}
-redis: {config: include /more.conf}
+redis: {config: include /more.conf, extraEnv: [{name: POD_IP, value: ''}]}
 podLabels: {app.kubernetes.io/name: mine, redis-hive/shard: mine}
 networkPolicy: {clients: [{podSelector: null}]}
 hive: {extraEnv: [{name: HIVE_SHARD, value: '1'}, {name: HIVE_LOG, value: debug}]}
 ";
-    let beside_nothing = |flag| render_chart_beside(&helm, &chart_dir(), Vec::new(), values, flag);
+    let beside_nothing =
+        |flag| render_chart_beside(&helm, &cluster_chart_dir(), Vec::new(), values, flag);
     let refusal = beside_nothing(None).expect_err("a first installation");
     let upgrade = beside_nothing(Some("--is-upgrade".to_owned())).unwrap();
     let without_lookup = render(&helm, values).unwrap();
@@ -207,27 +232,13 @@ hive: {extraEnv: [{name: HIVE_SHARD, value: '1'}, {name: HIVE_LOG, value: debug}
         "podLabels: redis-hive/shard",
         "networkPolicy.clients[0]",
         "hive.extraEnv: HIVE_SHARD",
+        "redis.extraEnv: POD_IP",
     ] {
         assert!(refusal.contains(finding), "{finding}: {refusal}");
         let warning = format!("# WARNING: {finding}");
         assert!(upgrade.contains(&warning) && without_lookup.contains(&warning), "{finding}");
     }
     assert!(!refusal.contains("HIVE_LOG"), "{refusal}");
-}
-
-#[test]
-fn an_upgrade_cannot_change_the_volumes() {
-    let Some(helm) = newest_helm() else { return };
-    let claim = json!({"spec": {"resources": {"requests": {"storage": "8Gi"}}}});
-    let set = json!({"spec": {"volumeClaimTemplates": [claim]}});
-    let upgrade = |persistence| {
-        let running = Vec::from_iter(existing_object("statefulsets", "mine-0", set.clone()));
-        let values = format!("{{fullnameOverride: mine, persistence: {persistence}}}");
-        render_chart_beside(&helm, &chart_dir(), running, &values, None)
-    };
-    upgrade("{enabled: true, size: 8192Mi}").unwrap();
-    let refusal = upgrade("{enabled: false}").expect_err("the volumes would go");
-    assert!(refusal.contains("cannot switch its volumes on or off"), "{refusal}");
 }
 
 #[test]

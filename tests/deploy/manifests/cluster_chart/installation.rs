@@ -1,0 +1,104 @@
+//! The notes, old claims, changes of the volumes, and installations without Helm's hooks.
+
+use std::collections::BTreeMap;
+use std::process::Command;
+
+use hive_test_support::prerequisites::find_tool;
+use hive_test_support::process::run_for_stdout;
+use serde_json::{Value, json};
+
+use super::assert_refused;
+use crate::helm::{KUBE_VERSION, chart_dir, cluster_chart_dir, newest_helm, template};
+use crate::manifests::api_server::{existing_object, render_chart_beside};
+use crate::objects::{as_slice, expect_str, of_kind, parse_yaml};
+
+/// Helm 3 prints no notes without a cluster.
+#[test]
+fn the_notes_have_the_secret_and_the_cure_of_a_refused_rollback() {
+    let Some(helm) = find_tool("helm-4") else { return };
+    let mut command = Command::new(helm);
+    command.args(["install", "cache", "--namespace=shop", "--dry-run=client"]);
+    let printed = run_for_stdout(command.arg(cluster_chart_dir()), b"");
+    let (_, notes) = printed.split_once("NOTES:").expect("there are notes");
+    for phrase in [
+        "kubectl create secret generic cache-redis-hive-cluster --namespace shop",
+        "--from-file=hive-secret=",
+        "kubectl delete secrets --namespace shop --selector=owner=helm,name=cache,status=pending-rollback",
+    ] {
+        assert!(notes.contains(phrase), "no '{phrase}' in {notes}");
+    }
+    assert!(!notes.contains("WARNING"), "{notes}");
+}
+
+/// Kubernetes refuses to change a pod. It also refuses to remove the tolerations that it has added.
+#[test]
+fn kubectl_never_has_to_change_the_pod_of_a_hook() {
+    let Some(helm) = newest_helm() else { return };
+    for (chart, hooks, change) in
+        [(cluster_chart_dir(), 3, "shards: 4"), (chart_dir(), 2, "nodeSelector: {disk: ssd}")]
+    {
+        let mut applied: BTreeMap<String, Value> = BTreeMap::new();
+        for values in ["", change] {
+            let values =
+                format!("upgradeCheck: {{enabled: true}}\ntolerations: [{{key: a}}]\n{values}");
+            let text = template(&helm, &chart, &["--kube-version", KUBE_VERSION], &values).unwrap();
+            let Some(objects) = parse_yaml(&text) else { return };
+            assert_eq!(of_kind(&objects, "Pod").count(), hooks);
+            for pod in of_kind(&objects, "Pod") {
+                let (name, spec) = (expect_str(&pod["metadata"]["name"]), &pod["spec"]);
+                assert_eq!(applied.entry(name.to_owned()).or_insert_with(|| spec.clone()), spec);
+                let keys = as_slice(&spec["tolerations"]).iter().map(|it| expect_str(&it["key"]));
+                let added = ["node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable"];
+                assert_eq!(keys.collect::<Vec<_>>(), ["a", added[0], added[1]]);
+            }
+        }
+        assert_eq!(applied.len(), 2 * hooks, "the change reaches every hook");
+    }
+}
+
+#[test]
+fn a_new_installation_must_mount_all_old_claims() {
+    let Some(helm) = newest_helm() else { return };
+    let names = ["data-mine-0-0", "data-mine-0-2", "data-mine-3-1", "data-mine-too-7-0"];
+    let claims = names.map(|name| {
+        let mut claim = existing_object("persistentvolumeclaims", name, json!({})).unwrap();
+        claim["metadata"]["labels"]["redis-hive/shard"] = "0".into();
+        claim
+    });
+    // This one belongs to a hive with the name mine-9.
+    let of_hive = existing_object("persistentvolumeclaims", "data-mine-9-0", json!({}));
+    let install = |size: &str, flag: Option<&str>| {
+        let values = format!("{{fullnameOverride: mine, persistence: {{enabled: true}}, {size}}}");
+        let existing = claims.iter().chain(&of_hive).cloned().collect();
+        render_chart_beside(&helm, &cluster_chart_dir(), existing, &values, flag.map(str::to_owned))
+    };
+    let refusal = install("shards: 2", None);
+    assert_refused(refusal.clone(), "Install with drainingShards=2,nodesPerShard=3");
+    assert_refused(refusal, "delete pvc --namespace default data-mine-0-2 data-mine-3-1\n");
+    install("shards: 2, drainingShards: 2, nodesPerShard: 3", None).unwrap();
+    // A shrink leaves claims, and change-volumes removes the StatefulSets for its upgrade.
+    install("shards: 2", Some("--is-upgrade")).unwrap();
+}
+
+#[test]
+fn only_change_volumes_enlarges_the_volumes_and_nothing_switches_them_off() {
+    let Some(helm) = newest_helm() else { return };
+    let claim = json!({"spec": {"resources": {"requests": {"storage": "8Gi"}}}});
+    let set = json!({"spec": {"volumeClaimTemplates": [claim]}});
+    let set = existing_object("statefulsets", "mine-0", set);
+    // The script leaves only the pods.
+    let volume = json!({"name": "data", "persistentVolumeClaim": {}});
+    let pod = existing_object("pods", "mine-0-0", json!({"spec": {"volumes": [volume]}}));
+    let upgrade = |running: &Option<Value>, persistence| {
+        let values = format!("{{fullnameOverride: mine, persistence: {persistence}}}");
+        let (running, flag) = (Vec::from_iter(running.clone()), Some("--is-upgrade".to_owned()));
+        render_chart_beside(&helm, &cluster_chart_dir(), running, &values, flag)
+    };
+    upgrade(&set, "{enabled: true, size: 8192Mi}").unwrap();
+    let larger = "{enabled: true, size: 16Gi}";
+    assert_refused(upgrade(&set, larger), "through deploy/kubernetes/change-volumes");
+    assert!(upgrade(&pod, larger).unwrap().contains("storage: 16Gi"));
+    for running in [&set, &pod] {
+        assert_refused(upgrade(running, "{enabled: false}"), "cannot switch its volumes on or off");
+    }
+}
