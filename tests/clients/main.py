@@ -34,7 +34,6 @@ PARTS = {
     "jobs": jobs.run,
     "sentinel": sentinel.run,
     "twemproxy": sharding.run_twemproxy,
-    "redis-cluster": sharding.run_redis_cluster,
     "job-queues": job_queues.run,
 }
 # The last part needs Ruby and much CPU time, so it runs only when it is named.

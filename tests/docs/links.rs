@@ -89,7 +89,7 @@ fn the_table_of_contents_lists_every_page() {
     assert!(missing.is_empty(), "{missing:?}");
 }
 
-/// Released programs, charts and dashboards print these places. The anchors of the alerts are
+/// Released programs, charts, dashboards and pages name these places. The anchors of the alerts are
 /// checked with the alerts.
 #[test]
 fn places_that_released_versions_name_still_exist() {
@@ -99,6 +99,11 @@ fn places_that_released_versions_name_still_exist() {
         "docs/json.md",
         "docs/metrics.md",
         "docs/migrate.md",
+        "docs/operate/cluster.md#back-up-and-restore",
+        "docs/operate/cluster.md#move-from-a-hive",
+        "docs/operate/cluster.md#what-can-be-lost",
+        "docs/operate/sharding.md#move-to-redis-cluster",
+        "docs/operate/sharding.md#several-hives-behind-twemproxy",
         "docs/operations.md",
         "docs/runbook.md",
         "docs/security.md",

@@ -1,4 +1,4 @@
-"""The two ways out of docs/operate/sharding.md, with the commands of that page."""
+"""Several hives behind twemproxy, with the settings of deploy/recipes/sharding/README.md."""
 
 import itertools
 import os
@@ -62,35 +62,6 @@ def run_twemproxy(checks, config):
         print(f"# errors of the failing shard: {sorted({e for w in writers[failing] for e in w.errors})}", flush=True)
 
 
-def run_redis_cluster(checks, config):
-    with ExitStack() as stack:
-        folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        hive = stack.enter_context(Hive(config, durable=True, password=PASSWORD))
-        ports = start_cluster(stack, config, folder)
-        source = connect(hive.endpoint[1])
-        source.mset({f"key {number}": number for number in range(300)})
-        source.set(b"\xff\r\n", "binary", ex=3600)
-        source.hset("hash", "field", 1)
-        source.rpush("list", 1, 2)
-        source.zadd("sorted", {"member": 1})
-        source.xadd("stream", {"field": 1})
-        before = {key: source.dump(key) for key in source.keys("*")}
-
-        addresses = {"HIVE": address(hive), "CLUSTER": f"127.0.0.1:{ports[0]}"}
-        result = run_block("--cluster import", folder, addresses)
-        checks.that("the commands succeed", result.returncode == 0, result.stdout)
-        cluster = stack.enter_context(redis.RedisCluster("127.0.0.1", ports[0], password=PASSWORD))
-        differing = [key for key, value in before.items() if cluster.dump(key) != value]
-        checks.that(f"the cluster has all {len(before)} keys with their values", not differing, differing[:3])
-        checks.that("a key keeps its TTL", 0 < cluster.ttl(b"\xff\r\n") <= 3600)
-        checks.that("the hive keeps its keys", source.dbsize() == len(before))
-
-        source.set(b"zero\0byte", 1)
-        result = run_block("--cluster import", folder, addresses)
-        noticed = result.returncode != 0 and f"{len(before) + 1} keys in the hive, {len(before)} in" in result.stdout
-        checks.that("the commands fail if a key is missing", noticed, result.stdout)
-
-
 class Writer:
     """Writes new keys with one hash tag through twemproxy, and remembers which were acknowledged."""
 
@@ -129,30 +100,12 @@ def wait_for_writes(writers):
 
 def run_block(fragment, folder, variables):
     """Runs the block of the page that contains `fragment`, beside the file with the password."""
-    page = (ROOT / "docs/operate/sharding.md").read_text()
+    page = (ROOT / "deploy/recipes/sharding/README.md").read_text()
     (block,) = (block for block in re.findall(r"```sh \w+\n(.*?)```", page, re.DOTALL) if fragment in block)
     (folder / "redis-password").write_text(PASSWORD)
     output = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "text": True}
     command = ["bash", "-euo", "pipefail", "-c", block]
     return subprocess.run(command, cwd=folder, env={**os.environ, **variables}, timeout=4 * TIMEOUT, **output)
-
-
-def start_cluster(stack, config, folder):
-    """Starts a Redis Cluster of three masters, and returns their ports."""
-    ports = []
-    for name in "abc":
-        port = free_port_pair()
-        # Redis 6.2 has no setting for the port between the nodes, and adds 10000 to this one.
-        settings = ["--bind", "127.0.0.1", "--port", port, "--requirepass", PASSWORD, "--save", ""]
-        start(stack, folder, config.server, *settings, "--cluster-enabled", "yes", "--cluster-config-file", name)
-        wait_until("a node of the cluster answers", lambda: answers(connect(port)))
-        ports.append(port)
-    create = [config.cli, "--cluster", "create", *(f"127.0.0.1:{port}" for port in ports), "--cluster-yes"]
-    env = {**os.environ, "REDISCLI_AUTH": PASSWORD}
-    subprocess.run(create, env=env, check=True, stdout=subprocess.DEVNULL, timeout=TIMEOUT)
-    for client in map(connect, ports):
-        wait_until("the cluster is up", lambda: client.cluster("INFO")["cluster_state"] == "ok")
-    return ports
 
 
 def start(stack, folder, *command):
