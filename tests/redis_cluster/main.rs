@@ -24,6 +24,7 @@ mod operations;
 mod outages;
 mod problems;
 mod random_faults;
+mod recipes;
 mod refusals;
 mod resize;
 mod versions;
