@@ -92,7 +92,8 @@ async fn assert_small_output_buffer_is_reported_and_raised(name: &str) {
     master_driver.expect_run().await;
     replica.replicate_from(master.addr);
     let problem = master_driver.expect_problem(Code::ResyncFails).await;
-    assert!(problem.contains("2 times"), "{problem}");
+    // The number depends on time: if the busy master answers too late, the next failure is reported.
+    assert!(problem.contains(" times and never completed it"), "{problem}");
     assert!(
         problem.contains("client-output-buffer-limit replica (1048576 1048576 1)"),
         "{problem}"
