@@ -16,6 +16,7 @@ mod credentials;
 mod failover;
 mod harness;
 mod inputs;
+mod ipv6;
 mod losses;
 mod machines;
 mod model;
