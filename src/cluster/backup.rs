@@ -7,7 +7,7 @@ use std::time::{Duration, Instant, SystemTime};
 use std::{fs, io};
 
 use anyhow::{Context, anyhow, bail, ensure};
-use hive_http::response::{HttpResponse, download_response, json_response};
+use hive_http::response::{HttpResponse, download_response, json_response, refusal_response};
 use hive_http::server::HttpContext;
 use hive_redis::FILE_FINISH_TIMEOUT;
 use hive_redis::client::Connector;
@@ -19,7 +19,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::decider::TURN;
 use crate::identity::Shard;
-use crate::peers::survey_cluster;
+use crate::peers::{ReportClient, survey_cluster};
 use crate::report::Report;
 use crate::rules::Wait;
 use crate::settings::{ClusterSettings, connector};
@@ -28,6 +28,8 @@ use crate::table::Node;
 
 pub const SOURCES_PATH: &str = "/backup/sources";
 pub const SHARD_PATH: &str = "/backup/shard";
+/// Redis sends no copy while it rewrites its AOF. After this time the command is told to try again.
+const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a backup waits for its sources. A healthy master may be silent for a moment, as in the
 /// fork for its own file.
 const SOURCES_TIMEOUT: Duration = Duration::from_secs(5);
@@ -48,8 +50,8 @@ pub async fn run(
         let connector = connector(SocketAddr::new(ip, settings.redis_port), &access);
         receive_file(connector, path).await
     };
-    let name = settings.name.as_str();
-    let path = write(name, dir, async || wait_for_sources(settings).await, receive).await?;
+    let (name, client) = (settings.name.as_str(), &ReportClient::new(settings));
+    let path = write(name, dir, async || wait_for_sources(settings, client).await, receive).await?;
     if let Some(keep) = keep {
         prune(dir, &prefix(name), keep, &path).context("cannot delete an old backup")?;
     }
@@ -108,11 +110,13 @@ pub struct Source {
 /// command needs no login at Redis, and no route to other nodes.
 pub(crate) async fn serve(
     settings: &ClusterSettings,
+    client: &ReportClient,
     context: &HttpContext,
     shard: Option<&str>,
 ) -> anyhow::Result<HttpResponse> {
-    let _waiting = context.mark_waiting();
-    let sources = wait_for_sources(settings).await?;
+    let (_waiting, deadline) =
+        (context.mark_waiting(), tokio::time::Instant::now() + FIRST_BYTE_TIMEOUT);
+    let sources = wait_for_sources(settings, client).await?;
     let Some(shard) = shard else { return Ok(json_response(StatusCode::OK, &sources)) };
     let source = shard.parse().ok().and_then(|shard: usize| sources.get(shard));
     let addr = (source.context("there is no such shard")?.ip, settings.redis_port).into();
@@ -120,16 +124,24 @@ pub(crate) async fn serve(
     let (sender, begun) = oneshot::channel();
     let pass_on = move |_, chunks| sender.send(chunks).map_err(|_| String::new());
     let transfer = tokio::spawn(receive_rdb(connector, FILE_FINISH_TIMEOUT, pass_on));
-    match begun.await {
-        Ok(chunks) => Ok(download_response(context, into_stream(chunks))),
-        Err(_) => Err(anyhow!(transfer.await?.err().unwrap_or_default())),
+    match tokio::time::timeout_at(deadline, begun).await {
+        Ok(Ok(chunks)) => Ok(download_response(context, into_stream(chunks))),
+        Ok(Err(_)) => Err(anyhow!(transfer.await?.err().unwrap_or_default())),
+        Err(_) => {
+            transfer.abort();
+            let reason = "Redis has not begun to send a copy yet: try again";
+            Ok(refusal_response(StatusCode::SERVICE_UNAVAILABLE, reason))
+        }
     }
 }
 
-async fn wait_for_sources(settings: &ClusterSettings) -> anyhow::Result<Vec<Source>> {
+async fn wait_for_sources(
+    settings: &ClusterSettings,
+    client: &ReportClient,
+) -> anyhow::Result<Vec<Source>> {
     let started = Instant::now();
     loop {
-        match find_sources(settings).await {
+        match find_sources(settings, client).await {
             Err(_) if started.elapsed() < SOURCES_TIMEOUT => tokio::time::sleep(TURN).await,
             result => return result,
         }
@@ -137,8 +149,11 @@ async fn wait_for_sources(settings: &ClusterSettings) -> anyhow::Result<Vec<Sour
 }
 
 /// For each shard a replica in sync, so that the master need not fork, or else the master.
-async fn find_sources(settings: &ClusterSettings) -> anyhow::Result<Vec<Source>> {
-    let survey = survey_cluster(settings).await;
+async fn find_sources(
+    settings: &ClusterSettings,
+    client: &ReportClient,
+) -> anyhow::Result<Vec<Source>> {
+    let survey = survey_cluster(settings, client).await;
     let reports: Vec<&Report> = survey.values().flatten().collect();
     if reports.is_empty() {
         match survey.iter().find_map(|(ip, it)| Some((ip, it.as_ref().err()?))) {

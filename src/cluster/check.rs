@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::local_redis::LocalRedis;
-use crate::peers::survey_cluster;
+use crate::peers::{ReportClient, survey_cluster};
 use crate::report::RedisState;
 use crate::rules::Wait;
 use crate::settings::NodeSettings;
@@ -16,7 +16,7 @@ pub async fn run(settings: NodeSettings) -> Vec<Finding> {
     let settings = Arc::new(settings);
     let NodeSettings { cluster, shards, nodes_per_shard, .. } = &*settings;
     let mut findings = vec![("redis", check_redis(&settings).await)];
-    let survey = survey_cluster(cluster).await;
+    let survey = survey_cluster(cluster, &ReportClient::new(cluster)).await;
     for (ip, error) in survey.iter().filter_map(|(ip, it)| Some((ip, it.as_ref().err()?))) {
         findings.push(("peer", Err(format!("the sidecar at {ip} {error}"))));
     }

@@ -97,7 +97,9 @@ impl Router {
         if uri.path() != SWITCHOVER_PATH {
             let shard = (uri.path() == SHARD_PATH)
                 .then(|| query_parameter(uri.query(), "number").unwrap_or_default());
-            let response = backup::serve(&self.settings.cluster, context, shard.as_deref()).await;
+            let response =
+                backup::serve(&self.settings.cluster, &self.client, context, shard.as_deref())
+                    .await;
             return response
                 .unwrap_or_else(|it| refusal_response(StatusCode::CONFLICT, &format!("{it:#}")));
         }

@@ -130,8 +130,7 @@ pub(crate) fn known_to(report: &Report) -> impl Iterator<Item = IpAddr> {
 
 /// Collects the reports for a command. It asks the listed addresses first, and then any further
 /// addresses in their reports.
-pub(crate) async fn survey_cluster(settings: &ClusterSettings) -> Survey {
-    let client = ReportClient::new(settings);
+pub(crate) async fn survey_cluster(settings: &ClusterSettings, client: &ReportClient) -> Survey {
     let services = hive_discovery::resolve_once(&settings.discovery).await;
     let mut survey = client.survey(listed(settings, services)).await;
     let known = survey.values().flatten().flat_map(known_to);

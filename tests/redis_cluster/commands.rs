@@ -136,6 +136,15 @@ fn check_and_backup_work_and_the_other_commands_refuse_in_one_sentence() {
 
     let keys = cluster.write_keys("key", 100);
     cluster.wait_until_replicated();
+    // The sidecars must not fall back to the secret with which they have started.
+    std::fs::write(cluster.dir().join("secret"), "the-new-secret-of-this-cluster").unwrap();
+    for node in cluster.all() {
+        let args = ["switchover", &secret_flag(&cluster)];
+        wait::until("the node has the new secret", || {
+            run_remotely(&cluster, node, &args).1.contains("name the shard")
+        });
+    }
+    cluster.wait_until_complete();
     let backup = ["backup", dir.to_str().unwrap(), &secret_flag(&cluster)];
     let (code, output) = run_remotely(&cluster, 0, &backup[..2]);
     assert!(code == 1 && output.contains("the request needs the secret"), "{output}");
