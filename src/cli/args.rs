@@ -13,7 +13,7 @@ use hive_config::{BesideFlags, Flags, Outside, parse_duration};
 use hive_dataset::import::api::MAX_HOLD_SECONDS;
 use hive_election::MAX_PAUSE;
 
-use super::cluster::{self, ClusterArgs, ShardArgs};
+use super::cluster::{self, ClusterArgs};
 use super::config_inputs;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -36,7 +36,7 @@ where
             config_inputs::for_run(flags, sub_matches, &Cli::command())
         }
         (Command::Check(args), Some((_, sub_matches))) => {
-            if args.cluster.shard.is_some() {
+            if cluster::is_in_node() {
                 cluster::refuse_other_flags(sub_matches)?;
             }
             config_inputs::for_run(&args.flags, sub_matches, &Cli::command())
@@ -92,7 +92,7 @@ pub enum Command {
     /// Run the sidecar
     #[command(after_help = RUN_HELP, mut_args(shorten_help))]
     Run(Box<Flags>),
-    /// Check the configuration for `run` or `cluster`, and suggest fixes; takes the same flags
+    /// Check the configuration for `run`, and suggest fixes; takes the same flags
     #[command(after_help = CHECK_HELP, mut_args(shorten_help))]
     Check(Box<CheckArgs>),
     /// Run a proxy beside an application, which forwards its clients to the current master
@@ -170,9 +170,6 @@ pub struct CheckArgs {
     /// Print the findings as JSON: docs/reference/json.md
     #[arg(long)]
     pub json: bool,
-    /// With `--shard`, the command checks a node of a Redis Cluster.
-    #[command(flatten, next_help_heading = "Redis Cluster")]
-    pub(super) cluster: ShardArgs,
 }
 
 /// Arguments of `completions`.
@@ -481,6 +478,7 @@ Examples:
   redis-hive check --service redis-hive-peers --redis 127.0.0.1:6379
   redis-hive check --json
 
+With the variables of a node of Redis Cluster, this is `cluster check`.
 Exit codes: 0 nothing to fix, 1 something to fix, 64 invalid flags (all are
 listed).";
 

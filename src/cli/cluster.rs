@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::parser::ValueSource;
-use clap::{Arg, ArgMatches, Args, Subcommand, value_parser};
+use clap::{Arg, ArgMatches, Args, FromArgMatches, Subcommand, value_parser};
 use hive_cluster::identity::{ClusterName, Shard};
 use hive_cluster::status::{ClusterStatus, STATUS_PATH};
 use hive_cluster::{ClusterSettings, MAX_SHARDS, NodeSettings, read_shards_file};
@@ -91,7 +91,7 @@ pub(super) struct ShardArgs {
     /// The shard of this node, from 0
     #[arg(long, env = "HIVE_SHARD", value_name = "I")]
     #[arg(value_parser = value_parser!(u16).range(0..i64::from(MAX_SHARDS)))]
-    pub shard: Option<Shard>,
+    shard: Option<Shard>,
     /// The wanted number of shards. Slots move once all nodes want the same number
     #[arg(long, env = "HIVE_SHARDS", value_name = "N", conflicts_with = "shards_file")]
     #[arg(value_parser = value_parser!(u16).range(1..=i64::from(MAX_SHARDS)))]
@@ -268,7 +268,21 @@ fn data_dir(flags: &Flags) -> PathBuf {
     of_script.map_or_else(|| flags.data_dir.clone().into(), PathBuf::from)
 }
 
+/// Whether this process has the variables of a node. A hive may have `HIVE_SHARD` for other reasons.
+pub(super) fn is_in_node() -> bool {
+    let is_set = |name| std::env::var_os(name).is_some();
+    is_set("HIVE_SHARD") && (is_set("HIVE_SHARDS") || is_set("HIVE_SHARDS_FILE"))
+}
+
 impl ShardArgs {
+    pub fn from_variables() -> Result<ShardArgs, CommandError> {
+        let matches = ShardArgs::augment_args(clap::Command::new("")).try_get_matches_from([""]);
+        let args = matches.and_then(|matches| ShardArgs::from_arg_matches(&matches));
+        args.map_err(|error| {
+            usage_error(error.to_string().lines().take(1).map(Into::into).collect())
+        })
+    }
+
     /// The error lists all problems.
     fn node_settings(
         &self,

@@ -127,8 +127,9 @@ async fn execute(
             let deduplicator = init_logging(&config.process, hardening_warnings, &warnings);
             run_service(hive_app_proxy::run(config), deduplicator).await
         }
-        Command::Check(args) if args.cluster.shard.is_some() => {
-            cluster::check(&args.cluster, &args.flags, outside, args.json).await
+        Command::Check(args) if cluster::is_in_node() => {
+            cluster::check(&cluster::ShardArgs::from_variables()?, &args.flags, outside, args.json)
+                .await
         }
         Command::Check(args) => {
             let hint = "check needs the flags of `run`; to ask a running node, use `status`";

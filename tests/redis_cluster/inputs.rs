@@ -76,8 +76,9 @@ fn a_volume_of_something_else_is_refused_and_unchanged() {
     for (flag, expected) in
         [("--shard=1", "instead of 'dev-shard-1'"), ("--name=blog", "'blog-shard-0'")]
     {
-        let (code, output) = cluster.run(0, &["check", flag, "--json"]);
-        assert!(code == 1 && output.contains(expected), "{output}");
+        let (code, output) = cluster.run(0, &["cluster", flag, "check"]);
+        let words = output.split_whitespace().collect::<Vec<_>>().join(" ");
+        assert!(code == 1 && words.contains(expected), "{output}");
     }
     cluster.nodes[0].kill(NodePart::Both);
 
