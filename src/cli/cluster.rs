@@ -111,8 +111,8 @@ pub(super) struct ShardArgs {
     /// names once all nodes have one
     #[arg(long, env = "HIVE_ANNOUNCE_HOSTNAME", value_name = "NAME")]
     announce_hostname: Option<String>,
-    /// How long DNS may keep the previous address of that name. For this time after its start, a
-    /// replica is not ready, and takes over only from a dead master
+    /// How long DNS may keep the previous address of that name. For this time after its Redis
+    /// has started, a replica is not ready, and takes over only from a dead master
     #[arg(long, env = "HIVE_HOSTNAME_TTL", value_name = "TIME", default_value = "35s")]
     #[arg(value_parser = |text: &str| parse_duration(text).ok_or("give a time, such as 35s"))]
     hostname_ttl: Duration,

@@ -247,7 +247,6 @@ mod tests {
             shard: 0,
             shards: 3,
             stopping: false,
-            dns_may_be_stale: false,
             redis: RedisState::Gone,
             waiting: None,
             warning: None,

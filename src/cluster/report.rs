@@ -33,9 +33,6 @@ pub struct Report {
     /// The number of shards that this node wants.
     pub shards: Shard,
     pub stopping: bool,
-    /// DNS may still answer the name of this node with the address of its predecessor.
-    #[serde(default)]
-    pub dns_may_be_stale: bool,
     pub redis: RedisState,
     /// For people: why the sidecar waited in its last turn.
     pub waiting: Option<String>,
@@ -44,7 +41,7 @@ pub struct Report {
     /// For people: what is worth knowing, and is no problem now.
     #[serde(default)]
     pub notes: Vec<String>,
-    /// How the present master of the shard became that.
+    /// When and why the master of the shard last changed.
     #[serde(default)]
     pub master_change: Option<MasterChange>,
 }
@@ -126,6 +123,9 @@ pub struct Server {
     /// `None` without `--announce-hostname`.
     #[serde(default)]
     pub redirects: Option<Redirects>,
+    /// DNS may still answer the name of this node with the address of its predecessor.
+    #[serde(default)]
+    pub dns_may_be_stale: bool,
 }
 
 /// What a Redis calls the nodes in its redirects: `cluster-preferred-endpoint-type`.
@@ -200,7 +200,7 @@ impl Report {
 
     /// Whether Kubernetes may send clients here, and go on with a rollout.
     pub fn is_ready(&self) -> bool {
-        let is_resolvable = |it: &Server| it.is_master() || !self.dns_may_be_stale;
+        let is_resolvable = |it: &Server| it.is_master() || !it.dns_may_be_stale;
         !self.stopping
             && self
                 .server()

@@ -72,7 +72,6 @@ type ShardCount = (Shard, Option<String>);
 
 struct Sidecar {
     settings: Arc<NodeSettings>,
-    started: Instant,
     redis: LocalRedis,
     users: Option<UserSync>,
     discovery: Discovery,
@@ -122,7 +121,6 @@ impl Sidecar {
             "started beside a node of Redis Cluster"
         );
         Ok(Sidecar {
-            started: Instant::now(),
             redis: LocalRedis::new(settings.clone(), access),
             users: settings.users_file.clone().map(start_users),
             discovery: hive_discovery::start(cluster.discovery.clone(), lookups),
@@ -222,8 +220,6 @@ impl Sidecar {
             shard: self.settings.shard,
             shards,
             stopping: self.stopping.borrow().is_some(),
-            dns_may_be_stale: self.settings.hostname.is_some()
-                && self.started.elapsed() < self.settings.hostname_ttl,
             redis,
             waiting: self.last_decision.wait.as_ref().map(Wait::to_string),
             warning: None,

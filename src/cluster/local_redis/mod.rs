@@ -295,6 +295,8 @@ impl LocalRedis {
                 "hostname" => Redirects::Names,
                 _ => Redirects::Addresses,
             }),
+            dns_may_be_stale: self.settings.hostname.is_some()
+                && info.number("uptime_in_seconds") < Some(self.settings.hostname_ttl.as_secs()),
             table,
         };
         let (name, is_resizing) =

@@ -224,8 +224,8 @@ pub enum Wait {
     NoMajority,
     #[error("this node does not know the owners of all slots yet")]
     UnknownOwners,
-    #[error("the nodes must learn which of them announce a name")]
-    Hostnames,
+    #[error("this node and {0} must learn over the bus whether the other announces a name")]
+    Hostnames(String),
     #[error(
         "DNS may still have the previous address of this new replica: until --hostname-ttl has \
          passed, it takes over only from a dead master"

@@ -33,6 +33,7 @@ impl Cluster<'_> {
         let is_new_shard = || self.slots_of_other_shards() == Slots::all();
         require(me.node().has_slots() || is_new_shard(), Wait::AllNodes)?;
         self.knows_owners()?;
+        self.knows_names()?;
         self.begin_with_libraries(decision)?;
         decision.actions.push(Action::OpenAsMaster { keys: me.server.keys });
         Ok(())

@@ -229,8 +229,7 @@ impl<'a> Cluster<'a> {
         let owned = if is_new { Slots::all() } else { assigned.iter().collect() };
         let dead = self.silent_nodes().filter(|node| node.is_suspected()).map(|node| &node.slots);
         let unknown = &(&owned - &self.me.table().assigned()) - &dead.collect();
-        require(unknown.is_empty(), Wait::UnknownOwners)?;
-        self.knows_names()
+        require(unknown.is_empty(), Wait::UnknownOwners)
     }
 
     /// Succeeds once the last turns have waited for this reason for `duration`.

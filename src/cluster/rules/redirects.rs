@@ -2,26 +2,29 @@
 //! whose name it lacks. So names come after all nodes have one, and go before a node without one
 //! opens.
 
-use super::{Action, Cluster, Decision, Pod, Wait, require};
+use super::{Action, Cluster, Decision, Pod, Wait};
 use crate::report::Redirects;
 use crate::table::Node;
 
 impl Cluster<'_> {
     pub(super) fn update_redirects(&self, decision: &mut Decision) {
         let Some(redirects) = self.me.server.redirects else { return };
-        // Clients only learn of masters with slots and of replicas, and not of a node that this one
-        // knows from gossip alone.
-        let is_shown =
-            |node: &&Node| node.has_slots() || (node.master().is_some() && !node.is_suspected());
-        let mut shown = self.me.table().nodes().filter(|node| node.ip.is_some()).filter(is_shown);
-        let lacks_name = shown.any(|node| node.hostname.is_none());
+        // Clients learn of masters with slots and of replicas, also of a dead one until Cluster has
+        // agreed on that, but not of a node that this one knows from gossip alone.
+        let is_shown = |node: &&Node| {
+            let is_gone = (node.ip.is_none() || node.is_suspected()) && self.is_calm();
+            node.has_slots() || (node.master().is_some() && !is_gone)
+        };
+        let lacks_name =
+            self.me.table().nodes().filter(is_shown).any(|node| node.hostname.is_none());
+        let has_switched =
+            self.pods.iter().any(|pod| pod.server.redirects == Some(Redirects::Names));
         decision.ask_everyone |= lacks_name || redirects == Redirects::Addresses;
         // A table lacks the name of a restarted node for a moment. Only a report ends the names,
         // because clients with TLS cannot use addresses.
-        let wanted = match self.all_have_names() {
-            false => Redirects::Addresses,
-            true if lacks_name => redirects,
+        let wanted = match self.all_have_names() && (has_switched || !lacks_name) {
             true => Redirects::Names,
+            false => Redirects::Addresses,
         };
         decision.actions.extend((wanted != redirects).then_some(Action::SetRedirects(wanted)));
     }
@@ -36,7 +39,8 @@ impl Cluster<'_> {
             true => knows(self.me, other) && knows(other, self.me),
             false => other.server.redirects != Some(Redirects::Names),
         };
-        require(self.other_pods().all(agrees), Wait::Hostnames)
+        let other = self.other_pods().find(|other| !agrees(*other));
+        other.map_or(Ok(()), |other| Err(Wait::Hostnames(other.member().to_owned())))
     }
 
     fn all_have_names(&self) -> bool {

@@ -47,7 +47,7 @@ impl<'a> Cluster<'a> {
         let may_lag = me.server.open && must_hand_over(master) && !me.server.rewriting_aof;
         require(may_lag || me.server.caught_up == Some(true), Wait::Behind)?;
         if me.server.open {
-            require(!me.report.dns_may_be_stale, Wait::StaleDns)?;
+            require(!me.server.dns_may_be_stale, Wait::StaleDns)?;
             return self.switch_over(master, decision);
         }
         // A master refuses its vote to a node that it does not know as a replica.
@@ -58,6 +58,7 @@ impl<'a> Cluster<'a> {
         let is_known = self.pods.iter().filter(|pod| pod.node().has_slots()).all(knows_me);
         require(is_known && self.has_met_everyone(), Wait::UnknownToMasters)?;
         self.knows_owners()?;
+        self.knows_names()?;
         decision.actions.push(Action::OpenAsReplica);
         Ok(())
     }

@@ -291,6 +291,7 @@ impl Redis {
             free_bytes: None,
             libraries: None,
             redirects: None,
+            dns_may_be_stale: false,
         }
     }
 }

@@ -217,7 +217,6 @@ impl World {
             shard: pod.shard,
             shards: self.shards,
             stopping: sidecar.stopping,
-            dns_may_be_stale: false,
             redis: match &pod.redis {
                 None => RedisState::Gone,
                 Some(redis) if redis.loaded_at > self.now => RedisState::Loading { open: false },
