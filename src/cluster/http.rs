@@ -28,7 +28,7 @@ use crate::report::Report;
 use crate::rules::misplaced_slots;
 use crate::settings::NodeSettings;
 use crate::status::{ClusterStatus, STATUS_PATH};
-use crate::switchover::{self, Requests, SWITCHOVER_PATH};
+use crate::switchover::{self, PendingRequester, SWITCHOVER_PATH};
 
 /// No turn takes this long, because each of its steps has a time limit.
 const LIVENESS_TIMEOUT: Duration = Duration::from_secs(30);
@@ -64,7 +64,7 @@ pub(crate) struct Router {
     client: ReportClient,
     authorizer: Authorizer,
     published: watch::Receiver<Option<Arc<Published>>>,
-    requests: Requests,
+    requester: PendingRequester,
     status: Arc<Mutex<Option<(Instant, ClusterStatus)>>>,
 }
 
@@ -73,11 +73,11 @@ impl Router {
         settings: Arc<NodeSettings>,
         client: ReportClient,
         published: watch::Receiver<Option<Arc<Published>>>,
-        requests: Requests,
+        requester: PendingRequester,
     ) -> Router {
         let authorizer =
             Authorizer::new(client.keyring.clone(), Keyring::fixed(Secrets::default()));
-        Router { settings, client, authorizer, published, requests, status: Arc::default() }
+        Router { settings, client, authorizer, published, requester, status: Arc::default() }
     }
 
     async fn survey(&self, Published { report: me, addresses, .. }: &Published) -> Survey {
@@ -109,7 +109,7 @@ impl Router {
             uri.query(),
             &reports,
             &self.client,
-            &self.requests,
+            &self.requester,
             self.published.clone(),
         )
         .await;

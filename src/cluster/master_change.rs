@@ -10,6 +10,7 @@ use tokio::time::Instant;
 use crate::identity::NodeId;
 use crate::report::{RedisState, Report};
 use crate::rules::{Action, ClaimReason, FailoverReason};
+use crate::table::Node;
 
 /// Redis abandons a failover after 5 s, so an older attempt has not caused a change.
 const FAILOVER_TIME: Duration = Duration::from_secs(6);
@@ -63,14 +64,19 @@ impl MasterChanges {
         };
         let (myself, is_master) = (&server.table.myself, server.open && server.is_master());
         if self.was_master.replace(is_master) == Some(false) && is_master {
-            let voted = || ("the master was silent, and the others voted".to_owned(), false);
-            let (reason, requested) = self.cause.take().map_or_else(voted, |it| (it.1, it.2));
+            let unknown = || ("a failover that no sidecar has started".to_owned(), false);
+            let (reason, requested) = self.cause.take().map_or_else(unknown, |it| (it.1, it.2));
             self.last =
                 Some(MasterChange { id: myself.id, at: timestamp_now(), reason, requested });
         }
         self.cause
             .take_if(|it| is_master || (!server.is_master() && it.0.elapsed() > FAILOVER_TIME));
         let master = myself.master().unwrap_or(myself.id);
+        let is_silent = server.table.get(master).is_some_and(Node::is_suspected);
+        if is_silent && self.cause.as_ref().is_none_or(|(.., requested)| *requested) {
+            let reason = "the master was silent, and the others voted".to_owned();
+            self.cause = Some((Instant::now(), reason, false));
+        }
         let known = others.iter().filter_map(|it| it.master_change.as_ref()).chain(&self.last);
         let last = known.filter(|it| it.id == master).max_by_key(|it| &it.at).cloned();
         self.last.clone_from(&last);

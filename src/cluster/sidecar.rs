@@ -53,12 +53,12 @@ pub async fn run(settings: NodeSettings) -> anyhow::Result<()> {
     let settings = Arc::new(settings);
     let client = ReportClient::new(&settings.cluster);
     let (publisher, published) = watch::channel(None);
-    let (requests, request) = watch::channel(Weak::new());
-    let router = Router::new(settings.clone(), client.clone(), published, requests);
+    let (pending, requester) = watch::channel(Weak::new());
+    let router = Router::new(settings.clone(), client.clone(), published, pending);
     let port = settings.cluster.http_port;
     let _server = hive_http::server::listen(settings.bind, port, router)
         .with_context(|| format!("--http-port {port}: cannot listen"))?;
-    let sidecar = Sidecar::start(settings, client, publisher, stopping, request)?;
+    let sidecar = Sidecar::start(settings, client, publisher, stopping, requester)?;
     tokio::select! {
         () = sidecar.run() => {}
         () = signals => {}
@@ -82,8 +82,8 @@ struct Sidecar {
     shards: watch::Receiver<ShardCount>,
     /// When the signal to stop came.
     stopping: watch::Receiver<Option<Instant>>,
-    /// The person who waits for this node to take over.
-    request: watch::Receiver<Weak<String>>,
+    /// Names the person who asks this node to take over.
+    requester: watch::Receiver<Weak<String>>,
     master_changes: MasterChanges,
     publisher: watch::Sender<Option<Arc<Published>>>,
     counters: Counters,
@@ -101,7 +101,7 @@ impl Sidecar {
         client: ReportClient,
         publisher: watch::Sender<Option<Arc<Published>>>,
         stopping: watch::Receiver<Option<Instant>>,
-        request: watch::Receiver<Weak<String>>,
+        requester: watch::Receiver<Weak<String>>,
     ) -> anyhow::Result<Sidecar> {
         let cluster = &settings.cluster;
         let access = cluster.read_access().map_err(|error| anyhow!(error))?;
@@ -133,7 +133,7 @@ impl Sidecar {
             ),
             shards: watch_shards(&settings),
             stopping,
-            request,
+            requester,
             master_changes: MasterChanges::default(),
             publisher,
             counters: Counters::default(),
@@ -188,7 +188,7 @@ impl Sidecar {
         self.peers.refresh(me, addresses, self.last_decision.ask_everyone).await;
         // After a suspension of this process, the state of the local Redis may have changed.
         if published.age() < peers::REPORT_LIFE.get() {
-            let requester = self.request.borrow().upgrade();
+            let requester = self.requester.borrow().upgrade();
             self.decider.is_requested = requester.is_some();
             let decision = self.decider.turn(boot_time(), me, &self.peers.reports());
             if decision.wait != self.last_decision.wait {

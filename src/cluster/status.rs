@@ -134,16 +134,19 @@ impl ClusterStatus {
             .chain(reports.iter().map(|report| report.shard))
             .chain(entries.iter().filter(|node| node.has_slots()).map(|node| node.shard()))
             .collect();
+        // A node whose Redis is down repeats the change that it last knew.
+        let master_change = |shard| {
+            let owners = entries.iter().filter(|node| node.shard() == shard && node.has_slots());
+            let master = owners.max_by_key(|node| node.epoch)?.id;
+            let changes = reports.iter().filter_map(|it| it.master_change.as_ref());
+            changes.filter(|it| it.id == master).max_by_key(|it| &it.at).cloned()
+        };
         let shard_status = |shard| ShardStatus {
             shard,
             slots: slots_of(&entries, shard).len(),
             writable_slots: slots_of(&writers, shard).len(),
             ranges: slots_of(&entries, shard).ranges().collect(),
-            master_change: reports
-                .iter()
-                .filter(|it| it.shard == shard)
-                .filter_map(|it| it.master_change.clone())
-                .max_by(|one, other| one.at.cmp(&other.at)),
+            master_change: master_change(shard),
             nodes: reports
                 .iter()
                 .filter(|it| it.shard == shard)

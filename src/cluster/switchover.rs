@@ -17,11 +17,13 @@ use crate::peers::ReportClient;
 use crate::report::{Refusal, Report};
 
 pub const SWITCHOVER_PATH: &str = "/switchover";
-/// Longer than two attempts of Redis, and shorter than the patience of the command.
+/// Redis abandons an attempt after 5 s. None begins after the first of these times, so the master
+/// does not change after the command has reported a failure.
+const REQUEST_TIME: Duration = Duration::from_secs(6);
 const RESULT_TIMEOUT: Duration = Duration::from_secs(12);
 
-/// The person who waits for this node to take over, as long as that request lasts.
-pub(crate) type Requests = watch::Sender<std::sync::Weak<String>>;
+/// Names the person who asks this node to take over, as long as that request lasts.
+pub(crate) type PendingRequester = watch::Sender<std::sync::Weak<String>>;
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 enum Obstacle {
@@ -35,7 +37,7 @@ enum Obstacle {
     IsMaster(String),
     #[error("slots of this shard are moving: try again after the resize")]
     Resize,
-    #[error("no replica that could take over is ready and in sync")]
+    #[error("no replica that could take over is ready and in sync: a new one may wait for DNS")]
     NoReplica,
 }
 
@@ -86,7 +88,7 @@ pub(crate) async fn serve(
     query: Option<&str>,
     reports: &[&Report],
     client: &ReportClient,
-    requests: &Requests,
+    pending: &PendingRequester,
     mut published: watch::Receiver<Option<Arc<Published>>>,
 ) -> HttpResponse {
     let parameter = |name| query_parameter(query, name).filter(|it| !it.is_empty());
@@ -104,7 +106,11 @@ pub(crate) async fn serve(
         return forward(query, chosen, client).await;
     }
     let request = Arc::new(requester(query, None).to_string());
-    requests.send_replace(Arc::downgrade(&request));
+    pending.send_replace(Arc::downgrade(&request));
+    tokio::spawn(async move {
+        tokio::time::sleep(REQUEST_TIME).await;
+        drop(request);
+    });
     let is_master = |it: &Option<Arc<Published>>| {
         it.as_ref().and_then(|it| it.report.server()).is_some_and(|it| it.table.myself.has_slots())
     };
