@@ -100,6 +100,8 @@ fn a_master_that_a_person_has_chosen_is_not_moved_to_spread_the_masters() {
     wait::holds_for("the master stays", std::time::Duration::from_secs(8), || {
         cluster.replication(chosen, "role").as_deref() == Some("master")
     });
+    cluster.nodes[chosen].freeze(NodePart::Both);
+    cluster.wait_for("the vote is reported", |it| reason(it, 0).ends_with("the others voted"));
 }
 
 #[test]

@@ -17,8 +17,14 @@ impl Cluster<'_> {
         };
         let lacks_name =
             self.me.table().nodes().filter(is_shown).any(|node| node.hostname.is_none());
-        let has_switched =
-            self.pods.iter().any(|pod| pod.server.redirects == Some(Redirects::Names));
+        // A node that starts does as the open ones do.
+        let counts =
+            |pod: &&Pod<'_>| pod.id() == self.me.id() || (pod.server.open && !self.me.server.open);
+        let has_switched = self
+            .pods
+            .iter()
+            .filter(counts)
+            .any(|pod| pod.server.redirects == Some(Redirects::Names));
         decision.ask_everyone |= lacks_name || redirects == Redirects::Addresses;
         // A table lacks the name of a restarted node for a moment. Only a report ends the names,
         // because clients with TLS cannot use addresses.
