@@ -8,7 +8,9 @@ use hive_test_support::process::run_for_stdout;
 use serde_json::{Value, json};
 
 use super::assert_refused;
-use crate::helm::{KUBE_VERSION, chart_dir, cluster_chart_dir, newest_helm, template};
+use crate::helm::{
+    KUBE_VERSION, both_helm_versions, chart_dir, cluster_chart_dir, newest_helm, template,
+};
 use crate::manifests::api_server::{existing_object, render_chart_beside};
 use crate::objects::{as_slice, expect_str, of_kind, parse_yaml};
 
@@ -53,6 +55,18 @@ fn kubectl_never_has_to_change_the_pod_of_a_hook() {
             }
         }
         assert_eq!(applied.len(), 2 * hooks, "the change reaches every hook");
+    }
+}
+
+/// The manual names this pod.
+#[test]
+fn with_a_cluster_the_pod_of_a_hook_keeps_its_name() {
+    for helm in both_helm_versions() {
+        // Without this flag, `helm template` of Helm 3 does not ask which kinds there are.
+        let flag = helm.ends_with("helm-3").then(|| "--validate".to_owned());
+        let values = "{fullnameOverride: mine, shards: 1}";
+        let text = render_chart_beside(&helm, &cluster_chart_dir(), Vec::new(), values, flag);
+        assert!(text.unwrap().contains("name: mine-upgrade-check\n"), "{}", helm.display());
     }
 }
 

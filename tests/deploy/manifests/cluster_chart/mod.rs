@@ -138,8 +138,6 @@ fn only_an_upgrade_that_may_change_the_pods_checks_the_rollout() {
     let hooks: Vec<_> = of_kind(&installed, "Pod").filter(checks_rollout).collect();
     let [hook] = hooks[..] else { panic!("{hooks:?}") };
     assert_eq!(hook["metadata"]["annotations"]["helm.sh/hook"], "pre-upgrade");
-    let name = &hook["metadata"]["name"];
-    assert!(expect_str(name).ends_with("-upgrade-check"), "the manual names this pod: {name}");
     let variable = json!({"name": "HIVE_NODES_PER_SHARD", "value": "2"});
     assert_eq!(hook["spec"]["containers"][0]["env"][1], variable);
 
