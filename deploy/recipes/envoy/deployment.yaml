@@ -44,7 +44,7 @@ spec:
             timeoutSeconds: 3
             failureThreshold: 10
           resources:
-            requests: {cpu: 100m, memory: 64Mi}
+            requests: {cpu: 100m, memory: 128Mi}
             limits: {memory: 256Mi}
           securityContext:
             allowPrivilegeEscalation: false
