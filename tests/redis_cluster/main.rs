@@ -11,6 +11,7 @@
 //! | `HIVE_SHARDING_OUTAGES` | the number of total outages with power cuts |
 
 mod audit;
+mod clients;
 mod commands;
 mod credentials;
 mod failover;

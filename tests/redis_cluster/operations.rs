@@ -9,10 +9,10 @@ use hive_cluster::status::NodeState;
 use hive_local::cluster::LocalClusterOptions;
 use hive_local::nodes::{HTTP_PORT, NodePart};
 use hive_test_support::client::ClientConfig;
-use hive_test_support::files::{repo_root, temp_dir};
+use hive_test_support::files::temp_dir;
 use hive_test_support::ports::free_ports;
 use hive_test_support::prerequisites::find_server;
-use hive_test_support::process::{ChildGuard, exe, run_for_stdout, stretched_limits};
+use hive_test_support::process::{ChildGuard, exe, stretched_limits};
 use hive_test_support::redis_server::{RedisServer, send};
 use hive_test_support::{http, wait};
 
@@ -217,33 +217,6 @@ fn the_backup_of_a_hive_spreads_over_the_shards() {
         assert!(status.shards.iter().all(|shard| shard.master().unwrap().keys > 0), "{status}");
     }
     cluster.assert_has(&keys);
-}
-
-/// Each library writes in its cluster mode until its input ends, and then reads all keys.
-#[test]
-#[ignore = "a part of `tests/run all`"]
-fn client_libraries_see_no_error_in_a_resize_and_a_rollout() {
-    let Some(options) = options(&[]) else { return };
-    let script = repo_root().join("tests/redis_cluster/clients/run");
-    run_for_stdout(Command::new(&script).arg("install"), b"");
-    let mut cluster = Cluster::formed(options);
-    let clients = ["redis-py", "ioredis", "node-redis"].map(|library| {
-        let mut command = Command::new(&script);
-        command.arg(library).arg(cluster.nodes[2].ip.to_string());
-        let mut client = ChildGuard::spawn(command.stdin(Stdio::piped()).stdout(Stdio::piped()));
-        let mut lines = BufReader::new(client.stdout.take().unwrap()).lines().map(Result::unwrap);
-        assert_eq!(lines.next().as_deref(), Some("writing"), "{library}");
-        (library, client, lines)
-    });
-    if cluster.can_resize() {
-        cluster.grow_to_four();
-    }
-    cluster.roll_out();
-    let results = clients.map(|(library, mut client, lines)| {
-        drop(client.stdin.take());
-        format!("{library}: {}", lines.collect::<Vec<_>>().join("; "))
-    });
-    assert!(results.iter().all(|it| it.ends_with(": 0 errors, 0 lost")), "{results:#?}");
 }
 
 #[test]

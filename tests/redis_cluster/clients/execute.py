@@ -1,0 +1,34 @@
+"""The commands of redis-py: see `run`."""
+
+import os
+import runpy
+import sys
+from concurrent.futures import Future, ThreadPoolExecutor
+
+from redis import RedisError
+from redis.cluster import RedisCluster
+from redis.exceptions import RedisClusterException
+
+# The commands that run at the same time, as in a web server.
+THREADS = 4
+
+
+def execute(client: RedisCluster, command: str, key: str) -> None:
+    try:
+        reply = client.set(key, 1) if command == "set" else client.exists(key)
+        result = "ok" if reply else "is lost"
+    except (RedisError, RedisClusterException) as error:
+        result = f"{type(error).__name__} {error}"
+    # One system call keeps the lines of the threads apart.
+    os.write(sys.stdout.fileno(), f"{key} {result}\n".encode())
+
+
+def main() -> None:
+    client = runpy.run_path(sys.argv[1])["client"]
+    threads = ThreadPoolExecutor(THREADS)
+    for line in sys.stdin:
+        # The callback logs an unexpected exception.
+        threads.submit(execute, client, *line.split()).add_done_callback(Future.result)
+
+
+main()
