@@ -594,8 +594,8 @@ def release() -> None:
     run(str(ROOT / "tests/release/install"), program)
 
 
-def sharding(name: str) -> None:
-    if subprocess.run([sys.executable, "-B", str(Path(__file__).with_name("sharding.py")), name]).returncode != 0:
+def sharding(name: str, program: str = "sharding.py") -> None:
+    if subprocess.run([sys.executable, "-B", str(Path(__file__).with_name(program)), name]).returncode != 0:
         sys.exit(f"FAILED: {name}")
 
 
@@ -618,6 +618,8 @@ INSTALLATIONS: dict[str, Callable[[], None]] = {
     "sharding": lambda: sharding("sharding"),
     "sharding-dead-machine": lambda: sharding("sharding-dead-machine"),
     "sharding-hooks": lambda: sharding("sharding-hooks"),
+    "sharding-names": lambda: sharding("sharding-names", "sharding_names.py"),
+    "sharding-outside": lambda: sharding("sharding-outside", "sharding_names.py"),
 }
 
 

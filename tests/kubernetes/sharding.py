@@ -54,6 +54,10 @@ def upgrade(*values: str) -> None:
     run(*HELM_UPGRADE, *(f"--set={value}" for value in values))
 
 
+def pod_ids() -> set[str]:
+    return {pod["metadata"]["uid"] for pod in list_pods(PODS)}
+
+
 def wanted_shards() -> int:
     return int(kubectl("get", "configmap", f"{NAME}-shards", "--output=jsonpath={.data.shards}"))
 
@@ -356,14 +360,14 @@ SCENARIOS: dict[str, Callable[[], None]] = {
 }
 
 
-def main() -> None:
+def main(scenarios: dict[str, Callable[[], None]]) -> None:
     name = sys.argv[1]
     kubectl("create", "namespace", name)
     kubectl("label", "namespace", name, "pod-security.kubernetes.io/enforce=restricted")
     kubectl("config", "set-context", "--current", f"--namespace={name}")
     create_secret(name)
-    SCENARIOS[name]()
+    scenarios[name]()
 
 
 if __name__ == "__main__":
-    main()
+    main(SCENARIOS)

@@ -1,0 +1,20 @@
+# The scenario runs sharding_client.py in this pod. Pod security keeps it out of the namespace of the cluster.
+apiVersion: v1
+kind: Pod
+metadata:
+  name: client
+spec:
+  terminationGracePeriodSeconds: 0
+  # The manual's settings name the Service as an application in its namespace does.
+  dnsConfig:
+    searches: [sharding-names.svc.cluster.local]
+  containers:
+    - name: client
+      # The image only has links into /host, so Python and the program come from this machine.
+      image: localhost/app:1
+      command: [sleep, infinity]
+      volumeMounts:
+        - {name: host, mountPath: /host, readOnly: true}
+  volumes:
+    - name: host
+      hostPath: {path: /}
