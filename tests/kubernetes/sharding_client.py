@@ -11,9 +11,11 @@ import json
 import os
 import runpy
 import secrets
+import socket
 import sys
 import time
 from collections import Counter
+from contextlib import suppress
 from threading import Lock, Thread
 
 from redis.cluster import RedisCluster
@@ -49,7 +51,7 @@ class Writer(Thread):
                     self.writes += 1
                 # An application also sees errors that are no RedisError.
                 except Exception as error:
-                    self.errors[repr(error)] += 1
+                    self.errors[f"{type(error).__name__}: {error}"] += 1
                 self.longest = max(self.longest, time.monotonic() - started)
             time.sleep(WRITE_INTERVAL)
 
@@ -66,8 +68,20 @@ class Writer(Thread):
             return report | {"lost": pipeline.execute().count(None), "masters": masters}
 
 
+def keep_dns_cache_filled(client: RedisCluster) -> None:
+    """Other applications connect at any time. Without them, DNS would have no old address of a replaced pod."""
+    hosts: set[str] = set()
+    while True:
+        hosts |= {node.host for node in client.get_nodes()}
+        for host in hosts:
+            with suppress(socket.gaierror):
+                socket.getaddrinfo(host, None)
+        time.sleep(1)
+
+
 os.chdir(sys.argv[1])
 writer = Writer()
 writer.start()
+Thread(target=keep_dns_cache_filled, args=[writer.client], daemon=True).start()
 for _ in sys.stdin:
     print(json.dumps(writer.report()), flush=True)

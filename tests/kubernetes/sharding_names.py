@@ -27,7 +27,7 @@ CLIENT_PAGE = "docs/connect/cluster.md"
 STARTUP_NODE = f'ClusterNode("{NAME}", 6379)'
 # The longest write in seconds. The client retries, so a name that leads to a pod's old address shows here, and only
 # later as an error.
-MAX_WRITE = 5
+MAX_WRITE = 3
 # The domain of the pods below the headless Service, in the scenario sharding-names.
 PEERS = f"{NAME}-peers.sharding-names.svc.cluster.local"
 # As in the manual's examples. Only the file of hosts in the outside network has these names.
