@@ -150,14 +150,18 @@ def back_up(folder: Path) -> str:
         kubectl("apply", "--filename=-", stdin=json.dumps(item))
     Path("backup.yaml").write_text(documented(PAGE, "Back up and restore", "yaml")[0])
     run(*HELM_UPGRADE, "--values=backup.yaml")
-    run_documented(PAGE, "Back up and restore")
-    kubectl("wait", "--for=condition=Complete", "job/backup-now", f"--timeout={TIMEOUT}s")
+    for _ in range(2):
+        earlier = set(folder.iterdir())
+        run_documented(PAGE, "Back up and restore")
+        kubectl("wait", "--for=condition=Complete", "job/backup-now", f"--timeout={TIMEOUT}s")
+        if not set(folder.iterdir()) - earlier:
+            sys.exit("FAILED: backup-now has written no new backup")
     return max(folder.iterdir()).name
 
 
 def uninstall() -> None:
-    run("helm", "uninstall", NAME, "--wait")
-    kubectl("delete", "persistentvolumeclaims", PODS)
+    run_documented(PAGE, "Uninstall")
+    wait_until("the pods are gone", lambda: not pod_ids())
 
 
 def restore_with_tls(backup: str) -> None:
@@ -335,8 +339,9 @@ def grow_and_roll_back(wait: bool) -> None:
         wait_until("the pods of shard 3 are gone", lambda: not list_pods(f"{PODS},redis-hive/shard=3"))
     elif "rollback-check" in result.stderr:
         print(f"    refused: {kubectl('logs', f'{NAME}-rollback-check').strip()}", flush=True)
-        # Helm leaves a refused rollback pending, and accepts no upgrade until that revision is deleted.
-        kubectl("delete", "secrets", f"--selector=owner=helm,name={NAME},status=pending-rollback")
+        if "another operation" not in (error := refusal_of(*HELM_UPGRADE)):
+            sys.exit(f"FAILED: expected a release that is pending: {error}")
+        run_documented(PAGE, "A refused upgrade or rollback")
         upgrade()
     else:
         sys.exit(f"FAILED: the rollback fails for another reason: {result.stderr}")
