@@ -620,6 +620,7 @@ INSTALLATIONS: dict[str, Callable[[], None]] = {
     "sharding-hooks": lambda: sharding("sharding-hooks"),
     "sharding-names": lambda: sharding("sharding-names", "sharding_names.py"),
     "sharding-outside": lambda: sharding("sharding-outside", "sharding_names.py"),
+    "sharding-tasks": lambda: sharding("sharding-tasks", "sharding_tasks.py"),
 }
 
 
