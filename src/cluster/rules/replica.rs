@@ -79,8 +79,10 @@ impl<'a> Cluster<'a> {
     /// Whether the master has ended or restarted. Silence alone waits for the timeout of Cluster.
     fn is_dead(&self, master: &Node) -> bool {
         if let Some(pod) = self.pod(master.id) {
-            // A wrong epoch in some table can make two nodes replicas of each other.
-            return !pod.server.open || pod.node().master() == Some(self.me.id());
+            // A wrong epoch in some table can make two nodes replicas of each other. But the last
+            // report of a successor shows the same for a moment after each switchover.
+            let is_lasting = self.view.table_age >= self.vote_time() * 2;
+            return !pod.server.open || (is_lasting && pod.node().master() == Some(self.me.id()));
         }
         let has_moved = self.shard_answers(self.shard())
             && self.reports_of(self.shard()).all(|report| Some(report.ip) != master.ip);

@@ -412,3 +412,28 @@ fn a_replica_that_lags_takes_over_from_a_master_that_stops() {
     world.heal();
     assert_eq!((world.master_of(0), world.data_losses), (Some(replica), 0));
 }
+
+/// A forced vote would bring the former master back without the first writes of its successor.
+#[test]
+fn a_former_master_does_not_take_an_old_report_of_its_successor_for_its_death() {
+    let (mut world, master, replica) = calm_world(true);
+    let report_of = |world: &World, pod: usize| {
+        (*world.pods[pod].sidecar.as_ref().expect("a sidecar").reports[0]).clone()
+    };
+    let mut old_report = report_of(&world, replica);
+    let RedisState::Running(server) = &mut old_report.redis else { panic!("{old_report:?}") };
+    server.caught_up = Some(false);
+    world.pods[replica].sidecar.as_mut().unwrap().decider.is_requested = true;
+    let step = |_| {
+        world.step();
+        report_of(&world, master)
+    };
+    let me = (0..20).map(step).find(|it| !it.server().unwrap().is_master()).expect("a switchover");
+    let mut sidecar = world.pods[master].sidecar.take().unwrap();
+    let forces_a_vote = [0, 2, 6].map(|seconds| {
+        let decision = sidecar.decider.turn(world.now + seconds * SECOND, &me, &[&old_report]);
+        decision.actions.iter().any(|action| matches!(action, Action::Failover(_)))
+    });
+    // No report lasts until the third turn, so the two nodes then really follow each other.
+    assert_eq!(forces_a_vote, [false, false, true]);
+}
