@@ -192,7 +192,7 @@ impl Pods {
         self.cluster.nodes.truncate(size);
     }
 
-    /// Asks only the sidecars, because the client of the harness needs addresses in the certificate.
+    /// Asks only the sidecars: the client of the harness needs addresses in the certificate.
     fn wait_until_complete(&mut self, shards: u16) {
         let mut left = u16::MAX;
         while left > 0 {
