@@ -3,7 +3,8 @@
 import os
 import runpy
 import sys
-from concurrent.futures import Future, ThreadPoolExecutor
+from queue import LifoQueue
+from threading import Thread
 
 from redis import RedisError
 from redis.cluster import RedisCluster
@@ -25,10 +26,17 @@ def execute(client: RedisCluster, command: str, key: str) -> None:
 
 def main() -> None:
     client = runpy.run_path(sys.argv[1])["client"]
-    threads = ThreadPoolExecutor(THREADS)
+    # The newest command goes first, so that the backlog of an outage does not hide its end.
+    lines: LifoQueue[str] = LifoQueue()
+
+    def work() -> None:
+        while True:
+            execute(client, *lines.get().split())
+
+    for _ in range(THREADS):
+        Thread(target=work, daemon=True).start()
     for line in sys.stdin:
-        # The callback logs an unexpected exception.
-        threads.submit(execute, client, *line.split()).add_done_callback(Future.result)
+        lines.put(line)
 
 
 main()
