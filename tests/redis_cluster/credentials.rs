@@ -134,6 +134,7 @@ fn a_redis_that_accepts_anyone_beside_a_password_is_a_problem_until_it_refuses_t
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn with_passwords_users_and_tls_a_cluster_resizes_under_load() {
     let (dir, authority) = (temp_dir(), CertificateAuthority::new("cluster"));
     let Some(mut cluster) = secured_cluster(&dir) else { return };

@@ -64,6 +64,7 @@ fn a_cluster_grows_and_replaces_a_master_under_load_and_shows_its_state() {
 
 /// Redis moves slots with other commands than Valkey.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_cluster_of_redis_8_grows_and_replaces_a_master_too() {
     let Some((options, redis_server)) = options(&[]).zip(find_server("redis-8.8")) else { return };
     assert_grows_and_replaces_a_master(LocalClusterOptions { redis_server, ..options });
@@ -117,6 +118,7 @@ fn a_signal_to_all_pods_loses_nothing() {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn masters_spread_over_the_machines() {
     let Some(options) = options(&[]) else { return };
     let mut cluster = Cluster::new(options);
@@ -201,6 +203,7 @@ fn a_backup_restores_into_a_new_cluster_and_never_into_a_running_one() {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn the_backup_of_a_hive_spreads_over_the_shards() {
     let Some(mut options) = options(&[VOLUMES]) else { return };
     let hive = RedisServer::master(&options.redis_server);
