@@ -30,6 +30,8 @@ pub(crate) struct MasterChanges {
     last: Option<MasterChange>,
     /// `None` until this sidecar has seen the state of its Redis.
     was_master: Option<bool>,
+    /// The master of this node in the last turn.
+    followed: Option<NodeId>,
     /// The last action that can make this node the master: its time, its reason, and whether a
     /// person has asked for it.
     cause: Option<(Instant, String, bool)>,
@@ -64,19 +66,23 @@ impl MasterChanges {
         };
         let (myself, is_master) = (&server.table.myself, server.open && server.is_master());
         if self.was_master.replace(is_master) == Some(false) && is_master {
-            let unknown = || ("a failover that no sidecar has started".to_owned(), false);
-            let (reason, requested) = self.cause.take().map_or_else(unknown, |it| (it.1, it.2));
+            // Valkey can win a vote between two turns, so only the table shows its cause.
+            let former = self.followed.and_then(|id| server.table.get(id));
+            let is_vote = former.is_some_and(Node::is_suspected);
+            let cause = self.cause.take().filter(|(.., requested)| !(is_vote && *requested));
+            let other_cause = match is_vote {
+                true => "the master was silent, and the others voted",
+                false => "a failover that no sidecar has started",
+            };
+            let (reason, requested) =
+                cause.map_or((other_cause.to_owned(), false), |it| (it.1, it.2));
             self.last =
                 Some(MasterChange { id: myself.id, at: timestamp_now(), reason, requested });
         }
         self.cause
             .take_if(|it| is_master || (!server.is_master() && it.0.elapsed() > FAILOVER_TIME));
         let master = myself.master().unwrap_or(myself.id);
-        let is_silent = server.table.get(master).is_some_and(Node::is_suspected);
-        if is_silent && self.cause.as_ref().is_none_or(|(.., requested)| *requested) {
-            let reason = "the master was silent, and the others voted".to_owned();
-            self.cause = Some((Instant::now(), reason, false));
-        }
+        self.followed = myself.master();
         let known = others.iter().filter_map(|it| it.master_change.as_ref()).chain(&self.last);
         let last = known.filter(|it| it.id == master).max_by_key(|it| &it.at).cloned();
         self.last.clone_from(&last);
