@@ -128,8 +128,11 @@ fn status_names_a_machine_whose_death_stops_the_cluster_before_and_in_the_outage
     );
     let nodes = nodes_on(&cluster, "a");
     cluster.kill(&nodes);
-    let status = cluster.wait_for_problem("waits for the silent ones (on a): too few other nodes");
-    assert!(status.problems[0].starts_with("2 of 4 masters are silent"), "{status}");
+    // Each node suspects the masters at a moment of its own.
+    cluster.wait_for("the cause comes first", |status| {
+        status.to_string().contains("waits for the silent ones (on a): too few other nodes")
+            && status.problems[0].starts_with("2 of 4 masters are silent")
+    });
     wait::holds_for("no replica takes over", NODE_TIMEOUT * 3, || {
         cluster.status().is_some_and(|it: ClusterStatus| it.writable_slots < SLOT_COUNT)
     });
