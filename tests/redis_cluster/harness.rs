@@ -75,6 +75,25 @@ pub fn has_own_network() -> bool {
     false
 }
 
+/// Runs this test again with mounts of its own, and returns whether this is that run. A mount
+/// namespace that another test creates would otherwise keep the disks of this one from unmounting.
+/// Without root there are no disks, and [`Cluster::mount_disks`] reports that.
+pub fn has_own_mounts() -> bool {
+    let can_mount = || {
+        Command::new("unshare")
+            .args(["--mount", "true"])
+            .output()
+            .is_ok_and(|it| it.status.success())
+    };
+    if std::env::var_os("HAS_OWN_MOUNTS").is_some() || !can_mount() {
+        return true;
+    }
+    let mut unshare = Command::new("unshare");
+    let (code, output) = rerun_this_test(unshare.arg("--mount").env("HAS_OWN_MOUNTS", "1"));
+    assert_eq!(code, Some(0), "{output}");
+    false
+}
+
 /// Replaces all rules of the firewall. Only for a test that [`has_own_network`].
 pub fn set_firewall(rules: &str) {
     assert!(std::env::var_os("IN_NAMESPACE").is_some());

@@ -13,8 +13,8 @@ use hive_test_support::wait;
 
 use crate::audit::Audit;
 use crate::harness::{
-    Cluster, LIMIT, VOLUMES, options_with_default_limits, variable, wait_for_writes,
-    with_node_timeout,
+    Cluster, LIMIT, VOLUMES, has_own_mounts, options_with_default_limits, variable,
+    wait_for_writes, with_node_timeout,
 };
 
 /// The state of one shard when the power fails.
@@ -62,6 +62,9 @@ struct Run {
 #[test]
 #[ignore = "a part of `tests/run all`"]
 fn total_outages_lose_no_acknowledged_write() {
+    if !has_own_mounts() {
+        return;
+    }
     let Some(options) = options_with_default_limits(&[VOLUMES]) else { return };
     let mut cluster = Cluster::new(with_node_timeout(options, 3000));
     let Some(disks) = cluster.mount_disks() else { return };

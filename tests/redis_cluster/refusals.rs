@@ -9,7 +9,7 @@ use hive_test_support::redis_server::{RedisServer, send};
 use hive_test_support::{http, wait};
 
 use crate::audit::Audit;
-use crate::harness::{Cluster, LIMIT, VOLUMES, key_of, options};
+use crate::harness::{Cluster, LIMIT, VOLUMES, has_own_mounts, key_of, options};
 
 #[test]
 #[ignore = "a part of `tests/run all`"]
@@ -39,6 +39,9 @@ fn a_master_that_refuses_writes_has_no_writable_slots() {
 #[test]
 #[ignore = "a part of `tests/run all`"]
 fn a_master_with_a_full_disk_hands_over() {
+    if !has_own_mounts() {
+        return;
+    }
     for appendfsync in ["REDIS_APPENDFSYNC=everysec", VOLUMES] {
         let Some(options) = options(&[appendfsync]) else { return };
         let mut cluster = Cluster::new(options);
