@@ -267,7 +267,9 @@ impl ClusterStatus {
         problems.extend(find_different_libraries(reports));
         // An address that does not answer is only a problem if its shard lacks a copy.
         for (ip, error) in survey.iter().filter_map(|(ip, it)| Some((ip, it.as_ref().err()?))) {
-            if *error != FetchError::NoAnswer && !problems.is_empty() {
+            // `dev` forwards the port of a dead node to one that also answers at its own address.
+            let is_forwarded = matches!(error, FetchError::OtherAddress(own) if survey.get(own).is_some_and(Result::is_ok));
+            if *error != FetchError::NoAnswer && !is_forwarded && !problems.is_empty() {
                 problems.push(format!("the sidecar at {ip} {error}"));
             }
         }
