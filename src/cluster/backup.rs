@@ -28,7 +28,8 @@ use crate::table::Node;
 
 pub const SOURCES_PATH: &str = "/backup/sources";
 pub const SHARD_PATH: &str = "/backup/shard";
-/// Redis sends no copy while it rewrites its AOF. After this time the command is told to try again.
+/// Redis sends no copy while it rewrites its AOF. After this time the sidecar answers 503, and the
+/// command tries again.
 const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a backup waits for its sources. A healthy master may be silent for a moment, as in the
 /// fork for its own file.

@@ -82,7 +82,7 @@ struct Sidecar {
     shards: watch::Receiver<ShardCount>,
     /// When the signal to stop came.
     stopping: watch::Receiver<Option<Instant>>,
-    /// Names the person who asks this node to take over.
+    /// The requester of a pending switchover to this node.
     requester: watch::Receiver<Weak<String>>,
     master_changes: MasterChanges,
     publisher: watch::Sender<Option<Arc<Published>>>,

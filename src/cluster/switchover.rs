@@ -22,7 +22,7 @@ pub const SWITCHOVER_PATH: &str = "/switchover";
 const REQUEST_TIME: Duration = Duration::from_secs(6);
 const RESULT_TIMEOUT: Duration = Duration::from_secs(12);
 
-/// Names the person who asks this node to take over, as long as that request lasts.
+/// The requester of a switchover to this node. The name is dropped when the request ends.
 pub(crate) type PendingRequester = watch::Sender<std::sync::Weak<String>>;
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]

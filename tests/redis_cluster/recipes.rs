@@ -350,7 +350,7 @@ fn a_plain_cluster_of_redis_8_moves_into_redis_8() {
 }
 
 fn assert_moves_in(old_server: &Path, options: LocalClusterOptions) {
-    /// The first expiry, in milliseconds since 1970: in the year 2100.
+    /// The earliest expiry of a key, as Unix time in milliseconds. It is in the year 2100.
     const EXPIRY: i64 = 4_102_444_800_000;
 
     let (old, volume) = (start_plain_cluster(old_server), temp_dir());

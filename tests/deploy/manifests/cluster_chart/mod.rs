@@ -37,7 +37,7 @@ fn objects(values: &str) -> Option<Vec<Value>> {
     parse_yaml(&render(&newest_helm()?, values).expect("the values are valid"))
 }
 
-/// The object of this kind whose name is that of the cluster and `suffix`.
+/// The object of this kind that has the cluster's name, followed by `suffix`.
 #[track_caller]
 fn object<'a>(objects: &'a [Value], kind: &str, suffix: &str) -> &'a Value {
     let found =
