@@ -66,6 +66,7 @@ use core::time::Duration;
 
 use crate::facts::Facts;
 use crate::frame::{Hold, SwitchoverRequest, SwitchoverResponse, TransferLeadership};
+use crate::journal_events::EventKind;
 use crate::operations::admin::PendingSwitchovers;
 use crate::operations::restore::Operations;
 use crate::operations::shutdown::ShutdownState;
@@ -419,6 +420,46 @@ impl Election {
         self.facts.orders.record_redis_gone();
     }
 
+    fn record_order_done(
+        &mut self,
+        id: u64,
+        result: Result<ReplicationInfo, OrderError>,
+        now: Time,
+    ) {
+        if let Some(sent_at) = self.role.record_switchover_order_done(id, &result) {
+            let Ok(info) = result else { return };
+            self.sessions.record_reading(&info, sent_at);
+            return match self.facts.local.run_id() == Some(info.run_id) {
+                true => self.record_local_info(info, now),
+                false => self.facts.watch.record_info(info, now),
+            };
+        }
+        let Some((order, sent_at)) = self.facts.orders.complete(id, result.is_ok(), now) else {
+            return;
+        };
+        if let Ok(info) = &result {
+            self.record_local_info(*info, now);
+        }
+        if order == RedisOrder::Rescue {
+            self.facts.orders.set_rescued(self.facts.local.info());
+        }
+        if let RedisOrder::Promote { .. } = order {
+            let expected = self.role.candidacy().is_some_and(|candidacy| candidacy.is_promoting());
+            // The candidacy ended while the promotion was running, so Redis is a master without a
+            // leadership. Marking it as deposed makes `reconcile` detach it again. No client has
+            // written to it, so there is nothing to rescue.
+            if result.is_ok() && !expected {
+                self.facts.local.depose();
+                self.facts.orders.set_rescued(self.facts.local.info());
+            }
+            if result.is_ok() {
+                let duration = now.since(sent_at);
+                self.report(EventKind::Promoted { duration }, self.facts.epochs.joined(), "");
+            }
+            self.record_promotion(result);
+        }
+    }
+
     fn record_watched_state(&mut self, addr: RedisAddr, state: RedisState, now: Time) {
         if self.facts.watch.record_state(addr, state, now)
             && let RedisState::Up(info) = state
@@ -460,10 +501,10 @@ impl Election {
             leader.map(|leader| leader.heard_at + settings.early_probe_delay()),
             self.lease.deadline(facts),
             self.reach.deadline(settings),
-            self.switchover_deadline(),
+            self.role.switchover_deadline(&self.facts),
             self.pending_switchovers.deadline(),
             // A leader stops holding its own clients for its switchover (rule 6.2).
-            self.switchover_hold_deadline(),
+            self.role.switchover_hold_deadline(&self.facts.settings),
             self.routing.master_wait_deadline(),
         ];
         let candidate = self.role.candidate().into_iter().flat_map(|it| it.deadlines(facts));
@@ -489,7 +530,10 @@ impl Election {
         if is_configured {
             self.facts.local.track_stream(self.facts.role.last_master());
             self.facts.refresh_last_write();
-            self.sync.refresh_copy_counted(&self.facts, self.is_leaving());
+            self.sync.refresh_copy_counted(
+                &self.facts,
+                self.shutdown.is_leaving(&self.facts, &self.sync, &self.pause),
+            );
             self.sync.refresh_required_copies(&self.facts);
         }
     }

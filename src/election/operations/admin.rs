@@ -18,8 +18,8 @@ use crate::operations::switchover::SwitchoverInitiator;
 use crate::rules::pause;
 use crate::timers::ADMIN_REQUEST_TIMEOUT;
 use crate::{
-    Action, AdminRequest, AdminResult, Cause, Election, Epoch, Leadership, MAX_PAUSE, Message,
-    NodeId, Time, WaitReason,
+    AdminRequest, AdminResult, Cause, Election, Epoch, Leadership, MAX_PAUSE, Message, NodeId,
+    Time, WaitReason,
 };
 
 /// Limits the memory that waiting requests can take. Further requests are refused.
@@ -68,11 +68,6 @@ impl Election {
         for (token, result, message) in self.pending_switchovers.take_results(leadership, now) {
             self.respond(token, result, message);
         }
-    }
-
-    /// Answers the request that came with this token.
-    pub(crate) fn respond(&mut self, token: u64, result: AdminResult, message: impl Into<String>) {
-        self.actions.push(Action::AdminResponse { token, result, message: message.into() });
     }
 
     /// Starts a switchover or forwards the request to the leader. `Err` is the immediate answer if

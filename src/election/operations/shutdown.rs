@@ -11,8 +11,11 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use crate::facts::Facts;
 use crate::journal_events::EventKind;
-use crate::rules::{MoveReason, StayReason, ranking, stop_obstacles, volume};
+use crate::rules::{
+    MoveReason, PauseState, StayReason, SyncReplicas, ranking, stop_obstacles, volume,
+};
 use crate::timers::COPY_RETIRE_TIMEOUT;
 use crate::{Action, Election, NodeId, RunId, StopObstacle, Time};
 
@@ -96,24 +99,20 @@ impl Election {
         }
     }
 
-    /// Whether this node stops, and the others do not need it to accept writes.
-    pub(crate) fn is_leaving(&self) -> bool {
-        let since = self.shutdown.started_at.unwrap_or(self.facts.now());
-        self.facts.role.is_stopping()
-            && !self.stay_reasons(since).iter().any(StayReason::is_for_writes)
-    }
-
     fn stay_reasons(&self, since: Time) -> Vec<StayReason> {
         let Election { facts, sync, pause, shutdown, .. } = self;
-        let (is_switching, refusal) = (self.switchover().is_some(), &shutdown.switchover_refusal);
+        let (is_switching, refusal) =
+            (self.role.switchover().is_some(), &shutdown.switchover_refusal);
         stop_obstacles::stay_reasons(facts, sync, pause, since, is_switching, refusal)
     }
 
     /// Whether this stopping node still has to send a heartbeat that reports its copy as lost.
     fn must_announce_retired_copy(&self) -> bool {
         let announced = self.heartbeats.last_sent().is_some_and(|it| it.sync.lost_until.is_some());
-        self.sync.is_retiring_copy(&self.facts, self.is_leaving())
-            && self.facts.local.is_responsive()
+        self.sync.is_retiring_copy(
+            &self.facts,
+            self.shutdown.is_leaving(&self.facts, &self.sync, &self.pause),
+        ) && self.facts.local.is_responsive()
             && !announced
     }
 
@@ -167,6 +166,18 @@ impl Election {
 }
 
 impl ShutdownState {
+    /// Whether this node stops, and the others do not need it to accept writes.
+    pub(crate) fn is_leaving(
+        &self,
+        facts: &Facts,
+        sync: &SyncReplicas,
+        pause: &PauseState,
+    ) -> bool {
+        let since = self.started_at.unwrap_or(facts.now());
+        facts.role.is_stopping()
+            && stop_obstacles::quorum_needed_reason(facts, sync, pause, since).is_none()
+    }
+
     /// Begins the shutdown. Returns `false` if it has begun already.
     fn start(&mut self, now: Time) -> bool {
         let first = self.started_at.is_none();

@@ -12,9 +12,11 @@ use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;
 
+use crate::facts::Facts;
 use crate::frame::Hold;
 use crate::journal_events::{EventKind, Phase};
 use crate::outputs::report::describe_version_risk;
+use crate::roles::role::Role;
 use crate::rules::{MoveReason, successor};
 use crate::timers::{
     CATCH_UP_TIMEOUT, HOLD_ACK_TIMEOUT, MAX_HOLD, ROLLBACK_RETRY_INTERVAL, ROLLBACK_TIMEOUT,
@@ -23,7 +25,7 @@ use crate::timers::{
 };
 use crate::{
     AdminResult, Cause, Election, Epoch, Master, Message, NodeId, OrderError, RedisAddr,
-    RedisOrder, RedisRole, RedisState, ReplicationInfo, RunId, Time,
+    RedisOrder, RedisRole, RedisState, ReplicationInfo, RunId, Settings, Time,
 };
 
 /// How many bytes the successor may be behind when the other nodes are asked to hold their clients.
@@ -198,7 +200,7 @@ impl Election {
     /// has just failed.
     pub(crate) fn is_auto_switchover_blocked(&self) -> bool {
         self.pause.is_on()
-            || self.switchover().is_some()
+            || self.role.switchover().is_some()
             || self.hold.is_backing_off(self.facts.now())
     }
 
@@ -209,7 +211,7 @@ impl Election {
     pub(crate) fn advance_switchover(&mut self) -> bool {
         loop {
             let now = self.facts.now();
-            let Some(switchover) = self.switchover() else {
+            let Some(switchover) = self.role.switchover() else {
                 return !self.facts.role.is_leader();
             };
             let before = switchover.step.clone();
@@ -232,13 +234,13 @@ impl Election {
                     if self.poll_successor_offset(offset, now) =>
                 {
                     self.send_master_order(RedisOrder::Detach);
-                    self.set_switchover_step(SwitchoverStep::Demoting);
+                    self.role.set_switchover_step(SwitchoverStep::Demoting);
                 }
                 SwitchoverStep::Demoting => {
                     if let Some(Ok(info)) =
-                        self.switchover_mut().and_then(|it| it.order_result.take())
+                        self.role.switchover_mut().and_then(|it| it.order_result.take())
                     {
-                        self.set_switchover_step(SwitchoverStep::AwaitingFinalOffset(
+                        self.role.set_switchover_step(SwitchoverStep::AwaitingFinalOffset(
                             info.offset,
                             now,
                         ));
@@ -257,7 +259,7 @@ impl Election {
                 }
                 SwitchoverStep::CatchingUp(..) | SwitchoverStep::AwaitingFinalOffset(..) => {}
             }
-            if self.switchover().is_some_and(|switchover| switchover.step == before) {
+            if self.role.switchover().is_some_and(|switchover| switchover.step == before) {
                 return false;
             }
         }
@@ -265,7 +267,7 @@ impl Election {
 
     /// Why the switchover must be rolled back; `None` if it can continue.
     fn switchover_failure_reason(&self, now: Time) -> Option<String> {
-        let switchover = self.switchover()?;
+        let switchover = self.role.switchover()?;
         if self.pause.is_on() {
             return Some(String::from("failovers were paused meanwhile"));
         }
@@ -310,7 +312,7 @@ impl Election {
     /// Step 1: probes how far the successor is behind. Its heartbeat is not used, because that
     /// offset may be half a second old.
     fn check_successor_lag(&mut self, now: Time) {
-        let Some(switchover) = self.switchover() else { return };
+        let Some(switchover) = self.role.switchover() else { return };
         let Switchover { redis, run_id, started_at, successor, .. } = *switchover;
         let Some(master_offset) = self.facts.master_copy().map(|copy| copy.info.offset) else {
             return;
@@ -329,7 +331,7 @@ impl Election {
         if lag > MAX_SUCCESSOR_LAG {
             return self.roll_back_switchover(format!("its Redis is {lag} bytes behind"), true);
         }
-        if let Some(switchover) = self.switchover_mut() {
+        if let Some(switchover) = self.role.switchover_mut() {
             switchover.successor_probed = true;
         }
         // A new replica is attached up to a second before the master sends it data.
@@ -346,7 +348,7 @@ impl Election {
         let others: BTreeSet<NodeId> = self.facts.reachable().map(|(node, _, _)| node).collect();
         let hold = Hold { epoch, hold: true };
         others.iter().for_each(|node| self.send(*node, Message::Hold(hold)));
-        if let Some(switchover) = self.switchover_mut() {
+        if let Some(switchover) = self.role.switchover_mut() {
             switchover.started_at = now;
             switchover.step = SwitchoverStep::HoldingClients(others.clone());
             switchover.held_peers = others;
@@ -361,7 +363,7 @@ impl Election {
     pub(crate) fn record_held(&mut self, from: NodeId, epoch: Epoch) {
         let joined = self.facts.epochs.joined();
         if let Some(Switchover { step: SwitchoverStep::HoldingClients(missing), .. }) =
-            self.switchover_mut()
+            self.role.switchover_mut()
             && epoch == joined
         {
             missing.remove(&from);
@@ -372,7 +374,7 @@ impl Election {
     /// has timed out. Restored data takes over before the old master is detached, so then no node may
     /// be left with a lease for that master.
     fn pause_writes_when_held(&mut self, missing: &BTreeSet<NodeId>, now: Time) {
-        let late = self.switchover().is_some_and(|switchover| {
+        let late = self.role.switchover().is_some_and(|switchover| {
             let needs_all = switchover.is_for(MoveReason::Restore) && self.facts.needs_quorum();
             !needs_all
                 && now.since(switchover.started_at) >= self.facts.settings.stretch(HOLD_ACK_TIMEOUT)
@@ -384,7 +386,7 @@ impl Election {
         if missing.is_empty() || late {
             let ms = self.facts.settings.stretch(SWITCHOVER_PAUSE).as_millis() as u32;
             self.send_master_order(RedisOrder::PauseWrites { ms });
-            self.set_switchover_step(SwitchoverStep::PausingWrites);
+            self.role.set_switchover_step(SwitchoverStep::PausingWrites);
         }
     }
 
@@ -392,21 +394,26 @@ impl Election {
     /// Returns `true` if this node is no longer the leader, because a successor with restored data
     /// takes over at once.
     fn advance_after_pause(&mut self, now: Time) -> bool {
-        let result = self.switchover_mut().and_then(|switchover| switchover.order_result.take());
+        let result =
+            self.role.switchover_mut().and_then(|switchover| switchover.order_result.take());
         if let Some(Ok(info)) = result {
-            if self.switchover().is_some_and(|switchover| switchover.is_for(MoveReason::Restore)) {
+            if self
+                .role
+                .switchover()
+                .is_some_and(|switchover| switchover.is_for(MoveReason::Restore))
+            {
                 self.transfer_to_restored();
-                if let Some(switchover) = self.switchover_mut() {
+                if let Some(switchover) = self.role.switchover_mut() {
                     // With `--sync-replicas` the transfer waits until the members have stored the
                     // epoch. Keep the result, so that the next tick tries again.
                     switchover.order_result = Some(Ok(info));
                 }
                 return !self.facts.role.is_leader();
             }
-            self.set_switchover_step(SwitchoverStep::CatchingUp(info.offset, now));
+            self.role.set_switchover_step(SwitchoverStep::CatchingUp(info.offset, now));
             // With `--sync-replicas` the members must store the next epoch first. Announce it now,
             // while the successor catches up.
-            if let Some(successor) = self.switchover().map(|switchover| switchover.successor) {
+            if let Some(successor) = self.role.switchover().map(|switchover| switchover.successor) {
                 self.try_begin_epoch(successor);
             }
             self.probe_successor(now);
@@ -416,7 +423,7 @@ impl Election {
 
     /// Whether the successor's Redis has reached this offset. If not, probes it again.
     fn poll_successor_offset(&mut self, offset: u64, now: Time) -> bool {
-        let Some(switchover) = self.switchover() else { return false };
+        let Some(switchover) = self.role.switchover() else { return false };
         let (redis, run_id) = (switchover.redis, switchover.run_id);
         let replid = self.facts.master().map(|master| master.replid);
         // Offsets of another stream are not comparable: a Redis that followed another master a
@@ -437,14 +444,14 @@ impl Election {
 
     /// Whether the successor has every byte, and its epoch may begin.
     fn poll_ready_to_transfer(&mut self, offset: u64, now: Time) -> bool {
-        let successor = self.switchover().map(|switchover| switchover.successor);
+        let successor = self.role.switchover().map(|switchover| switchover.successor);
         let epoch_ready =
             successor.is_some_and(|successor| self.try_begin_epoch(successor).is_some());
         self.poll_successor_offset(offset, now) && epoch_ready
     }
 
     fn probe_successor(&mut self, now: Time) {
-        if let Some(redis) = self.switchover().map(|switchover| switchover.redis)
+        if let Some(redis) = self.role.switchover().map(|switchover| switchover.redis)
             && redis != self.facts.settings.redis
         {
             self.probe(redis, now);
@@ -455,7 +462,7 @@ impl Election {
     /// successor may already accept writes.
     fn transfer_leadership(&mut self) {
         let Some(leadership) = self.facts.leadership() else { return };
-        let Some(switchover) = self.switchover() else { return };
+        let Some(switchover) = self.role.switchover() else { return };
         let Switchover { successor, redis, run_id, .. } = *switchover;
         let (cause, motive) = match &switchover.initiator {
             SwitchoverInitiator::Leader(it) => (it.cause(), format!("{}, and ", it.describe())),
@@ -482,7 +489,8 @@ impl Election {
 
     /// Transfers the leadership to the node with restored data, and detaches the old master.
     fn transfer_to_restored(&mut self) {
-        let Some((leadership, switchover)) = self.facts.leadership().zip(self.switchover()) else {
+        let Some((leadership, switchover)) = self.facts.leadership().zip(self.role.switchover())
+        else {
             return;
         };
         let Switchover { successor, redis, run_id, .. } = *switchover;
@@ -500,32 +508,12 @@ impl Election {
     /// Sends the master an order whose result the switchover waits for.
     fn send_master_order(&mut self, order: RedisOrder) {
         let (id, now) = (self.order_master(order), self.facts.now());
-        if let Some(it) = self.switchover_mut() {
+        if let Some(it) = self.role.switchover_mut() {
             (it.pending_order, it.order_result, it.order_sent_at) = (id, None, now);
         }
         if self.facts.has_local_master() {
             self.facts.orders.record_switchover_order(order);
         }
-    }
-
-    /// Records the result of an order if the switchover was waiting for it. Returns whether it was.
-    pub(crate) fn record_switchover_order_done(
-        &mut self,
-        id: u64,
-        result: &Result<ReplicationInfo, OrderError>,
-    ) -> bool {
-        let now = self.facts.now();
-        let awaiting = self.switchover_mut().filter(|it| it.pending_order == Some(id));
-        let Some(switchover) = awaiting else { return false };
-        (switchover.pending_order, switchover.order_result) = (None, Some(result.clone()));
-        let (sent_at, Ok(info)) = (switchover.order_sent_at, result) else { return true };
-        self.sessions.record_reading(info, sent_at);
-        if self.facts.local.run_id() == Some(info.run_id) {
-            self.record_local_info(*info, now);
-        } else {
-            self.facts.watch.record_info(*info, now);
-        }
-        true
     }
 
     // --- Rolling back ---
@@ -534,10 +522,10 @@ impl Election {
     /// [`Election::advance_rollback`] promotes it again. `is_lagging` says that the successor is too
     /// far behind.
     fn roll_back_switchover(&mut self, reason: String, is_lagging: bool) {
-        let demoted = self.switchover_may_have_demoted();
+        let demoted = self.role.switchover_may_have_demoted();
         let now = self.facts.now();
         let epoch = self.facts.epochs.joined();
-        let Some(switchover) = self.switchover_mut() else { return };
+        let Some(switchover) = self.role.switchover_mut() else { return };
         let (needs_resume, result) = match switchover.step {
             SwitchoverStep::CheckingSuccessor => (false, AdminResult::Ineligible),
             SwitchoverStep::HoldingClients(_) => (false, AdminResult::Failed),
@@ -575,7 +563,7 @@ impl Election {
     /// Promotes the master again and resumes its writes, with retries. Returns `true` if that has
     /// failed and this node has stepped down.
     fn advance_rollback(&mut self, rollback: Rollback, since: Time, now: Time) -> bool {
-        let Some(switchover) = self.switchover_mut() else { return false };
+        let Some(switchover) = self.role.switchover_mut() else { return false };
         let outcome = switchover.order_result.take();
         let (order_pending, duration) =
             (switchover.pending_order.is_some(), now.since(switchover.order_sent_at));
@@ -593,7 +581,7 @@ impl Election {
         }
         let is_late = now.since(since) >= ROLLBACK_TIMEOUT;
         if !remaining.needs_promote && (!remaining.needs_resume || is_late) {
-            self.set_switchover_step(SwitchoverStep::RollingBack(remaining, since));
+            self.role.set_switchover_step(SwitchoverStep::RollingBack(remaining, since));
             self.refresh_master_replid();
             if !self.is_holding_for_replicas() {
                 self.end_switchover();
@@ -614,7 +602,7 @@ impl Election {
             };
             self.send_master_order(order);
         }
-        self.set_switchover_step(SwitchoverStep::RollingBack(remaining, since));
+        self.role.set_switchover_step(SwitchoverStep::RollingBack(remaining, since));
         false
     }
 
@@ -631,69 +619,10 @@ impl Election {
         self.open_route(leadership);
     }
 
-    // --- The running switchover ---
-
-    pub(crate) fn switchover(&self) -> Option<&Switchover> {
-        self.role.leader()?.switchover.as_ref()
-    }
-
-    fn switchover_mut(&mut self) -> Option<&mut Switchover> {
-        self.role.leader_mut()?.switchover.as_mut()
-    }
-
-    fn set_switchover_step(&mut self, step: SwitchoverStep) {
-        if let Some(switchover) = self.switchover_mut() {
-            switchover.step = step;
-        }
-    }
-
-    /// When the hold of the running switchover ends by itself; `None` before it holds clients.
-    pub(crate) fn switchover_hold_deadline(&self) -> Option<Time> {
-        self.switchover()
-            .filter(|switchover| switchover.step != SwitchoverStep::CheckingSuccessor)
-            .map(|switchover| switchover.started_at + self.facts.settings.stretch(MAX_HOLD))
-    }
-
-    /// Whether the running switchover has ordered the master to detach, and has not undone that.
-    pub(crate) fn switchover_may_have_demoted(&self) -> bool {
-        self.switchover().is_some_and(|switchover| match &switchover.step {
-            SwitchoverStep::Demoting | SwitchoverStep::AwaitingFinalOffset(..) => true,
-            SwitchoverStep::RollingBack(rollback, _) => rollback.needs_promote,
-            SwitchoverStep::CheckingSuccessor
-            | SwitchoverStep::HoldingClients(_)
-            | SwitchoverStep::PausingWrites
-            | SwitchoverStep::CatchingUp(..) => false,
-        })
-    }
-
-    /// When the current step of the switchover times out or is repeated.
-    pub(crate) fn switchover_deadline(&self) -> Option<Time> {
-        let (switchover, settings) = (self.switchover()?, &self.facts.settings);
-        Some(match &switchover.step {
-            SwitchoverStep::CheckingSuccessor => self.facts.now() + SUCCESSOR_PROBE_INTERVAL,
-            SwitchoverStep::HoldingClients(_) => {
-                switchover.started_at + settings.stretch(HOLD_ACK_TIMEOUT)
-            }
-            SwitchoverStep::CatchingUp(_, since)
-            | SwitchoverStep::AwaitingFinalOffset(_, since) => {
-                *since + settings.stretch(CATCH_UP_TIMEOUT)
-            }
-            SwitchoverStep::PausingWrites | SwitchoverStep::Demoting => {
-                switchover.started_at + settings.stretch(SWITCHOVER_TIMEOUT)
-            }
-            SwitchoverStep::RollingBack(rollback, since) => match rollback.tried_at {
-                Some(tried_at) if switchover.pending_order.is_none() => {
-                    tried_at + ROLLBACK_RETRY_INTERVAL
-                }
-                _ => *since + ROLLBACK_TIMEOUT,
-            },
-        })
-    }
-
     /// Hands over to a follower that has been better connected than this leader for a while (rule
     /// 4.11).
     pub(crate) fn switch_over_for_reach(&mut self) {
-        if self.pause.is_on() || self.facts.role.is_stopping() || self.switchover().is_some() {
+        if self.pause.is_on() || self.facts.role.is_stopping() || self.role.switchover().is_some() {
             return;
         }
         let Some((node, reason)) = self.reach.due_follower(&self.facts) else { return };
@@ -723,6 +652,77 @@ impl Election {
         self.facts.orders.record_failed_promotion(self.facts.now());
         let reason = format!("in favour of {successor}: {reason}");
         self.step_down_and_depose(Cause::BetterReach, reason, successor);
+    }
+}
+
+impl Role {
+    pub(crate) fn switchover(&self) -> Option<&Switchover> {
+        self.leader()?.switchover.as_ref()
+    }
+
+    fn switchover_mut(&mut self) -> Option<&mut Switchover> {
+        self.leader_mut()?.switchover.as_mut()
+    }
+
+    fn set_switchover_step(&mut self, step: SwitchoverStep) {
+        if let Some(switchover) = self.switchover_mut() {
+            switchover.step = step;
+        }
+    }
+
+    /// Records the result of an order if the switchover was waiting for it, and returns when that
+    /// order was sent.
+    pub(crate) fn record_switchover_order_done(
+        &mut self,
+        id: u64,
+        result: &Result<ReplicationInfo, OrderError>,
+    ) -> Option<Time> {
+        let switchover = self.switchover_mut().filter(|it| it.pending_order == Some(id))?;
+        (switchover.pending_order, switchover.order_result) = (None, Some(result.clone()));
+        Some(switchover.order_sent_at)
+    }
+
+    /// When the hold of the running switchover ends by itself; `None` before it holds clients.
+    pub(crate) fn switchover_hold_deadline(&self, settings: &Settings) -> Option<Time> {
+        self.switchover()
+            .filter(|switchover| switchover.step != SwitchoverStep::CheckingSuccessor)
+            .map(|switchover| switchover.started_at + settings.stretch(MAX_HOLD))
+    }
+
+    /// Whether the running switchover has ordered the master to detach, and has not undone that.
+    pub(crate) fn switchover_may_have_demoted(&self) -> bool {
+        self.switchover().is_some_and(|switchover| match &switchover.step {
+            SwitchoverStep::Demoting | SwitchoverStep::AwaitingFinalOffset(..) => true,
+            SwitchoverStep::RollingBack(rollback, _) => rollback.needs_promote,
+            SwitchoverStep::CheckingSuccessor
+            | SwitchoverStep::HoldingClients(_)
+            | SwitchoverStep::PausingWrites
+            | SwitchoverStep::CatchingUp(..) => false,
+        })
+    }
+
+    /// When the current step of the switchover times out or is repeated.
+    pub(crate) fn switchover_deadline(&self, facts: &Facts) -> Option<Time> {
+        let (switchover, settings) = (self.switchover()?, &facts.settings);
+        Some(match &switchover.step {
+            SwitchoverStep::CheckingSuccessor => facts.now() + SUCCESSOR_PROBE_INTERVAL,
+            SwitchoverStep::HoldingClients(_) => {
+                switchover.started_at + settings.stretch(HOLD_ACK_TIMEOUT)
+            }
+            SwitchoverStep::CatchingUp(_, since)
+            | SwitchoverStep::AwaitingFinalOffset(_, since) => {
+                *since + settings.stretch(CATCH_UP_TIMEOUT)
+            }
+            SwitchoverStep::PausingWrites | SwitchoverStep::Demoting => {
+                switchover.started_at + settings.stretch(SWITCHOVER_TIMEOUT)
+            }
+            SwitchoverStep::RollingBack(rollback, since) => match rollback.tried_at {
+                Some(tried_at) if switchover.pending_order.is_none() => {
+                    tried_at + ROLLBACK_RETRY_INTERVAL
+                }
+                _ => *since + ROLLBACK_TIMEOUT,
+            },
+        })
     }
 }
 

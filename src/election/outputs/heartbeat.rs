@@ -98,8 +98,8 @@ impl Election {
             redis_responsive: facts.local.is_responsive(),
             following: followed_leadership(facts, &self.lease),
             election_timestamp: candidate.map(|_| facts.role.leaderless_since()),
-            voted_for: self.voter.voted_for().or(self.transfer_vote()),
-            surviving_master: if leaderless && self.are_probes_done() {
+            voted_for: self.voter.voted_for().or(self.role.transfer_vote(&self.facts)),
+            surviving_master: if leaderless && self.role.are_probes_done(&self.facts) {
                 surviving_master::find(facts, &self.sync)
             } else {
                 None

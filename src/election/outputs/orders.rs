@@ -1,11 +1,10 @@
 //! What this node sends to Redis servers and to its volume: orders (ELECTION 7), probes and metadata.
 
 use crate::facts::Facts;
-use crate::journal_events::EventKind;
 use crate::rules::{RecordFate, ranking, volume};
 use crate::{
-    Action, Election, OrderError, RedisAddr, RedisOrder, ReplicationInfo, RunId, StoredCopy,
-    StoredMetadata, Target, Term, Time, VolumeOrder,
+    Action, Election, RedisAddr, RedisOrder, RunId, StoredCopy, StoredMetadata, Target, Term, Time,
+    VolumeOrder,
 };
 
 impl Election {
@@ -30,7 +29,11 @@ impl Election {
                 copy.term = Term::default();
             }
             let promoted = facts.volume.promotion().filter(|_| info.is_detached());
-            let sync = self.sync.state_to_store(facts, self.is_leaving(), is_unadopted);
+            let sync = self.sync.state_to_store(
+                facts,
+                self.shutdown.is_leaving(&self.facts, &self.sync, &self.pause),
+                is_unadopted,
+            );
             let next_copy = facts.incoming_copy().or(promoted);
             self.send_metadata(
                 Target::Local,
@@ -147,40 +150,5 @@ impl Election {
         let target = if self.facts.has_local_master() { Target::Local } else { Target::Watched };
         self.actions.push(Action::Redis { id, target, run_id, order });
         Some(id)
-    }
-
-    pub(crate) fn record_order_done(
-        &mut self,
-        id: u64,
-        result: Result<ReplicationInfo, OrderError>,
-        now: Time,
-    ) {
-        if self.record_switchover_order_done(id, &result) {
-            return;
-        }
-        let Some((order, sent_at)) = self.facts.orders.complete(id, result.is_ok(), now) else {
-            return;
-        };
-        if let Ok(info) = &result {
-            self.record_local_info(*info, now);
-        }
-        if order == RedisOrder::Rescue {
-            self.facts.orders.set_rescued(self.facts.local.info());
-        }
-        if let RedisOrder::Promote { .. } = order {
-            let expected = self.role.candidacy().is_some_and(|candidacy| candidacy.is_promoting());
-            // The candidacy ended while the promotion was running, so Redis is a master without a
-            // leadership. Marking it as deposed makes `reconcile` detach it again. No client has
-            // written to it, so there is nothing to rescue.
-            if result.is_ok() && !expected {
-                self.facts.local.depose();
-                self.facts.orders.set_rescued(self.facts.local.info());
-            }
-            if result.is_ok() {
-                let duration = now.since(sent_at);
-                self.report(EventKind::Promoted { duration }, self.facts.epochs.joined(), "");
-            }
-            self.record_promotion(result);
-        }
     }
 }

@@ -105,10 +105,11 @@ impl Election {
             return self.set_route(Route::Hold);
         }
         let (epoch, Master { addr: master, run_id, .. }) = (leadership.epoch, leadership.master);
-        let should_hold = self.is_holding_for(&leadership) || self.is_holding_for_split_brain();
+        let should_hold =
+            self.is_holding_for(&leadership) || self.role.is_holding_for_split_brain(&self.facts);
         let route = if should_hold || self.should_wait_for_new_master(&leadership) {
             Route::HoldAtMaster { epoch, master, run_id }
-        } else if self.switchover_may_have_demoted() {
+        } else if self.role.switchover_may_have_demoted() {
             Route::Hold
         } else {
             Route::Forward { epoch, master, run_id }
@@ -236,7 +237,10 @@ impl Election {
     pub(crate) fn is_holding_for(&self, leadership: &Leadership) -> bool {
         let now = self.facts.now();
         self.hold.applies_to(leadership, now)
-            || self.switchover_hold_deadline().is_some_and(|until| now < until)
+            || self
+                .role
+                .switchover_hold_deadline(&self.facts.settings)
+                .is_some_and(|until| now < until)
     }
 
     // --- Which sessions move to the next master ---

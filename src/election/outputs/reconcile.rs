@@ -158,7 +158,7 @@ impl Election {
             return order.map(|order| (order, "it loads other data"));
         }
         let is_promoting = self.role.candidacy().is_some_and(Candidacy::may_have_fenced);
-        if self.switchover().is_some() || is_promoting {
+        if self.role.switchover().is_some() || is_promoting {
             return None;
         }
         let master = self.pause.master_to_follow(facts, &self.sync);
@@ -266,7 +266,7 @@ impl Election {
             // Once detached, an unfinished restore would look like a complete copy (rule 2.11).
             && !info.is_loading_from_sidecar()
             && (!info.link_up || replaced || is_upstream_silent_or_foreign(facts))
-            && self.are_probes_done()
+            && self.role.are_probes_done(&self.facts)
             && !surviving_master::find(facts, &self.sync).is_some_and(is_upstream)
             // During a switchover the replica may already point at the successor, whose link comes
             // up in a moment.
@@ -297,7 +297,7 @@ impl Election {
     }
 
     fn reconcile_min_replicas(&mut self) {
-        let is_demoted = self.switchover_may_have_demoted();
+        let is_demoted = self.role.switchover_may_have_demoted();
         let Some((target, run_id, replicas, warning)) =
             self.min_replicas.take_change(&self.facts, &self.sync, is_demoted)
         else {

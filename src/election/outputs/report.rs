@@ -1,5 +1,5 @@
-//! What people see of the election: the events for the journal, and the status. Nothing is decided
-//! here.
+//! What people see of the election: the events for the journal, the status, and the answers to
+//! requests. Nothing is decided here.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -14,13 +14,14 @@ use crate::frame::VoteRefusalReason;
 use crate::journal_events::{CopySummary, Event, EventKind, NewLeader, Phase};
 use crate::operations::switchover::Switchover;
 use crate::rules::MoveReason::NoSidecar;
-use crate::rules::{StayReason, cold_start, compat, quorum, stored_copy, volume};
+use crate::rules::{StayReason, cold_start, compat, master_move, quorum, stored_copy, volume};
 use crate::timers::{
     LEADERLESS_REPORT_DELAY, LEADERLESS_REPORT_DELAY_AT_START, LEADERLESS_REPORT_INTERVAL,
 };
 use crate::{
-    Cause, DataCopy, Election, ElectionStatus, Epoch, Leadership, NodeId, NodeRole, PeerState,
-    RedisRole, ReplicationInfo, Time, Version, VolumeStatus, WaitReason, lost_bytes,
+    Action, AdminResult, Cause, DataCopy, Election, ElectionStatus, Epoch, Leadership, NodeId,
+    NodeRole, PeerState, RedisRole, ReplicationInfo, Time, Version, VolumeStatus, WaitReason,
+    lost_bytes,
 };
 
 /// The events that the driver has not taken yet, and the facts that later events need.
@@ -160,6 +161,11 @@ impl Election {
         }
     }
 
+    /// Answers the request that came with this token.
+    pub(crate) fn respond(&mut self, token: u64, result: AdminResult, message: impl Into<String>) {
+        self.actions.push(Action::AdminResponse { token, result, message: message.into() });
+    }
+
     // --- Status ---
 
     /// A snapshot of the election on this node.
@@ -247,9 +253,12 @@ impl Election {
     /// the master of an acting leader. Empty if none applies.
     fn describe_activity(&self) -> String {
         let blocked = self.shutdown.stay_reason();
-        let acting = self.facts.master().filter(|_| self.move_reasons().contains(&NoSidecar));
+        let is_switching = self.role.switchover_may_have_demoted();
+        let reasons = master_move::reasons(&self.facts, &self.sync, &self.recorder, is_switching);
+        let acting = self.facts.master().filter(|_| reasons.contains(&NoSidecar));
         let acting = acting.map(|master| format!("acting leader for {}", master.addr));
-        self.switchover()
+        self.role
+            .switchover()
             .map(Switchover::describe)
             .or(blocked.map(StayReason::describe))
             .or(acting)

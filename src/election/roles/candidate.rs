@@ -163,7 +163,7 @@ impl Election {
             return;
         }
         self.readmit_peers();
-        if self.awaited_successor().is_some() {
+        if self.role.awaited_successor(&self.facts).is_some() {
             return;
         }
         // A pause is reported at once, because no reply of a peer could change it.
@@ -197,7 +197,9 @@ impl Election {
     fn advance_campaign_probes(&mut self, now: Time) {
         let Some(started_at) = self.facts.role.candidate_since() else { return };
         // During a switchover there is no need to look for a master, and the nodes are busy.
-        if self.awaited_successor().is_none() && self.transfer_vote().is_none() {
+        if self.role.awaited_successor(&self.facts).is_none()
+            && self.role.transfer_vote(&self.facts).is_none()
+        {
             self.probe_each(|facts, addr| facts.campaign_probe_start(addr, started_at));
         }
         let timeout = self.facts.settings.election_timeout;
@@ -240,39 +242,6 @@ impl Election {
             return None;
         }
         self.facts.step_downs.ending(last).next_back()?.successor
-    }
-
-    /// The node that is taking over in a switchover. For a limited time no other node requests or
-    /// receives votes, so that no election disturbs the switchover (rule 6.4). It is the named
-    /// successor, or a peer that reports the transfer itself.
-    pub(crate) fn awaited_successor(&self) -> Option<NodeId> {
-        let facts = &self.facts;
-        let candidate = self.role.candidate()?;
-        if facts.elapsed(facts.role.candidate_since()?) >= facts.settings.vote_timeout() {
-            return None;
-        }
-        let announced = facts.reachable().find(|(node, _, heartbeat)| {
-            let votes_for_itself =
-                heartbeat.voted_for.is_some_and(|voted_for| voted_for.candidate == *node);
-            votes_for_itself && heartbeat.role == NodeRole::Candidate
-        });
-        let successor = candidate.successor.or(announced.map(|(node, _, _)| node))?;
-        if successor == facts.settings.me {
-            // The news of the step-down may arrive through another node before the transfer itself.
-            // A stopping node will ignore the transfer, so it does not wait for it.
-            return (facts.local.is_responsive() && !facts.role.is_stopping()).then_some(successor);
-        }
-        let heartbeat = facts.heartbeat(successor);
-        // A successor that has voted for another node never received the transfer.
-        let able = heartbeat.is_some_and(|heartbeat| {
-            let voted_for_other =
-                heartbeat.voted_for.is_some_and(|voted_for| voted_for.candidate != successor);
-            heartbeat.redis_responsive
-                && !heartbeat.failed_promotion
-                && !heartbeat.stopping
-                && !voted_for_other
-        });
-        able.then_some(successor)
     }
 
     /// Whether the campaign may continue: every reachable peer has replied, or the election timeout
@@ -807,26 +776,6 @@ impl Election {
         self.send_local_order(RedisOrder::Promote { was_empty: false });
     }
 
-    /// The vote for itself that this node reports while it takes over after a transfer. It makes
-    /// the peers wait instead of starting an election.
-    pub(crate) fn transfer_vote(&self) -> Option<VotedFor> {
-        let candidacy = self.role.candidacy().filter(|candidacy| candidacy.sent_at.is_none())?;
-        Some(VotedFor { epoch: candidacy.request.epoch, candidate: self.facts.settings.me })
-    }
-
-    /// Whether the first round of the search for a surviving master has ended.
-    pub(crate) fn are_probes_done(&self) -> bool {
-        let facts = &self.facts;
-        match &self.role {
-            Role::Candidate(candidate) => candidate.probes_done,
-            Role::Starting => {
-                facts.all_probed_since(facts.clock.woke_at(), false) && is_local_redis_known(facts)
-                    || facts.elapsed(facts.clock.woke_at()) >= facts.settings.election_timeout
-            }
-            _ => true,
-        }
-    }
-
     /// Why the votes so far come from too few copies; `None` if they are enough. Only voters for
     /// which `counts` is true are considered.
     fn vote_shortage_reason(&self, counts: impl Fn(NodeId) -> bool) -> Option<String> {
@@ -961,6 +910,57 @@ impl Candidacy {
 }
 
 impl Role {
+    /// The node that is taking over in a switchover. For a limited time no other node requests or
+    /// receives votes, so that no election disturbs the switchover (rule 6.4). It is the named
+    /// successor, or a peer that reports the transfer itself.
+    pub(crate) fn awaited_successor(&self, facts: &Facts) -> Option<NodeId> {
+        let candidate = self.candidate()?;
+        if facts.elapsed(facts.role.candidate_since()?) >= facts.settings.vote_timeout() {
+            return None;
+        }
+        let announced = facts.reachable().find(|(node, _, heartbeat)| {
+            let votes_for_itself =
+                heartbeat.voted_for.is_some_and(|voted_for| voted_for.candidate == *node);
+            votes_for_itself && heartbeat.role == NodeRole::Candidate
+        });
+        let successor = candidate.successor.or(announced.map(|(node, _, _)| node))?;
+        if successor == facts.settings.me {
+            // The news of the step-down may arrive through another node before the transfer itself.
+            // A stopping node will ignore the transfer, so it does not wait for it.
+            return (facts.local.is_responsive() && !facts.role.is_stopping()).then_some(successor);
+        }
+        let heartbeat = facts.heartbeat(successor);
+        // A successor that has voted for another node never received the transfer.
+        let able = heartbeat.is_some_and(|heartbeat| {
+            let voted_for_other =
+                heartbeat.voted_for.is_some_and(|voted_for| voted_for.candidate != successor);
+            heartbeat.redis_responsive
+                && !heartbeat.failed_promotion
+                && !heartbeat.stopping
+                && !voted_for_other
+        });
+        able.then_some(successor)
+    }
+
+    /// The vote for itself that this node reports while it takes over after a transfer. It makes
+    /// the peers wait instead of starting an election.
+    pub(crate) fn transfer_vote(&self, facts: &Facts) -> Option<VotedFor> {
+        let candidacy = self.candidacy().filter(|candidacy| candidacy.sent_at.is_none())?;
+        Some(VotedFor { epoch: candidacy.request.epoch, candidate: facts.settings.me })
+    }
+
+    /// Whether the first round of the search for a surviving master has ended.
+    pub(crate) fn are_probes_done(&self, facts: &Facts) -> bool {
+        match self {
+            Role::Candidate(candidate) => candidate.probes_done,
+            Role::Starting => {
+                facts.all_probed_since(facts.clock.woke_at(), false) && is_local_redis_known(facts)
+                    || facts.elapsed(facts.clock.woke_at()) >= facts.settings.election_timeout
+            }
+            _ => true,
+        }
+    }
+
     pub(crate) fn candidacy(&self) -> Option<&Candidacy> {
         self.candidate()?.candidacy.as_ref()
     }

@@ -121,7 +121,7 @@ impl Election {
         if let Some(leadership) = self.facts.leadership() {
             self.open_route(leadership);
         }
-        if self.switchover().is_some() {
+        if self.role.switchover().is_some() {
             return;
         }
         if self.pause.is_on() {
@@ -146,7 +146,7 @@ impl Election {
     }
 
     pub(crate) fn move_reasons(&self) -> Vec<MoveReason> {
-        let is_switching = self.switchover_may_have_demoted();
+        let is_switching = self.role.switchover_may_have_demoted();
         master_move::reasons(&self.facts, &self.sync, &self.recorder, is_switching)
     }
 
@@ -302,7 +302,7 @@ impl Election {
             let holder = successor.unwrap_or(self.facts.settings.me);
             self.lease.record_vote_lease(&self.facts, holder, leadership.epoch);
         }
-        if let Some(until) = self.switchover_hold_deadline() {
+        if let Some(until) = self.role.switchover_hold_deadline(&self.facts.settings) {
             self.hold.continue_after_transfer(&leadership, until);
         }
         let lost_bytes = self.event_log.split_brain_loss();
@@ -357,7 +357,7 @@ impl Election {
     /// Returns the leadership to the master's node, or moves the master if that node stays away.
     /// Returns `true` if this node has transferred the leadership, or is about to.
     fn tick_acting_leader(&mut self) -> bool {
-        if !self.facts.is_acting_leader() || self.switchover().is_some() {
+        if !self.facts.is_acting_leader() || self.role.switchover().is_some() {
             return false;
         }
         if self.transfer_to_master_node() {

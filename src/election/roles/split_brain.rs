@@ -14,6 +14,7 @@ use core::time::Duration;
 use crate::facts::Facts;
 use crate::frame::LeaderSummary;
 use crate::journal_events::EventKind;
+use crate::roles::role::Role;
 use crate::rules::compat::RankingVersion;
 use crate::rules::ranking::rival_win_reason;
 use crate::rules::{compat, ranking};
@@ -190,14 +191,6 @@ impl Election {
         self.open_route(leadership);
     }
 
-    /// Whether this leader holds its clients while it compares its data with a rival's. The
-    /// winner's sessions continue afterwards, and the loser's are closed when it steps down.
-    pub(crate) fn is_holding_for_split_brain(&self) -> bool {
-        self.role.leader().is_some_and(|leader| {
-            leader.rivals.should_hold_clients(&self.facts.settings, self.facts.now())
-        })
-    }
-
     // --- Counting the lost bytes ---
 
     /// Notes each peer's offset in the master's stream, from which the bytes lost in a split brain
@@ -280,6 +273,15 @@ fn bytes_lost_by(facts: &Facts, loser: NodeId) -> Option<u64> {
     let heartbeat = facts.heartbeat(loser)?;
     let theirs = heartbeat.copy.map(|copy| copy.info)?;
     theirs.shares_replid(&ours).then(|| lost_bytes(&theirs, &ours))
+}
+
+impl Role {
+    /// Whether this leader holds its clients while it compares its data with a rival's. The
+    /// winner's sessions continue afterwards, and the loser's are closed when it steps down.
+    pub(crate) fn is_holding_for_split_brain(&self, facts: &Facts) -> bool {
+        self.leader()
+            .is_some_and(|leader| leader.rivals.should_hold_clients(&facts.settings, facts.now()))
+    }
 }
 
 impl RivalLeaders {

@@ -110,7 +110,7 @@ impl Election {
             if now.since(received_at) >= self.facts.settings.vote_timeout() {
                 continue;
             }
-            let probing = !self.are_probes_done()
+            let probing = !self.role.are_probes_done(&self.facts)
                 && now.since(received_at) < self.facts.settings.election_timeout / 2;
             if probing && self.facts.leadership().is_none() {
                 self.voter.requests.push((from, request, received_at));
@@ -154,7 +154,9 @@ impl Election {
         let Some(heartbeat) = peer.and_then(|peer| peer.heartbeat.as_ref()) else {
             return Err(VoteRefusalReason::NotReady);
         };
-        if let Some(successor) = self.awaited_successor().filter(|node| *node != from) {
+        if let Some(successor) =
+            self.role.awaited_successor(&self.facts).filter(|node| *node != from)
+        {
             return Err(VoteRefusalReason::BetterCandidate(successor));
         }
         // Another node may still have a lease that rests on this node's vote or confirmation (rule

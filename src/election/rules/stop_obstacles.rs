@@ -279,7 +279,7 @@ fn copy_needed_reason(
 ///
 /// Nodes that count by address cannot help by staying, because a stopping address does not
 /// count (rule 8.1).
-fn quorum_needed_reason(
+pub(crate) fn quorum_needed_reason(
     facts: &Facts,
     sync: &SyncReplicas,
     pause: &PauseState,
