@@ -62,6 +62,7 @@ mod rules;
 mod timers;
 
 use alloc::vec::Vec;
+use core::mem;
 use core::time::Duration;
 
 use crate::facts::Facts;
@@ -75,6 +76,7 @@ use crate::outputs::heartbeat::HeartbeatTracker;
 use crate::outputs::proxy_routes::{HoldState, RoutingState, SessionTracker};
 use crate::outputs::report::EventLog;
 use crate::roles::role::Role;
+use crate::roles::role_change::RoleChange;
 use crate::roles::split_brain::PeerOffsets;
 use crate::roles::voter::Voter;
 use crate::rules::{
@@ -222,19 +224,23 @@ impl Election {
         self.refresh_derived_state();
         self.handle_holds();
         self.handle_admin_requests();
-        self.refresh_takeover();
+        let change = self.refresh_takeover();
+        self.change_role(change);
         self.refresh_pause();
         // A new role may have something to do at once. Three rounds cover the longest chain: a
         // leader steps down, is a candidate, and follows its successor.
         for _ in 0..3 {
             let before = self.facts.role.kind();
-            match self.role {
+            let change = match self.role {
                 Role::Starting => self.tick_starting(),
+                _ if gap >= self.facts.settings.peer_timeout => Some(RoleChange::Restart),
                 Role::Candidate(_) => self.tick_candidate(gap),
-                Role::Following => self.tick_follower(gap),
-                Role::Leading(_) => self.tick_leader(gap),
-            }
+                Role::Following => self.tick_follower(),
+                Role::Leading(_) => self.tick_leader(),
+            };
+            self.change_role(change);
             if self.facts.role.kind() == before {
+                self.probe_if_leader_silent();
                 break;
             }
             gap = Duration::ZERO;
@@ -242,7 +248,10 @@ impl Election {
         if self.facts.role.is_stopping() {
             self.tick_shutdown();
         }
-        self.handle_transfers();
+        for (from, transfer, acked_seq) in mem::take(&mut self.inbox.transfers) {
+            let change = self.accept_transfer(from, transfer, acked_seq);
+            self.change_role(change);
+        }
         self.report_lost_bytes();
         self.report_leaderless();
         self.handle_vote_requests();

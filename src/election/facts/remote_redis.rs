@@ -113,6 +113,19 @@ impl Facts {
         Some(DataCopy { lineage: Some(master.lineage), provisional_lineage: false, term, ..copy })
     }
 
+    /// Updates the leadership when the master's replication id changes. As long as the run id is
+    /// the same, the master still has the same data (rule 2.5).
+    pub(crate) fn refresh_master_replid(&mut self) {
+        let copy = self.master_copy();
+        if let Some(mut leadership) = self.leadership()
+            && let Some(copy) = copy
+            && copy.info.run_id == leadership.master.run_id
+        {
+            leadership.master.replid = copy.info.replid;
+            self.role.update_leadership(leadership);
+        }
+    }
+
     /// An `INFO` in which this Redis process is a master, from any source.
     pub(crate) fn master_info(&self, run_id: HexId) -> Option<ReplicationInfo> {
         let read = self.local.info().into_iter().chain(self.watch.info().map(|(info, _)| info));

@@ -15,6 +15,7 @@ use crate::facts::Facts;
 use crate::frame::{SwitchoverRequest, SwitchoverResponse};
 use crate::journal_events::EventKind;
 use crate::operations::switchover::SwitchoverInitiator;
+use crate::roles::role_change::{OldMaster, RoleChange};
 use crate::rules::pause;
 use crate::timers::ADMIN_REQUEST_TIMEOUT;
 use crate::{
@@ -181,17 +182,17 @@ impl Election {
     }
 
     /// Keeps this node from having a master while another hive has its data.
-    pub(crate) fn refresh_takeover(&mut self) {
+    pub(crate) fn refresh_takeover(&mut self) -> Option<RoleChange> {
         if !self.pause.track_takeover(&self.facts) {
-            return;
+            return None;
         }
         if self.pause.must_detach_master(&self.facts) {
             self.facts.local.depose();
         }
-        if self.facts.role.is_leader() {
+        self.facts.role.is_leader().then(|| {
             let reason = String::from("another hive has taken over the data");
-            self.step_down(Cause::RedisLost, reason, None, true);
-        }
+            RoleChange::StepDown(Cause::RedisLost, reason, None, OldMaster::Closed)
+        })
     }
 
     /// Refuses to end or limit the pause of a takeover, so that this hive accepts no writes by

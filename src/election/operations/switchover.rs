@@ -17,6 +17,7 @@ use crate::frame::Hold;
 use crate::journal_events::{EventKind, Phase};
 use crate::outputs::report::describe_version_risk;
 use crate::roles::role::Role;
+use crate::roles::role_change::{OldMaster, RoleChange};
 use crate::rules::{MoveReason, successor};
 use crate::timers::{
     CATCH_UP_TIMEOUT, HOLD_ACK_TIMEOUT, MAX_HOLD, ROLLBACK_RETRY_INTERVAL, ROLLBACK_TIMEOUT,
@@ -206,63 +207,50 @@ impl Election {
 
     // --- The steps ---
 
-    /// Continues the current switchover as far as possible. Returns `true` if this node is no
-    /// longer the leader.
-    pub(crate) fn advance_switchover(&mut self) -> bool {
+    /// Continues the current switchover as far as possible.
+    pub(crate) fn advance_switchover(&mut self) -> Option<RoleChange> {
         loop {
-            let now = self.facts.now();
-            let Some(switchover) = self.role.switchover() else {
-                return !self.facts.role.is_leader();
-            };
-            let before = switchover.step.clone();
+            let (now, before) = (self.facts.now(), self.role.switchover()?.step.clone());
             let rollback = matches!(before, SwitchoverStep::RollingBack(..));
-            if !rollback && let Some(reason) = self.switchover_failure_reason(now) {
-                self.roll_back_switchover(reason, false);
-                continue;
-            }
-            match before.clone() {
-                SwitchoverStep::CheckingSuccessor => self.check_successor_lag(now),
-                SwitchoverStep::HoldingClients(missing) => {
-                    self.pause_writes_when_held(&missing, now)
-                }
-                SwitchoverStep::PausingWrites => {
-                    if self.advance_after_pause(now) {
-                        return true;
-                    }
-                }
-                SwitchoverStep::CatchingUp(offset, _)
-                    if self.poll_successor_offset(offset, now) =>
-                {
-                    self.send_master_order(RedisOrder::Detach);
-                    self.role.set_switchover_step(SwitchoverStep::Demoting);
-                }
-                SwitchoverStep::Demoting => {
-                    if let Some(Ok(info)) =
-                        self.role.switchover_mut().and_then(|it| it.order_result.take())
-                    {
-                        self.role.set_switchover_step(SwitchoverStep::AwaitingFinalOffset(
-                            info.offset,
-                            now,
-                        ));
-                    }
-                }
-                SwitchoverStep::AwaitingFinalOffset(offset, _)
-                    if self.poll_ready_to_transfer(offset, now) =>
-                {
-                    self.transfer_leadership();
-                    return true;
-                }
-                SwitchoverStep::RollingBack(rollback, since) => {
-                    if self.advance_rollback(rollback, since, now) {
-                        return true;
-                    }
-                }
-                SwitchoverStep::CatchingUp(..) | SwitchoverStep::AwaitingFinalOffset(..) => {}
-            }
-            if self.role.switchover().is_some_and(|switchover| switchover.step == before) {
-                return false;
+            let change = match self.switchover_failure_reason(now).filter(|_| !rollback) {
+                Some(reason) => self.roll_back_switchover(reason, false),
+                None => self.take_switchover_step(&before, now),
+            };
+            if change.is_some() || self.role.switchover()?.step == before {
+                return change;
             }
         }
+    }
+
+    fn take_switchover_step(&mut self, step: &SwitchoverStep, now: Time) -> Option<RoleChange> {
+        match *step {
+            SwitchoverStep::CheckingSuccessor => {
+                let lag = self.check_successor_lag(now)?;
+                return self.roll_back_switchover(format!("its Redis is {lag} bytes behind"), true);
+            }
+            SwitchoverStep::HoldingClients(ref missing) => {
+                self.pause_writes_when_held(missing, now)
+            }
+            SwitchoverStep::PausingWrites => return self.advance_after_pause(now),
+            SwitchoverStep::CatchingUp(offset, _) if self.poll_successor_offset(offset, now) => {
+                self.send_master_order(RedisOrder::Detach);
+                self.role.set_switchover_step(SwitchoverStep::Demoting);
+            }
+            SwitchoverStep::Demoting => {
+                let offset = self.role.switchover_mut()?.order_result.take()?.ok()?.offset;
+                self.role.set_switchover_step(SwitchoverStep::AwaitingFinalOffset(offset, now));
+            }
+            SwitchoverStep::AwaitingFinalOffset(offset, _)
+                if self.poll_ready_to_transfer(offset, now) =>
+            {
+                return self.transfer_leadership();
+            }
+            SwitchoverStep::RollingBack(rollback, since) => {
+                return self.advance_rollback(rollback, since, now);
+            }
+            SwitchoverStep::CatchingUp(..) | SwitchoverStep::AwaitingFinalOffset(..) => {}
+        }
+        None
     }
 
     /// Why the switchover must be rolled back; `None` if it can continue.
@@ -310,36 +298,37 @@ impl Election {
     }
 
     /// Step 1: probes how far the successor is behind. Its heartbeat is not used, because that
-    /// offset may be half a second old.
-    fn check_successor_lag(&mut self, now: Time) {
-        let Some(switchover) = self.role.switchover() else { return };
-        let Switchover { redis, run_id, started_at, successor, .. } = *switchover;
-        let Some(master_offset) = self.facts.master_copy().map(|copy| copy.info.offset) else {
-            return;
-        };
+    /// offset may be half a second old. Returns the lag if the successor is too far behind.
+    fn check_successor_lag(&mut self, now: Time) -> Option<u64> {
+        let Switchover { redis, run_id, started_at, successor, .. } = *self.role.switchover()?;
+        let master_offset = self.facts.master_copy()?.info.offset;
         let own = self.facts.local.info().filter(|_| redis == self.facts.settings.redis);
         let offset = match (own, self.facts.probed_since(redis, started_at)) {
             (Some(info), _) => info.offset,
             (None, Some(RedisState::Up(info))) if info.run_id == run_id => info.offset,
-            // The probe timed out. Another one may still be answered in time.
-            (None, Some(RedisState::Silent)) => {
-                return self.probe(redis, now - SUCCESSOR_PROBE_INTERVAL);
+            (None, state) => {
+                // If the probe has timed out, another one may still be answered in time.
+                let is_silent = state == Some(RedisState::Silent);
+                self.probe(
+                    redis,
+                    if is_silent { now - SUCCESSOR_PROBE_INTERVAL } else { started_at },
+                );
+                return None;
             }
-            _ => return self.probe(redis, started_at),
         };
         let lag = master_offset.saturating_sub(offset);
         if lag > MAX_SUCCESSOR_LAG {
-            return self.roll_back_switchover(format!("its Redis is {lag} bytes behind"), true);
+            return Some(lag);
         }
-        if let Some(switchover) = self.role.switchover_mut() {
-            switchover.successor_probed = true;
-        }
+        self.role.switchover_mut()?.successor_probed = true;
         // A new replica is attached up to a second before the master sends it data.
         if self.facts.copies_by_node().any(|(node, copy)| node == successor && copy.in_sync) {
-            return self.broadcast_hold(now);
+            self.broadcast_hold(now);
+        } else {
+            // Keep probing, so that the offset is recent when the successor is in sync.
+            self.probe(redis, now - SUCCESSOR_PROBE_INTERVAL * 5);
         }
-        // Keep probing, so that the offset is recent when the successor is in sync.
-        self.probe(redis, now - SUCCESSOR_PROBE_INTERVAL * 5);
+        None
     }
 
     /// Step 2: asks all reachable nodes to hold their clients, and holds the local ones.
@@ -391,34 +380,23 @@ impl Election {
     }
 
     /// Once writes are paused, starts to wait for the successor to reach the master's offset.
-    /// Returns `true` if this node is no longer the leader, because a successor with restored data
-    /// takes over at once.
-    fn advance_after_pause(&mut self, now: Time) -> bool {
-        let result =
-            self.role.switchover_mut().and_then(|switchover| switchover.order_result.take());
-        if let Some(Ok(info)) = result {
-            if self
-                .role
-                .switchover()
-                .is_some_and(|switchover| switchover.is_for(MoveReason::Restore))
-            {
-                self.transfer_to_restored();
-                if let Some(switchover) = self.role.switchover_mut() {
-                    // With `--sync-replicas` the transfer waits until the members have stored the
-                    // epoch. Keep the result, so that the next tick tries again.
-                    switchover.order_result = Some(Ok(info));
-                }
-                return !self.facts.role.is_leader();
-            }
-            self.role.set_switchover_step(SwitchoverStep::CatchingUp(info.offset, now));
-            // With `--sync-replicas` the members must store the next epoch first. Announce it now,
-            // while the successor catches up.
-            if let Some(successor) = self.role.switchover().map(|switchover| switchover.successor) {
-                self.try_begin_epoch(successor);
-            }
-            self.probe_successor(now);
+    /// A successor with restored data takes over at once.
+    fn advance_after_pause(&mut self, now: Time) -> Option<RoleChange> {
+        let switchover = self.role.switchover_mut()?;
+        let offset = switchover.order_result.as_ref()?.as_ref().ok()?.offset;
+        if switchover.is_for(MoveReason::Restore) {
+            // With `--sync-replicas` the transfer waits until the members have stored the epoch.
+            // The result stays, so that the next tick tries again.
+            return self.transfer_to_restored();
         }
-        false
+        (switchover.step, switchover.order_result) =
+            (SwitchoverStep::CatchingUp(offset, now), None);
+        // With `--sync-replicas` the members must store the next epoch first. Announce it now,
+        // while the successor catches up.
+        let successor = switchover.successor;
+        self.try_begin_epoch(successor);
+        self.probe_successor(now);
+        None
     }
 
     /// Whether the successor's Redis has reached this offset. If not, probes it again.
@@ -460,49 +438,37 @@ impl Election {
 
     /// Step 4: transfers the leadership and steps down. No timeout undoes this, because the
     /// successor may already accept writes.
-    fn transfer_leadership(&mut self) {
-        let Some(leadership) = self.facts.leadership() else { return };
-        let Some(switchover) = self.role.switchover() else { return };
+    fn transfer_leadership(&mut self) -> Option<RoleChange> {
+        let (leadership, switchover) = self.facts.leadership().zip(self.role.switchover())?;
         let Switchover { successor, redis, run_id, .. } = *switchover;
         let (cause, motive) = match &switchover.initiator {
             SwitchoverInitiator::Leader(it) => (it.cause(), format!("{}, and ", it.describe())),
             _ => (Cause::Planned, String::new()),
         };
-        let Some(epoch) = self.try_begin_epoch(successor) else { return };
+        let epoch = self.try_begin_epoch(successor)?;
         if epoch >= Epoch::MAX {
             return self.roll_back_switchover(String::from("no epoch is left"), false);
         }
         let master = Master { addr: redis, run_id, ..leadership.master };
-        let transfer = self.send_transfer(successor, epoch, master);
+        let transfer = self.send_transfer(successor, epoch, master)?;
         if self.facts.is_acting_leader() {
             // The old master may have no sidecar that could attach it to the successor, so this
             // acting leader does it. That is safe now, because both servers have the same data.
             self.send_master_order(RedisOrder::Follow(redis));
         }
         let reason = format!("{motive}hands the leadership to {successor}, which has every byte");
-        self.step_down(cause, reason, Some(successor), false);
-        self.facts.epochs.join(epoch);
-        if let Some(transfer) = transfer.filter(|_| successor == self.facts.settings.me) {
-            self.promote_for_transfer(transfer);
-        }
+        Some(RoleChange::HandOver(cause, reason, successor, transfer, OldMaster::Serves))
     }
 
     /// Transfers the leadership to the node with restored data, and detaches the old master.
-    fn transfer_to_restored(&mut self) {
-        let Some((leadership, switchover)) = self.facts.leadership().zip(self.role.switchover())
-        else {
-            return;
-        };
-        let Switchover { successor, redis, run_id, .. } = *switchover;
-        let Some(epoch) = self.try_begin_epoch(successor).filter(|epoch| *epoch < Epoch::MAX)
-        else {
-            return;
-        };
-        let master = Master { addr: redis, run_id, ..leadership.master };
-        self.send_transfer(successor, epoch, master);
-        let reason = format!("{successor} has restored data");
-        self.step_down_and_depose(MoveReason::Restore.cause(), reason, successor);
-        self.facts.epochs.join(epoch);
+    fn transfer_to_restored(&mut self) -> Option<RoleChange> {
+        let Switchover { successor, redis, run_id, .. } = *self.role.switchover()?;
+        let epoch = self.try_begin_epoch(successor).filter(|epoch| *epoch < Epoch::MAX)?;
+        let master = Master { addr: redis, run_id, ..self.facts.master()? };
+        let transfer = self.send_transfer(successor, epoch, master)?;
+        let (cause, reason) =
+            (MoveReason::Restore.cause(), format!("{successor} has restored data"));
+        Some(RoleChange::HandOver(cause, reason, successor, transfer, OldMaster::Deposed))
     }
 
     /// Sends the master an order whose result the switchover waits for.
@@ -521,11 +487,11 @@ impl Election {
     /// Aborts the switchover before the transfer. If the master may have been demoted,
     /// [`Election::advance_rollback`] promotes it again. `is_lagging` says that the successor is too
     /// far behind.
-    fn roll_back_switchover(&mut self, reason: String, is_lagging: bool) {
+    fn roll_back_switchover(&mut self, reason: String, is_lagging: bool) -> Option<RoleChange> {
         let demoted = self.role.switchover_may_have_demoted();
         let now = self.facts.now();
         let epoch = self.facts.epochs.joined();
-        let Some(switchover) = self.role.switchover_mut() else { return };
+        let switchover = self.role.switchover_mut()?;
         let (needs_resume, result) = match switchover.step {
             SwitchoverStep::CheckingSuccessor => (false, AdminResult::Ineligible),
             SwitchoverStep::HoldingClients(_) => (false, AdminResult::Failed),
@@ -556,14 +522,19 @@ impl Election {
             && self.facts.redis_run_of(successor).is_some_and(|(_, run)| run == run_id);
         let slow = is_lagging && self.reach.is_receiving_data(&self.facts, successor);
         if is_for_reach && !self.pause.is_on() && !demoted && successor_present && !slow {
-            self.step_down_for_reach(successor, "it could not be handed the leadership");
+            return self.step_down_for_reach(successor, "it could not be handed the leadership");
         }
+        None
     }
 
-    /// Promotes the master again and resumes its writes, with retries. Returns `true` if that has
-    /// failed and this node has stepped down.
-    fn advance_rollback(&mut self, rollback: Rollback, since: Time, now: Time) -> bool {
-        let Some(switchover) = self.role.switchover_mut() else { return false };
+    /// Promotes the master again and resumes its writes, with retries. Steps down if that fails.
+    fn advance_rollback(
+        &mut self,
+        rollback: Rollback,
+        since: Time,
+        now: Time,
+    ) -> Option<RoleChange> {
+        let switchover = self.role.switchover_mut()?;
         let outcome = switchover.order_result.take();
         let (order_pending, duration) =
             (switchover.pending_order.is_some(), now.since(switchover.order_sent_at));
@@ -582,16 +553,15 @@ impl Election {
         let is_late = now.since(since) >= ROLLBACK_TIMEOUT;
         if !remaining.needs_promote && (!remaining.needs_resume || is_late) {
             self.role.set_switchover_step(SwitchoverStep::RollingBack(remaining, since));
-            self.refresh_master_replid();
+            self.facts.refresh_master_replid();
             if !self.is_holding_for_replicas() {
                 self.end_switchover();
             }
-            return false;
+            return None;
         }
         if is_late {
             let reason = String::from("the master cannot be promoted again");
-            self.step_down(Cause::RedisLost, reason, None, true);
-            return true;
+            return Some(RoleChange::StepDown(Cause::RedisLost, reason, None, OldMaster::Closed));
         }
         let is_due = remaining.tried_at.is_none_or(|at| now.since(at) >= ROLLBACK_RETRY_INTERVAL);
         if is_due && !order_pending {
@@ -603,7 +573,7 @@ impl Election {
             self.send_master_order(order);
         }
         self.role.set_switchover_step(SwitchoverStep::RollingBack(remaining, since));
-        false
+        None
     }
 
     /// Ends the switchover without a new master, and releases the clients on all nodes.
@@ -621,13 +591,13 @@ impl Election {
 
     /// Hands over to a follower that has been better connected than this leader for a while (rule
     /// 4.11).
-    pub(crate) fn switch_over_for_reach(&mut self) {
+    pub(crate) fn switch_over_for_reach(&mut self) -> Option<RoleChange> {
         if self.pause.is_on() || self.facts.role.is_stopping() || self.role.switchover().is_some() {
-            return;
+            return None;
         }
-        let Some((node, reason)) = self.reach.due_follower(&self.facts) else { return };
+        let (node, reason) = self.reach.due_follower(&self.facts)?;
         if self.is_auto_switchover_blocked() {
-            return;
+            return None;
         }
         let text = format!("{node} {reason}");
         self.report(EventKind::SwitchoverStep, self.facts.epochs.joined(), text.clone());
@@ -635,23 +605,22 @@ impl Election {
         let result = self.start_switchover(Some(node), initiator);
         let is_conflict = matches!(result, Err((AdminResult::Conflict, _)));
         self.reach.record_attempt((!is_conflict).then_some(self.facts.now()));
-        if let Some((_, refusal)) = result.err().filter(|_| !is_conflict) {
-            self.step_down_for_reach(node, &format!("{text}; {refusal}"));
-        }
+        let (_, refusal) = result.err().filter(|_| !is_conflict)?;
+        self.step_down_for_reach(node, &format!("{text}; {refusal}"))
     }
 
     /// Steps down for a better connected follower when a switchover is not possible. This node then
     /// ranks last for a while, even if it has more data, because other nodes could not replicate
     /// from its Redis. It stays if it may be the only node with a confirmed write, or with the data of
     /// a restore or an import.
-    fn step_down_for_reach(&mut self, successor: NodeId, reason: &str) {
+    fn step_down_for_reach(&mut self, successor: NodeId, reason: &str) -> Option<RoleChange> {
         if !self.sync.others_have_confirmed_writes(&self.facts, self.operations.is_restoring_file())
         {
-            return;
+            return None;
         }
         self.facts.orders.record_failed_promotion(self.facts.now());
         let reason = format!("in favour of {successor}: {reason}");
-        self.step_down_and_depose(Cause::BetterReach, reason, successor);
+        Some(RoleChange::StepDown(Cause::BetterReach, reason, Some(successor), OldMaster::Deposed))
     }
 }
 

@@ -9,13 +9,14 @@ use core::time::Duration;
 
 use crate::facts::Facts;
 use crate::facts::clock::age_ms;
-use crate::frame::{FollowedLeadership, Heartbeat, KnownLeader, LeaderSummary};
+use crate::frame::{FollowedLeadership, Heartbeat, KnownLeader, LeaderSummary, TransferLeadership};
 use crate::roles::role::Role;
 use crate::rules::compat::RankingVersion;
 use crate::rules::{Lease, candidacy, compat, quorum, surviving_master, volume};
 use crate::timers::STEP_DOWN_GOSSIP_DURATION;
 use crate::{
-    Action, Election, Frame, Leadership, Message, NodeId, NodeProblems, NodeRole, Time, WallTime,
+    Action, Election, Epoch, Frame, Leadership, Master, Message, NodeId, NodeProblems, NodeRole,
+    Time, WallTime,
 };
 
 /// Limits each list of step-downs, leaders and summaries in a heartbeat.
@@ -42,6 +43,22 @@ impl Election {
     pub(crate) fn send(&mut self, to: NodeId, message: Message) {
         let frame = self.build_frame(message);
         self.actions.push(Action::Send { to, frame });
+    }
+
+    /// Orders `successor` to lead with this master in this epoch, and returns that order. An acting
+    /// leader may be its own successor, and then needs no message.
+    pub(crate) fn send_transfer(
+        &mut self,
+        successor: NodeId,
+        epoch: Epoch,
+        master: Master,
+    ) -> Option<TransferLeadership> {
+        let (previous, lease_ms) = (self.facts.leadership()?, self.lease.left_ms(&self.facts));
+        let transfer = TransferLeadership { epoch, previous, master, lease_ms };
+        if successor != self.facts.settings.me {
+            self.send(successor, Message::TransferLeadership(transfer));
+        }
+        Some(transfer)
     }
 
     /// Wraps a message in a frame with the next number.

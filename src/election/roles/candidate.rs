@@ -8,7 +8,6 @@
 //!    frozen copies of the voters, and promotes its Redis. With a surviving master it leads at
 //!    once.
 
-use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::String;
@@ -18,12 +17,12 @@ use core::time::Duration;
 
 use crate::facts::Facts;
 use crate::frame::{
-    TransferLeadership, Vote, VoteRefusal, VoteRefusalReason, VoteRequest, VoteRequestWithdrawal,
-    VotedFor,
+    Vote, VoteRefusal, VoteRefusalReason, VoteRequest, VoteRequestWithdrawal, VotedFor,
 };
 use crate::journal_events::{EventKind, Phase};
 use crate::outputs::report::{copy_summaries, describe_version_risk};
-use crate::roles::role::{Role, TransitionReason};
+use crate::roles::role::Role;
+use crate::roles::role_change::RoleChange;
 use crate::roles::startup::is_local_redis_known;
 use crate::rules::compat::RankingVersion;
 use crate::rules::{
@@ -31,9 +30,9 @@ use crate::rules::{
 };
 use crate::timers::LOAD_STALL_TIMEOUT;
 use crate::{
-    Action, Cause, CopyState, DataCopy, Election, Epoch, Incarnation, LineageId, Master, Message,
-    NodeId, NodeRole, OrderError, RedisAddr, RedisOrder, RedisRole, RedisState, ReplicationInfo,
-    Route, Time, WaitKind, copy_state,
+    Action, CopyState, DataCopy, Election, Epoch, Incarnation, LineageId, Master, Message, NodeId,
+    NodeRole, OrderError, RedisAddr, RedisOrder, RedisRole, RedisState, ReplicationInfo, Route,
+    Time, WaitKind, copy_state,
 };
 
 /// Limits how many refusals from peers that still have a leader are remembered, to bound memory.
@@ -103,50 +102,31 @@ enum CandidacyStep {
         info: ReplicationInfo,
         was_empty: bool,
     },
+    /// It has the votes to lead with this surviving master.
+    KeepsMaster(Master),
     Failed(String),
 }
 
 impl Election {
     // --- The campaign ---
 
-    /// Makes this node a candidate. The leader may be back in a moment, so the local Redis keeps
-    /// replicating, and clients are still forwarded unless `step_down` has already held them.
-    pub(crate) fn become_candidate(
-        &mut self,
-        transition: TransitionReason,
-        cause: Cause,
-        reason: String,
-    ) {
-        // A leader that steps down has already reported the cause.
-        if transition != TransitionReason::SteppedDown {
-            self.report_now(EventKind::LeaderLost { cause }, reason);
-        }
-        let (first_seq, successor) = (self.heartbeats.next_seq(), self.named_successor());
-        let planned = successor.is_some() || transition == TransitionReason::PromotionOrdered;
-        self.report_phase(if planned { Phase::Handover } else { Phase::Campaign });
-        let state =
-            CandidateState { first_seq, successor, wants_reply: true, ..Default::default() };
-        self.transition(Role::Candidate(Box::new(state)), None, transition);
-        self.event_log.end_wait();
-        self.heartbeats.request();
-    }
-
     /// Follows a leader if one appears. Otherwise requests votes as soon as the probes and the
     /// peers have answered and no better candidate is known. `gap` is how long this process was
     /// suspended.
-    pub(crate) fn tick_candidate(&mut self, gap: Duration) {
-        if gap >= self.facts.settings.peer_timeout {
-            self.withdraw_vote_request(None);
-            return self.restart_after_suspend();
-        }
+    pub(crate) fn tick_candidate(&mut self, gap: Duration) -> Option<RoleChange> {
         if gap >= self.facts.settings.election_timeout && self.role.candidacy().is_some() {
             let reason = String::from("this node was suspended while it requested votes");
             self.abandon_candidacy(reason, None);
         }
         self.hold_if_master_lost();
-        if self.try_follow() {
-            return;
+        if let Some(leadership) = self.leader_to_follow() {
+            return Some(RoleChange::Follow(leadership));
         }
+        self.advance_campaign();
+        self.finish_candidacy()
+    }
+
+    fn advance_campaign(&mut self) {
         let now = self.facts.now();
         self.advance_campaign_probes(now);
         let Some(candidate) = self.role.candidate() else { return };
@@ -232,16 +212,6 @@ impl Election {
         if let Some(candidate) = self.role.candidate_mut() {
             candidate.readmit(|node| self.facts.peers.acked_seq(self.facts.heartbeat(node)?));
         }
-    }
-
-    /// The successor that the last leader named, if this node holds its clients for that
-    /// switchover.
-    fn named_successor(&self) -> Option<NodeId> {
-        let last = self.facts.role.last_leadership()?;
-        if !self.is_holding_for(&last) {
-            return None;
-        }
-        self.facts.step_downs.ending(last).next_back()?.successor
     }
 
     /// Whether the campaign may continue: every reachable peer has replied, or the election timeout
@@ -495,16 +465,15 @@ impl Election {
                     self.compare_frozen_copies()
                 }
                 CandidacyStep::Probing(since) => self.probe_and_promote(since),
-                CandidacyStep::Promoted { info, was_empty } => {
-                    return self.lead_with_promoted_master(info, was_empty);
-                }
                 CandidacyStep::Failed(reason) => {
                     self.facts.orders.record_failed_promotion(self.facts.now());
                     return self.abandon_candidacy(reason, None);
                 }
                 CandidacyStep::ClosingRoute
                 | CandidacyStep::Detaching
-                | CandidacyStep::Promoting(_) => {}
+                | CandidacyStep::Promoting(_)
+                | CandidacyStep::Promoted { .. }
+                | CandidacyStep::KeepsMaster(_) => {}
             }
             if self.role.candidacy().is_none_or(|candidacy| candidacy.step == before) {
                 return;
@@ -558,7 +527,9 @@ impl Election {
             return self.abandon_candidacy(reason, None);
         }
         match surviving {
-            Some(surviving) => self.lead_with_surviving_master(surviving.master),
+            Some(surviving) => {
+                self.set_candidacy_step(CandidacyStep::KeepsMaster(surviving.master))
+            }
             None => self.close_route_and_fence(),
         }
     }
@@ -700,75 +671,39 @@ impl Election {
         };
     }
 
-    /// Becomes the leader with the promoted Redis as master (4.6d). An empty Redis starts a
-    /// lineage.
-    fn lead_with_promoted_master(&mut self, info: ReplicationInfo, was_empty: bool) {
-        let (facts, ReplicationInfo { run_id, replid, .. }) = (&self.facts, info);
-        let lineage = match was_empty {
-            true => LineageId::new_lineage(
-                replid,
-                bootstrap::has_silent_address(facts),
-                facts.clock.wall(),
-            ),
-            false => facts.local.copy().and_then(|copy| copy.lineage).unwrap_or(replid),
+    /// Ends a candidacy that has a master (4.6d).
+    fn finish_candidacy(&mut self) -> Option<RoleChange> {
+        let change = match self.role.candidacy()?.step {
+            CandidacyStep::Promoted { info, was_empty } => {
+                let reason = self.event_log.take_win_reason().unwrap_or("with its own copy".into());
+                RoleChange::Lead(promoted_master(&self.facts, &info, was_empty), reason)
+            }
+            CandidacyStep::KeepsMaster(master) => {
+                self.close_route_if_stream_changed(&master);
+                RoleChange::KeepMaster(master)
+            }
+            _ => return None,
         };
-        let master = Master { addr: facts.settings.redis, run_id, replid, lineage };
-        let stored = self.event_log.take_win_reason();
-        self.finish_candidacy(master, stored.as_deref().unwrap_or("with its own copy"));
-    }
-
-    fn lead_with_surviving_master(&mut self, master: Master) {
-        let description = if master.addr == self.facts.settings.redis {
-            self.facts.local.raise_term(cold_start::term_above_missing_disks(&self.facts));
-            "its Redis is already the master"
-        } else {
-            "as acting leader"
-        };
-        self.close_route_if_stream_changed(&master);
-        self.finish_candidacy(master, description);
-        // The old leader may have left a pause of writes behind if it died during a switchover.
-        if self.facts.has_local_master() {
-            self.facts.orders.record_writes_paused();
-        } else {
-            self.order_master(RedisOrder::ResumeWrites);
-        }
-    }
-
-    fn finish_candidacy(&mut self, master: Master, description: &str) {
-        let Some(candidate) = self.role.candidate_mut() else { return };
-        let election_timestamp = self.facts.role.leaderless_since();
-        let Some(candidacy) = candidate.candidacy.take() else { return };
         // `sent_at` is `None` after a transfer of the leadership. This node has then already
         // inherited the remaining time of the old leader's lease.
-        if let Some(sent_at) = candidacy.sent_at {
+        if let Some(sent_at) = self.role.candidate_mut()?.candidacy.take()?.sent_at {
             self.lease.start_from_votes(&self.facts, sent_at);
         }
-        self.become_leader(
-            self.facts.epochs.joined(),
-            master,
-            election_timestamp,
-            description,
-            None,
-        );
+        Some(change)
     }
 
     // --- Promotion without votes, in a switchover ---
 
-    /// Promotes the local Redis without votes, because the leader has transferred the leadership
-    /// and this copy has all its data (rule 6.4).
-    pub(crate) fn promote_for_transfer(&mut self, transfer: TransferLeadership) {
-        let Some(frozen) = self.facts.local.info() else { return };
+    /// Promotes the local Redis, because the leader has transferred the leadership and the copy
+    /// with this `INFO` has all its data (rule 6.4).
+    pub(crate) fn promote_without_votes(&mut self, epoch: Epoch, frozen: ReplicationInfo) {
         let now = self.facts.now();
-        if self.role.candidate().is_none() {
-            let reason = format!("ordered to lead by {}", transfer.previous.leader);
-            self.become_candidate(TransitionReason::PromotionOrdered, Cause::Planned, reason);
-        }
         self.event_log.record_planned_change();
         self.report_phase(Phase::Promote);
         self.withdraw_vote_request(None);
         self.voter.release();
-        self.facts.epochs.join(transfer.epoch);
-        let request = VoteRequest { epoch: transfer.epoch, ..VoteRequest::default() };
+        self.facts.epochs.join(epoch);
+        let request = VoteRequest { epoch, ..VoteRequest::default() };
         if let Some(candidate) = self.role.candidate_mut() {
             candidate.candidacy =
                 Some(Candidacy::new(request, CandidacyStep::Promoting(frozen), now));
@@ -789,6 +724,18 @@ impl Election {
         }
         self.sync.voter_shortage_reason(&self.facts, candidacy.request.epoch, vote_of)
     }
+}
+
+/// The local Redis as a master. An empty Redis starts a lineage.
+fn promoted_master(facts: &Facts, info: &ReplicationInfo, was_empty: bool) -> Master {
+    let ReplicationInfo { run_id, replid, .. } = *info;
+    let lineage = match was_empty {
+        true => {
+            LineageId::new_lineage(replid, bootstrap::has_silent_address(facts), facts.clock.wall())
+        }
+        false => facts.local.copy().and_then(|copy| copy.lineage).unwrap_or(replid),
+    };
+    Master { addr: facts.settings.redis, run_id, replid, lineage }
 }
 
 /// How long to wait for a better candidate to request votes. `None` means no limit, while its
@@ -812,6 +759,10 @@ fn deferral_timeout(facts: &Facts, best: &CandidateRank) -> Option<Duration> {
 }
 
 impl CandidateState {
+    pub(crate) fn new(first_seq: u64, successor: Option<NodeId>) -> CandidateState {
+        CandidateState { first_seq, successor, wants_reply: true, ..Default::default() }
+    }
+
     /// Starts the wait for this better candidate; `None` ends the wait.
     fn wait_for(&mut self, better: Option<NodeId>, now: Time) {
         self.better_candidate = better.map(|node| (node, now));

@@ -5,13 +5,11 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::cmp::Ordering;
-use core::mem;
-use core::time::Duration;
 
 use crate::facts::Facts;
 use crate::frame::{StepDown, TransferLeadership};
-use crate::journal_events::EventKind;
-use crate::roles::role::{Role, TransitionReason};
+use crate::roles::role::TransitionReason;
+use crate::roles::role_change::RoleChange;
 use crate::rules::{SyncReplicas, ranking};
 use crate::{Action, Cause, Election, Leadership, Master, NodeId, RedisRole, WaitKind};
 
@@ -28,46 +26,35 @@ enum FollowObstacle {
 impl Election {
     // --- Losing the leader ---
 
-    /// Becomes a candidate if the leader is lost, and otherwise keeps the route up to date. `gap`
-    /// is how long this process was suspended.
-    pub(crate) fn tick_follower(&mut self, gap: Duration) {
-        let Some(leadership) = self.facts.leadership() else { return };
-        if gap >= self.facts.settings.peer_timeout {
-            // Another leader may have been elected meanwhile, so nothing is forwarded until a
-            // leader is heard again.
-            return self.restart_after_suspend();
-        }
+    /// Becomes a candidate if the leader is lost, and otherwise keeps the route up to date.
+    pub(crate) fn tick_follower(&mut self) -> Option<RoleChange> {
+        let leadership = self.facts.leadership()?;
         if ablated!(self.facts, leave_heard_leader)
             && let Some(other) =
                 self.followable_leaders().into_iter().max_by(Leadership::precedence)
             && other.precedence(&leadership) == Ordering::Greater
         {
-            return self.follow(other);
+            return Some(RoleChange::Follow(other));
         }
-        match leader_loss_reason(&self.facts, &leadership) {
-            Some((cause, reason)) => {
-                // A new pod may have replaced the lost leader.
-                self.actions.push(Action::Resolve);
-                self.become_candidate(TransitionReason::LeaderLost, cause, reason);
-            }
-            None => {
-                let newest = latest_leadership(&self.facts, &leadership);
-                if newest != leadership {
-                    self.follow(newest);
-                } else {
-                    self.open_route(leadership);
-                }
-                self.probe_if_leader_silent(&leadership);
-            }
+        if let Some((cause, reason)) = leader_loss_reason(&self.facts, &leadership) {
+            // A new pod may have replaced the lost leader.
+            self.actions.push(Action::Resolve);
+            return Some(RoleChange::Campaign(TransitionReason::LeaderLost, cause, reason));
         }
+        let newest = latest_leadership(&self.facts, &leadership);
+        if newest != leadership {
+            return Some(RoleChange::Follow(newest));
+        }
+        self.open_route(leadership);
+        None
     }
 
     /// Probes for the master shortly before a silent leader counts as lost. The campaign then finds
     /// the answers ready, which shortens the failover.
-    fn probe_if_leader_silent(&mut self, leadership: &Leadership) {
+    pub(crate) fn probe_if_leader_silent(&mut self) {
         let now = self.facts.now();
         let delay = self.facts.settings.early_probe_delay();
-        let peer = self.facts.heard(leadership.leader);
+        let peer = self.facts.leadership().and_then(|it| self.facts.heard(it.leader));
         if let Some(silence) =
             peer.map(|peer| now.since(peer.heard_at)).filter(|silence| *silence >= delay)
         {
@@ -77,15 +64,14 @@ impl Election {
 
     // --- Finding a leader ---
 
-    /// Follows the best leader that is heard, unless a vote or the local copy forbids it (rule
-    /// 4.7). Returns whether this node follows now.
-    pub(crate) fn try_follow(&mut self) -> bool {
-        let best = self.followable_leaders().into_iter().max_by(Leadership::precedence);
-        let Some(leadership) = best else { return false };
+    /// The best leader that is heard, unless a vote or the local copy forbids following it (rule
+    /// 4.7).
+    pub(crate) fn leader_to_follow(&mut self) -> Option<Leadership> {
+        let leadership = self.followable_leaders().into_iter().max_by(Leadership::precedence)?;
         if let Some(vote) = self.voter.voted_for()
             && (vote.candidate != leadership.leader || vote.epoch > leadership.epoch)
         {
-            return false;
+            return None;
         }
         match follow_obstacle(&self.facts, &leadership) {
             Some(FollowObstacle::ProtectedLineage) => {
@@ -95,15 +81,11 @@ impl Election {
                     leader = leadership.leader
                 );
                 self.report_wait_reason(WaitKind::LineageConflict.with_text(reason));
-                return false;
+                None
             }
-            Some(FollowObstacle::BetterLocalCopy) if !has_waited_for_step_down(&self.facts) => {
-                return false;
-            }
-            Some(FollowObstacle::BetterLocalCopy) | None => {}
+            Some(FollowObstacle::BetterLocalCopy) if !has_waited_for_step_down(&self.facts) => None,
+            Some(FollowObstacle::BetterLocalCopy) | None => Some(leadership),
         }
-        self.follow(leadership);
-        true
     }
 
     /// The leaders that a node without a leader may follow. Each is heard directly, or by a peer
@@ -137,70 +119,32 @@ impl Election {
         direct.chain(indirect).filter(|it| it.leader != me && !facts.has_ended(it)).collect()
     }
 
-    /// Becomes a follower of this leadership, and routes clients to its master.
-    fn follow(&mut self, leadership: Leadership) {
-        let before = self.facts.role.last_leadership();
-        self.sync.reset_lost_until_for_leader(&self.facts, leadership.leader, leadership.epoch);
-        self.facts.epochs.join(leadership.epoch);
-        self.withdraw_vote_request(None);
-        let is_new = before.is_none_or(|before| {
-            before.leader != leadership.leader || before.master.run_id != leadership.master.run_id
-        });
-        if is_new || !self.facts.role.is_follower() {
-            let reason =
-                format!("following {} with master {}", leadership.leader, leadership.master.addr);
-            self.report_new_leader(EventKind::FollowedLeader, leadership, None, reason);
-        }
-        let other = before.is_some_and(|previous| {
-            (previous.leader, previous.epoch) != (leadership.leader, leadership.epoch)
-        });
-        if other {
-            self.close_route_if_stream_changed(&leadership.master);
-        }
-        self.transition(Role::Following, Some(leadership), TransitionReason::LeaderHeard);
-        self.event_log.end_wait();
-        self.open_route(leadership);
-    }
-
     // --- Taking over the leadership ---
 
     /// Takes over the leadership if the last leader has transferred it, in an epoch above all known
     /// ones (rules 4.3, 6).
-    pub(crate) fn handle_transfers(&mut self) {
-        for (from, transfer, acked_seq) in mem::take(&mut self.inbox.transfers) {
-            if is_transfer_valid(&self.facts, &self.sync, from, &transfer) {
-                self.accept_transfer(from, transfer, acked_seq);
-            }
-        }
-    }
-
-    fn accept_transfer(
+    pub(crate) fn accept_transfer(
         &mut self,
         from: NodeId,
         transfer: TransferLeadership,
         acked_seq: Option<u64>,
-    ) {
+    ) -> Option<RoleChange> {
+        if !is_transfer_valid(&self.facts, &self.sync, from, &transfer) {
+            return None;
+        }
         // A Redis that loads a restore or an import may have lost its copy since the leader read it.
         let own = self.facts.local.info().filter(|_| !self.facts.is_restoring());
         let is_local = transfer.master.addr == self.facts.settings.redis;
         let own = own.filter(|own| is_local && own.run_id == transfer.master.run_id);
-        let Some(own) = own.filter(|_| !self.facts.role.is_stopping()) else { return };
+        let own = own.filter(|_| !self.facts.role.is_stopping())?;
         // If the master stays the same (rule 4.3), it must still be a master. A demoted Redis must
         // not be promoted here, because its copy was not compared with the others.
         let same_master = transfer.master.run_id == transfer.previous.master.run_id;
         if same_master && own.role != RedisRole::Master {
-            return;
+            return None;
         }
         self.lease.start_from_transfer(&self.facts, &transfer, acked_seq);
-        // The transfer implies that its sender has stepped down, even if its last heartbeat says
-        // that it leads.
-        self.record_step_down(StepDown::of(&transfer.previous, Some(self.facts.settings.me)));
-        if own.role == RedisRole::Replica {
-            return self.promote_for_transfer(transfer);
-        }
-        self.withdraw_vote_request(None);
-        let TransferLeadership { epoch, master, .. } = transfer;
-        self.become_leader(epoch, master, self.facts.clock.wall(), "ordered by", Some(from));
+        Some(RoleChange::TakeOver(transfer))
     }
 }
 

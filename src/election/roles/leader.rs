@@ -4,20 +4,19 @@
 //! survived its sidecar (rule 4.3). It returns the leadership when the sidecar is back, and moves
 //! the master if the sidecar stays away.
 
-use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::cmp::Ordering;
-use core::time::Duration;
+use core::ops::ControlFlow;
 
 use crate::facts::Facts;
 use crate::facts::terms::is_complete_replica;
-use crate::frame::{Heartbeat, StepDown, TransferLeadership};
+use crate::frame::{Heartbeat, StepDown};
 use crate::journal_events::EventKind;
 use crate::operations::switchover::Switchover;
-use crate::roles::role::{Role, TransitionReason};
+use crate::roles::role_change::{OldMaster, RoleChange};
 use crate::roles::split_brain::RivalLeaders;
 use crate::rules::{MoveReason, compat, master_move, ranking, stored_copy};
 use crate::timers::{
@@ -25,8 +24,8 @@ use crate::timers::{
     SIDECAR_CHECK_INTERVAL, SIDECAR_DEAD_TIMEOUT,
 };
 use crate::{
-    Action, Cause, DataCopy, Election, Epoch, Leadership, Master, Message, NodeId, NodeRole,
-    RedisAddr, RedisOrder, RedisRole, Route, RunId, Settings, Time, WallTime,
+    Action, Cause, DataCopy, Election, Epoch, Leadership, Master, NodeId, NodeRole, RedisAddr,
+    RedisOrder, RedisRole, RunId, Time, WallTime,
 };
 
 /// A sidecar that died this often within [`CRASH_LOOP_WINDOW`] is in a crash loop, and the master
@@ -64,103 +63,53 @@ pub(crate) struct SidecarCheck {
 }
 
 impl Election {
-    /// Makes this node the leader of this epoch, and routes clients to the master.
-    pub(crate) fn become_leader(
-        &mut self,
-        epoch: Epoch,
-        master: Master,
-        election_timestamp: WallTime,
-        description: &str,
-        transferred_by: Option<NodeId>,
-    ) {
-        let Settings { me, incarnation, .. } = self.facts.settings;
-        let leadership = Leadership { epoch, leader: me, incarnation, master };
-        self.facts.epochs.join(epoch);
-        let (transition, by) = match transferred_by {
-            Some(node) => (TransitionReason::LeadershipTransferred, format!(" {node}")),
-            None => (TransitionReason::Elected, String::new()),
-        };
-        let reason = format!("leads with master {}: {description}{by}", master.addr);
-        self.report_new_leader(EventKind::BecameLeader, leadership, None, reason);
-        if master.addr == self.facts.settings.redis {
-            self.facts.local.become_master(master.lineage);
-            self.sync.count_copy();
-        }
-        self.event_log.end_wait();
-        let (first_seq, rivals) =
-            (self.heartbeats.next_seq(), RivalLeaders::new(election_timestamp));
-        let role = Role::Leading(Box::new(LeaderState { first_seq, rivals, ..Default::default() }));
-        self.transition(role, Some(leadership), transition);
-        self.hold.reset();
-        self.open_route(leadership);
-    }
-
     /// Steps down if the lease or the master is lost, or a better copy appears. Otherwise continues
-    /// or starts a switchover, and looks for rival leaders. `gap` is how long this process was
-    /// suspended.
-    pub(crate) fn tick_leader(&mut self, gap: Duration) {
-        if gap >= self.facts.settings.peer_timeout {
-            let reason = String::from("this node was suspended for longer than --peer-timeout");
-            self.step_down(Cause::Suspended, reason, None, true);
-            return self.restart_after_suspend();
-        }
+    /// or starts a switchover, and looks for rival leaders.
+    pub(crate) fn tick_leader(&mut self) -> Option<RoleChange> {
         if let Some(reason) = self.lease.loss_reason(&self.facts) {
             self.pause_master_writes();
             // An expired lease stops the proxies by itself, and keeps the sessions for a next
             // leadership with the same master.
-            let hold_clients = !self.lease.is_expired(&self.facts);
-            return self.step_down(Cause::LeaseExpired, reason, None, hold_clients);
+            let is_expired = self.lease.is_expired(&self.facts);
+            let master = if is_expired { OldMaster::Serves } else { OldMaster::Closed };
+            return Some(RoleChange::StepDown(Cause::LeaseExpired, reason, None, master));
         }
         if let [lost @ MoveReason::Lost(text), ..] = self.move_reasons().as_slice() {
-            return self.step_down(lost.cause(), text.clone(), None, true);
+            return Some(RoleChange::StepDown(lost.cause(), text.clone(), None, OldMaster::Closed));
         }
-        if self.advance_switchover() {
-            return;
+        if let Some(change) = self.advance_switchover() {
+            return Some(change);
         }
-        self.refresh_master_replid();
-        if let Some(leadership) = self.facts.leadership() {
-            self.open_route(leadership);
+        self.facts.refresh_master_replid();
+        self.open_route(self.facts.leadership()?);
+        if self.role.switchover().is_some() || self.switch_over_to_restored() {
+            return None;
         }
-        if self.role.switchover().is_some() {
-            return;
+        if !self.pause.is_on()
+            && let Some((node, reason)) = self.find_better_copy()
+        {
+            return Some(RoleChange::StepDown(
+                Cause::BetterCopy,
+                reason,
+                Some(node),
+                OldMaster::Deposed,
+            ));
         }
-        if self.pause.is_on() {
-            // A split brain is resolved even in a pause, because both masters accept writes.
-            if !self.tick_acting_leader() {
-                self.resolve_split_brain();
-            }
-            return;
+        if let ControlFlow::Break(change) = self.tick_acting_leader() {
+            return change;
         }
-        if self.switch_over_to_restored() {
-            return;
+        // A split brain is resolved even in a pause, because both masters accept writes.
+        if let Some(change) = self.resolve_split_brain() {
+            self.reach.forget_follower();
+            return Some(change);
         }
-        if let Some((node, reason)) = self.find_better_copy() {
-            return self.step_down_and_depose(Cause::BetterCopy, reason, node);
-        }
-        if self.tick_acting_leader() {
-            return;
-        }
-        self.resolve_split_brain();
         self.switch_over_if_unfit();
-        self.switch_over_for_reach();
+        self.switch_over_for_reach()
     }
 
     pub(crate) fn move_reasons(&self) -> Vec<MoveReason> {
         let is_switching = self.role.switchover_may_have_demoted();
         master_move::reasons(&self.facts, &self.sync, &self.recorder, is_switching)
-    }
-
-    /// Updates the leadership when the master's replication id changes. As long as the run id is
-    /// the same, the master still has the same data (rule 2.5).
-    pub(crate) fn refresh_master_replid(&mut self) {
-        let copy = self.facts.master_copy();
-        if let Some(mut leadership) = self.facts.leadership()
-            && let Some(copy) = copy
-            && copy.info.run_id == leadership.master.run_id
-        {
-            leadership.master.replid = copy.info.replid;
-            self.facts.role.update_leadership(leadership);
-        }
     }
 
     /// Continues in a new epoch with the same master, if one of these has happened:
@@ -277,102 +226,25 @@ impl Election {
         Some((key.0, format!("{} has a better copy", key.0)))
     }
 
-    /// Ends this node's leadership and makes it a candidate (rule 4.8). With `hold_clients`, the
-    /// proxies stop forwarding to the master.
-    pub(crate) fn step_down(
-        &mut self,
-        cause: Cause,
-        reason: String,
-        successor: Option<NodeId>,
-        hold_clients: bool,
-    ) {
-        let Some(leadership) = self.facts.leadership() else { return };
-        self.facts.step_downs.prefer(successor.and_then(|to| master_run_of(&self.facts, to)));
-        // A step-down without a successor tells the peers that no lease is left, so they may vote
-        // at once. If the master may still accept writes under the lease, such a step-down is not
-        // announced, and the peers wait for the lease to end (rule 8).
-        let has_lease = self.lease.left(&self.facts).is_some_and(|remaining| !remaining.is_zero());
-        let lease_ended = !has_lease || !self.facts.master_may_write(leadership.master.addr);
-        if successor.is_some() || lease_ended {
-            self.record_step_down(StepDown::of(&leadership, successor));
-        }
-        // The lease is still valid: the successor inherits it, or the proxies still use it. Until
-        // it ends, this node must not vote for any third node.
-        if has_lease && (successor.is_some() || !lease_ended) {
-            let holder = successor.unwrap_or(self.facts.settings.me);
-            self.lease.record_vote_lease(&self.facts, holder, leadership.epoch);
-        }
-        if let Some(until) = self.role.switchover_hold_deadline(&self.facts.settings) {
-            self.hold.continue_after_transfer(&leadership, until);
-        }
-        let lost_bytes = self.event_log.split_brain_loss();
-        self.report(EventKind::SteppedDown { cause, lost_bytes }, leadership.epoch, reason.clone());
-        if hold_clients {
-            self.set_route(Route::Hold);
-        }
-        self.actions.push(Action::LiftFence);
-        self.become_candidate(TransitionReason::SteppedDown, cause, reason);
-    }
-
-    /// Steps down in favour of another copy (rules 4.8, 5). A local master is deposed: no election
-    /// takes it for a surviving master, and `reconcile` detaches it.
-    pub(crate) fn step_down_and_depose(&mut self, cause: Cause, reason: String, successor: NodeId) {
-        let is_local = self.facts.has_local_master();
-        self.step_down(cause, reason, Some(successor), true);
-        if is_local && self.facts.local.has_master_role() {
-            self.facts.local.depose();
-        }
-    }
-
-    /// Orders `successor` to lead with this master in this epoch, and returns that order. An acting
-    /// leader may be its own successor, and then needs no message.
-    pub(crate) fn send_transfer(
-        &mut self,
-        successor: NodeId,
-        epoch: Epoch,
-        master: Master,
-    ) -> Option<TransferLeadership> {
-        let (previous, lease_ms) = (self.facts.leadership()?, self.lease.left_ms(&self.facts));
-        let transfer = TransferLeadership { epoch, previous, master, lease_ms };
-        if successor != self.facts.settings.me {
-            self.send(successor, Message::TransferLeadership(transfer));
-        }
-        Some(transfer)
-    }
-
-    /// Remembers that a leader has stepped down.
-    pub(crate) fn record_step_down(&mut self, step_down: StepDown) {
-        // A vote no longer binds this node once its candidate has led and stepped down (rule 4.5).
-        let fulfilled = self.voter.voted_for().is_some_and(|vote| {
-            vote.candidate == step_down.leader && vote.epoch <= step_down.epoch
-        });
-        if fulfilled {
-            self.voter.release();
-        }
-        self.facts.step_downs.record(step_down, self.facts.now());
-    }
-
     // --- The acting leader ---
 
     /// Returns the leadership to the master's node, or moves the master if that node stays away.
-    /// Returns `true` if this node has transferred the leadership, or is about to.
-    fn tick_acting_leader(&mut self) -> bool {
-        if !self.facts.is_acting_leader() || self.role.switchover().is_some() {
-            return false;
+    /// Breaks if this node has transferred the leadership, or is about to.
+    fn tick_acting_leader(&mut self) -> ControlFlow<Option<RoleChange>> {
+        if self.facts.is_acting_leader() {
+            self.transfer_to_master_node()?;
+            if !self.pause.is_on() {
+                self.check_master_sidecar();
+            }
         }
-        if self.transfer_to_master_node() {
-            return true;
-        }
-        if !self.pause.is_on() {
-            self.check_master_sidecar();
-        }
-        false
+        ControlFlow::Continue(())
     }
 
     /// Transfers the leadership to the node whose Redis is the master, as soon as that node follows
     /// this one.
-    fn transfer_to_master_node(&mut self) -> bool {
-        let Some(leadership) = self.facts.role.own_leadership() else { return false };
+    fn transfer_to_master_node(&mut self) -> ControlFlow<Option<RoleChange>> {
+        let stays = ControlFlow::Continue(());
+        let Some(leadership) = self.facts.role.own_leadership() else { return stays };
         let master_node = self.facts.reachable().find(|(_, _, heartbeat)| {
             let is_master = heartbeat.copy.is_some_and(|copy| {
                 copy.info.run_id == leadership.master.run_id && copy.info.role == RedisRole::Master
@@ -383,7 +255,7 @@ impl Election {
                 && heartbeat.redis_responsive
                 && !heartbeat.stopping
         });
-        let Some((successor, peer, _)) = master_node else { return false };
+        let Some((successor, peer, _)) = master_node else { return stays };
         // The successor's lease counts from a frame of its own that this node has confirmed.
         // Without one, it would start with no lease (rule 8).
         let mut confirmed =
@@ -391,19 +263,29 @@ impl Election {
         let is_confirmed =
             confirmed.any(|it| it.node == successor && it.incarnation == peer.incarnation);
         if !is_confirmed || is_crash_looping(&self.facts, successor) {
-            return false;
+            return stays;
         }
         let Some(epoch) = self.try_begin_epoch(successor).filter(|epoch| *epoch < Epoch::MAX)
         else {
             // The members have not yet finished storing the successor's epoch. Report the transfer
             // as under way, so that this leader does not begin another epoch meanwhile.
-            return self.facts.epochs.prepared_for(successor).is_some();
+            return self
+                .facts
+                .epochs
+                .prepared_for(successor)
+                .map_or(stays, |_| ControlFlow::Break(None));
         };
-        self.send_transfer(successor, epoch, leadership.master);
+        let transfer = self.send_transfer(successor, epoch, leadership.master);
         let reason = format!("hands the leadership to {successor}, beside the master");
-        self.step_down(Cause::ActingLeader, reason, Some(successor), false);
-        self.facts.epochs.join(epoch);
-        true
+        ControlFlow::Break(transfer.map(|transfer| {
+            RoleChange::HandOver(
+                Cause::ActingLeader,
+                reason,
+                successor,
+                transfer,
+                OldMaster::Serves,
+            )
+        }))
     }
 
     /// Starts a switchover if the sidecar beside the master is dead, stopping or in a crash loop.
@@ -510,14 +392,6 @@ impl Election {
     }
 }
 
-/// The run id of the master with which `node` leads. If `node` does not lead, the run id of its
-/// own Redis, which would become the master.
-fn master_run_of(facts: &Facts, node: NodeId) -> Option<RunId> {
-    let peer = facts.heard(node)?;
-    let leadership = peer.own_leadership(node).map(|leadership| leadership.master.run_id);
-    leadership.or_else(|| Some(peer.heartbeat.as_ref()?.copy?.info.run_id))
-}
-
 fn is_crash_looping(facts: &Facts, node: NodeId) -> bool {
     facts.peers.recent_deaths(node, facts.now(), CRASH_LOOP_WINDOW) >= CRASH_LOOP_DEATHS
 }
@@ -549,6 +423,10 @@ fn is_unheard_by_all(facts: &Facts, node: NodeId) -> bool {
 }
 
 impl LeaderState {
+    pub(crate) fn new(first_seq: u64, election_timestamp: WallTime) -> LeaderState {
+        LeaderState { first_seq, rivals: RivalLeaders::new(election_timestamp), ..Self::default() }
+    }
+
     /// When a split brain needs the next step (rule 5), and when an acting leader asks its master
     /// again whether the sidecar there is connected (rule 4.3).
     pub(crate) fn deadlines(&self, facts: &Facts) -> [Option<Time>; 2] {

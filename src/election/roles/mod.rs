@@ -4,6 +4,7 @@ pub(crate) mod candidate;
 pub(crate) mod follower;
 pub(crate) mod leader;
 pub(crate) mod role;
+pub(crate) mod role_change;
 pub(crate) mod split_brain;
 pub(crate) mod startup;
 pub(crate) mod voter;

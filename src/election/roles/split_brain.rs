@@ -15,6 +15,7 @@ use crate::facts::Facts;
 use crate::frame::LeaderSummary;
 use crate::journal_events::EventKind;
 use crate::roles::role::Role;
+use crate::roles::role_change::{OldMaster, RoleChange};
 use crate::rules::compat::RankingVersion;
 use crate::rules::ranking::rival_win_reason;
 use crate::rules::{compat, ranking};
@@ -41,16 +42,16 @@ pub(crate) type PeerOffsets = BTreeMap<NodeId, (ReplId, u64)>;
 
 impl Election {
     /// Looks for other leaders, and steps down if one of them wins.
-    pub(crate) fn resolve_split_brain(&mut self) {
+    pub(crate) fn resolve_split_brain(&mut self) -> Option<RoleChange> {
         self.record_peer_offsets();
         self.report_split_brain_loss();
         let rivals = rival_leaders(&self.facts);
         self.renew_epoch_if_needed(rivals.is_empty());
-        let Some(ours) = self.facts.role.own_leadership() else { return };
+        let ours = self.facts.role.own_leadership()?;
         if let Some(winner) = self.find_one_way_rival(&rivals) {
             let message =
                 format!("{} leads in a later epoch and does not hear this node", winner.leader);
-            return self.step_down_for_rival(&winner, message);
+            return Some(RoleChange::Concede(winner, message));
         }
         for rival in &rivals {
             if rival.master.run_id == ours.master.run_id {
@@ -58,7 +59,8 @@ impl Election {
                 if rival.precedence(&ours) == Ordering::Greater {
                     let message =
                         format!("{} leads the same master in a later epoch", rival.leader);
-                    return self.step_down(Cause::SplitBrain, message, Some(rival.leader), false);
+                    let (winner, master) = (Some(rival.leader), OldMaster::Serves);
+                    return Some(RoleChange::StepDown(Cause::SplitBrain, message, winner, master));
                 }
                 continue;
             }
@@ -72,10 +74,11 @@ impl Election {
                 };
                 let message = format!("two leaders: {winner} wins ({reason}); {lost}");
                 self.event_log.record_split_brain_loss(bytes);
-                return self.step_down_for_rival(rival, message);
+                return Some(RoleChange::Concede(*rival, message));
             }
         }
         self.hold_while_comparing(&rivals);
+        None
     }
 
     /// A rival in a later epoch that has not heard this leader for `--peer-timeout`. It cannot
@@ -168,17 +171,6 @@ impl Election {
             None if now.since(seen_at) < timeout => None,
             _ => Some(copy),
         }
-    }
-
-    fn step_down_for_rival(&mut self, winner: &Leadership, reason: String) {
-        if self.facts.master().is_some_and(|master| master.run_id == winner.master.run_id) {
-            self.step_down(Cause::SplitBrain, reason, Some(winner.leader), false);
-        } else {
-            self.step_down_and_depose(Cause::SplitBrain, reason, winner.leader);
-        }
-        // Allow the winner's master to replace the local copy. `step_down` records that too, but
-        // only if this node hears the winner directly.
-        self.facts.step_downs.prefer(Some(winner.master.run_id));
     }
 
     /// Holds the clients while two leaders compare their data, for at most

@@ -1,19 +1,18 @@
 //! A node that has just started or woken from a long suspension (ELECTION 4.9, 3).
 
-use alloc::string::String;
-
 use crate::facts::Facts;
 use crate::frame::Heartbeat;
-use crate::roles::role::{Role, TransitionReason};
-use crate::{Action, Cause, Election, NodeRole, RedisState, Route, WaitKind};
+use crate::roles::role::TransitionReason;
+use crate::roles::role_change::RoleChange;
+use crate::{Cause, Election, NodeRole, RedisState, WaitKind};
 
 impl Election {
     /// Follows a leader if one is heard, and otherwise becomes a candidate once every listed
     /// address has answered, refused a connection or timed out. Until then the node holds its
     /// clients and leaves its Redis alone (rule 4.9).
-    pub(crate) fn tick_starting(&mut self) {
-        if self.try_follow() {
-            return;
+    pub(crate) fn tick_starting(&mut self) -> Option<RoleChange> {
+        if let Some(leadership) = self.leader_to_follow() {
+            return Some(RoleChange::Follow(leadership));
         }
         let (now, woke_at) = (self.facts.now(), self.facts.clock.woke_at());
         self.probe_all(woke_at.max(now - self.facts.settings.heartbeat_interval * 2));
@@ -28,8 +27,8 @@ impl Election {
         // `--peer-timeout`.
         let slept = self.facts.clock.has_slept() && late;
         if !self.facts.addresses.dns_answered() && !peer_is_up && !slept {
-            return self
-                .report_wait_reason(WaitKind::Dns.with_text("starting: DNS has not answered yet"));
+            self.report_wait_reason(WaitKind::Dns.with_text("starting: DNS has not answered yet"));
+            return None;
         }
         let upstream_known = is_upstream_accounted_for(&self.facts);
         if self.facts.addresses.all_accounted_for(heard, timeout, now)
@@ -42,24 +41,11 @@ impl Election {
                 }
                 false => (Cause::Started, "started"),
             };
-            self.become_candidate(TransitionReason::StartupDone, cause, String::from(reason));
-        } else {
-            let reason = "starting: a listed address or the local Redis has not answered yet";
-            self.report_wait_reason(WaitKind::Node.with_text(reason));
+            return Some(RoleChange::Campaign(TransitionReason::StartupDone, cause, reason.into()));
         }
-    }
-
-    /// Starts over after a suspension of more than `--peer-timeout`. Another leader may have been
-    /// elected meanwhile, so nothing that was known before can be trusted (rules 3, 4.9).
-    pub(crate) fn restart_after_suspend(&mut self) {
-        self.facts.wake(self.heartbeats.next_seq());
-        self.heartbeats.request();
-        self.transition(Role::Starting, None, TransitionReason::Suspended);
-        // A transfer of the leadership that arrived before or during the suspension is outdated.
-        self.inbox.transfers.clear();
-        self.invalidate_restore();
-        self.set_route(Route::Hold);
-        self.actions.push(Action::Resolve);
+        let reason = "starting: a listed address or the local Redis has not answered yet";
+        self.report_wait_reason(WaitKind::Node.with_text(reason));
+        None
     }
 }
 

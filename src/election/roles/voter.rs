@@ -11,8 +11,8 @@ use core::mem;
 
 use crate::facts::Facts;
 use crate::frame::{
-    SurvivingMaster, Vote, VoteRefusal, VoteRefusalReason, VoteRequest, VoteRequestWithdrawal,
-    VotedFor,
+    StepDown, SurvivingMaster, Vote, VoteRefusal, VoteRefusalReason, VoteRequest,
+    VoteRequestWithdrawal, VotedFor,
 };
 use crate::journal_events::{EventKind, Phase};
 use crate::outputs::report::copy_summaries;
@@ -305,6 +305,18 @@ impl Election {
         let copy = self.facts.local.responsive_copy();
         self.report_vote_answer(self.facts.settings.me, candidate, epoch, Ok(copy));
         self.send(candidate, Message::Vote(Vote { epoch, copy, term: None }));
+    }
+
+    /// Remembers that a leader has stepped down.
+    pub(crate) fn record_step_down(&mut self, step_down: StepDown) {
+        // A vote no longer binds this node once its candidate has led and stepped down (rule 4.5).
+        let fulfilled = self.voter.voted_for().is_some_and(|vote| {
+            vote.candidate == step_down.leader && vote.epoch <= step_down.epoch
+        });
+        if fulfilled {
+            self.voter.release();
+        }
+        self.facts.step_downs.record(step_down, self.facts.now());
     }
 
     /// Releases the vote if its candidate has withdrawn the request. If it withdrew for the local copy,

@@ -103,6 +103,10 @@ impl ReachTracker {
         self.last_switchover_at = at;
     }
 
+    pub(crate) fn forget_follower(&mut self) {
+        self.best_follower = None;
+    }
+
     /// When that follower will have been ahead for long enough.
     pub(crate) fn deadline(&self, settings: &Settings) -> Option<Time> {
         Some(self.best_follower?.1 + settings.reach_switchover_delay())
