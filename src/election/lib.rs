@@ -20,11 +20,14 @@
 //!
 //! # The layers
 //!
-//! Calls only go down, and only the top layer has methods of [`Election`].
+//! Calls only go down, and only the first four layers have methods of [`Election`].
 //!
-//! | layer | folders | may |
+//! | layer | files | may |
 //! |---|---|---|
-//! | roles and operations | `roles`, `operations`, `outputs` | change the role and the facts, and emit actions |
+//! | the tick | this file | record inputs, and call the layers below in their order |
+//! | role changes | `roles/role_change.rs` | change the role |
+//! | roles and operations | `roles`, `operations` | change their state and the facts, and return a `RoleChange` |
+//! | outputs | `outputs` | read that state, and emit actions |
 //! | rules | `rules` | read the facts, and keep private state |
 //! | facts | `facts` | record inputs, and derive what follows from them |
 //!

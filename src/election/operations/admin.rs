@@ -12,7 +12,7 @@ use core::net::IpAddr;
 use core::time::Duration;
 
 use crate::facts::Facts;
-use crate::frame::{SwitchoverRequest, SwitchoverResponse};
+use crate::frame::SwitchoverRequest;
 use crate::journal_events::EventKind;
 use crate::operations::switchover::SwitchoverInitiator;
 use crate::roles::role_change::{OldMaster, RoleChange};
@@ -116,27 +116,6 @@ impl Election {
         };
         if let Err((result, reason)) = started {
             self.notify_initiator(initiator, result, reason);
-        }
-    }
-
-    /// Reports a failed switchover to the node or operator that requested it. A success needs no
-    /// message, because the new leadership shows it.
-    pub(crate) fn notify_initiator(
-        &mut self,
-        initiator: SwitchoverInitiator,
-        result: AdminResult,
-        reason: String,
-    ) {
-        match initiator {
-            SwitchoverInitiator::Leader(_) => {}
-            SwitchoverInitiator::Admin => {
-                let me = self.facts.settings.me;
-                self.pending_switchovers.record_result(me, None, result, &reason);
-            }
-            SwitchoverInitiator::Peer(node, epoch) => {
-                let response = SwitchoverResponse { epoch, result, reason };
-                self.send(node, Message::SwitchoverResponse(response));
-            }
         }
     }
 

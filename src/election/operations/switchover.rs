@@ -11,14 +11,15 @@
 use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;
+use alloc::vec::Vec;
 
 use crate::facts::Facts;
-use crate::frame::Hold;
+use crate::frame::{Hold, SwitchoverResponse};
 use crate::journal_events::{EventKind, Phase};
 use crate::outputs::report::describe_version_risk;
 use crate::roles::role::Role;
 use crate::roles::role_change::{OldMaster, RoleChange};
-use crate::rules::{MoveReason, successor};
+use crate::rules::{MoveReason, master_move, successor};
 use crate::timers::{
     CATCH_UP_TIMEOUT, HOLD_ACK_TIMEOUT, MAX_HOLD, ROLLBACK_RETRY_INTERVAL, ROLLBACK_TIMEOUT,
     SUCCESSOR_PROBE_INTERVAL, SUCCESSOR_PROBE_TIMEOUT, SUCCESSOR_SYNC_MARGIN, SWITCHOVER_PAUSE,
@@ -157,6 +158,11 @@ impl Election {
             self.hold.record_failure(self.facts.now());
             refusal
         })
+    }
+
+    pub(crate) fn move_reasons(&self) -> Vec<MoveReason> {
+        let is_switching = self.role.switchover_may_have_demoted();
+        master_move::reasons(&self.facts, &self.sync, &self.recorder, is_switching)
     }
 
     /// Makes a leader that has `--priority 0`, cannot confirm writes, or cannot record, hand
@@ -525,6 +531,27 @@ impl Election {
             return self.step_down_for_reach(successor, "it could not be handed the leadership");
         }
         None
+    }
+
+    /// Reports a failed switchover to the node or operator that requested it. A success needs no
+    /// message, because the new leadership shows it.
+    pub(crate) fn notify_initiator(
+        &mut self,
+        initiator: SwitchoverInitiator,
+        result: AdminResult,
+        reason: String,
+    ) {
+        match initiator {
+            SwitchoverInitiator::Leader(_) => {}
+            SwitchoverInitiator::Admin => {
+                let me = self.facts.settings.me;
+                self.pending_switchovers.record_result(me, None, result, &reason);
+            }
+            SwitchoverInitiator::Peer(node, epoch) => {
+                let response = SwitchoverResponse { epoch, result, reason };
+                self.send(node, Message::SwitchoverResponse(response));
+            }
+        }
     }
 
     /// Promotes the master again and resumes its writes, with retries. Steps down if that fails.

@@ -3,6 +3,7 @@
 pub(crate) mod candidate;
 pub(crate) mod follower;
 pub(crate) mod leader;
+pub(crate) mod new_epoch;
 pub(crate) mod role;
 pub(crate) mod role_change;
 pub(crate) mod split_brain;
