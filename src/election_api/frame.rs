@@ -69,8 +69,8 @@ pub struct Heartbeat {
     /// The sender has no Redis, and only votes.
     pub witness: bool,
     pub priority: u32,
-    /// The sender's Redis should not become master: its promotion failed within the last 30 s, or
-    /// other nodes cannot use it.
+    /// The sender's Redis should become the master only as a last resort. The election's
+    /// `PromotionObstacle` lists the reasons.
     pub failed_promotion: bool,
     pub redis: Option<RedisAddr>,
     /// `None` for a witness, and while the sender's Redis has never answered or is gone.

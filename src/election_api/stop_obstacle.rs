@@ -13,8 +13,9 @@ pub enum StopObstacle {
     OtherStopping(NodeId),
     /// The node leads or has the master, and a pause keeps both from moving.
     Paused,
-    /// The master would have to move, and every successor has failed a promotion recently.
-    NoSuccessor,
+    /// The master would have to move, and no other node can take over. The text is the reason of
+    /// one of them.
+    NoSuccessor(String),
     /// The node's Redis receives an import, a restore, or the data of the first site.
     Imports,
     /// Too few nodes would be left for `--quorum`.
@@ -59,7 +60,7 @@ impl fmt::Display for StopObstacle {
             StopObstacle::NoMaster => f.write_str("there is no master now"),
             StopObstacle::OtherStopping(node) => write!(f, "{} is stopping", node.ip),
             StopObstacle::Paused => f.write_str("during a pause the master does not move"),
-            StopObstacle::NoSuccessor => f.write_str("no other node can be promoted yet"),
+            StopObstacle::NoSuccessor(reason) => write!(f, "no other node can take over: {reason}"),
             StopObstacle::Imports => {
                 f.write_str("it has the only copy of the data that it imports")
             }

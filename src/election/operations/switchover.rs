@@ -189,7 +189,8 @@ impl Election {
         {
             return false;
         }
-        let Some(successor) = successor::find_restored_peer(&self.facts, &self.sync) else {
+        let Some(successor) = successor::find_restored_peer(&self.facts, &self.sync, &self.pause)
+        else {
             return false;
         };
         let Some((redis, run_id)) = self.facts.redis_run_of(successor) else { return false };
@@ -622,7 +623,7 @@ impl Election {
         if self.pause.is_on() || self.facts.role.is_stopping() || self.role.switchover().is_some() {
             return None;
         }
-        let (node, reason) = self.reach.due_follower(&self.facts)?;
+        let (node, reason) = self.reach.due_follower(&self.facts, &self.sync, &self.pause)?;
         if self.is_auto_switchover_blocked() {
             return None;
         }

@@ -12,7 +12,7 @@ use crate::facts::clock::age_ms;
 use crate::frame::{FollowedLeadership, Heartbeat, KnownLeader, LeaderSummary, TransferLeadership};
 use crate::roles::role::Role;
 use crate::rules::compat::RankingVersion;
-use crate::rules::{Lease, candidacy, compat, quorum, surviving_master, volume};
+use crate::rules::{Lease, compat, quorum, successor, surviving_master, volume};
 use crate::timers::STEP_DOWN_GOSSIP_DURATION;
 use crate::{
     Action, Election, Epoch, Frame, Leadership, Master, Message, NodeId, NodeProblems, NodeRole,
@@ -109,7 +109,7 @@ impl Election {
                 .map_or(self.wants_heartbeat_reply(now), |candidate| candidate.wants_reply()),
             witness: facts.settings.witness,
             priority: facts.settings.priority,
-            failed_promotion: candidacy::should_avoid_promotion(facts, &self.sync),
+            failed_promotion: successor::promotion_obstacle(facts, &self.sync).is_some(),
             redis: (!facts.settings.witness).then_some(facts.settings.redis),
             copy: facts.local.copy(),
             redis_responsive: facts.local.is_responsive(),

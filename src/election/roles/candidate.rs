@@ -26,7 +26,8 @@ use crate::roles::role_change::RoleChange;
 use crate::roles::startup::is_local_redis_known;
 use crate::rules::compat::RankingVersion;
 use crate::rules::{
-    CandidateRank, bootstrap, candidacy, cold_start, compat, quorum, ranking, surviving_master,
+    CandidateRank, Objection, Succession, bootstrap, candidacy, cold_start, compat, quorum,
+    ranking, successor, surviving_master,
 };
 use crate::timers::LOAD_STALL_TIMEOUT;
 use crate::{
@@ -143,7 +144,7 @@ impl Election {
             return;
         }
         self.readmit_peers();
-        if self.role.awaited_successor(&self.facts).is_some() {
+        if self.awaited_successor().is_some() {
             return;
         }
         // A pause is reported at once, because no reply of a peer could change it.
@@ -177,9 +178,7 @@ impl Election {
     fn advance_campaign_probes(&mut self, now: Time) {
         let Some(started_at) = self.facts.role.candidate_since() else { return };
         // During a switchover there is no need to look for a master, and the nodes are busy.
-        if self.role.awaited_successor(&self.facts).is_none()
-            && self.role.transfer_vote(&self.facts).is_none()
-        {
+        if self.awaited_successor().is_none() && self.role.transfer_vote(&self.facts).is_none() {
             self.probe_each(|facts, addr| facts.campaign_probe_start(addr, started_at));
         }
         let timeout = self.facts.settings.election_timeout;
@@ -212,6 +211,29 @@ impl Election {
         if let Some(candidate) = self.role.candidate_mut() {
             candidate.readmit(|node| self.facts.peers.acked_seq(self.facts.heartbeat(node)?));
         }
+    }
+
+    /// The node that is taking over in a switchover. For a limited time no other node requests or
+    /// receives votes, so that no election disturbs the switchover (rule 6.4). It is the named
+    /// successor, or a peer that reports the transfer itself.
+    pub(crate) fn awaited_successor(&self) -> Option<NodeId> {
+        let (facts, candidate) = (&self.facts, self.role.candidate()?);
+        if facts.elapsed(facts.role.candidate_since()?) >= facts.settings.vote_timeout() {
+            return None;
+        }
+        let announced = facts.reachable().find(|(node, _, heartbeat)| {
+            let votes_for_itself =
+                heartbeat.voted_for.is_some_and(|voted_for| voted_for.candidate == *node);
+            votes_for_itself && heartbeat.role == NodeRole::Candidate
+        });
+        let successor = candidate.successor.or(announced.map(|(node, _, _)| node))?;
+        // A peer that has voted for another node never received the transfer. This node may learn of
+        // the step-down through a third node before its own transfer arrives.
+        let vote = facts.heartbeat(successor).and_then(|heartbeat| heartbeat.voted_for);
+        let objection =
+            successor::objection(facts, &self.sync, &self.pause, successor, Succession::StepDown);
+        (objection.is_none() && vote.is_none_or(|it| it.candidate == successor))
+            .then_some(successor)
     }
 
     /// Whether the campaign may continue: every reachable peer has replied, or the election timeout
@@ -255,7 +277,7 @@ impl Election {
     /// Requests votes if this node ranks first. Otherwise waits a limited time for the better
     /// candidate (rule 4.4).
     fn request_votes_or_defer(&mut self, now: Time) {
-        let own = candidacy::own_rank(&self.facts, &self.sync);
+        let own = candidacy::rank_of(&self.facts, &self.sync, &self.pause, self.facts.settings.me);
         if let Some(best) = self.best_candidate_above(&own) {
             return self.defer_to_candidate(best, now);
         }
@@ -272,8 +294,9 @@ impl Election {
     fn best_candidate_above(&self, own: &CandidateRank) -> Option<CandidateRank> {
         let candidate = self.role.candidate()?;
         let ranking = ranking::order(&self.facts);
-        let others = candidacy::peer_ranks(&self.facts, &self.pause)
-            .filter(|other| !candidate.is_excluded(other.node));
+        let others = candidacy::peer_candidates(&self.facts, &self.pause)
+            .filter(|node| !candidate.is_excluded(*node))
+            .map(|node| candidacy::rank_of(&self.facts, &self.sync, &self.pause, node));
         let above = others.filter(|other| {
             ranking::compare_ranks(&self.facts, &ranking, other, own) == Ordering::Greater
         });
@@ -589,7 +612,17 @@ impl Election {
         }
         let version = compat::ranking_version_of(&self.facts, &candidacy.request);
         let ranking = ranking::order_in(&self.facts, version);
-        let failed = |node| self.facts.heartbeat(node).is_some_and(|it| it.failed_promotion);
+        // The vote shows that the Redis answers, even if the last heartbeat does not.
+        let failed = |node| {
+            let found = successor::objection(
+                &self.facts,
+                &self.sync,
+                &self.pause,
+                node,
+                Succession::Election,
+            );
+            matches!(found, Some(Objection::Promotion(_)))
+        };
         let is_better = |copy: &DataCopy| ranking.compare(copy, own) == Ordering::Greater;
         let is_passed_over = |node: NodeId| {
             failed(node) && candidacy.vote_of(node).flatten().is_some_and(|copy| is_better(&copy))
@@ -861,38 +894,6 @@ impl Candidacy {
 }
 
 impl Role {
-    /// The node that is taking over in a switchover. For a limited time no other node requests or
-    /// receives votes, so that no election disturbs the switchover (rule 6.4). It is the named
-    /// successor, or a peer that reports the transfer itself.
-    pub(crate) fn awaited_successor(&self, facts: &Facts) -> Option<NodeId> {
-        let candidate = self.candidate()?;
-        if facts.elapsed(facts.role.candidate_since()?) >= facts.settings.vote_timeout() {
-            return None;
-        }
-        let announced = facts.reachable().find(|(node, _, heartbeat)| {
-            let votes_for_itself =
-                heartbeat.voted_for.is_some_and(|voted_for| voted_for.candidate == *node);
-            votes_for_itself && heartbeat.role == NodeRole::Candidate
-        });
-        let successor = candidate.successor.or(announced.map(|(node, _, _)| node))?;
-        if successor == facts.settings.me {
-            // The news of the step-down may arrive through another node before the transfer itself.
-            // A stopping node will ignore the transfer, so it does not wait for it.
-            return (facts.local.is_responsive() && !facts.role.is_stopping()).then_some(successor);
-        }
-        let heartbeat = facts.heartbeat(successor);
-        // A successor that has voted for another node never received the transfer.
-        let able = heartbeat.is_some_and(|heartbeat| {
-            let voted_for_other =
-                heartbeat.voted_for.is_some_and(|voted_for| voted_for.candidate != successor);
-            heartbeat.redis_responsive
-                && !heartbeat.failed_promotion
-                && !heartbeat.stopping
-                && !voted_for_other
-        });
-        able.then_some(successor)
-    }
-
     /// The vote for itself that this node reports while it takes over after a transfer. It makes
     /// the peers wait instead of starting an election.
     pub(crate) fn transfer_vote(&self, facts: &Facts) -> Option<VotedFor> {

@@ -15,7 +15,7 @@ use crate::operations::switchover::Switchover;
 use crate::roles::new_epoch::EpochRenewal;
 use crate::roles::role_change::{OldMaster, RoleChange};
 use crate::roles::split_brain::RivalLeaders;
-use crate::rules::{MoveReason, compat, ranking, stored_copy};
+use crate::rules::{MoveReason, Succession, compat, ranking, stored_copy, successor};
 use crate::timers::{
     CRASH_LOOP_WINDOW, LEASE_PAUSE_MS, NEW_REPLICA_TIMEOUT, SIDECAR_CHECK_INTERVAL,
     SIDECAR_DEAD_TIMEOUT,
@@ -121,8 +121,14 @@ impl Election {
                 NodeRole::Starting | NodeRole::Leader => false,
             };
             let eligible = is_detached_or_candidate
-                && heartbeat.redis_responsive
-                && !heartbeat.failed_promotion;
+                && successor::objection(
+                    &self.facts,
+                    &self.sync,
+                    &self.pause,
+                    node,
+                    Succession::Election,
+                )
+                .is_none();
             let after_promotion = self.facts.peers.acked_seq(heartbeat) >= Some(leader.first_seq);
             // A replica of this master cannot be ahead of it, even if its offset was read later and
             // is higher.
@@ -168,15 +174,21 @@ impl Election {
     fn transfer_to_master_node(&mut self) -> ControlFlow<Option<RoleChange>> {
         let stays = ControlFlow::Continue(());
         let Some(leadership) = self.facts.role.own_leadership() else { return stays };
-        let master_node = self.facts.reachable().find(|(_, _, heartbeat)| {
+        let master_node = self.facts.reachable().find(|(node, _, heartbeat)| {
             let is_master = heartbeat.copy.is_some_and(|copy| {
                 copy.info.run_id == leadership.master.run_id && copy.info.role == RedisRole::Master
             });
             heartbeat.redis == Some(leadership.master.addr)
                 && heartbeat.follows(&leadership)
                 && is_master
-                && heartbeat.redis_responsive
-                && !heartbeat.stopping
+                && successor::objection(
+                    &self.facts,
+                    &self.sync,
+                    &self.pause,
+                    *node,
+                    Succession::SameMaster,
+                )
+                .is_none()
         });
         let Some((successor, peer, _)) = master_node else { return stays };
         // The successor's lease counts from a frame of its own that this node has confirmed.

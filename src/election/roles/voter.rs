@@ -17,7 +17,7 @@ use crate::frame::{
 use crate::journal_events::{EventKind, Phase};
 use crate::outputs::report::copy_summaries;
 use crate::rules::compat::RankingVersion;
-use crate::rules::{CandidateRank, candidacy, compat, ranking, surviving_master};
+use crate::rules::{candidacy, compat, ranking, surviving_master};
 use crate::timers::PROMOTION_RETRY_DELAY;
 use crate::{
     Election, Epoch, Leadership, Message, NodeId, RedisOrder, ReplicationInfo, Route, Settings,
@@ -154,9 +154,7 @@ impl Election {
         let Some(heartbeat) = peer.and_then(|peer| peer.heartbeat.as_ref()) else {
             return Err(VoteRefusalReason::NotReady);
         };
-        if let Some(successor) =
-            self.role.awaited_successor(&self.facts).filter(|node| *node != from)
-        {
+        if let Some(successor) = self.awaited_successor().filter(|node| *node != from) {
             return Err(VoteRefusalReason::BetterCandidate(successor));
         }
         // Another node may still have a lease that rests on this node's vote or confirmation (rule
@@ -198,8 +196,9 @@ impl Election {
         {
             return Err(VoteRefusalReason::BetterCandidate(facts.settings.me));
         }
-        let candidate = CandidateRank::of_request(from, request, heartbeat);
-        let own = candidacy::own_rank(facts, &self.sync);
+        let candidate =
+            candidacy::rank_of(facts, &self.sync, &self.pause, from).with_request(request);
+        let own = candidacy::rank_of(facts, &self.sync, &self.pause, facts.settings.me);
         if ranking::is_better_than_candidate(facts, &own, &candidate, version)
             && !self.pause.blocks_own_candidacy(facts, &self.sync)
         {

@@ -4,6 +4,7 @@
 
 use crate::facts::Facts;
 use crate::frame::Heartbeat;
+use crate::rules::{PauseState, Succession, SyncReplicas, successor};
 use crate::timers::{IN_SYNC_WINDOW, REACH_SWITCHOVER_COOLDOWN, RECEIVING_WINDOW};
 use crate::{NodeId, Settings, Time};
 
@@ -27,12 +28,18 @@ fn redis_user_count(facts: &Facts, node: NodeId) -> usize {
 
 impl ReachTracker {
     /// The follower that has been better connected than this leader for long enough, and how.
-    pub(crate) fn due_follower(&mut self, facts: &Facts) -> Option<(NodeId, &'static str)> {
+    pub(crate) fn due_follower(
+        &mut self,
+        facts: &Facts,
+        sync: &SyncReplicas,
+        pause: &PauseState,
+    ) -> Option<(NodeId, &'static str)> {
         let now = facts.now();
         // Do not hand over while the master does not answer. No node can use it then, but it gets
         // the whole `--redis-timeout` to recover.
-        let ahead =
-            self.find_better_connected_follower(facts).filter(|_| facts.is_master_responsive());
+        let ahead = self
+            .find_better_connected_follower(facts, sync, pause)
+            .filter(|_| facts.is_master_responsive());
         let Some((node, _)) = ahead else {
             self.best_follower = None;
             return None;
@@ -57,7 +64,12 @@ impl ReachTracker {
     /// two measures: how many nodes it reaches, and how many can use its Redis. It must be better
     /// in one and not worse in the other. The follower that was found last time is preferred,
     /// because another one would restart the delay before the switchover.
-    fn find_better_connected_follower(&self, facts: &Facts) -> Option<(NodeId, &'static str)> {
+    fn find_better_connected_follower(
+        &self,
+        facts: &Facts,
+        sync: &SyncReplicas,
+        pause: &PauseState,
+    ) -> Option<(NodeId, &'static str)> {
         facts.role.own_leadership().filter(|own| own.master.addr == facts.settings.redis)?;
         let now = facts.now();
         let ours = (facts.own_reach(), redis_user_count(facts, facts.settings.me));
@@ -67,10 +79,7 @@ impl ReachTracker {
                 peer.in_sync_at().is_some_and(|at| now.since(at) < IN_SYNC_WINDOW);
             let complete = heartbeat.has_complete_copy();
             let eligible = heartbeat.priority > 0
-                && !heartbeat.witness
-                && !heartbeat.stopping
-                && !heartbeat.failed_promotion
-                && heartbeat.redis_responsive
+                && successor::objection(facts, sync, pause, node, Succession::StepDown).is_none()
                 && complete
                 && recently_in_sync;
             if eligible && facts.is_redis_unreachable() {
@@ -128,7 +137,9 @@ mod tests {
         let mut due_at = |ms, reach| {
             facts.advance_to(ms);
             facts.hear_member(2, |it| it.reach = reach);
-            tracker.due_follower(&facts).map(|(node, _)| node)
+            tracker
+                .due_follower(&facts, &SyncReplicas::new(), &PauseState::default())
+                .map(|(node, _)| node)
         };
         assert_eq!([due_at(0, 2), due_at(500, 1), due_at(600, 2), due_at(1_599, 2)], [None; 4]);
         assert_eq!(due_at(1_600, 2), Some(node_id(2)));

@@ -4,48 +4,40 @@
 //! and without the loss of a copy.
 
 use crate::facts::Facts;
-use crate::rules::ranking::peer_rank;
 use crate::rules::{
-    CandidateRank, Lease, PauseState, SyncReplicas, bootstrap, cold_start, quorum, ranking,
-    surviving_master,
+    CandidateRank, Lease, PauseState, Succession, SyncReplicas, bootstrap, cold_start, quorum,
+    ranking, successor, surviving_master,
 };
-use crate::timers::{PROMOTION_FAILURE_RETENTION, PROMOTION_RETRY_DELAY};
-use crate::{CopyState, Epoch, NodeRole, WaitKind, WaitReason};
+use crate::timers::PROMOTION_RETRY_DELAY;
+use crate::{CopyState, Epoch, NodeId, NodeRole, WaitKind, WaitReason};
 
-/// The rank of this node as a candidate.
-pub(crate) fn own_rank(facts: &Facts, sync: &SyncReplicas) -> CandidateRank {
-    let cannot_promote = should_avoid_promotion(facts, sync)
-        || facts.settings.witness
-        || !facts.local.is_responsive()
-        || facts.is_local_load_stalled();
-    ranking::rank_of_own(facts, surviving_master::find(facts, sync).is_some(), cannot_promote)
+/// The rank of this node, or of a heard peer, as a candidate.
+pub(crate) fn rank_of(
+    facts: &Facts,
+    sync: &SyncReplicas,
+    pause: &PauseState,
+    node: NodeId,
+) -> CandidateRank {
+    let cannot_promote =
+        successor::objection(facts, sync, pause, node, Succession::Election).is_some();
+    match facts.heartbeat(node) {
+        Some(heartbeat) => ranking::peer_rank(node, heartbeat, cannot_promote),
+        None => ranking::rank_of_own(
+            facts,
+            surviving_master::find(facts, sync).is_some(),
+            cannot_promote,
+        ),
+    }
 }
 
-/// The ranks of the reachable peers that could be elected.
-pub(crate) fn peer_ranks(facts: &Facts, pause: &PauseState) -> impl Iterator<Item = CandidateRank> {
+/// The reachable peers that could be elected.
+pub(crate) fn peer_candidates(facts: &Facts, pause: &PauseState) -> impl Iterator<Item = NodeId> {
     facts.reachable().filter_map(|(node, _, heartbeat)| {
         let has_data = heartbeat.copy.is_some_and(|copy| copy.has_data());
-        let starting = heartbeat.role == NodeRole::Starting;
-        if !heartbeat.is_leaderless()
-            || (starting && !has_data)
-            || pause.blocks_candidacy_of(facts, heartbeat)
-        {
-            return None;
-        }
-        Some(peer_rank(node, heartbeat))
+        let is_ready = heartbeat.role != NodeRole::Starting || has_data;
+        (heartbeat.is_leaderless() && is_ready && !pause.blocks_candidacy_of(facts, heartbeat))
+            .then_some(node)
     })
-}
-
-/// Whether the local Redis should become master only as a last resort: its promotion failed
-/// recently, other nodes cannot use it, its writes could not be confirmed, or it loads or has
-/// keys that must not be served.
-pub(crate) fn should_avoid_promotion(facts: &Facts, sync: &SyncReplicas) -> bool {
-    facts.orders.promotion_failed_within(PROMOTION_FAILURE_RETENTION, facts.now())
-        || facts.is_redis_unreachable()
-        || sync.cannot_confirm_writes(facts)
-        || facts.is_passed_over()
-        || facts.is_restoring()
-        || facts.has_abandoned_load()
 }
 
 /// The epoch in which this node may lead, or what it waits for. The candidate acts on this answer,

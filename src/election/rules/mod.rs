@@ -33,5 +33,6 @@ pub(crate) use ranking::CandidateRank;
 pub(crate) use replication_links::ReplicationLinks;
 pub(crate) use rescue::RescueState;
 pub(crate) use stop_obstacles::StayReason;
+pub(crate) use successor::{Objection, Succession};
 pub(crate) use sync_replicas::{MarkerAcks, SyncReplicas};
 pub(crate) use volume::{RecordFate, Recorder};

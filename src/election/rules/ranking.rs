@@ -305,8 +305,7 @@ pub(crate) struct CandidateRank {
     pub(crate) node: NodeId,
     /// The node has found a surviving master, so it can lead without losing any write (rule 4.3).
     sees_surviving_master: bool,
-    /// The node cannot promote its Redis now: an attempt failed recently, it is a witness, or its
-    /// Redis does not answer.
+    /// The node cannot promote its Redis now: `successor::objection` has the reason.
     cannot_promote: bool,
     /// A stopping node leads only if its copy is better, and then hands over.
     stopping: bool,
@@ -317,39 +316,31 @@ pub(crate) struct CandidateRank {
 }
 
 impl CandidateRank {
-    /// The rank of a candidate as its vote request names it.
-    pub(crate) fn of_request(
-        node: NodeId,
-        request: &VoteRequest,
-        heartbeat: &Heartbeat,
-    ) -> CandidateRank {
+    /// This rank with the newer facts of the node's vote request.
+    pub(crate) fn with_request(self, request: &VoteRequest) -> CandidateRank {
         CandidateRank {
             sees_surviving_master: request.surviving_master.is_some(),
-            cannot_promote: heartbeat.failed_promotion,
             copy: request.copy,
             election_timestamp: request.election_timestamp,
-            ..peer_rank(node, heartbeat)
+            ..self
         }
     }
 
     pub(crate) fn has_low_priority(&self) -> bool {
         self.priority == 0
     }
-
-    /// Whether the node stays, and its Redis could be promoted with all data.
-    pub(crate) fn can_take_over(&self) -> bool {
-        !self.cannot_promote && !self.stopping && self.copy.is_some_and(|copy| copy.in_sync)
-    }
 }
 
 /// The rank of a peer, from its heartbeat.
-pub(crate) fn peer_rank(node: NodeId, heartbeat: &Heartbeat) -> CandidateRank {
+pub(crate) fn peer_rank(
+    node: NodeId,
+    heartbeat: &Heartbeat,
+    cannot_promote: bool,
+) -> CandidateRank {
     CandidateRank {
         node,
         sees_surviving_master: heartbeat.surviving_master.is_some(),
-        cannot_promote: heartbeat.failed_promotion
-            || heartbeat.witness
-            || !heartbeat.redis_responsive,
+        cannot_promote,
         stopping: heartbeat.stopping,
         copy: heartbeat.copy,
         priority: heartbeat.priority,

@@ -10,7 +10,7 @@ use alloc::vec::Vec;
 use core::cmp::Ordering;
 
 use crate::facts::Facts;
-use crate::rules::{PauseState, SyncReplicas, candidacy, quorum, ranking, volume};
+use crate::rules::{PauseState, Succession, SyncReplicas, quorum, ranking, successor, volume};
 use crate::{CopyState, DataCopy, NodeId, NodeRole, StopObstacle, Time};
 
 /// Why a node that has received a stop signal keeps running. The status and the log show its text.
@@ -79,8 +79,6 @@ pub(crate) struct NodeFacts {
     keeps_copy: bool,
     /// Other nodes can use the node's Redis, and its volume has recorded the copy.
     is_usable: bool,
-    /// No switchover chooses this node at present (rule 2.6).
-    failed_promotion: bool,
     copy: Option<DataCopy>,
 }
 
@@ -126,7 +124,6 @@ fn node_facts(
         keeps_copy: keeping.contains(&id),
         is_usable: !heartbeat.reports_unreachable(id)
             && heartbeat.volume.as_ref().is_none_or(|volume| volume.recorded),
-        failed_promotion: heartbeat.failed_promotion,
         copy: heartbeat.copy,
     });
     let own = NodeFacts {
@@ -138,7 +135,6 @@ fn node_facts(
         keeps_copy: !facts.role.is_stopping()
             && facts.local.responsive_copy().is_some_and(|copy| copy.in_sync),
         is_usable: !facts.is_redis_unreachable() && !volume::is_unrecorded(facts, pause),
-        failed_promotion: candidacy::should_avoid_promotion(facts, sync),
         copy: facts.local.copy(),
     };
     peers.chain([own]).collect()
@@ -167,9 +163,17 @@ fn stop_obstacles(
                 node.copy.is_some_and(|copy| copy.info.run_id == leadership.master.run_id);
             let would_move = has_master || leadership.leader == id;
             obstacles.extend((would_move && pause.is_on()).then_some(StopObstacle::Paused));
-            let successors = || others().filter(|other| other.keeps_copy && other.is_usable);
-            let all_failed = successors().count() > 0 && successors().all(|it| it.failed_promotion);
-            obstacles.extend((would_move && all_failed).then_some(StopObstacle::NoSuccessor));
+            // The nodes without a usable copy in sync have obstacles of their own below.
+            let ready = others().filter(|it| would_move && it.keeps_copy && it.is_usable);
+            let objections = ready.map(|it| {
+                let succession =
+                    if has_master { Succession::Switchover } else { Succession::Election };
+                successor::objection(facts, sync, pause, it.id, succession)
+                    .map(|found| found.describe(it.id))
+            });
+            let objections: Option<Vec<String>> = objections.collect();
+            obstacles
+                .extend(objections.into_iter().flatten().next().map(StopObstacle::NoSuccessor));
         }
     }
     let stopping = others().find(|other| other.stopping);
@@ -369,7 +373,10 @@ mod tests {
         facts.hear_member(3, |_| {});
         assert_eq!(obstacles(&facts), []);
         facts.hear_member(3, |it| it.failed_promotion = true);
-        assert_eq!(obstacles(&facts), [StopObstacle::NoSuccessor]);
+        assert_eq!(
+            obstacles(&facts),
+            [StopObstacle::NoSuccessor(format!("{} could not be promoted recently", node_id(2)))]
+        );
     }
 
     #[test]

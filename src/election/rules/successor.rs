@@ -1,7 +1,8 @@
-//! Which node may take over in a switchover (ELECTION 6.1).
+//! Whether a node can take over, and which one should (ELECTION 2.6, 6.1). Elections, switchovers,
+//! stopping nodes and the status all ask [`objection`].
 //!
-//! Invariant: a successor follows this leader, and its copy is attached to the master or comes from a
-//! later restore.
+//! Invariant: the successor in a switchover follows the leader, and its copy is attached to the master
+//! or comes from a later restore.
 
 use alloc::format;
 use alloc::string::String;
@@ -9,37 +10,187 @@ use alloc::vec::Vec;
 
 use crate::facts::Facts;
 use crate::frame::Heartbeat;
-use crate::rules::ranking::peer_rank;
-use crate::rules::{
-    CandidateRank, PauseState, SyncReplicas, candidacy, compat, ranking, sync_replicas, volume,
-};
-use crate::{DataCopy, NodeId, Term};
+use crate::rules::{CandidateRank, PauseState, SyncReplicas, ranking, sync_replicas, volume};
+use crate::timers::PROMOTION_FAILURE_RETENTION;
+use crate::{DataCopy, NodeId};
 
-/// A node that could take over, with the facts by which the leader chooses.
-struct EligibleSuccessor {
-    rank: CandidateRank,
-    /// The node's Redis is attached to the master but not yet in sync. The switchover would have to
-    /// wait for that.
-    awaiting_sync: bool,
-    start_age_ms: u64,
+/// How a node would take over. Each way needs what the ways before it need, unless it says otherwise.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Succession {
+    /// Its Redis is promoted if its copy ranks first. The node may be stopping, and hands over then.
+    Election,
+    /// An acting leader returns the leadership. The node stays, but its Redis needs no promotion.
+    SameMaster,
+    /// A leader steps down in its favour.
+    StepDown,
+    /// A switchover to restored data, which need not catch up with the master.
+    Restore,
+    Switchover,
 }
 
-/// A follower whose detached copy outranks the master's because it comes from a later restore.
-pub(crate) fn find_restored_peer(facts: &Facts, sync: &SyncReplicas) -> Option<NodeId> {
-    let data_version = |term: Option<Term>| term.unwrap_or_default().data_version;
-    let master = facts.master_copy()?;
-    let is_newer = |copy: DataCopy| {
-        copy.is_complete()
-            && copy.is_running()
-            && copy.info.is_detached()
-            && data_version(copy.term) > data_version(master.term)
-            && ranking::order(facts).compare(&copy, &master).is_gt()
+/// Why a node cannot take over.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Objection {
+    NotHeard,
+    HeardOneWay,
+    CopyLost,
+    NotListed,
+    ConflictingMembers,
+    Witness,
+    Stopping,
+    Promotion(PromotionObstacle),
+    RedisSilent,
+    LoadStalled,
+    IsMaster,
+    OtherLeader,
+    Incomplete,
+    NotInSync,
+    Unrecorded,
+}
+
+/// Why a Redis that answers should become the master only as a last resort (rule 2.6). A heartbeat
+/// only says whether there is one, in `failed_promotion`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum PromotionObstacle {
+    /// Other nodes cannot use it.
+    Unreachable,
+    /// It loads a restore or an import, or has keys of one that ended early.
+    LoadsOtherData,
+    FailedRecently,
+    CannotConfirm,
+    /// A person has discarded its keys.
+    Discarded,
+    /// A peer has one of the three obstacles above.
+    Reported,
+}
+
+impl Objection {
+    pub(crate) fn describe(self, node: NodeId) -> String {
+        use PromotionObstacle::{CannotConfirm, Discarded, FailedRecently, Reported};
+        match self {
+            Objection::NotHeard => format!("{node} is not heard"),
+            Objection::HeardOneWay => format!("{node} does not hear this node"),
+            Objection::CopyLost => format!("the copy of {node} does not count yet"),
+            Objection::NotListed => format!("{node} is not in the --members of all nodes"),
+            Objection::ConflictingMembers => {
+                format!("{node} has --members or a --quorum that conflict with this node's")
+            }
+            Objection::Witness => format!("{node} is a witness"),
+            Objection::Stopping => format!("{node} is stopping"),
+            Objection::Promotion(PromotionObstacle::Unreachable) => {
+                format!("other nodes cannot use the Redis of {node}")
+            }
+            Objection::Promotion(FailedRecently | Reported) => {
+                format!("{node} could not be promoted recently")
+            }
+            Objection::Promotion(CannotConfirm) => format!("{node} cannot confirm writes"),
+            Objection::RedisSilent => format!("{node} has a Redis that does not answer"),
+            Objection::IsMaster => format!("the Redis of {node} is already the master"),
+            Objection::OtherLeader => format!("{node} does not follow this leader"),
+            Objection::Promotion(PromotionObstacle::LoadsOtherData | Discarded)
+            | Objection::LoadStalled
+            | Objection::Incomplete => format!("{node} has no complete copy"),
+            Objection::NotInSync => format!("the copy of {node} is not in sync"),
+            Objection::Unrecorded => format!("the copy of {node} is not on its volume yet"),
+        }
+    }
+}
+
+/// Why `node`, which is this node or a peer, cannot take over in this way; `None` if it can.
+pub(crate) fn objection(
+    facts: &Facts,
+    sync: &SyncReplicas,
+    pause: &PauseState,
+    node: NodeId,
+    succession: Succession,
+) -> Option<Objection> {
+    let peer = facts.heartbeat(node);
+    if peer.is_none() && node != facts.settings.me {
+        return Some(Objection::NotHeard);
+    }
+    let is_planned = succession >= Succession::Restore;
+    let name = &peer.map_or(&facts.membership, |it| &it.membership).name;
+    let obstacle = match peer {
+        _ if succession == Succession::SameMaster => None,
+        Some(heartbeat) => reported_promotion_obstacle(node, heartbeat),
+        None => promotion_obstacle(facts, sync),
     };
-    let mut heartbeats = facts.reachable();
-    let found = heartbeats.find(|(node, _, heartbeat)| {
-        heartbeat.copy.is_some_and(is_newer) && objection(facts, sync, *node, heartbeat).is_none()
-    });
-    found.map(|(node, _, _)| node).filter(|_| compat::ranks_by_term(facts))
+    let needs_count = is_planned && sync.is_enabled();
+    let copy = peer.map_or(facts.local.copy(), |it| it.copy).filter(DataCopy::is_complete);
+    let master = facts.master().map(|master| master.addr);
+    // Right after a restore, a heartbeat may still say that the copy is in sync with the earlier
+    // data. Its node would lead before it has noticed the full sync, and so with the earlier term.
+    let is_current = |copy: DataCopy| {
+        let version = facts.master_term().unwrap_or_default().data_version;
+        (copy.in_sync || (copy.info.link_up && copy.info.upstream == master))
+            && copy.term.is_none_or(|term| term.data_version >= version)
+    };
+    let is_unrecorded = || match peer {
+        Some(heartbeat) => heartbeat.volume.as_ref().is_some_and(|volume| !volume.recorded),
+        None => volume::is_unrecorded(facts, pause),
+    };
+    Some(if is_planned && peer.is_some() && !facts.is_reachable(node) {
+        Objection::HeardOneWay
+    } else if peer.map_or(facts.settings.witness, |it| it.witness) {
+        Objection::Witness
+    } else if needs_count && !sync_replicas::is_listed_by_all(facts, name) {
+        Objection::NotListed
+    } else if is_planned && peer.is_some_and(|it| facts.has_conflicting_members(it)) {
+        Objection::ConflictingMembers
+    } else if succession > Succession::Election
+        && peer.map_or(facts.role.is_stopping(), |it| it.stopping)
+    {
+        Objection::Stopping
+    } else if let Some(obstacle) = obstacle {
+        Objection::Promotion(obstacle)
+    } else if needs_count && !peer.map_or(sync.copy_counts(), |it| it.sync.lost_until.is_none()) {
+        Objection::CopyLost
+    } else if !peer.map_or(facts.local.is_responsive(), |it| it.redis_responsive) {
+        Objection::RedisSilent
+    } else if peer.is_none() && facts.is_local_load_stalled() {
+        Objection::LoadStalled
+    } else if !is_planned {
+        return None;
+    } else if peer.map_or(Some(facts.settings.redis), |it| it.redis) == master {
+        Objection::IsMaster
+    } else if !facts.leadership().is_some_and(|own| peer.is_none_or(|it| it.follows(&own))) {
+        Objection::OtherLeader
+    } else if copy.is_none() {
+        Objection::Incomplete
+    } else if succession == Succession::Restore {
+        return None;
+    } else if !copy.is_some_and(is_current) {
+        Objection::NotInSync
+    } else if is_unrecorded() && !ablated!(facts, volume_unrecorded_successor) {
+        Objection::Unrecorded
+    } else {
+        return None;
+    })
+}
+
+pub(crate) fn promotion_obstacle(facts: &Facts, sync: &SyncReplicas) -> Option<PromotionObstacle> {
+    Some(if facts.is_redis_unreachable() {
+        PromotionObstacle::Unreachable
+    } else if facts.is_restoring() || facts.has_abandoned_load() {
+        PromotionObstacle::LoadsOtherData
+    } else if facts.orders.promotion_failed_within(PROMOTION_FAILURE_RETENTION, facts.now()) {
+        PromotionObstacle::FailedRecently
+    } else if sync.cannot_confirm_writes(facts) {
+        PromotionObstacle::CannotConfirm
+    } else if facts.is_passed_over() {
+        PromotionObstacle::Discarded
+    } else {
+        return None;
+    })
+}
+
+/// A peer whose Redis refuses replicas reports no obstacle if every other Redis refuses them too.
+fn reported_promotion_obstacle(node: NodeId, heartbeat: &Heartbeat) -> Option<PromotionObstacle> {
+    heartbeat.failed_promotion.then(|| match heartbeat.copy {
+        _ if heartbeat.reports_unreachable(node) => PromotionObstacle::Unreachable,
+        Some(copy) if copy.info.is_loading_from_sidecar() => PromotionObstacle::LoadsOtherData,
+        _ => PromotionObstacle::Reported,
+    })
 }
 
 /// Checks the requested successor, or chooses one. The choice prefers the oldest Redis version,
@@ -56,129 +207,64 @@ pub(crate) fn choose(
     to: Option<NodeId>,
     by_operator: bool,
 ) -> Result<NodeId, String> {
-    if let Some(to) = to {
-        let low_priority = check_eligibility(facts, sync, pause, to)?.rank.has_low_priority();
-        // If the leader itself chose this successor, it has already considered the priority.
-        if low_priority && by_operator {
-            return Err(format!("{to} is a standby (priority 0)"));
+    // A leader that chose the successor itself has already considered the priority.
+    let accepts_standby = if to.is_some() { !by_operator } else { facts.role.is_stopping() };
+    let check = |node| {
+        if let Some(objection) = objection(facts, sync, pause, node, Succession::Switchover) {
+            return Err(objection.describe(node));
         }
-        return Ok(to);
-    }
-    let mut reasons = Vec::new();
-    let mut eligible = Vec::new();
-    let me = [facts.settings.me];
-    let others = facts.heartbeats().map(|(node, _, _)| node);
-    for node in others.chain(me.into_iter().filter(|_| facts.is_acting_leader())) {
-        match check_eligibility(facts, sync, pause, node) {
-            Ok(candidate) if candidate.rank.has_low_priority() && !facts.role.is_stopping() => {
-                reasons.push(format!("{node} is a standby (priority 0)"));
+        let (rank, age_ms) = match facts.heartbeat(node) {
+            Some(it) => (ranking::peer_rank(node, it, false), it.start_age_ms),
+            None => {
+                (ranking::rank_of_own(facts, false, false), facts.clock.uptime().as_millis() as u64)
             }
-            Ok(candidate) => eligible.push(candidate),
-            Err(reason) => reasons.push(reason),
+        };
+        match rank.has_low_priority() && !accepts_standby {
+            true => Err(format!("{node} is a standby (priority 0)")),
+            false => Ok((rank, age_ms)),
         }
+    };
+    if let Some(to) = to {
+        return check(to).map(|_| to);
     }
-    let key = |eligible: &EligibleSuccessor| {
-        let version = eligible.rank.copy.map(|copy| copy.info.version);
-        (eligible.rank.has_low_priority(), eligible.awaiting_sync, version, eligible.start_age_ms)
+    let own = facts.is_acting_leader().then_some(facts.settings.me);
+    let checked: Vec<_> =
+        facts.heartbeats().map(|(node, _, _)| node).chain(own).map(check).collect();
+    // A switchover to a copy that is attached but not yet in sync would have to wait.
+    let key = |(rank, age_ms): &(CandidateRank, u64)| {
+        (rank.has_low_priority(), rank.copy.map(|it| (!it.in_sync, it.info.version)), *age_ms)
     };
-    let order = |a: &&EligibleSuccessor, b: &&EligibleSuccessor| {
-        key(a)
-            .cmp(&key(b))
-            .then_with(|| ranking::compare_ranks(facts, &ranking::order(facts), &b.rank, &a.rank))
-    };
-    match eligible.iter().min_by(order) {
-        Some(best) => Ok(best.rank.node),
+    let best = checked.iter().flatten().min_by(|a, b| {
+        let by_rank = || ranking::compare_ranks(facts, &ranking::order(facts), &b.0, &a.0);
+        key(a).cmp(&key(b)).then_with(by_rank)
+    });
+    let reasons: Vec<_> = checked.iter().filter_map(|it| it.as_ref().err().cloned()).collect();
+    match best {
+        Some((rank, _)) => Ok(rank.node),
         None if reasons.is_empty() => Err(String::from("no other node is reachable")),
         None => Err(format!("no node can take over: {}", reasons.join("; "))),
     }
 }
 
-/// Checks that `node` can take over as the master, or returns why it cannot.
-fn check_eligibility(
+/// A follower whose detached copy outranks the master's because it comes from a later restore.
+pub(crate) fn find_restored_peer(
     facts: &Facts,
     sync: &SyncReplicas,
     pause: &PauseState,
-    node: NodeId,
-) -> Result<EligibleSuccessor, String> {
-    if node == facts.settings.me {
-        return check_own_eligibility(facts, sync, pause);
-    }
-    let heartbeat = facts.heartbeat(node).ok_or_else(|| format!("{node} is not heard"))?;
-    if let Some(reason) = objection(facts, sync, node, heartbeat) {
-        return Err(reason);
-    }
-    let master = facts.master().map(|master| master.addr);
-    let Some(copy) = heartbeat.copy.filter(|copy| copy.is_complete()) else {
-        return Err(format!("{node} has no complete copy"));
+) -> Option<NodeId> {
+    let data_version = |term: Option<crate::Term>| term.unwrap_or_default().data_version;
+    let master = facts.master_copy()?;
+    let is_newer = |copy: DataCopy| {
+        copy.is_running()
+            && copy.info.is_detached()
+            && data_version(copy.term) > data_version(master.term)
+            && ranking::order(facts).compare(&copy, &master).is_gt()
     };
-    let attached = copy.info.link_up && copy.info.upstream == master;
-    // Right after a restore, a heartbeat may still say that the copy is in sync with the earlier
-    // data. Its node would lead before it has noticed the full sync, and so with the earlier term.
-    let version = facts.master_term().unwrap_or_default().data_version;
-    if !(copy.in_sync || attached) || copy.term.is_some_and(|it| it.data_version < version) {
-        return Err(format!("the copy of {node} is not in sync"));
-    }
-    if heartbeat.volume.as_ref().is_some_and(|volume| !volume.recorded)
-        && !ablated!(facts, volume_unrecorded_successor)
-    {
-        return Err(format!("the copy of {node} is not on its volume yet"));
-    }
-    let (rank, start_age_ms) = (peer_rank(node, heartbeat), heartbeat.start_age_ms);
-    Ok(EligibleSuccessor { rank, awaiting_sync: !copy.in_sync, start_age_ms })
-}
-
-/// Why this peer cannot take over, apart from the state of its copy; `None` if it can.
-fn objection(facts: &Facts, sync: &SyncReplicas, node: NodeId, it: &Heartbeat) -> Option<String> {
-    let is_listed = || sync_replicas::is_listed_by_all(facts, &it.membership.name);
-    Some(if !facts.is_reachable(node) {
-        format!("{node} does not hear this node")
-    // A peer whose Redis refuses replicas may still take over if every other Redis refuses them
-    // too. It sets `failed_promotion` only while a better Redis exists, so both flags are checked.
-    } else if it.reports_unreachable(node) && it.failed_promotion {
-        format!("other nodes cannot use the Redis of {node}")
-    } else if sync.is_enabled() && it.sync.lost_until.is_some() {
-        format!("the copy of {node} does not count yet")
-    } else if sync.is_enabled() && !is_listed() {
-        format!("{node} is not in the --members of all nodes")
-    } else if facts.has_conflicting_members(it) {
-        format!("{node} has --members or a --quorum that conflict with this node's")
-    } else if it.witness {
-        format!("{node} is a witness")
-    } else if it.stopping {
-        format!("{node} is stopping")
-    } else if it.failed_promotion && !it.copy.is_some_and(|it| it.info.is_loading_from_sidecar()) {
-        format!("{node} could not be promoted recently")
-    } else if !it.redis_responsive {
-        format!("{node} has a Redis that does not answer")
-    } else if facts.master().is_some_and(|master| it.redis == Some(master.addr)) {
-        format!("the Redis of {node} is already the master")
-    } else if !facts.leadership().is_some_and(|own| it.follows(&own)) {
-        format!("{node} does not follow this leader")
-    } else {
-        return None;
-    })
-}
-
-/// Checks that this leader can move the master to its own Redis. That is only possible for an
-/// acting leader, whose master is the Redis of another node.
-fn check_own_eligibility(
-    facts: &Facts,
-    sync: &SyncReplicas,
-    pause: &PauseState,
-) -> Result<EligibleSuccessor, String> {
-    let me = facts.settings.me;
-    if !facts.is_acting_leader() {
-        return Err(format!("{me} is already the leader"));
-    }
-    let rank = candidacy::own_rank(facts, sync);
-    if !rank.can_take_over() {
-        return Err(format!("the copy of {me} is not in sync"));
-    }
-    if volume::is_unrecorded(facts, pause) {
-        return Err(format!("the copy of {me} is not on its volume yet"));
-    }
-    let start_age_ms = facts.clock.uptime().as_millis() as u64;
-    Ok(EligibleSuccessor { rank, awaiting_sync: false, start_age_ms })
+    let found = facts.reachable().find(|(node, _, heartbeat)| {
+        heartbeat.copy.is_some_and(is_newer)
+            && objection(facts, sync, pause, *node, Succession::Restore).is_none()
+    });
+    found.map(|(node, _, _)| node).filter(|_| crate::rules::compat::ranks_by_term(facts))
 }
 
 #[cfg(test)]
@@ -186,6 +272,33 @@ mod tests {
     use super::*;
     use crate::VolumeState;
     use crate::examples::{copy, default_settings, node_id};
+
+    #[test]
+    fn each_way_to_take_over_needs_more_than_the_one_before() {
+        use Succession::{Election, Restore, SameMaster, StepDown, Switchover};
+        let mut facts = Facts::example(default_settings());
+        facts.join_leader(1);
+        let mut refused = |change: fn(&mut Heartbeat), reason| {
+            facts.hear_member(2, change);
+            let (sync, pause) = (SyncReplicas::new(), PauseState::default());
+            let ways = [Election, SameMaster, StepDown, Restore, Switchover].into_iter();
+            ways.filter(|it| objection(&facts, &sync, &pause, node_id(2), *it) == Some(reason))
+                .collect::<Vec<_>>()
+        };
+        let failed = Objection::Promotion(PromotionObstacle::Reported);
+        assert_eq!(refused(|it| it.redis_responsive = false, Objection::RedisSilent).len(), 5);
+        assert_eq!(
+            refused(|it| it.failed_promotion = true, failed),
+            [Election, StepDown, Restore, Switchover]
+        );
+        assert_eq!(
+            refused(|it| it.stopping = true, Objection::Stopping),
+            [SameMaster, StepDown, Restore, Switchover]
+        );
+        assert_eq!(refused(|it| it.copy = None, Objection::Incomplete), [Restore, Switchover]);
+        let unrecorded = |it: &mut Heartbeat| it.volume = Some(VolumeState::default());
+        assert_eq!(refused(unrecorded, Objection::Unrecorded), [Switchover]);
+    }
 
     #[test]
     fn only_a_sound_follower_with_a_copy_of_the_master_takes_over() {
