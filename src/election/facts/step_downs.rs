@@ -34,7 +34,7 @@ pub(crate) struct StepDownLog {
 }
 
 /// Identifies one state of a peer's copy: its node, run id and offset.
-type CopyKey = (NodeId, RunId, u64);
+pub(crate) type CopyKey = (NodeId, RunId, u64);
 
 impl StepDownLog {
     /// Remembers a step-down, unless one of the same leadership is already known.

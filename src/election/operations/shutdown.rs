@@ -73,7 +73,8 @@ impl Election {
             self.report_now(EventKind::SwitchoverStep, "is stopping");
         }
         self.record_copy_progress(now);
-        if self.move_reasons().contains(&MoveReason::Stopping) && !self.is_auto_switchover_blocked()
+        if self.role.leader().is_some_and(|leader| leader.must_move(&MoveReason::Stopping))
+            && !self.is_auto_switchover_blocked()
         {
             let refusal = self.switch_over(MoveReason::Stopping).err();
             self.shutdown.switchover_refusal = refusal.unwrap_or_default();

@@ -11,7 +11,6 @@
 use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;
-use alloc::vec::Vec;
 
 use crate::facts::Facts;
 use crate::frame::{Hold, SwitchoverResponse};
@@ -19,7 +18,7 @@ use crate::journal_events::{EventKind, Phase};
 use crate::outputs::report::describe_version_risk;
 use crate::roles::role::Role;
 use crate::roles::role_change::{OldMaster, RoleChange};
-use crate::rules::{MoveReason, master_move, successor};
+use crate::rules::{MoveReason, successor};
 use crate::timers::{
     CATCH_UP_TIMEOUT, HOLD_ACK_TIMEOUT, MAX_HOLD, ROLLBACK_RETRY_INTERVAL, ROLLBACK_TIMEOUT,
     SUCCESSOR_PROBE_INTERVAL, SUCCESSOR_PROBE_TIMEOUT, SUCCESSOR_SYNC_MARGIN, SWITCHOVER_PAUSE,
@@ -160,48 +159,64 @@ impl Election {
         })
     }
 
-    pub(crate) fn move_reasons(&self) -> Vec<MoveReason> {
-        let is_switching = self.role.switchover_may_have_demoted();
-        master_move::reasons(&self.facts, &self.sync, &self.recorder, is_switching)
-    }
-
     /// Makes a leader that has `--priority 0`, cannot confirm writes, or cannot record, hand
-    /// over as soon as another eligible node is in sync (rules 2.6, 8.3, 9.7).
-    pub(crate) fn switch_over_if_unfit(&mut self) {
-        let reasons = self.move_reasons();
-        if reasons.iter().any(|it| it.cause() == Cause::Unfit)
-            && !self.is_auto_switchover_blocked()
-            && successor::choose(&self.facts, &self.sync, &self.pause, None, false).is_ok()
-            && self.switch_over(reasons[0].clone()).is_ok()
-            && reasons.contains(&MoveReason::CannotRecord)
-        {
-            self.recorder.record_switchover(&self.facts);
+    /// over as soon as another eligible node is in sync (rules 2.6, 8.3, 9.7). Otherwise it hands over
+    /// to a follower that has been better connected for a while (rule 4.11).
+    pub(crate) fn switch_over_if_unfit(&mut self, reasons: &[MoveReason]) -> Option<RoleChange> {
+        for reason in reasons.iter().filter(|it| it.cause() == Cause::Unfit) {
+            if self.is_auto_switchover_blocked() {
+                break;
+            }
+            if let MoveReason::BetterReach(node, text) = *reason {
+                return self.switch_over_for_reach(node, text);
+            }
+            if successor::choose(&self.facts, &self.sync, &self.pause, None, false).is_ok()
+                && self.switch_over(reason.clone()).is_ok()
+                && reasons.contains(&MoveReason::CannotRecord)
+            {
+                self.recorder.record_switchover(&self.facts);
+            }
         }
+        None
     }
 
     /// Starts a switchover to a follower with restored data, which ranks above all other data and
-    /// so needs no election (rule 2.11). Returns whether it has started. If this is not possible,
-    /// the leader steps down for that copy (rule 4.8).
-    pub(crate) fn switch_over_to_restored(&mut self) -> bool {
-        if self.facts.is_acting_leader()
-            || !self.facts.is_master_responsive()
-            || self.is_auto_switchover_blocked()
-        {
-            return false;
-        }
-        let Some(successor) = successor::find_restored_peer(&self.facts, &self.sync, &self.pause)
-        else {
-            return false;
-        };
-        let Some((redis, run_id)) = self.facts.redis_run_of(successor) else { return false };
-        let (initiator, now) = (SwitchoverInitiator::Leader(MoveReason::Restore), self.facts.now());
+    /// so needs no election (rule 2.11). If it fails, the leader steps down for that copy (rule 4.8).
+    pub(crate) fn switch_over_to_restored(&mut self, successor: NodeId) {
+        let Some((redis, run_id)) = self.facts.redis_run_of(successor) else { return };
+        let (initiator, now) =
+            (SwitchoverInitiator::Leader(MoveReason::Restore(successor)), self.facts.now());
         if let Some(leader) = self.role.leader_mut() {
             leader.switchover = Some(Switchover::new(successor, redis, run_id, initiator, now));
         }
         let description = format!("the master moves to {successor}, which has restored data");
         self.report(EventKind::SwitchoverStep, self.facts.epochs.joined(), description);
-        self.broadcast_hold(self.facts.now());
-        true
+        self.broadcast_hold(now);
+    }
+
+    fn switch_over_for_reach(&mut self, node: NodeId, reason: &'static str) -> Option<RoleChange> {
+        let text = format!("{node} {reason}");
+        self.report(EventKind::SwitchoverStep, self.facts.epochs.joined(), text.clone());
+        let initiator = SwitchoverInitiator::Leader(MoveReason::BetterReach(node, reason));
+        let result = self.start_switchover(Some(node), initiator);
+        let is_conflict = matches!(result, Err((AdminResult::Conflict, _)));
+        self.reach.record_attempt((!is_conflict).then_some(self.facts.now()));
+        let (_, refusal) = result.err().filter(|_| !is_conflict)?;
+        self.step_down_for_reach(node, &format!("{text}; {refusal}"))
+    }
+
+    /// Steps down for a better connected follower when a switchover is not possible. This node then
+    /// ranks last for a while, even if it has more data, because other nodes could not replicate
+    /// from its Redis. It stays if it may be the only node with a confirmed write, or with the data of
+    /// a restore or an import.
+    fn step_down_for_reach(&mut self, successor: NodeId, reason: &str) -> Option<RoleChange> {
+        if !self.sync.others_have_confirmed_writes(&self.facts, self.operations.is_restoring_file())
+        {
+            return None;
+        }
+        self.facts.orders.record_failed_promotion(self.facts.now());
+        let reason = format!("in favour of {successor}: {reason}");
+        Some(RoleChange::StepDown(Cause::BetterReach, reason, Some(successor), OldMaster::Deposed))
     }
 
     /// Whether no automatic switchover may start now: failovers are paused, one is running, or one
@@ -371,7 +386,7 @@ impl Election {
     /// be left with a lease for that master.
     fn pause_writes_when_held(&mut self, missing: &BTreeSet<NodeId>, now: Time) {
         let late = self.role.switchover().is_some_and(|switchover| {
-            let needs_all = switchover.is_for(MoveReason::Restore) && self.facts.needs_quorum();
+            let needs_all = switchover.is_for_restore() && self.facts.needs_quorum();
             !needs_all
                 && now.since(switchover.started_at) >= self.facts.settings.stretch(HOLD_ACK_TIMEOUT)
         });
@@ -391,7 +406,7 @@ impl Election {
     fn advance_after_pause(&mut self, now: Time) -> Option<RoleChange> {
         let switchover = self.role.switchover_mut()?;
         let offset = switchover.order_result.as_ref()?.as_ref().ok()?.offset;
-        if switchover.is_for(MoveReason::Restore) {
+        if switchover.is_for_restore() {
             // With `--sync-replicas` the transfer waits until the members have stored the epoch.
             // The result stays, so that the next tick tries again.
             return self.transfer_to_restored();
@@ -473,8 +488,7 @@ impl Election {
         let epoch = self.try_begin_epoch(successor).filter(|epoch| *epoch < Epoch::MAX)?;
         let master = Master { addr: redis, run_id, ..self.facts.master()? };
         let transfer = self.send_transfer(successor, epoch, master)?;
-        let (cause, reason) =
-            (MoveReason::Restore.cause(), format!("{successor} has restored data"));
+        let (cause, reason) = (Cause::BetterCopy, format!("{successor} has restored data"));
         Some(RoleChange::HandOver(cause, reason, successor, transfer, OldMaster::Deposed))
     }
 
@@ -506,7 +520,8 @@ impl Election {
         };
         let Switchover { successor, run_id, .. } = *switchover;
         let initiator = switchover.initiator.clone();
-        let is_for_reach = switchover.is_for(MoveReason::BetterReach);
+        let is_for_reach =
+            matches!(initiator, SwitchoverInitiator::Leader(MoveReason::BetterReach(..)));
         let rollback = Rollback { needs_promote: demoted, needs_resume, tried_at: None };
         switchover.step = SwitchoverStep::RollingBack(rollback, now);
         (switchover.pending_order, switchover.order_result) = (None, None);
@@ -616,40 +631,6 @@ impl Election {
         }
         self.open_route(leadership);
     }
-
-    /// Hands over to a follower that has been better connected than this leader for a while (rule
-    /// 4.11).
-    pub(crate) fn switch_over_for_reach(&mut self) -> Option<RoleChange> {
-        if self.pause.is_on() || self.facts.role.is_stopping() || self.role.switchover().is_some() {
-            return None;
-        }
-        let (node, reason) = self.reach.due_follower(&self.facts, &self.sync, &self.pause)?;
-        if self.is_auto_switchover_blocked() {
-            return None;
-        }
-        let text = format!("{node} {reason}");
-        self.report(EventKind::SwitchoverStep, self.facts.epochs.joined(), text.clone());
-        let initiator = SwitchoverInitiator::Leader(MoveReason::BetterReach);
-        let result = self.start_switchover(Some(node), initiator);
-        let is_conflict = matches!(result, Err((AdminResult::Conflict, _)));
-        self.reach.record_attempt((!is_conflict).then_some(self.facts.now()));
-        let (_, refusal) = result.err().filter(|_| !is_conflict)?;
-        self.step_down_for_reach(node, &format!("{text}; {refusal}"))
-    }
-
-    /// Steps down for a better connected follower when a switchover is not possible. This node then
-    /// ranks last for a while, even if it has more data, because other nodes could not replicate
-    /// from its Redis. It stays if it may be the only node with a confirmed write, or with the data of
-    /// a restore or an import.
-    fn step_down_for_reach(&mut self, successor: NodeId, reason: &str) -> Option<RoleChange> {
-        if !self.sync.others_have_confirmed_writes(&self.facts, self.operations.is_restoring_file())
-        {
-            return None;
-        }
-        self.facts.orders.record_failed_promotion(self.facts.now());
-        let reason = format!("in favour of {successor}: {reason}");
-        Some(RoleChange::StepDown(Cause::BetterReach, reason, Some(successor), OldMaster::Deposed))
-    }
 }
 
 impl Role {
@@ -746,8 +727,8 @@ impl Switchover {
         }
     }
 
-    fn is_for(&self, reason: MoveReason) -> bool {
-        self.initiator == SwitchoverInitiator::Leader(reason)
+    fn is_for_restore(&self) -> bool {
+        matches!(self.initiator, SwitchoverInitiator::Leader(MoveReason::Restore(_)))
     }
 
     /// The current step and the leader's reason, for the status.

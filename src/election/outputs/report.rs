@@ -14,7 +14,7 @@ use crate::frame::VoteRefusalReason;
 use crate::journal_events::{CopySummary, Event, EventKind, NewLeader, Phase};
 use crate::operations::switchover::Switchover;
 use crate::rules::MoveReason::NoSidecar;
-use crate::rules::{StayReason, cold_start, compat, master_move, quorum, stored_copy, volume};
+use crate::rules::{StayReason, cold_start, compat, quorum, stored_copy, volume};
 use crate::timers::{
     LEADERLESS_REPORT_DELAY, LEADERLESS_REPORT_DELAY_AT_START, LEADERLESS_REPORT_INTERVAL,
 };
@@ -253,9 +253,8 @@ impl Election {
     /// the master of an acting leader. Empty if none applies.
     fn describe_activity(&self) -> String {
         let blocked = self.shutdown.stay_reason();
-        let is_switching = self.role.switchover_may_have_demoted();
-        let reasons = master_move::reasons(&self.facts, &self.sync, &self.recorder, is_switching);
-        let acting = self.facts.master().filter(|_| reasons.contains(&NoSidecar));
+        let acting =
+            self.role.leader().filter(|it| it.must_move(&NoSidecar)).and(self.facts.master());
         let acting = acting.map(|master| format!("acting leader for {}", master.addr));
         self.role
             .switchover()

@@ -5,24 +5,21 @@
 //! the master if the sidecar stays away.
 
 use alloc::format;
-use alloc::string::String;
-use core::cmp::Ordering;
+use alloc::vec::Vec;
 use core::ops::ControlFlow;
 
 use crate::facts::Facts;
-use crate::facts::terms::is_complete_replica;
 use crate::operations::switchover::Switchover;
 use crate::roles::new_epoch::EpochRenewal;
 use crate::roles::role_change::{OldMaster, RoleChange};
 use crate::roles::split_brain::RivalLeaders;
-use crate::rules::{MoveReason, Succession, compat, ranking, stored_copy, successor};
+use crate::rules::{MoveReason, Succession, master_move, successor};
 use crate::timers::{
-    CRASH_LOOP_WINDOW, LEASE_PAUSE_MS, NEW_REPLICA_TIMEOUT, SIDECAR_CHECK_INTERVAL,
-    SIDECAR_DEAD_TIMEOUT,
+    CRASH_LOOP_WINDOW, LEASE_PAUSE_MS, SIDECAR_CHECK_INTERVAL, SIDECAR_DEAD_TIMEOUT,
 };
 use crate::{
-    Action, Cause, DataCopy, Election, Epoch, Master, NodeId, NodeRole, RedisAddr, RedisOrder,
-    RedisRole, RunId, Time, WallTime,
+    Action, Cause, Election, Epoch, Master, NodeId, RedisAddr, RedisOrder, RedisRole, RunId, Time,
+    WallTime,
 };
 
 /// A sidecar that died this often within [`CRASH_LOOP_WINDOW`] is in a crash loop, and the master
@@ -35,6 +32,8 @@ pub(crate) struct LeaderState {
     /// The number of this node's first frame as leader. A peer's heartbeat that confirms this frame
     /// was sent after the promotion.
     first_seq: u64,
+    /// Why the master must move, as of the last tick.
+    move_reasons: Vec<MoveReason>,
     /// The other leaders in a split brain (rule 5).
     pub(crate) rivals: RivalLeaders,
     pub(crate) renewal: EpochRenewal,
@@ -63,7 +62,8 @@ impl Election {
             let master = if is_expired { OldMaster::Serves } else { OldMaster::Closed };
             return Some(RoleChange::StepDown(Cause::LeaseExpired, reason, None, master));
         }
-        if let [lost @ MoveReason::Lost(text), ..] = self.move_reasons().as_slice() {
+        let reasons = self.refresh_move_reasons()?;
+        if let [lost @ MoveReason::Lost(text), ..] = reasons.as_slice() {
             return Some(RoleChange::StepDown(lost.cause(), text.clone(), None, OldMaster::Closed));
         }
         if let Some(change) = self.advance_switchover() {
@@ -71,88 +71,53 @@ impl Election {
         }
         self.facts.refresh_master_replid();
         self.open_route(self.facts.leadership()?);
-        if self.role.switchover().is_some() || self.switch_over_to_restored() {
+        if self.role.switchover().is_some() {
             return None;
         }
-        if !self.pause.is_on()
-            && let Some((node, reason)) = self.find_better_copy()
-        {
-            return Some(RoleChange::StepDown(
-                Cause::BetterCopy,
-                reason,
-                Some(node),
-                OldMaster::Deposed,
-            ));
+        for reason in &reasons {
+            match *reason {
+                MoveReason::Restore(node) if !self.is_auto_switchover_blocked() => {
+                    self.switch_over_to_restored(node);
+                    return None;
+                }
+                MoveReason::BetterCopy(copy @ (node, ..)) if !self.pause.is_on() => {
+                    self.facts.step_downs.record_backoff(copy, self.facts.now());
+                    let text = format!("{node} has a better copy");
+                    return Some(RoleChange::StepDown(
+                        reason.cause(),
+                        text,
+                        Some(node),
+                        OldMaster::Deposed,
+                    ));
+                }
+                _ => {}
+            }
         }
-        if let ControlFlow::Break(change) = self.tick_acting_leader() {
+        if reasons.contains(&MoveReason::NoSidecar)
+            && let ControlFlow::Break(change) = self.tick_acting_leader()
+        {
             return change;
         }
         // A split brain is resolved even in a pause, because both masters accept writes.
-        if let Some(change) = self.resolve_split_brain() {
-            self.reach.forget_follower();
-            return Some(change);
-        }
-        self.switch_over_if_unfit();
-        self.switch_over_for_reach()
+        self.resolve_split_brain().or_else(|| self.switch_over_if_unfit(&reasons))
     }
 
-    // --- Stepping down ---
-
-    /// A reachable node that can be promoted and has a better copy than the master (rule 4.8). It
-    /// is a candidate, or a follower that keeps its Redis detached.
-    ///
-    /// Its copy must have been read after this node's promotion, and the master's copy after that.
-    /// Otherwise an outdated reading could make the master look worse.
-    fn find_better_copy(&mut self) -> Option<(NodeId, String)> {
-        if ablated!(self.facts, no_step_down_for_better_copy | ignore_data_in_rank)
-            || is_awaiting_replica(&self.facts)
-        {
-            return None;
+    fn refresh_move_reasons(&mut self) -> Option<Vec<MoveReason>> {
+        let Election { facts, sync, pause, recorder, reach, role, .. } = self;
+        if !pause.is_on() && role.switchover().is_none() {
+            reach.refresh(facts, sync, pause);
         }
-        let master = self.facts.master_copy()?;
-        let read_at = self.facts.master_read_at()?;
-        let (leader, leadership) = self.role.leader().zip(self.facts.leadership())?;
-        let (ranking, me) = (ranking::order(&self.facts), self.facts.settings.me);
-        let found = self.facts.reachable().find_map(|(node, peer, heartbeat)| {
-            let copy = heartbeat.copy.filter(|copy| copy.is_complete())?;
-            let is_detached_or_candidate = match heartbeat.role {
-                NodeRole::Candidate => heartbeat.is_leaderless(),
-                NodeRole::Follower => copy.info.is_detached(),
-                NodeRole::Starting | NodeRole::Leader => false,
-            };
-            let eligible = is_detached_or_candidate
-                && successor::objection(
-                    &self.facts,
-                    &self.sync,
-                    &self.pause,
-                    node,
-                    Succession::Election,
-                )
-                .is_none();
-            let after_promotion = self.facts.peers.acked_seq(heartbeat) >= Some(leader.first_seq);
-            // A replica of this master cannot be ahead of it, even if its offset was read later and
-            // is higher.
-            let linked = copy.is_attached_to(&leadership.master);
-            let is_master = master.info.role == RedisRole::Master;
-            let behind = linked || (is_master && copy.info.replid == master.info.replid);
-            let stepped_down_for_us = heartbeat
-                .step_downs
-                .iter()
-                .any(|step_down| step_down.leader == node && step_down.successor == Some(me));
-            let key = (node, copy.info.run_id, copy.offset);
-            let comparable = eligible
-                && after_promotion
-                && !behind
-                && !stepped_down_for_us
-                && peer.heartbeat_at <= read_at;
-            let better = ranking.compare(&copy, &master) == Ordering::Greater
-                && !stored_copy::would_erase_writes(&self.facts, &self.sync, &copy);
-            let backoff_elapsed = self.facts.step_downs.may_step_down_for(&key, self.facts.now());
-            (comparable && better && backoff_elapsed).then_some(key)
-        });
-        let key = found?;
-        self.facts.step_downs.record_backoff(key, self.facts.now());
-        Some((key.0, format!("{} has a better copy", key.0)))
+        let (is_switching, leader) = (role.switchover_may_have_demoted(), role.leader_mut()?);
+        leader.move_reasons = master_move::reasons(
+            facts,
+            sync,
+            pause,
+            recorder,
+            reach,
+            is_switching,
+            leader.first_seq,
+        );
+        Some(leader.move_reasons.clone())
     }
 
     // --- The acting leader ---
@@ -160,11 +125,9 @@ impl Election {
     /// Returns the leadership to the master's node, or moves the master if that node stays away.
     /// Breaks if this node has transferred the leadership, or is about to.
     fn tick_acting_leader(&mut self) -> ControlFlow<Option<RoleChange>> {
-        if self.facts.is_acting_leader() {
-            self.transfer_to_master_node()?;
-            if !self.pause.is_on() {
-                self.check_master_sidecar();
-            }
+        self.transfer_to_master_node()?;
+        if !self.pause.is_on() {
+            self.check_master_sidecar();
         }
         ControlFlow::Continue(())
     }
@@ -288,23 +251,11 @@ fn is_crash_looping(facts: &Facts, node: NodeId) -> bool {
     facts.peers.recent_deaths(node, facts.now(), CRASH_LOOP_WINDOW) >= CRASH_LOOP_DEATHS
 }
 
-/// Whether a replica is attached and will soon give the master the term of this epoch. Until
-/// then the master's term is too old, so the leader must not step down for another copy (rule
-/// 4.8).
-fn is_awaiting_replica(facts: &Facts) -> bool {
-    let Some(leadership) = facts.role.own_leadership() else { return false };
-    let fresh = facts.elapsed(facts.role.epoch_since()) < NEW_REPLICA_TIMEOUT
-        && compat::ranks_by_term(facts);
-    fresh
-        && facts.master_term().is_none_or(|term| term.epoch != leadership.epoch)
-        && facts.reachable().any(|(_, _, heartbeat)| {
-            let attached =
-                |copy: DataCopy| is_complete_replica(&copy, &leadership) && copy.info.link_up;
-            heartbeat.follows(&leadership) && heartbeat.copy.is_some_and(attached)
-        })
-}
-
 impl LeaderState {
+    pub(crate) fn must_move(&self, reason: &MoveReason) -> bool {
+        self.move_reasons.contains(reason)
+    }
+
     pub(crate) fn new(first_seq: u64, election_timestamp: WallTime) -> LeaderState {
         LeaderState { first_seq, rivals: RivalLeaders::new(election_timestamp), ..Self::default() }
     }

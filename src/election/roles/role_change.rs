@@ -216,6 +216,7 @@ impl Election {
         let state = LeaderState::new(self.heartbeats.next_seq(), election_timestamp);
         self.transition(Role::Leading(Box::new(state)), Some(leadership), transition);
         self.hold.reset();
+        self.reach.forget_follower();
         self.open_route(leadership);
     }
 

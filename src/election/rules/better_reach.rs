@@ -11,8 +11,8 @@ use crate::{NodeId, Settings, Time};
 /// The follower that is better connected than this leader (rule 4.11).
 #[derive(Debug, Default)]
 pub(crate) struct ReachTracker {
-    /// The follower that is better connected than this leader, and since when.
-    best_follower: Option<(NodeId, Time)>,
+    /// The follower that is better connected than this leader, since when, and how.
+    best_follower: Option<(NodeId, Time, &'static str)>,
     /// The offset of that follower's copy, and when it last grew.
     follower_progress: (u64, Time),
     /// When this leader last tried to hand over to a better connected follower.
@@ -27,37 +27,33 @@ fn redis_user_count(facts: &Facts, node: NodeId) -> usize {
 }
 
 impl ReachTracker {
-    /// The follower that has been better connected than this leader for long enough, and how.
-    pub(crate) fn due_follower(
-        &mut self,
-        facts: &Facts,
-        sync: &SyncReplicas,
-        pause: &PauseState,
-    ) -> Option<(NodeId, &'static str)> {
+    /// Notes which follower is better connected than this leader.
+    pub(crate) fn refresh(&mut self, facts: &Facts, sync: &SyncReplicas, pause: &PauseState) {
         let now = facts.now();
         // Do not hand over while the master does not answer. No node can use it then, but it gets
         // the whole `--redis-timeout` to recover.
-        let ahead = self
-            .find_better_connected_follower(facts, sync, pause)
-            .filter(|_| facts.is_master_responsive());
-        let Some((node, _)) = ahead else {
-            self.best_follower = None;
-            return None;
+        let ahead = self.find_better_connected_follower(facts, sync, pause);
+        let Some((node, reason)) = ahead.filter(|_| facts.is_master_responsive()) else {
+            return self.forget_follower();
         };
-        let known = self.best_follower.filter(|(known, _)| *known == node);
+        let since = self.best_follower.filter(|it| it.0 == node).map(|(_, since, _)| since);
         let offset = facts.peer_copy(node).map_or(0, |copy| copy.info.offset);
-        if known.is_none() || offset > self.follower_progress.0 {
+        if since.is_none() || offset > self.follower_progress.0 {
             self.follower_progress = (offset, now);
         }
-        let (_, since) = *self.best_follower.insert(known.unwrap_or((node, now)));
+        self.best_follower = Some((node, since.unwrap_or(now), reason));
+    }
+
+    /// The follower that has been better connected than this leader for long enough, and how.
+    pub(crate) fn due_follower(&self, facts: &Facts) -> Option<(NodeId, &'static str)> {
+        let (node, since, reason) = self.best_follower.filter(|_| !facts.role.is_stopping())?;
         // After a failed switchover, wait before the next one, so that a slow follower can catch
         // up. Skip the wait if the follower receives no data at all.
-        let is_recent = |at| now.since(at) < REACH_SWITCHOVER_COOLDOWN;
+        let is_recent = |at| facts.elapsed(at) < REACH_SWITCHOVER_COOLDOWN;
         let cooling_down =
             self.last_switchover_at.is_some_and(is_recent) && self.is_receiving_data(facts, node);
-        ahead.filter(|_| {
-            now.since(since) >= facts.settings.reach_switchover_delay() && !cooling_down
-        })
+        (facts.elapsed(since) >= facts.settings.reach_switchover_delay() && !cooling_down)
+            .then_some((node, reason))
     }
 
     /// An eligible follower that is better connected than this leader, and the reason. There are
@@ -73,7 +69,7 @@ impl ReachTracker {
         facts.role.own_leadership().filter(|own| own.master.addr == facts.settings.redis)?;
         let now = facts.now();
         let ours = (facts.own_reach(), redis_user_count(facts, facts.settings.me));
-        let known = self.best_follower.map(|(node, _)| node);
+        let known = self.best_follower.map(|(node, ..)| node);
         let all = facts.reachable().filter_map(|(node, peer, heartbeat)| {
             let recently_in_sync =
                 peer.in_sync_at().is_some_and(|at| now.since(at) < IN_SYNC_WINDOW);
@@ -137,9 +133,8 @@ mod tests {
         let mut due_at = |ms, reach| {
             facts.advance_to(ms);
             facts.hear_member(2, |it| it.reach = reach);
-            tracker
-                .due_follower(&facts, &SyncReplicas::new(), &PauseState::default())
-                .map(|(node, _)| node)
+            tracker.refresh(&facts, &SyncReplicas::new(), &PauseState::default());
+            tracker.due_follower(&facts).map(|(node, _)| node)
         };
         assert_eq!([due_at(0, 2), due_at(500, 1), due_at(600, 2), due_at(1_599, 2)], [None; 4]);
         assert_eq!(due_at(1_600, 2), Some(node_id(2)));

@@ -2,31 +2,37 @@
 //!
 //! Invariant: only a lost master moves without a switchover. For every other reason it keeps serving
 //! until a successor has all its writes.
-//!
-//! Another node can give a reason too, which names the successor: it has a better copy
-//! (`roles::leader`), restored data (`successor`), or is better connected (`better_reach`).
 
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
 use crate::facts::Facts;
-use crate::rules::{Recorder, SyncReplicas};
-use crate::{Cause, Master, RedisRole, ReplicationInfo};
+use crate::facts::step_downs::CopyKey;
+use crate::facts::terms::is_complete_replica;
+use crate::rules::{
+    PauseState, ReachTracker, Recorder, Succession, SyncReplicas, compat, ranking, stored_copy,
+    successor,
+};
+use crate::timers::NEW_REPLICA_TIMEOUT;
+use crate::{Cause, DataCopy, Master, NodeId, NodeRole, RedisRole, ReplicationInfo, Term};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum MoveReason {
     /// The master is gone, silent, restarted or demoted, as the text says.
     Lost(String),
+    /// This node has restored data, so it need not catch up with the master (rule 2.11).
+    Restore(NodeId),
+    /// This copy ranks above the master's, and the leader steps down for it (rule 4.8).
+    BetterCopy(CopyKey),
     Stopping,
     /// The leader waits a while for the sidecar of the master to return (rule 4.3).
     NoSidecar,
     LowPriority,
     CannotConfirm,
     CannotRecord,
-    BetterReach,
-    /// The successor has restored data, so it need not catch up with the master (rule 2.11).
-    Restore,
+    /// This node is better connected, as the text says (rule 4.11).
+    BetterReach(NodeId, &'static str),
 }
 
 impl MoveReason {
@@ -34,9 +40,9 @@ impl MoveReason {
         match self {
             MoveReason::Lost(_) => Cause::RedisLost,
             MoveReason::Stopping | MoveReason::NoSidecar => Cause::Planned,
-            MoveReason::LowPriority | MoveReason::BetterReach => Cause::Unfit,
+            MoveReason::LowPriority | MoveReason::BetterReach(..) => Cause::Unfit,
             MoveReason::CannotConfirm | MoveReason::CannotRecord => Cause::Unfit,
-            MoveReason::Restore => Cause::BetterCopy,
+            MoveReason::Restore(_) | MoveReason::BetterCopy(_) => Cause::BetterCopy,
         }
     }
 
@@ -48,31 +54,117 @@ impl MoveReason {
             MoveReason::LowPriority => "has --priority 0",
             MoveReason::CannotConfirm => "cannot confirm writes",
             MoveReason::CannotRecord => "cannot record its copy on its disk",
-            MoveReason::BetterReach => "reaches fewer nodes",
-            MoveReason::Restore => "lacks the restored data",
+            MoveReason::BetterReach(..) => "reaches fewer nodes",
+            MoveReason::Restore(_) => "lacks the restored data",
+            MoveReason::BetterCopy(_) => "lacks the best copy",
         }
     }
 }
 
 /// Why the master of this leader must move, the most urgent reason first; empty if it may stay.
-/// `is_switching` says that a switchover may have demoted it.
+/// `is_switching` says that a switchover may have demoted it, and `first_seq` is the number of this
+/// leader's first frame.
 pub(crate) fn reasons(
     facts: &Facts,
     sync: &SyncReplicas,
+    pause: &PauseState,
     recorder: &Recorder,
+    reach: &ReachTracker,
     is_switching: bool,
+    first_seq: u64,
 ) -> Vec<MoveReason> {
     let is_local = facts.has_local_master();
     let reasons = [
         loss_reason(facts, is_switching).map(MoveReason::Lost),
+        find_restored_peer(facts, sync, pause).map(MoveReason::Restore),
+        find_better_copy(facts, sync, pause, first_seq).map(MoveReason::BetterCopy),
         facts.role.is_stopping().then_some(MoveReason::Stopping),
         (!is_local).then_some(MoveReason::NoSidecar),
         (is_local && facts.settings.priority == 0).then_some(MoveReason::LowPriority),
         (is_local && sync.cannot_confirm_writes(facts)).then_some(MoveReason::CannotConfirm),
         (is_local && recorder.should_hand_over_to_record(facts))
             .then_some(MoveReason::CannotRecord),
+        reach.due_follower(facts).map(|(node, text)| MoveReason::BetterReach(node, text)),
     ];
-    reasons.into_iter().flatten().filter(|_| facts.role.is_leader()).collect()
+    reasons.into_iter().flatten().collect()
+}
+
+/// A follower whose detached copy outranks the master's because it comes from a later restore.
+fn find_restored_peer(facts: &Facts, sync: &SyncReplicas, pause: &PauseState) -> Option<NodeId> {
+    let data_version = |term: Option<Term>| term.unwrap_or_default().data_version;
+    let master =
+        facts.master_copy().filter(|_| facts.has_local_master() && facts.is_master_responsive())?;
+    let is_newer = |copy: DataCopy| {
+        copy.is_running()
+            && copy.info.is_detached()
+            && data_version(copy.term) > data_version(master.term)
+            && ranking::order(facts).compare(&copy, &master).is_gt()
+    };
+    let found = facts.reachable().find(|(node, _, heartbeat)| {
+        heartbeat.copy.is_some_and(is_newer)
+            && successor::objection(facts, sync, pause, *node, Succession::Restore).is_none()
+    });
+    found.map(|(node, _, _)| node).filter(|_| compat::ranks_by_term(facts))
+}
+
+/// The copy of a reachable node that can be promoted and ranks above the master's (rule 4.8). The
+/// node is a candidate, or a follower that keeps its Redis detached.
+///
+/// Its copy must have been read after this node's promotion, and the master's copy after that.
+/// Otherwise an outdated reading could make the master look worse.
+fn find_better_copy(
+    facts: &Facts,
+    sync: &SyncReplicas,
+    pause: &PauseState,
+    first_seq: u64,
+) -> Option<CopyKey> {
+    if ablated!(facts, no_step_down_for_better_copy | ignore_data_in_rank)
+        || is_awaiting_replica(facts)
+    {
+        return None;
+    }
+    let (master, read_at) = facts.master_copy().zip(facts.master_read_at())?;
+    let (leadership, me) = (facts.leadership()?, facts.settings.me);
+    facts.reachable().find_map(|(node, peer, heartbeat)| {
+        let copy = heartbeat.copy.filter(|copy| copy.is_complete())?;
+        let is_detached_or_candidate = match heartbeat.role {
+            NodeRole::Candidate => heartbeat.is_leaderless(),
+            NodeRole::Follower => copy.info.is_detached(),
+            NodeRole::Starting | NodeRole::Leader => false,
+        };
+        let is_read_in_order =
+            facts.peers.acked_seq(heartbeat) >= Some(first_seq) && peer.heartbeat_at <= read_at;
+        // A replica of this master cannot be ahead of it, even if its offset was read later and is
+        // higher.
+        let is_behind = copy.is_attached_to(&leadership.master)
+            || (master.info.role == RedisRole::Master && copy.info.replid == master.info.replid);
+        let mut step_downs = heartbeat.step_downs.iter();
+        let key = (node, copy.info.run_id, copy.offset);
+        let is_better = is_detached_or_candidate
+            && is_read_in_order
+            && !is_behind
+            && !step_downs.any(|it| it.leader == node && it.successor == Some(me))
+            && successor::objection(facts, sync, pause, node, Succession::Election).is_none()
+            && ranking::order(facts).compare(&copy, &master).is_gt()
+            && !stored_copy::would_erase_writes(facts, sync, &copy);
+        (is_better && facts.step_downs.may_step_down_for(&key, facts.now())).then_some(key)
+    })
+}
+
+/// Whether a replica is attached and will soon give the master the term of this epoch. Until
+/// then the master's term is too old, so the leader must not step down for another copy (rule
+/// 4.8).
+fn is_awaiting_replica(facts: &Facts) -> bool {
+    let Some(leadership) = facts.role.own_leadership() else { return false };
+    let fresh = facts.elapsed(facts.role.epoch_since()) < NEW_REPLICA_TIMEOUT
+        && compat::ranks_by_term(facts);
+    fresh
+        && facts.master_term().is_none_or(|term| term.epoch != leadership.epoch)
+        && facts.reachable().any(|(_, _, heartbeat)| {
+            let attached =
+                |copy: DataCopy| is_complete_replica(&copy, &leadership) && copy.info.link_up;
+            heartbeat.follows(&leadership) && heartbeat.copy.is_some_and(attached)
+        })
 }
 
 /// Why the master counts as lost; `None` if it does not (rule 4.8). If somebody else has
@@ -123,7 +215,10 @@ mod tests {
         let (sync, recorder) = (SyncReplicas::new(), Recorder::default());
         facts.join_leader(1);
         facts.local.record_info(replication_info(1, Some(2)), facts.now());
-        assert_eq!(reasons(&facts, &sync, &recorder, true), [MoveReason::LowPriority]);
-        assert_eq!(reasons(&facts, &sync, &recorder, false)[0].cause(), Cause::RedisLost);
+        let (pause, reach) = (PauseState::default(), ReachTracker::default());
+        let reasons =
+            |is_switching| reasons(&facts, &sync, &pause, &recorder, &reach, is_switching, 0);
+        assert_eq!(reasons(true), [MoveReason::LowPriority]);
+        assert_eq!(reasons(false)[0].cause(), Cause::RedisLost);
     }
 }

@@ -246,27 +246,6 @@ pub(crate) fn choose(
     }
 }
 
-/// A follower whose detached copy outranks the master's because it comes from a later restore.
-pub(crate) fn find_restored_peer(
-    facts: &Facts,
-    sync: &SyncReplicas,
-    pause: &PauseState,
-) -> Option<NodeId> {
-    let data_version = |term: Option<crate::Term>| term.unwrap_or_default().data_version;
-    let master = facts.master_copy()?;
-    let is_newer = |copy: DataCopy| {
-        copy.is_running()
-            && copy.info.is_detached()
-            && data_version(copy.term) > data_version(master.term)
-            && ranking::order(facts).compare(&copy, &master).is_gt()
-    };
-    let found = facts.reachable().find(|(node, _, heartbeat)| {
-        heartbeat.copy.is_some_and(is_newer)
-            && objection(facts, sync, pause, *node, Succession::Restore).is_none()
-    });
-    found.map(|(node, _, _)| node).filter(|_| crate::rules::compat::ranks_by_term(facts))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
