@@ -337,12 +337,32 @@ pub struct SyncState {
     pub tolerated_losses: u32,
     /// How many copies besides the master's have every recently acknowledged write.
     pub required_copies: u32,
-    /// Set if the sender's copy may lack writes that it acknowledged, or the sender is stopping.
-    /// The copy counts again when it is in sync in this epoch or a later one. The epoch is 0 until
-    /// the sender has a leader.
-    pub lost_until: Option<Epoch>,
+    pub copy: CopyCount,
     /// The newest epoch that the sender has stored in its Redis.
     pub stored_epoch: Epoch,
+}
+
+/// Whether a copy counts for `--sync-replicas` (rule 8.3).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub enum CopyCount {
+    /// It has every write that its node has acknowledged.
+    #[default]
+    Counts,
+    /// It may lack such writes, or its node is stopping. No leader is known to have learned that.
+    Lost,
+    /// It is lost, and counts again when it is in sync in this epoch or a later one.
+    LostUntil(Epoch),
+}
+
+impl CopyCount {
+    pub fn counts(self) -> bool {
+        self == CopyCount::Counts
+    }
+
+    /// Whether the copy is known not to count before a later epoch than `epoch`.
+    pub fn is_lost_in(self, epoch: Epoch) -> bool {
+        matches!(self, CopyCount::LostUntil(counts_from) if counts_from > epoch)
+    }
 }
 
 /// A candidate's request to lead in a new epoch (rule 4.4).

@@ -27,7 +27,7 @@ use alloc::vec::Vec;
 use core::net::IpAddr;
 use core::time::Duration;
 
-pub use frame::{AdminResult, BackupOffer, Frame, Message, SyncState};
+pub use frame::{AdminResult, BackupOffer, CopyCount, Frame, Message, SyncState};
 pub use journal_events::Cause;
 pub use operation::*;
 pub use settings::*;

@@ -17,8 +17,8 @@ use bytes::Bytes;
 use hive_election_api::frame::{Frame, Message, *};
 use hive_election_api::types::{Epoch, HexId, Incarnation, NodeId, RedisAddr, Term, WallTime, *};
 use hive_election_api::{
-    DataSetState, Member, Membership, NodeProblems, Place, Position, StoredRank, SyncState,
-    VolumeState, WriteLevel,
+    CopyCount, DataSetState, Member, Membership, NodeProblems, Place, Position, StoredRank,
+    SyncState, VolumeState, WriteLevel,
 };
 use serde::de::{self, DeserializeOwned, Deserializer, SeqAccess, Visitor};
 use serde::{Deserialize, Serialize, Serializer};
@@ -700,7 +700,7 @@ wire!(WireSyncState is SyncState {
     replicas: u32,
     tolerated_losses: u32,
     required_copies: u32,
-    lost_until: Option<u64>,
+    copy: Option<u64>,
     stored_epoch: u64,
 });
 
@@ -813,6 +813,25 @@ impl Wire<u64> for Epoch {
 
     fn unpack(wire: u64) -> Result<Epoch, CodecError> {
         if wire > Epoch::MAX.0 { Err(CodecError::EpochTooHigh(wire)) } else { Ok(Epoch(wire)) }
+    }
+}
+
+/// The field `lost_until`, in which the epoch 0 stands for an unknown one.
+impl Wire<Option<u64>> for CopyCount {
+    fn pack(&self) -> Option<u64> {
+        match self {
+            CopyCount::Counts => None,
+            CopyCount::Lost => Some(0),
+            CopyCount::LostUntil(epoch) => Some(epoch.pack()),
+        }
+    }
+
+    fn unpack(wire: Option<u64>) -> Result<Self, CodecError> {
+        Ok(match wire {
+            None => CopyCount::Counts,
+            Some(0) => CopyCount::Lost,
+            Some(epoch) => CopyCount::LostUntil(Epoch::unpack(epoch)?),
+        })
     }
 }
 

@@ -171,7 +171,11 @@ impl AnnotatingReader<'_> {
                 replicas: self.u32("sync.replicas")?,
                 tolerated_losses: self.u32("sync.tolerated_losses")?,
                 required_copies: self.u32("sync.required_copies")?,
-                lost_until: self.option("sync.lost_until", Self::epoch)?,
+                copy: match self.option("sync.lost_until", Self::epoch)? {
+                    None => CopyCount::Counts,
+                    Some(Epoch(0)) => CopyCount::Lost,
+                    Some(epoch) => CopyCount::LostUntil(epoch),
+                },
                 stored_epoch: self.epoch("sync.stored_epoch")?,
             },
             place: Place { pod: self.text("place.pod")?, machine: self.text("place.machine")? }

@@ -659,7 +659,7 @@ fn count_holders(facts: &Facts, sync: &SyncReplicas, pause: &PauseState, master:
         volume.is_none_or(|it| it.recorded) || ablated!(facts, volume_unrecorded_operation)
     };
     let counts = |it: &Heartbeat| {
-        it.sync.lost_until.is_none()
+        it.sync.copy.counts()
             && facts.membership.lists(&it.membership.name)
             && is_recorded(it.volume.as_ref())
     };

@@ -109,7 +109,7 @@ impl Election {
 
     /// Whether this stopping node still has to send a heartbeat that reports its copy as lost.
     fn must_announce_retired_copy(&self) -> bool {
-        let announced = self.heartbeats.last_sent().is_some_and(|it| it.sync.lost_until.is_some());
+        let announced = self.heartbeats.last_sent().is_some_and(|it| !it.sync.copy.counts());
         self.sync.is_retiring_copy(
             &self.facts,
             self.shutdown.is_leaving(&self.facts, &self.sync, &self.pause),

@@ -120,7 +120,7 @@ fn node_facts(
         witness: heartbeat.witness,
         stopping: heartbeat.stopping,
         counts_for_quorum: counted.contains(&id),
-        copy_counts: heartbeat.redis_responsive && heartbeat.sync.lost_until.is_none(),
+        copy_counts: heartbeat.redis_responsive && heartbeat.sync.copy.counts(),
         keeps_copy: keeping.contains(&id),
         is_usable: !heartbeat.reports_unreachable(id)
             && heartbeat.volume.as_ref().is_none_or(|volume| volume.recorded),

@@ -111,8 +111,7 @@ fn objection_to(
 /// Whether these running copies are a hive that has confirmed writes, and have all of them. One
 /// copy that has merely kept running proves nothing: the others may have continued without it.
 fn have_confirmed_writes(facts: &Facts, running: &[&MemberCopy]) -> bool {
-    let counting =
-        || running.iter().filter(|it| it.sync.replicas > 0 && it.sync.lost_until.is_none());
+    let counting = || running.iter().filter(|it| it.sync.replicas > 0 && it.sync.copy.counts());
     let tolerated_losses = counting().map(|it| it.sync.tolerated_losses).min().unwrap_or(0);
     let members = facts.membership.members.iter().filter(|member| !member.witness).count();
     running.iter().any(|it| it.state.writes == WriteLevel::Confirmed)

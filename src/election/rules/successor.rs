@@ -143,7 +143,7 @@ pub(crate) fn objection(
         Objection::Stopping
     } else if let Some(obstacle) = obstacle {
         Objection::Promotion(obstacle)
-    } else if needs_count && !peer.map_or(sync.copy_counts(), |it| it.sync.lost_until.is_none()) {
+    } else if needs_count && !peer.map_or(sync.copy_counts(), |it| it.sync.copy.counts()) {
         Objection::CopyLost
     } else if !peer.map_or(facts.local.is_responsive(), |it| it.redis_responsive) {
         Objection::RedisSilent

@@ -29,8 +29,8 @@ use crate::frame::{Heartbeat, MarkerAck};
 use crate::rules::{Lease, quorum, ranking};
 use crate::timers::ACTIVATION_TIMEOUT;
 use crate::{
-    CopyState, DataCopy, Epoch, Leadership, Marker, Membership, NodeId, RedisRole, ReplId, RunId,
-    StoredSyncState, SyncState, SyncStatus, Term, Time, copy_state,
+    CopyCount, CopyState, DataCopy, Epoch, Leadership, Marker, Membership, NodeId, RedisRole,
+    ReplId, RunId, StoredSyncState, SyncState, SyncStatus, Term, Time, copy_state,
 };
 
 /// The state of `--sync-replicas`: which copies still have every write that they acknowledged, and
@@ -45,7 +45,7 @@ pub(crate) struct SyncReplicas {
     activates_at: Option<Time>,
     /// The Redis process whose stored metadata has been used to decide whether its copy counts.
     recovered_run: Option<RunId>,
-    lost_until: Option<Epoch>,
+    copy: CopyCount,
     tolerated_losses: u32,
     required_copies: u32,
     /// A leader has set `required_copies` and `tolerated_losses` since this sidecar started, so the
@@ -73,8 +73,7 @@ struct PendingRaise {
 /// What a member reported about its lost copy.
 #[derive(Clone, Copy, Debug)]
 struct LostCopy {
-    /// The copy counts again in this epoch or a later one.
-    counts_from: Epoch,
+    copy: CopyCount,
     /// The member is stopping, so its copy can only count again after a restart.
     stopped: bool,
 }
@@ -152,13 +151,13 @@ impl SyncReplicas {
         leadership: &Leadership,
     ) -> Option<u32> {
         let is_leader = facts.role.is_leader() && !lease.is_expired(facts);
-        (is_leader && self.lost_until.is_none() && has_stored_term(facts, leadership.epoch))
+        (is_leader && self.copy.counts() && has_stored_term(facts, leadership.epoch))
             .then(|| self.required_copies(facts))
     }
 
     /// Whether this leader confirms writes without another copy.
     pub(crate) fn confirms_alone(&self, facts: &Facts) -> bool {
-        let may_confirm = self.enabled && facts.role.is_leader() && self.lost_until.is_none();
+        let may_confirm = self.enabled && facts.role.is_leader() && self.copy.counts();
         may_confirm && self.required_copies(facts) == 0
     }
 
@@ -168,7 +167,7 @@ impl SyncReplicas {
         let copy = facts.local.complete_copy();
         let has_term = copy.is_some_and(|copy| copy.has_term_epoch(leadership.epoch))
             && has_stored_term(facts, leadership.epoch);
-        has_term && self.lost_until.is_none() && replid == leadership.master.replid
+        has_term && self.copy.counts() && replid == leadership.master.replid
     }
 
     /// The number of other copies that must have a write before its reply is sent.
@@ -250,8 +249,9 @@ impl SyncReplicas {
     /// its copy can only count again in a later epoch, which the member has to learn of first.
     fn record_lost_copies(&mut self, facts: &Facts) {
         for (_, it) in heard_data_members(facts) {
-            let lost = it.sync.lost_until.filter(|_| it.epoch <= facts.epochs.highest());
-            self.record_member(it.membership.name.clone(), lost, it.stopping);
+            let copy =
+                if it.epoch <= facts.epochs.highest() { it.sync.copy } else { CopyCount::Counts };
+            self.record_member(it.membership.name.clone(), copy, it.stopping);
         }
         if !self.enabled || !is_own_epoch(facts, facts.epochs.joined()) {
             self.clear_stopped();
@@ -271,14 +271,14 @@ impl SyncReplicas {
             && facts.continued_copy().is_some()
             && stored.is_some_and(|stored| !stored.lost);
         self.recovered_run = Some(info.run_id);
-        self.lost_until = (!counts).then_some(Epoch(0));
+        self.copy = if counts { CopyCount::Counts } else { CopyCount::Lost };
         if let Some(stored) = stored.filter(|_| !self.set_by_leader) {
             let configured = facts.settings.sync_replicas;
             self.set_replicas(stored.required_copies, stored.tolerated_losses, configured);
         }
         if counts && stored.is_some_and(|stored| stored.only_copy) {
             for name in facts.other_data_members() {
-                self.record_member(String::from(name), Some(Epoch(0)), true);
+                self.record_member(String::from(name), CopyCount::Lost, true);
             }
         }
         true
@@ -287,7 +287,7 @@ impl SyncReplicas {
     /// Gives a node that has started without its copy the lowest number of tolerated losses that its
     /// record or another member knows. Its own 0 would make every epoch wait for all members.
     fn adopt_tolerated_losses(&mut self, facts: &Facts) {
-        if self.set_by_leader || self.lost_until.is_none() {
+        if self.set_by_leader || self.copy.counts() {
             return;
         }
         let heard = heard_data_members(facts);
@@ -337,10 +337,8 @@ impl SyncReplicas {
         if retiring && sync.is_some_and(|sync| sync.lost) {
             self.mark_copy_lost();
         }
-        let (Some(leadership), Some(counts_from)) = (facts.leadership(), self.lost_until) else {
-            return;
-        };
-        if counts_from == Epoch(0) {
+        let Some(leadership) = facts.leadership().filter(|_| !self.copy.counts()) else { return };
+        if self.copy == CopyCount::Lost {
             // Choose the epoch in which the copy counts again. It must begin after the leader knows
             // of the loss, so wait until the leader hears this run of the sidecar.
             if leadership.leader != facts.settings.me && !facts.is_reachable(leadership.leader) {
@@ -354,10 +352,11 @@ impl SyncReplicas {
         let Some(copy) = facts.local.complete_copy() else { return };
         let info = copy.info;
         let is_master = info.run_id == leadership.master.run_id && info.role == RedisRole::Master;
-        let too_early = leadership.epoch < counts_from && !ablated!(facts, sync_counts_at_once);
+        let too_early =
+            self.copy.is_lost_in(leadership.epoch) && !ablated!(facts, sync_counts_at_once);
         let has_term = is_master || copy.has_term_epoch(leadership.epoch);
         if !too_early && has_term && facts.epochs.highest() == leadership.epoch && !retiring {
-            self.lost_until = None;
+            self.count_copy();
         }
     }
 
@@ -371,8 +370,8 @@ impl SyncReplicas {
         epoch: Epoch,
     ) {
         let same = facts.leadership().is_some_and(|leadership| leadership.leader == leader);
-        if self.lost_until != Some(epoch) && !same {
-            self.set_lost_until(Epoch(0));
+        if !self.copy.counts() && self.copy != CopyCount::LostUntil(epoch) && !same {
+            self.copy = CopyCount::Lost;
         }
     }
 
@@ -389,7 +388,7 @@ impl SyncReplicas {
     /// stopped. No epoch can begin without this copy, so it remains the only one until another
     /// member has restarted and is heard again.
     fn has_only_copy(&self, facts: &Facts) -> bool {
-        self.lost_until.is_none() && facts.other_data_members().all(|name| self.has_stopped(name))
+        self.copy.counts() && facts.other_data_members().all(|name| self.has_stopped(name))
     }
 
     /// A follower whose lost copy is in sync, and would count again in a new epoch.
@@ -398,8 +397,7 @@ impl SyncReplicas {
         let readmittable = heard_named_nodes(facts).find(|(_, heartbeat)| {
             let is_following =
                 heartbeat.following.is_some_and(|it| it.leadership.epoch == leadership.epoch);
-            let lost =
-                heartbeat.sync.lost_until.is_some_and(|counts_from| counts_from > leadership.epoch);
+            let lost = heartbeat.sync.copy.is_lost_in(leadership.epoch);
             let in_sync = heartbeat.is_in_sync();
             is_following && lost && in_sync && !heartbeat.stopping
         });
@@ -466,7 +464,7 @@ impl SyncReplicas {
                 let info = copy.info;
                 info.replid == replid && info.offset >= offset && copy.has_term_epoch(epoch)
             });
-            has_position && heartbeat.sync.lost_until.is_none()
+            has_position && heartbeat.sync.copy.counts()
         });
         holders.count() >= replicas as usize
     }
@@ -527,7 +525,7 @@ impl SyncReplicas {
     fn own_participant<'a>(&self, facts: &'a Facts, epoch: Epoch) -> Option<Participant<'a>> {
         let copy = facts.local.responsive_copy()?;
         let participates = !quorum::abstains(facts) && self.has_stored_epoch(facts, epoch);
-        let copy_counts = self.lost_until.is_none() && copy.is_complete();
+        let copy_counts = self.copy.counts() && copy.is_complete();
         let (name, tolerated_losses) = (&facts.membership.name, self.tolerated_losses);
         participates.then_some(Participant { name, copy_counts, tolerated_losses })
     }
@@ -590,8 +588,7 @@ impl SyncReplicas {
         is_leaving: bool,
         is_unadopted: bool,
     ) -> Option<StoredSyncState> {
-        let lost =
-            self.lost_until.is_some() || self.is_retiring_copy(facts, is_leaving) || is_unadopted;
+        let lost = !self.copy.counts() || self.is_retiring_copy(facts, is_leaving) || is_unadopted;
         let (tolerated_losses, required_copies) = (self.tolerated_losses, self.required_copies);
         let only_copy = !lost && self.has_only_copy(facts);
         (facts.settings.sync_replicas > 0).then_some(StoredSyncState {
@@ -628,7 +625,7 @@ impl SyncReplicas {
             replicas: facts.settings.sync_replicas,
             tolerated_losses: self.tolerated_losses.max(stored),
             required_copies: self.required_copies,
-            lost_until: self.lost_until,
+            copy: self.copy,
             stored_epoch: facts.local_metadata().map_or(Epoch(0), |stored| stored.epoch),
         }
     }
@@ -658,7 +655,7 @@ impl SyncReplicas {
                 }) && heartbeat.redis_responsive
                     && heartbeat.epoch <= leadership.epoch
             };
-            heartbeat.sync.lost_until.is_none()
+            heartbeat.sync.copy.counts()
                 && leadership.is_some_and(has_term)
                 && is_listed_by_all(facts, &heartbeat.membership.name)
         });
@@ -771,27 +768,28 @@ fn heard_data_members(facts: &Facts) -> Vec<(NodeId, &Heartbeat)> {
 impl SyncReplicas {
     /// The local copy counts as lost until its stored metadata proves otherwise.
     pub(crate) fn new() -> SyncReplicas {
-        SyncReplicas { lost_until: Some(Epoch(0)), ..SyncReplicas::default() }
+        SyncReplicas { copy: CopyCount::Lost, ..SyncReplicas::default() }
     }
 
     /// Marks the local copy as lost. If it is already lost, the epoch in which it counts again is
     /// not changed.
     pub(crate) fn mark_copy_lost(&mut self) {
-        self.lost_until.get_or_insert(Epoch(0));
+        if self.copy.counts() {
+            self.copy = CopyCount::Lost;
+        }
     }
 
-    /// Sets the epoch in which the local copy counts again, if it is lost. 0 means that the epoch
-    /// is not known yet.
+    /// Sets the epoch in which the local copy counts again, if it is lost.
     pub(crate) fn set_lost_until(&mut self, epoch: Epoch) {
-        if let Some(lost) = &mut self.lost_until {
-            *lost = epoch;
+        if !self.copy.counts() {
+            self.copy = CopyCount::LostUntil(epoch);
         }
     }
 
     /// Marks the copy as lost because Redis is gone. If the same process answers again, its stored
     /// metadata decides anew.
     pub(crate) fn forget_copy(&mut self) {
-        (self.recovered_run, self.lost_until) = (None, Some(Epoch(0)));
+        (self.recovered_run, self.copy) = (None, CopyCount::Lost);
     }
 
     /// Sets the required copies and the tolerated losses, bounded by `configured`
@@ -823,16 +821,16 @@ impl SyncReplicas {
     }
 
     /// Records whether a member reports its copy as lost, and whether it is stopping.
-    fn record_member(&mut self, name: String, lost: Option<Epoch>, stopped: bool) {
-        match lost {
-            Some(counts_from) => self.lost_copies.insert(name, LostCopy { counts_from, stopped }),
-            None => self.lost_copies.remove(&name),
+    fn record_member(&mut self, name: String, copy: CopyCount, stopped: bool) {
+        match copy.counts() {
+            false => self.lost_copies.insert(name, LostCopy { copy, stopped }),
+            true => self.lost_copies.remove(&name),
         };
     }
 
     /// Whether the copy of this member does not count in this epoch.
     fn is_copy_lost(&self, name: &str, epoch: Epoch) -> bool {
-        self.lost_copies.get(name).is_some_and(|lost_copy| lost_copy.counts_from > epoch)
+        self.lost_copies.get(name).is_some_and(|lost_copy| lost_copy.copy.is_lost_in(epoch))
     }
 
     /// Whether this member gave up its copy in order to stop, and has not been heard since a
@@ -857,12 +855,12 @@ impl SyncReplicas {
 
     /// Whether the local copy has every write that this node has acknowledged.
     pub(crate) fn copy_counts(&self) -> bool {
-        self.lost_until.is_none()
+        self.copy.counts()
     }
 
     /// Lets the local copy count, because the data of the hive continues from it.
     pub(crate) fn count_copy(&mut self) {
-        self.lost_until = None;
+        self.copy = CopyCount::Counts;
     }
 
     pub(crate) fn tolerated_losses(&self) -> u32 {
@@ -907,7 +905,7 @@ impl MarkerAcks {
 fn to_participant(heartbeat: &Heartbeat, copy: Option<DataCopy>) -> Option<Participant<'_>> {
     let copy = copy.filter(|_| heartbeat.redis_responsive)?;
     let same_run = heartbeat.copy.is_some_and(|reported| reported.info.run_id == copy.info.run_id);
-    let counts = heartbeat.sync.replicas > 0 && heartbeat.sync.lost_until.is_none() && same_run;
+    let counts = heartbeat.sync.replicas > 0 && heartbeat.sync.copy.counts() && same_run;
     let copy_counts = counts && copy.is_complete();
     let (name, tolerated_losses) = (&heartbeat.membership.name, heartbeat.sync.tolerated_losses);
     Some(Participant { name, copy_counts, tolerated_losses })
@@ -923,30 +921,30 @@ mod tests {
     fn only_a_lost_copy_has_an_epoch_in_which_it_counts_again() {
         let mut sync = SyncReplicas::new();
         sync.set_lost_until(Epoch(4));
-        assert_eq!(sync.lost_until, Some(Epoch(4)));
+        assert_eq!(sync.copy, CopyCount::LostUntil(Epoch(4)));
         sync.mark_copy_lost();
         assert_eq!(
-            sync.lost_until,
-            Some(Epoch(4)),
+            sync.copy,
+            CopyCount::LostUntil(Epoch(4)),
             "the epoch of a copy that is already lost stays"
         );
-        sync.lost_until = None;
+        sync.count_copy();
         sync.set_lost_until(Epoch(5));
-        assert_eq!(sync.lost_until, None, "a copy that counts is not affected");
+        assert_eq!(sync.copy, CopyCount::Counts, "a copy that counts is not affected");
         sync.mark_copy_lost();
-        assert_eq!(sync.lost_until, Some(Epoch(0)));
+        assert_eq!(sync.copy, CopyCount::Lost);
     }
 
     #[test]
     fn a_member_counts_as_stopped_until_it_reports_after_a_restart() {
         let mut sync = SyncReplicas::new();
         let name = || String::from("redis-1");
-        sync.record_member(name(), Some(Epoch(5)), true);
+        sync.record_member(name(), CopyCount::LostUntil(Epoch(5)), true);
         assert!(sync.is_copy_lost("redis-1", Epoch(4)) && !sync.is_copy_lost("redis-1", Epoch(5)));
         assert!(sync.has_stopped("redis-1") && !sync.has_stopped("redis-2"));
-        sync.record_member(name(), Some(Epoch(7)), false);
+        sync.record_member(name(), CopyCount::LostUntil(Epoch(7)), false);
         assert!(!sync.has_stopped("redis-1") && sync.is_copy_lost("redis-1", Epoch(5)));
-        sync.record_member(name(), Some(Epoch(7)), true);
+        sync.record_member(name(), CopyCount::LostUntil(Epoch(7)), true);
         sync.clear_stopped();
         assert!(!sync.has_stopped("redis-1"));
     }

@@ -110,8 +110,7 @@ fn an_older_heartbeat_lacks_the_newer_fields() {
         let last = 4 + 1 + since_1_9;
         let place_len =
             8 + heartbeat.place.pod.len() + 8 + heartbeat.place.machine.len() + 1 + pause + last;
-        let sync =
-            4 + 4 + 4 + 1 + 8 * usize::from(heartbeat.sync.lost_until.is_some()) + 8 + place_len;
+        let sync = 4 + 4 + 4 + 1 + 8 * usize::from(!heartbeat.sync.copy.counts()) + 8 + place_len;
         let members = 8 + membership.name.len() + 4 + 8 + names.sum::<usize>() + 1 + sync;
         let terms = terms + members;
         let of_1_9 = Heartbeat { data_set: None, ..Heartbeat::clone(heartbeat) };

@@ -372,7 +372,7 @@ fn leader_heartbeat() -> Heartbeat {
             replicas: 1,
             tolerated_losses: 1,
             required_copies: 2,
-            lost_until: Some(Epoch(8)),
+            copy: CopyCount::LostUntil(Epoch(8)),
             stored_epoch: Epoch(7),
         },
         place: Arc::new(Place { pod: "redis-0".into(), machine: "worker-3".into() }),

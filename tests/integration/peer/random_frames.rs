@@ -135,7 +135,11 @@ impl FrameGenerator {
                 replicas: self.u32(),
                 tolerated_losses: self.u32(),
                 required_copies: self.u32(),
-                lost_until: self.option(Self::epoch),
+                copy: match self.option(Self::epoch) {
+                    None => CopyCount::Counts,
+                    Some(Epoch(0)) => CopyCount::Lost,
+                    Some(epoch) => CopyCount::LostUntil(epoch),
+                },
                 stored_epoch: self.epoch(),
             },
             place: Place { pod: self.text(), machine: self.text() }.into(),
